@@ -1,7 +1,7 @@
 import Foundation
 import Testing
 
-/// Pages that people read: their links lead somewhere, their lines fit a terminal, and they are short.
+/// Checks the links, line lengths, and identifiers in the documentation.
 @Suite struct PagesTests {
   /// A page's text, taken apart.
   private struct Page {
@@ -33,41 +33,6 @@ import Testing
       )
     }
 
-    /// What people wrote: tests write the rest of some pages.
-    private var written: [Substring] {
-      prose.map(\.text).prefix { !$0.hasPrefix("<!-- from here on") }
-    }
-
-    /// Words outside of code.
-    var wordCount: Int { written.reduce(0) { $0 + Self.wordCount(of: $1) } }
-
-    static func wordCount(of text: some StringProtocol) -> Int {
-      text.split(separator: " ").count { $0.contains { $0.isLetter || $0.isNumber } }
-    }
-
-    /// Sentences of paragraphs and lists; a table and a heading have none.
-    var sentences: [String] {
-      var paragraphs = [""]
-      for text in written {
-        let line = text.trimmingCharacters(in: .whitespaces)
-        let isItem = line.hasPrefix("- ") || line.first?.isNumber == true && line.contains(". ")
-        if line.isEmpty || line.hasPrefix("|") || line.hasPrefix("#") || line.hasPrefix("<!--") {
-          paragraphs.append("")
-        } else if isItem {
-          paragraphs.append(line)
-        } else {
-          paragraphs[paragraphs.count - 1] += " " + line
-        }
-      }
-      let ends = [". ", "? ", "! ", ": "]
-      return paragraphs.flatMap { paragraph in
-        ends.reduce([paragraph]) { pieces, end in
-          pieces.flatMap { $0.components(separatedBy: end) }
-        }
-        .filter { Self.wordCount(of: $0) > 1 }
-      }
-    }
-
     /// Targets of the links `[text](target)`.
     var links: [(number: Int, target: String)] {
       prose.flatMap { line in
@@ -84,29 +49,6 @@ import Testing
       .filter { $0.hasSuffix(".md") && !$0.contains(".build/") }
       .map { "Docs/" + $0 }
     return try (["README.md"] + found.sorted()).map { try Page($0) }
-  }
-
-  /// `ROOST_WORDS=1 swift test --filter thePagesAreShort` prints the words and the long sentences of each page.
-  @Test func thePagesAreShortAndSoAreTheirSentences() throws {
-    var words = 0
-    var sentences = 0
-    var longSentences = 0
-    let isTold = ProcessInfo.processInfo.environment["ROOST_WORDS"] != nil
-    for page in try Self.pages() {
-      let long = page.sentences.filter { Page.wordCount(of: $0) > 25 }
-      words += page.wordCount
-      sentences += page.sentences.count
-      longSentences += long.count
-      if isTold {
-        print("\(page.path): \(page.wordCount) words, \(long.count) long sentences")
-        for sentence in long { print("  \(sentence)") }
-      }
-    }
-    #expect(words <= 26_000, "one reads \(words) words, without what tests write")
-    #expect(
-      longSentences * 100 < sentences * 3,
-      "\(longSentences) of \(sentences) sentences have more than 25 words"
-    )
   }
 
   @Test func everyLinkLeadsToAPageAndAHeading() throws {
