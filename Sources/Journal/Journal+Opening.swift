@@ -177,15 +177,12 @@ extension Journal {
     {
       try disk.perform(.remove(name))
     }
-    for name in recovery.unneeded {
-      try disk.perform(
-        settings.keepsLog ? .rename(name, to: "\(Archive.folder)/\(name)") : .remove(name)
-      )
-    }
+    if !isRepairing { try removeUnneededSegments(of: recovery) }
     let spareFile = try keepOneSpare(of: recovery)
     let number = spareFile?.number ?? recovery.newestUsed + 1
     let reuse = spareFile?.preparation?.reuse
-    if recovery.cut != nil || active.byteCount != settings.segmentByteCount {
+    let isCut = recovery.cut != nil || recovery.revokesCutsFrom != nil
+    if isCut || active.byteCount != settings.segmentByteCount {
       try begin(number, isReady: spareFile != nil, reuse, after: recovery)
     } else if spareFile != nil {
       spare = .ready(number, reuse)
@@ -194,7 +191,26 @@ extension Journal {
     if let stored = recovery.snapshot, !recovery.continuesSnapshot, recovery.cut == nil {
       waiting.add(.reset(after: stored.label.mark.position))
     }
+    if isRepairing {
+      let retained = recovery.unneeded.map {
+        SegmentStart(number: $0, after: LogIndex(.max), madeAs: nil)
+      }
+      segments = retained + segments
+    }
     startWrites()
+  }
+
+  /// Archives or deletes the segments that the snapshot replaces.
+  private func removeUnneededSegments(of recovery: Recovery) throws(DiskError) {
+    if let snapshot = recovery.snapshot, !recovery.unneeded.isEmpty {
+      // The snapshot may have been renamed or copied into place without an fsync.
+      try disk.perform([.sync(FileName.snapshot(snapshot.label.index)), .syncDirectory])
+    }
+    for name in recovery.unneeded.map(FileName.segment) {
+      try disk.perform(
+        settings.keepsLog ? .rename(name, to: "\(Archive.folder)/\(name)") : .remove(name)
+      )
+    }
   }
 
   /// Answers the segment that can be written to next, if it was prepared, and removes all other unused ones.
@@ -240,6 +256,7 @@ extension Journal {
     )
     var header = segmentHeader(summary: summary)
     header.void = recovery.end
+    header.revokesCutsFrom = recovery.revokesCutsFrom
     let name = FileName.segment(number)
     let file = isReady ? name : FileName.new(name)
     if !isReady { try disk.perform(.fill(file, byteCount: settings.segmentByteCount)) }

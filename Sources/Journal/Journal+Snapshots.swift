@@ -191,6 +191,7 @@ extension Journal {
 
   /// Takes out of the list of snapshots those that nobody reads any more, and answers their files.
   func unneededSnapshots() -> [String] {
+    guard !isRepairing else { return [] }
     let needed = [
       snapshots.newest?.label.index, snapshots.lastSent, snapshots.lastSentBefore,
       snapshots.loading?.index,
@@ -227,6 +228,7 @@ extension Journal {
   /// One that a write is still under way to stays until the next snapshot: the cluster may have committed what this
   /// disk is slow to write, and the write must not land in the segment that is made of the file.
   func retireSegments(through place: LogPosition) {
+    guard !isRepairing else { return }
     let written = oldestWrittenSegment
     let needed = segments.lastIndex { $0.after <= place.index && $0.number <= written } ?? 0
     let start = firstKept(before: needed)

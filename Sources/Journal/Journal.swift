@@ -34,6 +34,10 @@ package final class Journal {
   var spare: Spare = .none
   /// Whether there was no space for the next segment, and there is none yet.
   var isFull = false
+  /// Whether entries lost to a missing or corrupt file have yet to be durably replaced.
+  ///
+  /// No segment or snapshot is deleted or recycled until then, because it may hold the only copy.
+  private(set) var isRepairing: Bool
   /// The segments that exist, from the oldest to the active one.
   var segments: [SegmentStart]
   /// Full segments that are mostly padding, and the one that is being packed.
@@ -99,6 +103,8 @@ package final class Journal {
     let buffer: DiskBuffer
     /// The newest ticket that is complete with this group.
     let ticket: UInt64?
+    /// Whether the log needs no repair once this group is durable.
+    let isLogComplete: Bool
     var isDurable = false
   }
 
@@ -108,6 +114,7 @@ package final class Journal {
     inFlightLimit = settings.inFlightLimit ?? disk.writesAtOnce
     identity = start.identity
     summary = start.summary
+    isRepairing = start.summary.promised != .start
     terms = start.terms
     active = start.active
     segments = start.segments
@@ -201,7 +208,16 @@ package final class Journal {
       durableThrough = group.number
       buffers.append(group.buffer)
       report.durable = group.ticket ?? report.durable
+      if isRepairing, group.isLogComplete { finishRepair() }
     }
+  }
+
+  /// Releases the files that were retained while the log was incomplete.
+  private func finishRepair() {
+    isRepairing = false
+    retireSegments(through: snapshots.newest?.label.mark.position ?? .start)
+    giveUp(unneededSnapshots())
+    removeFiles(surplusStock())
   }
 }
 
@@ -279,7 +295,13 @@ extension Journal {
     )
     waiting.withRecords(of: batch) { writer.write(header, records: $0) }
     inFlight.append(
-      Group(number: nextGroup, segment: active.number, buffer: buffer, ticket: batch.ticket)
+      Group(
+        number: nextGroup,
+        segment: active.number,
+        buffer: buffer,
+        ticket: batch.ticket,
+        isLogComplete: summary.promised == .start
+      )
     )
     let number = BackgroundJobs.number(ofGroup: nextGroup)
     let file = FileName.segment(active.number)

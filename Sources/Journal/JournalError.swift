@@ -107,6 +107,8 @@ package enum Finding: Equatable, Sendable {
   case tornTail(file: String, offset: Int, afterIndex: LogIndex)
   /// Acknowledged content is damaged: the log is cut before it and must be fetched from the others.
   case damage(Damage, keptThrough: LogIndex, promised: LogPosition)
+  /// An earlier start cut the log because of damage, and it hasn't been repaired yet.
+  case incomplete(last: LogIndex, promised: LogPosition)
   /// A snapshot is damaged: an older one with its log stands in, or the others must send one.
   case snapshotDamaged(Damage)
   /// Something is damaged that is not needed.
@@ -125,7 +127,14 @@ extension Finding: CustomStringConvertible {
       """
       damaged: \(damage). Entries through \(kept) are good; this node once had entry \
       \(promised.index) of term \(promised.term), so it will not lead, and votes only for nodes that \
-      have it, until the others have sent it that much again
+      have it, until the others have sent it that much again. If a file is missing, put it back \
+      and restart; nothing has been deleted
+      """
+    case .incomplete(let last, let promised):
+      """
+      the log is incomplete: it ends at entry \(last) but once reached entry \(promised.index), so \
+      acknowledged writes may be missing. A leader repairs it automatically; without one, put back \
+      the missing or corrupt files and restart
       """
     case .snapshotDamaged(let damage):
       "a snapshot is damaged and not used: \(damage)"

@@ -62,7 +62,7 @@ package struct JournalInspection {
     for finding in recovered.findings {
       switch finding {
       case .tornTail: if verdict == .sound { verdict = .tornTail }
-      case .damage, .snapshotDamaged, .harmless: verdict = .damaged
+      case .damage, .incomplete, .snapshotDamaged, .harmless: verdict = .damaged
       }
     }
     return (recovered, verdict)
@@ -125,6 +125,9 @@ package struct JournalInspection {
     line("\(file.name): first group \(header.firstGroup)\(packed)\(reuse), \(header.summary)")
     if let void = header.void {
       line("  void: from \(FileName.segment(void.segment)) byte \(void.offset) up to here")
+    }
+    if let first = header.revokesCutsFrom {
+      line("  revokes earlier cuts, starting with \(FileName.segment(first))")
     }
     let image = try file.read(from: disk, as: identity)
     var next = SegmentHeader.areaByteCount

@@ -16,6 +16,10 @@ import RoostWire
 /// last place of the log in its first and in its last cell, so as long as no damage lies behind the
 /// last group that can be recognised, all that was ever promised is known (``DurableSummary/merge(_:)``).
 /// Otherwise the node must be replaced.
+///
+/// A cut caused by damage is provisional, because the cause may be temporary: a file that was still
+/// being copied, or one bad read. The journal keeps all files until the log has been repaired, and
+/// every start checks whether the entries after the cut have become readable again.
 struct Recovery {
   let disk: any Disk
   let identity: JournalIdentity
@@ -57,10 +61,12 @@ struct Recovery {
   private(set) var expected: UInt64 = 1
   /// Why the log can't simply go on at its end.
   private(set) var cut: Cut?
+  /// The first segment whose cut is ignored because the entries it discarded are readable again.
+  private(set) var revokesCutsFrom: UInt64?
   /// Whether the log goes on where the snapshot ends; otherwise it starts anew after it.
   private(set) var continuesSnapshot = true
-  /// The files of segments that lie wholly before the snapshot.
-  private(set) var unneeded: [String] = []
+  /// The numbers of the segments before the one where replay starts.
+  private(set) var unneeded: [UInt64] = []
   /// The segments behind the end in which nothing was ever written.
   private(set) var unused: [SegmentFile] = []
   /// The bytes of records in each segment that was followed.
@@ -89,12 +95,69 @@ struct Recovery {
   mutating func run() throws(JournalError) {
     try findSnapshot()
     segments = try SegmentFile.all(on: disk, of: identity, findings: &findings)
-    cutters = segments.compactMap(\.header).filter { $0.void != nil }
+    let unread = self
+    try readLog()
+    for header in unread.segments.compactMap(\.header).reversed()
+    where needsRepair && header.void != nil && header.summary.promised > replay.summary.last {
+      try revokeCutsIfPossible(from: header.number, rereading: unread)
+    }
+    if case .damaged = cut { return }
+    if needsRepair {
+      findings.append(
+        .incomplete(last: replay.summary.last.index, promised: replay.summary.promised)
+      )
+    }
+  }
+
+  /// Whether the log lacks entries that this node may have acknowledged.
+  var needsRepair: Bool { replay.summary.promised != .start }
+
+  /// Rereads the segments before `number`, and adopts that log if it extends the current one.
+  ///
+  /// The result contains every entry acknowledged since the cut, and keeps the latest term, vote,
+  /// and promised position, so it is consistent with everything this node has told its peers.
+  private mutating func revokeCutsIfPossible(
+    from number: UInt64,
+    rereading unread: Recovery
+  ) throws(JournalError) {
+    var uncut = unread
+    uncut.segments.removeAll { $0.number >= number }
+    guard !uncut.segments.isEmpty else { return }
+    uncut.applyEntry = nil
+    // The latest vote is already known, so damage in these segments can't hide one.
+    uncut.isForRescue = true
+    try uncut.readLog()
+    let last = replay.summary.last
+    guard uncut.replay.summary.last > last, uncut.replay.term(at: last.index) == last.term else {
+      return
+    }
+    uncut.replay.promise(replay.summary)
+    uncut.revokesCutsFrom = number
+    uncut.segments += unread.segments.filter { $0.number >= number }
+    uncut.unused = unused
+    uncut.applied = applied
+    self = uncut
+  }
+
+  /// Returns the headers that cut the log, excluding those that a later header revoked.
+  private func activeCutters() -> [SegmentHeader] {
+    var active: [SegmentHeader] = []
+    var limit = UInt64.max
+    for header in segments.compactMap(\.header).reversed()
+    where header.void != nil && header.number < limit {
+      active.append(header)
+      limit = header.revokesCutsFrom ?? limit
+    }
+    return active.reversed()
+  }
+
+  private mutating func readLog() throws(JournalError) {
+    cutters = activeCutters()
     let started = starts.lastIndex { $0.after <= snapshotPlace.index }
     guard let first = started, let header = segments[first].header else {
       return try beginWithoutStart()
     }
-    unneeded = segments[..<first].map(\.name)
+    unneeded = segments[..<first].map(\.number)
     segments.removeFirst(first)
     replay = LogReplay(after: header.summary)
     expected = header.firstGroup
@@ -236,12 +299,12 @@ struct Recovery {
   }
 
   /// Whether groups get higher numbers than all before; else a file that was an earlier segment may hold one of the same number.
-  var numbersGoOn: Bool { expected > 0 }
+  var numbersGoOn: Bool { expected > 0 && revokesCutsFrom == nil }
 
   /// Whether entries were applied that do not count: then all has to be read again without applying any.
   ///
-  /// That can only be if a snapshot is gone that came from another node.
-  var hasAppliedTooMuch: Bool { replay.hasCutApplied }
+  /// This happens if a snapshot from another node is missing, or if a cut was revoked.
+  var hasAppliedTooMuch: Bool { replay.hasCutApplied || revokesCutsFrom != nil && applied != nil }
 
   private mutating func finish() {
     image = nil
@@ -452,8 +515,10 @@ extension Recovery {
     let written = image.writtenCells(from: start)
     if !isEnd, file.state == .unstarted, written.isEmpty { unused.append(file) }
     // A header without its group: the rest of that write was lost.
-    if !isEnd, file.header != nil, !isVoid(LogOffset(segment: file.number, offset: 0)) {
+    if !isEnd, let header = file.header, !isVoid(LogOffset(segment: file.number, offset: 0)) {
       evidence.hasContent = true
+      // The groups that recorded the latest vote may lie in the range that this header cut off.
+      if header.void != nil { evidence.summary.merge(header.summary) }
     }
     for offset in written
     where !isVoid(LogOffset(segment: file.number, offset: offset)) {

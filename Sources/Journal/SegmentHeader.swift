@@ -18,7 +18,8 @@ import RoostWire
 ///     136     8     byte count     of the file before it was packed, if it is; else 0
 ///     144     8     file           the number that the file was made with, if it was an earlier segment; else 0
 ///     152     8     unused         1 if it was one, and nothing was written to this one yet; else 0
-///     160     348   reserved       0
+///     160     8     revokes from   0, or the first segment whose cut this header revokes
+///     168     340   reserved       0
 ///     508     4     checksum       CRC-32C of bytes 0..<508
 ///
 /// The same 512 bytes stand twice, at 0 and at 2 048. They are written together with the segment's first group, so
@@ -46,6 +47,10 @@ package struct SegmentHeader: Equatable, Sendable {
   var firstGroup: UInt64
   var summary: DurableSummary
   var void: LogOffset?
+  /// The first segment whose cut no longer applies.
+  ///
+  /// Later cuts before this segment are revoked too.
+  var revokesCutsFrom: UInt64?
   var packed: Packed?
   /// How the file came to be the segment, if it was an earlier one.
   var reuse: Reuse?
@@ -131,15 +136,18 @@ extension SegmentHeader {
     let unpacked = try input.read(UInt64.self)
     let madeAs = try input.read(UInt64.self)
     let unused = try input.read(UInt64.self)
+    let revoked = try input.read(UInt64.self)
     guard JournalSettings.units.contains(unit), number > 0, firstGroup > 0,
       byteCount <= UInt64(JournalSettings.segmentLimit), voidSegment < number,
       voidOffset <= UInt64(JournalSettings.segmentLimit), !isPacked || last >= firstGroup,
-      unpacked <= UInt64(JournalSettings.segmentLimit), madeAs < number, unused < 2
+      unpacked <= UInt64(JournalSettings.segmentLimit), madeAs < number, unused < 2,
+      revoked < number
     else { throw .invalid("segment header") }
     segmentByteCount = Int(byteCount)
     packed = isPacked ? Packed(lastGroup: last, unpackedByteCount: Int(unpacked)) : nil
     reuse = version == Self.reusedVersion ? Reuse(madeAs: madeAs, isUnused: unused == 1) : nil
     void = voidSegment == 0 ? nil : LogOffset(segment: voidSegment, offset: Int(voidOffset))
+    revokesCutsFrom = revoked == 0 ? nil : revoked
   }
 
   /// The whole area in front of the first group.
@@ -163,6 +171,7 @@ extension SegmentHeader {
     copy.append(littleEndian: UInt64(packed?.unpackedByteCount ?? 0))
     copy.append(littleEndian: reuse?.madeAs ?? 0)
     copy.append(littleEndian: reuse?.isUnused == true ? 1 : 0 as UInt64)
+    copy.append(littleEndian: revokesCutsFrom ?? 0)
     copy.append(contentsOf: [UInt8](repeating: 0, count: Self.byteCount - 4 - copy.count))
     copy.append(littleEndian: CRC32C(of: copy.span).value)
     let gap = [UInt8](repeating: 0, count: Self.secondCopy - Self.byteCount)

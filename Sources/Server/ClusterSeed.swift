@@ -163,7 +163,10 @@ package struct Survivor: Sendable {
     self.last = last
     findings = recovered.findings
     let isDamaged = recovered.findings.contains { finding in
-      if case .damage = finding { true } else { false }
+      switch finding {
+      case .damage, .incomplete: true
+      case .tornTail, .snapshotDamaged, .harmless: false
+      }
     }
     isCutShort = isDamaged && !reachesEnd
   }
