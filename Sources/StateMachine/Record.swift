@@ -40,7 +40,7 @@ internal import RoostWire
     headerByteCount + keyByteCount + valueByteCount
   }
 
-  /// Fills a place that has room for the record, and begins at a multiple of 16.
+  /// Fills a place that has room for the record, and begins at a multiple of 8.
   init(
     at place: UnsafeMutableRawPointer,
     _ key: borrowing Span<UInt8>,

@@ -17,8 +17,13 @@ import Synchronization
 ///     0       192   ``Segment``
 ///     192     ...   places, each a multiple of 16 bytes long
 ///
+/// A record over 8 KiB gets a dedicated segment with ordinary alignment, because aligning each one
+/// to 64 KiB would waste the gaps between them. It starts at offset 200, so bit 3 of a record's
+/// address tells which kind of segment holds it.
+///
 /// SAFETY of the class: a segment is written by the one memory that owns it, or that has claimed its free places, and this
-/// by its map alone. An address within a segment leads to its front, since segments begin at multiples of their length.
+/// by its map alone. A record's address identifies its segment: shared segments are aligned to
+/// their size, and a dedicated segment starts at a fixed offset before its record.
 @safe final class RecordMemory: @unchecked Sendable {
   /// The front of a segment.
   @safe private struct Segment {
@@ -58,6 +63,9 @@ import Synchronization
   private static let segmentInterval = 1 << 16
   private static let segmentByteCount = segmentInterval - 16
   private static let frontByteCount = 192
+  /// The address bit that is set only for records in dedicated segments.
+  private static let dedicatedTag = 8
+  private static let dedicatedRecordOffset = frontByteCount + dedicatedTag
   /// Longer records have a segment of their own, as long as it has to be.
   private static let longestPlace = 8192
   private static let lengthCount = 89
@@ -284,7 +292,9 @@ import Synchronization
   private static func segment(
     of address: UnsafeMutableRawPointer
   ) -> UnsafeMutablePointer<Segment> {
-    let front = UInt(bitPattern: address) & ~UInt(segmentInterval - 1)
+    let bits = Int(bitPattern: address)
+    let isShared = bits & dedicatedTag == 0
+    let front = isShared ? bits & ~(segmentInterval - 1) : bits - dedicatedRecordOffset
     guard let start = unsafe UnsafeMutablePointer<Segment>(bitPattern: front) else {
       preconditionFailure("no record lies at the front of all memory")
     }
@@ -302,7 +312,8 @@ import Synchronization
   private func takePlace(_ byteCount: Int) -> UnsafeMutableRawPointer {
     if !due.isEmpty { giveBackDue() }
     guard byteCount <= Self.longestPlace else {
-      return unsafe Self.place(0, in: addSegment(placeByteCount: byteCount, placeCount: 1))
+      let segment = unsafe addSegment(placeByteCount: byteCount, placeCount: 1)
+      return unsafe UnsafeMutableRawPointer(segment) + Self.dedicatedRecordOffset
     }
     let length = Self.length(for: byteCount)
     lastLength = length
@@ -373,11 +384,11 @@ import Synchronization
     placeCount: Int
   ) -> UnsafeMutablePointer<Segment> {
     let isShared = placeCount > 1
-    let byteCount = isShared ? Self.segmentByteCount : Self.frontByteCount + placeByteCount
+    let byteCount = isShared ? Self.segmentByteCount : Self.dedicatedRecordOffset + placeByteCount
     ownByteCount += byteCount
     let start =
       unsafe (isShared ? takeIdle() : nil)
-      ?? .allocate(byteCount: byteCount, alignment: Self.segmentInterval)
+      ?? .allocate(byteCount: byteCount, alignment: isShared ? Self.segmentInterval : 16)
     var free = InlineArray<16, UInt64>(repeating: 0)
     for word in 0..<(placeCount + 63) / 64 {
       let count = placeCount - 64 * word
@@ -410,7 +421,7 @@ import Synchronization
     let isShared = unsafe segment.pointee.placeCount > 1
     unsafe ownByteCount -=
       isShared
-      ? Self.segmentByteCount : Self.frontByteCount + Int(segment.pointee.placeByteCount)
+      ? Self.segmentByteCount : Self.dedicatedRecordOffset + Int(segment.pointee.placeByteCount)
     let (previous, next) = unsafe (segment.pointee.previous, segment.pointee.next)
     if let previous = unsafe previous {
       unsafe previous.pointee.next = next

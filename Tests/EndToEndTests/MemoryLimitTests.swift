@@ -40,6 +40,31 @@ import Testing
     try WireClient(to: servers.endpoint(node)).status()
   }
 
+  /// The sizes straddle the largest shared size class and the allocator's segment size.
+  @Test(arguments: [8_000, 8_300, 12_000, 20_000, 66_000])
+  func residentMemoryIsProportionalToData(valueSize: Int) async throws {
+    // A small snapshot threshold also limits how much of the log stays in memory.
+    let servers = try Servers(1, ["--segment-mb", "16", "--snapshot-mb", "4"])
+    defer { servers.end() }
+    _ = try await servers.leader()
+    let cluster = try servers.client()
+    let before = try servers.residentBytes(of: 1)
+    let value = [UInt8](repeating: 1, count: valueSize)
+    let dataSize = 32 << 20
+    try await withThrowingTaskGroup(of: Void.self) { group in
+      for writer in 0..<16 {
+        group.addTask {
+          for number in 0..<dataSize / valueSize / 16 {
+            try await cluster.put(Array("\(writer)/\(number)".utf8), value)
+          }
+        }
+      }
+      try await group.waitForAll()
+    }
+    let growth = try servers.residentBytes(of: 1) - before
+    #expect(growth < dataSize * 5 / 2)
+  }
+
   // Holds S7.
   @Test(.timeLimit(.minutes(4)))
   func valuesAreAnsweredFromFilesAndOutliveEverything() async throws {
