@@ -35,7 +35,7 @@ public struct CircuitBreaker: Sendable {
     restingFor rest: Duration = .seconds(5),
     in space: some Keyspace
   ) async throws {
-    self.space = space.space(name)
+    self.space = space.space(.recipe("circuit-breaker", name))
     self.limit = limit
     self.window = window
     self.rest = rest

@@ -12,7 +12,7 @@ public struct Claim: Sendable {
   /// A claim to a name.
   public init(_ name: Key, in space: some Keyspace) {
     self.space = space
-    self.name = name
+    self.name = .recipe("claim", name)
   }
 
   /// Claims the name for `owner`.

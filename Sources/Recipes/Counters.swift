@@ -8,10 +8,10 @@ public struct SharedCounter: Sendable {
   private let space: any Keyspace
   private let key: Key
 
-  /// The counter that is kept in `key`.
-  public init(_ key: Key, in space: some Keyspace) {
+  /// Creates a handle to the counter with the given name.
+  public init(_ name: Key, in space: some Keyspace) {
     self.space = space
-    self.key = key
+    key = .recipe("shared-counter", name)
   }
 
   /// Adds to the number, and answers the sum.
@@ -39,7 +39,9 @@ public struct SharedMap<Value: Storable>: Sendable {
   private let space: Space
 
   /// The map of that name.
-  public init(_ name: Key, in space: some Keyspace) { self.space = space.space(name) }
+  public init(_ name: Key, in space: some Keyspace) {
+    self.space = space.space(.recipe("shared-map", name))
+  }
 
   /// The value of a key.
   public func get(_ key: Key) async throws -> Value? { try await space.get(key)?.value }

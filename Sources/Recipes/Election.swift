@@ -14,7 +14,9 @@ public struct Election<Candidate: Storable>: Sendable {
   private let space: Space
 
   /// The election of that name.
-  public init(_ name: Key, in space: some Keyspace) { self.space = space.space(name) }
+  public init(_ name: Key, in space: some Keyspace) {
+    self.space = space.space(.recipe("election", name))
+  }
 
   /// Campaigns, and runs `work` each time that this candidate leads, until `work` returns or throws.
   ///

@@ -12,7 +12,9 @@ public struct Group<Member: Storable>: Sendable {
   private let space: Space
 
   /// The group of that name.
-  public init(_ name: Key, in space: some Keyspace) { self.space = space.space(name) }
+  public init(_ name: Key, in space: some Keyspace) {
+    self.space = space.space(.recipe("group", name))
+  }
 
   /// The members now, by name, in a copy that follows every change.
   public func members() async throws -> Mirror<Member> { try await space.mirror() }

@@ -11,9 +11,9 @@ public struct CountDownLatch: Sendable {
   public let count: Int
 
   /// The latch of that name; everybody names the same count.
-  public init(_ key: Key, count: Int, in space: some Keyspace) {
+  public init(_ name: Key, count: Int, in space: some Keyspace) {
     self.space = space
-    self.key = key
+    key = .recipe("count-down-latch", name)
     self.count = count
   }
 
@@ -43,7 +43,9 @@ public struct WaitGroup: Sendable {
   private let space: Space
 
   /// The group of that name.
-  public init(_ name: Key, in space: some Keyspace) { self.space = space.space(name) }
+  public init(_ name: Key, in space: some Keyspace) {
+    self.space = space.space(.recipe("wait-group", name))
+  }
 
   /// Runs `work`, and lets nobody go before it has ended.
   public func run<Result>(_ work: () async throws -> Result) async throws -> Result {
@@ -70,9 +72,9 @@ public struct Barrier: Sendable {
   private let key: Key
 
   /// The barrier of that name, which is open until somebody closes it.
-  public init(_ key: Key, in space: some Keyspace) {
+  public init(_ name: Key, in space: some Keyspace) {
     self.space = space
-    self.key = key
+    key = .recipe("barrier", name)
   }
 
   /// Closes the gate.
@@ -99,7 +101,7 @@ public struct CyclicBarrier: Sendable {
 
   /// The barrier of that name; everybody names the same number of parties.
   public init(_ name: Key, parties: Int, in space: some Keyspace) {
-    meeting = Meeting(space: space.space(name), parties: parties)
+    meeting = Meeting(space: space.space(.recipe("cyclic-barrier", name)), parties: parties)
   }
 
   /// Arrives, and waits for the others.
@@ -118,7 +120,7 @@ public struct DoubleBarrier: Sendable {
 
   /// The barrier of that name; everybody names the same number of parties.
   public init(_ name: Key, parties: Int, in space: some Keyspace) {
-    meeting = Meeting(space: space.space(name), parties: parties)
+    meeting = Meeting(space: space.space(.recipe("double-barrier", name)), parties: parties)
   }
 
   /// Runs `body` when all have come, and returns when all are done.

@@ -9,7 +9,7 @@ public struct SlidingWindow: Sendable {
 
   /// The limit of that name: so many per window, which is 100 ms at least.
   public init(_ name: Key, limit: Int, per window: Duration, in space: some Keyspace) {
-    gate = Gate(space: space.space(name), limit: limit) { _ in window }
+    gate = Gate(space: space.space(.recipe("sliding-window", name)), limit: limit) { _ in window }
   }
 
   /// Whether one more may pass now; it is counted if it may.
@@ -32,7 +32,9 @@ public struct TokenBucket: Sendable {
   /// short the interval is.
   public init(_ name: Key, capacity: Int, interval: Duration, in space: some Keyspace) {
     // Tokens come back one after the other: the last one that was taken waits for all that were taken before.
-    gate = Gate(space: space.space(name), limit: capacity) { out in interval * (out + 1) }
+    gate = Gate(space: space.space(.recipe("token-bucket", name)), limit: capacity) { out in
+      interval * (out + 1)
+    }
   }
 
   /// Takes a token; false if there is none.

@@ -22,12 +22,12 @@ public struct MajorityLock: Sendable {
   /// The lock of that name; everybody names the same clusters, in the same order, and the same life.
   ///
   /// - Parameters:
-  ///   - name: The lock's name, which no key of the clusters begins with.
+  ///   - name: The lock's name.
   ///   - clusters: Three or five clusters that don't fail together.
   ///   - life: How long a dead holder keeps the lock.
   public init(_ name: Key, on clusters: [Cluster], life: Duration = .seconds(10)) {
     precondition(!clusters.isEmpty, "a majority needs clusters")
-    self.name = name
+    self.name = .recipe("majority-lock", name)
     self.clusters = clusters
     self.life = life
   }

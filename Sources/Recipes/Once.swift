@@ -9,10 +9,10 @@ public struct Once<Value: Storable>: Sendable {
   private let space: any Keyspace
   private let key: Key
 
-  /// The value that is kept in `key`.
-  public init(_ key: Key, in space: some Keyspace) {
+  /// Creates a handle to the value with the given name.
+  public init(_ name: Key, in space: some Keyspace) {
     self.space = space
-    self.key = key
+    key = .recipe("once", name)
   }
 
   /// The value, which is made if there is none.
@@ -46,7 +46,9 @@ public struct SingleFlight<Value: Storable>: Sendable {
   private let space: Space
 
   /// The flights of that name.
-  public init(_ name: Key, in space: some Keyspace) { self.space = space.space(name) }
+  public init(_ name: Key, in space: some Keyspace) {
+    self.space = space.space(.recipe("single-flight", name))
+  }
 
   /// The value that is being made, or one that this call makes.
   public func value(

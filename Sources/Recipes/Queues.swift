@@ -9,7 +9,9 @@ public struct Queue<Element: Storable>: Sendable {
   private let store: QueueStore<Element>
 
   /// The queue of that name.
-  public init(_ name: Key, in space: some Keyspace) { store = QueueStore(space.space(name)) }
+  public init(_ name: Key, in space: some Keyspace) {
+    store = QueueStore(space.space(.recipe("queue", name)))
+  }
 
   /// Adds an element at the end.
   public func add(_ element: Element) async throws { try await store.add(element, at: "all") }
@@ -32,7 +34,9 @@ public struct PriorityQueue<Element: Storable>: Sendable {
   private let store: QueueStore<Element>
 
   /// The queue of that name.
-  public init(_ name: Key, in space: some Keyspace) { store = QueueStore(space.space(name)) }
+  public init(_ name: Key, in space: some Keyspace) {
+    store = QueueStore(space.space(.recipe("priority-queue", name)))
+  }
 
   /// Adds an element behind all of its priority; the least number is taken first.
   public func add(_ element: Element, priority: UInt32) async throws {
@@ -57,7 +61,9 @@ public struct DelayQueue<Element: Storable>: Sendable {
   private let space: Space
 
   /// The queue of that name.
-  public init(_ name: Key, in space: some Keyspace) { self.space = space.space(name) }
+  public init(_ name: Key, in space: some Keyspace) {
+    self.space = space.space(.recipe("delay-queue", name))
+  }
 
   /// Adds an element that can be taken after `delay`, which is 100 ms at least.
   public func add(_ element: Element, after delay: Duration) async throws {

@@ -28,6 +28,20 @@ extension Space {
 }
 
 extension Key {
+  /// Returns the reserved path `_roost/KIND/NAME` under which a recipe stores its state.
+  ///
+  /// Slashes in the name are percent-encoded so that one recipe's path never contains another's.
+  static func recipe(_ kind: Key, _ name: Key) -> Key {
+    let escaped = name.bytes.flatMap { byte -> [UInt8] in
+      switch byte {
+      case UInt8(ascii: "/"): Array("%2F".utf8)
+      case UInt8(ascii: "%"): Array("%25".utf8)
+      default: [byte]
+      }
+    }
+    return "_roost" / kind / Key(bytes: escaped)
+  }
+
   /// A key that nobody else has.
   static func unique() -> Key { Key(String(UInt128.random(in: 0...UInt128.max), radix: 36)) }
 }

@@ -22,7 +22,9 @@ public struct WorkQueue<Job: Storable>: Sendable {
   private let space: Space
 
   /// The queue of that name.
-  public init(_ name: Key, in space: some Keyspace) { self.space = space.space(name) }
+  public init(_ name: Key, in space: some Keyspace) {
+    self.space = space.space(.recipe("work-queue", name))
+  }
 
   /// Adds a job at the end.
   public func add(_ job: Job) async throws {

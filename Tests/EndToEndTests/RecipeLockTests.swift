@@ -167,7 +167,10 @@ import Testing
       }
     }
     #expect(arrived.count == 20 && inside.count == 12)
-    #expect(try await clients[0].get("l", as: Int.self)?.value == 8, "each count counts once")
+    #expect(
+      try await clients[0].get("_roost/count-down-latch/l", as: Int.self)?.value == 8,
+      "each count counts once"
+    )
   }
 
   // Holds R4.
@@ -177,14 +180,17 @@ import Testing
     defer { servers.end() }
     let clients = try servers.clients(3)
     let first = Task { try await CyclicBarrier("c", parties: 2, in: clients[0]).arrive() }
-    while try await clients[2].count(.prefix("c/seats/")) == 0 {
+    while try await clients[2].count(.prefix("_roost/cyclic-barrier/c/seats/")) == 0 {
       try await Task.sleep(for: .milliseconds(5))
     }
     first.cancel()
     await #expect(throws: CancellationError.self) { try await first.value }
     let second = Task { try await CyclicBarrier("c", parties: 2, in: clients[1]).arrive() }
     try await Task.sleep(for: .milliseconds(100))
-    #expect(try await clients[2].get("c/round", as: Int.self) == nil, "one is not two")
+    #expect(
+      try await clients[2].get("_roost/cyclic-barrier/c/round", as: Int.self) == nil,
+      "one is not two"
+    )
     try await CyclicBarrier("c", parties: 2, in: clients[2]).arrive()
     try await second.value
   }
@@ -240,10 +246,10 @@ import Testing
     }
     let waiting = Task { try await WaitGroup("w", in: clients[2]).wait() }
     // The two that are done leave; the third stays for as long as its client lives.
-    while try await clients[2].count(.prefix("w/")) > 1 {
+    while try await clients[2].count(.prefix("_roost/wait-group/w/")) > 1 {
       try await Task.sleep(for: .milliseconds(20))
     }
-    #expect(try await clients[2].count(.prefix("w/")) == 1)
+    #expect(try await clients[2].count(.prefix("_roost/wait-group/w/")) == 1)
     await clients[0].close()
     try await waiting.value
     #expect(crowd.now == 0 && crowd.total == 2)
@@ -270,7 +276,7 @@ import Testing
     }
     // It lives, but its session ends: it comes back.
     let old = try #require(members["m1"]?.modified)
-    try await clients[2].remove("g/m1")
+    try await clients[2].remove("_roost/group/g/m1")
     try await members.wait { ($0["m1"]?.modified ?? 0) > old }
     tasks[1].cancel()
     await clients[0].close()

@@ -126,7 +126,10 @@ import Testing
     #expect(done.count == 60)
     #expect(begun.notes.count { $0 == 7 } >= 2)
     for worker in workers { worker.cancel() }
-    #expect(try await clients[0].count(.prefix("jobs/")) == 1, "only the count of jobs is left")
+    #expect(
+      try await clients[0].count(.prefix("_roost/work-queue/jobs/")) == 1,
+      "only the count of jobs is left"
+    )
   }
 
   // Holds R6.

@@ -1,0 +1,81 @@
+import Foundation
+import RoostClient
+import RoostNode
+import RoostRecipes
+import TestSupport
+import Testing
+
+@Suite(.inTurn, .timeLimit(.minutes(2))) struct ReservedPrefixTests {
+  private struct ServiceError: Error {}
+
+  private func withCluster(_ body: (Cluster) async throws -> Void) async throws {
+    let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
+    defer { try? FileManager.default.removeItem(atPath: directory) }
+    var configuration = NodeConfiguration(
+      id: 1,
+      cluster: 7,
+      peers: [1: "127.0.0.1:0"],
+      dataDirectory: directory
+    )
+    configuration.mayFound = true
+    let node = try await ClusterNode(configuration)
+    try await body(try node.client())
+    await node.stop()
+  }
+
+  /// Opens a circuit breaker and closes it again with a successful trial call.
+  private func cycleBreaker(_ name: Key, in cluster: Cluster) async throws {
+    let breaker = try await CircuitBreaker(name, limit: 1, restingFor: .seconds(0.1), in: cluster)
+    _ = try? await breaker.run { throw ServiceError() }
+    while !breaker.isOpen { try await Task.sleep(for: .milliseconds(10)) }
+    while (try? await breaker.run {}) == nil { try await Task.sleep(for: .milliseconds(10)) }
+  }
+
+  private func useEveryRecipe(named name: Key, in cluster: Cluster) async throws {
+    try await cycleBreaker(name, in: cluster)
+    #expect(try await Claim(name, in: cluster).make(for: "me") == "me")
+    #expect(try await SharedCounter(name, in: cluster).add() == 1)
+    #expect(try await CountDownLatch(name, count: 2, in: cluster).countDown() == 1)
+    #expect(try await Once<Int>(name, in: cluster).value { _ in 7 } == 7)
+    #expect(try await SingleFlight<Int>(name, in: cluster).value { 8 } == 8)
+    #expect(try await SlidingWindow(name, limit: 1, per: .seconds(60), in: cluster).take())
+    #expect(try await TokenBucket(name, capacity: 1, interval: .seconds(60), in: cluster).take())
+    try await SharedMap<Int>(name, in: cluster).set("1", to: 1)
+    try await Election<Int>(name, in: cluster).lead(as: 1) { _ in }
+    try await Group<Int>(name, in: cluster).join("1", as: 1) {}
+    try await WaitGroup(name, in: cluster).run {}
+    try await Barrier(name, in: cluster).close()
+    try await CyclicBarrier(name, parties: 1, in: cluster).arrive()
+    try await DoubleBarrier(name, parties: 1, in: cluster).run {}
+    try await Queue<Int>(name, in: cluster).add(1)
+    try await PriorityQueue<Int>(name, in: cluster).add(2, priority: 0)
+    try await DelayQueue<Int>(name, in: cluster).add(3, after: .seconds(60))
+    try await WorkQueue<Int>(name, in: cluster).add(4)
+    #expect(try await Queue<Int>(name, in: cluster).count() == 1)
+    try await MajorityLock(name, on: [cluster]).withLock { _ in }
+    #expect(try await MajorityRegister<Int>(name, on: [cluster]).update { ($0 ?? 0) + 1 } == 1)
+  }
+
+  @Test func recipesChangeOnlyReservedKeys() async throws {
+    try await withCluster { cluster in
+      for key in ["payments", "payments/1"] as [Key] { try await cluster.put(key, "receipt") }
+      let changes = try await cluster.watch(as: [UInt8].self)
+      try await useEveryRecipe(named: "payments", in: cluster)
+      try await cluster.put("end", 1)
+      for try await change in changes {
+        if change.key == "end" { break }
+        #expect(change.key.hasPrefix("_roost/"))
+      }
+      #expect(try await cluster.count(.prefix("payments")) == 2)
+    }
+  }
+
+  @Test func recipesWithNestedNamesAreIndependent() async throws {
+    try await withCluster { cluster in
+      let maps = ["a", "a/b", "a%2Fb"].map { SharedMap<Int>($0, in: cluster.space("app")) }
+      for (number, map) in maps.enumerated() { try await map.set("\(number)", to: number) }
+      for map in maps { #expect(try await map.count() == 1) }
+      #expect(try await cluster.count(.prefix("app/_roost/")) == 3)
+    }
+  }
+}
