@@ -170,6 +170,12 @@ extension ClientError {
     return ClientError(.noQuorum, description, mayHaveHappened: true)
   }
 
+  package static let registerContention = ClientError(
+    .timedOut,
+    "concurrent updates prevented a definite result; read the register before retrying",
+    mayHaveHappened: true
+  )
+
   package static let majorityLockLost = lockLost(.unproven)
 
   static func lockLost(_ loss: LockLoss) -> ClientError {

@@ -189,7 +189,7 @@ package struct QuorumLock: Sendable {
     case .wait: return
     case .ask(let transaction): send(transaction, now, into: &effects)
     case .again: setDeadline(now, in: random.below(life / 16 + 1))
-    case .done(let state), .refused(let state):
+    case .done(let state), .refused(let state), .unknown(let state):
       let isDone = if case .done = next { true } else { false }
       end(isDone, state, now, into: &effects)
     }

@@ -5,10 +5,12 @@ package struct QuorumState: Hashable, Sendable {
   /// How often it was changed.
   package var version: UInt64 = 0
   package var value: [UInt8] = []
-  /// The marks of the newest changes, the last one first: whoever did not hear what became of a change finds it here.
+  /// The marks of the most recent proposals, newest first, one per version.
+  ///
+  /// A writer that didn't learn the outcome of its proposal looks for its mark here.
   package var marks: [UInt64] = []
 
-  static let markLimit = 32
+  package static let markLimit = 128
 
   package init() {}
 }
@@ -32,7 +34,8 @@ struct Ballot: Hashable, Comparable, Sendable {
 ///
 /// 1. *Prepare b*: where `promised` < b, it becomes b, and `accepted` is read.
 /// 2. When a majority has promised, the accepted state with the greatest ballot is the newest that can have been chosen. The next
-///    state is made from it; if it has this change's mark already, it is taken as it is.
+///    state is made from it; if it already has the mark of an earlier attempt, it is proposed
+///    unchanged. If that mark could have been evicted, the outcome is unknown.
 /// 3. *Accept b*: where `promised` <= b, `accepted` becomes b with that state. Once a majority has accepted, the change is done.
 ///
 /// Whoever prepares later hears at least one cluster of that majority, so every later state descends from this one.
@@ -46,6 +49,8 @@ package struct QuorumChange: Sendable {
     case done(QuorumState)
     /// The change does not apply to the newest state.
     case refused(QuorumState)
+    /// An earlier attempt may have taken effect, and the given state doesn't show whether it did.
+    case unknown(QuorumState)
     /// Somebody else was faster: rest for a random while, then ``begin()``.
     case again
   }
@@ -53,7 +58,7 @@ package struct QuorumChange: Sendable {
   private enum Phase: Sendable {
     case idle
     case preparing
-    case accepting(QuorumState)
+    case accepting(result: QuorumState)
   }
 
   private let keys: QuorumKeys
@@ -63,7 +68,19 @@ package struct QuorumChange: Sendable {
   /// The value that follows a state; nil if the change does not apply to it.
   private let decide: @Sendable (QuorumState) -> [UInt8]?
 
+  /// The ballot of the current attempt.
+  ///
+  /// It must not change between prepare and accept.
   private var ballot = Ballot()
+  /// The highest counter that a cluster reported when it rejected a ballot.
+  private var highestCounter: UInt64 = 0
+  private var attemptCount = 0
+  /// The new states proposed so far.
+  ///
+  /// At most one of them takes effect.
+  private var proposals: [QuorumState] = []
+  /// Whether a cluster rejected the current round in favor of another writer.
+  package private(set) var hasConflict = false
   private var phase = Phase.idle
   private var yes: Set<Int> = []
   private var no: Set<Int> = []
@@ -79,7 +96,7 @@ package struct QuorumChange: Sendable {
   ///   - register: Under which name the clusters keep it.
   ///   - clusterCount: How many clusters there are.
   ///   - proposer: Who asks: a number that nobody else has.
-  ///   - mark: Names this change, and no other.
+  ///   - mark: A random number from which each proposal's unique mark is derived.
   ///   - decide: The value that follows a state; nil if the change does not apply to it. It may be asked more than once.
   package init(
     of register: [UInt8],
@@ -99,7 +116,11 @@ package struct QuorumChange: Sendable {
 
   /// Begins an attempt: ask every cluster this.
   package mutating func begin() -> Transaction {
-    ballot = Ballot(counter: ballot.counter + 1, proposer: proposer)
+    // Other writers advance the counter while this one backs off. A growing step lets it overtake
+    // them instead of starving.
+    let step: UInt64 = 1 << min(attemptCount, 16)
+    attemptCount += 1
+    ballot = Ballot(counter: max(ballot.counter, highestCounter) + step, proposer: proposer)
     newest = nil
     startRound(.preparing)
     return Transaction(
@@ -116,6 +137,7 @@ package struct QuorumChange: Sendable {
     round += 1
     yes = []
     no = []
+    hasConflict = false
   }
 
   /// Takes in a cluster's answer to the question of a round; nil: there will be none.
@@ -146,7 +168,9 @@ package struct QuorumChange: Sendable {
         return .done(state)
       }
     }
-    guard clusterCount - no.count < majority else { return .wait }
+    // After a conflict, don't wait for the remaining minority: it may be down.
+    let isPreempted = hasConflict && yes.count + no.count >= majority
+    guard isPreempted || clusterCount - no.count < majority else { return .wait }
     phase = .idle
     return .again
   }
@@ -157,23 +181,30 @@ package struct QuorumChange: Sendable {
     guard case .value(_, let promised?)? = reply?.results.first else { return }
     var input = promised.value.span
     guard let greater = try? Ballot(decoding: &input) else { return }
-    ballot.counter = max(ballot.counter, greater.counter)
+    hasConflict = true
+    highestCounter = max(highestCounter, greater.counter)
   }
 
   private mutating func propose() -> Next {
     let found = newest?.state ?? QuorumState()
     var next = found
-    // An earlier attempt got through, at least in part; it is made sure of now.
-    if !found.marks.contains(mark) {
-      guard let value = decide(found) else {
+    if let earlier = proposals.first(where: { found.marks.contains($0.marks[0]) }) {
+      // An earlier attempt reached at least one cluster. Make sure that a majority accepts it.
+      startRound(.accepting(result: earlier))
+    } else {
+      let mayBeEvicted = proposals.contains {
+        $0.version + UInt64(found.marks.count) <= found.version
+      }
+      guard !mayBeEvicted, let value = decide(found) else {
         phase = .idle
-        return .refused(found)
+        return proposals.isEmpty ? .refused(found) : .unknown(found)
       }
       next.version += 1
       next.value = value
-      next.marks = [mark] + found.marks.prefix(QuorumState.markLimit - 1)
+      next.marks = [mark &+ UInt64(proposals.count)] + found.marks.prefix(QuorumState.markLimit - 1)
+      proposals.append(next)
+      startRound(.accepting(result: next))
     }
-    startRound(.accepting(next))
     let relation = Compare.Relation.lessOrEqual
     let isNewest = Compare(.value(key: keys.promised, ballot.encoded()), relation)
     return .ask(

@@ -7,8 +7,9 @@ internal import RoostWire
 ///     let region = MajorityRegister<String>("active-region", on: [berlin, oslo, madrid])
 ///     try await region.update { $0 == nil || $0 == "berlin" ? "oslo" : $0 }
 ///
-/// **Guarantee:** Changes take effect one after the other, each once, as long as more than half of the clusters can
-/// be reached. A change that has returned is not lost with the other clusters. Whoever reads later
+/// **Guarantee:** Changes take effect one after the other, as long as more than half of the
+/// clusters can be reached. An update that returns was applied exactly once. One that throws was
+/// applied at most once, and `mayHaveHappened` reports an unknown outcome. A change that has returned is not lost with the other clusters. Whoever reads later
 /// sees it. After one of the clusters was restored from a backup or rescued, this holds only under a new name: that
 /// cluster has forgotten what it promised.
 public struct MajorityRegister<Value: Storable>: Sendable {
@@ -17,21 +18,24 @@ public struct MajorityRegister<Value: Storable>: Sendable {
   /// The register of that name; everybody names the same clusters in the same order.
   ///
   /// - Parameters:
-  ///   - name: The register's name, which no key of the clusters begins with.
+  ///   - name: The register's name.
   ///   - clusters: Three or five clusters that don't fail together.
   ///   - timeout: How long a call tries to reach a majority.
   public init(_ name: Key, on clusters: [Cluster], timeout: Duration = .seconds(10)) {
-    quorum = Quorum(name: name, clusters: clusters, timeout: timeout)
+    quorum = Quorum(name: .recipe("majority-register", name), clusters: clusters, timeout: timeout)
   }
 
   /// The value now; nil if there is none.
-  public func get() async throws -> Value? { try await update { $0 } }
+  public func get() async throws -> Value? {
+    try Self.decode(try await quorum.run(isIdempotent: true) { $0.value }.state.value)
+  }
 
   /// Makes the next value of the present one; nil stands for none.
   ///
   /// - Parameter change: It may be asked more than once, and must do nothing but answer.
   /// - Returns: The new value.
-  /// - Throws: `ClientError`: with the code `noQuorum` if too few clusters answer, and then the change may have happened.
+  /// - Throws: `ClientError` with the code `noQuorum` if too few clusters respond, or `timedOut` if
+  ///   concurrent updates prevent a definite result. In both cases the update may have been applied.
   @discardableResult
   public func update(_ change: @escaping @Sendable (Value?) -> Value?) async throws -> Value? {
     let (isDone, state) = try await quorum.run { state in
@@ -76,16 +80,22 @@ struct Quorum: Sendable {
   }
 
   /// Makes a change; false if it does not apply to the newest state, which is answered in any case.
+  ///
+  /// An idempotent change is restarted if its outcome is unknown.
   func run(
+    isIdempotent: Bool = false,
     _ decide: @escaping @Sendable (QuorumState) -> [UInt8]?
   ) async throws -> (isDone: Bool, state: QuorumState) {
-    var change = QuorumChange(
-      of: name.bytes,
-      clusterCount: clusters.count,
-      proposer: .random(in: 1 ... .max),
-      mark: .random(in: 0 ... .max),
-      decide
-    )
+    let makeChange = {
+      QuorumChange(
+        of: name.bytes,
+        clusterCount: clusters.count,
+        proposer: .random(in: 1 ... .max),
+        mark: .random(in: 0 ... .max),
+        decide
+      )
+    }
+    var change = makeChange()
     let end = ContinuousClock.now + timeout
     var pause = Duration.milliseconds(5)
     while true {
@@ -97,12 +107,16 @@ struct Quorum: Sendable {
         case .ask(let transaction): ask(transaction, change.round, inbox)
         case .done(let state): return (true, state)
         case .refused(let state): return (false, state)
+        case .unknown:
+          guard isIdempotent else { throw ClientError.registerContention }
+          change = makeChange()
+          break attempt
         case .again: break attempt
         }
       }
       try Task.checkCancellation()
       guard ContinuousClock.now < end else {
-        throw ClientError.noMajority(of: clusters.count)
+        throw change.hasConflict ? ClientError.registerContention : .noMajority(of: clusters.count)
       }
       try await Task.sleep(for: pause * Double.random(in: 0.2...1))
       pause = min(pause * 2, .milliseconds(500))
