@@ -46,16 +46,18 @@ extension Journal {
     settings: JournalSettings = JournalSettings()
   ) throws(JournalError) {
     if try finishReplacement(on: disk, as: seed.identity) { return }
-    do throws(DiskError) {
-      try removeUnfinished(on: disk)
+    do throws(JournalError) {
+      try attempt { () throws(DiskError) in try removeUnfinished(on: disk) }
       try writeSnapshot(of: seed, on: disk, settings)
-      try writeFirstSegment(of: seed, on: disk, settings)
-      let label = DirectoryLabel(owner: seed.identity, incarnation: seed.incarnation)
-      try write(label, on: disk, as: FileName.restored(FileName.identity))
+      try attempt { () throws(DiskError) in
+        try writeFirstSegment(of: seed, on: disk, settings)
+        let label = DirectoryLabel(owner: seed.identity, incarnation: seed.incarnation)
+        try write(label, on: disk, as: FileName.restored(FileName.identity))
+      }
     } catch {
       // It may have taken the last space; the old journal is as it was.
       try? removeUnfinished(on: disk)
-      throw .disk(error)
+      throw error
     }
     try moveIntoPlace(on: disk, as: seed.identity)
   }
@@ -95,7 +97,7 @@ extension Journal {
     of seed: JournalSeed,
     on disk: any Disk,
     _ settings: JournalSettings
-  ) throws(DiskError) {
+  ) throws(JournalError) {
     var saving = SnapshotSaving(
       seed.label,
       of: seed.identity.cluster,
@@ -103,7 +105,10 @@ extension Journal {
       settings: settings,
       as: FileName.restored(FileName.snapshot(seed.label.index))
     )
-    while let operation = saving.next(reading: disk) { try disk.perform(operation) }
+    while let operation = saving.next(reading: disk) {
+      try attempt { () throws(DiskError) in try disk.perform(operation) }
+    }
+    if let failure = saving.failure { throw .unusableState(failure) }
   }
 
   /// An empty log that begins where the snapshot ends.

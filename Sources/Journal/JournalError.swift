@@ -24,6 +24,8 @@ package enum JournalError: Error, Equatable, Sendable {
   case misplaced(file: String, holds: UInt64)
   /// A snapshot is not what was written.
   case snapshotDamaged(Damage)
+  /// The files are intact, but this binary can't load or convert the state in them.
+  case unusableState(String)
   /// Records with good checksums say what cannot be: a bug, or a forgery.
   case contradiction(Damage)
   /// What was damaged may have held a vote or an acknowledgement that nothing else repeats.
@@ -86,6 +88,7 @@ extension JournalError: CustomStringConvertible {
       "\(file) holds segment \(holds): it is a copy under a wrong name; move it away"
     case .snapshotDamaged(let damage):
       "the snapshot is damaged: \(damage); start the node again, and it does without it"
+    case .unusableState(let reason): reason
     case .contradiction(let damage):
       """
       \(damage); the checksums are good, so this is a bug of ours: please report it. \

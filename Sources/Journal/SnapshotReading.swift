@@ -77,6 +77,7 @@ struct SnapshotLoading: DiskWork {
         try sink?.add(piece)
         return .pause
       } catch {
+        if case .incompatible(let reason) = error { throw JournalError.unusableState(reason) }
         throw file.damage("\(error)")
       }
     } catch {

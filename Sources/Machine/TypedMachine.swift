@@ -10,6 +10,13 @@ package struct TypedMachine<Machine: StateMachine>: ReplicatedMachine {
     precondition((1...255).contains(Machine.version), "a state machine's version is 1 to 255")
   }
 
+  package func decodingFailure(of command: [UInt8]) -> String? {
+    do { _ = try Machine.Command(decoding: command) } catch {
+      return "invalid command for \(Machine.self) version \(Machine.version): \(error)"
+    }
+    return nil
+  }
+
   package mutating func apply(_ command: [UInt8], at moment: MachineMoment) -> MachineReply {
     guard let command = try? Machine.Command(decoding: command) else { return .unreadable }
     return Self.reply(machine.apply(command, at: Moment(moment)))
@@ -29,10 +36,20 @@ package struct TypedMachine<Machine: StateMachine>: ReplicatedMachine {
   package mutating func restore(_ part: [UInt8]) throws(WireError) {
     let value: Machine.Parts.Element
     do { value = try Machine.Parts.Element(decoding: part) } catch {
-      throw .invalid("part of \(Machine.self): \(error)")
+      throw .incompatible(
+        """
+        \(Machine.self) version \(Machine.version) cannot decode its snapshot: \(error). Run the \
+        previous version of the application, or make \(Machine.Parts.Element.self) decode that format
+        """
+      )
     }
     machine.restore(value)
   }
+}
+
+extension StateMachine {
+  /// Returns a type-erased instance in its initial state.
+  package static func makeReplicated() -> any ReplicatedMachine { TypedMachine<Self>() }
 }
 
 /// The parts of a copy; it is asked for them only once they are wanted, which is on the thread that writes them.

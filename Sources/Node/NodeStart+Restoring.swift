@@ -128,7 +128,8 @@ extension NodeStart {
     let content: Survivor
     do throws(JournalError) {
       let inspection = try JournalInspection(ofArchive: disk, at: end)
-      content = try Survivor(reading: inspection, until: end) { name in
+      content = try Survivor(reading: inspection, machine: configuration.machine, until: end) {
+        name in
         configuration.log?(.info, "reads \(name)")
       }
     } catch {

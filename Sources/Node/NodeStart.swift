@@ -126,6 +126,7 @@ enum NodeStart {
         --moved. If not, or if you don't know, replace it by a new member
         """
       )
+    case .unusableState(let reason): .configuration("\(path): \(reason)")
     default: .storage("\(path): \(error)")
     }
   }

@@ -1,4 +1,5 @@
 internal import RoostJournal
+public import RoostMachine
 internal import RoostPlatform
 internal import RoostRaft
 internal import RoostServer
@@ -38,16 +39,23 @@ public struct Rescue {
   ///
   /// - Parameters:
   ///   - path: The data directory.
+  ///   - machine: The application's state machine. If `nil`, its data is preserved as opaque bytes,
+  ///     and the application applies the remaining commands at its next start.
   ///   - progress: Is told the name of each file of the log before it is read.
   /// - Throws: If the directory can't be read, or holds nothing that could be saved.
   public init(
     of path: String,
+    running machine: (any StateMachine.Type)? = nil,
     progress: @escaping (String) -> Void = { _ in }
   ) throws(NodeError) {
     self.path = path
     disk = try Self.open(path)
     do throws(JournalError) {
-      survivor = try Survivor(reading: try JournalInspection(of: disk), progress: progress)
+      survivor = try Survivor(
+        reading: try JournalInspection(of: disk),
+        machine: machine?.makeReplicated(),
+        progress: progress
+      )
     } catch {
       throw .storage("\(path): \(error)")
     }

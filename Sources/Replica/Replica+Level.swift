@@ -7,17 +7,46 @@ extension Replica {
   /// Whether the log holds what this program does not know.
   var isOutdated: Bool { !features.level.covers(state.level) }
 
-  /// Sets what this node's program speaks; answers why it can't run, if its state is of a later level.
+  /// Sets the features that this binary supports.
+  ///
+  /// - Returns: The reason why the node must not start, or `nil` if it can replay its state and log.
   package mutating func speak(_ features: Features) -> String? {
     self.features = features
-    return isOutdated ? sentence(about: state.level) : nil
+    return isOutdated ? sentence(about: state.level) : incompatibilityInLog()
   }
 
   private func sentence(about level: FeatureLevel) -> String {
-    """
-    the cluster's log is at level \(level), and this program speaks levels up to \(features.level): install a newer one. \
-    Nothing was skipped
-    """
+    guard level.machine == 0 || features.level.machine > 0 else {
+      return """
+        the data includes version \(level.machine) of an application state machine that this binary \
+        doesn't contain. The data directory is intact; start the application on it instead
+        """
+    }
+    return """
+      the cluster's log is at level \(level), and this program speaks levels up to \(features.level): install a newer one. \
+      Nothing was skipped
+      """
+  }
+
+  /// Returns the reason why this binary must not apply an entry, or `nil` if it can.
+  func incompatibility(with entry: Entry) -> String? {
+    if isOutdated { return sentence(about: state.level) }
+    // The leader validated its own entries when it proposed them.
+    let isOwnEntry = consensus.isLeader && entry.term == consensus.term
+    guard features.level.machine > 0, !isOwnEntry else { return nil }
+    return state.incompatibility(with: entry.requests, at: entry.index)
+  }
+
+  /// Checks the unapplied entries before the node joins the cluster and can raise its level.
+  ///
+  /// This includes entries not known to be committed, because the stored commit index lags.
+  private func incompatibilityInLog() -> String? {
+    var index = applied
+    while let entry = consensus.entry(at: LogIndex(index.rawValue + 1)) {
+      if let reason = incompatibility(with: entry) { return reason }
+      index = entry.index
+    }
+    return nil
   }
 
   /// Takes over the level that an entry brings; false if this program must not go on.

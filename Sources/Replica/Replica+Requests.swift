@@ -1,4 +1,5 @@
 internal import RoostRaft
+internal import RoostStateMachine
 package import RoostWire
 
 /// Who waits for the reply to a request or a query.
@@ -23,6 +24,10 @@ struct OpenBatch: Sendable {
 
   private var pieces: [Piece] = []
   private var byteCount = 0
+  /// Whether a request changes users or permissions.
+  ///
+  /// Tracked only with an application machine.
+  var hasAuthChange = false
 
   var isEmpty: Bool { pieces.isEmpty }
 
@@ -54,6 +59,7 @@ struct OpenBatch: Sendable {
     defer {
       pieces = []
       byteCount = 0
+      hasAuthChange = false
     }
     return pieces
   }
@@ -265,7 +271,40 @@ extension Replica {
       // The batch before is full and waits for the disk: so does whoever sent this.
       return answer(waiter, Failure(.busy), into: &effects)
     }
-    batch.add(bytes, of: credential, from: waiter)
+    if features.level.machine > 0 {
+      validateAndAdd(bytes, of: credential, from: waiter, into: &effects)
+    } else {
+      batch.add(bytes, of: credential, from: waiter)
+    }
+  }
+
+  /// Adds a request to the batch, marking an application command as rejected if it is invalid.
+  ///
+  /// A rejected command still goes through the log, so that a retry of a request that an earlier
+  /// leader accepted gets its cached reply.
+  private mutating func validateAndAdd(
+    _ request: borrowing Span<UInt8>,
+    of credential: Credential,
+    from waiter: Waiter,
+    into effects: inout ReplicaEffects
+  ) {
+    let offset = Request.commandPlace(in: request)
+    if let offset, UserChange.kinds.contains(request[offset]) { batch.hasAuthChange = true }
+    guard let offset, var command = MachineCommand(inRequest: request) else {
+      return batch.add(request, of: credential, from: waiter)
+    }
+    // Never run the application's decoder for a caller without permission. Applying the entry
+    // reports the permission error, unless a pending change grants the permission first.
+    if state.refusal(of: .machine, by: Request.credential(in: request) ?? credential) != nil {
+      guard consensus.isEstablished, !batch.hasAuthChange, applied >= lastAuthChangeIndex else {
+        return answer(waiter, Failure(.busy), into: &effects)
+      }
+    } else if state.machine?.decodingFailure(of: command.bytes) == nil {
+      return batch.add(request, of: credential, from: waiter)
+    }
+    command.isRejected = true
+    let rejected = request.extracting(first: offset + 1).copied() + command.encoded()
+    batch.add(rejected.span, of: credential, from: waiter)
   }
 
   // MARK: Replies

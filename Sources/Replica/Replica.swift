@@ -84,6 +84,8 @@ package struct Replica: Sendable {
   }
   /// The entry that this leader proposed to raise the log's level.
   var proposedLevelAt = LogIndex.zero
+  /// An upper bound on the index of the last entry that changes users or permissions.
+  var lastAuthChangeIndex = LogIndex.zero
   /// How snapshots that found no room are tried again.
   var patience = SnapshotPatience()
   /// Whether the node is about to end: what was accepted is finished, and nothing more is.
@@ -288,6 +290,7 @@ package struct Replica: Sendable {
     }
     guard unsynced.count < Self.unsyncedProposalLimit || isDiskOutrun(now) else { return }
     let start = proposedByteCount
+    let hasAuthChange = batch.hasAuthChange
     for piece in batch.take() {
       do throws(ProposalRefusal) {
         let position = try consensus.propose(piece.bytes, now: now, into: &asked)
@@ -297,6 +300,7 @@ package struct Replica: Sendable {
         for waiter in piece.waiters { answer(waiter, Self.failure(for: error), into: &effects) }
       }
     }
+    if hasAuthChange { lastAuthChangeIndex = consensus.lastIndex }
     slowDown(after: proposedByteCount - start, now: now)
     // All pieces are one write.
     guard !asked.write.isEmpty else { return }
@@ -378,6 +382,10 @@ package struct Replica: Sendable {
       let entry = misread(held)
       output.removeAll()
       if entry.kind == .level, !takeLevel(of: entry, into: &effects) { return }
+      if let reason = incompatibility(with: entry) {
+        effects.outdated = reason
+        return
+      }
       let payload = entry.requests
       if state.takesLong(payload) {
         beginLongEntry(entry, payload, at: entry.time)
@@ -452,6 +460,7 @@ package struct Replica: Sendable {
     let report = leaderReport
     guard report != reported else { return }
     reported = report
+    lastAuthChangeIndex = consensus.lastIndex
     effects.changes.append(report)
     if !consensus.isLeader {
       for batch in proposed {

@@ -23,7 +23,8 @@ package struct ClusterSeed: Sendable {
   /// Makes a seed of a state as it was after an entry.
   package init(_ old: ReplicatedState, at position: LogPosition) throws(Refusal) {
     guard old.canBeRestored else { throw .restoredTooOften }
-    guard old.features.level.covers(old.level) else { throw .newerLevel(old.level) }
+    // The application checks its own state machine's version when it starts.
+    guard old.features.level.release >= old.level.release else { throw .newerLevel(old.level) }
     state = old.restoredInNewEpoch()
     self.position = position
   }
@@ -65,15 +66,17 @@ package struct BackupContent: Sendable {
   /// - Parameters:
   ///   - name: The file's name.
   ///   - files: Where it lies.
+  ///   - machine: The state machine that receives the application's data.
   ///   - progress: Is told again and again how many bytes were read.
   /// - Throws: If anything in it is not as it was written.
   package init(
     of name: String,
     in files: any ReadableFiles,
+    machine: any ReplicatedMachine = OpaqueMachine(),
     progress: (Int) -> Void = { _ in }
   ) throws(JournalError) {
     var reader = RoostJournal.SnapshotReader(name, on: files, of: nil)
-    var sink = StateSink()
+    var sink = StateSink(machine: machine)
     while let piece = try reader.nextPiece({ sink.begin($0) }) {
       try Self.believe(reader, name) { () throws(WireError) in try sink.add(piece) }
       progress(reader.byteCount)
@@ -99,6 +102,7 @@ package struct BackupContent: Sendable {
     do throws(WireError) {
       try body()
     } catch {
+      if case .incompatible(let reason) = error { throw .unusableState(reason) }
       throw .snapshotDamaged(Damage(file: name, offset: reader.byteCount, reason: "\(error)"))
     }
   }
@@ -126,16 +130,18 @@ package struct Survivor: Sendable {
   ///
   /// - Parameters:
   ///   - inspection: The journal.
+  ///   - machine: The application's state machine, or `nil` to carry its data as opaque bytes.
   ///   - end: Later entries do not count; nil: all do.
   ///   - progress: Is told the name of each file of the log before it is read.
   /// - Throws: If the journal can't be read.
   package init(
     reading inspection: JournalInspection,
+    machine: (any ReplicatedMachine)? = nil,
     until end: ClusterTime? = nil,
     progress: @escaping (String) -> Void = { _ in }
   ) throws(JournalError) {
     let (recovered, _) = try inspection.check(forRescue: true, progress: progress)
-    var state = try Self.state(in: recovered, of: inspection)
+    var state = try Self.state(in: recovered, of: inspection, machine ?? OpaqueMachine())
     var membership = recovered.snapshot?.label.mark.membership ?? .none
     var last = recovered.snapshot?.label.mark.position ?? .start
     var output = AppliedOutput()
@@ -154,6 +160,9 @@ package struct Survivor: Sendable {
       case .opening, .requests: break
       }
       let payload = entry.requests
+      if let reason = state.incompatibility(with: payload, at: entry.index) {
+        throw .unusableState(reason)
+      }
       state.apply(payload, at: entry.index, time: entry.time, into: &output)
       last = entry.position
     }
@@ -173,10 +182,12 @@ package struct Survivor: Sendable {
 
   private static func state(
     in recovered: Recovered,
-    of inspection: JournalInspection
+    of inspection: JournalInspection,
+    _ machine: any ReplicatedMachine
   ) throws(JournalError) -> ReplicatedState {
-    guard let snapshot = recovered.snapshot else { return ReplicatedState() }
-    return try BackupContent(of: inspection.fileName(of: snapshot), in: inspection.files).state
+    guard let snapshot = recovered.snapshot else { return StateLoader(machine: machine).emptyState }
+    let name = inspection.fileName(of: snapshot)
+    return try BackupContent(of: name, in: inspection.files, machine: machine).state
   }
 
   /// What a new cluster begins with that takes this over.

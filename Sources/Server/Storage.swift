@@ -144,14 +144,14 @@ package final class Storage {
 /// Makes states of snapshots: of one when a node starts, and of those that come in later.
 package struct StateLoader: Sendable {
   /// The application's own state machine, as new.
-  private let machine: (any ReplicatedMachine)?
+  private let machine: any ReplicatedMachine
   /// When values are left to the files of snapshots.
   fileprivate let memory: MemoryLimits
   /// What was noticed while values were read from there.
   fileprivate let fault = ValueFault()
 
   package init(machine: (any ReplicatedMachine)? = nil, memory: MemoryLimits = MemoryLimits()) {
-    self.machine = machine
+    self.machine = machine ?? OpaqueMachine()
     self.memory = memory
   }
 
@@ -184,7 +184,9 @@ package struct StateLoader: Sendable {
       load: { reader throws(JournalError) in state = try load(&reader) },
       apply: { entry in
         // The rest of the log is applied by the node that runs: it knows which levels it speaks, and makes room in memory.
-        guard entry.kind != .level, (state?.memoryByteCount ?? .max) <= memory.byteCount else {
+        guard entry.kind != .level, (state?.memoryByteCount ?? .max) <= memory.byteCount,
+          state?.incompatibility(with: entry.requests, at: entry.index) == nil
+        else {
           return false
         }
         output.removeAll()
@@ -216,6 +218,7 @@ package struct StateLoader: Sendable {
     do throws(WireError) {
       try body()
     } catch {
+      if case .incompatible(let reason) = error { throw .unusableState(reason) }
       throw .contradiction(Damage(file: "snapshot", offset: 0, reason: "\(error)"))
     }
   }
@@ -308,7 +311,7 @@ struct StateSink: SnapshotSink {
 
   /// A sink that tells `fault` of damaged values in files.
   init(
-    machine: (any ReplicatedMachine)? = nil,
+    machine: any ReplicatedMachine,
     fault: ValueFault = ValueFault(),
     memory: MemoryLimits = MemoryLimits()
   ) {

@@ -5,6 +5,8 @@ package import RoostWire
 /// It is a value, like everything in the state: a snapshot is written from a copy while the original goes on. Bytes that a
 /// command, a question or a part consists of are the machine's own business.
 package protocol ReplicatedMachine: Sendable {
+  /// Returns the reason why a command can't be decoded, or `nil` if it can.
+  func decodingFailure(of command: [UInt8]) -> String?
   /// Applies a command; nothing but the machine, the command and its moment may decide what happens.
   mutating func apply(_ command: [UInt8], at moment: MachineMoment) -> MachineReply
   /// Answers a question from the machine as it is.
@@ -31,7 +33,37 @@ package protocol MachineParts: Sendable {
   mutating func next() throws -> [UInt8]?
 }
 
+extension ReplicatedMachine {
+  /// Checks that this version of the machine can decode a command that a leader accepted.
+  func checkAccepted(_ command: [UInt8], at index: LogIndex) throws(WireError) {
+    guard let reason = decodingFailure(of: command) else { return }
+    throw .incompatible(
+      """
+      cannot decode the command in log entry \(index): \(reason). The cluster accepted this \
+      command, so it can't be skipped. Run the version of the application that accepted it, or \
+      make the command type decode that format
+      """
+    )
+  }
+}
+
 extension ReplicatedState {
+  /// Returns the reason why this binary must not apply an entry, or `nil` if it can.
+  ///
+  /// Call this before applying an entry that another process proposed. Skipping a command that
+  /// other replicas applied would silently lose an acknowledged write.
+  package func incompatibility(with payload: [UInt8], at index: LogIndex) -> String? {
+    guard let machine, !(machine is OpaqueMachine) else { return nil }
+    var offset = 0
+    while let request = Self.nextRequest(in: payload, at: &offset) {
+      guard let command = MachineCommand(inRequest: payload.span.extracting(request)),
+        !command.isRejected
+      else { continue }
+      do { try machine.checkAccepted(command.bytes, at: index) } catch { return "\(error)" }
+    }
+    return nil
+  }
+
   mutating func applyToMachine(
     _ command: MachineCommand,
     into output: inout AppliedOutput
@@ -41,6 +73,7 @@ extension ReplicatedState {
     if let lockGuard = command.lockGuard, !holds(lockGuard) {
       throw Failure(.fenced, bytes: lockGuard.lock)
     }
+    guard !command.isRejected else { return output.reply(.machine(.unreadable)) }
     let moment = MachineMoment(index: appliedIndex, time: time, version: level.machine)
     guard let reply = machine?.apply(command.bytes, at: moment) else { return }
     output.reply(.machine(reply.withinLimit))

@@ -72,6 +72,7 @@ package struct SnapshotWriter: Sendable {
         case .timers: writeTimers(into: &chunk)
         case .users: writeUsers(into: &chunk)
         case .machine: writeMachine(into: &chunk)
+        case .deferredCommands: writeDeferredCommands(into: &chunk)
         case .end: writeEnd(into: &chunk)
         }
       guard failure == nil else {
@@ -230,6 +231,15 @@ package struct SnapshotWriter: Sendable {
     return index >= state.timers.count
   }
 
+  private mutating func writeDeferredCommands(into chunk: inout [UInt8]) -> Bool {
+    guard let commands = (state.machine as? OpaqueMachine)?.deferredCommands else { return true }
+    while index < commands.count, chunk.count < Self.chunkByteCount {
+      Self.item(.deferredCommands, { commands[index].encode(into: &$0) }, to: &chunk)
+      index += 1
+    }
+    return index >= commands.count
+  }
+
   /// The parts of the application's own state machine, long ones in several items.
   private mutating func writeMachine(into chunk: inout [UInt8]) -> Bool {
     guard let machine = state.machine else { return true }
@@ -277,6 +287,8 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
   case users = 13
   /// Parts of the application's own state machine: 1 byte that is 1 if the part goes on in the next item, and its bytes.
   case machine = 12
+  /// Commands to apply after the machine's parts are restored, as ``DeferredCommand``.
+  case deferredCommands = 14
   case end = 11
 
   /// The place in ``allCases``.
@@ -284,7 +296,8 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
     switch self {
     case .users: 11
     case .machine: 12
-    case .end: 13
+    case .deferredCommands: 13
+    case .end: 14
     default: Int(rawValue)
     }
   }

@@ -164,16 +164,28 @@ package struct SnapshotReader: Sendable {
     case .timers: state?.timers.restore(try Timer(decoding: &item))
     case .users: state?.users = try UserTable(decoding: &item)
     case .machine: try addMachine(&item)
+    case .deferredCommands: try addDeferredCommand(&item)
     case .end: break
     }
   }
 
-  private mutating func addMachine(_ item: inout Span<UInt8>) throws(WireError) {
-    guard state?.machine != nil else {
+  private func requireMachine() throws(WireError) {
+    guard machine != nil else {
       throw .invalid(
         "program: the snapshot holds an application's state machine, which this program lacks"
       )
     }
+  }
+
+  private mutating func addDeferredCommand(_ item: inout Span<UInt8>) throws(WireError) {
+    try requireMachine()
+    let command = try DeferredCommand(decoding: &item)
+    try machine?.checkAccepted(command.bytes, at: command.moment.index)
+    _ = state?.machine?.apply(command.bytes, at: command.moment)
+  }
+
+  private mutating func addMachine(_ item: inout Span<UInt8>) throws(WireError) {
+    try requireMachine()
     let goesOn = try item.readFlag("part of a state machine")
     part.append(contentsOf: item)
     item = item.extracting(droppingFirst: item.count)

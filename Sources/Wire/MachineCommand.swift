@@ -2,7 +2,7 @@
 ///
 ///     size  field
 ///     1     version   of that state machine in which the command was new, from 1
-///     1     flags     bit 0: a lock guard follows
+///     1     flags     bit 0: a lock guard follows; bit 1: rejected by the leader
 ///     ...   guard     refused unless this grant still holds
 ///     4+n   command   bytes that only the state machine can read
 package struct MachineCommand: Hashable, Sendable {
@@ -11,6 +11,10 @@ package struct MachineCommand: Hashable, Sendable {
   package let version: UInt8
   package let lockGuard: LockGuard?
   package let bytes: [UInt8]
+  /// Whether the leader rejected the command before proposing it.
+  ///
+  /// Recording the decision in the log makes it independent of the version that replays the entry.
+  package var isRejected = false
 
   package init(version: UInt8 = 1, lockGuard: LockGuard? = nil, _ bytes: [UInt8]) {
     precondition(version > 0, "versions of state machines begin at 1")
@@ -20,18 +24,31 @@ package struct MachineCommand: Hashable, Sendable {
   }
 }
 
+extension MachineCommand {
+  /// Extracts the command from an encoded request, or returns `nil` if the request is malformed or
+  /// holds another kind of command.
+  package init?(inRequest request: borrowing Span<UInt8>) {
+    guard let offset = Request.commandPlace(in: request), request[offset] == Self.kind else {
+      return nil
+    }
+    try? self.init(decodingAll: request.extracting(droppingFirst: offset + 1))
+  }
+}
+
 extension MachineCommand: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     version = try input.read()
     guard version > 0 else { throw .invalid("state machine version") }
-    let hasGuard = try input.readFlag("state machine command flags")
-    lockGuard = hasGuard ? try LockGuard(decoding: &input) : nil
+    let flags = try input.read(UInt8.self)
+    guard flags < 4 else { throw .invalid("state machine command flags") }
+    isRejected = flags & 2 != 0
+    lockGuard = flags & 1 != 0 ? try LockGuard(decoding: &input) : nil
     bytes = try input.readPrefixedBytes("command", limit: CommandLimits.valueByteCount)
   }
 
   package func encode(into output: inout [UInt8]) {
     output.append(version)
-    output.append(lockGuard == nil ? 0 : 1)
+    output.append((lockGuard == nil ? 0 : 1) | (isRejected ? 2 : 0))
     lockGuard?.encode(into: &output)
     output.append(prefixed: bytes)
   }

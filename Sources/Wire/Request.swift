@@ -141,6 +141,15 @@ extension Request {
     output.append(contentsOf: request.extracting(droppingFirst: place))
   }
 
+  /// Returns the credential that a forwarding node added to a request, if any.
+  package static func credential(in request: borrowing Span<UInt8>) -> Credential? {
+    guard let offset = identityByteCount(in: request), request[offset] == credentialMark else {
+      return nil
+    }
+    var input = request.extracting(droppingFirst: offset + 1)
+    return try? Credential(decoding: &input)
+  }
+
   /// Where the command begins, behind the credential; nil: there is none.
   @inlinable
   package static func commandPlace(in request: borrowing Span<UInt8>) -> Int? {

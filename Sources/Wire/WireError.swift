@@ -11,6 +11,8 @@ package enum WireError: Error, Equatable, Hashable, Sendable {
   case checksum
   /// A field holds what its format forbids.
   case invalid(String)
+  /// The bytes are intact, but this version of the application can't decode them.
+  case incompatible(String)
 }
 
 extension WireError {
@@ -30,6 +32,7 @@ extension WireError: CustomStringConvertible {
       "\(what) of \(byteCount) bytes is over the limit of \(limit)"
     case .checksum: "checksum does not match"
     case .invalid(let what): "invalid \(what)"
+    case .incompatible(let reason): reason
     }
   }
 }
