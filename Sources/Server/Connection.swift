@@ -57,6 +57,8 @@ package struct Connection: Sendable {
   /// The session whose request came last, and all whose events go here.
   var lastSession = SessionID.zero
   var sessions: [SessionID] = []
+  /// The credential sent with the most recent request in `lastSession`.
+  var lastSessionCredential = Credential.none
   /// Requests that the server sends again until one is answered, by their correlations.
   var patient: [UInt64: PatientRequest] = [:]
   /// The bodies in ``patient``.

@@ -11,13 +11,23 @@ extension Server {
   static let eventSendLimit = 3
 
   /// Remembers on which connection a session sends; `body` is a request, or what claims to be one.
-  mutating func noteSession(of body: borrowing Span<UInt8>, on id: ConnectionID) {
+  mutating func noteSession(
+    of body: borrowing Span<UInt8>,
+    by credential: Credential,
+    on id: ConnectionID
+  ) {
     var input = body.extracting(...)
     guard let number = try? input.read(UInt64.self) else { return }
     let session = SessionID(number)
-    guard session != connections[id.slot].lastSession, session != .zero else { return }
+    let isUnchanged =
+      session == connections[id.slot].lastSession
+      && credential == connections[id.slot].lastSessionCredential
+    guard !isUnchanged, session != .zero else { return }
+    // A lagging replica may not know the session yet, so delivery checks the credential again.
+    guard replica.state.canReceiveEvents(of: session, with: credential) != false else { return }
     connections[id.slot].lastSession = session
-    let earlier = sessionRoutes.updateValue(id, forKey: session)
+    connections[id.slot].lastSessionCredential = credential
+    let earlier = sessionRoutes.updateValue((id, credential), forKey: session)?.connection
     guard earlier != id else { return }
     if let earlier, has(earlier) {
       connections[earlier.slot].sessions.removeAll { $0 == session }
@@ -36,7 +46,9 @@ extension Server {
     var news = News()
     swap(&news, &effects.news)
     for event in news.locks {
-      guard let id = sessionRoutes[event.session], has(id) else { continue }
+      guard let (id, credential) = sessionRoutes[event.session], has(id),
+        replica.state.canReceiveEvents(of: event.session, with: credential) == true
+      else { continue }
       if connections.span[id.slot].codec.isTranslated {
         let bytes = news.lockBytes.span.extracting(event.range)
         translate(event: bytes, about: event.session.rawValue, on: id)
@@ -96,7 +108,7 @@ extension Server {
 
   /// A connection is gone: nobody is told anything over it.
   mutating func forgetEvents(for id: ConnectionID) {
-    for session in connections[id.slot].sessions where sessionRoutes[session] == id {
+    for session in connections[id.slot].sessions where sessionRoutes[session]?.connection == id {
       sessionRoutes[session] = nil
     }
     if connections[id.slot].watches { replica.lostWatcher(id.token) }

@@ -40,7 +40,7 @@ extension Server {
     switch request.kind {
     case .request:
       audit(body, of: ticket)
-      noteSession(of: body, on: id)
+      noteSession(of: body, by: ticket.credential, on: id)
       replica.request(body, from: ticket, now: now, into: &effects)
     case .query: replica.query(body, from: ticket, now: now, into: &effects)
     case .watch:

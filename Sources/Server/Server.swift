@@ -37,7 +37,7 @@ package struct Server: Sendable {
   /// For each member that has dialled this node the connection on which it was heard last.
   var inbound: [NodeID: ConnectionID] = [:]
   /// For each session the connection that events about its locks go to.
-  var sessionRoutes: [SessionID: ConnectionID] = [:]
+  var sessionRoutes: [SessionID: (connection: ConnectionID, credential: Credential)] = [:]
   /// Connections that have not greeted, the oldest first.
   var greeting = Queue<ConnectionID>()
   /// The founding of the cluster, while that is under way.

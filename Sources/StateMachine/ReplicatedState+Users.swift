@@ -34,6 +34,14 @@ extension ReplicatedState {
     return isOwn ? nil : .notAuthorised
   }
 
+  /// Returns whether `credential` may receive a session's events, or `nil` if permissions are
+  /// checked and this replica doesn't know the session.
+  package func canReceiveEvents(of session: SessionID, with credential: Credential) -> Bool? {
+    let asker = users.asker(with: credential, at: time.rawValue)
+    guard !asker.isFree else { return true }
+    return sessions.slot(of: session.rawValue).map { refusal(of: asker, underSessionIn: $0) == nil }
+  }
+
   /// Asks for every single access of a command whether the caller may.
   func authorise(_ command: Command, for asker: Asker) throws(Failure) {
     guard !asker.isFree else { return }
