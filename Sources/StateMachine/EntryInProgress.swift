@@ -18,7 +18,7 @@ struct RangeDeletion: Sendable {
   /// What keeps the reply once there is one.
   enum Memory: Sendable {
     case session(slot: UInt32, sequence: UInt64)
-    case once(OneShotID, ClusterTime)
+    case once(OneShotKey)
   }
 
   let range: KeyRange

@@ -102,7 +102,7 @@ extension ReplicatedState {
   mutating func keep(_ reply: borrowing Span<UInt8>, in memory: RangeDeletion.Memory) {
     switch memory {
     case .session(let slot, let sequence): store(reply, for: sequence, of: slot)
-    case .once(let id, let expiry): remember(reply, to: id, expiry)
+    case .once(let key): remember(reply, for: key)
     }
   }
 
@@ -151,8 +151,16 @@ extension ReplicatedState {
     guard caller.asker.isFree || caller.asker.place != nil else {
       return output.fail(.notAuthenticated)
     }
-    let key = Self.oneShotKey(id, expiry)
-    if let earlier = oneShots.find(key.span) ?? remembered(id, until: expiry) {
+    let key = OneShotKey(id: id, expiry: expiry, user: userNumber(of: credential))
+    if let earlier = cachedReply(for: key) {
+      return earlier.withValue { reply in output.replyBytes.append(contentsOf: reply) }
+    }
+    if let earlier = ambiguousReply(for: key) {
+      // Executing could apply the request twice, and replying could leak another caller's data.
+      // Report an unknown outcome, unless no user owns the reply and the caller may read anything.
+      guard key.user != 0, refusal(of: .administer, by: credential) == nil else {
+        return output.fail(.stale)
+      }
       return earlier.withValue { reply in output.replyBytes.append(contentsOf: reply) }
     }
     guard oneShots.count < limits.oneShots, oneShotBytes < limits.oneShotBytes else {
@@ -161,42 +169,63 @@ extension ReplicatedState {
     let start = output.replyBytes.count
     execute(command, by: caller, into: &output)
     if deletion != nil {
-      deletion?.memory = .once(id, expiry)
+      deletion?.memory = .once(key)
       return
     }
-    remember(output.replyBytes.span.extracting(droppingFirst: start), to: id, expiry)
+    remember(output.replyBytes.span.extracting(droppingFirst: start), for: key)
   }
 
-  private mutating func remember(
-    _ reply: borrowing Span<UInt8>,
-    to id: OneShotID,
-    _ expiry: ClusterTime
-  ) {
-    let key = Self.oneShotKey(id, expiry)
+  private mutating func remember(_ reply: borrowing Span<UInt8>, for key: OneShotKey) {
+    let bytes = key.bytes
     let numbers = Record.Numbers(modified: 0, created: 0, version: 1, lease: 0, position: 0)
-    oneShots.set(key.span, reply, numbers)
-    oneShotBytes += key.count + reply.count
-    noteExpiry(ofKey: key.span)
+    oneShots.set(bytes.span, reply, numbers)
+    oneShotBytes += OneShotKey.baseByteCount + reply.count
+    noteExpiry(ofKey: bytes.span)
   }
 
-  /// The reply to a request whose id stands alone and that was sent with another expiry before.
+  /// Returns the reply to an earlier attempt by the same user, or `nil` if there is none.
   ///
-  /// It is remembered until the later of both: a copy of either may still be on its way.
-  private mutating func remembered(_ id: OneShotID, until expiry: ClusterTime) -> Record? {
-    guard id.standsAlone else { return nil }
-    let name = Self.oneShotKey(id, .zero)[8...]
-    guard let known = oneShotExpiries.find(Array(name).span)?.modified, known >= time.rawValue,
-      let record = oneShots.find(Self.oneShotKey(id, ClusterTime(known)).span)
+  /// A standalone ID also matches an attempt with a different expiry. The reply is then kept until
+  /// the later of the two, because a copy of either attempt may still be in flight.
+  private mutating func cachedReply(for key: OneShotKey) -> Record? {
+    if let record = oneShots.find(key.bytes.span) { return record }
+    guard key.id.standsAlone, let known = oneShotExpiries.find(key.indexBytes.span)?.modified,
+      known >= time.rawValue
     else { return nil }
-    guard expiry.rawValue > known else { return record }
-    record.withValue { reply in remember(reply, to: id, expiry) }
-    forget(Self.oneShotKey(id, ClusterTime(known)))
-    return oneShots.find(Self.oneShotKey(id, expiry).span)
+    var earlier = key
+    earlier.expiry = ClusterTime(known)
+    guard let record = oneShots.find(earlier.bytes.span) else { return nil }
+    guard key.expiry > earlier.expiry else { return record }
+    record.withValue { reply in remember(reply, for: key) }
+    forget(earlier.bytes)
+    return oneShots.find(key.bytes.span)
+  }
+
+  /// Returns the reply to an earlier request with the same ID if exactly one of the two has a user.
+  ///
+  /// They may be attempts by one client that gained or lost its credential in between, for example
+  /// because auth was turned on or off.
+  private mutating func ambiguousReply(for key: OneShotKey) -> Record? {
+    guard !users.isUnused else { return nil }
+    var other = key
+    other.user = 0
+    guard key.user == 0 else { return cachedReply(for: other) }
+    let isIndexed = key.id.standsAlone
+    let prefix = isIndexed ? key.indexBytes : key.bytes
+    let end = KeyRange(prefix: prefix).end
+    let now = time.rawValue
+    (isIndexed ? oneShotExpiries : oneShots).visit(from: prefix.span, to: end) { record in
+      let isExpired = isIndexed && record.modified < now
+      guard !isExpired, record.keyByteCount == prefix.count + 8 else { return true }
+      other.user = record.key.load(at: prefix.count)
+      return false
+    }
+    return other.user == 0 ? nil : cachedReply(for: other)
   }
 
   /// Notes under which expiry a remembered request is found, if its id stands alone.
   mutating func noteExpiry(ofKey key: borrowing Span<UInt8>) {
-    guard key.count == 24, key[15] >> 7 == 1 else { return }
+    guard key.count >= OneShotKey.baseByteCount, key[15] >> 7 == 1 else { return }
     var bytes = key.extracting(...)
     guard let expiry = try? bytes.read(UInt64.self).byteSwapped else { return }
     let name = bytes.extracting(...)
@@ -207,21 +236,12 @@ extension ReplicatedState {
   }
 
   private mutating func forget(_ key: [UInt8]) {
-    oneShotBytes -= oneShots.remove(key.span) ?? 0
+    guard let byteCount = oneShots.remove(key.span) else { return }
+    oneShotBytes -= OneShotKey.baseByteCount + byteCount - key.count
     guard key[15] >> 7 == 1 else { return }
     let name = Array(key[8...])
     let expiry = UInt64(bigEndian: key.load(at: 0, as: UInt64.self).littleEndian)
     if oneShotExpiries.find(name.span)?.modified == expiry { oneShotExpiries.remove(name.span) }
-  }
-
-  /// The key of a remembered request: its expiry, so that the first to go stands first, and its id.
-  private static func oneShotKey(_ id: OneShotID, _ expiry: ClusterTime) -> [UInt8] {
-    var key: [UInt8] = []
-    key.reserveCapacity(24)
-    key.append(littleEndian: expiry.rawValue.byteSwapped)
-    key.append(littleEndian: id.high)
-    key.append(littleEndian: id.low)
-    return key
   }
 
   /// When the first remembered request may be forgotten: just past its expiry.

@@ -89,7 +89,7 @@ extension ErrorCode {
     case .unsupported: "this version does not know that command"
     case .tooLarge: "the key, value or request is over its size limit"
     case .sessionExpired: "the session has ended or never was; open a new one"
-    case .stale: "the session has said before that it has this request's reply"
+    case .stale: "the request may have run, but its reply is no longer available"
     case .windowExceeded: "too many requests of the session are unanswered; wait for replies"
     case .sessionRequired: "this command needs a session"
     case .tooManySessions: "the cluster has as many sessions as it may; close some"
