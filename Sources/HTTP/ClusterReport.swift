@@ -145,10 +145,13 @@ package struct ClusterReport {
         let now = wallClock(of: node)
       else { continue }
       let left = time - min(time, now)
+      // Certificates that never expire are dated 9999 (RFC 5280), which overflows nanoseconds.
+      let (nanoseconds, overflow) = left.multipliedReportingOverflow(by: 1_000_000_000)
+      let remaining = overflow ? "\(left / 86_400) d" : Wording.time(nanoseconds)
       checks.append(
         Check(
           name: "Certificate of node \(node.node)",
-          finding: left == 0 ? "expired" : "expires in \(Wording.time(left * 1_000_000_000))",
+          finding: left == 0 ? "expired" : "expires in \(remaining)",
           level: left == 0 ? .failed : left < 14 * 86_400 ? .attention : .fine
         )
       )

@@ -45,8 +45,9 @@ package enum LeaseEndpoint {
   private static func revoke(_ id: UInt64) -> any HTTPExchange {
     OneQuestion { (turn) throws(HTTPRefusal) in
       turn.ask(.revokeLease(id), as: try turn.identity())
-    } answer: { _ in
-      HTTPResponse(json: .members(("lease", .text("\(id)")), ("revoked", .flag(true))))
+    } answer: { (reply) throws(HTTPRefusal) in
+      guard case .done = reply else { throw .unexpectedReply }
+      return HTTPResponse(json: .members(("lease", .text("\(id)")), ("revoked", .flag(true))))
     }
   }
 

@@ -39,8 +39,9 @@ package enum LockEndpoint {
   private static func force(_ name: [UInt8]) -> any HTTPExchange {
     OneQuestion { (turn) throws(HTTPRefusal) in
       turn.ask(.forceRelease(name), as: try turn.identity())
-    } answer: { _ in
-      HTTPResponse(json: .members(("released", .flag(true))))
+    } answer: { (reply) throws(HTTPRefusal) in
+      guard case .done = reply else { throw .unexpectedReply }
+      return HTTPResponse(json: .members(("released", .flag(true))))
     }
   }
 
@@ -88,7 +89,7 @@ struct LockGrant: HTTPExchange {
     case open, acquire, keepAlive, close, look
   }
 
-  private static let sequence = SequenceNumber(1)
+  fileprivate static let sequence = SequenceNumber(1)
 
   private let name: [UInt8]
   private let ttl: UInt64
@@ -131,6 +132,14 @@ struct LockGrant: HTTPExchange {
     switch Step(rawValue: step) {
     case .open:
       guard case .sessionOpened(let opened) = try Reply(reply) else { throw .unexpectedReply }
+      // The store doesn't validate a retry, so `ttl` is only known to be in range if it matches.
+      guard opened.ttl == ttl else {
+        throw HTTPRefusal(
+          .badRequest,
+          "Idempotency-Key was already used with ttl=\(opened.ttl)ms, not \(ttl)ms",
+          hint: "repeat the original request, or use a new Idempotency-Key"
+        )
+      }
       session = opened.session
       let patience = Duration.milliseconds(wait) + turn.settings.patience + .seconds(5)
       giveUpAt = turn.context.now.advanced(by: patience)
@@ -238,6 +247,7 @@ struct LockHold: HTTPExchange {
   ) throws(HTTPRefusal) {
     let reply = try Reply(reply)
     guard step == 0 else {
+      guard case .done = reply else { throw .unexpectedReply }
       return turn.answer(
         HTTPResponse(
           json: .members(
@@ -252,7 +262,8 @@ struct LockHold: HTTPExchange {
     guard let holder = lock.holders.first(where: { $0.token == token }) else {
       throw HTTPRefusal(Failure(.lockNotHeld, bytes: name))
     }
-    guard holder.owner == LockEndpoint.owner else {
+    // A native client can choose any owner and sequence number.
+    guard holder.owner == LockEndpoint.owner, holder.sequence == LockGrant.sequence else {
       throw HTTPRefusal(
         .conflict,
         "a client of Roost's own protocol holds that lock and renews it itself",
