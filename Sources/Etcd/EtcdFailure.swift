@@ -36,6 +36,11 @@ package struct EtcdFailure: Error, Hashable, Sendable {
   static let tooManyOperations = etcd(.invalidArgument, "too many operations in txn request")
   static let duplicateKey = etcd(.invalidArgument, "duplicate key given in txn request")
   static let tooLarge = etcd(.invalidArgument, "request is too large")
+  static let invalidSortOption = etcd(.invalidArgument, "invalid sort option")
+  static let responseTooLarge = EtcdFailure(
+    .resourceExhausted,
+    "roost: the answer is over the limit of 32 MiB; ask with a limit"
+  )
   static let leaseNotFound = etcd(.notFound, "requested lease not found")
   static let leaseExists = etcd(.failedPrecondition, "lease already exists")
   static let tooLongLease = etcd(.outOfRange, "too large lease TTL")

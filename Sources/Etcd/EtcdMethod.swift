@@ -137,7 +137,8 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
 extension EtcdFailure {
   /// What clients take for "an older server, which has no such method".
   static func unknownMethod(_ path: String) -> EtcdFailure {
-    let parts = path.split(separator: "/")
+    // The message must fit in one HTTP/2 frame after percent-encoding.
+    let parts = String(decoding: path.utf8.prefix(1024), as: UTF8.self).split(separator: "/")
     let service = parts.first.map(String.init) ?? ""
     let method = parts.count > 1 ? String(parts[1]) : ""
     return EtcdFailure(.unimplemented, "unknown method \(method) for service \(service)")

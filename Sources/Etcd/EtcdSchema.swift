@@ -81,9 +81,9 @@ package enum EtcdSchema {
     case ("string", .text(let text)): output.append(element: field.number, Array(text.utf8))
     case ("bool", .flag(let flag)): output.append(field: field.number, flag)
     case ("int64", _), ("uint64", _), ("uint32", _):
-      guard let number = json.signed.map({ UInt64(bitPattern: $0) }) ?? json.unsigned else {
-        throw malformed("\(field.name) is not a number")
-      }
+      let number =
+        field.type == "int64" ? json.signed.map { UInt64(bitPattern: $0) } : json.unsigned
+      guard let number else { throw malformed("\(field.name) is not a valid \(field.type)") }
       output.append(field: field.number, number)
     case (let type, _):
       if let names = enums[type] {

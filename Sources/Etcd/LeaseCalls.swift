@@ -50,7 +50,7 @@ enum LeaseCalls {
     let id = try numbers(message).first
     turn.ask(.revokeLease(UInt64(bitPattern: id)))
   } answer: { (reply, turn) throws(EtcdFailure) in
-    _ = try Reply(reply)
+    guard case .done = try Reply(reply) else { throw .unexpectedReply }
     turn.answerDone()
   }
 

@@ -217,7 +217,8 @@ enum ClaimChanges {
     guard case .one(let key) = try EtcdKeys(key, end: []) else { throw .noKey }
     turn.ask(.operation(.delete(Delete(key: key))))
   } answer: { (reply, turn) throws(EtcdFailure) in
-    turn.answerDone(at: try Reply(reply).writtenRevision)
+    guard case .deleted(let result) = try Reply(reply) else { throw .unexpectedReply }
+    turn.answerDone(at: result.revision)
   }
 
   /// A leader tells another value.
@@ -236,7 +237,8 @@ enum ClaimChanges {
     let (leader, _) = try leader(message)
     ask(leader, to: .delete(Delete(key: leader.key)), &turn)
   } answer: { (reply, turn) throws(EtcdFailure) in
-    turn.answerDone(at: try Reply(reply).writtenRevision)
+    guard case .transaction(let result) = try Reply(reply) else { throw .unexpectedReply }
+    turn.answerDone(at: result.revision)
   }
 
   private struct Leader {

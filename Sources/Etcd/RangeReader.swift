@@ -8,7 +8,7 @@ internal import RoostWire
 /// are sorted and cut as etcd does it.
 struct RangeReader: Sendable {
   /// What one answer may hold.
-  private static let byteLimit = 32 << 20
+  static let byteLimit = 32 << 20
 
   let request: RangeRequest
   private let keys: EtcdKeys
@@ -25,6 +25,7 @@ struct RangeReader: Sendable {
   private var hasBegun = false
 
   init(_ request: RangeRequest) throws(EtcdFailure) {
+    guard !request.hasInvalidSortOption else { throw .invalidSortOption }
     self.request = request
     keys = try request.keys
     revision = Revision(inEtcd: request.revision)
@@ -125,12 +126,7 @@ struct RangeReader: Sendable {
     fix(page.revision)
     entries += page.entries
     byteCount += page.entries.reduce(0) { $0 + $1.encodedByteCount }
-    guard byteCount <= Self.byteLimit else {
-      throw EtcdFailure(
-        .resourceExhausted,
-        "roost: the answer is over the limit of 32 MiB; ask with a limit"
-      )
-    }
+    guard byteCount <= Self.byteLimit else { throw .responseTooLarge }
     guard let next = page.next, let last = rest, !isCutEarly || entries.count <= request.limit
     else {
       // All were seen, so their number is known too.

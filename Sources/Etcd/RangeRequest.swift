@@ -55,6 +55,7 @@ struct RangeRequest: Sendable {
   var revision: Int64 = 0
   var isDescending = false
   var target = Target.key
+  private(set) var hasInvalidSortOption = false
   var isSerializable = false
   var keysOnly = false
   var countOnly = false
@@ -72,8 +73,12 @@ struct RangeRequest: Sendable {
         // No answer has so many keys, and sums with it can't overflow.
         limit = Int(min(max(try input.readSigned(wire), 0), Int64(UInt32.max)))
       case 4: revision = try input.readSigned(wire)
-      case 5: isDescending = try input.readNumber(wire) == 2
-      case 6: target = Target(rawValue: try input.readNumber(wire)) ?? .key
+      case 5:
+        let order = try input.readNumber(wire)
+        if order <= 2 { isDescending = order == 2 } else { hasInvalidSortOption = true }
+      case 6:
+        let known = Target(rawValue: try input.readNumber(wire))
+        if let known { target = known } else { hasInvalidSortOption = true }
       case 7: isSerializable = try input.readNumber(wire) != 0
       case 8: keysOnly = try input.readNumber(wire) != 0
       case 9: countOnly = try input.readNumber(wire) != 0

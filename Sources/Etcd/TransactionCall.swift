@@ -183,7 +183,7 @@ struct EtcdCompare: Sendable {
       }
       switch target {
       case .version: return compare(number) { .version(key: key, $0) }
-      case .lease: return compare(number) { .lease(key: key, $0) }
+      case .lease: return compare(lease: number) { .lease(key: key, $0) }
       case .created: return compare(revision: number) { .created(key: key, $0) }
       case .modified: return compare(revision: number) { .modified(key: key, $0) }
       case .value:
@@ -200,7 +200,7 @@ struct EtcdCompare: Sendable {
   private func compares(ofAll range: KeyRange) throws(EtcdFailure) -> [Compare] {
     switch target {
     case .version: return compare(number) { .every(range, .version($0)) }
-    case .lease: return compare(number) { .every(range, .lease($0)) }
+    case .lease: return compare(lease: number) { .every(range, .lease($0)) }
     case .created: return compare(revision: number) { .every(range, .created($0)) }
     case .modified: return compare(revision: number) { .every(range, .modified($0)) }
     case .value:
@@ -214,6 +214,12 @@ struct EtcdCompare: Sendable {
     guard number < 0 else { return [Compare(subject(UInt64(number)), relation)] }
     return relation == .greater || relation == .notEqual
       ? [] : [Compare(subject(0), .less)]
+  }
+
+  /// Compares lease IDs, which can be negative and are stored as their bit patterns.
+  private func compare(lease: Int64, _ subject: (UInt64) -> Compare.Subject) -> [Compare] {
+    guard relation == .equal || relation == .notEqual else { return compare(lease, subject) }
+    return [Compare(subject(UInt64(bitPattern: lease)), relation)]
   }
 
   /// No key has etcd's revision 1, and an absent one has 0.
@@ -269,7 +275,10 @@ struct TransactionCall: EtcdCall {
       self.result = result
       try collect(request, result)
     } else {
+      // The cached reply to a different command arrives here before there are any readers.
+      guard unfinished < readers.count else { throw .unexpectedReply }
       try readers[unfinished].take(reply)
+      guard heldByteCount <= RangeReader.byteLimit else { throw .responseTooLarge }
     }
     while unfinished < readers.count {
       if readers[unfinished].ask(&turn) { return }

@@ -95,18 +95,6 @@ struct DeleteRangeRequest: Sendable {
   }
 }
 
-extension Reply {
-  /// The revision at which a write was done.
-  var writtenRevision: Revision? {
-    switch self {
-    case .written(let written): written.revision
-    case .deleted(let deleted): deleted.revision
-    case .transaction(let result): result.revision
-    default: nil
-    }
-  }
-}
-
 /// `Put` and `Compact`.
 enum WriteCalls {
   static let put = OneQuestion { (message, turn) throws(EtcdFailure) in
@@ -116,7 +104,8 @@ enum WriteCalls {
     turn.ask(.operation(try request.operation))
   } answer: { (reply, turn) throws(EtcdFailure) in
     let reply = try Reply(reply)
-    let header = turn.header(reply.writtenRevision)
+    guard case .written(let written) = reply else { throw .unexpectedReply }
+    let header = turn.header(written.revision)
     turn.answer { output in
       header.encode(into: &output)
       PutRequest.encode(reply, into: &output)
@@ -134,7 +123,7 @@ enum WriteCalls {
     guard revision > 0 else { throw .compacted }
     turn.ask(.compactOnce(Revision(inEtcd: revision)))
   } answer: { (reply, turn) throws(EtcdFailure) in
-    _ = try Reply(reply)
+    guard case .done = try Reply(reply) else { throw .unexpectedReply }
     turn.answerDone()
   }
 }
@@ -179,6 +168,7 @@ struct DeleteRangeCall: EtcdCall {
         reader = try RangeReader(range)
       }
     } else {
+      guard reader != nil else { throw .unexpectedReply }
       try reader?.take(reply)
     }
     guard let deleted, reader?.ask(&turn) != true else { return }
