@@ -159,7 +159,7 @@ enum DecoderFuzzer {
     )
     var output = CodecOutput()
     var calls = EtcdCalls()
-    calls.begin(1, method, now: context.now)
+    calls.begin(1, method, for: nil, now: context.now)
     calls.take(message: bytes.span.extracting(droppingFirst: 1), of: 1, &context, &output)
     for request in output.requests where request.kind == .request {
       let body = Array(output.translated[request.body])

@@ -98,7 +98,7 @@ struct HTTPConversation {
       durable = []
     case .inspect(let id): server.didInspect(id, unacknowledgedByteCount: 0)
     case .close(let id): incoming[id] = nil
-    case .connect, .store, .listen, .yield, .log, .audit: break
+    case .connect, .store, .listen, .yield, .log, .audit, .notify, .returnMemory: break
     case .endOutdated(let reason): preconditionFailure("a client can't end a node: \(reason)")
     }
   }
