@@ -35,7 +35,7 @@ package struct ClusterReport {
       ("locksAwaited", asked.map { .number($0[.waitingAcquires]) }),
       ("pace", pace.map(Self.json)),
       ("nodes", .list(nodes)),
-      ("checks", .list(checks(leader: leader).map(\.json))),
+      ("checks", .list(checks.map(\.json))),
       ("history", .list(cluster.milestones.prefix(12).map(Self.json)))
     )
   }
@@ -80,6 +80,7 @@ package struct ClusterReport {
       ("address", .text(member.address)),
       ("votes", .flag(member.isVoter)),
       ("role", .text(status.map { Self.word(for: $0.role) } ?? "silent")),
+      ("fault", cluster.fault(of: member).map { .text($0.summary) }),
       ("silentFor", status == nil ? known.map { .seconds($0.quietNanoseconds) } : nil),
       ("behind", isKnown ? .number(last - min(last, matched)) : nil),
       ("term", status.map { .number($0.term.rawValue) }),
@@ -138,8 +139,8 @@ package struct ClusterReport {
     }
   }
 
-  private func checks(leader: NodeStatus?) -> [Check] {
-    var checks = [quorum(leader: leader), disks, agreement]
+  private var checks: [Check] {
+    var checks = [quorum, disks, agreement]
     for node in cluster.nodes {
       guard let time = node.fields[StatusField.certificateExpiry.rawValue], time > 0,
         let now = wallClock(of: node)
@@ -164,19 +165,15 @@ package struct ClusterReport {
     node.fields[StatusField.startTime.rawValue].map { $0 + node.upNanoseconds / 1_000_000_000 }
   }
 
-  private func quorum(leader: NodeStatus?) -> Check {
-    let voters = cluster.members.filter(\.isVoter)
-    let silent = cluster.silentMembers.filter(\.isVoter)
-    let heard = voters.count - silent.count
-    let names = Wording.list(silent.map { "\($0.id)" })
-    let known = leader?.members.filter { member in silent.contains { $0.id == member.id } } ?? []
-    let longest = known.map(\.quietNanoseconds).filter { $0 != .max }.max()
-    let since = longest.map { " for \(Wording.time($0))" } ?? ""
-    let missing = silent.isEmpty ? "" : "; \(names) silent\(since)"
+  private var quorum: Check {
+    let voterCount = cluster.members.count(where: \.isVoter)
+    let faulty = cluster.faultyVoters
+    let available = voterCount - faulty.count
+    let reasons = faulty.map { "; node \($0.id) \($0.fault.summary)" }.joined()
     return Check(
       name: "Quorum",
-      finding: "\(heard) of \(voters.count) voters answer\(missing)",
-      level: heard < voters.count / 2 + 1 ? .failed : silent.isEmpty ? .fine : .attention
+      finding: "\(available) of \(voterCount) voters available\(reasons)",
+      level: available < voterCount / 2 + 1 ? .failed : faulty.isEmpty ? .fine : .attention
     )
   }
 
@@ -201,6 +198,10 @@ package struct ClusterReport {
     guard divergent.isEmpty else {
       let names = Wording.list(divergent.map { "\($0)" })
       return Check(name: "Replicas", finding: "\(names) hold different states", level: .failed)
+    }
+    let dataFaults: [MemberFault] = [.lostData, .incompleteLog, .diverged]
+    if let (id, fault) = cluster.faultyVoters.first(where: { dataFaults.contains($0.fault) }) {
+      return Check(name: "Replicas", finding: "node \(id) \(fault.summary)", level: .attention)
     }
     return Check(
       name: "Replicas",

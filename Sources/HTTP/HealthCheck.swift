@@ -108,21 +108,25 @@ struct HealthCheck: HTTPExchange {
     switch status.role {
     case .leader:
       let voters = status.members.filter(\.isVoter)
-      let heard = voters.filter { voter in !silent.contains { $0.id == voter.id } }
-      let missing = silent.isEmpty ? "" : "; no answer from \(names(silent))"
+      let unavailable = voters.filter { !$0.isAvailable }
+      let missing = unavailable.isEmpty ? "" : "; unavailable: \(names(unavailable))"
+      // Readiness covers reads, which need only a quorum that responds to heartbeats.
+      let responding = voters.count { $0.fault != .notReplicating }
       return [
         Finding(name: "leader", reason: "this node, in term \(status.term)"),
         Finding(
           name: "quorum",
-          reason: "\(heard.count) of \(voters.count) voters answer\(missing)",
-          hasFailed: heard.count < voters.count / 2 + 1
+          reason:
+            "\(voters.count - unavailable.count) of \(voters.count) voters available\(missing)",
+          hasFailed: responding < voters.count / 2 + 1
         ),
       ]
     case .outsider:
       return [
         Finding(
           name: "member",
-          reason: "this node waits to be added, or was removed",
+          reason:
+            "not a member: this node is waiting to bootstrap or join, was removed, or lost its data",
           hasFailed: true
         )
       ]

@@ -138,9 +138,17 @@ struct MetricsPage {
     family(
       "roost_voters_heard",
       .gauge,
-      "Voters, this one included, that answered the leader within a second. Told by the leader."
+      "Voters that can vote and replicate, including the leader. Reported by the leader."
     )
-    sample("roost_voters_heard", "\(voters.count { $0.quietNanoseconds < 1_000_000_000 })")
+    sample("roost_voters_heard", "\(voters.count(where: \.isAvailable))")
+    family(
+      "roost_member_available",
+      .gauge,
+      "1 if the member is replicating the log, otherwise 0. Reported by the leader."
+    )
+    for member in status.members {
+      sample("roost_member_available", "member=\"\(member.id)\"", member.isAvailable ? "1" : "0")
+    }
     let others = status.members.filter { $0.id != status.node }
     guard !others.isEmpty else { return }
     family(

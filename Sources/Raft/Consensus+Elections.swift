@@ -18,13 +18,16 @@ extension Consensus {
     countPreVote(in: now.nanoseconds, from: id, now: now, into: &effects)
   }
 
+  /// Whether the log contains every entry that this node may have acknowledged.
+  package var isLogComplete: Bool { log.last.isAtLeastAsNew(as: promised) }
+
   /// Whether this node could lead: its log is whole, its state the majority's, and its vote may be needed.
   ///
   /// That is a voter, one that leaves until it knows that to be committed (thesis §4.2.2), and one that
   /// is to be a voter: where others know a newer or an older membership, these may hold what nobody
   /// else has, and would vote for no one. Their own vote only counts where they are voters.
   var mayCampaign: Bool {
-    guard log.last.isAtLeastAsNew(as: promised), report.mendableAt == nil else { return false }
+    guard isLogComplete, report.mendableAt == nil else { return false }
     return possibleMemberships.contains { placed in
       guard let member = placed.membership[id], member.incarnation == incarnation else {
         return false
@@ -36,7 +39,7 @@ extension Consensus {
   /// The log that this node answers votes by: what it holds, or what it may have promised before its
   /// journal was damaged.
   private var judgedLog: LogPosition {
-    log.last.isAtLeastAsNew(as: promised) ? log.last : promised
+    isLogComplete ? log.last : promised
   }
 
   /// Whether this node has heard a leader so recently that nobody may disturb it.

@@ -536,6 +536,7 @@ package struct Replica: Sendable {
     status[.logLevel] = UInt64(state.level.rawValue)
     status[.isLevelHeld] = state.isLevelHeld ? 1 : 0
     status[.vote] = consensus.vote.rawValue
+    status[.fault] = UInt64(ownFault?.rawValue ?? 0)
     describeState(in: &status)
     status.quietNanoseconds = quietNanoseconds(now: now)
     let progress = consensus.memberStatus
@@ -549,9 +550,38 @@ package struct Replica: Sendable {
       summary.goal = MemberGoal(member.goal)
       summary.priority = member.priority
       summary.incarnation = member.incarnation.rawValue
+      if consensus.isLeader { summary.fault = fault(of: member.id, now: now) }
       return summary
     }
     return status
+  }
+
+  private var ownFault: MemberFault? {
+    if !admitsRequests { return .diskFull }
+    if !consensus.isLogComplete { return .incompleteLog }
+    return isDiverged ? .diverged : nil
+  }
+
+  /// Returns a member's fault as observed by this leader, or `nil` if it is healthy.
+  ///
+  /// Only Raft responses from the member's current incarnation count. A node that lost its disk
+  /// still responds to probes and status requests.
+  private func fault(of member: NodeID, now: Instant) -> MemberFault? {
+    guard member != id else { return ownFault }
+    guard consensus.isAlive(member, now),
+      let progress = consensus.memberStatus.first(where: { $0.id == member })
+    else { return .notReplicating }
+    if let report = consensus.reports.first(where: { $0.member.id == member })?.report {
+      if !report.hasRoom { return .diskFull }
+      if report.mendableAt != nil { return .diverged }
+    }
+    if progress.isReceivingSnapshot { return .lagging }
+    guard progress.match < consensus.lastIndex else { return nil }
+    guard let oldest = consensus.entry(at: LogIndex(progress.match.rawValue + 1)) else {
+      return .lagging
+    }
+    let maxLag = (consensus.settings.electionTimeout.upperBound * 5).wholeNanoseconds
+    return state.presentTime.rawValue > oldest.time.rawValue + maxLag ? .lagging : nil
   }
 
   /// How long no leader was heard, or as leader no quorum.

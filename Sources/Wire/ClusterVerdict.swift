@@ -23,9 +23,9 @@ package struct ClusterVerdict: Equatable, Sendable {
   package init(_ cluster: ClusterStatus) {
     let voters = cluster.members.filter(\.isVoter)
     let quorum = voters.count / 2 + 1
-    let silent = cluster.silentMembers.filter(\.isVoter).map(\.id)
+    let faulty = cluster.faultyVoters
     guard let leader = cluster.leader else {
-      self = Self.withoutLeader(cluster, silent: silent, of: voters.count)
+      self = Self.withoutLeader(cluster, voterCount: voters.count)
       return
     }
     let divergent = cluster.divergentNodes
@@ -38,9 +38,9 @@ package struct ClusterVerdict: Equatable, Sendable {
       )
       return
     }
-    let spare = voters.count - silent.count - quorum
-    guard silent.isEmpty else {
-      self.init(.attention, Self.silence(of: silent), Self.outlook(spare: spare))
+    let spare = voters.count - faulty.count - quorum
+    guard faulty.isEmpty else {
+      self.init(spare < 0 ? .failed : .attention, Self.describe(faulty), Self.outlook(spare: spare))
       return
     }
     let behind = leader.members.filter { $0.isVoter && Self.lag(of: $0, behind: leader) > 0 }
@@ -69,31 +69,35 @@ package struct ClusterVerdict: Equatable, Sendable {
     }
   }
 
-  private static func withoutLeader(
-    _ cluster: ClusterStatus,
-    silent: [NodeID],
-    of count: Int
-  ) -> ClusterVerdict {
+  private static func withoutLeader(_ cluster: ClusterStatus, voterCount: Int) -> ClusterVerdict {
     let quiet = cluster.nodes.map(\.quietNanoseconds).min() ?? 0
     let finding = quiet < 100_000_000 ? "No leader." : "No leader for \(Wording.time(quiet))."
-    guard count - silent.count < count / 2 + 1 else {
-      return ClusterVerdict(.failed, finding, "Writes wait, nothing is lost.")
-    }
-    return ClusterVerdict(
-      .failed,
-      finding,
-      "\(silence(of: silent)) Writes wait until \(count / 2 + 1) of \(count) are there."
-    )
+    let faulty = cluster.faultyVoters
+    let quorum = voterCount / 2 + 1
+    let outlook =
+      if voterCount == 0 {
+        "Node \(cluster.asked) has no membership; its log explains why."
+      } else if voterCount - faulty.count < quorum {
+        "\(describe(faulty)) Writes are rejected until \(quorum) of \(voterCount) voters are available."
+      } else {
+        (faulty.isEmpty ? "" : describe(faulty) + " ") + "Writes resume once a leader is elected."
+      }
+    return ClusterVerdict(.failed, finding, outlook)
   }
 
-  private static func silence(of nodes: [NodeID]) -> String {
-    let names = Wording.list(nodes.map { "\($0)" })
-    return nodes.count == 1 ? "Node \(names) does not answer." : "Nodes \(names) do not answer."
+  private static func describe(_ faulty: [(id: NodeID, fault: MemberFault)]) -> String {
+    guard faulty.count > 1, faulty.allSatisfy({ $0.fault == .unreachable }) else {
+      return faulty.map { "Node \($0.id) \($0.fault.summary)." }.joined(separator: " ")
+    }
+    return "Nodes \(Wording.list(faulty.map { "\($0.id)" })) do not answer."
   }
 
   private static func outlook(spare: Int) -> String {
-    spare > 0
-      ? "\(spare == 1 ? "One" : "\(spare)") more may fail." : "If another one fails, writes stop."
+    switch spare {
+    case ..<0: "Too few voters are available to commit writes."
+    case 0: "If another one fails, writes stop."
+    default: "\(spare == 1 ? "One" : "\(spare)") more may fail."
+    }
   }
 
   /// How many entries a member lacks; what a busy cluster has under way does not count.

@@ -34,6 +34,8 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case leaderChanges = 11
   /// How long the present leader has led, as far as this node knows, nanoseconds.
   case leaderNanoseconds = 12
+  /// The ``MemberFault`` that the node has detected in itself, or 0.
+  case fault = 13
 
   /// Connections now, of clients and members.
   case connections = 16
@@ -125,6 +127,10 @@ package struct MemberSummary: Equatable, Sendable {
   ///
   /// Followers have no reason to talk to each other: only what a leader says is a sign of silence.
   package var quietNanoseconds = UInt64.max
+  /// The member's fault as observed by the leader.
+  ///
+  /// Always `nil` in a follower's status.
+  package var fault: MemberFault?
 
   package init(id: NodeID, isVoter: Bool, address: String, matched: LogIndex) {
     precondition(address.utf8.count <= Self.addressLimit, "an address keeps its limit")
@@ -159,7 +165,9 @@ package struct MemberSummary: Equatable, Sendable {
 /// Section 1: fields, each: number 2 (as in `StatusField`), value 8; ordered by number. Section 2: for each member, in the
 /// order from above: goal 1, priority 1, incarnation 8. Section 3: for each member, how long nothing was heard of it, 8.
 /// Section 4: for each kind of `MeasuredWork`, its number 1 and a `DurationHistogram`; ordered by number. Section 5:
-/// `Milestone`s, 33 bytes each. Section 6: `NodeSample`s of the last minute, oldest first. Later versions add fields and sections: skip what is unknown.
+/// `Milestone`s, 33 bytes each. Section 6: `NodeSample`s of the last minute, oldest first.
+/// Section 7: for each member, its `MemberFault` or 0, 1 byte.
+/// Later versions add fields and sections: skip what is unknown.
 package struct NodeStatus: Equatable, Sendable {
   package static let memberLimit = 256
 
@@ -272,6 +280,12 @@ extension NodeStatus: WireCodable {
         }
       case 6:
         while !section.isEmpty { samples.append(try NodeSample(decoding: &section)) }
+      case 7:
+        for index in members.indices {
+          let code = try section.read(UInt8.self)
+          // A fault added by a later version must not be reported as healthy.
+          members[index].fault = code == 0 ? nil : MemberFault(rawValue: code) ?? .notReplicating
+        }
       default: break
       }
     }
@@ -308,7 +322,7 @@ extension NodeStatus: WireCodable {
   }
 
   private func encodeSections(into output: inout [UInt8]) {
-    output.append(6)
+    output.append(7)
     output.appendSection(1) { output in
       for (number, value) in fields.sorted(by: { $0.key < $1.key }) {
         output.append(littleEndian: number)
@@ -338,6 +352,7 @@ extension NodeStatus: WireCodable {
     output.appendSection(6) { output in
       for sample in samples { sample.encode(into: &output) }
     }
+    output.appendSection(7) { $0 += members.map { $0.fault?.rawValue ?? 0 } }
   }
 }
 

@@ -230,6 +230,7 @@ struct ClusterPicture {
     if node["role"]?.string == "silent" {
       return (last, node["silentFor"]?.nanoseconds.map { "silent for \(Wording.time($0))" } ?? "")
     }
+    if node["fault"] != nil { return (last, "unavailable") }
     if let behind = node["behind"]?.unsigned, behind > 9 {
       return (last, "\(Wording.count(behind)) behind")
     }

@@ -107,6 +107,9 @@ private struct Examination {
     self.status = status
     self.target = target
     check(availability(failures))
+    for member in status.members {
+      if let finding = fault(of: member) { check(finding) }
+    }
     check(divergence)
     check(elections)
     check(votes)
@@ -140,6 +143,26 @@ private struct Examination {
           ? "./cluster.sh restart \(member.id)" : "ssh \(host) journalctl -u roost -n 20"
       }
     )
+  }
+
+  /// Returns the fix for a member's fault, unless another check already reports it.
+  private func fault(of member: MemberSummary) -> Finding? {
+    guard let fault = status.fault(of: member) else { return nil }
+    var finding = Finding(title: "Node \(member.id) at \(member.address) \(fault.summary).")
+    switch fault {
+    case .unreachable, .diverged: return nil
+    case .lostData:
+      finding.detail = "It can't vote or replicate. Remove it, then add it as a new member."
+      finding.hint = ["member remove \(member.id)", "member add \(member.address)"]
+        .map { target.hint($0) }.joined(separator: " && ")
+    case .notReplicating: finding.detail = "Check its log and its connection to the leader."
+    case .incompleteLog:
+      finding.detail =
+        "A leader repairs it. Without one, put back its missing files and restart it."
+    case .diskFull: finding.detail = "Free up disk space. Replication resumes automatically."
+    case .lagging: finding.detail = "If it doesn't catch up, check its disk and network."
+    }
+    return finding
   }
 
   private var divergence: Finding? {

@@ -49,11 +49,22 @@ import Testing
     var server = LoneServer()
     server.cluster = ClusterStatus(asked: NodeID(2), nodes: [ClusterStatus.example.nodes[1]])
     let text = server.ask("GET /metrics").body
-    #expect(text.split(separator: "\n").count { $0.hasPrefix("# TYPE") } == 34)
+    #expect(text.split(separator: "\n").count { $0.hasPrefix("# TYPE") } == 35)
     #expect(text.contains("\nroost_disk_sync_seconds_bucket{le=\"0.00025\"} 25\n"))
     #expect(text.contains("\nroost_disk_sync_seconds_bucket{le=\"+Inf\"} 50\n"))
     #expect(text.contains("\nroost_disk_sync_seconds_sum 0.01275\n"))
     #expect(text.contains("\nroost_member_lag_entries{member=\"1\"} 0\n"))
+  }
+
+  @Test func metricsAndReadinessExcludeVoterThatRespondsButCannotReplicate() {
+    var leader = ClusterStatus.example.nodes[1]
+    leader.members[2].fault = .notReplicating
+    var server = LoneServer()
+    server.cluster = ClusterStatus(asked: NodeID(2), nodes: [leader])
+    let metrics = server.ask("GET /metrics").body
+    #expect(metrics.contains("\nroost_voters_heard 2\n"))
+    #expect(metrics.contains("\nroost_member_available{member=\"3\"} 0\n"))
+    #expect(server.ask("GET /readyz").body.contains("2 of 3 voters available; unavailable: 3"))
   }
 
   private static let promtool = ["/usr/bin/promtool", "/usr/local/bin/promtool"].first {

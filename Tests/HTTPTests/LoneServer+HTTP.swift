@@ -63,6 +63,8 @@ extension ClusterStatus {
       for field in StatusField.allCases { status[field] = UInt64(field.rawValue) }
       status[.stateHash] = 77
       status[.vote] = 2
+      status[.incarnation] = 0
+      status[.fault] = 0
       var syncs = DurationHistogram()
       for time in 1...50 { syncs.add(UInt64(time) * 10_000) }
       status.durations = Dictionary(

@@ -64,16 +64,36 @@ import Testing
     )
     #expect(
       verdict(Self.cluster([1, 3], leader: nil))
-        == "failed: No leader for 4.2 s. Writes wait, nothing is lost."
+        == "failed: No leader for 4.2 s. Node 2 does not answer. Writes resume once a leader is elected."
     )
     #expect(
       verdict(Self.cluster([3], leader: nil))
-        == "failed: No leader for 4.2 s. Nodes 1 and 2 do not answer. Writes wait until 2 of 3 are there."
+        == "failed: No leader for 4.2 s. Nodes 1 and 2 do not answer. Writes are rejected until 2 of 3 voters are available."
     )
     #expect(
       verdict(Self.cluster([1], of: 1, leader: 1))
         == "ok: The only node serves. If it fails, everything stops."
     )
+  }
+
+  @Test(arguments: MemberFault.allCases)
+  func verdictExcludesVoterWithFaultObservedByLeader(fault: MemberFault) throws {
+    var nodes = Self.cluster([1, 2, 3]).nodes
+    nodes[1][.leaderNanoseconds] = 5_000_000_000
+    nodes[1].members[2].fault = fault
+    let encoded = ClusterStatus(asked: NodeID(1), nodes: nodes).encoded()
+    let verdict = ClusterVerdict(try ClusterStatus(decodingAll: encoded))
+    #expect(verdict.level == .attention && verdict.finding == "Node 3 \(fault.summary).")
+    #expect(verdict.outlook == "If another one fails, writes stop.")
+    nodes[0][.fault] = UInt64(fault.rawValue)
+    #expect(ClusterVerdict(ClusterStatus(asked: NodeID(1), nodes: nodes)).level == .failed)
+  }
+
+  @Test func verdictNamesVoterThatLostItsDataWithoutLeader() {
+    var nodes = Self.cluster([1, 3], leader: nil).nodes
+    nodes[1][.incarnation] = 9
+    let outlook = ClusterVerdict(ClusterStatus(asked: NodeID(1), nodes: nodes)).outlook
+    #expect(outlook.hasPrefix("Node 2 does not answer. Node 3 lost its data and must be replaced."))
   }
 
   @Test func nodesThatHoldDifferentStatesAreNamed() {

@@ -111,6 +111,7 @@ import Testing
     status[.incarnation] = 5
     status[.slow] = 1
     status.members[1].quietNanoseconds = 5
+    status.members[1].fault = .lagging
     status.durations[.write, default: DurationHistogram()].add(400_000)
     status.samples = [NodeSample(), NodeSample()]
     status.milestones = [Milestone(.elected, subject: NodeID(1), number: 4)]
@@ -123,9 +124,9 @@ import Testing
     var status = NodeStatus()
     status.fields[60_000] = 1
     var bytes = status.encoded()
-    let sections = bytes.count - 1 - (5 + 10) - 5 * 5
-    #expect(bytes[sections] == 6)
-    bytes[sections] = 7
+    let sections = bytes.count - 1 - (5 + 10) - 6 * 5
+    #expect(bytes[sections] == 7)
+    bytes[sections] = 8
     bytes += [200, 3, 0, 0, 0, 1, 2, 3]
     #expect(try NodeStatus(decodingAll: bytes) == status)
     bytes.removeLast()
