@@ -28,7 +28,7 @@ struct Command: Sendable {
         PutCommand.command, GetCommand.command, RemoveCommand.command, ListCommand.command,
         TreeCommand.command, IncrementCommand.command, EditCommand.command, DiffCommand.command,
         HistoryCommand.command, WatchCommand.command, ExportCommand.command, ImportCommand.command,
-        TransactionCommand.command, MigrateCommand.command,
+        TransactionCommand.command,
       ]
     ),
     (
