@@ -20,7 +20,7 @@ usage: $program COMMAND [ARGUMENT] [--name NAME] [--port FIRST] [--debug]
   clean                stop the cluster and delete its data
 
 see what it survives
-  demo                 two minutes of trouble, each thing explained
+  demo                 a one-minute tour of crashes, pauses, and partitions
   chaos [--for 60s] [--seed N]   one random fault after another, and a verdict
   kill N|leader        end a node with kill -9, as a crash would
   pause N|leader       freeze a node, as a long pause of its machine would; resume N
@@ -84,6 +84,13 @@ kvctl() { "$bin/kvctl" --endpoints "$(endpoints)" "${trust[@]}" "$@"; }
 
 # Where a browser finds node $1.
 page() { printf '%s://%s' "$([ -d "$state/tls" ] && echo https || echo http)" "$(address "$1")"; }
+
+# Prints the dashboard URL of a follower, which keeps working when the leader is killed.
+dashboard() {
+  local n
+  n=$(kvctl status 2>/dev/null | awk '$3 == "follower" { print $1; exit }')
+  page "${n:-$(nodes | head -n 1)}"
+}
 
 # --- certificates --------------------------------------------------------------------------------------------
 
@@ -351,7 +358,7 @@ start() {
   done
   wait_until_ready
   "$bin/kvctl" cluster add "$name" "$(endpoints)" "${trust[@]}"
-  printf 'In a browser: %s\n' "$(page 1)"
+  printf 'In a browser: %s\n' "$(dashboard)"
   verdict
   hints
 }
@@ -372,7 +379,7 @@ hints() {
   $env    puts kvctl on your PATH, set to this cluster
   kvctl put greeting hello
   $kill      then: kvctl get greeting
-  $demo             two minutes that show the rest
+  $demo             a one-minute tour of failures
 TXT
 }
 
@@ -625,17 +632,23 @@ wait_until_fine() {
 # --- shows ----------------------------------------------------------------------------------------------------
 
 # Moves money between accounts in the background, checks every answer, and tells in files how far it is.
+# $1 is the minimum number of nodes.
 open_show() {
-  if ! load || ! kvctl status >/dev/null 2>&1; then (start) || exit; load; fi
+  load || { (start) || exit; load; }
+  (($(nodes | wc -l) >= $1)) ||
+    die "this needs at least $1 nodes, but cluster '$name' has $(nodes | wc -l)" "$program add$(named)"
   claim
-  heal >/dev/null
-  show=$state/show
-  rm -rf -- "$show"
+  build
+  restore_nodes
+  wait_until_fine
+  # A workload orphaned by kill -9 exits when its directory disappears.
+  rm -rf -- "$state"/show.*
+  show=$state/show.$$
   mkdir -p "$show" || die "can't create $show"
-  kvctl workload "$show" >"$show/verdict" 2>"$show/trouble" 9>&- &
-  workload=$!
   trap close_show EXIT
-  trap 'exit 130' INT TERM
+  trap 'exit 130' INT TERM HUP PIPE
+  spawn_kvctl workload "$show" >"$show/verdict" 2>"$show/trouble"
+  workload=$!
   began=$EPOCHREALTIME
   until [ -s "$show/numbers" ]; do
     kill -0 "$workload" 2>/dev/null || { cat "$show/trouble" >&2; die "the workload did not start"; }
@@ -643,14 +656,27 @@ open_show() {
   done
 }
 
-# Leaves nothing behind, however the show ended.
+# Runs kvctl in the background. Unlike `kvctl ... &`, this sets $! to kvctl itself, not a subshell.
+spawn_kvctl() { "$bin/kvctl" --endpoints "$(endpoints)" "${trust[@]}" "$@" 9>&- & }
+
+# Clears all injected faults and starts the nodes that aren't running.
+restore_nodes() {
+  local n
+  heal >/dev/null
+  for n in $(nodes); do pid_of "$n" >/dev/null || launch "$n"; done
+}
+
+# Restores the cluster and stops the background clients, however the run ended.
 close_show() {
   trap - EXIT
-  local one
-  for one in "${actors[@]}" "$workload"; do [ -n "$one" ] && freeze "$one" CONT && kill "$one" 2>/dev/null; done
-  heal >/dev/null
-  local n
-  for n in $(nodes); do pid_of "$n" >/dev/null || launch "$n"; done
+  local pid
+  restore_nodes
+  # Unlike saved process IDs, the job list omits clients that have already exited.
+  for pid in $(jobs -p); do
+    freeze "$pid" CONT
+    kill "$pid" 2>/dev/null
+    wait_end "$pid" 100 || kill -KILL "$pid" 2>/dev/null
+  done
 }
 
 # Waits for the verdict of the workload; exit code 0 if every answer was right.
@@ -659,7 +685,6 @@ verify() {
   : >"$show/stop"
   wait "$workload"
   code=$?
-  workload=''
   cat "$show/verdict"
   ((code == 0 || code == 4)) || cat "$show/trouble" >&2
   return $code
@@ -698,7 +723,8 @@ freeze() {
 
 # Somebody who works under the lock "report", and writes the token to a file.
 work_as() {
-  kvctl lock report --ttl 5s -- sh -c 'echo "$ROOST_TOKEN" >"$0"; exec sleep 600' "$show/$1" 2>"$show/$1.log" 9>&- &
+  spawn_kvctl lock report --ttl 5s -- sh -c 'echo "$ROOST_TOKEN" >"$0"; while [ -e "$0" ]; do sleep 1; done' \
+    "$show/$1" >"$show/$1.log" 2>&1
   actors+=($!)
 }
 
@@ -709,9 +735,9 @@ await_file() {
 
 demo() {
   need_bash
-  open_show
+  open_show 3
   local old before again ana ben told
-  printf '%s nodes, 48 clients, two minutes of trouble. %s\n\n' "$(nodes | wc -l)" "$(page 1)"
+  printf '%s nodes, 48 clients, about a minute of failures. Dashboard: %s\n\n' "$(nodes | wc -l)" "$(dashboard)"
   before=$(count_of 0)
   sleep 3
   say "Money moves between 100 accounts, $(with_commas $((($(count_of 0) - before) / 3))) times a second. Sum: 100,000."
@@ -771,7 +797,7 @@ chaos() {
   local end=${duration%s} fault n pid code count=0 line=''
   case $end in *[!0-9]* | '') die "'$duration' is not a time" "$program chaos --for 60s" 2 ;; esac
   [ -n "$seed" ] || seed=$RANDOM
-  open_show
+  open_show 1
   end=$((SECONDS + end))
   # The same seed brings the same faults in the same order.
   RANDOM=$seed

@@ -72,7 +72,7 @@ if __name__ == "__main__":
     build = sys.argv[1] if len(sys.argv) > 1 else "release"
     with Cluster("curl", 19401, build) as cluster:
         first = cluster.said.splitlines()
-        assert any(line.startswith("In a browser: http://127.0.0.1:19401") for line in first[:3]), cluster.said
+        assert any(re.fullmatch(r"In a browser: http://127.0.0.1:1940[123]", line) for line in first[:3]), cluster.said
         commands = check_examples(cluster)
         families = check_metrics(cluster)
     print(f"curl: {commands} commands of Docs/HTTP.md and {families} families of metrics passed")

@@ -50,9 +50,13 @@ enum WorkloadCommand {
           }
         }
         group.addTask { try await report(ledger, folder) }
-        try await group.waitForAll()
+        // Unlike waitForAll(), this cancels the other tasks as soon as one fails.
+        for try await _ in group {}
       }
-      return try await check(ledger, cluster)
+      let code = try await check(ledger, cluster)
+      // After a failed check, keep the keys for inspection.
+      if code == ExitCode.done { try await cluster.deleteRange(.prefix(Transfers.prefix / "")) }
+      return code
     }
   }
 
@@ -187,7 +191,8 @@ actor Ledger {
 struct Transfers: Sendable {
   static let accountCount = 100
   static let total = 100_000
-  private static let prefix: Key = "demo"
+  /// A prefix unique to this process, so that concurrent runs can't affect each other's checks.
+  static let prefix = "demo" / Key(String(UInt64.random(in: 0 ... .max), radix: 36))
 
   private let cluster: Cluster
   private let ledger: Ledger
@@ -204,7 +209,6 @@ struct Transfers: Sendable {
 
   /// Gives every account its money.
   static func open(_ cluster: Cluster) async throws {
-    try await cluster.deleteRange(.prefix("demo/"))
     var request = TransactionRequest()
     for account in 0..<accountCount { request.put(key(of: account), total / accountCount) }
     try await cluster.perform(request)
