@@ -29,7 +29,7 @@ public struct BackupFile: Sendable {
     public var description: String {
       switch self {
       case .damaged(let path, let byte):
-        "\(path) is damaged at byte \(byte), or is no backup, and can't be restored"
+        "\(path) is damaged at byte \(byte) and can't be restored"
       case .unreadable(let reason): reason
       }
     }
@@ -90,6 +90,12 @@ public struct BackupFile: Sendable {
       file = try LoneFile(at: path)
     } catch {
       throw .unreadable("\(path) can't be read: \(error.reason)")
+    }
+    let magic = Array("ROOSTSNP".utf8)
+    if let start = file.read(at: 0, byteCount: min(magic.count, file.byteCount), waits: true),
+      start != magic
+    {
+      throw .unreadable("\(path) is not a Roost backup: expected a file written by kvctl backup")
     }
     var reader = RoostJournal.SnapshotReader(path, on: file, of: nil)
     _ = try? reader.nextPiece()

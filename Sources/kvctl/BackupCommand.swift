@@ -131,7 +131,7 @@ enum BackupCommand {
       line.clear()
       Output.line(
         """
-        \(Wording.bytes(UInt64(content.bytes))), sound: \(Wording.count(UInt64(content.keys))) keys of cluster \
+        \(Wording.bytes(UInt64(content.bytes))), sound: \(ExportCommand.keysText(content.keys)) of cluster \
         \(ClusterID(content.cluster)) as of revision \(Wording.count(content.revision))
         """
       )

@@ -40,8 +40,8 @@ enum ServerArguments {
                          clients must show a certificate too; members always must
       --tls require|accept
                          accept: take connections without TLS too, while a running cluster changes over
-      --http-host NAMES  names by which browsers may call this node, with commas between them; its numeric
-                         address and localhost always are
+      --http-host NAMES  comma-separated host names that HTTP/1.1 clients may use; numeric
+                         addresses and localhost are always allowed
       --heartbeat MS     how often a leader says that it is there; default 50
       --election MS      how long a follower waits for a leader, at least; default 300
       --snapshot-mb N    least megabytes of log between two snapshots; default 256
