@@ -20,14 +20,20 @@ enum ChannelCommands {
     return rule
   }
 
+  private static func validate(name: [UInt8]) throws(Interruption) {
+    guard name.count <= RedisLimits.nameByteCount else {
+      throw .failure("ERR channel name exceeds \(RedisLimits.nameByteCount) bytes")
+    }
+  }
+
   @Sendable private static func publish(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(Interruption) -> RedisReply {
+    try validate(name: command[1])
     var key = RedisKeys.channels + command[1] + [0]
     // Each message has a key of its own: a second one would take the place of the first.
     key.append(littleEndian: turn.random.next())
-    guard key.count <= CommandLimits.keyByteCount else { throw .failure(.tooLarge) }
     try turn.workspace.put(command[2], at: key, .milliseconds(messageLife))
     // How many clients read it nobody counts.
     return .integer(1)
@@ -46,13 +52,15 @@ enum ChannelCommands {
     try turn.workspace.requireNoChanges()
     let isPattern = command.name == "PSUBSCRIBE"
     let channels = command.words.dropFirst().map { Channel(name: $0, isPattern: isPattern) }
+    for channel in channels { try validate(name: channel.name) }
+    let added = Set(channels).count { turn.session.subscriptions[$0] == nil }
+    guard turn.session.subscriptions.count + added <= RedisLimits.channels else {
+      throw .failure("ERR a client may listen to \(RedisLimits.channels) channels")
+    }
     var replies: [RedisReply] = []
     var isUnanswered = false
     for channel in channels {
       if turn.session.subscriptions[channel] == nil {
-        guard turn.session.subscriptions.count < RedisLimits.channels else {
-          throw .failure("ERR a client may listen to \(RedisLimits.channels) channels")
-        }
         do throws(Interruption) {
           guard case .count(let watch) = try turn.workspace.answer(to: .messages(channel)) else {
             continue

@@ -181,6 +181,10 @@ enum KeyCommands {
     guard case .key(_, let entry?) = try turn.workspace.answer(to: .key(key)) else {
       throw .failure("ERR this scan has rested for more than 10 minutes: begin again at cursor 0")
     }
+    // Other protocols can write cursor records.
+    guard entry.value.count <= CommandLimits.keyByteCount else {
+      throw .failure("ERR invalid cursor")
+    }
     let isWithin = entry.value >= range.start && range.end.map { entry.value < $0 } ?? true
     return isWithin ? KeyRange(from: entry.value, to: range.end) : range
   }

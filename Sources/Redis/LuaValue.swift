@@ -83,7 +83,9 @@ enum LuaValue {
   static func text(of number: Double) -> String {
     if number.isNaN { return "nan" }
     if number.isInfinite { return number < 0 ? "-inf" : "inf" }
-    if let whole = Int64(exactly: number), abs(whole) < 100_000_000_000_000 { return String(whole) }
+    if let whole = Int64(exactly: number), whole.magnitude < 100_000_000_000_000 {
+      return String(whole)
+    }
     var (digits, exponent) = (abs(number), 0)
     while digits >= 1e14 { (digits, exponent) = (digits / 10, exponent + 1) }
     while digits < 1e13 { (digits, exponent) = (digits * 10, exponent - 1) }

@@ -74,7 +74,7 @@ struct DecimalNumber: Equatable, Sendable, CustomStringConvertible {
     else { return nil }
     var exponent = 0
     if parts.count == 2 {
-      guard let said = Int(String(decoding: parts[1], as: UTF8.self)), abs(said) <= 36 else {
+      guard let said = Int(String(decoding: parts[1], as: UTF8.self)), said.magnitude <= 36 else {
         return nil
       }
       exponent = said

@@ -72,7 +72,7 @@ enum ServerCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(Interruption) -> RedisReply {
-    .array([.text("master"), .integer(Int64(turn.node.revision.rawValue)), .array([])])
+    .array([.text("master"), .integer(Int64(clamping: turn.node.revision.rawValue)), .array([])])
   }
 
   @Sendable private static func time(

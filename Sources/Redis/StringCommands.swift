@@ -174,6 +174,7 @@ enum StringCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(Interruption) -> RedisReply {
+    guard command.count % 2 == 1 else { throw .failure(.wrongNumberOfArguments(command.name)) }
     let places = stride(from: 1, to: command.count, by: 2)
     let keys = try turn.keys(places.map { command[$0] })
     try turn.workspace.prepare(keys)
