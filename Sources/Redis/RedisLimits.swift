@@ -17,8 +17,10 @@ package enum RedisLimits {
   package static let scriptByteCount = 64 << 10
   /// Statements and expressions that are evaluated for what came together; it takes some milliseconds.
   package static let scriptSteps = 50_000
-  /// Bytes of the strings that a script makes.
+  /// The total bytes a script may allocate for strings, lists, variables, and command replies.
   package static let scriptMemory = 16 << 20
   /// Expressions, blocks and calls within each other.
   static let scriptDepth = 120
+  /// The maximum depth of a parsed script, including operator, index, and call chains.
+  static let maxSyntaxTreeDepth = 4 * scriptDepth
 }

@@ -23,6 +23,19 @@ enum RedisReply: Hashable, Sendable {
 
   static func text(_ text: String) -> RedisReply { .bulk(Array(text.utf8)) }
 
+  /// The approximate encoded size.
+  var byteCount: Int {
+    let overhead = 16
+    return switch self {
+    case .status(let text): overhead + text.utf8.count
+    case .failure(let failure): overhead + failure.text.utf8.count
+    case .bulk(let bytes): overhead + bytes.count
+    case .integer, .null, .nullArray, .outcome: overhead
+    case .array(let elements), .map(let elements), .push(let elements), .several(let elements):
+      elements.reduce(overhead) { $0 + $1.byteCount }
+    }
+  }
+
   /// The reply with the numbers that the commit has brought.
   func resolved(by results: [Reply]) -> RedisReply {
     switch self {

@@ -96,7 +96,7 @@ extension ScriptRun {
       return [.boolean(true)] + (try call(function, arguments, line))
     } catch {
       guard case .raised(let text, _) = error else { throw error }
-      return [.boolean(false), .text(text)]
+      return [.boolean(false), try made(text)]
     }
   }
 
@@ -117,16 +117,35 @@ extension ScriptRun {
     guard !words.isEmpty else {
       throw Self.failure("Please specify at least one argument for this redis lib call", line)
     }
+    let command = RedisCommand(words)
+    guard command.byteCount <= RedisLimits.commandByteCount else {
+      throw Self.failure("command exceeds \(RedisLimits.commandByteCount >> 20) MiB", line)
+    }
+    var reply: RedisReply
     do throws(Interruption) {
-      return LuaValue(try turn.run(RedisCommand(words)), in: memory)
+      reply = try turn.run(command)
     } catch {
       guard case .failure(let failure) = error else { throw .interrupted(error) }
       guard isGuarded else { throw .raised(text: Array(failure.text.utf8), line: line) }
-      return LuaValue(.failure(failure), in: memory)
+      reply = .failure(failure)
     }
+    try charge(bytes: reply.byteCount)
+    return LuaValue(reply, in: memory)
   }
 
   // MARK: The rest of the library
+
+  /// Returns an integer argument, or `nil` if it is missing or nil.
+  ///
+  /// The result is clamped to 32 bits, which exceeds every valid length and keeps index arithmetic
+  /// from overflowing.
+  private func integer(at index: Int, of arguments: [LuaValue], _ line: Int) throws(Stop) -> Int? {
+    guard index < arguments.count, !arguments[index].equals(.absent) else { return nil }
+    guard let number = arguments[index].number, !number.isNaN else {
+      throw Self.failure("bad argument #\(index + 1) (number expected)", line)
+    }
+    return Int(min(max(number, Double(Int32.min)), Double(Int32.max)))
+  }
 
   private func calculate(
     _ name: String,
@@ -154,23 +173,20 @@ extension ScriptRun {
     guard let text = arguments.first?.string else {
       throw Self.failure("bad argument #1 to '\(name)' (string expected)", line)
     }
-    func number(_ place: Int) -> Int? {
-      guard place < arguments.count, let number = arguments[place].number else { return nil }
-      return Int(exactly: number.rounded(.towardZero))
-    }
     switch name {
     case "string.len": return .number(Double(text.count))
     case "string.upper": return try made(text.uppercased)
     case "string.lower": return try made(text.map { (65...90).contains($0) ? $0 + 32 : $0 })
     case "string.rep":
-      let count = max(number(1) ?? 0, 0)
+      let count = max(try integer(at: 1, of: arguments, line) ?? 0, 0)
       guard count <= RedisLimits.scriptMemory,
         count * max(text.count, 1) <= RedisLimits.scriptMemory
       else { throw Self.failure("resulting string too large", line) }
-      return try made(Array((0..<count).map { _ in text }.joined()))
+      return try made(Array(repeatElement(text, count: text.isEmpty ? 0 : count).joined()))
     case "string.format": return try made(try format(text, Array(arguments.dropFirst()), line))
     default:
-      var (first, last) = (number(1) ?? 1, number(2) ?? -1)
+      var first = try integer(at: 1, of: arguments, line) ?? 1
+      var last = try integer(at: 2, of: arguments, line) ?? -1
       if first < 0 { first = max(text.count + first + 1, 1) }
       if last < 0 { last = text.count + last + 1 }
       (first, last) = (max(first, 1), min(last, text.count))
@@ -220,19 +236,19 @@ extension ScriptRun {
     guard case .table(let table)? = arguments.first else {
       throw Self.failure("bad argument #1 to '\(name)' (table expected)", line)
     }
-    let place = arguments.count > 1 ? arguments[1].number.flatMap { Int(exactly: $0) } : nil
     switch name {
     case "table.getn": return [.number(Double(table.list.count))]
     case "table.insert":
       let value = arguments.last ?? .absent
-      let at = arguments.count > 2 ? place ?? 0 : table.list.count + 1
+      let at =
+        arguments.count > 2 ? try integer(at: 1, of: arguments, line) ?? 0 : table.list.count + 1
       guard arguments.count > 1, (1...(table.list.count + 1)).contains(at) else {
         throw Self.failure("wrong arguments to 'insert'", line)
       }
       table.list.insert(value, at: at - 1)
       return []
     case "table.remove":
-      let at = place ?? table.list.count
+      let at = try integer(at: 1, of: arguments, line) ?? table.list.count
       guard (1...max(table.list.count, 1)).contains(at), !table.list.isEmpty else {
         return [.absent]
       }
@@ -251,9 +267,12 @@ extension ScriptRun {
       }
       return [try made(text)]
     default:
-      let first = max(place ?? 1, 1) - 1
-      let last = arguments.count > 2 ? arguments[2].number.flatMap { Int(exactly: $0) } : nil
-      return Array(table.list.prefix(max(last ?? table.list.count, 0)).dropFirst(first))
+      let first = try integer(at: 1, of: arguments, line) ?? 1
+      let last = try integer(at: 2, of: arguments, line) ?? table.list.count
+      guard last - first < RedisLimits.argumentsACommand else {
+        throw Self.failure("too many results to unpack", line)
+      }
+      return stride(from: first, through: last, by: 1).map { table[.number(Double($0))] }
     }
   }
 }
@@ -295,6 +314,9 @@ extension LuaValue {
   /// A small script can answer with something endless, so what it takes is counted.
   func reply(_ room: inout Int, depth: Int = 0) throws(ScriptRun.Stop) -> RedisReply {
     room -= 32 + (string?.count ?? 0)
+    if case .table(let table) = self {
+      room -= (table["ok"].string ?? table["err"].string)?.count ?? 0
+    }
     guard room >= 0, depth < 32 else {
       throw .interrupted(.failure("ERR the answer of a script is too long or nested too deeply"))
     }

@@ -9,6 +9,8 @@ struct ScriptParser {
   /// Where the present word stands.
   private var line = 1
   private var depth = 0
+  /// An upper bound on the depth of the deepest node in the subtree being parsed.
+  private var treeDepth = 0
 
   init(_ text: [UInt8]) throws(ScriptError) {
     lexer = ScriptLexer(text)
@@ -60,9 +62,24 @@ struct ScriptParser {
     _ body: (inout ScriptParser) throws(ScriptError) -> Value
   ) throws(ScriptError) -> Value {
     depth += 1
-    defer { depth -= 1 }
+    let outerTreeDepth = treeDepth
+    treeDepth = depth
+    defer {
+      depth -= 1
+      treeDepth = max(treeDepth, outerTreeDepth)
+    }
     guard depth <= RedisLimits.scriptDepth else { throw failure("the script is nested too deeply") }
     return try body(&self)
+  }
+
+  /// Records that the current subtree became the child of a new node.
+  ///
+  /// Chains such as `a + b + c` and `a.b.c` are parsed iteratively but deallocated recursively.
+  private mutating func extendChain() throws(ScriptError) {
+    treeDepth += 1
+    guard treeDepth <= RedisLimits.maxSyntaxTreeDepth else {
+      throw failure("the script is nested too deeply")
+    }
   }
 
   // MARK: Statements
@@ -220,6 +237,7 @@ struct ScriptParser {
       let start = line
       try advance()
       let right = try expression(above: binding.right)
+      try extendChain()
       left =
         switch mark {
         case "and": .and(left, right)
@@ -279,6 +297,7 @@ struct ScriptParser {
       } else {
         return value
       }
+      try extendChain()
     }
   }
 

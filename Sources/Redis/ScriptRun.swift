@@ -65,11 +65,22 @@ struct ScriptRun {
 
   /// Counts the bytes of a text that the script has made.
   mutating func made(_ text: [UInt8]) throws(Stop) -> LuaValue {
-    madeByteCount += text.count
-    guard madeByteCount <= RedisLimits.scriptMemory else {
-      throw .interrupted(.failure("ERR a script may make 16 MiB of strings: it was stopped"))
-    }
+    try charge(bytes: text.count)
     return .text(text)
+  }
+
+  /// Counts an allocation toward the script's memory limit.
+  mutating func charge(bytes: Int) throws(Stop) {
+    madeByteCount += bytes
+    guard madeByteCount <= RedisLimits.scriptMemory else {
+      throw .interrupted(
+        .failure("ERR script exceeded the memory limit of \(RedisLimits.scriptMemory >> 20) MiB")
+      )
+    }
+  }
+
+  private mutating func charge(values count: Int) throws(Stop) {
+    try charge(bytes: count * MemoryLayout<LuaValue>.stride)
   }
 
   // MARK: Statements
@@ -93,6 +104,7 @@ struct ScriptRun {
   private mutating func run(_ statement: Statement, in scope: LuaScope) throws(Stop) -> Flow {
     switch statement {
     case .local(let names, let expressions):
+      try charge(values: names.count)
       let values = try evaluate(expressions, in: scope)
       for (place, name) in names.enumerated() {
         scope.declare(name, place < values.count ? values[place] : .absent)
@@ -237,6 +249,16 @@ struct ScriptRun {
     return values
   }
 
+  /// Evaluates a call's arguments, counting `f(g(h()))` toward the depth limit.
+  private mutating func evaluate(
+    arguments: [Expression],
+    in scope: LuaScope
+  ) throws(Stop) -> [LuaValue] {
+    defer { depth -= 1 }
+    try goDeeper()
+    return try evaluate(arguments, in: scope)
+  }
+
   private mutating func evaluateAll(
     _ expression: Expression,
     in scope: LuaScope
@@ -244,11 +266,11 @@ struct ScriptRun {
     switch expression {
     case .call(let function, let arguments, let line):
       let function = try evaluate(function, in: scope)
-      return try call(function, try evaluate(arguments, in: scope), line)
+      return try call(function, try evaluate(arguments: arguments, in: scope), line)
     case .method(let owner, let name, let arguments, let line):
       let owner = try evaluate(owner, in: scope)
       let function = try element(.text(name), of: owner, line)
-      return try call(function, [owner] + (try evaluate(arguments, in: scope)), line)
+      return try call(function, [owner] + (try evaluate(arguments: arguments, in: scope)), line)
     case .rest: return scope.rest
     default: return [try evaluate(expression, in: scope)]
     }
@@ -327,6 +349,7 @@ struct ScriptRun {
       }
       table[key] = try evaluate(field.value, in: scope)
     }
+    try charge(values: table.list.count)
     return .table(table)
   }
 
@@ -412,10 +435,15 @@ struct ScriptRun {
     _ line: Int
   ) throws(Stop) -> [LuaValue] {
     switch function {
-    case .builtIn(let name): return try callLibrary(name, arguments, line)
+    case .builtIn(let name):
+      // `pcall(pcall, pcall, ...)` recurses without evaluating an expression.
+      defer { depth -= 1 }
+      try goDeeper()
+      return try callLibrary(name, arguments, line)
     case .function(let function):
       let body = function.body
       let rest = body.takesMore ? Array(arguments.dropFirst(body.parameters.count)) : []
+      try charge(values: body.parameters.count + rest.count)
       let scope = LuaScope(within: function.scope, rest: rest)
       for (place, name) in body.parameters.enumerated() {
         scope.declare(name, place < arguments.count ? arguments[place] : .absent)
