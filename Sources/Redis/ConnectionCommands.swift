@@ -3,19 +3,14 @@ internal import RoostWire
 /// What clients say about themselves.
 enum ConnectionCommands {
   static let rules: [String: CommandRule] = [
-    "PING": listening(-1, isDoneAtOnce: false, ping), "ECHO": CommandRule(2, echo),
+    "PING": listening(CommandRule(-1, ping)), "ECHO": CommandRule(2, echo),
     "HELLO": alone(-1, hello), "AUTH": alone(-2, authenticate),
-    "SELECT": .control(2, isDoneAtOnce: false, select), "QUIT": listening(-1, quit),
-    "RESET": listening(1, reset), "CLIENT": .control(-2, isDoneAtOnce: false, client),
+    "SELECT": .control(2, isDoneAtOnce: false, select), "QUIT": listening(.control(-1, quit)),
+    "RESET": listening(alone(1, reset)), "CLIENT": .control(-2, isDoneAtOnce: false, client),
   ]
 
-  private static func listening(
-    _ arity: Int,
-    isDoneAtOnce: Bool = true,
-    _ body: @escaping CommandRule.Body
-  ) -> CommandRule {
-    var rule = CommandRule(arity, body)
-    rule.isDoneAtOnce = isDoneAtOnce
+  private static func listening(_ rule: CommandRule) -> CommandRule {
+    var rule = rule
     rule.isForListeners = true
     return rule
   }

@@ -92,11 +92,11 @@ enum HashCommands {
     _ turn: inout RedisTurn
   ) throws(Interruption) -> RedisReply {
     let fields = try fields(at: try turn.key(command[1]), &turn)
-    return .array(
-      command.words.dropFirst(2).map { name in
-        fields.first { $0.name == name }.map { .bulk($0.value) } ?? .null
-      }
-    )
+    var replies = ArrayReplyBuilder()
+    for name in command.words.dropFirst(2) {
+      try replies.append(fields.first { $0.name == name }.map { .bulk($0.value) } ?? .null)
+    }
+    return replies.reply
   }
 
   @Sendable private static func list(

@@ -8,6 +8,7 @@ struct RedisBatch: Sendable {
     case answer
     case ask([OpenQuestion])
     case commit(Command)
+    case reject(RedisFailure)
   }
 
   let commands: [RedisCommand]
@@ -37,6 +38,11 @@ struct RedisBatch: Sendable {
 
   var heldByteCount: Int { answeredByteCount }
 
+  /// The IDs of the channel watches that this batch started.
+  var startedWatches: [UInt64] {
+    answers.compactMap { if case (.messages, .count(let watch)) = $0 { watch } else { nil } }
+  }
+
   /// Forgets what was read; with a failure, commands that need the node fail with it.
   mutating func restart(_ failure: RedisFailure? = nil) {
     // A watch that has begun goes on.
@@ -56,6 +62,7 @@ struct RedisBatch: Sendable {
   mutating func run(on turn: inout RedisTurn) {
     replies = []
     session = nil
+    var replyByteCount = 0
     for command in commands {
       var reply: RedisReply
       do throws(Interruption) {
@@ -73,6 +80,10 @@ struct RedisBatch: Sendable {
       replies.append((reply, turn.session.version))
       turn.commandCount += 1
       if turn.isComplete || turn.session.isOver || turn.workspace.isLong { break }
+      replyByteCount += reply.byteCount
+      guard replyByteCount < RedisLimits.readByteCount,
+        turn.scriptStepCount < RedisLimits.scriptSteps
+      else { break }
     }
     session = turn.session
   }
@@ -83,6 +94,7 @@ struct RedisBatch: Sendable {
     if !workspace.unanswered.isEmpty {
       return .ask(workspace.unanswered.map { OpenQuestion($0) })
     }
+    if workspace.exceedsTransactionLimit { return .reject(.tooManySteps) }
     if let command = workspace.commit { return .commit(command) }
     guard let revision = workspace.revisionToReadAgain else { return .answer }
     return .ask(

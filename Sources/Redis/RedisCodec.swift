@@ -15,6 +15,8 @@ package struct RedisCodec: ConnectionCodec {
   private static let widthInBytes = 1 << 20
   /// No command begins while more than this waits to be read by the client.
   private static let unreadLimit = 4 << 20
+  /// The number of low correlation bits that identify a request within its round.
+  private static let roundShift: UInt64 = 24
 
   private var parser = RedisParser()
   private var session = RedisSession(id: 0)
@@ -125,7 +127,7 @@ package struct RedisCodec: ConnectionCodec {
     if session.isOver { output.isLast = true }
   }
 
-  /// Runs the batch once; answers whether it is done.
+  /// Runs the batch once; returns `false` if it is waiting for the node.
   private mutating func attempt(
     _ context: inout CodecContext,
     _ outbox: inout Outbox,
@@ -139,18 +141,37 @@ package struct RedisCodec: ConnectionCodec {
     switch current.next(turn) {
     case .answer: answer(current, [], &outbox, &output)
     case .ask(let questions):
-      current.ask(questions, as: round << 16, patience: current.patience(context.now), &output)
+      current.ask(
+        questions,
+        as: round << Self.roundShift,
+        patience: current.patience(context.now),
+        &output
+      )
       batch = current
     case .commit(let command):
       let patience = current.patience(context.now)
-      let correlation = round << 16
+      let correlation = round << Self.roundShift
       let identity = identities.next(for: correlation, patience: patience, &context, &output)
       output.ask(.request, correlation: correlation, patience: patience) { bytes in
         Request(identity, command).encode(into: &bytes)
       }
       batch = current
+    case .reject(let failure):
+      if current.commands.count > 1 {
+        split(current, &output)
+      } else {
+        current.restart(failure)
+        batch = current
+      }
+      return true
     }
     return batch == nil
+  }
+
+  /// Discards an uncommitted batch and schedules its commands to run one at a time.
+  private mutating func split(_ batch: RedisBatch, _ output: inout CodecOutput) {
+    loneCount = batch.commands.count
+    endWatches(of: batch, keeping: session, &output)
   }
 
   /// Sends the replies of a batch, and forgets its commands.
@@ -170,16 +191,21 @@ package struct RedisCodec: ConnectionCodec {
     waitingByteCount -= waiting.prefix(count).reduce(0) { $0 + $1.byteCount }
     waiting.removeFirst(count)
     loneCount = max(loneCount - count, 0)
-    if !session.subscriptions.isEmpty { endWatches(keeping: after, &output) }
+    endWatches(of: batch, keeping: after, &output)
     session = after
     output.credential = session.credential
   }
 
   /// Ends the watches of channels that the client does not listen to any more.
-  private func endWatches(keeping after: RedisSession, _ output: inout CodecOutput) {
-    let watches = Set(after.subscriptions.values)
-    for watch in session.subscriptions.values.sorted() where !watches.contains(watch) {
-      output.ask(.cancelWatch, correlation: round << 16 | 0xFFFF) {
+  private func endWatches(
+    of batch: RedisBatch,
+    keeping after: RedisSession,
+    _ output: inout CodecOutput
+  ) {
+    let active = batch.startedWatches + session.subscriptions.values
+    guard !active.isEmpty else { return }
+    for watch in Set(active).subtracting(after.subscriptions.values).sorted() {
+      output.ask(.cancelWatch, correlation: ((round + 1) << Self.roundShift) - 1) {
         $0.append(littleEndian: watch)
       }
     }
@@ -195,17 +221,16 @@ package struct RedisCodec: ConnectionCodec {
     into output: inout CodecOutput
   ) {
     identities.didReply(to: correlation)
-    guard correlation >> 16 != 0 else {
+    guard correlation >> Self.roundShift != 0 else {
       return identities.take(reply, to: correlation, now: context.now)
     }
-    guard correlation >> 16 == round, var current = batch.take() else { return }
+    guard correlation >> Self.roundShift == round, var current = batch.take() else { return }
     output.credential = session.credential
     if current.isReading {
       current.take(reply, to: correlation, &output)
       if current.isReading { return batch = current }
-      if current.failure == .tooMuchToRead, current.commands.count > 1 {
-        // One by one they may well have room.
-        loneCount = current.commands.count
+      if current.failure?.isCommandSpecific == true, current.commands.count > 1 {
+        split(current, &output)
       } else {
         let isOutdated = current.isOutdated && current.failure == nil
         if isOutdated { current.restart(context.now < current.until ? nil : .contended) }
@@ -243,8 +268,7 @@ package struct RedisCodec: ConnectionCodec {
       } else if current.commands.count > 1, failure.code.execution == .notExecuted,
         !failure.code.isOfTheCluster
       {
-        loneCount = current.commands.count
-        return
+        return split(current, &output)
       } else {
         current.restart(RedisFailure(failure))
       }

@@ -3,6 +3,8 @@ internal import RoostWire
 /// An error as Redis words it: clients compare the first word, and some the whole text.
 struct RedisFailure: Error, Hashable, Sendable {
   let text: String
+  /// The store error that caused this failure, if any.
+  private var code: ErrorCode?
 
   init(_ text: String) { self.text = text }
 
@@ -21,6 +23,9 @@ struct RedisFailure: Error, Hashable, Sendable {
     "ERR the answer would be over 8 MiB: ask for fewer keys at once"
   )
   static let tooManyKeys = RedisFailure("ERR more than 512 keys would change at once: split it")
+  static let tooManySteps = RedisFailure(
+    "ERR transaction exceeds \(CommandLimits.stepsATransaction) reads and writes: split it"
+  )
   static let tooLarge = RedisFailure(
     "ERR a key may have \(RedisLimits.nameByteCount) bytes, a value 1.5 MiB, and a transaction not much more in all"
   )
@@ -61,6 +66,12 @@ struct RedisFailure: Error, Hashable, Sendable {
       case .notAuthorised, .fenced, .prefixBound: RedisFailure("NOPERM \(failure.code.sentence)")
       default: RedisFailure("ERR \(failure.code.sentence)")
       }
+    code = failure.code
+  }
+
+  /// Whether other commands in a batch may still succeed after a read fails with this error.
+  var isCommandSpecific: Bool {
+    self == .tooMuchToRead || code == .notAuthorised || code == .limitReached
   }
 }
 

@@ -15,8 +15,10 @@ package enum RedisLimits {
   package static let channels = 1024
 
   package static let scriptByteCount = 64 << 10
-  /// Statements and expressions that are evaluated for what came together; it takes some milliseconds.
+  /// The maximum number of statements and expressions that one script evaluates.
   package static let scriptSteps = 50_000
+  /// The maximum number of steps for all scripts between MULTI and EXEC.
+  package static let maxScriptStepsPerTransaction = 4 * scriptSteps
   /// The total bytes a script may allocate for strings, lists, variables, and command replies.
   package static let scriptMemory = 16 << 20
   /// Expressions, blocks and calls within each other.

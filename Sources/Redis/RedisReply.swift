@@ -75,6 +75,22 @@ enum RedisReply: Hashable, Sendable {
   }
 }
 
+/// An array reply that enforces the reply size limit as it grows.
+///
+/// Limiting reads isn't enough, because a client can request the same value many times.
+struct ArrayReplyBuilder {
+  private var elements: [RedisReply] = []
+  private var byteCount = 0
+
+  var reply: RedisReply { .array(elements) }
+
+  mutating func append(_ element: RedisReply) throws(Interruption) {
+    byteCount += element.byteCount
+    guard byteCount <= RedisLimits.readByteCount else { throw .failure(.tooMuchToRead) }
+    elements.append(element)
+  }
+}
+
 extension Reply {
   /// The number that Redis answers for a write.
   fileprivate var redisNumber: Int64? {

@@ -57,8 +57,8 @@ struct RedisTurn: Sendable {
   let node: NodeFacts
   /// Milliseconds since 1970 by this node's clock: for times of day alone, which clients name.
   let wallTime: Int64
-  /// Steps of scripts that may still be made, by all commands of the turn together.
-  var stepsLeft = RedisLimits.scriptSteps
+  /// The total steps executed by all scripts in this turn.
+  var scriptStepCount = 0
   /// How many commands have run before the one that runs.
   var commandCount = 0
   /// No other command may follow.
@@ -98,8 +98,8 @@ struct RedisTurn: Sendable {
     do throws(Interruption) {
       return try rule.body(command, &self)
     } catch {
-      // A command that fails has changed nothing.
-      if case .failure = error { workspace.restore(to: mark) }
+      // Roll back commands that failed or will run again in the next batch.
+      if error != .unanswered { workspace.restore(to: mark) }
       throw error
     }
   }

@@ -22,6 +22,7 @@ struct ScriptRun {
   var turn: RedisTurn
   let memory = LuaMemory()
   private var depth = 0
+  private var stepCount = 0
   private var madeByteCount = 0
 
   init(_ turn: RedisTurn) { self.turn = turn }
@@ -53,8 +54,9 @@ struct ScriptRun {
   }
 
   private mutating func step() throws(Stop) {
-    turn.stepsLeft -= 1
-    guard turn.stepsLeft > 0 else {
+    stepCount += 1
+    turn.scriptStepCount += 1
+    guard stepCount < RedisLimits.scriptSteps else {
       throw .interrupted(
         .failure(
           "ERR a script may take \(RedisLimits.scriptSteps) steps: it was stopped, and changed nothing"

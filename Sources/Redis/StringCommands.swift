@@ -144,17 +144,17 @@ enum StringCommands {
   ) throws(Interruption) -> RedisReply {
     let keys = try turn.keys(command.words.dropFirst())
     try turn.workspace.prepare(keys)
-    var replies: [RedisReply] = []
+    var replies = ArrayReplyBuilder()
     for key in keys {
       let value = try turn.workspace.entry(at: key).map { StoredValue($0.value) }
       // What is no text counts as absent here.
       if case .string(let text)? = value {
-        replies.append(.bulk(text))
+        try replies.append(.bulk(text))
       } else {
-        replies.append(.null)
+        try replies.append(.null)
       }
     }
-    return .array(replies)
+    return replies.reply
   }
 
   @Sendable private static func setMany(

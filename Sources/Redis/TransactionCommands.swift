@@ -58,36 +58,58 @@ enum TransactionCommands {
     _ turn: inout RedisTurn
   ) throws(Interruption) -> RedisReply {
     guard let queue = turn.session.queue else { throw .failure("ERR EXEC without MULTI") }
-    let (watches, isBroken) = (turn.session.watches, turn.session.isQueueBroken)
+    let session = turn.session
     turn.session.endTransaction()
-    guard !isBroken else {
+    guard !session.isQueueBroken else {
       throw .failure("EXECABORT Transaction discarded because of previous errors.")
     }
-    try turn.workspace.check()
+    do throws(Interruption) {
+      return try run(queue, watching: session.watches, &turn)
+    } catch {
+      // A postponed EXEC needs its queue again, and a failed one must undo commands like SELECT.
+      if error != .unanswered { turn.session = session }
+      if case .failure = error { turn.session.endTransaction() }
+      throw error
+    }
+  }
+
+  private static func run(
+    _ queue: [RedisCommand],
+    watching watches: [(key: [UInt8], modified: Revision)],
+    _ turn: inout RedisTurn
+  ) throws(Interruption) -> RedisReply {
+    // Earlier commands in the pipeline may have modified a watched key.
+    if !watches.isEmpty { try turn.workspace.requireNoChanges() }
     try turn.workspace.prepare(watches.map(\.key))
     for watch in watches {
       let modified = try turn.workspace.reading(of: watch.key)?.modified ?? .zero
       guard modified == watch.modified else { return .nullArray }
     }
-    let isFirst = turn.workspace.operations.isEmpty
-    var replies: [RedisReply] = []
+    let initialStepCount = turn.scriptStepCount
+    let stepLimit = RedisLimits.maxScriptStepsPerTransaction
+    var replies = ArrayReplyBuilder()
     var isUnanswered = false
     for queued in queue {
+      var reply = RedisReply.null
       do throws(Interruption) {
-        replies.append(try turn.run(queued))
+        reply = try turn.run(queued)
       } catch {
         switch error {
-        case .failure(let failure): replies.append(.failure(failure))
+        case .failure(let failure): reply = .failure(failure)
         // The others say what they need too, so that all of it is asked at once.
         case .unanswered: isUnanswered = true
         case .mustStandAlone:
-          guard isFirst else { throw error }
-          replies.append(.failure(standsAlone(queued)))
+          guard turn.commandCount == 0 else { throw error }
+          reply = .failure(standsAlone(queued))
         }
+      }
+      try replies.append(reply)
+      guard turn.scriptStepCount - initialStepCount <= stepLimit else {
+        throw .failure("ERR transaction discarded: its scripts exceeded \(stepLimit) steps")
       }
     }
     if isUnanswered { throw .unanswered }
-    return .array(replies)
+    return replies.reply
   }
 
   static func standsAlone(_ command: RedisCommand) -> RedisFailure {

@@ -36,6 +36,7 @@ struct Workspace: Sendable {
   /// That saves time, and clients who count the same thing don't get into each other's way. Scripts may compare what they get.
   var mayDefer: Bool
   private(set) var unanswered: [Question] = []
+  private var unansweredSet: Set<Question> = []
   /// The keys that were read, in their order, as they were.
   private(set) var readings: [(key: [UInt8], revision: Revision, entry: KeyValue?)] = []
   private(set) var operations: [Operation] = []
@@ -45,6 +46,8 @@ struct Workspace: Sendable {
   private var earlier: [(key: [UInt8], draft: Draft?)] = []
   /// A change was made that no other can go together with.
   private var isSealed = false
+  /// The total size of the values in `operations`.
+  private var writtenByteCount = 0
 
   init(answers: [Question: Answer], failure: RedisFailure?, mayDefer: Bool) {
     self.answers = answers
@@ -58,13 +61,24 @@ struct Workspace: Sendable {
   struct Mark: Sendable {
     fileprivate let operationCount: Int
     fileprivate let changeCount: Int
+    fileprivate let writtenByteCount: Int
+    fileprivate let isSealed: Bool
   }
 
-  var mark: Mark { Mark(operationCount: operations.count, changeCount: earlier.count) }
+  var mark: Mark {
+    Mark(
+      operationCount: operations.count,
+      changeCount: earlier.count,
+      writtenByteCount: writtenByteCount,
+      isSealed: isSealed
+    )
+  }
 
   /// Takes back what was changed since then; what was read still counts.
   mutating func restore(to mark: Mark) {
     operations.removeLast(operations.count - mark.operationCount)
+    writtenByteCount = mark.writtenByteCount
+    isSealed = mark.isSealed
     while earlier.count > mark.changeCount, let (key, draft) = earlier.popLast() {
       drafts[key] = draft
     }
@@ -88,7 +102,7 @@ struct Workspace: Sendable {
   }
 
   private mutating func note(_ question: Question) {
-    if !unanswered.contains(question) { unanswered.append(question) }
+    if unansweredSet.insert(question).inserted { unanswered.append(question) }
   }
 
   /// Asks for all keys at once that will be read one after another.
@@ -158,10 +172,13 @@ struct Workspace: Sendable {
     at key: [UInt8],
     _ lifetime: Entry.Lifetime?
   ) throws(Interruption) {
-    guard value.count <= CommandLimits.valueByteCount else { throw .failure(.tooLarge) }
+    guard value.count <= CommandLimits.valueByteCount,
+      writtenByteCount + value.count <= RedisLimits.commandByteCount
+    else { throw .failure(.tooLarge) }
     let present = lifetime == nil ? try entry(at: key)?.lifetime : nil
     let options = WriteOptions(lifetime: KeyLifetime(lifetime))
     try add(.put(Put(key: key, value: value, options: options)))
+    writtenByteCount += value.count
     let entry = Entry(value: value, lifetime: lifetime ?? present ?? .unbounded)
     change(key, to: .present(entry))
   }
@@ -237,7 +254,12 @@ struct Workspace: Sendable {
   private var stepCount: Int { readings.count + operations.count }
 
   /// Whether the next command shall begin another transaction: there are limits to what one may do.
-  var isLong: Bool { stepCount >= 256 }
+  var isLong: Bool { stepCount >= 256 || writtenByteCount > CommandLimits.valueByteCount }
+
+  /// Whether the commit would have more compares and operations than the wire format allows.
+  var exceedsTransactionLimit: Bool {
+    !operations.isEmpty && stepCount > CommandLimits.stepsATransaction
+  }
 }
 
 extension KeyLifetime {
