@@ -8,6 +8,8 @@ struct CommandRule: Sendable {
   /// MULTI does not put it off.
   var isDoneAtOnce = false
   var isForScripts = true
+  /// Whether EVAL_RO and EVALSHA_RO may call the command.
+  var isReadOnly = false
   /// A client that listens to channels over RESP2 may still call it.
   var isForListeners = false
   /// It runs apart from the commands around it, since it may change for whom these run.
@@ -17,6 +19,13 @@ struct CommandRule: Sendable {
   init(_ arity: Int, _ body: @escaping Body) {
     self.arity = arity
     self.body = body
+  }
+
+  /// Returns the rule for a command that neither modifies a database nor publishes.
+  static func readOnly(_ arity: Int, _ body: @escaping Body) -> CommandRule {
+    var rule = CommandRule(arity, body)
+    rule.isReadOnly = true
+    return rule
   }
 
   /// A command about the connection, or about transactions themselves.

@@ -3,7 +3,7 @@ internal import RoostWire
 /// What clients say about themselves.
 enum ConnectionCommands {
   static let rules: [String: CommandRule] = [
-    "PING": listening(CommandRule(-1, ping)), "ECHO": CommandRule(2, echo),
+    "PING": listening(.readOnly(-1, ping)), "ECHO": .readOnly(2, echo),
     "HELLO": alone(-1, hello), "AUTH": alone(-2, authenticate),
     "SELECT": .control(2, isDoneAtOnce: false, select), "QUIT": listening(.control(-1, quit)),
     "RESET": listening(alone(1, reset)), "CLIENT": .control(-2, isDoneAtOnce: false, client),

@@ -4,9 +4,9 @@
 enum HashCommands {
   static let rules: [String: CommandRule] = [
     "HSET": CommandRule(-4, set), "HMSET": CommandRule(-4, set), "HSETNX": CommandRule(4, setNew),
-    "HGET": CommandRule(3, get), "HMGET": CommandRule(-3, getMany),
-    "HGETALL": CommandRule(2, list), "HKEYS": CommandRule(2, list), "HVALS": CommandRule(2, list),
-    "HEXISTS": CommandRule(3, get), "HSTRLEN": CommandRule(3, get), "HLEN": CommandRule(2, list),
+    "HGET": .readOnly(3, get), "HMGET": .readOnly(-3, getMany),
+    "HGETALL": .readOnly(2, list), "HKEYS": .readOnly(2, list), "HVALS": .readOnly(2, list),
+    "HEXISTS": .readOnly(3, get), "HSTRLEN": .readOnly(3, get), "HLEN": .readOnly(2, list),
     "HDEL": CommandRule(-3, delete), "HINCRBY": CommandRule(4, count),
   ]
 

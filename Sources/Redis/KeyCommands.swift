@@ -4,10 +4,10 @@ internal import RoostWire
 enum KeyCommands {
   static let rules: [String: CommandRule] = [
     "DEL": CommandRule(-2, delete), "UNLINK": CommandRule(-2, delete),
-    "EXISTS": CommandRule(-2, exists), "TOUCH": CommandRule(-2, exists),
-    "TYPE": CommandRule(2, type), "RENAME": CommandRule(3, rename),
-    "RENAMENX": CommandRule(3, rename), "KEYS": CommandRule(2, names),
-    "SCAN": CommandRule(-2, scan), "DBSIZE": CommandRule(1, count),
+    "EXISTS": .readOnly(-2, exists), "TOUCH": .readOnly(-2, exists),
+    "TYPE": .readOnly(2, type), "RENAME": CommandRule(3, rename),
+    "RENAMENX": CommandRule(3, rename), "KEYS": .readOnly(2, names),
+    "SCAN": .readOnly(-2, scan), "DBSIZE": .readOnly(1, count),
     "FLUSHDB": CommandRule(-1, flush), "FLUSHALL": CommandRule(-1, flush),
   ]
 

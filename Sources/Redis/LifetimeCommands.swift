@@ -3,8 +3,8 @@ enum LifetimeCommands {
   static let rules: [String: CommandRule] = [
     "EXPIRE": CommandRule(-3, expire), "PEXPIRE": CommandRule(-3, expire),
     "EXPIREAT": CommandRule(-3, expire), "PEXPIREAT": CommandRule(-3, expire),
-    "TTL": CommandRule(2, remaining), "PTTL": CommandRule(2, remaining),
-    "EXPIRETIME": CommandRule(2, remaining), "PEXPIRETIME": CommandRule(2, remaining),
+    "TTL": .readOnly(2, remaining), "PTTL": .readOnly(2, remaining),
+    "EXPIRETIME": .readOnly(2, remaining), "PEXPIRETIME": .readOnly(2, remaining),
     "PERSIST": CommandRule(2, persist),
   ]
 

@@ -65,6 +65,7 @@ struct RedisTurn: Sendable {
   var isComplete = false
   /// A script calls, so answers must be known and some commands make no sense.
   var isInScript = false
+  var isInReadOnlyScript = false
 
   /// Runs one command.
   mutating func run(_ command: RedisCommand) throws(Interruption) -> RedisReply {
@@ -89,6 +90,9 @@ struct RedisTurn: Sendable {
     }
     guard !isInScript || rule.isForScripts else {
       throw .failure("ERR This Redis command is not allowed from script")
+    }
+    guard !isInReadOnlyScript || rule.isReadOnly else {
+      throw .failure("ERR Write commands are not allowed from read-only scripts.")
     }
     if rule.isAlone {
       guard commandCount == 0 else { throw .mustStandAlone }

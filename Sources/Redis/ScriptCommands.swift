@@ -87,10 +87,12 @@ enum ScriptCommands {
     let mayDefer = turn.workspace.mayDefer
     turn.workspace.mayDefer = false
     turn.isInScript = true
+    turn.isInReadOnlyScript = command.name.hasSuffix("_RO")
     var run = ScriptRun(turn)
     defer {
       turn.workspace.mayDefer = mayDefer
       turn.isInScript = false
+      turn.isInReadOnlyScript = false
     }
     do throws(ScriptRun.Stop) {
       let arguments = Array(command.words.dropFirst(3 + Int(count)))

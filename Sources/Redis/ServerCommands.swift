@@ -4,10 +4,10 @@ internal import RoostWire
 /// What clients ask of the server itself.
 enum ServerCommands {
   static let rules: [String: CommandRule] = [
-    "COMMAND": CommandRule(-1, command), "CONFIG": CommandRule(-2, configure),
-    "INFO": CommandRule(-1, info), "ROLE": CommandRule(1, role), "TIME": CommandRule(1, time),
-    "WAIT": .control(3, isDoneAtOnce: false, wait), "CLUSTER": CommandRule(-2, cluster),
-    "MODULE": CommandRule(-2, modules),
+    "COMMAND": .readOnly(-1, command), "CONFIG": .readOnly(-2, configure),
+    "INFO": .readOnly(-1, info), "ROLE": .readOnly(1, role), "TIME": .readOnly(1, time),
+    "WAIT": .control(3, isDoneAtOnce: false, wait), "CLUSTER": .readOnly(-2, cluster),
+    "MODULE": .readOnly(-2, modules),
   ]
 
   /// Clients take what they know of the commands from their own tables.

@@ -3,13 +3,13 @@ internal import RoostWire
 /// Texts.
 enum StringCommands {
   static let rules: [String: CommandRule] = [
-    "GET": CommandRule(2, get), "SET": CommandRule(-3, set), "SETNX": CommandRule(3, setNew),
+    "GET": .readOnly(2, get), "SET": CommandRule(-3, set), "SETNX": CommandRule(3, setNew),
     "SETEX": CommandRule(4, setExpiring), "PSETEX": CommandRule(4, setExpiring),
     "GETSET": CommandRule(3, getSet), "GETDEL": CommandRule(2, getDelete),
-    "GETEX": CommandRule(-2, getExpiring), "MGET": CommandRule(-2, getMany),
+    "GETEX": CommandRule(-2, getExpiring), "MGET": .readOnly(-2, getMany),
     "MSET": CommandRule(-3, setMany), "MSETNX": CommandRule(-3, setManyNew),
-    "APPEND": CommandRule(3, append), "STRLEN": CommandRule(2, length),
-    "GETRANGE": CommandRule(4, getRange), "SUBSTR": CommandRule(4, getRange),
+    "APPEND": CommandRule(3, append), "STRLEN": .readOnly(2, length),
+    "GETRANGE": .readOnly(4, getRange), "SUBSTR": .readOnly(4, getRange),
     "SETRANGE": CommandRule(4, setRange),
   ]
 
