@@ -61,7 +61,8 @@ package struct WriteIdentities: Sendable {
     return once(patience, &context)
   }
 
-  private func once(_ patience: Duration, _ context: inout CodecContext) -> RequestIdentity {
+  /// Returns a new identity that belongs to no session.
+  package func once(_ patience: Duration, _ context: inout CodecContext) -> RequestIdentity {
     let time = patience.wholeNanoseconds + Self.spareTime
     let expiry = ClusterTime(context.clusterTime.rawValue &+ time)
     return .oneShot(OneShotID(random: &context.random), expiry: expiry)

@@ -12,8 +12,12 @@ enum Question: Hashable, Sendable {
   case messages(Channel)
   /// How many members vote.
   case voters
-  /// Whose token this is.
-  case user(Credential)
+  /// The user that a credential belongs to; `nil` stands for the connection's own credential.
+  case user(Credential?)
+  /// The stored script with this SHA-1 digest.
+  case script(name: [UInt8])
+  /// An idempotent write that stores a script outside the client's transaction.
+  case storeScript(name: [UInt8], text: [UInt8])
 }
 
 /// What the node has said.
@@ -25,11 +29,14 @@ enum Answer: Sendable {
   case names([[UInt8]], next: [UInt8]?)
   /// The user's name, if it is one's, and whether it matters.
   case user(areChecked: Bool, [UInt8]?)
+  /// The script's text, or `nil` if it is missing or doesn't match its digest.
+  case script([UInt8]?)
 
   var byteCount: Int {
     switch self {
     case .key(_, let entry): 64 + (entry.map { $0.key.count + $0.value.count } ?? 0)
     case .names(let names, _): names.reduce(64) { $0 + $1.count + 32 }
+    case .script(let text): 64 + (text?.count ?? 0)
     default: 64
     }
   }
@@ -68,6 +75,8 @@ struct OpenQuestion: Sendable {
   let question: Question
   /// The revision at which a key is read; 0: the newest.
   var revision = Revision.zero
+  /// The request identity, which only `storeScript` needs.
+  var identity: RequestIdentity?
   // Of a search for names:
   private var names: [[UInt8]] = []
   private var byteCount = 0
@@ -81,6 +90,8 @@ struct OpenQuestion: Sendable {
   }
 
   func ask(as correlation: UInt64, patience: Duration, _ output: inout CodecOutput) {
+    let clientCredential = output.credential
+    defer { output.credential = clientCredential }
     let query: Query
     switch question {
     case .key(let key): query = .get(Get(key: key, revision: revision))
@@ -91,12 +102,17 @@ struct OpenQuestion: Sendable {
       query = .range(count)
     case .names(let listing): query = .range(listing.query(from: start, after: lookedAt))
     case .user(let credential):
-      let earlier = output.credential
       output.credential = credential
-      defer { output.credential = earlier }
-      return output.ask(.query, correlation: correlation, patience: patience) { bytes in
-        bytes.append(ReadLevel.linearizable.rawValue)
-        Query.me.encode(into: &bytes)
+      query = .me
+    case .script(let name):
+      output.credential = .owner
+      query = .get(Get(key: RedisKeys.scripts + name))
+    case .storeScript(let name, let text):
+      guard let identity else { preconditionFailure("storeScript has no request identity") }
+      output.credential = .owner
+      let put = Put(key: RedisKeys.scripts + name, value: text)
+      return output.ask(.request, correlation: correlation, patience: patience) {
+        Request(identity, .operation(.put(put))).encode(into: &$0)
       }
     case .voters: return output.ask(.clusterStatus, correlation: correlation) { _ in }
     case .messages(let channel):
@@ -133,6 +149,13 @@ struct OpenQuestion: Sendable {
     case (.key, .value(let revision, let entry)?): return .answered(.key(revision, entry))
     case (.remaining, .inspection(.lease(let lease, _))?):
       return .answered(.milliseconds(lease.remaining))
+    case (.script(let name), .value(_, let entry)?):
+      // Other protocols can write this key, so verify its content.
+      guard let text = entry?.value, text.count <= RedisLimits.scriptByteCount,
+        SHA1.name(of: text) == name
+      else { return .answered(.script(nil)) }
+      return .answered(.script(text))
+    case (.storeScript(_, let text), .written?): return .answered(.script(text))
     case (.messages, .watching?): return .answered(.count(correlation))
     case (.user, .inspection(.users(let areChecked, let users))?):
       return .answered(.user(areChecked: areChecked, users.first?.name))

@@ -15,6 +15,8 @@ struct RedisBatch: Sendable {
   /// After this moment they fail.
   let until: Instant
   var mayDefer = true
+  /// Whether the pending commit is a SCRIPT FLUSH.
+  var flushesScripts = false
   private(set) var answers: [Question: Answer] = [:]
   private(set) var failure: RedisFailure?
   /// What the last attempt has answered, each with the version of RESP that was spoken then.

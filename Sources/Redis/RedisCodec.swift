@@ -136,17 +136,19 @@ package struct RedisCodec: ConnectionCodec {
     guard var current = batch.take() else { return true }
     var turn = RedisTurn(session, current, &context)
     current.run(on: &turn)
-    context.shared = turn.scripts
+    // An incomplete attempt runs again and must not see scripts that its later commands loaded.
+    if turn.workspace.unanswered.isEmpty { context.shared = turn.scripts }
+    current.flushesScripts = turn.flushesScripts
     round += 1
     switch current.next(turn) {
     case .answer: answer(current, [], &outbox, &output)
-    case .ask(let questions):
-      current.ask(
-        questions,
-        as: round << Self.roundShift,
-        patience: current.patience(context.now),
-        &output
-      )
+    case .ask(var questions):
+      let patience = current.patience(context.now)
+      for index in questions.indices {
+        guard case .storeScript = questions[index].question else { continue }
+        questions[index].identity = identities.once(patience, &context)
+      }
+      current.ask(questions, as: round << Self.roundShift, patience: patience, &output)
       batch = current
     case .commit(let command):
       let patience = current.patience(context.now)
@@ -241,7 +243,7 @@ package struct RedisCodec: ConnectionCodec {
         }
       }
     } else {
-      take(reply, toCommitOf: current, now: context.now, &outbox, &output)
+      take(reply, toCommitOf: current, &context, &outbox, &output)
     }
     work(&context, &outbox, &output)
   }
@@ -249,7 +251,7 @@ package struct RedisCodec: ConnectionCodec {
   private mutating func take(
     _ reply: borrowing Span<UInt8>,
     toCommitOf committed: RedisBatch,
-    now: Instant,
+    _ context: inout CodecContext,
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
   ) {
@@ -259,7 +261,7 @@ package struct RedisCodec: ConnectionCodec {
       return answer(current, result.results, &outbox, &output)
     case .transaction?:
       // Another client was faster. The commands run again on what is there now.
-      current.restart(now < current.until ? nil : .contended)
+      current.restart(context.now < current.until ? nil : .contended)
     case .failure(let failure)?:
       if current.mayDefer, [.notANumber, .numberOverflow].contains(failure.code) {
         // Which command it was shows when the numbers are read first.
@@ -272,7 +274,9 @@ package struct RedisCodec: ConnectionCodec {
       } else {
         current.restart(RedisFailure(failure))
       }
-    case let result?: return answer(current, [result], &outbox, &output)
+    case let result?:
+      if current.flushesScripts { context.shared = ScriptCache() }
+      return answer(current, [result], &outbox, &output)
     case nil: current.restart(RedisFailure("ERR the node answered something else than was asked"))
     }
     batch = current

@@ -66,6 +66,8 @@ struct RedisTurn: Sendable {
   /// A script calls, so answers must be known and some commands make no sense.
   var isInScript = false
   var isInReadOnlyScript = false
+  /// Whether to clear the script cache if the commit succeeds.
+  var flushesScripts = false
 
   /// Runs one command.
   mutating func run(_ command: RedisCommand) throws(Interruption) -> RedisReply {

@@ -1,4 +1,4 @@
-/// The hash SHA-1 (FIPS 180-4): it names scripts, and protects nothing.
+/// The hash SHA-1 (FIPS 180-4): it names scripts and verifies their stored text.
 enum SHA1 {
   static func hash(_ message: [UInt8]) -> [UInt8] {
     var state: [UInt32] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476, 0xc3d2_e1f0]

@@ -12,15 +12,18 @@ struct ScriptCache: Sendable {
   subscript(name: [UInt8]) -> Script? { scripts[name] }
 
   mutating func insert(_ script: Script, as name: [UInt8]) {
-    guard scripts.updateValue(script, forKey: name) == nil else { return }
+    guard scripts[name] == nil else { return }
+    scripts[name] = script
     order.append(name)
     if order.count > Self.limit { scripts[order.removeFirst()] = nil }
   }
-
-  mutating func removeAll() { self = ScriptCache() }
 }
 
 /// EVAL and what belongs to it.
+///
+/// Scripts are shared by all users and need no key permissions. The node reads and stores them
+/// with its own credential, so every command here must call `requireAuthentication` first. A
+/// script's key is derived from its text, and the commands it calls run as the client.
 enum ScriptCommands {
   static let rules: [String: CommandRule] = [
     "EVAL": .control(-3, isDoneAtOnce: false, evaluate),
@@ -29,6 +32,13 @@ enum ScriptCommands {
     "EVALSHA_RO": .control(-3, isDoneAtOnce: false, evaluate),
     "SCRIPT": .control(-2, isDoneAtOnce: false, manage),
   ]
+
+  private static func requireAuthentication(_ turn: inout RedisTurn) throws(Interruption) {
+    let answer = try turn.workspace.answer(to: .user(turn.session.credential))
+    guard case .user(let isAuthEnabled, let user) = answer, !isAuthEnabled || user != nil else {
+      throw .failure(RedisFailure(Failure(.notAuthenticated)))
+    }
+  }
 
   private static func read(_ text: [UInt8]) throws(Interruption) -> Script {
     do throws(ScriptError) {
@@ -67,9 +77,9 @@ enum ScriptCommands {
     _ turn: inout RedisTurn
   ) throws(Interruption) -> [UInt8]? {
     guard name.count == 40,
-      case .key(_, let entry?) = try turn.workspace.answer(to: .key(RedisKeys.scripts + name))
+      case .script(let text) = try turn.workspace.answer(to: .script(name: name))
     else { return nil }
-    return entry.value
+    return text
   }
 
   @Sendable private static func evaluate(
@@ -81,9 +91,12 @@ enum ScriptCommands {
     guard count <= command.count - 3 else {
       throw .failure("ERR Number of keys can't be greater than number of args")
     }
-    let (script, name) = try script(command, &turn)
     let keys = Array(command.words.dropFirst(3).prefix(Int(count)))
+    // Check the credential in the same round trip as the keys.
+    turn.workspace.prefetch(.user(turn.session.credential))
     try turn.workspace.prepare(try turn.keys(keys))
+    try requireAuthentication(&turn)
+    let (script, name) = try script(command, &turn)
     let mayDefer = turn.workspace.mayDefer
     turn.workspace.mayDefer = false
     turn.isInScript = true
@@ -118,20 +131,24 @@ enum ScriptCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(Interruption) -> RedisReply {
+    try requireAuthentication(&turn)
     switch (command.keyword(1), command.count) {
     case ("LOAD", 3):
+      let script = try read(command[2])
       let name = SHA1.name(of: command[2])
-      turn.scripts.insert(try read(command[2]), as: name)
       // The cluster keeps it, so it can be called at every node, and after a restart.
       if try stored(name, &turn) == nil {
-        try turn.workspace.put(command[2], at: RedisKeys.scripts + name, .unbounded)
+        _ = try turn.workspace.answer(to: .storeScript(name: name, text: command[2]))
       }
+      turn.scripts.insert(script, as: name)
       return .bulk(name)
     case ("EXISTS", 3...):
       let names = command.words.dropFirst(2).map {
         Array(String(decoding: $0, as: UTF8.self).lowercased().utf8)
       }
-      try turn.workspace.prepare(names.filter { $0.count == 40 }.map { RedisKeys.scripts + $0 })
+      for name in names where name.count == 40 && turn.scripts[name] == nil {
+        turn.workspace.prefetch(.script(name: name))
+      }
       var replies: [RedisReply] = []
       for name in names {
         var isKnown = turn.scripts[name] != nil
@@ -141,7 +158,7 @@ enum ScriptCommands {
       return .array(replies)
     case ("FLUSH", 2...3):
       try turn.workspace.removeAll(in: KeyRange(prefix: RedisKeys.scripts))
-      turn.scripts.removeAll()
+      turn.flushesScripts = true
       return .ok
     default:
       throw .failure(

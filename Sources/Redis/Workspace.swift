@@ -105,6 +105,11 @@ struct Workspace: Sendable {
     if unansweredSet.insert(question).inserted { unanswered.append(question) }
   }
 
+  /// Adds a question to the next round trip without interrupting the command.
+  mutating func prefetch(_ question: Question) {
+    if failure == nil, answers[question] == nil { note(question) }
+  }
+
   /// Asks for all keys at once that will be read one after another.
   mutating func prepare(_ keys: some Sequence<[UInt8]>) throws(Interruption) {
     try check()
