@@ -56,7 +56,20 @@ extension ReplicatedState {
     guard let place = asker.place else { throw Failure(.notAuthenticated) }
     var isPermitted = true
     Access.forEach(in: query) { if !allows($0, place) { isPermitted = false } }
+    // Permission to read a key includes its TTL, but not the names of the lease's other keys.
+    if !isPermitted, case .lease(let id, limit: 0) = query {
+      isPermitted = hasReadableKey(onLease: id, place)
+    }
     guard isPermitted else { throw Failure(.notAuthorised) }
+  }
+
+  private func hasReadableKey(onLease id: UInt64, _ user: Int) -> Bool {
+    ([user] + users.users[user].likes).contains { role in
+      users.users[role].rights.reads.contains { prefix in
+        let range = KeyRange(prefix: Keyspace.attachmentKey(id) + prefix)
+        return keyspace.attachments.liveCount(from: range.start.span, to: range.end) > 0
+      }
+    }
   }
 
   /// Why somebody may not do what no command of the log does, if so.
