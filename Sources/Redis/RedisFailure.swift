@@ -71,7 +71,7 @@ struct RedisFailure: Error, Hashable, Sendable {
 
   /// Whether other commands in a batch may still succeed after a read fails with this error.
   var isCommandSpecific: Bool {
-    self == .tooMuchToRead || code == .notAuthorised || code == .limitReached
+    self == .tooMuchToRead || code == .notAuthorised || code == .userLimit
   }
 }
 
