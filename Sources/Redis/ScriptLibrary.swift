@@ -1,6 +1,6 @@
 /// What scripts find there: `redis`, and the parts of Lua's library that locks and counters need.
 enum ScriptLibrary {
-  private static let functions: Set<String> = [
+  static let functions: Set<String> = [
     "tonumber", "tostring", "type", "ipairs", "pairs", "unpack", "select", "error", "assert",
     "pcall", "redis.call", "redis.pcall", "redis.error_reply", "redis.status_reply",
     "redis.sha1hex", "redis.log", "redis.replicate_commands", "redis.setresp", "math.floor",

@@ -137,11 +137,15 @@ package struct LoneServer {
   }
 
   private mutating func perform(_ output: CodecOutput) {
-    if output.isLast { isClosed = true }
-    for request in output.requests {
-      guard !isSilent, let reply = answer(request, Array(output.translated[request.body])) else {
-        continue
-      }
+    // An explicit stack, because each reply can trigger another request.
+    var pending: [(CodecRequest, [UInt8])] = []
+    func push(_ output: CodecOutput) {
+      if output.isLast { isClosed = true }
+      pending += output.requests.reversed().map { ($0, Array(output.translated[$0.body])) }
+    }
+    push(output)
+    while let (request, body) = pending.popLast() {
+      guard !isSilent, let reply = answer(request, body) else { continue }
       var next = CodecOutput()
       var context = context
       codec.reply(
@@ -152,7 +156,7 @@ package struct LoneServer {
         into: &next
       )
       keep(context)
-      perform(next)
+      push(next)
     }
   }
 
