@@ -101,7 +101,7 @@ import Testing
 
   private static var redis: [(String, String)] {
     [
-      ("name of a key", bytes(RedisLimits.nameByteCount)),
+      ("name of a key, channel, or channel pattern", bytes(RedisLimits.nameByteCount)),
       ("arguments of a command", number(RedisLimits.argumentsACommand)),
       ("bytes of a command", bytes(RedisLimits.commandByteCount)),
       ("bytes that one answer reads", bytes(RedisLimits.readByteCount)),
@@ -110,7 +110,8 @@ import Testing
       ("channels of a connection", number(RedisLimits.channels)),
       ("script", bytes(RedisLimits.scriptByteCount)),
       ("steps of a script", number(RedisLimits.scriptSteps)),
-      ("strings that a script makes", bytes(RedisLimits.scriptMemory)),
+      ("steps of all scripts in one `MULTI`", number(RedisLimits.maxScriptStepsPerTransaction)),
+      ("total allocations of a script", bytes(RedisLimits.scriptMemory)),
     ]
   }
 
