@@ -89,7 +89,7 @@ enum ConnectionCommands {
     let credential = Credential(token: password.span)
     guard case .user(let areChecked, let user) = try turn.workspace.answer(to: .user(credential))
     else { return nil }
-    if let user, isDefault || name == user { return credential }
+    if let user, isDefault || name == user.name { return credential }
     guard isDefault, user == nil, !areChecked else {
       throw .failure("WRONGPASS invalid username-password pair or user is disabled.")
     }

@@ -27,8 +27,8 @@ enum Answer: Sendable {
   case count(UInt64)
   /// The names without the prefix of the database, and the key with which the rest begins.
   case names([[UInt8]], next: [UInt8]?)
-  /// The user's name, if it is one's, and whether it matters.
-  case user(areChecked: Bool, [UInt8]?)
+  /// Whether auth is enabled, and the credential's user, if any.
+  case user(areChecked: Bool, UserInfo?)
   /// The script's text, or `nil` if it is missing or doesn't match its digest.
   case script([UInt8]?)
 
@@ -158,7 +158,7 @@ struct OpenQuestion: Sendable {
     case (.storeScript(_, let text), .written?): return .answered(.script(text))
     case (.messages, .watching?): return .answered(.count(correlation))
     case (.user, .inspection(.users(let areChecked, let users))?):
-      return .answered(.user(areChecked: areChecked, users.first?.name))
+      return .answered(.user(areChecked: areChecked, users.first))
     case (.count, .page(let page)?): return .answered(.count(page.count))
     case (.names(let listing), .page(let page)?): return try take(page, listing)
     default: throw RedisFailure("ERR the node answered something else than was asked")

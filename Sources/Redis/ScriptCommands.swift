@@ -33,10 +33,24 @@ enum ScriptCommands {
     "SCRIPT": .control(-2, isDoneAtOnce: false, manage),
   ]
 
-  private static func requireAuthentication(_ turn: inout RedisTurn) throws(Interruption) {
+  /// Returns the client's user, or `nil` if auth is disabled.
+  @discardableResult
+  private static func requireAuthentication(
+    _ turn: inout RedisTurn
+  ) throws(Interruption) -> UserInfo? {
     let answer = try turn.workspace.answer(to: .user(turn.session.credential))
     guard case .user(let isAuthEnabled, let user) = answer, !isAuthEnabled || user != nil else {
       throw .failure(RedisFailure(Failure(.notAuthenticated)))
+    }
+    return isAuthEnabled ? user : nil
+  }
+
+  /// Returns whether a user's scripts are stored durably.
+  ///
+  /// A read-only user must not grow the store.
+  private static func canStoreScripts(_ user: UserInfo) -> Bool {
+    user.rules.contains { rule in
+      if case .write = rule { true } else { rule == .admin }
     }
   }
 
@@ -131,13 +145,13 @@ enum ScriptCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(Interruption) -> RedisReply {
-    try requireAuthentication(&turn)
+    let user = try requireAuthentication(&turn)
     switch (command.keyword(1), command.count) {
     case ("LOAD", 3):
       let script = try read(command[2])
       let name = SHA1.name(of: command[2])
       // The cluster keeps it, so it can be called at every node, and after a restart.
-      if try stored(name, &turn) == nil {
+      if user.map(canStoreScripts) ?? true, try stored(name, &turn) == nil {
         _ = try turn.workspace.answer(to: .storeScript(name: name, text: command[2]))
       }
       turn.scripts.insert(script, as: name)

@@ -13,7 +13,7 @@ import Testing
   init() {
     let users = [
       ("app", ["write redis/0/app:", "read redis/channels/app:"]), ("peer", ["like app"]),
-      ("other", ["write redis/1/"]),
+      ("other", ["write redis/1/"]), ("reader", ["read redis/"]),
     ]
     for (name, rules) in users {
       let user = Array(name.utf8)
@@ -77,6 +77,12 @@ import Testing
     ] {
       #expect(client.say("AUTH app\nRESET\n" + command).hasPrefix("+OK +RESET -NOAUTH"))
     }
+    #expect(client.server.state.status.keys == 0)
+  }
+
+  @Test mutating func readOnlyUserLoadsScriptWithoutStoringIt() {
+    let reply = client.say("AUTH reader\nSCRIPT LOAD 'return 1'\nEVALSHA_RO \(digest) 0")
+    #expect(reply == "+OK $40 \(digest) :1")
     #expect(client.server.state.status.keys == 0)
   }
 
