@@ -58,6 +58,8 @@ package enum FaultAction: Equatable, Sendable {
   case badReads(node: Int, count: Int)
   /// Power is lost, and what the disk holds is damaged when it comes back; the number says where and how.
   case bitRot(node: Int, draw: UInt64, down: UInt64)
+  /// The node restarts without a snapshot or segment, and again after the file has been put back.
+  case missingFile(node: Int, draw: UInt64, down: UInt64)
   /// The disk is lost with all that is on it; an empty one takes its place.
   case diskLoss(node: Int, down: UInt64)
   /// The node is stopped and its directory copied; some time later it is stopped again, and the copy takes the directory's place.
@@ -105,6 +107,7 @@ extension FaultAction {
     case .lyingSync: "lying sync"
     case .badReads: "bad reads"
     case .bitRot: "bit rot"
+    case .missingFile: "missing file"
     case .diskLoss: "disk loss"
     case .oldCopy: "old copy of a directory"
     case .powerLossAtStart: "power loss at a start"
@@ -161,6 +164,8 @@ extension FaultAction {
       "node \(node + 1) can't read its log the next \(count) times that another lacks it"
     case .bitRot(let node, _, let down):
       "node \(node + 1) loses power for \(milliseconds(down)), and its disk rots"
+    case .missingFile(let node, _, let down):
+      "node \(node + 1) loses power for \(milliseconds(down)), and starts once without a file"
     case .diskLoss(let node, let down):
       "node \(node + 1) loses its disk, and has an empty one after \(milliseconds(down))"
     case .oldCopy(let node, _):

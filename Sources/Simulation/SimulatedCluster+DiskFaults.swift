@@ -26,6 +26,11 @@ extension SimulatedCluster {
       impaired = node
       losePower(nodes[node], down: down)
       rot(nodes[node], SplitMix64(seed: draw))
+    case .missingFile(let node, let draw, let down):
+      guard mayLoseDisk(of: nodes[node]) else { return }
+      impaired = node
+      losePower(nodes[node], down: down)
+      hideFile(of: nodes[node], draw)
     case .diskLoss(let node, let down):
       guard mayLoseDisk(of: nodes[node]) else { return }
       impaired = node
@@ -38,6 +43,27 @@ extension SimulatedCluster {
       copyDirectory(of: nodes[node], action, down)
     default: break
     }
+  }
+
+  /// Renames a snapshot or a segment so that the next start doesn't find it.
+  private func hideFile(of node: SimulatedNode, _ draw: UInt64) {
+    let names = (try? node.disk.list()) ?? []
+    // The loss of the last segments is undetectable, because no later file refers to them.
+    let candidates =
+      names.filter { $0.hasSuffix(".snapshot") } + names.filter { $0.hasSuffix(".log") }.dropLast(2)
+    guard !candidates.isEmpty else { return }
+    let name = candidates[Int(draw % UInt64(candidates.count))]
+    try? node.disk.tamper(.rename(name, to: "hidden"))
+    node.hiddenFile = name
+    tell("node \(node.id)", "will not find \(name)")
+  }
+
+  /// Puts a hidden file back and schedules a restart that races with the leader's repair.
+  func restoreHiddenFile(of node: SimulatedNode) {
+    guard let name = node.hiddenFile.take() else { return }
+    try? node.disk.tamper(.rename("hidden", to: name))
+    let restart = FaultAction.powerLoss(node: node.number, down: SimulationPlan.millisecond)
+    queue.add(.fault(restart), at: now + 1 + node.random.below(200 * SimulationPlan.millisecond))
   }
 
   /// Copies the directory of a node that was stopped; if there is a copy, puts that in the directory's place.

@@ -31,7 +31,7 @@ extension SimulatedCluster {
       node.disk.stall(until: Instant(nanoseconds: now + length))
       wake(node)
     case .writeFailure, .operationFailure, .fullDisk, .lyingSync, .badReads, .bitRot, .diskLoss,
-      .powerLossAtStart, .oldCopy:
+      .powerLossAtStart, .oldCopy, .missingFile:
       strikeDisk(action)
     case .handOver, .members: strikeLeader(action)
     case .garbage(let from, let to, let draw): sendGarbage(from: from, to: to, draw)

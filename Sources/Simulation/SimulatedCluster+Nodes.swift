@@ -41,6 +41,7 @@ extension SimulatedCluster {
         node.disk.nextOperationFailure = nil
         node.disk.operationsBeforeFailure = 0
       }
+      restoreHiddenFile(of: node)
       adopt(Storage(journal, loader), recovered, state, on: node)
     } catch {
       didNotStart(node, because: error)

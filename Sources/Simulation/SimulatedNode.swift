@@ -35,6 +35,8 @@ final class SimulatedNode {
   var usualLatency: SimulatedDisk.Latency
   /// After so many operations of the disk at the next start the power goes.
   var startFuse: (operations: Int, down: UInt64)?
+  /// The file that is missing until the next start.
+  var hiddenFile: String?
   /// What its operator has copied of its directory.
   var copy: SimulatedDisk.Backup?
   /// The directory itself, while the copy is in its place.
@@ -51,6 +53,7 @@ final class SimulatedNode {
   /// An empty disk takes the place of the one that was.
   func replaceDisk() {
     hasNewDisk = true
+    hiddenFile = nil
     durability = DurabilityChecker()
     disk = SimulatedDisk(random: random.split(), latency: usualLatency)
   }

@@ -38,6 +38,14 @@ extension SimulationPlan {
     }.map(\.element)
   }
 
+  /// Turns permanent corruption into temporarily missing files, keeping the surrounding faults.
+  mutating func replaceBitRotWithMissingFiles() {
+    faults = faults.map { fault in
+      guard case .bitRot(let node, let draw, let down) = fault.action else { return fault }
+      return Fault(time: fault.time, action: .missingFile(node: node, draw: draw, down: down))
+    }
+  }
+
   private mutating func add(_ kind: Kind, at time: UInt64, _ random: inout SplitMix64) {
     let node = Int(random.below(UInt64(nodeCount)))
     let isShort = theme != nil && random.chance(4, in: 5)

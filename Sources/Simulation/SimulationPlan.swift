@@ -112,6 +112,8 @@ package struct SimulationPlan: Sendable {
       // It makes the users, before whom no session could be anybody's.
       clients[0].hasSession = false
     }
+    var files = random.split()
+    if files.chance(1, in: 3) { replaceBitRotWithMissingFiles() }
     // A lease for reads stands on the rate of clocks.
     if self.faults.contains(where: { $0.action.kind == "clock jump" }) {
       settings.leaseReads = false
