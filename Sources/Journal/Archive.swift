@@ -125,6 +125,7 @@ extension JournalInspection {
     let hidden =
       snapshots.filter { $0.index != chosen }.map(\.name)
       + headers.filter { $0.1.summary.last.index >= next }.map(\.0)
+      + names.filter { FileName.markedSegment($0) != nil && next != LogIndex(.max) }
     self.init(
       DiskView(of: disk, without: Set(hidden)),
       DirectoryLabel(owner: owner, incarnation: .zero)

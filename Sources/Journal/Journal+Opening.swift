@@ -149,6 +149,7 @@ extension Journal {
         recordByteCount: recovery.recordByteCounts[recovery.end.segment, default: 0]
       ),
       segments: segments,
+      markers: recovery.markers,
       packable: recovery.packable,
       nextGroup: max(1, recovery.expected),
       snapshot: recovery.snapshot,
@@ -191,6 +192,7 @@ extension Journal {
     if let stored = recovery.snapshot, !recovery.continuesSnapshot, recovery.cut == nil {
       waiting.add(.reset(after: stored.label.mark.position))
     }
+    durableSegment = active.number
     if isRepairing {
       let retained = recovery.unneeded.map {
         SegmentStart(number: $0, after: LogIndex(.max), madeAs: nil)

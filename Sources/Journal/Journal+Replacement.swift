@@ -181,6 +181,6 @@ extension FileName {
     guard !name.contains("/") else { return false }
     return name == identity || segmentNumber(name) != nil || snapshotIndex(name) != nil
       || isPartial(name)
-      || isNew(name)
+      || isNew(name) || markedSegment(name) != nil
   }
 }

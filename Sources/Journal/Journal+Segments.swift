@@ -27,6 +27,8 @@ struct BackgroundJobs {
     case asked(UInt64)
     /// Moving files into the archive.
     case archiving([String])
+    /// Replacing the marker file that names the last segment.
+    case marker
     /// Something whose failure alone matters.
     case other
   }
@@ -106,6 +108,16 @@ extension Journal {
     )
   }
 
+  /// Records outside the log that a segment is in use, so that a start can detect its loss.
+  func markLastSegment(_ number: UInt64) {
+    var operations: [DiskOperation] = [
+      .write(FileName.marker(number), offset: 0, bytes: []), .syncDirectory,
+    ]
+    operations += markers.map { .remove(FileName.marker($0)) }
+    markers = [number]
+    disk.submit(OperationList(operations), number: background.start(.marker))
+  }
+
   /// Tries again what a full disk refused.
   ///
   /// To be called about once a second.
@@ -133,6 +145,9 @@ extension Journal {
         isFull = false
       case .noSpace:
         isFull = true
+        // The log has advanced, so a leader has all committed entries. Keeping the old files would
+        // leave no room to receive them.
+        if isRepairing, summary.last != lastPositionAtStart { finishRepair() }
         // Members that lack much get a snapshot instead.
         if let newest = snapshots.newest { retireSegments(through: newest.label.mark.position) }
         // What there is of it has taken the last space, which a snapshot needs that makes room.
@@ -154,6 +169,8 @@ extension Journal {
       didInstall(stored, completion.error, into: &report)
     // What can't be kept is removed, as it would be without an archive.
     case .archiving(let names): if completion.error != nil { removeFiles(names) }
+    // On a full disk the previous marker stays, and it is still a valid lower bound.
+    case .marker: if completion.error?.reason != .noSpace { failure = failure ?? completion.error }
     case .read: didRead(completion, into: &report)
     case .readLog: didReadLog(completion, into: &report)
     case .load(let stored): didLoad(stored, completion, into: &report)

@@ -229,8 +229,7 @@ extension Journal {
   /// disk is slow to write, and the write must not land in the segment that is made of the file.
   func retireSegments(through place: LogPosition) {
     guard !isRepairing else { return }
-    let written = oldestWrittenSegment
-    let needed = segments.lastIndex { $0.after <= place.index && $0.number <= written } ?? 0
+    let needed = segments.lastIndex { $0.after <= place.index && $0.number <= durableSegment } ?? 0
     let start = firstKept(before: needed)
     // One that is being packed is in use until that is done.
     putAside(segments[..<start].filter { $0.number != packing })

@@ -38,6 +38,12 @@ package final class Journal {
   ///
   /// No segment or snapshot is deleted or recycled until then, because it may hold the only copy.
   private(set) var isRepairing: Bool
+  /// The end of the log when the journal was opened.
+  let lastPositionAtStart: LogPosition
+  /// The newest segment whose header is durable; no write to an earlier one is in flight.
+  var durableSegment: UInt64
+  /// The segments named by marker files, in ascending order.
+  var markers: [UInt64]
   /// The segments that exist, from the oldest to the active one.
   var segments: [SegmentStart]
   /// Full segments that are mostly padding, and the one that is being packed.
@@ -118,6 +124,9 @@ package final class Journal {
     terms = start.terms
     active = start.active
     segments = start.segments
+    markers = start.markers
+    durableSegment = start.active.number
+    lastPositionAtStart = start.summary.last
     packable = start.packable
     snapshots.newest = start.snapshot
     snapshots.keys = start.keys
@@ -134,6 +143,7 @@ package final class Journal {
     var terms: LogTerms
     var active: ActiveSegment
     var segments: [SegmentStart]
+    var markers: [UInt64]
     var packable: [Packable]
     var nextGroup: UInt64
     var snapshot: StoredSnapshot?
@@ -142,9 +152,6 @@ package final class Journal {
     var snapshotFiles: Set<LogIndex>
     var partial: PartialSnapshot?
   }
-
-  /// The oldest segment that writes are under way to, or the active one.
-  var oldestWrittenSegment: UInt64 { inFlight.first?.segment ?? active.number }
 
   /// Whether a write would start at once, because none is under way.
   package var isIdle: Bool { inFlight.isEmpty && waiting.isEmpty }
@@ -208,12 +215,14 @@ package final class Journal {
       durableThrough = group.number
       buffers.append(group.buffer)
       report.durable = group.ticket ?? report.durable
+      durableSegment = group.segment
+      if group.segment > markers.last ?? 1 { markLastSegment(group.segment) }
       if isRepairing, group.isLogComplete { finishRepair() }
     }
   }
 
   /// Releases the files that were retained while the log was incomplete.
-  private func finishRepair() {
+  func finishRepair() {
     isRepairing = false
     retireSegments(through: snapshots.newest?.label.mark.position ?? .start)
     giveUp(unneededSnapshots())

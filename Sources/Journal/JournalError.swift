@@ -97,7 +97,8 @@ extension JournalError: CustomStringConvertible {
     case .mustBeReplaced(let damage):
       """
       \(damage); a vote or an acknowledgement may have stood there and nothing else repeats it. \
-      This node must not vote again: remove it from the cluster, then add a new one with an empty \
+      Nothing was changed. If you have the original file, put it back and restart. Otherwise \
+      this node must not vote again: remove it from the cluster, then add a new one with an empty \
       directory; it gets everything from the others
       """
     }
@@ -112,6 +113,8 @@ package enum Finding: Equatable, Sendable {
   case damage(Damage, keptThrough: LogIndex, promised: LogPosition)
   /// An earlier start cut the log because of damage, and it hasn't been repaired yet.
   case incomplete(last: LogIndex, promised: LogPosition)
+  /// The newest segments are missing, which only quorum recovery tolerates.
+  case missingTail(Damage)
   /// A snapshot is damaged: an older one with its log stands in, or the others must send one.
   case snapshotDamaged(Damage)
   /// Something is damaged that is not needed.
@@ -133,6 +136,8 @@ extension Finding: CustomStringConvertible {
       have it, until the others have sent it that much again. If a file is missing, put it back \
       and restart; nothing has been deleted
       """
+    case .missingTail(let damage):
+      "\(damage), so acknowledged writes may be missing"
     case .incomplete(let last, let promised):
       """
       the log is incomplete: it ends at entry \(last) but once reached entry \(promised.index), so \

@@ -22,6 +22,7 @@ enum FileName {
   private static let snapshotSuffix = ".snapshot"
   private static let partialSuffix = ".partial"
   private static let keysSuffix = ".keys"
+  private static let markerPrefix = "last-segment-"
   private static let newSuffix = ".new"
 
   static func segment(_ number: UInt64) -> String { hexadecimal(number) + segmentSuffix }
@@ -33,6 +34,14 @@ enum FileName {
       segment(number) == name
     else { return nil }
     return number
+  }
+
+  /// Returns the name of the empty file which records that a segment holds durable writes.
+  static func marker(_ segment: UInt64) -> String { markerPrefix + hexadecimal(segment) }
+
+  /// Returns the segment that a marker refers to, or `nil` if the file isn't a marker.
+  static func markedSegment(_ name: String) -> UInt64? {
+    name.hasPrefix(markerPrefix) ? UInt64(name.dropFirst(markerPrefix.count), radix: 16) : nil
   }
 
   static func snapshot(_ index: LogIndex) -> String {

@@ -62,7 +62,7 @@ package struct JournalInspection {
     for finding in recovered.findings {
       switch finding {
       case .tornTail: if verdict == .sound { verdict = .tornTail }
-      case .damage, .incomplete, .snapshotDamaged, .harmless: verdict = .damaged
+      case .damage, .incomplete, .missingTail, .snapshotDamaged, .harmless: verdict = .damaged
       }
     }
     return (recovered, verdict)

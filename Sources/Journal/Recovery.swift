@@ -52,6 +52,8 @@ struct Recovery {
   /// A newer one that was coming in from another node.
   private(set) var partial: PartialSnapshot?
   private(set) var segments: [SegmentFile] = []
+  /// The segments named by marker files, in ascending order.
+  private(set) var markers: [UInt64] = []
   /// The headers that say that something before them does not count.
   private var cutters: [SegmentHeader] = []
   private(set) var replay = LogReplay(after: DurableSummary())
@@ -93,8 +95,11 @@ struct Recovery {
 
   /// Reads everything that follows the snapshot.
   mutating func run() throws(JournalError) {
-    try findSnapshot()
+    let names = try Journal.attempt { () throws(DiskError) in try disk.list() }
+    markers = names.compactMap(FileName.markedSegment)
+    try findSnapshot(among: names)
     segments = try SegmentFile.all(on: disk, of: identity, findings: &findings)
+    try checkLastSegment()
     let unread = self
     try readLog()
     for header in unread.segments.compactMap(\.header).reversed()
@@ -107,6 +112,17 @@ struct Recovery {
         .incomplete(last: replay.summary.last.index, promised: replay.summary.promised)
       )
     }
+  }
+
+  /// Detects the loss of the newest segments, which would otherwise look like the end of the log.
+  private mutating func checkLastSegment() throws(JournalError) {
+    guard let last = markers.last,
+      !segments.contains(where: { $0.number >= last && $0.state != .unstarted })
+    else { return }
+    let reason = "the last log segment is missing or empty"
+    let damage = Damage(file: FileName.segment(last), offset: 0, reason: reason)
+    guard isForRescue else { throw .mustBeReplaced(damage) }
+    findings.append(.missingTail(damage))
   }
 
   /// Whether the log lacks entries that this node may have acknowledged.
@@ -206,8 +222,7 @@ struct Recovery {
 
   private var snapshotPlace: LogPosition { snapshot?.label.mark.position ?? .start }
 
-  private mutating func findSnapshot() throws(JournalError) {
-    let names = try Journal.attempt { () throws(DiskError) in try disk.list() }
+  private mutating func findSnapshot(among names: [String]) throws(JournalError) {
     for name in names.reversed() {
       guard let index = FileName.snapshotIndex(name) else { continue }
       snapshotFiles.insert(index)

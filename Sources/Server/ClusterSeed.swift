@@ -173,7 +173,7 @@ package struct Survivor: Sendable {
     findings = recovered.findings
     let isDamaged = recovered.findings.contains { finding in
       switch finding {
-      case .damage, .incomplete: true
+      case .damage, .incomplete, .missingTail: true
       case .tornTail, .snapshotDamaged, .harmless: false
       }
     }

@@ -48,7 +48,7 @@ extension SimulatedCluster {
   /// Renames a snapshot or a segment so that the next start doesn't find it.
   private func hideFile(of node: SimulatedNode, _ draw: UInt64) {
     let names = (try? node.disk.list()) ?? []
-    // The loss of the last segments is undetectable, because no later file refers to them.
+    // A node can't start without its last segment, which may be followed by a spare.
     let candidates =
       names.filter { $0.hasSuffix(".snapshot") } + names.filter { $0.hasSuffix(".log") }.dropLast(2)
     guard !candidates.isEmpty else { return }

@@ -136,6 +136,34 @@ import Testing
     #expect(bench.recovered.entries.last == replacement)
   }
 
+  @Test(arguments: [false, true])
+  func refusesToStartWithoutLastSegments(isZeroFilled: Bool) throws {
+    for name in try bench.disk.list().filter({ $0.hasSuffix(".log") }).suffix(2) {
+      let size = bench.settings.segmentByteCount
+      try bench.disk.tamper(isZeroFilled ? .fill(name, byteCount: size) : .remove(name))
+    }
+    let names = try bench.disk.list()
+    let error = #expect(throws: JournalError.self) { try bench.reopen() }
+    #expect(error?.description.contains("the last log segment is missing") == true)
+    #expect(try bench.disk.list() == names)
+    #expect(try JournalInspection(of: bench.disk).check(forRescue: true).verdict == .damaged)
+  }
+
+  @Test func releasesOldFilesWhenDiskFillsUpDuringRepair() throws {
+    try toggle(.missingSnapshot)
+    try restartAndVote()
+    bench.disk.capacity = bench.disk.usedByteCount
+    for entry in bench.latest.entries.prefix(30) {
+      bench.journal.append(ticket: entry.index.rawValue + 100, entries: [entry])
+      for _ in 0..<5 {
+        bench.journal.retry()
+        bench.disk.finish()
+        bench.poll()
+      }
+    }
+    #expect(bench.acknowledged == 130)
+  }
+
   @Test func deletesOldFilesOnceRepairIsDurable() throws {
     let leader = try JournalBench()
     leader.append([Int](repeating: 20, count: 55))
