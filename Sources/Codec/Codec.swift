@@ -57,6 +57,8 @@ package struct CodecRequest: Equatable, Sendable {
   package var patience: Duration
   /// For whom it is asked; nil: for whom the connection itself has shown.
   package var credential: Credential?
+  /// Whether a write skips permission checks, while rate limits and auditing still apply.
+  package var runsAsOwner = false
 
   package init(
     _ kind: FrameKind,
@@ -101,6 +103,7 @@ package struct CodecOutput: Sendable {
     _ kind: FrameKind,
     correlation: UInt64,
     patience: Duration = .zero,
+    runsAsOwner: Bool = false,
     encode: (inout [UInt8]) -> Void
   ) {
     let start = translated.count
@@ -113,6 +116,7 @@ package struct CodecOutput: Sendable {
       patience: patience
     )
     request.credential = credential
+    request.runsAsOwner = runsAsOwner
     requests.append(request)
   }
 

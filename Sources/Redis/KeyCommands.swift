@@ -160,6 +160,9 @@ enum KeyCommands {
     }
     var newCursor: UInt64 = 0
     if let next {
+      guard !turn.isInReadOnlyScript else {
+        throw .failure("ERR a multi-page SCAN stores a cursor, which read-only scripts cannot do")
+      }
       // Cursors are numbers that clients may take for signed ones or for fractions.
       newCursor = max(turn.random.next() >> 12, 1)
       try turn.workspace.put(

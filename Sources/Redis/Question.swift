@@ -109,9 +109,8 @@ struct OpenQuestion: Sendable {
       query = .get(Get(key: RedisKeys.scripts + name))
     case .storeScript(let name, let text):
       guard let identity else { preconditionFailure("storeScript has no request identity") }
-      output.credential = .owner
       let put = Put(key: RedisKeys.scripts + name, value: text)
-      return output.ask(.request, correlation: correlation, patience: patience) {
+      return output.ask(.request, correlation: correlation, patience: patience, runsAsOwner: true) {
         Request(identity, .operation(.put(put))).encode(into: &$0)
       }
     case .voters: return output.ask(.clusterStatus, correlation: correlation) { _ in }
@@ -141,6 +140,9 @@ struct OpenQuestion: Sendable {
       return .answered(.count(UInt64(members.count { $0.isVoter })))
     }
     switch (question, try? Reply(decodingAll: reply)) {
+    case (.remaining, .failure(let failure)?) where failure.code == .notAuthorised:
+      // The key that made the lease's TTL readable was detached after it was read.
+      return .outdated
     case (_, .failure(let failure)?):
       // A lease that has ended was that of a key which is gone, or has another by now.
       let isOutdated = [.leaseNotFound, .compacted, .futureRevision].contains(failure.code)
@@ -161,7 +163,7 @@ struct OpenQuestion: Sendable {
       return .answered(.user(areChecked: areChecked, users.first))
     case (.count, .page(let page)?): return .answered(.count(page.count))
     case (.names(let listing), .page(let page)?): return try take(page, listing)
-    default: throw RedisFailure("ERR the node answered something else than was asked")
+    default: throw .unexpectedReply
     }
   }
 

@@ -17,6 +17,8 @@ struct RedisBatch: Sendable {
   var mayDefer = true
   /// Whether the pending commit is a SCRIPT FLUSH.
   var flushesScripts = false
+  /// The operations of the pending commit.
+  var pendingOperations: [Operation] = []
   private(set) var answers: [Question: Answer] = [:]
   private(set) var failure: RedisFailure?
   /// What the last attempt has answered, each with the version of RESP that was spoken then.
@@ -96,13 +98,26 @@ struct RedisBatch: Sendable {
     if !workspace.unanswered.isEmpty {
       return .ask(workspace.unanswered.map { OpenQuestion($0) })
     }
-    if workspace.exceedsTransactionLimit { return .reject(.tooManySteps) }
+    if workspace.exceedsTransactionLimit { return .reject(.tooManyKeys) }
     if let command = workspace.commit { return .commit(command) }
     guard let revision = workspace.revisionToReadAgain else { return .answer }
     return .ask(
       workspace.readings.filter { $0.revision < revision }
         .map { OpenQuestion(.key($0.key), at: revision) }
     )
+  }
+
+  /// Returns whether the results fit the pending operations.
+  ///
+  /// They don't if a native client used the same request identity first.
+  func matches(_ results: [Reply]) -> Bool {
+    pendingOperations.elementsEqual(results) { operation, result in
+      switch (operation, result) {
+      case (.put, .written), (.update, .written), (.deleteRange, .deleted): true
+      case (.delete, .deleted(let deleted)): deleted.count <= 1
+      default: false
+      }
+    }
   }
 
   // MARK: Questions

@@ -151,6 +151,7 @@ package struct RedisCodec: ConnectionCodec {
       current.ask(questions, as: round << Self.roundShift, patience: patience, &output)
       batch = current
     case .commit(let command):
+      current.pendingOperations = turn.workspace.operations
       let patience = current.patience(context.now)
       let correlation = round << Self.roundShift
       let identity = identities.next(for: correlation, patience: patience, &context, &output)
@@ -257,9 +258,9 @@ package struct RedisCodec: ConnectionCodec {
   ) {
     var current = committed
     switch try? Reply(decodingAll: reply) {
-    case .transaction(let result)? where result.succeeded:
+    case .transaction(let result)? where result.succeeded && current.matches(result.results):
       return answer(current, result.results, &outbox, &output)
-    case .transaction?:
+    case .transaction(let result)? where !result.succeeded:
       // Another client was faster. The commands run again on what is there now.
       current.restart(context.now < current.until ? nil : .contended)
     case .failure(let failure)?:
@@ -274,10 +275,10 @@ package struct RedisCodec: ConnectionCodec {
       } else {
         current.restart(RedisFailure(failure))
       }
-    case let result?:
+    case let result? where current.matches([result]):
       if current.flushesScripts { context.shared = ScriptCache() }
       return answer(current, [result], &outbox, &output)
-    case nil: current.restart(RedisFailure("ERR the node answered something else than was asked"))
+    default: current.restart(.unexpectedReply)
     }
     batch = current
   }

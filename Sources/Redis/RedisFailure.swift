@@ -22,10 +22,8 @@ struct RedisFailure: Error, Hashable, Sendable {
   static let tooMuchToRead = RedisFailure(
     "ERR the answer would be over 8 MiB: ask for fewer keys at once"
   )
-  static let tooManyKeys = RedisFailure("ERR more than 512 keys would change at once: split it")
-  static let tooManySteps = RedisFailure(
-    "ERR transaction exceeds \(CommandLimits.stepsATransaction) reads and writes: split it"
-  )
+  static let tooManyKeys = RedisFailure("ERR transaction exceeds 512 reads and writes: split it")
+  static let unexpectedReply = RedisFailure("ERR unexpected reply from the node")
   static let tooLarge = RedisFailure(
     "ERR a key may have \(RedisLimits.nameByteCount) bytes, a value 1.5 MiB, and a transaction not much more in all"
   )

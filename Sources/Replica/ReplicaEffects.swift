@@ -9,7 +9,7 @@ package struct ClientTicket: Hashable, Sendable {
   package let arrivedAt: Instant
   package let work: MeasuredWork
   /// What was shown by who sent it.
-  package let credential: Credential
+  package var credential: Credential
 
   package init(
     connection: UInt64,

@@ -41,6 +41,8 @@ extension Server {
     case .request:
       audit(body, of: ticket)
       noteSession(of: body, by: ticket.credential, on: id)
+      var ticket = ticket
+      if request.runsAsOwner { ticket.credential = .owner }
       replica.request(body, from: ticket, now: now, into: &effects)
     case .query: replica.query(body, from: ticket, now: now, into: &effects)
     case .watch:

@@ -152,7 +152,7 @@ import Testing
     for group in 0..<8 {
       _ = client.server.send(RedisDialogue.array(["EXISTS"] + (0...8192).map { "\(group):\($0)" }))
     }
-    #expect(client.say("EXEC\nGET k") == "-\(RedisFailure.tooManySteps.text) $-1")
+    #expect(client.say("EXEC\nGET k") == "-\(RedisFailure.tooManyKeys.text) $-1")
   }
 
   @Test func rejectsInvalidArgumentsAndForgedRecords() {

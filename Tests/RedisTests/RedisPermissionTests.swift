@@ -86,6 +86,35 @@ import Testing
     #expect(client.server.state.status.keys == 0)
   }
 
+  @Test(arguments: [600, 2100]) mutating func oversizedTransactionCommitsNothing(keyCount: Int) {
+    let keys = (0..<keyCount).map { "app:\($0)" }.joined(separator: " ")
+    let reply = client.say("MULTI\nSET app:first 1\nDEL \(keys)\nEXEC")
+    #expect(reply.hasPrefix("+OK +QUEUED +QUEUED -ERR transaction exceeds"))
+    #expect(client.server.state.status.keys == 0)
+  }
+
+  @Test mutating func readOnlyScriptStoresNoScanCursor() {
+    for number in 0..<600 { client.server.put("redis/0/\(number)", "value") }
+    let reply = client.say("AUTH admin\nEVAL_RO \"return redis.call('scan', 0)\" 0")
+    #expect(reply.contains("read-only scripts") && client.server.state.status.keys == 600)
+  }
+
+  @Test(arguments: ["INCR app:n", "SET app:n 1", "DEL app:a app:b"])
+  mutating func rejectsCachedReplyOfAnotherRequest(command: String) {
+    client.server.nextCommandOverride = .operation(.transaction(Transaction(then: [])))
+    #expect(client.say(command) == "-ERR unexpected reply from the node")
+  }
+
+  @Test mutating func readSucceedsWhenKeyLeavesItsLeaseConcurrently() throws {
+    let key = Array("redis/0/app:k".utf8)
+    client.server.run(.grantNamedLease(id: 77, ttl: 60_000))
+    let options = WriteOptions(lifetime: .lease(77))
+    client.server.run(.operation(.put(Put(key: key, value: [118], options: options))))
+    client.hold("GET app:k -> $1 v")
+    client.server.commandAfterNextRead = .operation(.delete(Delete(key: key)))
+    #expect(client.say("GET app:k") + client.server.wait(.milliseconds(50)) == "$-1\r\n")
+  }
+
   @Test mutating func forgedScriptIsIgnoredAndReplacedByLoad() {
     client.server.put("redis/scripts/" + digest, "return 2")
     #expect(client.say("EVALSHA \(digest) 0").hasPrefix("-NOSCRIPT"))

@@ -52,8 +52,11 @@ import Testing
       (
         "rest of a lock whose holder died", time(.milliseconds(StateLimits.longestLockDelay))
       ),
-      ("keys that one transaction changes", number(state.operations)),
-      ("compares and operations of a transaction", number(CommandLimits.stepsATransaction)),
+      ("compares and key operations that one transaction executes", number(state.operations)),
+      (
+        "compares and operations in all branches of a transaction",
+        number(CommandLimits.stepsATransaction)
+      ),
       ("transactions within each other", number(CommandLimits.nestingDepth)),
       ("locks taken together", number(CommandLimits.locksAtOnce)),
       ("rules of a user", number(CommandLimits.rulesAUser)),

@@ -157,6 +157,20 @@ import Testing
     }
   }
 
+  @Test func scriptLoadCountsTowardUserRateLimit() throws {
+    var house = try House()
+    try house.set(["write redis/", "limit bytes 1000"])
+    let accepted = house.lone.server.didAccept(from: .loopback)
+    let id = try #require(accepted)
+    let padding = String(repeating: " ", count: 5000)
+    let loads = (0..<10).map { "SCRIPT LOAD 'return \($0)\(padding)'" }
+    for line in ["AUTH token"] + loads {
+      house.lone.receive(Array("\(line)\r\n".utf8), on: id)
+      for _ in 0..<8 { house.lone.turn() }
+    }
+    #expect(house.lone.server.status()[.keys] == 1)
+  }
+
   private func code(_ reply: [UInt8]) -> ErrorCode? {
     // The status of a cluster of one begins like a failure.
     guard (try? ClusterStatus(decodingAll: reply)) == nil,

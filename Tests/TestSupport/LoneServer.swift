@@ -17,6 +17,10 @@ package struct LoneServer {
   package var isSilent = false
   /// What another client writes just before the next change of this one.
   package var interference: (key: String, value: String)?
+  /// A command that runs under the next request's identity, so that the request gets its reply.
+  package var nextCommandOverride: Command?
+  /// A command that another client applies right after the next read.
+  package var commandAfterNextRead: Command?
   /// The node's own state is older than what its clients were told.
   package var lagsBehind = false
   /// The levels of the reads that were asked for.
@@ -180,13 +184,17 @@ package struct LoneServer {
     case .request:
       requestCount += 1
       if let other = interference.take() { put(other.key, other.value) }
-      return apply(body, of: request.credential ?? .none)
+      if let command = nextCommandOverride.take(), let original = try? Request(decodingAll: body) {
+        apply(Request(original.identity, command).encoded(), of: request.credential ?? .none)
+      }
+      return apply(body, of: request.runsAsOwner ? .owner : request.credential ?? .none)
     case .query:
       levels += [ReadLevel(rawValue: body[0])].compactMap(\.self)
       var reply: [UInt8] = []
       state.presentTime = ClusterTime(now.nanoseconds)
       let query = body.span.extracting(droppingFirst: 1)
       state.read(query, by: request.credential ?? .none, into: &reply)
+      if let command = commandAfterNextRead.take() { run(command) }
       // A leader writes an entry when something is due, and answers what is asked until that is committed.
       if let due = state.nextDeadline, due <= state.presentTime { apply([]) }
       return reply
