@@ -13,10 +13,16 @@ extension HTTPTurn {
   private static let keptTime: UInt64 = 45_000_000_000
 
   /// The identity of the request's one change: the client's own if it sent an `Idempotency-Key`, else a new one.
-  mutating func identity() throws(HTTPRefusal) -> RequestIdentity {
+  ///
+  /// Requests that have the same key but different scopes get different identities.
+  mutating func identity(scope: [UInt8] = []) throws(HTTPRefusal) -> RequestIdentity {
     guard let key = head.idempotencyKey else { return newIdentity() }
-    guard let id = OneShotID(uuid: key) else {
+    guard var id = OneShotID(uuid: key) else {
       throw HTTPRefusal(.badRequest, "Idempotency-Key is not a UUID", hint: "uuidgen makes one")
+    }
+    if !scope.isEmpty {
+      let digest = SHA256.hash(scope[...]).prefix(8).reduce(0) { $0 << 8 | UInt64($1) }
+      id = OneShotID(high: id.high, low: id.low ^ digest)
     }
     return .oneShot(id.standingAlone, expiry: expiry(after: Self.keptTime))
   }

@@ -113,7 +113,9 @@ struct LockGrant: HTTPExchange {
 
   func begin(_ turn: inout HTTPTurn) throws(HTTPRefusal) {
     let command = Command.openSession(OpenSession(ttl: ttl, label: label))
-    turn.ask(command, as: try turn.identity(), step: Step.open.rawValue)
+    // A reused Idempotency-Key must not return the grant of another lock or mode.
+    let scope = [mode == .shared ? 1 : 0] + name
+    turn.ask(command, as: try turn.identity(scope: scope), step: Step.open.rawValue)
   }
 
   private func acquire(_ session: SessionID, _ turn: inout HTTPTurn) {

@@ -123,7 +123,7 @@ extension LoneServer {
   @Test func rejectsCachedReplyOfDifferentType() {
     let requests = [
       "PUT /v1/keys/a", "DELETE /v1/keys/a", "POST /v1/txn", "POST /v1/leases?ttl=1s",
-      "PUT /v1/leases/\(UInt64.max)", "POST /v1/locks/a",
+      "PUT /v1/leases/\(UInt64.max)",
     ]
     for first in requests {
       var server = LoneServer.withExtremeValues(isRestored: false)
@@ -132,6 +132,8 @@ extension LoneServer {
         let status = server.ask(second, Self.key, body: "{}").status
         #expect(status.hasPrefix(first == second ? "200" : "500"), "\(first), \(second)")
       }
+      // A lock request has its own scope, so it runs.
+      #expect(server.ask("POST /v1/locks/a", Self.key).status == "200 OK")
     }
   }
 
