@@ -73,7 +73,8 @@ package struct ClusterReport {
     let matched = member.id == leader?.node ? last : known?.matched.rawValue ?? 0
     let status = cluster[member.id]
     // A new leader does not know how far a silent member had come.
-    let isKnown = leader != nil && (status != nil || matched > 0)
+    let isKnown =
+      leader != nil && cluster.fault(of: member) != .lostData && (status != nil || matched > 0)
     let sync = status.flatMap { recent(.diskSync, of: $0).quantile(permille: 500) }
     return .members(
       ("id", .number(member.id.rawValue)),

@@ -126,7 +126,8 @@ struct HealthCheck: HTTPExchange {
         Finding(
           name: "member",
           reason:
-            "not a member: this node is waiting to bootstrap or join, was removed, or lost its data",
+            status.fault.map { "this node \($0.summary)" }
+            ?? "this node is waiting to bootstrap or join, was removed, or lost its data",
           hasFailed: true
         )
       ]

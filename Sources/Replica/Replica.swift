@@ -536,7 +536,7 @@ package struct Replica: Sendable {
     status[.logLevel] = UInt64(state.level.rawValue)
     status[.isLevelHeld] = state.isLevelHeld ? 1 : 0
     status[.vote] = consensus.vote.rawValue
-    status[.fault] = UInt64(ownFault?.rawValue ?? 0)
+    status[.fault] = UInt64(ownFault(now: now)?.rawValue ?? 0)
     describeState(in: &status)
     status.quietNanoseconds = quietNanoseconds(now: now)
     let progress = consensus.memberStatus
@@ -556,9 +556,13 @@ package struct Replica: Sendable {
     return status
   }
 
-  private var ownFault: MemberFault? {
+  /// The time a member may take to persist an entry before it is reported as lagging.
+  private var maxLag: Duration { consensus.settings.electionTimeout.upperBound * 5 }
+
+  private func ownFault(now: Instant) -> MemberFault? {
     if !admitsRequests { return .diskFull }
     if !consensus.isLogComplete { return .incompleteLog }
+    if let write = unsynced.first, now > write.startedAt.advanced(by: maxLag) { return .lagging }
     return isDiverged ? .diverged : nil
   }
 
@@ -567,7 +571,7 @@ package struct Replica: Sendable {
   /// Only Raft responses from the member's current incarnation count. A node that lost its disk
   /// still responds to probes and status requests.
   private func fault(of member: NodeID, now: Instant) -> MemberFault? {
-    guard member != id else { return ownFault }
+    guard member != id else { return ownFault(now: now) }
     guard consensus.isAlive(member, now),
       let progress = consensus.memberStatus.first(where: { $0.id == member })
     else { return .notReplicating }
@@ -580,8 +584,8 @@ package struct Replica: Sendable {
     guard let oldest = consensus.entry(at: LogIndex(progress.match.rawValue + 1)) else {
       return .lagging
     }
-    let maxLag = (consensus.settings.electionTimeout.upperBound * 5).wholeNanoseconds
-    return state.presentTime.rawValue > oldest.time.rawValue + maxLag ? .lagging : nil
+    let deadline = oldest.time.rawValue + maxLag.wholeNanoseconds
+    return state.presentTime.rawValue > deadline ? .lagging : nil
   }
 
   /// How long no leader was heard, or as leader no quorum.

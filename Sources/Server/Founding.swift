@@ -149,8 +149,7 @@ extension Server {
         .error,
         """
         this node's log is empty, but member \(member) knows it as a member that had one: its disk was lost or is another \
-        one. It takes no part. Start a new member with an id of its own (--join), and let it take this one's place: \
-        kvctl member replace \(settings.id) ADDRESS
+        one. It can't vote or replicate. To rejoin, run kvctl member remove \(settings.id), then kvctl member add ADDRESS
         """
       )
     }

@@ -39,6 +39,7 @@ extension Server {
     status.cluster = settings.cluster
     status.upNanoseconds = now.nanoseconds(since: startedAt)
     status.journal = settings.journalBackEnd
+    if founding?.hasLostDisk == true { status[.fault] = UInt64(MemberFault.lostData.rawValue) }
     counters.fill(&status)
     status[.watches] = UInt64(replica.watchCount)
     status[.connections] = UInt64(connectionCount)

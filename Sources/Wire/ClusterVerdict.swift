@@ -70,14 +70,22 @@ package struct ClusterVerdict: Equatable, Sendable {
   }
 
   private static func withoutLeader(_ cluster: ClusterStatus, voterCount: Int) -> ClusterVerdict {
+    guard voterCount > 0 else {
+      let fault = cluster[cluster.asked]?.fault
+      return ClusterVerdict(
+        .failed,
+        "Node \(cluster.asked) \(fault?.summary ?? "is not a member of a cluster yet").",
+        fault == .incompleteLog
+          ? "If no leader repairs it, put back its missing files and restart it."
+          : "Ask another node for the cluster's status."
+      )
+    }
     let quiet = cluster.nodes.map(\.quietNanoseconds).min() ?? 0
     let finding = quiet < 100_000_000 ? "No leader." : "No leader for \(Wording.time(quiet))."
     let faulty = cluster.faultyVoters
     let quorum = voterCount / 2 + 1
     let outlook =
-      if voterCount == 0 {
-        "Node \(cluster.asked) has no membership; its log explains why."
-      } else if voterCount - faulty.count < quorum {
+      if voterCount - faulty.count < quorum {
         "\(describe(faulty)) Writes are rejected until \(quorum) of \(voterCount) voters are available."
       } else {
         (faulty.isEmpty ? "" : describe(faulty) + " ") + "Writes resume once a leader is elected."

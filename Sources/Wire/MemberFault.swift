@@ -35,6 +35,11 @@ extension MemberSummary {
   package var isAvailable: Bool { fault == nil }
 }
 
+extension NodeStatus {
+  /// The fault that the node has detected in itself.
+  package var fault: MemberFault? { MemberFault(rawValue: UInt8(clamping: self[.fault])) }
+}
+
 extension ClusterStatus {
   /// The time that a new leader gets to learn its followers' progress, in nanoseconds.
   private static let newLeaderGracePeriod: UInt64 = 1_000_000_000
@@ -51,7 +56,7 @@ extension ClusterStatus {
       return silentMembers.contains { $0.id == member.id } ? .unreachable : observed
     }
     if node[.incarnation] != member.incarnation { return .lostData }
-    if let own = MemberFault(rawValue: UInt8(clamping: node[.fault])) { return own }
+    if let own = node.fault { return own }
     return leader?[.leaderNanoseconds] ?? 0 < Self.newLeaderGracePeriod ? nil : observed
   }
 }

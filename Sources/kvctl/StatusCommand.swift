@@ -16,10 +16,10 @@ enum StatusCommand {
       is: how many entries it is behind, the median time of a sync of its disk, its
       memory, and the room on its disk. In a pipe the same columns without heads: node,
       address, role, behind, sync, memory, disk free, up; or the reason for which a
-      node is down.
+      node is down. An extra column names the fault of a node that can't replicate.
 
       Exit code 0 if a leader serves, 1 if two nodes hold different states, 5 if no
-      node answers, 6 if there is no leader.
+      node answers, 6 if there is no leader or too few voters are available.
       """,
     run: run
   )
@@ -42,7 +42,7 @@ enum StatusCommand {
         }
       }
       if !status.divergentNodes.isEmpty { return ExitCode.failed }
-      return status.leader == nil ? ExitCode.noQuorum : ExitCode.done
+      return verdict.level == .failed ? ExitCode.noQuorum : ExitCode.done
     }
   }
 
@@ -96,13 +96,15 @@ enum StatusCommand {
         continue
       }
       let sync = node.durations[.diskSync]?.quantile(permille: 500)
+      let fault = format == .tsv ? status.fault(of: member) : nil
+      let faultColumn = fault.map { [Field.text($0.summary)] } ?? []
       rows.add(
         [
           .text("\(member.id)"), .text(member.address), .text(ClusterReport.word(for: node.role)),
           json["behind"]?.unsigned.map { .number($0) } ?? .none, sync.map { .time($0) } ?? .none,
           size(.residentBytes, of: node), size(.diskFreeBytes, of: node),
           .time(node.upNanoseconds),
-        ],
+        ] + faultColumn,
         json
       )
     }

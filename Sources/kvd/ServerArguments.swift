@@ -26,7 +26,7 @@ enum ServerArguments {
       --recover          the majority is lost for ever: make a cluster of one, with a new number, out of the member whose directory
                          this is, and end. Asks before it changes anything, unless --yes is said
       --join             a new member of a running cluster: waits until the cluster is told to add it, and
-                         learns from it who the others are. Its id was never used before
+                         learns from it who the others are. No current member may have its ID
       --moved            the data directory was copied here after this member was stopped, and the member has not
                          run since; for the first start after that alone. Without it a copy is refused
       --listen ADDRESS   where to listen; default: the own address among the peers. 0.0.0.0:PORT: at all addresses

@@ -25,6 +25,7 @@ import Testing
 
     try await waitForStatus(containing: "must be replaced. If another one fails, writes stop.")
     try await waitForStatus(containing: "2 of 3 voters available; node 3 lost its data")
+    #expect(try kvctl("status").output.contains("\tlost its data"))
     let doctor = try kvctl("doctor")
     #expect(doctor.code == 4 && doctor.output.contains("member remove 3"))
     while try await WireClient(to: servers.endpoint(servers.leader())).status().members[2]

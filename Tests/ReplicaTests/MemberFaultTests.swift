@@ -3,6 +3,16 @@ import RoostWire
 import Testing
 
 @Suite struct MemberFaultTests {
+  @Test func leaderReportsItsOwnStalledDisk() throws {
+    var trio = Trio(1)
+    trio.stalled = [try trio.elect()]
+    _ = trio.request(Trio.put("key", "value", number: 1), at: 0, 1)
+    trio.run(for: .seconds(5))
+    let status = ClusterStatus(asked: NodeID(1), nodes: [trio.replicas[0].status(now: trio.now)])
+    #expect(ClusterVerdict(status).level == .failed)
+    #expect(status.faultyVoters.first?.fault == .lagging)
+  }
+
   @Test(arguments: [MemberFault.notReplicating, .diskFull, .lagging])
   func leaderReportsFollowerThatCannotReplicate(fault: MemberFault) throws {
     var trio = Trio()

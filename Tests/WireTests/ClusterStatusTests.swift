@@ -96,6 +96,15 @@ import Testing
     #expect(outlook.hasPrefix("Node 2 does not answer. Node 3 lost its data and must be replaced."))
   }
 
+  @Test func verdictReportsFaultOfNodeWithoutMembership() {
+    var node = NodeStatus()
+    node.node = NodeID(3)
+    node[.fault] = UInt64(MemberFault.incompleteLog.rawValue)
+    let verdict = ClusterVerdict(ClusterStatus(asked: node.node, nodes: [node]))
+    #expect(verdict.finding == "Node 3 has an incomplete log.")
+    #expect(verdict.outlook.contains("put back its missing files"))
+  }
+
   @Test func nodesThatHoldDifferentStatesAreNamed() {
     let nodes = Self.cluster([1, 2, 3]).nodes.map { node in
       var node = node
