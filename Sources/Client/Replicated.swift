@@ -56,7 +56,10 @@ public struct Replicated<Machine: StateMachine>: Sendable {
       throw ClientError(.invalid, "it can't be sent: \(error)")
     }
     guard bytes.count <= CommandLimits.valueByteCount else {
-      throw ClientError(.tooLarge, "\(bytes.count) bytes are over the limit of 1 MiB")
+      throw ClientError(
+        .tooLarge,
+        "size of \(bytes.count) bytes exceeds the limit of \(CommandLimits.valueByteCount)"
+      )
     }
     return bytes
   }
@@ -69,10 +72,11 @@ public struct Replicated<Machine: StateMachine>: Sendable {
         throw ClientError.unreadableResponse(of: Machine.self, because: "\(error)")
       }
     case .unreadable:
-      let text = "the members' \(Machine.self) can't read it; do all programs share one definition?"
+      let text =
+        "invalid request for the cluster's state machine; check that \(Machine.self) matches it"
       throw ClientError(.incompatible, text)
     case .unsendable:
-      let text = "its response can't be encoded, or is longer than 1 MiB"
+      let text = "its response can't be encoded, or exceeds \(CommandLimits.valueByteCount) bytes"
       throw ClientError.unreadableResponse(of: Machine.self, because: text)
     }
   }

@@ -10,11 +10,12 @@ package struct TypedMachine<Machine: StateMachine>: ReplicatedMachine {
     precondition((1...255).contains(Machine.version), "a state machine's version is 1 to 255")
   }
 
-  package func decodingFailure(of command: [UInt8]) -> String? {
-    do { _ = try Machine.Command(decoding: command) } catch {
-      return "invalid command for \(Machine.self) version \(Machine.version): \(error)"
+  package var version: UInt8 { UInt8(Machine.version) }
+
+  package func version(of command: [UInt8]) throws(WireError) -> Int {
+    do { return Machine.version(of: try Machine.Command(decoding: command)) } catch {
+      throw .invalid("command for \(Machine.self) version \(Machine.version) (\(error))")
     }
-    return nil
   }
 
   package mutating func apply(_ command: [UInt8], at moment: MachineMoment) -> MachineReply {
@@ -38,7 +39,7 @@ package struct TypedMachine<Machine: StateMachine>: ReplicatedMachine {
     do { value = try Machine.Parts.Element(decoding: part) } catch {
       throw .incompatible(
         """
-        \(Machine.self) version \(Machine.version) cannot decode its snapshot: \(error). Run the \
+        \(Machine.self) version \(Machine.version) cannot decode its snapshot (\(error)). Run the \
         previous version of the application, or make \(Machine.Parts.Element.self) decode that format
         """
       )

@@ -299,7 +299,10 @@ extension Replica {
       guard consensus.isEstablished, !batch.hasAuthChange, applied >= lastAuthChangeIndex else {
         return answer(waiter, Failure(.busy), into: &effects)
       }
-    } else if state.machine?.decodingFailure(of: command.bytes) == nil {
+    } else if let version = try? state.machine?.version(of: command.bytes),
+      version <= state.level.machine
+    {
+      // This checks the decoded version, because the one that the client declared may be wrong.
       return batch.add(request, of: credential, from: waiter)
     }
     command.isRejected = true

@@ -23,8 +23,9 @@ package struct ClusterSeed: Sendable {
   /// Makes a seed of a state as it was after an entry.
   package init(_ old: ReplicatedState, at position: LogPosition) throws(Refusal) {
     guard old.canBeRestored else { throw .restoredTooOften }
-    // The application checks its own state machine's version when it starts.
-    guard old.features.level.release >= old.level.release else { throw .newerLevel(old.level) }
+    // An older version of the application's machine would drop the fields that it doesn't know.
+    let supported = old.features.level.with(machine: old.machine?.version ?? 0)
+    guard supported.covers(old.level) else { throw .newerLevel(old.level) }
     state = old.restoredInNewEpoch()
     self.position = position
   }

@@ -17,7 +17,9 @@ package struct OpaqueMachine: ReplicatedMachine {
 
   package init() {}
 
-  package func decodingFailure(of command: [UInt8]) -> String? { nil }
+  package var version: UInt8 { .max }
+
+  package func version(of command: [UInt8]) -> Int { 1 }
 
   /// Defers the command.
   ///

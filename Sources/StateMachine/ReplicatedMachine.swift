@@ -5,8 +5,10 @@ package import RoostWire
 /// It is a value, like everything in the state: a snapshot is written from a copy while the original goes on. Bytes that a
 /// command, a question or a part consists of are the machine's own business.
 package protocol ReplicatedMachine: Sendable {
-  /// Returns the reason why a command can't be decoded, or `nil` if it can.
-  func decodingFailure(of command: [UInt8]) -> String?
+  /// The highest version whose data this machine preserves.
+  var version: UInt8 { get }
+  /// Decodes a command and returns the version that introduced it.
+  func version(of command: [UInt8]) throws(WireError) -> Int
   /// Applies a command; nothing but the machine, the command and its moment may decide what happens.
   mutating func apply(_ command: [UInt8], at moment: MachineMoment) -> MachineReply
   /// Answers a question from the machine as it is.
@@ -36,14 +38,15 @@ package protocol MachineParts: Sendable {
 extension ReplicatedMachine {
   /// Checks that this version of the machine can decode a command that a leader accepted.
   func checkAccepted(_ command: [UInt8], at index: LogIndex) throws(WireError) {
-    guard let reason = decodingFailure(of: command) else { return }
-    throw .incompatible(
-      """
-      cannot decode the command in log entry \(index): \(reason). The cluster accepted this \
-      command, so it can't be skipped. Run the version of the application that accepted it, or \
-      make the command type decode that format
-      """
-    )
+    do { _ = try version(of: command) } catch {
+      throw .incompatible(
+        """
+        cannot decode the command in log entry \(index): \(error). The cluster accepted this \
+        command, so it can't be skipped. Run the version of the application that accepted it, or \
+        make the command type decode that format
+        """
+      )
+    }
   }
 }
 

@@ -148,6 +148,19 @@ import Testing
     try await expectContents(contents, configuration())
   }
 
+  @Test func quorumRecoveryRejectsOlderMachineVersion() async throws {
+    let node = try await ClusterNode(configuration(ChangedCommand.self))
+    // The leader rejects this command only after the cluster has adopted the machine's version.
+    let cluster = try node.client()
+    await #expect(throws: ClientError.self) {
+      try await Replicated<Notes>(on: cluster).apply(.init(text: "invalid"))
+    }
+    await node.stop()
+    let rescue = try Rescue(of: root + "/original", running: Notes.self)
+    let error = #expect(throws: NodeError.self) { try rescue.perform(as: 2) }
+    #expect(error?.description.contains("version 2") == true)
+  }
+
   @Test func refusesToStartAfterStateSchemaChange() async throws {
     let contents = try await populate(withSnapshot: true)
     let error = await startupError(configuration(ChangedState.self))

@@ -10,9 +10,13 @@ import Testing
     let validCommands: Set<[UInt8]>
     var applied: [UInt8] = []
 
-    func decodingFailure(of command: [UInt8]) -> String? {
+    let version: UInt8 = 1
+
+    func version(of command: [UInt8]) throws(WireError) -> Int {
       #expect(command != unauthorizedCommand, "the decoder ran for a caller without permission")
-      return validCommands.contains(command) ? nil : "unknown command"
+      if command == newerCommand { return 2 }
+      guard validCommands.contains(command) else { throw .invalid("command") }
+      return 1
     }
 
     mutating func apply(_ command: [UInt8], at moment: MachineMoment) -> MachineReply {
@@ -26,6 +30,7 @@ import Testing
   }
 
   private static let unauthorizedCommand: [UInt8] = [99]
+  private static let newerCommand: [UInt8] = [98]
 
   private var trio: Trio
   private let leader: Int
@@ -80,6 +85,11 @@ import Testing
     #expect(appliedCommands == [[3], [3], [3]])
     #expect(trio.outdated.isEmpty)
     #expect(Set(trio.replicas.map(\.state.stateHash)).count == 1)
+  }
+
+  @Test mutating func rejectsNewerCommandDeclaredAsCurrentVersion() {
+    #expect(apply(Self.newerCommand, id: 1) == .machine(.unreadable))
+    #expect(appliedCommands == [[], [], []])
   }
 
   @Test mutating func retryGetsCachedReplyEvenIfLeaderCannotDecodeIt() {
