@@ -11,6 +11,8 @@ package struct QuorumState: Hashable, Sendable {
   package var marks: [UInt64] = []
 
   package static let markLimit = 128
+  /// The largest value that leaves room for the ballot, the version, and all marks.
+  package static let maxValueSize = CommandLimits.valueByteCount - 8 * markLimit - 64
 
   package init() {}
 }

@@ -54,9 +54,15 @@ public struct MajorityRegister<Value: Storable>: Sendable {
   }
 
   private static func encode(_ value: Value?) throws -> [UInt8] {
-    do { return try value.map { [1] + (try $0.encoded()) } ?? [] } catch {
+    let bytes: [UInt8]
+    do { bytes = try value.map { [1] + (try $0.encoded()) } ?? [] } catch {
       throw ClientError(.invalid, "the value can't be stored: \(error)")
     }
+    let limit = QuorumState.maxValueSize
+    guard bytes.count <= limit else {
+      throw ClientError(.tooLarge, "value of \(bytes.count) bytes exceeds the limit of \(limit)")
+    }
+    return bytes
   }
 }
 
@@ -65,7 +71,8 @@ struct Quorum: Sendable {
   private struct Answer: Sendable {
     let cluster: Int
     let round: UInt64
-    let reply: TransactionReply?
+    var reply: TransactionReply?
+    var error: ClientError?
   }
 
   let name: Key
@@ -98,13 +105,24 @@ struct Quorum: Sendable {
     var change = makeChange()
     let end = ContinuousClock.now + timeout
     var pause = Duration.milliseconds(5)
+    var hasProposed = false
     while true {
+      var rejecting: Set<Int> = []
       let (answers, inbox) = AsyncStream.makeStream(of: Answer.self)
       ask(change.begin(), change.round, inbox)
       attempt: for await answer in answers {
+        if let error = answer.error, !error.isTransient {
+          rejecting.insert(answer.cluster)
+          // Retrying can't fix an error such as a missing permission.
+          guard clusters.count - rejecting.count > clusters.count / 2 else {
+            throw hasProposed ? ClientError.noMajority(of: clusters.count) : error
+          }
+        }
         switch change.didAnswer(answer.cluster, round: answer.round, answer.reply) {
         case .wait: continue
-        case .ask(let transaction): ask(transaction, change.round, inbox)
+        case .ask(let transaction):
+          hasProposed = true
+          ask(transaction, change.round, inbox)
         case .done(let state): return (true, state)
         case .refused(let state): return (false, state)
         case .unknown:
@@ -130,8 +148,11 @@ struct Quorum: Sendable {
   ) {
     for (number, cluster) in clusters.enumerated() {
       Task {
-        let reply = try? await cluster.transact(transaction)
-        inbox.yield(Answer(cluster: number, round: round, reply: reply))
+        var answer = Answer(cluster: number, round: round)
+        do { answer.reply = try await cluster.transact(transaction) } catch {
+          answer.error = error as? ClientError
+        }
+        inbox.yield(answer)
       }
     }
   }

@@ -70,6 +70,18 @@ import Testing
     }
   }
 
+  @Test(arguments: [(9000, 1), (1, 1_572_750)])
+  func registerRejectsOversizedNameOrValueDefinitely(nameSize: Int, valueSize: Int) async throws {
+    try await withCluster { cluster in
+      let name = Key(String(repeating: "n", count: nameSize))
+      let register = MajorityRegister<[UInt8]>(name, on: [cluster])
+      let error = await #expect(throws: ClientError.self) {
+        try await register.update { _ in [UInt8](repeating: 0, count: valueSize) }
+      }
+      #expect(error?.code == .tooLarge && error?.mayHaveHappened == false)
+    }
+  }
+
   @Test func recipesWithNestedNamesAreIndependent() async throws {
     try await withCluster { cluster in
       let maps = ["a", "a/b", "a%2Fb"].map { SharedMap<Int>($0, in: cluster.space("app")) }
