@@ -213,10 +213,16 @@ import Testing
     let servers = try Servers(1)
     defer { servers.end() }
     let cluster = try servers.client()
-    #expect(try await cluster.add(1, to: "window", life: .time(.milliseconds(600))) == 1)
-    #expect(try await cluster.add(1, to: "window", life: .time(.seconds(60))) == 2)
+    #expect(try await cluster.add(1, to: "window", life: .time(.seconds(600))) == 1)
+    #expect(try await cluster.add(1, to: "window", life: .time(.seconds(6000))) == 2)
     #expect(try await cluster.add(1, to: "window") == 3)
+    let lease = try #require(try await cluster.get(Array("window".utf8))?.lease)
+    #expect(try #require(try await cluster.admin.lease(lease)).report.remaining <= .seconds(600))
+
+    // After the key expires, the count starts over.
+    try await cluster.remove("window")
     let changes = try await cluster.watch(.key("window"), as: Int.self)
+    #expect(try await cluster.add(1, to: "window", life: .time(.milliseconds(200))) == 1)
     for try await change in changes where change.entry == nil { break }
     #expect(try await cluster.add(1, to: "window") == 1)
   }
