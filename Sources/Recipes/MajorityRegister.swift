@@ -9,9 +9,9 @@ internal import RoostWire
 ///
 /// **Guarantee:** Changes take effect one after the other, as long as more than half of the
 /// clusters can be reached. An update that returns was applied exactly once. One that throws was
-/// applied at most once, and `mayHaveHappened` reports an unknown outcome. A change that has returned is not lost with the other clusters. Whoever reads later
-/// sees it. After one of the clusters was restored from a backup or rescued, this holds only under a new name: that
-/// cluster has forgotten what it promised.
+/// applied at most once, and `mayHaveHappened` reports an unknown outcome. An applied update
+/// survives the loss of a minority of the clusters and is visible to later reads. After restoring
+/// or rescuing one of the clusters, use a new name, because that cluster has lost its promises.
 public struct MajorityRegister<Value: Storable>: Sendable {
   private let quorum: Quorum
 
@@ -35,7 +35,7 @@ public struct MajorityRegister<Value: Storable>: Sendable {
   /// - Parameter change: It may be asked more than once, and must do nothing but answer.
   /// - Returns: The new value.
   /// - Throws: `ClientError` with the code `noQuorum` if too few clusters respond, or `timedOut` if
-  ///   concurrent updates prevent a definite result. In both cases the update may have been applied.
+  ///   concurrent updates prevent a definite result. Either way, the update may have been applied.
   @discardableResult
   public func update(_ change: @escaping @Sendable (Value?) -> Value?) async throws -> Value? {
     let (isDone, state) = try await quorum.run { state in

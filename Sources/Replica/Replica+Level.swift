@@ -9,7 +9,7 @@ extension Replica {
 
   /// Sets the features that this binary supports.
   ///
-  /// - Returns: The reason why the node must not start, or `nil` if it can replay its state and log.
+  /// - Returns: The reason why the node must not start, or `nil` if it can replay its data.
   package mutating func speak(_ features: Features) -> String? {
     self.features = features
     return isOutdated ? sentence(about: state.level) : incompatibilityInLog()

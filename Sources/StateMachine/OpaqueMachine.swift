@@ -3,8 +3,8 @@ package import RoostWire
 /// Preserves an application state machine's data in a binary that doesn't contain its code.
 ///
 /// Backup checks, restores, and quorum recovery use it. It keeps snapshot parts as bytes and defers
-/// commands replayed from the log. Both are written to the new snapshot, and the application applies
-/// the deferred commands when it loads that snapshot.
+/// commands replayed from the log. Both are written to the new snapshot, and the application
+/// applies the deferred commands when it loads that snapshot.
 package struct OpaqueMachine: ReplicatedMachine {
   private struct Parts: MachineParts {
     var remaining: ArraySlice<[UInt8]>

@@ -49,7 +49,7 @@ extension ClusterStatus {
     members.filter(\.isVoter).compactMap { member in fault(of: member).map { (member.id, $0) } }
   }
 
-  /// Returns a member's fault according to its own status and the leader's, or `nil` if it is healthy.
+  /// Returns a member's fault according to its own status and the leader's, if any.
   package func fault(of member: MemberSummary) -> MemberFault? {
     let observed = leader?.members.first { $0.id == member.id }?.fault
     guard let node = self[member.id] else {
