@@ -1,27 +1,10 @@
-import Foundation
 import RoostClient
-import RoostNode
 import RoostRecipes
 import TestSupport
 import Testing
 
 @Suite(.inTurn, .timeLimit(.minutes(2))) struct ReservedPrefixTests {
   private struct ServiceError: Error {}
-
-  private func withCluster(_ body: (Cluster) async throws -> Void) async throws {
-    let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
-    defer { try? FileManager.default.removeItem(atPath: directory) }
-    var configuration = NodeConfiguration(
-      id: 1,
-      cluster: 7,
-      peers: [1: "127.0.0.1:0"],
-      dataDirectory: directory
-    )
-    configuration.mayFound = true
-    let node = try await ClusterNode(configuration)
-    try await body(try node.client())
-    await node.stop()
-  }
 
   /// Opens a circuit breaker and closes it again with a successful trial call.
   private func cycleBreaker(_ name: Key, in cluster: Cluster) async throws {
