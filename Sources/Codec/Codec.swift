@@ -53,8 +53,8 @@ package struct CodecRequest: Equatable, Sendable {
   /// Where the body lies: in the bytes that were parsed, or in ``CodecOutput/translated``.
   package var body: Range<Int>
   package var isTranslated: Bool
-  /// How long the server repeats the request while no leader answers it; zero: the client does that itself.
-  package var patience: Duration
+  /// The timeout for server-side retries, or zero if the client handles retries.
+  package var retryTimeout: Duration
   /// For whom it is asked; nil: for whom the connection itself has shown.
   package var credential: Credential?
   /// Whether a write skips permission checks, while rate limits and auditing still apply.
@@ -65,13 +65,13 @@ package struct CodecRequest: Equatable, Sendable {
     correlation: UInt64,
     body: Range<Int>,
     isTranslated: Bool = false,
-    patience: Duration = .zero
+    retryTimeout: Duration = .zero
   ) {
     self.kind = kind
     self.correlation = correlation
     self.body = body
     self.isTranslated = isTranslated
-    self.patience = patience
+    self.retryTimeout = retryTimeout
   }
 }
 
@@ -102,7 +102,7 @@ package struct CodecOutput: Sendable {
   package mutating func ask(
     _ kind: FrameKind,
     correlation: UInt64,
-    patience: Duration = .zero,
+    retryTimeout: Duration = .zero,
     runsAsOwner: Bool = false,
     encode: (inout [UInt8]) -> Void
   ) {
@@ -113,7 +113,7 @@ package struct CodecOutput: Sendable {
       correlation: correlation,
       body: start..<translated.count,
       isTranslated: true,
-      patience: patience
+      retryTimeout: retryTimeout
     )
     request.credential = credential
     request.runsAsOwner = runsAsOwner

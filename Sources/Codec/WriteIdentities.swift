@@ -41,7 +41,7 @@ package struct WriteIdentities: Sendable {
   /// The identity of a change that is sent as `correlation`.
   package mutating func next(
     for correlation: UInt64,
-    patience: Duration,
+    retryTimeout: Duration,
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) -> RequestIdentity {
@@ -56,14 +56,15 @@ package struct WriteIdentities: Sendable {
       phase = .opening
       credential = output.credential
       let open = OpenSession(ttl: Self.timeToLive, label: Array("\(label)".utf8))
-      ask(.open, once(patience, &context), .openSession(open), &output)
+      ask(.open, makeOneShot(retryTimeout: retryTimeout, &context), .openSession(open), &output)
     }
-    return once(patience, &context)
+    return makeOneShot(retryTimeout: retryTimeout, &context)
   }
 
-  /// Returns a new identity that belongs to no session.
-  package func once(_ patience: Duration, _ context: inout CodecContext) -> RequestIdentity {
-    let time = patience.wholeNanoseconds + Self.spareTime
+  /// Creates a one-shot request identity that outlasts the retry timeout.
+  package func makeOneShot(retryTimeout: Duration, _ context: inout CodecContext) -> RequestIdentity
+  {
+    let time = retryTimeout.wholeNanoseconds + Self.spareTime
     let expiry = ClusterTime(context.clusterTime.rawValue &+ time)
     return .oneShot(OneShotID(random: &context.random), expiry: expiry)
   }
@@ -74,7 +75,7 @@ package struct WriteIdentities: Sendable {
     _ command: Command,
     _ output: inout CodecOutput
   ) {
-    output.ask(.request, correlation: step.rawValue, patience: .seconds(10)) { bytes in
+    output.ask(.request, correlation: step.rawValue, retryTimeout: .seconds(10)) { bytes in
       Request(identity, command).encode(into: &bytes)
     }
   }

@@ -16,8 +16,8 @@ package enum EtcdAnswer: Equatable, Sendable {
 /// The calls of one connection that are under way, whatever protocol they came by.
 package struct EtcdCalls: Sendable {
   /// How long a request without a deadline is repeated while there is no leader, and the longest that any is.
-  private static let patience = Duration.seconds(10)
-  private static let longestPatience = Duration.seconds(30)
+  private static let retryTimeout = Duration.seconds(10)
+  private static let maxRetryTimeout = Duration.seconds(30)
   /// How long the cluster may be without a leader before calls end that want one: three election timeouts.
   private static let leaderlessLimit = Duration.milliseconds(1800)
   /// How often calls that want a leader are looked at.
@@ -25,7 +25,7 @@ package struct EtcdCalls: Sendable {
 
   private struct Running: Sendable {
     var call: any EtcdCall
-    let patience: Duration
+    let retryTimeout: Duration
     let needsLeader: Bool
     /// For whom it asks; nil: for whom the connection itself has shown.
     let credential: Credential?
@@ -76,10 +76,10 @@ package struct EtcdCalls: Sendable {
     needsLeader: Bool = false,
     now: Instant
   ) {
-    let patience = min(timeout ?? Self.patience, Self.longestPatience)
+    let retryTimeout = min(timeout ?? Self.retryTimeout, Self.maxRetryTimeout)
     running[number] = Running(
       call: method.call,
-      patience: patience,
+      retryTimeout: retryTimeout,
       needsLeader: needsLeader,
       credential: credential,
       takesMany: method == .watch || method == .keepLeaseAlive
@@ -226,7 +226,7 @@ package struct EtcdCalls: Sendable {
     _ output: inout CodecOutput
   ) -> (Running, EtcdTurn)? {
     guard let current = running.removeValue(forKey: number) else { return nil }
-    var turn = EtcdTurn(context, call: number, patience: current.patience)
+    var turn = EtcdTurn(context, call: number, retryTimeout: current.retryTimeout)
     swap(&turn.output, &output)
     swap(&turn.identities, &identities)
     swap(&turn.answers, &answers)

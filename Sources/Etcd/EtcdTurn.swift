@@ -13,16 +13,16 @@ struct EtcdTurn: Sendable {
   /// Names the call among those of the connection.
   let call: UInt64
   /// How long the server repeats a request while no leader answers it.
-  let patience: Duration
+  let retryTimeout: Duration
 
   private(set) var isOver = false
   /// The call has said all in one message.
   private(set) var hasResponded = false
 
-  init(_ context: CodecContext, call: UInt64, patience: Duration) {
+  init(_ context: CodecContext, call: UInt64, retryTimeout: Duration) {
     self.context = context
     self.call = call
-    self.patience = patience
+    self.retryTimeout = retryTimeout
     output = CodecOutput()
   }
 
@@ -39,7 +39,7 @@ struct EtcdTurn: Sendable {
   private func correlation(_ step: Int) -> UInt64 { call << 16 | UInt64(step & 0xFFFF) }
 
   mutating func ask(_ query: Query, _ level: ReadLevel = .linearizable, step: Int = 0) {
-    output.ask(.query, correlation: correlation(step), patience: patience) { bytes in
+    output.ask(.query, correlation: correlation(step), retryTimeout: retryTimeout) { bytes in
       bytes.append(level.rawValue)
       query.encode(into: &bytes)
     }
@@ -48,8 +48,8 @@ struct EtcdTurn: Sendable {
   /// Asks for a change, which takes effect at most once however often the server has to send it.
   mutating func ask(_ command: Command, step: Int = 0) {
     let correlation = correlation(step)
-    let identity = identities.next(for: correlation, patience: patience, &context, &output)
-    output.ask(.request, correlation: correlation, patience: patience) { bytes in
+    let identity = identities.next(for: correlation, retryTimeout: retryTimeout, &context, &output)
+    output.ask(.request, correlation: correlation, retryTimeout: retryTimeout) { bytes in
       Request(identity, command).encode(into: &bytes)
     }
   }
@@ -64,7 +64,7 @@ struct EtcdTurn: Sendable {
     output.ask(
       kind,
       correlation: correlation(step),
-      patience: isRepeated ? patience : .zero
+      retryTimeout: isRepeated ? retryTimeout : .zero
     ) { _ in }
   }
 
@@ -78,7 +78,7 @@ struct EtcdTurn: Sendable {
   ) {
     var request = WatchRequest(watch: call << 32 | UInt64(number), range: range, start: start)
     change(&request)
-    output.ask(.watch, correlation: correlation(step), patience: patience) { bytes in
+    output.ask(.watch, correlation: correlation(step), retryTimeout: retryTimeout) { bytes in
       request.encode(into: &bytes)
     }
   }

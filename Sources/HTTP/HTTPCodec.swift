@@ -130,7 +130,7 @@ package struct HTTPCodec: ConnectionCodec {
     } catch {
       exchange = KnownAnswer(response: HTTPResponse(error))
     }
-    nextDeadline = context.now.advanced(by: settings.patience).advanced(by: .seconds(5))
+    nextDeadline = context.now.advanced(by: settings.retryTimeout).advanced(by: .seconds(5))
     work(&context, &outbox, &output) { (exchange, turn) throws(HTTPRefusal) in
       try exchange.begin(&turn)
     }

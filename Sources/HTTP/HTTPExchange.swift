@@ -99,12 +99,12 @@ struct HTTPTurn: Sendable {
     _ query: Query,
     _ level: ReadLevel = .linearizable,
     step: Int = 0,
-    patience: Duration? = nil
+    retryTimeout: Duration? = nil
   ) {
     output.ask(
       .query,
       correlation: correlation(step),
-      patience: patience ?? settings.patience
+      retryTimeout: retryTimeout ?? settings.retryTimeout
     ) { bytes in
       bytes.append(level.rawValue)
       query.encode(into: &bytes)
@@ -113,13 +113,15 @@ struct HTTPTurn: Sendable {
 
   /// Asks for a change under an identity, so that it takes effect at most once however often it is sent.
   mutating func ask(_ command: Command, as identity: RequestIdentity, step: Int = 0) {
-    output.ask(.request, correlation: correlation(step), patience: settings.patience) { bytes in
+    output.ask(.request, correlation: correlation(step), retryTimeout: settings.retryTimeout) {
+      bytes in
       Request(identity, command).encode(into: &bytes)
     }
   }
 
   mutating func ask(_ watch: WatchRequest, step: Int = 0) {
-    output.ask(.watch, correlation: correlation(step), patience: settings.patience) { bytes in
+    output.ask(.watch, correlation: correlation(step), retryTimeout: settings.retryTimeout) {
+      bytes in
       watch.encode(into: &bytes)
     }
   }

@@ -29,7 +29,7 @@ extension HTTPTurn {
 
   mutating func newIdentity() -> RequestIdentity {
     let id = OneShotID(random: &context.random)
-    let repeated = settings.patience.wholeNanoseconds
+    let repeated = settings.retryTimeout.wholeNanoseconds
     return .oneShot(id, expiry: expiry(after: repeated + Self.spareTime))
   }
 

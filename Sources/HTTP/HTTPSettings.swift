@@ -17,7 +17,7 @@ package struct HTTPSettings: Sendable {
   /// How long a connection may stay without a request.
   package var idleLimit = Duration.seconds(120)
   /// How long the server repeats a request while the cluster has no leader.
-  package var patience = Duration.seconds(5)
+  package var retryTimeout = Duration.seconds(5)
   /// How often a live page is told how the cluster is.
   package var livePeriod = Duration.milliseconds(250)
 

@@ -39,7 +39,7 @@ struct HealthCheck: HTTPExchange {
     turn.output.credential = .owner
     turn.ask(.status)
     guard question != .isAlive else { return }
-    turn.ask(Query.status, step: 1, patience: .zero)
+    turn.ask(Query.status, step: 1, retryTimeout: .zero)
     turn.wakeAt = askedAt.advanced(by: Self.readLimit)
   }
 

@@ -143,8 +143,8 @@ struct LockGrant: HTTPExchange {
         )
       }
       session = opened.session
-      let patience = Duration.milliseconds(wait) + turn.settings.patience + .seconds(5)
-      giveUpAt = turn.context.now.advanced(by: patience)
+      let timeout = Duration.milliseconds(wait) + turn.settings.retryTimeout + .seconds(5)
+      giveUpAt = turn.context.now.advanced(by: timeout)
       acquire(opened.session, &turn)
     case .acquire:
       guard refusal == nil else { return }

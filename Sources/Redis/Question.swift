@@ -89,7 +89,7 @@ struct OpenQuestion: Sendable {
     if case .names(let listing) = question { start = listing.range.start }
   }
 
-  func ask(as correlation: UInt64, patience: Duration, _ output: inout CodecOutput) {
+  func ask(as correlation: UInt64, retryTimeout: Duration, _ output: inout CodecOutput) {
     let clientCredential = output.credential
     defer { output.credential = clientCredential }
     let query: Query
@@ -110,21 +110,26 @@ struct OpenQuestion: Sendable {
     case .storeScript(let name, let text):
       guard let identity else { preconditionFailure("storeScript has no request identity") }
       let put = Put(key: RedisKeys.scripts + name, value: text)
-      return output.ask(.request, correlation: correlation, patience: patience, runsAsOwner: true) {
+      return output.ask(
+        .request,
+        correlation: correlation,
+        retryTimeout: retryTimeout,
+        runsAsOwner: true
+      ) {
         Request(identity, .operation(.put(put))).encode(into: &$0)
       }
     case .voters: return output.ask(.clusterStatus, correlation: correlation) { _ in }
     case .messages(let channel):
       var watch = WatchRequest(watch: correlation, range: channel.range)
       watch.withoutRemovals = true
-      return output.ask(.watch, correlation: correlation, patience: patience) {
+      return output.ask(.watch, correlation: correlation, retryTimeout: retryTimeout) {
         watch.encode(into: &$0)
       }
     }
     // A lease is that of a key which this node has shown, so its own state is new enough.
     var level = ReadLevel.linearizable
     if case .remaining = question { level = .serializable }
-    output.ask(.query, correlation: correlation, patience: patience) { bytes in
+    output.ask(.query, correlation: correlation, retryTimeout: retryTimeout) { bytes in
       bytes.append(level.rawValue)
       query.encode(into: &bytes)
     }

@@ -32,7 +32,7 @@ struct RedisBatch: Sendable {
   /// What was read is not so any more: the commands have to begin anew.
   private(set) var isOutdated = false
   private var nextCorrelation: UInt64 = 0
-  private var patience = Duration.zero
+  private var retryTimeout = Duration.zero
   private var answeredByteCount = 0
 
   init(commands: [RedisCommand], until: Instant) {
@@ -55,8 +55,8 @@ struct RedisBatch: Sendable {
     self.failure = failure
   }
 
-  /// How long the server may repeat a request that is made now.
-  func patience(_ now: Instant) -> Duration {
+  /// Returns the retry timeout for a request submitted at `now`.
+  func retryTimeout(at now: Instant) -> Duration {
     .nanoseconds(Int64(max(until.nanoseconds(since: now), 1_000_000)))
   }
 
@@ -130,12 +130,12 @@ struct RedisBatch: Sendable {
   mutating func ask(
     _ questions: [OpenQuestion],
     as correlation: UInt64,
-    patience: Duration,
+    retryTimeout: Duration,
     _ output: inout CodecOutput
   ) {
     unasked = questions.reversed()
     nextCorrelation = correlation
-    self.patience = patience
+    self.retryTimeout = retryTimeout
     isOutdated = false
     askMore(&output)
   }
@@ -147,7 +147,7 @@ struct RedisBatch: Sendable {
   }
 
   private mutating func send(_ question: OpenQuestion, _ output: inout CodecOutput) {
-    question.ask(as: nextCorrelation, patience: patience, &output)
+    question.ask(as: nextCorrelation, retryTimeout: retryTimeout, &output)
     asked[nextCorrelation] = question
     nextCorrelation += 1
   }

@@ -7,7 +7,7 @@ package import RoostWire
 /// the commands of a connection take effect in their order.
 package struct RedisCodec: ConnectionCodec {
   /// How long commands are tried while there is no leader, or while others change the same keys.
-  private static let patience = Duration.seconds(10)
+  private static let retryTimeout = Duration.seconds(10)
   /// How long a batch rests that can't go on, before it is tried again.
   private static let pause = Duration.milliseconds(10)
   /// Commands that run together at most.
@@ -115,7 +115,7 @@ package struct RedisCodec: ConnectionCodec {
         let count = loneCount > 0 ? 1 : waiting.count
         batch = RedisBatch(
           commands: Array(waiting.prefix(count)),
-          until: context.now.advanced(by: Self.patience)
+          until: context.now.advanced(by: Self.retryTimeout)
         )
       }
       guard attempt(&context, &outbox, &output) else { return }
@@ -143,19 +143,24 @@ package struct RedisCodec: ConnectionCodec {
     switch current.next(turn) {
     case .answer: answer(current, [], &outbox, &output)
     case .ask(var questions):
-      let patience = current.patience(context.now)
+      let retryTimeout = current.retryTimeout(at: context.now)
       for index in questions.indices {
         guard case .storeScript = questions[index].question else { continue }
-        questions[index].identity = identities.once(patience, &context)
+        questions[index].identity = identities.makeOneShot(retryTimeout: retryTimeout, &context)
       }
-      current.ask(questions, as: round << Self.roundShift, patience: patience, &output)
+      current.ask(questions, as: round << Self.roundShift, retryTimeout: retryTimeout, &output)
       batch = current
     case .commit(let command):
       current.pendingOperations = turn.workspace.operations
-      let patience = current.patience(context.now)
+      let retryTimeout = current.retryTimeout(at: context.now)
       let correlation = round << Self.roundShift
-      let identity = identities.next(for: correlation, patience: patience, &context, &output)
-      output.ask(.request, correlation: correlation, patience: patience) { bytes in
+      let identity = identities.next(
+        for: correlation,
+        retryTimeout: retryTimeout,
+        &context,
+        &output
+      )
+      output.ask(.request, correlation: correlation, retryTimeout: retryTimeout) { bytes in
         Request(identity, command).encode(into: &bytes)
       }
       batch = current

@@ -64,14 +64,14 @@ extension Server {
     _ body: borrowing Span<UInt8>,
     from id: ConnectionID
   ) {
-    if request.patience > .zero {
+    if request.retryTimeout > .zero {
       connections[id.slot].patientByteCount += body.count
       let previous = connections[id.slot].patient.updateValue(
         PatientRequest(
           request: request,
           body: body.copied(),
           arrivedAt: now,
-          until: now.advanced(by: request.patience)
+          until: now.advanced(by: request.retryTimeout)
         ),
         forKey: request.correlation
       )
