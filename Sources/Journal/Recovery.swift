@@ -131,7 +131,7 @@ struct Recovery {
   /// Rereads the segments before `number`, and adopts that log if it extends the current one.
   ///
   /// The result contains every entry acknowledged since the cut, and keeps the latest term, vote,
-  /// and promised position, so it is consistent with everything this node has told its peers.
+  /// and promised position, so it is consistent with this node's votes and acknowledgments.
   private mutating func revokeCutsIfPossible(
     from number: UInt64,
     rereading unread: Recovery

@@ -19,11 +19,12 @@ import Synchronization
 ///
 /// A record over 8 KiB gets a dedicated segment with ordinary alignment, because aligning each one
 /// to 64 KiB would waste the gaps between them. It starts at offset 200, so bit 3 of a record's
-/// address tells which kind of segment holds it.
+/// address indicates which kind of segment holds it.
 ///
-/// SAFETY of the class: a segment is written by the one memory that owns it, or that has claimed its free places, and this
-/// by its map alone. A record's address identifies its segment: shared segments are aligned to
-/// their size, and a dedicated segment starts at a fixed offset before its record.
+/// SAFETY of the class: only the allocator that owns a segment, or has claimed its free slots,
+/// writes to it, and only one map mutates each allocator. A record's address identifies its
+/// segment: shared segments are aligned to their size, and a dedicated segment starts at a fixed
+/// offset before its record.
 @safe final class RecordMemory: @unchecked Sendable {
   /// The front of a segment.
   @safe private struct Segment {

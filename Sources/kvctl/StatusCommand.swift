@@ -19,7 +19,7 @@ enum StatusCommand {
       node is down. An extra column names the fault of a node that can't replicate.
 
       Exit code 0 if a leader serves, 1 if two nodes hold different states, 5 if no
-      node answers, 6 if there is no leader or too few voters are available.
+      node responds, 6 if there is no leader or too few voters are available.
       """,
     run: run
   )

@@ -106,7 +106,7 @@ import Testing
     #expect(apply(Self.unauthorizedCommand, id: 4) == .failure(Failure(.notAuthenticated)))
     #expect(apply(Self.unauthorizedCommand, id: 5, as: user) == .failure(Failure(.notAuthorised)))
 
-    // While the grant is pending, the caller is told to retry.
+    // The leader returns a retryable error while the permission change is pending.
     _ = submit(.user(.set([117], [.write([])])), id: 6, as: admin)
     #expect(apply([3], id: 7, as: user) == .failure(Failure(.busy)))
     #expect(apply([3], id: 7, as: user) == .machine(.answered([3])))
