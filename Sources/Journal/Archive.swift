@@ -122,10 +122,10 @@ extension JournalInspection {
     }
     let begins = headers.map(\.1.summary.last.index).min() ?? .zero
     guard chosen != nil || begins == .zero else { throw .archiveBeginsLater }
-    let hidden =
-      snapshots.filter { $0.index != chosen }.map(\.name)
-      + headers.filter { $0.1.summary.last.index >= next }.map(\.0)
-      + names.filter { FileName.markedSegment($0) != nil && next != LogIndex(.max) }
+    var hidden = headers.filter { $0.1.summary.last.index >= next }.map(\.0)
+    // The marker would report the segments that this view hides as missing.
+    if !hidden.isEmpty { hidden += names.filter { FileName.markedSegment($0) != nil } }
+    hidden += snapshots.filter { $0.index != chosen }.map(\.name)
     self.init(
       DiskView(of: disk, without: Set(hidden)),
       DirectoryLabel(owner: owner, incarnation: .zero)

@@ -28,7 +28,7 @@ struct BackgroundJobs {
     /// Moving files into the archive.
     case archiving([String])
     /// Replacing the marker file that names the last segment.
-    case marker
+    case marker(previous: [UInt64])
     /// Something whose failure alone matters.
     case other
   }
@@ -114,8 +114,8 @@ extension Journal {
       .write(FileName.marker(number), offset: 0, bytes: []), .syncDirectory,
     ]
     operations += markers.map { .remove(FileName.marker($0)) }
+    disk.submit(OperationList(operations), number: background.start(.marker(previous: markers)))
     markers = [number]
-    disk.submit(OperationList(operations), number: background.start(.marker))
   }
 
   /// Tries again what a full disk refused.
@@ -169,8 +169,10 @@ extension Journal {
       didInstall(stored, completion.error, into: &report)
     // What can't be kept is removed, as it would be without an archive.
     case .archiving(let names): if completion.error != nil { removeFiles(names) }
-    // On a full disk the previous marker stays, and it is still a valid lower bound.
-    case .marker: if completion.error?.reason != .noSpace { failure = failure ?? completion.error }
+    case .marker(let previous):
+      // If the disk is full, the next log write retries the marker.
+      guard completion.error?.reason != .noSpace else { return markers = previous }
+      failure = failure ?? completion.error
     case .read: didRead(completion, into: &report)
     case .readLog: didReadLog(completion, into: &report)
     case .load(let stored): didLoad(stored, completion, into: &report)

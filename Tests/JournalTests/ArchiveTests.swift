@@ -44,6 +44,15 @@ import Testing
     return copy
   }
 
+  @Test func pointInTimeReadDetectsMissingLastSegments() throws {
+    let disk = try Self.copy(of: try Self.bench().disk)
+    for name in try disk.list().filter({ $0.hasSuffix(".log") }).dropFirst() {
+      try disk.perform(.remove(name))
+    }
+    let inspection = try JournalInspection(ofArchive: disk, at: ClusterTime(19_000))
+    #expect(try inspection.check(forRescue: true).verdict == .damaged)
+  }
+
   // Holds K10.
   @Test func everyMomentCanBeRead() throws {
     let bench = try Self.bench()

@@ -149,6 +149,22 @@ import Testing
     #expect(try JournalInspection(of: bench.disk).check(forRescue: true).verdict == .damaged)
   }
 
+  @Test func retriesLastSegmentMarkerAfterFullDisk() throws {
+    // Start a new segment, so that the writes below do not cause a rollover.
+    bench.append([1000])
+    bench.finish()
+    let marker = try #require(try bench.disk.list().first { $0.hasPrefix("last-segment-") })
+    try bench.disk.tamper(.remove(marker))
+    try bench.reopen()
+    bench.finish()
+    for isDiskFull in [true, false] {
+      bench.disk.nextOperationFailure = isDiskFull ? .noSpace : nil
+      bench.append([10])
+      bench.finish()
+      #expect(try bench.disk.list().contains(marker) == !isDiskFull)
+    }
+  }
+
   @Test func releasesOldFilesWhenDiskFillsUpDuringRepair() throws {
     try toggle(.missingSnapshot)
     try restartAndVote()
