@@ -38,7 +38,7 @@ package enum LockEndpoint {
 
   private static func force(_ name: [UInt8]) -> any HTTPExchange {
     OneQuestion { (turn) throws(HTTPRefusal) in
-      turn.ask(.forceRelease(name), as: try turn.identity())
+      turn.ask(.forceRelease(name), as: try turn.identity(scope: [2] + name))
     } answer: { (reply) throws(HTTPRefusal) in
       guard case .done = reply else { throw .unexpectedReply }
       return HTTPResponse(json: .members(("released", .flag(true))))

@@ -128,11 +128,12 @@ extension LoneServer {
     for first in requests {
       var server = LoneServer.withExtremeValues(isRestored: false)
       #expect(server.ask(first, Self.key, body: "{}").status == "200 OK")
-      for second in requests + ["DELETE /v1/leases/1", "DELETE /v1/locks/held?force"] {
+      for second in requests + ["DELETE /v1/leases/1"] {
         let status = server.ask(second, Self.key, body: "{}").status
         #expect(status.hasPrefix(first == second ? "200" : "500"), "\(first), \(second)")
       }
-      // A lock request has its own scope, so it runs.
+      // Lock requests have their own scopes, so they run.
+      #expect(server.ask("DELETE /v1/locks/held?force", Self.key).status == "200 OK")
       #expect(server.ask("POST /v1/locks/a", Self.key).status == "200 OK")
     }
   }
