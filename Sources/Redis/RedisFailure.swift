@@ -67,6 +67,11 @@ struct RedisFailure: Error, Hashable, Sendable {
     code = failure.code
   }
 
+  /// Whether this error fails the enclosing script and `EXEC`, even inside `pcall`.
+  ///
+  /// The store rejects an oversized transaction as a whole, so the frontend's checks do the same.
+  var abortsTransaction: Bool { self == .tooManyKeys || self == .tooLarge }
+
   /// Whether other commands in a batch may still succeed after a read fails with this error.
   var isCommandSpecific: Bool {
     self == .tooMuchToRead || code == .notAuthorised || code == .userLimit

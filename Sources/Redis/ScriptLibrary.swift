@@ -125,7 +125,9 @@ extension ScriptRun {
     do throws(Interruption) {
       reply = try turn.run(command)
     } catch {
-      guard case .failure(let failure) = error else { throw .interrupted(error) }
+      guard case .failure(let failure) = error, !failure.abortsTransaction else {
+        throw .interrupted(error)
+      }
       guard isGuarded else { throw .raised(text: Array(failure.text.utf8), line: line) }
       reply = .failure(failure)
     }

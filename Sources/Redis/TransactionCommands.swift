@@ -95,8 +95,7 @@ enum TransactionCommands {
         reply = try turn.run(queued)
       } catch {
         switch error {
-        // The store rejects an oversized transaction as a whole, so do the same here.
-        case .failure(.tooManyKeys), .failure(.tooLarge): throw error
+        case .failure(let failure) where failure.abortsTransaction: throw error
         case .failure(let failure): reply = .failure(failure)
         // The others say what they need too, so that all of it is asked at once.
         case .unanswered: isUnanswered = true

@@ -93,6 +93,14 @@ import Testing
     #expect(client.server.state.status.keys == 0)
   }
 
+  @Test(arguments: [600, 2100], ["redis.call(", "redis.pcall(", "pcall(redis.call, "])
+  mutating func oversizedScriptDiscardsTransaction(keyCount: Int, call: String) {
+    let script = "for i = 1, \(keyCount) do \(call)'set', 'app:' .. i, 1) end"
+    let reply = client.say("MULTI\nSET app:first 1\nEVAL \"\(script)\" 0\nEXEC")
+    #expect(reply.hasPrefix("+OK +QUEUED +QUEUED -ERR transaction exceeds"))
+    #expect(client.server.state.status.keys == 0)
+  }
+
   @Test mutating func readOnlyScriptStoresNoScanCursor() {
     for number in 0..<600 { client.server.put("redis/0/\(number)", "value") }
     let reply = client.say("AUTH admin\nEVAL_RO \"return redis.call('scan', 0)\" 0")
