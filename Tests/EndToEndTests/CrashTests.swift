@@ -121,6 +121,8 @@ import Testing
     let fresh = try await cluster.observe(Self.bytes("k"), within: .seconds(5))
     #expect(fresh.entry?.value == Self.bytes("v") && fresh.revision == 1)
     #expect(try #require(fresh.age) < .seconds(5))
+    // A linearizable read ensures that the survivor has applied the write.
+    #expect(try await servers.client(of: [others[1]]).get(Self.bytes("k")) != nil)
     servers.crash(leader)
     servers.crash(others[0])
     try await Task.sleep(for: .milliseconds(600))
