@@ -16,44 +16,49 @@ let strict: [SwiftSetting] = [
   .define("PLANTED_BUGS", .when(traits: ["PlantedBugs"])),
 ]
 
-/// A module lies in `Sources/Raft` and is imported as `RoostRaft`, so that an app that embeds a
-/// node never sees two modules of one name.
+/// Returns dependencies on the named targets, adding the `Roost` prefix to library names.
 ///
-/// Programs, which nobody imports, keep theirs.
-func prefixed(_ names: [String]) -> [Target.Dependency] {
+/// The prefix prevents collisions with the modules of an app that embeds Roost.
+func dependencies(_ names: [String]) -> [Target.Dependency] {
   names.map { .target(name: $0.first?.isUppercase == true ? "Roost" + $0 : $0) }
 }
 
-func library(_ name: String, _ uses: String...) -> Target {
+/// Declares a library at `Sources/<layer>/<module>`.
+func library(_ path: String, _ uses: String...) -> Target {
   .target(
-    name: "Roost" + name,
-    dependencies: prefixed(uses),
-    path: "Sources/" + name,
+    name: "Roost" + path.split(separator: "/")[1],
+    dependencies: dependencies(uses),
+    path: "Sources/" + path,
     swiftSettings: strict
   )
 }
 
-func header(_ name: String) -> Target {
-  .target(name: "Roost" + name, path: "Sources/" + name)
+func cLibrary(_ path: String, exclude: [String] = []) -> Target {
+  .target(name: "Roost" + path.split(separator: "/")[1], path: "Sources/" + path, exclude: exclude)
 }
 
-func program(_ name: String, _ uses: String...) -> Target {
+func program(_ path: String, _ uses: String...) -> Target {
   .executableTarget(
-    name: name,
-    dependencies: prefixed(uses),
-    path: "Sources/" + name,
+    name: String(path.split(separator: "/")[1]),
+    dependencies: dependencies(uses),
+    path: "Sources/" + path,
     swiftSettings: strict
   )
 }
 
-func tests(_ name: String, _ uses: String..., exclude: [String] = []) -> Target {
+func tests(_ name: String, _ uses: [String], path: String, exclude: [String]) -> Target {
   .testTarget(
     name: name + "Tests",
-    dependencies: prefixed(uses) + [.target(name: "TestSupport")],
-    path: "Tests/" + name + "Tests",
+    dependencies: dependencies(uses) + [.target(name: "TestSupport")],
+    path: "Tests/" + path,
     exclude: exclude,
     swiftSettings: strict
   )
+}
+
+/// Declares the unit tests of `module`, which may also import the modules in `uses`.
+func unitTests(_ module: String, _ uses: String..., exclude: [String] = []) -> Target {
+  tests(module, [module] + uses, path: "Unit/\(module)Tests", exclude: exclude)
 }
 
 let package = Package(
@@ -64,7 +69,9 @@ let package = Package(
     .library(name: "RoostNode", targets: ["RoostNode"]),
     .library(name: "RoostValues", targets: ["RoostValues"]),
     .library(name: "RoostClient", targets: ["RoostClient"]),
-    .library(name: "RoostMachine", targets: ["RoostMachine"]),
+    .library(name: "RoostHTTP", targets: ["RoostHTTP"]),
+    .library(name: "RoostEtcd", targets: ["RoostEtcd"]),
+    .library(name: "RoostRedis", targets: ["RoostRedis"]),
     .library(name: "RoostRecipes", targets: ["RoostRecipes"]),
     .library(name: "RoostSimulation", targets: ["RoostSimulation"]),
     .library(name: "RoostTesting", targets: ["RoostTesting"]),
@@ -78,142 +85,89 @@ let package = Package(
     .trait(name: "PlantedBugs", description: "Bugs can be switched on, to test the tests."),
   ],
   targets: [
-    // C headers: what Swift cannot say.
-    header("CChecksum"),
-    header("CSystem"),
-    .target(name: "RoostCPage", path: "Sources/CPage", exclude: ["page.html"]),
+    // A module may import the modules listed here and their dependencies.
+    cLibrary("Support/CChecksum"),
+    cLibrary("Support/CSystem"),
+    library("Support/Libc"),
+    library("Support/Base", "CChecksum"),
+    library("Support/Platform", "CSystem", "Libc"),
 
-    // Pure: no clock, no dice, no sockets, no files, no locks, no async.
-    library("JSON"),
-    library("Values", "JSON"),
-    library("Wire", "CChecksum"),
-    library("Raft", "Wire"),
-    library("StateMachine", "Wire"),
-    library("Machine", "StateMachine", "Values", "Wire"),
-    library("Journal", "Raft", "Wire"),
-    library("Replica", "Raft", "StateMachine", "Wire"),
-    library("ClientCore", "Wire"),
-    library("Codec", "ClientCore", "Wire"),
-    library("GRPC", "Codec", "Wire"),
-    library("Etcd", "ClientCore", "Codec", "GRPC", "JSON", "Wire"),
-    library("Redis", "Codec", "Wire"),
-    library("HTTP", "CPage", "Codec", "Etcd", "JSON", "Wire"),
-    library(
-      "Server",
-      "Codec",
-      "Etcd",
-      "GRPC",
-      "HTTP",
-      "JSON",
-      "Journal",
-      "Raft",
-      "Redis",
-      "Replica",
-      "StateMachine",
-      "Wire"
-    ),
-    library(
-      "Simulation",
-      "ClientCore",
-      "JSON",
-      "Journal",
-      "Machine",
-      "Raft",
-      "Replica",
-      "Server",
-      "StateMachine",
-      "Wire"
-    ),
+    library("Consensus/Raft", "Base"),
+    library("Consensus/Journal", "Raft"),
 
-    // The edge: the only place that meets the system.
-    library("Libc"),
-    library("Platform", "CSystem", "Libc"),
-    library(
-      "Node",
-      "Client",
-      "Journal",
-      "Machine",
-      "Platform",
-      "Raft",
-      "Replica",
-      "Server",
-      "StateMachine",
-      "Wire"
-    ),
-    library("Client", "ClientCore", "Machine", "Platform", "Values", "Wire"),
-    library("Recipes", "Client", "ClientCore", "Wire"),
-    library("Testing", "Client", "Machine", "Platform", "Simulation"),
+    library("API/Wire", "Base"),
+    library("API/Values", "Base"),
+    library("API/Reports", "Wire"),
 
-    // Programs: arguments in, exit code out.
-    program("kvd", "Node"),
-    program("kvctl", "Client", "HTTP", "JSON", "Node", "Wire"),
-    program("kvsim", "Libc", "Platform", "Raft", "Simulation"),
-    program(
-      "kvbench",
-      "ClientCore",
-      "Journal",
-      "Machine",
-      "Node",
-      "Platform",
-      "Raft",
-      "StateMachine",
-      "Wire"
-    ),
+    library("Engine/Store", "Wire", "Values"),
+    library("Engine/Replica", "Raft", "Store"),
+    library("Engine/Storage", "Journal", "Replica"),
+    library("Engine/Codec", "Wire"),
+    library("Engine/Server", "Codec", "Storage"),
 
-    // Tests: one folder a module, and those that hold the whole.
+    cLibrary("Frontends/CPage", exclude: ["page.html"]),
+    library("Frontends/HTTP", "Codec", "Reports", "CPage"),
+    library("Frontends/Etcd", "HTTP"),
+    library("Frontends/Redis", "Codec"),
+
+    library("Runtime/Disk", "Storage", "Platform"),
+    library("Runtime/Node", "Server", "Disk", "Client"),
+
+    library("Clients/ClientCore", "Wire"),
+    library("Clients/Client", "ClientCore", "Values", "Platform"),
+    library("Clients/Recipes", "Client"),
+
+    library("Verification/Simulation", "Server", "ClientCore"),
+    library("Verification/ModelChecker", "Raft"),
+    library("Verification/Testing", "Simulation", "Client"),
+
+    library("Tools/CLI", "Platform"),
+    program("Tools/kvd", "Node", "HTTP", "Etcd", "Redis", "CLI"),
+    program("Tools/kvctl", "Client", "Disk", "Reports", "CLI"),
+    program("Tools/kvsim", "Simulation", "ModelChecker", "HTTP", "Etcd", "Redis", "CLI"),
+    program("Tools/kvbench", "Node"),
+
     .testTarget(
       name: "TestSupport",
-      dependencies: prefixed(["Codec", "Libc", "Platform", "StateMachine", "Wire"]),
-      path: "Tests/TestSupport",
+      dependencies: dependencies(["HTTP", "Platform", "Store"]),
+      path: "Tests/Support",
       swiftSettings: strict
     ),
-    tests("JSON", "JSON", "Wire"),
-    tests("Values", "Values"),
-    tests("Wire", "Wire"),
-    tests("Raft", "Raft", "Wire", exclude: ["Scenarios"]),
-    tests("StateMachine", "StateMachine", "Wire", exclude: ["Scenarios"]),
-    tests("Machine", "Machine", "StateMachine", "Wire"),
-    tests("Journal", "Journal", "Raft", "Simulation", "Wire", exclude: ["Fixtures"]),
-    tests("Replica", "Raft", "Replica", "StateMachine", "Wire"),
-    tests("ClientCore", "ClientCore", "StateMachine", "Wire"),
-    tests("Codec", "Codec", "Wire"),
-    tests("GRPC", "Codec", "GRPC", "Wire"),
-    tests("Redis", "Codec", "Redis", "StateMachine", "Wire"),
-    tests("HTTP", "Codec", "Etcd", "GRPC", "HTTP", "JSON", "StateMachine", "Wire"),
-    tests(
-      "Server",
-      "Etcd",
-      "Journal",
-      "Raft",
-      "Replica",
-      "Server",
-      "Simulation",
-      "StateMachine",
-      "Wire"
-    ),
-    tests("Simulation", "ClientCore", "Raft", "Simulation", "StateMachine", "Wire"),
-    tests("Platform", "Libc", "Platform"),
-    tests("Node", "Client", "Journal", "Libc", "Machine", "Node", "Platform", "Raft", "Wire"),
-    tests("Recipes", "Client", "Node", "Recipes"),
-    tests("Testing", "Client", "Machine", "Recipes", "Testing"),
+    unitTests("Base"),
+    unitTests("Platform", "CLI"),
+    unitTests("Raft", exclude: ["Scenarios"]),
+    unitTests("Journal", "Simulation", exclude: ["Fixtures"]),
+    unitTests("Wire"),
+    unitTests("Values"),
+    unitTests("Reports"),
+    unitTests("Store", exclude: ["Scenarios"]),
+    unitTests("Replica"),
+    unitTests("Codec"),
+    unitTests("Server", "Etcd", "Redis", "Simulation"),
+    unitTests("HTTP"),
+    unitTests("Etcd"),
+    unitTests("Redis"),
+    unitTests("Disk"),
+    unitTests("Node", "Etcd", "Redis"),
+    unitTests("ClientCore"),
+    unitTests("Recipes", "Node"),
+    unitTests("Simulation", "Etcd", "Redis"),
+    unitTests("ModelChecker"),
+    unitTests("Testing", "Recipes"),
+    unitTests("kvctl"),
+    unitTests("kvbench"),
     tests(
       "EndToEnd",
-      "Client",
-      "ClientCore",
-      "Machine",
-      "Node",
-      "Platform",
-      "Recipes",
-      "Simulation",
-      "Wire",
-      "kvctl",
-      "kvd",
+      ["Recipes", "Simulation", "kvctl", "kvd"],
+      path: "EndToEnd",
       exclude: ["Transcripts"]
     ),
-    tests("kvbench", "Platform", "Wire", "kvbench"),
-    tests("Reference", "HTTP", "Node", "Redis", "StateMachine", "Wire", exclude: ["promises.txt"]),
-    tests("kvctl", "JSON", "kvctl"),
-    tests("Tidy"),
+    tests(
+      "Lint",
+      ["Node", "Redis"],
+      path: "Lint",
+      exclude: ["MacOS", "docc.sh", "examples.sh", "macos.sh", "promises.txt"]
+    ),
   ]
 )
 
@@ -228,12 +182,9 @@ if Context.environment["ROOST_FUZZER"] != nil {
   package.targets.append(
     .executableTarget(
       name: "kvfuzz",
-      dependencies: prefixed([
-        "Codec", "Etcd", "GRPC", "HTTP", "JSON", "Journal", "Libc", "Raft", "Redis", "Replica",
-        "Server", "Simulation", "StateMachine", "Wire",
-      ]),
+      dependencies: dependencies(["Etcd", "Libc", "Redis", "Simulation"]),
       path: "Tests/Fuzzing",
-      exclude: ["http.dict"],
+      exclude: ["fuzz.sh", "http.dict", "leak-sanitizer.txt", "thread-sanitizer.txt"],
       swiftSettings: strict + [.unsafeFlags(["-parse-as-library"])]
     )
   )

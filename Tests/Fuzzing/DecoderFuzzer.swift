@@ -5,9 +5,8 @@
 
 import RoostCodec
 import RoostEtcd
-import RoostGRPC
 import RoostHTTP
-import RoostJSON
+import RoostBase
 import RoostJournal
 import RoostLibc
 import RoostRaft

@@ -1,7 +1,13 @@
+import RoostStorage
+import RoostBase
+import RoostCodec
+import RoostEtcd
+import RoostHTTP
+import RoostRedis
 import RoostRaft
 import RoostReplica
 import RoostServer
-import RoostStateMachine
+import RoostStore
 import RoostWire
 
 /// Bytes of a stranger on the port of a whole node, beside a client that does nothing wrong.
@@ -25,7 +31,8 @@ struct HTTPConversation {
   }()
 
   private init() {
-    let settings = ServerSettings(id: NodeID(1), cluster: ClusterID(7)) { $0.isEmpty ? nil : $0 }
+    var settings = ServerSettings(id: NodeID(1), cluster: ClusterID(7)) { $0.isEmpty ? nil : $0 }
+    settings.frontends = [.http(routes: [.etcdGateway]), .etcd, .redis]
     let members = [Member(NodeID(1), contact: Array("m1".utf8))]
     let replica = Replica(
       id: NodeID(1),

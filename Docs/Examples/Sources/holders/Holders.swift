@@ -4,7 +4,7 @@ import RoostRecipes
 /// Ten tasks that take one lock again and again, and write under it; several such processes must never meet.
 ///
 /// For each body that held the lock to its end the program prints the token, and the moments of begin and end on this
-/// machine's clock. `Tests/examples.sh` checks that no two overlap and that no write of a lost grant got in.
+/// machine's clock. `Tests/Lint/examples.sh` checks that no two overlap and that no write of a lost grant got in.
 @main struct Holders {
   static func main() async throws {
     let seconds = CommandLine.arguments.dropFirst().first.flatMap { Double($0) } ?? 10

@@ -1,4 +1,4 @@
-import RoostMachine
+import RoostValues
 import RoostNode
 import RoostRecipes
 

@@ -1,0 +1,64 @@
+package import RoostBase
+package import RoostWire
+
+extension KeyValue {
+  package var json: JSON { describe(withValue: true) }
+
+  package func describe(withValue: Bool) -> JSON {
+    .members(
+      ("key", JSON(bytes: key)),
+      ("value", withValue ? JSON(bytes: value) : nil),
+      ("size", .number(value.count)),
+      ("revision", .number(modified.rawValue)),
+      ("created", .number(created.rawValue)),
+      ("version", .number(version)),
+      ("lease", lease > 0 ? .text("\(lease)") : nil)
+    )
+  }
+}
+
+/// JSON representations shared by the HTTP API and `kvctl --json`.
+package enum JSONReport {
+  /// A lease; with some of its keys where they were asked for.
+  package static func describe(_ lease: LeaseInfo, _ keys: [[UInt8]]? = nil) -> JSON {
+    .members(
+      ("lease", .text("\(lease.id)")),
+      ("ttl", .seconds(lease.ttl * 1_000_000)),
+      ("left", .seconds(lease.remaining * 1_000_000)),
+      ("count", .number(lease.keyCount)),
+      ("keys", keys.map { .list($0.map { JSON(bytes: $0) }) })
+    )
+  }
+
+  package static func describe(_ session: SessionInfo) -> JSON {
+    .members(
+      ("session", .text("\(session.id)")),
+      ("label", JSON(bytes: session.label)),
+      ("ttl", .seconds(session.ttl * 1_000_000)),
+      ("left", .seconds(session.remaining * 1_000_000)),
+      ("keys", .number(session.keyCount)),
+      ("locks", .number(session.claimCount))
+    )
+  }
+
+  package static func describe(_ name: [UInt8], _ lock: LockInfo) -> JSON {
+    .members(
+      ("lock", JSON(bytes: name)),
+      ("held", .number(lock.holderCount)),
+      ("waiting", .number(lock.waiterCount)),
+      ("rests", lock.rests == 0 ? nil : .seconds(lock.rests * 1_000_000)),
+      ("holders", .list(lock.holders.map(describe))),
+      ("waiters", .list(lock.waiters.map(describe)))
+    )
+  }
+
+  package static func describe(_ claim: ClaimInfo) -> JSON {
+    .members(
+      ("session", .text("\(claim.session)")),
+      ("label", JSON(bytes: claim.label)),
+      ("token", claim.token == 0 ? nil : .text("\(claim.token)")),
+      ("for", .seconds(claim.age.multipliedReportingOverflow(by: 1_000_000).partialValue)),
+      ("mode", .text(["exclusive", "shared", "permits"][Int(min(claim.mode, 2))]))
+    )
+  }
+}

@@ -1,0 +1,134 @@
+import RoostBase
+
+/// Reads a `Codable` value from a tree.
+struct TreeDecoder: Decoder {
+  let tree: JSON
+  let codingPath: [any CodingKey]
+  var userInfo: [CodingUserInfoKey: Any] { [:] }
+
+  init(_ tree: JSON, at path: [any CodingKey]) {
+    self.tree = tree
+    codingPath = path
+  }
+
+  func decode<Value: Decodable>(_ type: Value.Type) throws -> Value {
+    guard let scalar = type as? any JSONScalar.Type else { return try Value(from: self) }
+    guard let value = scalar.init(tree: tree) as? Value else { throw mismatch(type, "\(type)") }
+    return value
+  }
+
+  private func mismatch(_ type: Any.Type, _ wanted: String) -> DecodingError {
+    let text = "\(wanted) was expected, and there is \(kind)"
+    return .typeMismatch(type, .init(codingPath: codingPath, debugDescription: text))
+  }
+
+  /// What the tree is, for an error.
+  private var kind: String {
+    switch tree {
+    case .null: "null"
+    case .flag: "a truth value"
+    case .number: "a number"
+    case .text: "a text"
+    case .list: "a list"
+    case .object: "an object"
+    }
+  }
+
+  func container<Name: CodingKey>(
+    keyedBy type: Name.Type
+  ) throws -> KeyedDecodingContainer<Name> {
+    guard case .object(let members) = tree else { throw mismatch([String: Any].self, "an object") }
+    // No name stands there twice: the reader has seen to that.
+    let fields = Dictionary(uniqueKeysWithValues: members.map { ($0.name, $0.value) })
+    return KeyedDecodingContainer(Fields(fields: fields, codingPath: codingPath))
+  }
+
+  func unkeyedContainer() throws -> any UnkeyedDecodingContainer {
+    guard case .list(let elements) = tree else { throw mismatch([Any].self, "a list") }
+    return Elements(elements: elements, codingPath: codingPath)
+  }
+
+  func singleValueContainer() -> any SingleValueDecodingContainer { Single(decoder: self) }
+
+  private struct Single: SingleValueDecodingContainer {
+    let decoder: TreeDecoder
+    var codingPath: [any CodingKey] { decoder.codingPath }
+
+    func decodeNil() -> Bool { decoder.tree == .null }
+    func decode<Value: Decodable>(_ type: Value.Type) throws -> Value { try decoder.decode(type) }
+  }
+
+  private struct Elements: UnkeyedDecodingContainer {
+    let elements: [JSON]
+    let codingPath: [any CodingKey]
+    var currentIndex = 0
+    var count: Int? { elements.count }
+    var isAtEnd: Bool { currentIndex == elements.count }
+
+    private mutating func next(_ type: Any.Type) throws -> TreeDecoder {
+      let path = codingPath + [PathStep(currentIndex)]
+      guard !isAtEnd else {
+        let text = "the list has only \(elements.count) elements"
+        throw DecodingError.valueNotFound(type, .init(codingPath: path, debugDescription: text))
+      }
+      defer { currentIndex += 1 }
+      return TreeDecoder(elements[currentIndex], at: path)
+    }
+
+    mutating func decodeNil() throws -> Bool {
+      guard !isAtEnd, elements[currentIndex] == .null else { return false }
+      currentIndex += 1
+      return true
+    }
+
+    mutating func decode<Value: Decodable>(_ type: Value.Type) throws -> Value {
+      try next(type).decode(type)
+    }
+
+    mutating func nestedContainer<Name: CodingKey>(
+      keyedBy type: Name.Type
+    ) throws -> KeyedDecodingContainer<Name> { try next(type).container(keyedBy: type) }
+
+    mutating func nestedUnkeyedContainer() throws -> any UnkeyedDecodingContainer {
+      try next([Any].self).unkeyedContainer()
+    }
+
+    mutating func superDecoder() throws -> any Decoder { try next(Any.self) }
+  }
+
+  private struct Fields<Key: CodingKey>: KeyedDecodingContainerProtocol {
+    let fields: [String: JSON]
+    let codingPath: [any CodingKey]
+    var allKeys: [Key] { fields.keys.sorted().compactMap { Key(stringValue: $0) } }
+
+    private func decoder(_ key: any CodingKey) throws -> TreeDecoder {
+      guard let tree = fields[key.stringValue] else {
+        let text = "there is no such field"
+        throw DecodingError.keyNotFound(
+          key,
+          .init(codingPath: codingPath, debugDescription: text)
+        )
+      }
+      return TreeDecoder(tree, at: codingPath + [key])
+    }
+
+    func contains(_ key: Key) -> Bool { fields[key.stringValue] != nil }
+    func decodeNil(forKey key: Key) throws -> Bool { try decoder(key).tree == .null }
+
+    func decode<Value: Decodable>(_ type: Value.Type, forKey key: Key) throws -> Value {
+      try decoder(key).decode(type)
+    }
+
+    func nestedContainer<Name: CodingKey>(
+      keyedBy type: Name.Type,
+      forKey key: Key
+    ) throws -> KeyedDecodingContainer<Name> { try decoder(key).container(keyedBy: type) }
+
+    func nestedUnkeyedContainer(forKey key: Key) throws -> any UnkeyedDecodingContainer {
+      try decoder(key).unkeyedContainer()
+    }
+
+    func superDecoder() throws -> any Decoder { try decoder(PathStep("super")) }
+    func superDecoder(forKey key: Key) throws -> any Decoder { try decoder(key) }
+  }
+}

@@ -1,0 +1,315 @@
+package import RoostBase
+package import RoostWire
+
+/// A lock that several independent clusters keep together: it is held on, and can be taken, while most of them can be reached.
+///
+/// The register's state names the holder. A holder changes it again and again, and so does nobody else while it does. What two sides
+/// believe is kept apart by time that each measures on its own clock:
+///
+/// - A holder believes until the *first attempt* of its last successful change plus 0.98 times the lock's life.
+/// - Who waits notes a whole state when it has seen it. If the state is still the same 1.02 times the life later, it takes over, by a
+///   change that does not apply to any other state.
+///
+/// The noted state was made by a change that had begun before, so the holder's belief ends first, if clocks differ by less than one
+/// percent. A renewal that comes first makes the other's change fail, and the other way round. Whoever ignores time is stopped
+/// by the token: it is the version that granted the lock, and grows with each grant.
+package struct QuorumLock: Sendable {
+  /// What the lock's owner must be told.
+  package enum Event: Equatable, Sendable {
+    case granted(token: UInt64)
+    /// It can't be relied on any more.
+    case lost
+    /// It was given back, or others have it already.
+    case over
+  }
+
+  /// Something to ask every cluster; the answers go to ``didAnswer(_:to:_:now:into:)``.
+  package struct Question: Sendable {
+    package let number: UInt64
+    package let transaction: RoostWire.Transaction
+  }
+
+  /// What follows from an input.
+  package struct Effects: Sendable {
+    package var questions: [Question] = []
+    package var events: [Event] = []
+
+    package init() {}
+  }
+
+  private enum Work: Sendable {
+    case look(QuorumLook)
+    case take(QuorumChange, QuorumState)
+    case renew(QuorumChange)
+    case release(QuorumChange)
+    case rest
+  }
+
+  private let name: [UInt8]
+  private let clusterCount: Int
+  private let life: UInt64
+  private let me: UInt64
+  private var random: SplitMix64
+  private var work = Work.rest
+  /// The question that is under way.
+  private var question: UInt64 = 0
+  /// When the first attempt of the present change began.
+  private var workBegan = Instant(nanoseconds: 0)
+  /// What another holder's state was, and when it was first seen so.
+  private var noted: (state: QuorumState, at: Instant)?
+  private var token: UInt64?
+  private var believesUntil = Instant(nanoseconds: 0)
+  private var isReleasing = false
+  /// When ``tick(now:into:)`` is due.
+  package private(set) var nextDeadline: Instant
+  #if PLANTED_BUGS
+  package var bug: QuorumBug?
+  #endif
+
+  /// A lock that is wanted from now on.
+  package init(
+    _ name: [UInt8],
+    clusterCount: Int,
+    life: Duration,
+    random: SplitMix64,
+    now: Instant
+  ) {
+    self.name = name
+    self.clusterCount = clusterCount
+    self.life = life.wholeNanoseconds
+    self.random = random
+    me = self.random.next() | 1
+    nextDeadline = now
+  }
+
+  /// The grant's token, while it can be relied on.
+  package func holds(at now: Instant) -> UInt64? {
+    now < believesUntil && !isReleasing ? token : nil
+  }
+
+  /// Gives the lock back, or ends the wait for it.
+  package mutating func release(now: Instant, into effects: inout Effects) {
+    guard !isReleasing else { return }
+    isReleasing = true
+    // Whether an attempt to take it got through may be open: it is given back all the same.
+    begin(
+      .release(change { [me] in $0.holder == me ? QuorumState.free : nil }),
+      now,
+      into: &effects
+    )
+  }
+
+  /// Lets time pass.
+  package mutating func tick(now: Instant, into effects: inout Effects) {
+    if token != nil, now >= believesUntil, !isReleasing {
+      token = nil
+      effects.events.append(.lost)
+      return release(now: now, into: &effects)
+    }
+    guard now >= nextDeadline else { return }
+    switch work {
+    case .rest where isReleasing: nextDeadline = .distantFuture
+    case .rest where token != nil: renew(now, into: &effects)
+    case .rest: begin(.look(QuorumLook(at: name, clusterCount: clusterCount)), now, into: &effects)
+    // An attempt that nobody answered, or that somebody else has overtaken.
+    default: ask(now, into: &effects)
+    }
+  }
+
+  // MARK: Questions
+
+  private mutating func begin(_ work: Work, _ now: Instant, into effects: inout Effects) {
+    self.work = work
+    workBegan = now
+    ask(now, into: &effects)
+  }
+
+  private mutating func ask(_ now: Instant, into effects: inout Effects) {
+    let transaction: RoostWire.Transaction
+    switch work {
+    case .rest: return
+    case .look:
+      let look = QuorumLook(at: name, clusterCount: clusterCount)
+      work = .look(look)
+      transaction = look.question
+    case .take(var change, let state):
+      transaction = change.begin()
+      work = .take(change, state)
+    case .renew(var change):
+      transaction = change.begin()
+      work = .renew(change)
+    case .release(var change):
+      transaction = change.begin()
+      work = .release(change)
+    }
+    send(transaction, now, into: &effects)
+  }
+
+  private mutating func send(
+    _ transaction: RoostWire.Transaction,
+    _ now: Instant,
+    into effects: inout Effects
+  ) {
+    question += 1
+    effects.questions.append(Question(number: question, transaction: transaction))
+    // A cluster that is lost says nothing: the others' answers are enough, or it is tried again.
+    setDeadline(now, in: life / 4 + random.below(life / 8 + 1))
+  }
+
+  private mutating func setDeadline(_ now: Instant, in nanoseconds: UInt64) {
+    nextDeadline = now.advanced(byNanoseconds: nanoseconds)
+    if token != nil, !isReleasing { nextDeadline = min(nextDeadline, believesUntil) }
+  }
+
+  /// Takes in a cluster's answer to a question; nil: there will be none.
+  package mutating func didAnswer(
+    _ cluster: Int,
+    to question: UInt64,
+    _ reply: TransactionReply?,
+    now: Instant,
+    into effects: inout Effects
+  ) {
+    guard question == self.question else { return }
+    let next: QuorumChange.Next
+    switch work {
+    case .rest: return
+    case .look(var look):
+      next = look.didAnswer(cluster, reply)
+      work = .look(look)
+    case .take(var change, let state):
+      next = change.didAnswer(cluster, round: change.round, reply)
+      work = .take(change, state)
+    case .renew(var change):
+      next = change.didAnswer(cluster, round: change.round, reply)
+      work = .renew(change)
+    case .release(var change):
+      next = change.didAnswer(cluster, round: change.round, reply)
+      work = .release(change)
+    }
+    switch next {
+    case .wait: return
+    case .ask(let transaction): send(transaction, now, into: &effects)
+    case .again: setDeadline(now, in: random.below(life / 16 + 1))
+    case .done(let state), .refused(let state), .unknown(let state):
+      let isDone = if case .done = next { true } else { false }
+      end(isDone, state, now, into: &effects)
+    }
+  }
+
+  // MARK: What comes of them
+
+  private mutating func end(
+    _ isDone: Bool,
+    _ state: QuorumState,
+    _ now: Instant,
+    into effects: inout Effects
+  ) {
+    let ended = work
+    work = .rest
+    switch ended {
+    case .rest: break
+    case .look: consider(state, now, into: &effects)
+    case .release:
+      token = nil
+      nextDeadline = .distantFuture
+      effects.events.append(.over)
+    case .take where isDone:
+      token = state.version
+      believe(now)
+      effects.events.append(.granted(token: state.version))
+    case .take: note(state, now)
+    case .renew where isDone: believe(now)
+    case .renew:
+      token = nil
+      effects.events.append(.lost)
+      release(now: now, into: &effects)
+    }
+  }
+
+  private mutating func believe(_ now: Instant) {
+    let start = has(.believesFromTheEnd) ? now : workBegan
+    believesUntil = start.advanced(byNanoseconds: life / 100 * 98)
+    nextDeadline = start.advanced(byNanoseconds: life / 3)
+  }
+
+  /// Decides what to do about the newest state: take the lock, or wait.
+  private mutating func consider(
+    _ state: QuorumState,
+    _ now: Instant,
+    into effects: inout Effects
+  ) {
+    guard state.holder != 0 else { return take(state, now, into: &effects) }
+    let wait = has(.waitsTooShort) ? life / 2 : life / 100 * 102
+    let isSame =
+      has(.comparesVersions) ? noted?.state.version == state.version : noted?.state == state
+    guard let noted, isSame else { return note(state, now) }
+    guard now >= noted.at.advanced(byNanoseconds: wait) else { return rest(now) }
+    take(state, now, into: &effects)
+  }
+
+  private mutating func note(_ state: QuorumState, _ now: Instant) {
+    noted = (state, now)
+    rest(now)
+  }
+
+  private mutating func rest(_ now: Instant) {
+    setDeadline(now, in: life / 16 + random.below(life / 16 + 1))
+  }
+
+  private mutating func take(
+    _ state: QuorumState,
+    _ now: Instant,
+    into effects: inout Effects
+  ) {
+    let comparesVersions = has(.comparesVersions)
+    let change = change { [me] found in
+      let isSame = comparesVersions ? found.version == state.version : found == state
+      return isSame || found.holder == 0 ? QuorumState.held(by: me) : nil
+    }
+    begin(.take(change, state), now, into: &effects)
+  }
+
+  private mutating func renew(_ now: Instant, into effects: inout Effects) {
+    begin(.renew(change { [me] in $0.holder == me ? $0.value : nil }), now, into: &effects)
+  }
+
+  private mutating func change(
+    _ decide: @escaping @Sendable (QuorumState) -> [UInt8]?
+  ) -> QuorumChange {
+    var change = QuorumChange(
+      of: name,
+      clusterCount: clusterCount,
+      proposer: me,
+      mark: random.next(),
+      decide
+    )
+    #if PLANTED_BUGS
+    change.bug = bug
+    #endif
+    return change
+  }
+
+  private func has(_ bug: QuorumBug) -> Bool {
+    #if PLANTED_BUGS
+    return self.bug == bug
+    #else
+    return false
+    #endif
+  }
+}
+
+extension QuorumState {
+  /// Who holds the lock that this is the state of; 0: nobody.
+  var holder: UInt64 {
+    var input = value.span
+    return (try? input.read(UInt64.self)) ?? 0
+  }
+
+  static let free: [UInt8] = []
+
+  static func held(by holder: UInt64) -> [UInt8] {
+    var value: [UInt8] = []
+    value.append(littleEndian: holder)
+    return value
+  }
+}

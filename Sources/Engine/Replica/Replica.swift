@@ -1,0 +1,621 @@
+// RoostReplica: one node without I/O.
+//
+// Owns how the parts meet: `Consensus` orders batches of requests, `ReplicatedState` says what they mean, and those
+// who asked get their answers. Requests of one turn become one log entry, reads of one turn one question for the read
+// index.
+//
+// Leaves bytes on connections to `Node`, files to `Journal`; the simulator performs the same effects with virtual ones.
+
+package import RoostBase
+package import RoostRaft
+package import RoostStore
+package import RoostWire
+
+/// How much a replica takes on for its clients.
+package struct ReplicaLimits: Sendable {
+  /// Watches of all clients of this node.
+  package var watches = 100_000
+  package var watchesOfConnection = 10_000
+
+  package init() {}
+}
+
+/// One node without I/O: inputs in, ``ReplicaEffects`` out.
+///
+/// Inputs of a turn only gather; ``finishTurn(now:into:)`` lets them take effect: one proposal for all requests, one question
+/// for all reads. Then ``applyCommitted(now:into:)`` applies and answers what is committed.
+package struct Replica: Sendable {
+  /// How many bytes of entries one turn applies; the last entry may go beyond.
+  ///
+  /// Between two such steps the node looks at its sockets and its disk: followers acknowledge, replies leave and the
+  /// next requests come in while a long batch is applied.
+  package static let applyByteLimit = 64 << 10
+  /// How many bytes of entries are applied before the next snapshot is written, unless a node is told otherwise.
+  ///
+  /// Above it the size of the newest snapshot decides. A restart goes through so much log in about a second.
+  package static let defaultSnapshotByteCount = 256 << 20
+  /// How many bytes of applied entries stay in memory for followers that are a little behind.
+  static let keptByteCount = 32 << 20
+  /// How many changes are looked at in one turn for watches that are behind.
+  static let catchUpSteps = 1000
+  /// How many steps one turn tells those who keep up, about five an event for all watches of a connection that want the same: a
+  /// thousand connections are told in one turn.
+  static let tellingSteps = 5000
+  /// How many of its own entries a leader writes at once; while they are on their way to the disk, the next batch fills.
+  static let unsyncedProposalLimit = 2
+  /// The most bytes of committed entries that wait here to be applied, while a snapshot is loaded for example; the leader
+  /// sends on once half of them are.
+  static let unappliedByteLimit = 256 << 20
+  /// After so long a leader no longer waits for its own disk, as long as the others' commit what it proposes.
+  static let ownDiskPatience = Duration.milliseconds(50)
+  /// The most bytes of own entries that may wait for this node's disk then.
+  static let unsyncedByteLimit = 16 << 20
+
+  package internal(set) var consensus: Consensus
+  package internal(set) var state: ReplicatedState
+  /// An entry that takes several turns to apply.
+  private var longEntry: LongEntry?
+  /// The last entry that ``state`` contains.
+  package internal(set) var applied: LogIndex
+  var committed: LogIndex
+  /// What the consensus has asked for since the last turn's end.
+  var asked = Effects()
+
+  var batch = OpenBatch()
+  /// Batches in the log whose requests wait here for their replies, in the order of the log.
+  var proposed: [ProposedBatch] = []
+  /// Writes with own proposals that are not on this node's disk yet, the oldest first.
+  var unsynced: [UnsyncedWrite] = []
+  /// All bytes that this node has proposed since its start.
+  var proposedByteCount = 0
+  var reads = ReadTable()
+  var forwards: ForwardTable
+  var output = AppliedOutput()
+  var snapshotByteCount: Int
+  var plan = SnapshotPlan()
+  /// False while the disk has room for votes, terms and the handing over of leadership alone: clients' requests are refused.
+  package var admitsRequests = true
+  /// Since when too few members have had room for entries, if this node leads.
+  var lacksRoomSince: Instant?
+  /// Whether the members hold the same state.
+  var agreement = StateAgreement()
+  /// What this program speaks of the log's features.
+  package var features = Features.current {
+    didSet { state.features = features }
+  }
+  /// The entry that this leader proposed to raise the log's level.
+  var proposedLevelAt = LogIndex.zero
+  /// An upper bound on the index of the last entry that changes users or permissions.
+  var lastAuthChangeIndex = LogIndex.zero
+  /// How snapshots that found no room are tried again.
+  var patience = SnapshotPatience()
+  /// Whether the node is about to end: what was accepted is finished, and nothing more is.
+  package var isStopping = false
+  /// Whether the cluster is being founded: there is nothing to serve as yet.
+  package var isFounding = false
+  /// Operators whose requests are not fulfilled yet.
+  var waitingAdmin: [WaitingAdmin] = []
+  /// The watches of this node's clients, beside ``state``.
+  var watches: WatchTable
+  /// When watches that are behind were last told something.
+  var caughtUpAt = Instant(nanoseconds: 0)
+  package var limits = ReplicaLimits()
+  /// How much memory keys and values may take before values are left to files.
+  package var memory = MemoryLimits()
+  /// Queries whose answers need values from the disk.
+  var coldQueries = ColdQueries()
+  /// The snapshot that has to be loaded before anything more is applied.
+  var loading: SnapshotDescriptor?
+  /// When this node last heard a leader, or as a leader last was one with a quorum behind it.
+  var heardAt: Instant
+  /// How old ``state`` may be.
+  var freshness = Freshness()
+  var reported = LeaderReport()
+  #if PLANTED_BUGS
+  var plantedBug: ReplicaBug?
+  #endif
+
+  package init(
+    id: NodeID,
+    settings: Settings,
+    restored: Restored,
+    state: ReplicatedState,
+    random: SplitMix64,
+    now: Instant,
+    snapshotByteCount: Int = Replica.defaultSnapshotByteCount
+  ) {
+    precondition(state.appliedIndex <= restored.mark.index, "the state is that of the mark")
+    var random = random
+    forwards = ForwardTable(random: &random)
+    consensus = Consensus(id: id, settings: settings, restored: restored, random: random, now: now)
+    self.state = state
+    watches = WatchTable(beside: state)
+    self.snapshotByteCount = snapshotByteCount
+    applied = restored.mark.index
+    plan.leftByteCount = state.memoryByteCount
+    committed = restored.mark.index
+    heardAt = now
+    plan.comeBackFrom = filesInUse
+  }
+
+  package var id: NodeID { consensus.id }
+  /// The leader, or 0 while none is known.
+  package var leader: NodeID { consensus.leader }
+  /// Who leads, as this node knows it.
+  package var leaderReport: LeaderReport {
+    LeaderReport(term: consensus.term, leader: consensus.leader, role: consensus.role)
+  }
+
+  /// The cluster's time as this node knows it.
+  package mutating func clusterTime(now: Instant) -> ClusterTime {
+    state.presentTime = consensus.clusterTime(now: now)
+    return state.presentTime
+  }
+
+  /// When ``tick(now:)`` and ``finishTurn(now:into:)`` are due at the latest.
+  package var nextDeadline: Instant {
+    // What is committed and not applied is work that waits for nothing, and so is what watches have missed.
+    let mayApply = applied < committed && loading == nil && !coldQueries.holdsEntry
+    let hasWork = mayApply || watches.hasWork || isTimeDue || plan.gatheredTo != nil
+    if hasWork, !isDiverged, !isOutdated { return Instant(nanoseconds: 0) }
+    let next = min(consensus.nextDeadline, forwards.nextExpiry)
+    guard let end = plan.restsUntil, !batch.isEmpty, consensus.isLeader else { return next }
+    return min(next, end)
+  }
+
+  /// Lets time pass.
+  package mutating func tick(now: Instant) {
+    if now >= consensus.nextDeadline { consensus.tick(now: now, into: &asked) }
+  }
+
+  /// Takes in a message of the protocol.
+  package mutating func receive(_ message: Message, from member: NodeID, now: Instant) {
+    // A lost message is always possible, and the leader offers the snapshot again.
+    if case .snapshotChunk = message.body, now < patience.until { return }
+    consensus.step(message, from: member, now: now, into: &asked)
+    if case .stateCheck(let check) = message.body, consensus.believes(message, from: member) {
+      take(check, from: member, now: now)
+    }
+    guard member == consensus.leader else { return }
+    heardAt = now
+    guard message.term == consensus.term, let index = message.committed else { return }
+    freshness.didHear(committed: index, at: now, applied: applied)
+  }
+
+  /// The writes up to this ticket are on the disk for good.
+  package mutating func didPersist(through ticket: WriteTicket, now: Instant) {
+    unsynced.removeAll { $0.ticket <= ticket }
+    consensus.didPersist(through: ticket, now: now, into: &asked)
+  }
+
+  /// Lets everything that the turn brought take effect on the protocol: what is to be sent and written comes out.
+  ///
+  /// ``applyCommitted(now:into:)`` is the turn's other half. The shell sends and begins to write before it calls that, so that disks and
+  /// other members work meanwhile.
+  package mutating func finishTurn(now: Instant, into effects: inout ReplicaEffects) {
+    misbehave()
+    let kept = min(snapshotByteCount, Self.keptByteCount, max(memory.byteCount / 8, 1 << 20))
+    consensus.forget(keeping: kept, through: applied, now: now)
+    forgetUnapplied(keeping: kept * 8, now: now)
+    let report = MemberReport(
+      hasRoom: admitsRequests,
+      mendableAt: agreement.mendableAt,
+      isBehind: isBehind || awaitsMemory,
+      snapshot: snapshotProgress,
+      level: features.level.rawValue
+    )
+    consensus.note(report, into: &asked)
+    if asked.leaderChanged { leadershipChanged(into: &effects) }
+    giveUpLostForwards(now: now, into: &effects)
+    mindRoom(now: now, into: &effects)
+    compareStates(now: now)
+    reviewSnapshotTurns(now: now)
+    reviewLevels(now: now, into: &effects)
+    effects.warnings += agreement.sentences
+    agreement.sentences = []
+    proposeTime(now: now)
+    proposeBatch(now: now, into: &effects)
+    askForReads(now: now)
+    if asked.leaderChanged { leadershipChanged(into: &effects) }
+    takeAsked(into: &effects)
+    if consensus.isLeader {
+      heardAt = now
+      noteOwnCommit(now: now)
+    }
+  }
+
+  /// Applies what is committed, as far as one turn may, and answers those who waited for it.
+  ///
+  /// What is left is due at once (``nextDeadline``).
+  package mutating func applyCommitted(
+    now: Instant,
+    byteLimit: Int = Replica.applyByteLimit,
+    into effects: inout ReplicaEffects
+  ) {
+    if !isDiverged { applyEntries(byteLimit: byteLimit, into: &effects) }
+    tellNotedState(now: now)
+    freshness.didApply(through: applied)
+    planSnapshot(now: now, into: &effects)
+    advanceWatches(now: now, into: &effects)
+    // Behind the events: a read may begin a watch that takes the place of another.
+    answerReads(now: now, into: &effects)
+    answerAdmin(into: &effects)
+  }
+
+  /// Whether so much waits to be applied that the leader should send no more.
+  ///
+  /// A node whose state is wrong applies nothing: it drops entries instead.
+  private var isBehind: Bool {
+    guard !isDiverged, committed > applied else { return false }
+    let limit = Self.unappliedByteLimit / (consensus.report.isBehind ? 2 : 1)
+    return consensus.committedByteCount(after: applied) > limit
+  }
+
+  /// Moves what the consensus asked for to where it is performed.
+  private mutating func takeAsked(into effects: inout ReplicaEffects) {
+    guard !asked.isEmpty else { return }
+    effects.entryReads += asked.entryReads
+    effects.snapshotReads += asked.snapshotReads
+    effects.snapshotChunks += asked.snapshotChunks
+    if let snapshot = asked.snapshotToLoad {
+      loading = snapshot
+      effects.snapshotToLoad = snapshot
+    }
+    if asked.membershipChanged { effects.membershipChanged = true }
+    if asked.snapshotIsWanted { plan.isWanted = true }
+    committed = max(committed, asked.commitIndex ?? .zero)
+    effects.messages += asked.messages
+    if !asked.write.isEmpty {
+      var write = asked.write
+      write.committed = consensus.commitIndex
+      effects.writes.append(write)
+    }
+    reads.didConfirm(asked.readsReady)
+    for id in asked.readsFailed { fail(reads.take(id), .noQuorum, into: &effects) }
+    asked.removeAll()
+  }
+
+  // MARK: Proposing
+
+  /// Proposes the requests that have gathered, unless enough of this node's own entries are under way already.
+  private mutating func proposeBatch(now: Instant, into effects: inout ReplicaEffects) {
+    guard !batch.isEmpty else { return }
+    guard consensus.isLeader else {
+      return failBatch(Failure(.notLeader, detail: leader.rawValue), into: &effects)
+    }
+    guard hasRoom else { return failBatch(Failure(.diskFull), into: &effects) }
+    guard !agreement.isSplit else { return failBatch(Failure(.diverged), into: &effects) }
+    if let end = plan.restsUntil {
+      guard now >= end else { return }
+      plan.restsUntil = nil
+    }
+    guard unsynced.count < Self.unsyncedProposalLimit || isDiskOutrun(now) else { return }
+    let start = proposedByteCount
+    let hasAuthChange = batch.hasAuthChange
+    for piece in batch.take() {
+      do throws(ProposalRefusal) {
+        let position = try consensus.propose(piece.bytes, now: now, into: &asked)
+        proposed.append(ProposedBatch(position: position, waiters: piece.waiters))
+        proposedByteCount += piece.bytes.count
+      } catch {
+        for waiter in piece.waiters { answer(waiter, Self.failure(for: error), into: &effects) }
+      }
+    }
+    if hasAuthChange { lastAuthChangeIndex = consensus.lastIndex }
+    slowDown(after: proposedByteCount - start, now: now)
+    // All pieces are one write.
+    guard !asked.write.isEmpty else { return }
+    unsynced.append(
+      UnsyncedWrite(
+        ticket: asked.write.ticket,
+        last: consensus.lastIndex,
+        start: start,
+        startedAt: now
+      )
+    )
+  }
+
+  /// Whether this node's disk is late with entries that are committed without it: then nothing waits for
+  /// it, until the memory for what it still has to write is used up.
+  private func isDiskOutrun(_ now: Instant) -> Bool {
+    guard let oldest = unsynced.first,
+      now >= oldest.startedAt.advanced(by: Self.ownDiskPatience)
+    else { return false }
+    let uncommitted = unsynced.reversed().prefix { $0.last > consensus.commitIndex }
+    return uncommitted.count < Self.unsyncedProposalLimit
+      && proposedByteCount - oldest.start < Self.unsyncedByteLimit
+  }
+
+  private mutating func failBatch(_ failure: Failure, into effects: inout ReplicaEffects) {
+    for piece in batch.take() {
+      for waiter in piece.waiters { answer(waiter, failure, into: &effects) }
+    }
+  }
+
+  private static func failure(for refusal: ProposalRefusal) -> Failure {
+    switch refusal {
+    case .notLeader(let hint): Failure(.notLeader, detail: hint.rawValue)
+    case .transferring(let target): Failure(.notLeader, detail: target.rawValue)
+    case .tooManyUncommittedBytes: Failure(.busy)
+    case .tooLarge(let limit): Failure(.tooLarge, detail: UInt64(limit))
+    }
+  }
+
+  /// Leases end by the log's time alone: when the next end is due, an entry must carry the time there.
+  private mutating func proposeTime(now: Instant) {
+    guard mayProposeTime else { return }
+    let isDue = state.nextDeadline.map { consensus.clusterTime(now: now) >= $0 } ?? false
+    guard isDue || consensus.needsEntryForSnapshot else { return }
+    guard let position = try? consensus.propose([], now: now, into: &asked) else { return }
+    proposed.append(ProposedBatch(position: position, waiters: []))
+  }
+
+  private var mayProposeTime: Bool {
+    consensus.isEstablished && !consensus.isTransferring && batch.isEmpty && proposed.isEmpty
+      && hasRoom
+  }
+
+  /// Whether the last entry left something that the next one works off, and no request will bring that one.
+  private var isTimeDue: Bool {
+    guard mayProposeTime, let due = state.nextDeadline else { return false }
+    return due <= state.time
+  }
+
+  // MARK: Applying
+
+  /// Keys that one turn removes of an entry that deletes very many.
+  private static let deletionSteps = 512
+
+  private mutating func applyEntries(byteLimit: Int, into effects: inout ReplicaEffects) {
+    var byteCount = 0
+    defer { noteAwaitedState() }
+    while applied < committed, loading == nil, !coldQueries.holdsEntry, byteCount < byteLimit {
+      noteAwaitedState()
+      if longEntry != nil {
+        guard goOnWithLongEntry(into: &effects) else { return }
+        if watchesComeFirst { return }
+        continue
+      }
+      let index = LogIndex(applied.rawValue + 1)
+      guard let held = consensus.entry(at: index) else {
+        preconditionFailure("a committed entry that is not applied is in the log")
+      }
+      let entry = misread(held)
+      output.removeAll()
+      if entry.kind == .level, !takeLevel(of: entry, into: &effects) { return }
+      if let reason = incompatibility(with: entry) {
+        effects.outdated = reason
+        return
+      }
+      let payload = entry.requests
+      if state.takesLong(payload) {
+        beginLongEntry(entry, payload, at: entry.time)
+        continue
+      }
+      if coldQueries.heldEntry != index, let values = state.valuesToAwait(for: payload) {
+        return effects.valueReads.append(coldQueries.hold(index, values))
+      }
+      state.apply(payload, at: index, time: entry.time, into: &output)
+      byteCount += entry.byteCount
+      didApply(entry, into: &effects)
+      if watchesComeFirst { return }
+    }
+  }
+
+  /// Whether the next entry forgets changes: then whoever watches is told them before it.
+  private var watchesComeFirst: Bool { state.hasTooMuchHistory && watches.count > 0 }
+
+  private mutating func didApply(_ entry: Entry, into effects: inout ReplicaEffects) {
+    applied = entry.index
+    plan.byteCount += entry.byteCount
+    routeReplies(to: entry, into: &effects)
+    if !output.events.isEmpty { tellSessions(into: &effects) }
+  }
+
+  /// A snapshot has taken the place of the state that the entry was applied to.
+  mutating func forgetLongEntry() { longEntry = nil }
+
+  /// Begins to apply an entry beside the state, which shows what was before until the entry is done.
+  private mutating func beginLongEntry(_ entry: Entry, _ payload: [UInt8], at time: ClusterTime) {
+    var next = state
+    let progress = next.begin(payload, at: entry.index, time: time, into: &output)
+    longEntry = LongEntry(entry: entry, progress: progress, state: next, output: output)
+  }
+
+  /// Goes on with such an entry as far as one turn may; answers whether it is applied.
+  private mutating func goOnWithLongEntry(into effects: inout ReplicaEffects) -> Bool {
+    guard var long = longEntry.take() else { return true }
+    guard
+      long.state.goOn(with: &long.progress, steps: Self.deletionSteps, into: &long.output)
+    else {
+      longEntry = long
+      return false
+    }
+    state = long.state
+    output = long.output
+    didApply(long.entry, into: &effects)
+    return true
+  }
+
+  /// Hands the replies to those who asked here, if the entry is the one that they were proposed in.
+  private mutating func routeReplies(to entry: Entry, into effects: inout ReplicaEffects) {
+    guard let first = proposed.first, first.position.index <= entry.index else { return }
+    proposed.removeFirst()
+    guard first.position == entry.position else {
+      for waiter in first.waiters { answer(waiter, Failure(.leadershipLost), into: &effects) }
+      return
+    }
+    precondition(first.waiters.count <= output.replyCount, "every request has a reply")
+    for (place, waiter) in first.waiters.enumerated() {
+      let bytes = output.replyBytes.span.extracting(output.replyRange(place))
+      answer(waiter, bytes, into: &effects)
+    }
+  }
+
+  // MARK: Leadership
+
+  /// Nobody here will hear any more what became of requests that this node proposed or handed on.
+  ///
+  /// They may be committed all the same; whoever asks again under the same identity gets the one reply.
+  private mutating func leadershipChanged(into effects: inout ReplicaEffects) {
+    let report = leaderReport
+    guard report != reported else { return }
+    reported = report
+    lastAuthChangeIndex = consensus.lastIndex
+    effects.changes.append(report)
+    if !consensus.isLeader {
+      for batch in proposed {
+        for waiter in batch.waiters { answer(waiter, Failure(.leadershipLost), into: &effects) }
+      }
+      proposed.removeAll()
+      unsynced.removeAll()
+      proposedLevelAt = .zero
+    }
+    for forward in forwards.takeAll(exceptTo: leader) {
+      answer(.client(forward), Failure(.leadershipLost), into: &effects)
+    }
+  }
+
+  /// Whether nobody waits here for an answer that is still to come.
+  package var isIdle: Bool {
+    batch.isEmpty && proposed.isEmpty && forwards.isEmpty && reads.isEmpty && coldQueries.isEmpty
+  }
+
+  /// Hands leadership to whoever is best placed; false if this node leads and nobody can take over.
+  ///
+  /// If the disk is full that is a member that has room.
+  package mutating func handOver(now: Instant) -> Bool {
+    if consensus.isLeader, !admitsRequests, !isStopping, consensus.successorWithRoom(now) == nil {
+      return false
+    }
+    do throws(TransferRefusal) {
+      try consensus.transferLeadership(now: now, into: &asked)
+      return true
+    } catch {
+      return error != .noSuccessor
+    }
+  }
+
+  /// Writes the first entry of a new cluster's log and stands for election.
+  package mutating func found(_ membership: Membership, now: Instant) {
+    consensus.found(membership, now: now, into: &asked)
+  }
+
+  /// Begins to make `members` the whole cluster; only a leader can, and it may refuse.
+  package mutating func change(to members: [Member], now: Instant) throws(ChangeRefusal) {
+    let version = consensus.membership.version
+    try consensus.change(to: members, ifVersion: version, now: now, into: &asked)
+  }
+
+  // MARK: Status
+
+  /// How this node is; addresses and what only the shell knows are left empty.
+  package func status(now: Instant) -> NodeStatus {
+    var status = NodeStatus()
+    status.node = id
+    status.role =
+      switch consensus.role {
+      case .leader: .leader
+      case .candidate, .preCandidate: .candidate
+      case .follower: consensus.membership.isVoter(id) ? .follower : .learner
+      }
+    status.term = consensus.term
+    status.leader = leader
+    status.firstIndex = consensus.firstIndex
+    status.lastIndex = consensus.lastIndex
+    status.committed = committed
+    status.applied = applied
+    status.revision = state.revision
+    status.clusterTime = state.time
+    if isOutsider { status.role = .outsider }
+    status[.membershipVersion] = consensus.membership.version
+    status[.membershipPhase] = UInt64(consensus.membership.phase.rawValue)
+    status[.incarnation] = consensus.incarnation.rawValue
+    status[.membershipCommitted] = consensus.isMembershipCommitted ? 1 : 0
+    status[.stateIsWrong] = isDiverged ? 1 : 0
+    status[.spokenLevel] = UInt64(features.level.rawValue)
+    status[.logLevel] = UInt64(state.level.rawValue)
+    status[.isLevelHeld] = state.isLevelHeld ? 1 : 0
+    status[.vote] = consensus.vote.rawValue
+    status[.fault] = UInt64(ownFault(now: now)?.rawValue ?? 0)
+    describeState(in: &status)
+    status.quietNanoseconds = quietNanoseconds(now: now)
+    let progress = consensus.memberStatus
+    status.members = consensus.membership.members.map { member in
+      var summary = MemberSummary(
+        id: member.id,
+        isVoter: consensus.membership.isVoter(member.id),
+        address: String(decoding: member.contact.prefix(MemberSummary.addressLimit), as: UTF8.self),
+        matched: progress.first { $0.id == member.id }?.match ?? .zero
+      )
+      summary.goal = MemberGoal(member.goal)
+      summary.priority = member.priority
+      summary.incarnation = member.incarnation.rawValue
+      if consensus.isLeader { summary.fault = fault(of: member.id, now: now) }
+      return summary
+    }
+    return status
+  }
+
+  /// The time a member may take to persist an entry before it is reported as lagging.
+  private var maxLag: Duration { consensus.settings.electionTimeout.upperBound * 5 }
+
+  private func ownFault(now: Instant) -> MemberFault? {
+    if !admitsRequests { return .diskFull }
+    if !consensus.isLogComplete { return .incompleteLog }
+    if let write = unsynced.first, now > write.startedAt.advanced(by: maxLag) { return .lagging }
+    return isDiverged ? .diverged : nil
+  }
+
+  /// Returns a member's fault as observed by this leader, or `nil` if it is healthy.
+  ///
+  /// Only Raft responses from the member's current incarnation count. A node that lost its disk
+  /// still responds to probes and status requests.
+  private func fault(of member: NodeID, now: Instant) -> MemberFault? {
+    guard member != id else { return ownFault(now: now) }
+    guard consensus.isAlive(member, now),
+      let progress = consensus.memberStatus.first(where: { $0.id == member })
+    else { return .notReplicating }
+    if let report = consensus.reports.first(where: { $0.member.id == member })?.report {
+      if !report.hasRoom { return .diskFull }
+      if report.mendableAt != nil { return .diverged }
+    }
+    if progress.isReceivingSnapshot { return .lagging }
+    guard progress.match < consensus.lastIndex else { return nil }
+    guard let oldest = consensus.entry(at: LogIndex(progress.match.rawValue + 1)) else {
+      return .lagging
+    }
+    let deadline = oldest.time.rawValue + maxLag.wholeNanoseconds
+    return state.presentTime.rawValue > deadline ? .lagging : nil
+  }
+
+  /// How long no leader was heard, or as leader no quorum.
+  package func quietNanoseconds(now: Instant) -> UInt64 { now.nanoseconds(since: heardAt) }
+
+  private func describeState(in status: inout NodeStatus) {
+    let sizes = state.status
+    status[.stateHash] = sizes.stateHash
+    status[.keys] = sizes.keys
+    status[.stateBytes] = sizes.keyBytes
+    status[.stateMemoryBytes] = UInt64(state.memoryByteCount)
+    status[.storedValueBytes] = state.storedByteCount
+    status[.sessions] = sizes.sessions
+    let acquires = state.acquires
+    status[.heldLocks] = UInt64(acquires.holding)
+    status[.waitingAcquires] = UInt64(acquires.waiting)
+  }
+}
+
+extension Entry {
+  /// What a state executes of the entry: of what the protocol itself wrote, only the time means something to it.
+  package var requests: [UInt8] { kind == .requests ? payload : [] }
+}
+
+/// An entry that deletes so much that it is applied over several turns.
+private struct LongEntry: Sendable {
+  let entry: Entry
+  var progress: EntryInProgress
+  /// The state as it gets; nobody sees it before the entry is done.
+  var state: ReplicatedState
+  var output: AppliedOutput
+}

@@ -1,0 +1,142 @@
+package import RoostBase
+package import RoostRaft
+package import RoostWire
+
+/// Who waits for a reply on a connection of this node.
+package struct ClientTicket: Hashable, Sendable {
+  package let connection: UInt64
+  package let correlation: UInt64
+  /// When the request came, and what it is counted as; the replica passes both on.
+  package let arrivedAt: Instant
+  package let work: MeasuredWork
+  /// What was shown by who sent it.
+  package var credential: Credential
+
+  package init(
+    connection: UInt64,
+    correlation: UInt64,
+    arrivedAt: Instant = Instant(nanoseconds: 0),
+    work: MeasuredWork = .read,
+    credential: Credential = .none
+  ) {
+    self.connection = connection
+    self.correlation = correlation
+    self.arrivedAt = arrivedAt
+    self.work = work
+    self.credential = credential
+  }
+}
+
+/// Something that was handed on from one member to another, named by the one that handed it on.
+package struct ForwardTicket: Hashable, Sendable {
+  /// The other side, as this node sees it.
+  package let member: NodeID
+  package let correlation: UInt64
+
+  package init(member: NodeID, correlation: UInt64) {
+    self.member = member
+    self.correlation = correlation
+  }
+}
+
+/// Bytes for another member: something handed on to the leader, or the answer to it.
+package struct Forward: Equatable, Sendable {
+  package let ticket: ForwardTicket
+  package let isReply: Bool
+  package let bytes: [UInt8]
+  /// Whether it is an operator's request and not a client's.
+  package internal(set) var isAdmin = false
+}
+
+/// Where a reply lies in ``ReplicaEffects/replyBytes``, and for whom.
+package struct ReplyPlace: Equatable, Sendable {
+  package let ticket: ClientTicket
+  package let range: Range<Int>
+}
+
+/// Who leads, as the operator's log tells it.
+package struct LeaderReport: Equatable, Sendable, CustomStringConvertible {
+  package var term = Term.zero
+  package var leader = NodeID.zero
+  package var role = Role.follower
+
+  package init(term: Term = .zero, leader: NodeID = .zero, role: RoostRaft.Role = .follower) {
+    self.term = term
+    self.leader = leader
+    self.role = role
+  }
+
+  package var description: String {
+    switch role {
+    case .leader: "leads in term \(term)"
+    case .follower where leader == .zero: "knows no leader in term \(term)"
+    case .follower: "follows \(leader) in term \(term)"
+    case .candidate: "stands for election in term \(term)"
+    case .preCandidate: "asks whether it may stand for election after term \(term)"
+    }
+  }
+}
+
+/// What one or more turns of a ``Replica`` ask of its shell.
+///
+/// The order between these is free but for two things:
+///
+/// - ``writes`` reach the disk in their order, and ``Replica/didPersist(through:now:)`` is called once a write is there. To send before
+///   writing lets the followers work while this node's disk does.
+/// - ``news`` go into a connection before ``replies``, and both do before the replica gets another input. They are older than the replies
+///   beside them: so what a watch was told precedes the answer that ends it or puts another in its place, and nothing follows.
+package struct ReplicaEffects: Sendable {
+  package var messages: [Envelope] = []
+  package var writes: [Write] = []
+  package var forwards: [Forward] = []
+  /// Replies, one behind the other, with their places.
+  package var replyBytes: [UInt8] = []
+  package var replies: [ReplyPlace] = []
+  package var changes: [LeaderReport] = []
+  /// Sentences for the operator's log, about what needs attention.
+  package var warnings: [String] = []
+  /// To be written beside everything else; ``Replica/didSaveSnapshot(_:)`` when it is on the disk.
+  package var snapshotToSave: SnapshotToSave?
+  /// Copies of the state for backups, for those who asked by ``Replica/requestCopy(for:into:)``.
+  package var copies: [(ticket: ClientTicket, copy: SnapshotToSave)] = []
+  /// Entries that followers need and memory does not hold, for ``Replica/didReadEntries(_:found:now:)``.
+  package var entryReads: [EntryRead] = []
+  /// Parts of this node's snapshot that followers need, for ``Replica/didReadSnapshot(_:bytes:now:)``.
+  package var snapshotReads: [SnapshotRead] = []
+  /// Parts of a snapshot that came from the leader; after the last, ``Replica/didReceiveSnapshot(_:isValid:now:)``.
+  package var snapshotChunks: [SnapshotChunk] = []
+  /// The values that are to be looked for, for ``Replica/didFind(_:_:)``.
+  package var valuesToFind: SoughtValues?
+  /// Much memory was freed, and the system could have it back.
+  package var hasFreedMemory = false
+  /// Values that answers need from the disk, for ``Replica/didRead(_:)``.
+  package var valueReads: [ValueRead] = []
+  /// To be read and given to ``Replica/didLoadSnapshot(_:_:)``; nothing is applied before.
+  package var snapshotToLoad: SnapshotDescriptor?
+
+  /// The log holds what this program does not know: the sentence for the operator, after which the process must end.
+  package var outdated: String?
+
+  /// The membership in force is another, or was committed.
+  package var membershipChanged = false
+  /// What clients are told unasked.
+  package var news = News()
+
+  package init() {}
+
+  /// Adds a failure that the shell has found.
+  package mutating func reply(_ failure: Failure, to ticket: ClientTicket) {
+    let start = replyBytes.count
+    failure.encode(into: &replyBytes)
+    replies.append(ReplyPlace(ticket: ticket, range: start..<replyBytes.count))
+  }
+
+  /// Whether nothing is left to be performed: a turn goes on until that is so.
+  package var isEmpty: Bool {
+    messages.isEmpty && writes.isEmpty && forwards.isEmpty && replies.isEmpty && changes.isEmpty
+      && warnings.isEmpty
+      && snapshotToSave == nil && entryReads.isEmpty && snapshotReads.isEmpty
+      && snapshotChunks.isEmpty && snapshotToLoad == nil && news.isEmpty && copies.isEmpty
+      && valuesToFind == nil && valueReads.isEmpty
+  }
+}

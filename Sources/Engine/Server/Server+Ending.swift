@@ -1,0 +1,51 @@
+import RoostBase
+import RoostCodec
+import RoostRaft
+import RoostReplica
+
+/// How far a node is that ends politely; each step has until the given moment.
+enum Ending: Sendable {
+  /// What was accepted is finished, and nothing new is.
+  case finishing(until: Instant)
+  /// Another member takes over what this one leads.
+  case handingOver(until: Instant)
+  /// What was answered is read by those who asked.
+  case flushing(until: Instant)
+  case over
+}
+
+/// Ending: finish, hand over, flush.
+extension Server {
+  package mutating func beginStop() {
+    replica.isStopping = true
+    ending = .finishing(until: now.advanced(by: settings.endingPatience))
+    nextHousekeeping = now
+    for id in translated where has(id) {
+      connections[id.slot].endSoon()
+      markDirty(id)
+    }
+  }
+
+  /// Whether the node has ended and the driver may close everything.
+  package var isOver: Bool { if case .over = ending { true } else { false } }
+
+  /// Goes on with the end.
+  mutating func advanceEnding() {
+    nextHousekeeping = min(nextHousekeeping, now.advanced(by: .milliseconds(2)))
+    if case .finishing(let until) = ending {
+      guard replica.isIdle || now >= until else { return }
+      // A leader hands over, so that the cluster is not without one for an election timeout.
+      let handsOver = links.contains { $0.consensus.isOpen } && replica.handOver(now: now)
+      ending = .handingOver(until: handsOver ? now.advanced(by: settings.endingPatience) : now)
+    }
+    if case .handingOver(let until) = ending {
+      guard !replica.consensus.isLeader || now >= until else { return }
+      ending = .flushing(until: now.advanced(by: .seconds(1)))
+    }
+    guard case .flushing(let until) = ending else { return }
+    let isFlushed = connections.allSatisfy {
+      !$0.exists || $0.peer != .client || $0.outbox.waitingByteCount == 0
+    }
+    if isFlushed || now >= until { ending = .over }
+  }
+}

@@ -1,0 +1,195 @@
+import RoostBase
+import RoostCodec
+import RoostRaft
+import RoostReplica
+import RoostWire
+
+/// Members: who is let in, and whom this node dials, as the membership in the log changes.
+extension Server {
+  /// How long a link to a member that has left is kept, so that it can be told.
+  static let farewell = Duration.seconds(2)
+
+  mutating func take(_ greeting: CodecOutput.Greeting, on id: ConnectionID) {
+    switch greeting {
+    case .hello(let hello): greet(hello, on: id)
+    case .helloReply(let reply): take(reply, on: id)
+    }
+  }
+
+  /// Answers a greeting; who is not welcome is told why.
+  private mutating func greet(_ hello: Hello, on id: ConnectionID) {
+    // From now on it is none of the silent ones.
+    connections[id.slot].phase = .open
+    let verdict = check(hello, on: id)
+    let reply = HelloReply(
+      verdict: verdict,
+      cluster: settings.cluster,
+      node: settings.id,
+      leader: replica.leader,
+      clusterTime: context.clusterTime
+    )
+    if verdict == .accepted {
+      connections[id.slot].peer = hello.role == .member ? .member(hello.sender) : .client
+      if hello.role == .member { connections[id.slot].codec.becomeMember() }
+    } else {
+      connections[id.slot].isClosing = true
+      if verdict == .busy { counters.refusedBusy += 1 } else { counters.refusedHellos += 1 }
+      if hello.role == .member {
+        let isDoubtful = [.notEncrypted, .wrongCertificate].contains(verdict)
+        let reason = isDoubtful ? doubt(that: id, isFrom: hello.sender) : nil
+        sayOnce(.warning, "member \(hello.sender) was refused: \(reason ?? "\(verdict)")")
+      }
+    }
+    append(to: id) { reply.encode(into: &$0) }
+    if hello.role == .member, verdict == .accepted, inbound[hello.sender] == nil {
+      inbound[hello.sender] = id
+    }
+  }
+
+  private mutating func check(_ hello: Hello, on id: ConnectionID) -> HelloVerdict {
+    guard (hello.oldestVersion...hello.newestVersion).contains(Hello.version) else {
+      return .unknownVersion
+    }
+    guard !lacksEncryption(id) else { return .notEncrypted }
+    let isAnyCluster = hello.role == .client && hello.cluster == .zero
+    guard isAnyCluster || hello.cluster == settings.cluster else { return .otherCluster }
+    guard hello.receiver == .zero || hello.receiver == settings.id else { return .otherMember }
+    guard hello.role == .member else { return hasRoomForClient() ? .accepted : .busy }
+    guard doubt(that: id, isFrom: hello.sender) == nil else { return .wrongCertificate }
+    return isWelcome(hello) ? .accepted : .unknownMember
+  }
+
+  /// Why a connection that others have opened can't be a member's; nil: it is.
+  ///
+  /// The member has to show a certificate that is valid for its address, so that no client and no other member speaks in its
+  /// name. While a cluster changes over to TLS, a connection that is not encrypted is believed, as it is without TLS.
+  private func doubt(that id: ConnectionID, isFrom member: NodeID) -> String? {
+    guard settings.encryption != .off else { return nil }
+    guard connections[id.slot].isEncrypted else {
+      return settings.encryption == .required ? "it is not encrypted" : nil
+    }
+    guard let certificate = connections[id.slot].certificate else {
+      return "it has shown no certificate"
+    }
+    guard certificate.mayBeMember else {
+      return """
+        its certificate, of '\(certificate.commonName)', is a client's: a member's comes from the authority for members and \
+        may serve as a server
+        """
+    }
+    // Who has just been invited knows nobody's address; its certificate is looked at again once it does.
+    guard let place = link(to: member) else { return nil }
+    let addresses = links[place].addresses
+    let isValid = addresses.contains { settings.host($0).map(certificate.isValid(for:)) ?? false }
+    guard !isValid else { return nil }
+    return """
+      its certificate is valid for \(certificate.hosts.joined(separator: ", ")), and not for that member's address, \
+      \(addresses[0])
+      """
+  }
+
+  /// Ends connections whose certificates do not fit to what the membership says by now.
+  private mutating func checkCertificates() {
+    guard settings.encryption != .off else { return }
+    for slot in connections.indices where connections[slot].exists {
+      guard case .member(let member) = connections[slot].peer else { continue }
+      let id = ConnectionID(slot: slot, use: connections[slot].use)
+      guard !isLink(id), let reason = doubt(that: id, isFrom: member) else { continue }
+      close(id, because: "it is no member \(member)'s: \(reason)")
+    }
+  }
+
+  /// Whether another client may stay; members keep room of their own, so that clients can't shut them out.
+  mutating func hasRoomForClient() -> Bool {
+    let limit = settings.connectionLimit - roomForMembers
+    makeRoom(below: limit + 1)
+    return connectionCount <= limit
+  }
+
+  /// Two connections in each direction, and as many that have not noticed their end.
+  private var roomForMembers: Int { 8 * links.count }
+
+  /// Whether a member's greeting is accepted.
+  ///
+  /// A member may be newer than what this node knows, so while it hears no leader it lets in whoever means this very node of
+  /// this very cluster; what such a one may do, the consensus decides. While there is a leader that is not needed:
+  /// strangers then are those who were removed. Who was let in may open its second connection too.
+  private func isWelcome(_ hello: Hello) -> Bool {
+    if link(to: hello.sender) != nil || inbound[hello.sender] != nil { return true }
+    guard hello.receiver == settings.id, hello.sender != hello.receiver else { return false }
+    return !replica.hearsLeader(now: now)
+      && connectionCount + roomForMembers < settings.connectionLimit
+  }
+
+  // MARK: Changes
+
+  mutating func membershipChanged() {
+    effects.membershipChanged = false
+    alignLinks()
+    let membership = replica.consensus.membership
+    guard replica.consensus.isMembershipCommitted, membership.phase == .settled else { return }
+    guard membership.version != reportedMembership else { return }
+    reportedMembership = membership.version
+    steps.append(.notify(.members(membership.members.map(\.id))))
+    if membership.version > 1 { note(.membersChanged, number: membership.version) }
+    if replica.isOutsider {
+      guard hasBeenMember else {
+        // The log that it gets begins before the entry that names it.
+        return say(.info, "is no member of the cluster as yet; if it was removed, end it")
+      }
+      say(.warning, "this node is no member of the cluster any more and takes no part: end it")
+    } else {
+      hasBeenMember = true
+      let names = membership.members.map { "\($0.id)\($0.goal == .learner ? " (learns)" : "")" }
+      say(.info, "the members are \(names.joined(separator: ", "))")
+    }
+  }
+
+  /// Makes the links those that the membership in force asks for, or the founders while there is none.
+  ///
+  /// A member that has left keeps its link for a moment; one that knows that it is none itself needs no links.
+  mutating func alignLinks() {
+    var wanted: [(id: NodeID, addresses: [String])] = []
+    if founding != nil {
+      wanted = settings.peers.map { ($0.id, [$0.address]) }
+    } else if !replica.isOutsider {
+      wanted = replica.consensus.membership.members.map { ($0.id, addresses(of: $0)) }
+    }
+    for (member, addresses) in wanted where member != settings.id {
+      guard !addresses.isEmpty else {
+        say(.error, "member \(member) has an address that can't be dialled")
+        continue
+      }
+      if let place = link(to: member) {
+        links[place].addresses = addresses
+        links[place].endsAt = nil
+      } else {
+        links.append(Link(member: member, addresses: addresses))
+      }
+    }
+    for place in links.indices where links[place].endsAt == nil {
+      if !wanted.contains(where: { $0.id == links[place].member }) {
+        links[place].endsAt = now.advanced(by: Self.farewell)
+      }
+    }
+    checkCertificates()
+    nextHousekeeping = now
+  }
+
+  private func addresses(of member: Member) -> [String] {
+    let known = String(decoding: member.contact, as: UTF8.self)
+    let configured = settings.peers.first { $0.id == member.id }?.address
+    return [known, configured == known ? nil : configured].compactMap { $0 }
+      .filter { settings.host($0) != nil }
+  }
+
+  /// Ends links to members that left a while ago.
+  mutating func endLinks() {
+    for link in links {
+      guard let endsAt = link.endsAt, now >= endsAt else { continue }
+      links.removeAll { $0.member == link.member }
+      replica.lostLink(to: link.member, into: &effects)
+      for id in [link.consensus.connection, link.bulk.connection] { if let id { close(id) } }
+    }
+  }
+}

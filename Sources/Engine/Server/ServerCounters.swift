@@ -1,0 +1,117 @@
+package import RoostBase
+import RoostCodec
+import RoostRaft
+import RoostReplica
+package import RoostWire
+
+/// What has happened to connections since the start.
+package struct ServerCounters: Sendable {
+  var accepted: UInt64 = 0
+  var refusedBusy: UInt64 = 0
+  var refusedHellos: UInt64 = 0
+  package internal(set) var malformed: UInt64 = 0
+  var oversized: UInt64 = 0
+  var silent: UInt64 = 0
+  var slow: UInt64 = 0
+  var flooding: UInt64 = 0
+  var acceptFailures: UInt64 = 0
+  var events: UInt64 = 0
+  var snapshotBytes: UInt64 = 0
+
+  func fill(_ status: inout NodeStatus) {
+    status[.accepted] = accepted
+    status[.refusedBusy] = refusedBusy
+    status[.refusedHellos] = refusedHellos
+    status[.malformed] = malformed
+    status[.oversized] = oversized
+    status[.silent] = silent
+    status[.slow] = slow
+    status[.flooding] = flooding
+    status[.acceptFailures] = acceptFailures
+    status[.events] = events
+    status[.snapshotBytes] = snapshotBytes
+  }
+}
+
+extension Server {
+  /// How this node is, at this moment.
+  package func status() -> NodeStatus {
+    var status = replica.status(now: now)
+    status.cluster = settings.cluster
+    status.upNanoseconds = now.nanoseconds(since: startedAt)
+    status.journal = settings.journalBackEnd
+    if founding?.hasLostDisk == true { status[.fault] = UInt64(MemberFault.lostData.rawValue) }
+    counters.fill(&status)
+    status[.watches] = UInt64(replica.watchCount)
+    status[.connections] = UInt64(connectionCount)
+    var (clients, waiting) = (UInt64(0), UInt64(0))
+    for slot in connections.indices where connections[slot].exists {
+      if connections[slot].peer == .client { clients += 1 }
+      waiting += UInt64(connections[slot].outbox.waitingByteCount)
+    }
+    status[.clientConnections] = clients
+    status[.waitingBytes] = waiting
+    for (field, value) in measured { status[field] = value }
+    meters.report(into: &status, now: now)
+    return status
+  }
+
+  // MARK: Measuring
+
+  /// Takes in what only the driver can measure.
+  package mutating func didMeasure(_ field: StatusField, _ value: UInt64) {
+    measured[field] = value
+  }
+
+  /// Takes in how long the last turn took, and answers when the next one is due at the latest; nil: the node has ended.
+  ///
+  /// One call for all that: for a getter the compiler copies the whole server.
+  package mutating func endTurn(nanoseconds: UInt64) -> Instant? {
+    meters.did(.turn, in: nanoseconds)
+    return isOver ? nil : nextDeadline
+  }
+
+  /// Counts a client's request, whose reply leaves now.
+  mutating func measure(_ reply: borrowing Span<UInt8>, to ticket: ClientTicket) {
+    meters.did(ticket.work, in: now.nanoseconds(since: ticket.arrivedAt))
+    if let code = ErrorCode(in: reply) { meters.didFail(code) }
+    if !audited.isEmpty { finishAudit(reply, to: ticket) }
+  }
+
+  mutating func measureTurn() {
+    meters.didTurn(
+      leader: replica.leader,
+      term: replica.consensus.term,
+      lastIndex: replica.consensus.lastIndex,
+      quietNanoseconds: replica.quietNanoseconds(now: now),
+      now: now
+    )
+  }
+
+  mutating func measureSyncs(through ticket: UInt64) {
+    while let write = syncing.first, write.ticket <= ticket {
+      _ = syncing.popFirst()
+      meters.did(.diskSync, in: now.nanoseconds(since: write.at))
+    }
+  }
+
+  /// Remembers something that happened to this node.
+  mutating func note(_ kind: Milestone.Kind, number: UInt64) {
+    let subject = kind == .membersChanged ? .zero : settings.id
+    meters.note(Milestone(kind, subject: subject, number: number), now: now)
+  }
+}
+
+extension MeasuredWork {
+  /// What kind of work a client's request is.
+  init(of kind: FrameKind, _ body: borrowing Span<UInt8>) {
+    guard kind == .request else {
+      self = .read
+      return
+    }
+    // The command stands behind the identity, which is longer without a session.
+    let isOneShot = body.count >= 8 && (0..<8).allSatisfy { body[$0] == 0 }
+    let place = isOneShot ? 32 : 24
+    self = body.count > place && (48...50).contains(body[place]) ? .lock : .write
+  }
+}

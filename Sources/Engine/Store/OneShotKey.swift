@@ -1,0 +1,34 @@
+import RoostBase
+import RoostWire
+
+/// The key of a cached reply to a one-shot request.
+///
+///     size  field
+///     8     expiry   big-endian, so that keys sort by expiry
+///     16    id
+///     0, 8  user     omitted if 0
+struct OneShotKey: Sendable {
+  /// The size of a key without a user.
+  ///
+  /// Every key counts this much toward `StateLimits.oneShotBytes`, so a log written before keys
+  /// included the user reaches the limit at the same entry when it is replayed.
+  static let baseByteCount = 24
+
+  let id: OneShotID
+  var expiry: ClusterTime
+  /// The sender's user number, or 0 for anonymous callers and the data directory's owner.
+  var user: UInt64
+
+  var bytes: [UInt8] {
+    var key: [UInt8] = []
+    key.reserveCapacity(Self.baseByteCount + 8)
+    key.append(littleEndian: expiry.rawValue.byteSwapped)
+    key.append(littleEndian: id.high)
+    key.append(littleEndian: id.low)
+    if user != 0 { key.append(littleEndian: user) }
+    return key
+  }
+
+  /// The key in `ReplicatedState.oneShotExpiries`, which omits the expiry.
+  var indexBytes: [UInt8] { Array(bytes[8...]) }
+}

@@ -1,0 +1,272 @@
+import RoostBase
+import RoostWire
+
+/// Who asks, as the commands need it.
+struct Caller {
+  /// The session's slot, or nil for a request without a session.
+  var slot: UInt32?
+  var session: SessionID = .zero
+  var sequence: SequenceNumber = .zero
+  /// What the connection has shown that it came over.
+  var credential = Credential.none
+  var asker = Asker(place: nil, isFree: true)
+}
+
+/// At most once: every request passes here, and none is executed twice.
+extension ReplicatedState {
+  /// Applies one request of a batch and ends its reply.
+  mutating func apply(
+    _ payload: [UInt8],
+    _ request: Range<Int>,
+    into output: inout AppliedOutput
+  ) {
+    // A deletion in steps has its reply when it is done.
+    defer { if deletion == nil { output.endReply() } }
+    var input = payload.span.extracting(request)
+    let identity: RequestIdentity
+    var credential = Credential.none
+    do throws(WireError) {
+      guard input.count <= Request.byteLimit + Request.credentialByteCount else {
+        return output.fail(.tooLarge)
+      }
+      identity = try RequestIdentity(decoding: &input)
+      if input.count > 0, input[0] == Request.credentialMark {
+        input = input.extracting(droppingFirst: 1)
+        credential = try Credential(decoding: &input)
+      }
+    } catch {
+      return output.fail(.malformed)
+    }
+    switch identity {
+    case .session(let session, let sequence, let firstIncomplete):
+      guard let slot = liveSession(session) else { return output.fail(.sessionExpired) }
+      var caller = Caller(slot: slot, session: session, sequence: sequence, credential: credential)
+      caller.asker = users.asker(with: credential, at: time.rawValue)
+      if let code = refusal(of: caller.asker, underSessionIn: slot) { return output.fail(code) }
+      apply(input, by: caller, in: slot, firstIncomplete, into: &output)
+    case .oneShot(let id, let expiry):
+      apply(input, of: credential, once: id, expiry, into: &output)
+    }
+  }
+
+  private mutating func apply(
+    _ command: Span<UInt8>,
+    by caller: Caller,
+    in slot: UInt32,
+    _ firstIncomplete: SequenceNumber,
+    into output: inout AppliedOutput
+  ) {
+    let sequence = caller.sequence
+    guard sequence > .zero else {
+      return executeRepeatable(command, by: caller, into: &output)
+    }
+    let isCrowded = storedReplyBytes >= limits.allStoredReplyBytes
+    let admission = updateReplies(of: slot) { [limits] session in
+      session.admit(
+        sequence.rawValue,
+        firstIncomplete: firstIncomplete.rawValue,
+        limits: limits,
+        isCrowded: isCrowded
+      )
+    }
+    switch admission {
+    case .execute: break
+    case .answered: return repeatReply(to: caller, into: &output)
+    case .refused(.stale):
+      guard let state = claimState(of: caller) else { return output.fail(.stale) }
+      return output.reply(.lock(state))
+    case .refused(let code): return output.fail(code)
+    case nil: return output.fail(.sessionExpired)
+    }
+    let start = output.replyBytes.count
+    execute(command, by: caller, into: &output)
+    let memory = RangeDeletion.Memory.session(slot: slot, sequence: sequence.rawValue)
+    if deletion != nil {
+      deletion?.memory = memory
+      return
+    }
+    store(output.replyBytes.span.extracting(droppingFirst: start), for: sequence.rawValue, of: slot)
+  }
+
+  private mutating func store(
+    _ reply: borrowing Span<UInt8>,
+    for sequence: UInt64,
+    of slot: UInt32
+  ) {
+    // A closed session has nobody left to repeat a reply to.
+    _ = updateReplies(of: slot) { session in
+      if !session.isEnding { session.store(reply, for: sequence) }
+    }
+  }
+
+  /// Keeps the reply to a deletion in steps.
+  mutating func keep(_ reply: borrowing Span<UInt8>, in memory: RangeDeletion.Memory) {
+    switch memory {
+    case .session(let slot, let sequence): store(reply, for: sequence, of: slot)
+    case .once(let key): remember(reply, for: key)
+    }
+  }
+
+  /// Changes a session and keeps count of the replies that all sessions store.
+  mutating func updateReplies<Result>(
+    of slot: UInt32,
+    _ body: (inout Session) -> Result
+  ) -> Result? {
+    sessions.update(slot) { session in
+      let before = session.replies.byteCount
+      let result = body(&session)
+      storedReplyBytes += session.replies.byteCount - before
+      return result
+    }
+  }
+
+  private func repeatReply(to caller: Caller, into output: inout AppliedOutput) {
+    guard let slot = caller.slot else { return }
+    sessions.withElement(slot) { session in
+      let isFound = session.replies.append(
+        replyTo: caller.sequence.rawValue,
+        to: &output.replyBytes
+      )
+      precondition(isFound, "an answered request has a stored reply")
+    }
+  }
+
+  /// Runs a request without a session, unless it ran before or its time is over.
+  ///
+  /// A reply is kept until cluster time is past the request's expiry, and from then on the request is
+  /// refused: at no moment can a duplicate find neither.
+  private mutating func apply(
+    _ command: Span<UInt8>,
+    of credential: Credential,
+    once id: OneShotID,
+    _ expiry: ClusterTime,
+    into output: inout AppliedOutput
+  ) {
+    guard expiry >= time else { return output.fail(.oneShotExpired, detail: time.rawValue) }
+    guard expiry.rawValue - time.rawValue <= limits.oneShotAhead else {
+      return output.fail(.oneShotTooFarAhead, detail: time.rawValue)
+    }
+    var caller = Caller(credential: credential)
+    caller.asker = users.asker(with: credential, at: time.rawValue)
+    // No place is given away for answers to strangers.
+    guard caller.asker.isFree || caller.asker.place != nil else {
+      return output.fail(.notAuthenticated)
+    }
+    let key = OneShotKey(id: id, expiry: expiry, user: userNumber(of: credential))
+    if let earlier = cachedReply(for: key) {
+      return earlier.withValue { reply in output.replyBytes.append(contentsOf: reply) }
+    }
+    if let earlier = ambiguousReply(for: key) {
+      // Executing could apply the request twice, and replying could leak another caller's data.
+      // Report an unknown outcome, unless no user owns the reply and the caller may read anything.
+      guard key.user != 0, refusal(of: .administer, by: credential) == nil else {
+        return output.fail(.stale)
+      }
+      return earlier.withValue { reply in output.replyBytes.append(contentsOf: reply) }
+    }
+    guard oneShots.count < limits.oneShots, oneShotBytes < limits.oneShotBytes else {
+      return output.fail(.overloaded)
+    }
+    let start = output.replyBytes.count
+    execute(command, by: caller, into: &output)
+    if deletion != nil {
+      deletion?.memory = .once(key)
+      return
+    }
+    remember(output.replyBytes.span.extracting(droppingFirst: start), for: key)
+  }
+
+  private mutating func remember(_ reply: borrowing Span<UInt8>, for key: OneShotKey) {
+    let bytes = key.bytes
+    let numbers = Record.Numbers(modified: 0, created: 0, version: 1, lease: 0, position: 0)
+    oneShots.set(bytes.span, reply, numbers)
+    oneShotBytes += OneShotKey.baseByteCount + reply.count
+    noteExpiry(ofKey: bytes.span)
+  }
+
+  /// Returns the reply to an earlier attempt by the same user, or `nil` if there is none.
+  ///
+  /// A standalone ID also matches an attempt with a different expiry. The reply is then kept until
+  /// the later of the two, because a copy of either attempt may still be in flight.
+  private mutating func cachedReply(for key: OneShotKey) -> Record? {
+    if let record = oneShots.find(key.bytes.span) { return record }
+    guard key.id.standsAlone, let known = oneShotExpiries.find(key.indexBytes.span)?.modified,
+      known >= time.rawValue
+    else { return nil }
+    var earlier = key
+    earlier.expiry = ClusterTime(known)
+    guard let record = oneShots.find(earlier.bytes.span) else { return nil }
+    guard key.expiry > earlier.expiry else { return record }
+    record.withValue { reply in remember(reply, for: key) }
+    forget(earlier.bytes)
+    return oneShots.find(key.bytes.span)
+  }
+
+  /// Returns the reply to an earlier request with the same ID if exactly one of the two has a user.
+  ///
+  /// They may be attempts by one client that gained or lost its credential in between, for example
+  /// because auth was turned on or off.
+  private mutating func ambiguousReply(for key: OneShotKey) -> Record? {
+    guard !users.isUnused else { return nil }
+    var other = key
+    other.user = 0
+    guard key.user == 0 else { return cachedReply(for: other) }
+    let isIndexed = key.id.standsAlone
+    let prefix = isIndexed ? key.indexBytes : key.bytes
+    let end = KeyRange(prefix: prefix).end
+    let now = time.rawValue
+    (isIndexed ? oneShotExpiries : oneShots).visit(from: prefix.span, to: end) { record in
+      let isExpired = isIndexed && record.modified < now
+      guard !isExpired, record.keyByteCount == prefix.count + 8 else { return true }
+      other.user = record.key.load(at: prefix.count)
+      return false
+    }
+    return other.user == 0 ? nil : cachedReply(for: other)
+  }
+
+  /// Notes under which expiry a remembered request is found, if its id stands alone.
+  mutating func noteExpiry(ofKey key: borrowing Span<UInt8>) {
+    guard key.count >= OneShotKey.baseByteCount, key[15] >> 7 == 1 else { return }
+    var bytes = key.extracting(...)
+    guard let expiry = try? bytes.read(UInt64.self).byteSwapped else { return }
+    let name = bytes.extracting(...)
+    let nothing: [UInt8] = []
+    let numbers = Record.Numbers(modified: expiry, created: 0, version: 1, lease: 0, position: 0)
+    guard (oneShotExpiries.find(name)?.modified ?? 0) <= expiry else { return }
+    oneShotExpiries.set(name, nothing.span, numbers)
+  }
+
+  private mutating func forget(_ key: [UInt8]) {
+    guard let byteCount = oneShots.remove(key.span) else { return }
+    oneShotBytes -= OneShotKey.baseByteCount + byteCount - key.count
+    guard key[15] >> 7 == 1 else { return }
+    let name = Array(key[8...])
+    let expiry = UInt64(bigEndian: key.load(at: 0, as: UInt64.self).littleEndian)
+    if oneShotExpiries.find(name.span)?.modified == expiry { oneShotExpiries.remove(name.span) }
+  }
+
+  /// When the first remembered request may be forgotten: just past its expiry.
+  var firstOneShotExpiry: UInt64? {
+    firstOneShot.map { $0.expiry == .max ? .max : $0.expiry + 1 }
+  }
+
+  private var firstOneShot: (key: [UInt8], expiry: UInt64)? {
+    guard oneShots.count > 0 else { return nil }
+    var first: (key: [UInt8], expiry: UInt64)?
+    let start: [UInt8] = []
+    oneShots.visit(from: start.span, to: nil) { record in
+      let key = record.key
+      first = (key, UInt64(bigEndian: key.load(at: 0, as: UInt64.self).littleEndian))
+      return false
+    }
+    return first
+  }
+
+  /// Forgets up to `steps` requests whose expiry has passed.
+  mutating func forgetOneShots(steps: Int) {
+    for _ in 0..<steps {
+      guard let (key, expiry) = firstOneShot, expiry < time.rawValue else { return }
+      forget(key)
+    }
+  }
+}

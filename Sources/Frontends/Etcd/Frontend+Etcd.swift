@@ -1,0 +1,17 @@
+public import RoostCodec
+public import RoostHTTP
+
+extension Frontend {
+  /// The etcd v3 API over gRPC.
+  public static let etcd = Frontend(.etcd) { EtcdCodec() }
+}
+
+extension HTTPRoute {
+  /// The etcd v3 API as JSON, at `/v3/` and `/version`.
+  public static let etcdGateway = HTTPRoute { call throws(HTTPRefusal) in
+    if call.target.path.starts(with: "/v3/".utf8) { return try EtcdGateway(call) }
+    guard call.target.path.elementsEqual("/version".utf8) else { return nil }
+    try call.expect(.get)
+    return KnownAnswer(response: EtcdGateway.version)
+  }
+}

@@ -1,0 +1,105 @@
+import RoostBase
+import RoostReports
+import RoostWire
+
+/// Which path means what.
+enum HTTPRouter {
+  /// The exchange that answers a request.
+  static func exchange(
+    for request: HTTPRequest,
+    routes: [HTTPRoute]
+  ) throws(HTTPRefusal) -> any HTTPExchange {
+    var call = HTTPCall(request)
+    if request.head.method == .options { return KnownAnswer(response: call.options) }
+    let exchange = try route(&call, routes)
+    try call.target.finish()
+    return exchange
+  }
+
+  private static func route(
+    _ call: inout HTTPCall,
+    _ routes: [HTTPRoute]
+  ) throws(HTTPRefusal) -> any HTTPExchange {
+    if let key = call.target.path(behind: "/v1/keys/") {
+      return try KeyEndpoint.exchange(for: &call, key: key)
+    }
+    if let prefix = call.target.path(behind: "/v1/watch/") {
+      return try WatchStream(&call, prefix: prefix)
+    }
+    if let name = call.target.path(behind: "/v1/locks/") {
+      return try LockEndpoint.exchange(for: &call, name: name)
+    }
+    if let id = call.target.path(behind: "/v1/leases/") {
+      return try LeaseEndpoint.exchange(for: &call, id: id)
+    }
+    for route in routes {
+      if let exchange = try route.match(call) { return exchange }
+    }
+    switch String(decoding: call.target.path, as: UTF8.self) {
+    case "/v1/txn":
+      try call.expect(.post)
+      return try TransactionEndpoint.exchange(for: call)
+    case "/v1/leases":
+      try call.expect(.post)
+      return try LeaseEndpoint.grant(&call)
+    case let path:
+      try call.expect(.get)
+      return try read(path, &call)
+    }
+  }
+
+  /// Paths that only tell something.
+  private static func read(
+    _ path: String,
+    _ call: inout HTTPCall
+  ) throws(HTTPRefusal) -> any HTTPExchange {
+    switch path {
+    case "/": return KnownAnswer(response: LivePage.response)
+    case "/livez": return HealthCheck(.isAlive)
+    case "/readyz": return HealthCheck(.isReady)
+    case "/health": return HealthCheck(.isReadyForEtcdProbes)
+    case "/metrics": return MetricsPage.exchange()
+    case "/v1/status":
+      return StatusQuestion(ofCluster: { HTTPResponse(json: ClusterReport($0).json) })
+    case "/v1/members":
+      return StatusQuestion(ofCluster: { HTTPResponse(json: MemberList.json($0)) })
+    case "/v1/live": return LiveStream()
+    case "/v1/locks": return try LockList(&call)
+    case "/v1/sessions": return try SessionList.exchange(&call)
+    default:
+      throw HTTPRefusal(
+        .notFound,
+        "there is nothing at \(path)",
+        hint: "Docs/HTTP.md lists the paths"
+      )
+    }
+  }
+}
+
+/// A request while its parts are taken by the endpoint that answers it.
+package struct HTTPCall: Sendable {
+  let head: HTTPHead
+  package let body: [UInt8]
+  package var target: HTTPTarget
+
+  init(_ request: HTTPRequest) {
+    head = request.head
+    body = request.body
+    target = request.head.target
+  }
+
+  /// GET and HEAD are the same question; the response to HEAD has no body.
+  var method: HTTPMethod { head.method == .head ? .get : head.method }
+
+  var options: HTTPResponse {
+    var response = HTTPResponse(.noContent)
+    response.fields.append(.init("Allow", "GET, HEAD, POST, PUT, DELETE, OPTIONS"))
+    return response
+  }
+
+  package func expect(_ methods: HTTPMethod...) throws(HTTPRefusal) {
+    guard !methods.contains(method) else { return }
+    let names = methods.map(\.rawValue).joined(separator: " or ")
+    throw HTTPRefusal(.methodNotAllowed, "this path takes \(names)")
+  }
+}

@@ -1,0 +1,6 @@
+public import RoostCodec
+
+extension Frontend {
+  /// The Redis protocol, including transactions and Lua scripts.
+  public static let redis = Frontend(.redis) { RedisCodec() }
+}

@@ -1,0 +1,2 @@
+@_exported public import RoostCodec
+@_exported public import RoostValues

@@ -1,0 +1,51 @@
+/// The hash SHA-1 (FIPS 180-4): it names scripts and verifies their stored text.
+package enum SHA1 {
+  static func hash(_ message: [UInt8]) -> [UInt8] {
+    var state: [UInt32] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476, 0xc3d2_e1f0]
+    var text = message + [0x80]
+    text += [UInt8](repeating: 0, count: (120 - text.count % 64) % 64)
+    let bitCount = UInt64(message.count) * 8
+    for shift in stride(from: 56, through: 0, by: -8) {
+      text.append(UInt8(truncatingIfNeeded: bitCount >> UInt64(shift)))
+    }
+    for start in stride(from: 0, to: text.count, by: 64) {
+      compress(text[start..<(start + 64)], into: &state)
+    }
+    return state.flatMap { word in
+      [24, 16, 8, 0].map { UInt8(truncatingIfNeeded: word >> UInt32($0)) }
+    }
+  }
+
+  private static func compress(_ block: ArraySlice<UInt8>, into state: inout [UInt32]) {
+    var words: [UInt32] = stride(from: block.startIndex, to: block.endIndex, by: 4).map { place in
+      block[place..<(place + 4)].reduce(0) { $0 << 8 | UInt32($1) }
+    }
+    for place in 16..<80 {
+      let mixed = words[place - 3] ^ words[place - 8] ^ words[place - 14] ^ words[place - 16]
+      words.append(rotate(mixed, by: 1))
+    }
+    var (a, b, c, d, e) = (state[0], state[1], state[2], state[3], state[4])
+    for (round, word) in words.enumerated() {
+      let (mixed, constant): (UInt32, UInt32) =
+        switch round {
+        case 0..<20: (b & c | ~b & d, 0x5a82_7999)
+        case 20..<40: (b ^ c ^ d, 0x6ed9_eba1)
+        case 40..<60: (b & c | b & d | c & d, 0x8f1b_bcdc)
+        default: (b ^ c ^ d, 0xca62_c1d6)
+        }
+      let next = rotate(a, by: 5) &+ mixed &+ e &+ constant &+ word
+      (a, b, c, d, e) = (next, a, rotate(b, by: 30), c, d)
+    }
+    for (place, value) in [a, b, c, d, e].enumerated() { state[place] &+= value }
+  }
+
+  private static func rotate(_ word: UInt32, by count: UInt32) -> UInt32 {
+    word << count | word >> (32 - count)
+  }
+
+  /// The hash as the 40 digits by which clients name a script.
+  package static func name(of script: [UInt8]) -> [UInt8] {
+    let digits = Array("0123456789abcdef".utf8)
+    return hash(script).flatMap { [digits[Int($0 >> 4)], digits[Int($0 & 15)]] }
+  }
+}

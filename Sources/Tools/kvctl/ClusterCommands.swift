@@ -1,0 +1,116 @@
+import RoostBase
+import RoostClient
+import RoostReports
+
+/// Implements `kvctl clusters`.
+enum ClustersCommand {
+  static let command = Command(
+    name: "clusters",
+    summary: "the clusters that you know by name",
+    help: """
+      usage: kvctl clusters
+
+      Lists the clusters that kvctl cluster add or ./cluster.sh start has noted, and
+      how each is. The chosen one is asked if a command names no other: with -c NAME,
+      --endpoints, KVCTL_ENDPOINTS or KVCTL_CLUSTER, in this order.
+      """,
+    run: run
+  )
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let format = try Target.format(&arguments)
+    try arguments.finish("clusters")
+    let list = try ClusterList.read()
+    guard !list.items.isEmpty else {
+      if format == .json { Output.line(JSON.members(("clusters", .list([])))) }
+      Complaint.say("no cluster is noted yet")
+      Complaint.hint("./cluster.sh start")
+      return ExitCode.done
+    }
+    let states = await withTaskGroup(of: (Int, String).self) { group in
+      for (place, item) in list.items.enumerated() {
+        group.addTask { (place, await Self.state(of: item)) }
+      }
+      var states = [String](repeating: "", count: list.items.count)
+      for await (place, state) in group { states[place] = state }
+      return states
+    }
+    if format == .table {
+      Output.line(list.chosen.map { "You are on \($0.name).\n" } ?? "No cluster is chosen.\n")
+    }
+    var rows = Rows(["NAME", "ADDRESS", "STATE"], format)
+    for (item, state) in zip(list.items, states) {
+      rows.add(
+        [.text(item.name), .text(item.endpoints.first ?? ""), .text(state)],
+        .members(
+          ("name", .text(item.name)),
+          ("chosen", .flag(item.isChosen)),
+          ("endpoints", .list(item.endpoints.map { .text($0) })),
+          ("finding", .text(state))
+        )
+      )
+    }
+    rows.finish("clusters")
+    return ExitCode.done
+  }
+
+  private static func state(of item: ClusterList.Item) async -> String {
+    var configuration = ClientConfiguration(endpoints: item.endpoints)
+    configuration.tls = item.tls
+    configuration.tokenFile = ClusterList.tokenFile(of: item.name)
+    configuration.sessionLifetime = nil
+    configuration.failsFast = true
+    let cluster: Cluster
+    do {
+      cluster = try Cluster(configuration)
+    } catch {
+      return "\(error)"
+    }
+    let status = await cluster.status(within: .seconds(1)).status
+    await cluster.close()
+    return status.map { ClusterVerdict($0).finding } ?? "No node answers."
+  }
+}
+
+/// Implements `kvctl cluster`.
+enum ClusterCommand {
+  static let command = Command(
+    name: "cluster",
+    summary: "choose, note or forget a cluster",
+    words: [.one(["use", "add", "remove"]), .cluster, .other],
+    help: """
+      usage: kvctl cluster use NAME                          ask it from now on
+             kvctl cluster add NAME ADDRESS[,ADDRESS...]     note where it is
+             kvctl cluster remove NAME                       forget it
+
+      With --tls-authority, --tls-certificate and --tls-key behind add, their files are
+      noted, too. This changes your list alone, never a cluster.
+      """,
+    run: { (arguments) async throws(UsageError) in
+      var list = try ClusterList.read()
+      let action = try arguments.next("use, add or remove", of: "cluster")
+      let name = try arguments.next("NAME", of: "cluster")
+      let endpoints =
+        action == "add"
+        ? ClusterList.endpoints(try arguments.next("ADDRESS", of: "cluster")) : []
+      let tls = action == "add" ? try Target.tls(&arguments) : nil
+      try arguments.finish("cluster")
+      if action == "add" {
+        guard !endpoints.isEmpty, !name.contains(where: { $0.isWhitespace || $0 == "*" }) else {
+          throw UsageError("a cluster has a name without spaces, and an address")
+        }
+        try list.add(name, endpoints, tls)
+        return ExitCode.done
+      }
+      guard ["use", "remove"].contains(action) else {
+        throw UsageError("there is no kvctl cluster \(action)", hint: "kvctl help cluster")
+      }
+      guard list[name] != nil else {
+        Complaint.say("there is no cluster \(name) in the list")
+        return ExitCode.notFound
+      }
+      if action == "use" { try list.choose(name) } else { try list.remove(name) }
+      return ExitCode.done
+    }
+  )
+}

@@ -1,0 +1,64 @@
+import RoostBase
+
+/// What the exit code tells a script.
+enum ExitCode {
+  static let done: Int32 = 0
+  static let failed: Int32 = 1
+  static let usage: Int32 = 2
+  static let notFound: Int32 = 3
+  /// The answer is no: a condition does not hold, or something is not as it should be.
+  static let no: Int32 = 4
+  static let unreachable: Int32 = 5
+  static let noQuorum: Int32 = 6
+  static let unknownOutcome: Int32 = 7
+  static let tornTail: Int32 = 8
+  static let damaged: Int32 = 9
+  static let compacted: Int32 = 10
+  static let notAuthorised: Int32 = 11
+  static let lockLost: Int32 = 120
+  static let lockBusy: Int32 = 121
+  static let notLocked: Int32 = 122
+  static let notStarted: Int32 = 126
+}
+
+extension CommandLine {
+  /// Does what the words say, and answers the exit code.
+  static func run(_ words: [[UInt8]]) async -> Int32 {
+    do throws(UsageError) {
+      var arguments = try Arguments(words)
+      let wantsHelp = try arguments.flag("help")
+      let wantsVersion = try arguments.flag("version")
+      guard arguments.hasWord else {
+        Output.line(wantsVersion ? "kvctl \(Program.version)" : HelpCommand.overview)
+        return ExitCode.done
+      }
+      let name = try arguments.next("COMMAND", of: "kvctl")
+      guard let command = Command.named(name) else {
+        throw UsageError("there is no command \(name)", hint: suggestion(for: name, in: words))
+      }
+      if wantsHelp {
+        Output.line(command.help)
+        return ExitCode.done
+      }
+      return try await command.run(&arguments)
+    } catch {
+      Complaint(error.message, hint: error.hint).tell(asJSON: asksForJSON(words))
+      return ExitCode.usage
+    }
+  }
+
+  /// The same line with the command that was probably meant.
+  private static func suggestion(for name: String, in words: [[UInt8]]) -> String {
+    guard let near = Command.nearest(to: name) else { return "kvctl help" }
+    var words = words
+    if let place = words.firstIndex(of: Array(name.utf8)) { words[place] = Array(near.utf8) }
+    return "kvctl " + words.map { Output.pasted($0) }.joined(separator: " ")
+  }
+
+  /// Whether a program reads what goes wrong, too.
+  private static func asksForJSON(_ words: [[UInt8]]) -> Bool {
+    guard var arguments = try? Arguments(words), let format = try? arguments.value(of: "output")
+    else { return false }
+    return Format(rawValue: format)?.isJSON ?? false
+  }
+}

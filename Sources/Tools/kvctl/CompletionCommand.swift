@@ -1,0 +1,173 @@
+import RoostClient
+import RoostWire
+
+/// Implements `kvctl completion`: scripts that let a shell ask this program what could come next.
+enum CompletionCommand {
+  static let command = Command(
+    name: "completion",
+    summary: "let your shell complete commands, keys and locks",
+    words: [.one(["bash", "zsh", "fish"])],
+    help: """
+      usage: kvctl completion bash|zsh|fish
+
+      Prints a script for your shell. Keys, locks and clusters are completed, too.
+
+        bash:  echo 'eval "$(kvctl completion bash)"' >> ~/.bashrc
+        zsh:   echo 'eval "$(kvctl completion zsh)"' >> ~/.zshrc
+        fish:  kvctl completion fish > ~/.config/fish/completions/kvctl.fish
+      """,
+    run: { (arguments) async throws(UsageError) in
+      let shell = try arguments.next("bash, zsh or fish", of: "completion")
+      try arguments.finish("completion")
+      guard let script = scripts[shell] else {
+        throw UsageError("there is no completion for \(shell)", hint: "kvctl completion bash")
+      }
+      Output.line(script)
+      return ExitCode.done
+    }
+  )
+
+  /// `kvctl complete -- WORDS`: what the last word may become, a line each.
+  static let candidates = Command(
+    name: "complete",
+    summary: "",
+    help: "usage: kvctl complete -- WORD ...\n\nFor shells: what the last word may become.",
+    run: { (arguments) async throws(UsageError) in
+      let words = (arguments.takeCommand() ?? []).map { String(decoding: $0, as: UTF8.self) }
+      for candidate in await Completion(words).candidates() { Output.line(candidate) }
+      return ExitCode.done
+    }
+  )
+
+  private static let scripts = [
+    // Bash takes words apart at colons, which keys may have.
+    "bash": #"""
+    _kvctl() {
+      local line=${COMP_LINE:0:COMP_POINT} IFS=$' \t' word words
+      read -ra words <<<"$line"
+      [[ $line == *[$' \t'] ]] && words+=("")
+      word=${words[-1]}
+      IFS=$'\n'
+      COMPREPLY=($(kvctl complete -- "${words[@]:1}" 2>/dev/null))
+      [[ $word == *:* && $COMP_WORDBREAKS == *:* ]] &&
+        COMPREPLY=("${COMPREPLY[@]#"${word%"${word##*:}"}"}")
+      [[ ${#COMPREPLY[@]} == 1 && ${COMPREPLY[0]} == */ ]] && compopt -o nospace
+      return 0
+    }
+    complete -o default -F _kvctl kvctl
+    """#,
+    "zsh": #"""
+    _kvctl() {
+      local -a found
+      found=("${(@f)$(kvctl complete -- "${(@)words[2,CURRENT]}" 2>/dev/null)}")
+      found=(${found:#})
+      (( ${#found} )) || { _files; return }
+      compadd -S '' -- ${(M)found:#*/}
+      compadd -- ${found:#*/}
+    }
+    (( $+functions[compdef] )) || { autoload -Uz compinit && compinit }
+    compdef _kvctl kvctl
+    """#,
+    "fish": #"""
+    complete -c kvctl -f -a '(kvctl complete -- (commandline -opc)[2..-1] (commandline -ct))'
+    complete -c kvctl -n '__fish_seen_subcommand_from put import diff' -F
+    """#,
+  ]
+}
+
+/// What the last of some words may become.
+struct Completion {
+  private let before: [String]
+  private let word: String
+
+  /// The words behind `kvctl`; the last one is not complete.
+  init(_ words: [String]) {
+    before = Array(words.dropLast())
+    word = words.last ?? ""
+  }
+
+  func candidates() async -> [String] {
+    await all().filter { $0.hasPrefix(word) }
+  }
+
+  private func all() async -> [String] {
+    if let option = before.last, let name = Self.name(of: option),
+      Arguments.withValue.contains(name)
+    {
+      return await values(of: name)
+    }
+    let plain = plainWords
+    guard let command = plain.first.flatMap({ Command.named($0) }) else {
+      guard plain.isEmpty else { return [] }
+      return word.hasPrefix("-") ? Self.common : Command.listed.map(\.name)
+    }
+    if word.hasPrefix("-") { return command.options.map { "--\($0)" } + Self.common }
+    guard
+      let kind = command.words.isEmpty
+        ? nil : command.words[min(plain.count, command.words.count) - 1]
+    else { return [] }
+    return command.name == "help" ? Command.listed.map(\.name) : await things(kind)
+  }
+
+  private static let common = ["--cluster", "--endpoints", "--timeout", "--output", "--help"]
+
+  /// The long name of an option; nil for a word that is none, or has its value already.
+  private static func name(of word: String) -> String? {
+    if word.hasPrefix("--") { return word.contains("=") ? nil : String(word.dropFirst(2)) }
+    guard word.hasPrefix("-"), let letter = word.utf8.last else { return nil }
+    return Arguments.letters[letter]
+  }
+
+  /// The command and its words, without options and what belongs to them.
+  private var plainWords: [String] {
+    var plain: [String] = []
+    var isValue = false
+    for word in before {
+      if isValue {
+        isValue = false
+      } else if let name = Self.name(of: word) {
+        isValue = Arguments.withValue.contains(name)
+      } else if !word.hasPrefix("-") {
+        plain.append(word)
+      }
+    }
+    return plain
+  }
+
+  private func values(of option: String) async -> [String] {
+    switch option {
+    case "output": Format.allCases.map(\.rawValue)
+    case "cluster": await things(.cluster)
+    case "lock": await things(.lock)
+    case "lease": await things(.lease)
+    default: []
+    }
+  }
+
+  private func things(_ kind: Command.Word) async -> [String] {
+    switch kind {
+    case .one(let words): return words
+    case .cluster: return ((try? ClusterList.read())?.items ?? []).map(\.name)
+    case .file, .command, .other: return []
+    case .key, .lock, .lease, .member: break
+    }
+    guard var arguments = try? Arguments(before.map { Array($0.utf8) }),
+      let target = try? Target(&arguments),
+      let cluster = try? Cluster(target.with { $0.timeout = .seconds(1) }.configuration)
+    else { return [] }
+    switch kind {
+    case .key:
+      let prefix = word.lastIndex(of: "/").map { word[...$0] } ?? ""
+      let folder = try? await KeyFolder(below: Array(prefix.utf8), in: cluster)
+      return (folder?.items ?? []).map { item in
+        switch item {
+        case .key(let entry): Output.field(entry.key.bytes)
+        case .folder(let prefix, _): Output.field(prefix)
+        }
+      }
+    case .lock: return ((try? await cluster.admin.locks()) ?? []).map { "\($0.name)" }
+    case .lease: return ((try? await cluster.admin.leases()) ?? []).map { "\($0.lease.id)" }
+    default: return (await cluster.status().status?.members ?? []).map { "\($0.id)" }
+    }
+  }
+}

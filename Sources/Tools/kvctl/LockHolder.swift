@@ -1,0 +1,171 @@
+import RoostCLI
+import RoostClient
+import RoostPlatform
+
+/// Implements `kvctl lock NAME -- COMMAND`: takes the lock, renews it, and tells a ``LockGuard`` until when it is surely held.
+actor LockHolder {
+  private let cluster: Cluster
+  private let lead: Duration
+  private let pipe: NumberPipe
+  private var acquiring: Task<Grant?, any Error>?
+  /// The signal that asked for an end.
+  private var stop: Int32?
+
+  private init(_ cluster: Cluster, lead: Duration) throws(SystemError) {
+    self.cluster = cluster
+    self.lead = lead
+    pipe = try NumberPipe()
+  }
+
+  static func run(
+    _ arguments: inout Arguments,
+    _ target: Target,
+    _ command: [[UInt8]]
+  ) async throws(UsageError) -> Int32 {
+    let isShared = try arguments.flag("shared")
+    let permits = try arguments.value(of: "permits")
+    let ttl = try arguments.time(of: "ttl") ?? .seconds(10)
+    let patience = try arguments.time(of: "wait", orZero: true)
+    let names = try arguments.nextBytes("NAME", of: "lock").split(separator: UInt8(ascii: ","))
+    try arguments.finish("lock")
+    guard ttl >= .seconds(1), ttl <= .seconds(3600) else {
+      throw UsageError("--ttl takes 1 to 3600 seconds")
+    }
+    guard !command.isEmpty, !names.isEmpty else {
+      throw UsageError("lock needs a name and a command", hint: "kvctl lock NAME -- COMMAND")
+    }
+    var wants: [Lock] = []
+    for name in names {
+      wants.append(try want(Key(bytes: Array(name)), isShared: isShared, permits: permits))
+    }
+    let program = String(decoding: command[0], as: UTF8.self)
+    let holder = target.with {
+      $0.sessionLifetime = ttl
+      $0.label = "\(Process.host) \(Process.id) \(program)"
+    }
+    return await hold(holder, wants, patience, command, lead: ttl / 10)
+  }
+
+  private static func want(
+    _ name: Key,
+    isShared: Bool,
+    permits: String?
+  ) throws(UsageError) -> Lock {
+    guard let permits else { return isShared ? .shared(name) : .exclusive(name) }
+    let numbers = permits.split(separator: "/").compactMap { Int($0) }
+    guard !isShared, numbers.count == 2, (1...max(1, numbers[1])).contains(numbers[0]) else {
+      throw UsageError("--permits takes K/N, such as 1/5: one of five; and no --shared")
+    }
+    return .permits(numbers[0], of: numbers[1], name)
+  }
+
+  private static func hold(
+    _ target: Target,
+    _ wants: [Lock],
+    _ patience: Duration?,
+    _ command: [[UInt8]],
+    lead: Duration
+  ) async -> Int32 {
+    do {
+      try Signals.takeOver()
+      let cluster = try Cluster(target.configuration)
+      let holder = try LockHolder(cluster, lead: lead)
+      let signals = Task { await holder.stop(by: await Signals.nextStop()) }
+      defer { signals.cancel() }
+      let code = try await holder.run(wants, patience, command)
+      await cluster.close()
+      return code
+    } catch let error as ClientError where error.code == .deadlock {
+      Complaint("this would wait for ever: \(error)", details: ["the command was not started"])
+        .tell(asJSON: false)
+      return ExitCode.lockBusy
+    } catch let error as ClientError {
+      return exitCode(for: error, target)
+    } catch {
+      Complaint("\(error)").tell(asJSON: false)
+      return ExitCode.notStarted
+    }
+  }
+
+  private static func exitCode(for error: ClientError, _ target: Target) -> Int32 {
+    let code = target.report(error)
+    return code == ExitCode.usage ? code : ExitCode.notLocked
+  }
+
+  private func stop(by name: String) {
+    let number: Int32 = name == "SIGINT" ? 2 : 15
+    stop = number
+    acquiring?.cancel()
+    pipe.send(UInt64(number))
+  }
+
+  private func run(
+    _ wants: [Lock],
+    _ patience: Duration?,
+    _ command: [[UInt8]]
+  ) async throws -> Int32 {
+    let queue = LockQueue(cluster, wants.map(\.name))
+    let acquiring = Task { try await queue.acquire(wants, patience) }
+    self.acquiring = acquiring
+    let answer: Grant?
+    do {
+      answer = try await acquiring.value
+    } catch {
+      // Closing the session takes back whatever the cluster may have granted.
+      await cluster.close()
+      if let stop { return 128 + stop }
+      throw error
+    }
+    if let stop { return 128 + stop }
+    guard let grant = answer else {
+      Complaint.say("others hold the lock; the command was not started")
+      return ExitCode.lockBusy
+    }
+    let code = try await runGuarded(command, grant)
+    let wasHeld = try? await cluster.release(grant)
+    if code < ExitCode.lockLost, wasHeld == false {
+      Complaint("the lock was lost before the command had ended").tell(asJSON: false)
+      return ExitCode.lockLost
+    }
+    return code
+  }
+
+  private func runGuarded(_ command: [[UInt8]], _ grant: Grant) async throws -> Int32 {
+    guard let until = await cluster.surelyHeldUntil(grant) else {
+      Complaint("the lock was lost before the command was started").tell(asJSON: false)
+      return ExitCode.lockLost
+    }
+    let name = grant.locks.map(\.bytes).joined(separator: [UInt8(ascii: ",")])
+    let numbers = [until, UInt64(lead.milliseconds)].map { Array("\($0)".utf8) }
+    let guardian = [Process.program, LockGuard.word] + numbers
+    let process = try ChildProcess(
+      guardian + [Array(name), Array("\(grant.token)".utf8), Array("--".utf8)] + command,
+      inOwnGroup: false,
+      passing: pipe.readingDescriptor
+    )
+    let feeding = Task { await feed(grant, from: until) }
+    let watching = Task { await tellLoss(of: grant) }
+    let code = await process.end()
+    feeding.cancel()
+    watching.cancel()
+    return code
+  }
+
+  /// Tells the guard each time that the lock is proven to be held longer.
+  private func feed(_ grant: Grant, from first: UInt64) async {
+    var last = first
+    while !Task.isCancelled {
+      if let until = await cluster.surelyHeldUntil(grant), until > last {
+        last = until
+        pipe.send(until)
+      }
+      try? await Task.sleep(for: lead / 2)
+    }
+  }
+
+  private func tellLoss(of grant: Grant) async {
+    guard let loss = await cluster.loss(of: grant) else { return }
+    Complaint("the lock was lost: \(loss)").tell(asJSON: false)
+    pipe.send(0)
+  }
+}

@@ -1,0 +1,173 @@
+import RoostBase
+import RoostCLI
+import RoostClient
+import RoostReports
+import RoostWire
+
+/// Implements `kvctl status`.
+enum StatusCommand {
+  static let command = Command(
+    name: "status",
+    summary: "how the cluster is",
+    help: """
+      usage: kvctl status
+
+      Says how the cluster is and what the next failure would do, then how each node
+      is: how many entries it is behind, the median time of a sync of its disk, its
+      memory, and the room on its disk. In a pipe the same columns without heads: node,
+      address, role, behind, sync, memory, disk free, up; or the reason for which a
+      node is down. An extra column names the fault of a node that can't replicate.
+
+      Exit code 0 if a leader serves, 1 if two nodes hold different states, 5 if no
+      node responds, 6 if there is no leader or too few voters are available.
+      """,
+    run: run
+  )
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let target = try Target(&arguments)
+    try arguments.finish("status")
+    return await target.run(isShort: false) { (cluster) async throws in
+      let answer = await cluster.status()
+      guard let status = answer.status else { return tellSilence(answer, target) }
+      let verdict = ClusterVerdict(status)
+      if target.format == .json {
+        Output.line(ClusterReport(status).json)
+      } else {
+        if target.format == .table { tellVerdict(verdict, status) }
+        tellNodes(answer, status, target.format)
+        if target.format == .table {
+          tellContents(status)
+          if verdict.level != .fine { Complaint.hint(target.hint("doctor")) }
+        }
+      }
+      if !status.divergentNodes.isEmpty { return ExitCode.failed }
+      return verdict.level == .failed ? ExitCode.noQuorum : ExitCode.done
+    }
+  }
+
+  private static func tellSilence(_ answer: ClusterAnswer, _ target: Target) -> Int32 {
+    let error = ClientError.unreachable(answer.failures)
+    if target.format == .tsv {
+      var rows = Rows([], target.format)
+      for failure in answer.failures {
+        let reason = failure.failure ?? "no answer"
+        rows.add([.text("-"), .text(failure.address), .text("down"), .text(reason)], .null)
+      }
+      rows.finish("nodes")
+    }
+    return target.report(error)
+  }
+
+  private static func tellVerdict(_ verdict: ClusterVerdict, _ status: ClusterStatus) {
+    let style = Style.answer
+    Output.line("\(style(verdict.level.colour, verdict.finding)) \(verdict.outlook)")
+    if let leader = status.leader {
+      let since = LocalTime.text(nanosecondsAgo: leader[.leaderNanoseconds])
+      // What the last seconds brought, not the night before.
+      let recent = status.nodes.flatMap(\.samples).filter { $0.ageMilliseconds < 5000 }
+      let writes = recent.map { UInt64($0.writes) }.reduce(0, +) / 5
+      let slowest = recent.map { UInt64($0.p99Microseconds) }.max() ?? 0
+      let pace =
+        writes == 0
+        ? ""
+        : " \(Wording.count(writes)) writes/s, 99 of 100 within \(Wording.time(slowest * 1000))."
+      Output.line("Node \(leader.node) leads since \(since), term \(leader.term).\(pace)")
+    }
+    Output.line("")
+  }
+
+  private static func tellNodes(
+    _ answer: ClusterAnswer,
+    _ status: ClusterStatus,
+    _ format: Format
+  ) {
+    let heads = ["NODE", "ADDRESS", "ROLE", "BEHIND", "SYNC", "MEMORY", "DISK FREE", "UP"]
+    var rows = Rows(heads, format)
+    let descriptions = ClusterReport(status).nodes
+    for (member, json) in zip(status.members, descriptions) {
+      guard let node = status[member.id] else {
+        let reason = answer.failures.first { $0.address == member.address }?.failure
+        let silence = status.leader?.members.first { $0.id == member.id }?.quietNanoseconds
+        let time = silence.flatMap { $0 == .max ? nil : " for \(Wording.time($0))" } ?? ""
+        let text = format == .table ? "down\(time): \(reason ?? "no answer")" : "down"
+        let rest: [Field] = format == .table ? [] : [.text(reason ?? "no answer")]
+        rows.add([.text("\(member.id)"), .text(member.address), .text(text)] + rest, json)
+        continue
+      }
+      let sync = node.durations[.diskSync]?.quantile(permille: 500)
+      let fault = format == .tsv ? status.fault(of: member) : nil
+      let faultColumn = fault.map { [Field.text($0.summary)] } ?? []
+      rows.add(
+        [
+          .text("\(member.id)"), .text(member.address), .text(ClusterReport.word(for: node.role)),
+          json["behind"]?.unsigned.map { .number($0) } ?? .none, sync.map { .time($0) } ?? .none,
+          size(.residentBytes, of: node), size(.diskFreeBytes, of: node),
+          .time(node.upNanoseconds),
+        ] + faultColumn,
+        json
+      )
+    }
+    rows.finish("nodes")
+  }
+
+  private static func size(_ field: StatusField, of node: NodeStatus) -> Field {
+    node.fields[field.rawValue].map { .size($0) } ?? .none
+  }
+
+  private static func tellContents(_ status: ClusterStatus) {
+    guard let node = status.leader ?? status.nodes.first else { return }
+    let held = node[.heldLocks]
+    let locks = "\(Wording.count(held)) \(held == 1 ? "lock" : "locks") held"
+    Output.line(
+      """
+
+      \(ExportCommand.keysText(Int(clamping: node[.keys]))), \(Wording.bytes(node[.stateBytes])). \
+      \(locks), \(Wording.count(node[.waitingAcquires])) waiting.
+      """
+    )
+  }
+}
+
+/// Implements `kvctl clients`.
+enum ClientsCommand {
+  static let command = Command(
+    name: "clients",
+    aliases: ["sessions"],
+    summary: "who is connected",
+    help: """
+      usage: kvctl clients
+
+      Lists the clients that have a session, and so may hold locks: how many locks each
+      holds or waits for, how many keys end with it, and how long its session lives if
+      nothing more is heard of it. kvctl leases SESSION names the keys.
+      """,
+    run: run
+  )
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let target = try Target(&arguments)
+    try arguments.finish("clients")
+    return await target.run { (cluster) async throws in
+      var rows = Rows(["CLIENT", "LOCKS", "KEYS", "LEFT", "SESSION"], target.format)
+      var last: UInt64 = 0
+      while case .sessions(let page) = try await cluster.inspect(.sessions(after: last, limit: 250)),
+        let end = page.last
+      {
+        last = end.id.rawValue
+        for session in page {
+          rows.add(
+            [
+              .bytes(session.label), .number(session.claimCount), .number(session.keyCount),
+              .milliseconds(session.remaining), .text("\(session.id)"),
+            ],
+            JSONReport.describe(session)
+          )
+        }
+      }
+      rows.finish("sessions")
+      if rows.count == 0, target.format == .table { Complaint.say("no client has a session") }
+      return ExitCode.done
+    }
+  }
+}

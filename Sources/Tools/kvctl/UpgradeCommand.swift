@@ -1,0 +1,80 @@
+import RoostClient
+
+/// Implements `kvctl upgrade`.
+enum UpgradeCommand {
+  static let command = Command(
+    name: "upgrade",
+    summary: "who runs which release, and the way back",
+    words: [.one(["status", "hold", "finish"])],
+    help: """
+      usage: kvctl upgrade status    which log level each node's program speaks, and
+                                     which one the cluster uses
+             kvctl upgrade hold      stay at the present level, so that any node may go
+                                     back to the program before
+             kvctl upgrade finish    use what all nodes speak; programs that are older
+                                     can't come back then
+
+      Upgrade one node after another, and wait after each until kvctl status shows it
+      as a follower again. Without a hold the cluster uses the new level as soon as the
+      last node speaks it.
+      """,
+    run: run
+  )
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let target = try Target(&arguments)
+    let action = try arguments.next("status, hold or finish", of: "upgrade")
+    try arguments.finish("upgrade")
+    guard ["status", "hold", "finish"].contains(action) else {
+      throw UsageError(
+        "upgrade knows status, hold and finish, not '\(action)'",
+        hint: "kvctl help upgrade"
+      )
+    }
+    return await target.run { (cluster) async throws in
+      if action != "status" { try await cluster.admin.holdLevel(action == "hold") }
+      let reports = await cluster.admin.status()
+      guard let sentences = sentences(about: reports) else {
+        // The usual call says why nobody answers.
+        _ = try await cluster.revision()
+        return ExitCode.unreachable
+      }
+      for sentence in sentences { Output.line(sentence) }
+      return ExitCode.done
+    }
+  }
+
+  /// What there is to say; nil if nobody has answered.
+  private static func sentences(about reports: [MemberReport]) -> [String]? {
+    let states = reports.compactMap(\.status).sorted { $0.id < $1.id }
+    guard let newest = states.max(by: { $0.applied < $1.applied }),
+      let highest = states.map(\.spokenLevel).max()
+    else { return nil }
+    var sentences: [String] = []
+    let old = states.filter { $0.spokenLevel < highest }
+    if old.isEmpty {
+      sentences.append("All \(states.count) nodes that answer speak level \(highest).")
+    } else {
+      let names = old.map { "\($0.id) (level \($0.spokenLevel))" }.joined(separator: ", ")
+      sentences.append("Still to be upgraded: node \(names). The others speak level \(highest).")
+    }
+    for report in reports where report.status == nil {
+      sentences.append("\(report.address) does not answer: \(report.failure ?? "no answer")")
+    }
+    if newest.isLevelHeld {
+      sentences.append(
+        "The cluster is held at level \(newest.logLevel): any node may go back to the program before."
+      )
+      if old.isEmpty { sentences.append("hint: kvctl upgrade finish") }
+    } else {
+      sentences.append("The cluster uses level \(newest.logLevel).")
+      if !old.isEmpty, newest.logLevel < highest {
+        sentences.append(
+          "Once all are upgraded it uses level \(highest), and none can go back, unless you hold it."
+        )
+        sentences.append("hint: kvctl upgrade hold")
+      }
+    }
+    return sentences
+  }
+}

@@ -1,0 +1,297 @@
+import RoostBase
+import RoostClient
+import RoostPlatform
+import RoostWire
+
+/// Implements `kvctl users`.
+enum UsersCommand {
+  static let command = Command(
+    name: "users",
+    summary: "who may do what",
+    help: """
+      usage: kvctl users
+
+      Lists users with their rules, and with the labels of their tokens.
+      """,
+    run: run
+  )
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let target = try Target(&arguments)
+    try arguments.finish("users")
+    return await target.run { (cluster) async throws in
+      var rows = Rows(["USER", "RULES", "TOKENS"], target.format)
+      var (last, areChecked): ([UInt8], Bool) = ([], false)
+      while case .users(let checked, let users) = try await cluster.inspect(
+        .users(after: last, limit: 100)
+      ) {
+        areChecked = checked
+        for user in users { rows.add(row(user), user.json) }
+        guard let next = users.last?.name else { break }
+        last = next
+      }
+      rows.finish("users", [JSON.Member("rightsAreChecked", .flag(areChecked))])
+      if !areChecked, target.format == .table {
+        Complaint.say("Rights are not checked: everybody may do everything.")
+        Complaint.hint(target.hint("auth on"))
+      }
+      return ExitCode.done
+    }
+  }
+
+  private static func row(_ user: UserInfo) -> [Field] {
+    let rules = user.rules.map { "\($0)" }.joined(separator: ", ")
+    let tokens = user.tokens.map { token in
+      let label = String(decoding: token.label, as: UTF8.self)
+      let left = Duration.milliseconds(Int64(clamping: token.remaining)).shown
+      return token.remaining == .max ? label : "\(label) (\(left) left)"
+    }
+    return [.bytes(user.name), .text(rules), .text(tokens.joined(separator: ", "))]
+  }
+}
+
+extension UserInfo {
+  fileprivate var json: JSON {
+    .members(
+      ("name", JSON(bytes: name)),
+      ("rules", .list(rules.map { .text("\($0)") })),
+      (
+        "tokens",
+        .list(
+          tokens.map { token in
+            .members(
+              ("label", JSON(bytes: token.label)),
+              ("remaining", token.remaining == .max ? nil : .seconds(token.remaining * 1_000_000))
+            )
+          }
+        )
+      )
+    )
+  }
+}
+
+/// Implements `kvctl user`.
+enum UserCommand {
+  static let command = Command(
+    name: "user",
+    summary: "what a user may, and its tokens",
+    words: [.one(["set", "remove", "token", "revoke", "check"]), .other],
+    help: """
+      usage: kvctl user set NAME [RULE...]
+             kvctl user remove NAME
+             kvctl user token NAME [--label LABEL] [--expires TIME]
+             kvctl user revoke NAME LABEL
+             kvctl user check NAME RULE
+
+      set        the user may do this, and nothing else; its tokens stay
+      remove     the user goes, and its tokens with it
+      token      makes a token and shows it, once; a user may have several
+      revoke     the token of that label counts no more
+      check      which rule allows it; exit code 4 if none does
+
+      A RULE is one word of the shell, such as 'write orders/':
+
+        read PREFIX        read and watch keys that begin so; without PREFIX, all
+        write PREFIX       change them, and read them too
+        lock PREFIX        take locks whose names begin so
+        look               see status, sessions, leases and locks
+        admin              do everything
+        like USER          do what that user may
+        limit WHAT N       no more than N sessions in the cluster, watches on a node,
+                           requests or bytes a second to a node
+
+        --label LABEL      what the token is for, to tell it from others
+        --expires TIME     how long it counts, such as 90d; without it, for ever
+      """,
+    run: run
+  )
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let target = try Target(&arguments)
+    let label = try arguments.value(of: "label")
+    let life = try arguments.time(of: "expires")
+    let action = try arguments.next("set, remove, token, revoke or check", of: "user")
+    guard ["set", "remove", "token", "revoke", "check"].contains(action) else {
+      let hint = action == "list" ? "kvctl users" : "kvctl help user"
+      throw UsageError("there is no kvctl user \(action)", hint: hint)
+    }
+    let name = Array(try arguments.next("NAME", of: "user").utf8)
+    switch action {
+    case "token":
+      try arguments.finish("user")
+      let ttl = life.map { UInt64($0.milliseconds) } ?? 0
+      return await addToken(to: name, label, ttl, target)
+    case "check":
+      let rule = try rule(arguments.next("RULE", of: "user"))
+      try arguments.finish("user")
+      return await check(rule, of: name, target)
+    case "set":
+      var rules: [UserRule] = []
+      while arguments.hasWord { rules.append(try rule(arguments.next("RULE", of: "user"))) }
+      guard rules.count <= CommandLimits.rulesAUser else {
+        throw UsageError("a user has at most \(CommandLimits.rulesAUser) rules")
+      }
+      return await change(.set(name, rules), target)
+    case "revoke":
+      let label = try arguments.next("LABEL", of: "user")
+      try arguments.finish("user")
+      return await change(.removeToken(user: name, label: Array(label.utf8)), target)
+    default:
+      try arguments.finish("user")
+      return await change(.remove(name), target)
+    }
+  }
+
+  private static func rule(_ text: String) throws(UsageError) -> UserRule {
+    guard let rule = UserRule(text) else {
+      throw UsageError("'\(text)' is no rule, such as 'write orders/'", hint: "kvctl help user")
+    }
+    return rule
+  }
+
+  private static func change(_ change: UserChange, _ target: Target) async -> Int32 {
+    await target.run { (cluster) async throws in
+      _ = try await cluster.change(change)
+      return ExitCode.done
+    }
+  }
+
+  private static func addToken(
+    to name: [UInt8],
+    _ label: String?,
+    _ ttl: UInt64,
+    _ target: Target
+  ) async -> Int32 {
+    let token = NewToken()
+    let label = label ?? token.text.suffix(6)[...].description
+    return await target.run { (cluster) async throws in
+      _ = try await cluster.change(
+        .addToken(user: name, label: Array(label.utf8), ttl: ttl, token.credential)
+      )
+      token.tell(label, target.format)
+      return ExitCode.done
+    }
+  }
+
+  private static func check(
+    _ rule: UserRule,
+    of name: [UInt8],
+    _ target: Target
+  ) async -> Int32 {
+    await target.run { (cluster) async throws in
+      guard case .right(let right) = try await cluster.inspect(.right(name, rule)) else {
+        throw ClientError(.incompatible, "the answer is not understood")
+      }
+      switch target.format {
+      case .json, .jsonl:
+        Output.line(
+          JSON.members(
+            ("allowed", .flag(right != nil)),
+            ("rule", right.map { .text("\($0.rule)") }),
+            ("user", right.map { JSON(bytes: $0.owner) })
+          )
+        )
+      default:
+        let owner = right.map { $0.owner == name ? "" : ", of \(Output.field($0.owner))" } ?? ""
+        Output.line(right.map { "yes: \($0.rule)\(owner)" } ?? "no")
+      }
+      return right == nil ? ExitCode.no : ExitCode.done
+    }
+  }
+}
+
+/// 256 random bits that make a connection a user's.
+///
+/// The cluster gets their hash alone.
+struct NewToken {
+  let text: String
+
+  init() {
+    let digits = (0..<4).map { _ in
+      let part = String(Machine.randomBits(), radix: 16)
+      return String(repeating: "0", count: 16 - part.count) + part
+    }
+    text = "roost_" + digits.joined()
+  }
+
+  var credential: Credential { Credential(token: text) }
+
+  func tell(_ label: String, _ format: Format) {
+    switch format {
+    case .json, .jsonl:
+      Output.line(JSON.members(("label", .text(label)), ("token", .text(text))))
+    default: Output.line(text)
+    }
+  }
+}
+
+/// Implements `kvctl auth`.
+enum AuthCommand {
+  static let command = Command(
+    name: "auth",
+    summary: "check rights, or let everybody do everything",
+    words: [.one(["on", "off", "status"])],
+    help: """
+      usage: kvctl auth status    whether rights are checked, and who you are
+             kvctl auth on        check them from now on
+             kvctl auth off       let everybody do everything again
+
+      Whoever turns checks on and is no admin yet gets a user admin with a token, which
+      is shown once. For a cluster of kvctl clusters it is kept where kvctl finds it:
+      in the file tokens/NAME beside that list. Elsewhere put it into a file of your own,
+      and name that with --token-file or ROOST_TOKEN_FILE.
+
+      Lost all tokens? Who may read a node's data directory is an admin at its socket:
+      kvctl --endpoints unix:DIRECTORY/admin.socket auth on
+      """,
+    run: run
+  )
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let target = try Target(&arguments)
+    let action = try arguments.next("on, off or status", of: "auth")
+    try arguments.finish("auth")
+    guard ["on", "off", "status"].contains(action) else {
+      throw UsageError("auth knows on, off and status, not '\(action)'", hint: "kvctl help auth")
+    }
+    if action == "status" { return await tellStatus(target) }
+    let token = NewToken()
+    return await target.run { (cluster) async throws in
+      let change = UserChange.check(action == "on", first: token.credential)
+      guard case .users(_, let admins) = try await cluster.change(change), let admin = admins.first
+      else { return ExitCode.done }
+      let label = String(decoding: admin.tokens.last?.label ?? [], as: UTF8.self)
+      token.tell(label, target.format)
+      do {
+        guard let path = try target.keep(token.text) else { return ExitCode.done }
+        Complaint.say("You are admin now: kvctl finds the token in \(path).")
+      } catch {
+        Complaint.say("The token is kept nowhere (\(error)): put it into a file of your own.")
+      }
+      return ExitCode.done
+    }
+  }
+
+  private static func tellStatus(_ target: Target) async -> Int32 {
+    await target.run { (cluster) async throws in
+      guard case .users(let areChecked, let users) = try await cluster.inspect(.me) else {
+        throw ClientError(.incompatible, "the answer is not understood")
+      }
+      let user = users.first
+      guard target.format != .json, target.format != .jsonl else {
+        Output.line(
+          JSON.members(
+            ("rightsAreChecked", .flag(areChecked)),
+            ("user", user.map { JSON(bytes: $0.name) })
+          )
+        )
+        return ExitCode.done
+      }
+      let checks =
+        areChecked ? "Rights are checked." : "Rights are not checked: everybody may do everything."
+      let name = user.map { Output.field($0.name) }
+      Output.line(checks + (name.map { " You are \($0)." } ?? " You are no user."))
+      return ExitCode.done
+    }
+  }
+}

@@ -1,0 +1,93 @@
+import RoostCLI
+import RoostClient
+import RoostReports
+
+/// Implements `kvctl watch`.
+enum WatchCommand {
+  static let command = Command(
+    name: "watch",
+    summary: "print every change as it happens",
+    words: [.key],
+    help: """
+      usage: kvctl watch KEY [OPTIONS]
+             kvctl watch -r PREFIX [OPTIONS]
+
+      Prints every change, each once, and goes on by itself when nodes fail. In a pipe
+      a line is revision, put or rm, key and value, with tabs between.
+
+        -r, --prefix     all keys that begin so; '' is all keys
+        --from REVISION  also what has happened since that revision
+        -n, --limit N    end after N changes
+        --previous       also what was there before
+
+      Ctrl-C ends it with exit code 130, and says how to go on from there. Exit code
+      10: the history from that revision on is gone.
+      """,
+    run: run
+  )
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let target = try Target(&arguments)
+    let isPrefix = try arguments.flag("prefix")
+    let first = try arguments.number(of: "from")
+    let limit = try arguments.number(of: "limit") ?? .max
+    var options = WatchOptions()
+    options.wantsPrevious = try arguments.flag("previous")
+    let key = try arguments.nextBytes("KEY", of: "watch")
+    try arguments.finish("watch")
+    let keys: Keys = isPrefix ? .prefix(Key(bytes: key)) : .key(Key(bytes: key))
+    return await target.run(isShort: false) { [options] (cluster) async throws in
+      try Signals.takeOver()
+      let known = if let first { first - min(first, 1) } else { try await cluster.revision() }
+      let watch = try await cluster.watch(keys, as: [UInt8].self, after: known, options)
+      let seen = Seen(known)
+      let telling = Task {
+        var count: UInt64 = 0
+        var changes = watch.makeAsyncIterator()
+        while count < limit, let change = try await changes.next() {
+          tell(change, target.format)
+          await seen.advance(to: change.revision)
+          count += 1
+        }
+      }
+      let stopping = Task {
+        _ = await Signals.nextStop()
+        telling.cancel()
+      }
+      defer { stopping.cancel() }
+      do {
+        try await telling.value
+        return ExitCode.done
+      } catch is CancellationError {
+        let name = Output.pasted(key)
+        let next = Wording.count(await seen.revision + 1)
+        Complaint.hint(target.hint("watch \(isPrefix ? "-r " : "")\(name) --from \(next)"))
+        return 130
+      }
+    }
+  }
+
+  /// The last revision that was told.
+  private actor Seen {
+    private(set) var revision: UInt64
+
+    init(_ revision: UInt64) { self.revision = revision }
+
+    func advance(to revision: UInt64) { self.revision = revision }
+  }
+
+  private static func tell(_ change: Change<[UInt8]>, _ format: Format) {
+    var fields = [change.value == nil ? "rm" : "put", Output.field(change.key.bytes)]
+    if let value = change.value { fields.append(Output.field(value)) }
+    if let previous = change.previous { fields.append("previous " + Output.field(previous.value)) }
+    switch format {
+    case .json, .jsonl: Output.line(change.json)
+    case .name: Output.line(fields[1])
+    case .tsv: Output.line((["\(change.revision)"] + fields).joined(separator: "\t"))
+    case .table:
+      let time = LocalTime.text(nanosecondsAgo: 0)
+      let what = fields[0] == "rm" ? "rm " : "put"
+      Output.line(([time, what] + fields.dropFirst()).joined(separator: "  "))
+    }
+  }
+}

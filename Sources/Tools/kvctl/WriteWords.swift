@@ -1,0 +1,64 @@
+import RoostClient
+
+/// What goes with a write, as the command line says it.
+struct WriteWords {
+  static let conditions = """
+      --if-absent, --if-present, --if-version N, --if-revision N, --if-value TEXT
+                       only if the key is so; else nothing is changed: exit code 4
+      --lock NAME --token N
+                       only if that grant of the lock still holds
+    """
+
+  var options = PutOptions()
+
+  /// Takes the options of a write, or of a removal, for which there is no lifetime.
+  init(_ arguments: inout Arguments, isRemoval: Bool) throws(UsageError) {
+    var conditions: [WriteCondition] = []
+    if try arguments.flag("if-absent") { conditions.append(.absent) }
+    if try arguments.flag("if-present") { conditions.append(.present) }
+    if let number = try arguments.number(of: "if-version") { conditions.append(.version(number)) }
+    if let number = try arguments.number(of: "if-revision") { conditions.append(.modified(number)) }
+    if let value = try arguments.bytes(of: "if-value") { conditions.append(.value(value)) }
+    guard conditions.count < 2 else {
+      throw UsageError("one condition at a time", hint: "kvctl help txn")
+    }
+    options.condition = conditions.first
+    options.wantsPrevious = try arguments.flag("previous")
+    let lock = try arguments.bytes(of: "lock")
+    let token = try arguments.number(of: "token")
+    guard (lock == nil) == (token == nil) else {
+      throw UsageError("--lock and --token go together")
+    }
+    if let lock, let token { options.guardedBy = Grant(lock: Key(bytes: lock), token: token) }
+    guard !isRemoval else { return }
+    var lives: [Life] = []
+    if let time = try arguments.time(of: "ttl") { lives.append(.time(time)) }
+    if let id = try arguments.number(of: "lease") { lives.append(.lease(id)) }
+    if try arguments.flag("keep-life") { lives.append(.kept) }
+    guard lives.count < 2 else { throw UsageError("--ttl, --lease or --keep-life: one of them") }
+    options.life = lives.first ?? .unbounded
+  }
+
+  /// Says why a write was not made, with what is there instead.
+  func tellRefusal(of key: [UInt8], _ cluster: Cluster) async throws {
+    let found = try await cluster.get(key)
+    let name = Output.field(key)
+    let state =
+      switch (options.condition, found) {
+      case (_, nil): "there is no key \(name)"
+      case (.value(let wanted), let found?):
+        "\(name) is \(Self.quoted(found.value)), not \(Self.quoted(wanted))"
+      case (.version(let wanted), let found?):
+        "\(name) has version \(found.version), not \(wanted)"
+      case (.modified(let wanted), let found?):
+        "\(name) was changed by revision \(found.modified), not \(wanted)"
+      case (_, _?): "there is a key \(name) already"
+      }
+    Complaint.say("\(state); nothing was changed")
+  }
+
+  private static func quoted(_ value: [UInt8]) -> String {
+    let text = Output.field(Array(value.prefix(60)))
+    return "\"\(text)\(value.count > 60 ? "…" : "")\""
+  }
+}

@@ -1,0 +1,81 @@
+import RoostNode
+import RoostPlatform
+
+/// `kvd --recover`: makes a cluster of one out of a member that has survived, and ends.
+enum RescueCommand {
+  static let word = "--recover"
+
+  /// Does what the words say, and answers the exit code.
+  static func run(_ words: [String]) -> Int32 {
+    do throws(NodeError) {
+      return try rescue(words)
+    } catch {
+      say("error: \(error)")
+      return ServerArguments.exitCode(for: error)
+    }
+  }
+
+  private static func rescue(_ words: [String]) throws(NodeError) -> Int32 {
+    let (path, cluster, isAgreed) = try ServerArguments.parseRescue(words)
+    if try Rescue.resume(at: path, as: cluster) {
+      say("The rescue that was interrupted is finished.")
+      tellHowToGoOn(path, cluster)
+      return 0
+    }
+    let rescue = try Rescue(of: path) { say("reading \($0)") }
+    tell(rescue.finding)
+    if !isAgreed, !ask(cluster) {
+      say("Nothing was changed.")
+      return NodeExitCode.usage
+    }
+    let old = try rescue.perform(as: cluster)
+    say(
+      "Member \(rescue.finding.member) is cluster \(hex(cluster)) now. Its old files are in \(old)."
+    )
+    tellHowToGoOn(path, cluster)
+    return 0
+  }
+
+  private static func tell(_ finding: Rescue.Finding) {
+    for damage in finding.damages { say(damage) }
+    say(
+      """
+      Member \(finding.member) of cluster \(finding.cluster) has everything up to entry \(finding.lastEntry) of term \
+      \(finding.lastTerm): \(finding.keys) keys.
+      """
+    )
+    guard !finding.others.isEmpty else { return }
+    let others = finding.others.map { "\($0)" }.joined(separator: " and ")
+    let isOne = finding.others.count == 1
+    say(
+      """
+      \(isOne ? "Member \(others) is" : "Members \(others) are") given up: what only they had is lost, and they can't
+      come back. If another member has survived, compare the last entries first, and
+      take the highest term, then the highest number: kvctl journal check DIRECTORY
+      """
+    )
+  }
+
+  private static func ask(_ cluster: UInt64) -> Bool {
+    guard Process.canAsk else {
+      say("error: nobody is there to agree; say --yes")
+      return false
+    }
+    Process.ask("Go on alone as cluster \(hex(cluster))? [y/N] ")
+    return ["y", "yes"].contains(readLine()?.lowercased())
+  }
+
+  private static func tellHowToGoOn(_ path: String, _ cluster: UInt64) {
+    say(
+      """
+      Start it as before, with --cluster \(hex(cluster)). It is alone: if it fails, everything
+      stops. Add two more, with new ids and empty directories:
+        kvd --id ID --cluster \(hex(cluster)) --join --listen ADDRESS --data DIRECTORY
+        kvctl member add ADDRESS
+      """
+    )
+  }
+
+  private static func hex(_ cluster: UInt64) -> String { String(cluster, radix: 16) }
+  private static func say(_ text: String) { Process.complain(text) }
+}

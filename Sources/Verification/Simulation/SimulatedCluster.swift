@@ -1,0 +1,234 @@
+package import RoostCodec
+import RoostBase
+import RoostRaft
+
+/// A whole cluster with its clients, in one value of virtual time.
+///
+/// One queue holds everything that will happen, in the order of the world's time; whatever happens may add more.
+/// All dice come from the plan's seed and each part has its own, so the same plan gives the same run.
+/// First come faults and workload. Then everything is healed, and within a bound every call must
+/// end, every node must know the same, and new calls must succeed.
+package final class SimulatedCluster {
+  /// What can happen.
+  enum Happening {
+    case turn(node: Int, life: UInt64)
+    case dialled(SimulatedConnection)
+    case flow(SimulatedConnection, Flow)
+    /// A message that travels by itself.
+    case packet(SimulatedConnection, Flow, Flow.Piece)
+    case ended(SimulatedConnection, at: Int)
+    case reset(SimulatedConnection)
+    case client(Int)
+    case lane(client: Int, generation: Int, lane: Int)
+    case http(client: Int, step: UInt64, HTTPMoment)
+    case start(node: Int, life: UInt64)
+    case fault(FaultAction)
+    case end(FaultEnd)
+    case operate
+    case look
+  }
+
+  /// What is well again.
+  enum FaultEnd {
+    case open([(from: Int, to: Int)])
+    case conditions
+    case disk(Int)
+    case slowLink(from: Int, to: Int, delay: UInt64)
+    case room(Int)
+    case processor(Int)
+  }
+
+  package let plan: SimulationPlan
+  let frontends: [Frontend]
+  package private(set) var now: UInt64 = 0
+  var queue = EventQueue<Happening>()
+  var network: SimulatedNetwork
+  var nodes: [SimulatedNode] = []
+  var clients: [SimulatedClient] = []
+  /// They stand behind the others in the network and in the history.
+  var httpClients: [SimulatedHTTPClient] = []
+  var checker: ClusterChecker
+  var lockChecker = ExpiringLockChecker()
+  var history: [RecordedCall] = []
+  var watches: [RecordedWatch] = []
+  /// The newest revision that any client was answered with.
+  var knownRevision = Revision.zero
+  package internal(set) var report = SimulationReport()
+  var workloadRandom: SplitMix64
+  var coverage = CoverageCounts()
+  var availability = AvailabilityChecker()
+  /// Whether clients make new calls.
+  var isWorking = true
+  var isHealed = false
+  /// All is well for so long that no call may fail any more.
+  var hasSettled = false
+  var connectionCount: UInt64 = 0
+  /// Told of everything that happens, if somebody wants to read the story.
+  let narrator: ((String) -> Void)?
+  /// Told of each step of the protocol, as a line of JSON.
+  let recorder: ((String) -> Void)?
+  /// What each node is to be in the cluster; nil: not in it.
+  var wanted: [Goal?] = []
+  /// The node that has lost something of its disk that the others still have; one at a time.
+  var impaired: Int?
+
+  /// How long a turn's own work takes at least, so that time goes on.
+  static let turnCost: UInt64 = 2_000
+
+  package init(
+    _ plan: SimulationPlan,
+    frontends: [Frontend],
+    narrator: ((String) -> Void)? = nil,
+    recorder: ((String) -> Void)? = nil
+  ) {
+    self.plan = plan
+    self.frontends = frontends
+    self.narrator = narrator
+    self.recorder = recorder
+    var random = SplitMix64(seed: plan.seed ^ 0x5DEE_CE66_D1CE_4E5B)
+    network = SimulatedNetwork(
+      placeCount: plan.nodeCount + plan.clients.count + plan.httpClients.count,
+      conditions: plan.conditions,
+      random: random.split()
+    )
+    workloadRandom = random.split()
+    checker = ClusterChecker(
+      PlantedBug.state(plan),
+      checksTime: !plan.faults.contains { $0.action.kind == "clock jump" }
+    )
+    for number in 0..<plan.nodeCount { addNode(number, random.split()) }
+    for number in plan.clients.indices { addClient(number, random.split()) }
+    for client in plan.httpClients { addHTTPClient(client, random.split()) }
+    for fault in plan.faults { queue.add(.fault(fault.action), at: fault.time) }
+    wanted = nodes.map { _ in Goal.voter }
+    queue.add(.operate, at: SimulationPlan.second)
+    queue.add(.look, at: SimulationPlan.second)
+  }
+
+  private func addNode(_ number: Int, _ random: SplitMix64) {
+    var random = random
+    let clock = VirtualClock(
+      start: random.draw(from: 1_000_000_000...1_000_000_000_000),
+      drift: plan.clocks[number],
+      world: 0
+    )
+    let disk = SimulatedDisk(random: random.split(), latency: plan.diskLatency)
+    nodes.append(SimulatedNode(number: number, disk: disk, clock: clock, random: random))
+    queue.add(.start(node: number, life: 0), at: random.below(200_000_000))
+  }
+
+  private func addClient(_ number: Int, _ random: SplitMix64) {
+    var random = random
+    let clock = VirtualClock(start: random.below(1_000_000_000_000), drift: 0, world: 0)
+    let client = SimulatedClient(
+      number: number,
+      plan: plan.clients[number],
+      endpoints: endpoints(of: number),
+      clock: clock,
+      random: random
+    )
+    clients.append(client)
+    logIn(client)
+    startLanes(of: client)
+    startWatches(of: client)
+  }
+
+  /// The nodes that a client knows; an endpoint's name is the node's number.
+  func endpoints(of client: Int) -> [String] {
+    let all = (0..<plan.nodeCount).map { "\(($0 + client) % plan.nodeCount)" }
+    return plan.clients[client].knowsOneEndpoint ? [all[0]] : all
+  }
+
+  // MARK: Time
+
+  /// Runs the whole plan and answers what the checkers say.
+  package func run() -> SimulationReport {
+    run(until: plan.length)
+    heal()
+    let settled = now + Self.settlingTime
+    run(until: settled)
+    let probeStart = history.count
+    hasSettled = true
+    run(until: settled + 3 * SimulationPlan.second)
+    isWorking = false
+    // Under tiny limits a node that is far behind needs a message for each entry.
+    let patience = Self.patience + UInt64(checker.entries.count) * 10 * SimulationPlan.millisecond
+    let isQuiet = run(until: now + patience) { self.isQuiet }
+    checkLiveness(isQuiet: isQuiet, probes: probeStart...)
+    checkHistory()
+    report.virtualTime = now
+    report.marks = allCoverage.named
+    return report
+  }
+
+  private var allCoverage: CoverageCounts {
+    var all = coverage
+    all.add(checker.coverage)
+    all.add(checker.lockCoverage)
+    return all
+  }
+
+  /// How long after the last fault everything must work again.
+  static let settlingTime = 12 * SimulationPlan.second
+  /// How long all calls and queues may take to drain.
+  static let patience = 20 * SimulationPlan.second
+
+  /// Lets happen what happens until then, or until `isOver` or something is found.
+  @discardableResult
+  package func run(until end: UInt64, or isOver: () -> Bool = { false }) -> Bool {
+    while report.violations.isEmpty {
+      if isOver() { return true }
+      guard let time = queue.nextTime, time <= end else { break }
+      guard let (_, happening) = queue.removeFirst() else { break }
+      now = max(now, time)
+      report.eventCount += 1
+      happen(happening)
+    }
+    if report.violations.isEmpty { now = max(now, end) }
+    return isOver()
+  }
+
+  private func happen(_ happening: Happening) {
+    switch happening {
+    case .turn(let node, let life): turn(nodes[node], life)
+    case .dialled(let connection): finishDialling(connection)
+    case .flow(let connection, let flow): arrive(flow, of: connection)
+    case .packet(let connection, let flow, let piece): arrive(piece, on: connection, flow)
+    case .ended(let connection, let place): hearOfEnd(connection, at: place)
+    case .reset(let connection): reset(connection)
+    case .client(let number): tick(clients[number])
+    case .lane(let client, let generation, let lane): makeCall(clients[client], generation, lane)
+    case .http(let client, let step, let moment): happen(moment, to: httpClients[client], step)
+    case .start(let node, let life): start(nodes[node], after: life)
+    case .fault(let action): strike(action)
+    case .end(let end): finish(end)
+    case .operate: operate()
+    case .look: lookAtAvailability()
+    }
+  }
+
+  /// Folds something into the run's fingerprint: equal runs have equal ones.
+  func mark(_ number: UInt64) {
+    var mixer = SplitMix64(seed: report.fingerprint ^ number &* 0x9E37_79B9_7F4A_7C15 ^ now)
+    report.fingerprint = mixer.next()
+  }
+
+  func meet(_ mark: CoverageMark) { coverage.meet(mark) }
+
+  func tell(_ who: @autoclosure () -> String, _ what: @autoclosure () -> String) {
+    guard let narrator else { return }
+    narrator("\(timeText(now))  \(who())  \(what())")
+  }
+
+  func breach(_ kind: String, _ text: String) {
+    tell("checker", "\(kind): \(text)")
+    report.violations.append(Violation(kind: kind, text: text, time: now))
+  }
+}
+
+/// A moment of the world's time: seconds and microseconds.
+func timeText(_ time: UInt64) -> String {
+  let micros = "\(1_000_000 + time / 1000 % 1_000_000)".dropFirst()
+  let seconds = "\(time / 1_000_000_000)"
+  return String(repeating: " ", count: max(0, 4 - seconds.utf8.count)) + seconds + "." + micros
+}

@@ -1,0 +1,46 @@
+import RoostClient
+import RoostWire
+import Foundation
+import TestSupport
+import Testing
+
+@Suite(.inTurn) struct LostDiskTests {
+  @Test(.timeLimit(.minutes(3)))
+  func reportsLostDiskUntilMemberRejoins() async throws {
+    let servers = try Servers(3, ["--segment-mb", "16"])
+    defer { servers.end() }
+    func kvctl(_ arguments: String...) throws -> Kvctl {
+      try Kvctl(arguments, endpoints: (1...3).map(servers.endpoint))
+    }
+    func waitForStatus(containing text: String) async throws {
+      while try !kvctl("status", "-o", "json").output.contains(text) {
+        try await Task.sleep(for: .milliseconds(50))
+      }
+    }
+    // A linearizable read on each survivor ensures that both have the log.
+    for node in 1...2 { _ = try await servers.client(of: [node]).get("key", as: Int.self) }
+    servers.crash(3)
+    try FileManager.default.removeItem(atPath: servers.folder + "/d3")
+    try servers.start(3, ["--found"])
+
+    try await waitForStatus(containing: "must be replaced. If another one fails, writes stop.")
+    try await waitForStatus(containing: "2 of 3 voters available; node 3 lost its data")
+    #expect(try kvctl("status").output.contains("\tlost its data"))
+    let doctor = try kvctl("doctor")
+    #expect(doctor.code == 4 && doctor.output.contains("member remove 3"))
+    while try await WireClient(to: servers.endpoint(servers.leader())).status().members[2]
+      .isAvailable
+    {
+      try await Task.sleep(for: .milliseconds(50))
+    }
+
+    #expect(try kvctl("member", "remove", "3", "--timeout", "60s").code == 0)
+    #expect(try kvctl("member", "add", servers.endpoint(3), "--timeout", "60s").code == 0)
+    for node in 1...3 {
+      try await waitForStatus(containing: "Any one of them may fail.")
+      servers.crash(node)
+      try await servers.client().put("key", node)
+      try servers.start(node)
+    }
+  }
+}

@@ -1,0 +1,107 @@
+#!/usr/bin/env python3
+"""Runs the README's commands in order in one shell, and checks their output and cleanup.
+
+Needs release builds of kvd and kvctl, plus curl, etcdctl, redis-cli, and ports 7401 to 7403.
+"""
+import contextlib
+import os
+import re
+import signal
+import socket
+import subprocess
+import tempfile
+import urllib.request
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+def readme_commands():
+    """Yields each command and its expected output, or None if the README shows no output."""
+    blocks = re.findall(r"^```(\w+)\n(.*?)^```", (ROOT / "README.md").read_text(), re.M | re.S)
+    for language, block in blocks:
+        if language == "sh":
+            # CI runs the test suite as a separate step.
+            yield from ((line, None) for line in block.splitlines() if line != "swift test")
+        elif language == "text":
+            for step in re.split(r"^\$ ", block, flags=re.M)[1:]:
+                yield step.split("\n", 1)
+
+
+class Shell:
+    def __init__(self, home):
+        self.home = home
+        self.process = subprocess.Popen(
+            ["bash"], cwd=ROOT, env={**os.environ, "ROOST_HOME": home}, text=True,
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+
+    def run(self, command, expected=None):
+        print("$", command, flush=True)
+        log = Path(self.home, "output")
+        print(f"{{ {command}; }} >{log} 2>&1 </dev/null; echo $?", file=self.process.stdin, flush=True)
+        status = int(self.process.stdout.readline())
+        output = log.read_text()
+        should_fail = (expected or "").startswith("error:")
+        assert (status != 0) == should_fail, f"exit status {status}:\n{output}"
+        if expected is not None:
+            # Any node can win the first election.
+            actual = re.sub(r"node \d is killed", "node 1 is killed", output)
+            assert actual.strip() == expected.strip(), f"expected:\n{expected}got:\n{output}"
+        leaked = [name for name in self.processes().values() if name != "kvd"]
+        assert not leaked, f"processes left behind: {leaked}"
+        return output
+
+    def processes(self):
+        """Returns the names of all running processes started from this shell, by process ID."""
+        found = {}
+        for path in Path("/proc").glob("[0-9]*"):
+            with contextlib.suppress(OSError):
+                if f"ROOST_HOME={self.home}".encode() in (path / "environ").read_bytes():
+                    found[int(path.name)] = (path / "comm").read_text().strip()
+        found.pop(self.process.pid, None)
+        return found
+
+
+def follow_readme(shell):
+    executed = []
+    for command, expected in readme_commands():
+        output = shell.run(command, expected)
+        executed.append(command)
+        if command == "./cluster.sh start":
+            dashboard = re.search(r"http://\S+", output)[0]
+        elif command == "./cluster.sh kill leader":
+            assert urllib.request.urlopen(dashboard, timeout=10).status == 200
+    assert "./cluster.sh demo" in executed, executed
+    assert not shell.processes(), shell.processes()
+
+
+def interrupt_demo_on_degraded_cluster(shell):
+    shell.run("./cluster.sh start && kvctl put demo/mine kept && ./cluster.sh kill leader")
+    log = f"{shell.home}/demo"
+    shell.run(f"./cluster.sh demo >{log} & "
+              f"until grep -qs 'leads after' {log} || ! kill -0 $!; do sleep 0.1; done; "
+              "kill $!; wait $!; test $? = 130")
+    shell.run("./cluster.sh chaos --for 1s")
+    shell.run("kvctl get demo/mine | grep -x kept")
+    shell.run("./cluster.sh clean")
+    assert not shell.processes(), shell.processes()
+
+
+def main():
+    # The README uses fixed ports. Fail instead of writing to another cluster that listens there.
+    for port in range(7401, 7404):
+        socket.create_server(("127.0.0.1", port)).close()
+    with tempfile.TemporaryDirectory() as home:
+        shell = Shell(home)
+        try:
+            follow_readme(shell)
+            interrupt_demo_on_degraded_cluster(shell)
+        finally:
+            for pid in [shell.process.pid, *shell.processes()]:
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+    print("README: passed")
+
+
+if __name__ == "__main__":
+    main()

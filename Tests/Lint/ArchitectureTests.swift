@@ -1,0 +1,84 @@
+import Foundation
+import Testing
+
+/// A source module, as declared in `Package.swift`.
+private struct Module {
+  let layer: String
+  let name: String
+  let dependencies: [String]
+  let files: [SourceFile]
+
+  var isLibrary: Bool { name.first?.isUppercase == true }
+
+  private static let parsed = Result {
+    let declaration = #/(?:library|cLibrary|program)\(\s*"(\w+)/(\w+)"((?:,\s*"\w+")*)/#
+    return try SourceFile("Package.swift").text.matches(of: declaration).map { match in
+      Module(
+        layer: String(match.1),
+        name: String(match.2),
+        dependencies: match.3.split { !$0.isLetter }.map(String.init),
+        files: try SourceFile.all(in: "Sources/\(match.1)/\(match.2)")
+      )
+    }
+  }
+
+  static var all: [Module] { get throws { try parsed.get() } }
+
+  /// Returns the direct and indirect dependencies of the named module.
+  static func closure(of name: String) throws -> Set<String> {
+    let direct = try #require(all.first { $0.name == name }).dependencies
+    return try direct.reduce(Set(direct)) { try $0.union(closure(of: $1)) }
+  }
+
+  /// Whether the module has no access to system calls.
+  var isPure: Bool {
+    get throws { try Self.closure(of: name).union([name]).isDisjoint(with: ["Libc", "CSystem"]) }
+  }
+}
+
+/// Checks the sources against the manifest, because SwiftPM accepts undeclared imports.
+@Suite struct ArchitectureTests {
+  @Test func importsMatchManifest() throws {
+    let systemModules = ["Libc": ["Darwin", "Glibc"], "kvbench": ["Glibc"]]
+    for module in try Module.all {
+      var allowed = try Module.closure(of: module.name).map { "Roost" + $0 }
+      allowed += systemModules[module.name] ?? []
+      // The store uses atomics for the memory that it shares with snapshots.
+      if try !module.isPure || module.name == "Store" { allowed.append("Synchronization") }
+      let imported = Set(module.files.flatMap(\.imports))
+      #expect(imported.subtracting(allowed) == [], "\(module.name) has undeclared dependencies")
+      let unused = module.dependencies.filter { !imported.contains("Roost" + $0) }
+      #expect(unused == [], "\(module.name) has unused dependencies")
+    }
+  }
+
+  @Test func everySourceFileBelongsToModule() throws {
+    let declared = try Module.all.flatMap(\.files).map(\.path)
+    #expect(try Set(SourceFile.all(in: "Sources").map(\.path)).subtracting(declared) == [])
+  }
+
+  @Test(arguments: [
+    ("Journal", ["Wire"]), ("Recipes", ["Store", "Raft"]),
+    ("Node", ["HTTP", "Etcd", "Redis"]), ("kvctl", ["HTTP", "Etcd", "Redis", "Server"]),
+    ("Simulation", ["Libc"]), ("ModelChecker", ["Libc"]), ("Etcd", ["Libc"]), ("Redis", ["Libc"]),
+  ])
+  func moduleAvoidsForbiddenDependencies(module: String, forbidden: [String]) throws {
+    #expect(try Module.closure(of: module).intersection(forbidden) == [])
+  }
+
+  // Holds F8, A14, B16, H5.
+  @Test func coreIsDeterministicAndSynchronous() throws {
+    let banned = [
+      "await ", "async ", " async", "Task {", "Task.", ".randomElement()", ".shuffled()",
+      ".random(in:", ".hashValue", "Mutex", "ContinuousClock", "SuspendingClock", "DispatchQueue",
+    ]
+    var files = try Module.all.filter { try $0.isPure }.flatMap(\.files)
+    for name in ["QuorumLock", "QuorumRegister"] {
+      files.append(try SourceFile("Sources/Clients/Recipes/\(name).swift"))
+    }
+    for file in files {
+      let code = file.code.joined(separator: "\n")
+      #expect(banned.filter { code.contains($0) } == [], "\(file.path) must be deterministic")
+    }
+  }
+}

@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# Makes the pages of the public modules with DocC, from a debug build; a warning is an error.
+# usage: bash Tests/Lint/docc.sh [FOLDER]     where they are left; without it nothing is
+set -euo pipefail
+cd "${BASH_SOURCE[0]%/*}/../.."
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+build=$(swift build --show-bin-path)
+maps=()
+for headers in "$build"/RoostC*.build/module.modulemap; do maps+=(-Xcc "-fmodule-map-file=$headers"); done
+target=$(swift -print-target-info | sed -n 's/^ *"triple": "\(.*\)",$/\1/p' | head -n 1)
+modules="RoostClient RoostValues RoostNode RoostRecipes RoostTesting"
+for module in $modules; do
+  mkdir "$work/$module"
+  swift symbolgraph-extract -module-name "$module" -I "$build/Modules" "${maps[@]}" -target "$target" \
+    -minimum-access-level public -output-dir "$work/$module"
+  output=${1:-$work}/$module.doccarchive
+  docc convert --additional-symbol-graph-dir "$work/$module" --fallback-display-name "$module" \
+    --fallback-bundle-identifier "roost.$module" --output-path "$output" --warnings-as-errors
+  pages=$(find "$output/data" -name '*.json' | wc -l)
+  ((pages > 2)) || { echo "$module has no pages" >&2; exit 1; }
+  echo "$module: $pages pages"
+done

@@ -1,0 +1,193 @@
+import RoostBase
+import RoostCodec
+import RoostEtcd
+import RoostWire
+import TestSupport
+import Testing
+
+@Suite struct EtcdBoundaryTests {
+  /// A request message, or a message nested in one.
+  struct Message: Sendable {
+    let method: EtcdMethod
+    /// The field numbers that lead from the request to this message.
+    var path: [Int] = []
+    /// Valid fields that precede the field under test.
+    var base: [UInt8] = []
+    var numbers: [Int] = []
+    var strings: [Int] = []
+
+    func request(adding field: [UInt8] = []) -> [UInt8] {
+      path.reversed().reduce(base + field) { EtcdBoundaryTests.field($1, $0) }
+    }
+  }
+
+  private static let numbers: [UInt64] = [
+    0, 1, 2, 1 << 16, 1 << 31, 1 << 32, 9_000_000_000, 1 << 63 - 1, 1 << 63, .max,
+  ]
+  private static let key = field(1, [97])
+
+  private static let messages: [Message] = {
+    var messages = [
+      Message(method: .compact, base: [8, 2], numbers: [1, 2]),
+      Message(method: .watch, path: [1], base: key, numbers: Array(3...8), strings: [1, 2, 5]),
+      Message(method: .watch, path: [2], numbers: [1]),
+      Message(method: .authenticate, strings: [1, 2]),
+      Message(method: .proclaim, base: field(1, field(2, [97])), strings: [2]),
+    ]
+    for base in [key, key + field(2, [0])] {
+      for (number, method) in [(1, EtcdMethod.range), (2, .put), (3, .deleteRange)] {
+        let numbers = Array(3...[13, 6, 3][number - 1])
+        for (method, path) in [(method, []), (.transaction, [2, 4, 2, number])] {
+          messages.append(
+            Message(method: method, path: path, base: base, numbers: numbers, strings: [1, 2])
+          )
+        }
+      }
+    }
+    for target in UInt8(0)...4 {
+      let base = [16, target] + field(3, [97])
+      messages.append(
+        Message(
+          method: .transaction,
+          path: [1],
+          base: base,
+          numbers: [1, 2, 4, 5, 6, 8],
+          strings: [3, 7, 64]
+        )
+      )
+    }
+    messages += [0, 1, 2].map {
+      Message(method: .alarm, base: [8, $0, 24, 1], numbers: [1, 2, 3])
+    }
+    messages += [
+      EtcdMethod.grantLease, .revokeLease, .keepLeaseAlive, .leaseTimeToLive, .leases, .hashOfKeys,
+      .moveLeader, .members,
+    ].map { Message(method: $0, numbers: [1, 2]) }
+    messages += [EtcdMethod.lock, .unlock, .campaign, .leader, .observe].map {
+      Message(method: $0, base: field(1, [98]), numbers: [2], strings: [1, 3])
+    }
+    messages += [EtcdMethod.proclaim, .resign].map {
+      Message(method: $0, path: [1], base: field(2, [97]), numbers: [3, 4], strings: [1, 2])
+    }
+    return messages
+  }()
+
+  private static func field(_ number: Int, _ value: [UInt8]) -> [UInt8] {
+    var bytes: [UInt8] = []
+    bytes.append(element: number, value)
+    return bytes
+  }
+
+  private static func frames(_ kind: UInt8, lastFlags: UInt8, _ payload: [UInt8]) -> [UInt8] {
+    stride(from: 0, to: payload.count, by: 16_384).flatMap { start -> [UInt8] in
+      let part = payload[start...].prefix(16_384)
+      let flags = part.endIndex == payload.count ? lastFlags : 0
+      return [0, UInt8(part.count >> 8), UInt8(part.count & 255), kind, flags, 0, 0, 0, 1] + part
+    }
+  }
+
+  /// Makes a gRPC call on a copy of `server` and returns the raw response.
+  private func call(_ path: String, _ message: [UInt8], _ server: LoneServer) -> String {
+    var server = server
+    server.reconnect(speaking: EtcdCodec())
+    var headers: [UInt8] = []
+    headers.append(header: ":method", "POST".utf8)
+    headers.append(header: ":path", path.utf8)
+    headers.append(header: "content-type", "application/grpc".utf8)
+    headers.append(header: "grpc-timeout", "99999999H".utf8)
+    var body: [UInt8] = []
+    body.appendMessage { $0 += message }
+    _ = server.exchange(HTTP2Connection.preface + [0, 0, 0, 4, 0, 0, 0, 0, 0])
+    let response = server.send(
+      Self.frames(1, lastFlags: 4, headers) + Self.frames(0, lastFlags: 1, body)
+    )
+    // Exercise any watch or timer that the request created.
+    server.put("a", "1")
+    return response + server.wait(.seconds(1))
+  }
+
+  @Test(arguments: [false, true]) func handlesBoundaryValuesInEveryField(isRestored: Bool) {
+    let server = LoneServer.withExtremeValues(isRestored: isRestored, routes: [.etcdGateway])
+    for message in Self.messages {
+      var fields: [[UInt8]] = []
+      for number in message.numbers {
+        for value in Self.numbers {
+          var field = [UInt8(number << 3)]
+          field.append(varint: value)
+          fields.append(field)
+        }
+      }
+      for number in message.strings where !isRestored {
+        for length in [0, 8175, 8192, 8193, 65_536] {
+          fields.append(Self.field(number, [UInt8](repeating: 255, count: length)))
+        }
+      }
+      for field in fields {
+        let response = call(message.method.rawValue, message.request(adding: field), server)
+        let expected = message.method.isStream ? "application/grpc" : "grpc-status"
+        #expect(response.contains(expected), "\(message): \(field.prefix(11))")
+      }
+    }
+  }
+
+  /// A native client can cache a reply under the next sequence number of an etcd connection.
+  @Test(arguments: [
+    EtcdMethod.put, .deleteRange, .transaction, .compact, .grantLease, .revokeLease, .lock, .unlock,
+    .campaign, .proclaim, .resign,
+  ])
+  func rejectsCachedReplyOfDifferentType(method: EtcdMethod) throws {
+    let request = try #require(Self.messages.first { $0.method == method }).request()
+    let now = Instant(nanoseconds: 1)
+    var context = CodecContext(now: now, clusterTime: .zero, random: SplitMix64(seed: 1))
+    var (calls, output) = (EtcdCalls(), CodecOutput())
+    calls.begin(1, method, for: nil, now: now)
+    calls.take(message: request.span, of: 1, &context, &output)
+    let correlation = try #require(output.requests.first).correlation
+    calls.reply(Reply.released(depth: 0).encoded().span, to: correlation, &context, &output)
+    guard case .end(_, let failure)? = calls.takeAnswers().first else {
+      return #expect(Bool(false), "expected the call to fail")
+    }
+    #expect(failure?.code == .internalError)
+  }
+
+  @Test func rejectsOversizedTransactions() {
+    var server = LoneServer(routes: [.etcdGateway])
+    let path = EtcdMethod.transaction.rawValue
+    let range = Self.field(2, Self.field(1, Self.key + Self.field(2, [0])))
+    let nested = Message(method: .transaction, path: (0..<1000).flatMap { _ in [2, 4] })
+    #expect(call(path, nested.request(), server).contains("too many operations"))
+    #expect(call(path, (0..<129).flatMap { _ in range }, server).contains("too many operations"))
+    server.put("a", "1")
+    server.put("b", String(repeating: "v", count: CommandLimits.valueByteCount))
+    #expect(call(path, (0..<22).flatMap { _ in range }, server).contains("over the limit"))
+  }
+
+  @Test func unknownMethodErrorFitsInOneFrame() {
+    let response = call(
+      String(repeating: "%", count: 16_000),
+      [],
+      LoneServer(routes: [.etcdGateway])
+    )
+    #expect(response.contains("unknown method") && response.utf8.count < 16_384)
+  }
+
+  @Test(arguments: [
+    ("lease/grant", #"{"TTL":9223372036854775808}"#), ("lease/grant", #"{"TTL":1e999}"#),
+    ("kv/range", #"{"key":"YQ==","revision":"18446744073709551615"}"#),
+    ("kv/range", #"{"key":"YQ==","sort_order":3}"#),
+    ("kv/range", #"{"key":"YQ==","sort_target":5}"#),
+    ("maintenance/transfer-leadership", #"{"targetID":-1}"#),
+  ])
+  func gatewayRejectsOutOfRangeNumbers(path: String, body: String) {
+    var server = LoneServer(routes: [.etcdGateway])
+    #expect(server.ask("POST /v3/\(path)", body: body).status == "400 Bad Request")
+  }
+
+  @Test(arguments: ["EQUAL", "NOT_EQUAL"]) func comparesNegativeLeaseID(result: String) {
+    var server = LoneServer.withExtremeValues(isRestored: false, routes: [.etcdGateway])
+    let body =
+      #"{"compare":[{"key":"bGVhc2Vk","target":"LEASE","result":"\#(result)","lease":-1}]}"#
+    let response = server.ask("POST /v3/kv/txn", body: body).body
+    #expect(response.contains("\"succeeded\":true") == (result == "EQUAL"))
+  }
+}

@@ -1,0 +1,140 @@
+import RoostBase
+import RoostStore
+import RoostWire
+import TestSupport
+import Testing
+
+extension LoneServer {
+  /// Applies a native request with a chosen identity.
+  mutating func plant(_ command: Command, as identity: RequestIdentity) {
+    var payload: [UInt8] = []
+    RequestBatch.append(Request(identity, command), to: &payload)
+    var output = AppliedOutput()
+    let index = LogIndex(state.appliedIndex.rawValue + 1)
+    state.apply(payload, at: index, time: ClusterTime(now.nanoseconds), into: &output)
+  }
+}
+
+@Suite struct HTTPBoundaryTests {
+  private static let key = "Idempotency-Key: 123e4567-e89b-12d3-a456-426614174000"
+  private static let validNumbers = [
+    0, 1, 1 << 16, 1 << 31, 1 << 32, UInt64.max / 1_000_000 + 1, 1 << 63 - 1, 1 << 63, .max - 1,
+    .max,
+  ].map { (number: UInt64) in "\(number)" }
+  private static let invalidNumbers = [
+    "18446744073709551616", "-9223372036854775809", "1e999", "nan", ".", "1.0001",
+  ]
+  private static let numbers = validNumbers + invalidNumbers + ["", "-1", "\(Int64.min)"]
+
+  /// Requests in which `$` stands for a number and a header field follows `|`.
+  private static let numericRequests = [
+    "GET /v1/keys/a?at=$", "GET /v1/keys/?list&at=$", "GET /v1/keys/?list&limit=$",
+    "GET /v1/keys/?list&delimiter=/&limit=$", "PUT /v1/keys/a?lease=$",
+    "PUT /v1/keys/a?lock=held&token=$", "DELETE /v1/keys/a?lock=held&token=$",
+    "PUT /v1/keys/a|If-Match: $", "DELETE /v1/keys/a|If-Match: \"$\"",
+    "PUT /v1/keys/a|If-None-Match: $", "PUT /v1/keys/a|Idempotency-Key: $",
+    "PUT /v1/keys/a|Content-Length: $0000001000000000", "GET /v1/watch/?from=$",
+    "GET /v1/watch/|Last-Event-ID: $", "GET /v1/leases/$", "PUT /v1/leases/$",
+    "DELETE /v1/leases/$", "PUT /v1/locks/held?token=$", "DELETE /v1/locks/held?token=$",
+    "GET /v1/locks?limit=$", "GET /v1/sessions?limit=$", "GET /v1/sessions?after=$",
+    "if version a < $", "if created a < $", "if modified a < $", "if lease a < $",
+    "if count a < $", "if held held $", "then add a $", "then add a/b $",
+  ]
+
+  /// Sends a request, or a transaction with one step, to a copy of `server`; returns the status.
+  private func status(_ template: String, _ value: String, _ server: LoneServer) -> Int {
+    var server = server
+    let request = template.split(separator: "$", omittingEmptySubsequences: false)
+      .joined(separator: value)
+    let status: String
+    if request.first?.isLowercase == true {
+      let parts = request.split(separator: " ", maxSplits: 1)
+      status = server.ask("POST /v1/txn", body: "{\"\(parts[0])\":[\"\(parts[1])\"]}").status
+    } else {
+      let parts = request.split(separator: "|").map(String.init)
+      status = server.ask(parts[0], Array(parts.dropFirst())).status
+    }
+    // Exercise any watch or timer that the request created.
+    server.put("a", "1")
+    server.pass(.seconds(1))
+    return Int(status.prefix(3)) ?? 0
+  }
+
+  @Test(arguments: [false, true]) func handlesBoundaryNumbers(isRestored: Bool) {
+    let server = LoneServer.withExtremeValues(isRestored: isRestored)
+    for request in Self.numericRequests {
+      for number in Self.numbers {
+        let expected = Self.invalidNumbers.contains(number) ? 400..<500 : 200..<500
+        #expect(expected.contains(status(request, number, server)), "\(request): \(number)")
+      }
+    }
+  }
+
+  @Test(arguments: [
+    "PUT /v1/keys/a?ttl=$", "POST /v1/leases?ttl=$", "POST /v1/locks/a?ttl=$",
+    "POST /v1/locks/held?wait=$", "POST /v1/locks/retried?ttl=$|\(key)",
+  ])
+  func rejectsOutOfRangeDurations(request: String) {
+    var server = LoneServer.withExtremeValues(isRestored: true)
+    #expect(server.ask("POST /v1/locks/retried?ttl=30s", Self.key).status == "200 OK")
+    let large = Self.validNumbers[5...] + Self.invalidNumbers + ["18446744073709551.999", "-1"]
+    let durations = large.flatMap { number in ["", "ms", "m", "h", "d"].map { number + $0 } }
+    for duration in durations + ["367d", "999999d"] {
+      #expect(status(request, duration, server) == 400, "\(duration)")
+    }
+  }
+
+  @Test(arguments: [
+    "GET /v1/keys/$", "PUT /v1/keys/$", "DELETE /v1/keys/$", "GET /v1/keys/$?list",
+    "GET /v1/keys/a?list&after=$", "GET /v1/keys/$?list&delimiter=/",
+    "GET /v1/keys/a?list&delimiter=z&after=$", "GET /v1/keys/?list&delimiter=$",
+    "PUT /v1/keys/a?token=1&lock=$", "GET /v1/watch/$", "GET /v1/watch/$?exact",
+    "GET /v1/locks/$", "POST /v1/locks/$", "DELETE /v1/locks/$?force", "GET /v1/locks?after=$",
+    "POST /v1/locks/a?label=$", "POST /v1/locks/a|User-Agent: $",
+    "GET /v1/keys/a|Authorization: $", "if exists $", "if held $ 1", "if count $ = 1",
+    "if value a = $", "then put $ 1", "then delprefix $", "then list $", "then append a $",
+  ])
+  func handlesBoundaryLengths(request: String) {
+    let server = LoneServer.withExtremeValues(isRestored: false)
+    for length in [0, 257, 1024, 1025, 8192, 8194, 65_536] {
+      let value = String(repeating: "z", count: length)
+      #expect((200..<500).contains(status(request, value, server)), "\(length)")
+    }
+  }
+
+  @Test func rejectsCachedReplyOfDifferentType() {
+    let requests = [
+      "PUT /v1/keys/a", "DELETE /v1/keys/a", "POST /v1/txn", "POST /v1/leases?ttl=1s",
+      "PUT /v1/leases/\(UInt64.max)",
+    ]
+    for first in requests {
+      var server = LoneServer.withExtremeValues(isRestored: false)
+      #expect(server.ask(first, Self.key, body: "{}").status == "200 OK")
+      for second in requests + ["DELETE /v1/leases/1"] {
+        let status = server.ask(second, Self.key, body: "{}").status
+        #expect(status.hasPrefix(first == second ? "200" : "500"), "\(first), \(second)")
+      }
+      // Lock requests have their own scopes, so they run.
+      #expect(server.ask("DELETE /v1/locks/held?force", Self.key).status == "200 OK")
+      #expect(server.ask("POST /v1/locks/a", Self.key).status == "200 OK")
+    }
+  }
+
+  @Test func rejectsReleaseOfNativeLockWithMaximumSequence() {
+    var server = LoneServer()
+    server.run(.openSession(OpenSession(ttl: 10_000)))
+    let last = SequenceNumber(.max)
+    let acquire = Acquire([Acquire.Want([97], .exclusive)], owner: 0x4854_5450, wait: 0)
+    server.plant(.acquire(acquire), as: .session(SessionID(1 << 25), last, firstIncomplete: last))
+    #expect(server.ask("DELETE /v1/locks/a?token=1").status == "409 Conflict")
+    #expect(server.ask("GET /v1/locks/a").body.contains("\"held\":1"))
+  }
+
+  @Test func statusReportsCertificateExpiringInYear9999() {
+    var server = LoneServer()
+    var nodes = server.cluster.nodes
+    nodes[0][.certificateExpiry] = 253_402_300_799
+    server.cluster = ClusterStatus(asked: NodeID(1), nodes: nodes)
+    #expect(server.ask("GET /v1/status").body.contains("expires in 2932896 d"))
+  }
+}

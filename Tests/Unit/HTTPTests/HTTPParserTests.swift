@@ -1,0 +1,212 @@
+import RoostBase
+import RoostHTTP
+import RoostWire
+import TestSupport
+import Testing
+
+/// Bytes become requests in one way only, however they arrive.
+@Suite struct HTTPParserTests {
+  private static let conversation = """
+    PUT /v1/keys/orders/17 HTTP/1.1
+    Host: localhost:7401
+    Content-Length: 4
+
+    paidGET /v1/keys/orders%2F17 HTTP/1.1
+    Host: [::1]:7401
+
+    PUT /v1/keys/b HTTP/1.1
+    host: 10.0.4.11
+    Transfer-Encoding: chunked
+
+    3
+    abc
+    a
+    0123456789
+    0
+
+    GET /v1/keys/b HTTP/1.1
+    Host: localhost
+    Connection: close
+
+
+    """
+
+  private static var bytes: [UInt8] {
+    Array(
+      conversation.split(separator: "\n", omittingEmptySubsequences: false).joined(
+        separator: "\r\n"
+      ).utf8
+    )
+  }
+
+  @Test func severalRequestsAreAnsweredInTheirOrder() {
+    var server = LoneServer()
+    let answer = server.send(Self.bytes)
+    #expect(answer.contains("\r\n\r\npaid"))
+    #expect(answer.hasSuffix("\r\n\r\nabc0123456789"))
+    #expect(answer.split(separator: "HTTP/1.1 200 OK\r\n").count == 4)
+    #expect(server.isClosed)
+  }
+
+  @Test func whereBytesAreCutDoesNotMatter() {
+    var whole = LoneServer()
+    let expected = whole.send(Self.bytes)
+    for cut in 1..<Self.bytes.count {
+      var server = LoneServer()
+      let first = server.send(Array(Self.bytes[..<cut]))
+      let second = server.send(Array(Self.bytes[cut...]))
+      #expect(first + second == expected, "cut at \(cut)")
+    }
+    var server = LoneServer()
+    var answer = ""
+    for byte in Self.bytes { answer += server.send([byte]) }
+    #expect(answer == expected)
+  }
+
+  // Holds I7.
+  @Test func noFlippedBitTrapsOrIsTakenForTheSame() {
+    Laws.flipEveryBit(of: Self.bytes) { bytes, position in
+      var server = LoneServer()
+      let answer = server.send(bytes)
+      #expect(answer.isEmpty || answer.hasPrefix("HTTP/1.1 "), "bit \(position)")
+    }
+  }
+
+  // Holds I7.
+  @Test func noiseInRequestsTrapsNothing() {
+    var random = SplitMix64(seed: 14)
+    for round in 0..<4000 {
+      var bytes = Self.bytes
+      for _ in 0...random.below(6) {
+        let place = Int(random.below(UInt64(bytes.count)))
+        switch random.below(4) {
+        case 0: bytes[place] = UInt8(truncatingIfNeeded: random.next())
+        case 1: bytes.insert(UInt8(truncatingIfNeeded: random.next()), at: place)
+        case 2: bytes.removeSubrange(place..<min(bytes.count, place + Int(random.below(9)) + 1))
+        default:
+          let end = min(bytes.count, place + 40)
+          bytes.insert(contentsOf: bytes[place..<end], at: Int(random.below(UInt64(bytes.count))))
+        }
+        if bytes.isEmpty { bytes = [13] }
+      }
+      var server = LoneServer()
+      let answer = server.send(bytes)
+      #expect(answer.isEmpty || answer.hasPrefix("HTTP/1.1 "), "seed 14, round \(round)")
+    }
+  }
+
+  // Holds I7.
+  @Test(arguments: [
+    "GET / HTTP/1.1\n\n",
+    "GET / HTTP/1.1\nHost: a\nHost: localhost\n\n",
+    "GET / HTTP/1.1\nHost : localhost\n\n",
+    "GET / HTTP/1.1\nHost: localhost\n folded: yes\n\n",
+    "GET / HTTP/1.1\nHost: localhost\nX: a\rb\n\n",
+    "GET / HTTP/1.1\nHost: localhost\n: nameless\n\n",
+    "GET  / HTTP/1.1\nHost: localhost\n\n",
+    "GET /%zz HTTP/1.1\nHost: localhost\n\n",
+    "GET http://localhost/ HTTP/1.1\nHost: localhost\n\n",
+    "PUT /v1/keys/a HTTP/1.1\nHost: localhost\nContent-Length: 1\nContent-Length: 1\n\na",
+    "PUT /v1/keys/a HTTP/1.1\nHost: localhost\nContent-Length: +1\n\na",
+    "PUT /v1/keys/a HTTP/1.1\nHost: localhost\nContent-Length: 1\nTransfer-Encoding: chunked\n\n0\n\n",
+    "PUT /v1/keys/a HTTP/1.0\nTransfer-Encoding: chunked\n\n0\n\n",
+    "PUT /v1/keys/a HTTP/1.1\nHost: localhost\nTransfer-Encoding: chunked\n\n1;a=b\na\n0\n\n",
+    "PUT /v1/keys/a HTTP/1.1\nHost: localhost\nTransfer-Encoding: chunked\n\n1\nab\n0\n\n",
+    "PUT /v1/keys/a HTTP/1.1\nHost: localhost\nTransfer-Encoding: chunked\n\n0\nTrailer: x\n\n",
+  ])
+  func whatCouldBeReadInTwoWaysEndsTheConnection(request: String) {
+    var server = LoneServer()
+    let answer = server.send(request)
+    #expect(answer.hasPrefix("HTTP/1.1 400 Bad Request\r\n"), "\(answer)")
+    #expect(answer.contains("Connection: close\r\n"))
+    #expect(server.send("GET /livez HTTP/1.1\nHost: localhost\n\n") == "")
+    #expect(server.wait(.seconds(1)) == "" && server.isClosed)
+    #expect(server.requestCount == 0)
+  }
+
+  @Test func aLineThatEndsWithLineFeedAloneIsRefused() {
+    var server = LoneServer()
+    let answer = server.send(Array("GET /livez HTTP/1.1\nHost: localhost\r\n\r\n".utf8))
+    #expect(answer.hasPrefix("HTTP/1.1 400 "))
+  }
+
+  // Holds I8.
+  @Test func whatIsTooLongIsRefusedBeforeItHasCome() {
+    var server = LoneServer()
+    let field = "X: " + String(repeating: "a", count: 16 << 10)
+    #expect(server.send("GET / HTTP/1.1\n" + field).hasPrefix("HTTP/1.1 431 "))
+    #expect(server.wait(.seconds(1)) == "" && server.isClosed)
+
+    server = LoneServer()
+    let head = "PUT /v1/keys/a HTTP/1.1\nHost: localhost\n"
+    #expect(
+      server.send(head + "Content-Length: \(Request.byteLimit + 1)\n\n").hasPrefix("HTTP/1.1 413 ")
+    )
+
+    server = LoneServer()
+    let length = String(Request.byteLimit + 1, radix: 16)
+    let chunk = head + "Transfer-Encoding: chunked\n\n\(length)\n"
+    #expect(server.send(chunk).hasPrefix("HTTP/1.1 413 "))
+  }
+
+  @Test func aClientThatAsksFirstIsToldToGoOn() {
+    var server = LoneServer()
+    let head =
+      "PUT /v1/keys/a HTTP/1.1\nHost: localhost\nExpect: 100-continue\nContent-Length: 2\n\n"
+    #expect(server.send(head) == "HTTP/1.1 100 Continue\r\n\r\n")
+    #expect(server.send("ab").hasPrefix("HTTP/1.1 200 OK\r\n"))
+    // Who does not wait for the word is not told.
+    #expect(server.send(head + "cd").hasPrefix("HTTP/1.1 200 OK\r\n"))
+  }
+
+  // Holds I8.
+  @Test func aRequestThatDoesNotCompleteEndsItsConnection() {
+    var server = LoneServer()
+    #expect(server.send("GET /livez HTTP/1.1\n") == "")
+    #expect(server.wait(.seconds(29)) == "")
+    #expect(server.wait(.seconds(2)).hasPrefix("HTTP/1.1 408 "))
+    #expect(server.wait(.seconds(1)) == "" && server.isClosed)
+
+    server = LoneServer()
+    #expect(server.ask("GET /livez").status == "200 OK")
+    #expect(server.wait(.seconds(119)) == "" && !server.isClosed)
+    #expect(server.wait(.seconds(2)) == "" && server.isClosed)
+  }
+
+  @Test func aHeadRequestGetsTheHeadAlone() {
+    var server = LoneServer()
+    let answer = server.send("HEAD /livez HTTP/1.1\nHost: localhost\n\n")
+    #expect(answer.contains("Content-Length: ") && answer.hasSuffix("\r\n\r\n"))
+  }
+
+  @Test func anOldClientIsAnsweredAndLeft() {
+    var server = LoneServer()
+    #expect(server.send("GET /livez HTTP/1.0\n\n").hasPrefix("HTTP/1.1 200 OK\r\n"))
+    #expect(server.isClosed)
+  }
+
+  // Holds I11.
+  @Test(arguments: [
+    ("127.0.0.1:7401", "200 OK"), ("[::1]:7401", "200 OK"), ("LocalHost", "200 OK"),
+    ("store.example:80", "200 OK"), ("evil.example", "403 Forbidden"),
+    ("127.0.0.1.evil.example", "403 Forbidden"), ("256.0.0.1", "403 Forbidden"),
+    ("localhost:x", "400 Bad Request"), ("", "400 Bad Request"),
+  ])
+  func onlyKnownNamesAreAnswered(host: String, status: String) {
+    var settings = HTTPSettings()
+    settings.hosts = ["store.example"]
+    var server = LoneServer(settings)
+    let answer = server.send("GET /livez HTTP/1.1\nHost: \(host)\n\n")
+    #expect(answer.hasPrefix("HTTP/1.1 \(status)\r\n"), "\(answer)")
+  }
+
+  // Holds I11.
+  @Test func aPageOfAnotherSiteMayAskNothing() {
+    for origin in ["http://evil.example", "null", "http://localhost:1"] {
+      var server = LoneServer()
+      #expect(server.ask("GET /livez", "Origin: \(origin)").status == "403 Forbidden")
+    }
+    var server = LoneServer()
+    #expect(server.ask("GET /livez", "Origin: http://localhost").status == "200 OK")
+  }
+}

@@ -1,0 +1,49 @@
+import RoostBase
+import RoostNode
+import RoostWire
+import Foundation
+import TestSupport
+import Testing
+
+/// A node whose program is older than its cluster's log.
+@Suite(.serialized, .inTurn) struct FeatureLevelNodeTests {
+  private static func configuration(_ folder: String, _ features: Features) -> NodeConfiguration {
+    var configuration = NodeConfiguration(
+      id: 1,
+      cluster: 0xC1,
+      peers: [1: "127.0.0.1:0"],
+      dataDirectory: folder
+    )
+    configuration.mayFound = true
+    configuration.features = features
+    return configuration
+  }
+
+  private static func wait(_ node: ClusterNode, for level: UInt64) async throws {
+    let client = try WireClient(to: node.address)
+    for _ in 0..<1000 where try client.status()[.logLevel] != level {
+      try await Task.sleep(for: .milliseconds(10))
+    }
+    #expect(try client.status()[.logLevel] == level)
+  }
+
+  /// It says what to do, and skips nothing.
+  // Holds H10.
+  @Test(.timeLimit(.minutes(2)))
+  func aProgramThatIsTooOldForItsLogEnds() async throws {
+    let folder = "/tmp/roost-\(UUID().uuidString.prefix(8))"
+    defer { try? FileManager.default.removeItem(atPath: folder) }
+    let later = Features(level: FeatureLevel(release: 2))
+    let node = try await ClusterNode(Self.configuration(folder, later))
+    try await Self.wait(node, for: 2)
+    await node.stop()
+    let restarted = try await ClusterNode(Self.configuration(folder, Features()))
+    do {
+      try await restarted.run()
+      Issue.record("it can't go on")
+    } catch {
+      guard case .outdated(let reason) = error else { throw error }
+      #expect(reason.contains("level 2") && reason.contains("up to 1"))
+    }
+  }
+}

@@ -1,0 +1,184 @@
+import RoostClient
+import RoostDisk
+import RoostNode
+import RoostValues
+import Foundation
+import TestSupport
+import Testing
+
+/// Restores, quorum recovery, and schema changes with an application state machine.
+@Suite(.inTurn) final class MachineRecoveryTests {
+  /// Records every command with its log position, so a lost or reordered command is visible.
+  struct Notes: StateMachine, Codable, Storable {
+    struct Command: Codable, Storable { var text: String }
+    var lines: [String] = []
+
+    mutating func apply(_ command: Command, at moment: Moment) -> Int {
+      lines.append("\(command.text) \(moment.index) \(moment.time) \(moment.version)")
+      return lines.count
+    }
+
+    func answer(_ separator: String) -> String { lines.joined(separator: separator) }
+  }
+
+  /// Decodes the snapshots of `Notes`, but not its commands.
+  struct ChangedCommand: StateMachine, Codable, Storable {
+    struct Command: Codable, Storable { var title: String }
+    static let version = 2
+    var lines: [String] = []
+
+    mutating func apply(_ command: Command, at moment: Moment) -> Int {
+      lines.append(command.title)
+      return lines.count
+    }
+  }
+
+  /// Decodes the commands of `Notes`, but not its snapshots.
+  struct ChangedState: StateMachine, Codable, Storable {
+    var count = 0
+
+    mutating func apply(_ command: Notes.Command, at moment: Moment) -> Int { count }
+  }
+
+  private let root = "/tmp/roost-\(UUID().uuidString.prefix(8))"
+
+  init() throws {
+    try FileManager.default.createDirectory(atPath: root, withIntermediateDirectories: true)
+  }
+
+  deinit { try? FileManager.default.removeItem(atPath: root) }
+
+  private func configuration(
+    _ machine: (any StateMachine.Type)? = Notes.self,
+    directory: String = "original",
+    cluster: UInt64 = 1
+  ) -> NodeConfiguration {
+    var configuration = NodeConfiguration(
+      id: 1,
+      cluster: cluster,
+      peers: [1: "127.0.0.1:0"],
+      dataDirectory: "\(root)/\(directory)"
+    )
+    configuration.mayFound = true
+    configuration.keepsLogFor = .seconds(3600)
+    configuration.limits.segmentBytes = 16 << 20
+    configuration.limits.snapshotBytes = 50_000
+    if let machine { configuration.run(machine) }
+    return configuration
+  }
+
+  /// Runs a node, leaves commands in its log, takes a backup, and returns the machine's contents.
+  private func populate(withSnapshot: Bool) async throws -> String {
+    let node = try await ClusterNode(configuration())
+    let events = node.events
+    let cluster = try node.client()
+    let notes = Replicated<Notes>(on: cluster)
+    try await notes.apply(.init(text: "first"))
+    if withSnapshot {
+      try await cluster.put("padding", [UInt8](repeating: 0, count: 60_000))
+      for await case .savedSnapshot in events { break }
+    }
+    try await cluster.put("key", "value")
+    for text in ["second", "third"] { try await notes.apply(.init(text: text)) }
+    await #expect(throws: ClientError.self) {
+      try await Replicated<ChangedCommand>(on: cluster).apply(.init(title: "invalid"))
+    }
+    var backup = try await cluster.admin.beginBackup()
+    var data = Data()
+    while let part = try await backup.next() { data += part }
+    try data.write(to: URL(fileURLWithPath: root + "/backup"))
+    let contents = try await notes.ask("\n")
+    await node.stop()
+    return contents
+  }
+
+  private func expectContents(_ contents: String, _ configuration: NodeConfiguration) async throws {
+    let node = try await ClusterNode(configuration)
+    let cluster = try node.client()
+    #expect(try await Replicated<Notes>(on: cluster).ask("\n") == contents)
+    #expect(try await cluster.get("key", as: String.self)?.value == "value")
+    await node.stop()
+  }
+
+  private func startupError(_ configuration: NodeConfiguration) async -> String {
+    do {
+      try await ClusterNode(configuration).stop()
+      return "the node started"
+    } catch { return "\(error)" }
+  }
+
+  @Test(arguments: ["backup", "original"])
+  func restoresMachineFromBackupOrArchive(source: String) async throws {
+    let contents = try await populate(withSnapshot: true)
+    #expect(try BackupFile(at: root + "/backup").check().keys == 2)
+    var restored = configuration(directory: "restored", cluster: 2)
+    restored.backup = "\(root)/\(source)"
+    try await expectContents(contents, restored)
+
+    // A binary without the machine restores the directory, but can't serve it.
+    var tool = configuration(nil, directory: "by-tool", cluster: 3)
+    tool.backup = restored.backup
+    #expect(await startupError(tool).contains("application state machine"))
+    try await expectContents(contents, configuration(directory: "by-tool", cluster: 3))
+  }
+
+  @Test(arguments: [false, true])
+  func quorumRecoveryPreservesMachine(withSnapshot: Bool) async throws {
+    let contents = try await populate(withSnapshot: withSnapshot)
+    for cluster in [2, 3] as [UInt64] {
+      _ = try Rescue(of: root + "/original").perform(as: cluster)
+    }
+    #expect(await startupError(configuration(ChangedCommand.self, cluster: 3)).contains("entry"))
+    try await expectContents(contents, configuration(cluster: 3))
+  }
+
+  @Test func quorumRecoveryWithMachineRejectsUndecodableCommand() async throws {
+    let contents = try await populate(withSnapshot: true)
+    let path = root + "/original"
+    #expect(throws: NodeError.self) { try Rescue(of: path, running: ChangedCommand.self) }
+    _ = try Rescue(of: path, running: Notes.self).perform(as: 2)
+    try await expectContents(contents, configuration(cluster: 2))
+  }
+
+  @Test(arguments: [false, true])
+  func refusesToStartAfterCommandSchemaChange(withSnapshot: Bool) async throws {
+    let contents = try await populate(withSnapshot: withSnapshot)
+    let index = contents.split(separator: "\n")[withSnapshot ? 1 : 0].split(separator: " ")[1]
+    let error = await startupError(configuration(ChangedCommand.self))
+    #expect(error.contains("log entry \(index):") && error.contains("ChangedCommand"))
+    try await expectContents(contents, configuration())
+  }
+
+  @Test func quorumRecoveryRejectsOlderMachineVersion() async throws {
+    let node = try await ClusterNode(configuration(ChangedCommand.self))
+    // The leader rejects this command only after the cluster has adopted the machine's version.
+    let cluster = try node.client()
+    await #expect(throws: ClientError.self) {
+      try await Replicated<Notes>(on: cluster).apply(.init(text: "invalid"))
+    }
+    await node.stop()
+    let rescue = try Rescue(of: root + "/original", running: Notes.self)
+    let error = #expect(throws: NodeError.self) { try rescue.perform(as: 2) }
+    #expect(error?.description.contains("version 2") == true)
+  }
+
+  @Test func refusesToStartAfterStateSchemaChange() async throws {
+    let contents = try await populate(withSnapshot: true)
+    let error = await startupError(configuration(ChangedState.self))
+    #expect(error.contains("ChangedState") && error.contains("previous version"))
+    try await expectContents(contents, configuration())
+  }
+
+  @Test func rejectedCommandStaysRejectedWhenNewVersionCanDecodeIt() async throws {
+    let command = ChangedCommand.Command(title: "note")
+    let old = try await ClusterNode(configuration())
+    let error = await #expect(throws: ClientError.self) {
+      try await Replicated<ChangedCommand>(on: try old.client()).apply(command)
+    }
+    #expect(error?.code == .incompatible && error?.mayHaveHappened == false)
+    await old.stop()
+    let new = try await ClusterNode(configuration(ChangedCommand.self))
+    #expect(try await Replicated<ChangedCommand>(on: try new.client()).apply(command) == 1)
+    await new.stop()
+  }
+}

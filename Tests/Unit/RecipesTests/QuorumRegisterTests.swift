@@ -1,0 +1,106 @@
+import RoostBase
+import RoostRecipes
+import RoostStore
+import RoostWire
+import Testing
+
+/// Concurrent register updates on three clusters.
+@Suite struct QuorumRegisterTests {
+  private var clusters = (0..<3).map { _ in ReplicatedState() }
+  private var requestCount: UInt64 = 0
+
+  /// Returns an update that appends the writer's number to the register.
+  private func append(_ writer: UInt8) -> QuorumChange {
+    let id = UInt64(writer)
+    return QuorumChange(of: [1], clusterCount: 3, proposer: id, mark: id << 32) {
+      $0.value + [writer]
+    }
+  }
+
+  private mutating func execute(
+    _ transaction: RoostWire.Transaction,
+    on cluster: Int
+  ) -> TransactionReply? {
+    requestCount += 1
+    let identity = RequestIdentity.oneShot(OneShotID(high: 1, low: requestCount), expiry: .zero)
+    var payload: [UInt8] = []
+    RequestBatch.append(Request(identity, .operation(.transaction(transaction))), to: &payload)
+    var output = AppliedOutput()
+    clusters[cluster].apply(payload, at: LogIndex(requestCount), time: .zero, into: &output)
+    guard case .transaction(let reply)? = try? Reply(decodingAll: output.replyBytes) else {
+      Issue.record("the transaction failed")
+      return nil
+    }
+    return reply
+  }
+
+  /// Sends a round to the given clusters in order, until the update decides how to continue.
+  private mutating func send(
+    _ transaction: RoostWire.Transaction,
+    of change: inout QuorumChange,
+    to targets: [Int]
+  ) -> QuorumChange.Next {
+    for target in targets {
+      let next = change.didAnswer(target, round: change.round, execute(transaction, on: target))
+      guard case .wait = next else { return next }
+    }
+    return .wait
+  }
+
+  /// Runs an update while cluster 2 is down, and returns the new value, or `nil` if it is unknown.
+  private mutating func finish(_ change: QuorumChange) -> [UInt8]? {
+    var change = change
+    var transaction = change.begin()
+    while true {
+      switch send(transaction, of: &change, to: [0, 1]) {
+      case .ask(let next): transaction = next
+      case .again: transaction = change.begin()
+      case .done(let state): return state.value
+      case .unknown: return nil
+      case .wait, .refused:
+        Issue.record("the update is stuck although a majority responded")
+        return nil
+      }
+    }
+  }
+
+  @Test(arguments: [0, 1, QuorumState.markLimit - 1, QuorumState.markLimit, 200])
+  mutating func appliesInterruptedUpdateOnce(laterUpdateCount: Int) throws {
+    var interrupted = append(1)
+    guard case .ask(let accept) = send(interrupted.begin(), of: &interrupted, to: [0, 1]) else {
+      throw WireError.invalid("prepare result")
+    }
+    _ = send(accept, of: &interrupted, to: [0])
+    let others = (0..<laterUpdateCount).map { UInt8($0 + 2) }
+    for writer in others { _ = finish(append(writer)) }
+    #expect(finish(interrupted) == (laterUpdateCount < QuorumState.markLimit ? [1] : nil))
+    #expect(finish(append(255)) == [1] + others + [255])
+  }
+
+  @Test(arguments: 0..<30 as Range<UInt64>)
+  mutating func appliesEveryUpdateOnceUnderRandomInterleaving(seed: UInt64) throws {
+    var random = SplitMix64(seed: seed)
+    var changes = (1...5).map(append)
+    var inFlight: [(writer: Int, cluster: Int, round: UInt64, transaction: RoostWire.Transaction)] =
+      []
+    func broadcast(_ transaction: RoostWire.Transaction, from writer: Int) {
+      inFlight += (0..<3).map { (writer, $0, changes[writer].round, transaction) }
+    }
+    for writer in changes.indices { broadcast(changes[writer].begin(), from: writer) }
+    var results: [[UInt8]] = []
+    while !inFlight.isEmpty {
+      let (writer, cluster, round, transaction) = inFlight.remove(
+        at: Int(random.below(UInt64(inFlight.count)))
+      )
+      switch changes[writer].didAnswer(cluster, round: round, execute(transaction, on: cluster)) {
+      case .ask(let next): broadcast(next, from: writer)
+      case .again: broadcast(changes[writer].begin(), from: writer)
+      case .done(let state): results.append(state.value)
+      case .wait, .refused, .unknown: break
+      }
+    }
+    let value = finish(append(6)) ?? []
+    #expect(value.sorted() == [1, 2, 3, 4, 5, 6])
+    #expect(Set(results) == Set((1...5).map { Array(value.prefix($0)) }))
+  }
+}

@@ -1,0 +1,173 @@
+@testable import RoostRedis
+import TestSupport
+import Testing
+
+/// Extreme arguments, stored values, and scripts must produce a reply instead of a crash.
+@Suite struct RedisBoundaryTests {
+  /// Valid calls of every command, given a string `k`, a hash `h`, and no key `new`.
+  static let calls: [[String]] = """
+    GET k,SET k 1 EX 9,SET k 1 PX 9 GET,SET k 1 EXAT 9,SET k 1 PXAT 9,SETNX new 1,SETEX k 9 1
+    PSETEX k 9 1,GETSET k 1,GETDEL k,GETEX k EX 9,GETEX k PXAT 9,MGET k,MSET k 1,MSETNX new 1
+    APPEND k 1,STRLEN k,GETRANGE k 0 -1,SUBSTR k -1 0,SETRANGE k 0 1,INCR k,DECR k,INCRBY k 1
+    DECRBY k 1,INCRBYFLOAT k 0.5,HSET h f 1,HMSET h f 1,HSETNX h g 1,HGET h f,HMGET h f,HGETALL h
+    HKEYS h,HVALS h,HEXISTS h f,HSTRLEN h f,HLEN h,HDEL h f,HINCRBY h f 1,DEL k,UNLINK k,EXISTS k
+    TOUCH k,TYPE k,RENAME k new,RENAMENX k new,KEYS k,SCAN 0 MATCH k COUNT 1 TYPE hash,DBSIZE
+    FLUSHDB SYNC,FLUSHALL SYNC,EXPIRE k 9 LT,PEXPIRE k 9,EXPIREAT k 9,PEXPIREAT k 9,TTL k,PTTL k
+    EXPIRETIME k,PEXPIRETIME k,PERSIST k,MULTI,EXEC,DISCARD,WATCH k,UNWATCH,EVAL return 1 k
+    EVAL_RO return 0,EVALSHA 0 0,EVALSHA_RO 0 0,SCRIPT LOAD return,SCRIPT EXISTS 0,SCRIPT FLUSH
+    PING 1,ECHO 1,HELLO 2 AUTH default 1 SETNAME 1,AUTH default 1,SELECT 0,QUIT,RESET
+    CLIENT SETNAME 1,COMMAND COUNT,CONFIG GET 1,INFO 1,ROLE,TIME,WAIT 0 0,CLUSTER INFO,MODULE LIST
+    PUBLISH c 1,SUBSCRIBE c,PSUBSCRIBE c,UNSUBSCRIBE c,PUNSUBSCRIBE c
+    """.split { $0 == "," || $0 == "\n" }.map { $0.split(separator: " ").map(String.init) }
+
+  private static let values = [
+    "", "0", "-1", "\(Int64.min)", "\(Int64.max)", "\(UInt64.max)", "\(Int64.max / 1000)",
+    "\(Int64.min / 1000)", "4294967296", "1e\(Int64.min)", "1e\(Int64.max)", "170e36", "-1e-36",
+    "nan", "inf", "[^\\", "\0R", "\0RH\u{7f}\u{7f}\u{7f}\u{7f}", "\0RH",
+    repeated("k", RedisLimits.nameByteCount), repeated("k", 1 << 16),
+  ]
+
+  private static let luaValues = [
+    "0", "-1", "0.5", "-2^63", "2^63", "2^63-1024", "2^31", "1.7e308", "5e-324", "1/0", "-1/0",
+    "0/0", "'\(Int64.min)'", "''", "nil", "{1,2}",
+  ]
+
+  private static func repeated(_ text: String, _ count: Int) -> String {
+    String(repeating: text, count: count)
+  }
+
+  private func expectReply(to words: [String], storing value: String = "1") {
+    var client = RedisDialogue()
+    client.server.put("redis/0/k", value)
+    _ = client.call("HSET", "h", "f", value)
+    let reply = client.server.exchange(RedisDialogue.array(words))
+    #expect(reply.suffix(2) == [13, 10], "\(words.map { $0.prefix(30) })")
+  }
+
+  @Test func sweepCoversEveryCommand() {
+    #expect(Set(Self.calls.map { $0[0] }) == Set(CommandRule.all.keys))
+  }
+
+  @Test(arguments: calls) func commandHandlesBoundaryValues(call: [String]) {
+    for index in call.indices.dropFirst() {
+      expectReply(to: Array(call[..<index]))
+      for value in Self.values {
+        var words = call
+        words[index] = value
+        expectReply(to: words)
+      }
+    }
+    for value in Self.values { expectReply(to: call, storing: value) }
+  }
+
+  @Test(
+    arguments: "+ - * / % ^ .. == ~= < <= > >= and or".split(separator: " ").map {
+      "return a \($0) b"
+    }
+      + ScriptLibrary.functions.sorted().flatMap { name in
+        ["a", "a, b", "'%d%s', a, b", "{1, 2}, a, b"].map { "return \(name)(\($0))" }
+      } + [
+        "return -a", "return #a", "return not a", "return a[b]", "return {[a] = b}",
+        "for i = a, b, a do return i end", "return redis.call('getrange', 'k', a, b)",
+      ]
+  )
+  func luaHandlesBoundaryValues(body: String) {
+    var client = RedisDialogue()
+    let script = """
+      local values, results = {\(Self.luaValues.joined(separator: ","))}, {}
+      local function f(a, b) \(body) end
+      for i = 1, \(Self.luaValues.count) do for j = 1, \(Self.luaValues.count) do
+        results[#results + 1] = {pcall(f, values[i], values[j])}
+      end end
+      return results
+      """
+    let count = Self.luaValues.count * Self.luaValues.count
+    #expect(client.call("EVAL", script, "0").hasPrefix("*\(count) "))
+  }
+
+  @Test(arguments: [
+    ("-2^63", ":\(Int64.min)"), ("-2^63 .. ''", "$20 -9.2233720368548e+18"),
+    ("('abc'):sub(1e30)", "$0 "), ("('abc'):sub(-1/0, 1/0)", "$3 abc"),
+    ("('x'):rep(1e30)", "too large"), ("unpack({}, 1, 2^62)", "too many results"),
+    ("{unpack({1, 2, 3}, 2)}", "*2 :2 :3"),
+  ])
+  func luaEvaluatesExtremeNumbers(expression: String, reply: String) {
+    var client = RedisDialogue()
+    #expect(client.call("EVAL", "return " + expression, "0").contains(reply))
+  }
+
+  @Test func rejectsDeepRecursion() {
+    let repeated = Self.repeated
+    let scripts =
+      ["+1", " or 1", "..a", "^1", ".a", "[1]", "()", ":a()", "''"].map {
+        "return a" + repeated($0, 64_000 / $0.count)
+      } + [
+        "return " + repeated("(", 100) + "1" + repeated(repeated("+1", 300) + ")", 100),
+        "local function f() return \(repeated("f(", 110))\(repeated(")", 110)) end f()",
+        "return pcall(" + repeated("pcall,", 10_000) + "1)",
+      ]
+    var client = RedisDialogue()
+    for script in scripts {
+      #expect(
+        client.call("EVAL", script, "0").contains("nested too deeply"),
+        "\(script.prefix(30))"
+      )
+    }
+  }
+
+  @Test(arguments: [
+    ("local e = {ok = s} for i = 1, 99 do t[i] = e end return t", "too long"),
+    ("for i = 1, 99 do t[i] = s end redis.call('hset', 'h', 'f', unpack(t))", "command exceeds"),
+    ("for i = 1, 999 do redis.call('set', i, s) end", "a value 1.5 MiB"),
+    ("for i = 1, 999 do t[i] = redis.call('echo', s) end", "memory limit"),
+    ("for i = 1, 999 do t[i] = {pcall(error, s)} end", "memory limit"),
+    ("(function(...) while 1 do t = {...} end end)(unpack(t, 1, 16000))", "memory limit"),
+  ])
+  func rejectsHugeAllocations(script: String, error: String) {
+    var client = RedisDialogue()
+    let reply = client.call(
+      "EVAL",
+      "local s, t = ARGV[1], {}; " + script,
+      "0",
+      Self.repeated("x", 1 << 20)
+    )
+    #expect(reply.contains(error))
+  }
+
+  @Test func limitsRepliesThatRepeatOneValue() {
+    var client = RedisDialogue()
+    _ = client.call("SET", "k", Self.repeated("x", 1 << 20))
+    _ = client.call("HSET", "h", "k", Self.repeated("x", 1 << 20))
+    let keys = Self.repeated(" k", 9)
+    for line in ["MGET" + keys, "HMGET h" + keys, "MULTI\n\(Self.repeated("GET k\n", 9))EXEC"] {
+      #expect(client.say(line).hasSuffix(RedisFailure.tooMuchToRead.text))
+    }
+  }
+
+  @Test func rejectsTransactionWhoseReadsOverflowWireFormat() {
+    var client = RedisDialogue()
+    _ = client.say("MULTI\nSET k 1")
+    for group in 0..<8 {
+      _ = client.server.send(RedisDialogue.array(["EXISTS"] + (0...8192).map { "\(group):\($0)" }))
+    }
+    #expect(client.say("EXEC\nGET k") == "-\(RedisFailure.tooManyKeys.text) $-1")
+  }
+
+  @Test func rejectsInvalidArgumentsAndForgedRecords() {
+    var client = RedisDialogue()
+    let long = Self.repeated("c", 70_000)
+    #expect(client.call("SUBSCRIBE", "c", long) == "-ERR channel name exceeds 8160 bytes")
+    client.server.put("redis/cursors/1", "redis/0/" + long)
+    client.hold(
+      """
+      SCAN 1 -> -ERR invalid cursor
+      SET x 1 -> +OK
+      INCRBYFLOAT x 1e\(Int64.min) -> -ERR value is not a valid float
+      MSETNX x 1 y -> -ERR wrong number of arguments for 'msetnx' command
+      PSUBSCRIBE * -> *3 $10 psubscribe $1 * :1
+      """
+    )
+    client.server.put("redis/channels/", "truncated key")
+    #expect(client.server.wait(.milliseconds(5)).isEmpty)
+  }
+}

@@ -1,0 +1,52 @@
+import RoostBase
+import RoostRedis
+import TestSupport
+import Testing
+
+/// Bytes and scripts without sense: the same ones every time, as a first sieve before the fuzzer.
+@Suite struct RedisFuzzTests {
+  private static let words = [
+    "and", "or", "not", "if", "then", "else", "end", "for", "in", "ipairs", "(", ")", "{", "}", "[",
+    "]", "=", "==", "~=", "..", "...", "+", "-", "*", "/", "%", "^", "#", ",", ";", ":", "1", "2.5",
+    "1e300", "0x7f", "'x'", "nil", "true", "t", "KEYS", "ARGV", "local", "function", "return",
+    "while",
+    "do", "repeat", "until", "break", "redis.call", "'get'", "'set'", "'incr'", "unpack", "select",
+    "string.rep", "string.sub", "table.insert", "table.remove", "table.concat", "tonumber", "pcall",
+  ]
+
+  @Test func scriptsWithoutSenseAreAnswered() {
+    var random = SplitMix64(seed: 11)
+    var server = LoneServer(speaking: RedisCodec())
+    for _ in 0..<4000 {
+      let count = random.draw(from: 1...14)
+      let text = (0..<count).map { _ in Self.words[Int(random.below(UInt64(Self.words.count)))] }
+      let script = "local t = {}; " + text.joined(separator: " ")
+      let answer = server.send(RedisDialogue.array(["EVAL", script, "1", "k", "a"]))
+      #expect(answer.hasSuffix("\r\n") && !server.isClosed, "\(script)")
+    }
+  }
+
+  /// Commands with some bytes changed: each is answered, or the connection ends with an error.
+  @Test func damagedCommandsAreAnsweredOrEndTheConnection() {
+    var random = SplitMix64(seed: 12)
+    let commands = [
+      ["SET", "k", "1", "EX", "10", "NX"], ["GETRANGE", "k", "-9223372036854775808", "3"],
+      ["SETRANGE", "k", "7", "x"], ["SCAN", "0", "MATCH", "[a-", "COUNT", "9"],
+      ["EXPIRE", "k", "9223372036854775807"], ["INCRBYFLOAT", "n", "1e17"],
+      ["HSET", "h", "f", "1"],
+      ["MULTI"], ["EXEC"], ["WATCH", "k"], ["HELLO", "3"], ["DECRBY", "n", "-1"], ["KEYS", "*"],
+    ]
+    for _ in 0..<3000 {
+      var bytes = (0..<3).flatMap { _ in
+        RedisDialogue.array(commands[Int(random.below(UInt64(commands.count)))])
+      }
+      for _ in 0..<random.below(4) {
+        bytes[Int(random.below(UInt64(bytes.count)))] = UInt8(random.below(256))
+      }
+      var server = LoneServer(speaking: RedisCodec())
+      let answer = server.send(bytes) + server.send(Array("\r\n".utf8))
+      #expect(answer.isEmpty || answer.hasSuffix("\r\n"))
+      if server.isClosed { #expect(answer.contains("-ERR ") || answer.contains("+OK")) }
+    }
+  }
+}

@@ -1,0 +1,264 @@
+import TestSupport
+import Testing
+
+/// MULTI, WATCH and scripts: all or nothing, whatever other clients do meanwhile.
+@Suite struct RedisTransactionTests {
+  private var client = RedisDialogue()
+
+  @Test mutating func aTransactionHappensAsAWhole() {
+    client.hold(
+      """
+      MULTI -> +OK
+      SET a 1 -> +QUEUED
+      INCR a -> +QUEUED
+      INCR b -> +QUEUED
+      GET b -> +QUEUED
+      HGET a f -> +QUEUED
+      DEL a -> +QUEUED
+      EXEC -> *6 +OK :2 :1 $1 1 -WRONGTYPE Operation against a key holding the wrong kind of value :1
+      GET a -> $-1
+      EXEC -> -ERR EXEC without MULTI
+      MULTI -> +OK
+      MULTI -> -ERR MULTI calls can not be nested
+      SET a 9 -> +QUEUED
+      DISCARD -> +OK
+      GET a -> $-1
+      MULTI -> +OK
+      EXEC -> *0
+      """
+    )
+  }
+
+  @Test mutating func aRefusedCommandEndsTheTransaction() {
+    client.hold(
+      """
+      MULTI -> +OK
+      SET a 1 -> +QUEUED
+      GET -> -ERR wrong number of arguments for 'get' command
+      EXEC -> -EXECABORT Transaction discarded because of previous errors.
+      GET a -> $-1
+      """
+    )
+  }
+
+  /// The usual limiter: the counter is not read first, and yet gets its time to live.
+  @Test mutating func countingAndExpiringTogetherIsOneWrite() {
+    client.hold(
+      """
+      MULTI -> +OK
+      INCR n -> +QUEUED
+      EXPIRE n 60 -> +QUEUED
+      """
+    )
+    let before = client.server.requestCount
+    client.server.interference = ("redis/0/n", "4")
+    #expect(client.say("EXEC") == "*2 :5 :1")
+    #expect(client.server.requestCount == before + 1)
+    client.hold("TTL n -> :60")
+  }
+
+  @Test mutating func aWatchedKeyThatChangedEndsTheTransaction() {
+    client.hold(
+      """
+      SET a 1 -> +OK
+      WATCH a none -> +OK
+      MULTI -> +OK
+      SET a 2 -> +QUEUED
+      """
+    )
+    client.server.put("redis/0/none", "x")
+    client.hold(
+      """
+      EXEC -> *-1
+      GET a -> $1 1
+      WATCH a -> +OK
+      SET a 3 -> +OK
+      UNWATCH -> +OK
+      MULTI -> +OK
+      SET a 4 -> +QUEUED
+      EXEC -> *1 +OK
+      """
+    )
+  }
+
+  @Test mutating func aWatchedKeyMayNotChangeWhileTheTransactionIsCommitted() {
+    client.hold(
+      """
+      WATCH a -> +OK
+      MULTI -> +OK
+      SET b 2 -> +QUEUED
+      """
+    )
+    client.server.interference = ("redis/0/a", "x")
+    client.hold(
+      """
+      EXEC -> *-1
+      GET b -> $-1
+      """
+    )
+  }
+
+  /// What a command has read must still be so when it is committed; else it runs again.
+  @Test mutating func aCommandRunsAgainWhenAnotherClientWasFaster() {
+    client.hold("SET a 1 -> +OK")
+    client.server.interference = ("redis/0/a", "2")
+    client.hold("APPEND a x -> :2")
+    client.hold("GET a -> $2 2x")
+    client.server.interference = ("redis/0/lock", "other")
+    client.hold("SET lock me NX PX 10000 -> $-1")
+    client.hold("GET lock -> $5 other")
+  }
+
+  // MARK: Scripts
+
+  private static let release =
+    "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end"
+
+  @Test mutating func aLockIsReleasedByItsOwnerAlone() {
+    client.hold("SET lock me NX PX 30000 -> +OK")
+    #expect(client.call("EVAL", Self.release, "1", "lock", "you") == ":0")
+    #expect(client.call("EVAL", Self.release, "1", "lock", "me") == ":1")
+    #expect(client.call("EVAL", Self.release, "1", "lock", "me") == ":0")
+  }
+
+  /// The owner's time ends while its release is under way, and another client takes the lock: it keeps it.
+  @Test mutating func aLateReleaseLeavesTheNextOwnerAlone() {
+    client.hold("SET lock me NX PX 30000 -> +OK")
+    client.server.interference = ("redis/0/lock", "you")
+    #expect(client.call("EVAL", Self.release, "1", "lock", "me") == ":0")
+    client.hold("GET lock -> $3 you")
+  }
+
+  @Test mutating func scriptsAreCalledByTheirSums() {
+    let sum = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
+    #expect(client.call("EVALSHA", sum, "0") == "-NOSCRIPT No matching script. Please use EVAL.")
+    #expect(client.call("SCRIPT", "LOAD", "return 1") == "$40 \(sum)")
+    #expect(client.call("EVALSHA", sum, "0") == ":1")
+    #expect(client.call("EVALSHA", sum.uppercased(), "0") == ":1")
+    let none = String(repeating: "0", count: 40)
+    #expect(client.call("SCRIPT", "EXISTS", sum, none) == "*2 :1 :0")
+    // Another node has not read it, and finds it in the cluster.
+    let state = client.server.state
+    client = RedisDialogue()
+    client.server.state = state
+    #expect(client.call("EVALSHA", sum, "0") == ":1")
+    #expect(client.call("SCRIPT", "FLUSH") == "+OK")
+    #expect(client.call("EVALSHA", sum, "0") == "-NOSCRIPT No matching script. Please use EVAL.")
+  }
+
+  /// Scripts as lock libraries have them: over many keys, with functions, tables and status replies.
+  @Test mutating func scriptsOfLockLibrariesRun() {
+    let extend = """
+      local left = redis.call('pttl', KEYS[1])
+      if redis.call('get', KEYS[1]) ~= ARGV[1] or not left or left < 0 then return 0 end
+      local new = ARGV[2]
+      if ARGV[3] == "0" then new = ARGV[2] + left end
+      redis.call('pexpire', KEYS[1], new)
+      return 1
+      """
+    client.hold("SET a me PX 1000 -> +OK")
+    #expect(client.call("EVAL", extend, "1", "a", "me", "500", "0") == ":1")
+    client.hold("PTTL a -> :1500")
+    let acquire = """
+      -- none may be held
+      local function expire(time) for _, key in ipairs(KEYS) do redis.call("pexpire", key, time) end end
+      local pairs_to_set = {}
+      for _, key in ipairs(KEYS) do
+        table.insert(pairs_to_set, key)
+        table.insert(pairs_to_set, ARGV[1])
+      end
+      if redis.call("msetnx", unpack(pairs_to_set)) ~= 1 then
+        for _, key in ipairs(KEYS) do
+          if redis.call("getrange", key, 0, tonumber(ARGV[2]) - 1) ~= string.sub(ARGV[1], 1, ARGV[2]) then
+            return false
+          end
+        end
+        redis.call("mset", unpack(pairs_to_set))
+      end
+      expire(ARGV[3])
+      return redis.status_reply("OK")
+      """
+    #expect(client.call("EVAL", acquire, "2", "x", "y", "tok1", "3", "5000") == "+OK")
+    #expect(client.call("EVAL", acquire, "2", "y", "z", "other", "3", "5000") == "$-1")
+    #expect(client.call("EVAL", acquire, "2", "x", "y", "tok2", "3", "9000") == "+OK")
+    client.hold(
+      """
+      PTTL y -> :9000
+      EXISTS z -> :0
+      """
+    )
+  }
+
+  /// Some libraries count how often an owner has a lock, and wake who waits by a message.
+  @Test mutating func aLockCountsItsOwnerAndWakesWhoWaits() {
+    let take = """
+      if redis.call('exists', KEYS[1]) == 0 or redis.call('hexists', KEYS[1], ARGV[2]) == 1 then
+        redis.call('hincrby', KEYS[1], ARGV[2], 1);
+        redis.call('pexpire', KEYS[1], ARGV[1]);
+        return nil;
+      end;
+      return redis.call('pttl', KEYS[1]);
+      """
+    let giveBack = """
+      if redis.call('hincrby', KEYS[1], ARGV[1], -1) > 0 then return 0 end
+      redis.call('del', KEYS[1]); redis.call('publish', KEYS[2], 'free'); return 1
+      """
+    _ = client.say("HELLO 3")
+    _ = client.say("SUBSCRIBE wake")
+    for _ in 0..<2 { #expect(client.call("EVAL", take, "1", "lock", "30000", "me") == "_") }
+    #expect(client.call("EVAL", take, "1", "lock", "30000", "you") == ":30000")
+    #expect(client.call("EVAL", giveBack, "2", "lock", "wake", "me") == ":0")
+    #expect(client.call("EVAL", giveBack, "2", "lock", "wake", "me") == ":1")
+    let told = RedisDialogue.shown(client.server.wait(.milliseconds(5)))
+    #expect(told == ">3 $7 message $4 wake $4 free")
+    #expect(client.call("EVAL", take, "1", "lock", "30000", "you") == "_")
+  }
+
+  @Test(arguments: [
+    ("return {1, 2.9, 'x', true, false, 4}", "*6 :1 :2 $1 x :1 $-1 :4"),
+    ("return {1, nil, 3}", "*1 :1"), ("return redis.error_reply('MY fault')", "-MY fault"),
+    ("return #ARGV + 2 * 3 ^ 2 - 7 % 4", ":16"), ("return -2 ^ 2", ":-4"),
+    ("return 'a' .. 1 .. 2.5", "$5 a12.5"), ("return tostring(0.1 + 0.2)", "$3 0.3"),
+    ("return tostring(10 / 3)", "$15 3.3333333333333"), ("return tostring(1e15)", "$5 1e+15"),
+    ("local t = {a = 1, ['b'] = 2, 7}; return {t.a + t.b, t[1], #t}", "*3 :3 :7 :1"),
+    ("local s = 0; for i = 10, 1, -3 do s = s + i end; return s", ":22"),
+    ("local i = 0; while true do i = i + 1; if i > 4 then break end end; return i", ":5"),
+    ("local i = 0; repeat local j = i; i = i + 1 until j == 3; return i", ":4"),
+    ("local f = function(...) return select('#', ...) end; return f(1, 2, 3)", ":3"),
+    ("return (not nil) == true and 1 < 2 and 'b' > 'a'", ":1"),
+    ("local ok, text = pcall(function() error('x y') end); return {ok, text}", "*2 $-1 $3 x y"),
+    ("return redis.pcall('incr')['err']", "$48 ERR wrong number of arguments for 'incr' command"),
+    ("return ('abc'):upper():sub(-2)", "$2 BC"),
+    ("return string.format('%s=%d', 'a', 7)", "$3 a=7"),
+    // A chain that would need a step on the stack for each link when it is freed.
+    ("local t = {}; for i = 1, 9000 do t = {t} end; return 1", ":1"),
+    ("local t = {}; local e = t; for i = 1, 5000 do e.n = {}; e = e.n end; return 1", ":1"),
+  ])
+  func luaIsUnderstood(script: String, answer: String) {
+    var client = RedisDialogue()
+    #expect(client.call("EVAL", script, "0", "only").hasPrefix(answer))
+  }
+
+  @Test(arguments: [
+    ("return 1 +", "user_script:1: "), ("if x then", "user_script:1: "),
+    ("x = 1", "global variable 'x'"), ("return x", "nonexistent global variable 'x'"),
+    ("return nil + 1", "arithmetic on a nil value"), ("return ({})()", "call a table value"),
+    ("while true do end", "steps"), ("local s = 'x'; while true do s = s .. s end", "16 MiB"),
+    ("local function f() return f() end; return f()", "nested too deeply"),
+    (String(repeating: "(", count: 5000), "nested too deeply"),
+    ("local t = {}; for i = 1, 20 do t = {t, t} end; return t", "too long"),
+    ("local t = {}; t[1] = t; return t", "nested too deeply"),
+    ("return string.rep('x', 9e18)", "too large"),
+    ("return os.time()", "nonexistent global variable 'os'"),
+    ("return cjson.encode({})", "nonexistent global variable 'cjson'"),
+    ("return redis.call('subscribe', 'x')", "not allowed from script"),
+    ("return redis.call('incr', 'text')", "not an integer or out of range script: "),
+  ])
+  func aScriptThatFailsSaysWhyAndChangesNothing(script: String, reason: String) {
+    var client = RedisDialogue()
+    client.hold("SET text x -> +OK")
+    let answer = client.call("EVAL", "redis.call('set', 'a', 1); " + script, "0")
+    #expect(answer.hasPrefix("-ERR ") && answer.contains(reason), "\(answer)")
+    client.hold("GET a -> $-1")
+  }
+}

@@ -1,0 +1,122 @@
+import RoostBase
+import RoostReplica
+import RoostStore
+import RoostWire
+import Testing
+
+/// Application commands in a cluster whose members run different decoders.
+@Suite struct MachineCommandTests {
+  private struct Recorder: ReplicatedMachine {
+    let validCommands: Set<[UInt8]>
+    var applied: [UInt8] = []
+
+    let version: UInt8 = 1
+
+    func version(of command: [UInt8]) throws(WireError) -> Int {
+      #expect(command != unauthorizedCommand, "the decoder ran for a caller without permission")
+      if command == newerCommand { return 2 }
+      guard validCommands.contains(command) else { throw .invalid("command") }
+      return 1
+    }
+
+    mutating func apply(_ command: [UInt8], at moment: MachineMoment) -> MachineReply {
+      applied += command
+      return .answered(applied)
+    }
+
+    func answer(_ question: [UInt8]) -> MachineReply { .answered(applied) }
+    func makeParts() -> any MachineParts { OpaqueMachine().makeParts() }
+    mutating func restore(_ part: [UInt8]) { applied = part }
+  }
+
+  private static let unauthorizedCommand: [UInt8] = [99]
+  private static let newerCommand: [UInt8] = [98]
+
+  private var trio: Trio
+  private let leader: Int
+  private var follower: Int { (leader + 1) % 3 }
+
+  /// Starts three members.
+  ///
+  /// Member `n` decodes every command from 0 to 3 except `n`.
+  init() throws {
+    var states: [Int: ReplicatedState] = [:]
+    for member in 0..<3 {
+      let commands = (0...3).filter { $0 != member }.map { [UInt8($0)] }
+      states[member, default: ReplicatedState()].machine = Recorder(validCommands: Set(commands))
+    }
+    trio = Trio(states: states)
+    for member in 0..<3 { trio.replicas[member].features.level = .first.with(machine: 1) }
+    leader = try trio.elect()
+  }
+
+  private mutating func submit(
+    _ command: Command,
+    id: UInt64,
+    as credential: Credential = .none
+  ) -> ClientTicket {
+    let expiry = ClusterTime(30_000_000_000)
+    let bytes = Request(.oneShot(OneShotID(high: 1, low: id), expiry: expiry), command).encoded()
+    let ticket = ClientTicket(connection: 1, correlation: id, credential: credential)
+    let member = follower
+    var effects = trio.effects[member]
+    trio.replicas[member].request(bytes.span, from: ticket, now: trio.now, into: &effects)
+    trio.effects[member] = effects
+    return ticket
+  }
+
+  private mutating func apply(
+    _ bytes: [UInt8],
+    id: UInt64,
+    as credential: Credential = .none
+  ) -> Reply? {
+    let ticket = submit(.machine(MachineCommand(bytes)), id: id, as: credential)
+    trio.run(for: .milliseconds(200))
+    return trio.replies[ticket]
+  }
+
+  private var appliedCommands: [[UInt8]?] {
+    trio.replicas.map { ($0.state.machine as? Recorder)?.applied }
+  }
+
+  @Test mutating func allReplicasRejectCommandThatLeaderCannotDecode() {
+    #expect(apply([UInt8(leader)], id: 1) == .machine(.unreadable))
+    #expect(apply([3], id: 2) == .machine(.answered([3])))
+    #expect(appliedCommands == [[3], [3], [3]])
+    #expect(trio.outdated.isEmpty)
+    #expect(Set(trio.replicas.map(\.state.stateHash)).count == 1)
+  }
+
+  @Test mutating func rejectsNewerCommandDeclaredAsCurrentVersion() {
+    #expect(apply(Self.newerCommand, id: 1) == .machine(.unreadable))
+    #expect(appliedCommands == [[], [], []])
+  }
+
+  @Test mutating func retryGetsCachedReplyEvenIfLeaderCannotDecodeIt() {
+    #expect(apply([3], id: 1) == .machine(.answered([3])))
+    #expect(apply([UInt8(leader)], id: 1) == .machine(.answered([3])))
+  }
+
+  @Test mutating func decodesCommandsOnlyForPermittedCallers() {
+    let (admin, user) = (Credential(token: "admin"), Credential(token: "user"))
+    _ = submit(.user(.check(true, first: admin)), id: 1)
+    _ = submit(.user(.set([117], [.read([])])), id: 2, as: admin)
+    _ = submit(.user(.addToken(user: [117], label: [116], ttl: 0, user)), id: 3, as: admin)
+    trio.run(for: .milliseconds(200))
+    #expect(apply(Self.unauthorizedCommand, id: 4) == .failure(Failure(.notAuthenticated)))
+    #expect(apply(Self.unauthorizedCommand, id: 5, as: user) == .failure(Failure(.notAuthorised)))
+
+    // The leader returns a retryable error while the permission change is pending.
+    _ = submit(.user(.set([117], [.write([])])), id: 6, as: admin)
+    #expect(apply([3], id: 7, as: user) == .failure(Failure(.busy)))
+    #expect(apply([3], id: 7, as: user) == .machine(.answered([3])))
+  }
+
+  @Test mutating func followerStopsBeforeCommandThatItCannotDecode() throws {
+    let other = (leader + 2) % 3
+    #expect(apply([UInt8(other)], id: 1) == .machine(.answered([UInt8(other)])))
+    let next = trio.replicas[other].applied.rawValue + 1
+    #expect(try #require(trio.outdated[other]).contains("log entry \(next):"))
+    #expect(appliedCommands[other] == [])
+  }
+}

@@ -1,0 +1,106 @@
+import RoostBase
+import RoostReports
+import RoostServer
+import RoostWire
+import TestSupport
+import Testing
+
+@Suite struct NodeMetersTests {
+  @Test func theLastMinuteIsRemembered() {
+    var now = Instant(nanoseconds: 1_000_000_000)
+    var meters = NodeMeters(of: NodeID(2), startedAt: now)
+    for turn in 1...7000 {
+      now = now.advanced(by: .milliseconds(10))
+      meters.did(.write, in: 400_000)
+      let last = LogIndex(UInt64(turn))
+      meters.didTurn(
+        leader: NodeID(2),
+        term: Term(1),
+        lastIndex: last,
+        quietNanoseconds: 0,
+        now: now
+      )
+    }
+    var status = NodeStatus()
+    meters.report(into: &status, now: now)
+    #expect(status.samples.count == 240)
+    #expect(status.samples.first?.ageMilliseconds == 59_750)
+    #expect(status.samples.last?.writes == 25 && status.samples.last?.lastIndex == LogIndex(7000))
+    #expect(status.samples.allSatisfy { (250...500).contains($0.medianMicroseconds) })
+  }
+
+  @Test func aHistogramTellsTheTimeOfAShare() {
+    var histogram = DurationHistogram()
+    #expect(histogram.quantile(permille: 500) == nil)
+    for time in 1...1000 { histogram.add(UInt64(time) * 1000) }
+    #expect(histogram.count == 1000)
+    #expect(histogram.quantile(permille: 500) == 500_000)
+    #expect(histogram.quantile(permille: 990) == 990_000)
+    var longer = histogram
+    longer.add(60_000_000_000)
+    #expect(longer.since(histogram).quantile(permille: 990) == 5_000_000_000)
+    Laws.roundTrip(longer)
+  }
+
+  @Test func aChangeOfLeadersIsRememberedWithItsGap() {
+    let start = Instant(nanoseconds: 1_000_000_000)
+    var meters = NodeMeters(of: NodeID(2), startedAt: start)
+    meters.didTurn(
+      leader: NodeID(1),
+      term: Term(7),
+      lastIndex: LogIndex(1),
+      quietNanoseconds: 0,
+      now: start
+    )
+    let lost = start.advanced(by: .seconds(9))
+    meters.didTurn(
+      leader: NodeID(1),
+      term: Term(7),
+      lastIndex: LogIndex(1),
+      quietNanoseconds: 20_000_000,
+      now: lost
+    )
+    meters.didTurn(
+      leader: .zero,
+      term: Term(8),
+      lastIndex: LogIndex(1),
+      quietNanoseconds: 0,
+      now: lost
+    )
+    meters.didTurn(
+      leader: NodeID(2),
+      term: Term(8),
+      lastIndex: LogIndex(1),
+      quietNanoseconds: 0,
+      now: lost.advanced(by: .milliseconds(340))
+    )
+    var status = NodeStatus()
+    meters.report(into: &status, now: lost.advanced(by: .seconds(2)))
+    #expect(status[.leaderChanges] == 2 && status[.leaderNanoseconds] == 1_660_000_000)
+    #expect(status.milestones.map(\.title) == ["Node 1 leads, term 7", "Node 2 leads, term 8"])
+    #expect(status.milestones.map(\.detail) == ["", "No leader for 360 ms."])
+  }
+
+  @Test func aLeaderNotesWhoFallsSilentAndComesBack() {
+    let start = Instant(nanoseconds: 1_000_000_000)
+    var meters = NodeMeters(of: NodeID(2), startedAt: start)
+    meters.didTurn(
+      leader: NodeID(2),
+      term: Term(1),
+      lastIndex: LogIndex(1),
+      quietNanoseconds: 0,
+      now: start
+    )
+    meters.didHear(NodeID(1), now: start)
+    func titles(_ seconds: Int) -> [String] {
+      var status = NodeStatus()
+      meters.report(into: &status, now: start.advanced(by: .seconds(seconds)))
+      return status.milestones.dropFirst().map {
+        "\($0.title) \($0.ageNanoseconds / 1_000_000_000)"
+      }
+    }
+    #expect(titles(5) == ["Node 1 stopped answering 5"])
+    meters.didHear(NodeID(1), now: start.advanced(by: .seconds(6)))
+    #expect(titles(7) == ["Node 1 stopped answering 7", "Node 1 answers again 1"])
+  }
+}

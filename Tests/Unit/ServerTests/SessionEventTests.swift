@@ -1,0 +1,40 @@
+import RoostBase
+import RoostServer
+import RoostWire
+import Testing
+
+@Suite struct SessionEventTests {
+  /// The ID of the first session in a new cluster.
+  private static let session = SessionID(1 << 25)
+
+  private var node = LoneServer()
+  private var requestCount: UInt64 = 0
+
+  /// Sends a request in the session, or a one-shot request if `sequence` is `nil`.
+  private mutating func send(_ command: Command, sequence: UInt64? = nil, on id: ConnectionID) {
+    requestCount += 1
+    let identity: RequestIdentity =
+      sequence.map { .session(Self.session, SequenceNumber($0), firstIncomplete: .zero) }
+      ?? .oneShot(OneShotID(high: 1, low: requestCount), expiry: ClusterTime(50_000_000_000))
+    node.receive(.frame(.request, requestCount, Request(identity, command).encoded()), on: id)
+    for _ in 0..<5 { node.turn() }
+  }
+
+  @Test mutating func otherClientCannotRedirectLockEvents() throws {
+    for _ in 0..<100 { node.turn(after: .milliseconds(50)) }
+    let clients = (node.client(from: .loopback), node.client())
+    let (holder, attacker) = (try #require(clients.0), try #require(clients.1))
+    send(.user(.check(true, first: Credential(token: "secret"))), on: holder)
+    node.receive(.frame(.authenticate, 100, Array("secret".utf8)), on: holder)
+    send(.openSession(OpenSession(ttl: 10_000)), on: holder)
+    send(
+      .acquire(Acquire([Acquire.Want([97], .exclusive)], owner: 1, wait: 0)),
+      sequence: 1,
+      on: holder
+    )
+    send(.keepAlive, sequence: 0, on: attacker)
+    send(.forceRelease([97]), on: holder)
+    #expect(node.kinds(on: holder, after: HelloReply.byteCount).contains(.event))
+    #expect(node.kinds(on: attacker, after: HelloReply.byteCount) == [.reply])
+  }
+}

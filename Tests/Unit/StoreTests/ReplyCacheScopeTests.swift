@@ -1,0 +1,110 @@
+import RoostBase
+@testable import RoostStore
+import RoostWire
+import Testing
+
+@Suite struct ReplyCacheScopeTests {
+  private static let ids = [OneShotID(high: 1, low: 2), OneShotID(high: .max, low: .max)]
+  private static let increment = Command.operation(.update(Update(key: [1], .add(1))))
+
+  private var driver: Driver
+  private let anna: Credential
+  private let bert: Credential
+
+  init() throws {
+    driver = try Driver.checking()
+    anna = try driver.set("anna", ["write"])
+    bert = try driver.set("bert", ["write"])
+  }
+
+  /// Sends one attempt; standalone IDs get a later expiry each time, as they do over HTTP.
+  private mutating func send(
+    _ id: OneShotID,
+    _ command: Command = increment,
+    as credential: Credential
+  ) throws -> Reply {
+    driver.time += 1
+    let expiry = ClusterTime(45_000_000_000 + (id.standsAlone ? driver.time : 0))
+    return try driver.apply(.oneShot(id, expiry: expiry), command, as: credential)
+  }
+
+  private mutating func change(_ change: UserChange) throws {
+    #expect(try driver.once(.user(change), as: .admin).code == nil)
+  }
+
+  @Test(
+    arguments: ids,
+    [
+      increment, .openSession(OpenSession(ttl: 10_000)), .grantLease(ttl: 10_000),
+      .operation(.deleteRange(DeleteRange(.everything))),
+    ]
+  )
+  mutating func usersGetOwnRepliesAcrossSnapshot(id: OneShotID, command: Command) throws {
+    _ = try driver.once(Self.increment, as: anna)
+    let first = try send(id, command, as: anna)
+    let second = try send(id, command, as: bert)
+    #expect(first.code == nil && second.code == nil && first != second)
+    driver.state = try ReplicatedState(chunks: driver.state.snapshotChunks())
+    #expect(try send(id, command, as: anna) == first)
+    #expect(try send(id, command, as: bert) == second)
+    #expect(try send(id, command, as: .none).code == .notAuthenticated)
+
+    driver.time += 60_000_000_000
+    _ = try driver.apply([UInt8]())
+    #expect(driver.state.oneShotBytes == 0 && driver.state.oneShotExpiries.count == 0)
+  }
+
+  @Test(arguments: ids) mutating func retrySurvivesTokenRotationAndAuthToggle(id: OneShotID) throws
+  {
+    let (old, new) = (Credential(token: "old"), Credential(token: "new"))
+    let name = Array("anna".utf8)
+    try change(.addToken(user: name, label: [97], ttl: 0, old))
+    let first = try send(id, as: old)
+    try change(.addToken(user: name, label: [98], ttl: 0, new))
+    try change(.removeToken(user: name, label: [97]))
+    for isOn in [false, true] {
+      try change(.check(isOn, first: .admin))
+      #expect(try send(id, as: new) == first)
+    }
+  }
+
+  @Test(arguments: ids) mutating func recreatedUserCannotReadOldReply(id: OneShotID) throws {
+    _ = try send(id, as: anna)
+    try change(.remove(Array("anna".utf8)))
+    _ = try driver.set("anna", [])
+    #expect(try send(id, as: anna).code == .notAuthorised)
+  }
+
+  @Test(arguments: ids, [Credential.none, .owner])
+  mutating func unownedReplyIsNeitherLeakedNorRerun(id: OneShotID, sender: Credential) throws {
+    try change(.check(false, first: .admin))
+    let first = try send(id, as: sender)
+    #expect(try send(id, as: anna) == first)
+    try change(.check(true, first: .admin))
+    #expect(try send(id, as: anna).code == .stale)
+    #expect(try send(id, as: .admin) == first)
+    #expect(driver.state.revision == Revision(1))
+  }
+
+  @Test(arguments: ids) mutating func anonymousRetryReportsUnknownOutcome(id: OneShotID) throws {
+    _ = try send(id, as: anna)
+    try change(.check(false, first: .admin))
+    #expect(try send(id, as: .none).code == .stale)
+    #expect(driver.state.revision == Revision(1))
+  }
+
+  @Test mutating func otherUserCannotReadAcknowledgeOrBarSessionRequest() throws {
+    let reply = try driver.once(.openSession(OpenSession(ttl: 10_000)), as: anna)
+    guard case .sessionOpened(let opened) = reply else { return #expect(Bool(false), "\(reply)") }
+    let session = opened.session
+    let first = try driver.apply(at(session, 1), Self.increment, as: anna)
+    for sequence in [SequenceNumber(1), SequenceNumber(2)] {
+      let identity = RequestIdentity.session(session, sequence, firstIncomplete: sequence)
+      #expect(try driver.apply(identity, Self.increment, as: bert).code == .notAuthorised)
+      let outcome = Command.outcome(Outcome(session: session, sequence: sequence))
+      #expect(try driver.once(outcome, as: bert).code == .notAuthorised)
+    }
+    #expect(try driver.apply(at(session, 1), Self.increment, as: anna) == first)
+    #expect(try driver.apply(at(session, 2), Self.increment, as: anna).code == nil)
+  }
+}

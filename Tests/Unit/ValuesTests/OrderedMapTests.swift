@@ -1,0 +1,51 @@
+import RoostBase
+import RoostValues
+import Testing
+
+@Suite struct OrderedMapTests {
+  @Test func itAgreesWithADictionary() {
+    var random = SplitMix64(seed: 4)
+    var map = OrderedMap<UInt64, UInt64>()
+    var model: [UInt64: UInt64] = [:]
+    var copies: [(OrderedMap<UInt64, UInt64>, [UInt64: UInt64])] = []
+    for step in 0..<200_000 as Range<UInt64> {
+      let key = random.below(60_000)
+      if random.chance(1, in: 3) {
+        #expect(map.remove(key) == model.removeValue(forKey: key))
+      } else if random.chance(1, in: 2) {
+        map[key] = step
+        model[key] = step
+      } else {
+        map[key, default: 0] += 1
+        model[key, default: 0] += 1
+      }
+      if step % 50_000 == 0 { copies.append((map, model)) }
+    }
+    copies.append((map, model))
+    for (map, model) in copies {
+      #expect(map.count == model.count)
+      #expect(map.map(\.key) == model.keys.sorted())
+      #expect(map.allSatisfy { model[$0.key] == $0.value })
+      let start = random.below(60_000)
+      #expect(map.entries(from: start).map(\.key) == model.keys.filter { $0 >= start }.sorted())
+    }
+  }
+
+  @Test func keysThatComeInOrderFillWholeChunks() {
+    var map = OrderedMap<Int, Int>()
+    for number in 0..<100_000 { map[number] = number }
+    #expect(map.count == 100_000 && map[77_777] == 77_777)
+    #expect(map.entries(from: 99_999).map(\.key) == [99_999])
+    #expect(map.entries(from: 100_000).map(\.key).isEmpty)
+    for number in 0..<100_000 { map[number] = nil }
+    #expect(map.isEmpty && map.makeIterator().first { _ in true } == nil)
+  }
+}
+
+extension IteratorProtocol {
+  fileprivate func first(where holds: (Element) -> Bool) -> Element? {
+    var iterator = self
+    while let next = iterator.next() { if holds(next) { return next } }
+    return nil
+  }
+}
