@@ -140,11 +140,11 @@ extension ReplicatedState {
   /// A lease's timer: ends it, or puts off the timer of one that was renewed.
   mutating func leaseMayEnd(_ timer: Timer) {
     guard let slot = leases.slot(of: timer.id), let lease = leases[slot], !lease.isEnding else {
-      _ = timers.removeFirst()
+      _ = timers.popFirst()
       return
     }
     guard lease.deadline <= timer.time else {
-      return timers.replaceFirst(by: Timer(time: lease.deadline, kind: .leaseEnd, id: timer.id))
+      return timers.replaceFirst(with: Timer(time: lease.deadline, kind: .leaseEnd, id: timer.id))
     }
     leases.update(slot) { $0.isEnding = true }
     reapLease(timer, slot)
@@ -152,7 +152,7 @@ extension ReplicatedState {
 
   /// Removes keys of a lease that has ended, as many as there are steps left.
   mutating func reapLease(_ timer: Timer, _ slot: UInt32) {
-    _ = timers.removeFirst()
+    _ = timers.popFirst()
     if removeKeys(of: timer.id) {
       leases.remove(slot)
     } else {

@@ -118,20 +118,20 @@ extension ReplicatedState {
       case .sessionEnd: sessionMayEnd(timer)
       case .leaseEnd: leaseMayEnd(timer)
       case .sessionReap:
-        _ = timers.removeFirst()
+        _ = timers.popFirst()
         guard let slot = sessions.slot(of: timer.id) else { continue }
         reapSession(slot, into: &output)
       case .leaseReap:
         if let slot = leases.slot(of: timer.id) {
           reapLease(timer, slot)
         } else {
-          _ = timers.removeFirst()
+          _ = timers.popFirst()
         }
       case .claimDeadline:
-        _ = timers.removeFirst()
+        _ = timers.popFirst()
         endWait(timer, into: &output)
       case .lockRest, .lockAdvance:
-        _ = timers.removeFirst()
+        _ = timers.popFirst()
         advance(timer, into: &output)
       }
     }
@@ -142,11 +142,11 @@ extension ReplicatedState {
     for _ in 0..<limits.clearingSteps {
       guard let timer = timers.first, timer.time > time.rawValue else { return }
       guard let actual = actualTime(of: timer) else {
-        _ = timers.removeFirst()
+        _ = timers.popFirst()
         continue
       }
       guard actual > timer.time else { return }
-      timers.replaceFirst(by: Timer(time: actual, kind: timer.kind, id: timer.id))
+      timers.replaceFirst(with: Timer(time: actual, kind: timer.kind, id: timer.id))
     }
   }
 
@@ -176,13 +176,13 @@ extension ReplicatedState {
     guard let slot = sessions.slot(of: timer.id),
       let (deadline, isEnding) = sessions[slot].map({ ($0.deadline, $0.isEnding) }), !isEnding
     else {
-      _ = timers.removeFirst()
+      _ = timers.popFirst()
       return
     }
     guard deadline <= timer.time else {
-      return timers.replaceFirst(by: Timer(time: deadline, kind: .sessionEnd, id: timer.id))
+      return timers.replaceFirst(with: Timer(time: deadline, kind: .sessionEnd, id: timer.id))
     }
-    timers.replaceFirst(by: Timer(time: time.rawValue, kind: .sessionReap, id: timer.id))
+    timers.replaceFirst(with: Timer(time: time.rawValue, kind: .sessionReap, id: timer.id))
     end(slot, isClean: false)
   }
 

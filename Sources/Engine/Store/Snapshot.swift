@@ -226,7 +226,7 @@ package struct SnapshotWriter: Sendable {
 
   private mutating func writeTimers(into chunk: inout [UInt8]) -> Bool {
     while index < state.timers.count, chunk.count < Self.chunkByteCount {
-      Self.item(.timers, { state.timers.at(index).encode(into: &$0) }, to: &chunk)
+      Self.item(.timers, { state.timers.element(at: index).encode(into: &$0) }, to: &chunk)
       index += 1
     }
     return index >= state.timers.count

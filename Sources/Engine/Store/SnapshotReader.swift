@@ -161,7 +161,7 @@ package struct SnapshotReader: Sendable {
       guard let record = try state?.oneShots.restore(decoding: &item) else { break }
       record.withKey { key in state?.noteExpiry(ofKey: key) }
       state?.oneShotBytes += OneShotKey.baseByteCount + record.valueByteCount
-    case .timers: state?.timers.restore(try Timer(decoding: &item))
+    case .timers: state?.timers.insert(try Timer(decoding: &item))
     case .users: state?.users = try UserTable(decoding: &item)
     case .machine: try addMachine(&item)
     case .deferredCommands: try addDeferredCommand(&item)

@@ -381,26 +381,3 @@ extension WatcherID {
   /// Connection and number as bytes that sort as they do.
   fileprivate var key: [UInt8] { connection.bigEndianBytes + watch.bigEndianBytes }
 }
-
-extension WatchTable {
-  /// Things that leave in the order in which they came.
-  struct Queue<Element: Sendable>: Sendable {
-    private var elements: [Element] = []
-    private var head = 0
-
-    var isEmpty: Bool { head == elements.count }
-    var count: Int { elements.count - head }
-
-    mutating func append(_ element: Element) { elements.append(element) }
-
-    mutating func popFirst() -> Element? {
-      guard head < elements.count else { return nil }
-      defer { head += 1 }
-      if head > 1024, head > elements.count / 2 {
-        elements.removeFirst(head)
-        head = 0
-      }
-      return elements[head]
-    }
-  }
-}

@@ -33,4 +33,7 @@ package struct Queue<Element: Sendable>: Sendable {
     }
     return element
   }
+
+  @inlinable
+  package mutating func removeAll() { self = Queue() }
 }

@@ -1,3 +1,5 @@
+import RoostBase
+
 /// etcd: gRPC in HTTP/2, by hand.
 ///
 /// Of the answers only frames are read, no headers: a call that fails ends with headers alone, and one that is done sends its
@@ -22,11 +24,11 @@ final class EtcdLink: Link {
   private var calls: [UInt32: Call] = [:]
   private var nextStream: UInt32 = 1
   private var renewalStream: UInt32?
-  private var renewals = SlotQueue()
+  private var renewals = Queue<Int>()
   private var watchStream: UInt32?
   /// How many bytes of data the server still takes.
   private var sendWindow = 65_535
-  private var waiting = SlotQueue()
+  private var waiting = Queue<Int>()
   /// Bytes that were read since the server heard of it, in all and of the stream that stays.
   private var unreported = 0
 

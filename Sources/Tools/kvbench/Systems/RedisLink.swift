@@ -1,9 +1,11 @@
+import RoostBase
+
 /// Redis in its own protocol, RESP; answers come in the order of the questions.
 ///
 /// Where copies have to confirm a write, `WAIT` follows each one, and the write counts when enough have. A connection
 /// waits while its `WAIT` does, so such loads want one connection a client.
 final class RedisLink: Link {
-  private var queue = SlotQueue()
+  private var queue = Queue<Int>()
   /// How many replies of the first slot in the queue have come.
   private var part = 0
   private var isFirstGood = true
@@ -136,7 +138,7 @@ final class RedisLink: Link {
   }
 
   private func take(_ answer: Answer, in bytes: Span<UInt8>) throws(LoadError) {
-    guard let slot = queue.peek else { throw LoadError("\(address) answered what was not asked") }
+    guard let slot = queue.first else { throw LoadError("\(address) answered what was not asked") }
     let work = load.slots[slot].work
     let isWrite = work != .get && work != .staleGet
     let published = load.options.verb == .watch ? 1 : 0
