@@ -1,3 +1,5 @@
+import RoostBase
+
 /// The name of a value: some bytes, mostly text, by which keys are ordered.
 ///
 ///     let key: Key = "users/\(name)"
@@ -100,7 +102,7 @@ extension Key: CustomStringConvertible {
     }
     return bytes.map { byte in
       guard byte >= 0x7F || isControl(byte) else { return String(UnicodeScalar(byte)) }
-      return "\\x" + (byte < 16 ? "0" : "") + String(byte, radix: 16)
+      return "\\x" + String(hexadecimal: byte)
     }.joined()
   }
 }

@@ -25,7 +25,7 @@ enum FileName {
   private static let markerPrefix = "last-segment-"
   private static let newSuffix = ".new"
 
-  static func segment(_ number: UInt64) -> String { hexadecimal(number) + segmentSuffix }
+  static func segment(_ number: UInt64) -> String { String(hexadecimal: number) + segmentSuffix }
 
   /// The number of a segment, if the name is one's.
   static func segmentNumber(_ name: String) -> UInt64? {
@@ -37,7 +37,7 @@ enum FileName {
   }
 
   /// Returns the name of the empty file which records that a segment holds durable writes.
-  static func marker(_ segment: UInt64) -> String { markerPrefix + hexadecimal(segment) }
+  static func marker(_ segment: UInt64) -> String { markerPrefix + String(hexadecimal: segment) }
 
   /// Returns the segment that a marker refers to, or `nil` if the file isn't a marker.
   static func markedSegment(_ name: String) -> UInt64? {
@@ -45,7 +45,7 @@ enum FileName {
   }
 
   static func snapshot(_ index: LogIndex) -> String {
-    hexadecimal(index.rawValue) + snapshotSuffix
+    String(hexadecimal: index.rawValue) + snapshotSuffix
   }
 
   /// The index of a snapshot, if the name is one's.
@@ -80,7 +80,7 @@ enum FileName {
 
   /// A snapshot's index, length and checksum, as names of files tell them.
   private static func name(of index: LogIndex, _ byteCount: UInt64, _ checksum: UInt64) -> String {
-    [index.rawValue, byteCount, checksum].map(hexadecimal).joined(separator: "-")
+    [index.rawValue, byteCount, checksum].map { String(hexadecimal: $0) }.joined(separator: "-")
   }
 
   private static func numbers(
@@ -104,7 +104,7 @@ enum FileName {
 
   /// What that is called while it is made.
   static func newKeys(of index: LogIndex) -> String {
-    new(hexadecimal(index.rawValue) + keysSuffix)
+    new(String(hexadecimal: index.rawValue) + keysSuffix)
   }
 
   static func isKeys(_ name: String) -> Bool { name.hasSuffix(keysSuffix) }
@@ -121,9 +121,4 @@ enum FileName {
   static func new(_ name: String) -> String { name + newSuffix }
 
   static func isNew(_ name: String) -> Bool { name.hasSuffix(newSuffix) }
-
-  private static func hexadecimal(_ number: UInt64) -> String {
-    let digits = String(number, radix: 16)
-    return String(repeating: "0", count: 16 - digits.utf8.count) + digits
-  }
 }

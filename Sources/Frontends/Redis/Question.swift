@@ -160,7 +160,7 @@ struct OpenQuestion: Sendable {
     case (.script(let name), .value(_, let entry)?):
       // Other protocols can write this key, so verify its content.
       guard let text = entry?.value, text.count <= RedisLimits.scriptByteCount,
-        SHA1.name(of: text) == name
+        SHA1.hexDigest(of: text) == name
       else { return .answered(.script(nil)) }
       return .answered(.script(text))
     case (.storeScript(_, let text), .written?): return .answered(.script(text))

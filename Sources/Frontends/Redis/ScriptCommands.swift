@@ -74,7 +74,7 @@ enum ScriptCommands {
     let name =
       isNamed
       ? Array(String(decoding: command[1], as: UTF8.self).lowercased().utf8)
-      : SHA1.name(of: command[1])
+      : SHA1.hexDigest(of: command[1])
     if let script = turn.scripts[name] { return (script, name) }
     var text = command[1]
     if isNamed {
@@ -150,7 +150,7 @@ enum ScriptCommands {
     switch (command.keyword(1), command.count) {
     case ("LOAD", 3):
       let script = try read(command[2])
-      let name = SHA1.name(of: command[2])
+      let name = SHA1.hexDigest(of: command[2])
       // The cluster keeps it, so it can be called at every node, and after a restart.
       if user.map(canStoreScripts) ?? true, try stored(name, &turn) == nil {
         _ = try turn.workspace.answer(to: .storeScript(name: name, text: command[2]))

@@ -41,7 +41,7 @@ extension ScriptRun {
       let table = LuaTable(in: memory)
       table[name == "redis.error_reply" ? "err" : "ok"] = try made(first.string ?? [])
       return [.table(table)]
-    case "redis.sha1hex": return [try made(SHA1.name(of: first.string ?? []))]
+    case "redis.sha1hex": return [try made(SHA1.hexDigest(of: first.string ?? []))]
     case "redis.log", "redis.setresp": return []
     case "redis.replicate_commands": return [.boolean(true)]
     case "tonumber":

@@ -1,4 +1,4 @@
-/// The hash SHA-1 (FIPS 180-4): it names scripts and verifies their stored text.
+/// The SHA-1 hash function (FIPS 180-4), which is not collision resistant.
 package enum SHA1 {
   static func hash(_ message: [UInt8]) -> [UInt8] {
     var state: [UInt32] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476, 0xc3d2_e1f0]
@@ -43,9 +43,8 @@ package enum SHA1 {
     word << count | word >> (32 - count)
   }
 
-  /// The hash as the 40 digits by which clients name a script.
-  package static func name(of script: [UInt8]) -> [UInt8] {
-    let digits = Array("0123456789abcdef".utf8)
-    return hash(script).flatMap { [digits[Int($0 >> 4)], digits[Int($0 & 15)]] }
+  /// Returns the digest of `message` as 40 lowercase hexadecimal digits.
+  package static func hexDigest(of message: [UInt8]) -> [UInt8] {
+    hash(message).reduce(into: []) { $0.append(hexadecimal: $1) }
   }
 }

@@ -62,7 +62,7 @@ enum Output {
   }
 
   private static func escape(_ byte: UInt8) -> String {
-    "\\x" + (byte < 16 ? "0" : "") + String(byte, radix: 16)
+    "\\x" + String(hexadecimal: byte)
   }
 
   /// Bytes as one field of a line: nothing in it looks like the end of the field, and no two values look alike.

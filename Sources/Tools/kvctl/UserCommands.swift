@@ -207,10 +207,7 @@ struct NewToken {
   let text: String
 
   init() {
-    let digits = (0..<4).map { _ in
-      let part = String(Machine.randomBits(), radix: 16)
-      return String(repeating: "0", count: 16 - part.count) + part
-    }
+    let digits = (0..<4).map { _ in String(hexadecimal: Machine.randomBits()) }
     text = "roost_" + digits.joined()
   }
 

@@ -1,3 +1,4 @@
+import RoostBase
 import RoostCLI
 import RoostNode
 import RoostPlatform
@@ -15,9 +16,12 @@ enum ServerLog {
     guard isJSON.load(ordering: .relaxed) else {
       return Process.complain("\(time) \(level.rawValue) \(text)")
     }
-    Process.complain(
-      "{\"time\":\"\(time)\",\"level\":\"\(level.rawValue)\",\"text\":\"\(escaped(text))\"}"
+    let line = JSON.members(
+      ("time", .text(time)),
+      ("level", .text(level.rawValue)),
+      ("text", .text(text))
     )
+    Process.complain(String(decoding: line.encoded(), as: UTF8.self))
   }
 
   /// The wall clock as RFC 3339 has it, to the millisecond.
@@ -25,21 +29,5 @@ enum ServerLog {
     let (seconds, milliseconds) = Machine.wallClock()
     let fraction = String(1000 + milliseconds).dropFirst()
     return "\(CalendarTime(second: UInt64(seconds)).description.dropLast()).\(fraction)Z"
-  }
-
-  private static func escaped(_ text: String) -> String {
-    var result = ""
-    for scalar in text.unicodeScalars {
-      switch scalar {
-      case "\"": result += "\\\""
-      case "\\": result += "\\\\"
-      case "\n": result += "\\n"
-      case "\t": result += "\\t"
-      case _ where scalar.value < 0x20:
-        result += "\\u00" + (scalar.value < 16 ? "0" : "") + String(scalar.value, radix: 16)
-      default: result.unicodeScalars.append(scalar)
-      }
-    }
-    return result
   }
 }

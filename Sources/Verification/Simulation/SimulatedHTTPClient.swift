@@ -75,10 +75,7 @@ final class SimulatedHTTPClient {
   /// Thirty-two digits that no other request has.
   func newUUID() -> (text: String, id: OneShotID) {
     let halves = [random.next(), random.next()]
-    let text = halves.map { half in
-      let digits = String(half, radix: 16)
-      return String(repeating: "0", count: 16 - digits.count) + digits
-    }.joined()
+    let text = halves.map { String(hexadecimal: $0) }.joined()
     return (text, OneShotID(high: halves[0], low: halves[1]).standingAlone)
   }
 

@@ -155,10 +155,3 @@ extension JSON {
     output.append(UInt8(ascii: "\""))
   }
 }
-
-extension [UInt8] {
-  /// Appends a byte as two hexadecimal digits.
-  mutating func append(hexadecimal byte: UInt8) {
-    for digit in [byte >> 4, byte & 15] { append(digit < 10 ? 48 + digit : 87 + digit) }
-  }
-}

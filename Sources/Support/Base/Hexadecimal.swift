@@ -1,0 +1,17 @@
+extension [UInt8] {
+  /// Appends a byte as two hexadecimal digits.
+  mutating func append(hexadecimal byte: UInt8) {
+    for digit in [byte >> 4, byte & 15] { append(digit < 10 ? 48 + digit : 87 + digit) }
+  }
+}
+
+extension String {
+  /// Formats an integer as lowercase hexadecimal, zero-padded to two digits per byte.
+  package init(hexadecimal value: some FixedWidthInteger & UnsignedInteger) {
+    var digits: [UInt8] = []
+    for shift in stride(from: value.bitWidth - 8, through: 0, by: -8) {
+      digits.append(hexadecimal: UInt8(truncatingIfNeeded: value >> shift))
+    }
+    self.init(decoding: digits, as: UTF8.self)
+  }
+}
