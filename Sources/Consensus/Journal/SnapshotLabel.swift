@@ -79,9 +79,6 @@ package struct StoredSnapshot: Hashable, Sendable {
   /// Whether its file alone makes the state, so that others can be sent it.
   package var isWhole: Bool { label.support.isEmpty }
 
-  /// The length of all files that it needs.
-  package var wholeByteCount: Int { label.support.reduce(byteCount) { $0 + $1.byteCount } }
-
   /// As one that leans on it names it.
   var part: SnapshotPart {
     SnapshotPart(index: label.index, byteCount: byteCount, checksum: checksum)

@@ -37,12 +37,6 @@ enum EtcdKeys: Hashable, Sendable {
     let isBehindStart = !key.lexicographicallyPrecedes(range.start)
     return isBehindStart && range.end.map { key.lexicographicallyPrecedes($0) } ?? true
   }
-
-  func overlaps(_ other: EtcdKeys) -> Bool {
-    guard let range, let other = other.range else { return false }
-    let beginsInTime = other.end.map { range.start.lexicographicallyPrecedes($0) } ?? true
-    return beginsInTime && range.end.map { other.start.lexicographicallyPrecedes($0) } ?? true
-  }
 }
 
 /// A `RangeRequest`.

@@ -9,7 +9,6 @@ struct ClientBenchmark {
   private var effects = ClientEffects()
   private var link = LinkID(0)
   private var time: UInt64 = 1_000_000_000
-  private var correlations: [UInt64] = []
   private var answered = 0
   private var spent: UInt64 = 0
   private let value = [UInt8](repeating: 7, count: 256)

@@ -144,8 +144,6 @@ struct ClusterChecker {
     return "node \(known) and node \(node) both lead in term \(term)"
   }
 
-  var leaderCount: Int { leaders.count }
-
   /// Whether a log from `first` on has what its node needs to lead in a term.
   func checkLeader(
     in leading: Term,

@@ -185,9 +185,6 @@ extension SimulatedDisk {
   /// Ends a stall: what was due meanwhile completes with the next ``advance(to:)``.
   package func release() { stalledUntil = now }
 
-  /// Whether ``takeCompletions()`` has something to tell.
-  package var hasCompletions: Bool { !completions.isEmpty }
-
   /// What is under way, in the order in which it was submitted.
   package var pending: [UInt64] { jobs.map(\.number) }
 

@@ -29,8 +29,6 @@ final class SimulatedNode {
   var fuse: (steps: Int, down: UInt64)?
   /// How long it takes to look at what has come, while others keep its processor busy.
   var turnDelay: ClosedRange<UInt64>?
-  /// How long the power will be gone.
-  var downUntil: UInt64 = 0
   var usualLatency: SimulatedDisk.Latency
   /// After so many operations of the disk at the next start the power goes.
   var startFuse: (operations: Int, down: UInt64)?
