@@ -34,8 +34,8 @@ enum EditCommand {
         return ExitCode.failed
       }
       guard let edited = try WholeFile.read(Array(draft.utf8), limit: InputValue.limit) else {
-        Complaint("a value has at most 1 MB; nothing was changed. Your text is in \(draft)")
-          .tell(asJSON: false)
+        let problem = "value exceeds the limit of \(InputValue.limit) bytes"
+        Complaint("\(problem); nothing was changed. Your text is in \(draft)").tell(asJSON: false)
         return ExitCode.failed
       }
       let value = withoutAddedNewline(edited, found?.value ?? [])

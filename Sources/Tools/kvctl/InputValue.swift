@@ -25,7 +25,7 @@ enum InputValue {
       throw UsageError("\(error); nothing was sent")
     }
     guard let value else {
-      throw UsageError("\(name) is too long: a value has at most 1 MB; nothing was sent")
+      throw UsageError("\(name) is too long: the limit is \(limit) bytes; nothing was sent")
     }
     return value
   }
