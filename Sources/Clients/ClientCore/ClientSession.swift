@@ -1,5 +1,5 @@
 package import RoostBase
-import RoostWire
+package import RoostWire
 
 /// The session under which a client's requests are numbered.
 enum ClientSession: Sendable {

@@ -1,3 +1,4 @@
+package import RoostWire
 package import RoostBase
 package import RoostStore
 

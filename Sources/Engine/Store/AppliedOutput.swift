@@ -1,5 +1,5 @@
 package import RoostBase
-import RoostWire
+package import RoostWire
 
 /// What applying entries answers: a reply for each request, and news for whoever waits.
 ///

@@ -36,7 +36,7 @@ package struct NodeID: WireNumber {
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 }
 
-/// One cluster, told apart from every other on each connection; 0 is not set.
+/// The unique identifier of a cluster, or 0 if unset.
 @usableFromInline
 package struct ClusterID: WireNumber {
   @usableFromInline
@@ -63,36 +63,6 @@ package struct Term: WireNumber {
 /// A place in the log, counted from 1; 0 is the place before the first entry.
 @usableFromInline
 package struct LogIndex: WireNumber {
-  @usableFromInline
-  package let rawValue: UInt64
-
-  @inlinable
-  package init(_ rawValue: UInt64) { self.rawValue = rawValue }
-}
-
-/// A state of the store: grows by one with each transaction that changes it.
-@usableFromInline
-package struct Revision: WireNumber {
-  @usableFromInline
-  package let rawValue: UInt64
-
-  @inlinable
-  package init(_ rawValue: UInt64) { self.rawValue = rawValue }
-}
-
-/// A client's session, named by the log; 0 is none.
-@usableFromInline
-package struct SessionID: WireNumber {
-  @usableFromInline
-  package let rawValue: UInt64
-
-  @inlinable
-  package init(_ rawValue: UInt64) { self.rawValue = rawValue }
-}
-
-/// A request within a session; the first is 1.
-@usableFromInline
-package struct SequenceNumber: WireNumber {
   @usableFromInline
   package let rawValue: UInt64
 

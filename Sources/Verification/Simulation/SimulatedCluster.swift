@@ -1,3 +1,4 @@
+import RoostWire
 package import RoostCodec
 import RoostBase
 import RoostRaft

@@ -33,7 +33,7 @@ package enum JSON: Equatable, Sendable {
     .number(text: Decimal.seconds(nanoseconds))
   }
 
-  /// Keys and values as JSON has them: text if they are UTF-8, else `{"base64":"..."}`.
+  /// Creates a string if `bytes` is valid UTF-8, and otherwise `{"base64":"..."}`.
   package init(bytes: [UInt8]) {
     if let text = String(validating: bytes, as: UTF8.self) {
       self = .text(text)
