@@ -6,12 +6,14 @@ package import RoostBase
 /// or waits for a lock, stays open as long as there is room, so that its outcome can be asked for; when half of
 /// the window is in use, such numbers at its beginning are passed over. That is safe: a request below the first incomplete
 /// number is never executed, however late it arrives.
+@usableFromInline
 package struct SequenceWindow: Sendable {
   /// The most numbers from the first incomplete to the newest.
-  package static let size: UInt64 = 512
+  @inlinable
+  package static var size: UInt64 { 512 }
 
-  package private(set) var firstIncomplete: UInt64
-  package private(set) var next: UInt64
+  @usableFromInline package private(set) var firstIncomplete: UInt64
+  @usableFromInline package private(set) var next: UInt64
   /// A bit for each number of the window: its reply has come.
   private var answered = Bits()
   /// A bit for each number of the window: it need not hold up the rest.
@@ -23,6 +25,7 @@ package struct SequenceWindow: Sendable {
     next = first
   }
 
+  @inlinable
   package var hasRoom: Bool { next - firstIncomplete < Self.size }
 
   /// Gives out the next number.

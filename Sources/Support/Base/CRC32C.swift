@@ -3,21 +3,25 @@ import RoostCChecksum
 /// The checksum of frames, records and files: CRC-32C, as in iSCSI and ext4.
 ///
 /// By the processor's instruction where it has one, by eight tables otherwise, with the same answers.
+@usableFromInline
 package struct CRC32C: Equatable, Hashable, Sendable {
   /// The register between two updates, not inverted.
-  private var register: UInt32 = .max
+  @usableFromInline var register: UInt32 = .max
 
   package init() {}
 
   /// The checksum of all of `bytes`.
+  @inlinable
   package init(of bytes: borrowing Span<UInt8>) {
     update(with: bytes)
   }
 
   /// The finished checksum of everything that was seen.
+  @inlinable
   package var value: UInt32 { ~register }
 
   /// Goes on over more bytes.
+  @usableFromInline
   package mutating func update(with bytes: borrowing Span<UInt8>) {
     guard Self.hasInstruction else { return updateByTable(with: bytes) }
     // SAFETY: the pointer and the count are of one buffer, which outlives the call.

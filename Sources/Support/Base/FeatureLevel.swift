@@ -6,22 +6,29 @@
 ///     size  field
 ///     1     release   every release that adds a command adds 1
 ///     1     machine   version of the application's own state machine; 0: there is none
+@usableFromInline
 package struct FeatureLevel: RawRepresentable, Hashable, Sendable {
+  @usableFromInline
   package let rawValue: UInt16
 
+  @inlinable
   package init(rawValue: UInt16) { self.rawValue = rawValue }
 
   package init(release: UInt8, machine: UInt8 = 0) {
     rawValue = UInt16(release) | UInt16(machine) << 8
   }
 
+  @inlinable
   package var release: UInt8 { UInt8(truncatingIfNeeded: rawValue) }
+  @inlinable
   package var machine: UInt8 { UInt8(rawValue >> 8) }
 
   /// What every program speaks, and where a new cluster begins.
-  package static let first = FeatureLevel(rawValue: 1)
+  @inlinable
+  package static var first: FeatureLevel { FeatureLevel(rawValue: 1) }
 
   /// Whether a program of this level can read a log of that level.
+  @inlinable
   package func covers(_ other: FeatureLevel) -> Bool {
     release >= other.release && machine >= other.machine
   }
@@ -38,6 +45,7 @@ package struct FeatureLevel: RawRepresentable, Hashable, Sendable {
 }
 
 extension FeatureLevel: CustomStringConvertible {
+  @usableFromInline
   package var description: String {
     machine == 0 ? "\(release)" : "\(release) with version \(machine) of its own state machine"
   }

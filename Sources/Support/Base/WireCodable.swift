@@ -13,11 +13,13 @@ package protocol WireCodable {
 
 extension WireCodable {
   /// Decodes a value that must fill `bytes` exactly.
+  @inlinable
   package init(decodingAll bytes: [UInt8]) throws(WireError) {
     try self.init(decodingAll: bytes.span)
   }
 
   /// Decodes a value that must fill `bytes` exactly.
+  @inlinable
   package init(decodingAll bytes: borrowing Span<UInt8>) throws(WireError) {
     var input = bytes.extracting(...)
     try self.init(decoding: &input)
@@ -25,6 +27,7 @@ extension WireCodable {
   }
 
   /// The value's encoding by itself.
+  @inlinable
   package func encoded() -> [UInt8] {
     var output: [UInt8] = []
     encode(into: &output)
