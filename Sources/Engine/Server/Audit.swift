@@ -102,7 +102,7 @@ extension Server {
       if reply[2] == 1 { input = input.extracting(droppingFirst: 1) }
       revision = try? input.read(UInt64.self)
     }
-    tell(request, revision: revision, outcome: ErrorCode(in: reply).map { "\($0)" }, of: client)
+    tell(request, revision: revision, outcome: ErrorCode(in: reply)?.name, of: client)
   }
 
   /// Adds a line to the audit trail.

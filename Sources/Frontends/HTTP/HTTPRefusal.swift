@@ -77,7 +77,7 @@ package struct HTTPRefusal: Error, Equatable, Sendable {
   /// What the cluster answered.
   init(_ failure: Failure) {
     self.init(failure.code.httpStatus, failure.code.sentence)
-    code = "\(failure.code)"
+    code = failure.code.name
     // The server repeats a request under one identity, so an earlier copy may have run before the last one expired.
     mayHaveHappened = failure.code.execution == .unknown || failure.code == .oneShotExpired
     details = Self.details(of: failure)

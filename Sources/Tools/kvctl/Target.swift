@@ -173,7 +173,7 @@ struct Target {
 
   func report(_ error: ClientError) -> Int32 {
     var complaint = Complaint(error.description)
-    complaint.code = error.number.flatMap { ErrorCode(rawValue: $0) }.map { "\($0)" }
+    complaint.code = error.number.flatMap { ErrorCode(rawValue: $0)?.name }
     complaint.mayHaveHappened = error.mayHaveHappened
     var code = ExitCode.failed
     let isUnheard = error.code == .timedOut && error.number == nil && Self.nobodyAnswered(error)

@@ -342,7 +342,7 @@ import Testing
     #expect(lines.count == 4, "\(lines)")
     #expect(lines.contains { $0.contains(#""action":"set user","what":["anna","write a"]"#) })
     #expect(lines.last?.contains(#""user":"anna","action":"transfer leadership""#) == true)
-    #expect(lines.last?.contains(#""outcome":"notAuthorised""#) == true)
+    #expect(lines.last?.contains(#""outcome":"permissionDenied""#) == true)
     #expect(!lines.contains { $0.contains("token\"]") })
   }
 }

@@ -386,6 +386,6 @@ final class RoostLink: Link {
     else {
       return "an answer that was not expected"
     }
-    return "\(failure.code)"
+    return failure.code.name
   }
 }
