@@ -2,77 +2,50 @@ package import RoostBase
 
 extension Command: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    let kind = try input.read(UInt8.self)
+    guard let kind = CommandKind(rawValue: try input.read()) else { throw .invalid("command kind") }
     switch kind {
-    case 1...7:
+    case .put, .delete, .deleteRange, .update, .get, .range, .transaction:
       var room = TransactionRoom()
       self = .operation(try Operation(kind: kind, decoding: &input, within: &room))
-    case 16...19: self = try Self.sessionCommand(kind, decoding: &input)
-    case 32...35: self = try Self.leaseCommand(kind, decoding: &input)
-    case 48...53: self = try Self.lockCommand(kind, decoding: &input)
-    case 64: self = .compact(try Revision(decoding: &input))
-    case MachineCommand.kind: self = .machine(try MachineCommand(decoding: &input))
-    case 65: self = .compactOnce(try Revision(decoding: &input))
-    case UserChange.kinds: self = .user(try UserChange(kind: kind, decoding: &input))
-    default: throw .invalid("command kind")
-    }
-  }
-
-  private static func sessionCommand(
-    _ kind: UInt8,
-    decoding input: inout Span<UInt8>
-  ) throws(WireError) -> Command {
-    switch kind {
-    case 16: return .openSession(try OpenSession(decoding: &input))
-    case 17: return .keepAlive
-    case 18: return .closeSession
-    default: return .outcome(try Outcome(decoding: &input))
-    }
-  }
-
-  private static func leaseCommand(
-    _ kind: UInt8,
-    decoding input: inout Span<UInt8>
-  ) throws(WireError) -> Command {
-    switch kind {
-    case 32: return .grantLease(ttl: try input.read())
-    case 33:
-      let count = try input.read(UInt32.self)
-      guard count <= CommandLimits.leasesARenewal else {
-        throw .tooLarge(
-          what: "renewal",
-          byteCount: UInt64(count),
-          limit: CommandLimits.leasesARenewal
-        )
-      }
-      var ids: [UInt64] = []
-      for _ in 0..<count { ids.append(try input.read()) }
-      return .renewLeases(ids)
-    case 34: return .revokeLease(try input.read())
-    default:
+    case .openSession: self = .openSession(try OpenSession(decoding: &input))
+    case .keepAlive: self = .keepAlive
+    case .closeSession: self = .closeSession
+    case .outcome: self = .outcome(try Outcome(decoding: &input))
+    case .grantLease: self = .grantLease(ttl: try input.read())
+    case .renewLeases: self = .renewLeases(try Self.leaseIDs(decoding: &input))
+    case .revokeLease: self = .revokeLease(try input.read())
+    case .grantNamedLease:
       let id = try input.read(UInt64.self)
       guard id != 0 else { throw .invalid("lease id") }
-      return .grantNamedLease(id: id, ttl: try input.read())
+      self = .grantNamedLease(id: id, ttl: try input.read())
+    case .acquire: self = .acquire(try Acquire(decoding: &input))
+    case .release: self = .release(try Release(decoding: &input))
+    case .cancelAcquire: self = .cancelAcquire(try SequenceNumber(decoding: &input))
+    case .forceRelease: self = .forceRelease(try input.readLockName())
+    case .bindPrefix: self = .bindPrefix(try BindPrefix(decoding: &input))
+    case .unbindPrefix: self = .unbindPrefix(try input.readKey())
+    case .compact: self = .compact(try Revision(decoding: &input))
+    case .compactOnce: self = .compactOnce(try Revision(decoding: &input))
+    case .machine: self = .machine(try MachineCommand(decoding: &input))
+    case .setUser, .removeUser, .addToken, .removeToken, .setAuthEnabled:
+      self = .user(try UserChange(kind: kind, decoding: &input))
     }
   }
 
-  private static func lockCommand(
-    _ kind: UInt8,
-    decoding input: inout Span<UInt8>
-  ) throws(WireError) -> Command {
-    switch kind {
-    case 48: return .acquire(try Acquire(decoding: &input))
-    case 49: return .release(try Release(decoding: &input))
-    case 50: return .cancelAcquire(try SequenceNumber(decoding: &input))
-    case 51: return .forceRelease(try input.readLockName())
-    case 52: return .bindPrefix(try BindPrefix(decoding: &input))
-    default: return .unbindPrefix(try input.readKey())
+  private static func leaseIDs(decoding input: inout Span<UInt8>) throws(WireError) -> [UInt64] {
+    let count = try input.read(UInt32.self)
+    let limit = CommandLimits.leasesARenewal
+    guard count <= limit else {
+      throw .tooLarge(what: "renewal", byteCount: UInt64(count), limit: limit)
     }
+    var ids: [UInt64] = []
+    for _ in 0..<count { ids.append(try input.read()) }
+    return ids
   }
 
   package func encode(into output: inout [UInt8]) {
     if case .operation(let operation) = self { return operation.encode(into: &output) }
-    output.append(kind)
+    output.append(kind.rawValue)
     switch self {
     case .operation, .keepAlive, .closeSession: break
     case .openSession(let open): open.encode(into: &output)
@@ -95,26 +68,26 @@ extension Command: WireCodable {
     }
   }
 
-  private var kind: UInt8 {
+  private var kind: CommandKind {
     switch self {
-    case .operation: 0
-    case .openSession: 16
-    case .keepAlive: 17
-    case .closeSession: 18
-    case .outcome: 19
-    case .grantLease: 32
-    case .renewLeases: 33
-    case .revokeLease: 34
-    case .grantNamedLease: 35
-    case .acquire: 48
-    case .release: 49
-    case .cancelAcquire: 50
-    case .forceRelease: 51
-    case .bindPrefix: 52
-    case .unbindPrefix: 53
-    case .compact: 64
-    case .machine: MachineCommand.kind
-    case .compactOnce: 65
+    case .operation(let operation): operation.kind
+    case .openSession: .openSession
+    case .keepAlive: .keepAlive
+    case .closeSession: .closeSession
+    case .outcome: .outcome
+    case .grantLease: .grantLease
+    case .renewLeases: .renewLeases
+    case .revokeLease: .revokeLease
+    case .grantNamedLease: .grantNamedLease
+    case .acquire: .acquire
+    case .release: .release
+    case .cancelAcquire: .cancelAcquire
+    case .forceRelease: .forceRelease
+    case .bindPrefix: .bindPrefix
+    case .unbindPrefix: .unbindPrefix
+    case .compact: .compact
+    case .compactOnce: .compactOnce
+    case .machine: .machine
     case .user(let change): change.kind
     }
   }

@@ -11,51 +11,52 @@ extension Operation: WireCodable {
     decoding input: inout Span<UInt8>,
     within room: inout TransactionRoom
   ) throws(WireError) {
-    let kind = try input.read(UInt8.self)
+    guard let kind = CommandKind(rawValue: try input.read()) else {
+      throw .invalid("operation kind")
+    }
     try self.init(kind: kind, decoding: &input, within: &room)
   }
 
   /// Decodes an operation whose kind was taken already.
   init(
-    kind: UInt8,
+    kind: CommandKind,
     decoding input: inout Span<UInt8>,
     within room: inout TransactionRoom
   ) throws(WireError) {
     switch kind {
-    case 1: self = .put(try Put(decoding: &input))
-    case 2: self = .delete(try Delete(decoding: &input))
-    case 3: self = .deleteRange(try DeleteRange(decoding: &input))
-    case 4: self = .update(try Update(decoding: &input))
-    case 5: self = .get(try Get(decoding: &input))
-    case 6: self = .range(try RangeQuery(decoding: &input))
-    case 7: self = .transaction(try Transaction(decoding: &input, within: &room))
+    case .put: self = .put(try Put(decoding: &input))
+    case .delete: self = .delete(try Delete(decoding: &input))
+    case .deleteRange: self = .deleteRange(try DeleteRange(decoding: &input))
+    case .update: self = .update(try Update(decoding: &input))
+    case .get: self = .get(try Get(decoding: &input))
+    case .range: self = .range(try RangeQuery(decoding: &input))
+    case .transaction: self = .transaction(try Transaction(decoding: &input, within: &room))
     default: throw .invalid("operation kind")
     }
   }
 
   package func encode(into output: inout [UInt8]) {
+    output.append(kind.rawValue)
     switch self {
-    case .put(let put):
-      output.append(1)
-      put.encode(into: &output)
-    case .delete(let delete):
-      output.append(2)
-      delete.encode(into: &output)
-    case .deleteRange(let delete):
-      output.append(3)
-      delete.encode(into: &output)
-    case .update(let update):
-      output.append(4)
-      update.encode(into: &output)
-    case .get(let get):
-      output.append(5)
-      get.encode(into: &output)
-    case .range(let range):
-      output.append(6)
-      range.encode(into: &output)
-    case .transaction(let transaction):
-      output.append(7)
-      transaction.encode(into: &output)
+    case .put(let put): put.encode(into: &output)
+    case .delete(let delete): delete.encode(into: &output)
+    case .deleteRange(let delete): delete.encode(into: &output)
+    case .update(let update): update.encode(into: &output)
+    case .get(let get): get.encode(into: &output)
+    case .range(let range): range.encode(into: &output)
+    case .transaction(let transaction): transaction.encode(into: &output)
+    }
+  }
+
+  var kind: CommandKind {
+    switch self {
+    case .put: .put
+    case .delete: .delete
+    case .deleteRange: .deleteRange
+    case .update: .update
+    case .get: .get
+    case .range: .range
+    case .transaction: .transaction
     }
   }
 }

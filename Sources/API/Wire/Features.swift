@@ -68,35 +68,22 @@ extension LevelChange: WireCodable {
 
 extension Command {
   /// Whether commands of that kind renew or end a session, renew leases, or release a lock.
-  package static func keepsOrder(kind: UInt8) -> Bool { [17, 18, 33, 49].contains(kind) }
-
-  /// Whether this program can decode commands of that kind.
-  package static func isKind(_ kind: UInt8) -> Bool {
-    switch kind {
-    case 1...7, 16...19, 32...35, 48...53, 64, 65, MachineCommand.kind: true
-    case UserChange.kinds: true
+  package static func keepsOrder(kind: UInt8) -> Bool {
+    switch CommandKind(rawValue: kind) {
+    case .keepAlive, .closeSession, .renewLeases, .release: true
     default: false
     }
   }
+
+  /// Whether this program can decode commands of that kind.
+  package static func isKind(_ kind: UInt8) -> Bool { CommandKind(rawValue: kind) != nil }
 }
 
 extension Operation {
   /// Whether `isWanted` is true for the kind of this operation, or of one within it.
   package func contains(_ isWanted: (UInt8) -> Bool) -> Bool {
-    guard case .transaction(let transaction) = self else { return isWanted(kind) }
-    return isWanted(kind) || transaction.then.contains { $0.contains(isWanted) }
+    guard case .transaction(let transaction) = self else { return isWanted(kind.rawValue) }
+    return isWanted(kind.rawValue) || transaction.then.contains { $0.contains(isWanted) }
       || transaction.otherwise.contains { $0.contains(isWanted) }
-  }
-
-  private var kind: UInt8 {
-    switch self {
-    case .put: 1
-    case .delete: 2
-    case .deleteRange: 3
-    case .update: 4
-    case .get: 5
-    case .range: 6
-    case .transaction: 7
-    }
   }
 }

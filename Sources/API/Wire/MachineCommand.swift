@@ -8,7 +8,7 @@ package import RoostBase
 ///     ...   guard     refused unless this grant still holds
 ///     4+n   command   bytes that only the state machine can read
 package struct MachineCommand: Hashable, Sendable {
-  package static let kind: UInt8 = 80
+  package static let kind = CommandKind.machine.rawValue
 
   package let version: UInt8
   package let lockGuard: LockGuard?

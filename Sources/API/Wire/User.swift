@@ -190,26 +190,26 @@ package enum UserChange: Hashable, Sendable {
 }
 
 extension UserChange {
-  package static let kinds: ClosedRange<UInt8> = 97...101
+  package static let kinds = CommandKind.setUser.rawValue...CommandKind.setAuthEnabled.rawValue
 
-  var kind: UInt8 {
+  var kind: CommandKind {
     switch self {
-    case .set: 97
-    case .remove: 98
-    case .addToken: 99
-    case .removeToken: 100
-    case .check: 101
+    case .set: .setUser
+    case .remove: .removeUser
+    case .addToken: .addToken
+    case .removeToken: .removeToken
+    case .check: .setAuthEnabled
     }
   }
 
-  init(kind: UInt8, decoding input: inout Span<UInt8>) throws(WireError) {
-    guard kind < 101 else {
+  init(kind: CommandKind, decoding input: inout Span<UInt8>) throws(WireError) {
+    guard kind != .setAuthEnabled else {
       self = .check(try input.readFlag("checks"), first: try Credential(decoding: &input))
       return
     }
     let name = try input.readUserName()
     switch kind {
-    case 97:
+    case .setUser:
       let count = Int(try input.read(UInt16.self))
       guard count <= CommandLimits.rulesAUser else {
         throw .tooLarge(
@@ -221,8 +221,8 @@ extension UserChange {
       var rules: [UserRule] = []
       for _ in 0..<count { rules.append(try UserRule(decoding: &input)) }
       self = .set(name, rules)
-    case 98: self = .remove(name)
-    case 99:
+    case .removeUser: self = .remove(name)
+    case .addToken:
       let label = try input.readUserName()
       self = .addToken(
         user: name,

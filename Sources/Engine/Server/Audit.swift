@@ -56,7 +56,10 @@ extension Server {
 
   /// Users, forced releases and bindings.
   private static func isAlwaysNoted(_ kind: UInt8) -> Bool {
-    (51...53).contains(kind) || UserChange.kinds.contains(kind)
+    switch CommandKind(rawValue: kind) {
+    case .forceRelease, .bindPrefix, .unbindPrefix: true
+    default: UserChange.kinds.contains(kind)
+    }
   }
 
   private static func shown(_ name: [UInt8]) -> String {

@@ -1,0 +1,38 @@
+/// The tag byte at the start of an encoded command or operation.
+package enum CommandKind: UInt8, Sendable {
+  case put = 1
+  case delete = 2
+  case deleteRange = 3
+  case update = 4
+  case get = 5
+  case range = 6
+  case transaction = 7
+
+  case openSession = 16
+  case keepAlive = 17
+  case closeSession = 18
+  case outcome = 19
+
+  case grantLease = 32
+  case renewLeases = 33
+  case revokeLease = 34
+  case grantNamedLease = 35
+
+  case acquire = 48
+  case release = 49
+  case cancelAcquire = 50
+  case forceRelease = 51
+  case bindPrefix = 52
+  case unbindPrefix = 53
+
+  case compact = 64
+  case compactOnce = 65
+
+  case machine = 80
+
+  case setUser = 97
+  case removeUser = 98
+  case addToken = 99
+  case removeToken = 100
+  case setAuthEnabled = 101
+}
