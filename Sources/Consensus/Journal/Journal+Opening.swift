@@ -26,7 +26,7 @@ extension Journal {
     load: @escaping (inout SnapshotReader) throws(JournalError) -> Void = { _ in },
     apply: ((Entry) -> Bool)? = nil
   ) throws(JournalError) -> (journal: Journal, recovered: Recovered) {
-    let disk = settings.misuse(disk)
+    let disk = settings.applyInjectedBug(to: disk)
     let names = try attempt { () throws(DiskError) in try disk.list() }
     try waitForEarlierWrites(on: disk, names: names)
     if !names.contains(FileName.identity) {

@@ -495,7 +495,7 @@ extension Recovery {
       try look(through: file, into: &evidence)
     }
     findings += evidence.rotten.prefix(8).map(Finding.harmless)
-    settings.distort(&evidence, behind: replay.summary)
+    settings.applyInjectedBug(to: &evidence, behind: replay.summary)
     if let damage = evidence.damage {
       guard isForRescue || evidence.lastDamage < evidence.knownEnd else {
         throw .mustBeReplaced(damage)

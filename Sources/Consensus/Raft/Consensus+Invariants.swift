@@ -1,11 +1,18 @@
 import RoostBase
 
 extension Consensus {
+  /// Checks the invariants after an input has been processed.
+  @inline(__always)
+  mutating func endInput(now: Instant, into effects: inout Effects) {
+    applyInjectedBugAfterInput(now: now, into: &effects)
+    checkInvariants()
+  }
+
   /// Stops the process if something is false that is true between any two inputs.
   ///
   /// Each is a bug here if it breaks, never bad input.
   func checkInvariants() {
-    if let brokenInvariant { insist(false, brokenInvariant) }
+    if let brokenInvariant { requireUnlessBugInjected(false, brokenInvariant) }
   }
 
   /// The first sentence that should be true and is not.

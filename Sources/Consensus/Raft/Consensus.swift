@@ -182,7 +182,7 @@ extension Consensus {
     into effects: inout Effects
   ) {
     defer { endInput(now: now, into: &effects) }
-    let message = misread(message, from: sender, into: &effects)
+    let message = applyInjectedBug(to: message, from: sender, into: &effects)
     guard sender != id, sender > .zero, isWelcome(message, from: sender) else { return }
     guard isCurrent(message, from: sender, now: now, into: &effects) else { return }
 

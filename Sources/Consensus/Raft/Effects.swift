@@ -106,8 +106,10 @@ package struct Write: Hashable, Sendable {
 
   package var isEmpty: Bool { ticket == .zero }
 
+  #if PLANTED_BUGS
   /// Leaves term and vote out, as a shell with a planted bug does.
   package mutating func forgetHardState() { hardState = nil }
+  #endif
 
   package mutating func removeAll() {
     ticket = .zero

@@ -77,7 +77,7 @@ extension ReplicatedState {
   ) -> EntryInProgress {
     precondition(index > appliedIndex, "entries are applied in order, once")
     appliedIndex = index
-    time = max(time, beginEntry(at: stamp))
+    time = max(time, applyInjectedBugBeforeEntry(at: stamp))
     let entry = EntryInProgress(
       payload: payload,
       replyStart: output.replyBytes.count,
@@ -111,7 +111,7 @@ extension ReplicatedState {
       }
       apply(entry.payload, request, into: &output)
     }
-    endEntry(into: &output)
+    applyInjectedBugAfterEntry(into: &output)
     finish(entry, into: output)
     return true
   }

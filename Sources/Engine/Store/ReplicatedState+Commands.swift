@@ -19,7 +19,7 @@ extension ReplicatedState {
       guard knows(command, kind: bytes[0]) else { throw .invalid("command kind") }
       do throws(Failure) {
         try authorise(command, for: caller.asker)
-        try perform(command, by: caller, into: &output)
+        try executeWithBugInjection(command, by: caller, into: &output)
       } catch {
         output.replyBytes.removeSubrange(start...)
         error.encode(into: &output.replyBytes)

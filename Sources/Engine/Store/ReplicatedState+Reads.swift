@@ -110,7 +110,7 @@ extension ReplicatedState {
     _ looks: inout Looks,
     into output: inout [UInt8]
   ) throws(Failure) {
-    let query = misread(asked)
+    let query = applyInjectedBug(to: asked)
     let revision = try readable(query.revision)
     let range = query.range
     if query.countOnly, query.revision == .zero, query.filter == nil {

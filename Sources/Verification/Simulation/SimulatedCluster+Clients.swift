@@ -124,7 +124,7 @@ extension SimulatedCluster {
   }
 
   private func send(_ bytes: [UInt8], on link: UInt64, of client: SimulatedClient) {
-    let bytes = RequestForgery.apply(plan.bug, to: bytes) { [history] correlation in
+    let bytes = RequestForgery.applyInjectedBug(plan.bug, to: bytes) { [history] correlation in
       client.calls[CallID(correlation)].map { history[$0.place].identity != nil } ?? false
     }
     noteIdentities(in: bytes, of: client)

@@ -266,17 +266,12 @@ extension SimulatedCluster {
   // MARK: The disk
 
   private func store(_ work: StorageWork, _ node: SimulatedNode, _ life: NodeLife) {
-    var work = work
     switch work {
-    case .write(var write):
+    case .write(let write):
       tell("node \(node.id)", write.story)
       record("write", node, write.fields)
       note(write, of: node, life)
       check(write, of: node, life)
-      if plan.bug == .shell(.voteNotWritten) {
-        write.forgetHardState()
-        work = .write(write)
-      }
       if plan.bug == .shell(.reportBeforeSync) { didPersist(write.ticket, node, life) }
     case .save(let snapshot):
       tell("node \(node.id)", "begins a snapshot at \(snapshot.mark.index)")
@@ -284,7 +279,7 @@ extension SimulatedCluster {
       life.isSaving = true
     default: break
     }
-    life.storage.perform(work)
+    life.storage.perform(PlantedBug.apply(plan.bug, to: work))
   }
 
   private func lookAtDisk(_ node: SimulatedNode, _ life: NodeLife) -> Bool {

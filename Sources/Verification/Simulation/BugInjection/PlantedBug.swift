@@ -1,3 +1,4 @@
+import RoostStorage
 package import RoostJournal
 package import RoostRaft
 package import RoostReplica
@@ -57,6 +58,17 @@ package enum PlantedBug: Equatable, Sendable {
     if case .state(let bug) = bug { return state.planted(bug) }
     #endif
     return state
+  }
+
+  /// Returns `work` without its term and vote if that bug is injected.
+  static func apply(_ bug: PlantedBug?, to work: StorageWork) -> StorageWork {
+    #if PLANTED_BUGS
+    if bug == .shell(.voteNotWritten), case .write(var write) = work {
+      write.forgetHardState()
+      return .write(write)
+    }
+    #endif
+    return work
   }
 
   static func plant(_ bug: PlantedBug?, into replica: inout Replica) {

@@ -34,12 +34,12 @@ extension JournalSettings {
   }
 
   /// The disk as a journal with the planted bug uses it.
-  func misuse(_ disk: any Disk) -> any Disk {
+  func applyInjectedBug(to disk: any Disk) -> any Disk {
     plantedBug.map { MisusedDisk(disk, $0) } ?? disk
   }
 
   /// Takes what stands behind the log's end as a journal with the planted bug does.
-  func distort(_ evidence: inout Evidence, behind summary: DurableSummary) {
+  func applyInjectedBug(to evidence: inout Evidence, behind summary: DurableSummary) {
     switch plantedBug {
     case .cutDamage where evidence.damage != nil,
       .ignoreDurableThrough where evidence.lastDamage == LogOffset(segment: 0, offset: 0):
@@ -152,10 +152,10 @@ private struct UnprovenPacking: DiskWork {
 
 extension JournalSettings {
   @inline(__always)
-  func misuse(_ disk: any Disk) -> any Disk { disk }
+  func applyInjectedBug(to disk: any Disk) -> any Disk { disk }
 
   @inline(__always)
-  func distort(_ evidence: inout Evidence, behind summary: DurableSummary) {}
+  func applyInjectedBug(to evidence: inout Evidence, behind summary: DurableSummary) {}
 }
 
 #endif

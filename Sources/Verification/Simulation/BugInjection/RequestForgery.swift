@@ -4,7 +4,7 @@ import RoostWire
 /// Changes request frames as a client with a planted bug would.
 enum RequestForgery {
   /// `wasSent` says whether a call of that number went out before.
-  static func apply(
+  static func applyInjectedBug(
     _ bug: PlantedBug?,
     to bytes: [UInt8],
     wasSent: (UInt64) -> Bool

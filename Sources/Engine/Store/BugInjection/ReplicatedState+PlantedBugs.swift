@@ -59,7 +59,7 @@ extension ReplicatedState {
   // MARK: Around an entry
 
   /// Begins an entry as a state with the planted bug does; answers at what time.
-  mutating func beginEntry(at stamp: ClusterTime) -> ClusterTime {
+  mutating func applyInjectedBugBeforeEntry(at stamp: ClusterTime) -> ClusterTime {
     switch plantedBug {
     case .timeAhead: return ClusterTime(stamp.rawValue &* 2)
     case .runsTwice: forEachSession { $0.replies = StoredReplies() }
@@ -72,7 +72,7 @@ extension ReplicatedState {
     return stamp
   }
 
-  mutating func endEntry(into output: inout AppliedOutput) {
+  mutating func applyInjectedBugAfterEntry(into output: inout AppliedOutput) {
     switch plantedBug {
     case .replyNotKept: forEachSession { $0.forgetReplies() }
     case .lockGrantedTwice: grantWaiting(into: &output) { _, _ in true }
@@ -116,22 +116,22 @@ extension ReplicatedState {
   // MARK: Around a command
 
   /// Runs a command as a state with the planted bug does.
-  mutating func perform(
+  mutating func executeWithBugInjection(
     _ command: Command,
     by caller: Caller,
     into output: inout AppliedOutput
   ) throws(Failure) {
     let deadline = caller.slot.map { sessions.withElement($0) { $0.deadline } } ?? 0
     do throws(Failure) {
-      try execute(misread(command), by: misread(caller, of: command), into: &output)
+      try execute(applyInjectedBug(to: command), by: applyInjectedBug(to: caller, of: command), into: &output)
     } catch {
       if plantedBug == .noRollBack { redo(command, by: caller) }
       throw error
     }
-    if case .keepAlive = command, let slot = caller.slot { misrenew(slot, from: deadline) }
+    if case .keepAlive = command, let slot = caller.slot { applyInjectedRenewalBug(slot, from: deadline) }
   }
 
-  private func misread(_ caller: Caller, of command: Command) -> Caller {
+  private func applyInjectedBug(to caller: Caller, of command: Command) -> Caller {
     guard plantedBug == .releasesForAnybody, case .release(let release) = command,
       let claim = locks.claim(withToken: release.token).flatMap({ locks.claims[$0] })
     else { return caller }
@@ -142,9 +142,9 @@ extension ReplicatedState {
     )
   }
 
-  private mutating func misread(_ command: Command) -> Command {
+  private mutating func applyInjectedBug(to command: Command) -> Command {
     switch (plantedBug, command) {
-    case (_, .operation(let operation)): return .operation(misread(operation))
+    case (_, .operation(let operation)): return .operation(applyInjectedBug(to: operation))
     case (.outcomeForgotten, .outcome(let outcome)):
       guard let slot = liveSession(outcome.session) else { break }
       _ = updateReplies(of: slot) { $0.replies.remove(outcome.sequence.rawValue) }
@@ -165,32 +165,32 @@ extension ReplicatedState {
     return command
   }
 
-  private func misread(_ operation: Operation) -> Operation {
+  private func applyInjectedBug(to operation: Operation) -> Operation {
     switch operation {
     case .put(let put):
-      return .put(Put(key: put.key, value: put.value, options: misread(put.options)))
+      return .put(Put(key: put.key, value: put.value, options: applyInjectedBug(to: put.options)))
     case .delete(let delete):
-      return .delete(Delete(key: delete.key, options: misread(delete.options)))
+      return .delete(Delete(key: delete.key, options: applyInjectedBug(to: delete.options)))
     case .update(let update):
-      return .update(Update(key: update.key, update.change, options: misread(update.options)))
+      return .update(Update(key: update.key, update.change, options: applyInjectedBug(to: update.options)))
     case .transaction(let transaction):
       return .transaction(
         Transaction(
           compares: transaction.compares,
-          then: misread(transaction.then),
-          otherwise: misread(transaction.otherwise)
+          then: applyInjectedBug(to: transaction.then),
+          otherwise: applyInjectedBug(to: transaction.otherwise)
         )
       )
     case .deleteRange, .get, .range: return operation
     }
   }
 
-  private func misread(_ operations: [Operation]) -> [Operation] {
+  private func applyInjectedBug(to operations: [Operation]) -> [Operation] {
     let isShort = plantedBug == .lastOperationForgotten && operations.count > 1
-    return operations.dropLast(isShort ? 1 : 0).map { misread($0) }
+    return operations.dropLast(isShort ? 1 : 0).map { applyInjectedBug(to: $0) }
   }
 
-  private func misread(_ options: WriteOptions) -> WriteOptions {
+  private func applyInjectedBug(to options: WriteOptions) -> WriteOptions {
     var options = options
     switch (plantedBug, options.lifetime) {
     case (.conditionIgnored, _): options.condition = nil
@@ -220,7 +220,7 @@ extension ReplicatedState {
     }
   }
 
-  private mutating func misrenew(_ slot: UInt32, from deadline: UInt64) {
+  private mutating func applyInjectedRenewalBug(_ slot: UInt32, from deadline: UInt64) {
     let now = time.rawValue
     _ = sessions.update(slot) { [plantedBug] session in
       switch plantedBug {
@@ -235,7 +235,7 @@ extension ReplicatedState {
   // MARK: Reading
 
   /// Takes a question for a range as a state with the planted bug does.
-  func misread(_ query: RangeQuery) -> RangeQuery {
+  func applyInjectedBug(to query: RangeQuery) -> RangeQuery {
     guard plantedBug == .countsShort, query.countOnly else { return query }
     var first: [UInt8]?
     keyspace.map.visit(from: query.range.start.span, to: query.range.end, liveOnly: true) {
@@ -269,13 +269,13 @@ extension Session {
 
 extension ReplicatedState {
   @inline(__always)
-  func beginEntry(at stamp: ClusterTime) -> ClusterTime { stamp }
+  func applyInjectedBugBeforeEntry(at stamp: ClusterTime) -> ClusterTime { stamp }
 
   @inline(__always)
-  func endEntry(into output: inout AppliedOutput) {}
+  func applyInjectedBugAfterEntry(into output: inout AppliedOutput) {}
 
   @inline(__always)
-  mutating func perform(
+  mutating func executeWithBugInjection(
     _ command: Command,
     by caller: Caller,
     into output: inout AppliedOutput
@@ -284,7 +284,7 @@ extension ReplicatedState {
   }
 
   @inline(__always)
-  func misread(_ query: RangeQuery) -> RangeQuery { query }
+  func applyInjectedBug(to query: RangeQuery) -> RangeQuery { query }
 }
 
 #endif

@@ -60,8 +60,8 @@ extension Consensus {
   }
 
   /// Takes a message as a node with the planted bug does.
-  mutating func misread(
-    _ message: Message,
+  mutating func applyInjectedBug(
+    to message: Message,
     from sender: NodeID,
     into effects: inout Effects
   ) -> Message {
@@ -103,8 +103,8 @@ extension Consensus {
     if let following { self.following?.verified = min(following.verified, first.previous) }
   }
 
-  /// Ends an input: does what the planted bug does beside the rules, then checks the invariants.
-  mutating func endInput(now: Instant, into effects: inout Effects) {
+  /// Corrupts the state or effects that an input produced, according to the injected bug.
+  mutating func applyInjectedBugAfterInput(now: Instant, into effects: inout Effects) {
     switch plantedBug {
     case nil: break
     case .voteBeforeSync: if owesVoteReply { didPersistVote(now: now, into: &effects) }
@@ -112,9 +112,8 @@ extension Consensus {
     case .acknowledgeBeforeSync: acknowledgeMemory(into: &effects)
     case .forgetTruncationInLedger: forgetTruncation(effects)
     case .changeBeforeCommit: believeMembership()
-    default: if isLeader { mislead(now: now, into: &effects) }
+    default: if isLeader { applyInjectedLeaderBug(now: now, into: &effects) }
     }
-    checkInvariants()
   }
 
   private mutating func acknowledgeMemory(into effects: inout Effects) {
@@ -148,7 +147,7 @@ extension Consensus {
   }
 
   /// What a leader does wrong.
-  private mutating func mislead(now: Instant, into effects: inout Effects) {
+  private mutating func applyInjectedLeaderBug(now: Instant, into effects: inout Effects) {
     guard let leadership else { return }
     switch plantedBug {
     case .countOwnBeforeSync:
@@ -220,13 +219,12 @@ extension Message {
 
 extension Consensus {
   @inline(__always)
-  func misread(_ message: Message, from sender: NodeID, into effects: inout Effects) -> Message {
+  func applyInjectedBug(to message: Message, from sender: NodeID, into effects: inout Effects) -> Message {
     message
   }
 
-  /// Ends an input.
   @inline(__always)
-  func endInput(now: Instant, into effects: inout Effects) { checkInvariants() }
+  func applyInjectedBugAfterInput(now: Instant, into effects: inout Effects) {}
 
   private var isPlanted: Bool { false }
 }
@@ -236,7 +234,7 @@ extension Consensus {
 extension Consensus {
   /// Stops the process if `condition` is false, or answers so if that is a planted bug's doing.
   @discardableResult
-  func insist(_ condition: Bool, _ sentence: String) -> Bool {
+  func requireUnlessBugInjected(_ condition: Bool, _ sentence: String) -> Bool {
     precondition(condition || isPlanted, sentence)
     return condition
   }
