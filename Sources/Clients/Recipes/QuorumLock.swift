@@ -37,6 +37,20 @@ package struct QuorumLock: Sendable {
     package init() {}
   }
 
+  /// The timing margins and comparisons that mutual exclusion depends on.
+  struct SafetyRules: Sendable {
+    /// Returns the instant from which the holder measures its TTL, given when the change began and
+    /// when it completed.
+    var validityStart: @Sendable (Instant, Instant) -> Instant = { began, _ in began }
+    /// The percentage of the TTL for which the holder relies on the lock.
+    let validityPercent: UInt64 = 98
+    /// The percentage of the TTL for which the state must be unchanged before a waiter takes over.
+    var takeoverPercent: UInt64 = 102
+    /// Compares entire states, because competing proposals can have the same version.
+    var isUnchanged: @Sendable (QuorumState, QuorumState) -> Bool = { $0 == $1 }
+    var register = QuorumChange.SafetyRules()
+  }
+
   private enum Work: Sendable {
     case look(QuorumLook)
     case take(QuorumChange, QuorumState)
@@ -62,9 +76,7 @@ package struct QuorumLock: Sendable {
   private var isReleasing = false
   /// When ``tick(now:into:)`` is due.
   package private(set) var nextDeadline: Instant
-  #if PLANTED_BUGS
-  package var bug: QuorumBug?
-  #endif
+  var rules = SafetyRules()
 
   /// A lock that is wanted from now on.
   package init(
@@ -227,8 +239,8 @@ package struct QuorumLock: Sendable {
   }
 
   private mutating func believe(_ now: Instant) {
-    let start = has(.believesFromTheEnd) ? now : workBegan
-    believesUntil = start.advanced(byNanoseconds: life / 100 * 98)
+    let start = rules.validityStart(workBegan, now)
+    believesUntil = start.advanced(byNanoseconds: life / 100 * rules.validityPercent)
     nextDeadline = start.advanced(byNanoseconds: life / 3)
   }
 
@@ -239,10 +251,8 @@ package struct QuorumLock: Sendable {
     into effects: inout Effects
   ) {
     guard state.holder != 0 else { return take(state, now, into: &effects) }
-    let wait = has(.waitsTooShort) ? life / 2 : life / 100 * 102
-    let isSame =
-      has(.comparesVersions) ? noted?.state.version == state.version : noted?.state == state
-    guard let noted, isSame else { return note(state, now) }
+    let wait = life / 100 * rules.takeoverPercent
+    guard let noted, rules.isUnchanged(noted.state, state) else { return note(state, now) }
     guard now >= noted.at.advanced(byNanoseconds: wait) else { return rest(now) }
     take(state, now, into: &effects)
   }
@@ -261,10 +271,8 @@ package struct QuorumLock: Sendable {
     _ now: Instant,
     into effects: inout Effects
   ) {
-    let comparesVersions = has(.comparesVersions)
-    let change = change { [me] found in
-      let isSame = comparesVersions ? found.version == state.version : found == state
-      return isSame || found.holder == 0 ? QuorumState.held(by: me) : nil
+    let change = change { [me, rules] found in
+      rules.isUnchanged(found, state) || found.holder == 0 ? QuorumState.held(by: me) : nil
     }
     begin(.take(change, state), now, into: &effects)
   }
@@ -283,18 +291,8 @@ package struct QuorumLock: Sendable {
       mark: random.next(),
       decide
     )
-    #if PLANTED_BUGS
-    change.bug = bug
-    #endif
+    change.rules = rules.register
     return change
-  }
-
-  private func has(_ bug: QuorumBug) -> Bool {
-    #if PLANTED_BUGS
-    return self.bug == bug
-    #else
-    return false
-    #endif
   }
 }
 

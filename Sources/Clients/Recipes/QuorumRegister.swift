@@ -58,6 +58,16 @@ package struct QuorumChange: Sendable {
     case again
   }
 
+  /// The quorum size and ballot check that agreement depends on.
+  struct SafetyRules: Sendable {
+    /// Returns how many of the given number of clusters form a quorum.
+    var quorumSize: @Sendable (Int) -> Int = { $0 / 2 + 1 }
+    /// Returns the conditions under which a cluster accepts an encoded ballot.
+    var acceptConditions: @Sendable ([UInt8], [UInt8]) -> [Compare] = { promisedKey, ballot in
+      [Compare(.value(key: promisedKey, ballot), .lessOrEqual)]
+    }
+  }
+
   private enum Phase: Sendable {
     case idle
     case preparing
@@ -91,9 +101,7 @@ package struct QuorumChange: Sendable {
   private var newest: (ballot: Ballot, state: QuorumState)?
   /// Counts questions, so that answers to earlier ones are known.
   package private(set) var round: UInt64 = 0
-  #if PLANTED_BUGS
-  package var bug: QuorumBug?
-  #endif
+  var rules = SafetyRules()
 
   /// - Parameters:
   ///   - register: Under which name the clusters keep it.
@@ -115,7 +123,7 @@ package struct QuorumChange: Sendable {
     self.decide = decide
   }
 
-  private var majority: Int { has(.majorityOfOne) ? 1 : clusterCount / 2 + 1 }
+  private var majority: Int { rules.quorumSize(clusterCount) }
 
   /// Begins an attempt: ask every cluster this.
   package mutating func begin() -> RoostWire.Transaction {
@@ -208,11 +216,9 @@ package struct QuorumChange: Sendable {
       proposals.append(next)
       startRound(.accepting(result: next))
     }
-    let relation = Compare.Relation.lessOrEqual
-    let isNewest = Compare(.value(key: keys.promised, ballot.encoded()), relation)
     return .ask(
       RoostWire.Transaction(
-        compares: has(.acceptsUncompared) ? [] : [isNewest],
+        compares: rules.acceptConditions(keys.promised, ballot.encoded()),
         then: [
           .put(Put(key: keys.promised, value: ballot.encoded())),
           .put(Put(key: keys.accepted, value: ballot.encoded() + next.encoded())),
@@ -229,14 +235,6 @@ package struct QuorumChange: Sendable {
       let state = try? QuorumState(decodingAll: input.copied())
     else { return nil }
     return (ballot, state)
-  }
-
-  private func has(_ bug: QuorumBug) -> Bool {
-    #if PLANTED_BUGS
-    return self.bug == bug
-    #else
-    return false
-    #endif
   }
 }
 
@@ -275,20 +273,6 @@ package struct QuorumLook: Sendable {
     if heard.count > clusterCount / 2 { return .done(newest?.state ?? QuorumState()) }
     return clusterCount - lost.count > clusterCount / 2 ? .wait : .again
   }
-}
-
-/// Mistakes that a test must find.
-package enum QuorumBug: CaseIterable, Sendable {
-  /// One cluster's word is enough.
-  case majorityOfOne
-  /// A cluster accepts whatever it has promised.
-  case acceptsUncompared
-  /// A holder counts its time from the end of a renewal instead of its first attempt.
-  case believesFromTheEnd
-  /// Who waits for a holder that says nothing does so for less than the holder's time.
-  case waitsTooShort
-  /// Who waits compares versions instead of whole states.
-  case comparesVersions
 }
 
 /// Where a cluster keeps its part of a register.

@@ -89,7 +89,9 @@ private struct QuorumWorld {
       random: random.split(),
       now: contenders[number].local(now + delay)
     )
-    contenders[number].lock.bug = bug
+    #if PLANTED_BUGS
+    if let bug { contenders[number].lock.inject(bug) }
+    #endif
     contenders[number].nextTick = .max
     tick(number, after: delay)
   }
@@ -223,6 +225,7 @@ private struct QuorumWorld {
     #expect(grants > 150, "the lock is given although a cluster is lost")
   }
 
+  #if PLANTED_BUGS
   // Holds R2.
   @Test(arguments: QuorumBug.allCases)
   func eachMistakeIsFound(bug: QuorumBug) {
@@ -235,4 +238,5 @@ private struct QuorumWorld {
     }
     Issue.record("nothing is found of \(bug)")
   }
+  #endif
 }
