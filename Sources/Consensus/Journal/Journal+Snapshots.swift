@@ -250,31 +250,6 @@ extension Journal {
   }
 }
 
-// MARK: Reading
-
-extension Journal {
-  /// Reads the newest snapshot's pieces of state at once, if there is one.
-  package func readSnapshot() -> SnapshotReader? {
-    snapshots.newest.map {
-      SnapshotReader(FileName.snapshot($0.label.index), on: disk, of: identity.cluster)
-    }
-  }
-
-  /// Reads bytes of a snapshot's file at once; nil if that file is gone.
-  ///
-  /// A node that runs uses ``startReading(_:at:byteCount:tag:)`` instead.
-  package func snapshotBytes(
-    of descriptor: SnapshotDescriptor,
-    at offset: UInt64,
-    byteCount: Int
-  ) -> [UInt8]? {
-    let index = descriptor.mark.index
-    guard snapshots.files.contains(index), offset <= UInt64(Int.max) else { return nil }
-    snapshots.lastSent = index
-    return try? disk.read(FileName.snapshot(index), at: Int(offset), byteCount: byteCount)
-  }
-}
-
 // MARK: Receiving
 
 extension Journal {

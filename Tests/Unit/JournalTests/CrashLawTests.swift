@@ -208,7 +208,7 @@ struct JournalLife {
   /// Rounds between two crashes, about.
   private let crashInterval: UInt64
   /// Who sends a snapshot.
-  private var peer: Journal?
+  private var peer: (journal: Journal, disk: SimulatedDisk)?
 
   /// What is in every snapshot.
   static let content = (0..<8000).map { UInt8(truncatingIfNeeded: $0 * 7 >> 3) }
@@ -302,10 +302,10 @@ struct JournalLife {
       guard let label = drawSnapshotLabel() else { return }
       peer = try Self.peer(label)
     }
-    guard let peer, let descriptor = peer.newestSnapshot?.descriptor else { return }
+    guard let peer, let descriptor = peer.journal.newestSnapshot?.descriptor else { return }
     let start = bench.journal.isReceiving(descriptor) ? bench.journal.receivingByteCount : 0
     let count = Int(random.below(3000))
-    let bytes = peer.snapshotBytes(of: descriptor, at: start, byteCount: count) ?? []
+    let bytes = try peer.journal.readChunk(of: descriptor, at: start, byteCount: count, on: peer.disk) ?? []
     guard !bytes.isEmpty else { return }
     do throws(SnapshotRefusal) {
       try bench.journal.receive(bytes, at: start, of: descriptor)
@@ -317,7 +317,7 @@ struct JournalLife {
   }
 
   /// A journal of another node with a snapshot.
-  private static func peer(_ label: SnapshotLabel) throws -> Journal {
+  private static func peer(_ label: SnapshotLabel) throws -> (journal: Journal, disk: SimulatedDisk) {
     let identity = JournalIdentity(cluster: JournalBench.identity.cluster, node: NodeID(9))
     var settings = JournalSettings.tiny
     settings.snapshotChunkByteCount = 100
@@ -326,7 +326,7 @@ struct JournalLife {
     journal.saveSnapshot(label, from: SnapshotTests.Pieces([content]))
     disk.finish()
     _ = journal.poll()
-    return journal
+    return (journal, disk)
   }
 
   private mutating func die() throws {
@@ -336,12 +336,12 @@ struct JournalLife {
     if let objection = bench.objection(to: bench.recovered) { objections.append(objection) }
     let base = bench.recovered.base.index.rawValue
     if base > bench.snapshotIndex { objections.append("a snapshot that nobody made") }
-    if base > 0, try SnapshotTests.read(bench.journal.readSnapshot()) != Self.content {
+    if base > 0, try bench.loadSnapshot() != Self.content {
       objections.append("another snapshot than was written")
     }
     bench.snapshotIndex = base
     if let part = bench.recovered.incoming {
-      if part.snapshot != peer?.newestSnapshot?.descriptor {
+      if part.snapshot != peer?.journal.newestSnapshot?.descriptor {
         objections.append("a part of a snapshot that nobody sends")
       }
       // It stays the newest that is known of the cluster: nothing before it is cut off.

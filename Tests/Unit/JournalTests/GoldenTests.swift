@@ -55,7 +55,7 @@ import Testing
     )
     #expect(recovered.hardState == HardState(term: Term(4), vote: NodeID(8)))
     #expect(recovered.base.index == LogIndex(2))
-    #expect(try SnapshotTests.read(journal.readSnapshot()) == [1, 2, 3])
+    #expect(try journal.loadSnapshot(on: disk) == [1, 2, 3])
     Self.checkEntries(of: recovered)
   }
 

@@ -187,7 +187,7 @@ import Testing
     leader.finish()
     try toggle(.corruptSnapshot)
     for _ in 0..<2 { try restartAndVote() }
-    try SnapshotTests.transfer(from: leader.journal, to: bench.journal, finish: bench.finish)
+    try SnapshotTests.transfer(from: leader, to: bench.journal, finish: bench.finish)
     bench.journal.append(ticket: 2, restartAfter: SnapshotTests.label(55).mark.position)
     bench.finish()
     #expect(Set(try bench.disk.list()).isSuperset(of: [snapshot, segment]))

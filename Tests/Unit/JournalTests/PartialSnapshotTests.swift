@@ -38,7 +38,7 @@ import Testing
     var offset = range.lowerBound
     while offset < range.upperBound {
       let count = Int(min(range.upperBound - offset, 3700))
-      let bytes = sender.journal.snapshotBytes(of: descriptor, at: offset, byteCount: count)
+      let bytes = try sender.readChunk(of: descriptor, at: offset, byteCount: count)
       try receiver.receive(try #require(bytes), at: offset, of: descriptor)
       offset += UInt64(count)
     }
@@ -54,7 +54,7 @@ import Testing
     try send(start..<whole, from: sender, to: receiver.journal)
     receiver.finish()
     #expect(receiver.journal.newestSnapshot?.descriptor == (try descriptor(sender)))
-    #expect(try SnapshotTests.read(receiver.journal.readSnapshot()) == content)
+    #expect(try receiver.loadSnapshot() == content)
     #expect(try partials(on: receiver.disk).isEmpty)
   }
 
@@ -134,7 +134,7 @@ import Testing
           #expect(again.recovered.findings.isEmpty)
           if let stored = again.recovered.snapshot {
             #expect(stored.descriptor == (try Self.descriptor(sender)))
-            #expect(try SnapshotTests.read(again.journal.readSnapshot()) == Self.content)
+            #expect(try again.loadSnapshot() == Self.content)
             return
           }
           let start = again.recovered.incoming?.byteCount ?? 0

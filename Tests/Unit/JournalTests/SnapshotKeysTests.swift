@@ -56,7 +56,7 @@ import Testing
     #expect(content == Self.keys)
     #expect(recovered.findings.isEmpty)
     #expect(journal.newestSnapshot == saved, "others are sent all of it")
-    #expect(try SnapshotTests.read(journal.readSnapshot()) == Self.pieces.flatMap { $0 })
+    #expect(try journal.loadSnapshot(on: bench.disk) == Self.pieces.flatMap { $0 })
   }
 
   // Holds D6.

@@ -57,7 +57,7 @@ import Testing
   @Test func aPartIsReadByTheDiskAndNotByTheCaller() throws {
     let bench = try Self.bench()
     let snapshot = try #require(bench.journal.newestSnapshot).descriptor
-    let whole = bench.journal.snapshotBytes(of: snapshot, at: 0, byteCount: .max / 2)
+    let whole = try bench.readChunk(of: snapshot, at: 0, byteCount: .max / 2)
     bench.journal.startReading(snapshot, at: 70_000, byteCount: 300, tag: 7)
     bench.journal.startReading(snapshot, at: snapshot.byteCount - 5, byteCount: 5, tag: 8)
     #expect(bench.journal.poll().snapshotParts.isEmpty)

@@ -58,7 +58,7 @@ import Testing
     bench.disk.crash { false }
     try bench.reopen()
     #expect(bench.recovered.snapshot?.label == SnapshotTests.label(4))
-    #expect(try SnapshotTests.read(bench.journal.readSnapshot()) == SnapshotTests.content)
+    #expect(try bench.loadSnapshot() == SnapshotTests.content)
   }
 
   /// If the newest is damaged, the log may not reach back to the one before, and groups are numbered from 1 again.

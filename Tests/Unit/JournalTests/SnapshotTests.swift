@@ -39,13 +39,6 @@ import Testing
     return sender
   }
 
-  static func read(_ reader: SnapshotReader?) throws -> [UInt8] {
-    guard var reader else { return [] }
-    var bytes: [UInt8] = []
-    while let piece = try reader.nextPiece() { bytes += piece }
-    return bytes
-  }
-
   // Holds D7, K6.
   @Test func aSavedSnapshotComesBackAndTheLogBehindItGoes() throws {
     let bench = try JournalBench()
@@ -65,7 +58,7 @@ import Testing
     #expect(bench.recovered.entries == Array(bench.latest.entries[25...]))
     #expect(bench.recovered.base == Self.label(25).mark.position)
     #expect(bench.recovered.findings.isEmpty)
-    #expect(try Self.read(bench.journal.readSnapshot()) == Self.content)
+    #expect(try bench.loadSnapshot() == Self.content)
     bench.append([10])
     bench.finish()
     try bench.reopen()
@@ -125,7 +118,7 @@ import Testing
       )
       #expect(recovered.findings.isEmpty)
       #expect(recovered.base.index.rawValue + UInt64(recovered.entries.count) == 4)
-      #expect(try Self.read(journal.readSnapshot()) == Self.content)
+      #expect(try journal.loadSnapshot(on: copy) == Self.content)
       crashes += 1
     }
     #expect(crashes > 5)
@@ -156,9 +149,9 @@ import Testing
     let receiver = try JournalBench()
     receiver.append([5, 5])
     receiver.finish()
-    try Self.transfer(from: sender.journal, to: receiver.journal, finish: receiver.finish)
+    try Self.transfer(from: sender, to: receiver.journal, finish: receiver.finish)
     #expect(receiver.journal.newestSnapshot?.label == Self.label(50))
-    #expect(try Self.read(receiver.journal.readSnapshot()) == Self.content)
+    #expect(try receiver.loadSnapshot() == Self.content)
     receiver.journal.append(ticket: 8, restartAfter: Self.label(50).mark.position)
     receiver.journal.append(ticket: 9, entries: [JournalBench.entry(51, byteCount: 7)])
     receiver.finish()
@@ -177,7 +170,7 @@ import Testing
   @Test func aLogWhoseSnapshotIsDamagedKeepsItsPromise() throws {
     let sender = try Self.sender()
     let receiver = try JournalBench()
-    try Self.transfer(from: sender.journal, to: receiver.journal, finish: receiver.finish)
+    try Self.transfer(from: sender, to: receiver.journal, finish: receiver.finish)
     receiver.journal.append(ticket: 8, restartAfter: Self.label(50).mark.position)
     let entries = [51, 52].map { JournalBench.entry($0, byteCount: 7) }
     receiver.journal.append(ticket: 9, entries: entries)
@@ -196,7 +189,7 @@ import Testing
     #expect(receiver.recovered.promised == entries[1].position)
     #expect(receiver.recovered.hardState == vote)
 
-    try Self.transfer(from: sender.journal, to: receiver.journal, finish: receiver.finish)
+    try Self.transfer(from: sender, to: receiver.journal, finish: receiver.finish)
     receiver.journal.append(ticket: 1, restartAfter: Self.label(50).mark.position)
     receiver.journal.append(ticket: 2, entries: entries)
     receiver.finish()
@@ -212,12 +205,12 @@ import Testing
   @Test func aSnapshotIsTakenAnewFromItsBeginning() throws {
     let sender = try Self.sender()
     let descriptor = try #require(sender.journal.newestSnapshot).descriptor
-    let read = sender.journal.snapshotBytes(of: descriptor, at: 0, byteCount: 70_000)
+    let read = try sender.readChunk(of: descriptor, at: 0, byteCount: 70_000)
     let first = try #require(read)
     let receiver = try JournalBench()
     try receiver.journal.receive(first, at: 0, of: descriptor)
     try receiver.journal.receive(first, at: 0, of: descriptor)
-    let rest = sender.journal.snapshotBytes(
+    let rest = try sender.readChunk(
       of: descriptor,
       at: 70_000,
       byteCount: Int(descriptor.byteCount) - 70_000
@@ -225,7 +218,7 @@ import Testing
     try receiver.journal.receive(try #require(rest), at: 70_000, of: descriptor)
     receiver.finish()
     #expect(receiver.journal.newestSnapshot?.label == Self.label(50))
-    #expect(try Self.read(receiver.journal.readSnapshot()) == Self.content)
+    #expect(try receiver.loadSnapshot() == Self.content)
   }
 
   /// Nobody was told what had become of the node's own, and so it never wrote one again.
@@ -237,7 +230,7 @@ import Testing
     receiver.journal.saveSnapshot(Self.label(5), from: Pieces(Self.pieces))
     let own = try #require(receiver.disk.pending.first)
     var reports: [JournalReport] = []
-    try Self.transfer(from: sender.journal, to: receiver.journal) {
+    try Self.transfer(from: sender, to: receiver.journal) {
       while let job = receiver.disk.pending.first(where: { $0 != own }) {
         receiver.disk.step(job)
         reports.append(receiver.journal.poll())
@@ -252,14 +245,14 @@ import Testing
   }
 
   static func transfer(
-    from sender: Journal,
+    from sender: JournalBench,
     to receiver: Journal,
     finish: () -> Void
   ) throws {
-    let descriptor = try #require(sender.newestSnapshot).descriptor
+    let descriptor = try #require(sender.journal.newestSnapshot).descriptor
     var offset: UInt64 = 0
     while offset < descriptor.byteCount {
-      let read = sender.snapshotBytes(of: descriptor, at: offset, byteCount: 70_000)
+      let read = try sender.readChunk(of: descriptor, at: offset, byteCount: 70_000)
       let bytes = try #require(read)
       #expect(throws: SnapshotRefusal.expects(offset: Int(offset))) {
         try receiver.receive(bytes, at: offset + 1, of: descriptor)
@@ -281,7 +274,7 @@ import Testing
     receiver.append([5])
     receiver.finish()
     let descriptor = try #require(sender.journal.newestSnapshot).descriptor
-    let read = sender.journal.snapshotBytes(of: descriptor, at: 0, byteCount: 500)
+    let read = try sender.readChunk(of: descriptor, at: 0, byteCount: 500)
     receiver.disk.nextOperationFailure = .noSpace
     try receiver.journal.receive(try #require(read), at: 0, of: descriptor)
     receiver.disk.finish()
@@ -289,7 +282,7 @@ import Testing
     #expect(report.refusedSnapshot == descriptor)
     #expect(report.failure == nil)
     receiver.finish()
-    try Self.transfer(from: sender.journal, to: receiver.journal, finish: receiver.finish)
+    try Self.transfer(from: sender, to: receiver.journal, finish: receiver.finish)
     #expect(receiver.journal.newestSnapshot?.label == Self.label(2))
   }
 
@@ -302,7 +295,7 @@ import Testing
     let receiver = try JournalBench()
     receiver.append([Int](repeating: 20, count: 45))
     receiver.finish()
-    try Self.transfer(from: sender.journal, to: receiver.journal, finish: receiver.finish)
+    try Self.transfer(from: sender, to: receiver.journal, finish: receiver.finish)
     try receiver.reopen()
     #expect(receiver.recovered.base == Self.label(40).mark.position)
     #expect(receiver.recovered.entries == Array(receiver.latest.entries[40...]))
@@ -334,7 +327,7 @@ import Testing
     sender.finish()
     let descriptor = try #require(sender.journal.newestSnapshot).descriptor
     let byteCount = Int(descriptor.byteCount)
-    let read = sender.journal.snapshotBytes(of: descriptor, at: 0, byteCount: byteCount)
+    let read = try sender.readChunk(of: descriptor, at: 0, byteCount: byteCount)
     let bytes = try #require(read)
     let stranger = JournalIdentity(cluster: ClusterID(1), node: NodeID(1))
     let (journal, _) = try Journal.open(on: SimulatedDisk(), as: stranger, settings: .tiny)
