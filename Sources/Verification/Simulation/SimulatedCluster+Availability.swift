@@ -112,7 +112,7 @@ extension SimulatedCluster {
     guard let life = node.life, now >= node.pausedUntil, node.turnDelay == nil else { return false }
     return node.disk.latency == node.usualLatency && !node.disk.isStalled
       && node.disk.capacity == nil
-      && impaired != node.number && life.look { $0.admitsRequests && !$0.isOutsider }
+      && faults.impaired != node.number && life.look { $0.admitsRequests && !$0.isOutsider }
       && node.disk.nextWriteFailure == nil
   }
 }

@@ -41,7 +41,7 @@ extension SimulatedCluster {
   /// Whether no call is under way and every node has applied all that any has.
   var isQuiet: Bool {
     guard clients.allSatisfy({ $0.calls.isEmpty }), !watches.contains(where: isBehind),
-      httpClients.allSatisfy({ $0.call == nil && !$0.awaitsRefusal && $0.lockUse == nil })
+      textDrivers.allSatisfy({ !$0.isBusy })
     else { return false }
     let committed = LogIndex(UInt64(checker.entries.count))
     return nodes.allSatisfy { node in
@@ -51,15 +51,27 @@ extension SimulatedCluster {
     }
   }
 
+  /// Finds out under which names the log has the puts that had none of their own.
+  private func nameHTTPCalls() {
+    for place in history.indices where history[place].client >= clients.count {
+      guard history[place].identity == nil, history[place].isCommand,
+        case .command(.operation(.put(let put))) = history[place].kind
+      else { continue }
+      let names = checker.names(of: put)
+      history[place].identity = names.first
+      if names.count > 1 {
+        breach("executed twice", "\(history[place]) is in the log under \(names.count) names")
+      }
+    }
+  }
+
   /// After everything was healed, calls succeed, and all nodes come to know the same.
   func checkLiveness(isQuiet: Bool, probes: PartialRangeFrom<Int>) {
     guard report.violations.isEmpty else { return }
     if !isQuiet {
       let busy =
         clients.filter { !$0.calls.isEmpty }.map { $0.number + 1 }
-        + httpClients.filter { $0.call != nil || $0.awaitsRefusal || $0.lockUse != nil }.map {
-          $0.number + 1
-        }
+        + textDrivers.filter { $0.isBusy }.map { $0.client.number + 1 }
       let places = nodes.map { node in
         node.life.map {
           let waits = $0.server.replica.isIdle ? "" : ", somebody waits"

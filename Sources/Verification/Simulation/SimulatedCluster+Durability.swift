@@ -1,3 +1,4 @@
+import RoostWire
 import RoostBase
 import RoostClientCore
 import RoostJournal
@@ -49,7 +50,8 @@ extension SimulatedCluster {
       load.unsentBytes = max(load.unsentBytes, unsent + connection.down.waitingByteCount)
       if connection.hasWatches {
         let client = connection.opener.place - plan.nodeCount
-        watched += client < clients.count ? clients[client].plan.watches * Self.readerLimit : 1
+        watched +=
+          client < clients.count ? clients[client].plan.watches * NativeClientDriver.readerLimit : 1
       }
     }
     // A client that gave a watch up for another had both for a moment.

@@ -64,7 +64,7 @@ extension SimulatedCluster {
   package var nextTime: UInt64? { queue.nextTime }
 
   /// Lets a fault strike now.
-  package func strikeNow(_ action: FaultAction) { strike(action) }
+  package func strikeNow(_ action: FaultAction) { faults.strike(action) }
 
   /// Who leads and can work, counted from 0.
   package var leader: Int? {

@@ -36,10 +36,8 @@ extension SimulatedCluster {
     if from < plan.nodeCount {
       nodes[from].life?.arrivals.append(.connected(connection))
       wake(nodes[from])
-    } else if connection.speaksHTTP {
-      didConnectOverHTTP(connection)
     } else {
-      didConnect(connection)
+      driver(for: connection).didConnect(connection)
     }
   }
 
@@ -67,8 +65,7 @@ extension SimulatedCluster {
 
   func hearOfEnd(_ connection: SimulatedConnection, at place: Int) {
     guard let end = connection.end(at: place), end.isOpen else { return }
-    if connection.speaksHTTP, place >= plan.nodeCount { return didBreakOverHTTP(connection) }
-    if place >= plan.nodeCount { return didBreak(connection) }
+    if place >= plan.nodeCount { return driver(for: connection).didBreak(connection) }
     guard let life = nodes[place].life, life.number == end.life else { return }
     life.arrivals.append(.ended(connection))
     wake(nodes[place])
@@ -236,7 +233,7 @@ extension SimulatedCluster {
 
   private func tellReader(_ connection: SimulatedConnection, _ flow: Flow) {
     if flow.to >= plan.nodeCount {
-      return connection.speaksHTTP ? receiveOverHTTP(on: connection) : receive(on: connection)
+      return driver(for: connection).receive(on: connection)
     }
     nodes[flow.to].life?.arrivals.append(.readable(connection))
     wake(nodes[flow.to])

@@ -41,7 +41,7 @@ extension SimulatedCluster {
         node.disk.nextOperationFailure = nil
         node.disk.operationsBeforeFailure = 0
       }
-      restoreHiddenFile(of: node)
+      faults.restoreHiddenFile(of: node)
       adopt(Storage(journal, loader), recovered, state, on: node)
     } catch {
       didNotStart(node, because: error)
@@ -74,8 +74,8 @@ extension SimulatedCluster {
     case .disk(let failure) where failure.reason == .failed || failure.reason == .noSpace:
       meet(.startRefusedByDisk)
       queue.add(again, at: now + 500 * SimulationPlan.millisecond)
-    case .mustBeReplaced where impaired == node.number,
-      .unreadable where impaired == node.number:
+    case .mustBeReplaced where faults.impaired == node.number,
+      .unreadable where faults.impaired == node.number:
       meet(.damagedBeyondHealing)
       node.replaceDisk()
       queue.add(again, at: now + 500 * SimulationPlan.millisecond)

@@ -93,7 +93,9 @@ extension SimulatedCluster {
 
   /// What a node had lost it has again.
   private func reviewImpaired(_ membership: Membership) {
-    guard let impaired, let life = nodes[impaired].life, nodes[impaired].startFuse == nil else {
+    guard let impaired = faults.impaired, let life = nodes[impaired].life,
+      nodes[impaired].startFuse == nil
+    else {
       return
     }
     let node = nodes[impaired]
@@ -103,7 +105,7 @@ extension SimulatedCluster {
       (last.term, last.index) >= (life.promised.term, life.promised.index)
     else { return }
     if life.promised != .start { meet(.damageHealed) }
-    self.impaired = nil
+    faults.impairedNodeDidRecover()
   }
 }
 

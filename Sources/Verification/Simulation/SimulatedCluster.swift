@@ -1,3 +1,4 @@
+import RoostClientCore
 import RoostWire
 package import RoostCodec
 import RoostBase
@@ -21,22 +22,12 @@ package final class SimulatedCluster {
     case reset(SimulatedConnection)
     case client(Int)
     case lane(client: Int, generation: Int, lane: Int)
-    case http(client: Int, step: UInt64, HTTPMoment)
+    case http(client: Int, step: UInt64, TextClientTimer)
     case start(node: Int, life: UInt64)
     case fault(FaultAction)
-    case end(FaultEnd)
+    case end(FaultInjector.FaultEnd)
     case operate
     case look
-  }
-
-  /// What is well again.
-  enum FaultEnd {
-    case open([(from: Int, to: Int)])
-    case conditions
-    case disk(Int)
-    case slowLink(from: Int, to: Int, delay: UInt64)
-    case room(Int)
-    case processor(Int)
   }
 
   package let plan: SimulationPlan
@@ -45,9 +36,11 @@ package final class SimulatedCluster {
   var queue = EventQueue<Happening>()
   var network: SimulatedNetwork
   var nodes: [SimulatedNode] = []
-  var clients: [SimulatedClient] = []
-  /// They stand behind the others in the network and in the history.
-  var httpClients: [SimulatedHTTPClient] = []
+  private(set) lazy var faults = FaultInjector(cluster: self)
+  private(set) lazy var nativeDriver = NativeClientDriver(cluster: self, workloadSeed: workloadSeed)
+  /// The HTTP and Redis clients, which are numbered after the native clients.
+  private(set) var textDrivers: [any TextClientDriver] = []
+  var clients: [SimulatedClient] { nativeDriver.clients }
   var checker: ClusterChecker
   var lockChecker = ExpiringLockChecker()
   var history: [RecordedCall] = []
@@ -55,12 +48,11 @@ package final class SimulatedCluster {
   /// The newest revision that any client was answered with.
   var knownRevision = Revision.zero
   package internal(set) var report = SimulationReport()
-  var workloadRandom: SplitMix64
+  private let workloadSeed: SplitMix64
   var coverage = CoverageCounts()
   var availability = AvailabilityChecker()
   /// Whether clients make new calls.
   var isWorking = true
-  var isHealed = false
   /// All is well for so long that no call may fail any more.
   var hasSettled = false
   var connectionCount: UInt64 = 0
@@ -70,8 +62,6 @@ package final class SimulatedCluster {
   let recorder: ((String) -> Void)?
   /// What each node is to be in the cluster; nil: not in it.
   var wanted: [Goal?] = []
-  /// The node that has lost something of its disk that the others still have; one at a time.
-  var impaired: Int?
 
   /// How long a turn's own work takes at least, so that time goes on.
   static let turnCost: UInt64 = 2_000
@@ -92,13 +82,13 @@ package final class SimulatedCluster {
       conditions: plan.conditions,
       random: random.split()
     )
-    workloadRandom = random.split()
+    workloadSeed = random.split()
     checker = ClusterChecker(
       PlantedBug.state(plan),
       checksTime: !plan.faults.contains { $0.action.kind == "clock jump" }
     )
     for number in 0..<plan.nodeCount { addNode(number, random.split()) }
-    for number in plan.clients.indices { addClient(number, random.split()) }
+    for number in plan.clients.indices { nativeDriver.addClient(number, random.split()) }
     for client in plan.httpClients { addHTTPClient(client, random.split()) }
     for fault in plan.faults { queue.add(.fault(fault.action), at: fault.time) }
     wanted = nodes.map { _ in Goal.voter }
@@ -118,26 +108,19 @@ package final class SimulatedCluster {
     queue.add(.start(node: number, life: 0), at: random.below(200_000_000))
   }
 
-  private func addClient(_ number: Int, _ random: SplitMix64) {
+  private func addHTTPClient(_ plan: HTTPClientPlan, _ random: SplitMix64) {
     var random = random
-    let clock = VirtualClock(start: random.below(1_000_000_000_000), drift: 0, world: 0)
-    let client = SimulatedClient(
-      number: number,
-      plan: plan.clients[number],
-      endpoints: endpoints(of: number),
-      clock: clock,
-      random: random
+    let client = SimulatedHTTPClient(
+      number: clients.count + textDrivers.count,
+      plan: plan,
+      node: Int(random.below(UInt64(nodes.count))),
+      random: random.split()
     )
-    clients.append(client)
-    logIn(client)
-    startLanes(of: client)
-    startWatches(of: client)
-  }
-
-  /// The nodes that a client knows; an endpoint's name is the node's number.
-  func endpoints(of client: Int) -> [String] {
-    let all = (0..<plan.nodeCount).map { "\(($0 + client) % plan.nodeCount)" }
-    return plan.clients[client].knowsOneEndpoint ? [all[0]] : all
+    let driver: any TextClientDriver =
+      plan.habit == .locks
+      ? RedisClientDriver(client, cluster: self) : HTTPClientDriver(client, cluster: self)
+    textDrivers.append(driver)
+    driver.rest()
   }
 
   // MARK: Time
@@ -145,7 +128,7 @@ package final class SimulatedCluster {
   /// Runs the whole plan and answers what the checkers say.
   package func run() -> SimulationReport {
     run(until: plan.length)
-    heal()
+    faults.heal()
     let settled = now + Self.settlingTime
     run(until: settled)
     let probeStart = history.count
@@ -197,15 +180,39 @@ package final class SimulatedCluster {
     case .packet(let connection, let flow, let piece): arrive(piece, on: connection, flow)
     case .ended(let connection, let place): hearOfEnd(connection, at: place)
     case .reset(let connection): reset(connection)
-    case .client(let number): tick(clients[number])
-    case .lane(let client, let generation, let lane): makeCall(clients[client], generation, lane)
-    case .http(let client, let step, let moment): happen(moment, to: httpClients[client], step)
+    case .client(let number): nativeDriver.tick(clients[number])
+    case .lane(let client, let generation, let lane):
+      nativeDriver.makeCall(clients[client], generation, lane)
+    case .http(let client, let step, let moment): textDrivers[client].fire(moment, step: step)
     case .start(let node, let life): start(nodes[node], after: life)
-    case .fault(let action): strike(action)
-    case .end(let end): finish(end)
+    case .fault(let action): faults.strike(action)
+    case .end(let end): faults.finish(end)
     case .operate: operate()
     case .look: lookAtAvailability()
     }
+  }
+
+  /// Writes down what became of a call.
+  func record(_ result: CallResult, at place: Int) {
+    history[place].endedAt = now
+    history[place].result = result
+    switch result {
+    case .answered: report.answeredCount += 1
+    case .failed(let failure): report.unknownCount += failure.mayHaveExecuted ? 1 : 0
+    }
+    note(history[place])
+    knownRevision = max(knownRevision, history[place].revision ?? .zero)
+    mark(UInt64(place) << 8 | 3)
+    tell(
+      "client \(history[place].client + 1)",
+      "has for \(history[place].kind.story): \(history[place].outcome)"
+    )
+  }
+
+  /// Returns the driver of the client that opened `connection`.
+  func driver(for connection: SimulatedConnection) -> any ClientDriver {
+    guard connection.speaksHTTP else { return nativeDriver }
+    return textDrivers[connection.opener.place - plan.nodeCount - clients.count]
   }
 
   /// Folds something into the run's fingerprint: equal runs have equal ones.

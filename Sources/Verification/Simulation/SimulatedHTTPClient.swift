@@ -23,19 +23,8 @@ package struct HTTPClientPlan: Equatable, Sendable {
   package init(_ habit: Habit) { self.habit = habit }
 }
 
-/// A program that speaks HTTP without a library: it does one thing at a time, on one connection.
+/// The connection state and random number generator of an HTTP or Redis client.
 final class SimulatedHTTPClient {
-  /// A call from its first sending until it is answered or given up.
-  struct Call {
-    let place: Int
-    let text: [UInt8]
-    /// Whether it may be sent again: it reads, or has an `Idempotency-Key`.
-    let isRepeatable: Bool
-    let deadline: UInt64
-    /// A copy was sent whose outcome is open.
-    var mayHaveRun = false
-  }
-
   /// Among all clients; those with the shipped client come first.
   let number: Int
   let plan: HTTPClientPlan
@@ -48,22 +37,6 @@ final class SimulatedHTTPClient {
   var unsent: ArraySlice<UInt8> = []
   /// Counts what it has done: what was planned for an earlier step is void.
   var step: UInt64 = 0
-  var call: Call?
-  /// Whether it waits to be told that it made a mistake.
-  var awaitsRefusal = false
-
-  var lockUse: RedisLockUse?
-  /// Whether the next answer is that to its password.
-  var awaitsLogin = false
-
-  // As a browser's `EventSource` has it.
-
-  /// The place of its watch in the record of watches.
-  var watch: Int?
-  var lastEventID: Revision?
-  /// Changes of a revision that is not complete.
-  var pending: [WatchEvent.Change] = []
-  var hasHead = false
 
   init(number: Int, plan: HTTPClientPlan, node: Int, random: SplitMix64) {
     self.number = number
