@@ -1,4 +1,4 @@
-package import RoostBase
+import RoostBase
 import RoostPlatform
 package import RoostWire
 import Foundation

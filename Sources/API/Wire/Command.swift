@@ -1,4 +1,4 @@
-package import RoostBase
+import RoostBase
 
 /// What a client wants done, by every replica alike.
 ///

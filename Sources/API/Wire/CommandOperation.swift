@@ -1,4 +1,4 @@
-package import RoostBase
+import RoostBase
 
 /// The sizes that every key, value and request keeps.
 package enum CommandLimits {

@@ -1,4 +1,4 @@
-package import RoostBase
+import RoostBase
 
 /// The numbers of a session's requests: which are in use, and below which all are done with.
 ///

@@ -1,4 +1,4 @@
-package import RoostBase
+import RoostBase
 package import RoostWire
 
 /// What a client learns without having asked at that moment.

@@ -1,4 +1,4 @@
-package import RoostBase
+import RoostBase
 package import RoostWire
 
 /// The session under which a client's requests are numbered.

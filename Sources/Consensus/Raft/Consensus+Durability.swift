@@ -77,7 +77,9 @@ extension Consensus {
 
   /// Cuts the tail off, in memory and in the write.
   mutating func stageTruncation(from index: LogIndex, into effects: inout Effects) {
-    guard requireUnlessBugInjected(index > commitIndex, "what is committed is never cut off") else { return }
+    guard requireUnlessBugInjected(index > commitIndex, "what is committed is never cut off") else {
+      return
+    }
     log.truncate(from: index)
     openWrite(in: &effects)
     ledger.didTruncate(from: index)

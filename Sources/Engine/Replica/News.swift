@@ -1,5 +1,5 @@
 package import RoostWire
-package import RoostBase
+import RoostBase
 package import RoostStore
 
 /// News for one request of a session, in ``News/lockBytes``.

@@ -1,4 +1,4 @@
-package import RoostBase
+import RoostBase
 package import RoostWire
 
 /// What applying entries answers: a reply for each request, and news for whoever waits.

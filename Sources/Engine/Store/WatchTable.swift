@@ -1,4 +1,4 @@
-package import RoostBase
+import RoostBase
 package import RoostWire
 
 /// Names a watch on this node: the connection and the client's number on it.

@@ -1,3 +1,4 @@
+import RoostWire
 import RoostBase
 import RoostCodec
 

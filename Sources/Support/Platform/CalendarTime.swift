@@ -27,7 +27,9 @@ package struct CalendarTime: Equatable, Sendable, CustomStringConvertible {
     var (time, parts) = (time_t(clamping: second), unsafe tm())
     guard unsafe gmtime_r(&time, &parts) != nil else { return "\(second) seconds after 1970" }
     let year = unsafe Int(parts.tm_year) + 1900
-    let fields = unsafe [parts.tm_mon + 1, parts.tm_mday, parts.tm_hour, parts.tm_min, parts.tm_sec]
+    let fields = unsafe [
+      parts.tm_mon + 1, parts.tm_mday, parts.tm_hour, parts.tm_min, parts.tm_sec,
+    ]
     let padded = fields.map { $0 < 10 ? "0\($0)" : "\($0)" }
     return "\(year)-\(padded[0])-\(padded[1])T\(padded[2]):\(padded[3]):\(padded[4])Z"
   }

@@ -305,7 +305,8 @@ struct JournalLife {
     guard let peer, let descriptor = peer.journal.newestSnapshot?.descriptor else { return }
     let start = bench.journal.isReceiving(descriptor) ? bench.journal.receivingByteCount : 0
     let count = Int(random.below(3000))
-    let bytes = try peer.journal.readChunk(of: descriptor, at: start, byteCount: count, on: peer.disk) ?? []
+    let bytes =
+      try peer.journal.readChunk(of: descriptor, at: start, byteCount: count, on: peer.disk) ?? []
     guard !bytes.isEmpty else { return }
     do throws(SnapshotRefusal) {
       try bench.journal.receive(bytes, at: start, of: descriptor)
@@ -317,7 +318,8 @@ struct JournalLife {
   }
 
   /// A journal of another node with a snapshot.
-  private static func peer(_ label: SnapshotLabel) throws -> (journal: Journal, disk: SimulatedDisk) {
+  private static func peer(_ label: SnapshotLabel) throws -> (journal: Journal, disk: SimulatedDisk)
+  {
     let identity = JournalIdentity(cluster: JournalBench.identity.cluster, node: NodeID(9))
     var settings = JournalSettings.tiny
     settings.snapshotChunkByteCount = 100

@@ -219,7 +219,11 @@ extension Message {
 
 extension Consensus {
   @inline(__always)
-  func applyInjectedBug(to message: Message, from sender: NodeID, into effects: inout Effects) -> Message {
+  func applyInjectedBug(
+    to message: Message,
+    from sender: NodeID,
+    into effects: inout Effects
+  ) -> Message {
     message
   }
 

@@ -123,12 +123,18 @@ extension ReplicatedState {
   ) throws(Failure) {
     let deadline = caller.slot.map { sessions.withElement($0) { $0.deadline } } ?? 0
     do throws(Failure) {
-      try execute(applyInjectedBug(to: command), by: applyInjectedBug(to: caller, of: command), into: &output)
+      try execute(
+        applyInjectedBug(to: command),
+        by: applyInjectedBug(to: caller, of: command),
+        into: &output
+      )
     } catch {
       if plantedBug == .noRollBack { redo(command, by: caller) }
       throw error
     }
-    if case .keepAlive = command, let slot = caller.slot { applyInjectedRenewalBug(slot, from: deadline) }
+    if case .keepAlive = command, let slot = caller.slot {
+      applyInjectedRenewalBug(slot, from: deadline)
+    }
   }
 
   private func applyInjectedBug(to caller: Caller, of command: Command) -> Caller {
@@ -172,7 +178,9 @@ extension ReplicatedState {
     case .delete(let delete):
       return .delete(Delete(key: delete.key, options: applyInjectedBug(to: delete.options)))
     case .update(let update):
-      return .update(Update(key: update.key, update.change, options: applyInjectedBug(to: update.options)))
+      return .update(
+        Update(key: update.key, update.change, options: applyInjectedBug(to: update.options))
+      )
     case .transaction(let transaction):
       return .transaction(
         Transaction(
