@@ -29,6 +29,6 @@ struct OneShotKey: Sendable {
     return key
   }
 
-  /// The key in `ReplicatedState.oneShotExpiries`, which omits the expiry.
+  /// The key in the reply cache's expiry index, which omits the expiry.
   var indexBytes: [UInt8] { Array(bytes[8...]) }
 }

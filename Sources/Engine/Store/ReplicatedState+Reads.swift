@@ -164,7 +164,7 @@ extension ReplicatedState {
     status.leases = UInt64(leases.count)
     status.locks = UInt64(locks.locks.count)
     status.claims = UInt64(locks.claims.count)
-    status.oneShots = UInt64(oneShots.count)
+    status.oneShots = UInt64(replyCache.count)
     status.stateHash = stateHash
     return status
   }

@@ -103,7 +103,7 @@ extension ReplicatedState {
   mutating func keep(_ reply: borrowing Span<UInt8>, in memory: RangeDeletion.Memory) {
     switch memory {
     case .session(let slot, let sequence): store(reply, for: sequence, of: slot)
-    case .once(let key): remember(reply, for: key)
+    case .once(let key): replyCache.insert(reply, for: key)
     }
   }
 
@@ -153,10 +153,10 @@ extension ReplicatedState {
       return output.fail(.notAuthenticated)
     }
     let key = OneShotKey(id: id, expiry: expiry, user: userNumber(of: credential))
-    if let earlier = cachedReply(for: key) {
+    if let earlier = replyCache.reply(for: key, at: time) {
       return earlier.withValue { reply in output.replyBytes.append(contentsOf: reply) }
     }
-    if let earlier = ambiguousReply(for: key) {
+    if !users.isUnused, let earlier = replyCache.ambiguousReply(for: key, at: time) {
       // Executing could apply the request twice, and replying could leak another caller's data.
       // Report an unknown outcome, unless no user owns the reply and the caller may read anything.
       guard key.user != 0, refusal(of: .administer, by: credential) == nil else {
@@ -164,109 +164,13 @@ extension ReplicatedState {
       }
       return earlier.withValue { reply in output.replyBytes.append(contentsOf: reply) }
     }
-    guard oneShots.count < limits.oneShots, oneShotBytes < limits.oneShotBytes else {
-      return output.fail(.overloaded)
-    }
+    guard replyCache.hasCapacity(within: limits) else { return output.fail(.overloaded) }
     let start = output.replyBytes.count
     execute(command, by: caller, into: &output)
     if deletion != nil {
       deletion?.memory = .once(key)
       return
     }
-    remember(output.replyBytes.span.extracting(droppingFirst: start), for: key)
-  }
-
-  private mutating func remember(_ reply: borrowing Span<UInt8>, for key: OneShotKey) {
-    let bytes = key.bytes
-    let numbers = Record.Numbers(modified: 0, created: 0, version: 1, lease: 0, position: 0)
-    oneShots.set(bytes.span, reply, numbers)
-    oneShotBytes += OneShotKey.baseByteCount + reply.count
-    noteExpiry(ofKey: bytes.span)
-  }
-
-  /// Returns the reply to an earlier attempt by the same user, or `nil` if there is none.
-  ///
-  /// A standalone ID also matches an attempt with a different expiry. The reply is then kept until
-  /// the later of the two, because a copy of either attempt may still be in flight.
-  private mutating func cachedReply(for key: OneShotKey) -> Record? {
-    if let record = oneShots.find(key.bytes.span) { return record }
-    guard key.id.standsAlone, let known = oneShotExpiries.find(key.indexBytes.span)?.modified,
-      known >= time.rawValue
-    else { return nil }
-    var earlier = key
-    earlier.expiry = ClusterTime(known)
-    guard let record = oneShots.find(earlier.bytes.span) else { return nil }
-    guard key.expiry > earlier.expiry else { return record }
-    record.withValue { reply in remember(reply, for: key) }
-    forget(earlier.bytes)
-    return oneShots.find(key.bytes.span)
-  }
-
-  /// Returns the reply to an earlier request with the same ID if exactly one of the two has a user.
-  ///
-  /// They may be attempts by one client that gained or lost its credential in between, for example
-  /// because auth was turned on or off.
-  private mutating func ambiguousReply(for key: OneShotKey) -> Record? {
-    guard !users.isUnused else { return nil }
-    var other = key
-    other.user = 0
-    guard key.user == 0 else { return cachedReply(for: other) }
-    let isIndexed = key.id.standsAlone
-    let prefix = isIndexed ? key.indexBytes : key.bytes
-    let end = KeyRange(prefix: prefix).end
-    let now = time.rawValue
-    (isIndexed ? oneShotExpiries : oneShots).visit(from: prefix.span, to: end) { record in
-      let isExpired = isIndexed && record.modified < now
-      guard !isExpired, record.keyByteCount == prefix.count + 8 else { return true }
-      other.user = record.key.load(at: prefix.count)
-      return false
-    }
-    return other.user == 0 ? nil : cachedReply(for: other)
-  }
-
-  /// Notes under which expiry a remembered request is found, if its id stands alone.
-  mutating func noteExpiry(ofKey key: borrowing Span<UInt8>) {
-    guard key.count >= OneShotKey.baseByteCount, key[15] >> 7 == 1 else { return }
-    var bytes = key.extracting(...)
-    guard let expiry = try? bytes.read(UInt64.self).byteSwapped else { return }
-    let name = bytes.extracting(...)
-    let nothing: [UInt8] = []
-    let numbers = Record.Numbers(modified: expiry, created: 0, version: 1, lease: 0, position: 0)
-    guard (oneShotExpiries.find(name)?.modified ?? 0) <= expiry else { return }
-    oneShotExpiries.set(name, nothing.span, numbers)
-  }
-
-  private mutating func forget(_ key: [UInt8]) {
-    guard let byteCount = oneShots.remove(key.span) else { return }
-    oneShotBytes -= OneShotKey.baseByteCount + byteCount - key.count
-    guard key[15] >> 7 == 1 else { return }
-    let name = Array(key[8...])
-    let expiry = UInt64(bigEndian: key.load(at: 0, as: UInt64.self).littleEndian)
-    if oneShotExpiries.find(name.span)?.modified == expiry { oneShotExpiries.remove(name.span) }
-  }
-
-  /// When the first remembered request may be forgotten: just past its expiry.
-  var firstOneShotExpiry: UInt64? {
-    firstOneShot.map { $0.expiry == .max ? .max : $0.expiry + 1 }
-  }
-
-  private var firstOneShot: (key: [UInt8], expiry: UInt64)? {
-    guard oneShots.count > 0 else { return nil }
-    var first: (key: [UInt8], expiry: UInt64)?
-    let start: [UInt8] = []
-    oneShots.visit(from: start.span, to: nil) { record in
-      let key = record.key
-      first = (key, UInt64(bigEndian: key.load(at: 0, as: UInt64.self).littleEndian))
-      return false
-    }
-    return first
-  }
-
-  /// Forgets up to `steps` requests whose expiry has passed.
-  mutating func forgetOneShots(steps: Int) {
-    for _ in 0..<steps {
-      guard let (key, expiry) = firstOneShot, expiry < time.rawValue else { return }
-      forget(key)
-    }
+    replyCache.insert(output.replyBytes.span.extracting(droppingFirst: start), for: key)
   }
 }

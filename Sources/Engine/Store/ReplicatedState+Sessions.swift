@@ -110,7 +110,7 @@ extension ReplicatedState {
 extension ReplicatedState {
   /// Works off what is due; what is left then is due at once again.
   mutating func clear(into output: inout AppliedOutput) {
-    forgetOneShots(steps: limits.clearingSteps)
+    replyCache.removeExpired(at: time, limit: limits.clearingSteps)
     stepsLeft = limits.clearingSteps
     while stepsLeft > 0, let timer = timers.first, timer.time <= time.rawValue {
       stepsLeft -= 1

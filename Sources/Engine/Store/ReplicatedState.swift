@@ -20,11 +20,7 @@ package struct ReplicatedState: Sendable {
   var locks: LockTable
   /// Bytes of replies that all sessions store.
   var storedReplyBytes = 0
-  var oneShots = OrderedMap()
-  /// For ids that stand alone the expiry under which ``oneShots`` has the reply.
-  var oneShotExpiries = OrderedMap()
-  /// Bytes that ``oneShots`` hold.
-  var oneShotBytes = 0
+  var replyCache = ReplyCache()
   var timers = TimerHeap()
   /// The cluster time of the newest entry.
   package internal(set) var time = ClusterTime.zero
@@ -90,7 +86,7 @@ package struct ReplicatedState: Sendable {
   /// When the next entry for time is due: something ends then, though no request comes.
   package var nextDeadline: ClusterTime? {
     var earliest = timers.first?.time
-    if let expiry = firstOneShotExpiry { earliest = min(earliest ?? expiry, expiry) }
+    if let expiry = replyCache.nextDeadline { earliest = min(earliest ?? expiry, expiry) }
     if hasTooMuchHistory { earliest = min(earliest ?? .max, time.rawValue) }
     return earliest.map { ClusterTime($0) }
   }

@@ -69,7 +69,7 @@ package struct SnapshotWriter: Sendable {
         case .claims: write(state.locks.claims, into: &chunk)
         case .parts: write(state.locks.parts, into: &chunk)
         case .bindings: write(state.locks.bindings, into: &chunk)
-        case .oneShots: write(state.oneShots, into: &chunk)
+        case .oneShots: write(state.replyCache.replies, into: &chunk)
         case .timers: writeTimers(into: &chunk)
         case .users: writeUsers(into: &chunk)
         case .machine: writeMachine(into: &chunk)

@@ -157,10 +157,7 @@ package struct SnapshotReader: Sendable {
     case .claims: try state?.locks.claims.restoreSlot(decoding: &item)
     case .parts: try state?.locks.parts.restoreSlot(decoding: &item)
     case .bindings: _ = try state?.locks.bindings.restore(decoding: &item)
-    case .oneShots:
-      guard let record = try state?.oneShots.restore(decoding: &item) else { break }
-      record.withKey { key in state?.noteExpiry(ofKey: key) }
-      state?.oneShotBytes += OneShotKey.baseByteCount + record.valueByteCount
+    case .oneShots: try state?.replyCache.restore(decoding: &item)
     case .timers: state?.timers.insert(try Timer(decoding: &item))
     case .users: state?.users = try UserTable(decoding: &item)
     case .machine: try addMachine(&item)

@@ -51,7 +51,7 @@ import Testing
 
     driver.time += 60_000_000_000
     _ = try driver.apply([UInt8]())
-    #expect(driver.state.oneShotBytes == 0 && driver.state.oneShotExpiries.count == 0)
+    #expect(driver.state.replyCache.isEmpty)
   }
 
   @Test(arguments: ids) mutating func retrySurvivesTokenRotationAndAuthToggle(id: OneShotID) throws

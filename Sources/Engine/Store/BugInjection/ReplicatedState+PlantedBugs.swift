@@ -63,10 +63,7 @@ extension ReplicatedState {
     switch plantedBug {
     case .timeAhead: return ClusterTime(stamp.rawValue &* 2)
     case .runsTwice: forEachSession { $0.replies = StoredReplies() }
-    case .oneShotRunsTwice:
-      oneShots = OrderedMap()
-      oneShotExpiries = OrderedMap()
-      oneShotBytes = 0
+    case .oneShotRunsTwice: replyCache = ReplyCache()
     default: break
     }
     return stamp

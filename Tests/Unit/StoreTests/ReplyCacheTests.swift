@@ -1,0 +1,46 @@
+import RoostBase
+import RoostWire
+import Testing
+
+@testable import RoostStore
+
+@Suite struct ReplyCacheTests {
+  private let reply: [UInt8] = [1, 2, 3]
+
+  private func key(expiry: UInt64, user: UInt64 = 0, isStandalone: Bool = false) -> OneShotKey {
+    let id = OneShotID(high: isStandalone ? 1 << 63 : 0, low: 1)
+    return OneShotKey(id: id, expiry: ClusterTime(expiry), user: user)
+  }
+
+  @Test(arguments: [false, true])
+  func matchesLaterExpiryOnlyForStandaloneID(isStandalone: Bool) {
+    var cache = ReplyCache()
+    cache.insert(reply.span, for: key(expiry: 10, isStandalone: isStandalone))
+    let found = cache.reply(for: key(expiry: 20, isStandalone: isStandalone), at: .zero)
+    #expect(found?.valueByteCount == (isStandalone ? reply.count : nil))
+    #expect(cache.nextDeadline == (isStandalone ? 21 : 11))
+    cache.removeExpired(at: ClusterTime(21), limit: 1)
+    #expect(cache.isEmpty)
+  }
+
+  @Test func scopesRepliesToUser() {
+    var cache = ReplyCache()
+    cache.insert(reply.span, for: key(expiry: 10, user: 1))
+    #expect(cache.reply(for: key(expiry: 10, user: 1), at: .zero) != nil)
+    #expect(cache.reply(for: key(expiry: 10, user: 2), at: .zero) == nil)
+    #expect(cache.ambiguousReply(for: key(expiry: 10, user: 2), at: .zero) == nil)
+    #expect(cache.ambiguousReply(for: key(expiry: 10), at: .zero) != nil)
+  }
+
+  @Test func expiryFreesCapacityInBoundedSteps() {
+    var cache = ReplyCache()
+    var limits = StateLimits()
+    limits.oneShotBytes = 2 * (OneShotKey.baseByteCount + reply.count)
+    for expiry: UInt64 in 1...3 { cache.insert(reply.span, for: key(expiry: expiry)) }
+    cache.removeExpired(at: ClusterTime(3), limit: 1)
+    #expect(!cache.hasCapacity(within: limits))
+    cache.removeExpired(at: ClusterTime(3), limit: 10)
+    #expect(cache.hasCapacity(within: limits))
+    #expect(cache.count == 1)
+  }
+}
