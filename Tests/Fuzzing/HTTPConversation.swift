@@ -1,4 +1,3 @@
-import RoostStorage
 import RoostBase
 import RoostCodec
 import RoostEtcd
@@ -16,7 +15,7 @@ import RoostWire
 struct HTTPConversation {
   private var server: Server
   private var now = Instant(nanoseconds: 1_000_000_000)
-  private var durable: [StorageResult] = []
+  private var durable: [StorageCompletion] = []
   private var incoming: [ConnectionID: [UInt8]] = [:]
   private var sent: [ConnectionID: [UInt8]] = [:]
 

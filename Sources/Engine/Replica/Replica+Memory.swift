@@ -51,7 +51,7 @@ extension Replica {
       return
     }
     plan.isSearching = true
-    effects.valuesToFind = SoughtValues(snapshot: snapshot, comeBack: true)
+    effects.enqueue(.findValues(SoughtValues(snapshot: snapshot, comeBack: true)))
   }
 
   /// Takes in values that lie in a snapshot's file.

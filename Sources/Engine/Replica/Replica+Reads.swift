@@ -238,9 +238,6 @@ extension Replica {
     for query in queries { answer(.client(query.client), Failure(code), into: &effects) }
   }
 
-  /// The disk has read what an answer lacked.
-  package mutating func didRead(_ read: ValueRead) { coldQueries.didRead(read.query) }
-
   private mutating func answer(
     _ client: ClientTicket,
     tries: Int = 0,
@@ -268,7 +265,7 @@ extension Replica {
       let query = coldQueries.add(
         ColdQueries.Waiting(client: client, content: again(), tries: tries + 1)
       )
-      return effects.valueReads.append(ValueRead(query: query, values: missing))
+      return effects.enqueue(.readValues(ValueRead(query: query, values: missing)))
     }
     let range = start..<effects.replyBytes.count
     effects.replies.append(ReplyPlace(ticket: client, range: range))

@@ -66,12 +66,12 @@ struct SnapshotPatience: Sendable {
   private(set) var until = Instant(nanoseconds: 0)
   private var delay = Duration.zero
 
-  /// Waits twice as long as the last time; answers whether this is the first failure in a row.
-  mutating func didFail(now: Instant) -> Bool {
-    let isFirst = delay == .zero
-    delay = isFirst ? Self.shortest : min(delay * 2, Self.longest)
+  var hasFailed: Bool { delay != .zero }
+
+  /// Starts a delay that doubles with each consecutive failure.
+  mutating func didFail(now: Instant) {
+    delay = hasFailed ? min(delay * 2, Self.longest) : Self.shortest
     until = now.advanced(by: delay)
-    return isFirst
   }
 }
 
@@ -88,7 +88,7 @@ extension Replica {
     gatherHistory(into: &effects)
     if let snapshot = plan.leavesTo, !plan.isSearching {
       plan.isSearching = true
-      effects.valuesToFind = SoughtValues(snapshot: snapshot, comeBack: false)
+      effects.enqueue(.findValues(SoughtValues(snapshot: snapshot, comeBack: false)))
     }
     takeValuesBack(into: &effects)
     guard !plan.isSaving, plan.leavesTo == nil, loading == nil, !isDiverged,
@@ -101,7 +101,7 @@ extension Replica {
     plan.isWanted = false
     plan.byteCount = 0
     plan.nextTry = 0
-    effects.snapshotToSave = SnapshotToSave(mark: mark, state: state, isWhole: isWhole)
+    effects.enqueue(.save(SnapshotToSave(mark: mark, state: state, isWhole: isWhole)))
   }
 
   /// Whether keys and values take more memory than they may.
@@ -188,7 +188,7 @@ extension Replica {
   /// A snapshot that was asked for is on the disk for good.
   ///
   /// If it `isWhole`, its file is of use without others and can be sent.
-  package mutating func didSaveSnapshot(_ saved: SnapshotDescriptor, isWhole: Bool = true) {
+  mutating func didSaveSnapshot(_ saved: SnapshotDescriptor, isWhole: Bool) {
     plan.isSaving = false
     consensus.didSaveSnapshot(saved, isWhole: isWhole)
     guard saved.mark.index >= plan.newest else { return }
@@ -206,7 +206,7 @@ extension Replica {
   }
 
   /// Values that the file of a snapshot has: memory need not hold them, or takes them back.
-  package mutating func didFind(_ found: LeftValues?, _ sought: SoughtValues) {
+  mutating func didFind(_ found: LeftValues?, _ sought: SoughtValues) {
     plan.isSearching = false
     let snapshot = sought.snapshot
     if sought.comeBack { return didFindAgain(found, of: snapshot) }
@@ -222,7 +222,7 @@ extension Replica {
   }
 
   /// A snapshot could not be saved; the log stays, and it is tried again later.
-  package mutating func didFailToSaveSnapshot() {
+  mutating func didFailToSaveSnapshot() {
     guard plan.isSaving else { return }
     plan.isSaving = false
     plan.hasFailed = true
@@ -241,11 +241,6 @@ extension Replica {
     plan.byteCount = appliedByteCount
   }
 
-  /// The entries that a follower needs, from this node's disk; nil if they are not there.
-  package mutating func didReadEntries(_ read: EntryRead, found: FoundEntries?, now: Instant) {
-    consensus.didReadEntries(read, found: found, now: now, into: &asked)
-  }
-
   /// From where on the log on this node's disk is needed for members that live; nil if memory has all that they lack.
   package func neededLog(now: Instant) -> LogIndex? {
     guard let known = consensus.neededByFollowers(now),
@@ -254,36 +249,8 @@ extension Replica {
     return LogIndex(known.rawValue + 1)
   }
 
-  /// Bytes of a leader's snapshot are written, so that it may send more.
-  package mutating func didWritePart(of snapshot: SnapshotDescriptor, byteCount: Int) {
-    consensus.didWritePart(of: snapshot, byteCount: byteCount, into: &asked)
-  }
-
-  /// The bytes of this node's snapshot that a follower needs; nil if that file is gone.
-  package mutating func didReadSnapshot(_ read: SnapshotRead, bytes: [UInt8]?, now: Instant) {
-    consensus.didReadSnapshot(read, bytes: bytes, now: now, into: &asked)
-  }
-
-  /// A snapshot that came from the leader is on the disk for good, or is of no use: damaged, or there is no room for it.
-  ///
-  /// After that none is taken in for a while. Answers whether an operator should be told, which is once for several failures in a row.
-  @discardableResult
-  package mutating func didReceiveSnapshot(
-    _ received: SnapshotDescriptor,
-    isValid: Bool,
-    now: Instant
-  ) -> Bool {
-    consensus.didReceiveSnapshot(received, isValid: isValid, now: now, into: &asked)
-    guard isValid else { return patience.didFail(now: now) }
-    patience = SnapshotPatience()
-    return true
-  }
-
-  /// The state of the snapshot that ``ReplicaEffects/snapshotToLoad`` named; the node goes on from there.
-  ///
-  /// Answers the state that is of no use any more: to free it may take seconds, for which no caller should wait.
-  @discardableResult
-  package mutating func didLoadSnapshot(
+  /// Installs the state of a loaded snapshot and returns the state that is no longer needed.
+  mutating func didLoadSnapshot(
     _ loaded: SnapshotDescriptor,
     _ state: ReplicatedState
   ) -> ReplicatedState {

@@ -182,12 +182,6 @@ package struct Replica: Sendable {
     freshness.didHear(committed: index, at: now, applied: applied)
   }
 
-  /// The writes up to this ticket are on the disk for good.
-  package mutating func didPersist(through ticket: WriteTicket, now: Instant) {
-    unsynced.removeAll { $0.ticket <= ticket }
-    consensus.didPersist(through: ticket, now: now, into: &asked)
-  }
-
   /// Lets everything that the turn brought take effect on the protocol: what is to be sent and written comes out.
   ///
   /// ``applyCommitted(now:into:)`` is the turn's other half. The shell sends and begins to write before it calls that, so that disks and
@@ -254,12 +248,12 @@ package struct Replica: Sendable {
   /// Moves what the consensus asked for to where it is performed.
   private mutating func takeAsked(into effects: inout ReplicaEffects) {
     guard !asked.isEmpty else { return }
-    effects.entryReads += asked.entryReads
-    effects.snapshotReads += asked.snapshotReads
-    effects.snapshotChunks += asked.snapshotChunks
+    for read in asked.entryReads { effects.enqueue(.readEntries(read)) }
+    for read in asked.snapshotReads { effects.enqueue(.read(read)) }
+    for chunk in asked.snapshotChunks { effects.enqueue(.receive(chunk)) }
     if let snapshot = asked.snapshotToLoad {
       loading = snapshot
-      effects.snapshotToLoad = snapshot
+      effects.enqueue(.load(snapshot))
     }
     if asked.membershipChanged { effects.membershipChanged = true }
     if asked.snapshotIsWanted { plan.isWanted = true }
@@ -268,7 +262,7 @@ package struct Replica: Sendable {
     if !asked.write.isEmpty {
       var write = asked.write
       write.committed = consensus.commitIndex
-      effects.writes.append(write)
+      effects.enqueue(.write(write))
     }
     reads.didConfirm(asked.readsReady)
     for id in asked.readsFailed { fail(reads.take(id), .noQuorum, into: &effects) }
@@ -393,7 +387,7 @@ package struct Replica: Sendable {
         continue
       }
       if coldQueries.heldEntry != index, let values = state.valuesToAwait(for: payload) {
-        return effects.valueReads.append(coldQueries.hold(index, values))
+        return effects.enqueue(.readValues(coldQueries.hold(index, values)))
       }
       state.apply(payload, at: index, time: entry.time, into: &output)
       byteCount += entry.byteCount

@@ -81,13 +81,14 @@ package struct LeaderReport: Equatable, Sendable, CustomStringConvertible {
 ///
 /// The order between these is free but for two things:
 ///
-/// - ``writes`` reach the disk in their order, and ``Replica/didPersist(through:now:)`` is called once a write is there. To send before
-///   writing lets the followers work while this node's disk does.
+/// - ``storageRequests`` start in order. Their results go to ``Replica/handle(_:now:)``. Sending
+///   ``messages`` first lets the followers write in parallel with this node.
 /// - ``news`` go into a connection before ``replies``, and both do before the replica gets another input. They are older than the replies
 ///   beside them: so what a watch was told precedes the answer that ends it or puts another in its place, and nothing follows.
 package struct ReplicaEffects: Sendable {
   package var messages: [Envelope] = []
-  package var writes: [Write] = []
+  /// Disk operations, in the order in which they must start.
+  package var storageRequests: [StorageRequest] = []
   package var forwards: [Forward] = []
   /// Replies, one behind the other, with their places.
   package var replyBytes: [UInt8] = []
@@ -95,24 +96,10 @@ package struct ReplicaEffects: Sendable {
   package var changes: [LeaderReport] = []
   /// Sentences for the operator's log, about what needs attention.
   package var warnings: [String] = []
-  /// To be written beside everything else; ``Replica/didSaveSnapshot(_:)`` when it is on the disk.
-  package var snapshotToSave: SnapshotToSave?
   /// Copies of the state for backups, for those who asked by ``Replica/requestCopy(for:into:)``.
   package var copies: [(ticket: ClientTicket, copy: SnapshotToSave)] = []
-  /// Entries that followers need and memory does not hold, for ``Replica/didReadEntries(_:found:now:)``.
-  package var entryReads: [EntryRead] = []
-  /// Parts of this node's snapshot that followers need, for ``Replica/didReadSnapshot(_:bytes:now:)``.
-  package var snapshotReads: [SnapshotRead] = []
-  /// Parts of a snapshot that came from the leader; after the last, ``Replica/didReceiveSnapshot(_:isValid:now:)``.
-  package var snapshotChunks: [SnapshotChunk] = []
-  /// The values that are to be looked for, for ``Replica/didFind(_:_:)``.
-  package var valuesToFind: SoughtValues?
   /// Much memory was freed, and the system could have it back.
   package var hasFreedMemory = false
-  /// Values that answers need from the disk, for ``Replica/didRead(_:)``.
-  package var valueReads: [ValueRead] = []
-  /// To be read and given to ``Replica/didLoadSnapshot(_:_:)``; nothing is applied before.
-  package var snapshotToLoad: SnapshotDescriptor?
 
   /// The log holds what this program does not know: the sentence for the operator, after which the process must end.
   package var outdated: String?
@@ -133,10 +120,13 @@ package struct ReplicaEffects: Sendable {
 
   /// Whether nothing is left to be performed: a turn goes on until that is so.
   package var isEmpty: Bool {
-    messages.isEmpty && writes.isEmpty && forwards.isEmpty && replies.isEmpty && changes.isEmpty
-      && warnings.isEmpty
-      && snapshotToSave == nil && entryReads.isEmpty && snapshotReads.isEmpty
-      && snapshotChunks.isEmpty && snapshotToLoad == nil && news.isEmpty && copies.isEmpty
-      && valuesToFind == nil && valueReads.isEmpty
+    messages.isEmpty && storageRequests.isEmpty && forwards.isEmpty && replies.isEmpty
+      && changes.isEmpty && warnings.isEmpty && news.isEmpty && copies.isEmpty
+  }
+
+  /// Adds a storage request after all those of the same or a lower rank.
+  mutating func enqueue(_ request: StorageRequest) {
+    let previous = storageRequests.lastIndex { $0.rank <= request.rank }
+    storageRequests.insert(request, at: previous.map { $0 + 1 } ?? 0)
   }
 }

@@ -10,7 +10,6 @@ package import RoostBase
 import RoostCodec
 import RoostRaft
 package import RoostReplica
-package import RoostStorage
 import RoostStore
 import RoostWire
 
@@ -257,7 +256,7 @@ package enum Step: Sendable {
   case inspect(ConnectionID)
   /// Take new connections from now on, or rest.
   case listen(Bool)
-  case store(StorageWork)
+  case store(StorageRequest)
   /// Hand what the disk has done to ``Server/didWork(_:)``.
   case lookAtDisk
   case log(LogLine)

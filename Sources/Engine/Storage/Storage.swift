@@ -1,7 +1,7 @@
 import RoostBase
 package import RoostJournal
 package import RoostRaft
-import RoostReplica
+package import RoostReplica
 package import RoostStore
 
 /// Why a node can't go on: nobody can say what is on its disk, or its state can't be read.
@@ -20,7 +20,7 @@ package final class Storage {
   private var valueReads: [UInt64: ValueRead] = [:]
   /// A snapshot whose file was replaced by one that has the same values in other places.
   private var replaced: LogIndex?
-  private var results: [StorageResult] = []
+  private var results: [StorageCompletion] = []
   private var hadRoom = true
   /// Parts of snapshots that are being read for other members, by their tags; and entries.
   private var reads: [UInt64: SnapshotRead] = [:]
@@ -42,7 +42,7 @@ package final class Storage {
   package var damage: String? { loader.fault.reason }
 
   /// Begins what a server asks for; the answer comes with ``takeResults()``.
-  package func perform(_ work: StorageWork) {
+  package func perform(_ work: StorageRequest) {
     switch work {
     case .write(let write):
       journal.append(
@@ -88,7 +88,7 @@ package final class Storage {
   /// What the disk has done since the last call.
   ///
   /// - Throws: After a failed write or sync: the process must end, and what a restart reads is true.
-  package func takeResults() throws(StorageFailure) -> [StorageResult] {
+  package func takeResults() throws(StorageFailure) -> [StorageCompletion] {
     while let state = outdated.popLast() { journal.free(state) }
     let report = journal.poll()
     if let failure = report.failure {

@@ -1,5 +1,5 @@
 import RoostPlatform
-import RoostStorage
+import RoostReplica
 
 /// Faults that somebody plans for this node, in a file that its start was told of: for tests, and to see what a cluster survives.
 ///
@@ -16,7 +16,7 @@ struct PlannedFaults {
   /// Addresses that can't be reached.
   private(set) var cut: Set<String> = []
   /// Work for the disk that is held back, in its order.
-  private var held: [(due: UInt64, work: StorageWork)] = []
+  private var held: [(due: UInt64, work: StorageRequest)] = []
 
   init(in path: String) { self.path = Array(path.utf8) }
 
@@ -40,14 +40,14 @@ struct PlannedFaults {
   }
 
   /// Holds work back if the disk is to be slow; false if it may begin.
-  mutating func hold(_ work: StorageWork, now: UInt64) -> Bool {
+  mutating func hold(_ work: StorageRequest, now: UInt64) -> Bool {
     guard diskDelay > 0 || !held.isEmpty else { return false }
     held.append((now + diskDelay, work))
     return true
   }
 
   /// Takes the work whose time has come.
-  mutating func takeDue(now: UInt64) -> [StorageWork] {
+  mutating func takeDue(now: UInt64) -> [StorageRequest] {
     let count = held.prefix { $0.due <= now }.count
     defer { held.removeFirst(count) }
     return held.prefix(count).map(\.work)

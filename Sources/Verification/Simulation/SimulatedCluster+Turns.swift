@@ -265,7 +265,7 @@ extension SimulatedCluster {
 
   // MARK: The disk
 
-  private func store(_ work: StorageWork, _ node: SimulatedNode, _ life: NodeLife) {
+  private func store(_ work: StorageRequest, _ node: SimulatedNode, _ life: NodeLife) {
     switch work {
     case .write(let write):
       tell("node \(node.id)", write.story)
@@ -295,7 +295,7 @@ extension SimulatedCluster {
     }
   }
 
-  private func take(_ result: StorageResult, _ node: SimulatedNode, _ life: NodeLife) {
+  private func take(_ result: StorageCompletion, _ node: SimulatedNode, _ life: NodeLife) {
     switch result {
     case .persisted(var ticket):
       if plan.bug == .shell(.reportNewest) {

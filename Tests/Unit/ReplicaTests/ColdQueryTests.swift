@@ -60,11 +60,11 @@ import Testing
     let query = [ReadLevel.serializable.rawValue] + Query.get(Get(key: Self.key)).encoded()
     replica.query(query.span, from: ticket, now: now, into: &effects)
     var reads = 0
-    while let read = effects.valueReads.popLast() {
+    while case .readValues(let read) = effects.storageRequests.popLast() {
       #expect(effects.replies.isEmpty && effects.replyBytes.isEmpty)
       #expect(!replica.isIdle)
       read.values.fetch()
-      replica.didRead(read)
+      replica.handle(.readValues(read), now: now)
       replica.applyCommitted(now: now, into: &effects)
       reads += 1
     }

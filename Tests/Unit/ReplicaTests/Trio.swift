@@ -93,14 +93,16 @@ struct Trio {
       let bytes = [UInt8](asked.replyBytes[reply.range])
       replies[reply.ticket] = try? Reply(decodingAll: bytes)
     }
-    if let ticket = asked.writes.last?.ticket, !stalled.contains(index) {
+    if let ticket = asked.lastWriteTicket, !stalled.contains(index) {
       if let disk = disks.firstIndex(where: { $0.users.contains(index) }) {
         disks[disk].waiting[index] = ticket
       } else {
-        replicas[index].didPersist(through: ticket, now: now)
+        replicas[index].handle(.persisted(ticket), now: now)
       }
     }
-    performSnapshots(asked, index)
+    for request in asked.storageRequests {
+      if let result = complete(request, at: index) { replicas[index].handle(result, now: now) }
+    }
     warnings[index] += asked.warnings
     outdated[index] = asked.outdated ?? outdated[index]
     let own = replicas[index].id
@@ -132,33 +134,30 @@ struct Trio {
     }
   }
 
-  private mutating func performSnapshots(_ asked: ReplicaEffects, _ index: Int) {
-    if let snapshot = asked.snapshotToSave {
-      if savesSnapshots {
-        let checksum = snapshot.state.stateHash
-        let saved = SnapshotDescriptor(mark: snapshot.mark, byteCount: 64, checksum: checksum)
-        savedStates[saved] = snapshot.state
-        replicas[index].didSaveSnapshot(saved)
-      } else {
-        failedSnapshots[index] += 1
-        replicas[index].didFailToSaveSnapshot()
-      }
-    }
+  /// Performs a request for a snapshot or for old entries.
+  ///
+  /// Returns `nil` for any other request.
+  private mutating func complete(_ request: StorageRequest, at index: Int) -> StorageCompletion? {
+    switch request {
+    case .save(let snapshot) where savesSnapshots:
+      let checksum = snapshot.state.stateHash
+      let saved = SnapshotDescriptor(mark: snapshot.mark, byteCount: 64, checksum: checksum)
+      savedStates[saved] = snapshot.state
+      return .saved(saved, isWhole: true)
+    case .save:
+      failedSnapshots[index] += 1
+      return .notSaved(reason: "disk full")
     // These disks keep no log.
-    for read in asked.entryReads { replicas[index].didReadEntries(read, found: nil, now: now) }
-    for read in asked.snapshotReads {
-      let bytes = [UInt8](repeating: 0, count: read.byteCount)
-      replicas[index].didReadSnapshot(read, bytes: bytes, now: now)
-    }
-    for chunk in asked.snapshotChunks {
+    case .readEntries(let read): return .readEntries(read, found: nil)
+    case .read(let read): return .read(read, bytes: [UInt8](repeating: 0, count: read.byteCount))
+    case .receive(let chunk):
       let hasRoom = !lacksRoomForSnapshots.contains(index)
       if !hasRoom { refusedParts[index] += 1 }
       // Whoever sends without a pause would keep the test busy for ever.
       if refusedParts[index] > 1000 { isolated.insert(index) }
-      replicas[index].didReceiveSnapshot(chunk.snapshot, isValid: hasRoom, now: now)
-    }
-    if let snapshot = asked.snapshotToLoad, let state = savedStates[snapshot] {
-      replicas[index].didLoadSnapshot(snapshot, state)
+      return hasRoom ? .received(chunk.snapshot) : .refused(chunk.snapshot, reason: "disk full")
+    case .load(let snapshot): return savedStates[snapshot].map { .loaded(snapshot, $0) }
+    default: return nil
     }
   }
 
@@ -182,7 +181,7 @@ struct Trio {
       now = now.advanced(by: .milliseconds(10))
       for disk in disks.indices {
         guard let (user, ticket) = disks[disk].work(until: now) else { continue }
-        replicas[user].didPersist(through: ticket, now: now)
+        replicas[user].handle(.persisted(ticket), now: now)
       }
       for index in replicas.indices { replicas[index].tick(now: now) }
       settle()
@@ -271,5 +270,12 @@ struct SlowDisk {
       current = (next, ticket, now)
     }
     return done
+  }
+}
+
+extension ReplicaEffects {
+  var lastWriteTicket: WriteTicket? {
+    for case .write(let write) in storageRequests.reversed() { return write.ticket }
+    return nil
   }
 }

@@ -63,9 +63,9 @@ private struct Lone {
       let decoded = try Reply(decodingAll: [UInt8](effects.replyBytes[reply.range]))
       sent.append(.reply(reply.ticket.correlation, decoded))
     }
-    let writes = effects.writes
+    let ticket = effects.lastWriteTicket
     effects = ReplicaEffects()
-    if let ticket = writes.last?.ticket { replica.didPersist(through: ticket, now: now) }
+    if let ticket { replica.handle(.persisted(ticket), now: now) }
   }
 
   private mutating func ticket(on connection: UInt64) -> ClientTicket {

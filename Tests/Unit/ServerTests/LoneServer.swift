@@ -6,7 +6,6 @@ import RoostBase
 import RoostRaft
 import RoostReplica
 import RoostServer
-import RoostStorage
 import RoostStore
 import RoostWire
 
@@ -14,7 +13,7 @@ import RoostWire
 struct LoneServer {
   var server: Server
   private(set) var now = Instant(nanoseconds: 1_000_000_000)
-  private var durable: [StorageResult] = []
+  private var durable: [StorageCompletion] = []
   /// What has left on each connection.
   private(set) var sent: [ConnectionID: [UInt8]] = [:]
   /// Connections on which nothing leaves: nobody reads at the other end.

@@ -61,7 +61,7 @@ package enum PlantedBug: Equatable, Sendable {
   }
 
   /// Returns `work` without its term and vote if that bug is injected.
-  static func apply(_ bug: PlantedBug?, to work: StorageWork) -> StorageWork {
+  static func apply(_ bug: PlantedBug?, to work: StorageRequest) -> StorageRequest {
     #if PLANTED_BUGS
     if bug == .shell(.voteNotWritten), case .write(var write) = work {
       write.forgetHardState()
