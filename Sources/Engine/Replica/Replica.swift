@@ -71,8 +71,10 @@ package struct Replica: Sendable {
   var reads = ReadTable()
   var forwards: ForwardTable
   var output = AppliedOutput()
-  var snapshotByteCount: Int
-  var plan = SnapshotPlan()
+  var snapshotScheduler: SnapshotScheduler
+  var snapshotCoordinator = SnapshotCoordinator()
+  var evictor: ValueEvictor
+  var throttle: WriteThrottle
   /// False while the disk has room for votes, terms and the handing over of leadership alone: clients' requests are refused.
   package var admitsRequests = true
   /// Since when too few members have had room for entries, if this node leads.
@@ -100,8 +102,6 @@ package struct Replica: Sendable {
   /// When watches that are behind were last told something.
   var caughtUpAt = Instant(nanoseconds: 0)
   package var limits = ReplicaLimits()
-  /// How much memory keys and values may take before values are left to files.
-  package var memory = MemoryLimits()
   /// Queries whose answers need values from the disk.
   var coldQueries = ColdQueries()
   /// The snapshot that has to be loaded before anything more is applied.
@@ -130,12 +130,12 @@ package struct Replica: Sendable {
     consensus = Consensus(id: id, settings: settings, restored: restored, random: random, now: now)
     self.state = state
     watches = WatchTable(beside: state)
-    self.snapshotByteCount = snapshotByteCount
+    snapshotScheduler = SnapshotScheduler(threshold: snapshotByteCount)
     applied = restored.mark.index
-    plan.leftByteCount = state.memoryByteCount
+    throttle = WriteThrottle(baseline: state.memoryByteCount)
     committed = restored.mark.index
     heardAt = now
-    plan.comeBackFrom = filesInUse
+    evictor = ValueEvictor(reloading: state.snapshotsInUse)
   }
 
   package var id: NodeID { consensus.id }
@@ -156,10 +156,10 @@ package struct Replica: Sendable {
   package var nextDeadline: Instant {
     // What is committed and not applied is work that waits for nothing, and so is what watches have missed.
     let mayApply = applied < committed && loading == nil && !coldQueries.holdsEntry
-    let hasWork = mayApply || watches.hasWork || isTimeDue || plan.gatheredTo != nil
+    let hasWork = mayApply || watches.hasWork || isTimeDue || evictor.isDefragmenting
     if hasWork, !isDiverged, !isOutdated { return Instant(nanoseconds: 0) }
     let next = min(consensus.nextDeadline, forwards.nextExpiry)
-    guard let end = plan.restsUntil, !batch.isEmpty, consensus.isLeader else { return next }
+    guard let end = throttle.pausedUntil, !batch.isEmpty, consensus.isLeader else { return next }
     return min(next, end)
   }
 
@@ -188,7 +188,11 @@ package struct Replica: Sendable {
   /// other members work meanwhile.
   package mutating func finishTurn(now: Instant, into effects: inout ReplicaEffects) {
     misbehave()
-    let kept = min(snapshotByteCount, Self.keptByteCount, max(memory.byteCount / 8, 1 << 20))
+    let kept = min(
+      snapshotScheduler.threshold,
+      Self.keptByteCount,
+      max(memory.byteCount / 8, 1 << 20)
+    )
     consensus.forget(keeping: kept, through: applied, now: now)
     forgetUnapplied(keeping: kept * 8, now: now)
     let report = MemberReport(
@@ -229,6 +233,7 @@ package struct Replica: Sendable {
     if !isDiverged { applyEntries(byteLimit: byteLimit, into: &effects) }
     tellNotedState(now: now)
     freshness.didApply(through: applied)
+    advanceEviction(into: &effects)
     planSnapshot(now: now, into: &effects)
     advanceWatches(now: now, into: &effects)
     // Behind the events: a read may begin a watch that takes the place of another.
@@ -256,7 +261,7 @@ package struct Replica: Sendable {
       effects.enqueue(.load(snapshot))
     }
     if asked.membershipChanged { effects.membershipChanged = true }
-    if asked.snapshotIsWanted { plan.isWanted = true }
+    if asked.snapshotIsWanted { snapshotScheduler.request() }
     committed = max(committed, asked.commitIndex ?? .zero)
     effects.messages += asked.messages
     if !asked.write.isEmpty {
@@ -279,10 +284,7 @@ package struct Replica: Sendable {
     }
     guard hasRoom else { return failBatch(Failure(.diskFull), into: &effects) }
     guard !agreement.isSplit else { return failBatch(Failure(.diverged), into: &effects) }
-    if let end = plan.restsUntil {
-      guard now >= end else { return }
-      plan.restsUntil = nil
-    }
+    guard throttle.admit(now: now) else { return }
     guard unsynced.count < Self.unsyncedProposalLimit || isDiskOutrun(now) else { return }
     let start = proposedByteCount
     let hasAuthChange = batch.hasAuthChange
@@ -296,7 +298,12 @@ package struct Replica: Sendable {
       }
     }
     if hasAuthChange { lastAuthChangeIndex = consensus.lastIndex }
-    slowDown(after: proposedByteCount - start, now: now)
+    throttle.didPropose(
+      byteCount: proposedByteCount - start,
+      memoryUsed: state.memoryByteCount,
+      limits: memory,
+      now: now
+    )
     // All pieces are one write.
     guard !asked.write.isEmpty else { return }
     unsynced.append(
@@ -401,7 +408,7 @@ package struct Replica: Sendable {
 
   private mutating func didApply(_ entry: Entry, into effects: inout ReplicaEffects) {
     applied = entry.index
-    plan.byteCount += entry.byteCount
+    snapshotScheduler.didApply(byteCount: entry.byteCount)
     routeReplies(to: entry, into: &effects)
     if !output.events.isEmpty { tellSessions(into: &effects) }
   }

@@ -78,8 +78,8 @@ extension Replica {
       unsynced.removeAll { $0.ticket <= ticket }
       consensus.didPersist(through: ticket, now: now, into: &asked)
     case .saved(let snapshot, let isWhole): didSaveSnapshot(snapshot, isWhole: isWhole)
-    case .notSaved: didFailToSaveSnapshot()
-    case .foundValues(let found, let sought): didFind(found, sought)
+    case .notSaved: snapshotScheduler.didFailToSave()
+    case .foundValues(let found, let sought): evictor.didScan(found, for: sought, in: &state)
     case .readValues(let read): coldQueries.didRead(read.query)
     case .readEntries(let read, let found):
       consensus.didReadEntries(read, found: found, now: now, into: &asked)

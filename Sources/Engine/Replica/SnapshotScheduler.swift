@@ -1,0 +1,104 @@
+import RoostBase
+import RoostRaft
+
+/// Decides when this node saves a snapshot.
+struct SnapshotScheduler: Sendable {
+  private enum Phase {
+    /// No save is running. The journal keeps the newest snapshot and its base snapshots on disk.
+    case idle
+    /// A copy of the state is being written. The copy pins every file that held one of its evicted
+    /// values when the save began, even if the live state stops using that file.
+    case saving
+    /// The last save failed, and its retry timer hasn't started. Pins the same files as `idle`.
+    case failed
+  }
+
+  /// The minimum number of log bytes between snapshots while memory isn't full.
+  let threshold: Int
+  /// Whether a follower needs a new self-contained snapshot.
+  private(set) var isRequested = false
+  private var phase = Phase.idle
+  /// The log bytes applied since the last save began.
+  private var appliedByteCount = 0
+  /// After a failure, the value that `appliedByteCount` must reach before a save is due again.
+  private var retryByteCount = 0
+  /// After a failure, the earliest time to retry a save that a follower requested.
+  private var retryTime = Instant(nanoseconds: 0)
+  private var newest = (index: LogIndex.zero, byteCount: 0, isSelfContained: true)
+
+  init(threshold: Int) { self.threshold = threshold }
+
+  var isSaving: Bool { phase == .saving }
+
+  /// Whether the log is so long that this node should stop waiting for the leader's permission.
+  var isOverdue: Bool { appliedByteCount >= 3 * interval }
+
+  /// The number of log bytes between snapshots, which scales with the cost of saving one.
+  ///
+  /// It is capped for large states because a restart replays the log, which is slower than loading
+  /// the keys from a snapshot.
+  private var interval: Int {
+    max(threshold, min(4 * newest.byteCount, newest.byteCount / 2 + (256 << 20)))
+  }
+
+  /// Returns whether enough of the log has been applied since the last snapshot.
+  ///
+  /// Less is needed while memory is full, because only values in a snapshot can be evicted.
+  func isDue(memoryUsed: Int, limit: Int) -> Bool {
+    let needed =
+      memoryUsed > limit ? max(min(threshold / 4, limit / 2), newest.byteCount / 4) : interval
+    return appliedByteCount >= max(needed, retryByteCount)
+  }
+
+  /// Returns whether a follower's request should start a save now.
+  func isRequestDue(now: Instant) -> Bool { isRequested && now >= retryTime }
+
+  /// Returns whether no save is running and a snapshot at `index` would improve on the newest one.
+  ///
+  /// An incremental snapshot can't be sent, so a request may replace it at the same index. Waiting
+  /// for another entry could deadlock, because committing one may need the requesting follower.
+  func canSave(at index: LogIndex) -> Bool {
+    guard !isSaving else { return false }
+    return index > newest.index
+      || isRequested && !newest.isSelfContained && index == newest.index && index > .zero
+  }
+
+  mutating func didApply(byteCount: Int) { appliedByteCount += byteCount }
+
+  /// Records that a follower needs a new self-contained snapshot.
+  mutating func request() { isRequested = true }
+
+  mutating func beginSave() {
+    phase = .saving
+    isRequested = false
+    appliedByteCount = 0
+    retryByteCount = 0
+  }
+
+  /// Records a completed save and returns whether its index is higher than any before.
+  mutating func didSave(_ snapshot: SnapshotDescriptor, isSelfContained: Bool) -> Bool {
+    if isSaving { phase = .idle }
+    let (index, previous) = (snapshot.mark.index, newest.index)
+    if index >= previous { newest = (index, Int(snapshot.byteCount), isSelfContained) }
+    return index > previous
+  }
+
+  mutating func didFailToSave() {
+    guard isSaving else { return }
+    phase = .failed
+    retryByteCount = appliedByteCount + threshold / 4
+  }
+
+  /// Starts the retry timer if a save has failed since the last call.
+  mutating func tick(now: Instant) {
+    guard phase == .failed else { return }
+    phase = .idle
+    retryTime = now.advanced(by: .seconds(1))
+  }
+
+  /// Records that the state was loaded from a snapshot, at startup or from the leader.
+  mutating func didLoad(_ snapshot: SnapshotDescriptor, isSelfContained: Bool) {
+    newest = (max(newest.index, snapshot.mark.index), Int(snapshot.byteCount), isSelfContained)
+    appliedByteCount = 0
+  }
+}
