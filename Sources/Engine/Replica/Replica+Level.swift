@@ -95,7 +95,9 @@ extension Replica {
       consensus.leastLevel = state.level.rawValue
       refuseOldMembers(now: now, into: &effects)
     }
-    guard features.level != state.level, !state.isLevelHeld, proposedLevelAt <= applied else {
+    guard features.level != state.level, !state.isLevelHeld,
+      !proposals.hasLevelChange(after: applied)
+    else {
       return
     }
     var spoken = features.level
@@ -110,7 +112,7 @@ extension Replica {
 
   /// Keeps the log's level as it is, or lets it rise again; false if this node can't do that now.
   package mutating func holdLevel(_ isHeld: Bool, now: Instant) -> Bool {
-    guard consensus.isEstablished, proposedLevelAt <= applied else { return false }
+    guard consensus.isEstablished, !proposals.hasLevelChange(after: applied) else { return false }
     return propose(LevelChange(state.level, isHeld: isHeld), now: now)
   }
 
@@ -118,7 +120,7 @@ extension Replica {
   private mutating func propose(_ change: LevelChange, now: Instant) -> Bool {
     guard let place = try? consensus.propose(change.encoded(), as: .level, now: now, into: &asked)
     else { return false }
-    proposedLevelAt = place.index
+    proposals.markLevelChange(at: place.index)
     return true
   }
 

@@ -37,7 +37,7 @@ extension Replica {
   /// Does what a node with the planted bug does before its turn takes effect.
   mutating func misbehave() {
     switch plantedBug {
-    case .waitersForgotten where !consensus.isLeader: proposed.removeAll()
+    case .waitersForgotten where !consensus.isLeader: proposals.proposedForBugInjection.removeAll()
     case .readBeforeApplying:
       for place in reads.groups.indices where reads.groups[place].index != nil {
         reads.groups[place].index = .zero
@@ -68,10 +68,13 @@ extension Replica {
   mutating func misread(_ entry: Entry) -> Entry {
     switch plantedBug {
     case .entrySkipped where entry.index.rawValue % 100 == id.rawValue:
-      if let first = proposed.first, first.position == entry.position {
+      if let first = proposals.proposedForBugInjection.first, first.position == entry.position {
         // Those who wait are told what they would be told of another leader's entry.
         let elsewhere = LogPosition(term: .zero, index: entry.index)
-        proposed[0] = ProposedBatch(position: elsewhere, waiters: first.waiters)
+        proposals.proposedForBugInjection[0] = ProposedBatch(
+          position: elsewhere,
+          waiters: first.waiters
+        )
       }
       return Entry(
         term: entry.term,
@@ -89,9 +92,13 @@ extension Replica {
         payload: entry.payload
       )
     case .repliesRotated:
-      guard let first = proposed.first, first.position == entry.position else { return entry }
+      guard let first = proposals.proposedForBugInjection.first, first.position == entry.position
+      else { return entry }
       let waiters = Array(first.waiters.dropFirst() + first.waiters.prefix(1))
-      proposed[0] = ProposedBatch(position: first.position, waiters: waiters)
+      proposals.proposedForBugInjection[0] = ProposedBatch(
+        position: first.position,
+        waiters: waiters
+      )
     default: break
     }
     return entry

@@ -10,88 +10,6 @@ enum Waiter: Hashable, Sendable {
   case member(ForwardTicket)
 }
 
-/// Requests that have come since the last proposal, in pieces that each become an entry.
-struct OpenBatch: Sendable {
-  /// The payload of one entry, and those who wait for the replies to its requests.
-  struct Piece: Sendable {
-    var bytes: [UInt8] = []
-    var waiters: [Waiter] = []
-  }
-
-  /// A piece takes no more requests beyond that.
-  ///
-  /// An entry is applied in one go, and what came meanwhile waits: so many bytes take a fraction of a millisecond.
-  static let pieceByteCount = 64 << 10
-
-  private var pieces: [Piece] = []
-  private var byteCount = 0
-  /// Whether a request changes users or permissions.
-  ///
-  /// Tracked only with an application machine.
-  var hasAuthChange = false
-
-  var isEmpty: Bool { pieces.isEmpty }
-
-  /// Whether another request of that length can still be taken.
-  func hasRoom(for requestByteCount: Int) -> Bool {
-    byteCount + 4 + Request.credentialByteCount + requestByteCount <= Entry.payloadLimit
-  }
-
-  /// Adds a request; `credential` is what the client has shown, or none if the request says so itself.
-  mutating func add(
-    _ request: borrowing Span<UInt8>,
-    of credential: Credential,
-    from waiter: Waiter
-  ) {
-    let needed = 4 + request.count + (credential == .none ? 0 : Request.credentialByteCount)
-    byteCount += needed
-    if let last = pieces.indices.last, pieces[last].bytes.count + needed <= Self.pieceByteCount {
-      pieces[last].add(request, of: credential, from: waiter)
-    } else {
-      var piece = Piece()
-      // Where one piece is full, the next one mostly gets full too.
-      if !pieces.isEmpty { piece.bytes.reserveCapacity(Self.pieceByteCount) }
-      piece.add(request, of: credential, from: waiter)
-      pieces.append(piece)
-    }
-  }
-
-  mutating func take() -> [Piece] {
-    defer {
-      pieces = []
-      byteCount = 0
-      hasAuthChange = false
-    }
-    return pieces
-  }
-}
-
-extension OpenBatch.Piece {
-  fileprivate mutating func add(
-    _ request: borrowing Span<UInt8>,
-    of credential: Credential,
-    from waiter: Waiter
-  ) {
-    RequestBatch.append(request, of: credential, to: &bytes)
-    waiters.append(waiter)
-  }
-}
-
-/// A batch that is in the log, with those who wait for its replies, one for each request.
-struct ProposedBatch: Sendable {
-  let position: LogPosition
-  let waiters: [Waiter]
-}
-
-/// A write with entries that this node proposed, while its disk works on it.
-struct UnsyncedWrite: Sendable {
-  let ticket: WriteTicket
-  let last: LogIndex
-  /// What had been proposed before: ``Replica/proposedByteCount`` at that moment.
-  let start: Int
-  let startedAt: Instant
-}
-
 /// Requests that were handed on to the leader, by the number that its reply will carry.
 struct ForwardTable: Sendable {
   private struct Item: Sendable {
@@ -268,14 +186,14 @@ extension Replica {
     into effects: inout ReplicaEffects
   ) {
     if let failure = refusal(ofCommandIn: bytes) { return answer(waiter, failure, into: &effects) }
-    guard batch.hasRoom(for: bytes.count) else {
+    guard proposals.hasCapacity(for: bytes.count) else {
       // The batch before is full and waits for the disk: so does whoever sent this.
       return answer(waiter, Failure(.busy), into: &effects)
     }
     if features.level.machine > 0 {
       validateAndAdd(bytes, of: credential, from: waiter, into: &effects)
     } else {
-      batch.add(bytes, of: credential, from: waiter)
+      proposals.add(bytes, of: credential, from: waiter)
     }
   }
 
@@ -290,25 +208,25 @@ extension Replica {
     into effects: inout ReplicaEffects
   ) {
     let offset = Request.commandPlace(in: request)
-    if let offset, UserChange.kinds.contains(request[offset]) { batch.hasAuthChange = true }
+    if let offset, UserChange.kinds.contains(request[offset]) { proposals.markAuthChangeInBatch() }
     guard let offset, var command = MachineCommand(inRequest: request) else {
-      return batch.add(request, of: credential, from: waiter)
+      return proposals.add(request, of: credential, from: waiter)
     }
     // Never run the application's decoder for a caller without permission. Applying the entry
     // reports the permission error, unless a pending change grants the permission first.
     if state.refusal(of: .machine, by: Request.credential(in: request) ?? credential) != nil {
-      guard consensus.isEstablished, !batch.hasAuthChange, applied >= lastAuthChangeIndex else {
+      guard consensus.isEstablished, !proposals.hasAuthChange(after: applied) else {
         return answer(waiter, Failure(.busy), into: &effects)
       }
     } else if let version = try? state.machine?.version(of: command.bytes),
       version <= state.level.machine
     {
       // This checks the decoded version, because the one that the client declared may be wrong.
-      return batch.add(request, of: credential, from: waiter)
+      return proposals.add(request, of: credential, from: waiter)
     }
     command.isRejected = true
     let rejected = request.extracting(first: offset + 1).copied() + command.encoded()
-    batch.add(rejected.span, of: credential, from: waiter)
+    proposals.add(rejected.span, of: credential, from: waiter)
   }
 
   // MARK: Replies

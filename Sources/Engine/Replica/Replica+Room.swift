@@ -32,11 +32,6 @@ extension Replica {
 
   /// Tells those who wait for entries that full disks can't take that nobody knows when, or whether, they will be written.
   private mutating func answerStuckRequests(into effects: inout ReplicaEffects) {
-    for place in proposed.indices where !proposed[place].waiters.isEmpty {
-      for waiter in proposed[place].waiters {
-        answer(waiter, Failure(.timedOut), into: &effects)
-      }
-      proposed[place] = ProposedBatch(position: proposed[place].position, waiters: [])
-    }
+    for waiter in proposals.takeWaiters() { answer(waiter, Failure(.timedOut), into: &effects) }
   }
 }

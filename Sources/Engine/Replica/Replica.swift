@@ -41,15 +41,9 @@ package struct Replica: Sendable {
   /// How many steps one turn tells those who keep up, about five an event for all watches of a connection that want the same: a
   /// thousand connections are told in one turn.
   static let tellingSteps = 5000
-  /// How many of its own entries a leader writes at once; while they are on their way to the disk, the next batch fills.
-  static let unsyncedProposalLimit = 2
   /// The most bytes of committed entries that wait here to be applied, while a snapshot is loaded for example; the leader
   /// sends on once half of them are.
   static let unappliedByteLimit = 256 << 20
-  /// After so long a leader no longer waits for its own disk, as long as the others' commit what it proposes.
-  static let ownDiskPatience = Duration.milliseconds(50)
-  /// The most bytes of own entries that may wait for this node's disk then.
-  static let unsyncedByteLimit = 16 << 20
 
   package internal(set) var consensus: Consensus
   package internal(set) var state: ReplicatedState
@@ -61,13 +55,7 @@ package struct Replica: Sendable {
   /// What the consensus has asked for since the last turn's end.
   var asked = Effects()
 
-  var batch = OpenBatch()
-  /// Batches in the log whose requests wait here for their replies, in the order of the log.
-  var proposed: [ProposedBatch] = []
-  /// Writes with own proposals that are not on this node's disk yet, the oldest first.
-  var unsynced: [UnsyncedWrite] = []
-  /// All bytes that this node has proposed since its start.
-  var proposedByteCount = 0
+  var proposals = ProposalPipeline()
   var reads = ReadTable()
   var forwards: ForwardTable
   var output = AppliedOutput()
@@ -85,10 +73,6 @@ package struct Replica: Sendable {
   package var features = Features.current {
     didSet { state.features = features }
   }
-  /// The entry that this leader proposed to raise the log's level.
-  var proposedLevelAt = LogIndex.zero
-  /// An upper bound on the index of the last entry that changes users or permissions.
-  var lastAuthChangeIndex = LogIndex.zero
   /// How snapshots that found no room are tried again.
   var patience = SnapshotPatience()
   /// Whether the node is about to end: what was accepted is finished, and nothing more is.
@@ -159,7 +143,9 @@ package struct Replica: Sendable {
     let hasWork = mayApply || watches.hasWork || isTimeDue || evictor.isDefragmenting
     if hasWork, !isDiverged, !isOutdated { return Instant(nanoseconds: 0) }
     let next = min(consensus.nextDeadline, forwards.nextExpiry)
-    guard let end = throttle.pausedUntil, !batch.isEmpty, consensus.isLeader else { return next }
+    guard let end = throttle.pausedUntil, proposals.hasBatch, consensus.isLeader else {
+      return next
+    }
     return min(next, end)
   }
 
@@ -278,57 +264,45 @@ package struct Replica: Sendable {
 
   /// Proposes the requests that have gathered, unless enough of this node's own entries are under way already.
   private mutating func proposeBatch(now: Instant, into effects: inout ReplicaEffects) {
-    guard !batch.isEmpty else { return }
+    guard proposals.hasBatch else { return }
     guard consensus.isLeader else {
       return failBatch(Failure(.notLeader, detail: leader.rawValue), into: &effects)
     }
     guard hasRoom else { return failBatch(Failure(.diskFull), into: &effects) }
     guard !agreement.isSplit else { return failBatch(Failure(.diverged), into: &effects) }
-    guard throttle.admit(now: now) else { return }
-    guard unsynced.count < Self.unsyncedProposalLimit || isDiskOutrun(now) else { return }
-    let start = proposedByteCount
-    let hasAuthChange = batch.hasAuthChange
-    for piece in batch.take() {
+    guard throttle.admit(now: now),
+      proposals.canPropose(commitIndex: consensus.commitIndex, now: now)
+    else { return }
+    let (pieces, hasAuthChange) = proposals.takeBatch()
+    var byteCount = 0
+    for piece in pieces {
       do throws(ProposalRefusal) {
         let position = try consensus.propose(piece.bytes, now: now, into: &asked)
-        proposed.append(ProposedBatch(position: position, waiters: piece.waiters))
-        proposedByteCount += piece.bytes.count
+        proposals.didPropose(piece, at: position)
+        byteCount += piece.bytes.count
       } catch {
         for waiter in piece.waiters { answer(waiter, Self.failure(for: error), into: &effects) }
       }
     }
-    if hasAuthChange { lastAuthChangeIndex = consensus.lastIndex }
+    if hasAuthChange { proposals.markAuthChange(through: consensus.lastIndex) }
     throttle.didPropose(
-      byteCount: proposedByteCount - start,
+      byteCount: byteCount,
       memoryUsed: state.memoryByteCount,
       limits: memory,
       now: now
     )
     // All pieces are one write.
     guard !asked.write.isEmpty else { return }
-    unsynced.append(
-      UnsyncedWrite(
-        ticket: asked.write.ticket,
-        last: consensus.lastIndex,
-        start: start,
-        startedAt: now
-      )
+    proposals.didStartWrite(
+      asked.write.ticket,
+      through: consensus.lastIndex,
+      byteCount: byteCount,
+      now: now
     )
   }
 
-  /// Whether this node's disk is late with entries that are committed without it: then nothing waits for
-  /// it, until the memory for what it still has to write is used up.
-  private func isDiskOutrun(_ now: Instant) -> Bool {
-    guard let oldest = unsynced.first,
-      now >= oldest.startedAt.advanced(by: Self.ownDiskPatience)
-    else { return false }
-    let uncommitted = unsynced.reversed().prefix { $0.last > consensus.commitIndex }
-    return uncommitted.count < Self.unsyncedProposalLimit
-      && proposedByteCount - oldest.start < Self.unsyncedByteLimit
-  }
-
   private mutating func failBatch(_ failure: Failure, into effects: inout ReplicaEffects) {
-    for piece in batch.take() {
+    for piece in proposals.takeBatch().pieces {
       for waiter in piece.waiters { answer(waiter, failure, into: &effects) }
     }
   }
@@ -348,12 +322,11 @@ package struct Replica: Sendable {
     let isDue = state.nextDeadline.map { consensus.clusterTime(now: now) >= $0 } ?? false
     guard isDue || consensus.needsEntryForSnapshot else { return }
     guard let position = try? consensus.propose([], now: now, into: &asked) else { return }
-    proposed.append(ProposedBatch(position: position, waiters: []))
+    proposals.didPropose(OpenBatch.Piece(), at: position)
   }
 
   private var mayProposeTime: Bool {
-    consensus.isEstablished && !consensus.isTransferring && batch.isEmpty && proposed.isEmpty
-      && hasRoom
+    consensus.isEstablished && !consensus.isTransferring && proposals.isEmpty && hasRoom
   }
 
   /// Whether the last entry left something that the next one works off, and no request will bring that one.
@@ -440,8 +413,7 @@ package struct Replica: Sendable {
 
   /// Hands the replies to those who asked here, if the entry is the one that they were proposed in.
   private mutating func routeReplies(to entry: Entry, into effects: inout ReplicaEffects) {
-    guard let first = proposed.first, first.position.index <= entry.index else { return }
-    proposed.removeFirst()
+    guard let first = proposals.takeProposal(through: entry.index) else { return }
     guard first.position == entry.position else {
       for waiter in first.waiters { answer(waiter, Failure(.leadershipLost), into: &effects) }
       return
@@ -462,15 +434,12 @@ package struct Replica: Sendable {
     let report = leaderReport
     guard report != reported else { return }
     reported = report
-    lastAuthChangeIndex = consensus.lastIndex
+    proposals.markAuthChange(through: consensus.lastIndex)
     effects.changes.append(report)
     if !consensus.isLeader {
-      for batch in proposed {
-        for waiter in batch.waiters { answer(waiter, Failure(.leadershipLost), into: &effects) }
+      for waiter in proposals.abandonProposals() {
+        answer(waiter, Failure(.leadershipLost), into: &effects)
       }
-      proposed.removeAll()
-      unsynced.removeAll()
-      proposedLevelAt = .zero
     }
     for forward in forwards.takeAll(exceptTo: leader) {
       answer(.client(forward), Failure(.leadershipLost), into: &effects)
@@ -479,7 +448,7 @@ package struct Replica: Sendable {
 
   /// Whether nobody waits here for an answer that is still to come.
   package var isIdle: Bool {
-    batch.isEmpty && proposed.isEmpty && forwards.isEmpty && reads.isEmpty && coldQueries.isEmpty
+    proposals.isEmpty && forwards.isEmpty && reads.isEmpty && coldQueries.isEmpty
   }
 
   /// Hands leadership to whoever is best placed; false if this node leads and nobody can take over.
@@ -564,7 +533,9 @@ package struct Replica: Sendable {
   private func ownFault(now: Instant) -> MemberFault? {
     if !admitsRequests { return .diskFull }
     if !consensus.isLogComplete { return .incompleteLog }
-    if let write = unsynced.first, now > write.startedAt.advanced(by: maxLag) { return .lagging }
+    if let start = proposals.oldestUnsyncedWriteTime, now > start.advanced(by: maxLag) {
+      return .lagging
+    }
     return isDiverged ? .diverged : nil
   }
 

@@ -75,7 +75,7 @@ extension Replica {
   package mutating func handle(_ completion: StorageCompletion, now: Instant) -> StorageRequest? {
     switch completion {
     case .persisted(let ticket):
-      unsynced.removeAll { $0.ticket <= ticket }
+      proposals.didPersist(through: ticket)
       consensus.didPersist(through: ticket, now: now, into: &asked)
     case .saved(let snapshot, let isWhole): didSaveSnapshot(snapshot, isWhole: isWhole)
     case .notSaved: snapshotScheduler.didFailToSave()

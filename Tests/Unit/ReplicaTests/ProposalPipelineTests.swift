@@ -1,0 +1,58 @@
+import RoostBase
+import RoostRaft
+import RoostWire
+import Testing
+
+@testable import RoostReplica
+
+@Suite struct ProposalPipelineTests {
+  private var pipeline = ProposalPipeline()
+  private let waiter = Waiter.client(ClientTicket(connection: 1, correlation: 1))
+
+  private mutating func propose(at index: UInt64, byteCount: Int = 1) {
+    let piece = OpenBatch.Piece(bytes: Array(repeating: 0, count: byteCount), waiters: [waiter])
+    pipeline.didPropose(piece, at: LogPosition(term: Term(1), index: LogIndex(index)))
+    pipeline.didStartWrite(
+      WriteTicket(index),
+      through: LogIndex(index),
+      byteCount: byteCount,
+      now: .ms(0)
+    )
+  }
+
+  @Test mutating func splitsLargeBatchIntoEntries() {
+    let request = [UInt8](repeating: 0, count: 30 << 10)
+    for _ in 0..<3 { pipeline.add(request.span, of: .none, from: waiter) }
+    let counts = pipeline.takeBatch().pieces.map(\.waiters.count)
+    #expect(counts == [2, 1])
+    #expect(pipeline.isEmpty)
+  }
+
+  @Test mutating func limitsUnsyncedWrites() {
+    propose(at: 1)
+    propose(at: 2)
+    #expect(!pipeline.canPropose(commitIndex: .zero, now: .ms(100)))
+    pipeline.didPersist(through: WriteTicket(1))
+    #expect(pipeline.canPropose(commitIndex: .zero, now: .ms(100)))
+  }
+
+  @Test mutating func bypassesSlowDiskUntilBacklogIsFull() {
+    propose(at: 1)
+    propose(at: 2)
+    #expect(!pipeline.canPropose(commitIndex: LogIndex(2), now: .ms(49)))
+    #expect(pipeline.canPropose(commitIndex: LogIndex(2), now: .ms(50)))
+    propose(at: 3, byteCount: 16 << 20)
+    #expect(!pipeline.canPropose(commitIndex: LogIndex(3), now: .ms(50)))
+  }
+
+  @Test mutating func returnsEachWaiterOnce() {
+    propose(at: 2)
+    #expect(pipeline.takeProposal(through: LogIndex(1)) == nil)
+    #expect(pipeline.takeWaiters() == [waiter])
+    #expect(pipeline.takeProposal(through: LogIndex(2))?.waiters == [])
+    propose(at: 3)
+    pipeline.markLevelChange(at: LogIndex(4))
+    #expect(pipeline.abandonProposals() == [waiter])
+    #expect(pipeline.isEmpty && !pipeline.hasLevelChange(after: .zero))
+  }
+}
