@@ -35,7 +35,8 @@ extension Replica {
   /// One that a follower needs is also asked for when nothing is applied any more: the follower may be what is missing for that.
   mutating func planSnapshot(now: Instant, into effects: inout ReplicaEffects) {
     snapshotScheduler.tick(now: now)
-    guard snapshotScheduler.canSave(at: applied), !evictor.isMovingValues, loading == nil,
+    guard snapshotScheduler.canSave(at: applied), !evictor.isMovingValues,
+      !applier.isAwaitingSnapshot,
       !isDiverged, isSnapshotDue && maySaveSnapshot || snapshotScheduler.isRequestDue(now: now),
       let mark = consensus.mark(at: applied)
     else { return }
@@ -122,15 +123,11 @@ extension Replica {
     _ loaded: SnapshotDescriptor,
     _ state: ReplicatedState
   ) -> ReplicatedState {
-    guard loading == loaded else { return state }
-    precondition(loaded.mark.index > applied, "a snapshot never takes the state back")
+    guard applier.advance(to: loaded) else { return state }
     precondition(state.appliedIndex <= loaded.mark.index, "the state is that of the snapshot")
-    loading = nil
     let old = self.state
-    forgetLongEntry()
     self.state = state
     self.state.features = features
-    applied = loaded.mark.index
     snapshotScheduler.didLoad(loaded, isSelfContained: true)
     evictor.cancel()
     throttle.resetBaseline(to: state.memoryByteCount)

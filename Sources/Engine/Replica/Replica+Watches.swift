@@ -117,8 +117,8 @@ extension Replica {
   /// Hands on what an entry has to tell to sessions.
   mutating func tellSessions(into effects: inout ReplicaEffects) {
     let base = effects.news.lockBytes.count
-    effects.news.lockBytes += output.eventBytes
-    for event in output.events {
+    effects.news.lockBytes += applier.output.eventBytes
+    for event in applier.output.events {
       let range = (base + event.bytes.lowerBound)..<(base + event.bytes.upperBound)
       effects.news.locks.append(LockNews(session: event.session, range: range))
     }

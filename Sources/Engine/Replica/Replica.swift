@@ -47,18 +47,13 @@ package struct Replica: Sendable {
 
   package internal(set) var consensus: Consensus
   package internal(set) var state: ReplicatedState
-  /// An entry that takes several turns to apply.
-  private var longEntry: LongEntry?
-  /// The last entry that ``state`` contains.
-  package internal(set) var applied: LogIndex
-  var committed: LogIndex
+  var applier: EntryApplier
   /// What the consensus has asked for since the last turn's end.
   var asked = Effects()
 
   var proposals = ProposalPipeline()
   var reads = ReadTable()
   var forwards: ForwardTable
-  var output = AppliedOutput()
   var snapshotScheduler: SnapshotScheduler
   var snapshotCoordinator = SnapshotCoordinator()
   var evictor: ValueEvictor
@@ -88,8 +83,6 @@ package struct Replica: Sendable {
   package var limits = ReplicaLimits()
   /// Queries whose answers need values from the disk.
   var coldQueries = ColdQueries()
-  /// The snapshot that has to be loaded before anything more is applied.
-  var loading: SnapshotDescriptor?
   /// When this node last heard a leader, or as a leader last was one with a quorum behind it.
   var heardAt: Instant
   /// How old ``state`` may be.
@@ -115,14 +108,16 @@ package struct Replica: Sendable {
     self.state = state
     watches = WatchTable(beside: state)
     snapshotScheduler = SnapshotScheduler(threshold: snapshotByteCount)
-    applied = restored.mark.index
+    applier = EntryApplier(applied: restored.mark.index)
     throttle = WriteThrottle(baseline: state.memoryByteCount)
-    committed = restored.mark.index
     heardAt = now
     evictor = ValueEvictor(reloading: state.snapshotsInUse)
   }
 
   package var id: NodeID { consensus.id }
+  /// The last entry that ``state`` contains.
+  package var applied: LogIndex { applier.applied }
+  var committed: LogIndex { applier.committed }
   /// The leader, or 0 while none is known.
   package var leader: NodeID { consensus.leader }
   /// Who leads, as this node knows it.
@@ -139,7 +134,7 @@ package struct Replica: Sendable {
   /// When ``tick(now:)`` and ``finishTurn(now:into:)`` are due at the latest.
   package var nextDeadline: Instant {
     // What is committed and not applied is work that waits for nothing, and so is what watches have missed.
-    let mayApply = applied < committed && loading == nil && !coldQueries.holdsEntry
+    let mayApply = applier.canApply && !coldQueries.holdsEntry
     let hasWork = mayApply || watches.hasWork || isTimeDue || evictor.isDefragmenting
     if hasWork, !isDiverged, !isOutdated { return Instant(nanoseconds: 0) }
     let next = min(consensus.nextDeadline, forwards.nextExpiry)
@@ -243,12 +238,12 @@ package struct Replica: Sendable {
     for read in asked.snapshotReads { effects.enqueue(.read(read)) }
     for chunk in asked.snapshotChunks { effects.enqueue(.receive(chunk)) }
     if let snapshot = asked.snapshotToLoad {
-      loading = snapshot
+      applier.awaitSnapshot(snapshot)
       effects.enqueue(.load(snapshot))
     }
     if asked.membershipChanged { effects.membershipChanged = true }
     if asked.snapshotIsWanted { snapshotScheduler.request() }
-    committed = max(committed, asked.commitIndex ?? .zero)
+    if let index = asked.commitIndex { applier.commit(through: index) }
     effects.messages += asked.messages
     if !asked.write.isEmpty {
       var write = asked.write
@@ -337,16 +332,14 @@ package struct Replica: Sendable {
 
   // MARK: Applying
 
-  /// Keys that one turn removes of an entry that deletes very many.
-  private static let deletionSteps = 512
-
   private mutating func applyEntries(byteLimit: Int, into effects: inout ReplicaEffects) {
     var byteCount = 0
     defer { noteAwaitedState() }
-    while applied < committed, loading == nil, !coldQueries.holdsEntry, byteCount < byteLimit {
+    while applier.canApply, !coldQueries.holdsEntry, byteCount < byteLimit {
       noteAwaitedState()
-      if longEntry != nil {
-        guard goOnWithLongEntry(into: &effects) else { return }
+      if applier.hasLongEntry {
+        guard let entry = applier.resumeLongEntry(on: &state) else { return }
+        didApply(entry, into: &effects)
         if watchesComeFirst { return }
         continue
       }
@@ -355,7 +348,6 @@ package struct Replica: Sendable {
         preconditionFailure("a committed entry that is not applied is in the log")
       }
       let entry = misread(held)
-      output.removeAll()
       if entry.kind == .level, !takeLevel(of: entry, into: &effects) { return }
       if let reason = incompatibility(with: entry) {
         effects.outdated = reason
@@ -363,13 +355,13 @@ package struct Replica: Sendable {
       }
       let payload = entry.requests
       if state.takesLong(payload) {
-        beginLongEntry(entry, payload, at: entry.time)
+        applier.beginLongEntry(entry, on: state)
         continue
       }
       if coldQueries.heldEntry != index, let values = state.valuesToAwait(for: payload) {
         return effects.enqueue(.readValues(coldQueries.hold(index, values)))
       }
-      state.apply(payload, at: index, time: entry.time, into: &output)
+      applier.apply(entry, to: &state)
       byteCount += entry.byteCount
       didApply(entry, into: &effects)
       if watchesComeFirst { return }
@@ -380,35 +372,9 @@ package struct Replica: Sendable {
   private var watchesComeFirst: Bool { state.hasTooMuchHistory && watches.count > 0 }
 
   private mutating func didApply(_ entry: Entry, into effects: inout ReplicaEffects) {
-    applied = entry.index
     snapshotScheduler.didApply(byteCount: entry.byteCount)
     routeReplies(to: entry, into: &effects)
-    if !output.events.isEmpty { tellSessions(into: &effects) }
-  }
-
-  /// A snapshot has taken the place of the state that the entry was applied to.
-  mutating func forgetLongEntry() { longEntry = nil }
-
-  /// Begins to apply an entry beside the state, which shows what was before until the entry is done.
-  private mutating func beginLongEntry(_ entry: Entry, _ payload: [UInt8], at time: ClusterTime) {
-    var next = state
-    let progress = next.begin(payload, at: entry.index, time: time, into: &output)
-    longEntry = LongEntry(entry: entry, progress: progress, state: next, output: output)
-  }
-
-  /// Goes on with such an entry as far as one turn may; answers whether it is applied.
-  private mutating func goOnWithLongEntry(into effects: inout ReplicaEffects) -> Bool {
-    guard var long = longEntry.take() else { return true }
-    guard
-      long.state.goOn(with: &long.progress, steps: Self.deletionSteps, into: &long.output)
-    else {
-      longEntry = long
-      return false
-    }
-    state = long.state
-    output = long.output
-    didApply(long.entry, into: &effects)
-    return true
+    if !applier.output.events.isEmpty { tellSessions(into: &effects) }
   }
 
   /// Hands the replies to those who asked here, if the entry is the one that they were proposed in.
@@ -418,9 +384,9 @@ package struct Replica: Sendable {
       for waiter in first.waiters { answer(waiter, Failure(.leadershipLost), into: &effects) }
       return
     }
-    precondition(first.waiters.count <= output.replyCount, "every request has a reply")
+    precondition(first.waiters.count <= applier.output.replyCount, "every request has a reply")
     for (place, waiter) in first.waiters.enumerated() {
-      let bytes = output.replyBytes.span.extracting(output.replyRange(place))
+      let bytes = applier.output.replyBytes.span.extracting(applier.output.replyRange(place))
       answer(waiter, bytes, into: &effects)
     }
   }
@@ -581,13 +547,4 @@ package struct Replica: Sendable {
 extension Entry {
   /// What a state executes of the entry: of what the protocol itself wrote, only the time means something to it.
   package var requests: [UInt8] { kind == .requests ? payload : [] }
-}
-
-/// An entry that deletes so much that it is applied over several turns.
-private struct LongEntry: Sendable {
-  let entry: Entry
-  var progress: EntryInProgress
-  /// The state as it gets; nobody sees it before the entry is done.
-  var state: ReplicatedState
-  var output: AppliedOutput
 }

@@ -126,7 +126,7 @@ extension Replica {
 
   /// While the state is wrong entries gather in memory that nobody applies: drops old ones, which the snapshot to come has to make up for.
   mutating func forgetUnapplied(keeping byteCount: Int, now: Instant) {
-    guard let index = agreement.mendableAt, loading == nil else { return }
+    guard let index = agreement.mendableAt, !applier.isAwaitingSnapshot else { return }
     consensus.forget(keeping: byteCount, through: committed, now: now)
     agreement.mendableAt = max(index, LogIndex(consensus.firstIndex.rawValue - 1))
   }

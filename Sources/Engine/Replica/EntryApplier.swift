@@ -1,0 +1,81 @@
+import RoostBase
+import RoostRaft
+import RoostStore
+
+/// Applies committed entries to a state and tracks the state's position in the log.
+struct EntryApplier: Sendable {
+  /// Keys that one turn removes of an entry that deletes very many.
+  private static let deletionSteps = 512
+
+  private(set) var applied: LogIndex
+  private(set) var committed: LogIndex
+  /// The replies and events of the last applied entry.
+  private(set) var output = AppliedOutput()
+  private var longEntry: LongEntry?
+  /// The snapshot that must be loaded before any more entries are applied.
+  private var pendingSnapshot: SnapshotDescriptor?
+
+  init(applied: LogIndex) {
+    self.applied = applied
+    committed = applied
+  }
+
+  var canApply: Bool { applied < committed && !isAwaitingSnapshot }
+  var isAwaitingSnapshot: Bool { pendingSnapshot != nil }
+  var hasLongEntry: Bool { longEntry != nil }
+
+  mutating func commit(through index: LogIndex) { committed = max(committed, index) }
+
+  /// Applies an entry in one step.
+  mutating func apply(_ entry: Entry, to state: inout ReplicatedState) {
+    output.removeAll()
+    state.apply(entry.requests, at: entry.index, time: entry.time, into: &output)
+    applied = entry.index
+  }
+
+  /// Starts applying an entry to a copy of `state`, so that reads never see it partly applied.
+  mutating func beginLongEntry(_ entry: Entry, on state: ReplicatedState) {
+    output.removeAll()
+    var next = state
+    let progress = next.begin(entry.requests, at: entry.index, time: entry.time, into: &output)
+    longEntry = LongEntry(entry: entry, progress: progress, state: next, output: output)
+  }
+
+  /// Runs one step of the long entry.
+  ///
+  /// After the last step, replaces `state` and returns the entry.
+  mutating func resumeLongEntry(on state: inout ReplicatedState) -> Entry? {
+    guard var long = longEntry.take() else { preconditionFailure("no long entry is in progress") }
+    guard long.state.goOn(with: &long.progress, steps: Self.deletionSteps, into: &long.output)
+    else {
+      longEntry = long
+      return nil
+    }
+    state = long.state
+    output = long.output
+    applied = long.entry.index
+    return long.entry
+  }
+
+  /// Suspends applying until `snapshot` is loaded.
+  mutating func awaitSnapshot(_ snapshot: SnapshotDescriptor) { pendingSnapshot = snapshot }
+
+  /// Skips ahead to a loaded snapshot, or returns `false` if it isn't the pending one.
+  mutating func advance(to snapshot: SnapshotDescriptor) -> Bool {
+    guard pendingSnapshot == snapshot else { return false }
+    precondition(snapshot.mark.index > applied, "a snapshot never takes the state back")
+    pendingSnapshot = nil
+    longEntry = nil
+    applied = snapshot.mark.index
+    return true
+  }
+}
+
+/// An entry that deletes so much that it is applied over several turns.
+private struct LongEntry: Sendable {
+  let entry: Entry
+  var progress: EntryInProgress
+  /// The state as it gets; nobody sees it before the entry is done.
+  var state: ReplicatedState
+  var output: AppliedOutput
+}
