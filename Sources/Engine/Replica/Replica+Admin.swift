@@ -41,7 +41,7 @@ extension Replica {
       forward.isAdmin = true
       effects.forwards.append(forward)
     } else {
-      let quiet = now.nanoseconds(since: heardAt)
+      let quiet = now.nanoseconds(since: leaderTracker.lastContact)
       answer(.client(client), Failure(.noQuorum, detail: quiet), into: &effects)
     }
   }
@@ -222,7 +222,7 @@ extension Replica {
   package func hearsLeader(now: Instant) -> Bool {
     if consensus.isLeader { return true }
     let patience = consensus.settings.electionTimeout.upperBound
-    return leader != .zero && now < heardAt.advanced(by: patience)
+    return leader != .zero && now < leaderTracker.lastContact.advanced(by: patience)
   }
 }
 

@@ -187,13 +187,13 @@ extension Replica {
   /// How many nanoseconds ago the state held all that was committed, as far as a leader has said; the greatest number if it never did.
   private mutating func age(now: Instant) -> UInt64 {
     noteOwnCommit(now: now)
-    return freshness.moment.map { now.nanoseconds(since: min($0, now)) } ?? .max
+    return leaderTracker.staleness(now: now)
   }
 
   /// As a leader, this node knows by itself what was committed when a quorum last confirmed it.
   mutating func noteOwnCommit(now: Instant) {
     guard consensus.isEstablished, let moment = consensus.quorumHeardAt else { return }
-    freshness.didHear(committed: consensus.commitIndex, at: min(moment, now), applied: applied)
+    leaderTracker.recordCommit(consensus.commitIndex, at: min(moment, now), applied: applied)
   }
 
   mutating func askForReads(now: Instant) {

@@ -102,7 +102,7 @@ extension Replica {
       Request.append(bytes, of: client.credential, to: &whole)
       effects.forwards.append(Forward(ticket: ticket, isReply: false, bytes: whole))
     } else {
-      let quiet = now.nanoseconds(since: heardAt)
+      let quiet = now.nanoseconds(since: leaderTracker.lastContact)
       answer(.client(client), Failure(.noQuorum, detail: quiet), into: &effects)
     }
   }

@@ -83,11 +83,7 @@ package struct Replica: Sendable {
   package var limits = ReplicaLimits()
   /// Queries whose answers need values from the disk.
   var coldQueries = ColdQueries()
-  /// When this node last heard a leader, or as a leader last was one with a quorum behind it.
-  var heardAt: Instant
-  /// How old ``state`` may be.
-  var freshness = Freshness()
-  var reported = LeaderReport()
+  var leaderTracker: LeaderTracker
   #if PLANTED_BUGS
   var plantedBug: ReplicaBug?
   #endif
@@ -110,7 +106,7 @@ package struct Replica: Sendable {
     snapshotScheduler = SnapshotScheduler(threshold: snapshotByteCount)
     applier = EntryApplier(applied: restored.mark.index)
     throttle = WriteThrottle(baseline: state.memoryByteCount)
-    heardAt = now
+    leaderTracker = LeaderTracker(now: now)
     evictor = ValueEvictor(reloading: state.snapshotsInUse)
   }
 
@@ -158,9 +154,9 @@ package struct Replica: Sendable {
       take(check, from: member, now: now)
     }
     guard member == consensus.leader else { return }
-    heardAt = now
+    leaderTracker.recordContact(now: now)
     guard message.term == consensus.term, let index = message.committed else { return }
-    freshness.didHear(committed: index, at: now, applied: applied)
+    leaderTracker.recordCommit(index, at: now, applied: applied)
   }
 
   /// Lets everything that the turn brought take effect on the protocol: what is to be sent and written comes out.
@@ -198,7 +194,7 @@ package struct Replica: Sendable {
     if asked.leaderChanged { leadershipChanged(into: &effects) }
     takeAsked(into: &effects)
     if consensus.isLeader {
-      heardAt = now
+      leaderTracker.recordContact(now: now)
       noteOwnCommit(now: now)
     }
   }
@@ -213,7 +209,7 @@ package struct Replica: Sendable {
   ) {
     if !isDiverged { applyEntries(byteLimit: byteLimit, into: &effects) }
     tellNotedState(now: now)
-    freshness.didApply(through: applied)
+    leaderTracker.didApply(through: applied)
     advanceEviction(into: &effects)
     planSnapshot(now: now, into: &effects)
     advanceWatches(now: now, into: &effects)
@@ -398,8 +394,7 @@ package struct Replica: Sendable {
   /// They may be committed all the same; whoever asks again under the same identity gets the one reply.
   private mutating func leadershipChanged(into effects: inout ReplicaEffects) {
     let report = leaderReport
-    guard report != reported else { return }
-    reported = report
+    guard leaderTracker.update(report) else { return }
     proposals.markAuthChange(through: consensus.lastIndex)
     effects.changes.append(report)
     if !consensus.isLeader {
@@ -528,7 +523,9 @@ package struct Replica: Sendable {
   }
 
   /// How long no leader was heard, or as leader no quorum.
-  package func quietNanoseconds(now: Instant) -> UInt64 { now.nanoseconds(since: heardAt) }
+  package func quietNanoseconds(now: Instant) -> UInt64 {
+    now.nanoseconds(since: leaderTracker.lastContact)
+  }
 
   private func describeState(in status: inout NodeStatus) {
     let sizes = state.status
