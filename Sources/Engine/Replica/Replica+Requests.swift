@@ -120,7 +120,7 @@ extension Replica {
       let limit = UInt64(Request.byteLimit)
       return answer(.member(ticket), Failure(.tooLarge, detail: limit), into: &effects)
     }
-    guard !isStopping else {
+    guard !admission.isStopping else {
       return answer(.member(ticket), Failure(.shuttingDown), into: &effects)
     }
     guard consensus.isLeader else {
@@ -171,8 +171,7 @@ extension Replica {
 
   /// Why this node takes no client's work at all, if it does not.
   var refusal: ErrorCode? {
-    if isStopping { return .shuttingDown }
-    if isFounding { return .noQuorum }
+    if let code = admission.rejection { return code }
     if isDiverged { return .diverged }
     // What an outsider has is old and gets older, if it has anything.
     return isOutsider ? .notMember : nil

@@ -4,27 +4,23 @@ import RoostWire
 
 /// Full disks: which requests are refused, who leads then, and what becomes of those that were on their way.
 extension Replica {
+  /// Whether this node's disk has space for client requests.
+  package var admitsRequests: Bool { admission.hasDiskSpace }
+
   /// Whether an entry could be committed: this node and enough others have room for it.
   var hasRoom: Bool { admitsRequests && consensus.quorumHasRoom }
 
   /// Looks, as a leader, whether the members have room on their disks.
   mutating func mindRoom(now: Instant, into effects: inout ReplicaEffects) {
-    guard consensus.isLeader, !consensus.quorumHasRoom else {
-      if lacksRoomSince != nil, consensus.isLeader, hasOthers {
-        effects.warnings.append("enough members have room on their disks again: writes go on")
-      }
-      lacksRoomSince = nil
-      return
+    let isFull = consensus.isLeader && !consensus.quorumHasRoom
+    if admission.updateQuorum(isFull: isFull, now: now), consensus.isLeader, hasOthers {
+      effects.warnings.append(
+        isFull
+          ? "too few members have room on their disks: writes are refused until they have; reads go on"
+          : "enough members have room on their disks again: writes go on"
+      )
     }
-    if lacksRoomSince == nil {
-      lacksRoomSince = now
-      if hasOthers {
-        effects.warnings.append(
-          "too few members have room on their disks: writes are refused until they have; reads go on"
-        )
-      }
-    }
-    guard let since = lacksRoomSince, now >= since.advanced(by: forwardPatience) else { return }
+    guard isFull, admission.hasQuorumBeenFull(for: forwardPatience, now: now) else { return }
     answerStuckRequests(into: &effects)
   }
 

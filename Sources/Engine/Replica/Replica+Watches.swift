@@ -18,8 +18,8 @@ extension Replica {
       return answer(.client(client), Failure(.malformed), into: &effects)
     }
     if let refusal { return answer(.client(client), Failure(refusal), into: &effects) }
-    guard watches.count < limits.watches,
-      watches.count(of: client.connection) < limits.watchesOfConnection
+    let onConnection = watches.count(of: client.connection)
+    guard admission.canAddWatch(total: watches.count, onConnection: onConnection)
     else { return answer(.client(client), Failure(.limitReached), into: &effects) }
     if request.start == .zero {
       reads.add(request, from: client)

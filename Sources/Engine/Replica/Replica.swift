@@ -58,10 +58,6 @@ package struct Replica: Sendable {
   var snapshotCoordinator = SnapshotCoordinator()
   var evictor: ValueEvictor
   var throttle: WriteThrottle
-  /// False while the disk has room for votes, terms and the handing over of leadership alone: clients' requests are refused.
-  package var admitsRequests = true
-  /// Since when too few members have had room for entries, if this node leads.
-  var lacksRoomSince: Instant?
   /// Whether the members hold the same state.
   var agreement = StateAgreement()
   /// What this program speaks of the log's features.
@@ -70,17 +66,13 @@ package struct Replica: Sendable {
   }
   /// How snapshots that found no room are tried again.
   var patience = SnapshotPatience()
-  /// Whether the node is about to end: what was accepted is finished, and nothing more is.
-  package var isStopping = false
-  /// Whether the cluster is being founded: there is nothing to serve as yet.
-  package var isFounding = false
   /// Operators whose requests are not fulfilled yet.
   var waitingAdmin: [WaitingAdmin] = []
   /// The watches of this node's clients, beside ``state``.
   var watches: WatchTable
   /// When watches that are behind were last told something.
   var caughtUpAt = Instant(nanoseconds: 0)
-  package var limits = ReplicaLimits()
+  package var admission = AdmissionControl()
   /// Queries whose answers need values from the disk.
   var coldQueries = ColdQueries()
   var leaderTracker: LeaderTracker
@@ -416,7 +408,9 @@ package struct Replica: Sendable {
   ///
   /// If the disk is full that is a member that has room.
   package mutating func handOver(now: Instant) -> Bool {
-    if consensus.isLeader, !admitsRequests, !isStopping, consensus.successorWithRoom(now) == nil {
+    if consensus.isLeader, !admitsRequests, !admission.isStopping,
+      consensus.successorWithRoom(now) == nil
+    {
       return false
     }
     do throws(TransferRefusal) {

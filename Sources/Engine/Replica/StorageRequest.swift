@@ -95,10 +95,8 @@ extension Replica {
       patience.didFail(now: now)
     case .loaded(let snapshot, let state): return .free(didLoadSnapshot(snapshot, state))
     case .room(let hasRoom):
-      guard hasRoom != admitsRequests else { break }
-      admitsRequests = hasRoom
       // Another member may still have disk space.
-      if !hasRoom { _ = handOver(now: now) }
+      if admission.updateDisk(hasSpace: hasRoom), !hasRoom { _ = handOver(now: now) }
     }
     return nil
   }

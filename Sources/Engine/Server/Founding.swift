@@ -52,7 +52,7 @@ extension Server {
       settings.peers.contains(where: { $0.id == settings.id })
     else { return }
     founding = Founding()
-    replica.isFounding = true
+    replica.admission.isBootstrapping = true
     say(.info, "founds a cluster as soon as all \(settings.peers.count) founders have answered")
   }
 
@@ -61,7 +61,7 @@ extension Server {
     guard let founding else { return }
     guard replica.consensus.membership.members.isEmpty else {
       self.founding = nil
-      replica.isFounding = false
+      replica.admission.isBootstrapping = false
       return alignLinks()
     }
     guard !founding.hasLostDisk else { return }
@@ -100,7 +100,7 @@ extension Server {
     )
     replica.found(Membership(founding: members), now: now)
     self.founding = nil
-    replica.isFounding = false
+    replica.admission.isBootstrapping = false
     alignLinks()
   }
 
@@ -145,7 +145,7 @@ extension Server {
       }
       guard !founding.hasLostDisk else { return }
       self.founding?.hasLostDisk = true
-      replica.isFounding = false
+      replica.admission.isBootstrapping = false
       return say(
         .error,
         """

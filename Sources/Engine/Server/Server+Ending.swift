@@ -17,7 +17,7 @@ enum Ending: Sendable {
 /// Ending: finish, hand over, flush.
 extension Server {
   package mutating func beginStop() {
-    replica.isStopping = true
+    replica.admission.beginShutdown()
     ending = .finishing(until: now.advanced(by: settings.endingPatience))
     nextHousekeeping = now
     for id in translated where has(id) {

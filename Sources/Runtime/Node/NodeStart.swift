@@ -53,8 +53,8 @@ enum NodeStart {
     replica.didStart(from: recovered)
     if let reason = replica.speak(configuration.features) { throw .configuration(reason) }
     replica.memory = memory
-    replica.limits.watches = configuration.limits.watches
-    replica.limits.watchesOfConnection = configuration.limits.watchesOfConnection
+    replica.admission.limits.watches = configuration.limits.watches
+    replica.admission.limits.watchesOfConnection = configuration.limits.watchesOfConnection
     let random = SplitMix64(seed: Machine.randomBits())
     let server = Server(settings, replica: replica, random: random, now: now)
     return (server, Storage(journal, loader), disk)

@@ -12,7 +12,7 @@ import Testing
     var trio = Trio()
     let leader = try trio.elect()
     let followers = trio.replicas.indices.filter { $0 != leader }
-    for follower in followers { trio.replicas[follower].admitsRequests = false }
+    for follower in followers { trio.replicas[follower].admission.updateDisk(hasSpace: false) }
     trio.settle()
     for (number, asked) in trio.replicas.indices.enumerated() {
       let request = Trio.put("k", "v", number: UInt64(number))
@@ -21,7 +21,7 @@ import Testing
       #expect(trio.replies[ticket] == .failure(Failure(.diskFull)), "asked member \(asked)")
     }
     #expect(trio.replicas[leader].consensus.isLeader, "nobody could do better")
-    trio.replicas[followers[0]].admitsRequests = true
+    trio.replicas[followers[0]].admission.updateDisk(hasSpace: true)
     trio.settle()
     let ticket = trio.request(Trio.put("k", "v", number: 9), at: leader, 9)
     trio.settle()
@@ -41,11 +41,11 @@ import Testing
     let ticket = trio.request(Trio.put("k", "v", number: 1), at: leader, 1)
     trio.run(for: .seconds(5))
     #expect(trio.replies[ticket] == nil, "a disk may be slow")
-    for follower in followers { trio.replicas[follower].admitsRequests = false }
+    for follower in followers { trio.replicas[follower].admission.updateDisk(hasSpace: false) }
     trio.run(for: .seconds(4))
     #expect(trio.replies[ticket] == .failure(Failure(.timedOut)))
     trio.stalled = []
-    for follower in followers { trio.replicas[follower].admitsRequests = true }
+    for follower in followers { trio.replicas[follower].admission.updateDisk(hasSpace: true) }
     let retry = trio.request(Trio.put("k", "v", number: 1), at: leader, 2)
     trio.run(for: .seconds(1))
     guard case .written(let written) = trio.replies[retry] else {
@@ -61,8 +61,8 @@ import Testing
       var trio = Trio()
       let leader = try trio.elect()
       let full = (leader + 3 - roomy) % 3
-      trio.replicas[full].admitsRequests = false
-      trio.replicas[leader].admitsRequests = false
+      trio.replicas[full].admission.updateDisk(hasSpace: false)
+      trio.replicas[leader].admission.updateDisk(hasSpace: false)
       trio.settle()
       _ = trio.replicas[leader].handOver(now: trio.now)
       trio.run(for: .milliseconds(100))

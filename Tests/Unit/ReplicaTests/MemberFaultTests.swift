@@ -23,7 +23,7 @@ import Testing
     for (number, isFaulty) in [false, true, false].enumerated() {
       trio.isolated = isFaulty && fault == .notReplicating ? [follower] : []
       trio.stalled = isFaulty && fault == .lagging ? [follower] : []
-      trio.replicas[follower].admitsRequests = !(isFaulty && fault == .diskFull)
+      trio.replicas[follower].admission.updateDisk(hasSpace: !(isFaulty && fault == .diskFull))
       _ = trio.request(Trio.put("key", "value", number: UInt64(number)), at: leader, 1)
       trio.run(for: .seconds(5))
       _ = trio.replicas[leader].clusterTime(now: trio.now)

@@ -272,7 +272,7 @@ import Testing
     let leader = try trio.elect()
     _ = trio.request(Trio.put("k", "v", number: 1), at: leader, 1)
     trio.settle()
-    trio.replicas[leader].admitsRequests = false
+    trio.replicas[leader].admission.updateDisk(hasSpace: false)
     let refused = trio.request(Trio.put("k", "w", number: 2), at: leader, 2)
     trio.settle()
     #expect(trio.replies[refused] == .failure(Failure(.diskFull)))
