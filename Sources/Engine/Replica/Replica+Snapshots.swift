@@ -127,7 +127,7 @@ extension Replica {
     precondition(state.appliedIndex <= loaded.mark.index, "the state is that of the snapshot")
     let old = self.state
     self.state = state
-    self.state.features = features
+    self.state.features = old.features
     snapshotScheduler.didLoad(loaded, isSelfContained: true)
     evictor.cancel()
     throttle.resetBaseline(to: state.memoryByteCount)

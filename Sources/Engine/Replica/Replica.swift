@@ -60,10 +60,6 @@ package struct Replica: Sendable {
   var throttle: WriteThrottle
   /// Whether the members hold the same state.
   var agreement = StateAgreement()
-  /// What this program speaks of the log's features.
-  package var features = Features.current {
-    didSet { state.features = features }
-  }
   /// How snapshots that found no room are tried again.
   var patience = SnapshotPatience()
   /// Operators whose requests are not fulfilled yet.
@@ -106,6 +102,11 @@ package struct Replica: Sendable {
   /// The last entry that ``state`` contains.
   package var applied: LogIndex { applier.applied }
   var committed: LogIndex { applier.committed }
+  /// The log features that this binary supports.
+  package var features: Features {
+    get { state.features }
+    set { state.features = newValue }
+  }
   /// The leader, or 0 while none is known.
   package var leader: NodeID { consensus.leader }
   /// Who leads, as this node knows it.
