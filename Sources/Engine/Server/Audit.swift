@@ -19,7 +19,7 @@ struct AuditedRequest: Sendable {
 }
 
 /// Names a request until it is answered.
-struct AuditKey: Hashable, Sendable {
+private struct AuditKey: Hashable, Sendable {
   let connection: UInt64
   let correlation: UInt64
 
@@ -28,15 +28,21 @@ struct AuditKey: Hashable, Sendable {
   }
 }
 
-extension Server {
+/// Tracks audited requests until their replies arrive, and formats the audit lines.
+struct AuditTracker: Sendable {
   /// How many keys of one request are noted, and how much of each.
   private static let subjectLimit = 8
   private static let subjectByteLimit = 64
 
+  private let auditsWrites: Bool
+  private var audited: [AuditKey: AuditedRequest] = [:]
+
+  init(auditsWrites: Bool) { self.auditsWrites = auditsWrites }
+
   /// Remembers a command that the audit trail has to tell of.
   mutating func audit(_ request: borrowing Span<UInt8>, of client: ClientTicket) {
     guard let place = Request.commandPlace(in: request) else { return }
-    guard Self.isAlwaysNoted(request[place]) || settings.auditsWrites else { return }
+    guard Self.isAlwaysNoted(request[place]) || auditsWrites else { return }
     var input = request.extracting(droppingFirst: place)
     guard let command = try? Command(decoding: &input), let action = command.audited else { return }
     var subjects: [String] = []
@@ -95,9 +101,18 @@ extension Server {
     audited[AuditKey(client)] = request
   }
 
-  /// Tells the driver what became of a request, if it is one to be noted.
-  mutating func finishAudit(_ reply: borrowing Span<UInt8>, to client: ClientTicket) {
-    guard let request = audited.removeValue(forKey: AuditKey(client)) else { return }
+  /// Removes and returns the audited request for a ticket, or `nil` if it isn't audited.
+  mutating func takeRequest(for client: ClientTicket) -> AuditedRequest? {
+    audited.isEmpty ? nil : audited.removeValue(forKey: AuditKey(client))
+  }
+
+  /// Returns the audit line for a request, with the outcome and revision taken from its reply.
+  static func line(
+    for request: AuditedRequest,
+    reply: borrowing Span<UInt8>,
+    client: ClientTicket,
+    user: [UInt8]?
+  ) -> AuditLine {
     var revision: UInt64?
     if reply.count >= 11, reply[0] == 0, reply[1] == 0, [1, 2, 5].contains(reply[2]) {
       var input = reply.extracting(droppingFirst: 3)
@@ -105,17 +120,7 @@ extension Server {
       if reply[2] == 1 { input = input.extracting(droppingFirst: 1) }
       revision = try? input.read(UInt64.self)
     }
-    tell(request, revision: revision, outcome: ErrorCode(in: reply)?.name, of: client)
-  }
-
-  /// Adds a line to the audit trail.
-  mutating func tell(
-    _ request: AuditedRequest,
-    revision: UInt64? = nil,
-    outcome: String?,
-    of client: ClientTicket
-  ) {
-    let user = replica.state.userName(of: client.credential)
+    let outcome = ErrorCode(in: reply)?.name
     let isOwner = client.credential == .owner
     let more = request.subjects.count - Self.subjectLimit
     let json = JSON.members(
@@ -130,9 +135,19 @@ extension Server {
       ("outcome", .text(outcome ?? "done"))
     )
     let members = Array(json.encoded().dropFirst().dropLast())
-    steps.append(
-      .audit(AuditLine(connection: ConnectionID(token: client.connection), members: members))
-    )
+    return AuditLine(connection: ConnectionID(token: client.connection), members: members)
+  }
+}
+
+extension Server {
+  /// Adds a line to the audit trail.
+  mutating func finishAudit(
+    _ request: AuditedRequest,
+    reply: borrowing Span<UInt8>,
+    to client: ClientTicket
+  ) {
+    let user = replica.state.userName(of: client.credential)
+    steps.append(.audit(AuditTracker.line(for: request, reply: reply, client: client, user: user)))
   }
 }
 

@@ -99,7 +99,8 @@ extension Server {
         revision: copy.state.revision,
         contentByteCount: copy.state.status.keyBytes
       )
-      tell(AuditedRequest(action: "backup", subjects: []), outcome: nil, of: client)
+      let audited = AuditedRequest(action: "backup", subjects: [])
+      finishAudit(audited, reply: Reply.done.encoded().span, to: client)
       say(.info, "a backup of the state after entry \(copy.mark.index) begins")
       answer(BackupReply.begun(start).encoded().span, to: client)
     }

@@ -60,10 +60,6 @@ package struct Connection: Sendable {
   var sessions: [SessionID] = []
   /// The credential sent with the most recent request in `lastSession`.
   var lastSessionCredential = Credential.none
-  /// Requests that the server sends again until one is answered, by their correlations.
-  var patient: [UInt64: PatientRequest] = [:]
-  /// The bodies in ``patient``.
-  var patientByteCount = 0
   /// Whether watches were asked for on it.
   var watches = false
 

@@ -69,11 +69,11 @@ extension Server {
     if now >= founding.nextNotice {
       let next = now.advanced(by: Founding.interval)
       self.founding?.nextNotice = next
-      for peer in others { if let id = way(to: peer.id, .consensus) { sendNotice(on: id) } }
+      for peer in others { if let id = peers.way(to: peer.id, .consensus) { sendNotice(on: id) } }
     }
     guard settings.peers.allSatisfy({ $0.id >= settings.id }),
       others.allSatisfy({
-        founding.peers[$0.id]?.isReady == true && way(to: $0.id, .consensus) != nil
+        founding.peers[$0.id]?.isReady == true && peers.way(to: $0.id, .consensus) != nil
       })
     else { return }
     found(founding)
@@ -106,7 +106,7 @@ extension Server {
 
   /// Tells another founder what this node is.
   mutating func sendNotice(on id: ConnectionID) {
-    guard case .member(let member) = connections[id.slot].peer else { return }
+    guard case .member(let member) = connections[id].peer else { return }
     let membership = replica.consensus.membership
     let receiver =
       membership.members.isEmpty
@@ -133,7 +133,7 @@ extension Server {
     let isKnown = notice.incarnationOfReceiver == replica.consensus.incarnation.rawValue
     guard let founding else {
       // Who knows a membership answers who still asks; two who know one have nothing to say to each other.
-      if !notice.knowsMembership { sendNotice(on: way(to: member, .consensus) ?? id) }
+      if !notice.knowsMembership { sendNotice(on: peers.way(to: member, .consensus) ?? id) }
       return
     }
     if notice.knowsMembership {
@@ -172,7 +172,7 @@ extension Server {
     let peer = Founding.Peer(incarnation: Incarnation(notice.incarnation), isReady: isKnown)
     self.founding?.peers[member] = peer
     if founding.peers[member]?.incarnation != peer.incarnation {
-      sendNotice(on: way(to: member, .consensus) ?? id)
+      sendNotice(on: peers.way(to: member, .consensus) ?? id)
     }
     keepFounding()
   }

@@ -61,10 +61,6 @@ extension Server {
 
   /// Logs something that others can make happen as often as they like.
   mutating func sayOnce(_ severity: LogSeverity, _ text: String) {
-    if let line = log.line(severity, text, now: now) { steps.append(.log(line)) }
-  }
-
-  mutating func sayRepetitions() {
-    for line in log.takeRepetitions(now: now) { steps.append(.log(line)) }
+    steps.logThrottled(severity, text, now: now)
   }
 }

@@ -19,10 +19,10 @@ extension Server {
   package mutating func beginStop() {
     replica.admission.beginShutdown()
     ending = .finishing(until: now.advanced(by: settings.endingPatience))
-    nextHousekeeping = now
-    for id in translated where has(id) {
-      connections[id.slot].endSoon()
-      markDirty(id)
+    timers.scheduleHousekeeping(at: now)
+    for id in connections.frontendClients() {
+      connections[id].endSoon()
+      connections.markDirty(id)
     }
   }
 
@@ -31,11 +31,11 @@ extension Server {
 
   /// Goes on with the end.
   mutating func advanceEnding() {
-    nextHousekeeping = min(nextHousekeeping, now.advanced(by: .milliseconds(2)))
+    timers.scheduleHousekeeping(noLaterThan: now.advanced(by: .milliseconds(2)))
     if case .finishing(let until) = ending {
       guard replica.isIdle || now >= until else { return }
       // A leader hands over, so that the cluster is not without one for an election timeout.
-      let handsOver = links.contains { $0.consensus.isOpen } && replica.handOver(now: now)
+      let handsOver = peers.hasOpenLink && replica.handOver(now: now)
       ending = .handingOver(until: handsOver ? now.advanced(by: settings.endingPatience) : now)
     }
     if case .handingOver(let until) = ending {
@@ -43,9 +43,6 @@ extension Server {
       ending = .flushing(until: now.advanced(by: .seconds(1)))
     }
     guard case .flushing(let until) = ending else { return }
-    let isFlushed = connections.allSatisfy {
-      !$0.exists || $0.peer != .client || $0.outbox.waitingByteCount == 0
-    }
-    if isFlushed || now >= until { ending = .over }
+    if !connections.hasPendingClientOutput || now >= until { ending = .over }
   }
 }

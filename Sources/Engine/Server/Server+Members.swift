@@ -6,9 +6,6 @@ import RoostWire
 
 /// Members: who is let in, and whom this node dials, as the membership in the log changes.
 extension Server {
-  /// How long a link to a member that has left is kept, so that it can be told.
-  static let farewell = Duration.seconds(2)
-
   mutating func take(_ greeting: CodecOutput.Greeting, on id: ConnectionID) {
     switch greeting {
     case .hello(let hello): greet(hello, on: id)
@@ -19,7 +16,7 @@ extension Server {
   /// Answers a greeting; who is not welcome is told why.
   private mutating func greet(_ hello: Hello, on id: ConnectionID) {
     // From now on it is none of the silent ones.
-    connections[id.slot].phase = .open
+    connections[id].phase = .open
     let verdict = check(hello, on: id)
     let reply = HelloReply(
       verdict: verdict,
@@ -29,11 +26,15 @@ extension Server {
       clusterTime: context.clusterTime
     )
     if verdict == .accepted {
-      connections[id.slot].peer = hello.role == .member ? .member(hello.sender) : .client
-      if hello.role == .member { connections[id.slot].codec.becomeMember() }
+      connections[id].peer = hello.role == .member ? .member(hello.sender) : .client
+      if hello.role == .member { connections[id].codec.becomeMember() }
     } else {
-      connections[id.slot].isClosing = true
-      if verdict == .busy { counters.refusedBusy += 1 } else { counters.refusedHellos += 1 }
+      connections[id].isClosing = true
+      if verdict == .busy {
+        metrics.increment(\.refusedBusy)
+      } else {
+        metrics.increment(\.refusedHellos)
+      }
       if hello.role == .member {
         let isDoubtful = [.notEncrypted, .wrongCertificate].contains(verdict)
         let reason = isDoubtful ? doubt(that: id, isFrom: hello.sender) : nil
@@ -41,9 +42,7 @@ extension Server {
       }
     }
     append(to: id) { reply.encode(into: &$0) }
-    if hello.role == .member, verdict == .accepted, inbound[hello.sender] == nil {
-      inbound[hello.sender] = id
-    }
+    if hello.role == .member, verdict == .accepted { peers.didAccept(id, from: hello.sender) }
   }
 
   private mutating func check(_ hello: Hello, on id: ConnectionID) -> HelloVerdict {
@@ -65,10 +64,10 @@ extension Server {
   /// name. While a cluster changes over to TLS, a connection that is not encrypted is believed, as it is without TLS.
   private func doubt(that id: ConnectionID, isFrom member: NodeID) -> String? {
     guard settings.encryption != .off else { return nil }
-    guard connections[id.slot].isEncrypted else {
+    guard connections[id].isEncrypted else {
       return settings.encryption == .required ? "it is not encrypted" : nil
     }
-    guard let certificate = connections[id.slot].certificate else {
+    guard let certificate = connections[id].certificate else {
       return "it has shown no certificate"
     }
     guard certificate.mayBeMember else {
@@ -78,8 +77,7 @@ extension Server {
         """
     }
     // Who has just been invited knows nobody's address; its certificate is looked at again once it does.
-    guard let place = link(to: member) else { return nil }
-    let addresses = links[place].addresses
+    guard let addresses = peers.addresses(of: member) else { return nil }
     let isValid = addresses.contains { settings.host($0).map(certificate.isValid(for:)) ?? false }
     guard !isValid else { return nil }
     return """
@@ -91,10 +89,9 @@ extension Server {
   /// Ends connections whose certificates do not fit to what the membership says by now.
   private mutating func checkCertificates() {
     guard settings.encryption != .off else { return }
-    for slot in connections.indices where connections[slot].exists {
-      guard case .member(let member) = connections[slot].peer else { continue }
-      let id = ConnectionID(slot: slot, use: connections[slot].use)
-      guard !isLink(id), let reason = doubt(that: id, isFrom: member) else { continue }
+    for id in connections.ids {
+      guard case .member(let member) = connections[id].peer else { continue }
+      guard !peers.isLink(id), let reason = doubt(that: id, isFrom: member) else { continue }
       close(id, because: "it is no member \(member)'s: \(reason)")
     }
   }
@@ -103,11 +100,11 @@ extension Server {
   mutating func hasRoomForClient() -> Bool {
     let limit = settings.connectionLimit - roomForMembers
     makeRoom(below: limit + 1)
-    return connectionCount <= limit
+    return connections.count <= limit
   }
 
   /// Two connections in each direction, and as many that have not noticed their end.
-  private var roomForMembers: Int { 8 * links.count }
+  private var roomForMembers: Int { 8 * peers.linkCount }
 
   /// Whether a member's greeting is accepted.
   ///
@@ -115,10 +112,10 @@ extension Server {
   /// this very cluster; what such a one may do, the consensus decides. While there is a leader that is not needed:
   /// strangers then are those who were removed. Who was let in may open its second connection too.
   private func isWelcome(_ hello: Hello) -> Bool {
-    if link(to: hello.sender) != nil || inbound[hello.sender] != nil { return true }
+    if peers.isKnown(hello.sender) { return true }
     guard hello.receiver == settings.id, hello.sender != hello.receiver else { return false }
     return !replica.hearsLeader(now: now)
-      && connectionCount + roomForMembers < settings.connectionLimit
+      && connections.count + roomForMembers < settings.connectionLimit
   }
 
   // MARK: Changes
@@ -127,22 +124,12 @@ extension Server {
     effects.membershipChanged = false
     alignLinks()
     let membership = replica.consensus.membership
-    guard replica.consensus.isMembershipCommitted, membership.phase == .settled else { return }
-    guard membership.version != reportedMembership else { return }
-    reportedMembership = membership.version
+    guard replica.consensus.isMembershipCommitted, membership.phase == .settled,
+      let line = membershipReporter.report(membership, isOutsider: replica.isOutsider)
+    else { return }
     steps.append(.notify(.members(membership.members.map(\.id))))
     if membership.version > 1 { note(.membersChanged, number: membership.version) }
-    if replica.isOutsider {
-      guard hasBeenMember else {
-        // The log that it gets begins before the entry that names it.
-        return say(.info, "is no member of the cluster as yet; if it was removed, end it")
-      }
-      say(.warning, "this node is no member of the cluster any more and takes no part: end it")
-    } else {
-      hasBeenMember = true
-      let names = membership.members.map { "\($0.id)\($0.goal == .learner ? " (learns)" : "")" }
-      say(.info, "the members are \(names.joined(separator: ", "))")
-    }
+    steps.append(.log(line))
   }
 
   /// Makes the links those that the membership in force asks for, or the founders while there is none.
@@ -155,25 +142,13 @@ extension Server {
     } else if !replica.isOutsider {
       wanted = replica.consensus.membership.members.map { ($0.id, addresses(of: $0)) }
     }
-    for (member, addresses) in wanted where member != settings.id {
-      guard !addresses.isEmpty else {
-        say(.error, "member \(member) has an address that can't be dialled")
-        continue
-      }
-      if let place = link(to: member) {
-        links[place].addresses = addresses
-        links[place].endsAt = nil
-      } else {
-        links.append(Link(member: member, addresses: addresses))
-      }
+    wanted.removeAll { $0.id == settings.id }
+    for (member, addresses) in wanted where addresses.isEmpty {
+      say(.error, "member \(member) has an address that can't be dialled")
     }
-    for place in links.indices where links[place].endsAt == nil {
-      if !wanted.contains(where: { $0.id == links[place].member }) {
-        links[place].endsAt = now.advanced(by: Self.farewell)
-      }
-    }
+    peers.setMembers(wanted, now: now)
     checkCertificates()
-    nextHousekeeping = now
+    timers.scheduleHousekeeping(at: now)
   }
 
   private func addresses(of member: Member) -> [String] {
@@ -185,9 +160,7 @@ extension Server {
 
   /// Ends links to members that left a while ago.
   mutating func endLinks() {
-    for link in links {
-      guard let endsAt = link.endsAt, now >= endsAt else { continue }
-      links.removeAll { $0.member == link.member }
+    while let link = peers.popExpiredLink(now: now) {
       replica.lostLink(to: link.member, into: &effects)
       for id in [link.consensus.connection, link.bulk.connection] { if let id { close(id) } }
     }

@@ -14,7 +14,7 @@ extension Server {
     from id: ConnectionID,
     arrivedAt: Instant? = nil
   ) throws(WireError) {
-    switch connections[id.slot].peer {
+    switch connections[id].peer {
     case .member(let member): try handle(request, body, from: member, on: id)
     case .client:
       let ticket = ClientTicket(
@@ -40,14 +40,14 @@ extension Server {
     }
     switch request.kind {
     case .request:
-      audit(body, of: ticket)
+      audits.audit(body, of: ticket)
       noteSession(of: body, by: ticket.credential, on: id)
       var ticket = ticket
       if request.runsAsOwner { ticket.credential = .owner }
       replica.request(body, from: ticket, now: now, into: &effects)
     case .query: replica.query(body, from: ticket, now: now, into: &effects)
     case .watch:
-      connections[id.slot].watches = true
+      connections[id].watches = true
       replica.watch(body, from: ticket, into: &effects)
     case .progress:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
@@ -55,7 +55,7 @@ extension Server {
     case .cancelWatch: replica.cancelWatch(body, from: ticket, into: &effects)
     case .admin:
       if let failure = refusal(ofAdmin: body) { return effects.reply(failure, to: ticket) }
-      audit(admin: body, of: ticket)
+      audits.audit(admin: body, of: ticket)
       replica.admin(body, from: ticket, now: now, into: &effects)
     case .status:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
@@ -75,7 +75,8 @@ extension Server {
     from member: NodeID,
     on id: ConnectionID
   ) throws(WireError) {
-    didHear(member, on: id)
+    metrics.didHear(member, now: now)
+    peers.didHear(member, on: id)
     let ticket = ForwardTicket(member: member, correlation: request.correlation)
     switch request.kind {
     case .consensus:
@@ -89,7 +90,7 @@ extension Server {
     case .forwardReply: replica.receiveForwardReply(body, for: ticket, into: &effects)
     case .founding: try takeNotice(body, of: member, on: id)
     case .probe: append(to: id) { $0.appendFrame(.probeReply, correlation: 0) { _ in } }
-    case .probeReply: didAnswerProbe(member, on: id)
+    case .probeReply: peers.didAnswerProbe(member, on: id)
     case .memberStatus: answerSurvey(of: member)
     case .memberStatusReply: try takeStatus(body, of: member)
     default: throw .invalid("frame kind on this connection")
@@ -108,10 +109,10 @@ extension Server {
       var lane = Link.Lane.consensus
       // A snapshot is long, and heartbeats must not wait behind it.
       if case .snapshotChunk = envelope.message.body { lane = .bulk }
-      guard let id = way(to: envelope.recipient, lane),
-        connections[id.slot].outbox.waitingByteCount <= 2 * settings.outboxByteLimit
+      guard let id = peers.way(to: envelope.recipient, lane),
+        connections[id].outbox.waitingByteCount <= 2 * settings.outboxByteLimit
       else { continue }
-      didUse(envelope.recipient, lane)
+      peers.didUse(envelope.recipient, lane)
       append(to: id) { output in
         output.appendFrame(.consensus, correlation: 0) { envelope.message.encode(into: &$0) }
       }
@@ -130,11 +131,11 @@ extension Server {
       let member = forward.ticket.member
       let kind: FrameKind =
         forward.isReply ? .forwardReply : forward.isAdmin ? .forwardAdmin : .forward
-      guard let id = way(to: member, .bulk) else {
+      guard let id = peers.way(to: member, .bulk) else {
         if !forward.isReply { replica.didNotForward(forward.ticket, .noQuorum, into: &effects) }
         continue
       }
-      let waiting = connections[id.slot].outbox.waitingByteCount
+      let waiting = connections[id].outbox.waitingByteCount
       if forward.isReply {
         // The member asked for more than it reads. Its clients learn with the connection that the outcome is open.
         if waiting > 4 * settings.outboxByteLimit {
@@ -145,13 +146,13 @@ extension Server {
         replica.didNotForward(forward.ticket, .busy, into: &effects)
         continue
       }
-      didUse(member, .bulk)
-      connections[id.slot].outbox.appendFrame(
+      peers.didUse(member, .bulk)
+      connections[id].outbox.appendFrame(
         kind,
         correlation: forward.ticket.correlation,
         forward.bytes.span
       )
-      markDirty(id)
+      connections.markDirty(id)
     }
   }
 
@@ -167,16 +168,16 @@ extension Server {
       let content = bytes.span.extracting(reply.range)
       measure(content, to: reply.ticket)
       guard has(id) else { continue }
-      if connections.span[id.slot].codec.isTranslated {
+      if connections[id].codec.isTranslated {
         translate(content, to: reply.ticket.correlation, on: id)
         continue
       }
-      connections[id.slot].outbox.appendFrame(
+      connections[id].outbox.appendFrame(
         .reply,
         correlation: reply.ticket.correlation,
         content
       )
-      markDirty(id)
+      connections.markDirty(id)
     }
     replies.removeAll(keepingCapacity: true)
     bytes.removeAll(keepingCapacity: bytes.capacity <= 8 << 20)

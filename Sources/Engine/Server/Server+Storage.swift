@@ -9,8 +9,8 @@ extension Server {
   mutating func askDisk() {
     for request in effects.storageRequests {
       switch request {
-      case .write(let write): syncing.append((write.ticket.rawValue, now))
-      case .receive(let chunk): counters.snapshotBytes += UInt64(chunk.bytes.count)
+      case .write(let write): metrics.didBeginWrite(write.ticket.rawValue, now: now)
+      case .receive(let chunk): metrics.increment(\.snapshotBytes, by: UInt64(chunk.bytes.count))
       case .readValues, .load: returnFreedMemory()
       default: break
       }
@@ -29,10 +29,7 @@ extension Server {
 
   /// Tells the disk how much of the log is still needed by others.
   mutating func keepNeededLog() {
-    let needed = replica.neededLog(now: now)
-    guard needed != neededLog else { return }
-    neededLog = needed
-    steps.append(.store(.keepLog(from: needed)))
+    steps.retainLog(from: replica.neededLog(now: now))
   }
 
   /// Takes in what the disk has done.

@@ -7,31 +7,26 @@ import RoostWire
 /// A codec translates their requests. Such clients do not send a request again under the same identity while the cluster
 /// elects a leader, so the server does.
 extension Server {
-  /// How long after a failure a request is sent again.
-  private static let repetitionDelay = Duration.milliseconds(50)
-
   /// Whether what goes out on a connection is in the words of another protocol.
   package func isTranslated(_ id: ConnectionID) -> Bool {
-    has(id) && connections[id.slot].codec.isTranslated
+    has(id) && connections[id].codec.isTranslated
   }
 
   /// A client has begun to speak such a protocol; where there is no room it is told so.
   mutating func welcome(_ id: ConnectionID) {
-    connections[id.slot].phase = .open
-    connections[id.slot].peer = .client
-    translated.append(id)
+    connections.openFrontendClient(id)
     if lacksEncryption(id) {
-      counters.refusedHellos += 1
+      metrics.increment(\.refusedHellos)
       turnAway(id, .notEncrypted)
     } else if !hasRoomForClient() {
-      counters.refusedBusy += 1
+      metrics.increment(\.refusedBusy)
       turnAway(id, .noRoom)
     }
   }
 
   private mutating func turnAway(_ id: ConnectionID, _ reason: ConnectionRefusal) {
-    connections[id.slot].isClosing = true
-    let refusal = connections[id.slot].codec.refusal(reason)
+    connections[id].isClosing = true
+    let refusal = connections[id].codec.refusal(reason)
     append(to: id) { $0 += refusal }
   }
 
@@ -42,18 +37,18 @@ extension Server {
       ask(request, output.translated.span.extracting(request.body), from: id)
     }
     guard has(id) else { return }
-    if output.isLast { connections[id.slot].isClosing = true }
-    nextCodecDeadline = min(nextCodecDeadline, connections.span[id.slot].codec.nextDeadline)
-    markDirty(id)
+    if output.isLast { connections[id].isClosing = true }
+    timers.scheduleCodecs(noLaterThan: connections[id].codec.nextDeadline)
+    connections.markDirty(id)
     // What the client has sent meanwhile is read now.
-    let isWaiting = !connections[id.slot].partial.isEmpty || connections[id.slot].isHeldBack
-    if isWaiting, !connections.span[id.slot].codec.isPaused { resumed.append(id) }
+    let isWaiting = !connections[id].partial.isEmpty || connections[id].isHeldBack
+    if isWaiting, !connections[id].codec.isPaused { reads.resume(id) }
   }
 
   /// Lets the codec of a connection that ends ask for what must end with it, such as a place in a queue.
   mutating func abandon(_ id: ConnectionID) {
     var output = CodecOutput()
-    connections[id.slot].abandon(&context, &output)
+    connections[id].abandon(&context, &output)
     for request in output.requests {
       perform(request, output.translated.span.extracting(request.body), from: id, arrivedAt: now)
     }
@@ -64,20 +59,7 @@ extension Server {
     _ body: borrowing Span<UInt8>,
     from id: ConnectionID
   ) {
-    if request.retryTimeout > .zero {
-      connections[id.slot].patientByteCount += body.count
-      let previous = connections[id.slot].patient.updateValue(
-        PatientRequest(
-          request: request,
-          body: body.copied(),
-          arrivedAt: now,
-          until: now.advanced(by: request.retryTimeout)
-        ),
-        forKey: request.correlation
-      )
-      // A codec that runs out of numbers takes the oldest again.
-      if let previous { connections[id.slot].patientByteCount -= previous.body.count }
-    }
+    retries.track(request, body, on: id, now: now)
     perform(request, body, from: id, arrivedAt: now)
   }
 
@@ -100,22 +82,11 @@ extension Server {
     to correlation: UInt64,
     on id: ConnectionID
   ) {
-    guard var request = connections[id.slot].patient.removeValue(forKey: correlation) else {
-      return hand(reply, to: correlation, on: id)
+    switch retries.handleReply(ErrorCode(in: reply), to: correlation, on: id, now: now) {
+    case .deliver: hand(reply, to: correlation, on: id)
+    case .outcomeUnknown: hand(Failure(.leadershipLost).encoded().span, to: correlation, on: id)
+    case .retryScheduled: break
     }
-    let code = ErrorCode(in: reply)
-    if let code, code.mayPass, now < request.until {
-      if code.execution == .unknown { request.mayHaveRun = true }
-      connections[id.slot].patient[correlation] = request
-      let dueAt = now.advanced(by: Self.repetitionDelay)
-      return repetitions.append(Repetition(id: id, correlation: correlation, dueAt: dueAt))
-    }
-    connections[id.slot].patientByteCount -= request.body.count
-    // That this copy did nothing says nothing about the one before.
-    if request.mayHaveRun, let code, code.isOfOneCopy {
-      return hand(Failure(.leadershipLost).encoded().span, to: correlation, on: id)
-    }
-    hand(reply, to: correlation, on: id)
   }
 
   private mutating func hand(
@@ -124,7 +95,7 @@ extension Server {
     on id: ConnectionID
   ) {
     var output = CodecOutput()
-    connections[id.slot].reply(reply, to: correlation, &context, &output)
+    connections[id].reply(reply, to: correlation, &context, &output)
     take(output, from: id)
   }
 
@@ -135,7 +106,7 @@ extension Server {
     on id: ConnectionID
   ) {
     var output = CodecOutput()
-    connections[id.slot].tell(event, about: session, &context, &output)
+    connections[id].tell(event, about: session, &context, &output)
     take(output, from: id)
   }
 
@@ -143,78 +114,24 @@ extension Server {
 
   /// When something is due for connections of other protocols.
   var nextTranslation: Instant {
-    min(nextCodecDeadline, repetitions.first?.dueAt ?? .distantFuture)
+    min(timers.nextCodecDeadline, retries.nextDeadline)
   }
 
   /// Sends requests again whose time has come, and tells codecs that time has passed.
   mutating func advanceTranslation() {
-    let due = repetitions.prefix { $0.dueAt <= now }
-    repetitions.removeFirst(due.count)
-    for repetition in due { sendAgain(repetition) }
-    guard now >= nextCodecDeadline else { return }
-    nextCodecDeadline = .distantFuture
-    let known = translated.filter { has($0) }
-    translated = known
-    for id in known {
-      guard has(id), !connections[id.slot].isClosing else { continue }
-      if connections.span[id.slot].codec.nextDeadline <= now {
+    while let (id, retry) = retries.popDue(now: now) {
+      perform(retry.request, retry.body.span, from: id, arrivedAt: retry.arrivedAt)
+    }
+    guard timers.fireCodecs(now: now) else { return }
+    for id in connections.frontendClients() {
+      guard has(id), !connections[id].isClosing else { continue }
+      if connections[id].codec.nextDeadline <= now {
         var output = CodecOutput()
-        connections[id.slot].tick(&context, &output)
+        connections[id].tick(&context, &output)
         take(output, from: id)
       } else {
-        nextCodecDeadline = min(nextCodecDeadline, connections.span[id.slot].codec.nextDeadline)
+        timers.scheduleCodecs(noLaterThan: connections[id].codec.nextDeadline)
       }
-    }
-  }
-
-  private mutating func sendAgain(_ repetition: Repetition) {
-    let id = repetition.id
-    guard has(id), let waiting = connections[id.slot].patient[repetition.correlation] else {
-      return
-    }
-    perform(waiting.request, waiting.body.span, from: id, arrivedAt: waiting.arrivedAt)
-  }
-}
-
-/// A request that the server sends again for a client that does not.
-struct PatientRequest: Sendable {
-  let request: CodecRequest
-  let body: [UInt8]
-  let arrivedAt: Instant
-  let until: Instant
-  /// A copy was lost on its way to the log or from there.
-  var mayHaveRun = false
-}
-
-/// When a request is to be sent again.
-struct Repetition: Sendable {
-  let id: ConnectionID
-  let correlation: UInt64
-  let dueAt: Instant
-}
-
-extension ErrorCode {
-  /// The code of a reply; nil of a success.
-  init?(in reply: borrowing Span<UInt8>) {
-    guard reply.count >= 2, reply[0] != 0 || reply[1] != 0 else { return nil }
-    self.init(rawValue: UInt16(reply[0]) | UInt16(reply[1]) << 8)
-  }
-
-  /// Whether the same request may succeed a moment later.
-  fileprivate var mayPass: Bool {
-    switch self {
-    case .notLeader, .noQuorum, .leadershipLost, .busy, .windowExceeded, .storedReplyLimit: true
-    default: false
-    }
-  }
-
-  /// Whether it tells of one copy of a request alone, and not of what the cluster remembers of all.
-  fileprivate var isOfOneCopy: Bool {
-    switch self {
-    case .notLeader, .noQuorum, .busy, .overloaded, .diskFull, .shuttingDown, .notMember, .diverged,
-      .tooOld, .oneShotExpired, .oneShotTooFarAhead:
-      true
-    default: false
     }
   }
 }

@@ -8,7 +8,7 @@ import RoostWire
 extension Server {
   /// What goes with a request: what it has shown by itself, or else its connection.
   func credential(of request: CodecRequest, on id: ConnectionID) -> Credential {
-    request.credential ?? connections[id.slot].shown
+    request.credential ?? connections[id].shown
   }
 
   /// Why a request is not taken from a client that has shown something, if so.
@@ -20,8 +20,8 @@ extension Server {
   ) -> Failure? {
     // Others could read the token on its way, and be that user from then on.
     let hasToken = request.credential.map { $0 != .owner } ?? false || request.kind == .authenticate
-    if hasToken || connections[id.slot].hasLostToken, !connections[id.slot].isPrivate {
-      connections[id.slot].hasLostToken = true
+    if hasToken || connections[id].hasLostToken, !connections[id].isPrivate {
+      connections[id].hasLostToken = true
       let text =
         "a token is taken over TLS, a unix socket or loopback alone, and counts as stolen now"
       return Failure(.notAuthenticated, bytes: Array(text.utf8))
@@ -36,7 +36,7 @@ extension Server {
     _ client: ClientTicket
   ) throws(WireError) {
     guard (1...CommandLimits.labelByteCount).contains(token.count) else { throw .invalid("token") }
-    connections[id.slot].shown = Credential(token: token)
+    connections[id].shown = Credential(token: token)
     answer(Reply.done.encoded().span, to: client)
   }
 

@@ -23,86 +23,43 @@ import RoostWire
 /// 3. Housekeeping, then send what is left.
 /// 4. Send watch events over a few connections.
 package struct Server: Sendable {
-  enum Stage: Sendable { case reading, settling, applying, finishing, telling, over }
+  private enum Stage: Sendable {
+    case reading
+    case settling(applyByteLimit: Int)
+    case applying(byteLimit: Int, isSettled: Bool)
+    case finishing, telling, over
+  }
 
   package internal(set) var settings: ServerSettings
   package var replica: Replica
   var effects = ReplicaEffects()
 
-  /// By slot.
-  ///
-  /// Change and read them in place: copies of connections once cost a third of all reads a second.
-  package internal(set) var connections: [Connection] = []
-  var freeSlots: [Int] = []
-  var links: [Link] = []
-  /// For each member that has dialled this node the connection on which it was heard last.
-  var inbound: [NodeID: ConnectionID] = [:]
-  /// For each session the connection that events about its locks go to.
-  var sessionRoutes: [SessionID: (connection: ConnectionID, credential: Credential)] = [:]
-  /// Connections that have not greeted, the oldest first.
-  var greeting = Queue<ConnectionID>()
-  /// The founding of the cluster, while that is under way.
-  var founding: Founding?
+  // Connections.
+  var connections = ConnectionTable()
+  var reads: ReadScheduler
+  var peers: PeerTransport
 
-  // A turn.
+  // The current turn.
   var context: CodecContext
   var spareOutput = CodecOutput()
-  var stage = Stage.over
-  var steps = Queue<Step>()
-  var readableMembers = Queue<ConnectionID>()
-  var readableClients = Queue<ConnectionID>()
-  /// Connections whose requests were held back and may go on.
-  var resumed = Queue<ConnectionID>()
-  /// Nanoseconds above which a turn is long: a third of what followers wait for their leader.
-  ///
-  /// Less would cost throughput where the processor is scarce, which is where renewals wait behind everything else.
-  static let longTurn: UInt64 = 100_000_000
-  /// How many bytes of clients a turn reads.
-  var clientShare: Int
-  /// How many more bytes of clients this turn reads.
-  var clientBudget = 0
-  var isSettled = false
-  var applyByteLimit = 0
-  var dirty: [ConnectionID] = []
-  var dirtyMembers: [ConnectionID] = []
-  /// Connections with watch events to send, the longest waiting first.
-  var watching = Queue<ConnectionID>()
+  private var stage = Stage.over
+  var steps = StepQueue()
 
-  // From time to time.
-  var startedAt: Instant
-  var nextHousekeeping: Instant
-  var nextInspection: Instant
-  var nextProgressNote: Instant
-  var acceptsAgainAt: Instant?
-  var ending: Ending?
-
-  // Clients of other protocols.
-  var translated: [ConnectionID] = []
-  var repetitions: [Repetition] = []
-  var nextCodecDeadline = Instant.distantFuture
+  // Client requests.
+  var retries = RetryQueue()
   var survey = Survey()
   /// How much users with limits have sent, by their numbers.
   var paces: [UInt64: Pace] = [:]
-  /// Requests that the audit trail tells of once they are answered.
-  var audited: [AuditKey: AuditedRequest] = [:]
+  var audits: AuditTracker
   var backups = Backups()
 
-  /// Whether this node belonged to the cluster at some time, as far as it knows.
-  var hasBeenMember: Bool
-  /// The version of the membership that was logged last.
-  var reportedMembership: UInt64 = 0
-
-  var log = LogGate()
-  package internal(set) var counters = ServerCounters()
-  var meters: NodeMeters
-  /// What only the driver can measure: processor time, memory, room on the disk.
-  var measured: [StatusField: UInt64] = [:]
-  /// What the disk was last told to keep for others.
-  var neededLog: LogIndex?
-  /// Writes that are on their way to the disk, and since when.
-  var syncing = Queue<(ticket: UInt64, at: Instant)>()
-  /// Bytes that are held for clients: answers that wait, requests that are not complete.
-  var heldByteCount = 0
+  // Lifecycle and monitoring.
+  /// The founding of the cluster, while that is under way.
+  var founding: Founding?
+  var ending: Ending?
+  var timers: ServerTimers
+  var membershipReporter: MembershipReporter
+  var metrics: ServerMetrics
 
   /// Starts a node whose replica was made from what its disk holds.
   package init(
@@ -113,17 +70,16 @@ package struct Server: Sendable {
   ) {
     self.settings = settings
     self.replica = replica
-    hasBeenMember = replica.consensus.isMember
+    membershipReporter = MembershipReporter(isMember: replica.consensus.isMember)
     context = CodecContext(now: now, clusterTime: .zero, random: random)
     context.node.node = settings.id
     context.node.cluster = settings.cluster
     context.node.isEncrypted = settings.encryption == .required
-    startedAt = now
-    clientShare = settings.clientByteLimitOfTurn
-    meters = NodeMeters(of: settings.id, startedAt: now)
-    nextHousekeeping = now
-    nextInspection = now
-    nextProgressNote = now.advanced(by: settings.progressInterval)
+    reads = ReadScheduler(maxBytesPerTurn: settings.clientByteLimitOfTurn)
+    peers = PeerTransport(probeTimeout: settings.linkSilence)
+    audits = AuditTracker(auditsWrites: settings.auditsWrites)
+    timers = ServerTimers(settings, now: now)
+    metrics = ServerMetrics(node: settings.id, startedAt: now)
     note(.started, number: replica.consensus.lastIndex.rawValue)
     beginFounding()
     alignLinks()
@@ -145,7 +101,7 @@ package struct Server: Sendable {
   /// A leader looks at the time first: what waits in its sockets may be older than its right to answer it. A
   /// follower reads first: its leader's heartbeats may lie there.
   package mutating func beginTurn(now: Instant) {
-    adjustClientShare(toTurnSince: context.now, now)
+    reads.beginTurn(now: now, previousTurn: context.now)
     context.now = max(context.now, now)
     if replica.consensus.isLeader { replica.tick(now: self.now) }
     context.clusterTime = replica.clusterTime(now: self.now)
@@ -153,27 +109,14 @@ package struct Server: Sendable {
     context.node.revision = replica.state.revision
     context.node.hasLeader = replica.consensus.leader != .zero
     stage = .reading
-    clientBudget = clientShare
-    applyByteLimit = Replica.applyByteLimit
-  }
-
-  /// Lets a turn read less from clients where turns take long, since their processor is busy: members must be heard in between.
-  private mutating func adjustClientShare(toTurnSince last: Instant, _ now: Instant) {
-    // Clients were left over, so the last turn ended just now.
-    let isBusy = !readableClients.isEmpty || !resumed.isEmpty
-    if isBusy, now.nanoseconds(since: last) > Self.longTurn {
-      clientShare = max(clientShare / 2, settings.clientByteLimitOfTurn / 16)
-    } else {
-      clientShare = min(clientShare * 2, settings.clientByteLimitOfTurn)
-    }
   }
 
   /// When the next turn is due at the latest.
   package var nextDeadline: Instant {
-    guard watching.isEmpty, readableClients.isEmpty, resumed.isEmpty else {
+    guard !connections.hasPendingEvents, !reads.hasPendingClients else {
       return Instant(nanoseconds: 0)
     }
-    return min(replica.nextDeadline, nextHousekeeping, nextTranslation, survey.until)
+    return min(replica.nextDeadline, timers.nextHousekeeping, nextTranslation, survey.until)
   }
 
   /// The next thing to do; nil: the turn is over.
@@ -186,27 +129,25 @@ package struct Server: Sendable {
         replica.tick(now: now)
         if now >= nextTranslation { advanceTranslation() }
         endSurveyInTime()
-        stage = .settling
+        stage = .settling(applyByteLimit: Replica.applyByteLimit)
         return .lookAtDisk
-      case .settling:
-        settle()
-        stage = .applying
-      case .applying:
+      case .settling(let applyByteLimit):
+        stage = .applying(byteLimit: applyByteLimit, isSettled: settle())
+      case .applying(let applyByteLimit, let isSettled):
         // Messages were sent and writes begun: followers and disks work while this node applies.
         replica.applyCommitted(now: now, byteLimit: applyByteLimit, into: &effects)
-        applyByteLimit = 0
         guard isSettled, effects.isEmpty else {
-          stage = .settling
+          stage = .settling(applyByteLimit: 0)
           return .lookAtDisk
         }
         stage = .finishing
       case .finishing:
         measureTurn()
-        if now >= nextHousekeeping { keepHouse() }
-        sendDirty()
+        if timers.fireHousekeeping(now: now) { keepHouse() }
+        connections.sendDirty(into: &steps)
         stage = .telling
       case .telling:
-        sendEvents()
+        connections.sendEvents(into: &steps)
         if ending != nil { advanceEnding() }
         stage = .over
       case .over:
@@ -216,9 +157,11 @@ package struct Server: Sendable {
   }
 
   /// Lets the turn take effect on the protocol and routes what comes out.
-  private mutating func settle() {
+  ///
+  /// - Returns: Whether the replica had no effects left to route.
+  private mutating func settle() -> Bool {
     replica.finishTurn(now: now, into: &effects)
-    isSettled = effects.isEmpty
+    let isSettled = effects.isEmpty
     routeMessages()
     routeForwards()
     // What a watch was told before it ended precedes the answer that ends it.
@@ -238,8 +181,9 @@ package struct Server: Sendable {
       steps.append(.endOutdated(reason))
     }
     if effects.membershipChanged { membershipChanged() }
-    sendToMembers()
+    connections.sendToMembers(into: &steps)
     askDisk()
+    return isSettled
   }
 }
 

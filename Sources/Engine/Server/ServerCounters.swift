@@ -34,25 +34,17 @@ package struct ServerCounters: Sendable {
 }
 
 extension Server {
+  package var counters: ServerCounters { metrics.counters }
+
   /// How this node is, at this moment.
   package func status() -> NodeStatus {
     var status = replica.status(now: now)
     status.cluster = settings.cluster
-    status.upNanoseconds = now.nanoseconds(since: startedAt)
     status.journal = settings.journalBackEnd
     if founding?.hasLostDisk == true { status[.fault] = UInt64(MemberFault.lostData.rawValue) }
-    counters.fill(&status)
     status[.watches] = UInt64(replica.watchCount)
-    status[.connections] = UInt64(connectionCount)
-    var (clients, waiting) = (UInt64(0), UInt64(0))
-    for slot in connections.indices where connections[slot].exists {
-      if connections[slot].peer == .client { clients += 1 }
-      waiting += UInt64(connections[slot].outbox.waitingByteCount)
-    }
-    status[.clientConnections] = clients
-    status[.waitingBytes] = waiting
-    for (field, value) in measured { status[field] = value }
-    meters.report(into: &status, now: now)
+    connections.report(into: &status)
+    metrics.report(into: &status, now: now)
     return status
   }
 
@@ -60,26 +52,27 @@ extension Server {
 
   /// Takes in what only the driver can measure.
   package mutating func didMeasure(_ field: StatusField, _ value: UInt64) {
-    measured[field] = value
+    metrics.setGauge(field, to: value)
   }
 
   /// Takes in how long the last turn took, and answers when the next one is due at the latest; nil: the node has ended.
   ///
   /// One call for all that: for a getter the compiler copies the whole server.
   package mutating func endTurn(nanoseconds: UInt64) -> Instant? {
-    meters.did(.turn, in: nanoseconds)
+    metrics.recordTurn(nanoseconds: nanoseconds)
     return isOver ? nil : nextDeadline
   }
 
   /// Counts a client's request, whose reply leaves now.
   mutating func measure(_ reply: borrowing Span<UInt8>, to ticket: ClientTicket) {
-    meters.did(ticket.work, in: now.nanoseconds(since: ticket.arrivedAt))
-    if let code = ErrorCode(in: reply) { meters.didFail(code) }
-    if !audited.isEmpty { finishAudit(reply, to: ticket) }
+    metrics.recordReply(to: ticket, error: ErrorCode(in: reply), now: now)
+    if let request = audits.takeRequest(for: ticket) {
+      finishAudit(request, reply: reply, to: ticket)
+    }
   }
 
   mutating func measureTurn() {
-    meters.didTurn(
+    metrics.didTurn(
       leader: replica.leader,
       term: replica.consensus.term,
       lastIndex: replica.consensus.lastIndex,
@@ -89,16 +82,12 @@ extension Server {
   }
 
   mutating func measureSyncs(through ticket: UInt64) {
-    while let write = syncing.first, write.ticket <= ticket {
-      _ = syncing.popFirst()
-      meters.did(.diskSync, in: now.nanoseconds(since: write.at))
-    }
+    metrics.didSync(through: ticket, now: now)
   }
 
   /// Remembers something that happened to this node.
   mutating func note(_ kind: Milestone.Kind, number: UInt64) {
-    let subject = kind == .membersChanged ? .zero : settings.id
-    meters.note(Milestone(kind, subject: subject, number: number), now: now)
+    metrics.note(kind, number: number, now: now)
   }
 }
 

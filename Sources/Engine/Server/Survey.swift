@@ -15,40 +15,80 @@ struct Survey: Sendable {
   static let freshness = Duration.milliseconds(100)
 
   /// Clients that wait for the result.
-  var waiting: [ClientTicket] = []
+  private var waiting: [ClientTicket] = []
   /// Members that have not answered yet; nil: no survey is under way.
-  var missing: [NodeID]?
-  var until = Instant.distantFuture
-  var answers: [NodeStatus] = []
+  private var missing: [NodeID]?
+  private(set) var until = Instant.distantFuture
+  private var answers: [NodeStatus] = []
   /// Members that did not answer in time.
-  var silent: [NodeID] = []
+  private var silent: [NodeID] = []
   /// The newest result, and until when it is good.
-  var result: [UInt8] = []
-  var resultUntil = Instant(nanoseconds: 0)
+  private var result: [UInt8] = []
+  private var resultUntil = Instant(nanoseconds: 0)
+
+  /// Whether a survey is running and all members that are worth waiting for have replied.
+  var isComplete: Bool { missing?.allSatisfy { silent.contains($0) } ?? false }
+
+  func cachedResult(now: Instant) -> [UInt8]? { now < resultUntil ? result : nil }
+
+  /// Queues a client for the next result.
+  ///
+  /// Returns whether the caller must begin a survey.
+  mutating func enqueue(_ client: ClientTicket) -> Bool {
+    waiting.append(client)
+    return missing == nil
+  }
+
+  mutating func begin(awaiting members: [NodeID], now: Instant) {
+    answers = []
+    missing = members
+    until = now.advanced(by: Self.patience)
+  }
+
+  mutating func record(_ status: NodeStatus, from member: NodeID) {
+    silent.removeAll { $0 == member }
+    guard status.node == member, let index = missing?.firstIndex(of: member) else { return }
+    missing?.remove(at: index)
+    answers.append(status)
+  }
+
+  /// Stops waiting for the remaining members if the deadline has passed.
+  mutating func expire(now: Instant) {
+    if now >= until, let missing { silent = missing }
+  }
+
+  /// Ends the survey and returns the encoded cluster status and the clients waiting for it.
+  mutating func finish(
+    localStatus: NodeStatus,
+    now: Instant
+  ) -> (result: [UInt8], clients: [ClientTicket]) {
+    missing = nil
+    until = .distantFuture
+    result = ClusterStatus(asked: localStatus.node, nodes: answers + [localStatus]).encoded()
+    resultUntil = now.advanced(by: Self.freshness)
+    defer { waiting = [] }
+    return (result, waiting)
+  }
 }
 
 extension Server {
   /// Answers a client how the cluster is, at once or when the members have answered.
   mutating func survey(for client: ClientTicket) {
-    let recent = survey.result
-    guard now >= survey.resultUntil else { return answer(recent.span, to: client) }
-    survey.waiting.append(client)
-    guard survey.missing == nil else { return }
-    survey.answers = []
-    survey.until = now.advanced(by: Survey.patience)
+    if let cached = survey.cachedResult(now: now) { return answer(cached.span, to: client) }
+    guard survey.enqueue(client) else { return }
     var asked: [NodeID] = []
     for member in replica.consensus.membership.members where member.id != settings.id {
-      guard let id = way(to: member.id, .bulk) else { continue }
+      guard let id = peers.way(to: member.id, .bulk) else { continue }
       append(to: id) { $0.appendFrame(.memberStatus, correlation: 0) { _ in } }
       asked.append(member.id)
     }
-    survey.missing = asked
+    survey.begin(awaiting: asked, now: now)
     finishSurveyIfComplete()
   }
 
   /// Tells a member how this node is.
   mutating func answerSurvey(of member: NodeID) {
-    guard let id = way(to: member, .bulk) else { return }
+    guard let id = peers.way(to: member, .bulk) else { return }
     let status = self.status()
     append(to: id) { output in
       output.appendFrame(.memberStatusReply, correlation: 0) { status.encode(into: &$0) }
@@ -60,35 +100,19 @@ extension Server {
     _ body: borrowing Span<UInt8>,
     of member: NodeID
   ) throws(WireError) {
-    let status = try NodeStatus(decodingAll: body)
-    survey.silent.removeAll { $0 == member }
-    guard status.node == member, let place = survey.missing?.firstIndex(of: member) else { return }
-    survey.missing?.remove(at: place)
-    survey.answers.append(status)
+    survey.record(try NodeStatus(decodingAll: body), from: member)
     finishSurveyIfComplete()
   }
 
   /// Ends a survey whose members have had their time.
   mutating func endSurveyInTime() {
-    guard let missing = survey.missing, now >= survey.until else { return }
-    survey.silent = missing
-    finishSurvey()
+    survey.expire(now: now)
+    finishSurveyIfComplete()
   }
 
   private mutating func finishSurveyIfComplete() {
-    guard let missing = survey.missing else { return }
-    if missing.allSatisfy({ survey.silent.contains($0) }) { finishSurvey() }
-  }
-
-  private mutating func finishSurvey() {
-    let cluster = ClusterStatus(asked: settings.id, nodes: survey.answers + [status()])
-    survey.missing = nil
-    survey.until = .distantFuture
-    let result = cluster.encoded()
-    survey.result = result
-    survey.resultUntil = now.advanced(by: Survey.freshness)
-    let clients = survey.waiting
-    survey.waiting = []
+    guard survey.isComplete else { return }
+    let (result, clients) = survey.finish(localStatus: status(), now: now)
     for client in clients { answer(result.span, to: client) }
   }
 
@@ -96,11 +120,11 @@ extension Server {
   mutating func answer(_ reply: borrowing Span<UInt8>, to client: ClientTicket) {
     let id = ConnectionID(token: client.connection)
     guard has(id) else { return }
-    if connections.span[id.slot].codec.isTranslated {
+    if connections[id].codec.isTranslated {
       translate(reply, to: client.correlation, on: id)
     } else {
-      connections[id.slot].outbox.appendFrame(.reply, correlation: client.correlation, reply)
-      markDirty(id)
+      connections[id].outbox.appendFrame(.reply, correlation: client.correlation, reply)
+      connections.markDirty(id)
     }
   }
 }

@@ -1,0 +1,65 @@
+import RoostBase
+
+/// The deadlines of the server's periodic and one-shot tasks.
+///
+/// Each `fire` method returns whether its task is due and, if so, rearms or clears the timer.
+struct ServerTimers: Sendable {
+  /// How often links are dialled anew and silent connections are looked for.
+  static let housekeepingInterval = Duration.milliseconds(50)
+
+  private let inspectionInterval: Duration
+  private let progressInterval: Duration
+  private(set) var nextHousekeeping: Instant
+  /// A lower bound on the deadlines of all frontend codecs.
+  private(set) var nextCodecDeadline = Instant.distantFuture
+  private var nextInspection: Instant
+  private var nextProgressNote: Instant
+  private var acceptsAgainAt = Instant.distantFuture
+
+  init(_ settings: ServerSettings, now: Instant) {
+    inspectionInterval =
+      min(settings.helloDeadline, settings.frameDeadline, settings.dialDeadline, .seconds(1)) / 2
+    progressInterval = settings.progressInterval
+    nextHousekeeping = now
+    nextInspection = now
+    nextProgressNote = now.advanced(by: progressInterval)
+  }
+
+  mutating func scheduleHousekeeping(at deadline: Instant) { nextHousekeeping = deadline }
+
+  mutating func scheduleHousekeeping(noLaterThan deadline: Instant) {
+    nextHousekeeping = min(nextHousekeeping, deadline)
+  }
+
+  mutating func scheduleCodecs(noLaterThan deadline: Instant) {
+    nextCodecDeadline = min(nextCodecDeadline, deadline)
+  }
+
+  mutating func scheduleAcceptRetry(at deadline: Instant) { acceptsAgainAt = deadline }
+
+  mutating func fireHousekeeping(now: Instant) -> Bool {
+    Self.fire(&nextHousekeeping, now: now, every: Self.housekeepingInterval)
+  }
+
+  mutating func fireInspection(now: Instant) -> Bool {
+    Self.fire(&nextInspection, now: now, every: inspectionInterval)
+  }
+
+  mutating func fireProgress(now: Instant) -> Bool {
+    Self.fire(&nextProgressNote, now: now, every: progressInterval)
+  }
+
+  mutating func fireCodecs(now: Instant) -> Bool { Self.fire(&nextCodecDeadline, now: now) }
+
+  mutating func fireAcceptRetry(now: Instant) -> Bool { Self.fire(&acceptsAgainAt, now: now) }
+
+  private static func fire(
+    _ deadline: inout Instant,
+    now: Instant,
+    every interval: Duration? = nil
+  ) -> Bool {
+    guard now >= deadline else { return false }
+    deadline = interval.map { now.advanced(by: $0) } ?? .distantFuture
+    return true
+  }
+}

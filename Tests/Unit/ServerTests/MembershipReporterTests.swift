@@ -1,0 +1,14 @@
+import RoostBase
+import RoostRaft
+@testable import RoostServer
+import Testing
+
+@Suite struct MembershipReporterTests {
+  @Test(arguments: [false, true]) func reportsOnceAndWarnsOnlyFormerMembers(wasMember: Bool) {
+    var reporter = MembershipReporter(isMember: wasMember)
+    let membership = Membership(founding: [Member(NodeID(2), contact: [])])
+    let line = reporter.report(membership, isOutsider: true)
+    #expect(line?.severity == (wasMember ? .warning : .info))
+    #expect(reporter.report(membership, isOutsider: true) == nil)
+  }
+}

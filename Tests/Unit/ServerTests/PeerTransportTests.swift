@@ -1,0 +1,65 @@
+import RoostBase
+@testable import RoostServer
+import Testing
+
+@Suite struct PeerTransportTests {
+  private var peers = PeerTransport(probeTimeout: .milliseconds(600))
+  private let member = NodeID(2)
+  private let consensus = ConnectionID(token: 0)
+  private let bulk = ConnectionID(token: 1)
+
+  init() { peers.setMembers([(member, ["a", "b"])], now: .ms(0)) }
+
+  private mutating func open(_ lane: Link.Lane, on id: ConnectionID) {
+    #expect(peers.poll(now: .ms(0)) == [.dial(member, lane)])
+    #expect(peers.beginDial(to: member, lane, on: id) == "a")
+    #expect(peers.poll(now: .ms(0)) == [])
+    #expect(peers.didOpen(id, now: .ms(0)) == lane)
+  }
+
+  @Test mutating func bulkTrafficWaitsForItsOwnLane() {
+    let inbound = ConnectionID(token: 9)
+    peers.didAccept(inbound, from: member)
+    #expect(peers.way(to: member, .consensus) == inbound)
+    open(.consensus, on: consensus)
+    #expect(peers.way(to: member, .consensus) == consensus)
+    #expect(peers.way(to: member, .bulk) == nil)
+    open(.bulk, on: bulk)
+    #expect(peers.way(to: member, .bulk) == bulk)
+    #expect(peers.didLose(bulk, because: nil, now: .ms(1)) == .bulk(member))
+  }
+
+  @Test mutating func failedDialsBackOffRotateAddressesAndWarnOnce() {
+    #expect(peers.beginDial(to: member, .consensus, on: consensus) == "a")
+    let first = peers.didLose(consensus, because: "refused", now: .ms(0))
+    #expect(
+      first == .consensus(retryAt: .ms(50), warning: "no connection to member 2 at a: refused")
+    )
+    #expect(peers.poll(now: .ms(49)) == [])
+    #expect(peers.poll(now: .ms(50)) == [.dial(member, .consensus)])
+    #expect(peers.beginDial(to: member, .consensus, on: consensus) == "b")
+    let second = peers.didLose(consensus, because: "refused", now: .ms(50))
+    #expect(second == .consensus(retryAt: .ms(150), warning: nil))
+  }
+
+  @Test mutating func acknowledgedProbeGetsLongerTimeout() {
+    open(.consensus, on: consensus)
+    open(.bulk, on: bulk)
+    peers.didUse(member, .bulk)
+    #expect(peers.poll(now: .ms(0)) == [.probe(bulk)])
+    #expect(peers.poll(now: .ms(600)) == [.inspect(bulk)])
+    #expect(peers.failedProbe(on: bulk, isAcknowledged: false, now: .ms(600)) == .ms(0))
+    #expect(peers.failedProbe(on: bulk, isAcknowledged: true, now: .ms(4799)) == nil)
+    #expect(peers.failedProbe(on: bulk, isAcknowledged: true, now: .ms(4800)) == .ms(0))
+    peers.didAnswerProbe(member, on: bulk)
+    #expect(peers.poll(now: .ms(4800)) == [])
+  }
+
+  @Test mutating func removedMemberExpiresAfterGracePeriod() {
+    peers.setMembers([], now: .ms(0))
+    #expect(peers.poll(now: .ms(0)) == [])
+    #expect(peers.popExpiredLink(now: .ms(1999))?.member == nil)
+    #expect(peers.popExpiredLink(now: .ms(2000))?.member == member)
+    #expect(!peers.isKnown(member))
+  }
+}

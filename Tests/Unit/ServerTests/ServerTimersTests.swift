@@ -1,0 +1,21 @@
+import RoostBase
+@testable import RoostServer
+import Testing
+
+@Suite struct ServerTimersTests {
+  private var timers = ServerTimers(
+    ServerSettings(id: NodeID(1), cluster: .zero) { $0 },
+    now: .ms(0)
+  )
+
+  @Test mutating func periodicTimerRearmsFromFiringTime() {
+    let fired = [0, 49, 70, 100, 120].filter { timers.fireHousekeeping(now: .ms($0)) }
+    #expect(fired == [0, 70, 120])
+  }
+
+  @Test mutating func codecTimerFiresOnceAtEarliestDeadline() {
+    for time: UInt64 in [30, 10, 20] { timers.scheduleCodecs(noLaterThan: .ms(time)) }
+    let fired = [9, 10, 30].filter { timers.fireCodecs(now: .ms($0)) }
+    #expect(fired == [10])
+  }
+}
