@@ -1,0 +1,87 @@
+import RoostBase
+import RoostCodec
+import RoostRedis
+import RoostServer
+import Testing
+
+@Suite struct FrontendTests {
+  private static let set = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n"
+
+  private func start(_ change: (inout ServerSettings) -> Void = { _ in }) -> LoneServer {
+    var node = LoneServer(change: change)
+    for _ in 0..<10 { node.turn(after: .milliseconds(100)) }
+    return node
+  }
+
+  /// Opens a connection and delivers one chunk per turn.
+  private func connect(to node: inout LoneServer, sending chunks: String...) throws -> ConnectionID
+  {
+    let accepted = node.server.didAccept(from: .loopback)
+    let id = try #require(accepted)
+    for chunk in chunks {
+      node.receive(Array(chunk.utf8), on: id)
+      node.turn()
+    }
+    return id
+  }
+
+  private func output(of node: inout LoneServer, on id: ConnectionID) -> String {
+    String(decoding: node.takeSent(on: id), as: UTF8.self)
+  }
+
+  @Test(arguments: [
+    ("http", "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n"),
+    ("etcd", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"),
+    ("redis", "*1\r\n$4\r\nPING\r\n"),
+  ])
+  func disabledFrontendDisconnectsClientsAndLogsOnce(name: String, request: String) throws {
+    var node = start { $0.frontends.removeAll { $0.signature.rawValue == name } }
+    for _ in 0..<3 {
+      let id = try connect(to: &node, sending: request)
+      #expect(node.closed.last == id)
+      #expect(output(of: &node, on: id) == "")
+    }
+    let message = "the \(name) protocol is not enabled on this node"
+    #expect(node.lines.count { $0.contains(message) } == 1)
+    node.turn(after: .seconds(31))
+    #expect(node.lines.count { $0.contains("\(message) (2 more times") } == 1)
+  }
+
+  /// Any web page can make a browser POST to localhost, so the body must never be parsed as RESP.
+  @Test(arguments: 0...4) func redisOnlyNodeRejectsCommandsInHTTPBody(splitAt offset: Int) throws {
+    var node = start { $0.frontends = [.redis] }
+    let post = "POST / HTTP/1.1\r\nContent-Length: \(Self.set.utf8.count)\r\n\r\n\(Self.set)"
+    let browser = try connect(
+      to: &node,
+      sending: String(post.prefix(offset)),
+      String(post.dropFirst(offset))
+    )
+    #expect(node.closed == [browser])
+    #expect(output(of: &node, on: browser) == "")
+    #expect(node.lines.contains { $0.contains("the http protocol is not enabled") })
+
+    let client = try connect(to: &node, sending: "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", Self.set)
+    node.turn()
+    #expect(output(of: &node, on: client) == "$-1\r\n+OK\r\n")
+  }
+
+  /// The Redis script cache used to overwrite the previous sample, which the rates depend on.
+  @Test func liveRatesStayNonzeroUnderRedisTraffic() throws {
+    var node = start()
+    let live = try connect(to: &node, sending: "GET /v1/live HTTP/1.1\r\nHost: localhost\r\n\r\n")
+    #expect(output(of: &node, on: live).hasPrefix("HTTP/1.1 200"))
+    let redis = try connect(to: &node)
+    for _ in 0..<4 {
+      // One write every 50 ms, for one dashboard interval.
+      for _ in 0..<5 {
+        node.receive(Array(Self.set.utf8), on: redis)
+        for _ in 0..<2 { node.turn(after: .milliseconds(25)) }
+        #expect(output(of: &node, on: redis) == "+OK\r\n")
+      }
+      let event = output(of: &node, on: live)
+      let field = try #require(event.firstRange(of: #""pace":{"writes":"#))
+      let rate = try #require(Int(event[field.upperBound...].prefix { $0.isNumber }))
+      #expect(rate > 0)
+    }
+  }
+}
