@@ -104,24 +104,12 @@ package struct HTTPTarget: Equatable, Sendable {
   }
 
   private static func milliseconds(_ text: [UInt8]) -> UInt64? {
-    let number = text.prefix { (48...57).contains($0) || $0 == UInt8(ascii: ".") }
-    let units: [String: UInt64] = [
-      "": 1000, "ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000,
-    ]
-    guard let unit = units[String(decoding: text[number.count...], as: UTF8.self)] else {
-      return nil
-    }
-    let parts = number.split(separator: UInt8(ascii: "."), omittingEmptySubsequences: false)
-    guard parts.count <= 2, let whole = UInt64(digits: parts[0]) else { return nil }
-    let (product, overflows) = whole.multipliedReportingOverflow(by: unit)
-    guard !overflows else { return nil }
-    guard parts.count == 2 else { return product }
-    // Three digits behind the point say all that milliseconds can; more would be a promise that is not kept.
-    guard (1...3).contains(parts[1].count), let part = UInt64(digits: parts[1]) else { return nil }
-    let scale: UInt64 = [10, 100, 1000][parts[1].count - 1]
-    guard part * unit % scale == 0 else { return nil }
-    let (sum, isTooLarge) = product.addingReportingOverflow(part * unit / scale)
-    return isTooLarge ? nil : sum
+    let millisecond = Duration.milliseconds(1).attoseconds
+    // Reject a fraction of a millisecond instead of rounding it.
+    guard let time = Units.time.parse(String(decoding: text, as: UTF8.self), defaultUnit: "s"),
+      time.isMultiple(of: millisecond)
+    else { return nil }
+    return UInt64(exactly: time / millisecond)
   }
 
   /// Refuses parameters that no one has taken.
