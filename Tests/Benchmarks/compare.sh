@@ -50,7 +50,6 @@ can() {
     roost*:* | etcd*:*) return 0 ;;
     redis*:lock | redis*:lease | redis*:watch) return 0 ;;
     zookeeper:lock | zookeeper:lockc | zookeeper:watch | zookeeper:failover) return 0 ;;
-    nats:lock | nats:watch | nats:failover | tarantool:lock) return 0 ;;
   esac
   return 1
 }

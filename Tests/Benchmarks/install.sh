@@ -20,7 +20,7 @@ if [ ! -e $policy ]; then
   made=1
 fi
 trap '[ -z "$made" ] || rm -f $policy' EXIT
-for package in etcd-server etcd-client redis-server redis-tools nats-server tarantool zookeeper openjdk-17-jre-headless; do
+for package in etcd-server etcd-client redis-server redis-tools zookeeper openjdk-17-jre-headless; do
   dpkg -s "$package" >/dev/null 2>&1 && continue
   DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "$package" >>"$BUILT/apt.log" 2>&1 ||
     echo "$package could not be installed; see $BUILT/apt.log" >&2

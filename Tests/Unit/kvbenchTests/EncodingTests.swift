@@ -113,19 +113,6 @@ import Testing
     #expect(bytes == expected)
   }
 
-  @Test func tarantoolGetsAReplaceInMessagePack() throws {
-    let bytes = try Self.sent(.tarantool, .put)
-    var expected: [UInt8] = [0xCE, 0, 0, 0, 28, 0x82, 0, 3, 1, 0xCE, 0, 0, 0, 0]
-    expected += [0x82, 0x10, 0xCE, 0, 0, 2, 0, 0x21, 0x92, 0xA8] + Array("k0000042".utf8) + [0xA0]
-    #expect(bytes == expected)
-  }
-
-  @Test func natsGetsAPublicationWithItsInbox() throws {
-    let text = String(decoding: try Self.sent(.nats, .put), as: UTF8.self)
-    #expect(text.hasPrefix("PUB $KV.bench.k0000042 _INBOX."))
-    #expect(text.hasSuffix(".0.0 0\r\n\r\n"))
-  }
-
   @Test func protocolBufferFieldsAreFound() {
     var message: [UInt8] = []
     message.append(field: 1, 300)

@@ -2,7 +2,7 @@ import RoostPlatform
 
 /// A system that the load can speak to.
 enum System: String, CaseIterable, Sendable, CustomStringConvertible {
-  case roost, skeleton, redis, etcd, zookeeper, nats, tarantool
+  case roost, skeleton, redis, etcd, zookeeper
 
   var description: String { rawValue }
 
@@ -13,8 +13,6 @@ enum System: String, CaseIterable, Sendable, CustomStringConvertible {
     case .redis: RedisLink(load: load, number: number, address: address)
     case .etcd: EtcdLink(load: load, number: number, address: address)
     case .zookeeper: ZooKeeperLink(load: load, number: number, address: address)
-    case .nats: NATSLink(load: load, number: number, address: address)
-    case .tarantool: TarantoolLink(load: load, number: number, address: address)
     }
   }
 
@@ -27,8 +25,6 @@ enum System: String, CaseIterable, Sendable, CustomStringConvertible {
     case .redis: keys.union([.lock, .watch, .lease])
     case .etcd: keys.union([.lock, .lockc, .watch, .lease, .failover])
     case .zookeeper: keys.union([.lock, .lockc, .watch, .failover])
-    case .nats: keys.union([.lock, .watch, .failover])
-    case .tarantool: keys.union([.lock])
     }
   }
 
