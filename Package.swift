@@ -121,11 +121,11 @@ let package = Package(
     library("Verification/ModelChecker", "Raft"),
     library("Verification/Testing", "Simulation", "Client"),
 
-    library("Tools/CLI", "Platform"),
+    library("Tools/CLI", "Base", "Platform"),
     program("Tools/kvd", "Node", "HTTP", "Etcd", "Redis", "CLI"),
     program("Tools/kvctl", "Client", "Disk", "Reports", "CLI"),
     program("Tools/kvsim", "Simulation", "ModelChecker", "HTTP", "Etcd", "Redis", "CLI"),
-    program("Tools/kvbench", "Node"),
+    program("Tools/kvbench", "Node", "CLI"),
 
     .testTarget(
       name: "TestSupport",
@@ -154,6 +154,8 @@ let package = Package(
     unitTests("Simulation", "Etcd", "Redis"),
     unitTests("ModelChecker"),
     unitTests("Testing", "Recipes"),
+    unitTests("CLI"),
+    unitTests("kvd"),
     unitTests("kvctl"),
     unitTests("kvbench"),
     tests(

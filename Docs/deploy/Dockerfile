@@ -16,4 +16,4 @@ USER 7401
 VOLUME /data
 EXPOSE 7401
 # Container run-times forbid io_uring: the log is written by a thread then, and the node says so once.
-ENTRYPOINT ["kvd", "--data", "/data"]
+ENTRYPOINT ["kvd", "--data-dir", "/data"]

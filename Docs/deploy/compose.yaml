@@ -13,17 +13,17 @@ x-node: &node
 services:
   roost-1:
     <<: *node
-    command: --id 1 --cluster 5e1f --found --allow-remote --listen 0.0.0.0:7401 --peers 1=roost-1:7401,2=roost-2:7401,3=roost-3:7401
+    command: --id 1 --cluster-id 5e1f --bootstrap --allow-remote --listen 0.0.0.0:7401 --peers 1=roost-1:7401,2=roost-2:7401,3=roost-3:7401
     ports: ["127.0.0.1:7401:7401"]
     volumes: ["data-1:/data"]
   roost-2:
     <<: *node
-    command: --id 2 --cluster 5e1f --found --allow-remote --listen 0.0.0.0:7401 --peers 1=roost-1:7401,2=roost-2:7401,3=roost-3:7401
+    command: --id 2 --cluster-id 5e1f --bootstrap --allow-remote --listen 0.0.0.0:7401 --peers 1=roost-1:7401,2=roost-2:7401,3=roost-3:7401
     ports: ["127.0.0.1:7402:7401"]
     volumes: ["data-2:/data"]
   roost-3:
     <<: *node
-    command: --id 3 --cluster 5e1f --found --allow-remote --listen 0.0.0.0:7401 --peers 1=roost-1:7401,2=roost-2:7401,3=roost-3:7401
+    command: --id 3 --cluster-id 5e1f --bootstrap --allow-remote --listen 0.0.0.0:7401 --peers 1=roost-1:7401,2=roost-2:7401,3=roost-3:7401
     ports: ["127.0.0.1:7403:7401"]
     volumes: ["data-3:/data"]
 

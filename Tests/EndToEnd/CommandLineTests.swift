@@ -68,7 +68,7 @@ import Testing
     let mistakes: [([String], Int32, String)] = [
       ([], 64, "--id is missing"),
       (["--id", "1", "--id", "2"], 64, "--id is given twice"),
-      (["--id", "0"], 64, "takes a number from 1"),
+      (["--id", "0"], 64, "expected an integer from 1"),
       (words(id: "4"), 78, "not among the peers"),
       (words(peers: "1=nowhere"), 78, "is not an address"),
       (words(peers: "1=0.0.0.0:1"), 78, "can be reached from other machines"),

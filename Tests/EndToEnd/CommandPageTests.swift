@@ -11,7 +11,7 @@ import Testing
 
   /// The names that `kvctl help` lists: two spaces, a name, and what it is for.
   private static func names(in help: String) -> [String] {
-    help.split(separator: "\n").prefix { !$0.hasPrefix("options of") }
+    help.split(separator: "\n").prefix { !$0.hasPrefix("Options") }
       .filter { $0.hasPrefix("  ") }
       .compactMap { $0.split(separator: " ").first.map(String.init) }
   }
@@ -26,7 +26,7 @@ import Testing
       let one = try Kvctl(["help", name], endpoints: [])
       #expect(one.output.hasPrefix("usage: kvctl \(name)"), "\(one)")
       let widest = one.output.split(separator: "\n").map(\.count).max() ?? 0
-      #expect(widest <= 84, "the help of \(name) does not fit a terminal")
+      #expect(widest <= 80, "the help of \(name) does not fit a terminal")
       text += "\n## \(name)\n\n```text\n\(one.output)```\n"
     }
     let page = try String(contentsOf: Self.url, encoding: .utf8)

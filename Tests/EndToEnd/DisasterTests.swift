@@ -252,7 +252,7 @@ import Testing
     let same = try restore(file, ["--found", "--cluster", "e2e0"])
     #expect(same.0 == 78 && same.1.contains("another number"), "\(same)")
     let notFound = try restore(file, ["--cluster", "e2e1"])
-    #expect(notFound.0 == 78 && notFound.1.contains("--found"), "\(notFound)")
+    #expect(notFound.0 == 78 && notFound.1.contains("--bootstrap"), "\(notFound)")
     let nothing = try Self.kvd(["--recover", "--cluster", "e2e1", "--data", "/tmp/roost-none"])
     #expect(nothing.code == 65 && !FileManager.default.fileExists(atPath: "/tmp/roost-none"))
   }

@@ -75,7 +75,7 @@ struct OperatingPageTests {
         exports.append(command)
         return ""
       }
-      if command.hasPrefix("kvd "), !command.contains("--recover") {
+      if command.hasPrefix("kvd "), !command.contains("--force-new-cluster") {
         started[machine]?.signal(SIGKILL)
         started[machine]?.end()
         started[machine] = try shell("exec " + command, output: "\(servers.folder)/m\(machine).log")

@@ -29,13 +29,13 @@ import Testing
   @Test func aConfigurationIsReadFromAFileAndChecked() throws {
     try Self.withFile(Self.options) { path in
       let sound = try Self.kvd(["--config", path, "--check-config"])
-      #expect(sound.code == 0 && sound.output == "the configuration makes sense\n")
+      #expect(sound.code == 0 && sound.output == "the configuration is valid\n")
       let other = try Self.kvd(["--config", path, "--id", "4", "--check-config"])
       #expect(other.code == 78 && other.complaint.contains("not among the peers"))
     }
     try Self.withFile(Self.options + "colour = red\n") { path in
       let unknown = try Self.kvd(["--config", path, "--check-config"])
-      #expect(unknown.code == 64 && unknown.complaint.contains("there is no option --colour"))
+      #expect(unknown.code == 64 && unknown.complaint.contains("unknown option --colour"))
     }
     let missing = try Self.kvd(["--config", "/tmp/roost-nowhere"])
     #expect(missing.code == 78 && missing.complaint.contains("No such file"))

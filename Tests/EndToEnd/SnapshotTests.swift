@@ -122,7 +122,7 @@ import Testing
     try FileManager.default.moveItem(atPath: copy, toPath: folder)
     try servers.start(1)
     #expect(servers.waitForEnd(of: 1) == 65)
-    #expect(servers.log(1).contains("is a copy") && servers.log(1).contains("--moved"))
+    #expect(servers.log(1).contains("is a copy") && servers.log(1).contains("--allow-moved-data"))
     // Only who knows that nothing is missing may say so.
     try servers.start(1, ["--moved"])
     _ = try await servers.leader()

@@ -35,7 +35,7 @@ public struct ClientConfiguration: Sendable {
   }
 
   /// The endpoints that `kvctl` would use: those of `KVCTL_ENDPOINTS`, separated by commas, or a local cluster's; with the files
-  /// that `KVCTL_TLS_AUTHORITY`, `KVCTL_TLS_CERTIFICATE`, `KVCTL_TLS_KEY` and `ROOST_TOKEN_FILE` name.
+  /// that `KVCTL_TLS_CA`, `KVCTL_TLS_CERTIFICATE`, `KVCTL_TLS_KEY` and `ROOST_TOKEN_FILE` name.
   ///
   /// `./cluster.sh env` prints the variables for a cluster on this machine.
   public static func fromEnvironment() -> ClientConfiguration {
@@ -67,12 +67,13 @@ public struct ClientTLS: Sendable, Equatable {
     self.key = key
   }
 
-  /// The files that `KVCTL_TLS_AUTHORITY`, `KVCTL_TLS_CERTIFICATE` and `KVCTL_TLS_KEY` name; nil without the first.
+  /// The files that `KVCTL_TLS_CA`, `KVCTL_TLS_CERTIFICATE` and `KVCTL_TLS_KEY` name; nil without the first.
   public static func fromEnvironment() -> ClientTLS? {
     func file(_ name: String) -> String? {
       Process.environment("KVCTL_TLS_" + name).flatMap { $0.isEmpty ? nil : $0 }
     }
-    return file("AUTHORITY").map {
+    // `KVCTL_TLS_AUTHORITY` is the former name of `KVCTL_TLS_CA`.
+    return (file("CA") ?? file("AUTHORITY")).map {
       ClientTLS(authority: $0, certificate: file("CERTIFICATE"), key: file("KEY"))
     }
   }

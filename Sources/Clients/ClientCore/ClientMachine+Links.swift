@@ -146,7 +146,7 @@ extension ClientMachine {
       if let link = endpoints[index].link { effects.closes.append(link) }
       let reason =
         reply.verdict == .notEncrypted
-        ? "it takes TLS alone: name the authority of its certificate (--tls-authority)"
+        ? "it takes TLS alone: name the authority of its certificate (--tls-ca)"
         : "it refused the connection: \(reply.verdict)"
       return fail(index, because: reason, now: now, into: &effects)
     }

@@ -96,7 +96,7 @@ extension Server {
       .info,
       settings.peers.count > 1
         ? "founds the cluster: all founders have answered"
-        : "founds the cluster alone: once it has other members, start this node without --found, or an empty disk starts it over"
+        : "founds the cluster alone: once it has other members, start this node without --bootstrap, or an empty disk starts it over"
     )
     replica.found(Membership(founding: members), now: now)
     self.founding = nil

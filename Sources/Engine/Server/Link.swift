@@ -139,7 +139,7 @@ extension Server {
     case .unknownMember:
       "it knows no member \(settings.id); if this node was removed from the cluster, end it"
     case .notEncrypted:
-      "it takes TLS alone: give this node --tls-certificate, --tls-key and --tls-authority too"
+      "it takes TLS alone: give this node --tls-certificate, --tls-key and --tls-ca too"
     case .wrongCertificate:
       "it takes this node's certificate for no member \(settings.id)'s; its log says why"
     default: "it refused this node: \(refusal)"

@@ -199,11 +199,13 @@ extension NodeConfiguration {
     }
     guard backup == nil || mayFound else {
       throw .configuration(
-        "a backup is restored into a new cluster: say --found too, on every founding member"
+        "a backup is restored into a new cluster: say --bootstrap too, on every founding member"
       )
     }
     guard restoresUntil == nil || backup != nil else {
-      throw .configuration("--until is a moment of an archive: name the archive with --restore")
+      throw .configuration(
+        "--restore-until is a moment of an archive: name the archive with --restore"
+      )
     }
     guard peers[id] != nil || mayJoin else {
       throw .configuration(

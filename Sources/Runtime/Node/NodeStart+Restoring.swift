@@ -60,7 +60,7 @@ extension NodeStart {
     configuration.log?(.info, "restores \(path)")
     if (try? Directory(at: path)) != nil { return try seed(fromArchive: path, configuration) }
     guard configuration.restoresUntil == nil else {
-      throw .configuration("\(path) is a backup of one moment; --until is for an archive")
+      throw .configuration("\(path) is a backup of one moment; --restore-until is for an archive")
     }
     var report = ProgressReport(of: "of \(path) read", to: configuration.log)
     let content: BackupContent
@@ -84,7 +84,7 @@ extension NodeStart {
     guard old.rawValue == configuration.cluster else { return }
     throw .configuration(
       """
-      \(path) is a backup of cluster \(old) itself. Give the new cluster another number (--cluster): members and clients of the old \
+      \(path) is a backup of cluster \(old) itself. Give the new cluster another number (--cluster-id): members and clients of the old \
       one must never take it for theirs
       """
     )
@@ -157,7 +157,7 @@ extension NodeStart {
   ) throws(NodeError) -> ClusterTime {
     guard let text else { return ClusterTime(.max) }
     guard let moment = CalendarTime(text) else {
-      throw .usage("--until takes a moment such as 2026-12-17T13:59:00Z, not '\(text)'")
+      throw .usage("--restore-until takes a moment such as 2026-12-17T13:59:00Z, not '\(text)'")
     }
     guard let time = clock.time(at: moment.second * 1000) else {
       let first = clock.notes.first.map { "\(CalendarTime(second: $0.moment / 1000))" } ?? "never"

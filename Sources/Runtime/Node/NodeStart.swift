@@ -92,7 +92,7 @@ enum NodeStart {
       if configuration.wasMoved, !recovered.wasCopied {
         configuration.log?(
           .warning,
-          "\(path) was not moved since the last start: take --moved away, or a copy that is put back later is not noticed"
+          "\(path) was not moved since the last start: take --allow-moved-data away, or a copy that is put back later is not noticed"
         )
       }
       guard recovered.incarnation != .zero || configuration.peers[configuration.id] != nil else {
@@ -117,7 +117,7 @@ enum NodeStart {
     case .identityMissing:
       .storage(
         """
-        \(path) holds no log. If this cluster is started for the first time, say so with --found. If this member has lost its disk \
+        \(path) holds no log. If this cluster is started for the first time, say so with --bootstrap. If this member has lost its disk \
         it must not come back under its old number: it may have forgotten a vote. Replace it by a new member
         """
       )
@@ -126,7 +126,7 @@ enum NodeStart {
         """
         \(path) is a copy. What this member has acknowledged or voted since it was copied is not in it, and would be lost for \
         the whole cluster. If the member was stopped before the directory was copied, and has not run since, say so with \
-        --moved. If not, or if you don't know, replace it by a new member
+        --allow-moved-data. If not, or if you don't know, replace it by a new member
         """
       )
     case .unusableState(let reason): .configuration("\(path): \(reason)")

@@ -45,7 +45,7 @@ package struct ClusterID: WireNumber {
   @inlinable
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 
-  /// In hexadecimal, as `kvd --cluster` takes it.
+  /// In hexadecimal, as `kvd --cluster-id` takes it.
   @inlinable
   package var description: String { String(rawValue, radix: 16) }
 }

@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostNode
 import RoostValues
 
@@ -32,18 +33,24 @@ extension Values.Command {
 
 /// A member of the cluster that `kvbench apply` asks: `kvd` with a state machine.
 enum BenchMember {
+  private static let optionTable = [
+    Option("id", .integer(1...UInt64.max), help: nil),
+    Option("cluster-id", .text("HEX"), aliases: ["cluster"], help: nil),
+    Option("peers", .text("LIST"), help: nil),
+    Option("data-dir", .text("DIR"), aliases: ["data"], help: nil),
+    Option("bootstrap", aliases: ["found"], help: nil),
+  ]
+
   static func run(_ words: [String]) async throws {
-    var values: [String: String] = [:]
-    for (place, word) in words.enumerated() where word.hasPrefix("--") {
-      values[word] = place + 1 < words.count ? words[place + 1] : ""
-    }
+    // Not validated, because the arguments include kvd options that this member ignores.
+    var arguments = Arguments(words, options: optionTable)
     var configuration = NodeConfiguration(
-      id: UInt64(values["--id"] ?? "") ?? 0,
-      cluster: UInt64(values["--cluster"] ?? "", radix: 16) ?? 0,
-      peers: try NodeConfiguration.parsePeers(values["--peers"] ?? ""),
-      dataDirectory: values["--data"] ?? ""
+      id: try arguments.unsigned("id"),
+      cluster: try arguments.parse("cluster-id", expected: "a hex ID") { UInt64($0, radix: 16) },
+      peers: try NodeConfiguration.parsePeers(arguments.string("peers")),
+      dataDirectory: try arguments.string("data-dir")
     )
-    configuration.mayFound = values["--found"] != nil
+    configuration.mayFound = arguments.flag("bootstrap")
     configuration.run(Values.self)
     try await ClusterNode(configuration).run()
   }

@@ -9,22 +9,27 @@ import RoostReports
 enum BackupCommand {
   static let command = Command(
     name: "backup",
-    summary: "everything in one file, and back",
+    summary: "Create or verify a backup",
     words: [.file],
     help: """
-      usage: kvctl backup FILE [--rate N]    write everything that the cluster holds into
-                                             FILE, while it serves
-             kvctl backup - [--rate N]       the same to standard output, for a pipe
-             kvctl backup check FILE         read a backup as a restore would, and say
-                                             what is in it
+      usage: kvctl backup FILE [OPTIONS]
+             kvctl backup check FILE
 
-      A backup is of one moment and has all that was acknowledged before the command
-      began. FILE gets its name once all of it is written and was read back; a backup
-      that was there before stays until then. --rate: at most N megabytes a second,
-      default 50. Exit code 9: the file is damaged and can't be restored.
+      Writes a consistent backup of a running cluster to FILE, or to standard output
+      if FILE is -. It includes every write acknowledged before the command started.
+      An existing FILE is replaced only after the new backup has been verified.
 
-      To restore one: kvd --restore FILE (Docs/OPERATING.md).
+      'check' verifies a backup and summarizes its contents. Exits with 9 if the file
+      is corrupt. To restore a backup, use 'kvd --restore FILE' (Docs/OPERATING.md).
       """,
+    options: [
+      Option(
+        "rate",
+        .size((1 << 20)...(1 << 40), defaultUnit: "MiB"),
+        default: "50MiB",
+        help: "Maximum amount to read per second"
+      )
+    ],
     run: run
   )
 
@@ -33,17 +38,14 @@ enum BackupCommand {
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    let rate = try arguments.number(of: "rate") ?? 50
-    guard (1...1_000_000).contains(rate) else {
-      throw UsageError("--rate takes megabytes a second, from 1")
-    }
-    let path = try arguments.next("FILE, - or check", of: "backup")
+    let rate = try arguments.size("rate")
+    let path = try arguments.next("FILE, - or check")
     if path == "check" {
-      let path = try arguments.next("FILE", of: "backup check")
-      try arguments.finish("backup")
+      let path = try arguments.next("FILE")
+      try arguments.finish()
       return check(path)
     }
-    try arguments.finish("backup")
+    try arguments.finish()
     guard path == "-" || Directory.canHoldFile(at: path) else {
       throw UsageError(
         "\(path) is no file",
@@ -55,7 +57,7 @@ enum BackupCommand {
     }
     return await target.run(isShort: false) { (cluster) async throws in
       do {
-        return try await take(from: cluster, to: path, bytesPerSecond: Int(rate) << 20)
+        return try await take(from: cluster, to: path, bytesPerSecond: rate)
       } catch let error as SystemError {
         Process.complain(
           "error: \(path == "-" ? "the output" : path) can't be written: \(error.reason)"

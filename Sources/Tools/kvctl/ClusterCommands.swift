@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostBase
 import RoostClient
 import RoostReports
@@ -6,20 +7,22 @@ import RoostReports
 enum ClustersCommand {
   static let command = Command(
     name: "clusters",
-    summary: "the clusters that you know by name",
+    summary: "List saved clusters",
     help: """
       usage: kvctl clusters
 
-      Lists the clusters that kvctl cluster add or ./cluster.sh start has noted, and
-      how each is. The chosen one is asked if a command names no other: with -c NAME,
-      --endpoints, KVCTL_ENDPOINTS or KVCTL_CLUSTER, in this order.
+      Lists the clusters saved by 'kvctl cluster add' or './cluster.sh start', with
+      their health. Commands use the current cluster unless overridden by -c,
+      --endpoints, KVCTL_ENDPOINTS, or KVCTL_CLUSTER, in that order.
       """,
+    options: Target.formatOptions,
+    usesCluster: false,
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let format = try Target.format(&arguments)
-    try arguments.finish("clusters")
+    try arguments.finish()
     let list = try ClusterList.read()
     guard !list.items.isEmpty else {
       if format == .json { Output.line(JSON.members(("clusters", .list([])))) }
@@ -76,25 +79,27 @@ enum ClustersCommand {
 enum ClusterCommand {
   static let command = Command(
     name: "cluster",
-    summary: "choose, note or forget a cluster",
+    summary: "Select, add, or remove a saved cluster",
     words: [.one(["use", "add", "remove"]), .cluster, .other],
     help: """
-      usage: kvctl cluster use NAME                          ask it from now on
-             kvctl cluster add NAME ADDRESS[,ADDRESS...]     note where it is
-             kvctl cluster remove NAME                       forget it
+      usage: kvctl cluster use NAME
+             kvctl cluster add NAME ADDRESS[,ADDRESS...] [OPTIONS]
+             kvctl cluster remove NAME
 
-      With --tls-authority, --tls-certificate and --tls-key behind add, their files are
-      noted, too. This changes your list alone, never a cluster.
+      Edits your list of saved clusters without changing the clusters themselves.
+      'use' sets the current cluster. 'add' also saves the paths of any TLS files.
       """,
+    options: Target.tlsOptions,
+    usesCluster: false,
     run: { (arguments) async throws(UsageError) in
       var list = try ClusterList.read()
-      let action = try arguments.next("use, add or remove", of: "cluster")
-      let name = try arguments.next("NAME", of: "cluster")
+      let action = try arguments.next("use, add or remove")
+      let name = try arguments.next("NAME")
       let endpoints =
         action == "add"
-        ? ClusterList.endpoints(try arguments.next("ADDRESS", of: "cluster")) : []
+        ? ClusterList.endpoints(try arguments.next("ADDRESS")) : []
       let tls = action == "add" ? try Target.tls(&arguments) : nil
-      try arguments.finish("cluster")
+      try arguments.finish()
       if action == "add" {
         guard !endpoints.isEmpty, !name.contains(where: { $0.isWhitespace || $0 == "*" }) else {
           throw UsageError("a cluster has a name without spaces, and an address")

@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostClient
 import RoostPlatform
 
@@ -84,11 +85,11 @@ struct ClusterList {
     var files: [Substring: String] = [:]
     for word in words {
       let halves = word.split(separator: "=", maxSplits: 1)
-      guard halves.count == 2, ["tls-authority", "tls-certificate", "tls-key"].contains(halves[0])
+      guard halves.count == 2, ["tls-ca", "tls-certificate", "tls-key"].contains(halves[0])
       else { return nil }
       files[halves[0]] = String(halves[1])
     }
-    guard let authority = files["tls-authority"] else { return files.isEmpty ? .some(nil) : nil }
+    guard let authority = files["tls-ca"] else { return files.isEmpty ? .some(nil) : nil }
     return ClientTLS(
       authority: authority,
       certificate: files["tls-certificate"],

@@ -1,6 +1,8 @@
+import RoostCLI
+
 /// One thing that kvctl can be asked to do.
 ///
-/// Its help is the only place that describes it: `kvctl help`, the completion of shells and Docs/KVCTL.md are made of it.
+/// Parsing, `kvctl help`, shell completion, and Docs/KVCTL.md are derived from this definition.
 struct Command: Sendable {
   /// What a word of a command is, so that a shell can complete it.
   enum Word: Sendable {
@@ -16,14 +18,18 @@ struct Command: Sendable {
   let summary: String
   /// Its words in order; the last one may be repeated.
   var words: [Word] = []
-  /// What stands behind the name, what it does, and its options, each named where it is described.
+  /// The usage lines and description, to which `helpPage` appends the options.
   let help: String
+  var options: [Option] = []
+  /// Whether the command also accepts `Target.options`.
+  var usesCluster = true
+  var ignoresUnknownOptions = false
   let run: @Sendable (inout Arguments) async throws(UsageError) -> Int32
 
   /// Every command, by what it is for.
   static let groups: [(title: String, commands: [Command])] = [
     (
-      "keys",
+      "Keys",
       [
         PutCommand.command, GetCommand.command, RemoveCommand.command, ListCommand.command,
         TreeCommand.command, IncrementCommand.command, EditCommand.command, DiffCommand.command,
@@ -32,14 +38,14 @@ struct Command: Sendable {
       ]
     ),
     (
-      "locks and leases",
+      "Locks and leases",
       [
         LockCommand.command, LocksCommand.command, UnlockCommand.command, LeasesCommand.command,
         LeaseCommand.command, OutcomeCommand.command,
       ]
     ),
     (
-      "the cluster",
+      "Cluster",
       [
         StatusCommand.command, TopCommand.command, DoctorCommand.command, ClientsCommand.command,
         MembersCommand.command, MemberCommand.command, ClustersCommand.command,
@@ -48,11 +54,11 @@ struct Command: Sendable {
       ]
     ),
     (
-      "users and rights",
+      "Access control",
       [UsersCommand.command, UserCommand.command, AuthCommand.command]
     ),
     (
-      "kvctl itself",
+      "Other",
       [
         ShellCommand.command, CompletionCommand.command, CompletionCommand.candidates,
         HelpCommand.command, HelpCommand.version, WorkloadCommand.command,
@@ -70,40 +76,39 @@ struct Command: Sendable {
   /// Commands that are shown: those without a summary are for programs.
   static var listed: [Command] { all.filter { !$0.summary.isEmpty } }
 
-  /// The options that its help describes, without their dashes.
-  var options: [String] {
-    var found: [String] = []
-    for piece in help.split(whereSeparator: { " \n[]|(),;:'".contains($0) })
-    where piece.hasPrefix("--") && piece.count > 2 {
-      let name = String(piece.dropFirst(2).prefix { $0.isLetter || $0 == "-" })
-      if !found.contains(name) { found.append(name) }
-    }
-    return found
-  }
+  /// The options of all commands, for finding the command's name among the arguments.
+  static var allOptions: [Option] { all.flatMap(\.optionTable) }
 
-  /// The name that is nearest to a word that is none.
+  var optionTable: [Option] { options + (usesCluster ? Target.options : []) + [.help, .version] }
+
+  var helpPage: String { Help.page(help, options: options) }
+
+  /// Returns the listed command whose name is closest to a mistyped one.
   static func nearest(to word: String) -> String? {
-    let names = listed.map(\.name)
-    let near = names.filter { distance(word, $0) <= 2 }
-    return near.min { distance(word, $0) < distance(word, $1) }
+    Spelling.nearest(to: word, among: listed.map(\.name))
   }
+}
 
-  /// How many letters must be changed, added, removed or exchanged to get from one word to the other.
-  private static func distance(_ left: String, _ right: String) -> Int {
-    let (left, right) = (Array(left), Array(right))
-    var rows = [Array(0...right.count)]
-    for place in left.indices {
-      var row = [place + 1]
-      for index in right.indices {
-        let cost = left[place] == right[index] ? 0 : 1
-        var best = min(rows[place][index] + cost, rows[place][index + 1] + 1, row[index] + 1)
-        if place > 0, index > 0, left[place] == right[index - 1], left[place - 1] == right[index] {
-          best = min(best, rows[place - 1][index - 1] + 1)
-        }
-        row.append(best)
-      }
-      rows.append(row)
-    }
-    return rows[left.count][right.count]
-  }
+extension Option {
+  static let yes = Option("yes", short: "y", help: "Don't ask for confirmation")
+  static let prefix = Option(
+    "prefix",
+    short: "r",
+    help: "Select all keys with the given prefix; '' matches every key"
+  )
+  static let limit = Option("limit", .number("N"), short: "n", help: "Stop after N results")
+  static let revision = Option("at", .number("REVISION"), help: "Read at an earlier revision")
+  static let previous = Option("previous", help: "Also print the previous value")
+  static let local = Option(
+    "local",
+    help: "Read from the connected node without the leader; may be stale"
+  )
+  static let maxAge = Option("max-age", .time, help: "With --local, the maximum staleness")
+}
+
+extension Option.Kind {
+  static let timeRange = Duration.milliseconds(1)...Duration.seconds(366 * 86_400)
+  /// A positive duration, in seconds unless it has a unit.
+  static let time = duration(timeRange, defaultUnit: "s")
+  static let timeOrZero = duration(.zero...timeRange.upperBound, defaultUnit: "s")
 }

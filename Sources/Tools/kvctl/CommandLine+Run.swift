@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostBase
 
 /// What the exit code tells a script.
@@ -25,20 +26,30 @@ extension CommandLine {
   /// Does what the words say, and answers the exit code.
   static func run(_ words: [[UInt8]]) async -> Int32 {
     do throws(UsageError) {
-      var arguments = try Arguments(words)
-      let wantsHelp = try arguments.flag("help")
-      let wantsVersion = try arguments.flag("version")
+      // Options may precede the command, so find its name before applying its own table.
+      var arguments = Arguments(bytes: words, options: Command.allOptions, hint: "kvctl help")
+      let wantsHelp = arguments.flag("help")
+      let wantsVersion = arguments.flag("version")
       guard arguments.hasWord else {
+        if !wantsHelp { try arguments.validate() }
         Output.line(wantsVersion ? "kvctl \(Program.version)" : HelpCommand.overview)
         return ExitCode.done
       }
-      let name = try arguments.next("COMMAND", of: "kvctl")
+      let name = try arguments.next("COMMAND")
       guard let command = Command.named(name) else {
-        throw UsageError("there is no command \(name)", hint: suggestion(for: name, in: words))
+        throw UsageError("unknown command '\(name)'", hint: suggestion(for: name, in: words))
       }
       if wantsHelp {
-        Output.line(command.help)
+        Output.line(command.helpPage)
         return ExitCode.done
+      }
+      if !command.ignoresUnknownOptions {
+        let hint = "kvctl help \(command.name)"
+        arguments = Arguments(bytes: words, options: command.optionTable, hint: hint)
+        try arguments.validate()
+        // Skip the command's name and --version, which were read above.
+        _ = arguments.nextIfAny()
+        _ = arguments.flag("version")
       }
       return try await command.run(&arguments)
     } catch {
@@ -57,8 +68,8 @@ extension CommandLine {
 
   /// Whether a program reads what goes wrong, too.
   private static func asksForJSON(_ words: [[UInt8]]) -> Bool {
-    guard var arguments = try? Arguments(words), let format = try? arguments.value(of: "output")
-    else { return false }
+    var arguments = Arguments(bytes: words, options: Command.allOptions)
+    guard let format = try? arguments.value(of: "output") else { return false }
     return Format(rawValue: format)?.isJSON ?? false
   }
 }

@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostClient
 import RoostWire
 
@@ -5,20 +6,21 @@ import RoostWire
 enum CompletionCommand {
   static let command = Command(
     name: "completion",
-    summary: "let your shell complete commands, keys and locks",
+    summary: "Print a shell completion script",
     words: [.one(["bash", "zsh", "fish"])],
     help: """
       usage: kvctl completion bash|zsh|fish
 
-      Prints a script for your shell. Keys, locks and clusters are completed, too.
+      Prints a script that completes commands, options, keys, locks, and clusters.
 
         bash:  echo 'eval "$(kvctl completion bash)"' >> ~/.bashrc
         zsh:   echo 'eval "$(kvctl completion zsh)"' >> ~/.zshrc
         fish:  kvctl completion fish > ~/.config/fish/completions/kvctl.fish
       """,
+    usesCluster: false,
     run: { (arguments) async throws(UsageError) in
-      let shell = try arguments.next("bash, zsh or fish", of: "completion")
-      try arguments.finish("completion")
+      let shell = try arguments.next("bash, zsh or fish")
+      try arguments.finish()
       guard let script = scripts[shell] else {
         throw UsageError("there is no completion for \(shell)", hint: "kvctl completion bash")
       }
@@ -31,7 +33,9 @@ enum CompletionCommand {
   static let candidates = Command(
     name: "complete",
     summary: "",
-    help: "usage: kvctl complete -- WORD ...\n\nFor shells: what the last word may become.",
+    help: "usage: kvctl complete -- WORD ...\n\nPrints the completions of the last word.",
+    usesCluster: false,
+    ignoresUnknownOptions: true,
     run: { (arguments) async throws(UsageError) in
       let words = (arguments.takeCommand() ?? []).map { String(decoding: $0, as: UTF8.self) }
       for candidate in await Completion(words).candidates() { Output.line(candidate) }
@@ -91,17 +95,14 @@ struct Completion {
   }
 
   private func all() async -> [String] {
-    if let option = before.last, let name = Self.name(of: option),
-      Arguments.withValue.contains(name)
-    {
-      return await values(of: name)
-    }
-    let plain = plainWords
+    var arguments = Arguments(before, options: Command.allOptions)
+    if let option = arguments.incompleteOption { return await values(of: option) }
+    let plain = arguments.takeRemaining()
     guard let command = plain.first.flatMap({ Command.named($0) }) else {
       guard plain.isEmpty else { return [] }
       return word.hasPrefix("-") ? Self.common : Command.listed.map(\.name)
     }
-    if word.hasPrefix("-") { return command.options.map { "--\($0)" } + Self.common }
+    if word.hasPrefix("-") { return command.optionTable.visibleNames }
     guard
       let kind = command.words.isEmpty
         ? nil : command.words[min(plain.count, command.words.count) - 1]
@@ -109,38 +110,14 @@ struct Completion {
     return command.name == "help" ? Command.listed.map(\.name) : await things(kind)
   }
 
-  private static let common = ["--cluster", "--endpoints", "--timeout", "--output", "--help"]
+  private static let common = (Target.options + [.help, .version]).visibleNames
 
-  /// The long name of an option; nil for a word that is none, or has its value already.
-  private static func name(of word: String) -> String? {
-    if word.hasPrefix("--") { return word.contains("=") ? nil : String(word.dropFirst(2)) }
-    guard word.hasPrefix("-"), let letter = word.utf8.last else { return nil }
-    return Arguments.letters[letter]
-  }
-
-  /// The command and its words, without options and what belongs to them.
-  private var plainWords: [String] {
-    var plain: [String] = []
-    var isValue = false
-    for word in before {
-      if isValue {
-        isValue = false
-      } else if let name = Self.name(of: word) {
-        isValue = Arguments.withValue.contains(name)
-      } else if !word.hasPrefix("-") {
-        plain.append(word)
-      }
-    }
-    return plain
-  }
-
-  private func values(of option: String) async -> [String] {
-    switch option {
-    case "output": Format.allCases.map(\.rawValue)
+  private func values(of option: Option) async -> [String] {
+    switch option.name {
     case "cluster": await things(.cluster)
     case "lock": await things(.lock)
     case "lease": await things(.lease)
-    default: []
+    default: option.choices ?? []
     }
   }
 
@@ -151,8 +128,8 @@ struct Completion {
     case .file, .command, .other: return []
     case .key, .lock, .lease, .member: break
     }
-    guard var arguments = try? Arguments(before.map { Array($0.utf8) }),
-      let target = try? Target(&arguments),
+    var arguments = Arguments(before, options: Command.allOptions)
+    guard let target = try? Target(&arguments),
       let cluster = try? Cluster(target.with { $0.timeout = .seconds(1) }.configuration)
     else { return [] }
     switch kind {
@@ -161,8 +138,8 @@ struct Completion {
       let folder = try? await KeyFolder(below: Array(prefix.utf8), in: cluster)
       return (folder?.items ?? []).map { item in
         switch item {
-        case .key(let entry): Output.field(entry.key.bytes)
-        case .folder(let prefix, _): Output.field(prefix)
+        case .key(let entry): Escaping.field(entry.key.bytes)
+        case .folder(let prefix, _): Escaping.field(prefix)
         }
       }
     case .lock: return ((try? await cluster.admin.locks()) ?? []).map { "\($0.name)" }

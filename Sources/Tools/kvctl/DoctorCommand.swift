@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostBase
 import RoostClient
 import RoostReports
@@ -7,12 +8,12 @@ import RoostWire
 enum DoctorCommand {
   static let command = Command(
     name: "doctor",
-    summary: "find out what is wrong",
+    summary: "Diagnose cluster problems",
     help: """
       usage: kvctl doctor
 
-      Asks every node, measures how long reads take from here, and shows only what is
-      wrong, each with what to do about it. Exit code 4 if there is something.
+      Checks every node, measures read latency, and prints each problem with a
+      suggested fix. Exits with 4 if it finds any.
       """,
     run: run
   )
@@ -36,7 +37,7 @@ enum DoctorCommand {
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    try arguments.finish("doctor")
+    try arguments.finish()
     return await target.run(isShort: false) { (cluster) async throws in
       let answer = await cluster.status()
       guard let status = answer.status else {

@@ -8,22 +8,21 @@ import RoostPlatform
 enum EditCommand {
   static let command = Command(
     name: "edit",
-    summary: "change a value in your editor",
+    summary: "Edit a value in your editor",
     words: [.key],
     help: """
       usage: kvctl edit KEY
 
-      Opens the value of KEY in $VISUAL, $EDITOR or vi, shows what you have changed,
-      and stores it. If somebody else has changed KEY meanwhile nothing is stored:
-      exit code 4, and your text stays in a file.
+      Opens the value in $VISUAL, $EDITOR, or vi, then prints a diff and saves it. If
+      the key changed in the meantime, keeps your edits in a file and exits with 4.
       """,
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    let key = try arguments.nextBytes("KEY", of: "edit")
-    try arguments.finish("edit")
+    let key = try arguments.nextBytes("KEY")
+    try arguments.finish()
     return await target.run(isShort: false) { (cluster) async throws in
       let found = try await cluster.get(key)
       let draft = Self.path(for: key)
@@ -51,7 +50,7 @@ enum EditCommand {
         WholeFile.remove(draft)
         return ExitCode.done
       } catch let error as ClientError where error.code == .conditionFailed {
-        let name = Output.field(key)
+        let name = Escaping.field(key)
         Complaint.say("\(name) was changed while you edited. Your text is in \(draft).")
         Complaint.hint(
           target.hint("diff \(Output.pasted(key)) @\(Output.pasted(Array(draft.utf8)))")
@@ -97,20 +96,21 @@ enum EditCommand {
 enum DiffCommand {
   static let command = Command(
     name: "diff",
-    summary: "compare a value with a file or an earlier one",
+    summary: "Compare a value with a file or an earlier revision",
     words: [.key, .file],
     help: """
       usage: kvctl diff KEY VALUE
              kvctl diff KEY --from REVISION [--to REVISION]
 
-      Shows by lines what leads from the value of KEY to VALUE, which may be - or
-      @FILE, or from an earlier revision to a later one. Exit code 4 if they differ.
-
-        --from REVISION  the value as it was then
-        --to REVISION    up to then; without it, up to now
+      Prints a line diff from the key's value to VALUE, which may be - or @FILE, or
+      between two revisions. Exits with 4 if they differ.
 
         kvctl diff config/mailer @mailer.json
       """,
+    options: [
+      Option("from", .number("REVISION"), help: "The older revision"),
+      Option("to", .number("REVISION"), help: "The newer revision (default: latest)"),
+    ],
     run: run
   )
 
@@ -118,9 +118,9 @@ enum DiffCommand {
     let target = try Target(&arguments)
     let from = try arguments.number(of: "from")
     let to = try arguments.number(of: "to")
-    let key = try arguments.nextBytes("KEY", of: "diff")
-    let word = from == nil ? try arguments.nextBytes("VALUE", of: "diff") : nil
-    try arguments.finish("diff")
+    let key = try arguments.nextBytes("KEY")
+    let word = from == nil ? try arguments.nextBytes("VALUE") : nil
+    try arguments.finish()
     guard to == nil || from != nil else {
       throw UsageError("--to needs --from", hint: "kvctl help diff")
     }
@@ -130,7 +130,7 @@ enum DiffCommand {
       let new: [UInt8]?
       if let other { new = other } else { new = try await cluster.get(key, at: to ?? 0)?.value }
       guard old != nil || new != nil else {
-        Complaint.say("there is no key \(Output.field(key))")
+        Complaint.say("there is no key \(Escaping.field(key))")
         return ExitCode.notFound
       }
       return TextDifference.tell(from: old?.value ?? [], to: new ?? [])
@@ -143,31 +143,29 @@ enum DiffCommand {
 enum HistoryCommand {
   static let command = Command(
     name: "history",
-    summary: "what a key was before",
+    summary: "List a key's past changes",
     words: [.key],
     help: """
-      usage: kvctl history KEY [-n N]
+      usage: kvctl history KEY [OPTIONS]
 
-      Prints every change of KEY that the history still has, the newest first.
-
-        -n, --limit N    no more than N changes
-
-        kvctl get KEY --at REVISION prints one of them.
+      Prints the changes to KEY that haven't been compacted, newest first. Use 'kvctl
+      get KEY --at REVISION' to read one version.
       """,
+    options: [.limit],
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
     let limit = Int(clamping: try arguments.number(of: "limit") ?? .max)
-    let key = try arguments.nextBytes("KEY", of: "history")
-    try arguments.finish("history")
+    let key = try arguments.nextBytes("KEY")
+    try arguments.finish()
     return await target.run { (cluster) async throws in
       let changes = try await cluster.history(of: .key(Key(bytes: key)))
       guard !changes.isEmpty || target.format.isJSON else {
         // Its last change may be older than the history.
         let found = try await cluster.get(key)
-        let name = Output.field(key)
+        let name = Escaping.field(key)
         Complaint.say(
           found == nil
             ? "there is no key \(name), nor was there as far as the history goes back"

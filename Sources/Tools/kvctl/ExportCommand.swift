@@ -9,19 +9,17 @@ import RoostWire
 enum ExportCommand {
   static let command = Command(
     name: "export",
-    summary: "write keys and values as JSON Lines",
+    summary: "Export keys and values as JSON Lines",
     words: [.key],
     help: """
-      usage: kvctl export [PREFIX] [--at REVISION]
+      usage: kvctl export [PREFIX] [OPTIONS]
 
-      Writes every key that begins with PREFIX as a line {"key":...,"value":...}, all
-      as of one revision. What is no UTF-8 becomes {"base64":"..."}, so nothing is
-      altered. kvctl import reads it again.
-
-        --at REVISION    as it was then
+      Prints each key under PREFIX as {"key":...,"value":...}, all at one revision,
+      for 'kvctl import'. Data that isn't UTF-8 is written as {"base64":"..."}.
 
         kvctl export orders/ > orders.jsonl
       """,
+    options: [.revision],
     run: run
   )
 
@@ -30,7 +28,7 @@ enum ExportCommand {
     var query = PageQuery()
     query.revision = try arguments.number(of: "at") ?? 0
     let prefix = arguments.nextIfAny() ?? []
-    try arguments.finish("export")
+    try arguments.finish()
     return await target.run(isShort: false) { [query] (cluster) async throws in
       let keys = Keys.prefix(Key(bytes: prefix))
       let total = query.revision == 0 ? try await cluster.count(keys) : nil
@@ -81,15 +79,14 @@ enum ImportCommand {
 
   static let command = Command(
     name: "import",
-    summary: "store keys and values from JSON Lines",
+    summary: "Import keys and values from JSON Lines",
     words: [.file],
     help: """
       usage: kvctl import FILE
 
-      Stores the keys of FILE, or of standard input if FILE is -. Each line is an
-      object with key and value, as kvctl export writes them; other members are
-      ignored. Keys that have their value already are left alone, so an import that
-      was cut may be repeated. Others see the keys come one after another.
+      Reads the output of 'kvctl export' from FILE, or from standard input if FILE is
+      -. Fields other than key and value are ignored. An import isn't atomic, but it
+      skips unchanged keys, so you can safely rerun it after an interruption.
       """,
     run: run
   )
@@ -105,8 +102,8 @@ enum ImportCommand {
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    let word = try arguments.nextBytes("FILE", of: "import")
-    try arguments.finish("import")
+    let word = try arguments.nextBytes("FILE")
+    try arguments.finish()
     let path =
       word == [UInt8(ascii: "-")]
       ? nil : word.first == UInt8(ascii: "@") ? Array(word.dropFirst()) : word

@@ -1,54 +1,58 @@
+import RoostCLI
 import RoostBase
 
 /// Implements `kvctl help` and `kvctl version`.
 enum HelpCommand {
   /// What somebody sees who types `kvctl` alone.
   static let overview = """
-      kvctl put orders/17 paid          a key gets a value  get rm incr edit
-      kvctl ls orders/                  what is there       tree
-      kvctl watch -r orders/            what changes        history diff
-      kvctl import orders.jsonl         many keys           export txn
-      kvctl lock deploy -- ./deploy.sh  one at a time       locks unlock
-      kvctl status                      how it is           doctor clients
-      kvctl member add 10.0.4.14:7401   the cluster itself  members clusters
+      kvctl put orders/17 paid          write a key         get rm incr edit
+      kvctl ls orders/                  list keys           tree
+      kvctl watch -r orders/            stream changes      history diff
+      kvctl import orders.jsonl         load many keys      export txn
+      kvctl lock deploy -- ./deploy.sh  hold a lock         locks unlock
+      kvctl status                      check health        doctor clients
+      kvctl member add 10.0.4.14:7401   manage members      members clusters
 
-    kvctl help names all commands, help COMMAND explains one, shell completes them.
+    Run 'kvctl help' to list all commands, or 'kvctl help COMMAND' for details.
     """
 
   static let command = Command(
     name: "help",
-    summary: "all commands, or more about one",
+    summary: "Show help for a command",
     words: [.one([])],
     help: """
       usage: kvctl help [COMMAND]
 
-      Names all commands, or explains one.
+      Lists all commands, or describes one.
       """,
+    usesCluster: false,
+    ignoresUnknownOptions: true,
     run: { (arguments) async throws(UsageError) in
       guard arguments.hasWord else {
         Output.line(all)
         return ExitCode.done
       }
-      let name = try arguments.next("COMMAND", of: "help")
+      let name = try arguments.next("COMMAND")
       guard let command = Command.named(name) else {
         let near = Command.nearest(to: name).map { "kvctl help \($0)" }
-        throw UsageError("there is no command \(name)", hint: near ?? "kvctl help")
+        throw UsageError("unknown command '\(name)'", hint: near ?? "kvctl help")
       }
-      Output.line(command.help)
+      Output.line(command.helpPage)
       return ExitCode.done
     }
   )
 
   static let version = Command(
     name: "version",
-    summary: "the version of this program",
+    summary: "Print the version",
     help: """
       usage: kvctl version
 
-      Prints the version of this program. kvctl --version does, too.
+      Prints the version of kvctl. Same as 'kvctl --version'.
       """,
+    usesCluster: false,
     run: { (arguments) async throws(UsageError) in
-      try arguments.finish("version")
+      try arguments.finish()
       Output.line("kvctl \(Program.version)")
       return ExitCode.done
     }
@@ -56,34 +60,29 @@ enum HelpCommand {
 
   /// Every command, the options that all know, and the exit codes.
   static var all: String {
-    let width = Command.listed.map(\.name.count).max() ?? 0
     let groups = Command.groups.map { title, commands in
-      let lines = commands.filter { !$0.summary.isEmpty }.map { command in
-        let padding = String(repeating: " ", count: width - command.name.count)
-        return "  \(command.name)\(padding)  \(command.summary)"
-      }
-      return "\(title)\n\(lines.joined(separator: "\n"))"
+      Help.section(
+        title,
+        rows: commands.filter { !$0.summary.isEmpty }.map { ($0.name, $0.summary) }
+      )
     }
-    let options = Target.help.split(separator: "\n").map { "  " + $0 }.joined(separator: "\n")
     return """
       usage: kvctl COMMAND [OPTIONS]
 
       \(groups.joined(separator: "\n\n"))
 
-      options of every command that asks a cluster
-      \(options)
+      \(Help.section("Options for commands that connect to a cluster", options: Target.options))
 
-      A key or value that begins with - stands behind --. What is printed can be typed:
-      84,120,331 is a number, 1.5s, 300 ms and 5 min are times.
+      Put -- before a key or value that starts with -. Numbers may contain commas.
+      Durations are in seconds unless they have a unit, as in 300ms, 5m, 2h, or 7d.
 
-      exit codes
-        0  done                          6   no leader, and nothing was changed
-        1  failed                        7   nobody knows whether it was done
-        2  wrong usage                   8   journal with a torn tail
-        3  it is not there               9   damaged file
-        4  the answer is no              10  history is gone
-        5  no server answers             11  not allowed
-      kvctl lock has its own: kvctl help lock
+      Exit codes (see also 'kvctl help lock'):
+        0  success                       6   no leader; nothing was changed
+        1  failure                       7   outcome unknown
+        2  usage error                   8   journal has a torn tail
+        3  not found                     9   corrupt file
+        4  condition or check failed     10  revision compacted
+        5  cluster unreachable           11  permission denied
       """
   }
 }

@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostPlatform
 import RoostWire
 

@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostDisk
 import RoostPlatform
 
@@ -5,25 +6,29 @@ import RoostPlatform
 enum JournalCommand {
   static let command = Command(
     name: "journal",
-    summary: "look at the files of a node that does not run",
+    summary: "Inspect a stopped node's data directory",
     words: [.one(["check", "dump"]), .file],
     help: """
       usage: kvctl journal check PATH
              kvctl journal dump PATH
 
-      check reads the data directory at PATH as a node's start would, and says what it
-      finds. Exit code 0: all is sound; 8: the last write was cut by a crash (a start
-      cuts it off; nobody was promised it); 9: something is not as it was written; 1:
-      no node could start with it. dump prints what stands in the files, record by
-      record. The node must not run. Nothing is changed.
+      'check' validates the data directory as a node does at startup. 'dump' prints
+      every record. Both are read-only, and the node must be stopped.
+
+      Exit codes of 'check':
+        0  the journal is valid
+        1  a node cannot start from this directory
+        8  a crash tore the last, unacknowledged write; startup will truncate it
+        9  the journal is corrupt
       """,
+    usesCluster: false,
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
-    let action = try arguments.next("check or dump", of: "journal")
-    let path = try arguments.next("PATH", of: "journal")
-    try arguments.finish("journal")
+    let action = try arguments.next("check or dump")
+    let path = try arguments.next("PATH")
+    try arguments.finish()
     let directory = DataDirectory(at: path)
     switch action {
     case "check":

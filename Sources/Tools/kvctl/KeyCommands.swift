@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostBase
 import RoostClient
 import RoostPlatform
@@ -9,34 +10,28 @@ enum PutCommand {
   static let command = Command(
     name: "put",
     aliases: ["set"],
-    summary: "give a key a value",
+    summary: "Set a key's value",
     words: [.key, .file],
     help: """
       usage: kvctl put KEY VALUE [OPTIONS]
 
-      Gives KEY a value and prints the revision that did it. VALUE may be - for
-      standard input or @FILE for a file; @@x is the text @x.
-
-      \(WriteWords.conditions)
-        --ttl TIME       the key lives so long
-        --lease ID       the key lives as long as that lease
-        --keep-life      the key lives as long as what it replaces
-        --previous       also print what was there before
-
-      The write is sent again until it is answered, and takes effect once.
+      Sets KEY and prints the new revision. VALUE may be - for standard input or @FILE
+      for a file; write @@x for the literal @x. The write is retried automatically and
+      applied only once. Exits with 4 if a condition fails.
 
         kvctl put config/mailer @mailer.json
         kvctl put jobs/7 mine --if-absent --ttl 30s
       """,
+    options: WriteWords.commonOptions + WriteWords.expirationOptions,
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
     let write = try WriteWords(&arguments, isRemoval: false)
-    let key = try arguments.nextBytes("KEY", of: "put")
-    let word = try arguments.nextBytes("VALUE", of: "put")
-    try arguments.finish("put")
+    let key = try arguments.nextBytes("KEY")
+    let word = try arguments.nextBytes("VALUE")
+    try arguments.finish()
     let value = try InputValue.read(word)
     return await target.run { (cluster) async throws in
       do {
@@ -66,7 +61,7 @@ enum PutCommand {
       let revision = Field.number(result.revision)
       Output.line("revision \(format == .table ? revision.shown : revision.bare)")
       if let previous = result.previous {
-        Output.line("previous \(Output.field(previous.value))")
+        Output.line("previous \(Escaping.field(previous.value))")
       }
     }
   }
@@ -76,34 +71,33 @@ enum PutCommand {
 enum GetCommand {
   static let command = Command(
     name: "get",
-    summary: "print a key's value, or many keys with theirs",
+    summary: "Read a key or a range of keys",
     words: [.key],
     help: """
-      usage: kvctl get KEY [--at REVISION] [--local [--max-age TIME]]
-             kvctl get -r PREFIX [--from KEY] [--to KEY] [-n N] [--reverse] [--count]
+      usage: kvctl get KEY [OPTIONS]
+             kvctl get -r PREFIX [OPTIONS]
 
-      Prints the value of KEY, the newest that was committed. In a pipe exactly its
-      bytes are written, without a line break. Exit code 3: there is no such key.
-
-        -r, --prefix     all keys that begin so, each with its value; '' is all keys
-        --from KEY       from that key on
-        --to KEY         up to that key, which is left out
-        -n, --limit N    no more than N keys
-        --reverse        begin at the end
-        --count          only print how many there are
-        --at REVISION    as it was then
-        --local          what the asked node has: fast, without a leader, maybe old
-        --max-age TIME   only from a node that was up to date so short a time ago
+      Prints the latest committed value of KEY. When piped, writes the exact bytes
+      with no trailing newline. Exits with 3 if the key doesn't exist.
 
         kvctl get -r config/ -o jsonl
       """,
+    options: [
+      .prefix,
+      Option("from", .text("KEY"), help: "With -r, start at this key"),
+      Option("to", .text("KEY"), help: "With -r, stop before this key"),
+      .limit,
+      Option("reverse", help: "With -r, list in descending order"),
+      Option("count", help: "With -r, print only the number of keys"),
+      .revision, .local, .maxAge,
+    ],
     run: run
   )
 
   /// How new what is read must be.
   static func consistency(_ arguments: inout Arguments) throws(UsageError) -> ReadConsistency {
     let age = try arguments.time(of: "max-age")
-    guard try arguments.flag("local") else {
+    guard arguments.flag("local") else {
       guard age == nil else { throw UsageError("--max-age goes with --local") }
       return .linearizable
     }
@@ -112,22 +106,22 @@ enum GetCommand {
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    if try arguments.flag("prefix") { return try await KeyRangeQuestion.run(&arguments, target) }
+    if arguments.flag("prefix") { return try await KeyRangeQuestion.run(&arguments, target) }
     let consistency = try consistency(&arguments)
     let revision = try arguments.number(of: "at") ?? 0
-    let key = try arguments.nextBytes("KEY", of: "get")
-    try arguments.finish("get")
+    let key = try arguments.nextBytes("KEY")
+    try arguments.finish()
     return await target.run { (cluster) async throws in
       guard let found = try await cluster.get(key, consistency, at: revision) else {
-        Complaint.say("there is no key \(Output.field(key))")
+        Complaint.say("there is no key \(Escaping.field(key))")
         return ExitCode.notFound
       }
       switch target.format {
       case .json, .jsonl: Output.line(found.wire.json)
-      case .name: Output.line(Output.field(key))
+      case .name: Output.line(Escaping.field(key))
       case .table, .tsv:
         if Process.outputIsTerminal {
-          Output.line(Output.printable(found.value))
+          Output.line(Escaping.printable(found.value))
         } else {
           Output.write(found.value)
         }
@@ -147,13 +141,13 @@ enum KeyRangeQuestion {
     query.consistency = try GetCommand.consistency(&arguments)
     query.limit = Int(clamping: try arguments.number(of: "limit") ?? 0)
     query.revision = try arguments.number(of: "at") ?? 0
-    query.isReverse = try arguments.flag("reverse")
+    query.isReverse = arguments.flag("reverse")
     query.keysOnly = target.format == .name
-    let onlyCount = try arguments.flag("count")
-    let from = try arguments.bytes(of: "from")
-    let to = try arguments.bytes(of: "to")
+    let onlyCount = arguments.flag("count")
+    let from = arguments.bytes(of: "from")
+    let to = arguments.bytes(of: "to")
     let prefix = arguments.nextIfAny() ?? []
-    try arguments.finish("get")
+    try arguments.finish()
     let keys = range(prefix, from: from, to: to)
     return await target.run(isShort: false) { [query] (cluster) async throws in
       if onlyCount {
@@ -191,32 +185,29 @@ enum RemoveCommand {
   static let command = Command(
     name: "rm",
     aliases: ["del"],
-    summary: "remove a key, or all that begin alike",
+    summary: "Delete a key or a prefix",
     words: [.key],
     help: """
       usage: kvctl rm KEY [OPTIONS]
              kvctl rm -r PREFIX [-y]
 
-      Removes KEY. Exit code 3: there is no such key.
+      Deletes KEY. Exits with 3 if it doesn't exist, or 4 if a condition fails.
+      Deleted values remain readable with 'kvctl get --at' until they are compacted.
 
-        -r, --prefix     all keys that begin so, however many, in one revision. With
-                         --lock 500 at a time: others may see some gone, some not yet
-        -y, --yes        don't ask
-      \(WriteWords.conditions)
-        --previous       also print what was there before
-
-      What was removed can be read with --at for as long as the history goes back.
+      A prefix is deleted atomically, except with --lock, which deletes 500 keys at a
+      time.
       """,
+    options: [.prefix, .yes] + WriteWords.commonOptions,
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    let isPrefix = try arguments.flag("prefix")
-    let isSure = try arguments.flag("yes")
+    let isPrefix = arguments.flag("prefix")
+    let isSure = arguments.flag("yes")
     let write = try WriteWords(&arguments, isRemoval: true)
-    let key = try arguments.nextBytes("KEY", of: "rm")
-    try arguments.finish("rm")
+    let key = try arguments.nextBytes("KEY")
+    try arguments.finish()
     guard isPrefix else { return await removeOne(key, write, target) }
     guard write.options.condition == nil, !write.options.wantsPrevious else {
       throw UsageError("conditions and --previous are about one key", hint: "kvctl help txn")
@@ -224,7 +215,7 @@ enum RemoveCommand {
     let count = await Counted.count(.prefix(Key(bytes: key)), target)
     guard case .count(let count) = count else { return count.exitCode }
     guard count > 0 else {
-      Complaint.say("no key begins with \(Output.field(key))")
+      Complaint.say("no key begins with \(Escaping.field(key))")
       return ExitCode.notFound
     }
     let what = key.isEmpty ? "all \(Wording.count(UInt64(count))) keys" : described(count, key)
@@ -234,7 +225,7 @@ enum RemoveCommand {
   }
 
   private static func described(_ count: Int, _ prefix: [UInt8]) -> String {
-    let begin = Output.field(prefix)
+    let begin = Escaping.field(prefix)
     return count == 1
       ? "the key that begins with \(begin)"
       : "\(Wording.count(UInt64(count))) keys that begin with \(begin)"
@@ -254,7 +245,7 @@ enum RemoveCommand {
         return ExitCode.no
       }
       guard removed.count > 0 else {
-        Complaint.say("there is no key \(Output.field(key))")
+        Complaint.say("there is no key \(Escaping.field(key))")
         return ExitCode.notFound
       }
       tell(removed, target.format)
@@ -276,7 +267,7 @@ enum RemoveCommand {
     case .table, .tsv:
       let revision = Field.number(removed.revision)
       Output.line("revision \(format == .table ? revision.shown : revision.bare)")
-      for value in removed.previous { Output.line("previous \(Output.field(value.value))") }
+      for value in removed.previous { Output.line("previous \(Escaping.field(value.value))") }
     }
   }
 
@@ -336,13 +327,13 @@ enum Counted {
 enum IncrementCommand {
   static let command = Command(
     name: "incr",
-    summary: "add to a number",
+    summary: "Increment a counter",
     words: [.key],
     help: """
       usage: kvctl incr KEY [N]
 
-      Adds N to the number that KEY holds, 1 if N is left out, and prints the sum. A
-      key that is not there counts as 0. N may be negative.
+      Adds N (default: 1) to the integer stored at KEY and prints the result. N may be
+      negative. A missing key counts as 0.
 
         kvctl incr visits
         kvctl incr stock/17 -3
@@ -352,9 +343,9 @@ enum IncrementCommand {
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    let key = try arguments.nextBytes("KEY", of: "incr")
-    let text = arguments.hasWord ? try arguments.next("N", of: "incr") : "1"
-    try arguments.finish("incr")
+    let key = try arguments.nextBytes("KEY")
+    let text = arguments.hasWord ? try arguments.next("N") : "1"
+    try arguments.finish()
     guard let number = Int(text.filter { $0 != "," }) else {
       throw UsageError("N is a number, not '\(text)'", hint: "kvctl incr KEY 5")
     }

@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostBase
 import RoostClient
 import RoostReports
@@ -7,22 +8,21 @@ import RoostWire
 enum LeasesCommand {
   static let command = Command(
     name: "leases",
-    summary: "times to live that keys share",
+    summary: "List leases",
     words: [.lease],
     help: """
       usage: kvctl leases [ID]
 
-      Lists all leases: how long each lives, how much of that is left, and how many
-      keys end with it. With ID, which may be a session's: its keys. Exit code 3: it
-      has ended.
+      Lists each lease's TTL, remaining time, and number of keys. Given a lease or
+      session ID, lists its keys, or exits with 3 if it no longer exists.
       """,
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    let id = arguments.hasWord ? try arguments.nextNumber("ID", of: "leases") : nil
-    try arguments.finish("leases")
+    let id = arguments.hasWord ? try arguments.nextNumber("ID") : nil
+    try arguments.finish()
     return await target.run { (cluster) async throws in
       if let id { return try await show(id, cluster, target.format) }
       var rows = Rows(["LEASE", "LIVES", "LEFT", "KEYS"], target.format)
@@ -77,16 +77,16 @@ enum LeasesCommand {
 enum LeaseCommand {
   static let command = Command(
     name: "lease",
-    summary: "grant, renew, keep or revoke a lease",
+    summary: "Grant, renew, keep alive, or revoke a lease",
     words: [.one(["grant", "renew", "keep", "revoke"]), .lease],
     help: """
-      usage: kvctl lease grant TIME           ask for a lease, and print its number
-             kvctl lease renew ID ...         let leases live anew
-             kvctl lease keep ID              renew it until Ctrl-C
-             kvctl lease revoke ID            end it, and remove its keys
+      usage: kvctl lease grant DURATION   Create a lease and print its ID
+             kvctl lease renew ID ...     Renew leases once
+             kvctl lease keep ID          Keep a lease alive until Ctrl-C
+             kvctl lease revoke ID        Revoke a lease and delete its keys
 
-      A key that is written with kvctl put KEY VALUE --lease ID is removed when the
-      lease ends. Exit code 3: it has ended.
+      Keys written with 'kvctl put --lease ID' are deleted when the lease expires.
+      Exits with 3 if the lease no longer exists.
       """,
     run: run
   )
@@ -98,10 +98,11 @@ enum LeaseCommand {
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    let action = try arguments.next("grant, renew, keep or revoke", of: "lease")
+    let action = try arguments.next("grant, renew, keep or revoke")
     if action == "grant" {
-      let time = try Arguments.time(try arguments.next("TIME", of: "lease"), "a lease")
-      try arguments.finish("lease")
+      let time = try arguments.nextValue("DURATION")
+        .duration(in: Option.Kind.timeRange, defaultUnit: "s")
+      try arguments.finish()
       return await target.run { (cluster) async throws in
         let lease = try await cluster.admin.grantLease(time)
         guard target.format.isJSON else {
@@ -116,11 +117,11 @@ enum LeaseCommand {
     guard ["renew", "keep", "revoke"].contains(action) else {
       throw UsageError("there is no kvctl lease \(action)", hint: "kvctl help lease")
     }
-    var ids = [try arguments.nextNumber("ID", of: "lease")]
+    var ids = [try arguments.nextNumber("ID")]
     while action == "renew", arguments.hasWord {
-      ids.append(try arguments.nextNumber("ID", of: "lease"))
+      ids.append(try arguments.nextNumber("ID"))
     }
-    try arguments.finish("lease")
+    try arguments.finish()
     return await target.run(isShort: action != "keep") { [ids] (cluster) async throws in
       switch action {
       case "renew": try await renew(ids, cluster)

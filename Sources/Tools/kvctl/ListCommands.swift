@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostBase
 import RoostClient
 import RoostPlatform
@@ -8,16 +9,15 @@ enum ListCommand {
   static let command = Command(
     name: "ls",
     aliases: ["list"],
-    summary: "what is there, a level at a time",
+    summary: "List keys one level at a time",
     words: [.key],
     help: """
-      usage: kvctl ls [PREFIX] [--local]
+      usage: kvctl ls [PREFIX] [OPTIONS]
 
-      Lists what begins with PREFIX as folders are listed: keys that go on behind the
-      next / are one line with their number. kvctl get -r PREFIX -o name names all.
-
-        --local          what the asked node has: fast, without a leader, maybe old
+      Lists the keys under PREFIX like a directory, grouping and counting them by the
+      next /. To list every key, use 'kvctl get -r PREFIX -o name'.
       """,
+    options: [.local, .maxAge],
     run: run
   )
 
@@ -25,7 +25,7 @@ enum ListCommand {
     let target = try Target(&arguments)
     let consistency = try GetCommand.consistency(&arguments)
     let prefix = arguments.nextIfAny() ?? []
-    try arguments.finish("ls")
+    try arguments.finish()
     return await target.run { (cluster) async throws in
       let folder = try await KeyFolder(below: prefix, in: cluster, consistency)
       guard target.format != .json else {
@@ -48,7 +48,7 @@ enum ListCommand {
       rows.finish("keys")
       if folder.items.isEmpty, target.format == .table {
         Complaint.say(
-          prefix.isEmpty ? "there are no keys yet" : "no key begins with \(Output.field(prefix))"
+          prefix.isEmpty ? "there are no keys yet" : "no key begins with \(Escaping.field(prefix))"
         )
       }
       return ExitCode.done
@@ -84,13 +84,13 @@ enum TreeCommand {
 
   static let command = Command(
     name: "tree",
-    summary: "where the keys are",
+    summary: "Summarize the key hierarchy",
     words: [.key],
     help: """
       usage: kvctl tree [PREFIX]
 
-      Shows two levels of folders with how many keys each has: the fullest ones first,
-      and eight of each at most.
+      Shows two levels of prefixes with their key counts, limited to the eight largest
+      at each level.
       """,
     run: run
   )
@@ -104,13 +104,13 @@ enum TreeCommand {
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
     let prefix = arguments.nextIfAny() ?? []
-    try arguments.finish("tree")
+    try arguments.finish()
     return await target.run { (cluster) async throws in
       var lines: [Line] = []
       try await add(below: prefix, 0, to: &lines, cluster)
       let most = lines.map(\.count).max() ?? 1
       let names = lines.map { line in
-        String(repeating: "  ", count: line.depth) + Output.field(line.prefix)
+        String(repeating: "  ", count: line.depth) + Escaping.field(line.prefix)
       }
       let width = names.map(\.count).max() ?? 0
       let counts = lines.map { Wording.count(UInt64($0.count)) }
@@ -136,8 +136,8 @@ enum TreeCommand {
       Output.line(
         JSON.members(("prefix", JSON(bytes: line.prefix)), ("count", .number(line.count)))
       )
-    case .name: Output.line(Output.field(line.prefix))
-    case .tsv, .table: Output.line("\(Output.field(line.prefix))\t\(line.count)")
+    case .name: Output.line(Escaping.field(line.prefix))
+    case .tsv, .table: Output.line("\(Escaping.field(line.prefix))\t\(line.count)")
     }
   }
 

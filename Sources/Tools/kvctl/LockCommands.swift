@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostClient
 import RoostReports
 import RoostWire
@@ -6,37 +7,44 @@ import RoostWire
 enum LockCommand {
   static let command = Command(
     name: "lock",
-    summary: "run a command while no other machine does",
+    summary: "Run a command while holding a lock",
     words: [.lock],
     help: """
       usage: kvctl lock NAME[,NAME...] [OPTIONS] -- COMMAND ...
 
-      Waits for the lock NAME, runs COMMAND while it holds it, and gives it back.
-      Several names are taken all or none. While it waits it says for whom.
+      Acquires the lock, runs COMMAND, and releases the lock once COMMAND and all its
+      child processes have exited. Multiple locks are acquired atomically.
 
-        --wait TIME      how long to wait; 0 does not wait. Without it as long as it
-                         takes, also through outages of the cluster
-        --shared         together with others who say --shared
-        --permits K/N    K of N permits, such as 1/5: at most five at a time
-        --ttl TIME       how long the lock stays after the last sign of life (10s)
-
-      COMMAND finds in its environment ROOST_LOCK, the name, and ROOST_TOKEN, a number
-      greater than that of every holder before. This write is refused once the lock is
-      lost:
+      COMMAND receives the lock's name in ROOST_LOCK and an increasing fencing token
+      in ROOST_TOKEN. This write is rejected once the lock is lost:
 
         kvctl put KEY VALUE --lock "$ROOST_LOCK" --token "$ROOST_TOKEN"
 
-      If the lock can't be renewed, COMMAND gets SIGTERM a tenth of the ttl before the
-      lock ends, and SIGKILL before another can have it, with all that it has started.
-      A second process sees to that, even while kvctl itself is frozen or killed. The
-      lock also stays for as long as something that COMMAND has started still runs.
+      If the lock can't be renewed, COMMAND and its children get SIGTERM when a tenth
+      of the TTL remains, and SIGKILL before anyone else can acquire the lock. A
+      watchdog process enforces this even if kvctl is suspended or killed.
 
-      Exit code: that of COMMAND, 128 and its number if a signal ended it, 126 if it
-      can't be started, or
-        120  the lock was lost, and COMMAND was stopped
-        121  others hold the lock; COMMAND was not started
-        122  the cluster could not be asked, or refused; COMMAND was not started
+      Exits with COMMAND's exit code, 128 plus the signal that killed it, or:
+        120  the lock was lost and COMMAND was stopped
+        121  the lock is busy; COMMAND was not started
+        122  the request failed or was rejected; COMMAND was not started
+        126  COMMAND could not be started
       """,
+    options: [
+      Option(
+        "wait",
+        .timeOrZero,
+        help: "Maximum time to wait; 0 fails immediately (default: forever, even through outages)"
+      ),
+      Option("shared", help: "Acquire the lock in shared mode"),
+      Option("permits", .text("K/N"), help: "Acquire K of N permits; 1/5 allows five holders"),
+      Option(
+        "ttl",
+        .duration(.seconds(1) ... .seconds(3600), defaultUnit: "s"),
+        default: "10s",
+        help: "Time until the lock expires if it isn't renewed"
+      ),
+    ],
     run: { (arguments) async throws(UsageError) in
       let target = try Target(&arguments)
       guard let command = arguments.takeCommand() else {
@@ -54,14 +62,13 @@ enum LocksCommand {
 
   static let command = Command(
     name: "locks",
-    summary: "who holds which lock, and who waits",
+    summary: "List lock holders and waiters",
     words: [.lock],
     help: """
       usage: kvctl locks [NAME]
 
-      Lists the locks that are in use: who holds each and for how long, how many wait,
-      and who is next. With NAME: everybody who holds that lock or waits for it, in
-      their order. Exit code 3: nobody does.
+      Lists the locks in use. Given a NAME, lists that lock's holders and waiters in
+      order, or exits with 3 if there are none.
       """,
     run: run
   )
@@ -69,7 +76,7 @@ enum LocksCommand {
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
     let name = arguments.nextIfAny()
-    try arguments.finish("locks")
+    try arguments.finish()
     return await target.run { (cluster) async throws in
       guard let name else { return try await list(cluster, target.format) }
       return try await show(name, cluster, target.format)
@@ -113,7 +120,7 @@ enum LocksCommand {
 
   private static func describe(_ name: [UInt8], _ lock: LockInfo) -> [Field] {
     let more = lock.holderCount > 1 ? " and \(lock.holderCount - 1) more" : ""
-    let holder = lock.holders.first.map { Output.field($0.label) + more } ?? "nobody"
+    let holder = lock.holders.first.map { Escaping.field($0.label) + more } ?? "nobody"
     let longest = lock.waiters.map(\.age).max()
     return [
       .bytes(name), .text(holder), lock.holders.first.map { .milliseconds($0.age) } ?? .none,
@@ -149,7 +156,7 @@ enum LocksCommand {
     if more > 0 { Complaint.say("and \(Wording.count(more)) more wait") }
     if lock.rests > 0 { Complaint.say("it rests for \(Wording.time(lock.rests * 1_000_000))") }
     guard rows.count == 0 else { return ExitCode.done }
-    Complaint.say("nobody holds \(Output.field(name))")
+    Complaint.say("nobody holds \(Escaping.field(name))")
     return ExitCode.notFound
   }
 }
@@ -164,25 +171,24 @@ extension Field {
 enum UnlockCommand {
   static let command = Command(
     name: "unlock",
-    summary: "take a lock away from its holder",
+    summary: "Forcibly release a lock",
     words: [.lock],
     help: """
       usage: kvctl unlock NAME [-y]
 
-      Takes a lock away from whoever holds it. A command that kvctl lock runs under it
-      is stopped, and what is still written under the old token is refused. Exit code
-      3: nobody holds it.
-
-        -y, --yes        don't ask
+      Revokes a lock from its holder. A command running under 'kvctl lock' is stopped,
+      and writes with the old fencing token are rejected. Exits with 3 if the lock
+      isn't held.
       """,
+    options: [.yes],
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    let isSure = try arguments.flag("yes")
-    let name = try arguments.nextBytes("NAME", of: "unlock")
-    try arguments.finish("unlock")
+    let isSure = arguments.flag("yes")
+    let name = try arguments.nextBytes("NAME")
+    try arguments.finish()
     var lock: LockInfo?
     let code = await target.run { (cluster) async throws in
       lock = try await LocksCommand.lock(name, cluster)
@@ -190,10 +196,10 @@ enum UnlockCommand {
     }
     guard let lock else { return code }
     guard let holder = lock.holders.first else {
-      Complaint.say("nobody holds \(Output.field(name))")
+      Complaint.say("nobody holds \(Escaping.field(name))")
       return ExitCode.notFound
     }
-    let who = Output.field(holder.label)
+    let who = Escaping.field(holder.label)
     let time = Wording.time(holder.age * 1_000_000)
     let question = "Take it from \(who), which has held it for \(time)?"
     guard try Question.confirm(question, isAnswered: isSure) else { return ExitCode.no }
@@ -201,7 +207,7 @@ enum UnlockCommand {
       do {
         try await cluster.admin.forceRelease(Key(bytes: name))
       } catch let error as ClientError where error.code == .lockNotHeld {
-        Complaint.say("nobody holds \(Output.field(name)) any more")
+        Complaint.say("nobody holds \(Escaping.field(name)) any more")
         return ExitCode.notFound
       }
       let token = Wording.count(holder.token)

@@ -22,15 +22,12 @@ actor LockHolder {
     _ target: Target,
     _ command: [[UInt8]]
   ) async throws(UsageError) -> Int32 {
-    let isShared = try arguments.flag("shared")
+    let isShared = arguments.flag("shared")
     let permits = try arguments.value(of: "permits")
-    let ttl = try arguments.time(of: "ttl") ?? .seconds(10)
-    let patience = try arguments.time(of: "wait", orZero: true)
-    let names = try arguments.nextBytes("NAME", of: "lock").split(separator: UInt8(ascii: ","))
-    try arguments.finish("lock")
-    guard ttl >= .seconds(1), ttl <= .seconds(3600) else {
-      throw UsageError("--ttl takes 1 to 3600 seconds")
-    }
+    let ttl = try arguments.duration("ttl")
+    let patience = try arguments.time(of: "wait")
+    let names = try arguments.nextBytes("NAME").split(separator: UInt8(ascii: ","))
+    try arguments.finish()
     guard !command.isEmpty, !names.isEmpty else {
       throw UsageError("lock needs a name and a command", hint: "kvctl lock NAME -- COMMAND")
     }

@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostClient
 import RoostPlatform
 import RoostReports
@@ -78,7 +79,7 @@ struct LockQueue {
       let ahead = lock.waiters.prefix { $0.request.session != own }.count
       let order = ahead == 0 ? "" : "; \(ahead) \(ahead == 1 ? "goes" : "go") before you"
       return (
-        "\(Output.field(Array(holder.label.utf8))), which holds \(name)",
+        "\(Escaping.field(Array(holder.label.utf8))), which holds \(name)",
         " for \(holder.age.shown)\(order)"
       )
     }

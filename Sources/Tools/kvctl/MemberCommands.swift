@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostBase
 import RoostClient
 import RoostPlatform
@@ -8,19 +9,19 @@ import RoostWire
 enum MembersCommand {
   static let command = Command(
     name: "members",
-    summary: "who belongs to the cluster",
+    summary: "List cluster members",
     help: """
       usage: kvctl members
 
-      Lists the members: what each is, what it becomes if a change is under way, and
-      its priority: the greatest among the healthy ones leads.
+      Lists each member's role, pending role change, and priority. The healthy member
+      with the highest priority becomes the leader.
       """,
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    try arguments.finish("members")
+    try arguments.finish()
     return await target.run(isShort: false) { (cluster) async throws in
       let answer = await cluster.status()
       guard let status = answer.status else {
@@ -57,53 +58,46 @@ enum MemberCommand {
 
   static let command = Command(
     name: "member",
-    summary: "add, remove or replace a node, or let one lead",
+    summary: "Change membership or transfer leadership",
     words: [.one(actions), .member, .other],
     help: """
-      usage: kvctl member add ADDRESS [--learner]
-             kvctl member remove ID
-             kvctl member replace ID ADDRESS [-y]
-             kvctl member promote ID | demote ID
-             kvctl member move ID ADDRESS
-             kvctl member priority ID N
-             kvctl member lead [ID]
+      usage: kvctl member add ADDRESS          Add a node started with 'kvd --join'
+             kvctl member remove ID            Remove a member
+             kvctl member replace ID ADDRESS   Replace a member in one step
+             kvctl member promote ID           Make a learner a voter
+             kvctl member demote ID            Make a voter a learner
+             kvctl member move ID ADDRESS      Update a restarted member's address
+             kvctl member priority ID N        Set leader priority (0: last resort)
+             kvctl member lead [ID]            Transfer leadership
 
-      add        the node at ADDRESS, started with kvd --join, learns the log and votes
-      remove     the member leaves
-      replace    the node at ADDRESS takes the place of a member, in one step
-      promote    gives a learner a vote; demote takes it away
-      move       the member lives at ADDRESS from now on, where it has been started
-      priority   0 leads as a last resort; the greatest among the healthy ones leads
-      lead       hands leadership to ID, or to whoever is best placed
-
-        --learner        without a vote: it gets the log, and serves reads
-        -y, --yes        don't ask
-
-      A change waits until it is complete, --timeout at most (60 s). One that has begun
-      goes on without the command, which may be given again. Exit code 4: the change
-      would cost the cluster its majority, and nothing was changed. Exit code 3: there
-      is no such member.
+      Waits up to --timeout (default: 60s) for the change to complete. A change
+      continues if kvctl exits, and the command is safe to repeat. Exits with 3 if the
+      member doesn't exist, or 4 if the change was rejected to preserve quorum.
       """,
+    options: [
+      Option("learner", help: "Add a nonvoting member that replicates the log and serves reads"),
+      .yes,
+    ],
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let hasTimeout = arguments.has("timeout")
     let target = try Target(&arguments)
-    let isLearner = try arguments.flag("learner")
-    let isSure = try arguments.flag("yes")
+    let isLearner = arguments.flag("learner")
+    let isSure = arguments.flag("yes")
     let limit = hasTimeout ? target.configuration.timeout : .seconds(60)
-    let action = try arguments.next(Wording.list(actions), of: "member")
+    let action = try arguments.next(Wording.list(actions))
     guard actions.contains(action) else {
       throw UsageError("there is no kvctl member \(action)", hint: "kvctl help member")
     }
     if action == "lead" { return try await lead(&arguments, target) }
-    let id = action == "add" ? nil : try arguments.nextNumber("ID", of: "member")
+    let id = action == "add" ? nil : try arguments.nextNumber("ID")
     let address =
       ["add", "replace", "move"].contains(action)
-      ? try arguments.next("ADDRESS", of: "member") : nil
-    let priority = action == "priority" ? try arguments.nextNumber("N", of: "member") : nil
-    try arguments.finish("member")
+      ? try arguments.next("ADDRESS") : nil
+    let priority = action == "priority" ? try arguments.nextNumber("N") : nil
+    try arguments.finish()
     if let priority, priority > 254 { throw UsageError("a priority is 0 to 254") }
     if action == "replace", let id {
       let question = "Node \(id) can never come back with its old disk. Go on?"
@@ -130,8 +124,8 @@ enum MemberCommand {
     _ arguments: inout Arguments,
     _ target: Target
   ) async throws(UsageError) -> Int32 {
-    let id = arguments.hasWord ? try arguments.nextNumber("ID", of: "member") : nil
-    try arguments.finish("member")
+    let id = arguments.hasWord ? try arguments.nextNumber("ID") : nil
+    try arguments.finish()
     return await target.run { (cluster) async throws in
       try await cluster.admin.transferLeadership(to: id)
       let leader = await cluster.status().status?.leader

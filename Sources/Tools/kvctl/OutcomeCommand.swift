@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostBase
 import RoostClient
 
@@ -5,26 +6,27 @@ import RoostClient
 enum OutcomeCommand {
   static let command = Command(
     name: "outcome",
-    summary: "what became of a request that got no answer",
+    summary: "Look up the outcome of an unanswered request",
     help: """
       usage: kvctl outcome SESSION SEQUENCE
 
-      Asks what became of a request, by the session and number that a program was told
-      when it got no answer. Prints one of
-        executed   it took effect
-        refused    it was refused, and had no effect
-        barred     it was not executed, and from now on never will be
-        waiting    it waits for a lock
-        forgotten  nobody knows any more: exit code 7
+      Looks up a request by the session and sequence number in the client's error, and
+      prints one of:
+
+        executed   the request took effect
+        refused    the request was rejected and had no effect
+        barred     the request was not executed and now never will be
+        waiting    the request is waiting for a lock
+        forgotten  the outcome is no longer known (exit code 7)
       """,
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    let session = try arguments.nextNumber("SESSION", of: "outcome")
-    let sequence = try arguments.nextNumber("SEQUENCE", of: "outcome")
-    try arguments.finish("outcome")
+    let session = try arguments.nextNumber("SESSION")
+    let sequence = try arguments.nextNumber("SEQUENCE")
+    try arguments.finish()
     return await target.run { (cluster) async throws in
       let request = RequestID(session: session, sequence: sequence)
       let outcome = try await cluster.outcome(of: request)

@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostBase
 import RoostPlatform
 import RoostReports
@@ -42,59 +43,18 @@ enum Output {
 
   // MARK: Text
 
-  /// Bytes for a person's eyes: a terminal must not obey what somebody has stored.
-  static func printable(_ bytes: [UInt8]) -> String {
-    guard let text = String(validating: bytes, as: UTF8.self) else {
-      return bytes.map { byte in
-        (0x20..<0x7F).contains(byte) ? String(UnicodeScalar(byte)) : escape(byte)
-      }.joined()
-    }
-    var output = ""
-    for scalar in text.unicodeScalars {
-      let isControl = scalar.properties.generalCategory == .control
-      if isControl, scalar != "\n", scalar != "\t" {
-        for byte in String(scalar).utf8 { output += escape(byte) }
-      } else {
-        output.unicodeScalars.append(scalar)
-      }
-    }
-    return output
-  }
-
-  private static func escape(_ byte: UInt8) -> String {
-    "\\x" + String(hexadecimal: byte)
-  }
-
-  /// Bytes as one field of a line: nothing in it looks like the end of the field, and no two values look alike.
-  static func field(_ bytes: [UInt8]) -> String {
-    var escaped: [UInt8] = []
-    for byte in bytes {
-      if byte == UInt8(ascii: "\\") { escaped.append(byte) }
-      escaped.append(byte)
-    }
-    var output = ""
-    for scalar in printable(escaped).unicodeScalars {
-      switch scalar {
-      case "\n": output += "\\n"
-      case "\t": output += "\\t"
-      default: output.unicodeScalars.append(scalar)
-      }
-    }
-    return output
-  }
-
   /// A word as it can be pasted into a shell.
   static func pasted(_ word: [UInt8]) -> String {
     let plain = Set("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:,=@%+".utf8)
     guard word.isEmpty || !word.allSatisfy({ plain.contains($0) }) else {
       return String(decoding: word, as: UTF8.self)
     }
-    let text = printable(word)
+    let text = Escaping.printable(word)
     guard text.utf8.elementsEqual(word) else {
       let bytes = word.map { byte in
         let isQuoted = byte == UInt8(ascii: "'") || byte == UInt8(ascii: "\\")
         return (0x20..<0x7F).contains(byte) && !isQuoted
-          ? String(UnicodeScalar(byte)) : escape(byte)
+          ? String(UnicodeScalar(byte)) : Escaping.escape(byte)
       }
       return "$'" + bytes.joined() + "'"
     }

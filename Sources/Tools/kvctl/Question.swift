@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostPlatform
 
 /// Questions before what can't be taken back or hits many keys.

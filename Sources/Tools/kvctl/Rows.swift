@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostBase
 import RoostPlatform
 import RoostReports
@@ -19,7 +20,7 @@ enum Field {
   /// With units and commas.
   var shown: String {
     switch self {
-    case .bytes(let bytes): Output.field(bytes)
+    case .bytes(let bytes): Escaping.field(bytes)
     case .text(let text): text
     case .number(let number): Wording.count(number)
     case .size(let bytes): Wording.bytes(bytes)

@@ -7,25 +7,24 @@ enum ShellCommand {
 
   static let command = Command(
     name: "shell",
-    summary: "type commands one after another, with completion",
+    summary: "Start an interactive shell",
     help: """
       usage: kvctl shell
 
-      Reads commands without the word kvctl. Tab completes commands, keys and locks,
-      the right arrow takes a guess from earlier lines, and the up arrow looks for
-      lines that begin like what you have typed. Ctrl-D ends it. In a pipe each line
-      of standard input is a command, and the first that fails ends it.
+      Runs commands without the kvctl prefix. Tab completes commands, keys, and locks;
+      Right accepts a suggestion; Up searches history; Ctrl-D exits. With piped input,
+      runs one command per line and stops at the first failure.
       """,
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
-    let options = arguments
     let target = try Target(&arguments)
-    try arguments.finish("shell")
+    try arguments.finish()
     // What was said of the cluster here holds for every line.
-    let given = options.given([
-      "cluster", "endpoints", "timeout", "output", "tls-authority", "tls-certificate", "tls-key",
+    let given = arguments.given([
+      "cluster", "endpoints", "timeout", "output", "tls-ca", "tls-certificate", "tls-key",
+      "token-file",
     ])
     guard let terminal = LineTerminal(), Process.outputIsTerminal else {
       return try await runLines(given)

@@ -8,25 +8,26 @@ import RoostWire
 enum StatusCommand {
   static let command = Command(
     name: "status",
-    summary: "how the cluster is",
+    summary: "Show cluster health",
     help: """
       usage: kvctl status
 
-      Says how the cluster is and what the next failure would do, then how each node
-      is: how many entries it is behind, the median time of a sync of its disk, its
-      memory, and the room on its disk. In a pipe the same columns without heads: node,
-      address, role, behind, sync, memory, disk free, up; or the reason for which a
-      node is down. An extra column names the fault of a node that can't replicate.
+      Shows the cluster's health and fault tolerance, then each node's replication
+      lag, median fsync latency, memory use, and free disk space.
 
-      Exit code 0 if a leader serves, 1 if two nodes hold different states, 5 if no
-      node responds, 6 if there is no leader or too few voters are available.
+      When piped, prints these columns without a header: node, address, role, behind,
+      sync, memory, disk free, up. A node that is down shows the reason instead, and a
+      node that can't replicate has an extra column with the cause.
+
+      Exits with 0 if a leader is serving, 1 if nodes have diverged, 5 if no node
+      responds, or 6 if there is no leader or too few voters are available.
       """,
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    try arguments.finish("status")
+    try arguments.finish()
     return await target.run(isShort: false) { (cluster) async throws in
       let answer = await cluster.status()
       guard let status = answer.status else { return tellSilence(answer, target) }
@@ -134,20 +135,19 @@ enum ClientsCommand {
   static let command = Command(
     name: "clients",
     aliases: ["sessions"],
-    summary: "who is connected",
+    summary: "List client sessions",
     help: """
       usage: kvctl clients
 
-      Lists the clients that have a session, and so may hold locks: how many locks each
-      holds or waits for, how many keys end with it, and how long its session lives if
-      nothing more is heard of it. kvctl leases SESSION names the keys.
+      Lists each session with its remaining TTL, the number of locks it holds or waits
+      for, and the number of attached keys. 'kvctl leases SESSION' lists the keys.
       """,
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    try arguments.finish("clients")
+    try arguments.finish()
     return await target.run { (cluster) async throws in
       var rows = Rows(["CLIENT", "LOCKS", "KEYS", "LEFT", "SESSION"], target.format)
       var last: UInt64 = 0

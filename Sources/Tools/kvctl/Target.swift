@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostBase
 import RoostClient
 import RoostPlatform
@@ -6,17 +7,39 @@ import RoostWire
 
 /// Which cluster is meant, how patient the user is, and what answers look like: the options that every command knows.
 struct Target {
-  static let help = """
-    -c, --cluster NAME   a cluster of kvctl clusters
-    --endpoints A,B,C    its nodes, if it is not in that list
-    --tls-authority FILE, --tls-certificate FILE, --tls-key FILE
-                         for nodes that speak TLS: who signs their certificates, and
-                         your own certificate with its key if they ask for one
-    --token-file FILE    the token of a user, if the cluster checks rights
-    --timeout TIME       how long to try, such as 10s; without it a cluster that
-                         does not answer is reported at once
-    -o, --output FORMAT  table, tsv, json, jsonl or name
-    """
+  static let options = connectionOptions + tlsOptions + formatOptions
+
+  private static let connectionOptions = [
+    Option("cluster", .text("NAME"), short: "c", help: "A saved cluster (see 'kvctl clusters')"),
+    Option("endpoints", .text("A,B,C"), help: "Node addresses, instead of a saved cluster"),
+    Option("token-file", .text("FILE"), help: "File that contains your access token"),
+    Option(
+      "timeout",
+      .time,
+      help: "How long to retry. By default, an unreachable cluster fails immediately"
+    ),
+  ]
+
+  static let tlsOptions = [
+    Option(
+      "tls-ca",
+      .text("FILE"),
+      aliases: ["tls-authority"],
+      help: "CA certificates for verifying nodes; enables TLS"
+    ),
+    Option("tls-certificate", .text("FILE"), help: "Client certificate"),
+    Option("tls-key", .text("FILE"), help: "Client private key"),
+  ]
+
+  static let formatOptions = [
+    Option(
+      "output",
+      .choice(Format.allCases.map(\.rawValue)),
+      short: "o",
+      help: "Output format (default: table, or tsv when piped)"
+    ),
+    Option("json", help: nil),
+  ]
 
   let configuration: ClientConfiguration
   /// How the cluster is called in the list; nil if its nodes were named.
@@ -86,14 +109,12 @@ struct Target {
 
   /// The files that options name.
   static func tls(_ arguments: inout Arguments) throws(UsageError) -> ClientTLS? {
-    let authority = try arguments.value(of: "tls-authority")
+    let authority = try arguments.value(of: "tls-ca")
     let certificate = try arguments.value(of: "tls-certificate")
     let key = try arguments.value(of: "tls-key")
     guard let authority else {
       guard certificate == nil, key == nil else {
-        throw UsageError(
-          "--tls-authority is missing: the file with who signs the nodes' certificates"
-        )
+        throw UsageError("--tls-certificate and --tls-key require --tls-ca")
       }
       return nil
     }
@@ -101,15 +122,9 @@ struct Target {
   }
 
   static func format(_ arguments: inout Arguments) throws(UsageError) -> Format {
-    if try arguments.flag("json") { return .json }
-    guard let word = try arguments.value(of: "output") else {
-      return Process.outputIsTerminal ? .table : .tsv
-    }
-    guard let format = Format(rawValue: word) else {
-      let names = Format.allCases.map(\.rawValue).joined(separator: ", ")
-      throw UsageError("--output is one of \(names), not '\(word)'")
-    }
-    return format
+    if arguments.flag("json") { return .json }
+    let format = try arguments.value(of: "output").flatMap { Format(rawValue: $0) }
+    return format ?? (Process.outputIsTerminal ? .table : .tsv)
   }
 
   /// Keeps a token where later commands find it; answers where, or nil if the cluster has no name.

@@ -1,3 +1,5 @@
+import RoostCLI
+
 /// What must be taken out of one text and put in to get another, by lines.
 enum TextDifference {
   /// Lines with `-` or `+` before them, in the order of the texts; nil if one of them is no text.
@@ -50,7 +52,7 @@ enum TextDifference {
     }
     let style = Style.answer
     for line in lines {
-      Output.line(style(line.hasPrefix("-") ? .red : .green, Output.printable(Array(line.utf8))))
+      Output.line(style(line.hasPrefix("-") ? .red : .green, Escaping.printable(Array(line.utf8))))
     }
     return true
   }

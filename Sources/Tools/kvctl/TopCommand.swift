@@ -7,17 +7,18 @@ import RoostPlatform
 struct TopCommand {
   static let command = Command(
     name: "top",
-    summary: "watch the cluster at work",
+    summary: "Monitor the cluster live",
     help: """
       usage: kvctl top
 
-      Shows how the cluster is, redrawn in place four times a second: what every node
-      writes, how long writes take, what would happen if a node failed, and what
-      happened lately. It asks one node, and the next one if that fails. In a pipe: one
-      picture.
-        q quit   space hold the picture   arrows look back
-      Colours are left out if NO_COLOR is set. Exit code 5 if no node answers at the
-      start.
+      Shows write throughput, latency, fault tolerance, and recent events, updated
+      four times per second. When piped, prints one frame. Set NO_COLOR to disable
+      colors.
+
+        q  quit     space  pause     arrows  scroll through history
+
+      Requires a node that serves HTTP (see 'kvd --protocols'), and fails over between
+      nodes. Exits with 5 if none responds at startup.
       """,
     run: run
   )
@@ -47,7 +48,7 @@ struct TopCommand {
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    try arguments.finish("top")
+    try arguments.finish()
     do {
       var top = try TopCommand(target.configuration)
       return try top.run()
@@ -84,6 +85,7 @@ struct TopCommand {
     for address in reader.addresses {
       Process.complain("  \(address)  \(reader.failures[address] ?? "")")
     }
+    Process.complain("kvctl top requires a node that serves HTTP (see kvd --protocols)")
     Process.complain(
       "hint: start a local cluster with ./cluster.sh start, or name others with --endpoints"
     )

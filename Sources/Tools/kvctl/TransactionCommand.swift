@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostReports
 import RoostBase
 import RoostClient
@@ -7,24 +8,24 @@ import RoostPlatform
 enum TransactionCommand {
   static let command = Command(
     name: "txn",
-    summary: "several things at once, or none of them",
+    summary: "Run an atomic transaction",
     help: """
       usage: kvctl txn [LINE ...]
 
-      Does several things in one revision, or none of them. Each argument is a line;
-      without any they are read from standard input, where # begins a comment. Put
-      quotes around a word with spaces, and write \\n, \\t, \\xFF, \\" or \\\\ in it.
+      Runs a transaction in one revision. Each argument is one line. Without
+      arguments, reads lines from standard input, where # starts a comment. Quoted
+      words may contain spaces and the escapes \\n, \\t, \\xFF, \\", and \\\\.
 
-        if exists KEY          if absent KEY          if held LOCK TOKEN
-        if value KEY OP VALUE  if count PREFIX OP N   OP is one of = != < <= > >=
-        if version|created|modified|lease KEY OP N
-        then put KEY VALUE     then get KEY           then list PREFIX
-        then del KEY           then delprefix PREFIX
-        then add KEY N         then append KEY TEXT
-        else ...               the same; done if not all of the ifs hold
+        if exists KEY            if absent KEY           if held LOCK TOKEN
+        if value KEY OP VALUE    if count PREFIX OP N
+        if version|created|modified|lease KEY OP N       OP: = != < <= > >=
+        then put KEY VALUE       then get KEY            then list PREFIX
+        then del KEY             then delprefix PREFIX
+        then add KEY N           then append KEY TEXT
+        else ...                 same operations, run if any condition fails
 
-      Prints then or else and the revision, and a line for each thing that was done.
-      Exit code 4: the ifs did not all hold.
+      Prints the branch taken, the revision, and one line per operation. Exits with 4
+      if a condition failed.
 
         kvctl txn 'if exists a' 'then put b x' 'then del a' 'else put missing a'
       """,
@@ -35,7 +36,7 @@ enum TransactionCommand {
     let target = try Target(&arguments)
     var lines: [[UInt8]] = []
     while let line = arguments.nextIfAny() { lines.append(line) }
-    try arguments.finish("txn")
+    try arguments.finish()
     if lines.isEmpty { lines = try readLines() }
     let request = try parse(lines)
     return await target.run { (cluster) async throws in
@@ -70,11 +71,11 @@ enum TransactionCommand {
         Output.line("written\t" + (written.number.map { "\($0)" } ?? "version \(written.version)"))
       case .removed(let removed): Output.line("removed\t\(removed.count)")
       case .value(let found):
-        Output.line(found.map { "value\t\(Output.field($0.value))" } ?? "none")
+        Output.line(found.map { "value\t\(Escaping.field($0.value))" } ?? "none")
       case .page(let page):
         Output.line("list\t\(page.values.count)")
         for value in page.values {
-          Output.line("\(Output.field(value.key.bytes))\t\(Output.field(value.value))")
+          Output.line("\(Escaping.field(value.key.bytes))\t\(Escaping.field(value.value))")
         }
       case .transaction(let inner): tell(inner)
       }
@@ -206,7 +207,7 @@ enum TransactionCommand {
       digits.count == 2 ? UInt8(String(decoding: digits, as: UTF8.self), radix: 16) : nil
     }
 
-    private var text: String { Output.printable(line) }
+    private var text: String { Escaping.printable(line) }
 
     mutating func takeText() -> String? {
       words.isEmpty ? nil : String(decoding: words.removeFirst(), as: UTF8.self)
@@ -243,7 +244,7 @@ enum TransactionCommand {
 
     func finish() throws(UsageError) {
       if let word = words.first {
-        throw UsageError("'\(Output.printable(word))' is too much in: \(text)")
+        throw UsageError("'\(Escaping.printable(word))' is too much in: \(text)")
       }
     }
   }

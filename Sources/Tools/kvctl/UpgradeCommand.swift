@@ -1,30 +1,28 @@
+import RoostCLI
 import RoostClient
 
 /// Implements `kvctl upgrade`.
 enum UpgradeCommand {
   static let command = Command(
     name: "upgrade",
-    summary: "who runs which release, and the way back",
+    summary: "Manage a rolling upgrade",
     words: [.one(["status", "hold", "finish"])],
     help: """
-      usage: kvctl upgrade status    which log level each node's program speaks, and
-                                     which one the cluster uses
-             kvctl upgrade hold      stay at the present level, so that any node may go
-                                     back to the program before
-             kvctl upgrade finish    use what all nodes speak; programs that are older
-                                     can't come back then
+      usage: kvctl upgrade status   Show the cluster's and each node's feature level
+             kvctl upgrade hold     Keep the current level to allow rollback
+             kvctl upgrade finish   Use the highest common level; prevents rollback
 
-      Upgrade one node after another, and wait after each until kvctl status shows it
-      as a follower again. Without a hold the cluster uses the new level as soon as the
-      last node speaks it.
+      Upgrade one node at a time, and wait until 'kvctl status' shows it as a follower
+      again. Without a hold, the cluster moves to the new level as soon as every node
+      supports it.
       """,
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    let action = try arguments.next("status, hold or finish", of: "upgrade")
-    try arguments.finish("upgrade")
+    let action = try arguments.next("status, hold or finish")
+    try arguments.finish()
     guard ["status", "hold", "finish"].contains(action) else {
       throw UsageError(
         "upgrade knows status, hold and finish, not '\(action)'",

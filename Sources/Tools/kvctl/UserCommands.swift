@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostBase
 import RoostClient
 import RoostPlatform
@@ -7,18 +8,18 @@ import RoostWire
 enum UsersCommand {
   static let command = Command(
     name: "users",
-    summary: "who may do what",
+    summary: "List users and their permissions",
     help: """
       usage: kvctl users
 
-      Lists users with their rules, and with the labels of their tokens.
+      Lists users with their rules and token labels.
       """,
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    try arguments.finish("users")
+    try arguments.finish()
     return await target.run { (cluster) async throws in
       var rows = Rows(["USER", "RULES", "TOKENS"], target.format)
       var (last, areChecked): ([UInt8], Bool) = ([], false)
@@ -74,35 +75,30 @@ extension UserInfo {
 enum UserCommand {
   static let command = Command(
     name: "user",
-    summary: "what a user may, and its tokens",
+    summary: "Manage a user's permissions and tokens",
     words: [.one(["set", "remove", "token", "revoke", "check"]), .other],
     help: """
-      usage: kvctl user set NAME [RULE...]
-             kvctl user remove NAME
-             kvctl user token NAME [--label LABEL] [--expires TIME]
-             kvctl user revoke NAME LABEL
-             kvctl user check NAME RULE
+      usage: kvctl user set NAME [RULE...]     Set a user's rules, keeping its tokens
+             kvctl user remove NAME            Delete a user and its tokens
+             kvctl user token NAME [OPTIONS]   Create a token and print it once
+             kvctl user revoke NAME LABEL      Revoke a token
+             kvctl user check NAME RULE        Test a rule; exit with 4 if denied
 
-      set        the user may do this, and nothing else; its tokens stay
-      remove     the user goes, and its tokens with it
-      token      makes a token and shows it, once; a user may have several
-      revoke     the token of that label counts no more
-      check      which rule allows it; exit code 4 if none does
+      Quote each RULE as one argument, such as 'write orders/':
 
-      A RULE is one word of the shell, such as 'write orders/':
-
-        read PREFIX        read and watch keys that begin so; without PREFIX, all
-        write PREFIX       change them, and read them too
-        lock PREFIX        take locks whose names begin so
-        look               see status, sessions, leases and locks
-        admin              do everything
-        like USER          do what that user may
-        limit WHAT N       no more than N sessions in the cluster, watches on a node,
-                           requests or bytes a second to a node
-
-        --label LABEL      what the token is for, to tell it from others
-        --expires TIME     how long it counts, such as 90d; without it, for ever
+        read [PREFIX]    read and watch keys; all keys if PREFIX is omitted
+        write [PREFIX]   read and modify keys
+        lock [PREFIX]    acquire locks
+        look             view status, sessions, leases, and locks
+        admin            full access
+        like USER        inherit another user's permissions
+        limit KIND N     limit sessions (per cluster), watches (per node), or
+                         requests or bytes (per node per second)
       """,
+    options: [
+      Option("label", .text("LABEL"), help: "Name of the new token"),
+      Option("expires", .time, help: "Lifetime of the new token, such as 90d (default: unlimited)"),
+    ],
     run: run
   )
 
@@ -110,34 +106,34 @@ enum UserCommand {
     let target = try Target(&arguments)
     let label = try arguments.value(of: "label")
     let life = try arguments.time(of: "expires")
-    let action = try arguments.next("set, remove, token, revoke or check", of: "user")
+    let action = try arguments.next("set, remove, token, revoke or check")
     guard ["set", "remove", "token", "revoke", "check"].contains(action) else {
       let hint = action == "list" ? "kvctl users" : "kvctl help user"
       throw UsageError("there is no kvctl user \(action)", hint: hint)
     }
-    let name = Array(try arguments.next("NAME", of: "user").utf8)
+    let name = Array(try arguments.next("NAME").utf8)
     switch action {
     case "token":
-      try arguments.finish("user")
+      try arguments.finish()
       let ttl = life.map { UInt64($0.milliseconds) } ?? 0
       return await addToken(to: name, label, ttl, target)
     case "check":
-      let rule = try rule(arguments.next("RULE", of: "user"))
-      try arguments.finish("user")
+      let rule = try rule(arguments.next("RULE"))
+      try arguments.finish()
       return await check(rule, of: name, target)
     case "set":
       var rules: [UserRule] = []
-      while arguments.hasWord { rules.append(try rule(arguments.next("RULE", of: "user"))) }
+      while arguments.hasWord { rules.append(try rule(arguments.next("RULE"))) }
       guard rules.count <= CommandLimits.rulesAUser else {
         throw UsageError("a user has at most \(CommandLimits.rulesAUser) rules")
       }
       return await change(.set(name, rules), target)
     case "revoke":
-      let label = try arguments.next("LABEL", of: "user")
-      try arguments.finish("user")
+      let label = try arguments.next("LABEL")
+      try arguments.finish()
       return await change(.removeToken(user: name, label: Array(label.utf8)), target)
     default:
-      try arguments.finish("user")
+      try arguments.finish()
       return await change(.remove(name), target)
     }
   }
@@ -192,7 +188,7 @@ enum UserCommand {
           )
         )
       default:
-        let owner = right.map { $0.owner == name ? "" : ", of \(Output.field($0.owner))" } ?? ""
+        let owner = right.map { $0.owner == name ? "" : ", of \(Escaping.field($0.owner))" } ?? ""
         Output.line(right.map { "yes: \($0.rule)\(owner)" } ?? "no")
       }
       return right == nil ? ExitCode.no : ExitCode.done
@@ -226,28 +222,28 @@ struct NewToken {
 enum AuthCommand {
   static let command = Command(
     name: "auth",
-    summary: "check rights, or let everybody do everything",
+    summary: "Enable or disable access control",
     words: [.one(["on", "off", "status"])],
     help: """
-      usage: kvctl auth status    whether rights are checked, and who you are
-             kvctl auth on        check them from now on
-             kvctl auth off       let everybody do everything again
+      usage: kvctl auth status   Show the current setting and user
+             kvctl auth on       Enable access control
+             kvctl auth off      Disable access control
 
-      Whoever turns checks on and is no admin yet gets a user admin with a token, which
-      is shown once. For a cluster of kvctl clusters it is kept where kvctl finds it:
-      in the file tokens/NAME beside that list. Elsewhere put it into a file of your own,
-      and name that with --token-file or ROOST_TOKEN_FILE.
+      If you aren't an admin yet, 'on' creates the user admin and prints its token
+      once. For a saved cluster, kvctl stores the token in tokens/NAME next to the
+      cluster list. Otherwise, save it to a file for --token-file or ROOST_TOKEN_FILE.
 
-      Lost all tokens? Who may read a node's data directory is an admin at its socket:
-      kvctl --endpoints unix:DIRECTORY/admin.socket auth on
+      If you lose all tokens, use the admin socket in a node's data directory:
+
+        kvctl --endpoints unix:DIRECTORY/admin.socket auth on
       """,
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    let action = try arguments.next("on, off or status", of: "auth")
-    try arguments.finish("auth")
+    let action = try arguments.next("on, off or status")
+    try arguments.finish()
     guard ["on", "off", "status"].contains(action) else {
       throw UsageError("auth knows on, off and status, not '\(action)'", hint: "kvctl help auth")
     }
@@ -286,7 +282,7 @@ enum AuthCommand {
       }
       let checks =
         areChecked ? "Rights are checked." : "Rights are not checked: everybody may do everything."
-      let name = user.map { Output.field($0.name) }
+      let name = user.map { Escaping.field($0.name) }
       Output.line(checks + (name.map { " You are \($0)." } ?? " You are no user."))
       return ExitCode.done
     }

@@ -6,35 +6,35 @@ import RoostReports
 enum WatchCommand {
   static let command = Command(
     name: "watch",
-    summary: "print every change as it happens",
+    summary: "Stream changes to a key or prefix",
     words: [.key],
     help: """
       usage: kvctl watch KEY [OPTIONS]
              kvctl watch -r PREFIX [OPTIONS]
 
-      Prints every change, each once, and goes on by itself when nodes fail. In a pipe
-      a line is revision, put or rm, key and value, with tabs between.
+      Prints each change exactly once, resuming automatically after node failures.
+      When piped, prints tab-separated columns: revision, put or rm, key, value.
 
-        -r, --prefix     all keys that begin so; '' is all keys
-        --from REVISION  also what has happened since that revision
-        -n, --limit N    end after N changes
-        --previous       also what was there before
-
-      Ctrl-C ends it with exit code 130, and says how to go on from there. Exit code
-      10: the history from that revision on is gone.
+      Ctrl-C prints a command for resuming and exits with 130. Exits with 10 if the
+      requested revision has been compacted.
       """,
+    options: [
+      .prefix,
+      Option("from", .number("REVISION"), help: "Replay changes starting at this revision"),
+      .limit, .previous,
+    ],
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    let isPrefix = try arguments.flag("prefix")
+    let isPrefix = arguments.flag("prefix")
     let first = try arguments.number(of: "from")
     let limit = try arguments.number(of: "limit") ?? .max
     var options = WatchOptions()
-    options.wantsPrevious = try arguments.flag("previous")
-    let key = try arguments.nextBytes("KEY", of: "watch")
-    try arguments.finish("watch")
+    options.wantsPrevious = arguments.flag("previous")
+    let key = try arguments.nextBytes("KEY")
+    try arguments.finish()
     let keys: Keys = isPrefix ? .prefix(Key(bytes: key)) : .key(Key(bytes: key))
     return await target.run(isShort: false) { [options] (cluster) async throws in
       try Signals.takeOver()
@@ -77,9 +77,11 @@ enum WatchCommand {
   }
 
   private static func tell(_ change: Change<[UInt8]>, _ format: Format) {
-    var fields = [change.value == nil ? "rm" : "put", Output.field(change.key.bytes)]
-    if let value = change.value { fields.append(Output.field(value)) }
-    if let previous = change.previous { fields.append("previous " + Output.field(previous.value)) }
+    var fields = [change.value == nil ? "rm" : "put", Escaping.field(change.key.bytes)]
+    if let value = change.value { fields.append(Escaping.field(value)) }
+    if let previous = change.previous {
+      fields.append("previous " + Escaping.field(previous.value))
+    }
     switch format {
     case .json, .jsonl: Output.line(change.json)
     case .name: Output.line(fields[1])

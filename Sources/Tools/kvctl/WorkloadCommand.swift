@@ -1,3 +1,4 @@
+import RoostCLI
 import RoostBase
 import RoostClient
 import RoostPlatform
@@ -17,19 +18,19 @@ enum WorkloadCommand {
     help: """
       usage: kvctl workload FOLDER
 
-      For ./cluster.sh demo and chaos. Moves money between 100 accounts, reads them and
-      takes a lock, until there is a file FOLDER/stop. FOLDER/numbers says how far it
-      is: transfers, how many of them were sent more than once, the longest in
-      microseconds, reads, and locks taken. At the end it checks that nothing was lost,
-      done twice or old. Exit code 4: something was.
+      Generates load for './cluster.sh demo' and 'chaos'. Transfers money between 100
+      accounts, reads them, and acquires a lock until FOLDER/stop exists.
+      FOLDER/numbers reports transfers, retried transfers, maximum latency in
+      microseconds, reads, and lock acquisitions. Exits with 4 if a write was lost or
+      duplicated, or a read was stale.
       """,
     run: run
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments, sessionLifetime: .seconds(10))
-    let folder = try arguments.next("FOLDER", of: "workload")
-    try arguments.finish("workload")
+    let folder = try arguments.next("FOLDER")
+    try arguments.finish()
     let patient = target.with {
       $0.timeout = .seconds(60)
       $0.failsFast = false

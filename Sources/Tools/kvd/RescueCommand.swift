@@ -1,22 +1,21 @@
+import RoostCLI
 import RoostNode
 import RoostPlatform
 
-/// `kvd --recover`: makes a cluster of one out of a member that has survived, and ends.
+/// `kvd --force-new-cluster`: makes a cluster of one out of a member that has survived, and ends.
 enum RescueCommand {
-  static let word = "--recover"
-
   /// Does what the words say, and answers the exit code.
-  static func run(_ words: [String]) -> Int32 {
+  static func run(_ arguments: Arguments) -> Int32 {
     do throws(NodeError) {
-      return try rescue(words)
+      return try rescue(arguments)
     } catch {
       say("error: \(error)")
       return ServerArguments.exitCode(for: error)
     }
   }
 
-  private static func rescue(_ words: [String]) throws(NodeError) -> Int32 {
-    let (path, cluster, isAgreed) = try ServerArguments.parseRescue(words)
+  private static func rescue(_ arguments: Arguments) throws(NodeError) -> Int32 {
+    let (path, cluster, isAgreed) = try ServerArguments.parseRescue(arguments)
     if try Rescue.resume(at: path, as: cluster) {
       say("The rescue that was interrupted is finished.")
       tellHowToGoOn(path, cluster)
@@ -68,9 +67,9 @@ enum RescueCommand {
   private static func tellHowToGoOn(_ path: String, _ cluster: UInt64) {
     say(
       """
-      Start it as before, with --cluster \(hex(cluster)). It is alone: if it fails, everything
+      Start it as before, with --cluster-id \(hex(cluster)). It is alone: if it fails, everything
       stops. Add two more, with new ids and empty directories:
-        kvd --id ID --cluster \(hex(cluster)) --join --listen ADDRESS --data DIRECTORY
+        kvd --id ID --cluster-id \(hex(cluster)) --join --listen ADDRESS --data-dir DIRECTORY
         kvctl member add ADDRESS
       """
     )

@@ -10,9 +10,13 @@ import RoostPlatform
 Memory.keepWhatIsFreed()
 Signals.ignoreBrokenPipes()
 Process.raiseDescriptorLimit()
-let words = Array(CommandLine.arguments.dropFirst())
+let commandLine = Arguments(Array(CommandLine.arguments.dropFirst()), options: ServerOptions.all)
+if commandLine.has("help") || commandLine.has("version") {
+  print(commandLine.has("help") ? ServerOptions.help : "kvd \(ClusterNode.version)")
+  Process.exit(0)
+}
 // Before signals are taken over: somebody may want to end it instead of an answer.
-if words.contains(RescueCommand.word) { Process.exit(RescueCommand.run(words)) }
+if commandLine.has("force-new-cluster") { Process.exit(RescueCommand.run(commandLine)) }
 do throws(SystemError) {
   try Signals.takeOver()
 } catch {
@@ -22,7 +26,7 @@ do throws(SystemError) {
 
 var hasStarted = false
 do throws(NodeError) {
-  guard let configuration = try ServerArguments.parse(words)
+  guard let configuration = try ServerArguments.parse(commandLine)
   else { Process.exit(0) }
   // A start may wait a minute for the data directory; a stop does not.
   Task {

@@ -1,40 +1,50 @@
+import RoostCLI
 import RoostModelChecker
 import RoostRaft
 
 /// The exhaustive search.
 enum ExploreCommand: Subcommand {
   static let name = "explore"
-  static let summary = "go through every state of small clusters, and check each"
-  static let flags: Set<String> = ["list", "outcomes"]
-  static let values: Set<String> = ["minutes", "model", "memory", "bug"]
+  static let summary = "Check every reachable state of small clusters"
+  static let optionTable: [Option] = [
+    Option(
+      "minutes",
+      .integer(1...10_000),
+      default: "10",
+      help: "Time limit for all models together"
+    ),
+    Option("model", .text("NAME"), help: "Check only this model"),
+    Option(
+      "memory",
+      .size((1 << 30)...(1000 << 30), defaultUnit: "GiB"),
+      default: "6GiB",
+      help: "Memory limit; a model that needs more is left unfinished"
+    ),
+    .bug,
+    Option("outcomes", help: "Check only cluster-wide invariants, which gives longer traces"),
+    Option("list", help: "List the models and bugs, and exit"),
+  ]
 
   static let usage = """
     usage: kvsim explore [OPTIONS]
 
-      --minutes N   how long to search, over all models together; default 10
-      --model NAME  one model only; --list names them
-      --memory GB   how much to hold; a model that needs more is left unfinished; default 6
-      --bug NAME    plant a bug; needs a build with the trait PlantedBugs
-      --outcomes    check only what the cluster does, not what single nodes promise: longer stories
-      --list        name the models and the bugs, and end
-
-    For each model it prints how many distinct states were visited. A broken rule ends the search, with the shortest
-    story that leads to it and exit code 1.
+    Prints the number of distinct states visited in each model. On an invariant
+    violation, prints the shortest trace to it and exits with 1.
     """
 
-  static func run(_ options: Options) throws(UsageError) -> Int32 {
+  static func run(_ options: inout Arguments) throws(UsageError) -> Int32 {
     if options.has("list") {
       list()
       return 0
     }
-    let minutes = try options.number("minutes", in: 1...10_000) ?? 10
-    let gigabytes = try options.number("memory", in: 1...1000) ?? 6
+    let minutes = try options.integer("minutes")
+    let byteLimit = try options.size("memory")
     var models = ExplorationModel.catalogue
-    if let name = options.text("model") {
+    if let name = try options.value(of: "model") {
       models.removeAll { $0.name != name }
       guard !models.isEmpty else { throw UsageError("there is no model '\(name)'") }
     }
-    if let bug = try plantedBug(options) {
+    if let bug = try plantedBug(&options) {
       for place in models.indices { models[place].bug = bug }
     }
     if options.has("outcomes") {
@@ -44,7 +54,7 @@ enum ExploreCommand: Subcommand {
     var total = 0
     for (place, model) in models.enumerated() {
       let share = (end - Machine.seconds) / Double(models.count - place)
-      var run = ExploreRun(model, seconds: share, byteLimit: gigabytes << 30)
+      var run = ExploreRun(model, seconds: share, byteLimit: byteLimit)
       total += run.stateCountAtEnd()
       guard !run.foundViolation else { return 1 }
     }
@@ -52,8 +62,8 @@ enum ExploreCommand: Subcommand {
     return 0
   }
 
-  private static func plantedBug(_ options: Options) throws(UsageError) -> ConsensusBug? {
-    guard let name = options.text("bug") else { return nil }
+  private static func plantedBug(_ options: inout Arguments) throws(UsageError) -> ConsensusBug? {
+    guard let name = try options.value(of: "bug") else { return nil }
     guard let bug = ConsensusBug(rawValue: name) else {
       throw UsageError("there is no bug '\(name)'")
     }

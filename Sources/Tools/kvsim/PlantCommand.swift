@@ -1,32 +1,39 @@
+import RoostCLI
 import RoostSimulation
 
 /// The test of the tests: every bug that can be planted must be found.
 enum PlantCommand: Subcommand {
   static let name = "plant"
-  static let summary = "plant bugs one by one, and see whether a swarm finds each"
-  static let flags: Set<String> = ["list"]
-  static let values: Set<String> = ["minutes", "jobs", "bug", "module", "seconds"]
+  static let summary = "Inject each known bug and verify that a swarm finds it"
+  static let optionTable: [Option] = [
+    Option("minutes", .integer(1...10_000), default: "10", help: "Time limit per bug"),
+    .jobs,
+    .seconds(default: 40),
+    Option("bug", .text("NAME"), help: "Test only this bug"),
+    Option(
+      "module",
+      .text("NAME"),
+      help: "Test only the bugs in raft, replica, state, shell, or client"
+    ),
+    Option("list", help: "List the bugs and exit"),
+  ]
 
   static let usage = """
     usage: kvsim plant [OPTIONS]
 
-      --minutes N    how long each bug is looked for; default 10
-      --jobs J       how many processes at a time; default 1
-      --seconds S    virtual length of each run; default 40
-      --bug NAME     one bug alone
-      --module NAME  those of one module: raft, replica, state, shell or client
-      --list         name the bugs, and end
+    A bug counts as found only if a checker reports it, not if the process crashes.
+    For a missed bug, reports how many of 100 runs it affected, and exits with 1.
+    Requires a build with bug injection:
 
-    It needs a build with the trait PlantedBugs:
       swift build -c release --product kvsim --traits PlantedBugs
-    Found is what a checker found: a process that ended itself does not count. Of what is not found it says in how many of a
-    hundred runs the bug changed anything at all. The exit code is 1 if a mistake was not found.
     """
 
-  static func run(_ options: Options) throws(UsageError) -> Int32 {
+  static func run(_ options: inout Arguments) throws(UsageError) -> Int32 {
+    let bug = try options.value(of: "bug")
+    let module = try options.value(of: "module")
     let wanted = PlantedBug.catalogue.map(\.name).filter { name in
-      (options.text("bug") ?? name) == name
-        && (options.text("module").map { name.hasPrefix($0 + ".") } ?? true)
+      (bug ?? name) == name
+        && (module.map { name.hasPrefix($0 + ".") } ?? true)
     }
     if options.has("list") {
       for name in wanted { print(name) }
@@ -35,9 +42,9 @@ enum PlantCommand: Subcommand {
     guard PlantedBug.canPlant else {
       throw UsageError("this build can't plant bugs; build it with --traits PlantedBugs")
     }
-    let minutes = try options.number("minutes", in: 1...10_000) ?? 10
-    let jobs = try options.number("jobs", in: 1...256) ?? 1
-    let seconds = try options.number("seconds", in: 1...100_000) ?? 40
+    let minutes = try options.integer("minutes")
+    let jobs = try options.integer("jobs")
+    let seconds = try options.integer("seconds")
     var missed: [String] = []
     for name in wanted {
       let work = Self.work(name, minutes: minutes, seconds: seconds)

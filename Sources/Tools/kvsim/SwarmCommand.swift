@@ -1,54 +1,60 @@
+import RoostCLI
 import RoostSimulation
 import RoostLibc
 
 /// Many runs, on several cores.
 enum SwarmCommand: Subcommand {
   static let name = "swarm"
-  static let summary = "simulate clusters from fresh seeds until the time is over"
-  static let flags: Set<String> = ["go-on", "compare", "machine"]
-  static let values: Set<String> = [
-    "minutes", "jobs", "seconds", "from", "seeds", "of", "part", "bug",
+  static let summary = "Simulate many seeds until a time limit"
+  static let optionTable: [Option] = [
+    Option("minutes", .integer(0...100_000), default: "1", help: "Time limit"),
+    Option("seeds", .integer(1...UInt64(Int.max)), help: "Maximum number of seeds"),
+    .jobs,
+    Option(
+      "from",
+      .integer(0...UInt64(Int.max / 2)),
+      help: "First seed (default: derived from the clock)"
+    ),
+    .seconds(default: 60),
+    .bug,
+    Option("machine", help: "Run only seeds that use an application state machine"),
+    Option("keep-going", aliases: ["go-on"], help: "Continue after a seed fails"),
+    Option("compare", help: "Also run each seed without --bug, and count the runs that differ"),
+    // The index of a worker process, passed by its parent.
+    Option("part", .integer(0...1000), help: nil),
+    // Accepted for compatibility and ignored.
+    Option("of", .text("N"), help: nil),
   ]
 
   static let usage = """
     usage: kvsim swarm [OPTIONS]
 
-      --minutes N   how long to go on; default 1
-      --seeds N     how many seeds at most
-      --jobs J      how many processes at a time; default 1
-      --from N      the first seed; default: one that the clock names
-      --seconds S   virtual length of each run; default 60
-      --bug NAME    plant a bug; needs a build with the trait PlantedBugs
-      --machine     only runs whose clients use a state machine of the application too
-      --go-on       do not stop at the first seed that finds something
-      --compare     with --bug: run each seed without it too, and say in how many runs it changed anything
-
-    It says which seeds found something, what went wrong how often, and which rare situations were never met. A seed that
-    ends the process counts as found. The exit code is 1 if anything was found.
+    Reports failing seeds, fault counts, and rare conditions that were never
+    reached. A crash counts as a failure. Exits with 1 if any seed fails.
     """
 
-  static func run(_ options: Options) throws(UsageError) -> Int32 {
-    let minutes = try options.number("minutes", in: 0...100_000) ?? 1
-    let jobs = try options.number("jobs", in: 1...256) ?? 1
+  static func run(_ options: inout Arguments) throws(UsageError) -> Int32 {
+    let minutes = try options.integer("minutes")
+    let jobs = try options.integer("jobs")
     let clock = UInt64(bitPattern: Int64(RoostLibc.time(nil)))
-    let first = try options.number("from", in: 0...Int.max / 2) ?? Int(clock % 1_000_000) * 100_000
+    let first = try options.number(of: "from") ?? (clock % 1_000_000) * 100_000
     var work = SwarmWork(
-      first: UInt64(first),
+      first: first,
       step: 1,
-      seconds: UInt64(try options.number("seconds", in: 1...100_000) ?? 60)
+      seconds: UInt64(try options.integer("seconds"))
     )
-    work.seedLimit = try options.number("seeds", in: 1...Int.max) ?? .max
-    work.goesOn = options.has("go-on")
+    if options.has("seeds") { work.seedLimit = try options.integer("seeds") }
+    work.goesOn = options.has("keep-going")
     work.compares = options.has("compare")
-    work.bug = options.text("bug")
+    work.bug = try options.value(of: "bug")
     work.needsMachine = options.has("machine")
     work.end = Machine.seconds + Double(minutes) * 60
-    guard let part = try options.number("part", in: 0...1000) else {
+    guard let part = try options.number(of: "part") else {
       return SwarmParent(work, jobs: jobs).run()
     }
     // A child: every so many seeds are its own, and it prints lines for its parent to read.
     work.step = UInt64(jobs)
-    work.first += UInt64(part)
+    work.first += part
     return work.run()
   }
 }

@@ -81,7 +81,7 @@ struct SwarmParent {
     command += " --part \(part) --jobs \(jobs) --from \(first)"
     command += " --minutes \(max(minutes, 1)) --seconds \(work.seconds)"
     if limit < Int.max { command += " --seeds \((limit + jobs - 1) / jobs)" }
-    if work.goesOn { command += " --go-on" }
+    if work.goesOn { command += " --keep-going" }
     if work.compares { command += " --compare" }
     if work.needsMachine { command += " --machine" }
     if let bug = work.bug { command += " --bug \(bug)" }

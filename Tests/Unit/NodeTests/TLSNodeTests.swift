@@ -151,7 +151,7 @@ struct TLSNodeTests {
       )
       #expect(
         await complaint(ClientConfiguration(endpoints: [node.address]))
-          == "it takes TLS alone: name the authority of its certificate (--tls-authority)"
+          == "it takes TLS alone: name the authority of its certificate (--tls-ca)"
       )
       var stranger = client(of: node, user)
       // Its folder goes with it.

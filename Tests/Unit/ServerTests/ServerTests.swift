@@ -130,7 +130,7 @@ import Testing
     }
     for _ in 0..<10 { node.turn(after: .milliseconds(100)) }
     #expect(node.server.replica.consensus.membership.members.count == 1)
-    #expect(node.lines.contains { $0.contains("without --found") }, "\(node.lines)")
+    #expect(node.lines.contains { $0.contains("without --bootstrap") }, "\(node.lines)")
   }
 
   // Holds K17.

@@ -1,71 +1,131 @@
+import RoostCLI
 import RoostPlatform
 
 extension LoadOptions {
-  /// Reads the words behind a verb.
+  /// Returns the option table, whose defaults depend on the workload.
+  static func optionTable(for verb: Verb) -> [Option] {
+    let defaults = LoadOptions(verb)
+    return defaults.rateOptions + defaults.dataOptions + defaults.clusterOptions
+  }
+
+  private static func count(
+    _ name: String,
+    _ range: ClosedRange<UInt64>,
+    _ value: Int,
+    _ help: String
+  ) -> Option {
+    Option(name, .integer(range), default: "\(value)", help: help)
+  }
+
+  private var rateOptions: [Option] {
+    [
+      Self.count("clients", 1...1_000_000, clients, "Concurrent requests"),
+      Option(
+        "connections",
+        .integer(1...60_000),
+        help: "Connections (default: one per client, up to 100)"
+      ),
+      Option(
+        "outstanding",
+        .integer(1...1_000_000),
+        help: "Concurrent requests per connection; overrides --clients"
+      ),
+      Option("rate", .decimal(0.001...1e9), help: "Requests per second, sent open-loop"),
+      Option("seconds", .decimal(0.001...1e9), default: "\(seconds)", help: "Seconds to measure"),
+      Option("warmup", .decimal(0...1e9), default: "\(warmUp)", help: "Seconds to warm up"),
+    ]
+  }
+
+  private var dataOptions: [Option] {
+    [
+      Self.count("keys", 1...1_000_000_000, Int(keys), "Number of keys"),
+      Self.count("key-bytes", 8...8192, keyBytes, "Key size"),
+      Self.count("value-bytes", 0...1_048_576, valueBytes, "Value size"),
+      Self.count("reads", 0...100, readPercent, "Percentage of reads in 'mix'"),
+      Self.count("watchers", 1...100_000, watchers, "Watchers in 'watch'"),
+      Self.count("leases", 1...1_000_000, leases, "Leases in 'lease'"),
+      Self.count("kills", 1...1000, kills, "Leader kills in 'failover'"),
+      Option("no-fill", help: "Assume that the keys already exist"),
+    ]
+  }
+
+  private var clusterOptions: [Option] {
+    [
+      Option("spread", help: "Connect to all nodes instead of only the leader"),
+      Option(
+        "endpoints",
+        .text("LIST"),
+        help: "Addresses of a running cluster (default: start a local one)"
+      ),
+      Option("pids", .text("LIST"), help: "Server process IDs, for measuring CPU time and memory"),
+      Option(
+        "system",
+        .choice(System.allCases.map(\.rawValue)),
+        default: system.rawValue,
+        help: "The system under test"
+      ),
+      Self.count("replicas", 0...8, replicas, "Redis replicas that must acknowledge each write"),
+      Option(
+        "data-dir",
+        .text("DIR"),
+        aliases: ["data"],
+        help: "Directory for the local cluster (default: $TMPDIR)"
+      ),
+      Self.count("nodes", 1...9, nodes, "Size of the local cluster"),
+      Option("server", .text("OPTIONS"), help: "Extra options for each local kvd"),
+      Option(
+        "tls-ca",
+        .text("FILE"),
+        aliases: ["tls-authority"],
+        help: "Connect with TLS; pass a local cluster's certificates with --server"
+      ),
+      Option("tag", .text("TEXT"), help: "Label to include in the JSON output"),
+      Option("quiet", help: "Don't show progress"),
+    ]
+  }
+
+  /// Parses the arguments that follow the workload's name.
   init(_ verb: Verb, parsing words: [String]) throws(LoadError) {
     self.init(verb)
-    var rest = words[...]
-    var outstanding: Int?
-    var connections: Int?
-    while let word = rest.popFirst() {
-      guard word.hasPrefix("--") else { throw LoadError("'\(word)' is not an option") }
-      let halves = word.dropFirst(2).split(separator: "=", maxSplits: 1).map(String.init)
-      let name = halves.first ?? ""
-      if try takeFlag(name) { continue }
-      guard let value = halves.count == 2 ? halves[1] : rest.popFirst() else {
-        throw LoadError("--\(name) needs a value")
-      }
-      switch name {
-      case "outstanding": outstanding = try Self.whole(name, value, 1...1_000_000)
-      case "connections": connections = try Self.whole(name, value, 1...60_000)
-      default: try take(name, value)
-      }
+    var arguments = Arguments(words, options: Self.optionTable(for: verb))
+    do throws(UsageError) {
+      try arguments.validate()
+      try read(&arguments)
+      try arguments.finish()
+    } catch {
+      throw LoadError(error.message)
     }
-    self.connections = connections ?? (outstanding == nil ? min(clients, 100) : 1)
-    if let outstanding { clients = outstanding * self.connections }
-    self.connections = min(self.connections, clients)
     try check()
   }
 
-  private mutating func takeFlag(_ name: String) throws(LoadError) -> Bool {
-    switch name {
-    case "no-fill": fills = false
-    case "spread": spreads = true
-    case "quiet": isQuiet = true
-    default: return false
-    }
-    return true
-  }
-
-  private mutating func take(_ name: String, _ value: String) throws(LoadError) {
-    switch name {
-    case "clients": clients = try Self.whole(name, value, 1...1_000_000)
-    case "keys": keys = UInt64(try Self.whole(name, value, 1...1_000_000_000))
-    case "key-bytes": keyBytes = try Self.whole(name, value, 8...8192)
-    case "value-bytes": valueBytes = try Self.whole(name, value, 0...(1 << 20))
-    case "reads": readPercent = try Self.whole(name, value, 0...100)
-    case "watchers": watchers = try Self.whole(name, value, 1...100_000)
-    case "leases": leases = try Self.whole(name, value, 1...1_000_000)
-    case "kills": kills = try Self.whole(name, value, 1...1000)
-    case "replicas": replicas = try Self.whole(name, value, 0...8)
-    case "nodes": nodes = try Self.whole(name, value, 1...9)
-    case "seconds": seconds = try Self.number(name, value, above: 0)
-    case "warmup": warmUp = try Self.number(name, value, above: -1)
-    case "rate": rate = try Self.number(name, value, above: 0)
-    case "tag": tag = value
-    case "data": dataDirectory = value
-    case "tls-authority": authority = value
-    case "server": serverOptions = value.split(separator: " ").map(String.init)
-    case "endpoints": endpoints = try Self.list(value) { SocketAddress($0) }
-    case "pids": processes = try Self.list(value) { Int32($0) }
-    case "system":
-      guard let system = System(rawValue: value) else {
-        let known = System.allCases.map(\.rawValue).joined(separator: ", ")
-        throw LoadError("--system takes one of \(known), not '\(value)'")
-      }
-      self.system = system
-    default: throw LoadError("there is no option --\(name); 'kvbench help' lists them")
-    }
+  private mutating func read(_ arguments: inout Arguments) throws(UsageError) {
+    clients = try arguments.integer("clients")
+    connections = arguments.has("outstanding") ? 1 : min(clients, 100)
+    if let count = try arguments.number(of: "connections") { connections = Int(count) }
+    if let count = try arguments.number(of: "outstanding") { clients = Int(count) * connections }
+    connections = min(connections, clients)
+    keys = try arguments.unsigned("keys")
+    keyBytes = try arguments.integer("key-bytes")
+    valueBytes = try arguments.integer("value-bytes")
+    readPercent = try arguments.integer("reads")
+    watchers = try arguments.integer("watchers")
+    leases = try arguments.integer("leases")
+    kills = try arguments.integer("kills")
+    replicas = try arguments.integer("replicas")
+    nodes = try arguments.integer("nodes")
+    seconds = try arguments.decimal("seconds")
+    warmUp = try arguments.decimal("warmup")
+    if arguments.has("rate") { rate = try arguments.decimal("rate") }
+    fills = !arguments.flag("no-fill")
+    spreads = arguments.flag("spread")
+    isQuiet = arguments.flag("quiet")
+    tag = try arguments.value(of: "tag") ?? ""
+    dataDirectory = try arguments.value(of: "data-dir")
+    authority = try arguments.value(of: "tls-ca")
+    serverOptions = try arguments.value(of: "server")?.split(separator: " ").map(String.init) ?? []
+    endpoints = try Self.list("endpoints", of: "addresses", &arguments) { SocketAddress($0) }
+    processes = try Self.list("pids", of: "process IDs", &arguments) { Int32($0) }
+    system = try arguments.parse("system", expected: "a system name") { System(rawValue: $0) }
   }
 
   private func check() throws(LoadError) {
@@ -86,41 +146,17 @@ extension LoadOptions {
     }
   }
 
-  private static func whole(
-    _ name: String,
-    _ value: String,
-    _ range: ClosedRange<Int>
-  ) throws(LoadError) -> Int {
-    guard let number = Int(value), range.contains(number) else {
-      throw LoadError(
-        "--\(name) takes a number from \(range.lowerBound) to \(range.upperBound), not '\(value)'"
-      )
-    }
-    return number
-  }
-
-  private static func number(
-    _ name: String,
-    _ value: String,
-    above least: Double
-  ) throws(LoadError) -> Double {
-    guard let number = Double(value), number.isFinite, number > least else {
-      throw LoadError("--\(name) takes a number above \(least), not '\(value)'")
-    }
-    return number
-  }
-
   private static func list<Element>(
-    _ value: String,
+    _ name: String,
+    of description: String,
+    _ arguments: inout Arguments,
     _ element: (String) -> Element?
-  ) throws(LoadError) -> [Element] {
-    var all: [Element] = []
-    for word in value.split(separator: ",") {
-      guard let one = element(String(word)) else {
-        throw LoadError("'\(word)' in '\(value)' can't be read")
-      }
-      all.append(one)
+  ) throws(UsageError) -> [Element] {
+    guard arguments.has(name) else { return [] }
+    return try arguments.parse(name, expected: "comma-separated \(description)") { text in
+      let words = text.split(separator: ",").map(String.init)
+      let elements = words.compactMap(element)
+      return elements.count == words.count ? elements : nil
     }
-    return all
   }
 }

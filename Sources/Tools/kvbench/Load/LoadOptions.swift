@@ -67,41 +67,4 @@ struct LoadOptions: Sendable {
     default: break
     }
   }
-
-  static let usage = """
-    usage: kvbench VERB [OPTIONS]       a load on a cluster; one JSON line on standard output
-
-    verbs:  put                 writes of random keys
-            get, sget, mix      linearizable reads; reads of what one node has; 90 % get and 10 % put
-            lock, lockc         take and give back a lock of one's own; one lock wanted by all
-            watch               one writer and many watchers of its key: events a second
-            lease               leases granted, then renewed
-            failover            the leader is killed; until the first write that was begun afterwards succeeds
-            load                a million keys: speed, memory, restart
-            fill, probe         every key once; until a write succeeds
-
-      --clients N          requests under way, each waiting for its answer (1)
-      --connections N      connections that carry them (as many, at most 100)
-      --outstanding N      requests under way on each connection; instead of --clients
-      --rate N             N requests a second, whether or not earlier ones are answered
-      --seconds S          how long it is measured (5)
-      --warmup S           how long before that (1)
-      --keys N             key space (100000)
-      --key-bytes N, --value-bytes N       sizes (16, 256)
-      --reads N            percent of reads in a mix (90)
-      --watchers N, --leases N, --kills N  (1000, 10000, 10)
-      --no-fill            keys are there already
-      --spread             connections to all nodes instead of the leader
-
-      --endpoints LIST     a cluster that runs: ADDRESS,ADDRESS,...; without it one is started
-      --pids LIST          the servers' processes, to read their processor time and memory
-      --system NAME        what it is: \(System.allCases.map(\.rawValue).joined(separator: ", ")) (roost)
-      --replicas N         copies that redis has to confirm (0)
-      --data DIRECTORY     where a cluster of our own keeps its data (the temporary directory)
-      --nodes N            how many nodes it has (3)
-      --server WORDS       more options for each kvd
-      --tls-authority FILE encrypt connections; a cluster of our own needs certificates, too, by --server
-      --tag TEXT           stands in the JSON line
-      --quiet              no progress line
-    """
 }

@@ -28,11 +28,14 @@ final class LocalCluster {
   func start(_ node: Int, founds: Bool = false) throws(LoadError) {
     let peers = zip(1..., addresses).map { "\($0)=\($1)" }.joined(separator: ",")
     var words = [
-      program, "--id", "\(node)", "--cluster", "be9c", "--peers", peers, "--data",
+      program, "--id", "\(node)", "--cluster-id", "be9c", "--peers", peers, "--data-dir",
       "\(folder)/n\(node)",
     ]
     if options.verb == .apply { words.insert("member", at: 1) }
-    words += options.serverOptions + (founds ? ["--found"] : [])
+    if !options.serverOptions.contains(where: { $0.hasPrefix("--protocols") }) {
+      words += ["--protocols", "native"]
+    }
+    words += options.serverOptions + (founds ? ["--bootstrap"] : [])
     processes[node - 1] = try Self.spawn(words, log: "\(folder)/n\(node).log")
   }
 
@@ -78,7 +81,7 @@ final class LocalCluster {
   private static func makeFolder(in directory: String?) throws(LoadError) -> String {
     let parent = directory ?? Process.environment("TMPDIR") ?? "/tmp"
     guard !isMemory(parent) else {
-      throw LoadError("\(parent) is memory, not a disk: give --data a directory on a disk")
+      throw LoadError("\(parent) is memory, not a disk: give --data-dir a directory on a disk")
     }
     let path = "\(parent)/kvbench-\(String(Machine.randomBits(), radix: 36))"
     guard unsafe mkdir(path, 0o700) == 0 else {

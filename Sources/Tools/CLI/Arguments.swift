@@ -1,0 +1,307 @@
+/// An invalid command line or config file.
+package struct UsageError: Error {
+  package let message: String
+  /// A command that the user could run next.
+  package let hint: String?
+
+  package init(_ message: String, hint: String? = nil) {
+    self.message = message
+    self.hint = hint
+  }
+}
+
+/// A command line that was parsed against an option table.
+///
+/// Options may appear anywhere before `--`, and the last occurrence wins. A lone `-` and negative
+/// numbers are positional. Arguments are kept as bytes because keys needn't be UTF-8.
+///
+/// Parsing doesn't throw, so `--help` and completion work on malformed input. Call `validate`, read
+/// the values, and then call `finish`. Reading an option that isn't in the table, or reading it as
+/// the wrong kind, is a programmer error and traps.
+package struct Arguments {
+  private struct Occurrence {
+    let name: String
+    var alias: Option.Alias?
+    var value: [UInt8]?
+    var file: String?
+
+    var label: String { "--\(alias?.name ?? name)" + (file.map { " in \($0)" } ?? "") }
+  }
+
+  private let table: [Option]
+  private let hint: String?
+  private var file: String?
+  private var occurrences: [Occurrence] = []
+  private var namesRead: Set<String> = []
+  private var syntaxErrors: [String] = []
+  private var words: [[UInt8]] = []
+  /// The arguments after `--`.
+  private var tail: [[UInt8]]?
+  /// The option at the end of the command line, if its value is missing.
+  package private(set) var incompleteOption: Option?
+
+  /// Parses `arguments`, attaching `hint` to errors about unknown, missing, or extra arguments.
+  package init(bytes arguments: [[UInt8]], options: [Option], hint: String? = nil) {
+    table = options
+    self.hint = hint
+    var rest = arguments[...]
+    while let word = rest.popFirst() {
+      if word.elementsEqual("--".utf8) {
+        tail = Array(rest)
+        return
+      }
+      if word.starts(with: "--".utf8) {
+        let name = word.dropFirst(2).prefix { $0 != UInt8(ascii: "=") }
+        let value = name.endIndex < word.count ? Array(word[(name.endIndex + 1)...]) : nil
+        add(Escaping.field(Array(name)), value: value) { rest.popFirst() }
+      } else if word.count > 1, word[0] == UInt8(ascii: "-"), !(48...57).contains(word[1]) {
+        addShortOptions(word) { rest.popFirst() }
+      } else {
+        words.append(word)
+      }
+    }
+  }
+
+  package init(_ arguments: [String], options: [Option]) {
+    self.init(bytes: arguments.map { Array($0.utf8) }, options: options)
+  }
+
+  /// Parses a config file with one `name = value` or `flag` per line, where `#` starts a comment.
+  package init(configuration text: String, path: String, options: [Option]) {
+    self.init([], options: options)
+    file = path
+    for line in text.split(whereSeparator: { $0 == "\n" || $0 == "\r\n" }) {
+      let parts = line.prefix { $0 != "#" }
+        .split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false).map(Self.trimmed)
+      guard parts != [""] else { continue }
+      add(parts[0], value: parts.count == 2 ? Array(parts[1].utf8) : nil) { nil }
+    }
+  }
+
+  private static func trimmed(_ text: Substring) -> String {
+    var text = text.drop(while: \.isWhitespace)
+    while text.last?.isWhitespace == true { text.removeLast() }
+    return String(text)
+  }
+
+  private mutating func add(_ name: String, value: [UInt8]?, nextWord: () -> [UInt8]?) {
+    let option = table.first { $0.name == name || $0.aliases.contains { $0.name == name } }
+    var occurrence = Occurrence(name: option?.name ?? name, value: value, file: file)
+    guard let option else {
+      let suggestion = Spelling.suggestion(for: "--\(name)", among: table.visibleNames)
+      return syntaxErrors.append("unknown option \(occurrence.label)\(suggestion)")
+    }
+    occurrence.alias = option.aliases.first { $0.name == name }
+    if case .flag = option.kind, value != nil {
+      return syntaxErrors.append("\(occurrence.label) does not take a value")
+    }
+    if option.requiresValue, value == nil {
+      guard let word = nextWord() else {
+        incompleteOption = option
+        return syntaxErrors.append("missing value for \(occurrence.label)")
+      }
+      occurrence.value = word
+    }
+    occurrences.append(occurrence)
+  }
+
+  /// Parses `-r`, `-n 5`, `-n5`, or `-ry`.
+  private mutating func addShortOptions(_ word: [UInt8], nextWord: () -> [UInt8]?) {
+    var letters = word.dropFirst()
+    while let letter = letters.popFirst() {
+      guard let option = table.first(where: { $0.short == Unicode.Scalar(letter) }) else {
+        return syntaxErrors.append(
+          "unknown option \(Escaping.field(word)); put -- before arguments that start with -"
+        )
+      }
+      let value = option.requiresValue && !letters.isEmpty ? Array(letters) : nil
+      add(option.name, value: value, nextWord: nextWord)
+      if option.requiresValue { return }
+    }
+  }
+
+  /// Adds the options of `other` that weren't given here under any spelling.
+  package mutating func addDefaults(from other: Arguments) {
+    occurrences = other.occurrences.filter { !has($0.name) } + occurrences
+  }
+
+  // MARK: Validation
+
+  /// Throws if an option is unknown, lacks its value, or is repeated when that isn't allowed.
+  package func validate(allowingRepeats: Bool = true) throws(UsageError) {
+    if let message = syntaxErrors.first { throw UsageError(message, hint: hint) }
+    guard !allowingRepeats else { return }
+    var seen: Set<String> = []
+    if let repeated = occurrences.first(where: { !seen.insert($0.name).inserted }) {
+      throw UsageError("\(repeated.label) is given twice")
+    }
+  }
+
+  /// Throws if any option or positional argument wasn't read.
+  package func finish() throws(UsageError) {
+    if let unused = occurrences.first(where: { !namesRead.contains($0.name) }) {
+      throw UsageError("\(unused.label) does not apply to this form of the command", hint: hint)
+    }
+    try rejectExtraArguments()
+  }
+
+  /// Throws if any positional argument wasn't read.
+  package func rejectExtraArguments() throws(UsageError) {
+    guard let word = words.first ?? tail?.first else { return }
+    throw UsageError(
+      "unexpected argument '\(Escaping.field(word))'; quote values that contain spaces",
+      hint: hint
+    )
+  }
+
+  // MARK: Positional arguments
+
+  /// Whether any positional arguments remain.
+  package var hasWord: Bool { !words.isEmpty || tail?.isEmpty == false }
+
+  package mutating func nextIfAny() -> [UInt8]? {
+    if !words.isEmpty { return words.removeFirst() }
+    guard tail?.isEmpty == false else { return nil }
+    return tail?.removeFirst()
+  }
+
+  /// Removes and returns the next positional argument, which errors refer to as `name`.
+  package mutating func nextBytes(_ name: String) throws(UsageError) -> [UInt8] {
+    guard let word = nextIfAny() else { throw UsageError("missing argument: \(name)", hint: hint) }
+    return word
+  }
+
+  package mutating func next(_ name: String) throws(UsageError) -> String {
+    try Self.text(try nextBytes(name), name)
+  }
+
+  package mutating func nextValue(_ name: String) throws(UsageError) -> ArgumentValue {
+    ArgumentValue(try next(name), for: name)
+  }
+
+  package mutating func nextNumber(_ name: String) throws(UsageError) -> UInt64 {
+    try nextValue(name).number()
+  }
+
+  /// Removes and returns all remaining positional arguments.
+  package mutating func takeRemaining() -> [String] {
+    var remaining: [String] = []
+    while let word = nextIfAny() { remaining.append(String(decoding: word, as: UTF8.self)) }
+    return remaining
+  }
+
+  /// Removes and returns the arguments after `--`, or returns `nil` if there is no `--`.
+  package mutating func takeCommand() -> [[UInt8]]? { tail.take() }
+
+  private static func text(_ bytes: [UInt8], _ label: String) throws(UsageError) -> String {
+    guard let text = String(validating: bytes, as: UTF8.self) else {
+      throw UsageError("invalid value '\(Escaping.field(bytes))' for \(label): expected UTF-8")
+    }
+    return text
+  }
+
+  // MARK: Optional values
+
+  /// Returns whether the option was given explicitly, without marking it as read.
+  package func has(_ name: String) -> Bool { occurrences.contains { $0.name == name } }
+
+  /// Returns the named options as arguments for another process.
+  package func given(_ names: [String]) -> [[UInt8]] {
+    occurrences.filter { names.contains($0.name) }.map { occurrence in
+      let value = occurrence.value.map { [UInt8(ascii: "=")] + $0 } ?? []
+      return Array("--\(occurrence.alias?.name ?? occurrence.name)".utf8) + value
+    }
+  }
+
+  package mutating func flag(_ name: String) -> Bool { has(read(name).option.name) }
+
+  package mutating func bytes(of name: String) -> [UInt8]? { read(name).occurrence.value }
+
+  package mutating func value(of name: String) throws(UsageError) -> String? {
+    let (option, occurrence) = read(name)
+    guard let bytes = occurrence.value else { return nil }
+    let text = try Self.text(bytes, occurrence.label)
+    guard let choices = option.choices else { return text }
+    return try ArgumentValue(text, for: occurrence.label).choice(of: choices)
+  }
+
+  package mutating func number(of name: String) throws(UsageError) -> UInt64? {
+    bytes(of: name) == nil ? nil : try unsigned(name)
+  }
+
+  package mutating func time(of name: String) throws(UsageError) -> Duration? {
+    bytes(of: name) == nil ? nil : try duration(name)
+  }
+
+  // MARK: Values that are required or have a default
+
+  /// Returns the option's text, which must not be empty.
+  package mutating func string(_ name: String) throws(UsageError) -> String {
+    if let text = try value(of: name), !text.isEmpty { return text }
+    throw try require(name).value.invalid(expected: "a nonempty value")
+  }
+
+  package mutating func unsigned(_ name: String) throws(UsageError) -> UInt64 {
+    switch try require(name) {
+    case (.number, let value, _): try value.number()
+    case (.integer(let range), let value, _): try value.integer(in: range)
+    default: preconditionFailure("--\(name) is not an integer")
+    }
+  }
+
+  /// Returns an integer option, clamped to `Int.max`.
+  package mutating func integer(_ name: String) throws(UsageError) -> Int {
+    Int(clamping: try unsigned(name))
+  }
+
+  package mutating func decimal(_ name: String) throws(UsageError) -> Double {
+    guard case (.decimal(let range), let value, _) = try require(name) else {
+      preconditionFailure("--\(name) is not a decimal number")
+    }
+    return try value.decimal(in: range)
+  }
+
+  package mutating func duration(_ name: String) throws(UsageError) -> Duration {
+    guard case (.duration(let range, let unit), let value, let aliasUnit) = try require(name) else {
+      preconditionFailure("--\(name) is not a duration")
+    }
+    return try value.duration(in: range, defaultUnit: aliasUnit ?? unit)
+  }
+
+  package mutating func size(_ name: String) throws(UsageError) -> Int {
+    guard case (.size(let range, let unit), let value, let aliasUnit) = try require(name) else {
+      preconditionFailure("--\(name) is not a size")
+    }
+    return try value.size(in: range, defaultUnit: aliasUnit ?? unit)
+  }
+
+  /// Converts the option's text with `transform`, which returns `nil` if it isn't as `expected`.
+  package mutating func parse<Value>(
+    _ name: String,
+    expected: String,
+    _ transform: (String) -> Value?
+  ) throws(UsageError) -> Value {
+    if let text = try value(of: name), let value = transform(text) { return value }
+    throw try require(name).value.invalid(expected: expected)
+  }
+
+  private mutating func require(
+    _ name: String
+  ) throws(UsageError) -> (kind: Option.Kind, value: ArgumentValue, aliasUnit: String?) {
+    guard let text = try value(of: name) else {
+      throw UsageError("--\(name) is missing", hint: hint)
+    }
+    let (option, occurrence) = read(name)
+    return (option.kind, ArgumentValue(text, for: occurrence.label), occurrence.alias?.unit)
+  }
+
+  /// Marks the option as read and returns its last occurrence, or its default.
+  private mutating func read(_ name: String) -> (option: Option, occurrence: Occurrence) {
+    guard let option = table.first(where: { $0.name == name }) else {
+      preconditionFailure("--\(name) is not in the option table")
+    }
+    namesRead.insert(name)
+    let fallback = Occurrence(name: name, value: option.defaultValue.map { Array($0.utf8) })
+    return (option, occurrences.last { $0.name == name } ?? fallback)
+  }
+}

@@ -1,0 +1,304 @@
+import RoostBase
+import RoostCLI
+import RoostNode
+
+/// The option table and help text of `kvd`.
+enum ServerOptions {
+  static let protocols = ["native", "http", "etcd", "redis"]
+  static let all = [cluster, network, tls, storage, tuning, diagnostics, commandLineOnly].flatMap {
+    $0
+  }
+
+  static var help: String {
+    """
+    usage: kvd --id N --cluster-id HEX --data-dir DIR --peers LIST [OPTIONS]
+           kvd --id N --cluster-id HEX --data-dir DIR --join --listen ADDRESS
+           kvd --config FILE [OPTIONS]
+           kvd --force-new-cluster --cluster-id HEX --data-dir DIR [--yes]
+
+    Runs one node of a Roost cluster and logs to standard error. SIGTERM and SIGINT
+    shut it down gracefully. Durations and sizes need a unit, as in 300ms or 64MiB.
+
+    \(Help.section("Cluster", options: cluster))
+
+    \(Help.section("Network", options: network))
+
+    \(Help.section("TLS (PEM files, reloaded every 10s and on SIGHUP)", options: tls))
+
+    \(Help.section("Storage", options: storage))
+
+    \(Help.section("Timeouts and limits", options: tuning))
+
+    \(Help.section("Diagnostics", options: diagnostics))
+
+    \(Help.section("Command line only", options: commandLineOnly))
+
+    Exit codes:
+      0   clean shutdown
+      64  usage error
+      65  data directory is corrupt or belongs to another node
+      69  address unavailable
+      71  out of threads or file descriptors
+      74  disk I/O error
+      78  invalid configuration
+    """
+  }
+
+  private static let cluster = [
+    Option("id", .integer(1...UInt64.max), help: "This member's ID, starting at 1"),
+    Option(
+      "cluster-id",
+      .text("HEX"),
+      aliases: ["cluster"],
+      help: "Unique ID of the cluster, the same on every member"
+    ),
+    Option(
+      "peers",
+      .text("LIST"),
+      help: """
+        All initial members, including this one, as 1=HOST:PORT,2=HOST:PORT,... Must be the \
+        same on every member
+        """
+    ),
+    Option(
+      "bootstrap",
+      aliases: ["found"],
+      help: "Allow creating a new cluster if the data directory is empty"
+    ),
+    Option(
+      "join",
+      help: """
+        Wait to be added to a running cluster with 'kvctl member add'. The ID must not be in \
+        use
+        """
+    ),
+  ]
+
+  private static let network = [
+    Option(
+      "listen",
+      .text("ADDRESS"),
+      help: """
+        Address to listen on; 0.0.0.0:PORT means all interfaces (default: this member's \
+        address in --peers)
+        """
+    ),
+    Option(
+      "allow-remote",
+      help: "Allow listening on a non-loopback address without requiring client certificates"
+    ),
+    Option(
+      "protocols",
+      .text("LIST"),
+      default: protocols.joined(separator: ","),
+      help: """
+        Protocols to serve. native is always served. Metrics, health checks, and 'kvctl top' \
+        need http; the etcd JSON gateway needs http and etcd
+        """
+    ),
+    Option(
+      "http-host",
+      .text("NAMES"),
+      help: """
+        Comma-separated host names that HTTP/1.1 clients may use. Numeric addresses and \
+        localhost are always allowed
+        """
+    ),
+  ]
+
+  static let tls = [
+    Option("tls-certificate", .text("FILE"), help: "This node's certificate"),
+    Option("tls-key", .text("FILE"), help: "This node's private key"),
+    Option(
+      "tls-ca",
+      .text("FILE"),
+      aliases: ["tls-authority"],
+      help: "CA certificates for verifying clients and peers"
+    ),
+    Option(
+      "tls-peer-ca",
+      .text("FILE"),
+      aliases: ["tls-member-authority"],
+      help: "Separate CA certificates for verifying peers"
+    ),
+    Option(
+      "tls-clients",
+      .choice(["require"]),
+      help: "Require client certificates. Peers always need one"
+    ),
+    Option(
+      "tls",
+      .choice(["require", "accept"]),
+      default: "require",
+      help: "Use accept to allow plaintext connections while migrating a cluster to TLS"
+    ),
+  ]
+
+  private static let storage = [
+    Option(
+      "data-dir",
+      .text("DIR"),
+      aliases: ["data"],
+      help: "Directory for the log and snapshots, created if missing"
+    ),
+    Option(
+      "allow-moved-data",
+      aliases: ["moved"],
+      help: """
+        Accept a copied data directory, for one start. Only safe if the member was stopped \
+        before the copy and hasn't run since
+        """
+    ),
+    Option(
+      "restore",
+      .text("PATH"),
+      help: """
+        With --bootstrap, start from a backup file or a data directory's archive. Use the same \
+        one on every initial member
+        """
+    ),
+    Option(
+      "restore-until",
+      .text("TIME"),
+      aliases: ["until"],
+      help: "Restore an archive only up to this time, such as 2026-12-17T13:59:00Z"
+    ),
+    Option(
+      "log-retention",
+      .duration(Duration.seconds(60)...Duration.seconds(864_000_000)),
+      aliases: ["keep-log"],
+      help: "Keep the log in DIR/archive this long for point-in-time restores"
+    ),
+    Option(
+      "snapshot-threshold",
+      mebibytes(upTo: 65_536),
+      aliases: [.init("snapshot-mb", unit: "MiB")],
+      default: format(bytes: limits.snapshotBytes),
+      help: "Minimum log growth between snapshots"
+    ),
+    Option(
+      "segment-size",
+      mebibytes(upTo: 4096),
+      aliases: [.init("segment-mb", unit: "MiB")],
+      default: format(bytes: limits.segmentBytes),
+      help: "Size of each log file, from 16MiB to 4GiB"
+    ),
+    Option("no-io-uring", help: "Write the log on a thread instead of using io_uring"),
+  ]
+
+  private static let tuning = [
+    Option(
+      "heartbeat-interval",
+      timeout,
+      aliases: [.init("heartbeat", unit: "ms")],
+      default: format(NodeTiming().heartbeat),
+      help: "Time between leader heartbeats"
+    ),
+    Option(
+      "election-timeout",
+      timeout,
+      aliases: [.init("election", unit: "ms")],
+      default: format(NodeTiming().election),
+      help: "Minimum time without a leader before a follower starts an election"
+    ),
+    Option(
+      "handshake-timeout",
+      timeout,
+      aliases: [.init("hello-ms", unit: "ms")],
+      default: format(limits.helloDeadline),
+      help: "Time limit for a new connection's handshake"
+    ),
+    Option(
+      "frame-timeout",
+      timeout,
+      aliases: [.init("frame-ms", unit: "ms")],
+      default: format(limits.frameDeadline),
+      help: "Time limit for receiving a frame after its first byte"
+    ),
+    Option(
+      "max-memory",
+      mebibytes(upTo: 1 << 24),
+      aliases: [.init("memory-mb", unit: "MiB")],
+      help: """
+        Memory for keys and values, above which values are evicted to disk (default: about \
+        half of the available memory)
+        """
+    ),
+    Option(
+      "max-connections",
+      .integer(1...1_000_000),
+      aliases: ["connections"],
+      default: "\(limits.connections)",
+      help: "Maximum open connections, also limited by 'ulimit -n'"
+    ),
+    Option(
+      "max-watches",
+      .integer(1...10_000_000),
+      aliases: ["watches"],
+      default: "\(limits.watches)",
+      help: "Maximum active watches"
+    ),
+    Option(
+      "max-send-buffer",
+      .size(1024...(1 << 30)),
+      aliases: [.init("outbox-kb", unit: "KiB")],
+      default: format(bytes: limits.outboxBytes),
+      help: "Maximum output buffered for a slow client"
+    ),
+    Option(
+      "no-busy-poll",
+      aliases: ["no-spin"],
+      help: "Don't poll briefly for more work before sleeping"
+    ),
+  ]
+
+  private static let diagnostics = [
+    Option("check-config", help: "Validate the configuration and exit"),
+    Option(
+      "log-format",
+      .choice(["text", "json"]),
+      aliases: ["log"],
+      default: "text",
+      help: "Format of log messages"
+    ),
+    Option(
+      "audit",
+      .choice(["writes"]),
+      help: "Record writes (without values) in DIR/audit.jsonl, in addition to admin operations"
+    ),
+    Option(
+      "fault-file",
+      .text("FILE"),
+      help: "For testing: inject the partitions and disk delays listed in FILE"
+    ),
+  ]
+
+  static let commandLineOnly = [
+    Option(
+      "config",
+      .text("FILE"),
+      help: """
+        Read options from FILE, one per line, such as 'id = 1' or 'bootstrap'; # starts a \
+        comment. The command line takes precedence
+        """
+    ),
+    Option(
+      "force-new-cluster",
+      aliases: ["recover"],
+      help: """
+        After permanent loss of quorum, turn this member into a single-node cluster with a new \
+        cluster ID, and exit
+        """
+    ),
+    Option("yes", help: "Don't ask for confirmation of --force-new-cluster"),
+    Option.version,
+    Option.help,
+  ]
+
+  private static let limits = NodeLimits()
+  private static let timeout = Option.Kind.duration(.milliseconds(1) ... .seconds(3600))
+
+  private static func mebibytes(upTo limit: Int) -> Option.Kind { .size((1 << 20)...(limit << 20)) }
+  private static func format(bytes: Int) -> String { Units.bytes.format(Int128(bytes)) }
+  private static func format(_ time: Duration) -> String { Units.time.format(time.attoseconds) }
+}

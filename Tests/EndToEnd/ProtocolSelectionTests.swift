@@ -1,0 +1,41 @@
+import RoostPlatform
+import TestSupport
+import Testing
+
+@Suite(.inTurn) struct ProtocolSelectionTests {
+  @Test(.timeLimit(.minutes(5)), arguments: ["native", "http,redis", "http,etcd"])
+  func servesOnlyListedProtocolsAndNative(list: String) async throws {
+    let servers = try Servers(1, ["--protocols", list])
+    defer { servers.end() }
+    _ = try await servers.leader()
+    #expect(try Kvctl(["put", "k", "v"], endpoints: servers.endpoints).code == 0)
+
+    let address = try #require(SocketAddress(servers.endpoint(1)))
+    let redis = try await reply(to: "PING\r\n", from: address)
+    let grpc = try await reply(to: "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", from: address)
+    let http = try await reply(
+      to: "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n",
+      from: address
+    )
+    #expect((redis != nil) == list.contains("redis"))
+    #expect((grpc != nil) == list.contains("etcd"))
+    #expect((http != nil) == list.contains("http"))
+    // `/version` belongs to the etcd JSON gateway.
+    #expect((http?.hasPrefix("HTTP/1.1 200") == true) == (list == "http,etcd"))
+  }
+
+  /// Returns the start of the reply, or `nil` if the node closes the connection without one.
+  private func reply(to request: String, from address: SocketAddress) async throws -> String? {
+    let socket = try Socket.connecting(to: address)
+    let sent = try socket.send(Array(request.utf8), from: 0)
+    try #require(sent == request.utf8.count)
+    var buffer = [UInt8](repeating: 0, count: 256)
+    while true {
+      switch try socket.receive(into: &buffer) {
+      case .bytes(let count): return String(decoding: buffer[..<count], as: UTF8.self)
+      case .end: return nil
+      case .nothing: try await Task.sleep(for: .milliseconds(5))
+      }
+    }
+  }
+}
