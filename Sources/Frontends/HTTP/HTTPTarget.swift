@@ -105,9 +105,10 @@ package struct HTTPTarget: Equatable, Sendable {
 
   private static func milliseconds(_ text: [UInt8]) -> UInt64? {
     let millisecond = Duration.milliseconds(1).attoseconds
-    // Reject a fraction of a millisecond instead of rounding it.
+    let decimals = text.drop { $0 != UInt8(ascii: ".") }.count { (48...57).contains($0) }
+    // Reject excess precision instead of rounding it.
     guard let time = Units.time.parse(String(decoding: text, as: UTF8.self), defaultUnit: "s"),
-      time.isMultiple(of: millisecond)
+      decimals <= 3, time.isMultiple(of: millisecond)
     else { return nil }
     return UInt64(exactly: time / millisecond)
   }
