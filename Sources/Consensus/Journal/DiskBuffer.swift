@@ -1,3 +1,4 @@
+import RoostCChecksum
 package import RoostBase
 
 /// Bytes at an address that a disk can take as they are: page-aligned, and fixed until released.
@@ -20,8 +21,9 @@ package import RoostBase
       byteCount: (pages + (rest > 0 ? 1 : 0)) * Self.alignment,
       alignment: Self.alignment
     )
+    byteCount = unsafe storage.count
+    clear(from: 0)
     byteCount = 0
-    unsafe storage.initializeMemory(as: UInt8.self, repeating: 0)
   }
 
   deinit { unsafe storage.deallocate() }
@@ -39,8 +41,10 @@ package import RoostBase
   package func clear(from offset: Int) {
     precondition(offset >= 0 && offset <= byteCount, "bytes are cleared inside the buffer")
     // SAFETY: the precondition keeps the fill within the allocation.
-    unsafe UnsafeMutableRawBufferPointer(rebasing: storage[offset..<byteCount])
-      .initializeMemory(as: UInt8.self, repeating: 0)
+    // `initializeMemory` would make one call per byte in debug builds.
+    if let start = unsafe storage.baseAddress {
+      unsafe memset(start + offset, 0, byteCount - offset)
+    }
   }
 
   /// Puts bytes at a position.

@@ -1,3 +1,4 @@
+import RoostCChecksum
 import RoostBase
 import Synchronization
 
@@ -366,7 +367,7 @@ import Synchronization
 
   /// Makes what is read after its end look like nothing else; for debug builds.
   private static func spoil(_ start: UnsafeMutableRawPointer, _ byteCount: Int) -> Bool {
-    unsafe start.initializeMemory(as: UInt8.self, repeating: 0xDB, count: byteCount)
+    unsafe memset(start, 0xDB, byteCount)
     return true
   }
 
