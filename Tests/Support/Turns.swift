@@ -1,24 +1,41 @@
+import Foundation
 import Synchronization
 package import Testing
 
-/// Lets a suite wait for its turn.
+/// Schedules tests that depend on real time.
 ///
-/// Tests that start processes, or that measure time, would fail beside hundreds that need every processor. So they begin
-/// when those are done, and a few suites run at once. The wait is no part of a test's time limit.
-package struct Turns: SuiteTrait, TestScoping {
+/// Timers and unstructured tasks run on the cooperative thread pool, which the synchronous unit
+/// tests saturate. Tests with this trait therefore start after that pool has drained. A limited
+/// number run at once, on separate threads, so they may make blocking calls. Time spent queued is
+/// included in a test's reported duration, but doesn't count toward its time limit.
+package struct Turns: SuiteTrait, TestTrait, TestScoping {
+  /// These tests mostly wait, so several can share a core. Full-size workloads are CPU-bound.
+  private static let maxConcurrentTests = scaled(
+    min(4 * ProcessInfo.processInfo.activeProcessorCount, 12),
+    full: 3
+  )
+  private static let executor = ThreadPoolExecutor(threadCount: 2 * maxConcurrentTests)
+
+  package var isRecursive: Bool { true }
+
+  /// Scopes whole test functions, because the scope of a test case runs inside its time limit.
+  package func scopeProvider(for test: Test, testCase: Test.Case?) -> Self? {
+    test.isSuite || testCase != nil ? nil : self
+  }
+
   package func provideScope(
     for test: Test,
     testCase: Test.Case?,
     performing function: @concurrent @Sendable () async throws -> Void
   ) async throws {
-    await Self.calm.value
+    await Self.poolDrained.value
     await Self.begin()
     defer { Self.end() }
-    try await function()
+    try await withTaskExecutorPreference(Self.executor) { try await function() }
   }
 
   private struct Queue {
-    var free = 3
+    var free = maxConcurrentTests
     var waiting: [CheckedContinuation<Void, Never>] = []
   }
 
@@ -47,15 +64,18 @@ package struct Turns: SuiteTrait, TestScoping {
     next?.resume()
   }
 
-  /// Ends when whoever wakes gets a thread at once, for a fifth of a second; where that never is so, after five minutes.
-  private static let calm = Task {
-    let clock = ContinuousClock()
-    let start = clock.now
-    var count = 0
-    while count < 40, clock.now - start < .seconds(300) {
-      let due = clock.now + .milliseconds(5)
-      try? await clock.sleep(until: due, tolerance: .zero)
-      count = clock.now - due < .milliseconds(5) ? count + 1 : 0
+  /// Completes when this process has stopped using the CPU.
+  ///
+  /// Unlike wake-up latency, the CPU time of an idle process doesn't depend on other processes.
+  private static let poolDrained = Task {
+    var idleIntervals = 0
+    // The deadline keeps a thread leaked by a unit test from blocking the run forever.
+    let deadline = ContinuousClock.now + .seconds(scaled(300, full: 3600))
+    while idleIntervals < 3, ContinuousClock.now < deadline {
+      let start = clock()
+      try? await Task.sleep(for: .milliseconds(50))
+      // POSIX defines the unit of `clock()` as one microsecond.
+      idleIntervals = clock() - start < 2000 ? idleIntervals + 1 : 0
     }
   }
 }

@@ -3,7 +3,7 @@ import RoostPlatform
 package import RoostWire
 import Foundation
 import RoostLibc
-import Testing
+package import Testing
 
 /// A client that speaks frames and nothing else: what it sends and when it reads is the test's choice.
 package final class WireClient {
@@ -47,11 +47,11 @@ package final class WireClient {
   /// Waits for the answer to the hello.
   private init(_ link: Link) throws {
     var input: [UInt8] = []
-    let deadline = Machine.monotonicNanoseconds() + 10_000_000_000
+    let deadline = Machine.monotonicNanoseconds() + 30_000_000_000
     while input.count < HelloReply.byteCount, Machine.monotonicNanoseconds() < deadline {
       guard let bytes = link.pull() else { throw Silence(waitedFor: "hello") }
       input += bytes
-      if bytes.isEmpty { usleep(500) }
+      if bytes.isEmpty { link.waitUntilReadable() }
     }
     self.hello = try HelloReply(decodingAll: [UInt8](input.prefix(HelloReply.byteCount)))
     self.link = link
@@ -82,7 +82,7 @@ package final class WireClient {
 
     func push(_ bytes: [UInt8]) throws {
       var sent = 0
-      let deadline = Machine.monotonicNanoseconds() + 10_000_000_000
+      let deadline = Machine.monotonicNanoseconds() + 30_000_000_000
       while sent < bytes.count {
         do throws(SystemError) {
           let count = try socket.send(bytes, from: sent)
@@ -98,6 +98,13 @@ package final class WireClient {
 
     /// Sends as much as goes at once; answers how many bytes that were.
     func offer(_ bytes: [UInt8]) -> Int { (try? socket.send(bytes, from: 0)) ?? 0 }
+
+    /// Blocks until the socket is readable, for at most 50 ms.
+    func waitUntilReadable() {
+      var request = pollfd(fd: socket.descriptor.number, events: Int16(POLLIN), revents: 0)
+      // SAFETY: the count matches the single request.
+      _ = unsafe poll(&request, 1, 50)
+    }
 
     /// What is there; nil at the end.
     func pull() -> [UInt8]? {
@@ -126,7 +133,7 @@ package final class WireClient {
   }
 
   /// The next frame that comes; nil if none does in time, or the connection has ended.
-  package func next(within timeout: Duration = .seconds(10)) throws -> Frame? {
+  package func next(within timeout: Duration = .seconds(30)) throws -> Frame? {
     let nanoseconds =
       UInt64(timeout.components.seconds) * 1_000_000_000
       + UInt64(timeout.components.attoseconds / 1_000_000_000)
@@ -140,7 +147,7 @@ package final class WireClient {
         isEnded = true
       }
       guard !isEnded, Machine.monotonicNanoseconds() < deadline else { return nil }
-      usleep(500)
+      link.waitUntilReadable()
     }
   }
 
@@ -187,7 +194,7 @@ package final class WireClient {
   }
 
   /// The next event.
-  package func event(within timeout: Duration = .seconds(10)) throws -> Event {
+  package func event(within timeout: Duration = .seconds(30)) throws -> Event {
     while let frame = try next(within: timeout) {
       if let event = frame.event { return event }
     }
@@ -196,6 +203,15 @@ package final class WireClient {
 
   package func status() throws -> NodeStatus {
     try NodeStatus(decodingAll: try call(.status, []).body)
+  }
+
+  /// Polls the node's status until it satisfies `condition`, and returns that status.
+  @discardableResult
+  package func waitForStatus(
+    sourceLocation: SourceLocation = #_sourceLocation,
+    _ condition: (NodeStatus) -> Bool
+  ) async throws -> NodeStatus {
+    try await eventually(sourceLocation: sourceLocation, { try status() }, satisfies: condition)
   }
 
   // MARK: Commands
@@ -218,7 +234,7 @@ package final class WireClient {
     return written.revision
   }
 
-  package func openSession(ttl: UInt64 = 10_000) throws -> SessionID {
+  package func openSession(ttl: UInt64 = 60_000) throws -> SessionID {
     guard case .sessionOpened(let opened) = try once(.openSession(OpenSession(ttl: ttl, label: [])))
     else { throw Silence(waitedFor: "session") }
     return opened.session

@@ -1,0 +1,28 @@
+import Foundation
+import Synchronization
+
+/// A task executor whose jobs may block without starving the cooperative thread pool.
+///
+/// Its threads run until the process exits.
+final class ThreadPoolExecutor: TaskExecutor {
+  private let jobs = Mutex<[UnownedJob]>([])
+  private let jobCount = DispatchSemaphore(value: 0)
+
+  init(threadCount: Int) {
+    for _ in 0..<threadCount { Thread.detachNewThread { self.runJobs() } }
+  }
+
+  func enqueue(_ job: UnownedJob) {
+    jobs.withLock { $0.append(job) }
+    jobCount.signal()
+  }
+
+  private func runJobs() {
+    while true {
+      jobCount.wait()
+      let job = jobs.withLock { $0.removeFirst() }
+      // SAFETY: each job is dequeued once, and this thread keeps the executor alive.
+      unsafe job.runSynchronously(on: asUnownedTaskExecutor())
+    }
+  }
+}
