@@ -1,3 +1,4 @@
+import RoostHTTP
 import RoostClient
 import RoostNode
 import RoostValues
@@ -18,6 +19,8 @@ import Testing
     // The very first start of a cluster's members makes their logs; later ones find them.
     configuration.mayFound = true
     configuration.run(Accounts.self)
+    // Serves /metrics and health checks on the same port. Requires `import RoostHTTP`.
+    configuration.frontends = [.http()]
     return try await ClusterNode(configuration)
   }
   // end
