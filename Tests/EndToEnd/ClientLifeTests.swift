@@ -8,7 +8,7 @@ import TestSupport
 import Testing
 
 /// How a client begins, finds its servers, tells what it does, and ends.
-@Suite(.serialized, .inTurn) struct ClientLifeTests {
+@Suite(.inTurn) struct ClientLifeTests {
   /// What hooks were told.
   private final class Notes: Sendable {
     let events = Mutex<[ClientHooks.Event]>([])

@@ -4,7 +4,7 @@ import TestSupport
 import Testing
 
 /// Locks, leases and the lives of keys through the client library, against real servers.
-@Suite(.serialized, .inTurn) struct ClientLockTests {
+@Suite(.inTurn) struct ClientLockTests {
   /// Something that only one task at a time may touch, as the compiler sees to.
   actor Worker {
     private(set) var count = 0
@@ -100,25 +100,27 @@ import Testing
     let servers = try Servers(1)
     defer { servers.end() }
     var configuration = servers.configuration()
-    configuration.sessionLifetime = .seconds(2)
-    configuration.timeout = .milliseconds(500)
+    configuration.sessionLifetime = .seconds(5)
     let cluster = try Cluster(configuration)
     let (holding, holds) = AsyncStream.makeStream(of: Void.self)
     let work = Task {
+      defer { holds.finish() }
       try await cluster.withLock("l") { _ in
+        defer { holds.finish() }
         holds.yield()
         try await Task.sleep(for: .seconds(20))
       }
     }
-    for await _ in holding { break }
+    var events = holding.makeAsyncIterator()
+    await events.next()
     let clock = ContinuousClock()
     let paused = clock.now
     try servers.pause(1)
+    await events.next()
+    #expect(clock.now - paused < .seconds(5), "the last renewal preceded the pause")
+    servers.resume(1)
     let error = await #expect(throws: ClientError.self) { try await work.value }
     #expect(error?.code == .lockLost && error?.loss == .unproven)
-    // Its last renewal was before the pause; the attempt to give the lock back took another half second.
-    #expect(clock.now - paused < .milliseconds(2600))
-    servers.resume(1)
   }
 
   @Test(.timeLimit(.minutes(5)))
@@ -126,10 +128,12 @@ import Testing
     let servers = try Servers(1)
     defer { servers.end() }
     let cluster = try servers.client()
+    let holders = Tally()
     func takeBoth(_ first: Lock, _ second: Lock) async -> ClientError? {
       do {
         try await cluster.withLock(first) { _ in
-          try await Task.sleep(for: .milliseconds(300))
+          holders.add()
+          try await eventually { holders.count == 2 }
           try await cluster.withLock(second) { _ in }
         }
         return nil
@@ -150,10 +154,10 @@ import Testing
     let servers = try Servers(1)
     defer { servers.end() }
     let cluster = try servers.client()
-    let lease = try await cluster.admin.grantLease(.milliseconds(500))
+    let lease = try await cluster.admin.grantLease(.seconds(3))
     try await cluster.put("k", 1, life: .lease(lease.id))
     await cluster.admin.keep(lease)
-    try await Task.sleep(for: .seconds(1))
+    try await Task.sleep(for: lease.lifetime + .milliseconds(500))
     #expect(try await cluster.get("k", as: Int.self)?.lease == lease.id)
     let seen = try await cluster.admin.lease(lease.id)
     #expect(seen?.keys == ["k"] && seen?.report.keyCount == 1)

@@ -4,7 +4,7 @@ import TestSupport
 import Testing
 
 /// Keys and transactions through the client library, against real servers.
-@Suite(.serialized, .inTurn) struct ClientTests {
+@Suite(.inTurn) struct ClientTests {
   struct Job: Codable, Storable, Equatable {
     var mail: String
     var attempts = 0
@@ -15,7 +15,11 @@ import Testing
     let servers = try Servers(1)
     defer { servers.end() }
     let cluster = try servers.client()
-    for number in 0..<700 { try await cluster.put("k/\(1000 + number)", number) }
+    try await withThrowingDiscardingTaskGroup { group in
+      for number in 0..<700 {
+        group.addTask { try await cluster.put("k/\(1000 + number)", number) }
+      }
+    }
     let keys = Keys.prefix("k/")
     let all = try await cluster.entries(keys, as: Int.self).all()
     #expect(all.map(\.value) == Array(0..<700) && all.map(\.key) == all.map(\.key).sorted())
@@ -130,36 +134,33 @@ import Testing
   // Holds L1.
   @Test(.timeLimit(.minutes(5)))
   func nothingIsLostBetweenAReadAndAWriteWhileLeadersAreKilled() async throws {
+    let transfers = scaled(12, full: 50)
     let servers = try Servers(3)
     defer { servers.end() }
     _ = try await servers.leader()
     let clients = try (0..<4).map { _ in try servers.client() }
     try await clients[0].put("a", 1000)
-    try await withThrowingTaskGroup(of: Void.self) { group in
-      for client in clients {
-        group.addTask {
-          for _ in 0..<50 {
-            try await client.atomically { t in
-              let a = try await t.get("a", as: Int.self) ?? 0
-              let b = try await t.get("b", as: Int.self) ?? 0
-              // Both are of one revision: somebody may have moved money, but none is ever missing.
-              #expect(a + b == 1000)
-              t.put("a", a - 1)
-              t.put("b", b + 1)
+    try await servers.whileLeadersAreKilled {
+      try await withThrowingTaskGroup(of: Void.self) { group in
+        for client in clients {
+          group.addTask {
+            for _ in 0..<transfers {
+              try await client.atomically { t in
+                let a = try await t.get("a", as: Int.self) ?? 0
+                let b = try await t.get("b", as: Int.self) ?? 0
+                // Both are of one revision: somebody may have moved money, but none is ever missing.
+                #expect(a + b == 1000)
+                t.put("a", a - 1)
+                t.put("b", b + 1)
+              }
             }
           }
         }
+        try await group.waitForAll()
       }
-      for _ in 0..<3 {
-        let leader = try await servers.leader()
-        servers.crash(leader)
-        try servers.start(leader)
-        try await Task.sleep(for: .milliseconds(300))
-      }
-      try await group.waitForAll()
     }
-    #expect(try await clients[0].get("a", as: Int.self)?.value == 800)
-    #expect(try await clients[0].get("b", as: Int.self)?.value == 200)
+    #expect(try await clients[0].get("a", as: Int.self)?.value == 1000 - 4 * transfers)
+    #expect(try await clients[0].get("b", as: Int.self)?.value == 4 * transfers)
   }
 
   // Holds L1.

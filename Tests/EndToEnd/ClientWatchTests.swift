@@ -4,10 +4,11 @@ import TestSupport
 import Testing
 
 /// Watches and mirrors through the client library, against real servers.
-@Suite(.serialized, .inTurn) struct ClientWatchTests {
+@Suite(.inTurn) struct ClientWatchTests {
   // Holds L6.
   @Test(.timeLimit(.minutes(5)))
   func aWatchSeesEveryChangeOnceWhileLeadersAreKilled() async throws {
+    let count = scaled(60, full: 400)
     let servers = try Servers(3)
     defer { servers.end() }
     _ = try await servers.leader()
@@ -19,12 +20,12 @@ import Testing
       var seen: [Change<Int>] = []
       for try await change in watch {
         seen.append(change)
-        if seen.count == 400 { break }
+        if seen.count == count { break }
       }
       return seen
     }
-    for number in 0..<400 {
-      if number % 150 == 100 {
+    for number in 0..<count {
+      if number == count / 4 || number == count * 5 / 8 {
         let leader = try await servers.leader()
         servers.crash(leader)
         try servers.start(leader)
@@ -32,10 +33,10 @@ import Testing
       try await writer.put("w/\(number % 10)", number)
     }
     let seen = try await reader.value
-    #expect(seen.map(\.value) == Array(0..<400))
+    #expect(seen.map(\.value) == Array(0..<count))
     #expect(zip(seen, seen.dropFirst()).allSatisfy { $0.revision < $1.revision })
-    try await mirror.wait { $0["w/9"]?.value == 399 }
-    #expect(mirror.entries.map(\.value) == Array(390..<400))
+    try await mirror.wait { $0["w/9"]?.value == count - 1 }
+    #expect(mirror.entries.map(\.value) == Array(count - 10..<count))
   }
 
   @Test(.timeLimit(.minutes(5)))

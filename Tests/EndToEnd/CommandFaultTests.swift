@@ -4,15 +4,7 @@ import TestSupport
 import Testing
 
 /// Faults that users of the command line have met; each of these tests failed before its fault was mended.
-@Suite(.serialized, .inTurn) struct CommandFaultTests {
-  private static func wait(until isDone: () async throws -> Bool) async throws {
-    for _ in 0..<400 {
-      if try await isDone() { return }
-      try await Task.sleep(for: .milliseconds(25))
-    }
-    Issue.record("it never came")
-  }
-
+@Suite(.inTurn) struct CommandFaultTests {
   // Holds N3.
   @Test func keysAndValuesAreStoredToTheByte() async throws {
     let servers = try Servers(1)
@@ -88,7 +80,7 @@ import Testing
     _ = try await holder.acquire("l")
     // Nothing renews that session for minutes, so no entry moves the cluster's time.
     let first = try await holder.admin.lock("l").holders[0].age
-    try await Self.wait {
+    try await eventually {
       try await holder.admin.lock("l").holders[0].age > first + .milliseconds(300)
     }
   }
@@ -123,8 +115,16 @@ import Testing
     defer { servers.end() }
     _ = try await servers.leader()
     let path = servers.folder + "/late"
-    let script = "(sleep 5; echo done > \(path)) & exit 5"
-    let run = try Kvctl(["lock", "l", "--", "sh", "-c", script], endpoints: servers.endpoints)
+    let gate = servers.folder + "/gate"
+    try Data().write(to: URL(filePath: gate))
+    let script = "(while [ -e \(gate) ]; do sleep 0.1; done; echo done > \(path)) & exit 5"
+    let holder = try KvctlProcess(
+      ["lock", "l", "--", "sh", "-c", script],
+      endpoints: servers.endpoints
+    )
+    try await eventually(holder.errorOutput) { $0.contains("keeps the lock") }
+    try FileManager.default.removeItem(atPath: gate)
+    let run = await holder.end()
     #expect(run.code == 5 && run.complaint.contains("keeps the lock"), "\(run)")
     #expect(FileManager.default.fileExists(atPath: path))
     // What has left the command's process group is ended, too, once the lock is lost.
@@ -133,7 +133,7 @@ import Testing
       ["lock", "l", "--ttl", "2s", "--", "sh", "-c", far],
       endpoints: servers.endpoints
     )
-    try await Self.wait { FileManager.default.fileExists(atPath: path + ".id") }
+    try await eventually { FileManager.default.fileExists(atPath: path + ".id") }
     servers.crash(1)
     #expect(await lost.end().code == 120)
     let id = try String(contentsOfFile: path + ".id", encoding: .utf8).dropLast()
@@ -149,12 +149,12 @@ import Testing
     let holder = try servers.client()
     let grant = try await holder.acquire("l")
     let waiter = try KvctlProcess(
-      ["lock", "l", "--ttl", "1s", "--", "echo", "mine"],
+      ["lock", "l", "--ttl", "2s", "--", "echo", "mine"],
       endpoints: servers.endpoints
     )
-    try await Self.wait { try await !holder.admin.lock("l").waiters.isEmpty }
+    try await eventually { try await !holder.admin.lock("l").waiters.isEmpty }
     servers.crash(1)
-    try await Task.sleep(for: .seconds(2.5))
+    try await Task.sleep(for: .seconds(4))
     try servers.start(1)
     _ = try await holder.release(grant)
     let result = await waiter.end()

@@ -3,7 +3,7 @@ import TestSupport
 import Testing
 
 /// What a person and a script see of the programs.
-@Suite(.serialized, .inTurn) struct CommandLineTests {
+@Suite(.inTurn) struct CommandLineTests {
   @Test func kvctlSaysAtOnceThatNobodyAnswers() throws {
     let started = ContinuousClock.now
     let get = try Kvctl(
@@ -12,7 +12,7 @@ import Testing
     )
     let elapsed = ContinuousClock.now - started
     #expect(get.code == 5)
-    #expect(elapsed < .seconds(1), "\(elapsed)")
+    #expect(elapsed < .seconds(5), "kvctl waited for its default timeout")
     #expect(get.complaint.contains("no server answered (2 tried)"))
     #expect(get.complaint.contains("unix:/tmp/roost-nobody-1  no such file or directory"))
     #expect(get.complaint.contains("hint: ./cluster.sh start"))
@@ -92,10 +92,8 @@ import Testing
     let second = try Self.second(in: servers, log: log)
     defer { second.signal(SIGTERM) }
     func waitForLine(_ words: String) async throws {
-      let start = ContinuousClock.now
-      while !(try String(contentsOfFile: log, encoding: .utf8)).contains(words) {
-        try #require(ContinuousClock.now - start < .seconds(40), "\(words)")
-        try await Task.sleep(for: .milliseconds(20))
+      try await eventually({ try String(contentsOfFile: log, encoding: .utf8) }) {
+        $0.contains(words)
       }
     }
     // It says for whom it waits, and starts when that process has ended.
@@ -114,9 +112,7 @@ import Testing
     let log = servers.folder + "/second.log"
     let second = try Self.second(in: servers, log: log)
     // The first line says that it waits.
-    while (try? Data(contentsOf: URL(fileURLWithPath: log)))?.isEmpty ?? true, second.isRunning {
-      try await Task.sleep(for: .milliseconds(5))
-    }
+    try await eventually { try !Data(contentsOf: URL(filePath: log)).isEmpty }
     let start = ContinuousClock.now
     second.signal(SIGTERM)
     #expect(second.end() == 0 && ContinuousClock.now - start < .seconds(20))

@@ -1,23 +1,27 @@
+import RoostBase
+import RoostWire
 import RoostClient
 import Foundation
 import TestSupport
 import Testing
 
 /// Real processes that are killed, paused and started again.
-@Suite(.serialized, .inTurn) struct CrashTests {
+@Suite(.inTurn) struct CrashTests {
   private static func bytes(_ text: String) -> [UInt8] { Array(text.utf8) }
 
   // Holds E14, A11, K4.
   @Test(.timeLimit(.minutes(4)))
   func noAcknowledgedPutIsLostWhileLeadersAreKilled() async throws {
+    let count = scaled(90, full: 1000)
     let servers = try Servers(3)
     defer { servers.end() }
     _ = try await servers.leader()
     let cluster = try servers.client()
     var acknowledged: [Int] = []
+    let kills = scaled(2, full: 5)
     var crashed = 0
-    for number in 0..<1000 {
-      if number % 175 == 150, crashed < 5 {
+    for number in 0..<count {
+      if number % (count / kills) == 30 {
         let leader = try await servers.leader()
         servers.crash(leader)
         try servers.start(leader)
@@ -26,14 +30,14 @@ import Testing
       try await cluster.put(Self.bytes("key \(number)"), Self.bytes("value \(number)"))
       acknowledged.append(number)
     }
-    #expect(crashed == 5 && acknowledged.count == 1000)
+    #expect(crashed == kills && acknowledged.count == count)
     for number in acknowledged {
       let found = try await cluster.get(Self.bytes("key \(number)"))
       #expect(found?.value == Self.bytes("value \(number)"), "key \(number)")
       #expect(found?.version == 1, "key \(number) was written more than once")
     }
     let revisions = await cluster.admin.status().compactMap(\.status?.revision)
-    #expect(revisions.max() == 1000, "each put took effect exactly once")
+    #expect(revisions.max() == UInt64(count), "each put took effect exactly once")
   }
 
   // Holds A12.
@@ -58,16 +62,17 @@ import Testing
 
   @Test(.timeLimit(.minutes(2)))
   func aRestartedNodeCatchesUp() async throws {
+    let count = scaled(40, full: 200)
     let servers = try Servers(3)
     defer { servers.end() }
     let leader = try await servers.leader()
     let follower = leader % 3 + 1
     servers.crash(follower)
     let cluster = try servers.client()
-    for number in 0..<200 { try await cluster.put(Self.bytes("k\(number)"), Self.bytes("x")) }
+    for number in 0..<count { try await cluster.put(Self.bytes("k\(number)"), Self.bytes("x")) }
     try servers.start(follower)
     let one = try servers.client(of: [follower])
-    let found = try await one.get(Self.bytes("k199"))
+    let found = try await one.get(Self.bytes("k\(count - 1)"))
     #expect(found?.value == Self.bytes("x"))
   }
 
@@ -102,6 +107,8 @@ import Testing
     #expect(try await servers.client(of: [others[1]]).get(Self.bytes("a")) == nil)
     servers.crash(leader)
     servers.crash(others[0])
+    // A write forwarded to the dead leader would have an unknown outcome.
+    try await servers.waitForStatus(of: others[1]) { $0.leader == .zero }
     let put = try Kvctl(["put", "a", "b"], endpoints: servers.endpoints)
     #expect(put.code == 6, "\(put.complaint)")
     #expect(put.complaint.contains("nothing was changed"))
@@ -118,11 +125,11 @@ import Testing
     let others = (1...3).filter { $0 != leader }
     let cluster = try servers.client()
     try await cluster.put(Self.bytes("k"), Self.bytes("v"))
+    // A bounded read may be served by any node, so all of them must have applied the write.
+    for node in 1...3 { #expect(try await servers.client(of: [node]).get(Self.bytes("k")) != nil) }
     let fresh = try await cluster.observe(Self.bytes("k"), within: .seconds(5))
     #expect(fresh.entry?.value == Self.bytes("v") && fresh.revision == 1)
     #expect(try #require(fresh.age) < .seconds(5))
-    // A linearizable read ensures that the survivor has applied the write.
-    #expect(try await servers.client(of: [others[1]]).get(Self.bytes("k")) != nil)
     servers.crash(leader)
     servers.crash(others[0])
     try await Task.sleep(for: .milliseconds(600))
@@ -141,7 +148,7 @@ import Testing
   // Holds B12.
   @Test(.timeLimit(.minutes(5)))
   func aLeaderThatIsStoppedHandsOver() async throws {
-    let servers = try Servers(3)
+    let servers = try Servers(3, Servers.stableLeader)
     defer { servers.end() }
     let leader = try await servers.leader()
     let others = (1...3).filter { $0 != leader }

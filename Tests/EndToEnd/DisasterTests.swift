@@ -1,10 +1,11 @@
 import RoostClient
+import RoostWire
 import Foundation
 import TestSupport
 import Testing
 
 /// Clusters that are lost, and come back from a backup or from one member that has survived.
-@Suite(.serialized, .inTurn) struct DisasterTests {
+@Suite(.inTurn) struct DisasterTests {
   /// What was acknowledged, in order.
   private actor Book {
     private(set) var keys: [Int] = []
@@ -26,6 +27,7 @@ import Testing
                 await book.note(key)
               }
               key += 1
+              try? await Task.sleep(for: loadPacing)
             }
             await cluster.close()
           }
@@ -35,7 +37,7 @@ import Testing
   }
 
   private static func wait(for count: Int, in book: Book) async throws {
-    while await book.keys.count < count { try await Task.sleep(for: .milliseconds(10)) }
+    try await eventually({ await book.keys.count }) { $0 >= count }
   }
 
   private static func missing(_ keys: [Int], in cluster: Cluster) async throws -> [Int] {
@@ -62,7 +64,7 @@ import Testing
     let grant = try await old.acquire("L")
     let book = Book()
     let load = try Self.load(servers, into: book)
-    try await Self.wait(for: 400, in: book)
+    try await Self.wait(for: scaled(60, full: 400), in: book)
     let before = await book.keys
     let file = "\(servers.folder)/backup"
     let backup = try Kvctl(["backup", file], endpoints: servers.endpoints)
@@ -86,10 +88,7 @@ import Testing
     restored.crash(1)
     try restored.start(1, ["--found"])
     try await new.put([1], [2])
-    for _ in 0..<200 where !restored.log(1).contains("is not restored") {
-      try await Task.sleep(for: .milliseconds(20))
-    }
-    #expect(restored.log(1).contains("is not restored"), "\(restored.log(1))")
+    try await restored.waitForLog(of: 1, toContain: "is not restored")
   }
 
   /// Two of three nodes are destroyed under load; the third has what both of the last two had acknowledged.
@@ -102,11 +101,11 @@ import Testing
     let (first, survivor) = (leader % 3 + 1, (leader + 1) % 3 + 1)
     let book = Book()
     let load = try Self.load(servers, into: book)
-    try await Self.wait(for: 300, in: book)
+    try await Self.wait(for: scaled(30, full: 300), in: book)
     servers.crash(first)
     let count = await book.keys.count
     // From now on nothing is acknowledged that the survivor has not.
-    try await Self.wait(for: count + 300, in: book)
+    try await Self.wait(for: count + scaled(30, full: 300), in: book)
     servers.crash(leader)
     load.cancel()
     await load.value
@@ -136,17 +135,11 @@ import Testing
     #expect([0, 8].contains(old.code) && old.output.contains("of cluster e2e0"), "\(old)")
     // It is not alone for long.
     try servers.join(4)
-    var added = try Kvctl(
+    try await servers.waitForStatus(of: 4)
+    let added = try Kvctl(
       ["member", "add", servers.endpoint(4)],
       endpoints: [servers.endpoint(survivor)]
     )
-    for _ in 0..<50 where added.code != 0 {
-      try await Task.sleep(for: .milliseconds(100))
-      added = try Kvctl(
-        ["member", "add", servers.endpoint(4)],
-        endpoints: [servers.endpoint(survivor)]
-      )
-    }
     #expect(added.code == 0, "\(added)")
     #expect(try await Self.missing(acknowledged, in: try servers.client(of: [4])).isEmpty)
   }
@@ -159,9 +152,7 @@ import Testing
   ) async throws {
     servers.cluster = "e2e0"
     try servers.start(old)
-    for _ in 0..<500 where !servers.log(old).contains("cluster e2e2") {
-      try await Task.sleep(for: .milliseconds(20))
-    }
+    try await servers.waitForStatus(of: survivor) { $0[.refusedHellos] > 0 }
     servers.cluster = "e2e2"
     let reports = try await servers.client(of: [old, survivor]).admin.status()
     #expect(reports.first?.status?.role != .leader && reports.last?.status?.role == .leader)
@@ -173,7 +164,7 @@ import Testing
   // Holds K10.
   @Test(.timeLimit(.minutes(2)))
   func anyMomentOfAnArchiveComesBack() async throws {
-    let servers = try Servers(1, ["--snapshot-mb", "1", "--segment-mb", "16", "--keep-log", "7d"])
+    let servers = try Servers(1, ["--snapshot-mb", "1", "--keep-log", "7d"])
     defer { servers.end() }
     let cluster = try servers.client()
     try await cluster.put([1], [1])
@@ -189,10 +180,10 @@ import Testing
     let value = [UInt8](repeating: 7, count: 1_000_000)
     for number in 0..<60 { try await cluster.put([2, UInt8(number)], value) }
     let archive = "\(servers.folder)/d1/archive"
-    for _ in 0..<200 {
-      let names = (try? FileManager.default.contentsOfDirectory(atPath: archive)) ?? []
-      if names.contains(where: { $0.hasSuffix(".log") }) { break }
-      try await Task.sleep(for: .milliseconds(50))
+    try await eventually {
+      (try? FileManager.default.contentsOfDirectory(atPath: archive)) ?? []
+    } satisfies: {
+      $0.contains { $0.hasSuffix(".log") }
     }
     servers.crash(1)
     let path = "\(servers.folder)/d1"
@@ -253,7 +244,8 @@ import Testing
     #expect(same.0 == 78 && same.1.contains("another number"), "\(same)")
     let notFound = try restore(file, ["--cluster", "e2e1"])
     #expect(notFound.0 == 78 && notFound.1.contains("--bootstrap"), "\(notFound)")
-    let nothing = try Self.kvd(["--recover", "--cluster", "e2e1", "--data", "/tmp/roost-none"])
-    #expect(nothing.code == 65 && !FileManager.default.fileExists(atPath: "/tmp/roost-none"))
+    let missing = servers.folder + "/missing"
+    let nothing = try Self.kvd(["--recover", "--cluster", "e2e1", "--data", missing])
+    #expect(nothing.code == 65 && !FileManager.default.fileExists(atPath: missing))
   }
 }

@@ -4,7 +4,7 @@ import TestSupport
 import Testing
 
 /// Real processes whose disk fails, where this process may make it so.
-@Suite(.serialized, .inTurn) struct FailingDiskTests {
+@Suite(.inTurn) struct FailingDiskTests {
   /// A file that may not be changed any more, even by who has it open: the nearest to a broken disk that needs none.
   private static func setChangeable(_ isChangeable: Bool, _ path: String) -> Bool {
     let words = [isChangeable ? "-i" : "+i", path]
@@ -16,7 +16,7 @@ import Testing
     let servers = try Servers(1)
     defer { servers.end() }
     _ = try await servers.leader()
-    let cluster = try servers.client(timeout: .seconds(2))
+    let cluster = try servers.client()
     for number in 0..<20 {
       try await cluster.put(Array("key \(number)".utf8), Array("\(number)".utf8))
     }
@@ -24,7 +24,7 @@ import Testing
     guard Self.setChangeable(false, log) else { return print("no file can be locked here") }
     defer { _ = Self.setChangeable(true, log) }
     await #expect(throws: (any Error).self) {
-      try await cluster.put(Array("lost".utf8), Array("lost".utf8))
+      try await servers.client(timeout: .seconds(2)).put(Array("lost".utf8), Array("lost".utf8))
     }
     #expect(servers.waitForEnd(of: 1) == 74)
     #expect(servers.log(1).contains("the log can't be written"))

@@ -6,12 +6,12 @@ import Testing
 /// Real processes under real faults, checked by what their clients saw.
 ///
 /// `ROOST_SOAK_SECONDS=600 swift test --filter HistoryTests` makes each run longer, and pauses up to 30 s long.
-@Suite(.serialized, .inTurn) struct HistoryTests {
+@Suite(.inTurn) struct HistoryTests {
   private static let soak = ProcessInfo.processInfo.environment["ROOST_SOAK_SECONDS"]
     .flatMap { Int($0) }
-  private static let duration = Duration.seconds(soak ?? 12)
+  private static let duration = Duration.seconds(soak ?? scaled(0, full: 12))
   private static let limit = soak.map { 20 + $0 / 30 } ?? 5
-  private static let longestPause = soak == nil ? 2000 : 30_000
+  private static let longestPause = soak == nil ? scaled(1000, full: 2000) : 30_000
 
   /// Lets `count` clients work while `fault` strikes again and again, and for a while after it.
   private static func storm(
@@ -22,6 +22,7 @@ import Testing
   ) async throws {
     try await clients.work(count) {
       let start = ContinuousClock.now
+      for _ in 0..<2 { try await fault() }
       while ContinuousClock.now - start < duration { try await fault() }
       _ = try await servers.leader()
       try await wait(for: clients)
@@ -34,9 +35,14 @@ import Testing
 
   /// Lets the clients go on after the faults until there is something to check, however slow the machine is.
   private static func wait(for clients: RecordedClients) async throws {
-    for _ in 0..<600 where clients.answered < 200 {
-      try await Task.sleep(for: .milliseconds(100))
-    }
+    let target = max(200, clients.answered + 30)
+    try await eventually({ clients.answered }) { $0 >= target }
+  }
+
+  /// Waits until the clients have completed more calls, so that a fault hits a working cluster.
+  private static func waitForProgress(of clients: RecordedClients) async throws {
+    let target = clients.answered + .random(in: 30...scaled(60, full: 600))
+    try await eventually({ clients.answered }) { $0 >= target }
   }
 
   private static func check(_ clients: RecordedClients) {
@@ -51,7 +57,7 @@ import Testing
     _ = try await servers.leader()
     let clients = RecordedClients(of: servers)
     try await Self.storm(6, clients, of: servers) {
-      try await Self.sleep(300...1500)
+      try await Self.waitForProgress(of: clients)
       let victims =
         Bool.random() ? [try await servers.leader()] : Array((1...3).shuffled().prefix(2))
       for victim in victims { servers.crash(victim) }
@@ -68,10 +74,10 @@ import Testing
     _ = try await servers.leader()
     let clients = RecordedClients(of: servers)
     try await Self.storm(6, clients, of: servers) {
-      try await Self.sleep(200...900)
+      try await Self.waitForProgress(of: clients)
       let victim = Int.random(in: 0..<3) < 2 ? try await servers.leader() : Int.random(in: 1...3)
       try servers.pause(victim)
-      try await Self.sleep(200...Self.longestPause)
+      try await Self.sleep(scaled(700, full: 200)...Self.longestPause)
       servers.resume(victim)
     }
     Self.check(clients)
@@ -95,17 +101,12 @@ import Testing
         }
         #expect(storm.count > 90)
       }
-      try await Self.sleep(10...100)
+      try await Self.waitForProgress(of: clients)
     }
     Self.check(clients)
     // What came has gone.
     for node in 1...3 {
-      var count = try servers.descriptorCount(of: node)
-      for _ in 0..<100 where count > before[node - 1] {
-        try await Task.sleep(for: .milliseconds(20))
-        count = try servers.descriptorCount(of: node)
-      }
-      #expect(count <= before[node - 1], "node \(node) has \(count) descriptors")
+      try await eventually({ try servers.descriptorCount(of: node) }) { $0 <= before[node - 1] }
     }
   }
 
@@ -126,11 +127,10 @@ import Testing
   private static func writeUntilADiskIsFull(_ servers: Servers) async throws {
     // Who leads when the first disk is full may change, and a call that can't be answered is of no use here.
     let filler = try servers.client(timeout: .seconds(1))
-    let large = [UInt8](repeating: 7, count: 1 << 19)
-    let start = ContinuousClock.now
-    while !servers.anyLog(contains: "the disk is full"), ContinuousClock.now - start < .seconds(60)
-    {
+    let large = [UInt8](repeating: 7, count: 1 << 20)
+    try await eventually {
       _ = try? await filler.put([9], large)
+      return servers.anyLog(contains: "the disk is full")
     }
     await filler.close()
   }
@@ -138,19 +138,19 @@ import Testing
   /// A disk that fills up refuses writes, keeps what it acknowledged, and goes on when there is room.
   @Test(.timeLimit(.minutes(limit)))
   func aFullDiskLosesNothingAndRecovers() async throws {
-    let servers = try Servers(3, diskMegabytes: 400)
+    let servers = try Servers(3, diskMegabytes: 100)
     defer { servers.end() }
     guard servers.hasOwnDisks else { return }
     _ = try await servers.leader()
     let clients = RecordedClients(of: servers)
     try await clients.work(4) {
-      try await Self.sleep(1000...1500)
+      try await Self.waitForProgress(of: clients)
       let leader = try await servers.leader()
       for node in [leader, leader % 3 + 1] { try servers.fillDisk(of: node) }
       // Two of three disks are full: nothing can be committed, and no client is told that it was.
       try await Self.writeUntilADiskIsFull(servers)
       for node in [leader, leader % 3 + 1] { try servers.emptyDisk(of: node) }
-      try await Task.sleep(for: .seconds(3))
+      try await eventually { servers.anyLog(contains: "has room again") }
       try await Self.wait(for: clients)
     }
     #expect(servers.anyLog(contains: "the disk is full"))

@@ -1,3 +1,4 @@
+import TestSupport
 import RoostClient
 import Synchronization
 import Testing
@@ -5,7 +6,6 @@ import Testing
 extension Servers {
   /// Runs `work` while one leader after the other is killed and comes back, and answers what it returned.
   func whileLeadersAreKilled<Result: Sendable>(
-    every pause: Duration = .milliseconds(700),
     _ work: @escaping @Sendable () async throws -> Result
   ) async throws -> Result {
     let ends = Tally()
@@ -13,13 +13,13 @@ extension Servers {
       defer { ends.add() }
       return try await work()
     }
-    var kills = 0
-    while ends.count == 0 || kills == 0 {
+    for kills in 0..<scaled(3, full: 20) {
       let leader = try await leader()
+      // Each leader serves longer than the last, so the work progresses on a slow machine too.
+      try await Task.sleep(for: .milliseconds(100) * kills)
+      if kills > 0, ends.count > 0 { break }
       crash(leader)
       try start(leader)
-      kills += 1
-      try await Task.sleep(for: pause)
     }
     return try await task.value
   }
@@ -27,7 +27,6 @@ extension Servers {
   /// So many clients of their own, as separate processes would be.
   func clients(_ count: Int, sessionLifetime: Duration = .seconds(10)) throws -> [Cluster] {
     var configuration = configuration()
-    configuration.timeout = .seconds(30)
     configuration.sessionLifetime = sessionLifetime
     return try (0..<count).map { _ in try Cluster(configuration) }
   }

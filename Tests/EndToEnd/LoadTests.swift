@@ -7,10 +7,10 @@ import TestSupport
 import Testing
 
 /// Many at once.
-@Suite(.serialized, .inTurn) struct LoadTests {
+@Suite(.inTurn) struct LoadTests {
   @Test(.timeLimit(.minutes(3)))
   func tenThousandIdleConnectionsAndSomeWorkGoTogether() async throws {
-    let count = min(10_000, RoostPlatform.Process.descriptorLimit - 500)
+    let count = min(scaled(1000, full: 10_000), RoostPlatform.Process.descriptorLimit / 2)
     let servers = try Servers(3)
     defer { servers.end() }
     let leader = try await servers.leader()
@@ -20,18 +20,16 @@ import Testing
     #expect(try asked.status()[.clientConnections] >= UInt64(count))
     let clients = RecordedClients(of: servers)
     try await clients.work(8) {
-      for _ in 0..<600 where clients.answered <= 300 {
-        try await Task.sleep(for: .milliseconds(50))
-      }
+      try await eventually({ clients.answered }) { $0 > 300 }
     }
     clients.check()
     #expect(clients.answered > 300 && clients.unknown == 0, "\(clients.answered)")
     // Each of them is served when it wakes.
-    for place in stride(from: 0, to: count, by: 500) {
+    for place in stride(from: 0, to: count, by: count / 20) {
       #expect(try idle[place].status().node == NodeID(UInt64(leader)))
     }
     let bytes = try servers.residentBytes(of: leader)
-    #expect(bytes < 400 << 20, "\(bytes >> 20) MiB for \(count) connections")
+    #expect(bytes < scaled(100, full: 400) << 20, "\(bytes >> 20) MiB for \(count) connections")
   }
 
   /// The first write after `kill -9` of the leader, with the defaults.
@@ -53,7 +51,6 @@ import Testing
       let took = ContinuousClock.now - start
       times.append(Int(took / .milliseconds(1)))
       try servers.start(leader)
-      try await Task.sleep(for: .milliseconds(700))
     }
     print("first write after the kill of the leader, ms: \(times.sorted())")
     // A machine that tests many things at once may be late; a lone run holds the promise.
@@ -76,10 +73,10 @@ import Testing
     for round in 0..<4 { try Self.visit(servers, session, round) }
     try await Self.waitUntilAlone(keeper)
     let before = (try servers.descriptorCount(of: 1), try servers.residentBytes(of: 1))
-    let rounds = (asked ?? 3000) / Self.crowd
+    let rounds = (asked ?? scaled(500, full: 3000)) / Self.crowd
     for round in 0..<rounds { try Self.visit(servers, session, round) }
     try await Self.waitUntilAlone(keeper)
-    #expect(try servers.descriptorCount(of: 1) <= before.0)
+    try await eventually({ try servers.descriptorCount(of: 1) }) { $0 <= before.0 }
     let grown = try servers.residentBytes(of: 1) - before.1
     #expect(grown < 48 << 20, "grew by \(grown >> 20) MiB")
     let accepted = try keeper.status()[.accepted]
@@ -101,12 +98,7 @@ import Testing
   }
 
   private static func waitUntilAlone(_ keeper: WireClient) async throws {
-    var status = try keeper.status()
-    for _ in 0..<1000 where status[.connections] > 1 || status[.watches] > 0 {
-      try await Task.sleep(for: .milliseconds(5))
-      status = try keeper.status()
-    }
-    #expect(status[.connections] == 1 && status[.watches] == 0, "\(status.fields)")
+    try await keeper.waitForStatus { $0[.connections] == 1 && $0[.watches] == 0 }
   }
 
   /// A watcher that does not read costs its node no memory.

@@ -7,15 +7,13 @@ import Testing
 @Suite(.inTurn) struct LostDiskTests {
   @Test(.timeLimit(.minutes(3)))
   func reportsLostDiskUntilMemberRejoins() async throws {
-    let servers = try Servers(3, ["--segment-mb", "16"])
+    let servers = try Servers(3)
     defer { servers.end() }
     func kvctl(_ arguments: String...) throws -> Kvctl {
       try Kvctl(arguments, endpoints: (1...3).map(servers.endpoint))
     }
     func waitForStatus(containing text: String) async throws {
-      while try !kvctl("status", "-o", "json").output.contains(text) {
-        try await Task.sleep(for: .milliseconds(50))
-      }
+      try await eventually({ try kvctl("status", "-o", "json").output }) { $0.contains(text) }
     }
     // A linearizable read on each survivor ensures that both have the log.
     for node in 1...2 { _ = try await servers.client(of: [node]).get("key", as: Int.self) }
@@ -28,10 +26,10 @@ import Testing
     #expect(try kvctl("status").output.contains("\tlost its data"))
     let doctor = try kvctl("doctor")
     #expect(doctor.code == 4 && doctor.output.contains("member remove 3"))
-    while try await WireClient(to: servers.endpoint(servers.leader())).status().members[2]
-      .isAvailable
-    {
-      try await Task.sleep(for: .milliseconds(50))
+    try await eventually {
+      try (1...2).map { try WireClient(to: servers.endpoint($0)).status() }
+    } satisfies: {
+      $0.contains { $0.role == .leader && !$0.members[2].isAvailable }
     }
 
     #expect(try kvctl("member", "remove", "3", "--timeout", "60s").code == 0)

@@ -6,21 +6,18 @@ import TestSupport
 import Testing
 
 /// Members that come and go while the cluster serves.
-@Suite(.serialized, .inTurn) struct MemberTests {
+@Suite(.inTurn) struct MemberTests {
   private static func change(_ wishes: [MemberWish], on servers: Servers) async throws -> Reply {
     let body = AdminRequest.change(MembershipChange(wishes)).encoded()
     // A new leader does not know at once what is committed, and then says that it is busy.
-    for _ in 0..<100 {
+    let transient: [ErrorCode] = [.busy, .leadershipLost, .notLeader, .noQuorum, .wouldLoseQuorum]
+    return try await eventually {
       let client = try WireClient(to: servers.endpoint(try await servers.leader()))
-      let reply = try Reply(decodingAll: try client.call(.admin, body).body)
-      switch reply {
-      case .failure(let failure)
-      where [.busy, .leadershipLost, .notLeader, .noQuorum, .wouldLoseQuorum].contains(failure.code):
-        try await Task.sleep(for: .milliseconds(50))
-      default: return reply
-      }
+      return try Reply(decodingAll: try client.call(.admin, body).body)
+    } satisfies: { reply in
+      guard case .failure(let failure) = reply else { return true }
+      return !transient.contains(failure.code)
     }
-    throw WireClient.Silence(waitedFor: "a leader that changes its members")
   }
 
   private static func wish(
@@ -40,29 +37,21 @@ import Testing
     )
   }
 
-  /// Waits until a node can be asked how it is.
-  private static func waitFor(_ node: Int, on servers: Servers) async throws {
-    for _ in 0..<200 {
-      if (try? WireClient(to: servers.endpoint(node)).status()) != nil { return }
-      try await Task.sleep(for: .milliseconds(20))
-    }
-    throw WireClient.Silence(waitedFor: "node \(node): \(servers.log(node))")
-  }
-
   // Holds D20.
   @Test(.timeLimit(.minutes(3)))
   func aMemberWhoseDirectoryIsLostIsReplacedAndNothingAcknowledgedIsMissing() async throws {
+    let count = scaled(30, full: 300)
     let servers = try Servers(3)
     defer { servers.end() }
     let cluster = try servers.client()
-    for number in 0..<300 {
+    for number in 0..<count {
       try await cluster.put(Array("k\(number)".utf8), Array("\(number)".utf8))
     }
     let lost = try await servers.leader()
     servers.crash(lost)
     try FileManager.default.removeItem(atPath: "\(servers.folder)/d\(lost)")
     try servers.join(4)
-    try await Self.waitFor(4, on: servers)
+    try await servers.waitForStatus(of: 4)
     let newcomer = try WireClient(to: servers.endpoint(4))
     #expect(try newcomer.status().role == .outsider)
     let early = Failure(.notMember)
@@ -73,14 +62,15 @@ import Testing
     #expect(try await Self.change(wishes, on: servers) == .done)
     // A retry does no harm.
     #expect(try await Self.change(wishes, on: servers) == .done)
-    let status = try WireClient(to: servers.endpoint(4)).status()
-    let voters = status.members.filter(\.isVoter).map { Int($0.id.rawValue) }
-    #expect(voters == ((1...3).filter { $0 != lost } + [4]).sorted())
+    let voters = (1...4).filter { $0 != lost }
+    try await servers.waitForStatus(of: 4) { status in
+      status.members.filter(\.isVoter).map { Int($0.id.rawValue) } == voters
+    }
     // The newcomer counts: with one of the old ones down it decides with the other.
     let old = try #require((1...3).first { $0 != lost })
     servers.crash(old)
     let others = try servers.client(of: (1...4).filter { $0 != lost && $0 != old })
-    for number in 0..<300 {
+    for number in 0..<count {
       let found = try await others.get(Array("k\(number)".utf8))
       #expect(found?.value == Array("\(number)".utf8), "k\(number)")
     }
@@ -103,9 +93,7 @@ import Testing
     let leader = try await servers.leader()
     let (lossy, late) = (leader % 3 + 1, (leader + 1) % 3 + 1)
     // Only who knows the members can tell the other what it was.
-    for _ in 0..<200 where !servers.log(late).contains("the members are") {
-      try await Task.sleep(for: .milliseconds(20))
-    }
+    try await servers.waitForLog(of: late, toContain: "the members are")
     servers.crash(late)
     try await servers.client().put([1], [7])
     servers.crash(leader)
@@ -113,11 +101,8 @@ import Testing
     try FileManager.default.removeItem(atPath: "\(servers.folder)/d\(lossy)")
     try servers.start(lossy, ["--found"])
     try servers.start(late, ["--found"])
-    try await Self.waitFor(late, on: servers)
-    for _ in 0..<200 where !servers.log(lossy).contains("its disk was lost") {
-      try await Task.sleep(for: .milliseconds(50))
-    }
-    #expect(servers.log(lossy).contains("its disk was lost"))
+    try await servers.waitForStatus(of: late)
+    try await servers.waitForLog(of: lossy, toContain: "its disk was lost")
     let others = try servers.client(of: [lossy, late], timeout: .seconds(1))
     await #expect(throws: ClientError.self) { _ = try await others.get([1]) }
     try servers.start(leader, ["--found"])
@@ -127,7 +112,7 @@ import Testing
 
   @Test(.timeLimit(.minutes(2)))
   func aRemovedMemberSaysSoAndTheOthersGoOn() async throws {
-    let servers = try Servers(3)
+    let servers = try Servers(3, Servers.stableLeader)
     defer { servers.end() }
     let cluster = try servers.client()
     try await cluster.put([1], [1])
@@ -135,13 +120,8 @@ import Testing
     let wish = MemberWish(NodeID(UInt64(removed)), .gone)
     #expect(try await Self.change([wish], on: servers) == .done)
     let client = try WireClient(to: servers.endpoint(removed))
-    var role = try client.status().role
-    for _ in 0..<200 where role != .outsider {
-      try await Task.sleep(for: .milliseconds(20))
-      role = try client.status().role
-    }
-    #expect(role == .outsider)
-    #expect(servers.log(removed).contains("takes no part"), "\(servers.log(removed))")
+    try await client.waitForStatus { $0.role == .outsider }
+    try await servers.waitForLog(of: removed, toContain: "takes no part")
     #expect(
       try client.once(.operation(.put(Put(key: [1], value: [])))) == .failure(Failure(.notMember))
     )
@@ -151,7 +131,9 @@ import Testing
     let before = try await servers.term()
     servers.crash(removed)
     try servers.start(removed)
-    try await Task.sleep(for: .seconds(2))
+    try await servers.waitForStatus(of: removed)
+    // Outlast the longest election timeout.
+    try await Task.sleep(for: .seconds(2.2))
     try await others.put([1], [3])
     #expect(try await servers.term() == before)
   }
@@ -168,7 +150,7 @@ import Testing
     servers.crash(mover)
     let place = servers.otherEndpoint(mover)
     try servers.start(mover, at: place)
-    for _ in 0..<200 where (try? WireClient(to: place)) == nil { usleep(20_000) }
+    try await eventually { (try? WireClient(to: place)) != nil }
     let strange = try Kvctl(["member", "move", "\(other)", place], endpoints: servers.endpoints)
     #expect(strange.code == 2 && strange.complaint.contains("is node \(mover)"), "\(strange)")
     let moved = try Kvctl(["member", "move", "\(mover)", place], endpoints: servers.endpoints)
@@ -190,13 +172,13 @@ import Testing
 
   @Test(.timeLimit(.minutes(2)))
   func leadershipGoesWhereItIsWanted() async throws {
-    let servers = try Servers(3)
+    let servers = try Servers(3, Servers.stableLeader)
     defer { servers.end() }
     let leader = try await servers.leader()
     let target = leader % 3 + 1
     // Asked at a member that does not lead: it hands the request on.
     let third = try #require((1...3).first { $0 != leader && $0 != target })
-    try await Self.waitFor(third, on: servers)
+    try await servers.waitForStatus(of: third)
     let client = try WireClient(to: servers.endpoint(third))
     let body = AdminRequest.transferLeadership(NodeID(UInt64(target))).encoded()
     let reply = try Reply(decodingAll: try client.call(.admin, body).body)
@@ -212,7 +194,7 @@ import Testing
 
   @Test(.timeLimit(.minutes(2)))
   func aChangeThatMakesNoSenseIsRefusedWithTheReason() async throws {
-    let servers = try Servers(3)
+    let servers = try Servers(3, Servers.stableLeader)
     defer { servers.end() }
     _ = try await servers.leader()
     func code(_ wishes: [MemberWish]) async throws -> ErrorCode? {

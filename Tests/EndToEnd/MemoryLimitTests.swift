@@ -5,7 +5,7 @@ import TestSupport
 import Testing
 
 /// Nodes whose values do not fit into the memory that they may use.
-@Suite(.serialized, .inTurn) struct MemoryLimitTests {
+@Suite(.inTurn) struct MemoryLimitTests {
   private static let keyCount = 600
 
   private static func value(_ number: Int, _ round: Int) -> [UInt8] {
@@ -41,10 +41,13 @@ import Testing
   }
 
   /// The sizes straddle the largest shared size class and the allocator's segment size.
-  @Test(arguments: [8_000, 8_300, 12_000, 20_000, 66_000])
+  @Test(
+    .serialized,
+    arguments: scaled([8_300, 66_000], full: [8_000, 8_300, 12_000, 20_000, 66_000])
+  )
   func residentMemoryIsProportionalToData(valueSize: Int) async throws {
     // A small snapshot threshold also limits how much of the log stays in memory.
-    let servers = try Servers(1, ["--segment-mb", "16", "--snapshot-mb", "4"])
+    let servers = try Servers(1, ["--snapshot-mb", "4"])
     defer { servers.end() }
     _ = try await servers.leader()
     let cluster = try servers.client()
@@ -68,7 +71,8 @@ import Testing
   // Holds S7.
   @Test(.timeLimit(.minutes(4)))
   func valuesAreAnsweredFromFilesAndOutliveEverything() async throws {
-    let servers = try Servers(3, ["--snapshot-mb", "1", "--segment-mb", "16", "--memory-mb", "1"])
+    let rounds = scaled(4, full: 7)
+    let servers = try Servers(3, ["--snapshot-mb", "1", "--memory-mb", "1"])
     defer { servers.end() }
     let leader = try await servers.leader()
     let cluster = try servers.client()
@@ -78,21 +82,24 @@ import Testing
       try await Self.fill(cluster, 0..<40, round: 0)
     }
     try await Self.check(cluster, round: 0)
-    #expect(try Self.status(servers, leader)[.storedValueBytes] > 4 << 20)
+    try await servers.waitForStatus(of: leader) { $0[.storedValueBytes] > 4 << 20 }
 
     // One that lacks much gets it while all this goes on.
     let behind = leader % 3 + 1
     servers.crash(behind)
-    for round in 1...7 { try await Self.fill(cluster, round: round) }
+    for round in 1...rounds { try await Self.fill(cluster, round: round) }
     try servers.start(behind)
-    try await Self.check(try servers.client(of: [behind]), round: 7)
+    try await Self.check(try servers.client(of: [behind]), round: rounds)
 
     for node in 1...3 { servers.crash(node) }
     for node in 1...3 { try servers.start(node) }
-    try await Self.check(cluster, round: 7)
-    // Followers hear of the last entry a moment later. The time limit ends what never agrees.
-    while try Set((1...3).map { try Self.status(servers, $0)[.stateHash] }).count > 1 {
-      try await Task.sleep(for: .milliseconds(50))
+    try await Self.check(cluster, round: rounds)
+    // Followers hear of the last entry a moment later.
+    for node in 1...3 { try await servers.waitForStatus(of: node) }
+    try await eventually {
+      try Set((1...3).map { try Self.status(servers, $0)[.stateHash] })
+    } satisfies: {
+      $0.count == 1
     }
   }
 }

@@ -6,7 +6,7 @@ import Testing
 /// What Docs/OPERATING.md tells an operator to type works, and prints what stands there.
 ///
 /// Every chapter gets a cluster of three of its own. `10.0.4.11` to `.13` are sockets in its folder.
-@Suite(.serialized, .inTurn, Security.ownClusters)
+@Suite(.inTurn, Security.ownClusters)
 struct OperatingPageTests {
   private struct Block {
     /// The last part of the machine's address; 0: anywhere.
@@ -78,24 +78,27 @@ struct OperatingPageTests {
       if command.hasPrefix("kvd "), !command.contains("--force-new-cluster") {
         started[machine]?.signal(SIGKILL)
         started[machine]?.end()
-        started[machine] = try shell("exec " + command, output: "\(servers.folder)/m\(machine).log")
+        started[machine] = try shell(
+          "exec \(command) --segment-mb 16",
+          output: "\(servers.folder)/m\(machine).log"
+        )
         return ""
       }
       let path = "\(servers.folder)/said"
       // Servers that were started a moment ago need a while.
-      for _ in 0..<300 {
+      let result = try await eventually { () -> (code: Int32, output: String, logs: [String]) in
         let code = try shell(command, output: path).end()
-        let said = try String(contentsOfFile: path, encoding: .utf8)
-        if code == 0 { return there(said, on: machine) }
-        guard [5, 6].contains(code) || said.contains("no server answers") else {
-          throw Failure(command: command, said: said, code: code)
+        let logs = (1...3).compactMap {
+          try? String(contentsOfFile: "\(servers.folder)/m\($0).log", encoding: .utf8)
         }
-        try await Task.sleep(for: .milliseconds(100))
+        return (code: code, output: try String(contentsOfFile: path, encoding: .utf8), logs: logs)
+      } satisfies: { result in
+        result.code != 5 && result.code != 6 && !result.output.contains("no server answers")
       }
-      let logs = (1...3).map { node in
-        (try? String(contentsOfFile: "\(servers.folder)/m\(node).log", encoding: .utf8)) ?? ""
+      guard result.code == 0 else {
+        throw Failure(command: command, said: result.output, code: result.code)
       }
-      throw Failure(command: command, said: logs.joined(separator: "\n\n"), code: 6)
+      return there(result.output, on: machine)
     }
 
     private func shell(_ command: String, output path: String) throws -> Program {
@@ -148,10 +151,12 @@ struct OperatingPageTests {
     }
     _ = try await servers.leader()
     let cluster = try servers.client()
-    for number in 0..<50 { try await cluster.put(Array("k\(number)".utf8), [7]) }
+    for number in 0..<10 { try await cluster.put(Array("k\(number)".utf8), [7]) }
+    // A backup may come from any node, so all of them must have applied the writes.
+    for node in 1...3 { _ = try await servers.client(of: [node]).get(Array("k9".utf8)) }
     try await body(servers, terminal)
     // Whatever happened, the data is there.
-    let found = try await servers.client().get(Array("k49".utf8))
+    let found = try await servers.client().get(Array("k9".utf8))
     #expect(found?.value == [7])
   }
 
@@ -175,8 +180,6 @@ struct OperatingPageTests {
   // Holds K13.
   @Test(.timeLimit(.minutes(3))) func anyMomentOfTheLastDays() async throws {
     try await Self.withCluster(["--keep-log", "7d"]) { servers, terminal in
-      // Member 1 has everything.
-      _ = try await servers.client(of: [1]).get(Array("k49".utf8))
       try await Task.sleep(for: .seconds(1))
       for node in 1...3 { servers.crash(node) }
       try await Self.run("Any moment of the last days", on: terminal)
@@ -186,9 +189,6 @@ struct OperatingPageTests {
   // Holds K13.
   @Test(.timeLimit(.minutes(3))) func theMajorityIsLost() async throws {
     try await Self.withCluster { servers, terminal in
-      // Member 3 has everything before the others are gone.
-      let own = try servers.client(of: [3])
-      _ = try await own.get(Array("k49".utf8))
       for node in 1...3 { servers.crash(node) }
       for node in 1...2 {
         try FileManager.default.removeItem(atPath: "\(servers.folder)/d\(node)")

@@ -4,7 +4,7 @@ import TestSupport
 import Testing
 
 /// Recipes that keep people apart or together, against real servers.
-@Suite(.serialized, .inTurn) struct RecipeLockTests {
+@Suite(.inTurn) struct RecipeLockTests {
   // Holds R1.
   @Test(.timeLimit(.minutes(5)))
   func oneCandidateLeadsAtATimeWhileLeadersOfTheClusterAreKilled() async throws {
@@ -13,14 +13,18 @@ import Testing
     let clients = try servers.clients(4)
     let crowd = Crowd()
     let terms = Notebook<String>()
+    let observations = Tally()
     let observer = Task {
       var seen: [String] = []
       for try await leader in Election<String>("e", in: clients[0]).leaders {
+        observations.add()
         if let leader { seen.append(leader.value) }
         if seen.count == 12 { break }
       }
       return seen
     }
+    // The observer would miss terms that end before its watch starts.
+    try await eventually { observations.count > 0 }
     try await servers.whileLeadersAreKilled {
       try await withThrowingTaskGroup(of: Void.self) { group in
         for (number, client) in clients.enumerated() {
@@ -50,7 +54,7 @@ import Testing
   func aLeaderThatDiesIsReplaced() async throws {
     let servers = try Servers(1)
     defer { servers.end() }
-    let clients = try servers.clients(2, sessionLifetime: .seconds(2))
+    let clients = try servers.clients(2)
     let (leading, leads) = AsyncStream.makeStream(of: Void.self)
     let first = Task {
       try await Election<Int>("e", in: clients[0]).lead(as: 0) { _ in
@@ -95,7 +99,10 @@ import Testing
               }
             }
             try await Semaphore("s", permits: 5, in: client).withPermits { _ in
-              try await permits.pass { try await Task.sleep(for: .milliseconds(30)) }
+              try await permits.pass {
+                try await eventually { permits.most > 1 }
+                try await Task.sleep(for: .milliseconds(30))
+              }
             }
           }
         }
@@ -119,7 +126,7 @@ import Testing
       let waiting = (0..<3).map { _ in
         Task { try await FairMutex("m", in: clients[1].space("a")).withLock { _ in } }
       }
-      while try await mutex.load().waiters < 3 { try await Task.sleep(for: .milliseconds(10)) }
+      try await eventually({ try await mutex.load() }) { $0.waiters == 3 }
       for task in waiting { task.cancel() }
       let load = try await mutex.load()
       #expect(load.isHeld)
@@ -180,13 +187,12 @@ import Testing
     defer { servers.end() }
     let clients = try servers.clients(3)
     let first = Task { try await CyclicBarrier("c", parties: 2, in: clients[0]).arrive() }
-    while try await clients[2].count(.prefix("_roost/cyclic-barrier/c/seats/")) == 0 {
-      try await Task.sleep(for: .milliseconds(5))
-    }
+    let seats = Keys.prefix("_roost/cyclic-barrier/c/seats/")
+    try await eventually { try await clients[2].count(seats) > 0 }
     first.cancel()
     await #expect(throws: CancellationError.self) { try await first.value }
     let second = Task { try await CyclicBarrier("c", parties: 2, in: clients[1]).arrive() }
-    try await Task.sleep(for: .milliseconds(100))
+    try await eventually { try await clients[2].count(seats) > 0 }
     #expect(
       try await clients[2].get("_roost/cyclic-barrier/c/round", as: Int.self) == nil,
       "one is not two"
@@ -246,9 +252,7 @@ import Testing
     }
     let waiting = Task { try await WaitGroup("w", in: clients[2]).wait() }
     // The two that are done leave; the third stays for as long as its client lives.
-    while try await clients[2].count(.prefix("_roost/wait-group/w/")) > 1 {
-      try await Task.sleep(for: .milliseconds(20))
-    }
+    try await eventually { try await clients[2].count(.prefix("_roost/wait-group/w/")) <= 1 }
     #expect(try await clients[2].count(.prefix("_roost/wait-group/w/")) == 1)
     await clients[0].close()
     try await waiting.value

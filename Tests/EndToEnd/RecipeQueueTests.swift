@@ -4,10 +4,11 @@ import TestSupport
 import Testing
 
 /// Recipes that pass values on, against real servers.
-@Suite(.serialized, .inTurn) struct RecipeQueueTests {
+@Suite(.inTurn) struct RecipeQueueTests {
   // Holds R5.
   @Test(.timeLimit(.minutes(5)))
   func eachElementIsTakenOnceAndInOrderWhileLeadersAreKilled() async throws {
+    let count = scaled(12, full: 40)
     let servers = try Servers(3)
     defer { servers.end() }
     let clients = try servers.clients(4)
@@ -15,7 +16,7 @@ import Testing
       try await withThrowingTaskGroup(of: [[Int]].self) { group in
         for sender in 0..<2 {
           group.addTask {
-            for number in 0..<40 {
+            for number in 0..<count {
               try await Queue("q", in: clients[sender]).add([sender, number])
             }
             return []
@@ -24,7 +25,7 @@ import Testing
         for receiver in 2..<4 {
           group.addTask {
             var taken: [[Int]] = []
-            for _ in 0..<40 { taken.append(try await Queue("q", in: clients[receiver]).next()) }
+            for _ in 0..<count { taken.append(try await Queue("q", in: clients[receiver]).next()) }
             return taken
           }
         }
@@ -34,7 +35,7 @@ import Testing
       }
     }
     let all = taken.flatMap { $0 }
-    #expect(all.count == 80 && Set(all).count == 80)
+    #expect(all.count == 2 * count && Set(all).count == 2 * count)
     for one in taken {
       for sender in 0..<2 {
         let numbers = one.filter { $0[0] == sender }.map { $0[1] }
@@ -66,7 +67,7 @@ import Testing
   // Holds R5.
   @Test(.timeLimit(.minutes(2)))
   func nothingIsTakenBeforeItsTime() async throws {
-    let servers = try Servers(3)
+    let servers = try Servers(scaled(1, full: 3))
     defer { servers.end() }
     _ = try await servers.leader()
     let clients = try servers.clients(2)
@@ -74,7 +75,7 @@ import Testing
     let clock = ContinuousClock()
     let start = clock.now
     // Far enough apart that slow additions don't change the order.
-    for delay in [2400, 300, 1200, 300] { try await queue.add(delay, after: .milliseconds(delay)) }
+    for delay in [2400, 300, 300, 1200] { try await queue.add(delay, after: .milliseconds(delay)) }
     var order: [Int] = []
     for place in 0..<4 {
       let delay = try await DelayQueue<Int>("d", in: clients[place % 2]).next()
@@ -94,9 +95,10 @@ import Testing
   // Holds R6.
   @Test(.timeLimit(.minutes(5)))
   func everyJobIsDoneThoughWorkersDieAndLeadersAreKilled() async throws {
+    let count = scaled(16, full: 60)
     let servers = try Servers(3)
     defer { servers.end() }
-    let clients = try servers.clients(4, sessionLifetime: .seconds(2))
+    let clients = try servers.clients(4, sessionLifetime: .seconds(4))
     let begun = Notebook<Int>()
     let queue = WorkQueue<Int>("jobs", in: clients[0])
     let workers = clients.dropFirst().map { client in
@@ -115,15 +117,15 @@ import Testing
       }
     }
     try await servers.whileLeadersAreKilled {
-      for number in 0..<60 {
+      for number in 0..<count {
         try await queue.add(number)
         // One of the workers' processes dies in the middle of its jobs.
-        if number == 30 { await clients[1].close() }
+        if number == count / 2 { await clients[1].close() }
       }
       try await queue.waitUntilEmpty()
     }
     let done = try await clients[0].entries(.prefix("done/"), as: Int.self).all()
-    #expect(done.count == 60)
+    #expect(done.count == count)
     #expect(begun.notes.count { $0 == 7 } >= 2)
     for worker in workers { worker.cancel() }
     #expect(
@@ -139,11 +141,12 @@ import Testing
     defer { servers.end() }
     let queue = WorkQueue<String>("jobs", in: try servers.client())
     try await queue.add("a")
+    let clock = ContinuousClock()
+    let start = clock.now
     await #expect(throws: RecipeFailure.self) {
       try await queue.next { _ in throw RecipeFailure() }
     }
-    let clock = ContinuousClock()
-    let start = clock.now
+
     #expect(try await queue.next { "\($0.job) \($0.attempt)" } == "a 2")
     #expect(clock.now - start > .milliseconds(50), "the job rested")
     #expect(try await queue.count() == 0)
@@ -154,6 +157,7 @@ import Testing
   // Holds R7.
   @Test(.timeLimit(.minutes(5)))
   func countersAndMapsLoseNothingWhileLeadersAreKilled() async throws {
+    let count = scaled(10, full: 40)
     let servers = try Servers(3)
     defer { servers.end() }
     let clients = try servers.clients(3)
@@ -161,7 +165,7 @@ import Testing
       try await withThrowingTaskGroup(of: Void.self) { group in
         for client in clients {
           group.addTask {
-            for _ in 0..<40 {
+            for _ in 0..<count {
               try await SharedCounter("n", in: client).add()
               try await SharedMap<[Int]>("m", in: client).update("list") { $0 = ($0 ?? []) + [1] }
             }
@@ -171,11 +175,11 @@ import Testing
       }
     }
     let counter = SharedCounter("n", in: clients[0])
-    #expect(try await counter.value() == 120)
-    #expect(try await counter.change(from: 120, to: 5))
-    #expect(try await !counter.change(from: 120, to: 6))
+    #expect(try await counter.value() == 3 * count)
+    #expect(try await counter.change(from: 3 * count, to: 5))
+    #expect(try await !counter.change(from: 3 * count, to: 6))
     let map = SharedMap<[Int]>("m", in: clients[0])
-    #expect(try await map.get("list")?.count == 120)
+    #expect(try await map.get("list")?.count == 3 * count)
     try await map.update("list") { $0 = nil }
     #expect(try await map.count() == 0)
   }
@@ -189,7 +193,7 @@ import Testing
     let (once, flights) = (Crowd(), Crowd())
     @Sendable func make(_ crowd: Crowd) async throws -> Int {
       try await crowd.pass {
-        try await Task.sleep(for: .milliseconds(200))
+        try await Task.sleep(for: .milliseconds(50))
         return crowd.total
       }
     }
@@ -205,7 +209,15 @@ import Testing
     let again = try await all { try await Once("o", in: $0).value { _ in try await make(once) } }
     #expect(first == [1] && again == [1] && once.total == 1)
     let flight = try await all {
-      try await SingleFlight("f", in: $0).value { try await make(flights) }
+      try await SingleFlight("f", in: $0).value {
+        // A caller that arrived after this flight would start another one.
+        try await eventually {
+          try await clients[0].admin.lock("_roost/single-flight/f/making").waiters.count
+        } satisfies: {
+          $0 == 11
+        }
+        return try await make(flights)
+      }
     }
     #expect(flight == [1] && flights.total == 1)
     // Who comes later gets a fresh value.

@@ -1,3 +1,4 @@
+import TestSupport
 import RoostBase
 @testable import RoostClient
 import RoostClientCore
@@ -62,7 +63,7 @@ final class RecordedClients: Sendable {
       let key = keys[.random(in: keys.indices)]
       value += 1
       await call(Self.anyAction(value), on: key, engine)
-      try await Task.sleep(for: .milliseconds(Int.random(in: 1...8)))
+      try await Task.sleep(for: .milliseconds(Int.random(in: 1...scaled(40, full: 8))))
     }
     await engine.close()
     engine.stop()

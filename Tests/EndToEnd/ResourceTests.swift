@@ -7,14 +7,17 @@ import TestSupport
 import Testing
 
 /// Descriptors that run out, lines that are full, and a stop in the middle of work.
-@Suite(.serialized, .inTurn) struct ResourceTests {
+@Suite(.inTurn) struct ResourceTests {
   private final class Bulk: Sendable {
     let isOver = Atomic(false)
     let written = Atomic(0)
   }
 
   // Holds H6.
-  @Test(.timeLimit(.minutes(2)))
+  @Test(
+    .timeLimit(.minutes(2)),
+    .enabled(if: FileManager.default.isExecutableFile(atPath: "/usr/bin/prlimit"), "needs prlimit")
+  )
   func withoutADescriptorLeftANodeServesThoseWhomItHasAndDoesNotSpin() async throws {
     let servers = try Servers(1)
     defer { servers.end() }
@@ -23,17 +26,14 @@ import Testing
     _ = try keeper.put("k", [1])
     // The next file of the log is being prepared.
     let data = "\(servers.folder)/d1"
-    while try FileManager.default.contentsOfDirectory(atPath: data).count(where: {
-      $0.hasSuffix(".log")
-    }) < 2 {
-      usleep(10_000)
+    try await eventually({ try FileManager.default.contentsOfDirectory(atPath: data) }) { names in
+      names.count { $0.hasSuffix(".log") } >= 2
     }
     let open = try servers.descriptorCount(of: 1)
     try servers.limitDescriptors(of: 1, to: open + 4)
     var crowd: [StillSocket] = []
     for _ in 0..<40 { crowd.append(try StillSocket(to: servers.endpoint(1))) }
-    for _ in 0..<200 where try keeper.status()[.acceptFailures] == 0 { usleep(10_000) }
-    #expect(try keeper.status()[.acceptFailures] > 0)
+    try await keeper.waitForStatus { $0[.acceptFailures] > 0 }
     let before = try servers.processorTicks(of: 1)
     for number in 0..<20 {
       _ = try keeper.put("k", [UInt8(number)])
@@ -50,10 +50,12 @@ import Testing
   // Holds H6.
   @Test(.timeLimit(.minutes(2)))
   func connectionsLeaveRoomForTheLog() async throws {
-    let servers = try Servers(1, ["--segment-mb", "16"], openFiles: 200)
+    let servers = try Servers(1, openFiles: 200)
     defer { servers.end() }
     _ = try await servers.leader()
     #expect(servers.log(1).contains("takes 72 connections at most instead of 20000"))
+    // A leftover connection would free a slot after the first refusal.
+    try await servers.waitForStatus(of: 1) { $0[.connections] == 1 }
     var (accepted, refused): ([WireClient], Int) = ([], 0)
     for _ in 0..<150 {
       let client = try WireClient(to: servers.endpoint(1))
@@ -74,7 +76,7 @@ import Testing
     defer { servers.end() }
     let leader = try await servers.leader()
     let cluster = try servers.client()
-    try servers.restart(leader, withMemory: 300 << 20)
+    try servers.restart(leader, withMemory: scaled(220, full: 300) << 20)
     let value = [UInt8](repeating: 7, count: 1_000_000)
     var count: UInt8 = 0
     while servers.isRunning(leader), count < 255 {
@@ -84,14 +86,18 @@ import Testing
     #expect(!servers.isRunning(leader), "it has stored \(count) values and goes on")
     try servers.start(leader)
     let back = try servers.client(of: [leader])
-    for key in 0..<count { #expect(try await back.get([key])?.value == value, "key \(key)") }
+    for key in 0..<count {
+      // In debug builds, `Data` compares much faster than `Array`.
+      let entry = try #require(try await back.get([key]))
+      #expect(Data(entry.value) == Data(value), "key \(key)")
+    }
   }
 
   /// Renewals share a connection with as much as it carries, and a node with as much as it takes.
   // Holds F18.
   @Test(.timeLimit(.minutes(2)))
   func renewalsDoNotStarveBehindBulk() async throws {
-    let servers = try Servers(3)
+    let servers = try Servers(scaled(1, full: 3))
     defer { servers.end() }
     _ = try await servers.leader()
     var configuration = servers.configuration()
@@ -110,7 +116,8 @@ import Testing
             }
           }
         }
-        try? await Task.sleep(for: .seconds(8))
+        try? await Task.sleep(for: .seconds(scaled(4.5, full: 8)))
+        try? await eventually { bulk.written.load(ordering: .relaxed) > 100 }
         bulk.isOver.store(true, ordering: .relaxed)
       }
     }

@@ -1,3 +1,4 @@
+import RoostWire
 import RoostClient
 import Foundation
 import TestSupport
@@ -33,6 +34,9 @@ final class Servers {
     return own.deletingLastPathComponent().path
   }()
 
+  /// Options for tests that assume the leader doesn't change when the machine stalls briefly.
+  static let stableLeader = ["--election", "1000"]
+
   /// Whether each node has a small disk of its own.
   private(set) var hasOwnDisks = false
 
@@ -52,7 +56,8 @@ final class Servers {
     // Tests that speak the protocol themselves do so without encryption.
     self.encryption = checksRights ? "accept" : encryption
     self.cluster = cluster
-    self.options = options
+    // Every node preallocates two segments, and spinning takes CPU time from concurrent tests.
+    self.options = options + ["--segment-mb", "16"] + scaled(["--no-spin"], full: [])
     limit = openFiles.map { "-n \($0)" }
     // Short, since the path of a unix socket is.
     folder = "/tmp/roost-\(UUID().uuidString.prefix(8))"
@@ -182,6 +187,28 @@ final class Servers {
 
   func anyLog(contains words: String) -> Bool { (1...count).contains { log($0).contains(words) } }
 
+  /// Waits until a node's log contains `text`.
+  func waitForLog(
+    of node: Int,
+    toContain text: String,
+    sourceLocation: SourceLocation = #_sourceLocation
+  ) async throws {
+    try await eventually(sourceLocation: sourceLocation, { log(node) }) { $0.contains(text) }
+  }
+
+  /// Waits until a node accepts connections and its status satisfies `condition`.
+  func waitForStatus(
+    of node: Int,
+    sourceLocation: SourceLocation = #_sourceLocation,
+    _ condition: (NodeStatus) -> Bool = { _ in true }
+  ) async throws {
+    try await eventually(sourceLocation: sourceLocation) {
+      try? WireClient(to: endpoint(node)).status()
+    } satisfies: {
+      $0.map(condition) ?? false
+    }
+  }
+
   /// Starts a node that waits to be added, or one that was.
   func join(_ node: Int) throws {
     if node > count { try certify(node) }
@@ -201,7 +228,9 @@ final class Servers {
     var words = ["--id", "\(node)", "--cluster", cluster, "--data", "\(folder)/d\(node)"]
     words += options + certificateOptions(node) + more
     if let limit {
-      words = ["-c", "ulimit \(limit) && exec \"$0\" \"$@\"", program] + words
+      // Symbolicating the backtrace of an expected crash takes seconds.
+      let script = "ulimit \(limit) && SWIFT_BACKTRACE=enable=no exec \"$0\" \"$@\""
+      words = ["-c", script, program] + words
       program = "/bin/sh"
     }
     processes[node] = try Program(program, words, complaints: .file("\(folder)/n\(node).log"))
@@ -259,7 +288,8 @@ final class Servers {
       checksRights ? ClientConfiguration.fromEnvironment() : ClientConfiguration()
     configuration.endpoints = nodes.map { $0.map { endpoint($0) } } ?? endpoints
     // On a busy machine an election may take as long as a client would wait for it.
-    configuration.quorumPatience = .seconds(10)
+    configuration.quorumPatience = .seconds(30)
+    configuration.timeout = .seconds(30)
     return configuration
   }
 
@@ -272,8 +302,7 @@ final class Servers {
 
   /// A client over TLS, which shows no certificate.
   func encryptedClient() throws -> Cluster {
-    var configuration = ClientConfiguration(endpoints: endpoints)
-    configuration.timeout = .seconds(30)
+    var configuration = configuration()
     configuration.tls = authority.map { ClientTLS(authority: $0.certificate) }
     return try Cluster(configuration)
   }
@@ -283,24 +312,24 @@ final class Servers {
     try await client().admin.status().compactMap(\.status?.term).max() ?? 0
   }
 
-  /// Waits until some node leads, and answers which.
-  func leader() async throws -> Int {
-    let cluster = try client(timeout: .seconds(2))
-    let start = ContinuousClock.now
-    while ContinuousClock.now - start < .seconds(60) {
-      let states = await cluster.admin.status().compactMap(\.status)
-      let newest = states.map(\.term).max() ?? 0
-      let leaders = states.filter { $0.role == .leader && $0.term == newest }
-      if let leader = leaders.first, states.filter({ $0.leader == leader.id }).count * 2 > count {
-        return Int(leader.id)
-      }
-      try await Task.sleep(for: .milliseconds(50))
+  /// Waits until every running founder follows the same leader, and returns that leader.
+  func leader(using client: Cluster? = nil) async throws -> Int {
+    let cluster = try client ?? self.client()
+    let observed = try await eventually {
+      (leader: await agreedLeader(cluster), logs: (1...count).map { log($0) })
+    } satisfies: {
+      $0.leader != nil
     }
-    throw NoLeader(logs: (1...count).map { log($0) })
+    return try #require(observed.leader)
   }
 
-  struct NoLeader: Error {
-    let logs: [String]
+  private func agreedLeader(_ cluster: Cluster) async -> Int? {
+    let states = await cluster.admin.status().compactMap(\.status)
+    guard states.count == (1...count).count(where: isRunning),
+      let leader = states.first(where: { $0.role == .leader }),
+      states.allSatisfy({ $0.role == .outsider || $0.leader == leader.id && $0.applied > 0 })
+    else { return nil }
+    return Int(leader.id)
   }
 }
 
@@ -333,14 +362,23 @@ final class KvctlProcess {
   }
 
   func signal(_ number: Int32) { process.signal(number) }
+  /// The standard error output so far.
+  func errorOutput() throws -> String { try String(contentsOfFile: path + ".err", encoding: .utf8) }
+
+  deinit {
+    kill()
+    process.end()
+    for suffix in [".out", ".err"] { try? FileManager.default.removeItem(atPath: path + suffix) }
+  }
+
   func kill() { signal(SIGKILL) }
 
   /// Waits until it has ended, and answers what it said.
   func end() async -> (code: Int32, output: String, complaint: String) {
-    while process.isRunning { try? await Task.sleep(for: .milliseconds(10)) }
-    let said = [".out", ".err"].map { end -> String in
-      defer { try? FileManager.default.removeItem(atPath: path + end) }
-      return (try? String(contentsOfFile: path + end, encoding: .utf8)) ?? ""
+    // `eventually` records the timeout as a test failure.
+    do { try await eventually { !process.isRunning } } catch { kill() }
+    let said = [".out", ".err"].map {
+      (try? String(contentsOfFile: path + $0, encoding: .utf8)) ?? ""
     }
     return (process.end(), said[0], said[1])
   }

@@ -4,7 +4,7 @@ import TestSupport
 import Testing
 
 /// kvctl's commands on a real cluster, as scripts use them.
-@Suite(.serialized, .inTurn) struct ShellTests {
+@Suite(.inTurn) struct ShellTests {
   private static func fields(_ output: String) -> [[String]] {
     output.split(separator: "\n").map { $0.components(separatedBy: "\t") }
   }
@@ -40,17 +40,9 @@ import Testing
     #expect(try Kvctl(["get", "b", "--at", "3"], endpoints: to).output == "v b")
     let short = try Kvctl(["put", "s", "x", "--ttl", "0.2"], endpoints: to)
     #expect(short.code == 0)
-    try await Self.wait { try Kvctl(["get", "s"], endpoints: to).code == 3 }
+    try await eventually { try Kvctl(["get", "s"], endpoints: to).code == 3 }
     let removed = try Kvctl(["del", "a/", "--prefix", "--yes"], endpoints: to)
     #expect(removed.code == 0 && removed.complaint.hasPrefix("2 keys deleted"), "\(removed)")
-  }
-
-  private static func wait(until isDone: () throws -> Bool) async throws {
-    for _ in 0..<200 {
-      if try isDone() { return }
-      try await Task.sleep(for: .milliseconds(50))
-    }
-    Issue.record("it never came")
   }
 
   @Test(.timeLimit(.minutes(5)))
@@ -135,7 +127,7 @@ import Testing
 
   @Test(.timeLimit(.minutes(5)))
   func leadershipIsHandedOnAndMembersAreListed() async throws {
-    let servers = try Servers(3)
+    let servers = try Servers(3, Servers.stableLeader)
     defer { servers.end() }
     let leader = try await servers.leader()
     let next = leader % 3 + 1
@@ -150,14 +142,14 @@ import Testing
 
   @Test(.timeLimit(.minutes(5)))
   func aMemberTakesThePlaceOfAnother() async throws {
-    let servers = try Servers(3)
+    let servers = try Servers(3, Servers.stableLeader)
     defer { servers.end() }
     let leader = try await servers.leader()
     let leaver = leader % 3 + 1
     let to = servers.endpoints
     #expect(try Kvctl(["put", "k", "v"], endpoints: to).code == 0)
     try servers.join(4)
-    try await Self.wait { try Kvctl(["status"], endpoints: [servers.endpoint(4)]).code != 5 }
+    try await eventually { try Kvctl(["status"], endpoints: [servers.endpoint(4)]).code != 5 }
     let words = ["member", "replace", "\(leaver)", servers.endpoint(4), "--yes"]
     let replaced = try Kvctl(words, endpoints: to)
     #expect(replaced.code == 0 && replaced.output == "4\n", "\(replaced.complaint)")

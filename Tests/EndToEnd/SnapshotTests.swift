@@ -5,7 +5,7 @@ import TestSupport
 import Testing
 
 /// Logs that are cut behind snapshots, and members that need one.
-@Suite(.serialized, .inTurn) struct SnapshotTests {
+@Suite(.inTurn) struct SnapshotTests {
   private static func fill(_ cluster: Cluster, _ numbers: Range<Int>) async throws {
     for number in numbers {
       let value = [UInt8](repeating: UInt8(truncatingIfNeeded: number), count: 100_000)
@@ -23,7 +23,7 @@ import Testing
 
   @Test(.timeLimit(.minutes(3)))
   func aMemberFarBehindGetsASnapshotAndGoesOn() async throws {
-    let servers = try Servers(3, ["--snapshot-mb", "1", "--segment-mb", "16"])
+    let servers = try Servers(3, ["--snapshot-mb", "1"])
     defer { servers.end() }
     let leader = try await servers.leader()
     let behind = leader % 3 + 1
@@ -47,7 +47,7 @@ import Testing
   /// The receiver of a long snapshot is killed in the middle: what had arrived does not come again.
   @Test(.timeLimit(.minutes(3)))
   func aReceiverThatIsKilledGoesOnWithWhatHadArrived() async throws {
-    let servers = try Servers(3, ["--snapshot-mb", "1", "--segment-mb", "16"])
+    let servers = try Servers(3, ["--snapshot-mb", "1"] + Servers.stableLeader)
     defer { servers.end() }
     let leader = try await servers.leader()
     let behind = leader % 3 + 1
@@ -58,7 +58,10 @@ import Testing
     for number in 0..<120 { try await cluster.put(Array("k\(number)".utf8), value) }
 
     try servers.start(behind)
-    while servers.partialByteCount(of: behind) < 16 << 20 { usleep(500) }
+    // `eventually` polls too slowly to interrupt the transfer.
+    while servers.partialByteCount(of: behind) < 4 << 20 {
+      try await Task.sleep(for: .milliseconds(2))
+    }
     servers.crash(behind)
     let arrived = servers.partialByteCount(of: behind)
     #expect(!servers.log(behind).contains("received a snapshot"))
@@ -79,10 +82,13 @@ import Testing
   // Holds A13, K4.
   @Test(.timeLimit(.minutes(3)))
   func aClusterComesBackFromItsSnapshots() async throws {
-    let servers = try Servers(3, ["--snapshot-mb", "1", "--segment-mb", "16"])
+    let servers = try Servers(3, ["--snapshot-mb", "1"])
     defer { servers.end() }
     let cluster = try servers.client()
     try await Self.fill(cluster, 0..<60)
+    for node in 1...3 {
+      try await servers.waitForLog(of: node, toContain: "has a snapshot through")
+    }
     for node in 1...3 { servers.crash(node) }
     for node in 1...3 { try servers.start(node) }
     try await Self.check(cluster, 59)

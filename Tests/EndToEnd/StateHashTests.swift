@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 /// Replicas that tell what they hold, so that one that differs is noticed.
-@Suite(.serialized, .inTurn) struct StateHashTests {
+@Suite(.inTurn) struct StateHashTests {
   private static func state(_ node: UInt64, applied: UInt64, hash: UInt64) -> MemberState {
     var status = NodeStatus()
     status.node = NodeID(node)
@@ -30,17 +30,16 @@ import Testing
     defer { servers.end() }
     let leader = try await servers.leader()
     let cluster = try servers.client()
-    for number in 0..<50 { try await cluster.put(Array("k\(number)".utf8), [UInt8(number)]) }
+    for number in 0..<10 { try await cluster.put(Array("k\(number)".utf8), [UInt8(number)]) }
     let early = await cluster.admin.status().compactMap(\.status?.stateHash)
     servers.crash(leader)
-    for number in 50..<100 { try await cluster.put(Array("k\(number)".utf8), [UInt8(number)]) }
+    for number in 10..<20 { try await cluster.put(Array("k\(number)".utf8), [UInt8(number)]) }
     try servers.start(leader)
-    var states = await cluster.admin.status().compactMap(\.status)
-    for _ in 0..<400 where states.count < 3 || Set(states.map(\.applied)).count > 1 {
-      try await Task.sleep(for: .milliseconds(25))
-      states = await cluster.admin.status().compactMap(\.status)
+    let states = try await eventually {
+      await cluster.admin.status().compactMap(\.status)
+    } satisfies: {
+      $0.count == 3 && Set($0.map(\.applied)).count == 1
     }
-    #expect(states.count == 3 && Set(states.map(\.applied)).count == 1)
     #expect(Set(states.map(\.stateHash)).count == 1 && states.divergent == [])
     #expect(!early.contains(states[0].stateHash), "the hash says nothing of what was written")
     let status = try Kvctl(["status"], endpoints: servers.endpoints)

@@ -3,7 +3,7 @@ import TestSupport
 import Testing
 
 /// What only a person at a terminal sees: tables, colours and questions.
-@Suite(.serialized, .inTurn) struct TerminalTests {
+@Suite(.inTurn) struct TerminalTests {
   /// Keys that somebody presses once they have seen some words, in their order.
   private struct Typing {
     let after: [String]
@@ -31,14 +31,14 @@ import Testing
       endpoints: [String],
       environment: [String: String] = [:]
     ) throws {
-      let master = unsafe open("/dev/ptmx", O_RDWR | O_NOCTTY)
+      let master = unsafe open("/dev/ptmx", O_RDWR | O_NOCTTY | O_CLOEXEC)
       var (isLocked, number): (Int32, Int32) = (0, 0)
       // TIOCSPTLCK and TIOCGPTN, which Swift does not know.
       let hasNumber =
         unsafe ioctl(master, 0x4004_5431, &isLocked) == 0
         && ioctl(master, 0x8004_5430, &number) == 0
       try #require(hasNumber)
-      let terminal = unsafe open("/dev/pts/\(number)", O_RDWR | O_NOCTTY)
+      let terminal = unsafe open("/dev/pts/\(number)", O_RDWR | O_NOCTTY | O_CLOEXEC)
       try #require(terminal >= 0)
       var variables = ProcessInfo.processInfo.environment
       variables["KVCTL_ENDPOINTS"] = endpoints.joined(separator: ",")

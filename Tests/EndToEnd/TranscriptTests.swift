@@ -3,7 +3,7 @@ import TestSupport
 import Testing
 
 /// Every command as its user sees it: exit code, stream and form, in each format and each kind of failure.
-@Suite(.serialized, .inTurn, Security.ownClusters) struct TranscriptTests {
+@Suite(.inTurn, Security.ownClusters) struct TranscriptTests {
   private static func settings(_ folder: String) -> [String: String] {
     ["ROOST_HOME": folder + "/home", "FOLDER": folder, "TMPDIR": folder, "LC_ALL": "C.UTF-8"]
   }
@@ -20,15 +20,15 @@ import Testing
 
   // Holds N1.
   @Test(.timeLimit(.minutes(3))) func aClusterSaysHowItIs() async throws {
-    let servers = try Servers(3)
+    let servers = try Servers(3, Servers.stableLeader)
     defer { servers.end() }
     _ = try await servers.leader()
     let environment = Self.settings(servers.folder)
     // All nodes have been heard, and have said what they hold.
-    for _ in 0..<400 {
-      let status = try ShellCommand("kvctl doctor", endpoints: servers.endpoints)
-      if status.code == 0 { break }
-      try await Task.sleep(for: .milliseconds(25))
+    try await eventually {
+      try ShellCommand("kvctl status -o table", endpoints: servers.endpoints).output
+    } satisfies: {
+      $0.hasPrefix("All three nodes agree. Any one")
     }
     try Transcript.check("kvctl-cluster", endpoints: servers.endpoints, environment: environment)
   }
@@ -49,10 +49,8 @@ import Testing
     servers.crash(others[0])
     let to = servers.endpoints
     // Until the survivor has noticed, it may hand on a put to the leader that is gone.
-    for _ in 0..<100 {
-      let status = try ShellCommand("kvctl status -o table", endpoints: to)
-      if status.output.hasPrefix("No leader") { break }
-      try await Task.sleep(for: .milliseconds(20))
+    try await eventually({ try ShellCommand("kvctl status -o table", endpoints: to) }) {
+      $0.output.hasPrefix("No leader")
     }
     let put = try ShellCommand("kvctl put k v -o json", endpoints: to)
     #expect(put.code == 6 && put.complaint.contains(#""done":"no""#), "\(put)")

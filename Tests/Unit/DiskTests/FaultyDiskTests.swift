@@ -1,3 +1,4 @@
+import TestSupport
 import RoostDisk
 import RoostJournal
 import Foundation
@@ -53,7 +54,7 @@ final class FaultyDisk: Disk {
   }
 }
 
-@Suite struct FaultyDiskTests {
+@Suite(.inTurn) struct FaultyDiskTests {
   /// Appends until the disk fails; answers what was acknowledged.
   private static func run(_ disk: FaultyDisk, failingAfter writes: Int) throws -> UInt64 {
     let (journal, recovered) = try Journal.open(
@@ -83,7 +84,7 @@ final class FaultyDisk: Disk {
     reason: DiskError.Reason
   ) throws {
     let scratch = try Scratch()
-    for round in 0..<12 {
+    for round in 0..<scaled(4, full: 12) {
       let disk = FaultyDisk(try FileDisk(at: scratch.path, ring: ring))
       disk.reason = reason
       let acknowledged = try Self.run(disk, failingAfter: round * 3)

@@ -204,7 +204,7 @@ final class Scratch {
   }
 
   // Holds D19.
-  @Test func aSecondProcessIsRefused() throws {
+  @Test(.inTurn) func aSecondProcessIsRefused() throws {
     let scratch = try Scratch()
     let disk = try FileDisk(at: scratch.path)
     let error = #expect(throws: DiskError.self) { try FileDisk(at: scratch.path) }
@@ -225,7 +225,7 @@ final class Scratch {
 
   /// The kernel keeps a file open, with its lock, until the last write of a killed process has landed.
   // Holds D29.
-  @Test func aStartWaitsForWritesThatAKilledProcessLeftBehind() throws {
+  @Test(.inTurn) func aStartWaitsForWritesThatAKilledProcessLeftBehind() throws {
     let scratch = try Scratch()
     let path = scratch.path
     do {
@@ -270,7 +270,7 @@ final class Scratch {
   }
 
   // Holds D19.
-  @Test func whoWaitsForADirectorySaysForWhichProcess() throws {
+  @Test(.inTurn) func whoWaitsForADirectorySaysForWhichProcess() throws {
     let scratch = try Scratch()
     let disk = try FileDisk(at: scratch.path)
     let lines = Lines()

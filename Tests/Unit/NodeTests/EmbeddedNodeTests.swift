@@ -19,7 +19,9 @@ import Testing
   // Holds K18.
   @Test func aClientNeedsNoSocket() async throws {
     try await withLoneNode { node in
-      let cluster = try node.client()
+      var configuration = ClientConfiguration()
+      configuration.failsFast = true
+      let cluster = try node.client(configuration)
       try await cluster.put("greeting", "hello")
       let found = try await cluster.get("greeting", as: String.self)
       #expect(found?.value == "hello")
@@ -42,6 +44,7 @@ import Testing
 
   // Holds U9.
   @Test func aNodeThatStopsHasWrittenItsWholeAuditTrail() async throws {
+    let count = scaled(50, full: 300)
     var path = ""
     var lines: [Substring] = []
     try await withLoneNode { configuration in
@@ -49,12 +52,12 @@ import Testing
       path = configuration.dataDirectory + "/audit.jsonl"
     } _: { node in
       let cluster = try node.client()
-      for number in 0..<300 { try await cluster.put("key \(number)", "secret") }
+      for number in 0..<count { try await cluster.put("key \(number)", "secret") }
       await node.stop()
       lines = try String(contentsOfFile: path, encoding: .utf8).split(separator: "\n")
     }
-    #expect(lines.count == 300)
-    for number in 0..<300 { #expect(lines.contains { $0.contains("\"key \(number)\"") }) }
+    #expect(lines.count == count)
+    for number in 0..<count { #expect(lines.contains { $0.contains("\"key \(number)\"") }) }
     #expect(!lines.contains { $0.contains("secret") })
   }
 
@@ -62,13 +65,7 @@ import Testing
   @Test func aMachineOutlivesItsNode() async throws {
     let folder = "/tmp/roost-\(UUID().uuidString.prefix(8))"
     defer { try? FileManager.default.removeItem(atPath: folder) }
-    var configuration = NodeConfiguration(
-      id: 1,
-      cluster: 0xC1,
-      peers: [1: "127.0.0.1:0"],
-      dataDirectory: folder
-    )
-    configuration.mayFound = true
+    var configuration = NodeConfiguration.singleNode(in: folder)
     configuration.run(Sums.self)
     // Snapshots are due all the time.
     configuration.limits.snapshotBytes = 1000
@@ -76,7 +73,7 @@ import Testing
     for _ in 0..<3 {
       let node = try await ClusterNode(configuration)
       let sums = Replicated<Sums>(on: try node.client())
-      for number in 1...100 {
+      for number in 1...scaled(30, full: 100) {
         sum += number
         let answer = try await sums.apply(number)
         #expect(answer == sum)

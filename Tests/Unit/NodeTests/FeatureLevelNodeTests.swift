@@ -6,25 +6,11 @@ import TestSupport
 import Testing
 
 /// A node whose program is older than its cluster's log.
-@Suite(.serialized, .inTurn) struct FeatureLevelNodeTests {
+@Suite(.inTurn) struct FeatureLevelNodeTests {
   private static func configuration(_ folder: String, _ features: Features) -> NodeConfiguration {
-    var configuration = NodeConfiguration(
-      id: 1,
-      cluster: 0xC1,
-      peers: [1: "127.0.0.1:0"],
-      dataDirectory: folder
-    )
-    configuration.mayFound = true
+    var configuration = NodeConfiguration.singleNode(in: folder)
     configuration.features = features
     return configuration
-  }
-
-  private static func wait(_ node: ClusterNode, for level: UInt64) async throws {
-    let client = try WireClient(to: node.address)
-    for _ in 0..<1000 where try client.status()[.logLevel] != level {
-      try await Task.sleep(for: .milliseconds(10))
-    }
-    #expect(try client.status()[.logLevel] == level)
   }
 
   /// It says what to do, and skips nothing.
@@ -35,7 +21,7 @@ import Testing
     defer { try? FileManager.default.removeItem(atPath: folder) }
     let later = Features(level: FeatureLevel(release: 2))
     let node = try await ClusterNode(Self.configuration(folder, later))
-    try await Self.wait(node, for: 2)
+    try await WireClient(to: node.address).waitForStatus { $0[.logLevel] == 2 }
     await node.stop()
     let restarted = try await ClusterNode(Self.configuration(folder, Features()))
     do {

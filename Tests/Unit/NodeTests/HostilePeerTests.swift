@@ -1,3 +1,4 @@
+import RoostHTTP
 import RoostBase
 import RoostClient
 import RoostNode
@@ -8,7 +9,7 @@ import TestSupport
 import Testing
 
 /// A malformed, oversized or silent peer costs its own connection, and never the node.
-@Suite(.serialized, .inTurn) struct HostilePeerTests {
+@Suite(.inTurn) struct HostilePeerTests {
   /// A node of its own, on a free port and in a folder that goes with it.
   private static func withNode(
     _ change: (inout NodeConfiguration) -> Void = { _ in },
@@ -85,6 +86,30 @@ import Testing
     }
   }
 
+  private static let metricsRequest = Array(
+    "GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n".utf8
+  )
+
+  @Test func embeddedNodeServesOnlyNativeProtocolByDefault() async throws {
+    let others = ["PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "*1\r\n$4\r\nPING\r\n"].map { Array($0.utf8) }
+    try await Self.withNode { node in
+      for request in [Self.metricsRequest] + others {
+        let response = try Self.talk(request, to: node)
+        #expect(response == [])
+      }
+    }
+  }
+
+  @Test func httpFrontendServesMetrics() async throws {
+    try await Self.withNode {
+      $0.frontends = [.http()]
+    } _: { node in
+      let bytes = try #require(try Self.talk(Self.metricsRequest, to: node))
+      let response = String(decoding: bytes, as: UTF8.self)
+      #expect(response.hasPrefix("HTTP/1.1 200") && response.contains("# TYPE roost_"))
+    }
+  }
+
   // Holds B14.
   @Test(.timeLimit(.minutes(5)))
   func anotherClusterAndAStrangerAreRefusedWithTheReason() async throws {
@@ -142,17 +167,11 @@ import Testing
   @Test(.timeLimit(.minutes(5)))
   func whoHangsUpOnItsAnswersEndsItsConnectionAlone() async throws {
     try await Self.withNode { node in
-      for _ in 0..<20 {
+      for _ in 0..<scaled(5, full: 20) {
         let rude = try WireClient(to: node.address)
         for _ in 0..<200 { try rude.ask(.status, []) }
       }
-      let client = try WireClient(to: node.address)
-      var status = try client.status()
-      for _ in 0..<500 where status[.connections] > 1 {
-        usleep(10_000)
-        status = try client.status()
-      }
-      #expect(status[.connections] == 1)
+      try await WireClient(to: node.address).waitForStatus { $0[.connections] == 1 }
     }
   }
 
@@ -160,7 +179,7 @@ import Testing
   @Test(.timeLimit(.minutes(5)))
   func whoeverSaysNothingIsLeftAlone() async throws {
     try await Self.withNode {
-      $0.limits.helloDeadline = .milliseconds(100)
+      $0.limits.helloDeadline = .milliseconds(500)
     } _: { node in
       let silent = try Self.talk([], to: node)
       #expect(silent == [])
@@ -177,16 +196,16 @@ import Testing
     } _: { node in
       var accepted: [WireClient] = []
       // The connections of before may take a moment to go.
-      for _ in 0..<500 where accepted.count < 2 {
+      try await eventually {
         let client = try WireClient(to: node.address)
-        if client.hello.verdict == .accepted { accepted.append(client) } else { usleep(10_000) }
+        if client.hello.verdict == .accepted { accepted.append(client) }
+        return accepted.count == 2
       }
-      #expect(accepted.count == 2)
       let answer = try #require(try Self.talk(Self.hello, to: node))
       let reply = try HelloReply(decodingAll: answer)
       #expect(reply.verdict == .busy)
-      accepted = []
-      try await Task.sleep(for: .milliseconds(100))
+      accepted.removeLast()
+      try await accepted[0].waitForStatus { $0[.connections] == 1 }
     }
   }
 }

@@ -6,20 +6,7 @@ import TestSupport
 import Testing
 
 /// Floods, dribbles and deaf peers: each costs itself, is counted, and the others are served.
-@Suite(.serialized, .inTurn) struct LimitTests {
-  private static func wait(
-    for node: ClusterNode,
-    _ condition: (NodeStatus) -> Bool
-  ) async throws -> NodeStatus {
-    let client = try WireClient(to: node.address)
-    var status = try client.status()
-    for _ in 0..<1000 where !condition(status) {
-      try await Task.sleep(for: .milliseconds(5))
-      status = try client.status()
-    }
-    return status
-  }
-
+@Suite(.inTurn) struct LimitTests {
   @Test(.timeLimit(.minutes(5)))
   func aFloodOfSilentConnectionsPushesItselfOut() async throws {
     try await withLoneNode {
@@ -51,7 +38,7 @@ import Testing
         guard (try? client.send([byte])) != nil else { break }
         try await Task.sleep(for: .milliseconds(30))
       }
-      #expect(try client.next(within: .seconds(5)) == nil && client.isEnded)
+      #expect(try client.next(within: .seconds(20)) == nil && client.isEnded)
       let patient = try WireClient(to: node.address)
       try await Task.sleep(for: .milliseconds(500))
       #expect(try patient.status()[.silent] == 1, "who has said nothing may go on saying nothing")
@@ -70,7 +57,9 @@ import Testing
       huge.overwrite(at: 4, littleEndian: UInt32.max)
       try WireClient(to: node.address).send(huge)
       _ = try WireClient(to: node.address, Hello(role: .client, cluster: ClusterID(9)))
-      let status = try await Self.wait(for: node) { $0[.malformed] + $0[.oversized] == 2 }
+      let status = try await WireClient(to: node.address).waitForStatus {
+        $0[.malformed] + $0[.oversized] == 2
+      }
       #expect(status[.malformed] == 1 && status[.oversized] == 1)
       #expect(status[.refusedHellos] == 1 && status[.refusedBusy] == 0)
     }
@@ -93,7 +82,9 @@ import Testing
       }
       // All of it would be 400 MB of answers. What one reading brought in may be answered before the limit is seen.
       try? deaf.send(frames)
-      let status = try await Self.wait(for: node) { $0[.flooding] + $0[.slow] > 0 }
+      let status = try await WireClient(to: node.address).waitForStatus {
+        $0[.flooding] + $0[.slow] > 0
+      }
       #expect(status[.flooding] + status[.slow] > 0)
       #expect(status[.waitingBytes] < 16 << 20, "\(status[.waitingBytes] >> 20) MiB")
       _ = try writer.put("k", [2])

@@ -1,3 +1,5 @@
+import Testing
+import RoostBase
 import RoostNode
 import RoostWire
 import Foundation
@@ -10,17 +12,13 @@ func withLoneNode(
 ) async throws {
   let folder = "/tmp/roost-\(UUID().uuidString.prefix(8))"
   defer { try? FileManager.default.removeItem(atPath: folder) }
-  var configuration = NodeConfiguration(
-    id: 1,
-    cluster: 0xC1,
-    peers: [1: "127.0.0.1:0"],
-    dataDirectory: folder
-  )
-  configuration.mayFound = true
+  var configuration = NodeConfiguration.singleNode(in: folder)
   change(&configuration)
   let node = try await ClusterNode(configuration)
   do {
-    try waitUntilItLeads(node)
+    try await WireClient(to: node.address).waitForStatus {
+      $0.role == .leader && $0.applied > .zero
+    }
     try await body(node)
   } catch {
     await node.stop()
@@ -29,14 +27,17 @@ func withLoneNode(
   await node.stop()
 }
 
-/// With a connection of its own, which is gone when the body begins: tests count connections.
-private func waitUntilItLeads(_ node: ClusterNode) throws {
-  let client = try WireClient(to: node.address)
-  let start = ContinuousClock.now
-  while try client.status().role != .leader {
-    guard ContinuousClock.now - start < .seconds(20) else {
-      throw WireClient.Silence(waitedFor: "a leader")
-    }
-    usleep(5000)
+extension NodeConfiguration {
+  /// Returns the configuration of a single-node cluster that listens on a free port.
+  static func singleNode(in directory: String) -> Self {
+    var configuration = Self(
+      id: 1,
+      cluster: 0xC1,
+      peers: [1: "127.0.0.1:0"],
+      dataDirectory: directory
+    )
+    configuration.mayFound = true
+    configuration.limits.segmentBytes = 16 << 20
+    return configuration
   }
 }

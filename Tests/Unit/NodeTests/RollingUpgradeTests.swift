@@ -7,7 +7,7 @@ import TestSupport
 import Testing
 
 /// Members change to another release one after the other, and back, while clients work.
-@Suite(.serialized, .inTurn) struct RollingUpgradeTests {
+@Suite(.inTurn) struct RollingUpgradeTests {
   /// A release in which `compact` is new.
   private static let later = Features(
     level: FeatureLevel(rawValue: 2),
@@ -36,6 +36,7 @@ import Testing
         dataDirectory: "\(folder)/d\(node)"
       )
       configuration.mayFound = true
+      configuration.limits.segmentBytes = 16 << 20
       configuration.features = features
       nodes[node] = try await ClusterNode(configuration)
     }
@@ -62,11 +63,7 @@ import Testing
   }
 
   private static func wait(_ cluster: Cluster, until isSo: ([MemberState]) -> Bool) async throws {
-    for _ in 0..<3000 {
-      if isSo(await cluster.admin.status().compactMap(\.status)) { return }
-      try await Task.sleep(for: .milliseconds(10))
-    }
-    throw WireClient.Silence(waitedFor: "members of the other release")
+    try await eventually({ await cluster.admin.status().compactMap(\.status) }, satisfies: isSo)
   }
 
   /// Counts up until its task is cancelled; answers how often that was acknowledged, and what was wrong.
@@ -77,9 +74,11 @@ import Testing
     do {
       var configuration = ClientConfiguration(endpoints: endpoints)
       configuration.timeout = .seconds(30)
+      configuration.quorumPatience = .seconds(30)
       return try await Cluster.with(configuration) { cluster in
         var count: Int = 0
-        while !Task.isCancelled {
+        while !Task.isCancelled || count <= 20 {
+          try? await Task.sleep(for: loadPacing)
           // It is not cancelled in the middle of an addition.
           let sum = try await Task { try await cluster.add(1, to: "\(key)") }.value
           count += 1
@@ -102,7 +101,7 @@ import Testing
     let members = try await Members()
     let endpoints = members.endpoints
     let cluster = try Cluster(ClientConfiguration(endpoints: endpoints))
-    let counters = (1...4).map { number in
+    let counters = (1...scaled(2, full: 4)).map { number in
       Task { await Self.count("counter \(number)", on: endpoints) }
     }
     try await cluster.admin.holdLevel(true)

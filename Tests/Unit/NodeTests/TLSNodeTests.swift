@@ -9,7 +9,7 @@ import TestSupport
 import Testing
 
 /// A node that encrypts, and what it says to those who do something else.
-@Suite(.serialized, .inTurn, .enabled(if: Authority.absence == nil, "\(Authority.absence ?? "")"))
+@Suite(.inTurn, .enabled(if: Authority.absence == nil, "\(Authority.absence ?? "")"))
 struct TLSNodeTests {
   private let authority: Authority
 
@@ -23,13 +23,7 @@ struct TLSNodeTests {
     let folder = "/tmp/roost-\(UUID().uuidString.prefix(8))"
     defer { try? FileManager.default.removeItem(atPath: folder) }
     let identity = try authority.identity("node 1", file: "node")
-    var configuration = NodeConfiguration(
-      id: 1,
-      cluster: 0xC1,
-      peers: [1: "127.0.0.1:0"],
-      dataDirectory: folder
-    )
-    configuration.mayFound = true
+    var configuration = NodeConfiguration.singleNode(in: folder)
     configuration.tls = NodeTLS(
       certificate: identity.certificate,
       key: identity.key,
@@ -108,7 +102,7 @@ struct TLSNodeTests {
     try await withNode { node in
       let cluster = try Cluster(client(of: node))
       // Many records, and more than a read takes.
-      let long = (0..<1_200_000).map { UInt8(truncatingIfNeeded: $0 &* 7) }
+      let long = repeatElement([UInt8](0..<250), count: 4800).flatMap { $0 }
       try await cluster.put("long", long)
       let found = try await cluster.get("long", as: [UInt8].self)
       #expect(found?.value == long)
@@ -149,8 +143,10 @@ struct TLSNodeTests {
         await complaint(client(of: node))
           == "it wants a certificate: say --tls-certificate and --tls-key"
       )
+      var plain = client(of: node)
+      plain.tls = nil
       #expect(
-        await complaint(ClientConfiguration(endpoints: [node.address]))
+        await complaint(plain)
           == "it takes TLS alone: name the authority of its certificate (--tls-ca)"
       )
       var stranger = client(of: node, user)
@@ -193,20 +189,14 @@ struct TLSNodeTests {
   @Test(.timeLimit(.minutes(5)))
   func whoStopsInTheHandshakeIsLeftAlone() async throws {
     try await withNode {
-      $0.limits.helloDeadline = .milliseconds(300)
+      $0.limits.helloDeadline = .seconds(1)
     } _: { node in
       let address = try #require(SocketAddress(node.address))
       let socket = try Socket.connecting(to: address)
-      usleep(50_000)
       // The head of a record that never comes.
-      _ = try socket.send([22, 3, 1, 2, 0, 1, 0], from: 0)
+      try await eventually { (try? socket.send([22, 3, 1, 2, 0, 1, 0], from: 0)) == 7 }
       var buffer = [UInt8](repeating: 0, count: 100)
-      var end = ReceiveResult.nothing
-      for _ in 0..<5000 where end == .nothing {
-        usleep(1000)
-        end = try socket.receive(into: &buffer)
-      }
-      #expect(end == .end)
+      try await eventually({ try socket.receive(into: &buffer) }) { $0 == .end }
     }
   }
 
@@ -217,7 +207,7 @@ struct TLSNodeTests {
       try await known.put("count", 0)
       let address = try #require(SocketAddress(node.address))
       let context = try #require(try client(of: node).tls?.certificates().dialling)
-      let flood = try (0..<400).map { _ in
+      let flood = try (0..<scaled(100, full: 400)).map { _ in
         try Channel.connecting(to: address, provedBy: context)
       }
       usleep(100_000)

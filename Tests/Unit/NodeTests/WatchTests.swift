@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 /// What a node tells its clients unasked: changes of keys, and news of locks.
-@Suite(.serialized, .inTurn) struct NodeWatchTests {
+@Suite(.inTurn) struct NodeWatchTests {
   private static func watch(
     _ number: UInt64,
     from start: UInt64 = 0,
@@ -113,25 +113,26 @@ import Testing
   // Holds G1, I2.
   @Test(.timeLimit(.minutes(2)))
   func aWatcherThatDoesNotReadCostsNoMemoryAndMissesNothing() async throws {
+    let count = scaled(20, full: 60)
     try await withLoneNode { node in
       let (watcher, writer) = (try WireClient(to: node.address), try WireClient(to: node.address))
       let numbers = UInt64(1)...20
       for number in numbers {
         _ = try watcher.call(.watch, Self.watch(number) { $0.wantsPrevious = true })
       }
-      // Each put of 100 kB over a value of that size is 4 MB of events: 240 MB in all, of which history holds 12 MB.
+      // Each 100 kB overwrite produces 4 MB of events, but only 200 kB of history.
       let value = [UInt8](repeating: 1, count: 100_000)
-      for _ in 0..<60 { _ = try writer.put("k", value) }
+      for _ in 0..<count { _ = try writer.put("k", value) }
       let status = try writer.status()
       #expect(status[.waitingBytes] < 6 << 20, "\(status[.waitingBytes])")
       var told: [UInt64: [UInt64]] = [:]
-      while told.values.reduce(0, { $0 + $1.count }) < 60 * numbers.count {
+      while told.values.reduce(0, { $0 + $1.count }) < count * numbers.count {
         let event = try Self.news(watcher.event())
         for watch in event.watches {
           told[watch, default: []] += event.changes.map(\.entry.version)
         }
       }
-      for number in numbers { #expect(told[number] == Array(1...60), "watch \(number)") }
+      for number in numbers { #expect(told[number] == Array(1...UInt64(count)), "watch \(number)") }
     }
   }
 
@@ -158,8 +159,7 @@ import Testing
         }
         #expect(told.count == 3 && told.values.allSatisfy { $0 == Array(1...100) })
       }
-      for _ in 0..<1000 where try writer.status()[.watches] > 60 { usleep(1000) }
-      #expect(try writer.status()[.watches] == 60)
+      try await writer.waitForStatus { $0[.watches] == 60 }
     }
   }
 
@@ -172,8 +172,7 @@ import Testing
       for number in UInt64(1)...100 { _ = try watcher?.call(.watch, Self.watch(number)) }
       #expect(try other.status()[.watches] == 100)
       watcher = nil
-      for _ in 0..<1000 where try other.status()[.watches] > 0 { usleep(1000) }
-      #expect(try other.status()[.watches] == 0)
+      try await other.waitForStatus { $0[.watches] == 0 }
     }
   }
 

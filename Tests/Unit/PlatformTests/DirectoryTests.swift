@@ -35,7 +35,7 @@ import Testing
   /// A file is freed in steps once nobody has it open, and not before.
   @Test func whoReadsAFileThatIsRemovedCanGoOn() throws {
     try Self.withDirectory { directory in
-      let bytes = (0..<3_000_000).map { UInt8(truncatingIfNeeded: $0 >> 8) }
+      let bytes = (0..<3000).flatMap { [UInt8](repeating: UInt8($0 % 251), count: 1000) }
       try directory.open("large", for: .creating).write(bytes, at: 0)
       let reader = try directory.open("large", for: .reading)
       let other = try directory.open("large", for: .reading)

@@ -1,8 +1,9 @@
+import TestSupport
 import RoostClient
 import RoostRecipes
 import Testing
 
-@Suite struct ClaimTests {
+@Suite(.inTurn) struct ClaimTests {
   // Holds R8.
   @Test(.timeLimit(.minutes(5)))
   func theFirstClaimantOwnsTheNameForGood() async throws {

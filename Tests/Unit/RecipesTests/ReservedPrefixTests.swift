@@ -10,8 +10,8 @@ import Testing
   private func cycleBreaker(_ name: Key, in cluster: Cluster) async throws {
     let breaker = try await CircuitBreaker(name, limit: 1, restingFor: .seconds(0.1), in: cluster)
     _ = try? await breaker.run { throw ServiceError() }
-    while !breaker.isOpen { try await Task.sleep(for: .milliseconds(10)) }
-    while (try? await breaker.run {}) == nil { try await Task.sleep(for: .milliseconds(10)) }
+    try await eventually { breaker.isOpen }
+    try await eventually { (try? await breaker.run {}) != nil }
   }
 
   private func useEveryRecipe(named name: Key, in cluster: Cluster) async throws {

@@ -13,7 +13,15 @@ func withCluster(_ body: (Cluster) async throws -> Void) async throws {
     dataDirectory: directory
   )
   configuration.mayFound = true
+  configuration.limits.segmentBytes = 16 << 20
   let node = try await ClusterNode(configuration)
-  try await body(try Cluster(ClientConfiguration(endpoints: [node.address])))
+  var client = ClientConfiguration(endpoints: [node.address])
+  client.timeout = .seconds(30)
+  do {
+    try await body(try Cluster(client))
+  } catch {
+    await node.stop()
+    throw error
+  }
   await node.stop()
 }
