@@ -148,7 +148,7 @@ import Testing
               try await client.atomically { t in
                 let a = try await t.get("a", as: Int.self) ?? 0
                 let b = try await t.get("b", as: Int.self) ?? 0
-                // Both are of one revision: somebody may have moved money, but none is ever missing.
+                // Both reads see the same revision, so the total never changes.
                 #expect(a + b == 1000)
                 t.put("a", a - 1)
                 t.put("b", b + 1)

@@ -9,7 +9,7 @@ package import Testing
 /// number run at once, on separate threads, so they may make blocking calls. Time spent queued is
 /// included in a test's reported duration, but doesn't count toward its time limit.
 package struct Turns: SuiteTrait, TestTrait, TestScoping {
-  /// These tests mostly wait, so several can share a core. Full-size workloads are CPU-bound.
+  // These tests mostly wait, so several can share a core. Full-size workloads are CPU-bound.
   private static let maxConcurrentTests = scaled(
     min(4 * ProcessInfo.processInfo.activeProcessorCount, 12),
     full: 3
