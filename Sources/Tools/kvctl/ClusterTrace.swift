@@ -52,14 +52,15 @@ struct ClusterTrace {
 
   /// Takes what each node remembers of the last minute, and forgets what was known before.
   mutating func take(past nodes: JSON, at now: UInt64) {
+    let histories = nodes.elements.compactMap { node -> (UInt64, [[UInt64]])? in
+      guard let id = node["id"]?.unsigned else { return nil }
+      let samples = node["samples"]?.elements.map { $0.elements.map { $0.unsigned ?? 0 } } ?? []
+      return (id, samples.filter { $0.count >= 8 })
+    }
     ticks = []
     for ago in stride(from: Self.span / 1_000_000, to: 0, by: -Int(Self.step / 1_000_000)) {
       var tick = Tick(at: now - min(now, ago * 1_000_000))
-      for node in nodes.elements {
-        guard let id = node["id"]?.unsigned else { continue }
-        let samples = node["samples"]?.elements.map { $0.elements.map { $0.unsigned ?? 0 } } ?? []
-        Self.add(samples.filter { $0.count >= 8 }, of: id, ago: ago, to: &tick)
-      }
+      for (id, samples) in histories { Self.add(samples, of: id, ago: ago, to: &tick) }
       if !tick.marks.isEmpty { keep(tick) }
     }
   }
