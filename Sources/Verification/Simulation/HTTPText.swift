@@ -127,7 +127,8 @@ enum HTTPText {
     guard isChunked else { return head + body }
     let half = body.count / 2
     let chunks = [body[..<half], body[half...]].filter { !$0.isEmpty }.map { chunk in
-      Array((String(chunk.count, radix: 16) + end).utf8) + chunk + Array(end.utf8)
+      let size = [UInt8]("\(String(chunk.count, radix: 16))\(end)".utf8)
+      return size + [UInt8](chunk) + [UInt8](end.utf8)
     }
     return head + chunks.joined() + Array("0\r\n\r\n".utf8)
   }

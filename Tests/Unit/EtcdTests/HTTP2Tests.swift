@@ -36,7 +36,9 @@ import Testing
     client.connection.send(long, on: 1, into: &client.outbox)
     client.connection.end(1, with: [0x88], into: &client.outbox)
     let frames = client.sent()
-    #expect(frames.reduce(0) { $0 + (Int($1.split(separator: " ")[2]) ?? 0) } == 65_535)
+    let lengths: [Int] = frames.compactMap { Int($0.split(separator: " ")[2]) }
+    let total = lengths.reduce(0, +)
+    #expect(total == 65_535)
     // Room on the connection alone: the other response gets it.
     client.receive(Client.frame(8, Client.number(100_000)))
     client.connection.send([5], on: 3, into: &client.outbox)

@@ -17,10 +17,11 @@ extension LoneServer {
 
 @Suite struct HTTPBoundaryTests {
   private static let key = "Idempotency-Key: 123e4567-e89b-12d3-a456-426614174000"
-  private static let validNumbers = [
+  private static let boundaries: [UInt64] = [
     0, 1, 1 << 16, 1 << 31, 1 << 32, UInt64.max / 1_000_000 + 1, 1 << 63 - 1, 1 << 63, .max - 1,
     .max,
-  ].map { (number: UInt64) in "\(number)" }
+  ]
+  private static let validNumbers = boundaries.map { String($0) }
   private static let invalidNumbers = [
     "18446744073709551616", "-9223372036854775809", "1e999", "nan", ".", "1.0001",
   ]
