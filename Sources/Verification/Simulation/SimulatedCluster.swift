@@ -129,11 +129,11 @@ package final class SimulatedCluster {
   package func run() -> SimulationReport {
     run(until: plan.length)
     faults.heal()
-    let settled = now + Self.settlingTime
+    let settled = now + plan.settlingTime
     run(until: settled)
     let probeStart = history.count
     hasSettled = true
-    run(until: settled + 3 * SimulationPlan.second)
+    run(until: settled + plan.probeTime)
     isWorking = false
     // Under tiny limits a node that is far behind needs a message for each entry.
     let patience = Self.patience + UInt64(checker.entries.count) * 10 * SimulationPlan.millisecond
@@ -152,8 +152,6 @@ package final class SimulatedCluster {
     return all
   }
 
-  /// How long after the last fault everything must work again.
-  static let settlingTime = 12 * SimulationPlan.second
   /// How long all calls and queues may take to drain.
   static let patience = 20 * SimulationPlan.second
 

@@ -15,6 +15,10 @@ package struct SimulationPlan: Sendable {
   package var nodeCount = 3
   /// How long things go wrong; then everything is healed.
   package var length: UInt64 = 60 * second
+  /// The time in nanoseconds that the cluster has to recover after all faults are healed.
+  package var settlingTime: UInt64 = 12 * second
+  /// The time in nanoseconds that clients keep running after `settlingTime`, to check liveness.
+  package var probeTime: UInt64 = 3 * second
   package var settings = Settings()
   package var journal = JournalSettings(segmentByteCount: 32768, unit: 512, payloadLimit: 20_000)
   /// Whether values may be long, in larger segments.

@@ -1,4 +1,5 @@
 import RoostSimulation
+import TestSupport
 import Testing
 
 /// Histories of one key that can be explained, and those that must be refused.
@@ -210,7 +211,8 @@ import Testing
   /// As long as any that a long run makes, with four calls open at any time.
   @Test func aHistoryOfAHundredThousandCallsIsChecked() {
     var calls: [RegisterCall] = []
-    for number in 0..<50_000 as Range<UInt64> {
+    let callCount = scaled(4000, full: 100_000)
+    for number in 0..<UInt64(callCount / 2) {
       calls.append(Self.put(Int64(number), 4 * number...4 * number + 9, version: number + 1))
       let seen = Self.read(Int64(number), version: number + 1, 4 * number + 2...4 * number + 10)
       calls.append(seen)
@@ -221,6 +223,6 @@ import Testing
       Issue.record("a stale read at the end of a long history was explained")
       return
     }
-    #expect(refusal.call == 100_000)
+    #expect(refusal.call == callCount)
   }
 }

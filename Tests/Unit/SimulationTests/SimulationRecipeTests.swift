@@ -27,8 +27,8 @@ import Testing
     let recipe = SimulationRecipe(seed: 5, seconds: 1)
     let plan = SimulationPlan(seed: 5, length: 1_000_000_000)
     #expect(
-      SimulatedCluster(recipe.plan, frontends: allFrontends).run()
-        == SimulatedCluster(plan, frontends: allFrontends).run()
+      SimulatedCluster(recipe.plan.shortened(), frontends: allFrontends).run()
+        == SimulatedCluster(plan.shortened(), frontends: allFrontends).run()
     )
   }
 
@@ -53,7 +53,7 @@ import Testing
   @Test func eachStepOfTheProtocolIsALineOfItsOwnAndTheSameEveryTime() {
     func lines() -> [String] {
       var lines: [String] = []
-      let plan = SimulationPlan(seed: 7, length: 1_000_000_000)
+      let plan = SimulationPlan(seed: 7, length: 1_000_000_000).shortened()
       _ = SimulatedCluster(plan, frontends: allFrontends, recorder: { lines.append($0) }).run()
       return lines
     }

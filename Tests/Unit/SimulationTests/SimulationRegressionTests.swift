@@ -1,4 +1,6 @@
+import RoostStore
 import RoostSimulation
+import TestSupport
 import Testing
 
 /// What runs found, each as the smallest run that shows it.
@@ -13,11 +15,15 @@ import Testing
     at place: SourceLocation = #_sourceLocation
   ) -> SimulationReport {
     let report = SimulatedCluster(
-      SimulationPlan(seed: seed, length: seconds * second),
+      SimulationPlan(seed: seed, length: seconds * second).shortened(settlingSeconds: 3),
       frontends: allFrontends
     ).run()
     #expect(report.isGood, "\(report)", sourceLocation: place)
     return report
+  }
+
+  private static func run(_ plan: SimulationPlan) -> SimulationReport {
+    SimulatedCluster(plan.shortened().withLightLoad(), frontends: allFrontends).run()
   }
 
   /// A calm cluster of three, to which these things happen one second after the other.
@@ -26,7 +32,7 @@ import Testing
     plan.faults = actions.enumerated().map { number, action in
       Fault(time: UInt64(number + 1) * second, action: action)
     }
-    return SimulatedCluster(plan, frontends: allFrontends).run()
+    return Self.run(plan)
   }
 
   /// Its bytes were applied as if they were requests.
@@ -43,7 +49,7 @@ import Testing
   /// The leader went back to what the node had acknowledged before, and no further, over and over.
   @Test func aNodeThatComesBackDamagedWithinATermIsHealed() {
     // Most draws hit what nobody misses.
-    for draw in 7...30 as ClosedRange<UInt64> {
+    for draw in scaled(11, full: 7)...30 as ClosedRange<UInt64> {
       let report = Self.run(draw, .bitRot(node: Int(draw % 3), draw: draw, down: 300_000_000))
       #expect(report.isGood, "draw \(draw): \(report)")
       if report.marks["damaged log healed by the others"] != nil { return }
@@ -71,7 +77,7 @@ import Testing
     plan.faults = [Fault(time: Self.second, action: copy)]
     plan.bug = .shell(.copyTakenForMoved)
     #expect(
-      !SimulatedCluster(plan, frontends: allFrontends).run().isGood,
+      !Self.run(plan).isGood,
       "whoever takes the copy for the original is found"
     )
   }
@@ -86,7 +92,7 @@ import Testing
     plan.faults = [
       Fault(time: Self.second, action: apart), Fault(time: Self.second, action: others),
     ]
-    let report = SimulatedCluster(plan, frontends: allFrontends).run()
+    let report = Self.run(plan)
     #expect(report.isGood, "\(report)")
     let outages = report.marks["majority without a leader for up to a second", default: 0]
     #expect(outages > 0, "there was something to recover from")
@@ -95,10 +101,16 @@ import Testing
   /// All of them did when they had applied as much, and every write waited for three busy disks.
   // Holds D28.
   @Test func membersWriteTheirSnapshotsOneAfterTheOther() {
-    var plan = SimulationPlan(calm: 5, length: 12 * Self.second)
-    plan.snapshotByteCount = 12_000
+    var plan = SimulationPlan(calm: 5, length: scaled(6, full: 12) * Self.second)
+    plan.snapshotByteCount = scaled(300, full: 12_000)
+    if !isFullTestRun {
+      // A small state makes snapshots frequent.
+      plan.stateLimits.historyRevisions = 5
+      plan.stateLimits.historyAge = Self.second / 10
+      for index in plan.clients.indices { plan.clients[index].hasSession = true }
+    }
     plan.diskLatency.background = 5_000_000...30_000_000
-    let report = SimulatedCluster(plan, frontends: allFrontends).run()
+    let report = Self.run(plan)
     #expect(report.isGood, "\(report)")
     #expect(report.marks["snapshot saved", default: 0] >= 6, "\(report.marks)")
     #expect(report.marks["two members write snapshots at once"] == nil)
@@ -108,14 +120,14 @@ import Testing
   // Holds D26.
   @Test func aMemberThatWasAwayIsServedFromTheDisk() {
     var plan = SimulationPlan(calm: 6, length: 12 * Self.second)
-    plan.snapshotByteCount = 4000
+    plan.snapshotByteCount = scaled(1000, full: 4000)
     plan.faults = [
       Fault(time: 3 * Self.second, action: .partition(side: [2], length: 3 * Self.second)),
       Fault(time: 7 * Self.second, action: .badReads(node: 0, count: 1)),
       Fault(time: 7 * Self.second, action: .badReads(node: 1, count: 1)),
       Fault(time: 7 * Self.second, action: .partition(side: [2], length: 3 * Self.second)),
     ]
-    let report = SimulatedCluster(plan, frontends: allFrontends).run()
+    let report = Self.run(plan)
     #expect(report.isGood, "\(report)")
     #expect(report.marks["entries for a member read from the disk", default: 0] > 0)
   }
@@ -128,7 +140,8 @@ import Testing
   /// A leader that had started from keys wrote no snapshot before its values were back.
   ///
   /// These waited for an entry to be committed, and that for the member that needed the snapshot.
-  @Test func aLeaderWhoseValuesAreInFilesStillWritesASnapshotForAMember() {
+  @Test(.enabled(if: isFullTestRun))
+  func aLeaderWhoseValuesAreInFilesStillWritesASnapshotForAMember() {
     Self.survive(1_500_005_304)
   }
 
@@ -140,14 +153,16 @@ import Testing
   /// A member that was missing to commit anything needed a snapshot.
   ///
   /// The newest leaned on earlier ones, so it could not be sent, and the next was to come with the next entry.
-  @Test func aMemberThatIsMissingForTheNextEntryIsSentASnapshot() {
+  @Test(.enabled(if: isFullTestRun))
+  func aMemberThatIsMissingForTheNextEntryIsSentASnapshot() {
     let report = Self.survive(990_000_178, seconds: 20)
     #expect(report.marks["snapshot leans on earlier ones", default: 0] > 0)
   }
 
   /// Damage took all that a founder had, and it founded the cluster anew beside the others.
   // Holds B2.
-  @Test func aFounderWhoseLogIsDamagedFoundsNothing() {
+  @Test(.enabled(if: isFullTestRun))
+  func aFounderWhoseLogIsDamagedFoundsNothing() {
     Self.survive(990_001_911, seconds: 20)
   }
 
@@ -156,7 +171,12 @@ import Testing
   /// One that had heard only the earlier life of the first never believed the next, and a first mend let a node that came
   /// back found a second cluster.
   // Holds B2.
-  @Test(arguments: [(995_000_506, 15), (1_000_001_904, 12), (1_000_002_108, 12)])
+  @Test(
+    arguments: scaled(
+      [(1_000_001_904, 12)],
+      full: [(995_000_506, 15), (1_000_001_904, 12), (1_000_002_108, 12)]
+    )
+  )
   func foundersThatComeBackAreBelievedAndFoundNothingTwice(seed: UInt64, seconds: UInt64) {
     Self.survive(seed, seconds: seconds)
   }
@@ -189,7 +209,8 @@ import Testing
   }
 
   /// A follower's connection to the leader had died while nobody used it, and the next write that it handed on was lost with it.
-  @Test func aQuietConnectionThatIsDeadLosesNoWrite() {
+  @Test(.enabled(if: isFullTestRun))
+  func aQuietConnectionThatIsDeadLosesNoWrite() {
     Self.survive(2_800_012_831)
   }
 }

@@ -1,4 +1,5 @@
 import RoostSimulation
+import TestSupport
 import Testing
 
 /// Whole clusters under faults; `kvsim run --seed N --trace` tells the story of a seed that fails.
@@ -6,12 +7,12 @@ import Testing
   private static let second: UInt64 = 1_000_000_000
 
   private static func run(_ plan: SimulationPlan) -> SimulationReport {
-    SimulatedCluster(plan, frontends: allFrontends).run()
+    SimulatedCluster(plan.shortened(), frontends: allFrontends).run()
   }
 
   /// Nothing false is ever told, and once all is healed every call ends and all nodes know the same.
   // Holds E13, M1, F16, A10, A15, B15, C7, C8, D21.
-  @Test(arguments: UInt64(1)...3)
+  @Test(arguments: scaled([1, 3], full: [1, 2, 3]))
   func staysSafeThenConverges(seed: UInt64) {
     let report = Self.run(SimulationPlan(seed: seed, length: 3 * Self.second))
     #expect(report.isGood, "kvsim run --seed \(seed) --seconds 3: \(report)")
@@ -20,7 +21,9 @@ import Testing
 
   @Test(arguments: [1, 2, 5])
   func aCalmClusterAnswersEveryCall(nodeCount: Int) {
-    let report = Self.run(SimulationPlan(calm: 7, nodeCount: nodeCount, length: Self.second))
+    let report = Self.run(
+      SimulationPlan(calm: 7, nodeCount: nodeCount, length: Self.second).withLightLoad()
+    )
     #expect(report.isGood, "\(report)")
     #expect(report.answeredCount == report.callCount)
     // The founding takes a term.
@@ -31,8 +34,12 @@ import Testing
     func story(_ seed: UInt64) -> [String] {
       var lines: [String] = []
       let plan = SimulationPlan(seed: seed, length: Self.second)
-      let report = SimulatedCluster(plan, frontends: allFrontends, narrator: { lines.append($0) })
-        .run()
+      let report = SimulatedCluster(
+        plan.shortened(),
+        frontends: allFrontends,
+        narrator: { lines.append($0) }
+      )
+      .run()
       return lines + ["\(report)"]
     }
     let first = story(7)

@@ -1,0 +1,22 @@
+import RoostSimulation
+import TestSupport
+
+extension SimulationPlan {
+  /// Returns the plan with a shorter recovery phase, or unchanged in a full test run.
+  ///
+  /// The faults are the same, and the cluster has less time to recover from them.
+  func shortened(settlingSeconds: UInt64 = 1) -> SimulationPlan {
+    var plan = self
+    plan.settlingTime = scaled(settlingSeconds * 1_000_000_000, full: settlingTime)
+    plan.probeTime = scaled(1_000_000_000, full: probeTime)
+    return plan
+  }
+
+  /// Returns the plan with less frequent client requests, or unchanged in a full test run.
+  func withLightLoad() -> SimulationPlan {
+    guard !isFullTestRun else { return self }
+    var plan = self
+    for index in clients.indices { plan.clients[index].thinkTime = 1_000_000...400_000_000 }
+    return plan
+  }
+}
