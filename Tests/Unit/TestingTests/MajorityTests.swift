@@ -68,7 +68,8 @@ import Testing
             for _ in 0..<3 {
               try await lock.withLock { token in
                 await room.enter(token)
-                try await Task.sleep(for: .milliseconds(20))
+                // A round trip gives the other tasks a chance to enter.
+                try await tests[1].cluster.put("holder", number)
                 await room.leave()
               }
               if number == 0 { await Self.lose(tests[0]) }
