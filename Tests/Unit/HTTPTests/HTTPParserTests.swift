@@ -66,6 +66,8 @@ import Testing
   // Holds I7.
   @Test func noFlippedBitTrapsOrIsTakenForTheSame() {
     Laws.flipEveryBit(of: Self.bytes) { bytes, position in
+      // A stride of 9 visits every bit position and nearly every byte.
+      guard isFullTestRun || position % 9 == 0 else { return }
       var server = LoneServer()
       let answer = server.send(bytes)
       #expect(answer.isEmpty || answer.hasPrefix("HTTP/1.1 "), "bit \(position)")
@@ -75,7 +77,7 @@ import Testing
   // Holds I7.
   @Test func noiseInRequestsTrapsNothing() {
     var random = SplitMix64(seed: 14)
-    for round in 0..<4000 {
+    for round in 0..<scaled(400, full: 4000) {
       var bytes = Self.bytes
       for _ in 0...random.below(6) {
         let place = Int(random.below(UInt64(bytes.count)))

@@ -2,6 +2,7 @@ import RoostBase
 @testable import RoostJournal
 import RoostRaft
 import RoostSimulation
+import TestSupport
 import Testing
 
 /// The part of the log that a start applies while it reads it.
@@ -99,7 +100,7 @@ import Testing
 
   /// Whatever is written, and wherever power fails: what a start applies was committed, and the log goes on behind it.
   // Holds D2.
-  @Test(arguments: UInt64(0)...30)
+  @Test(arguments: UInt64(0)...scaled(5, full: 30))
   func whatIsAppliedWasCommitted(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)
     let bench = try JournalBench(settings: CrashLawTests.variants[Int(seed % 3)])

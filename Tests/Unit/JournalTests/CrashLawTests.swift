@@ -3,6 +3,7 @@ import RoostJournal
 import RoostRaft
 import RoostSimulation
 import Foundation
+import TestSupport
 import Testing
 
 /// Whatever instant power fails at, and whatever the disk makes of what was not synced, the log that comes
@@ -150,12 +151,12 @@ import Testing
     }
   }
 
-  /// The seeds of the lives: 1 to 40, or what `ROOST_LIVES` says (`1-3000`).
+  /// The seeds to run, which `ROOST_LIVES` overrides with a range such as `1-3000`.
   static var seeds: ClosedRange<UInt64> {
-    let words = (ProcessInfo.processInfo.environment["ROOST_LIVES"] ?? "1-40").split(separator: "-")
+    let words = (ProcessInfo.processInfo.environment["ROOST_LIVES"] ?? "").split(separator: "-")
     guard let first = words.first.flatMap({ UInt64($0) }),
       let last = words.last.flatMap({ UInt64($0) }), first <= last
-    else { return 1...40 }
+    else { return 1...scaled(3, full: 40) }
     return first...last
   }
 

@@ -3,6 +3,7 @@ import RoostJournal
 import RoostRaft
 import RoostSimulation
 import Foundation
+import TestSupport
 import Testing
 
 /// What a disk has changed after it was written is never believed: it does not matter, or it is reported and
@@ -93,8 +94,7 @@ import Testing
 
   /// One bit costs a node entries at most, which its peers send again; it never has to be replaced.
   ///
-  /// Every bit of every cell's first bytes, and one bit of every 8 bytes everywhere else; with
-  /// `ROOST_EVERY_BIT=1` really every bit.
+  /// Samples cell headers densely and other bytes sparsely. `ROOST_EVERY_BIT=1` flips every bit.
   // Holds D4.
   @Test(arguments: Kind.allCases)
   func noFlippedBitIsBelieved(kind: Kind) throws {
@@ -105,8 +105,8 @@ import Testing
     for name in try bench.disk.list() {
       let byteCount = try bench.disk.byteCount(of: name)
       for byte in 0..<byteCount {
-        let isHead = byte % 512 < 10 && byte < 8192
-        guard everyBit || isHead || byte % 29 == 0 else { continue }
+        let isHead = byte % 512 < 10 && byte < scaled(1024, full: 8192)
+        guard everyBit || isHead || byte % scaled(233, full: 29) == 0 else { continue }
         for bit in everyBit ? 0..<8 : (Int(random.below(8))..<8).prefix(isHead ? 2 : 1) {
           let disk = bench.disk.copy()
           try disk.flipBit(byte * 8 + bit, of: name)
@@ -117,7 +117,7 @@ import Testing
         }
       }
     }
-    #expect(flips > 1000, "\(flips)")
+    #expect(flips > scaled(125, full: 1000), "\(flips)")
   }
 
   // Holds D4.

@@ -3,6 +3,7 @@ import RoostJournal
 import RoostRaft
 import RoostSimulation
 import Foundation
+import TestSupport
 import Testing
 
 /// Bytes that nobody wrote: decoders and recovery answer, and never trap.
@@ -10,7 +11,7 @@ import Testing
 /// A few thousand tries here; `ROOST_FUZZ=1000000 swift test --filter FuzzTests` for as many as one likes.
 @Suite struct FuzzTests {
   private static var tries: Int {
-    ProcessInfo.processInfo.environment["ROOST_FUZZ"].flatMap { Int($0) } ?? 400
+    ProcessInfo.processInfo.environment["ROOST_FUZZ"].flatMap { Int($0) } ?? scaled(80, full: 400)
   }
 
   /// Changes bytes in one of the ways that find most: flips, extremes, moved and repeated stretches.

@@ -77,12 +77,15 @@ final class JournalBench {
 
   static func entry(_ index: UInt64, term: Term = Term(1), byteCount: Int) -> Entry {
     var random = SplitMix64(seed: index ^ term.rawValue << 32)
+    // Iterating over a range is several times slower in a debug build.
+    var payload: [UInt8] = []
+    while payload.count < byteCount { payload.append(UInt8(truncatingIfNeeded: random.next())) }
     return Entry(
       term: term,
       index: LogIndex(index),
       time: ClusterTime(index * 1000),
       kind: .requests,
-      payload: (0..<byteCount).map { _ in UInt8(truncatingIfNeeded: random.next()) }
+      payload: payload
     )
   }
 

@@ -2,6 +2,7 @@ import RoostBase
 import RoostJournal
 import RoostRaft
 import RoostSimulation
+import TestSupport
 import Testing
 
 /// Full segments of small groups are written again, smaller, and say the same.
@@ -38,7 +39,7 @@ import Testing
     #expect(try JournalInspection(of: bench.disk).check().verdict == .sound)
   }
 
-  @Test(arguments: CrashLawTests.variants)
+  @Test(arguments: scaled([.tiny], full: CrashLawTests.variants))
   func noCrashWhileASegmentIsPackedLosesAnything(settings: JournalSettings) throws {
     var random = SplitMix64(seed: 8)
     let bench = try JournalBench(settings: settings)

@@ -2,6 +2,7 @@
 
 import RoostModelChecker
 import RoostRaft
+import TestSupport
 import Testing
 
 /// What is planted into the core is found by the search, each mistake in a small world of its own.
@@ -135,6 +136,11 @@ import Testing
     .overstayLease: "time stands still in the search: the random lives look for it",
   ]
 
+  /// The bugs in `outcomes` that need the longest searches, which only a full test run performs.
+  static let slowToFind: Set<ConsensusBug> = [
+    .commitOlderTerm, .forgetTruncationInLedger, .reuseReadRound,
+  ]
+
   @Test func everyMistakeIsLookedFor() {
     let planned = Set((Self.promises + Self.outcomes).map(\.bug))
     for bug in ConsensusBug.allCases where !planned.contains(bug) && Self.unseen[bug] == nil {
@@ -147,7 +153,7 @@ import Testing
     expectFound(plan.model)
   }
 
-  @Test(arguments: outcomes)
+  @Test(arguments: outcomes.filter { isFullTestRun || !slowToFind.contains($0.bug) })
   func aPlantedBugIsFound(plan: Plan) {
     var model = plan.model
     model.checksPromises = false

@@ -1,4 +1,5 @@
 import RoostModelChecker
+import TestSupport
 import Testing
 
 /// The exhaustive search: it goes as far as it says, and finds nothing in the core.
@@ -24,7 +25,7 @@ import Testing
   func nothingIsFoundInTheCore(name: String) throws {
     let model = try #require(ExplorationModel.catalogue.first { $0.name == name })
     var explorer = Explorer(model)
-    while explorer.stateCount < 4000, explorer.explore(atMost: 500) {}
+    while explorer.stateCount < scaled(500, full: 4000), explorer.explore(atMost: 100) {}
     let story = explorer.violation?.story ?? []
     #expect(story == [])
   }
@@ -52,7 +53,7 @@ import Testing
     prompt.termLimit = 1
     prompt.hasSlowDisks = false
     prompt.crashLimit = 0
-    for model in [pair, slow, prompt] {
+    for model in scaled([pair, prompt], full: [pair, slow, prompt]) {
       let short = situations(model, takesShortcuts: true)
       let long = situations(model, takesShortcuts: false)
       #expect(short.situations == long.situations, "\(model.name)")

@@ -1,17 +1,20 @@
 import RoostRaft
 import Foundation
+import TestSupport
 import Testing
 
 /// Thousands of random lives: safety while they last, and recovery when they end.
 @Suite struct RandomTests {
+  static let blockCount: UInt64 = scaled(1, full: 4)
+
   /// In blocks of seeds, so that all cores work.
   ///
   /// `ROOST_LIVES=20000 swift test --filter RandomTests` makes each block longer.
   // Holds B6, D21.
-  @Test(arguments: 0..<4)
+  @Test(arguments: 0..<blockCount)
   func randomLivesBreakNoPromise(block: UInt64) {
     let asked = ProcessInfo.processInfo.environment["ROOST_LIVES"].flatMap { UInt64($0) }
-    let count = (asked ?? 400) / 4
+    let count = asked.map { $0 / Self.blockCount } ?? 100
     var coverage = Coverage()
     for seed in block * count..<(block + 1) * count {
       var schedule = Schedule(seed: seed)
@@ -36,7 +39,12 @@ import Testing
     ] as [ConsensusBug]
   )
   func randomLivesFind(_ bug: ConsensusBug) {
-    for seed in 0..<UInt64(400) {
+    // Start at a seed known to find the bug. The search continues if the schedules change.
+    let knownSeeds: [ConsensusBug: UInt64] = [
+      .ignoreTermOfReplies: 90, .skipPreviousCheck: 115, .readBeforeOpening: 76,
+      .ignoreIncarnation: 27,
+    ]
+    for seed in knownSeeds[bug, default: 0]..<400 {
       var schedule = Schedule(seed: seed)
       schedule.world.plant(bug)
       if schedule.run(steps: 400) != nil { return }

@@ -2,6 +2,7 @@ import RoostBase
 import RoostRecipes
 import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// Three clusters of which one may be lost, and some who want one lock on them: with clocks that differ, messages that get lost or
@@ -216,21 +217,22 @@ private struct QuorumWorld {
   // Holds R2.
   @Test func neverDoTwoHoldALockOnSeveralClusters() {
     var grants = 0
-    for seed in 1...15 as ClosedRange<UInt64> {
+    let seedCount = scaled(3, full: 15)
+    for seed in 1...UInt64(seedCount) {
       var world = QuorumWorld(seed: seed)
       world.run()
       #expect(world.problem == nil, "seed \(seed)")
       grants += world.grants
     }
-    #expect(grants > 150, "the lock is given although a cluster is lost")
+    #expect(grants > 10 * seedCount, "the lock is given although a cluster is lost")
   }
 
   #if PLANTED_BUGS
   // Holds R2.
   @Test(arguments: QuorumBug.allCases)
   func eachMistakeIsFound(bug: QuorumBug) {
-    // The rarest one shows with seed 185 first.
-    let first: UInt64 = bug == .comparesVersions ? 180 : 1
+    // Seed 191 is known to find the rarest bug.
+    let first: UInt64 = bug == .comparesVersions ? 191 : 1
     for seed in first...(first + 5000) {
       var world = QuorumWorld(seed: seed, bug: bug)
       world.run()

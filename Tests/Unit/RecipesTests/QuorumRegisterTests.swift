@@ -2,6 +2,7 @@ import RoostBase
 import RoostRecipes
 import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// Concurrent register updates on three clusters.
@@ -77,7 +78,7 @@ import Testing
     #expect(finish(append(255)) == [1] + others + [255])
   }
 
-  @Test(arguments: 0..<30 as Range<UInt64>)
+  @Test(arguments: UInt64(0)..<scaled(10, full: 30))
   mutating func appliesEveryUpdateOnceUnderRandomInterleaving(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)
     var changes = (1...5).map(append)

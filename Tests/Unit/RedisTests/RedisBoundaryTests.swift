@@ -20,14 +20,24 @@ import Testing
     PUBLISH c 1,SUBSCRIBE c,PSUBSCRIBE c,UNSUBSCRIBE c,PUNSUBSCRIBE c
     """.split { $0 == "," || $0 == "\n" }.map { $0.split(separator: " ").map(String.init) }
 
-  private static let values = [
+  private static let values = scaled(
+    ["", "\(Int64.min)", "\(Int64.max)"] + allValues.suffix(2),
+    full: allValues
+  )
+
+  private static let allValues = [
     "", "0", "-1", "\(Int64.min)", "\(Int64.max)", "\(UInt64.max)", "\(Int64.max / 1000)",
     "\(Int64.min / 1000)", "4294967296", "1e\(Int64.min)", "1e\(Int64.max)", "170e36", "-1e-36",
     "nan", "inf", "[^\\", "\0R", "\0RH\u{7f}\u{7f}\u{7f}\u{7f}", "\0RH",
     repeated("k", RedisLimits.nameByteCount), repeated("k", 1 << 16),
   ]
 
-  private static let luaValues = [
+  private static let luaValues = scaled(
+    ["0", "-1", "-2^63", "2^63", "0/0", "nil"],
+    full: allLuaValues
+  )
+
+  private static let allLuaValues = [
     "0", "-1", "0.5", "-2^63", "2^63", "2^63-1024", "2^31", "1.7e308", "5e-324", "1/0", "-1/0",
     "0/0", "'\(Int64.min)'", "''", "nil", "{1,2}",
   ]
@@ -60,17 +70,19 @@ import Testing
     for value in Self.values { expectReply(to: call, storing: value) }
   }
 
-  @Test(
-    arguments: "+ - * / % ^ .. == ~= < <= > >= and or".split(separator: " ").map {
-      "return a \($0) b"
+  static var luaBodies: [String] {
+    let operators = "+ - * / % ^ .. == ~= < <= > >= and or".split(separator: " ")
+    var bodies = operators.map { "return a \($0) b" }
+    for name in ScriptLibrary.functions.sorted() {
+      bodies += ["a", "a, b", "'%d%s', a, b", "{1, 2}, a, b"].map { "return \(name)(\($0))" }
     }
-      + ScriptLibrary.functions.sorted().flatMap { name in
-        ["a", "a, b", "'%d%s', a, b", "{1, 2}, a, b"].map { "return \(name)(\($0))" }
-      } + [
-        "return -a", "return #a", "return not a", "return a[b]", "return {[a] = b}",
-        "for i = a, b, a do return i end", "return redis.call('getrange', 'k', a, b)",
-      ]
-  )
+    return bodies + [
+      "return -a", "return #a", "return not a", "return a[b]", "return {[a] = b}",
+      "for i = a, b, a do return i end", "return redis.call('getrange', 'k', a, b)",
+    ]
+  }
+
+  @Test(arguments: luaBodies)
   func luaHandlesBoundaryValues(body: String) {
     var client = RedisDialogue()
     let script = """
@@ -147,7 +159,8 @@ import Testing
   @Test func rejectsTransactionWhoseReadsOverflowWireFormat() {
     var client = RedisDialogue()
     _ = client.say("MULTI\nSET k 1")
-    for group in 0..<8 {
+    // One group exceeds the transaction limit. Eight also overflow the 16-bit count on the wire.
+    for group in 0..<scaled(1, full: 8) {
       _ = client.server.send(RedisDialogue.array(["EXISTS"] + (0...8192).map { "\(group):\($0)" }))
     }
     #expect(client.say("EXEC\nGET k") == "-\(RedisFailure.tooManyKeys.text) $-1")

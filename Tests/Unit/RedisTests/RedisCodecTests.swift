@@ -128,7 +128,7 @@ import Testing
       RedisDialogue.shown(expected).hasPrefix("+OK :2 $1 2 +OK +QUEUED +QUEUED *2 :3 $1 3 %7")
     )
     #expect(RedisDialogue.shown(expected).hasSuffix("+PONG _ +OK"))
-    for place in 1..<Self.conversation.count {
+    for place in stride(from: 1, to: Self.conversation.count, by: scaled(5, full: 1)) {
       var server = LoneServer(speaking: RedisCodec())
       let first = server.send(Array(Self.conversation[..<place]))
       let second = server.send(Array(Self.conversation[place...]))

@@ -17,7 +17,7 @@ import Testing
   @Test func scriptsWithoutSenseAreAnswered() {
     var random = SplitMix64(seed: 11)
     var server = LoneServer(speaking: RedisCodec())
-    for _ in 0..<4000 {
+    for _ in 0..<scaled(500, full: 4000) {
       let count = random.draw(from: 1...14)
       let text = (0..<count).map { _ in Self.words[Int(random.below(UInt64(Self.words.count)))] }
       let script = "local t = {}; " + text.joined(separator: " ")
@@ -36,7 +36,7 @@ import Testing
       ["HSET", "h", "f", "1"],
       ["MULTI"], ["EXEC"], ["WATCH", "k"], ["HELLO", "3"], ["DECRBY", "n", "-1"], ["KEYS", "*"],
     ]
-    for _ in 0..<3000 {
+    for _ in 0..<scaled(400, full: 3000) {
       var bytes = (0..<3).flatMap { _ in
         RedisDialogue.array(commands[Int(random.below(UInt64(commands.count)))])
       }

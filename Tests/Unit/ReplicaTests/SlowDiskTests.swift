@@ -3,11 +3,14 @@ import RoostRaft
 import RoostReplica
 import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// Disks that take long: a cluster goes on without the one that is slower than the others, and keeps its
 /// leader where all are slow.
 @Suite struct SlowDiskTests {
+  private static let soakSeconds = scaled(8, full: 60)
+
   /// Replicas under a steady load of writes.
   private struct Load {
     var trio = Trio()
@@ -70,7 +73,7 @@ import Testing
     load.run(for: .milliseconds(280))
     #expect(load.leader == stalled)
     #expect(load.longestPause <= .milliseconds(100), "the others' disks are enough")
-    load.run(for: .seconds(10))
+    load.run(for: .seconds(scaled(4, full: 10)))
     #expect(load.leader != stalled && load.leader != nil)
     #expect(load.terms.count == 2, "leadership moved once")
     #expect(load.longestPause <= .milliseconds(150), "\(load.longestPause)")
@@ -88,7 +91,7 @@ import Testing
     load.run(for: .seconds(2))
     let slow = try #require(load.leader)
     load.trio.disks = [SlowDisk(of: [slow], latency: .milliseconds(400))]
-    load.run(for: .seconds(30))
+    load.run(for: .seconds(scaled(6, full: 30)))
     #expect(load.leader != slow)
     #expect(load.terms.count == 2)
   }
@@ -100,9 +103,9 @@ import Testing
     var load = Load()
     load.run(for: .seconds(2))
     load.trio.disks = [SlowDisk(of: [0, 1, 2], latency: .milliseconds(milliseconds))]
-    load.run(for: .seconds(60))
+    load.run(for: .seconds(Self.soakSeconds))
     #expect(load.terms.count == 1)
-    #expect(load.writtenCount > 1000, "\(load.writtenCount)")
+    #expect(load.writtenCount > 1000 * Self.soakSeconds / 60, "\(load.writtenCount)")
   }
 
   // Holds D13.
@@ -113,9 +116,9 @@ import Testing
     load.trio.disks = [390, 400, 410].enumerated().map {
       SlowDisk(of: [$0], latency: .milliseconds($1))
     }
-    load.run(for: .seconds(60))
+    load.run(for: .seconds(Self.soakSeconds))
     #expect(load.terms.count == 1)
-    #expect(load.writtenCount > 1000, "\(load.writtenCount)")
+    #expect(load.writtenCount > 1000 * Self.soakSeconds / 60, "\(load.writtenCount)")
   }
 
   /// Its timer ran out while its own vote was on the way to the disk: it began a new term, and so on for ever.
@@ -123,10 +126,10 @@ import Testing
   @Test func aLeaderIsElectedOnDisksThatAreSlowerThanTheElectionTimeout() {
     var load = Load()
     load.trio.disks = (0..<3).map { SlowDisk(of: [$0], latency: .milliseconds(1000)) }
-    load.run(for: .seconds(20))
+    load.run(for: .seconds(scaled(10, full: 20)))
     let terms = load.terms
     #expect(load.writtenCount > 0)
-    load.run(for: .seconds(20))
+    load.run(for: .seconds(scaled(10, full: 20)))
     #expect(load.terms == terms, "and goes on leading")
   }
 

@@ -24,6 +24,19 @@ struct Accounts: StateMachine, Codable, Storable {
   }
 }
 
+/// A machine whose state is a single part, stored without the cost of JSON encoding.
+private struct TextLog: StateMachine {
+  var text = ""
+  var parts: [String] { [text] }
+
+  mutating func apply(_ command: String, at moment: Moment) -> Bool {
+    text += command
+    return true
+  }
+
+  mutating func restore(_ part: String) { text = part }
+}
+
 /// A machine in many parts, with questions and a second version.
 struct Stock: StateMachine {
   enum Command: Codable, Storable { case add(Int, String), clear }
@@ -149,14 +162,15 @@ struct Stock: StateMachine {
   /// A part may be longer than any item of a snapshot.
   // Holds M3.
   @Test func aLongPartIsCutAndPutTogether() throws {
-    var bench = Bench(TypedMachine<Accounts>())
+    var bench = Bench(TypedMachine<TextLog>())
     let name = String(repeating: "x", count: 900_000)
     for number in 0..<12 {
-      _ = try bench.apply(Accounts.Command.deposit(1, to: name + "\(number)"))
+      _ = try bench.apply(name + "\(number)")
     }
-    let restored = try bench.restored(with: TypedMachine<Accounts>())
-    let machine = try #require(restored.machine as? TypedMachine<Accounts>)
-    #expect(machine.machine.balances.count == 12)
+    let restored = try bench.restored(with: TypedMachine<TextLog>())
+    let machine = try #require(restored.machine as? TypedMachine<TextLog>)
+    let isIntact = machine.machine.text == (0..<12).map { "\(name)\($0)" }.joined()
+    #expect(isIntact)
   }
 
   /// A number that may be too great for what it is written as.

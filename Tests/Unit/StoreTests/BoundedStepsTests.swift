@@ -1,6 +1,7 @@
 import RoostBase
 @testable import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// However many holders, waiters, keys or deadlines there are: one entry does a bounded part, the next ones the rest.
@@ -165,7 +166,7 @@ import Testing
   /// With small steps everything takes more entries, but ends where it should: no lock is held wrongly, nobody waits
   /// whom nothing holds up, and nothing is left of what is gone.
   // Holds F14, F16, F19.
-  @Test(arguments: UInt64(1)...20)
+  @Test(arguments: UInt64(1)...scaled(4, full: 20))
   func whateverIsWorkedOffInStepsEndsUpWhole(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed &* 31)
     var limits = ModelTests.limits

@@ -1,6 +1,7 @@
 import RoostBase
 @testable import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// The past of keys: found quickly however long it is, and given up in steps.
@@ -27,7 +28,7 @@ import Testing
 
   /// Every version that any key had at any readable revision, against a list of all states.
   // Holds S4.
-  @Test(arguments: UInt64(1)...6)
+  @Test(arguments: UInt64(1)...scaled(1, full: 6))
   func everyReadableRevisionIsReadAsItWas(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)
     var keyspace = Keyspace()

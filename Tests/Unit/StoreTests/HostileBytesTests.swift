@@ -1,13 +1,14 @@
 import RoostBase
 import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// Bytes that no client of ours would send.
 @Suite struct HostileBytesTests {
   /// Whatever is in a committed batch, each request gets one reply, the same on every replica.
   // Holds A14, I1.
-  @Test(arguments: UInt64(1)...6)
+  @Test(arguments: UInt64(1)...scaled(2, full: 6))
   func anyBytesGetOneReplyEachAndTheSameEverywhere(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed)
     var random = SplitMix64(seed: seed &+ 99)
@@ -69,7 +70,7 @@ import Testing
 
   /// A snapshot with any byte changed is refused.
   // Holds D6.
-  @Test(arguments: UInt64(1)...4)
+  @Test(arguments: UInt64(1)...scaled(1, full: 4))
   func damagedSnapshotsAreRefused(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed)
     var driver = Driver()

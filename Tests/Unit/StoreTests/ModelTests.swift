@@ -1,6 +1,7 @@
 import RoostBase
 @testable import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// The state machine against the model, on everything that can be seen of them.
@@ -16,7 +17,7 @@ import Testing
 
   /// How many entries a seed applies; by command far more: `ROOST_STEPS=100000`.
   static let steps = Environment.number("ROOST_STEPS") ?? 250
-  static let seeds = UInt64(1)...UInt64(Environment.number("ROOST_SEEDS") ?? 10)
+  static let seeds = UInt64(1)...UInt64(Environment.number("ROOST_SEEDS") ?? scaled(3, full: 10))
 
   // Holds E2, E3, E4, E8, S1, S5, F1, F9, F11, F22, C9.
   @Test(arguments: seeds)
@@ -139,6 +140,5 @@ import Testing
     ]
     #expect(missed.allSatisfy { elsewhere.contains($0) }, "\(missed)")
     #expect(Set(0...11).subtracting(kinds.keys).isEmpty, "\(kinds)")
-    print(codes.sorted { $0.key.rawValue < $1.key.rawValue }.map { "\($0.key) \($0.value)" }, kinds)
   }
 }

@@ -1,5 +1,6 @@
 import RoostBase
 @testable import RoostStore
+import TestSupport
 import Testing
 
 /// The map against a sorted array, operation by operation.
@@ -12,7 +13,15 @@ import Testing
     var records: [Record] = []
 
     func place(_ key: [UInt8]) -> (index: Int, isFound: Bool) {
-      let index = records.firstIndex { !$0.key.lexicographicallyPrecedes(key) } ?? records.count
+      var (index, end) = (0, records.count)
+      while index < end {
+        let middle = (index + end) / 2
+        if records[middle].key.lexicographicallyPrecedes(key) {
+          index = middle + 1
+        } else {
+          end = middle
+        }
+      }
       return (index, index < records.count && records[index].key == key)
     }
 
@@ -125,7 +134,7 @@ import Testing
     var map = OrderedMap()
     var model = Model()
     var copies: [(OrderedMap, [UInt64])] = []
-    for step in 0..<2000 {
+    for step in 0..<scaled(1000, full: 2000) {
       let growth = step % 1000 < 600 ? UInt64(7) : 3
       let key = Self.key(&random, seed % 6)
       if random.chance(growth, in: 10) {

@@ -1,5 +1,6 @@
 import RoostBase
 @testable import RoostStore
+import TestSupport
 import Testing
 
 /// Maps and their copies against dictionaries: a record stays as it was for as long as any of them leads to it.
@@ -33,7 +34,7 @@ import Testing
   }
 
   // Holds S7.
-  @Test(arguments: UInt64(0)...7)
+  @Test(arguments: UInt64(0)...scaled(0, full: 7))
   func copiesAreValues(seed: UInt64) {
     var random = SplitMix64(seed: seed)
     var maps: [(map: OrderedMap, contents: Contents)] = [(OrderedMap(), [:])]
@@ -106,7 +107,7 @@ import Testing
     }
     write(40_000)
     let before = try #require(map.memory).byteCount
-    for _ in 0..<60 {
+    for _ in 0..<scaled(15, full: 60) {
       do {
         let copy = map
         write(1000)

@@ -1,6 +1,7 @@
 import RoostBase
 import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// Who may do what, once more and obviously: every key of a small world is asked for by itself.
@@ -155,7 +156,7 @@ private struct RightsModel {
   }
 
   // Holds U1, U3, S1.
-  @Test(arguments: UInt64(1)...20)
+  @Test(arguments: UInt64(1)...scaled(3, full: 20))
   func everyAnswerIsTheModels(seed: UInt64) throws {
     var limits = StateLimits()
     limits.clearingSteps = 10_000

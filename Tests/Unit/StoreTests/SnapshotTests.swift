@@ -1,5 +1,6 @@
 import RoostBase
 import RoostStore
+import TestSupport
 import Testing
 
 extension ReplicatedState {
@@ -48,7 +49,7 @@ extension StateLimits {
 @Suite struct SnapshotTests {
   /// Both go on alike, byte for byte, whatever comes.
   // Holds E4, A13, D11.
-  @Test(arguments: UInt64(1)...12)
+  @Test(arguments: UInt64(1)...scaled(2, full: 12))
   func aRestoredStateGoesOnLikeTheOriginal(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed)
     var original = Driver(limits: seed % 2 == 0 ? .tiny : StateLimits())

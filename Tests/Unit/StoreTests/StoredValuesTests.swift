@@ -2,6 +2,7 @@ import RoostBase
 @testable import RoostStore
 import RoostWire
 import Synchronization
+import TestSupport
 import Testing
 
 /// A state that leaves its values to the files of snapshots says and does what one does that holds all in memory.
@@ -99,7 +100,7 @@ import Testing
   }
 
   // Holds E4, A13, S7.
-  @Test(arguments: UInt64(1)...12)
+  @Test(arguments: UInt64(1)...scaled(2, full: 12))
   func aStateWithValuesInFilesIsTheSame(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed)
     var original = Driver(limits: seed % 2 == 0 ? .tiny : StateLimits())

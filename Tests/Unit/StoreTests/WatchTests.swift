@@ -1,6 +1,7 @@
 import RoostBase
 @testable import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// Watches, against the log of everything that ever changed.
@@ -75,7 +76,7 @@ import Testing
   }
 
   // Holds G1, G2, G4, G5, G8.
-  @Test(arguments: UInt64(1)...10)
+  @Test(arguments: UInt64(1)...scaled(3, full: 10))
   func everyWatcherHearsEverythingOnceAndInOrder(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed &* 77)
     var limits = ModelTests.limits

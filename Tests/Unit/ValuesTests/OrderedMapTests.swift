@@ -1,5 +1,6 @@
 import RoostBase
 import RoostValues
+import TestSupport
 import Testing
 
 @Suite struct OrderedMapTests {
@@ -8,8 +9,10 @@ import Testing
     var map = OrderedMap<UInt64, UInt64>()
     var model: [UInt64: UInt64] = [:]
     var copies: [(OrderedMap<UInt64, UInt64>, [UInt64: UInt64])] = []
-    for step in 0..<200_000 as Range<UInt64> {
-      let key = random.below(60_000)
+    let stepCount: UInt64 = scaled(20_000, full: 200_000)
+    let keyCount = stepCount * 3 / 10
+    for step in 0..<stepCount {
+      let key = random.below(keyCount)
       if random.chance(1, in: 3) {
         #expect(map.remove(key) == model.removeValue(forKey: key))
       } else if random.chance(1, in: 2) {
@@ -19,14 +22,14 @@ import Testing
         map[key, default: 0] += 1
         model[key, default: 0] += 1
       }
-      if step % 50_000 == 0 { copies.append((map, model)) }
+      if step % (stepCount / 4) == 0 { copies.append((map, model)) }
     }
     copies.append((map, model))
     for (map, model) in copies {
       #expect(map.count == model.count)
       #expect(map.map(\.key) == model.keys.sorted())
       #expect(map.allSatisfy { model[$0.key] == $0.value })
-      let start = random.below(60_000)
+      let start = random.below(keyCount)
       #expect(map.entries(from: start).map(\.key) == model.keys.filter { $0 >= start }.sorted())
     }
   }

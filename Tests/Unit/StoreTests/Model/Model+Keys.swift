@@ -12,9 +12,7 @@ extension Model {
 
   /// Keys that are there at a revision, in order.
   func keys(in range: KeyRange, at revision: UInt64 = .max) -> [Version] {
-    var seen: [[UInt8]] = []
-    for change in log where !seen.contains(change.key) { seen.append(change.key) }
-    return seen.filter { $0.lies(in: range) }
+    Set(log.map { $0.key }).filter { $0.lies(in: range) }
       .sorted { $0.lexicographicallyPrecedes($1) }
       .compactMap { at($0, revision) }
   }
