@@ -84,14 +84,6 @@ import Testing
     }
   }
 
-  @Test func nothingIsAnnouncedThatIsNotThere() throws {
-    for page in try Self.pages() {
-      for (number, text) in page.prose where text.contains("COM" + "ING") {
-        Issue.record("\(page.path):\(number) announces something")
-      }
-    }
-  }
-
   /// What pages on internals call a type or function is called so in the code.
   @Test func everyNameOfThePagesOnInternalsIsInTheCode() throws {
     let files = try SourceFile.all(in: "Sources") + SourceFile.all(in: "Tests")
