@@ -77,8 +77,8 @@ private struct Module {
       files.append(try SourceFile("Sources/Clients/Recipes/\(name).swift"))
     }
     for file in files {
-      let code = file.code.joined(separator: "\n")
-      #expect(banned.filter { code.contains($0) } == [], "\(file.path) must be deterministic")
+      let uses = banned.flatMap(file.code(containing:))
+      #expect(uses == [], "\(file.path) must be deterministic")
     }
   }
 }

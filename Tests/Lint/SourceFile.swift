@@ -6,6 +6,8 @@ import Testing
 struct SourceFile: CustomTestStringConvertible {
   let path: String
   let text: String
+  /// The lines of the file, with comment lines replaced by empty ones.
+  let code: [Substring]
 
   var testDescription: String { path }
 
@@ -15,13 +17,20 @@ struct SourceFile: CustomTestStringConvertible {
   init(_ path: String) throws {
     self.path = path
     text = try String(contentsOf: Self.root.appendingPathComponent(path), encoding: .utf8)
-  }
-
-  /// The lines, without their comments and the contents of string literals on one line.
-  var code: [Substring] {
-    text.split(separator: "\n", omittingEmptySubsequences: false).map { line in
+    code = text.split(separator: "\n", omittingEmptySubsequences: false).map { line in
       line.drop { $0 == " " }.hasPrefix("//") ? "" : line
     }
+  }
+
+  /// Returns whether the file contains `word`, much faster than `String.contains` does.
+  func contains(_ word: String) -> Bool {
+    // SAFETY: both C strings live until the call returns, and the result isn't dereferenced.
+    unsafe strstr(text, word) != nil
+  }
+
+  /// Returns the lines of code that contain `word`.
+  func code(containing word: String) -> [Substring] {
+    contains(word) ? code.filter { $0.contains(word) } : []
   }
 
   private static let wordsBeforeImport: Set<Substring> = [
@@ -31,6 +40,8 @@ struct SourceFile: CustomTestStringConvertible {
   /// The modules that the file imports, with any access level before the word.
   var imports: [String] {
     code.compactMap { line in
+      // The formatter doesn't indent imports, even inside `#if`.
+      guard !line.hasPrefix(" ") else { return nil }
       let words = line.split(separator: " ")
       guard let place = words.firstIndex(of: "import"), place + 1 < words.count,
         words[..<place].allSatisfy({ Self.wordsBeforeImport.contains($0) })
@@ -39,8 +50,14 @@ struct SourceFile: CustomTestStringConvertible {
     }
   }
 
-  /// All Swift files below a folder, in order.
+  /// Returns the Swift files under `folder`, which is in `Sources` or `Tests`, sorted by path.
   static func all(in folder: String) throws -> [SourceFile] {
+    try cache.get().filter { $0.path.hasPrefix(folder + "/") }
+  }
+
+  private static let cache = Result { try load("Sources") + load("Tests") }
+
+  private static func load(_ folder: String) throws -> [SourceFile] {
     let base = root.appendingPathComponent(folder)
     guard let found = FileManager.default.enumerator(atPath: base.path) else { return [] }
     return try found.compactMap { $0 as? String }

@@ -8,7 +8,7 @@ import Testing
   @Test(arguments: ["Sources", "Tests"])
   func filesAreReadInOneSitting(folder: String) throws {
     for file in try SourceFile.all(in: folder) {
-      let count = file.text.split(separator: "\n", omittingEmptySubsequences: false).count
+      let count = file.code.count
       #expect(
         count <= Self.fileLimit,
         "\(file.path) has \(count) lines: where does it want to be cut?"
@@ -31,7 +31,7 @@ import Testing
     let marks = ["TO" + "DO", "FIX" + "ME", "X" + "XX", "not imple" + "mented"]
     for folder in ["Sources", "Tests"] {
       for file in try SourceFile.all(in: folder) {
-        for mark in marks where file.text.contains(mark) {
+        for mark in marks where file.contains(mark) {
           Issue.record("\(file.path) holds the mark \(mark)")
         }
       }
@@ -46,12 +46,11 @@ import Testing
       && !file.path.hasPrefix("Sources/Tools/CLI/") && !memory.contains(file.path)
     {
       // The one way to show a module's users the types of another that its own functions speak of.
-      let code = file.code.filter {
-        !$0.hasPrefix("@_exported public import Roost")
-          && file.path != "Sources/Support/Libc/Libc.swift"
-      }
+      let reexport = "@_exported public import Roost"
+      guard file.path != "Sources/Support/Libc/Libc.swift" else { continue }
       for word in ["@unchecked Sendable", "nonisolated(unsafe)", "Task.detached", "@_"] {
-        #expect(!code.contains { $0.contains(word) }, "\(file.path) uses \(word)")
+        let uses = file.code(containing: word).filter { !$0.hasPrefix(reexport) }
+        #expect(uses.isEmpty, "\(file.path) uses \(word)")
       }
     }
   }
@@ -85,8 +84,8 @@ import Testing
 
   @Test func everyUnsafeBlockSaysWhyItIsSafe() throws {
     for file in try SourceFile.all(in: "Sources") {
-      let uses = file.code.contains { $0.contains("unsafe ") && !$0.contains("@safe") }
-      #expect(!uses || file.text.contains("SAFETY:"), "\(file.path) uses unsafe without a reason")
+      let uses = file.code(containing: "unsafe ").contains { !$0.contains("@safe") }
+      #expect(!uses || file.contains("SAFETY:"), "\(file.path) uses unsafe without a reason")
     }
   }
 
@@ -101,14 +100,14 @@ import Testing
     let lines = file.code
     var functions: [Function] = []
     for (number, line) in lines.enumerated() {
+      // Protocol requirements have no body.
+      guard line.hasSuffix("{") || line.hasSuffix("(") else { continue }
       let indent = line.prefix { $0 == " " }
       let head = line.dropFirst(indent.count)
       let words = head.split(separator: " ")
       let isFunction = words.contains("func") || words.contains { $0.hasPrefix("init(") }
-      // What a protocol demands has no body.
-      let hasBody = head.hasSuffix("{") || head.hasSuffix("(")
-      guard isFunction, hasBody, !head.hasPrefix("self.") else { continue }
-      let end = lines[(number + 1)...].firstIndex { $0 == indent + "}" }
+      guard isFunction, !head.hasPrefix("self.") else { continue }
+      let end = lines[(number + 1)...].firstIndex(of: indent + "}")
       guard let end else { continue }
       functions.append(Function(head: head, line: number + 1, lineCount: end - number + 1))
     }
