@@ -66,6 +66,24 @@ private struct Module {
     #expect(try Module.closure(of: module).intersection(forbidden) == [])
   }
 
+  @Test func libraryTypeNamesAreUnique() throws {
+    let declaration = #/(?:@\S+ |[a-z]+ )*?(?:actor|class|enum|protocol|struct|typealias) (\w+)/#
+    let ignoredPrefixes = [" ", "}", "import "]
+    var modulesByType: [Substring: Set<String>] = [:]
+    for module in try Module.all where module.isLibrary {
+      for line in module.files.flatMap(\.code) where !line.isEmpty {
+        guard !ignoredPrefixes.contains(where: { line.hasPrefix($0) }),
+          let match = line.prefixMatch(of: declaration), !match.0.contains("private ")
+        else { continue }
+        modulesByType[match.1, default: []].insert(module.name)
+      }
+    }
+    #expect(modulesByType.count > 300, "expected to find the type declarations")
+    for (name, modules) in modulesByType.sorted(by: { $0.key < $1.key }) where modules.count > 1 {
+      Issue.record("\(name) is declared in multiple modules: \(modules.sorted())")
+    }
+  }
+
   // Holds F8, A14, B16, H5.
   @Test func coreIsDeterministicAndSynchronous() throws {
     let banned = [
