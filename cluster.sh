@@ -48,6 +48,11 @@ die() {
   exit "${3:-1}"
 }
 
+source "$here/Sources/Tools/cluster/tls.sh" || exit
+source "$here/Sources/Tools/cluster/faults.sh" || exit
+source "$here/Sources/Tools/cluster/demo.sh" || exit
+source "$here/Sources/Tools/cluster/chaos.sh" || exit
+
 # --- what is remembered between calls ------------------------------------------------------------------------
 
 load() {
@@ -90,39 +95,6 @@ dashboard() {
   local n
   n=$(kvctl status 2>/dev/null | awk '$3 == "follower" { print $1; exit }')
   page "${n:-$(nodes | head -n 1)}"
-}
-
-# --- certificates --------------------------------------------------------------------------------------------
-
-# What kvctl must know to believe the nodes; nothing without TLS.
-learn_trust() { if [ -d "$state/tls" ]; then trust=(--tls-authority "$state/tls/ca.pem"); fi; }
-
-# Makes the cluster's own authority, which signs the certificates of its nodes and of nobody else.
-found_authority() {
-  command -v openssl >/dev/null || die "openssl is not on the PATH, and certificates are made with it" "apt-get install openssl"
-  mkdir -p "$state/tls" && chmod 700 "$state/tls" || die "can't create $state/tls"
-  printf 'certificates are made like this:\n'
-  run_openssl -days 3650 -subj '/CN=Roost authority' -keyout ca.key -out ca.pem
-  learn_trust
-}
-
-# Makes the certificate of node $1, which is valid for its address.
-certify() {
-  [ -f "$state/tls/node-$1.pem" ] && return
-  run_openssl -CA ca.pem -CAkey ca.key -days 365 -subj "/CN=node-$1" \
-    -addext basicConstraints=critical,CA:FALSE -addext extendedKeyUsage=serverAuth,clientAuth \
-    -addext subjectAltName=IP:127.0.0.1,DNS:localhost -keyout "node-$1.key" -out "node-$1.pem"
-}
-
-# Shows the command that it runs.
-run_openssl() {
-  set -- openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes "$@"
-  local said word line=''
-  for word in "$@"; do
-    case $word in *[!A-Za-z0-9_:.,=-]*) line+=" '$word'" ;; *) line+=" $word" ;; esac
-  done
-  printf ' %s\n' "$line"
-  said=$(cd "$state/tls" && "$@" 2>&1) || die "openssl fails: $said"
 }
 
 # Lets one command at a time change the cluster: a clean during a start would leave nodes behind.
@@ -442,22 +414,6 @@ stop() {
   printf 'cluster %s is stopped; its data stays\n' "'$name'"
 }
 
-signal_node() {
-  need_cluster
-  [ -n "${2:-}" ] || die "$3 needs a node" "$program $3 N, or $program $3 leader" 2
-  local n pid
-  n=$(resolve "$2") || exit
-  pid=$(pid_of "$n") || die "node $n is not running" "$program restart $n"
-  kill "-$1" "$pid" || die "can't signal process $pid"
-  if [ "$1" = KILL ]; then
-    wait_end "$pid" 50
-    rm -f "$state/n$n/pid"
-  fi
-  printf 'node %s is %s\n' "$n" "$4"
-  [ "$1" = STOP ] && printf 'hint: %s resume %s%s\n' "$program" "$n" "$(named)"
-  return 0
-}
-
 restart() {
   need_cluster
   [ -n "${1:-}" ] || die "restart needs a node" "$program restart N" 2
@@ -515,46 +471,6 @@ clean() {
   [ -d "$state" ] && rm -rf -- "$state"
   rm -f -- "$state.lock"
   printf 'cluster %s and its data are gone\n' "'$name'"
-}
-
-# --- faults ---------------------------------------------------------------------------------------------------
-
-# The nodes bring these about themselves: each looks at the file that its start was told of.
-
-partition() {
-  need_cluster
-  [ -n "${1:-}" ] || die "partition needs a node" "$program partition leader$(named)" 2
-  local n other others=''
-  n=$(resolve "$1") || exit
-  for other in $(nodes); do
-    [ "$other" = "$n" ] && continue
-    others+=" $(address "$other")"
-    printf 'cut %s\n' "$(address "$n")" >>"$state/n$other/faults"
-  done
-  printf 'cut%s\n' "$others" >>"$state/n$n/faults"
-  printf 'node %s is cut off from the others; clients still reach it\n' "$n"
-  printf 'hint: %s heal%s\n' "$program" "$(named)"
-}
-
-slow_disk() {
-  need_cluster
-  [ -n "${1:-}" ] || die "slow-disk needs a node" "$program slow-disk leader 200$(named)" 2
-  local n time=${2:-200}
-  case $time in *[!0-9]* | '') die "'$time' is not a number of milliseconds" "$program slow-disk $1 200$(named)" 2 ;; esac
-  n=$(resolve "$1") || exit
-  printf 'disk %s\n' "$time" >>"$state/n$n/faults"
-  printf "each write to node %s's disk takes %s ms longer\n" "$n" "$time"
-  printf 'hint: %s heal%s\n' "$program" "$(named)"
-}
-
-heal() {
-  need_cluster
-  local n pid
-  for n in $(nodes); do
-    : >"$state/n$n/faults"
-    if pid=$(pid_of "$n") && is_paused "$pid"; then kill -CONT "$pid"; fi
-  done
-  printf 'no partition, slow disk or frozen node is left\n'
 }
 
 # --- members --------------------------------------------------------------------------------------------------
@@ -627,216 +543,6 @@ wait_until_fine() {
     ((tenths-- > 0)) || die "the cluster is not well after a minute" "$program status$(named)"
     sleep 0.1
   done
-}
-
-# --- shows ----------------------------------------------------------------------------------------------------
-
-# Moves money between accounts in the background, checks every answer, and tells in files how far it is.
-# $1 is the minimum number of nodes.
-open_show() {
-  load || { (start) || exit; load; }
-  (($(nodes | wc -l) >= $1)) ||
-    die "this needs at least $1 nodes, but cluster '$name' has $(nodes | wc -l)" "$program add$(named)"
-  claim
-  build
-  restore_nodes
-  wait_until_fine
-  # A workload orphaned by kill -9 exits when its directory disappears.
-  rm -rf -- "$state"/show.*
-  show=$state/show.$$
-  mkdir -p "$show" || die "can't create $show"
-  trap close_show EXIT
-  trap 'exit 130' INT TERM HUP PIPE
-  spawn_kvctl workload "$show" >"$show/verdict" 2>"$show/trouble"
-  workload=$!
-  began=$EPOCHREALTIME
-  until [ -s "$show/numbers" ]; do
-    kill -0 "$workload" 2>/dev/null || { cat "$show/trouble" >&2; die "the workload did not start"; }
-    sleep 0.1
-  done
-}
-
-# Runs kvctl in the background. Unlike `kvctl ... &`, this sets $! to kvctl itself, not a subshell.
-spawn_kvctl() { "$bin/kvctl" --endpoints "$(endpoints)" "${trust[@]}" "$@" 9>&- & }
-
-# Clears all injected faults and starts the nodes that aren't running.
-restore_nodes() {
-  local n
-  heal >/dev/null
-  for n in $(nodes); do pid_of "$n" >/dev/null || launch "$n"; done
-}
-
-# Restores the cluster and stops the background clients, however the run ended.
-close_show() {
-  trap - EXIT
-  local pid
-  restore_nodes
-  # Unlike saved process IDs, the job list omits clients that have already exited.
-  for pid in $(jobs -p); do
-    freeze "$pid" CONT
-    kill "$pid" 2>/dev/null
-    wait_end "$pid" 100 || kill -KILL "$pid" 2>/dev/null
-  done
-}
-
-# Waits for the verdict of the workload; exit code 0 if every answer was right.
-verify() {
-  local code
-  : >"$show/stop"
-  wait "$workload"
-  code=$?
-  cat "$show/verdict"
-  ((code == 0 || code == 4)) || cat "$show/trouble" >&2
-  return $code
-}
-
-# What the workload counts: transfers, those that were sent again, the longest in microseconds, reads, locks.
-count_of() { local -a numbers; read -ra numbers <"$show/numbers"; printf '%s' "${numbers[$1]:-0}"; }
-
-with_commas() { local text=$1 done=''; while ((${#text} > 3)); do done=,${text: -3}$done text=${text:0:-3}; done; printf '%s' "$text$done"; }
-
-seconds_since() { awk -v from="$1" -v to="$EPOCHREALTIME" 'BEGIN { printf "%.2f", to - from }'; }
-
-say() { printf '%s  %s\n' "$(clock "$(awk -v a="$began" -v b="$EPOCHREALTIME" 'BEGIN { print int(b - a) }')")" "$1"; }
-go_on() { printf '      %s\n' "$1"; }
-
-# Waits until another node than $1 leads, and sets `leader` to it.
-await_other_leader() {
-  local tenths=300 text
-  while ((tenths-- > 0)); do
-    text=$(kvctl status -o json 2>/dev/null)
-    if [[ $text =~ \"leader\":([0-9]+) ]] && [ "${BASH_REMATCH[1]}" != "$1" ]; then
-      leader=${BASH_REMATCH[1]}
-      return
-    fi
-    sleep 0.05
-  done
-  die "no other node leads after 15 s" "$program status$(named)"
-}
-
-# Sends signal $2 to process $1 and everything that it has started: to a machine that stands still, all of it does.
-freeze() {
-  local child
-  kill "-$2" "$1" 2>/dev/null || return 0
-  for child in $(cat "/proc/$1/task"/*/children 2>/dev/null); do freeze "$child" "$2"; done
-}
-
-# Somebody who works under the lock "report", and writes the token to a file.
-work_as() {
-  spawn_kvctl lock report --ttl 5s -- sh -c 'echo "$ROOST_TOKEN" >"$0"; while [ -e "$0" ]; do sleep 1; done' \
-    "$show/$1" >"$show/$1.log" 2>&1
-  actors+=($!)
-}
-
-await_file() {
-  local tenths=300
-  until [ -s "$1" ]; do ((tenths-- > 0)) || die "nothing came of it: $1"; sleep 0.1; done
-}
-
-demo() {
-  need_bash
-  open_show 3
-  local old before again ana ben told
-  printf '%s nodes, 48 clients, about a minute of failures. Dashboard: %s\n\n' "$(nodes | wc -l)" "$(dashboard)"
-  before=$(count_of 0)
-  sleep 3
-  say "Money moves between 100 accounts, $(with_commas $((($(count_of 0) - before) / 3))) times a second. Sum: 100,000."
-  sleep 4
-  work_as ana
-  await_file "$show/ana"
-  work_as ben
-  sleep 1
-  say 'Ana works under the lock "report". Ben waits in line.'
-  sleep 5
-  old=$(resolve leader) || exit
-  again=$(count_of 1)
-  signal_node KILL "$old" kill killed >/dev/null
-  say "Node $old, the leader, is killed (kill -9)."
-  told=$EPOCHREALTIME
-  await_other_leader "$old"
-  go_on "Node $leader leads after $(seconds_since "$told") s. $(with_commas $(($(count_of 1) - again))) requests were sent again; each runs once."
-  sleep 8
-  launch "$old"
-  say "Ana's machine freezes."
-  freeze "${actors[0]}" STOP
-  await_file "$show/ben"
-  ana=$(<"$show/ana") ben=$(<"$show/ben")
-  say "Her lock has ended, and Ben has it."
-  if kvctl put report "from Ana" --lock report --token "$ana" >"$show/refusal" 2>&1; then
-    go_on "Ana's late write was taken: that must not be."
-    return 4
-  fi
-  go_on "Ana wakes up and writes: refused, her token $ana is older than Ben's $ben."
-  freeze "${actors[0]}" CONT
-  sleep 6
-  old=$(resolve leader) || exit
-  partition "$old" >/dev/null
-  say "Node $old is cut off and still thinks that it leads."
-  told=$EPOCHREALTIME
-  await_other_leader "$old"
-  go_on "Node $leader leads after $(seconds_since "$told") s."
-  sleep 10
-  heal >/dev/null
-  wait_until_fine
-  say "All are back, and hold the same."
-  say "checking $(with_commas $(($(count_of 0) + $(count_of 3)))) answers"
-  printf '\n'
-  local code
-  verify
-  code=$?
-  close_show
-  rm -rf -- "$show"
-  printf '\nNow you: %s kill leader%s    and watch: kvctl status\n' "$program" "$(named)"
-  return $code
-}
-
-need_bash() { [ -n "${EPOCHREALTIME:-}" ] && has_proc || die "this needs Linux and bash 5" "bash --version"; }
-
-chaos() {
-  need_bash
-  local end=${duration%s} fault n pid code count=0 line=''
-  case $end in *[!0-9]* | '') die "'$duration' is not a time" "$program chaos --for 60s" 2 ;; esac
-  [ -n "$seed" ] || seed=$RANDOM
-  open_show 1
-  end=$((SECONDS + end))
-  # The same seed brings the same faults in the same order.
-  RANDOM=$seed
-  while ((SECONDS < end)); do
-    fault=$((RANDOM % 4))
-    n=$(nodes | sed -n "$((RANDOM % $(nodes | wc -l) + 1))p")
-    case $fault in
-      0)
-        signal_node KILL "$n" kill killed >/dev/null
-        say "node $n is killed"
-        ;;
-      1)
-        signal_node STOP "$n" pause paused >/dev/null
-        say "node $n freezes"
-        ;;
-      2)
-        partition "$n" >/dev/null
-        say "node $n is cut off"
-        ;;
-      3)
-        slow_disk "$n" 300 >/dev/null
-        say "node $n's disk takes 300 ms longer for each write"
-        ;;
-    esac
-    count=$((count + 1))
-    sleep $((RANDOM % 3 + 2))
-    heal >/dev/null
-    pid_of "$n" >/dev/null || launch "$n"
-    wait_until_fine
-  done
-  say "$count faults are over; checking $(with_commas $(($(count_of 0) + $(count_of 3)))) answers"
-  verify
-  code=$?
-  close_show
-  if ((code != 0)); then
-    printf 'hint: %s chaos --for %s --seed %s%s\n' "$program" "$duration" "$seed" "$(named)"
-    return $code
-  fi
-  rm -rf -- "$show"
 }
 
 # --- arguments -----------------------------------------------------------------------------------------------
