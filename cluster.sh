@@ -18,6 +18,7 @@ usage: $program COMMAND [ARGUMENT] [--name NAME] [--port FIRST] [--debug]
   logs [N] [-f]        show the logs, of all nodes or of one; -f follows
   env                  print the lines that put kvctl on your PATH, set to this cluster
   clean                stop the cluster and delete its data
+  build [PROGRAM...]   build kvd, kvctl, and optionally kvsim or kvbench, without starting nodes
 
 see what it survives
   demo                 a one-minute tour of crashes, pauses, and partitions
@@ -231,41 +232,61 @@ resolve() {
 
 # --- commands ------------------------------------------------------------------------------------------------
 
-# Builds what has changed; one line tells how far it is.
+# Succeeds if each named program exists and is newer than the sources.
+is_built() {
+  local target
+  for target in "$@"; do
+    [ -x "$bin/$target" ] || return 1
+    [ -z "$(find "$here/Sources" "$here/Package.swift" -type d -name cluster -prune -o \
+      -newer "$bin/$target" -print -quit)" ] || return 1
+  done
+}
+
+# Builds kvd, kvctl, and any other named programs, unless they are up to date.
 build() {
-  # Nothing is newer than the programs: the compiler need not look.
-  if [ -x "$bin/kvd" ] && [ -x "$bin/kvctl" ]; then
-    [ -z "$(find "$here/Sources" "$here/Package.swift" -newer "$bin/kvctl" -newer "$bin/kvd" -print -quit 2>/dev/null)" ] && return
-  fi
+  set -- kvd kvctl "$@"
+  local flags=(--package-path "$here") builder line started=$SECONDS percent=0 now target log
+  for target in "$@"; do
+    case $target in
+      kvd | kvctl | kvsim | kvbench) ;;
+      *) die "unknown program '$target'" "$program build kvsim kvbench" 2 ;;
+    esac
+  done
+  is_built "$@" && return
   command -v swift >/dev/null || die "swift is not on the PATH" "install Swift 6.3 or newer from swift.org"
-  local flags=(--package-path "$here") builder line started=$SECONDS percent=0 now
-  [ "$mode" = release ] && flags+=(-c release)
-  # Macs bring Swift's libraries along.
-  has_proc && flags+=(--static-swift-stdlib)
+  # Debug builds use the default flags so that they share object files with `swift test`.
+  if [ "$mode" = release ]; then
+    flags+=(-c release -debug-info-format none)
+    # macOS ships the Swift runtime.
+    has_proc && flags+=(--static-swift-stdlib)
+  fi
+  log=$(mktemp) || die "can't create a temporary file"
   [ -t 1 ] || printf 'compiling, only once\n'
-  # The first program brings most of what the second one needs.
-  { swift build "${flags[@]}" --product kvd && echo '[half]' && swift build "${flags[@]}" --product kvctl; } \
-    >"$state/build.log" 2>&1 &
+  # --product accepts only one name. ROOST_ONLY lets the programs compile in parallel.
+  ROOST_ONLY=$(IFS=,; echo "$*") swift build "${flags[@]}" >"$log" 2>&1 &
   builder=$!
   while kill -0 "$builder" 2>/dev/null; do
     if [ -t 1 ]; then
-      line=$(<"$state/build.log")
-      if [[ $line == *'[half]'* ]]; then now=80 line=${line#*'[half]'}; else now=0; fi
+      line=$(<"$log")
       line=${line##*$'\n['}
       # The compiler finds more to do as it goes; the bar never goes back.
-      [[ $line =~ ^([0-9]+)/([0-9]+)\] ]] &&
-        now=$((now + BASH_REMATCH[1] * (now ? 20 : 80) / BASH_REMATCH[2]))
-      ((now > percent)) && percent=$now
+      if [[ $line =~ ^([0-9]+)/([1-9][0-9]*)\] ]]; then
+        now=$((BASH_REMATCH[1] * 100 / BASH_REMATCH[2]))
+        # Build planning has its own counter, which reaches 100% before compilation starts.
+        ((now > percent && now < 100)) && percent=$now
+      fi
       bar "$percent" "compiling, only once" "$(clock $((SECONDS - started)))"
     fi
     sleep 0.5
   done
   [ -t 1 ] && printf '\r\033[K'
   if ! wait "$builder"; then
-    printf '%s\n' "$(<"$state/build.log")" >&2
+    cat "$log" >&2
+    rm -f "$log"
     die "the build failed; what the compiler said stands above"
   fi
-  touch "$bin/kvd" "$bin/kvctl"
+  rm -f "$log"
+  for target in "$@"; do touch -c "$bin/$target"; done
 }
 
 # bar PERCENT BEFORE BEHIND: one line that is written anew.
@@ -586,6 +607,7 @@ learn_trust
 
 case ${words[0]:-help} in
   start) start "${words[1]:-}" ;;
+  build) build "${words[@]:1}" ;;
   status) status ;;
   stop) stop "${words[1]:-}" ;;
   kill) signal_node KILL "${words[1]:-}" kill killed ;;
