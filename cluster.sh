@@ -122,7 +122,7 @@ has_proc() { [ -d /proc/self ]; }
 # The start time of process $1, in clock ticks since boot or as a date: with the number it names one process for ever.
 started_at() {
   local line
-  has_proc || { echo $(LC_ALL=C ps -o lstart= -p "$1"); return; }
+  has_proc || { LC_ALL=C ps -o lstart= -p "$1" | xargs; return; }
   { read -r line <"/proc/$1/stat"; } 2>/dev/null || return 1
   line=${line##*) }
   set -- $line
@@ -208,20 +208,20 @@ stop_node() {
 
 check_node() {
   case $1 in
-    '' | *[!0-9]*) die "'$1' is not a node" "the nodes are $(echo $(nodes)), or 'leader'" 2 ;;
+    '' | *[!0-9]*) die "'$1' is not a node" "the nodes are $(nodes | xargs), or 'leader'" 2 ;;
   esac
-  [ -d "$state/n$1" ] || die "there is no node $1" "the nodes are $(echo $(nodes))" 2
+  [ -d "$state/n$1" ] || die "there is no node $1" "the nodes are $(nodes | xargs)" 2
 }
 
 # Answers the number that $1 names: itself, or the present leader's.
 resolve() {
-  local id address role rest
+  local id role
   if [ "$1" != leader ]; then
     check_node "$1"
     printf '%s' "$1"
     return
   fi
-  while read -r id address role rest; do
+  while read -r id _ role _; do
     if [ "$role" = leader ]; then
       printf '%s' "$id"
       return
@@ -366,7 +366,8 @@ named() {
 }
 
 hints() {
-  local env="eval \"\$($program env$(named))\"" kill="$program kill leader$(named)" demo="$program demo$(named)"
+  local env kill demo
+  env="eval \"\$($program env$(named))\"" kill="$program kill leader$(named)" demo="$program demo$(named)"
   cat <<TXT
 
   $env    puts kvctl on your PATH, set to this cluster
@@ -394,9 +395,9 @@ wait_until_ready() {
 }
 
 is_ready() {
-  local output id address role rest pid
+  local output id role pid
   output=$(kvctl status 2>/dev/null) || return 1
-  while IFS=$'\t' read -r id address role rest; do
+  while IFS=$'\t' read -r id _ role _; do
     if [ "$role" = down ] && pid=$(pid_of "$id") && ! is_paused "$pid"; then return 1; fi
   done <<<"$output"
 }

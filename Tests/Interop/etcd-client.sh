@@ -26,8 +26,8 @@ node=2
 expect $'greeting\nhello' ctl get greeting
 expect '*"mod_revision":2*' ctl get greeting -w json
 expect $'OK\ngreeting\nhello' ctl put greeting again --prev-kv
-expect $'SUCCESS\n\nOK' transaction done
-expect $'FAILURE\n\ndone\n1' transaction done
+expect $'SUCCESS\n\nOK' transaction 'done'
+expect $'FAILURE\n\ndone\n1' transaction 'done'
 lease=$(ctl lease grant 60 | awk '{print $2}')
 expect OK ctl put mortal x --lease="$lease"
 expect '*remaining(*mortal*' ctl lease timetolive "$lease" --keys

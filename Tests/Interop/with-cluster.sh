@@ -31,6 +31,7 @@ expect_code() {
   shift 2
   output=$("$@" 2>&1 </dev/null)
   status=$?
+  # shellcheck disable=SC2053 # The pattern is a glob.
   [[ $code == any || $code == "$status" ]] && [[ $output == $pattern ]] ||
     fail "$*"$'\n'"  exit code $status, expected $code; expected $pattern, got:"$'\n'"$output"
   passed=$((passed + 1))

@@ -31,7 +31,7 @@ fail() {
 run() {
   local name=$1
   shift
-  stdbuf -oL "$programs/$@" >"$ROOST_HOME/$name.txt" 2>&1 &
+  stdbuf -oL "$programs/$1" "${@:2}" >"$ROOST_HOME/$name.txt" 2>&1 &
   process=$!
   started+=("$process")
 }
