@@ -4,6 +4,7 @@ import PackageDescription
 
 // A package as a reader would write it: plain Swift 6, none of Roost's own settings.
 let roost: [Target.Dependency] = [.product(name: "RoostRecipes", package: "roost")]
+let node: Target.Dependency = .product(name: "RoostNode", package: "roost")
 
 let package = Package(
   name: "examples",
@@ -16,8 +17,12 @@ let package = Package(
     .executableTarget(name: "tour", dependencies: roost),
     .executableTarget(name: "holders", dependencies: roost),
     .executableTarget(
+      name: "embedded",
+      dependencies: [node, .product(name: "RoostClient", package: "roost")]
+    ),
+    .executableTarget(
       name: "ledger",
-      dependencies: roost + [.product(name: "RoostNode", package: "roost")]
+      dependencies: roost + [node, .product(name: "RoostHTTP", package: "roost")]
     ),
   ]
 )

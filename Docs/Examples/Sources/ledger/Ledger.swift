@@ -1,4 +1,4 @@
-import RoostValues
+import RoostHTTP
 import RoostNode
 import RoostRecipes
 
@@ -53,6 +53,8 @@ struct Ledger: StateMachine, Codable, Storable {
       dataDirectory: "member\(id)"
     )
     configuration.mayFound = true
+    // Serves /metrics and health checks. By default, a node speaks only the native protocol.
+    configuration.frontends = [.http()]
     configuration.run(Ledger.self)
     let node = try await ClusterNode(configuration)
     print("member \(id) runs")
