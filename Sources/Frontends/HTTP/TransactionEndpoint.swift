@@ -72,7 +72,7 @@ enum TransactionEndpoint {
   private static func compare(_ step: JSON) throws(HTTPRefusal) -> Compare {
     var words = try TransactionWords(step)
     let subject = try words.next("what to compare").text
-    let key = try words.key()
+    let key = try words.key(allowsEmpty: subject == "count")
     let compare: Compare
     switch subject {
     case "exists": compare = Compare(.exists(key: key, true))
@@ -100,7 +100,7 @@ enum TransactionEndpoint {
   private static func operation(_ step: JSON) throws(HTTPRefusal) -> Operation {
     var words = try TransactionWords(step)
     let action = try words.next("what to do").text
-    let key = try words.key()
+    let key = try words.key(allowsEmpty: action == "list" || action == "delprefix")
     let operation: Operation
     switch action {
     case "put": operation = .put(Put(key: key, value: try words.value()))
@@ -189,8 +189,9 @@ private struct TransactionWords {
   }
 
   /// Takes a key, a prefix or the name of a lock.
-  mutating func key() throws(HTTPRefusal) -> [UInt8] {
+  mutating func key(allowsEmpty: Bool) throws(HTTPRefusal) -> [UInt8] {
     let key = try next("a key").bytes
+    guard allowsEmpty || !key.isEmpty else { throw failure("key must not be empty") }
     guard key.count <= CommandLimits.keyByteCount else { throw failure("a key is too long") }
     return key
   }

@@ -161,6 +161,17 @@ import Testing
     #expect(server.requestCount == 0)
   }
 
+  @Test func transactionRejectsEmptyKeysButAllowsEmptyPrefixes() {
+    var server = LoneServer()
+    for body in [#"{"then":[["get",""]]}"#, #"{"if":[["held","",1]]}"#] {
+      let response = server.ask("POST /v1/txn", body: body)
+      #expect(response.status == "400 Bad Request")
+      #expect(response.body.contains("key must not be empty"))
+    }
+    let body = #"{"if":[["count","","=",0]],"then":[["list",""],["delprefix",""]]}"#
+    #expect(server.ask("POST /v1/txn", body: body).status == "200 OK")
+  }
+
   @Test func aFailureSaysWhetherAnythingWasDone() {
     var server = LoneServer()
     server.failure = .noQuorum
