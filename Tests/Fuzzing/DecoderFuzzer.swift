@@ -124,9 +124,7 @@ enum DecoderFuzzer {
         waiting.removeFirst(count)
         for request in output.requests {
           let body = Array(output.translated[request.body])
-          if request.kind == .request {
-            precondition((try? Request(decodingAll: body)) != nil, "a request is well formed")
-          }
+          if request.kind == .request { checkTranslatedRequest(body) }
           var next = CodecOutput()
           codec.reply(
             failure.span,
@@ -161,8 +159,20 @@ enum DecoderFuzzer {
     calls.begin(1, method, for: nil, now: context.now)
     calls.take(message: bytes.span.extracting(droppingFirst: 1), of: 1, &context, &output)
     for request in output.requests where request.kind == .request {
-      let body = Array(output.translated[request.body])
-      precondition((try? Request(decodingAll: body)) != nil, "a request is well formed")
+      checkTranslatedRequest(Array(output.translated[request.body]))
+    }
+  }
+
+  /// Traps if a frontend produced a malformed request.
+  ///
+  /// Oversized requests are allowed. Frontends rely on the store to enforce some limits, such as
+  /// the total number of steps in a transaction, and relay its `tooLarge` error.
+  private static func checkTranslatedRequest(_ body: [UInt8]) {
+    do {
+      _ = try Request(decodingAll: body)
+    } catch {
+      // Unlike `precondition`, `fatalError` prints its message in release builds.
+      guard error.isTooLarge else { fatalError("frontend produced a malformed request: \(error)") }
     }
   }
 
