@@ -1,11 +1,19 @@
 #!/usr/bin/env bash
-# Fuzzes HTTP for so many seconds: bash Tests/Fuzzing/fuzz.sh [SECONDS]. It begins with the requests of Docs/HTTP.md, and goes on where an
-# earlier run has ended. An input that traps or hangs stays in .build/fuzz/found; give it to kvfuzz alone to see where.
+# usage: bash Tests/Fuzzing/fuzz.sh [SECONDS [all|http|redis]...]
+#
+# Fuzzes the named decoder groups (default: all three) in parallel. Corpora persist between runs,
+# and the HTTP corpus is seeded from Docs/HTTP.md. Failing inputs are saved in .build/fuzz/found.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-export ROOST_FUZZER=1 ROOST_FUZZ=http
-[ -n "${ROOST_BUILT:-}" ] || swift build -c release --sanitize fuzzer --product kvfuzz --scratch-path .build/fuzz
-mkdir -p .build/fuzz/{corpus,found}
+seconds=${1:-600}
+groups=("${@:2}")
+((${#groups[@]} > 0)) || groups=(all http redis)
+for group in "${groups[@]}"; do
+  [[ $group =~ ^(all|http|redis)$ ]] || { echo "error: unknown group '$group'" >&2; exit 2; }
+done
+
+ROOST_FUZZER=1 swift build -c release --sanitize fuzzer --product kvfuzz --scratch-path .build/fuzz
+mkdir -p .build/fuzz/{corpus/{all,http,redis},found}
 python3 - <<'PYTHON'
 import re, shlex
 from pathlib import Path
@@ -19,8 +27,28 @@ for place, line in enumerate(re.findall(r"^curl (.*)$", Path("Docs/HTTP.md").rea
         elif word in ("-d", "--data-binary"): method, body = ("POST" if word == "-d" else method), next(words)
         elif word != "-N": path = word[word.index("/"):]
     request = f"{method} {path} HTTP/1.1\r\nHost: localhost\r\n{fields}Content-Length: {len(body)}\r\n\r\n{body}".encode()
-    Path(f".build/fuzz/corpus/page-{place}-parser").write_bytes(b"\0" + request)
-    Path(f".build/fuzz/corpus/page-{place}-node").write_bytes(b"\1\2" + request * 2)
+    Path(f".build/fuzz/corpus/http/page-{place}-parser").write_bytes(b"\0" + request)
+    Path(f".build/fuzz/corpus/http/page-{place}-node").write_bytes(b"\1\2" + request * 2)
 PYTHON
-exec .build/fuzz/release/kvfuzz -dict=Tests/Fuzzing/http.dict -max_len=4096 -timeout=20 -rss_limit_mb=2048 \
-  -max_total_time="${1:-600}" -print_final_stats=1 -artifact_prefix=.build/fuzz/found/ .build/fuzz/corpus
+
+fuzz() {
+  local options=(-max_len=9000)
+  if [[ $1 == all ]]; then unset ROOST_FUZZ; else export ROOST_FUZZ=$1; fi
+  [[ $1 != http ]] || options=(-max_len=4096 -dict=Tests/Fuzzing/http.dict)
+  exec .build/fuzz/release/kvfuzz "${options[@]}" -timeout=20 -rss_limit_mb=2048 \
+    -max_total_time="$seconds" -artifact_prefix=".build/fuzz/found/$1-" ".build/fuzz/corpus/$1"
+}
+
+trap 'jobs -pr | xargs -r kill' EXIT
+declare -A pids
+for group in "${groups[@]}"; do
+  fuzz "$group" >".build/fuzz/$group.log" 2>&1 &
+  pids[$group]=$!
+done
+status=0
+for group in "${groups[@]}"; do
+  lines=1
+  wait "${pids[$group]}" || status=1 lines=80
+  tail -n "$lines" ".build/fuzz/$group.log" | sed "s/^/$group: /"
+done
+exit "$status"
