@@ -173,6 +173,12 @@ let package = Package(
   ]
 )
 
+// kvctl mostly waits for the network, and -Osize compiles faster than -O. It still needs some
+// optimization for export, import, and the demo workload.
+for target in package.targets where target.name == "kvctl" {
+  target.swiftSettings?.append(.unsafeFlags(["-Osize"], .when(configuration: .release)))
+}
+
 // kvbench measures servers by what Linux tells of their processes.
 #if os(macOS)
 package.products.removeAll { $0.name == "kvbench" }
