@@ -1,0 +1,67 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 3 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  actionlint:
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v5
+      - uses: docker://rhysd/actionlint:1.7.12
+
+  check:
+    if: github.event_name != 'schedule'
+    name: ${{ matrix.stages }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    container:
+      image: swift:6.3-bookworm
+      # --init reaps killed nodes. The default seccomp profile blocks io_uring.
+      options: --init --security-opt seccomp=unconfined
+    strategy:
+      fail-fast: false
+      matrix:
+        # The stages in each job share a build.
+        stages: [lint docs, unit e2e, interop sim]
+    steps:
+      - uses: actions/checkout@v5
+      - run: .ci/run ${{ matrix.stages }}
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.stages }}
+          path: .build/ci
+          include-hidden-files: true
+
+  nightly:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-latest
+    timeout-minutes: 240
+    container:
+      image: swift:6.3-bookworm
+      options: --init --security-opt seccomp=unconfined
+    steps:
+      - uses: actions/checkout@v5
+      - run: .ci/run nightly
+      - if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: nightly
+          path: |
+            .build/ci
+            .build/fuzz/*.log
+            .build/fuzz/found
+          include-hidden-files: true
