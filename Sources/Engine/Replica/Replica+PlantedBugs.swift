@@ -1,8 +1,10 @@
-#if PLANTED_BUGS
 import RoostBase
-package import RoostRaft
 import RoostWire
+
+#if PLANTED_BUGS
+package import RoostRaft
 #else
+import RoostRaft
 #endif
 
 /// Bugs that can be planted into ``Replica``, to see that the tests find them.
