@@ -12,8 +12,8 @@ let strict: [SwiftSetting] = [
   .strictMemorySafety(),
   .treatAllWarnings(as: .error),
   .define("EXPENSIVE_CHECKS", .when(traits: ["ExpensiveChecks"])),
-  .define("PLANTED_BUGS", .when(configuration: .debug)),
-  .define("PLANTED_BUGS", .when(traits: ["PlantedBugs"])),
+  .define("INJECTED_BUGS", .when(configuration: .debug)),
+  .define("INJECTED_BUGS", .when(traits: ["InjectedBugs"])),
 ]
 
 /// Returns dependencies on the named targets, adding the `Roost` prefix to library names.
@@ -82,7 +82,7 @@ let package = Package(
   ],
   traits: [
     .trait(name: "ExpensiveChecks", description: "Invariants that cost O(n) are checked too."),
-    .trait(name: "PlantedBugs", description: "Bugs can be switched on, to test the tests."),
+    .trait(name: "InjectedBugs", description: "Bugs can be switched on, to test the tests."),
   ],
   targets: [
     // A module may import the modules listed here and their dependencies.

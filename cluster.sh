@@ -160,12 +160,12 @@ launch() {
     found=(--join --listen "$(address "$n")")
   elif [ ! -e "$state/n$n/founded" ]; then
     # Only the very first start makes a log: a node that lost its own must not start over under its number.
-    found+=(--found)
+    found+=(--bootstrap)
     [ -n "$backup" ] && found+=(--restore "$backup")
   fi
   if [ -d "$state/tls" ]; then
     certify "$n"
-    found+=(--tls-certificate "$state/tls/node-$n.pem" --tls-key "$state/tls/node-$n.key" --tls-authority "$state/tls/ca.pem")
+    found+=(--tls-certificate "$state/tls/node-$n.pem" --tls-key "$state/tls/node-$n.key" --tls-ca "$state/tls/ca.pem")
   fi
   : >"$state/n$n/founded"
   : >"$state/n$n/faults"
@@ -176,7 +176,7 @@ launch() {
       descriptor=${descriptor##*/}
       ((descriptor > 2)) && eval "exec $descriptor>&-"
     done
-    exec "$bin/kvd" --id "$n" --cluster "$cluster" --data "$state/n$n/data" --fault-file "$state/n$n/faults" \
+    exec "$bin/kvd" --id "$n" --cluster-id "$cluster" --data-dir "$state/n$n/data" --fault-file "$state/n$n/faults" \
       "${found[@]}" >>"$state/n$n/log" 2>&1 </dev/null
   ) &
   pid=$!
@@ -603,7 +603,7 @@ case $port in *[!0-9]*) die "'$port' is not a port" "a number, such as --port 80
 state=${ROOST_HOME:-$here/.roost}/$name
 bin=$here/.build/$mode
 # What `env` has set for another cluster plays no part.
-unset KVCTL_TLS_AUTHORITY KVCTL_TLS_CERTIFICATE KVCTL_TLS_KEY
+unset KVCTL_TLS_AUTHORITY KVCTL_TLS_CA KVCTL_TLS_CERTIFICATE KVCTL_TLS_KEY
 learn_trust
 
 case ${words[0]:-help} in
@@ -619,7 +619,7 @@ case ${words[0]:-help} in
   env)
     need_cluster
     printf 'export PATH=%q:"$PATH"\nexport KVCTL_ENDPOINTS=%s\n' "$bin" "$(endpoints)"
-    if [ -d "$state/tls" ]; then printf 'export KVCTL_TLS_AUTHORITY=%q\n' "$state/tls/ca.pem"; fi
+    if [ -d "$state/tls" ]; then printf 'export KVCTL_TLS_CA=%q\n' "$state/tls/ca.pem"; fi
     ;;
   partition) partition "${words[1]:-}" ;;
   slow-disk) slow_disk "${words[1]:-}" "${words[2]:-}" ;;

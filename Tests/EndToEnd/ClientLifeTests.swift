@@ -55,7 +55,7 @@ import Testing
     defer { servers.end() }
     let (cluster, other) = (try servers.client(), try servers.client())
     let service = Task { try await cluster.run() }
-    try await cluster.put("me", 1, life: .client)
+    try await cluster.put("me", 1, expiration: .client)
     service.cancel()
     try await service.value
     #expect(try await other.get("me", as: Int.self) == nil)
@@ -158,7 +158,7 @@ import Testing
       }
       try await group.waitForAll()
     }
-    try await cluster.put("mine", 1, life: .client)
+    try await cluster.put("mine", 1, expiration: .client)
     let session = try #require(await cluster.session())
     func lines(_ words: String...) throws -> [String] {
       try Kvctl(words, endpoints: servers.endpoints).output.split(separator: "\n").map {

@@ -66,10 +66,10 @@ import Testing
     let (one, other) = (try servers.client(), try servers.client())
     let grant = try await one.acquire("l", .shared("s"))
     #expect(try await other.withLockIfFree("l") { _ in true } == nil)
-    #expect(try await other.acquire("l", waitingAtMost: .milliseconds(50)) == nil)
+    #expect(try await other.acquire("l", timeout: .milliseconds(50)) == nil)
     #expect(try await other.withLockIfFree(.shared("s")) { _ in true } == true)
     let busy = await #expect(throws: ClientError.self) {
-      try await other.withLock("l", waitingAtMost: .milliseconds(50)) { _ in }
+      try await other.withLock("l", timeout: .milliseconds(50)) { _ in }
     }
     #expect(busy?.code == .lockBusy)
     #expect(try await one.release(grant))
@@ -155,8 +155,8 @@ import Testing
     defer { servers.end() }
     let cluster = try servers.client()
     let lease = try await cluster.admin.grantLease(.seconds(3))
-    try await cluster.put("k", 1, life: .lease(lease.id))
-    await cluster.admin.keep(lease)
+    try await cluster.put("k", 1, expiration: .lease(lease.id))
+    await cluster.admin.keepAlive(lease)
     try await Task.sleep(for: lease.lifetime + .milliseconds(500))
     #expect(try await cluster.get("k", as: Int.self)?.lease == lease.id)
     let seen = try await cluster.admin.lease(lease.id)
@@ -175,7 +175,7 @@ import Testing
     let other = try servers.client()
     try await Cluster.with(servers.configuration()) { cluster in
       // The very first call: there is no session yet.
-      let isNew = try await cluster.create("me", "here", life: .client)
+      let isNew = try await cluster.create("me", "here", expiration: .client)
       let me = try await other.get("me", as: String.self)
       #expect(isNew && me?.value == "here")
     }
@@ -191,12 +191,12 @@ import Testing
     var old: Grant?
     for life in 0..<2 {
       let grant = try await cluster.acquire("l")
-      try await cluster.put("holder", "life \(life)", life: .grant(grant))
-      try await cluster.put("kept", life, life: .grant(grant))
+      try await cluster.put("holder", "life \(life)", expiration: .grant(grant))
+      try await cluster.put("kept", life, expiration: .grant(grant))
       // What is written anew with a life of its own stays.
       try await cluster.put("kept", life)
       var more = TransactionRequest()
-      more.put("more", 1, life: .grant(grant))
+      more.put("more", 1, expiration: .grant(grant))
       try await cluster.perform(more)
       // The next holder finds nothing of this one's.
       async let next = other.withLock("l") { _ in try await other.entries(as: String.self).all() }
@@ -206,7 +206,7 @@ import Testing
       old = grant
     }
     let late = await #expect(throws: ClientError.self) {
-      try await cluster.put("holder", "late", life: .grant(try #require(old)))
+      try await cluster.put("holder", "late", expiration: .grant(try #require(old)))
     }
     #expect(late?.code == .fenced)
     #expect(try await other.count() == 1)
@@ -217,8 +217,8 @@ import Testing
     let servers = try Servers(1)
     defer { servers.end() }
     let cluster = try servers.client()
-    #expect(try await cluster.add(1, to: "window", life: .time(.seconds(600))) == 1)
-    #expect(try await cluster.add(1, to: "window", life: .time(.seconds(6000))) == 2)
+    #expect(try await cluster.add(1, to: "window", expiration: .time(.seconds(600))) == 1)
+    #expect(try await cluster.add(1, to: "window", expiration: .time(.seconds(6000))) == 2)
     #expect(try await cluster.add(1, to: "window") == 3)
     let lease = try #require(try await cluster.get(Array("window".utf8))?.lease)
     #expect(try #require(try await cluster.admin.lease(lease)).report.remaining <= .seconds(600))
@@ -226,7 +226,7 @@ import Testing
     // After the key expires, the count starts over.
     try await cluster.remove("window")
     let changes = try await cluster.watch(.key("window"), as: Int.self)
-    #expect(try await cluster.add(1, to: "window", life: .time(.milliseconds(200))) == 1)
+    #expect(try await cluster.add(1, to: "window", expiration: .time(.milliseconds(200))) == 1)
     for try await change in changes where change.entry == nil { break }
     #expect(try await cluster.add(1, to: "window") == 1)
   }

@@ -90,14 +90,14 @@ import Testing
       try await space.withLock("l") { grant in
         try await space.put("d", 4, under: grant)
         // The same name elsewhere is another lock.
-        let isFree = try await space.space("below").withLockIfFree("l") { _ in true }
+        let isFree = try await space.namespace("below").withLockIfFree("l") { _ in true }
         #expect(isFree == true)
       }
       return try await space.entries(as: Int.self).all().map(\.key)
     }
-    let mail = cluster.space("mail")
+    let mail = cluster.namespace("mail")
     #expect(try await live(in: mail) == ["a", "b", "c", "d"])
-    #expect(try await live(in: mail.space("out")) == ["a", "b", "c", "d"])
+    #expect(try await live(in: mail.namespace("out")) == ["a", "b", "c", "d"])
     let all = try await cluster.entries(as: Int.self).all().map(\.key)
     let below: [Key] = ["mail/a", "mail/b", "mail/c", "mail/d"]
     #expect(all == below + ["mail/out/a", "mail/out/b", "mail/out/c", "mail/out/d"])

@@ -64,7 +64,7 @@ import Testing
     let cluster = try servers.client()
     try await cluster.put("m/a", 1)
     try await cluster.put("other", 1)
-    let mirror = try await cluster.space("m").mirror(as: Int.self)
+    let mirror = try await cluster.namespace("m").mirror(as: Int.self)
     #expect(mirror.entries.map(\.key) == ["a"] && mirror["a"]?.value == 1)
     async let isThere: Void = mirror.wait { $0.count == 3 }
     try await cluster.put("m/b", 2)

@@ -17,7 +17,7 @@ import Testing
       dataDirectory: folder
     )
     // The very first start of a cluster's members makes their logs; later ones find them.
-    configuration.mayFound = true
+    configuration.allowsBootstrap = true
     configuration.run(Accounts.self)
     // Serves /metrics and health checks on the same port. Requires `import RoostHTTP`.
     configuration.frontends = [.http()]
@@ -31,7 +31,7 @@ import Testing
       try await cluster.put("greeting", "hello")
       let greeting = try await cluster.get("greeting", as: String.self)
       print(greeting?.value ?? "nobody greets", greeting?.version ?? 0)
-      try await cluster.add(1, to: "visits", life: .time(.seconds(60)))
+      try await cluster.add(1, to: "visits", expiration: .time(.seconds(60)))
     }
   }
   // end
@@ -66,7 +66,7 @@ import Testing
 
   // example: a lock
   static func report(on cluster: Cluster) async throws {
-    try await cluster.withLock("nightly-report", waitingAtMost: .seconds(30)) { grant in
+    try await cluster.withLock("nightly-report", timeout: .seconds(30)) { grant in
       // Cancelled in time if the lock can't be renewed; and what still comes too late is refused.
       try await cluster.put("report", "done", under: grant)
     }
@@ -87,7 +87,7 @@ import Testing
 
   // example: a mirror
   static func waitForColor(on cluster: Cluster) async throws -> String? {
-    let settings = try await cluster.space("settings").mirror(as: String.self)
+    let settings = try await cluster.namespace("settings").mirror(as: String.self)
     try await settings.wait { $0["color"] != nil }
     return settings["color"]?.value
   }
@@ -115,7 +115,7 @@ import Testing
 
     var balances: [String: Int] = [:]
 
-    mutating func apply(_ command: Command, at moment: Moment) -> Bool {
+    mutating func apply(_ command: Command, at moment: ApplyContext) -> Bool {
       switch command {
       case .deposit(let sum, let name): balances[name, default: 0] += sum
       case .withdraw(let sum, let name):
@@ -132,7 +132,7 @@ import Testing
   // example: its use
   static func buy(for price: Int, as name: String, on cluster: Cluster) async throws -> Bool {
     let accounts = Replicated<Accounts>(on: cluster)
-    guard try await accounts.ask(name) >= price else { return false }
+    guard try await accounts.query(name) >= price else { return false }
     // Somebody may have been faster since the question, so what counts is this answer.
     return try await accounts.apply(.withdraw(price, from: name))
   }
@@ -140,15 +140,15 @@ import Testing
 
   // example: a large machine
   struct Inventory: StateMachine {
-    var stock = OrderedMap<String, Int>()
+    var stock = SortedMap<String, Int>()
 
-    mutating func apply(_ item: String, at moment: Moment) -> Int {
+    mutating func apply(_ item: String, at moment: ApplyContext) -> Int {
       stock[item, default: 0] += 1
       return stock.count
     }
 
-    var parts: OrderedMap<String, Int> { stock }
-    mutating func restore(_ part: OrderedMap<String, Int>.Element) { stock[part.key] = part.value }
+    var parts: SortedMap<String, Int> { stock }
+    mutating func restore(_ part: SortedMap<String, Int>.Element) { stock[part.key] = part.value }
   }
   // end
 
@@ -160,7 +160,7 @@ import Testing
     try await Self.useKeys([node.address])
     let cluster = try Cluster(ClientConfiguration(endpoints: [node.address]))
     #expect(try await cluster.get("visits", as: Int.self)?.value == 1)
-    let jobs = cluster.space("jobs")
+    let jobs = cluster.namespace("jobs")
     #expect(try await !Self.retry(7, in: jobs))
     try await jobs.put("waiting" / 7, Job(mail: "a"))
     #expect(try await Self.retry(7, in: jobs))

@@ -64,7 +64,7 @@ import Testing
     run.signal(SIGTERM)
     #expect(await run.end().code == 143)
     let next = try servers.client()
-    let grant = try await next.acquire("l", waitingAtMost: .seconds(5))
+    let grant = try await next.acquire("l", timeout: .seconds(5))
     #expect(grant?.token == 2)
   }
 

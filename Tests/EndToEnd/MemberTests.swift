@@ -7,7 +7,7 @@ import Testing
 
 /// Members that come and go while the cluster serves.
 @Suite(.inTurn) struct MemberTests {
-  private static func change(_ wishes: [MemberWish], on servers: Servers) async throws -> Reply {
+  private static func change(_ wishes: [MemberUpdate], on servers: Servers) async throws -> Reply {
     let body = AdminRequest.change(MembershipChange(wishes)).encoded()
     // A new leader does not know at once what is committed, and then says that it is busy.
     let transient: [ErrorCode] = [.busy, .leadershipLost, .notLeader, .noQuorum, .wouldLoseQuorum]
@@ -25,11 +25,11 @@ import Testing
     _ goal: MemberGoal,
     on servers: Servers
   ) async throws
-    -> MemberWish
+    -> MemberUpdate
   {
     let status = try WireClient(to: servers.endpoint(node)).status()
     #expect(status.node == NodeID(UInt64(node)))
-    return MemberWish(
+    return MemberUpdate(
       status.node,
       goal,
       incarnation: status[.incarnation],
@@ -57,7 +57,7 @@ import Testing
     let early = Failure(.notMember)
     #expect(try newcomer.once(.operation(.put(Put(key: [1], value: [])))) == .failure(early))
     let wishes = [
-      try await Self.wish(4, .voter, on: servers), MemberWish(NodeID(UInt64(lost)), .gone),
+      try await Self.wish(4, .voter, on: servers), MemberUpdate(NodeID(UInt64(lost)), .gone),
     ]
     #expect(try await Self.change(wishes, on: servers) == .done)
     // A retry does no harm.
@@ -117,7 +117,7 @@ import Testing
     let cluster = try servers.client()
     try await cluster.put([1], [1])
     let removed = try await servers.leader()
-    let wish = MemberWish(NodeID(UInt64(removed)), .gone)
+    let wish = MemberUpdate(NodeID(UInt64(removed)), .gone)
     #expect(try await Self.change([wish], on: servers) == .done)
     let client = try WireClient(to: servers.endpoint(removed))
     try await client.waitForStatus { $0.role == .outsider }
@@ -188,7 +188,7 @@ import Testing
     let nobody = AdminRequest.transferLeadership(NodeID(9)).encoded()
     #expect(
       try Reply(decodingAll: try client.call(.admin, nobody).body)
-        == .failure(Failure(.noSuccessor))
+        == .failure(Failure(.noTransferTarget))
     )
   }
 
@@ -197,22 +197,22 @@ import Testing
     let servers = try Servers(3, Servers.stableLeader)
     defer { servers.end() }
     _ = try await servers.leader()
-    func code(_ wishes: [MemberWish]) async throws -> ErrorCode? {
+    func code(_ wishes: [MemberUpdate]) async throws -> ErrorCode? {
       guard case .failure(let failure) = try await Self.change(wishes, on: servers) else {
         return nil
       }
       return failure.code
     }
-    #expect(try await code([MemberWish(NodeID(9), .voter)]) == .unsoundMembership)
-    let nowhere = MemberWish(NodeID(9), .voter, address: Array("nowhere".utf8))
-    #expect(try await code([nowhere]) == .unsoundMembership)
-    #expect(try await code((1...3).map { MemberWish(NodeID($0), .gone) }) == .unsoundMembership)
-    #expect(try await code([MemberWish(NodeID(2), .voter, incarnation: 77)]) == .memberInUse)
-    var guarded = MembershipChange([MemberWish(NodeID(3), .learner)])
+    #expect(try await code([MemberUpdate(NodeID(9), .voter)]) == .invalidMembership)
+    let nowhere = MemberUpdate(NodeID(9), .voter, address: Array("nowhere".utf8))
+    #expect(try await code([nowhere]) == .invalidMembership)
+    #expect(try await code((1...3).map { MemberUpdate(NodeID($0), .gone) }) == .invalidMembership)
+    #expect(try await code([MemberUpdate(NodeID(2), .voter, incarnation: 77)]) == .memberInUse)
+    var guarded = MembershipChange([MemberUpdate(NodeID(3), .learner)])
     guarded.version = 40
     let client = try WireClient(to: servers.endpoint(try await servers.leader()))
     let reply = try client.call(.admin, AdminRequest.change(guarded).encoded()).reply
-    #expect(reply == .failure(Failure(.otherMembership, detail: 1)))
+    #expect(reply == .failure(Failure(.membershipVersionMismatch, detail: 1)))
     guarded.version = 1
     #expect(try client.call(.admin, AdminRequest.change(guarded).encoded()).reply != reply)
   }

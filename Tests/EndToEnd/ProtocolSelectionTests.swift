@@ -34,7 +34,7 @@ import Testing
       switch try socket.receive(into: &buffer) {
       case .bytes(let count): return String(decoding: buffer[..<count], as: UTF8.self)
       case .end: return nil
-      case .nothing: try await Task.sleep(for: .milliseconds(5))
+      case .wouldBlock: try await Task.sleep(for: .milliseconds(5))
       }
     }
   }

@@ -85,7 +85,7 @@ import Testing
     var breakers: [CircuitBreaker] = []
     for client in clients {
       let rest = Duration.seconds(600)
-      breakers.append(try await CircuitBreaker("s", limit: 3, restingFor: rest, in: client))
+      breakers.append(try await CircuitBreaker("s", limit: 3, cooldown: rest, in: client))
     }
     let repairs = Tally()
     let calls = Tally()
@@ -144,7 +144,7 @@ import Testing
     let fresh = try await cluster.getNewest(
       "k",
       as: Int.self,
-      waitingAtMost: .seconds(30),
+      timeout: .seconds(30),
       orWithin: .seconds(60)
     )
     #expect(fresh.entry?.value == 1 && fresh.age == .zero)
@@ -156,7 +156,7 @@ import Testing
     let old = try await cluster.getNewest(
       "k",
       as: Int.self,
-      waitingAtMost: .milliseconds(300),
+      timeout: .milliseconds(300),
       orWithin: .seconds(60)
     )
     #expect(old.entry?.value == 1 && old.age > .milliseconds(300))
@@ -165,7 +165,7 @@ import Testing
   // Holds R11.
   @Test func aPolicyRepeatsOnlyWhatSurelyDidNotHappen() async throws {
     var policy = RetryPolicy()
-    policy.firstPause = .milliseconds(1)
+    policy.initialBackoff = .milliseconds(1)
     var configuration = ClientConfiguration(endpoints: ["unix:/nowhere"])
     configuration.failsFast = true
     let cluster = try Cluster(configuration)
@@ -185,7 +185,7 @@ import Testing
       }
     }
     #expect(count == 1)
-    policy.isWorthIt = { $0 is RecipeFailure }
+    policy.shouldRetry = { $0 is RecipeFailure }
     let third = try await policy.run {
       count += 1
       if count < 4 { throw RecipeFailure() }

@@ -120,11 +120,11 @@ import Testing
     let servers = try Servers(1)
     defer { servers.end() }
     let clients = try servers.clients(2)
-    let mutex = FairMutex("m", in: clients[0].space("a"))
+    let mutex = FairMutex("m", in: clients[0].namespace("a"))
     #expect(try await mutex.load() == (0, false))
     try await mutex.withLock { _ in
       let waiting = (0..<3).map { _ in
-        Task { try await FairMutex("m", in: clients[1].space("a")).withLock { _ in } }
+        Task { try await FairMutex("m", in: clients[1].namespace("a")).withLock { _ in } }
       }
       try await eventually({ try await mutex.load() }) { $0.waiters == 3 }
       for task in waiting { task.cancel() }
@@ -210,7 +210,7 @@ import Testing
     let (gate, other) = (Barrier("g", in: clients[0]), Barrier("g", in: clients[1]))
     try await other.pass()
     for isOpened in [true, false] {
-      try await gate.close(life: .client)
+      try await gate.close(expiration: .client)
       let passed = Tally()
       async let pass: Void = {
         try await other.pass()

@@ -80,9 +80,9 @@ final class RecordedClients: Sendable {
   }
 
   private func call(_ action: RegisterCall.Action, on key: String, _ engine: ClientEngine) async {
-    let start = Machine.monotonicNanoseconds()
+    let start = SystemClock.monotonicNanoseconds()
     let result = await engine.call(action.call(on: Array(key.utf8)), within: .seconds(8)).result
-    let end = Machine.monotonicNanoseconds()
+    let end = SystemClock.monotonicNanoseconds()
     let outcome: RegisterCall.Outcome
     switch result {
     case .answered(let bytes):
@@ -105,9 +105,9 @@ final class RecordedClients: Sendable {
   func check() {
     for (key, calls) in record.withLock({ $0.calls }) {
       switch RegisterChecker.check(calls) {
-      case .explained: break
+      case .linearizable: break
       case .undecided: Issue.record("\(key): too much was open at once to decide")
-      case .refused(let refusal):
+      case .notLinearizable(let refusal):
         let near = calls[max(0, refusal.call - 12)...min(refusal.call + 2, calls.count - 1)]
         Issue.record(
           "\(key): \(calls[refusal.call]) can't be explained from \(refusal.possible); \(near)"
@@ -146,7 +146,7 @@ extension RegisterCall.Action {
       let value = Int64(String(decoding: entry.value, as: UTF8.self)) ?? 0
       return .saw(RegisterState(value: value, version: entry.version))
     case .failure(let failure):
-      if failure.code == .conditionFailed { return .refused }
+      if failure.code == .conditionFailed { return .rejected }
       return failure.code.execution == .unknown && self != .read ? .unknown : nil
     default: return nil
     }

@@ -38,7 +38,7 @@ enum Security {
   static func checkRights(through socket: String) throws {
     let start = ContinuousClock.now
     while ContinuousClock.now - start < .seconds(30) {
-      let change = UserChange.check(true, first: Credential(token: token))
+      let change = UserChange.setAuthEnabled(true, first: Credential(token: token))
       if let owner = try? WireClient(to: socket),
         case .inspection? = try? owner.once(.user(change))
       {

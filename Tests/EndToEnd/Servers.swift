@@ -288,7 +288,7 @@ final class Servers {
       checksRights ? ClientConfiguration.fromEnvironment() : ClientConfiguration()
     configuration.endpoints = nodes.map { $0.map { endpoint($0) } } ?? endpoints
     // On a busy machine an election may take as long as a client would wait for it.
-    configuration.quorumPatience = .seconds(30)
+    configuration.quorumTimeout = .seconds(30)
     configuration.timeout = .seconds(30)
     return configuration
   }

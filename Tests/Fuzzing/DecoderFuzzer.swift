@@ -30,8 +30,8 @@ enum DecoderFuzzer {
     again(Command.self), again(Query.self), again(Request.self), again(Reply.self),
     again(Hello.self), again(HelloReply.self), again(Event.self), again(NodeStatus.self),
     again(AdminRequest.self), again(WatchRequest.self), again(Failure.self), again(Message.self),
-    again(Membership.self), again(Entry.self), again(HardState.self), again(Record.self),
-    again(DurableSummary.self), again(SnapshotLabel.self), decodeFrames, decodeSnapshot,
+    again(Membership.self), again(LogEntry.self), again(HardState.self), again(LogRecord.self),
+    again(DurableSummary.self), again(SnapshotFileHeader.self), decodeFrames, decodeSnapshot,
     decodeSegmentHeader,
     openDirectory, again(ClusterStatus.self), speakHTTP, decodeJSON, speakHTTP2, decodeHeaders,
     callEtcd, HTTPConversation.hold, speakRedis, evaluate,
@@ -72,7 +72,7 @@ enum DecoderFuzzer {
   @Sendable private static func decodeSnapshot(_ bytes: [UInt8]) {
     var decoder = SnapshotDecoder(of: identity.cluster)
     for piece in [bytes.prefix(bytes.count / 2), bytes.suffix(bytes.count - bytes.count / 2)] {
-      guard (try? decoder.take(Array(piece))) != nil else { return }
+      guard (try? decoder.decode(Array(piece))) != nil else { return }
     }
   }
 
@@ -86,7 +86,7 @@ enum DecoderFuzzer {
 
   /// The bytes come in two pieces on one connection, whose every question is answered with a failure.
   @Sendable private static func speakHTTP(_ bytes: [UInt8]) {
-    speak(HTTPCodec(HTTPSettings()), bytes)
+    speak(HTTPCodec(HTTPConfiguration()), bytes)
   }
 
   /// The same over gRPC: the bytes stand behind the greeting.
@@ -123,12 +123,12 @@ enum DecoderFuzzer {
         let count = codec.parse(input.span, context: &context, outbox: &outbox, into: &output)
         waiting.removeFirst(count)
         for request in output.requests {
-          let body = Array(output.translated[request.body])
+          let body = Array(output.requestBodies[request.body])
           if request.kind == .request { checkTranslatedRequest(body) }
           var next = CodecOutput()
-          codec.reply(
+          codec.handleReply(
             failure.span,
-            to: request.correlation,
+            to: request.correlationID,
             context: &context,
             outbox: &outbox,
             into: &next
@@ -157,9 +157,9 @@ enum DecoderFuzzer {
     var output = CodecOutput()
     var calls = EtcdCalls()
     calls.begin(1, method, for: nil, now: context.now)
-    calls.take(message: bytes.span.extracting(droppingFirst: 1), of: 1, &context, &output)
+    calls.handle(message: bytes.span.extracting(droppingFirst: 1), of: 1, &context, &output)
     for request in output.requests where request.kind == .request {
-      checkTranslatedRequest(Array(output.translated[request.body]))
+      checkTranslatedRequest(Array(output.requestBodies[request.body]))
     }
   }
 

@@ -35,8 +35,8 @@ struct HTTPConversation {
     let members = [Member(NodeID(1), contact: Array("m1".utf8))]
     let replica = Replica(
       id: NodeID(1),
-      settings: Settings(),
-      restored: Restored(mark: SnapshotMark(founding: Membership(founding: members))),
+      settings: RaftConfiguration(),
+      restored: InitialState(mark: SnapshotMetadata(bootstrap: Membership(bootstrap: members))),
       state: ReplicatedState(),
       random: SplitMix64(seed: 1),
       now: now
@@ -79,7 +79,7 @@ struct HTTPConversation {
   private mutating func turn(after duration: Duration = .milliseconds(1)) {
     now = now.advanced(by: duration)
     server.beginTurn(now: now)
-    for id in incoming.keys.sorted(by: { $0.token < $1.token }) { server.isReadable(id) }
+    for id in incoming.keys.sorted(by: { $0.token < $1.token }) { server.markReadable(id) }
     while let step = server.next() { perform(step) }
   }
 
@@ -90,7 +90,7 @@ struct HTTPConversation {
       server.didReceive(bytes.span.extracting(first: min(byteLimit, bytes.count)), on: id)
       guard bytes.count > byteLimit else { return }
       incoming[id] = Array(bytes[byteLimit...])
-      server.isReadable(id)
+      server.markReadable(id)
     case .send(let id):
       var taken: [UInt8] = []
       server.send(on: id) { bytes, offset in
@@ -99,13 +99,13 @@ struct HTTPConversation {
       }
       sent[id, default: []] += taken
     case .store(.write(let write)): durable.append(.persisted(write.ticket))
-    case .lookAtDisk:
-      server.didWork(durable)
+    case .pollStorage:
+      server.handleStorageCompletions(durable)
       durable = []
     case .inspect(let id): server.didInspect(id, unacknowledgedByteCount: 0)
     case .close(let id): incoming[id] = nil
     case .connect, .store, .listen, .yield, .log, .audit, .notify, .returnMemory: break
-    case .endOutdated(let reason): preconditionFailure("a client can't end a node: \(reason)")
+    case .exitOutdated(let reason): preconditionFailure("a client can't end a node: \(reason)")
     }
   }
 }

@@ -57,7 +57,7 @@ def check_metrics(cluster):
         said = (check.stdout + check.stderr).decode()
         assert check.returncode == 0 and not said, f"/metrics of node {node}: {said}"
     # Some stand there on a leader alone, or where there is a backup or a certificate.
-    names = set(re.findall(r'"(roost_\w+)"', (ROOT / "Sources/Frontends/HTTP/MetricsPage.swift").read_text()))
+    names = set(re.findall(r'"(roost_\w+)"', (ROOT / "Sources/Frontends/HTTP/Monitoring/MetricsPage.swift").read_text()))
     for file in ("alerts.yml", "grafana.json"):
         used = set(re.findall(r"\broost_\w+", (ROOT / "Docs/deploy" / file).read_text()))
         unknown = {name for name in used if not {name, re.sub("_(bucket|sum|count)$", "", name)} & names}

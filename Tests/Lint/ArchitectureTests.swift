@@ -84,6 +84,18 @@ private struct Module {
     }
   }
 
+  @Test func architecturePageListsModuleGraph() throws {
+    var table = "| Layer | Module | Depends on | Does I/O |\n| --- | --- | --- | --- |\n"
+    for module in try Module.all {
+      let cells = [
+        module.layer, module.name, module.dependencies.joined(separator: ", "),
+        try module.isPure ? "no" : "yes",
+      ]
+      table += "| \(cells.joined(separator: " | ")) |\n"
+    }
+    try ReferencePage(name: "ARCHITECTURE.md").expect(table)
+  }
+
   // Holds F8, A14, B16, H5.
   @Test func coreIsDeterministicAndSynchronous() throws {
     let banned = [

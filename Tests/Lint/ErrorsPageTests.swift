@@ -11,7 +11,7 @@ import Testing
       """
     for code in ErrorCode.allCases {
       let doubt = code.execution == .unknown ? "**yes**" : "no"
-      text += "| \(code.rawValue) | `\(code.name)` | \(doubt) | \(code.sentence) |"
+      text += "| \(code.rawValue) | `\(code.name)` | \(doubt) | \(code.message) |"
       text += " \(code.httpStatusNumber) |\n"
     }
     try ReferencePage(name: "ERRORS.md").expect(text)

@@ -47,19 +47,19 @@ import Testing
       ("label of a session", bytes(CommandLimits.labelByteCount)),
       (
         "time to live",
-        "\(StateLimits.shortestTTL) ms to \(time(.milliseconds(StateLimits.longestTTL)))"
+        "\(StateLimits.minTTL) ms to \(time(.milliseconds(StateLimits.maxTTL)))"
       ),
       (
-        "rest of a lock whose holder died", time(.milliseconds(StateLimits.longestLockDelay))
+        "rest of a lock whose holder died", time(.milliseconds(StateLimits.maxLockDelay))
       ),
       ("compares and key operations that one transaction executes", number(state.operations)),
       (
         "compares and operations in all branches of a transaction",
-        number(CommandLimits.stepsATransaction)
+        number(CommandLimits.maxStepsPerTransaction)
       ),
       ("transactions within each other", number(CommandLimits.nestingDepth)),
-      ("locks taken together", number(CommandLimits.locksAtOnce)),
-      ("rules of a user", number(CommandLimits.rulesAUser)),
+      ("locks taken together", number(CommandLimits.maxLocksPerAcquire)),
+      ("rules of a user", number(CommandLimits.maxRulesPerUser)),
       ("prefix in a rule", bytes(CommandLimits.ruleByteCount)),
       ("reply to a write", bytes(state.replyBytes)),
       ("page of a range", "\(number(state.pageKeys)) keys, \(bytes(state.pageBytes))"),
@@ -94,10 +94,11 @@ import Testing
     return [
       ("connections", number(node.connections)),
       (
-        "watches; of one connection", "\(number(node.watches)); \(number(node.watchesOfConnection))"
+        "watches; of one connection",
+        "\(number(node.watches)); \(number(node.maxWatchesPerConnection))"
       ),
-      ("time to say hello", time(node.helloDeadline)),
-      ("time for one frame to arrive", time(node.frameDeadline)),
+      ("time to say hello", time(node.handshakeTimeout)),
+      ("time for one frame to arrive", time(node.frameTimeout)),
       ("bytes that wait for a slow reader", bytes(node.outboxBytes)),
     ]
   }
@@ -105,7 +106,7 @@ import Testing
   private static var redis: [(String, String)] {
     [
       ("name of a key, channel, or channel pattern", bytes(RedisLimits.nameByteCount)),
-      ("arguments of a command", number(RedisLimits.argumentsACommand)),
+      ("arguments of a command", number(RedisLimits.maxArgumentsPerCommand)),
       ("bytes of a command", bytes(RedisLimits.commandByteCount)),
       ("bytes that one answer reads", bytes(RedisLimits.readByteCount)),
       ("commands between `MULTI` and `EXEC`", bytes(RedisLimits.queueByteCount)),

@@ -40,7 +40,10 @@ import Testing
 
   @Test func promisesToTheCompilerStayInPlatform() throws {
     // The state's own memory, which copies share: the smallest place where the compiler has to be promised something.
-    let memory = ["Sources/Engine/Store/Record.swift", "Sources/Engine/Store/RecordMemory.swift"]
+    let memory = [
+      "Sources/Engine/Store/BTree/KeyRecord.swift",
+      "Sources/Engine/Store/BTree/RecordAllocator.swift",
+    ]
     for file in try SourceFile.all(in: "Sources")
     where !file.path.hasPrefix("Sources/Support/Platform/")
       && !file.path.hasPrefix("Sources/Tools/CLI/") && !memory.contains(file.path)

@@ -5,15 +5,15 @@ import RoostStore
 
 /// A server whose one client speaks HTTP.
 extension LoneServer {
-  package init(routes: [HTTPRoute] = []) { self.init(HTTPSettings(routes: routes)) }
+  package init(routes: [HTTPRoute] = []) { self.init(HTTPConfiguration(routes: routes)) }
 
-  package init(_ settings: HTTPSettings) {
+  package init(_ settings: HTTPConfiguration) {
     self.init(speaking: HTTPCodec(settings))
     cluster = .example
   }
 
   package mutating func reconnect(routes: [HTTPRoute] = []) {
-    reconnect(speaking: HTTPCodec(HTTPSettings(routes: routes)))
+    reconnect(speaking: HTTPCodec(HTTPConfiguration(routes: routes)))
   }
 
   /// Creates a store with extreme values, optionally with the IDs and revisions of the last epoch.
@@ -27,7 +27,7 @@ extension LoneServer {
     server.put("a", "\(Int64.max)")
     server.put("a/b", "\(Int64.min)")
     for id in [1 << 63, UInt64.max] {
-      server.run(.grantNamedLease(id: id, ttl: StateLimits.longestTTL))
+      server.run(.grantNamedLease(id: id, ttl: StateLimits.maxTTL))
     }
     _ = server.ask("PUT /v1/keys/leased?lease=\(UInt64.max)")
     _ = server.ask("POST /v1/locks/held?ttl=366d")
@@ -71,8 +71,8 @@ extension ClusterStatus {
       status.lastIndex = LogIndex(3000)
       status.committed = LogIndex(3000)
       status.applied = LogIndex(3000)
-      status.quietNanoseconds = 40_000_000
-      status.upNanoseconds = 3_600_000_000_000
+      status.nanosecondsSinceContact = 40_000_000
+      status.uptimeNanoseconds = 3_600_000_000_000
       status.members = (1...3).map { member in
         var summary = MemberSummary(
           id: NodeID(UInt64(member)),
@@ -80,7 +80,7 @@ extension ClusterStatus {
           address: "10.0.4.1\(member):7401",
           matched: LogIndex(id == 2 ? 3000 : 0)
         )
-        summary.quietNanoseconds = member == id ? 0 : 12_000_000
+        summary.nanosecondsSinceContact = member == id ? 0 : 12_000_000
         return summary
       }
       for field in StatusField.allCases { status[field] = UInt64(field.rawValue) }
@@ -91,7 +91,7 @@ extension ClusterStatus {
       var syncs = DurationHistogram()
       for time in 1...50 { syncs.add(UInt64(time) * 10_000) }
       status.durations = Dictionary(
-        uniqueKeysWithValues: MeasuredWork.allCases.map { ($0, syncs) }
+        uniqueKeysWithValues: OperationKind.allCases.map { ($0, syncs) }
       )
       return status
     }

@@ -118,14 +118,14 @@ package struct LoneServer {
     context.shared = shared
     context.wallTime = 1_800_000_000_000 + Int64(now.nanoseconds / 1_000_000)
     context.node.revision = lagsBehind ? .zero : state.revision
-    context.node.toldRevision = toldRevision
+    context.node.reportedRevision = toldRevision
     return context
   }
 
   private mutating func keep(_ context: CodecContext) {
     random = context.random
     shared = context.shared
-    toldRevision = context.node.toldRevision
+    toldRevision = context.node.reportedRevision
   }
 
   private mutating func parse() {
@@ -145,17 +145,17 @@ package struct LoneServer {
     // An explicit stack, because each reply can trigger another request.
     var pending: [(CodecRequest, [UInt8])] = []
     func push(_ output: CodecOutput) {
-      if output.isLast { isClosed = true }
-      pending += output.requests.reversed().map { ($0, Array(output.translated[$0.body])) }
+      if output.shouldClose { isClosed = true }
+      pending += output.requests.reversed().map { ($0, Array(output.requestBodies[$0.body])) }
     }
     push(output)
     while let (request, body) = pending.popLast() {
       guard !isSilent, let reply = answer(request, body) else { continue }
       var next = CodecOutput()
       var context = context
-      codec.reply(
+      codec.handleReply(
         reply.span,
-        to: request.correlation,
+        to: request.correlationID,
         context: &context,
         outbox: &outbox,
         into: &next
@@ -170,7 +170,7 @@ package struct LoneServer {
     case .status: return cluster.nodes[0].encoded()
     case .clusterStatus: return cluster.encoded()
     case .progress:
-      let told = watches.toldRevision(of: 1, on: state)
+      let told = watches.deliveredRevision(of: 1, on: state)
       return told.map { Reply.watching(from: Revision($0.rawValue + 1)).encoded() }
     case .cancelWatch:
       var input = body.span.extracting(...)
@@ -241,7 +241,7 @@ package struct LoneServer {
   private mutating func tell(_ event: [UInt8], about session: UInt64) {
     var output = CodecOutput()
     var context = context
-    codec.tell(event.span, about: session, context: &context, outbox: &outbox, into: &output)
+    codec.handleEvent(event.span, about: session, context: &context, outbox: &outbox, into: &output)
     keep(context)
     perform(output)
   }

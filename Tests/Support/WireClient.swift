@@ -47,8 +47,8 @@ package final class WireClient {
   /// Waits for the answer to the hello.
   private init(_ link: Link) throws {
     var input: [UInt8] = []
-    let deadline = Machine.monotonicNanoseconds() + 30_000_000_000
-    while input.count < HelloReply.byteCount, Machine.monotonicNanoseconds() < deadline {
+    let deadline = SystemClock.monotonicNanoseconds() + 30_000_000_000
+    while input.count < HelloReply.byteCount, SystemClock.monotonicNanoseconds() < deadline {
       guard let bytes = link.pull() else { throw Silence(waitedFor: "hello") }
       input += bytes
       if bytes.isEmpty { link.waitUntilReadable() }
@@ -82,7 +82,7 @@ package final class WireClient {
 
     func push(_ bytes: [UInt8]) throws {
       var sent = 0
-      let deadline = Machine.monotonicNanoseconds() + 30_000_000_000
+      let deadline = SystemClock.monotonicNanoseconds() + 30_000_000_000
       while sent < bytes.count {
         do throws(SystemError) {
           let count = try socket.send(bytes, from: sent)
@@ -92,7 +92,9 @@ package final class WireClient {
           guard error.isNotConnectedYet else { throw error }
           usleep(500)
         }
-        guard Machine.monotonicNanoseconds() < deadline else { throw Silence(waitedFor: "room") }
+        guard SystemClock.monotonicNanoseconds() < deadline else {
+          throw Silence(waitedFor: "room")
+        }
       }
     }
 
@@ -111,7 +113,7 @@ package final class WireClient {
       do throws(SystemError) {
         switch try socket.receive(into: &buffer) {
         case .bytes(let count): return [UInt8](buffer[..<count])
-        case .nothing: return []
+        case .wouldBlock: return []
         case .end: return nil
         }
       } catch {
@@ -127,7 +129,7 @@ package final class WireClient {
   package func ask(_ kind: FrameKind, _ body: [UInt8]) throws -> UInt64 {
     correlation += 1
     var bytes: [UInt8] = []
-    bytes.appendFrame(kind, correlation: correlation) { $0 += body }
+    bytes.appendFrame(kind, correlationID: correlation) { $0 += body }
     try send(bytes)
     return correlation
   }
@@ -137,7 +139,7 @@ package final class WireClient {
     let nanoseconds =
       UInt64(timeout.components.seconds) * 1_000_000_000
       + UInt64(timeout.components.attoseconds / 1_000_000_000)
-    let deadline = Machine.monotonicNanoseconds() + nanoseconds
+    let deadline = SystemClock.monotonicNanoseconds() + nanoseconds
     while true {
       if let frame = try takeFrame() { return frame }
       if let bytes = link.pull() {
@@ -146,7 +148,7 @@ package final class WireClient {
       } else {
         isEnded = true
       }
-      guard !isEnded, Machine.monotonicNanoseconds() < deadline else { return nil }
+      guard !isEnded, SystemClock.monotonicNanoseconds() < deadline else { return nil }
       link.waitUntilReadable()
     }
   }
@@ -162,7 +164,7 @@ package final class WireClient {
       return nil
     }
     let body = [UInt8](bytes[FrameHeader.byteCount...])
-    return Frame(kind: header.kind, correlation: header.correlation, body: body)
+    return Frame(kind: header.kind, correlation: header.correlationID, body: body)
   }
 
   /// Sends a frame and answers the reply to it; events that come before it are handed to `event`.
@@ -185,7 +187,7 @@ package final class WireClient {
       correlation += 1
       let expiry = ClusterTime(hello.clusterTime.rawValue + 50_000_000_000)
       let id = OneShotID(high: .random(in: 0...(.max)), low: correlation)
-      waiting.appendFrame(.request, correlation: correlation) {
+      waiting.appendFrame(.request, correlationID: correlation) {
         Request(.oneShot(id, expiry: expiry), command).encode(into: &$0)
       }
     }

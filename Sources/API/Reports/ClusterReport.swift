@@ -7,7 +7,7 @@ package import RoostWire
 package struct ClusterReport {
   let cluster: ClusterStatus
   /// What was done since an earlier look; nil at the first.
-  package var pace: ClusterPace?
+  package var rates: ClusterRates?
   /// The newest entry at which two nodes were seen to hold the same.
   package var agreedAt: LogIndex?
 
@@ -33,15 +33,15 @@ package struct ClusterReport {
       ("sessions", asked.map { .number($0[.sessions]) }),
       ("locksHeld", asked.map { .number($0[.heldLocks]) }),
       ("locksAwaited", asked.map { .number($0[.waitingAcquires]) }),
-      ("pace", pace.map(Self.json)),
+      ("pace", rates.map(Self.json)),
       ("nodes", .list(nodes)),
       ("checks", .list(checks.map(\.json))),
-      ("history", .list(cluster.milestones.prefix(12).map(Self.json)))
+      ("history", .list(cluster.historyEvents.prefix(12).map(Self.json)))
     )
   }
 
-  private static func json(_ pace: ClusterPace) -> JSON {
-    let writes = pace.work(.write)
+  private static func json(_ pace: ClusterRates) -> JSON {
+    let writes = pace.histogram(.write)
     return .members(
       ("writes", .number(pace.rate(.write))),
       ("reads", .number(pace.rate(.read))),
@@ -51,7 +51,7 @@ package struct ClusterReport {
     )
   }
 
-  private static func json(_ milestone: Milestone) -> JSON {
+  private static func json(_ milestone: NodeHistoryEvent) -> JSON {
     .members(
       ("ago", .seconds(milestone.ageNanoseconds / 1_000_000 * 1_000_000)),
       ("what", .text(milestone.title)),
@@ -82,7 +82,7 @@ package struct ClusterReport {
       ("votes", .flag(member.isVoter)),
       ("role", .text(status.map { Self.word(for: $0.role) } ?? "silent")),
       ("fault", cluster.fault(of: member).map { .text($0.summary) }),
-      ("silentFor", status == nil ? known.map { .seconds($0.quietNanoseconds) } : nil),
+      ("silentFor", status == nil ? known.map { .seconds($0.nanosecondsSinceContact) } : nil),
       ("behind", isKnown ? .number(last - min(last, matched)) : nil),
       ("term", status.map { .number($0.term.rawValue) }),
       ("vote", status.map { .number($0[.vote]) }),
@@ -90,18 +90,18 @@ package struct ClusterReport {
       ("last", status.map { .number($0.lastIndex.rawValue) }),
       ("committed", status.map { .number($0.committed.rawValue) }),
       ("applied", status.map { .number($0.applied.rawValue) }),
-      ("stateIsWrong", status.map { .flag($0[.stateIsWrong] != 0) }),
+      ("stateIsWrong", status.map { .flag($0[.hasDiverged] != 0) }),
       ("level", status.map { .number($0[.logLevel]) }),
       ("levelIsHeld", status.map { .flag($0[.isLevelHeld] != 0) }),
-      ("speaksLevel", status.map { .number($0[.spokenLevel]) }),
+      ("speaksLevel", status.map { .number($0[.supportedFeatureLevel]) }),
       ("sync", sync.map { .seconds($0) }),
-      ("up", status.map { .seconds($0.upNanoseconds) }),
-      ("memory", status.flatMap { Self.told(.residentBytes, by: $0) }),
-      ("diskFree", status.flatMap { Self.told(.diskFreeBytes, by: $0) })
+      ("up", status.map { .seconds($0.uptimeNanoseconds) }),
+      ("memory", status.flatMap { Self.reportedValue(.residentBytes, by: $0) }),
+      ("diskFree", status.flatMap { Self.reportedValue(.diskFreeBytes, by: $0) })
     )
   }
 
-  private static func told(_ field: StatusField, by status: NodeStatus) -> JSON? {
+  private static func reportedValue(_ field: StatusField, by status: NodeStatus) -> JSON? {
     status.fields[field.rawValue].map { .number($0) }
   }
 
@@ -116,10 +116,10 @@ package struct ClusterReport {
   }
 
   /// What a node measured since the earlier look, or since its start if that was nothing.
-  private func recent(_ work: MeasuredWork, of node: NodeStatus) -> DurationHistogram {
+  private func recent(_ work: OperationKind, of node: NodeStatus) -> DurationHistogram {
     let all = node.durations[work] ?? DurationHistogram()
-    guard let pace else { return all }
-    let since = pace.work(work, of: node)
+    guard let rates else { return all }
+    let since = rates.histogram(work, of: node)
     return since.count > 0 ? since : all
   }
 
@@ -149,7 +149,7 @@ package struct ClusterReport {
       let left = time - min(time, now)
       // Certificates that never expire are dated 9999 (RFC 5280), which overflows nanoseconds.
       let (nanoseconds, overflow) = left.multipliedReportingOverflow(by: 1_000_000_000)
-      let remaining = overflow ? "\(left / 86_400) d" : Wording.time(nanoseconds)
+      let remaining = overflow ? "\(left / 86_400) d" : HumanFormat.time(nanoseconds)
       checks.append(
         Check(
           name: "Certificate of node \(node.node)",
@@ -163,7 +163,7 @@ package struct ClusterReport {
 
   /// Seconds since 1970, as the node has it.
   private func wallClock(of node: NodeStatus) -> UInt64? {
-    node.fields[StatusField.startTime.rawValue].map { $0 + node.upNanoseconds / 1_000_000_000 }
+    node.fields[StatusField.startTime.rawValue].map { $0 + node.uptimeNanoseconds / 1_000_000_000 }
   }
 
   private var quorum: Check {
@@ -183,8 +183,10 @@ package struct ClusterReport {
     for node in cluster.nodes { syncs += recent(.diskSync, of: node) }
     let free = cluster.nodes.compactMap { $0.fields[StatusField.diskFreeBytes.rawValue] }.min()
     let parts = [
-      syncs.quantile(permille: 990).map { "99 of 100 writes are safe within \(Wording.time($0))" },
-      free.map { "\(Wording.bytes($0)) free" },
+      syncs.quantile(permille: 990).map {
+        "99 of 100 writes are safe within \(HumanFormat.time($0))"
+      },
+      free.map { "\(HumanFormat.bytes($0)) free" },
     ]
     let isScarce = free.map { $0 < 2_000_000_000 } ?? false
     return Check(
@@ -197,7 +199,7 @@ package struct ClusterReport {
   private var agreement: Check {
     let divergent = cluster.divergentNodes
     guard divergent.isEmpty else {
-      let names = Wording.list(divergent.map { "\($0)" })
+      let names = HumanFormat.list(divergent.map { "\($0)" })
       return Check(name: "Replicas", finding: "\(names) hold different states", level: .failed)
     }
     let dataFaults: [MemberFault] = [.lostData, .incompleteLog, .diverged]
@@ -207,7 +209,7 @@ package struct ClusterReport {
     return Check(
       name: "Replicas",
       finding: (agreedAt ?? cluster.agreedIndex).map {
-        "hold the same at entry \(Wording.count($0.rawValue))"
+        "hold the same at entry \(HumanFormat.count($0.rawValue))"
       } ?? "not compared yet"
     )
   }

@@ -33,7 +33,7 @@ package struct ClusterVerdict: Equatable, Sendable {
     }
     let divergent = cluster.divergentNodes
     guard divergent.isEmpty else {
-      let names = Wording.list(divergent.map { "\($0)" })
+      let names = HumanFormat.list(divergent.map { "\($0)" })
       self.init(
         .failed,
         "Nodes \(names) hold different states.",
@@ -48,7 +48,7 @@ package struct ClusterVerdict: Equatable, Sendable {
     }
     let behind = leader.members.filter { $0.isVoter && Self.lag(of: $0, behind: leader) > 0 }
     if let slowest = behind.max(by: { $0.matched > $1.matched }), behind.count > spare - 1 {
-      let lag = Wording.count(Self.lag(of: slowest, behind: leader))
+      let lag = HumanFormat.count(Self.lag(of: slowest, behind: leader))
       self.init(
         .attention,
         "Node \(slowest.id) is \(lag) entries behind.",
@@ -66,8 +66,8 @@ package struct ClusterVerdict: Equatable, Sendable {
     default:
       ClusterVerdict(
         .fine,
-        "All \(Wording.word(count)) nodes agree.",
-        "Any \(Wording.word(spare)) of them may fail."
+        "All \(HumanFormat.spelledOut(count)) nodes agree.",
+        "Any \(HumanFormat.spelledOut(spare)) of them may fail."
       )
     }
   }
@@ -83,8 +83,8 @@ package struct ClusterVerdict: Equatable, Sendable {
           : "Ask another node for the cluster's status."
       )
     }
-    let quiet = cluster.nodes.map(\.quietNanoseconds).min() ?? 0
-    let finding = quiet < 100_000_000 ? "No leader." : "No leader for \(Wording.time(quiet))."
+    let quiet = cluster.nodes.map(\.nanosecondsSinceContact).min() ?? 0
+    let finding = quiet < 100_000_000 ? "No leader." : "No leader for \(HumanFormat.time(quiet))."
     let faulty = cluster.faultyVoters
     let quorum = voterCount / 2 + 1
     let outlook =
@@ -100,7 +100,7 @@ package struct ClusterVerdict: Equatable, Sendable {
     guard faulty.count > 1, faulty.allSatisfy({ $0.fault == .unreachable }) else {
       return faulty.map { "Node \($0.id) \($0.fault.summary)." }.joined(separator: " ")
     }
-    return "Nodes \(Wording.list(faulty.map { "\($0.id)" })) do not answer."
+    return "Nodes \(HumanFormat.list(faulty.map { "\($0.id)" })) do not answer."
   }
 
   private static func outlook(spare: Int) -> String {

@@ -46,7 +46,7 @@ package enum JSONReport {
       ("lock", JSON(bytes: name)),
       ("held", .number(lock.holderCount)),
       ("waiting", .number(lock.waiterCount)),
-      ("rests", lock.rests == 0 ? nil : .seconds(lock.rests * 1_000_000)),
+      ("rests", lock.remainingLockDelay == 0 ? nil : .seconds(lock.remainingLockDelay * 1_000_000)),
       ("holders", .list(lock.holders.map(describe))),
       ("waiters", .list(lock.waiters.map(describe)))
     )

@@ -4,7 +4,7 @@
 ///       enum Command: Codable, Storable { case deposit(Int, to: String), withdraw(Int, from: String) }
 ///       var balances: [String: Int] = [:]
 ///
-///       mutating func apply(_ command: Command, at moment: Moment) -> Bool {
+///       mutating func apply(_ command: Command, at context: ApplyContext) -> Bool {
 ///         switch command {
 ///         case .deposit(let sum, let name): balances[name, default: 0] += sum
 ///         case .withdraw(let sum, let name):
@@ -29,22 +29,22 @@ public protocol StateMachine: Sendable {
   /// What a command answers; what the machine refuses is an answer like any other.
   associatedtype Response: Storable
   /// What can be asked without changing anything.
-  associatedtype Question: Storable = Never
+  associatedtype Query: Storable = Never
   /// What the machine says to a question.
-  associatedtype Answer: Storable = Never
+  associatedtype QueryResult: Storable = Never
   /// What a snapshot consists of.
   associatedtype Parts: Sequence & Sendable
   where Parts.Element: Storable, Parts.Iterator: Sendable
 
   /// Applies a command.
-  mutating func apply(_ command: Command, at moment: Moment) -> Response
+  mutating func apply(_ command: Command, at context: ApplyContext) -> Response
 
   /// Answers a question.
-  func answer(_ question: Question) -> Answer
+  func answer(_ query: Query) -> QueryResult
 
   /// The whole machine in parts, in any order: a snapshot is written from them, on another thread and out of a copy.
   ///
-  /// A machine that is `Storable` is its own only part. A large one gives many small parts, and keeps them in an ``OrderedMap``,
+  /// A machine that is `Storable` is its own only part. A large one gives many small parts, and keeps them in a ``SortedMap``,
   /// since the first change after a copy duplicates a whole `Dictionary`.
   var parts: Parts { get }
 
@@ -53,7 +53,7 @@ public protocol StateMachine: Sendable {
 
   /// Raise it, by one, in a program whose machine has new commands or does something else for old ones.
   ///
-  /// Members may run several versions while they are upgraded one by one. ``Moment/version`` says from which command on all of
+  /// Members may run several versions while they are upgraded one by one. ``ApplyContext/version`` says from which command on all of
   /// them have the new one.
   static var version: Int { get }
 
@@ -72,9 +72,9 @@ extension StateMachine {
   public static func version(of command: Command) -> Int { 1 }
 }
 
-extension StateMachine where Question == Never, Answer == Never {
+extension StateMachine where Query == Never, QueryResult == Never {
   /// There are no questions.
-  public func answer(_ question: Never) -> Never {}
+  public func answer(_ query: Never) -> Never {}
 }
 
 extension StateMachine where Self: Storable {
@@ -86,7 +86,7 @@ extension StateMachine where Self: Storable {
 }
 
 /// When a command is applied: the same on every member.
-public struct Moment: Sendable, Hashable {
+public struct ApplyContext: Sendable, Hashable {
   /// The place in the cluster's log; several commands may share one.
   public let index: UInt64
   /// The cluster's time since its founding.

@@ -16,12 +16,12 @@ public protocol Storable: Sendable {
 
   /// Reads a value from all of its bytes.
   ///
-  /// - Throws: ``Unreadable``, or whatever else says best what is wrong.
+  /// - Throws: ``ValueDecodingError``, or whatever else says best what is wrong.
   init(decoding bytes: [UInt8]) throws
 }
 
 /// Bytes that are no value of the type that was asked for.
-public struct Unreadable: Error, Hashable, CustomStringConvertible {
+public struct ValueDecodingError: Error, Hashable, CustomStringConvertible {
   /// What is wrong with them.
   public let description: String
 
@@ -51,14 +51,14 @@ extension Storable where Self: Codable {
     do {
       self = try TreeDecoder(JSON(decoding: bytes), at: []).decode(Self.self)
     } catch let error as JSONError {
-      throw Unreadable("it is not JSON at byte \(error.offset): \(error.reason)")
+      throw ValueDecodingError("it is not JSON at byte \(error.offset): \(error.reason)")
     } catch let error as DecodingError {
-      throw Unreadable(error)
+      throw ValueDecodingError(error)
     }
   }
 }
 
-extension Unreadable {
+extension ValueDecodingError {
   init(_ error: DecodingError) {
     let context: DecodingError.Context
     let problem: String
@@ -83,7 +83,7 @@ extension String: Storable {
   /// Reads UTF-8.
   public init(decoding bytes: [UInt8]) throws {
     guard let text = String(validating: bytes, as: UTF8.self) else {
-      throw Unreadable("it is not UTF-8")
+      throw ValueDecodingError("it is not UTF-8")
     }
     self = text
   }

@@ -25,7 +25,7 @@ public struct ClientConfiguration: Sendable {
   /// seconds, and remove the old one from the cluster.
   public var tokenFile: String?
   /// How long the nodes may answer that they have no leader before a call gives up.
-  package var quorumPatience = ClientSettings().quorumPatience
+  package var quorumTimeout = ClientSettings().quorumTimeout
   /// What the application wants to be told, for its log, metrics and traces.
   public var hooks = ClientHooks()
 

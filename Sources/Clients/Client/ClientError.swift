@@ -60,7 +60,7 @@ public struct ClientError: Error, Sendable, Hashable, CustomStringConvertible {
     /// The system refused a thread or a socket.
     case system
     /// The caller may not do this.
-    case notAuthorised
+    case permissionDenied
 
     // Keys.
 
@@ -94,7 +94,7 @@ public struct ClientError: Error, Sendable, Hashable, CustomStringConvertible {
     /// The lock is in use with another number of permits.
     case lockModeMismatch
     /// An operator took the lock away from those who waited, too.
-    case lockForced
+    case lockRevoked
 
     // The cluster's own affairs.
 
@@ -151,7 +151,7 @@ extension ClientError {
 
   static let closed = ClientError(.closed, "the client was closed")
 
-  static let fenced = ClientError(.fenced, ErrorCode.fenced.sentence)
+  static let fenced = ClientError(.fenced, ErrorCode.fenced.message)
 
   static let unexpectedReply = ClientError(
     .incompatible,
@@ -221,10 +221,11 @@ extension ClientError {
 
   init(_ failure: Failure) {
     let text = String(decoding: failure.bytes, as: UTF8.self)
-    var description = failure.code.sentence
+    var description = failure.code.message
     switch failure.code {
-    case .fenced, .prefixBound, .lockBusy, .lockNotHeld, .lockAlreadyHeld, .lockModeMismatch,
-      .unsoundMembership, .unsoundUsers, .notAuthenticated:
+    case .fenced, .fencingTokenRequired, .lockBusy, .lockNotHeld, .lockAlreadyHeld,
+      .lockModeMismatch,
+      .invalidMembership, .invalidAuthConfiguration, .notAuthenticated:
       if !text.isEmpty { description += " (\(text))" }
     case .compacted: description += "; the oldest is \(failure.detail)"
     default: break
@@ -244,7 +245,7 @@ extension ClientError.Code {
     switch code {
     case .tooLarge, .replyTooLarge, .tooManyOperations, .nestedTooDeep: self = .tooLarge
     case .invalidTTL, .sessionRequired: self = .invalid
-    case .notAuthorised, .notAuthenticated: self = .notAuthorised
+    case .permissionDenied, .notAuthenticated: self = .permissionDenied
     case .conditionFailed, .leaseExists: self = .conditionFailed
     case .notANumber: self = .notANumber
     case .numberOverflow: self = .numberOverflow
@@ -253,23 +254,24 @@ extension ClientError.Code {
     case .leaseNotFound: self = .leaseNotFound
     case .lockBusy, .lockTimedOut, .lockCancelled: self = .lockBusy
     case .deadlock: self = .deadlock
-    case .fenced, .prefixBound: self = .fenced
+    case .fenced, .fencingTokenRequired: self = .fenced
     case .lockNotHeld: self = .lockNotHeld
     case .lockAlreadyHeld: self = .lockAlreadyHeld
     case .lockModeMismatch: self = .lockModeMismatch
-    case .lockForced: self = .lockForced
+    case .lockRevoked: self = .lockRevoked
     case .diskFull: self = .diskFull
-    case .sessionExpired, .stale, .barred: self = .sessionEnded
-    case .noQuorum, .notLeader, .leadershipLost, .tooOld: self = .noQuorum
+    case .sessionExpired, .alreadyAcknowledged, .requestAborted: self = .sessionEnded
+    case .noQuorum, .notLeader, .leadershipLost, .replicaTooStale: self = .noQuorum
     case .timedOut, .oneShotExpired, .oneShotTooFarAhead: self = .timedOut
     case .overloaded, .busy, .windowExceeded, .tooManySessions, .limitReached, .storedReplyLimit,
-      .shuttingDown, .userLimit, .tooFast:
+      .shuttingDown, .quotaExceeded, .rateLimited:
       self = .overloaded
-    case .changeUnderWay, .otherMembership, .wouldLoseQuorum, .memberInUse, .unsoundMembership,
-      .noSuccessor, .unsoundUsers:
+    case .membershipChangeInProgress, .membershipVersionMismatch, .wouldLoseQuorum, .memberInUse,
+      .invalidMembership,
+      .noTransferTarget, .invalidAuthConfiguration:
       self = .membershipRefused
     case .malformed, .unsupported, .diverged, .wrongCluster, .versionMismatch, .notMember,
-      .olderProgram:
+      .memberUpgradeRequired:
       self = .incompatible
     }
   }

@@ -26,11 +26,11 @@ public final class Cluster: Sendable {
   /// A client that finds out in its own way where names lead, or whose endpoints are nodes of this process.
   package init(
     _ configuration: ClientConfiguration,
-    lookUp: HostLookUp? = nil,
-    near: (any NearNodes)? = nil
+    lookUp: HostResolver? = nil,
+    inProcessNodes: (any InProcessNodes)? = nil
   ) throws {
     var endpoints: [AddressBook.Endpoint] = []
-    for text in configuration.endpoints where near == nil {
+    for text in configuration.endpoints where inProcessNodes == nil {
       guard let endpoint = AddressBook.Endpoint(text) else { throw Self.badEndpoint(text) }
       endpoints.append(endpoint)
     }
@@ -39,12 +39,12 @@ public final class Cluster: Sendable {
     self.configuration = configuration
     var settings = ClientSettings()
     if !configuration.failsFast { settings.unreachableRounds = nil }
-    settings.quorumPatience = configuration.quorumPatience
+    settings.quorumTimeout = configuration.quorumTimeout
     settings.label = Array(configuration.label.utf8.prefix(CommandLimits.labelByteCount))
     if let lifetime = configuration.sessionLifetime {
       settings.identity = .session(ttl: lifetime)
       // A node that has died must be found out, and another one asked, well within a session's life.
-      settings.silence = max(min(settings.silence, lifetime / 10), .milliseconds(100))
+      settings.idleTimeout = max(min(settings.idleTimeout, lifetime / 10), .milliseconds(100))
     }
     let certificates: TLSCertificates?
     do throws(TLSError) {
@@ -59,7 +59,7 @@ public final class Cluster: Sendable {
         settings,
         event: configuration.hooks.event,
         lookUp: lookUp ?? HostName.lookUp,
-        near: near,
+        inProcessNodes: inProcessNodes,
         certificates: certificates,
         tokenFile: configuration.tokenFile
       )
@@ -114,14 +114,14 @@ public final class Cluster: Sendable {
 
   // MARK: Calls
 
-  func run(_ command: Command) async throws -> Reply { try await ask(.command(command)) }
+  func run(_ command: Command) async throws -> Reply { try await send(.command(command)) }
 
-  func ask(_ kind: CallKind) async throws -> Reply {
-    try await ask(kind, within: configuration.timeout)
+  func send(_ kind: CallKind) async throws -> Reply {
+    try await send(kind, within: configuration.timeout)
   }
 
   /// Asks, for so long; nil: until there is an answer.
-  func ask(_ kind: CallKind, within limit: Duration?) async throws -> Reply {
+  func send(_ kind: CallKind, within limit: Duration?) async throws -> Reply {
     let answer = try await call(kind, within: limit)
     if case .observed(_, let reply) = answer { return reply }
     return answer
@@ -169,7 +169,7 @@ public final class Cluster: Sendable {
     while true {
       if let session = await engine.session { return session }
       // A command that changes nothing: the first one opens the session.
-      _ = try await run(.operation(.transaction(RoostWire.Transaction(then: []))))
+      _ = try await run(.operation(.transaction(RoostWire.TransactionOperation(then: []))))
     }
   }
 
@@ -233,7 +233,7 @@ extension Query {
     case .range: "list"
     case .status, .sessions, .leases, .lease, .leaseKeys, .locks, .lock: "inspection"
     case .machine: "ask"
-    case .me, .users, .right: "users"
+    case .me, .users, .permission: "users"
     }
   }
 }

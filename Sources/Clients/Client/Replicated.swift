@@ -28,7 +28,7 @@ public struct Replicated<Machine: StateMachine>: Sendable {
   ) async throws -> Machine.Response {
     let wire = MachineCommand(
       version: UInt8(clamping: max(Machine.version(of: command), 1)),
-      lockGuard: grant?.lockGuard,
+      fence: grant?.fence,
       try Self.encode(command)
     )
     return try Self.value(from: try await cluster.run(.machine(wire)))
@@ -41,12 +41,12 @@ public struct Replicated<Machine: StateMachine>: Sendable {
   ///   - consistency: How new the machine must be that answers.
   /// - Returns: Its answer.
   /// - Throws: ``ClientError``.
-  public func ask(
-    _ question: Machine.Question,
+  public func query(
+    _ question: Machine.Query,
     _ consistency: ReadConsistency = .linearizable
-  ) async throws -> Machine.Answer {
+  ) async throws -> Machine.QueryResult {
     let query = Query.machine(try Self.encode(question))
-    return try Self.value(from: try await cluster.ask(consistency.call(query)))
+    return try Self.value(from: try await cluster.send(consistency.call(query)))
   }
 
   private static func encode(_ value: some Storable) throws -> [UInt8] {

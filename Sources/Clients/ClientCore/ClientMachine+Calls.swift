@@ -6,19 +6,19 @@ extension ClientMachine {
   // MARK: Queues
 
   /// Puts a call that is to be sent into its queue.
-  mutating func place(_ id: CallID) {
+  mutating func enqueue(_ id: CallID) {
     guard let call = calls[id] else { return }
     if let pinned = call.pinned {
       move(id, to: .pinned(pinned))
-    } else if needsNumber(call) {
+    } else if needsSequenceNumber(call) {
       move(id, to: .held)
     } else {
       move(id, to: .waiting)
     }
   }
 
-  mutating func move(_ id: CallID, to place: PendingCall.Place) {
-    guard let old = calls[id]?.place else { return }
+  mutating func move(_ id: CallID, to place: PendingCall.Location) {
+    guard let old = calls[id]?.location else { return }
     switch old {
     case .none: break
     case .waiting: calls.remove(id, from: &waiting)
@@ -30,7 +30,7 @@ extension ClientMachine {
     case .pinned(let index): calls.remove(id, from: &endpoints[index].pinned)
     case .sent(let index): calls.remove(id, from: &endpoints[index].sent)
     }
-    calls[id]?.place = place
+    calls[id]?.location = place
     switch place {
     case .none: break
     case .waiting: calls.append(id, to: &waiting)
@@ -56,7 +56,7 @@ extension ClientMachine {
       while let id = calls.first(of: waiting) {
         send(id, to: index, on: link, now: now, into: &effects)
       }
-      while let id = calls.first(of: held), takeNumber(for: id) {
+      while let id = calls.first(of: held), assignSequenceNumber(for: id) {
         send(id, to: index, on: link, now: now, into: &effects)
       }
     }
@@ -70,7 +70,7 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     // The clock of silence runs from the question, not from the last answer.
-    if !endpoints[index].isBusy { endpoints[index].lastHeard = now }
+    if !endpoints[index].isBusy { endpoints[index].lastReceivedAt = now }
     move(id, to: .sent(index))
     if calls[id]?.sentAt == nil { calls[id]?.sentAt = now }
     calls[id]?.sendCount += 1
@@ -80,7 +80,7 @@ extension ClientMachine {
     }
     guard let call = calls[id] else { return }
     effects.send(on: link) { bytes in
-      bytes.appendFrame(call.frameKind, correlation: id.rawValue) {
+      bytes.appendFrame(call.frameKind, correlationID: id.rawValue) {
         call.encode(call.identity, newest: newestRevision, into: &$0)
       }
     }
@@ -91,7 +91,7 @@ extension ClientMachine {
     through index: Int,
     now: Instant
   ) -> RequestIdentity {
-    if calls[id]?.isFreelyRepeated == true, case .open(let open) = session {
+    if calls[id]?.isIdempotent == true, case .open(let open) = session {
       // May be repeated freely, so it takes no number.
       let first = SequenceNumber(open.window.firstIncomplete)
       return .session(open.id, .zero, firstIncomplete: first)
@@ -109,7 +109,7 @@ extension ClientMachine {
   // MARK: Answers
 
   /// An answer came, from whatever link the question went over.
-  mutating func didAnswer(
+  mutating func handleResponse(
     _ id: CallID,
     _ body: [UInt8],
     from index: Int,
@@ -124,7 +124,7 @@ extension ClientMachine {
     }
     switch failure.code {
     case .notLeader, .shuttingDown, .busy, .leadershipLost, .noQuorum, .diverged, .notMember,
-      .tooOld:
+      .replicaTooStale:
       retry(id, after: failure, from: index, now: now)
     case .timedOut:
       // It stands in the log of a node whose disk is full, and may be committed at any time.
@@ -155,11 +155,11 @@ extension ClientMachine {
     case .diskFull where call.release != nil, .overloaded where call.release != nil:
       // Others wait for the lock as long as this session lives.
       pause(id, now: now)
-    case .tooFast: pause(id, now: now)
+    case .rateLimited: pause(id, now: now)
     case .storedReplyLimit where call.request != nil:
       renumber(id)
       pause(id, now: now)
-    case .stale where call.queuedAt != nil:
+    case .alreadyAcknowledged where call.queuedAt != nil:
       // Its place in the queue is gone, and it holds nothing.
       let gone = Reply.failure(Failure(.lockTimedOut)).encoded()
       finish(id, with: .answered(gone), now: now, into: &effects)
@@ -194,12 +194,12 @@ extension ClientMachine {
     now: Instant
   ) {
     if failure.code.execution == .unknown { calls[id]?.isUncertain = true }
-    if [.noQuorum, .notLeader, .tooOld].contains(failure.code) {
+    if [.noQuorum, .notLeader, .replicaTooStale].contains(failure.code) {
       if calls[id]?.withoutQuorumSince == nil, calls[id]?.queuedAt == nil {
         calls[id]?.withoutQuorumSince = now
-        alarms.set(id, at: now.advanced(by: settings.quorumPatience))
+        deadlines.set(id, at: now.advanced(by: settings.quorumTimeout))
       }
-      endpoints[index].failure = failure.code.sentence
+      endpoints[index].failure = failure.code.message
     } else {
       calls[id]?.withoutQuorumSince = nil
     }
@@ -216,7 +216,7 @@ extension ClientMachine {
     move(id, to: .paused)
   }
 
-  mutating func endPauses(now: Instant) {
+  mutating func resumePausedCalls(now: Instant) {
     while let id = calls.first(of: paused), let call = calls[id], now >= call.retryAt {
       move(id, to: call.pinned.map { .pinned($0) } ?? .waiting)
     }
@@ -225,25 +225,26 @@ extension ClientMachine {
   // MARK: Ends
 
   /// Looks at every call whose time has come: a deadline, the end of patience, or a long wait for a lock.
-  mutating func ringAlarms(now: Instant, into effects: inout ClientEffects) {
-    while let alarm = alarms.first, now >= alarm.time {
-      alarms.removeFirst()
+  mutating func processDeadlines(now: Instant, into effects: inout ClientEffects) {
+    while let alarm = deadlines.first, now >= alarm.time {
+      deadlines.removeFirst()
       guard let call = calls[alarm.call] else { continue }
       if now >= call.deadline {
-        if case .sent(let index) = call.place { endpoints[index].owesAnswer = true }
+        if case .sent(let index) = call.location { endpoints[index].hasOverdueResponse = true }
         finish(alarm.call, .timedOut, now: now, into: &effects)
       } else if let since = call.withoutQuorumSince,
-        now >= since.advanced(by: settings.quorumPatience)
+        now >= since.advanced(by: settings.quorumTimeout)
       {
         finish(alarm.call, .noQuorum, now: now, into: &effects)
-      } else if call.place == .parked {
-        askAgain(alarm.call, now: now)
+      } else if call.location == .parked {
+        resendParked(alarm.call, now: now)
       }
     }
   }
 
   /// Ends calls that went nowhere, once it has been tried often enough.
-  mutating func giveUpUnreachable(_ index: Int, now: Instant, into effects: inout ClientEffects) {
+  mutating func failUnreachableCalls(_ index: Int, now: Instant, into effects: inout ClientEffects)
+  {
     while let id = calls.first(of: endpoints[index].pinned) {
       finish(id, .unreachable, now: now, into: &effects)
     }
@@ -265,13 +266,13 @@ extension ClientMachine {
   private func failure(of id: CallID, _ reason: CallFailure.Reason) -> CallFailure {
     let call = calls[id]
     var isSent = false
-    if case .sent = call?.place { isSent = true }
+    if case .sent = call?.location { isSent = true }
     // An acquire that waited holds nothing once its session is over.
     let isOver = reason == .sessionEnded && call?.queuedAt != nil
     let isUncertain = !isOver && (isSent || call?.isUncertain == true || call?.queuedAt != nil)
     return CallFailure(
       reason: reason,
-      mayHaveExecuted: isUncertain && call?.isChange == true,
+      mayHaveExecuted: isUncertain && call?.isMutation == true,
       endpoints: reports,
       request: call?.request
     )
@@ -297,10 +298,10 @@ extension ClientMachine {
     guard let call = calls[id] else { return }
     move(id, to: .none)
     calls.remove(id)
-    settleNumber(of: call, result, now: now)
+    releaseSequenceNumber(of: call, result, now: now)
     switch call.purpose {
     case .application:
-      note(call, result, now: now, into: &effects)
+      recordResult(call, result, now: now, into: &effects)
       effects.results.append((id, result, call.sendCount))
     case .openSession: didOpenSession(call, result, now: now, into: &effects)
     case .renewal: didRenew(call, result, now: now)

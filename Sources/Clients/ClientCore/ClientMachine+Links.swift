@@ -10,13 +10,13 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     guard let index = endpoint(of: link) else { return }
-    endpoints[index].state = .greeting(since: now)
-    endpoints[index].lastHeard = now
+    endpoints[index].state = .handshaking(since: now)
+    endpoints[index].lastReceivedAt = now
     effects.send(on: link) { Hello(role: .client, cluster: .zero).encode(into: &$0) }
   }
 
   /// The link could not be made, or broke.
-  package mutating func didBreak(
+  package mutating func didDisconnect(
     _ link: LinkID,
     because reason: String,
     now: Instant,
@@ -35,19 +35,19 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     guard let index = endpoint(of: link) else { return }
-    endpoints[index].lastHeard = now
-    endpoints[index].askedForSign = false
-    endpoints[index].owesAnswer = false
+    endpoints[index].lastReceivedAt = now
+    endpoints[index].isProbePending = false
+    endpoints[index].hasOverdueResponse = false
     do throws(WireError) {
       if endpoints[index].partial.isEmpty {
         var input = bytes.extracting(...)
-        try digest(&input, on: link, from: index, now: now, into: &effects)
+        try processInput(&input, on: link, from: index, now: now, into: &effects)
       } else {
         var whole = endpoints[index].partial
         endpoints[index].partial = []
         whole.append(contentsOf: bytes)
         var input = whole.span
-        try digest(&input, on: link, from: index, now: now, into: &effects)
+        try processInput(&input, on: link, from: index, now: now, into: &effects)
       }
     } catch {
       effects.closes.append(link)
@@ -60,15 +60,15 @@ extension ClientMachine {
   private func endpoint(of link: LinkID) -> Int? { endpoints.firstIndex { $0.link == link } }
 
   /// Takes in whole frames, and keeps the beginning of one that is not.
-  private mutating func digest(
+  private mutating func processInput(
     _ input: inout Span<UInt8>,
     on link: LinkID,
     from index: Int,
     now: Instant,
     into effects: inout ClientEffects
   ) throws(WireError) {
-    if case .greeting = endpoints[index].state, input.count >= HelloReply.byteCount {
-      try greet(HelloReply(decoding: &input), from: index, now: now, into: &effects)
+    if case .handshaking = endpoints[index].state, input.count >= HelloReply.byteCount {
+      try handleHelloReply(HelloReply(decoding: &input), from: index, now: now, into: &effects)
     }
     let limit = FrameHeader.bodyLimit
     while endpoints[index].isOpen,
@@ -76,10 +76,10 @@ extension ClientMachine {
     {
       let body = try input.readBytes(header.bodyByteCount)
       switch header.kind {
-      case .reply: try didReply(header.correlation, body, from: index, now: now, into: &effects)
+      case .reply: try didReply(header.correlationID, body, from: index, now: now, into: &effects)
       case .event:
         let event = try Event(decodingAll: body)
-        didHear(event, of: header.correlation, now: now, into: &effects)
+        handleEvent(event, of: header.correlationID, now: now, into: &effects)
       default: throw .invalid("frame kind")
       }
     }
@@ -94,39 +94,39 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) throws(WireError) {
     if correlation == 0 {
-      checkSign(body, from: index, into: &effects)
-    } else if correlation & Self.watchMark != 0 {
-      let number = correlation & ~Self.watchMark
-      try didAnswerWatch(number, body, from: index, now: now, into: &effects)
+      handleProbeReply(body, from: index, into: &effects)
+    } else if correlation & Self.watchCorrelationBit != 0 {
+      let number = correlation & ~Self.watchCorrelationBit
+      try handleWatchResponse(number, body, from: index, now: now, into: &effects)
     } else {
-      didAnswer(CallID(correlation), body, from: index, now: now, into: &effects)
+      handleResponse(CallID(correlation), body, from: index, now: now, into: &effects)
     }
   }
 
   /// A node that has heard of no leader for long knows nothing new: its watches go on elsewhere.
-  private mutating func checkSign(
+  private mutating func handleProbeReply(
     _ body: [UInt8],
     from index: Int,
     into effects: inout ClientEffects
   ) {
     guard endpoints[index].listenerCount > 0, endpoints.count > 1,
       let status = try? NodeStatus(decodingAll: body),
-      status.quietNanoseconds > settings.quorumPatience.wholeNanoseconds
+      status.nanosecondsSinceContact > settings.quorumTimeout.wholeNanoseconds
     else { return }
-    endpoints[index].failure = ErrorCode.noQuorum.sentence
+    endpoints[index].failure = ErrorCode.noQuorum.message
     if index == preferred { preferred = (preferred + 1) % endpoints.count }
     moveWatches(from: index, into: &effects)
-    askAgain(for: index)
+    resendParked(for: index)
   }
 
-  private mutating func didHear(
+  private mutating func handleEvent(
     _ event: Event,
     of session: UInt64,
     now: Instant,
     into effects: inout ClientEffects
   ) {
     switch event {
-    case .watch(let event): didSee(event, now: now, into: &effects)
+    case .watch(let event): handleWatchEvent(event, now: now, into: &effects)
     case .lockResolved(let sequence, let reply):
       guard isOpen(SessionID(session)) else { return }
       didResolve(sequence, reply, now: now, into: &effects)
@@ -136,7 +136,7 @@ extension ClientMachine {
     }
   }
 
-  private mutating func greet(
+  private mutating func handleHelloReply(
     _ reply: HelloReply,
     from index: Int,
     now: Instant,
@@ -155,7 +155,7 @@ extension ClientMachine {
     endpoints[index].failure = nil
     endpoints[index].clusterTime = reply.clusterTime
     endpoints[index].openedAt = now
-    if let link = endpoints[index].link { showToken(on: link, into: &effects) }
+    if let link = endpoints[index].link { sendToken(on: link, into: &effects) }
   }
 
   /// A link is gone: what was sent over it is unanswered, and the next endpoint is preferred.
@@ -170,20 +170,20 @@ extension ClientMachine {
     endpoints[index].failure = reason
     endpoints[index].retryAt = now.advanced(by: .milliseconds(100))
     if index == preferred { preferred = (preferred + 1) % endpoints.count }
-    takeBack(from: index)
-    askAgain(for: index)
+    requeueSentCalls(from: index)
+    resendParked(for: index)
     moveWatches(from: index, into: &effects)
-    giveUpUnreachable(index, now: now, into: &effects)
+    failUnreachableCalls(index, now: now, into: &effects)
   }
 
   /// Everything that was sent to an endpoint is to be sent again, before what came later.
-  private mutating func takeBack(from index: Int) {
+  private mutating func requeueSentCalls(from index: Int) {
     var pinned: [CallID] = []
     var next = calls.first(of: endpoints[index].sent)
     while let id = next {
       next = calls.next(after: id)
       calls[id]?.isUncertain = true
-      if calls[id]?.pinned == nil { calls[id]?.place = .waiting } else { pinned.append(id) }
+      if calls[id]?.pinned == nil { calls[id]?.location = .waiting } else { pinned.append(id) }
     }
     for id in pinned { move(id, to: .pinned(index)) }
     calls.prepend(&endpoints[index].sent, to: &waiting)
@@ -194,10 +194,10 @@ extension ClientMachine {
       guard now >= endpoints[index].deadline(settings), let link = endpoints[index].link else {
         continue
       }
-      if endpoints[index].isOpen, !endpoints[index].askedForSign {
-        endpoints[index].askedForSign = true
+      if endpoints[index].isOpen, !endpoints[index].isProbePending {
+        endpoints[index].isProbePending = true
         // Correlation 0 is no call: whatever comes back is the sign of life.
-        effects.send(on: link) { $0.appendFrame(.status, correlation: 0) { _ in } }
+        effects.send(on: link) { $0.appendFrame(.status, correlationID: 0) { _ in } }
       } else {
         effects.closes.append(link)
         fail(index, because: "no answer in time", now: now, into: &effects)
@@ -206,7 +206,7 @@ extension ClientMachine {
   }
 
   /// Whether calls that are not under way want to go to an endpoint.
-  func wants(_ index: Int) -> Bool {
+  func needsConnection(_ index: Int) -> Bool {
     if !endpoints[index].pinned.isEmpty { return true }
     guard index == preferred else { return false }
     return !(waiting.isEmpty && held.isEmpty && paused.isEmpty && idleWatches.isEmpty)
@@ -214,7 +214,8 @@ extension ClientMachine {
 
   mutating func connectWhereNeeded(now: Instant, into effects: inout ClientEffects) {
     for index in endpoints.indices
-    where endpoints[index].link == nil && now >= endpoints[index].retryAt && wants(index) {
+    where endpoints[index].link == nil && now >= endpoints[index].retryAt && needsConnection(index)
+    {
       lastLink += 1
       let link = LinkID(lastLink)
       endpoints[index].link = link

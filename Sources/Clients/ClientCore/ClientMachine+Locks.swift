@@ -3,7 +3,7 @@ import RoostWire
 
 /// An acquire that nobody wants any more, but that the cluster may have executed or may execute yet; or a grant whose release
 /// got no answer.
-struct GivenUpAcquire: Equatable, Sendable {
+struct AbandonedAcquire: Equatable, Sendable {
   let sequence: SequenceNumber
   /// The lock's name, if it asked for one alone.
   let name: [UInt8]
@@ -30,11 +30,11 @@ extension ClientMachine {
     updateWindow(of: request.session) { $0.yield(request.sequence) }
     guard case .open(let open) = session else { return }
     // An event may be lost with the node that was to send it.
-    alarms.set(id, at: now.advanced(by: max(open.ttl, .seconds(10))))
+    deadlines.set(id, at: now.advanced(by: max(open.ttl, .seconds(10))))
   }
 
   /// Acquires whose news would have come from that endpoint ask where they stand, elsewhere.
-  mutating func askAgain(for index: Int) {
+  mutating func resendParked(for index: Int) {
     var next = calls.first(of: parked)
     while let id = next {
       next = calls.next(after: id)
@@ -42,7 +42,7 @@ extension ClientMachine {
     }
   }
 
-  mutating func askAgain(_ id: CallID, now: Instant) { move(id, to: .waiting) }
+  mutating func resendParked(_ id: CallID, now: Instant) { move(id, to: .waiting) }
 
   /// An acquire waits no longer.
   mutating func didResolve(
@@ -60,8 +60,8 @@ extension ClientMachine {
   /// Sees to it that an acquire which was given up neither holds nor awaits anything.
   mutating func settle(_ acquire: Acquire, _ request: Outcome, now: Instant) {
     guard isOpen(request.session) else { return }
-    let name = acquire.wants.count == 1 ? acquire.wants[0].name : []
-    let acquire = GivenUpAcquire(sequence: request.sequence, name: name)
+    let name = acquire.targets.count == 1 ? acquire.targets[0].name : []
+    let acquire = AbandonedAcquire(sequence: request.sequence, name: name)
     settle(acquire, with: .outcome(request), now: now)
   }
 
@@ -69,11 +69,11 @@ extension ClientMachine {
   mutating func settle(_ release: Release, _ request: Outcome, now: Instant) {
     guard isOpen(request.session) else { return }
     drop(release.token, release.name)
-    let grant = GivenUpAcquire(sequence: request.sequence, name: release.name)
+    let grant = AbandonedAcquire(sequence: request.sequence, name: release.name)
     settle(grant, with: .release(release), now: now)
   }
 
-  private mutating func settle(_ acquire: GivenUpAcquire, with command: Command, now: Instant) {
+  private mutating func settle(_ acquire: AbandonedAcquire, with command: Command, now: Instant) {
     guard case .open(let open) = session else { return }
     let patience = now.advanced(by: open.ttl)
     _ = add(.command(command), for: .settle(acquire), deadline: patience, now: now)
@@ -81,7 +81,7 @@ extension ClientMachine {
 
   /// Goes on according to what is known now: what was barred is over, what waits is cancelled, what holds is released.
   mutating func didSettle(
-    _ acquire: GivenUpAcquire,
+    _ acquire: AbandonedAcquire,
     _ call: PendingCall,
     _ result: CallResult,
     now: Instant
@@ -104,22 +104,22 @@ extension ClientMachine {
   // MARK: Holding
 
   /// Until when the session, and with it every grant, is surely alive by this client's clock; nil without a session.
-  package var surelyHeldUntil: Instant? {
-    if case .open(let open) = session { open.surelyUntil } else { nil }
+  package var validityDeadline: Instant? {
+    if case .open(let open) = session { open.validUntil } else { nil }
   }
 
   /// Whether a grant is held, as far as this client can prove.
-  package func holds(_ token: UInt64) -> Bool { holds.contains { $0.token == token } }
+  package func holds(_ token: UInt64) -> Bool { heldGrants.contains { $0.token == token } }
 
   /// When holders must be told that nothing is proven any more.
-  func holdsEnd(_ open: OpenClientSession) -> Instant {
-    let lead = (settings.lossLead ?? open.ttl / 10).wholeNanoseconds
-    let end = open.surelyUntil.nanoseconds
+  func lockLossDeadline(_ open: OpenClientSession) -> Instant {
+    let lead = (settings.lockLossMargin ?? open.ttl / 10).wholeNanoseconds
+    let end = open.validUntil.nanoseconds
     return Instant(nanoseconds: end > lead ? end - lead : 0)
   }
 
   /// Keeps count of what is held, and of the session's end, by what the application's own commands were answered.
-  mutating func note(
+  mutating func recordResult(
     _ call: PendingCall,
     _ result: CallResult,
     now: Instant,
@@ -131,11 +131,11 @@ extension ClientMachine {
     switch command {
     case .acquire(let acquire):
       guard case .lock(.granted(let token)) = try? Reply(decodingAll: body) else { return }
-      didGrant(token, acquire.wants.map(\.name), to: call, into: &effects)
+      didGrant(token, acquire.targets.map(\.name), to: call, into: &effects)
     case .release(let release): didRelease(release, try? Reply(decodingAll: body))
     case .closeSession:
       guard case .done = try? Reply(decodingAll: body) else { return }
-      holds = []
+      heldGrants = []
       endSession(now: now, into: &effects)
     default: return
     }
@@ -152,8 +152,8 @@ extension ClientMachine {
     }
     // A lock that is taken once more has its token already.
     guard !holds(token) else { return }
-    holds.append(HeldGrant(token: token, names: names))
-    holds.sort { $0.token < $1.token }
+    heldGrants.append(HeldGrant(token: token, names: names))
+    heldGrants.sort { $0.token < $1.token }
   }
 
   private mutating func didRelease(_ release: Release, _ reply: Reply?) {
@@ -164,29 +164,29 @@ extension ClientMachine {
   }
 
   private mutating func drop(_ token: UInt64, _ name: [UInt8]) {
-    guard let place = holds.firstIndex(where: { $0.token == token }) else { return }
-    holds[place].names.removeAll { $0 == name }
-    if name.isEmpty || holds[place].names.isEmpty { holds.remove(at: place) }
+    guard let place = heldGrants.firstIndex(where: { $0.token == token }) else { return }
+    heldGrants[place].names.removeAll { $0 == name }
+    if name.isEmpty || heldGrants[place].names.isEmpty { heldGrants.remove(at: place) }
   }
 
   /// An operator took a grant away; of several locks that were taken together, what is left is worth nothing to their holder.
   mutating func didLose(_ token: UInt64, _ name: [UInt8], into effects: inout ClientEffects) {
-    guard let place = holds.firstIndex(where: { $0.token == token }) else { return }
-    holds.remove(at: place)
+    guard let place = heldGrants.firstIndex(where: { $0.token == token }) else { return }
+    heldGrants.remove(at: place)
     effects.notices.append(.lockLost(token: token, .forced))
   }
 
-  mutating func loseWhatIsNotProven(
+  mutating func expireUnconfirmedGrants(
     _ open: OpenClientSession,
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    guard !holds.isEmpty, now >= holdsEnd(open) else { return }
-    loseAll(.unproven, into: &effects)
+    guard !heldGrants.isEmpty, now >= lockLossDeadline(open) else { return }
+    dropAllGrants(.unproven, into: &effects)
   }
 
-  mutating func loseAll(_ loss: ClientNotice.Loss, into effects: inout ClientEffects) {
-    for hold in holds { effects.notices.append(.lockLost(token: hold.token, loss)) }
-    holds = []
+  mutating func dropAllGrants(_ loss: ClientNotice.Loss, into effects: inout ClientEffects) {
+    for hold in heldGrants { effects.notices.append(.lockLost(token: hold.token, loss)) }
+    heldGrants = []
   }
 }

@@ -4,7 +4,7 @@ package import RoostWire
 /// Watches: asked for at one endpoint after another, so that the application sees one sequence without gap or repeat.
 extension ClientMachine {
   /// What tells the answer to a watch frame from the answer to a call.
-  static let watchMark: UInt64 = 1 << 63
+  static let watchCorrelationBit: UInt64 = 1 << 63
   /// How often a watch may be asked for before its numbers would meet those of the next one.
   private static let numberBits: UInt64 = 24
 
@@ -30,8 +30,8 @@ extension ClientMachine {
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    guard let place = place(of: id) else { return }
-    leave(place, into: &effects)
+    guard let place = watchIndex(of: id) else { return }
+    detachWatch(place, into: &effects)
     watches.remove(at: place)
     advance(now: now, into: &effects)
   }
@@ -43,7 +43,7 @@ extension ClientMachine {
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    guard let place = place(of: id) else { return }
+    guard let place = watchIndex(of: id) else { return }
     watches[place].unreadByteCount -= byteCount
     guard watches[place].state == .behind,
       watches[place].unreadByteCount <= settings.watchByteBudget / 2
@@ -54,7 +54,7 @@ extension ClientMachine {
   }
 
   /// Its place in the list, which ascends.
-  private func place(of id: WatchID) -> Int? {
+  private func watchIndex(of id: WatchID) -> Int? {
     var (low, high) = (0, watches.count)
     while low < high {
       let middle = (low + high) / 2
@@ -63,8 +63,8 @@ extension ClientMachine {
     return low < watches.count && watches[low].id == id ? low : nil
   }
 
-  private func place(ofNumber number: UInt64) -> Int? {
-    guard let place = place(of: WatchID(number >> Self.numberBits)) else { return nil }
+  private func watchIndex(ofNumber number: UInt64) -> Int? {
+    guard let place = watchIndex(of: WatchID(number >> Self.numberBits)) else { return nil }
     return watches[place].number == number ? place : nil
   }
 
@@ -73,7 +73,7 @@ extension ClientMachine {
   mutating func startWatches(now: Instant, into effects: inout ClientEffects) {
     while let first = pausedWatches.first, now >= first.until {
       pausedWatches.removeFirst()
-      guard let place = place(of: first.id), watches[place].state == .paused else { continue }
+      guard let place = watchIndex(of: first.id), watches[place].state == .paused else { continue }
       watches[place].state = .idle
       idleWatches.append(first.id)
     }
@@ -82,7 +82,7 @@ extension ClientMachine {
     let idle = idleWatches
     idleWatches = []
     for id in idle {
-      guard let place = place(of: id), watches[place].state == .idle else { continue }
+      guard let place = watchIndex(of: id), watches[place].state == .idle else { continue }
       start(place, at: preferred, on: link, now: now, into: &effects)
     }
   }
@@ -99,19 +99,19 @@ extension ClientMachine {
     watches[place].number = id << Self.numberBits | (watches[place].number + 1) & mask
     watches[place].state = .running(index)
     // What is told of the newest state alone is not the same list another time.
-    watches[place].skipCount = watches[place].wanted.newestOnly ? 0 : watches[place].toldCount
-    if !endpoints[index].isBusy { endpoints[index].lastHeard = now }
+    watches[place].skipCount = watches[place].wanted.newestOnly ? 0 : watches[place].deliveredCount
+    if !endpoints[index].isBusy { endpoints[index].lastReceivedAt = now }
     endpoints[index].listenerCount += 1
     let request = watches[place].request
     effects.send(on: link) { bytes in
-      bytes.appendFrame(.watch, correlation: Self.watchMark | request.watch) {
+      bytes.appendFrame(.watch, correlationID: Self.watchCorrelationBit | request.watch) {
         request.encode(into: &$0)
       }
     }
   }
 
   /// Ends the present watch at its node, if there is one.
-  private mutating func leave(_ place: Int, into effects: inout ClientEffects) {
+  private mutating func detachWatch(_ place: Int, into effects: inout ClientEffects) {
     guard case .running(let index) = watches[place].state else { return }
     endpoints[index].listenerCount -= 1
     let number = watches[place].number
@@ -119,14 +119,14 @@ extension ClientMachine {
     guard let link = endpoints[index].link, endpoints[index].isOpen else { return }
     // Nobody waits for the answer.
     effects.send(on: link) { bytes in
-      bytes.appendFrame(.cancelWatch, correlation: 0) { $0.append(littleEndian: number) }
+      bytes.appendFrame(.cancelWatch, correlationID: 0) { $0.append(littleEndian: number) }
     }
   }
 
   /// Watches at an endpoint go on elsewhere: its link is gone, or it hears of nothing new.
   mutating func moveWatches(from index: Int, into effects: inout ClientEffects) {
     for place in watches.indices where watches[place].state == .running(index) {
-      leave(place, into: &effects)
+      detachWatch(place, into: &effects)
       idleWatches.append(watches[place].id)
     }
   }
@@ -134,14 +134,14 @@ extension ClientMachine {
   // MARK: News
 
   /// The answer to a watch frame.
-  mutating func didAnswerWatch(
+  mutating func handleWatchResponse(
     _ number: UInt64,
     _ body: [UInt8],
     from index: Int,
     now: Instant,
     into effects: inout ClientEffects
   ) throws(WireError) {
-    guard let place = place(ofNumber: number), watches[place].state == .running(index) else {
+    guard let place = watchIndex(ofNumber: number), watches[place].state == .running(index) else {
       return
     }
     switch try Reply(decodingAll: body) {
@@ -151,12 +151,12 @@ extension ClientMachine {
       watches[place].isStarted = true
       effects.notices.append(.watch(watches[place].id, .started(from: watches[place].next)))
     case .failure(let failure):
-      didRefuse(failure, place, at: index, now: now, into: &effects)
+      handleWatchRejection(failure, place, at: index, now: now, into: &effects)
     default: throw .invalid("answer to a watch")
     }
   }
 
-  private mutating func didRefuse(
+  private mutating func handleWatchRejection(
     _ failure: Failure,
     _ place: Int,
     at index: Int,
@@ -174,7 +174,7 @@ extension ClientMachine {
       .timedOut, .overloaded, .limitReached:
       watches[place].state = .paused
       pausedWatches.append((now.advanced(by: .milliseconds(100)), id))
-      endpoints[index].failure = failure.code.sentence
+      endpoints[index].failure = failure.code.message
       if index == preferred { preferred = (preferred + 1) % endpoints.count }
     default:
       watches.remove(at: place)
@@ -183,34 +183,38 @@ extension ClientMachine {
   }
 
   /// News of one watch, or of several that are told the same.
-  mutating func didSee(_ event: WatchEvent, now: Instant, into effects: inout ClientEffects) {
-    for number in event.watches { didSee(event, ofNumber: number, into: &effects) }
+  mutating func handleWatchEvent(
+    _ event: WatchEvent,
+    now: Instant,
+    into effects: inout ClientEffects
+  ) {
+    for number in event.watches { handleWatchEvent(event, ofNumber: number, into: &effects) }
   }
 
-  private mutating func didSee(
+  private mutating func handleWatchEvent(
     _ event: WatchEvent,
     ofNumber number: UInt64,
     into effects: inout ClientEffects
   ) {
-    guard let place = place(ofNumber: number), case .running(let index) = watches[place].state
+    guard let place = watchIndex(ofNumber: number), case .running(let index) = watches[place].state
     else { return }
     let id = watches[place].id
     if let oldest = event.compactedBelow {
       endpoints[index].listenerCount -= 1
       watches.remove(at: place)
-      let end: WatchNews =
-        oldest == .zero ? .refused(Failure(.notAuthorised)) : .compacted(oldest: oldest)
+      let end: ClientWatchUpdate =
+        oldest == .zero ? .refused(Failure(.permissionDenied)) : .compacted(oldest: oldest)
       return effects.notices.append(.watch(id, end))
     }
     newestRevision = max(newestRevision, event.revision)
-    let changes = watches[place].take(event)
+    let changes = watches[place].accept(event)
     guard !changes.isEmpty || watches[place].wanted.wantsProgress else { return }
     effects.notices.append(
       .watch(id, .changes(changes, revision: event.revision, isWhole: !event.hasMore))
     )
     watches[place].unreadByteCount += changes.reduce(0) { $0 + $1.byteCount }
     guard watches[place].unreadByteCount > settings.watchByteBudget else { return }
-    leave(place, into: &effects)
+    detachWatch(place, into: &effects)
     watches[place].state = .behind
   }
 }

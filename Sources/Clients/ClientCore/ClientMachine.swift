@@ -12,7 +12,7 @@ package struct ClientMachine: Sendable {
   /// What every connection shows first; empty: nothing.
   private(set) var token: [UInt8] = []
   var calls = CallTable()
-  var alarms = AlarmClock()
+  var deadlines = DeadlineQueue()
   /// Calls to be sent to the preferred endpoint.
   var waiting = CallTable.Queue()
   /// Commands that have no number in the session yet.
@@ -31,7 +31,7 @@ package struct ClientMachine: Sendable {
   var pausedWatches: [(until: Instant, id: WatchID)] = []
   var lastWatch: UInt64 = 0
   /// Grants, ascending by token.
-  var holds: [HeldGrant] = []
+  var heldGrants: [HeldGrant] = []
   /// Leases that are kept alive, ascending by id.
   var leases: [KeptLease] = []
   var leaseRenewalAt = Instant.distantFuture
@@ -53,18 +53,18 @@ package struct ClientMachine: Sendable {
   }
 
   /// Shows another token from now on, also on connections that there are.
-  package mutating func show(_ token: [UInt8], into effects: inout ClientEffects) {
+  package mutating func authenticate(_ token: [UInt8], into effects: inout ClientEffects) {
     guard token != self.token else { return }
     self.token = token
     for endpoint in endpoints where endpoint.isOpen {
-      if let link = endpoint.link { showToken(on: link, into: &effects) }
+      if let link = endpoint.link { sendToken(on: link, into: &effects) }
     }
   }
 
   /// The answer is nobody's: what is asked next is refused if the token is none.
-  func showToken(on link: LinkID, into effects: inout ClientEffects) {
+  func sendToken(on link: LinkID, into effects: inout ClientEffects) {
     guard !token.isEmpty else { return }
-    effects.send(on: link) { $0.appendFrame(.authenticate, correlation: 0) { $0 += token } }
+    effects.send(on: link) { $0.appendFrame(.authenticate, correlationID: 0) { $0 += token } }
   }
 
   /// Takes a call, to be answered once in some later effects; its deadline ends it at the latest.
@@ -92,8 +92,8 @@ package struct ClientMachine: Sendable {
       rounds: completedRounds
     )
     let id = calls.insert(call)
-    alarms.set(id, at: deadline)
-    place(id)
+    deadlines.set(id, at: deadline)
+    enqueue(id)
     return id
   }
 
@@ -113,7 +113,7 @@ package struct ClientMachine: Sendable {
   package mutating func close(now: Instant, into effects: inout ClientEffects) {
     session = .none
     watches = []
-    holds = []
+    heldGrants = []
     leases = []
     for id in calls.ids { finish(id, .closed, now: now, into: &effects) }
     for index in endpoints.indices {
@@ -124,7 +124,7 @@ package struct ClientMachine: Sendable {
 
   /// When ``tick(now:into:)`` should be called at the latest.
   package var nextDeadline: Instant {
-    var deadline = min(alarms.first?.time ?? .distantFuture, sessionDeadline)
+    var deadline = min(deadlines.first?.time ?? .distantFuture, sessionDeadline)
     if let first = calls.first(of: paused), let call = calls[first] {
       deadline = min(deadline, call.retryAt)
     }
@@ -134,7 +134,7 @@ package struct ClientMachine: Sendable {
       let endpoint = endpoints[index]
       deadline = min(deadline, endpoint.deadline(settings))
       // An idle endpoint is waited for only where a call wants it.
-      if endpoint.link == nil, wants(index) { deadline = min(deadline, endpoint.retryAt) }
+      if endpoint.link == nil, needsConnection(index) { deadline = min(deadline, endpoint.retryAt) }
     }
     return deadline
   }
@@ -142,14 +142,14 @@ package struct ClientMachine: Sendable {
   /// The machine's one rule, after whatever has happened: end what is over, connect what is needed, send what can be sent.
   mutating func advance(now: Instant, into effects: inout ClientEffects) {
     expireLinks(now: now, into: &effects)
-    ringAlarms(now: now, into: &effects)
-    endPauses(now: now)
+    processDeadlines(now: now, into: &effects)
+    resumePausedCalls(now: now)
     advanceSession(now: now, into: &effects)
     renewLeases(now: now)
     connectWhereNeeded(now: now, into: &effects)
     sendWaiting(now: now, into: &effects)
     startWatches(now: now, into: &effects)
-    alarms.settle(calls)
+    deadlines.removeStale(calls)
   }
 
   /// How often every endpoint has failed.

@@ -20,11 +20,11 @@ package enum ClientNotice: Equatable, Sendable {
   /// A lease that was kept alive has ended.
   case leaseEnded(UInt64)
   /// What a watch saw.
-  case watch(WatchID, WatchNews)
+  case watch(WatchID, ClientWatchUpdate)
 }
 
 /// What a watch saw.
-package enum WatchNews: Equatable, Sendable {
+package enum ClientWatchUpdate: Equatable, Sendable {
   /// A node watches: every change from that revision on will be told. Once for each watch.
   case started(from: Revision)
   /// Changes in order; with `isWhole`, everything through `revision` has been told now.

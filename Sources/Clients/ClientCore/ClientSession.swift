@@ -16,7 +16,7 @@ struct OpenClientSession: Sendable {
   var window: SequenceWindow
   var renewAt: Instant
   /// Until when the session surely lives, by this client's clock.
-  var surelyUntil: Instant
+  var validUntil: Instant
   var renewal: CallID?
 }
 
@@ -38,7 +38,7 @@ extension ClientMachine {
       let patience = now.advanced(by: ttl)
       _ = add(.command(.openSession(open)), for: .openSession, deadline: patience, now: now)
     case .open(var open):
-      loseWhatIsNotProven(open, now: now, into: &effects)
+      expireUnconfirmedGrants(open, now: now, into: &effects)
       guard now >= open.renewAt, open.renewal == nil else { return }
       // One that gets no answer for long makes way for another, which would prove more.
       let patience = now.advanced(by: max(ttl / 3, .milliseconds(100)))
@@ -50,33 +50,33 @@ extension ClientMachine {
   /// When the session is due to be renewed.
   var sessionDeadline: Instant {
     guard case .open(let open) = session else { return .distantFuture }
-    let end = holds.isEmpty ? .distantFuture : holdsEnd(open)
+    let end = heldGrants.isEmpty ? .distantFuture : lockLossDeadline(open)
     return open.renewal == nil ? min(open.renewAt, end) : end
   }
 
   /// Until when something surely lives that was given that long when a request was executed, by the client's own clock.
   ///
   /// The cluster's time may run one percent faster.
-  static func surely(_ ttl: Duration, from sent: Instant) -> Instant {
+  static func conservativeExpiry(_ ttl: Duration, from sent: Instant) -> Instant {
     sent.advanced(by: ttl - ttl / 100)
   }
 
   // MARK: Numbers
 
   /// Whether a call must have a number of the session before it can be sent.
-  func needsNumber(_ call: PendingCall) -> Bool {
+  func needsSequenceNumber(_ call: PendingCall) -> Bool {
     guard case .session = settings.identity, call.isCommand, call.identity == nil else {
       return false
     }
-    return call.purpose != .openSession && !call.isFreelyRepeated
+    return call.purpose != .openSession && !call.isIdempotent
   }
 
   /// Gives a call a number, if the session has one.
-  mutating func takeNumber(for id: CallID) -> Bool {
-    guard case .open(var open) = session, open.window.hasRoom else { return false }
+  mutating func assignSequenceNumber(for id: CallID) -> Bool {
+    guard case .open(var open) = session, open.window.hasCapacity else { return false }
     // Two owners of one window would copy it with every number.
     session = .opening
-    let sequence = open.window.take()
+    let sequence = open.window.allocate()
     let first = SequenceNumber(open.window.firstIncomplete)
     calls[id]?.identity = .session(open.id, sequence, firstIncomplete: first)
     session = .open(open)
@@ -86,7 +86,7 @@ extension ClientMachine {
   /// Lets a request that was refused for the replies that the session stores acknowledge what it can.
   mutating func renumber(_ id: CallID) {
     guard let request = calls[id]?.request else { return }
-    updateWindow(of: request.session) { $0.makeRoom() }
+    updateWindow(of: request.session) { $0.reclaimYielded() }
     guard case .open(let open) = session, open.id == request.session else { return }
     let first = min(SequenceNumber(open.window.firstIncomplete), request.sequence)
     calls[id]?.identity = .session(open.id, request.sequence, firstIncomplete: first)
@@ -102,7 +102,7 @@ extension ClientMachine {
   }
 
   /// A numbered request is over: its reply has come, or it was given up.
-  mutating func settleNumber(of call: PendingCall, _ result: CallResult, now: Instant) {
+  mutating func releaseSequenceNumber(of call: PendingCall, _ result: CallResult, now: Instant) {
     guard let request = call.request else { return }
     parkedCalls[request.sequence] = nil
     if case .answered = result {
@@ -141,7 +141,7 @@ extension ClientMachine {
         ttl: ttl,
         window: SequenceWindow(from: nextSequence),
         renewAt: sentAt.advanced(by: ttl / 3),
-        surelyUntil: Self.surely(ttl, from: sentAt)
+        validUntil: Self.conservativeExpiry(ttl, from: sentAt)
       )
     )
   }
@@ -152,7 +152,7 @@ extension ClientMachine {
     if case .answered(let body) = result, case .done = try? Reply(decodingAll: body) {
       let sentAt = call.sentAt ?? now
       open.renewAt = sentAt.advanced(by: open.ttl / 3)
-      open.surelyUntil = max(open.surelyUntil, Self.surely(open.ttl, from: sentAt))
+      open.validUntil = max(open.validUntil, Self.conservativeExpiry(open.ttl, from: sentAt))
     } else {
       // Refused or unanswered: nothing is proven.
       open.renewAt = now.advanced(by: min(open.ttl / 20, .milliseconds(500)))
@@ -176,7 +176,7 @@ extension ClientMachine {
     guard case .open(let open) = session else { return }
     nextSequence = open.window.next
     session = .none
-    loseAll(.sessionEnded, into: &effects)
+    dropAllGrants(.sessionEnded, into: &effects)
     effects.notices.append(.sessionEnded(open.id))
     if let renewal = open.renewal {
       move(renewal, to: .none)

@@ -28,7 +28,7 @@ struct ClientWatch: Sendable {
   /// The first revision that has not been told to its end; 0: whatever comes next.
   var next: Revision
   /// How many changes of that revision have been told.
-  var toldCount = 0
+  var deliveredCount = 0
   /// How many changes of that revision the present watch will tell once more.
   var skipCount = 0
   /// Bytes that were told and not read.
@@ -54,12 +54,12 @@ struct ClientWatch: Sendable {
   }
 
   /// Takes in an event, and answers what of it is new.
-  mutating func take(_ event: WatchEvent) -> [WatchEvent.Change] {
+  mutating func accept(_ event: WatchEvent) -> [WatchEvent.Change] {
     // Mostly all of it is new and nothing follows: then all watches of the event share its list.
-    let changes = !event.hasMore && isNew(event) ? event.changes : pick(event)
+    let changes = !event.hasMore && isNew(event) ? event.changes : undeliveredChanges(event)
     if !event.hasMore, event.revision >= next {
       next = Revision(event.revision.rawValue + 1)
-      toldCount = 0
+      deliveredCount = 0
       skipCount = 0
     }
     return changes
@@ -67,7 +67,7 @@ struct ClientWatch: Sendable {
 
   /// Whether all of an event comes behind what was told, up to where it says to have told everything.
   private func isNew(_ event: WatchEvent) -> Bool {
-    guard toldCount == 0, skipCount == 0 else { return false }
+    guard deliveredCount == 0, skipCount == 0 else { return false }
     var last = next
     for change in event.changes {
       guard change.entry.modified >= last else { return false }
@@ -76,7 +76,7 @@ struct ClientWatch: Sendable {
     return last <= event.revision
   }
 
-  private mutating func pick(_ event: WatchEvent) -> [WatchEvent.Change] {
+  private mutating func undeliveredChanges(_ event: WatchEvent) -> [WatchEvent.Change] {
     var changes: [WatchEvent.Change] = []
     changes.reserveCapacity(event.changes.count)
     for change in event.changes {
@@ -84,14 +84,14 @@ struct ClientWatch: Sendable {
       guard revision >= next else { continue }
       if revision > next {
         next = revision
-        toldCount = 0
+        deliveredCount = 0
         skipCount = 0
       }
       if skipCount > 0 {
         skipCount -= 1
         continue
       }
-      toldCount += 1
+      deliveredCount += 1
       changes.append(change)
     }
     return changes

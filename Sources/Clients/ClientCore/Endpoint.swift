@@ -5,7 +5,7 @@ package struct Endpoint: Sendable {
   enum State: Sendable {
     case idle
     case connecting(since: Instant)
-    case greeting(since: Instant)
+    case handshaking(since: Instant)
     case open
   }
 
@@ -22,12 +22,12 @@ package struct Endpoint: Sendable {
   var listenerCount = 0
   /// Bytes of a frame whose rest has not come.
   var partial: [UInt8] = []
-  var lastHeard = Instant(nanoseconds: 0)
-  var askedForSign = false
+  var lastReceivedAt = Instant(nanoseconds: 0)
+  var isProbePending = false
   /// Whether a call was given up that the node has not answered, and nothing has come since.
   ///
   /// The connection may be dead; later calls must not start the clock of silence anew.
-  var owesAnswer = false
+  var hasOverdueResponse = false
   /// The cluster's time when the link was opened, and when that was here.
   var clusterTime = ClusterTime.zero
   var openedAt = Instant(nanoseconds: 0)
@@ -42,25 +42,28 @@ package struct Endpoint: Sendable {
   }
 
   /// Whether the node has something to say, now or later.
-  var isBusy: Bool { !sent.isEmpty || listenerCount > 0 || owesAnswer }
+  var isBusy: Bool { !sent.isEmpty || listenerCount > 0 || hasOverdueResponse }
 
   mutating func becomeIdle() {
     state = .idle
     link = nil
     partial = []
-    askedForSign = false
-    owesAnswer = false
+    isProbePending = false
+    hasOverdueResponse = false
   }
 
   /// When the link needs a look: a connection that takes too long, or a node that says nothing.
   func deadline(_ settings: ClientSettings) -> Instant {
     switch state {
     case .idle: .distantFuture
-    case .connecting(let since), .greeting(let since): since.advanced(by: settings.connectTimeout)
+    case .connecting(let since), .handshaking(let since):
+      since.advanced(by: settings.connectTimeout)
     case .open:
       !isBusy
         ? .distantFuture
-        : lastHeard.advanced(by: askedForSign ? settings.silence * 2 : settings.silence)
+        : lastReceivedAt.advanced(
+          by: isProbePending ? settings.idleTimeout * 2 : settings.idleTimeout
+        )
     }
   }
 

@@ -10,11 +10,11 @@ struct PendingCall: Sendable {
     case renewal
     case renewLeases([UInt64])
     /// To see to it that an acquire which was given up holds nothing.
-    case settle(GivenUpAcquire)
+    case settle(AbandonedAcquire)
   }
 
   /// Which queue it stands in.
-  enum Place: Equatable, Sendable {
+  enum Location: Equatable, Sendable {
     case none
     /// To be sent to the preferred endpoint.
     case waiting
@@ -34,7 +34,7 @@ struct PendingCall: Sendable {
   let deadline: Instant
   /// How often every endpoint had failed when the call came.
   let rounds: Int
-  var place = Place.none
+  var location = Location.none
   /// Made at the first sending and then kept, so that a retry is the same request.
   var identity: RequestIdentity?
   /// When it was first sent.
@@ -67,10 +67,10 @@ struct PendingCall: Sendable {
   }
 
   /// Whether an earlier copy may have reached the log, or did and waits there.
-  var mayBeInLog: Bool { (isUncertain || queuedAt != nil) && isChange }
+  var mayBeInLog: Bool { (isUncertain || queuedAt != nil) && isMutation }
 
   /// Whether it can change anything.
-  var isChange: Bool {
+  var isMutation: Bool {
     switch kind {
     case .command, .admin: true
     case .query, .recent, .status, .cluster, .backup: false
@@ -78,7 +78,7 @@ struct PendingCall: Sendable {
   }
 
   /// Whether it does no harm when it is executed twice, and so takes no number.
-  var isFreelyRepeated: Bool {
+  var isIdempotent: Bool {
     switch kind {
     case .command(.keepAlive), .command(.renewLeases): true
     default: false

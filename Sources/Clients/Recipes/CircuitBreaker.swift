@@ -13,11 +13,11 @@ public struct CircuitBreaker: Sendable {
   /// The breaker is open: the call was not made.
   public struct Open: Error, Hashable {}
 
-  private let space: Space
+  private let space: Namespace
   private let state: Mirror<Int>
   private let limit: Int
   private let window: Duration
-  private let rest: Duration
+  private let cooldown: Duration
 
   /// The breaker of that name.
   ///
@@ -25,20 +25,20 @@ public struct CircuitBreaker: Sendable {
   ///   - name: Names the service.
   ///   - limit: So many failures within the window open the breaker.
   ///   - window: How long failures are counted together.
-  ///   - rest: How long the breaker stays open before one call is tried.
+  ///   - cooldown: How long the breaker stays open before one call is tried.
   ///   - space: Where the breaker's state is kept.
   /// - Throws: `ClientError` if that can't be read.
   public init(
     _ name: Key,
     limit: Int = 5,
     within window: Duration = .seconds(10),
-    restingFor rest: Duration = .seconds(5),
+    cooldown: Duration = .seconds(5),
     in space: some Keyspace
   ) async throws {
-    self.space = space.space(.recipe("circuit-breaker", name))
+    self.space = space.namespace(.recipe("circuit-breaker", name))
     self.limit = limit
     self.window = window
-    self.rest = rest
+    self.cooldown = cooldown
     state = try await self.space.mirror()
   }
 
@@ -63,7 +63,7 @@ public struct CircuitBreaker: Sendable {
       guard try await space.get("rest", as: Int.self) == nil else { throw Open() }
       let value: Value
       do { value = try await call() } catch {
-        try await space.put("rest", 1, life: .time(rest))
+        try await space.put("rest", 1, expiration: .time(cooldown))
         throw error
       }
       try await space.removeAll(.all)
@@ -84,9 +84,9 @@ public struct CircuitBreaker: Sendable {
   }
 
   private func didFail() async throws {
-    guard try await space.add(1, to: "failures", life: .time(window)) >= limit else { return }
+    guard try await space.add(1, to: "failures", expiration: .time(window)) >= limit else { return }
     var open = TransactionRequest()
-    open.put("rest", 1, life: .time(rest))
+    open.put("rest", 1, expiration: .time(cooldown))
     open.put("tripped", 1)
     try await space.perform(open)
   }

@@ -25,7 +25,7 @@ public struct SharedCounter: Sendable {
   public func change(from old: Int, to new: Int) async throws -> Bool {
     try await space.atomically { t in
       guard try await t.get(key) ?? 0 == old else { return false }
-      t.put(key, new, life: .kept)
+      t.put(key, new, expiration: .kept)
       return true
     }
   }
@@ -36,11 +36,11 @@ public struct SharedCounter: Sendable {
 /// **Guarantee:** Each call takes effect once and at one moment. `update` loses no change that
 /// another client makes meanwhile.
 public struct SharedMap<Value: Storable>: Sendable {
-  private let space: Space
+  private let space: Namespace
 
   /// The map of that name.
   public init(_ name: Key, in space: some Keyspace) {
-    self.space = space.space(.recipe("shared-map", name))
+    self.space = space.namespace(.recipe("shared-map", name))
   }
 
   /// The value of a key.
@@ -66,7 +66,7 @@ public struct SharedMap<Value: Storable>: Sendable {
     try await space.atomically { t in
       var value = try await t.get(key, as: Value.self)
       let result = try change(&value)
-      if let value { t.put(key, value, life: .kept) } else { t.remove(key) }
+      if let value { t.put(key, value, expiration: .kept) } else { t.remove(key) }
       return result
     }
   }

@@ -11,11 +11,11 @@ public import RoostClient
 /// is cancelled. Writes that name the grant of an earlier leader are refused in any case. A dead
 /// leader is replaced within its session's lifetime.
 public struct Election<Candidate: Storable>: Sendable {
-  private let space: Space
+  private let space: Namespace
 
   /// The election of that name.
   public init(_ name: Key, in space: some Keyspace) {
-    self.space = space.space(.recipe("election", name))
+    self.space = space.namespace(.recipe("election", name))
   }
 
   /// Campaigns, and runs `work` each time that this candidate leads, until `work` returns or throws.
@@ -38,7 +38,7 @@ public struct Election<Candidate: Storable>: Sendable {
       let end: Result<Value, any Error>
       do {
         end = try await space.withLock("leader", isolation: isolation) { grant in
-          try await space.put("leader", me, life: .grant(grant))
+          try await space.put("leader", me, expiration: .grant(grant))
           // What the work throws ends the candidacy, and is told from what befalls the lock.
           do { return .success(try await work(grant)) } catch { return .failure(error) }
         }

@@ -9,11 +9,11 @@ public import RoostClient
 /// it is missing for a moment and then listed again. A dead member is listed no longer than its
 /// session lives.
 public struct Group<Member: Storable>: Sendable {
-  private let space: Space
+  private let space: Namespace
 
   /// The group of that name.
   public init(_ name: Key, in space: some Keyspace) {
-    self.space = space.space(.recipe("group", name))
+    self.space = space.namespace(.recipe("group", name))
   }
 
   /// The members now, by name, in a copy that follows every change.
@@ -32,9 +32,11 @@ public struct Group<Member: Storable>: Sendable {
     as member: Member,
     _ body: () async throws -> Value
   ) async throws -> Value {
-    guard try await space.create(name, member, life: .client) else { throw NameInUse(name: name) }
-    return try await space.leaving(name) {
-      let keeper = Task { try await keep(name, member) }
+    guard try await space.create(name, member, expiration: .client) else {
+      throw NameInUse(name: name)
+    }
+    return try await space.withKeyCleanup(name) {
+      let keeper = Task { try await maintainMembership(name, member) }
       let end: Result<Value, any Error>
       do { end = .success(try await body()) } catch { end = .failure(error) }
       // Else it would list the member again.
@@ -51,9 +53,11 @@ public struct Group<Member: Storable>: Sendable {
   }
 
   /// Joins again when the client's session has ended: it was cut off for too long, and lives.
-  private func keep(_ name: Key, _ member: Member) async throws {
+  private func maintainMembership(_ name: Key, _ member: Member) async throws {
     for try await entry in space.values(of: name, as: Member.self) where entry == nil {
-      _ = try await toItsEnd { try await space.create(name, member, life: .client) }
+      _ = try await withoutCancellation {
+        try await space.create(name, member, expiration: .client)
+      }
     }
   }
 }

@@ -40,18 +40,18 @@ public struct CountDownLatch: Sendable {
 /// **Guarantee:** No waiter returns while work is under way that had begun before. The work of a
 /// dead client counts as done when its session ends.
 public struct WaitGroup: Sendable {
-  private let space: Space
+  private let space: Namespace
 
   /// The group of that name.
   public init(_ name: Key, in space: some Keyspace) {
-    self.space = space.space(.recipe("wait-group", name))
+    self.space = space.namespace(.recipe("wait-group", name))
   }
 
   /// Runs `work`, and lets nobody go before it has ended.
   public func run<Result>(_ work: () async throws -> Result) async throws -> Result {
     let member = Key.unique()
-    return try await space.leaving(member) {
-      try await toItsEnd { _ = try await space.put(member, true, life: .client) }
+    return try await space.withKeyCleanup(member) {
+      try await withoutCancellation { _ = try await space.put(member, true, expiration: .client) }
       return try await work()
     }
   }
@@ -78,8 +78,8 @@ public struct Barrier: Sendable {
   }
 
   /// Closes the gate.
-  public func close(life: Life = .unbounded) async throws {
-    try await space.put(key, true, life: life)
+  public func close(expiration: Expiration = .unbounded) async throws {
+    try await space.put(key, true, expiration: expiration)
   }
 
   /// Opens the gate, and lets go who waits at it.
@@ -97,17 +97,20 @@ public struct Barrier: Sendable {
 /// that is cancelled while it waits has not arrived, and the others wait for another one. A party
 /// that dies is counted until its session ends.
 public struct CyclicBarrier: Sendable {
-  private let meeting: Meeting
+  private let rendezvous: Rendezvous
 
   /// The barrier of that name; everybody names the same number of parties.
   public init(_ name: Key, parties: Int, in space: some Keyspace) {
-    meeting = Meeting(space: space.space(.recipe("cyclic-barrier", name)), parties: parties)
+    rendezvous = Rendezvous(
+      space: space.namespace(.recipe("cyclic-barrier", name)),
+      parties: parties
+    )
   }
 
   /// Arrives, and waits for the others.
   public func arrive() async throws {
-    let seat = try await meeting.enter()
-    try await meeting.space.leaving(seat.key) {}
+    let seat = try await rendezvous.enter()
+    try await rendezvous.space.withKeyCleanup(seat.key) {}
   }
 }
 
@@ -116,18 +119,21 @@ public struct CyclicBarrier: Sendable {
 /// **Guarantee:** No body runs before all parties have arrived, and no call returns before all
 /// bodies have ended. The body of a dead client counts as ended when its session ends.
 public struct DoubleBarrier: Sendable {
-  private let meeting: Meeting
+  private let rendezvous: Rendezvous
 
   /// The barrier of that name; everybody names the same number of parties.
   public init(_ name: Key, parties: Int, in space: some Keyspace) {
-    meeting = Meeting(space: space.space(.recipe("double-barrier", name)), parties: parties)
+    rendezvous = Rendezvous(
+      space: space.namespace(.recipe("double-barrier", name)),
+      parties: parties
+    )
   }
 
   /// Runs `body` when all have come, and returns when all are done.
   public func run<Result>(_ body: () async throws -> Result) async throws -> Result {
-    let seat = try await meeting.enter()
-    let result = try await meeting.space.leaving(seat.key, after: body)
-    let others = try await meeting.space.mirror(seat.neighbours, as: Bool.self)
+    let seat = try await rendezvous.enter()
+    let result = try await rendezvous.space.withKeyCleanup(seat.key, after: body)
+    let others = try await rendezvous.space.mirror(seat.peers, as: Bool.self)
     try await others.wait { $0.count == 0 }
     return result
   }
@@ -136,8 +142,8 @@ public struct DoubleBarrier: Sendable {
 /// Rounds of so many parties each.
 ///
 /// Who comes takes a seat in the present round. Who takes the last one begins the next round, in the same transaction.
-struct Meeting: Sendable {
-  struct Seat: Sendable {
+struct Rendezvous: Sendable {
+  struct Participant: Sendable {
     let round: Int
     let key: Key
 
@@ -147,15 +153,15 @@ struct Meeting: Sendable {
     }
 
     /// The seats of its round.
-    var neighbours: Keys { .prefix("seats" / round / "") }
+    var peers: Keys { .prefix("seats" / round / "") }
   }
 
-  let space: Space
+  let space: Namespace
   let parties: Int
 
   /// Takes a seat, and waits until the round is full.
-  func enter() async throws -> Seat {
-    let seat = try await toItsEnd { try await takeSeat() }
+  func enter() async throws -> Participant {
+    let seat = try await withoutCancellation { try await register() }
     do {
       for try await round in space.values(of: "round", as: Int.self) {
         if round?.value ?? 0 > seat.round { break }
@@ -163,19 +169,19 @@ struct Meeting: Sendable {
       return seat
     } catch {
       // If the round has just begun, the others have counted on this one and do not notice.
-      _ = try? await toItsEnd { try await space.remove(seat.key) }
+      _ = try? await withoutCancellation { try await space.remove(seat.key) }
       throw error
     }
   }
 
-  private func takeSeat() async throws -> Seat {
+  private func register() async throws -> Participant {
     let name = Key.unique()
-    var seat = Seat(name, round: 0)
+    var seat = Participant(name, round: 0)
     do {
       try await space.atomically { t in
-        seat = Seat(name, round: try await t.get("round", as: Int.self) ?? 0)
-        let count = try await t.count(seat.neighbours) + 1
-        t.put(seat.key, true, life: .client)
+        seat = Participant(name, round: try await t.get("round", as: Int.self) ?? 0)
+        let count = try await t.count(seat.peers) + 1
+        t.put(seat.key, true, expiration: .client)
         if count >= parties { t.put("round", seat.round + 1) }
       }
       return seat

@@ -9,7 +9,8 @@ public struct SlidingWindow: Sendable {
 
   /// The limit of that name: so many per window, which is 100 ms at least.
   public init(_ name: Key, limit: Int, per window: Duration, in space: some Keyspace) {
-    gate = Gate(space: space.space(.recipe("sliding-window", name)), limit: limit) { _ in window }
+    gate = Gate(space: space.namespace(.recipe("sliding-window", name)), limit: limit) { _ in window
+    }
   }
 
   /// Whether one more may pass now; it is counted if it may.
@@ -32,7 +33,7 @@ public struct TokenBucket: Sendable {
   /// short the interval is.
   public init(_ name: Key, capacity: Int, interval: Duration, in space: some Keyspace) {
     // Tokens come back one after the other: the last one that was taken waits for all that were taken before.
-    gate = Gate(space: space.space(.recipe("token-bucket", name)), limit: capacity) { out in
+    gate = Gate(space: space.namespace(.recipe("token-bucket", name)), limit: capacity) { out in
       interval * (out + 1)
     }
   }
@@ -46,7 +47,7 @@ public struct TokenBucket: Sendable {
 
 /// Lets through so many at a time; each holds a place for a while, as a key that the cluster ends.
 private struct Gate: Sendable {
-  let space: Space
+  let space: Namespace
   let limit: Int
   /// How long a place is held, by how many others are.
   let hold: @Sendable (Int) -> Duration
@@ -55,7 +56,7 @@ private struct Gate: Sendable {
     try await space.atomically { t in
       let out = try await t.count(.prefix("out/"))
       guard out < limit else { return false }
-      t.put("out" / Key.unique(), true, life: .time(max(hold(out), .milliseconds(100))))
+      t.put("out" / Key.unique(), true, expiration: .time(max(hold(out), .milliseconds(100))))
       return true
     }
   }

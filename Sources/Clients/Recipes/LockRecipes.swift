@@ -18,21 +18,21 @@ public struct ReadWriteLock: Sendable {
   /// Runs `body` together with other readers.
   @discardableResult
   public func read<Result: Sendable>(
-    waitingAtMost limit: Duration? = nil,
+    timeout: Duration? = nil,
     isolation: isolated (any Actor)? = #isolation,
     _ body: @escaping (Grant) async throws -> Result
   ) async throws -> Result {
-    try await space.withLock(.shared(name), waitingAtMost: limit, isolation: isolation, body)
+    try await space.withLock(.shared(name), timeout: timeout, isolation: isolation, body)
   }
 
   /// Runs `body` while nobody else reads or writes.
   @discardableResult
   public func write<Result: Sendable>(
-    waitingAtMost limit: Duration? = nil,
+    timeout: Duration? = nil,
     isolation: isolated (any Actor)? = #isolation,
     _ body: @escaping (Grant) async throws -> Result
   ) async throws -> Result {
-    try await space.withLock(.exclusive(name), waitingAtMost: limit, isolation: isolation, body)
+    try await space.withLock(.exclusive(name), timeout: timeout, isolation: isolation, body)
   }
 }
 
@@ -57,12 +57,12 @@ public struct Semaphore: Sendable {
   @discardableResult
   public func withPermits<Result: Sendable>(
     _ count: Int = 1,
-    waitingAtMost limit: Duration? = nil,
+    timeout: Duration? = nil,
     isolation: isolated (any Actor)? = #isolation,
     _ body: @escaping (Grant) async throws -> Result
   ) async throws -> Result {
     let lock = Lock.permits(count, of: permits, name)
-    return try await space.withLock(lock, waitingAtMost: limit, isolation: isolation, body)
+    return try await space.withLock(lock, timeout: timeout, isolation: isolation, body)
   }
 
   /// Runs `body` if there are permits now; nil if there are none.
@@ -91,11 +91,11 @@ public struct FairMutex: Sendable {
   /// Runs `body` alone; those who wait are served in order.
   @discardableResult
   public func withLock<Result: Sendable>(
-    waitingAtMost limit: Duration? = nil,
+    timeout: Duration? = nil,
     isolation: isolated (any Actor)? = #isolation,
     _ body: @escaping (Grant) async throws -> Result
   ) async throws -> Result {
-    try await lock.write(waitingAtMost: limit, isolation: isolation, body)
+    try await lock.write(timeout: timeout, isolation: isolation, body)
   }
 
   /// How many wait, and whether somebody holds the mutex.

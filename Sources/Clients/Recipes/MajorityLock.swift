@@ -17,19 +17,19 @@ import RoostWire
 public struct MajorityLock: Sendable {
   private let name: Key
   private let clusters: [Cluster]
-  private let life: Duration
+  private let ttl: Duration
 
   /// The lock of that name; everybody names the same clusters, in the same order, and the same life.
   ///
   /// - Parameters:
   ///   - name: The lock's name.
   ///   - clusters: Three or five clusters that don't fail together.
-  ///   - life: How long a dead holder keeps the lock.
-  public init(_ name: Key, on clusters: [Cluster], life: Duration = .seconds(10)) {
+  ///   - ttl: How long a dead holder keeps the lock.
+  public init(_ name: Key, on clusters: [Cluster], ttl: Duration = .seconds(10)) {
     precondition(!clusters.isEmpty, "a majority needs clusters")
     self.name = .recipe("majority-lock", name)
     self.clusters = clusters
-    self.life = life
+    self.ttl = ttl
   }
 
   /// Runs `body` while the lock is held.
@@ -46,7 +46,7 @@ public struct MajorityLock: Sendable {
     isolation: isolated (any Actor)? = #isolation,
     _ body: @escaping (_ token: UInt64) async throws -> Result
   ) async throws -> Result {
-    let holder = MajorityHolder(name, clusters, life)
+    let holder = MajorityHolder(name, clusters, ttl)
     await holder.start()
     let token = await withTaskCancellationHandler {
       await holder.grant()
@@ -78,25 +78,25 @@ private actor MajorityHolder {
   private let clusters: [Cluster]
   private let began = ContinuousClock.now
   /// How long before the end of its belief the holder is told to stop.
-  private let lead: Duration
+  private let lossMargin: Duration
   /// How long it is tried to give the lock back; then it ends by itself.
-  private let patience: Duration
+  private let timeout: Duration
   private var isSilent = false
   private var lock: QuorumLock
   private var timer: Task<Void, Never>?
   private var token: UInt64?
-  private var isOver = false
+  private var isFinished = false
   private(set) var isLost = false
   private var waiting: [CheckedContinuation<Void, Never>] = []
 
-  init(_ name: Key, _ clusters: [Cluster], _ life: Duration) {
+  init(_ name: Key, _ clusters: [Cluster], _ ttl: Duration) {
     self.clusters = clusters
-    lead = life / 10
-    patience = life
+    lossMargin = ttl / 10
+    timeout = ttl
     lock = QuorumLock(
       name.bytes,
       clusterCount: clusters.count,
-      life: life,
+      ttl: ttl,
       random: SplitMix64(seed: .random(in: 0 ... .max)),
       now: Instant(nanoseconds: 0)
     )
@@ -111,26 +111,26 @@ private actor MajorityHolder {
 
   /// The token, as soon as the lock is held; nil if it is given up before.
   func grant() async -> UInt64? {
-    while token == nil, !isOver { await change() }
-    return isOver ? nil : token
+    while token == nil, !isFinished { await waitForChange() }
+    return isFinished ? nil : token
   }
 
   /// Waits until the lock is lost, or was given back and then answers false.
   func loss() async -> Bool {
-    while !isLost, !isOver { await change() }
+    while !isLost, !isFinished { await waitForChange() }
     return isLost
   }
 
   /// Gives the lock back, or ends the wait for it.
   func release() {
-    guard !isOver else { return }
-    isOver = true
+    guard !isFinished else { return }
+    isFinished = true
     var effects = QuorumLock.Effects()
     lock.release(now: now, into: &effects)
     perform(effects)
     wake()
     Task {
-      try? await Task.sleep(for: patience)
+      try? await Task.sleep(for: timeout)
       self.beSilent()
     }
   }
@@ -140,7 +140,7 @@ private actor MajorityHolder {
     timer?.cancel()
   }
 
-  private func change() async { await withCheckedContinuation { waiting.append($0) } }
+  private func waitForChange() async { await withCheckedContinuation { waiting.append($0) } }
 
   private func wake() {
     let woken = waiting
@@ -152,7 +152,7 @@ private actor MajorityHolder {
     var effects = QuorumLock.Effects()
     lock.tick(now: now, into: &effects)
     // The body needs a moment to end.
-    if token != nil, !isOver, lock.holds(at: now.advanced(by: lead)) == nil { lose() }
+    if token != nil, !isFinished, lock.holds(at: now.advanced(by: lossMargin)) == nil { lose() }
     perform(effects)
   }
 
@@ -162,28 +162,28 @@ private actor MajorityHolder {
   }
 
   private func perform(_ effects: QuorumLock.Effects) {
-    for question in effects.questions { ask(question) }
+    for question in effects.requests { broadcast(question) }
     for event in effects.events {
       switch event {
       case .granted(let token): self.token = token
       case .lost: isLost = true
-      case .over: timer?.cancel()
+      case .finished: timer?.cancel()
       }
       wake()
     }
     schedule()
   }
 
-  private func ask(_ question: QuorumLock.Question) {
+  private func broadcast(_ question: QuorumLock.Request) {
     for (number, cluster) in clusters.enumerated() {
       Task {
         let reply = try? await cluster.transact(question.transaction)
-        self.didAnswer(number, question.number, reply)
+        self.handleReply(number, question.number, reply)
       }
     }
   }
 
-  private func didAnswer(_ cluster: Int, _ question: UInt64, _ reply: TransactionReply?) {
+  private func handleReply(_ cluster: Int, _ question: UInt64, _ reply: TransactionReply?) {
     var effects = QuorumLock.Effects()
     lock.didAnswer(cluster, to: question, reply, now: now, into: &effects)
     perform(effects)
@@ -193,7 +193,7 @@ private actor MajorityHolder {
     timer?.cancel()
     guard lock.nextDeadline != .distantFuture, !isSilent else { return }
     var pause = lock.nextDeadline.nanoseconds(since: now)
-    if token != nil, !isOver { pause = min(pause, lead.wholeNanoseconds / 2) }
+    if token != nil, !isFinished { pause = min(pause, lossMargin.wholeNanoseconds / 2) }
     timer = Task {
       guard (try? await Task.sleep(for: .nanoseconds(Int64(clamping: pause)))) != nil else {
         return

@@ -67,7 +67,7 @@ public struct MajorityRegister<Value: Storable>: Sendable {
 
 /// Several clusters that keep a register together, and who asks them.
 struct Quorum: Sendable {
-  private struct Answer: Sendable {
+  private struct Response: Sendable {
     let cluster: Int
     let round: UInt64
     var reply: TransactionReply?
@@ -107,8 +107,8 @@ struct Quorum: Sendable {
     var hasProposed = false
     while true {
       var rejecting: Set<Int> = []
-      let (answers, inbox) = AsyncStream.makeStream(of: Answer.self)
-      ask(change.begin(), change.round, inbox)
+      let (answers, inbox) = AsyncStream.makeStream(of: Response.self)
+      broadcast(change.begin(), change.round, inbox)
       attempt: for await answer in answers {
         if let error = answer.error, !error.isTransient {
           rejecting.insert(answer.cluster)
@@ -119,16 +119,16 @@ struct Quorum: Sendable {
         }
         switch change.didAnswer(answer.cluster, round: answer.round, answer.reply) {
         case .wait: continue
-        case .ask(let transaction):
+        case .send(let transaction):
           hasProposed = true
-          ask(transaction, change.round, inbox)
+          broadcast(transaction, change.round, inbox)
         case .done(let state): return (true, state)
-        case .refused(let state): return (false, state)
+        case .rejected(let state): return (false, state)
         case .unknown:
           guard isIdempotent else { throw ClientError.registerContention }
           change = makeChange()
           break attempt
-        case .again: break attempt
+        case .retry: break attempt
         }
       }
       try Task.checkCancellation()
@@ -140,14 +140,14 @@ struct Quorum: Sendable {
     }
   }
 
-  private func ask(
-    _ transaction: RoostWire.Transaction,
+  private func broadcast(
+    _ transaction: RoostWire.TransactionOperation,
     _ round: UInt64,
-    _ inbox: AsyncStream<Answer>.Continuation
+    _ inbox: AsyncStream<Response>.Continuation
   ) {
     for (number, cluster) in clusters.enumerated() {
       Task {
-        var answer = Answer(cluster: number, round: round)
+        var answer = Response(cluster: number, round: round)
         do { answer.reply = try await cluster.transact(transaction) } catch {
           answer.error = error as? ClientError
         }

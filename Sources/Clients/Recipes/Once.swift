@@ -18,13 +18,13 @@ public struct Once<Value: Storable>: Sendable {
   /// The value, which is made if there is none.
   ///
   /// - Parameters:
-  ///   - life: How long the value lives before it is made anew.
+  ///   - expiration: How long the value lives before it is made anew.
   ///   - isolation: The caller's actor, on which `make` runs.
   ///   - make: Makes the value.
   /// - Returns: The value, whoever made it.
   /// - Throws: What `make` threw, or `ClientError`.
   public func value(
-    life: Life = .unbounded,
+    expiration: Expiration = .unbounded,
     isolation: isolated (any Actor)? = #isolation,
     _ make: @escaping (Grant) async throws -> Value
   ) async throws -> Value {
@@ -32,7 +32,7 @@ public struct Once<Value: Storable>: Sendable {
     return try await space.withLock(.exclusive(key), isolation: isolation) { grant in
       if let found = try await space.get(key, as: Value.self) { return found.value }
       let value = try await make(grant)
-      try await space.put(key, value, life: life, under: grant)
+      try await space.put(key, value, expiration: expiration, under: grant)
       return value
     }
   }
@@ -43,11 +43,11 @@ public struct Once<Value: Storable>: Sendable {
 /// **Guarantee:** Each caller gets a value that was finished after its call began. One caller at
 /// a time makes it. Later calls get a fresh value.
 public struct SingleFlight<Value: Storable>: Sendable {
-  private let space: Space
+  private let space: Namespace
 
   /// The flights of that name.
   public init(_ name: Key, in space: some Keyspace) {
-    self.space = space.space(.recipe("single-flight", name))
+    self.space = space.namespace(.recipe("single-flight", name))
   }
 
   /// The value that is being made, or one that this call makes.
@@ -60,7 +60,7 @@ public struct SingleFlight<Value: Storable>: Sendable {
       let made = try await space.withLockIfFree("making", isolation: isolation) { grant in
         let value = try await make()
         // Long enough for all who wait for it now.
-        try await space.put("value", value, life: .time(.seconds(10)), under: grant)
+        try await space.put("value", value, expiration: .time(.seconds(10)), under: grant)
         return value
       }
       if let made { return made }

@@ -10,7 +10,7 @@ public struct Queue<Element: Storable>: Sendable {
 
   /// The queue of that name.
   public init(_ name: Key, in space: some Keyspace) {
-    store = QueueStore(space.space(.recipe("queue", name)))
+    store = QueueStore(space.namespace(.recipe("queue", name)))
   }
 
   /// Adds an element at the end.
@@ -35,7 +35,7 @@ public struct PriorityQueue<Element: Storable>: Sendable {
 
   /// The queue of that name.
   public init(_ name: Key, in space: some Keyspace) {
-    store = QueueStore(space.space(.recipe("priority-queue", name)))
+    store = QueueStore(space.namespace(.recipe("priority-queue", name)))
   }
 
   /// Adds an element behind all of its priority; the least number is taken first.
@@ -58,11 +58,11 @@ public struct PriorityQueue<Element: Storable>: Sendable {
 /// **Guarantee:** Each element is taken at most once, and never before its delay has passed on
 /// the cluster's clock, which stands still while there is no leader.
 public struct DelayQueue<Element: Storable>: Sendable {
-  private let space: Space
+  private let space: Namespace
 
   /// The queue of that name.
   public init(_ name: Key, in space: some Keyspace) {
-    self.space = space.space(.recipe("delay-queue", name))
+    self.space = space.namespace(.recipe("delay-queue", name))
   }
 
   /// Adds an element that can be taken after `delay`, which is 100 ms at least.
@@ -71,7 +71,7 @@ public struct DelayQueue<Element: Storable>: Sendable {
     var both = TransactionRequest()
     both.put("all" / number, element)
     // The cluster removes it when the time has come, and whoever waits is told.
-    both.put("timers" / number, true, life: .time(max(delay, .milliseconds(100))))
+    both.put("timers" / number, true, expiration: .time(max(delay, .milliseconds(100))))
     try await space.perform(both)
   }
 
@@ -121,7 +121,7 @@ public struct DelayQueue<Element: Storable>: Sendable {
   }
 
   private func take(_ number: UInt64, seeing revision: UInt64) async throws -> Element? {
-    try await toItsEnd {
+    try await withoutCancellation {
       try await space.atomically { t in
         guard let element = try await t.get("all" / number, as: Element.self) else { return nil }
         t.remove("all" / number)
@@ -134,9 +134,9 @@ public struct DelayQueue<Element: Storable>: Sendable {
 
 /// Elements in the order of their keys.
 struct QueueStore<Element: Storable>: Sendable {
-  private let space: Space
+  private let space: Namespace
 
-  init(_ space: Space) { self.space = space }
+  init(_ space: Namespace) { self.space = space }
 
   /// Adds an element behind all others at a place.
   func add(_ element: Element, at place: Key) async throws {
@@ -145,7 +145,7 @@ struct QueueStore<Element: Storable>: Sendable {
   }
 
   func nextIfAny() async throws -> Element? {
-    try await toItsEnd {
+    try await withoutCancellation {
       try await space.atomically { t in
         guard let first = try await t.first(.prefix("all/"), as: Element.self) else { return nil }
         t.remove(first.key)

@@ -20,18 +20,18 @@ package struct QuorumLock: Sendable {
     /// It can't be relied on any more.
     case lost
     /// It was given back, or others have it already.
-    case over
+    case finished
   }
 
   /// Something to ask every cluster; the answers go to ``didAnswer(_:to:_:now:into:)``.
-  package struct Question: Sendable {
+  package struct Request: Sendable {
     package let number: UInt64
-    package let transaction: RoostWire.Transaction
+    package let transaction: RoostWire.TransactionOperation
   }
 
   /// What follows from an input.
   package struct Effects: Sendable {
-    package var questions: [Question] = []
+    package var requests: [Request] = []
     package var events: [Event] = []
 
     package init() {}
@@ -52,27 +52,27 @@ package struct QuorumLock: Sendable {
   }
 
   private enum Work: Sendable {
-    case look(QuorumLook)
-    case take(QuorumChange, QuorumState)
+    case read(QuorumRead)
+    case acquire(QuorumChange, QuorumState)
     case renew(QuorumChange)
     case release(QuorumChange)
-    case rest
+    case idle
   }
 
   private let name: [UInt8]
   private let clusterCount: Int
-  private let life: UInt64
-  private let me: UInt64
+  private let ttl: UInt64
+  private let holderID: UInt64
   private var random: SplitMix64
-  private var work = Work.rest
+  private var work = Work.idle
   /// The question that is under way.
   private var question: UInt64 = 0
   /// When the first attempt of the present change began.
   private var workBegan = Instant(nanoseconds: 0)
   /// What another holder's state was, and when it was first seen so.
-  private var noted: (state: QuorumState, at: Instant)?
+  private var observed: (state: QuorumState, at: Instant)?
   private var token: UInt64?
-  private var believesUntil = Instant(nanoseconds: 0)
+  private var validUntil = Instant(nanoseconds: 0)
   private var isReleasing = false
   /// When ``tick(now:into:)`` is due.
   package private(set) var nextDeadline: Instant
@@ -82,21 +82,21 @@ package struct QuorumLock: Sendable {
   package init(
     _ name: [UInt8],
     clusterCount: Int,
-    life: Duration,
+    ttl: Duration,
     random: SplitMix64,
     now: Instant
   ) {
     self.name = name
     self.clusterCount = clusterCount
-    self.life = life.wholeNanoseconds
+    self.ttl = ttl.wholeNanoseconds
     self.random = random
-    me = self.random.next() | 1
+    holderID = self.random.next() | 1
     nextDeadline = now
   }
 
   /// The grant's token, while it can be relied on.
   package func holds(at now: Instant) -> UInt64? {
-    now < believesUntil && !isReleasing ? token : nil
+    now < validUntil && !isReleasing ? token : nil
   }
 
   /// Gives the lock back, or ends the wait for it.
@@ -105,7 +105,7 @@ package struct QuorumLock: Sendable {
     isReleasing = true
     // Whether an attempt to take it got through may be open: it is given back all the same.
     begin(
-      .release(change { [me] in $0.holder == me ? QuorumState.free : nil }),
+      .release(change { [holderID] in $0.holder == holderID ? QuorumState.free : nil }),
       now,
       into: &effects
     )
@@ -113,18 +113,18 @@ package struct QuorumLock: Sendable {
 
   /// Lets time pass.
   package mutating func tick(now: Instant, into effects: inout Effects) {
-    if token != nil, now >= believesUntil, !isReleasing {
+    if token != nil, now >= validUntil, !isReleasing {
       token = nil
       effects.events.append(.lost)
       return release(now: now, into: &effects)
     }
     guard now >= nextDeadline else { return }
     switch work {
-    case .rest where isReleasing: nextDeadline = .distantFuture
-    case .rest where token != nil: renew(now, into: &effects)
-    case .rest: begin(.look(QuorumLook(at: name, clusterCount: clusterCount)), now, into: &effects)
+    case .idle where isReleasing: nextDeadline = .distantFuture
+    case .idle where token != nil: renew(now, into: &effects)
+    case .idle: begin(.read(QuorumRead(at: name, clusterCount: clusterCount)), now, into: &effects)
     // An attempt that nobody answered, or that somebody else has overtaken.
-    default: ask(now, into: &effects)
+    default: startAttempt(now, into: &effects)
     }
   }
 
@@ -133,20 +133,20 @@ package struct QuorumLock: Sendable {
   private mutating func begin(_ work: Work, _ now: Instant, into effects: inout Effects) {
     self.work = work
     workBegan = now
-    ask(now, into: &effects)
+    startAttempt(now, into: &effects)
   }
 
-  private mutating func ask(_ now: Instant, into effects: inout Effects) {
-    let transaction: RoostWire.Transaction
+  private mutating func startAttempt(_ now: Instant, into effects: inout Effects) {
+    let transaction: RoostWire.TransactionOperation
     switch work {
-    case .rest: return
-    case .look:
-      let look = QuorumLook(at: name, clusterCount: clusterCount)
-      work = .look(look)
-      transaction = look.question
-    case .take(var change, let state):
+    case .idle: return
+    case .read:
+      let read = QuorumRead(at: name, clusterCount: clusterCount)
+      work = .read(read)
+      transaction = read.request
+    case .acquire(var change, let state):
       transaction = change.begin()
-      work = .take(change, state)
+      work = .acquire(change, state)
     case .renew(var change):
       transaction = change.begin()
       work = .renew(change)
@@ -158,19 +158,19 @@ package struct QuorumLock: Sendable {
   }
 
   private mutating func send(
-    _ transaction: RoostWire.Transaction,
+    _ transaction: RoostWire.TransactionOperation,
     _ now: Instant,
     into effects: inout Effects
   ) {
     question += 1
-    effects.questions.append(Question(number: question, transaction: transaction))
+    effects.requests.append(Request(number: question, transaction: transaction))
     // A cluster that is lost says nothing: the others' answers are enough, or it is tried again.
-    setDeadline(now, in: life / 4 + random.below(life / 8 + 1))
+    setDeadline(now, in: ttl / 4 + random.below(ttl / 8 + 1))
   }
 
   private mutating func setDeadline(_ now: Instant, in nanoseconds: UInt64) {
     nextDeadline = now.advanced(byNanoseconds: nanoseconds)
-    if token != nil, !isReleasing { nextDeadline = min(nextDeadline, believesUntil) }
+    if token != nil, !isReleasing { nextDeadline = min(nextDeadline, validUntil) }
   }
 
   /// Takes in a cluster's answer to a question; nil: there will be none.
@@ -184,13 +184,13 @@ package struct QuorumLock: Sendable {
     guard question == self.question else { return }
     let next: QuorumChange.Next
     switch work {
-    case .rest: return
-    case .look(var look):
-      next = look.didAnswer(cluster, reply)
-      work = .look(look)
-    case .take(var change, let state):
+    case .idle: return
+    case .read(var read):
+      next = read.didAnswer(cluster, reply)
+      work = .read(read)
+    case .acquire(var change, let state):
       next = change.didAnswer(cluster, round: change.round, reply)
-      work = .take(change, state)
+      work = .acquire(change, state)
     case .renew(var change):
       next = change.didAnswer(cluster, round: change.round, reply)
       work = .renew(change)
@@ -200,9 +200,9 @@ package struct QuorumLock: Sendable {
     }
     switch next {
     case .wait: return
-    case .ask(let transaction): send(transaction, now, into: &effects)
-    case .again: setDeadline(now, in: random.below(life / 16 + 1))
-    case .done(let state), .refused(let state), .unknown(let state):
+    case .send(let transaction): send(transaction, now, into: &effects)
+    case .retry: setDeadline(now, in: random.below(ttl / 16 + 1))
+    case .done(let state), .rejected(let state), .unknown(let state):
       let isDone = if case .done = next { true } else { false }
       end(isDone, state, now, into: &effects)
     }
@@ -217,20 +217,20 @@ package struct QuorumLock: Sendable {
     into effects: inout Effects
   ) {
     let ended = work
-    work = .rest
+    work = .idle
     switch ended {
-    case .rest: break
-    case .look: consider(state, now, into: &effects)
+    case .idle: break
+    case .read: consider(state, now, into: &effects)
     case .release:
       token = nil
       nextDeadline = .distantFuture
-      effects.events.append(.over)
-    case .take where isDone:
+      effects.events.append(.finished)
+    case .acquire where isDone:
       token = state.version
-      believe(now)
+      extendValidity(now)
       effects.events.append(.granted(token: state.version))
-    case .take: note(state, now)
-    case .renew where isDone: believe(now)
+    case .acquire: observe(state, now)
+    case .renew where isDone: extendValidity(now)
     case .renew:
       token = nil
       effects.events.append(.lost)
@@ -238,10 +238,10 @@ package struct QuorumLock: Sendable {
     }
   }
 
-  private mutating func believe(_ now: Instant) {
+  private mutating func extendValidity(_ now: Instant) {
     let start = rules.validityStart(workBegan, now)
-    believesUntil = start.advanced(byNanoseconds: life / 100 * rules.validityPercent)
-    nextDeadline = start.advanced(byNanoseconds: life / 3)
+    validUntil = start.advanced(byNanoseconds: ttl / 100 * rules.validityPercent)
+    nextDeadline = start.advanced(byNanoseconds: ttl / 3)
   }
 
   /// Decides what to do about the newest state: take the lock, or wait.
@@ -250,35 +250,39 @@ package struct QuorumLock: Sendable {
     _ now: Instant,
     into effects: inout Effects
   ) {
-    guard state.holder != 0 else { return take(state, now, into: &effects) }
-    let wait = life / 100 * rules.takeoverPercent
-    guard let noted, rules.isUnchanged(noted.state, state) else { return note(state, now) }
-    guard now >= noted.at.advanced(byNanoseconds: wait) else { return rest(now) }
-    take(state, now, into: &effects)
+    guard state.holder != 0 else { return acquire(state, now, into: &effects) }
+    let wait = ttl / 100 * rules.takeoverPercent
+    guard let observed, rules.isUnchanged(observed.state, state) else { return observe(state, now) }
+    guard now >= observed.at.advanced(byNanoseconds: wait) else { return backOff(now) }
+    acquire(state, now, into: &effects)
   }
 
-  private mutating func note(_ state: QuorumState, _ now: Instant) {
-    noted = (state, now)
-    rest(now)
+  private mutating func observe(_ state: QuorumState, _ now: Instant) {
+    observed = (state, now)
+    backOff(now)
   }
 
-  private mutating func rest(_ now: Instant) {
-    setDeadline(now, in: life / 16 + random.below(life / 16 + 1))
+  private mutating func backOff(_ now: Instant) {
+    setDeadline(now, in: ttl / 16 + random.below(ttl / 16 + 1))
   }
 
-  private mutating func take(
+  private mutating func acquire(
     _ state: QuorumState,
     _ now: Instant,
     into effects: inout Effects
   ) {
-    let change = change { [me, rules] found in
-      rules.isUnchanged(found, state) || found.holder == 0 ? QuorumState.held(by: me) : nil
+    let change = change { [holderID, rules] found in
+      rules.isUnchanged(found, state) || found.holder == 0 ? QuorumState.held(by: holderID) : nil
     }
-    begin(.take(change, state), now, into: &effects)
+    begin(.acquire(change, state), now, into: &effects)
   }
 
   private mutating func renew(_ now: Instant, into effects: inout Effects) {
-    begin(.renew(change { [me] in $0.holder == me ? $0.value : nil }), now, into: &effects)
+    begin(
+      .renew(change { [holderID] in $0.holder == holderID ? $0.value : nil }),
+      now,
+      into: &effects
+    )
   }
 
   private mutating func change(
@@ -287,7 +291,7 @@ package struct QuorumLock: Sendable {
     var change = QuorumChange(
       of: name,
       clusterCount: clusterCount,
-      proposer: me,
+      proposer: holderID,
       mark: random.next(),
       decide
     )

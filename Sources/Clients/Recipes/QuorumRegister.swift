@@ -47,15 +47,15 @@ package struct QuorumChange: Sendable {
   package enum Next: Sendable {
     case wait
     /// Ask every cluster this.
-    case ask(RoostWire.Transaction)
+    case send(RoostWire.TransactionOperation)
     /// The change was made, and this came of it.
     case done(QuorumState)
     /// The change does not apply to the newest state.
-    case refused(QuorumState)
+    case rejected(QuorumState)
     /// An earlier attempt may have taken effect, and the given state doesn't show whether it did.
     case unknown(QuorumState)
     /// Somebody else was faster: rest for a random while, then ``begin()``.
-    case again
+    case retry
   }
 
   /// The quorum size and ballot check that agreement depends on.
@@ -126,7 +126,7 @@ package struct QuorumChange: Sendable {
   private var majority: Int { rules.quorumSize(clusterCount) }
 
   /// Begins an attempt: ask every cluster this.
-  package mutating func begin() -> RoostWire.Transaction {
+  package mutating func begin() -> RoostWire.TransactionOperation {
     // Other writers advance the counter while this one backs off. A growing step lets it overtake
     // them instead of starving.
     let step: UInt64 = 1 << min(attemptCount, 16)
@@ -134,7 +134,7 @@ package struct QuorumChange: Sendable {
     ballot = Ballot(counter: max(ballot.counter, highestCounter) + step, proposer: proposer)
     newest = nil
     startRound(.preparing)
-    return RoostWire.Transaction(
+    return RoostWire.TransactionOperation(
       compares: [Compare(.value(key: keys.promised, ballot.encoded()), .less)],
       then: [
         .put(Put(key: keys.promised, value: ballot.encoded())), .get(Get(key: keys.accepted)),
@@ -169,11 +169,11 @@ package struct QuorumChange: Sendable {
           newest = found
         }
       } else {
-        refuse(cluster, reply)
+        recordRejection(cluster, reply)
       }
       if yes.count >= majority { return propose() }
     case .accepting(let state):
-      if reply?.succeeded == true { yes.insert(cluster) } else { refuse(cluster, reply) }
+      if reply?.succeeded == true { yes.insert(cluster) } else { recordRejection(cluster, reply) }
       if yes.count >= majority {
         phase = .idle
         return .done(state)
@@ -183,11 +183,11 @@ package struct QuorumChange: Sendable {
     let isPreempted = hasConflict && yes.count + no.count >= majority
     guard isPreempted || clusterCount - no.count < majority else { return .wait }
     phase = .idle
-    return .again
+    return .retry
   }
 
   /// Learns from a refusal how great a ballot must be.
-  private mutating func refuse(_ cluster: Int, _ reply: TransactionReply?) {
+  private mutating func recordRejection(_ cluster: Int, _ reply: TransactionReply?) {
     no.insert(cluster)
     guard case .value(_, let promised?)? = reply?.results.first else { return }
     var input = promised.value.span
@@ -208,7 +208,7 @@ package struct QuorumChange: Sendable {
       }
       guard !mayBeEvicted, let value = decide(found) else {
         phase = .idle
-        return proposals.isEmpty ? .refused(found) : .unknown(found)
+        return proposals.isEmpty ? .rejected(found) : .unknown(found)
       }
       next.version += 1
       next.value = value
@@ -216,8 +216,8 @@ package struct QuorumChange: Sendable {
       proposals.append(next)
       startRound(.accepting(result: next))
     }
-    return .ask(
-      RoostWire.Transaction(
+    return .send(
+      RoostWire.TransactionOperation(
         compares: rules.acceptConditions(keys.promised, ballot.encoded()),
         then: [
           .put(Put(key: keys.promised, value: ballot.encoded())),
@@ -241,10 +241,10 @@ package struct QuorumChange: Sendable {
 /// A look at a register that changes nothing, and disturbs nobody who does.
 ///
 /// It sees every state that a majority accepted before it began, or a later one; that may be one which only some have accepted.
-package struct QuorumLook: Sendable {
+package struct QuorumRead: Sendable {
   private let keys: QuorumKeys
   private let clusterCount: Int
-  private var heard: Set<Int> = []
+  private var responded: Set<Int> = []
   private var lost: Set<Int> = []
   private var newest: (ballot: Ballot, state: QuorumState)?
 
@@ -254,14 +254,14 @@ package struct QuorumLook: Sendable {
   }
 
   /// What every cluster is asked.
-  package var question: RoostWire.Transaction {
-    RoostWire.Transaction(then: [.get(Get(key: keys.accepted))])
+  package var request: RoostWire.TransactionOperation {
+    RoostWire.TransactionOperation(then: [.get(Get(key: keys.accepted))])
   }
 
   /// Takes in a cluster's answer; `again` if no majority can be heard.
   package mutating func didAnswer(_ cluster: Int, _ reply: TransactionReply?) -> QuorumChange.Next {
     if let reply {
-      heard.insert(cluster)
+      responded.insert(cluster)
       if let found = QuorumChange.accepted(in: reply.results.last),
         found.ballot > newest?.ballot ?? Ballot()
       {
@@ -270,8 +270,8 @@ package struct QuorumLook: Sendable {
     } else {
       lost.insert(cluster)
     }
-    if heard.count > clusterCount / 2 { return .done(newest?.state ?? QuorumState()) }
-    return clusterCount - lost.count > clusterCount / 2 ? .wait : .again
+    if responded.count > clusterCount / 2 { return .done(newest?.state ?? QuorumState()) }
+    return clusterCount - lost.count > clusterCount / 2 ? .wait : .retry
   }
 }
 

@@ -6,23 +6,23 @@
 @_exported public import RoostClient
 
 /// Makes a change to its end, also if its caller is cancelled meanwhile: half a step would hold up others, or lose what was taken.
-func toItsEnd<Result: Sendable>(
+func withoutCancellation<Result: Sendable>(
   _ change: @escaping @Sendable () async throws -> Result
 ) async throws -> Result { try await Task { try await change() }.value }
 
-extension Space {
+extension Namespace {
   /// Runs `body`, and then removes a key that says that this client takes part, whatever came of it.
-  func leaving<Result>(
+  func withKeyCleanup<Result>(
     _ key: Key,
     after body: () async throws -> Result
   ) async throws -> Result {
     let result: Result
     do { result = try await body() } catch {
       // The caller must hear of this error, whatever becomes of the key: it goes with the client at the latest.
-      _ = try? await toItsEnd { try await remove(key) }
+      _ = try? await withoutCancellation { try await remove(key) }
       throw error
     }
-    try await toItsEnd { _ = try await remove(key) }
+    try await withoutCancellation { _ = try await remove(key) }
     return result
   }
 }

@@ -12,11 +12,11 @@ public struct RetryPolicy: Sendable {
   /// How often it is tried in all.
   public var attempts = 5
   /// The longest pause behind the first attempt; each further one may be twice as long.
-  public var firstPause = Duration.milliseconds(100)
+  public var initialBackoff = Duration.milliseconds(100)
   /// The longest pause of all.
-  public var longestPause = Duration.seconds(10)
+  public var maxBackoff = Duration.seconds(10)
   /// Whether it is tried again after an error.
-  public var isWorthIt: @Sendable (any Error) -> Bool = { error in
+  public var shouldRetry: @Sendable (any Error) -> Bool = { error in
     guard let error = error as? ClientError else { return false }
     return error.isTransient && !error.mayHaveHappened
   }
@@ -26,11 +26,11 @@ public struct RetryPolicy: Sendable {
 
   /// Runs `body` until it succeeds, throws what is not worth another attempt, or was tried often enough.
   public func run<Value>(_ body: () async throws -> Value) async throws -> Value {
-    var pause = firstPause
+    var pause = initialBackoff
     for _ in 1..<max(attempts, 1) {
-      do { return try await body() } catch  where isWorthIt(error) {
+      do { return try await body() } catch  where shouldRetry(error) {
         try await Task.sleep(for: pause * Double.random(in: 0.5...1))
-        pause = min(pause * 2, longestPause)
+        pause = min(pause * 2, maxBackoff)
       }
     }
     return try await body()
@@ -46,20 +46,20 @@ extension Keyspace {
   /// - Parameters:
   ///   - key: The key.
   ///   - type: What the value is read as.
-  ///   - patience: How long the newest state is waited for.
+  ///   - timeout: How long the newest state is waited for.
   ///   - age: How old another answer may be.
   /// - Returns: The key with its value, and the age of the answer.
   /// - Throws: `ClientError` if no member has a state that is new enough.
   public func getNewest<Value: Storable>(
     _ key: Key,
     as type: Value.Type = Value.self,
-    waitingAtMost patience: Duration = .seconds(1),
+    timeout: Duration = .seconds(1),
     orWithin age: Duration
   ) async throws -> (entry: Entry<Value>?, age: Duration) {
     let space = self
     let newest = Task { try await space.get(key, as: type) }
     let alarm = Task {
-      try await Task.sleep(for: patience)
+      try await Task.sleep(for: timeout)
       newest.cancel()
     }
     defer { alarm.cancel() }

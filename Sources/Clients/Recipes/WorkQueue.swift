@@ -19,11 +19,11 @@ public struct WorkQueue<Job: Storable>: Sendable {
     public let grant: Grant
   }
 
-  private let space: Space
+  private let space: Namespace
 
   /// The queue of that name.
   public init(_ name: Key, in space: some Keyspace) {
-    self.space = space.space(.recipe("work-queue", name))
+    self.space = space.namespace(.recipe("work-queue", name))
   }
 
   /// Adds a job at the end.
@@ -105,7 +105,7 @@ public struct WorkQueue<Job: Storable>: Sendable {
     guard let job = try await space.get("jobs" / number, as: Job.self)?.value else { return nil }
     var claim = TransactionRequest()
     claim.add(1, to: "attempts" / number, under: grant)
-    claim.put("claims" / number, true, life: .grant(grant))
+    claim.put("claims" / number, true, expiration: .grant(grant))
     guard case .written(let written) = try await space.perform(claim).steps.first,
       let attempt = written.number.map({ Int($0) })
     else { return nil }
@@ -113,10 +113,10 @@ public struct WorkQueue<Job: Storable>: Sendable {
     do {
       value = try await work(Delivery(job: job, attempt: attempt, grant: grant))
     } catch {
-      try await rest(number, after: attempt, under: grant)
+      try await backOff(number, after: attempt, under: grant)
       throw error
     }
-    try await toItsEnd {
+    try await withoutCancellation {
       var end = TransactionRequest()
       for key in ["jobs", "attempts", "claims"] as [Key] { end.remove(key / number, under: grant) }
       try await space.perform(end)
@@ -125,10 +125,10 @@ public struct WorkQueue<Job: Storable>: Sendable {
   }
 
   /// Keeps a job from everybody for a while; twice as long after each attempt.
-  private func rest(_ number: UInt64, after attempt: Int, under grant: Grant) async throws {
+  private func backOff(_ number: UInt64, after attempt: Int, under grant: Grant) async throws {
     let pause = Duration.milliseconds(100 << min(attempt - 1, 9))
-    try await toItsEnd {
-      _ = try await space.put("claims" / number, true, life: .time(pause), under: grant)
+    try await withoutCancellation {
+      _ = try await space.put("claims" / number, true, expiration: .time(pause), under: grant)
     }
   }
 

@@ -53,9 +53,9 @@ package final class Journal {
   var recycled: [SegmentStart] = []
   /// From where on other members need the log, and where those who read it stand.
   var neededLog: LogIndex?
-  var logPlaces: [LogPlace] = []
+  var logCursors: [LogCursor] = []
   var snapshots = Snapshots()
-  var waiting = WaitingWrites()
+  var pendingWrites = PendingWrites()
   private let inFlightLimit: Int
   private var inFlight: [Group] = []
   private var buffers: [DiskBuffer] = []
@@ -78,7 +78,7 @@ package final class Journal {
     /// The bytes of records in it.
     var recordByteCount = 0
 
-    var room: Int { byteCount - offset }
+    var remainingCapacity: Int { byteCount - offset }
   }
 
   /// A segment, and the last entry before it.
@@ -117,10 +117,10 @@ package final class Journal {
   init(disk: any Disk, settings: JournalSettings, start: Start) {
     self.disk = disk
     self.settings = settings
-    inFlightLimit = settings.inFlightLimit ?? disk.writesAtOnce
+    inFlightLimit = settings.inFlightLimit ?? disk.maxConcurrentWrites
     identity = start.identity
     summary = start.summary
-    isRepairing = start.summary.promised != .start
+    isRepairing = start.summary.lastPositionBeforeCorruption != .start
     terms = start.terms
     active = start.active
     segments = start.segments
@@ -131,7 +131,7 @@ package final class Journal {
     snapshots.newest = start.snapshot
     snapshots.keys = start.keys
     snapshots.files = start.snapshotFiles
-    snapshots.receiving = start.partial.map { SnapshotReceiving($0) }
+    snapshots.receiving = start.partial.map { SnapshotReceiveState($0) }
     nextGroup = start.nextGroup
     durableThrough = start.nextGroup - 1
   }
@@ -154,14 +154,14 @@ package final class Journal {
   }
 
   /// Whether a write would start at once, because none is under way.
-  package var isIdle: Bool { inFlight.isEmpty && waiting.isEmpty }
+  package var isIdle: Bool { inFlight.isEmpty && pendingWrites.isEmpty }
 
   /// Whether more client writes should be taken in.
   ///
   /// False when the disk is full and the room that is left is kept for votes, terms and the handing
   /// over of leadership. It becomes true again when the next segment has found its space (``retry()``).
   package var admitsWrites: Bool {
-    failure == nil && (!isFull || active.room > settings.segmentByteCount / 4)
+    failure == nil && (!isFull || active.remainingCapacity > settings.segmentByteCount / 4)
   }
 
   /// Starts making a turn's changes durable, in the order of the parameters.
@@ -178,15 +178,15 @@ package final class Journal {
     hardState: HardState? = nil,
     restartAfter: LogPosition? = nil,
     truncateFrom: LogIndex? = nil,
-    entries: [Entry] = [],
+    entries: [LogEntry] = [],
     committed: LogIndex = .zero
   ) {
     guard failure == nil else { return }
-    if let hardState { waiting.add(hardState) }
-    if let restartAfter { waiting.add(.reset(after: restartAfter)) }
-    if let truncateFrom { waiting.add(.truncate(from: truncateFrom)) }
-    waiting.add(entries)
-    waiting.add(ticket: ticket, committed: committed)
+    if let hardState { pendingWrites.add(hardState) }
+    if let restartAfter { pendingWrites.add(.reset(after: restartAfter)) }
+    if let truncateFrom { pendingWrites.add(.truncate(from: truncateFrom)) }
+    pendingWrites.add(entries)
+    pendingWrites.add(ticket: ticket, committed: committed)
     startWrites()
   }
 
@@ -225,8 +225,8 @@ package final class Journal {
   func finishRepair() {
     isRepairing = false
     retireSegments(through: snapshots.newest?.label.mark.position ?? .start)
-    giveUp(unneededSnapshots())
-    removeFiles(surplusStock())
+    archiveOrDelete(unneededSnapshots())
+    removeFiles(takeExcessRecycledSegments())
   }
 }
 
@@ -235,19 +235,19 @@ package final class Journal {
 extension Journal {
   /// Starts as many writes as may be under way.
   func startWrites() {
-    while inFlight.count < inFlightLimit, !waiting.isEmpty {
-      guard prepareRoom() else { break }
+    while inFlight.count < inFlightLimit, !pendingWrites.isEmpty {
+      guard ensureCapacity() else { break }
       let before = summary
-      let batch = waiting.take(
+      let batch = pendingWrites.take(
         byteLimit: min(
-          max(settings.groupByteLimit, waiting.firstByteCount),
-          GroupHeader.recordCapacity(of: active.room)
+          max(settings.groupByteLimit, pendingWrites.firstByteCount),
+          GroupHeader.recordCapacity(of: active.remainingCapacity)
         ),
         summary: &summary,
         terms: &terms
       )
       write(batch, segmentSummary: before)
-      waiting.remove(batch)
+      pendingWrites.remove(batch)
     }
     if failure == nil {
       prepareSpare()
@@ -256,8 +256,10 @@ extension Journal {
   }
 
   /// Makes sure that the first waiting record fits into the active segment.
-  private func prepareRoom() -> Bool {
-    if waiting.firstByteCount <= GroupHeader.recordCapacity(of: active.room) { return true }
+  private func ensureCapacity() -> Bool {
+    if pendingWrites.firstByteCount <= GroupHeader.recordCapacity(of: active.remainingCapacity) {
+      return true
+    }
     guard case .ready(let number, let reuse) = spare else { return false }
     spare = .none
     if settings.isSparse(active.recordByteCount, in: active.byteCount) {
@@ -275,13 +277,13 @@ extension Journal {
       reuse: reuse
     )
     precondition(
-      waiting.firstByteCount <= GroupHeader.recordCapacity(of: active.room),
+      pendingWrites.firstByteCount <= GroupHeader.recordCapacity(of: active.remainingCapacity),
       "an entry is within the limit of the journal"
     )
     return true
   }
 
-  private func write(_ batch: WaitingWrites.Batch, segmentSummary: DurableSummary) {
+  private func write(_ batch: PendingWrites.Batch, segmentSummary: DurableSummary) {
     let header = GroupHeader(
       number: nextGroup,
       durableThrough: durableThrough,
@@ -300,16 +302,16 @@ extension Journal {
       buffer: buffer,
       start: area,
       segmentOffset: active.offset,
-      place: SegmentPlace(identity, segment: active.reuse?.madeAs ?? active.number)
+      place: SegmentSalt(identity, segment: active.reuse?.madeAs ?? active.number)
     )
-    waiting.withRecords(of: batch) { writer.write(header, records: $0) }
+    pendingWrites.withRecords(of: batch) { writer.write(header, records: $0) }
     inFlight.append(
       Group(
         number: nextGroup,
         segment: active.number,
         buffer: buffer,
         ticket: batch.ticket,
-        isLogComplete: summary.promised == .start
+        isLogComplete: summary.lastPositionBeforeCorruption == .start
       )
     )
     let number = BackgroundJobs.number(ofGroup: nextGroup)

@@ -23,17 +23,17 @@ package enum JournalError: Error, Equatable, Sendable {
   /// A file with the name of one segment holds another one.
   case misplaced(file: String, holds: UInt64)
   /// A snapshot is not what was written.
-  case snapshotDamaged(Damage)
+  case snapshotDamaged(Corruption)
   /// The files are intact, but this binary can't load or convert the state in them.
   case unusableState(String)
   /// Records with good checksums say what cannot be: a bug, or a forgery.
-  case contradiction(Damage)
+  case contradiction(Corruption)
   /// What was damaged may have held a vote or an acknowledgement that nothing else repeats.
-  case mustBeReplaced(Damage)
+  case mustBeReplaced(Corruption)
 }
 
 /// A place in the files where something else stands than was written.
-package struct Damage: Equatable, Hashable, Sendable {
+package struct Corruption: Equatable, Hashable, Sendable {
   package let file: String
   package let offset: Int
   package let reason: String
@@ -45,7 +45,7 @@ package struct Damage: Equatable, Hashable, Sendable {
   }
 }
 
-extension Damage: CustomStringConvertible {
+extension Corruption: CustomStringConvertible {
   package var description: String { "\(file) at byte \(offset): \(reason)" }
 }
 
@@ -110,15 +110,15 @@ package enum Finding: Equatable, Sendable {
   /// The last write was cut by a crash. Nobody was told that it had happened.
   case tornTail(file: String, offset: Int, afterIndex: LogIndex)
   /// Acknowledged content is damaged: the log is cut before it and must be fetched from the others.
-  case damage(Damage, keptThrough: LogIndex, promised: LogPosition)
+  case damage(Corruption, keptThrough: LogIndex, promised: LogPosition)
   /// An earlier start cut the log because of damage, and it hasn't been repaired yet.
   case incomplete(last: LogIndex, promised: LogPosition)
   /// The newest segments are missing, which only quorum recovery tolerates.
-  case missingTail(Damage)
+  case missingTail(Corruption)
   /// A snapshot is damaged: an older one with its log stands in, or the others must send one.
-  case snapshotDamaged(Damage)
+  case snapshotDamaged(Corruption)
   /// Something is damaged that is not needed.
-  case harmless(Damage)
+  case harmless(Corruption)
 }
 
 extension Finding: CustomStringConvertible {

@@ -98,7 +98,7 @@ enum FileName {
   }
 
   /// The file of a snapshot's keys, by the snapshot's index, length and checksum: it is of no use for another.
-  static func keys(of snapshot: SnapshotPart) -> String {
+  static func keys(of snapshot: SnapshotFileReference) -> String {
     name(of: snapshot.index, UInt64(snapshot.byteCount), UInt64(snapshot.checksum)) + keysSuffix
   }
 
@@ -110,11 +110,11 @@ enum FileName {
   static func isKeys(_ name: String) -> Bool { name.hasSuffix(keysSuffix) }
 
   /// The snapshot whose keys are in a file, if the name is that of one.
-  static func snapshotOfKeys(_ name: String) -> SnapshotPart? {
+  static func snapshotOfKeys(_ name: String) -> SnapshotFileReference? {
     guard let (index, byteCount, checksum) = numbers(in: name, before: keysSuffix),
       let byteCount = Int(exactly: byteCount), let checksum = UInt32(exactly: checksum)
     else { return nil }
-    return SnapshotPart(index: index, byteCount: byteCount, checksum: checksum)
+    return SnapshotFileReference(index: index, byteCount: byteCount, checksum: checksum)
   }
 
   /// What a file is called while it is made.

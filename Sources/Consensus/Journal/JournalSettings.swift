@@ -22,10 +22,10 @@ package struct JournalSettings: Equatable, Sendable {
   /// The length of the chunks of the snapshots that are written: what is checked, and taken up again, as one.
   package var snapshotChunkByteCount = 262_144
   /// Snapshots of states that are so long get a file of their keys too, unless it is longer than this percentage of them.
-  package var keysFrom = 64 << 20
+  package var keyIndexThreshold = 64 << 20
   package var keysPercentage = 50
   /// Whether full segments and old snapshots are moved into the ``Archive`` instead of being removed.
-  package var keepsLog = false
+  package var archivesLog = false
   /// A full segment is packed if records take less than one part in so many of it.
   package var packingDivisor = 2
   /// How much of a snapshot is written between two syncs.
@@ -34,13 +34,13 @@ package struct JournalSettings: Equatable, Sendable {
   /// it.
   package var keptLogByteCount = 1 << 30
   /// How many old segments may wait to become new ones: as many as are written between two snapshots need never be made.
-  package var stockCount = 4
+  package var maxRecycledSegments = 4
   /// How many numbers after it was made the file of a segment may become another one without being filled with zeros.
   ///
   /// Cells name their groups by 30 bits, so the groups of one file must not lie too far apart.
   package var reuseLimit: UInt64
-  #if PLANTED_BUGS
-  var plantedBug: JournalBug?
+  #if INJECTED_BUGS
+  var injectedBug: JournalBug?
   #endif
 
   package init(
@@ -48,19 +48,19 @@ package struct JournalSettings: Equatable, Sendable {
     unit: Int = 4096,
     inFlightLimit: Int? = nil,
     groupByteLimit: Int = 8 << 20,
-    payloadLimit: Int = Entry.payloadLimit
+    payloadLimit: Int = LogEntry.payloadLimit
   ) {
     precondition(Self.units.contains(unit), "the unit is 512, 1024, 2048 or 4096")
     precondition(
       segmentByteCount % 4096 == 0 && segmentByteCount <= Self.segmentLimit
         && segmentByteCount - SegmentHeader.areaByteCount
-          >= GroupHeader.cellCount(recordByteCount: payloadLimit + 64) * Cell.byteCount + unit,
+          >= GroupHeader.sectorCount(recordByteCount: payloadLimit + 64) * Sector.byteCount + unit,
       "a segment is whole pages, and has room for the longest entry"
     )
     precondition(inFlightLimit ?? 1 > 0 && groupByteLimit > 0, "something is written")
     self.segmentByteCount = segmentByteCount
     // A group takes two cells at least.
-    reuseLimit = UInt64(min(1024, (1 << 28) * 2 * Cell.byteCount / segmentByteCount))
+    reuseLimit = UInt64(min(1024, (1 << 28) * 2 * Sector.byteCount / segmentByteCount))
     self.unit = unit
     self.inFlightLimit = inFlightLimit
     self.groupByteLimit = groupByteLimit
@@ -73,7 +73,7 @@ package struct JournalSettings: Equatable, Sendable {
   }
 
   /// Whether a start saves much by reading the keys of a snapshot alone.
-  func isOfUse(keysByteCount: Int, of byteCount: Int) -> Bool {
+  func shouldKeepKeyIndex(keysByteCount: Int, of byteCount: Int) -> Bool {
     keysByteCount / max(keysPercentage, 1) <= byteCount / 100
   }
 
@@ -89,7 +89,7 @@ package struct JournalSettings: Equatable, Sendable {
     settings.snapshotChunkByteCount = 20_000
     settings.keptLogByteCount = 65536
     settings.reuseLimit = 6
-    settings.stockCount = 1
+    settings.maxRecycledSegments = 1
     return settings
   }()
 }

@@ -19,7 +19,7 @@ extension Consensus {
   package var brokenInvariant: String? {
     if commitIndex > log.lastIndex { return "what is committed is held" }
     if log.base.index > commitIndex { return "only what is committed is compacted" }
-    if ledger.durableIndex > log.lastIndex { return "the disk is never ahead of the memory" }
+    if durability.durableIndex > log.lastIndex { return "the disk is never ahead of the memory" }
     if log.lastTerm > term { return "no entry is from the future" }
     if memberships.isEmpty { return "a node knows a membership, if only that of nobody" }
     if roleCount > 1 { return "a node has one role" }
@@ -37,7 +37,7 @@ extension Consensus {
     (following == nil ? 0 : 1) + (candidacy == nil ? 0 : 1) + (isLeader ? 1 : 0)
   }
 
-  private func brokenInvariant(of following: Following) -> String? {
+  private func brokenInvariant(of following: FollowerState) -> String? {
     if following.leader == id { return "a node does not follow itself" }
     if following.verified > log.lastIndex { return "only what is held is verified" }
     if following.acknowledged > following.verified { return "only what is verified is promised" }
@@ -45,7 +45,7 @@ extension Consensus {
     return nil
   }
 
-  private func brokenInvariant(of leadership: Leadership) -> String? {
+  private func brokenInvariant(of leadership: LeaderState) -> String? {
     if vote != id { return "a leader voted for itself" }
     if leadership.openingIndex > log.lastIndex { return "a term begins with its opening entry" }
     var earlier = NodeID.zero
@@ -55,7 +55,7 @@ extension Consensus {
       if progress.match >= progress.next { return "what matched is not sent again" }
       if progress.match > log.lastIndex { return "nobody has more than the leader" }
       if progress.next > log.lastIndex.next { return "only what is there is sent" }
-      if (progress.mode == .snapshot) != (progress.transfer?.mendsState == false) {
+      if (progress.mode == .snapshot) != (progress.transfer?.repairsState == false) {
         return "a snapshot is sent from a file"
       }
     }

@@ -7,13 +7,13 @@ extension Consensus {
   ///
   /// For a search in which time stands still and timers run out when the search says so. The rounds
   /// of a leader and the attempts of a candidate keep their numbers: these are names.
-  package mutating func standStill(at now: Instant) {
+  package mutating func freezeTime(at now: Instant) {
     random = SplitMix64(seed: 0)
     electionDeadline = now
-    refusesVotesUntil = now
-    following?.heardAt = now
-    if following?.askAgainAt != nil { following?.askAgainAt = now }
-    leadership?.standStill(at: now)
+    rejectsVotesUntil = now
+    following?.lastContact = now
+    if following?.readRetryDeadline != nil { following?.readRetryDeadline = now }
+    leadership?.freezeTime(at: now)
   }
 
   /// The same node in a cluster whose members have other names.
@@ -31,27 +31,27 @@ extension Consensus {
   }
 }
 
-extension Candidacy {
-  fileprivate func renamed(_ name: (NodeID) -> NodeID) -> Candidacy {
-    var copy = Candidacy(kind, round: round)
+extension CandidateState {
+  fileprivate func renamed(_ name: (NodeID) -> NodeID) -> CandidateState {
+    var copy = CandidateState(kind, round: round)
     for voter in granted { copy.grant(by: name(voter)) }
     return copy
   }
 }
 
-extension Leadership {
-  fileprivate mutating func standStill(at now: Instant) {
+extension LeaderState {
+  fileprivate mutating func freezeTime(at now: Instant) {
     clock = ClusterClock(time: clock.time, now: now)
     heartbeatDeadline = now
     noticeDeadline = nil
-    countsSilenceFrom = now
+    quorumCheckStart = now
     transfer?.deadline = now
     // The search decides by itself when a leader hands over or steps down.
-    ownWrite = nil
+    localWrite = nil
     preferred?.since = now
     for slot in progress.indices {
-      progress[slot].transfer?.standStill(at: now)
-      if progress[slot].heardAt != nil { progress[slot].heardAt = now }
+      progress[slot].transfer?.freezeTime(at: now)
+      if progress[slot].lastContact != nil { progress[slot].lastContact = now }
       progress[slot].catchUp?.startedAt = now
     }
   }

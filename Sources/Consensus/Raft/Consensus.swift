@@ -15,51 +15,51 @@ package import RoostBase
 package struct Consensus: Hashable, Sendable {
   package internal(set) var id: NodeID
   package internal(set) var incarnation: Incarnation
-  package internal(set) var settings: Settings
+  package internal(set) var settings: RaftConfiguration
 
   // Raft Figure 2, persistent state. In memory it may be ahead of the disk by what `ledger` knows.
   var hardState: HardState
   var log: Log
-  var ledger: Ledger
+  var durability: DurabilityTracker
   /// A vote was granted and its reply waits for the disk.
   var owesVoteReply = false
 
   // Volatile state.
   package internal(set) var commitIndex: LogIndex
   /// The memberships in the log and the one before it, with the entries that brought them.
-  var memberships: [PlacedMembership]
+  var memberships: [IndexedMembership]
   /// The newest snapshot on this node's disk.
   package internal(set) var snapshot: SnapshotDescriptor?
   /// See ``Restored/promised``.
-  var promised: LogPosition
+  var lastPositionBeforeCorruption: LogPosition
   /// The newest cluster time that any leader told.
-  var heardTime: ClusterTime
+  var lastLeaderTime: ClusterTime
   /// The term of the leader that told it.
-  var heardTimeIn: Term
+  var lastLeaderTimeTerm: Term
   var electionDeadline: Instant
   /// Until then no vote is given, because one given before a restart may support a leader's lease.
-  var refusesVotesUntil: Instant
+  var rejectsVotesUntil: Instant
   var boot: UInt64
   var readSequence: UInt64 = 0
   var random: SplitMix64
   /// The feature level of the log: no member gets a vote whose program speaks less.
-  package var leastLevel: UInt16 = 0
+  package var minFeatureLevel: UInt16 = 0
 
   // State of one role. At most one of the three is there; a follower that knows no leader has none.
-  var following: Following?
-  var candidacy: Candidacy?
-  var leadership: Leadership?
+  var following: FollowerState?
+  var candidacy: CandidateState?
+  var leadership: LeaderState?
   /// A snapshot of which parts have come.
   var incoming: IncomingSnapshot?
   /// What this node tells its leader about itself.
-  package internal(set) var report = MemberReport()
+  package internal(set) var report = PeerReport()
 
-  private let place = FixedPlace()
+  private let place = AddressOnlyMarker()
 
-  #if PLANTED_BUGS
-  var plantedBug: ConsensusBug?
+  #if INJECTED_BUGS
+  var injectedBug: ConsensusBug?
   /// What it remembers from before an input.
-  var ledgerBefore: Ledger?
+  var durabilityBefore: DurabilityTracker?
   var readsBefore = 0
   #endif
 
@@ -68,8 +68,8 @@ package struct Consensus: Hashable, Sendable {
   /// `random` must differ from every earlier start's: it tells this start's questions from theirs.
   package init(
     id: NodeID,
-    settings: Settings,
-    restored: Restored,
+    settings: RaftConfiguration,
+    restored: InitialState,
     random: SplitMix64,
     now: Instant
   ) {
@@ -83,21 +83,22 @@ package struct Consensus: Hashable, Sendable {
     incarnation = restored.incarnation
     hardState = restored.hardState
     log = Log(restoring: restored)
-    ledger = Ledger(durableIndex: log.lastIndex)
+    durability = DurabilityTracker(durableIndex: log.lastIndex)
     commitIndex = restored.mark.index
-    memberships = PlacedMembership.all(in: restored)
+    memberships = IndexedMembership.all(in: restored)
     snapshot = restored.snapshot
     precondition(
-      restored.incoming.map { $0.snapshot.mark.index > restored.mark.index && !$0.isWhole } ?? true,
+      restored.incoming.map { $0.snapshot.mark.index > restored.mark.index && !$0.isComplete }
+        ?? true,
       "what had come in part is newer than the snapshot, and not all there"
     )
     incoming = restored.incoming
-    promised = restored.promised
-    heardTime = log.lastTime
-    heardTimeIn = log.lastTerm
+    lastPositionBeforeCorruption = restored.lastPositionBeforeCorruption
+    lastLeaderTime = log.lastTime
+    lastLeaderTimeTerm = log.lastTerm
     electionDeadline = now
-    refusesVotesUntil =
-      settings.leaseReads ? now.advanced(by: settings.shortestElectionTimeout) : now
+    rejectsVotesUntil =
+      settings.leaseReads ? now.advanced(by: settings.minElectionTimeout) : now
     self.random = random
     boot = self.random.next()
     // A crash can keep an entry and lose the term that was in the same write. That term has a leader,
@@ -144,8 +145,8 @@ extension Consensus {
   package var lastIndex: LogIndex { log.lastIndex }
   package var lastPosition: LogPosition { log.last }
   /// The entries up to here are on this node's disk.
-  package var durableIndex: LogIndex { ledger.durableIndex }
-  package func entry(at index: LogIndex) -> Entry? { log.entry(at: index) }
+  package var durableIndex: LogIndex { durability.durableIndex }
+  package func entry(at index: LogIndex) -> LogEntry? { log.entry(at: index) }
   /// The term of an entry that is held, or of the one before the first.
   package func term(at index: LogIndex) -> Term? { log.term(at: index) }
   /// The bytes of the entries behind the commit index.
@@ -163,7 +164,7 @@ extension Consensus {
       if let transfer = leadership?.transfer?.deadline { deadline = min(deadline, transfer) }
       return deadline
     }
-    guard let askAgainAt = following?.askAgainAt else { return electionDeadline }
+    guard let askAgainAt = following?.readRetryDeadline else { return electionDeadline }
     return min(electionDeadline, askAgainAt)
   }
 }
@@ -183,12 +184,14 @@ extension Consensus {
   ) {
     defer { endInput(now: now, into: &effects) }
     let message = applyInjectedBug(to: message, from: sender, into: &effects)
-    guard sender != id, sender > .zero, isWelcome(message, from: sender) else { return }
+    guard sender != id, sender > .zero, hasExpectedIncarnation(message, from: sender) else {
+      return
+    }
     guard isCurrent(message, from: sender, now: now, into: &effects) else { return }
 
     switch message.body {
     case .preVoteRequest(let request):
-      answerPreVote(request, from: sender, now: now, into: &effects)
+      handlePreVote(request, from: sender, now: now, into: &effects)
     case .preVoteReply(let round, let granted):
       if granted { countPreVote(in: round, from: sender, now: now, into: &effects) }
     case .voteRequest(let request):
@@ -198,7 +201,7 @@ extension Consensus {
     case .append(let request):
       append(request, from: sender, now: now, into: &effects)
     case .heartbeat(let heartbeat):
-      hear(heartbeat, from: sender, now: now, into: &effects)
+      handleHeartbeat(heartbeat, from: sender, now: now, into: &effects)
     case .accepted(let acceptance):
       didAccept(acceptance, from: sender, now: now, into: &effects)
     case .rejected(let rejection):
@@ -206,11 +209,11 @@ extension Consensus {
     case .readRequest(let ticket):
       read(for: sender, ticket, now: now, into: &effects)
     case .readReply(let ticket, let index):
-      didAnswerRead(ticket, index, from: sender, into: &effects)
+      handleReadReply(ticket, index, from: sender, into: &effects)
     case .readRefused(let ticket):
-      didRefuseRead(ticket, from: sender, into: &effects)
-    case .campaignNow:
-      takeOver(from: sender, now: now, into: &effects)
+      handleReadRejection(ticket, from: sender, into: &effects)
+    case .timeoutNow:
+      handleTimeoutNow(from: sender, now: now, into: &effects)
     case .snapshotChunk(let chunk):
       receive(chunk, from: sender, now: now, into: &effects)
     case .snapshotReceived(let receipt):
@@ -224,7 +227,7 @@ extension Consensus {
   ///
   /// Requests are judged by their content: a node that has fallen behind may not know the newer
   /// members (thesis §4.1).
-  private func isWelcome(_ message: Message, from sender: NodeID) -> Bool {
+  private func hasExpectedIncarnation(_ message: Message, from sender: NodeID) -> Bool {
     guard message.isReply else { return true }
     if let slot = leadership?.slot(of: sender) {
       return leadership?.progress[slot].incarnation == message.incarnation
@@ -242,18 +245,19 @@ extension Consensus {
     switch message.body {
     case .preVoteRequest:
       return true
-    case .voteRequest(let request) where refusesVotes(now) && !request.isTransfer:
+    case .voteRequest(let request) where rejectsVotes(now) && !request.isTransfer:
       // Thesis §4.2.3: a node that hears a leader does not let others disturb it.
       return false
     default: break
     }
     if message.term > term { becomeFollower(in: message.term, now: now, into: &effects) }
     if case .preVoteReply = message.body { return true }
-    if message.term < term { answerOldTerm(message, to: sender, into: &effects) }
+    if message.term < term { replyToStaleTerm(message, to: sender, into: &effects) }
     return message.term == term
   }
 
-  private func answerOldTerm(_ message: Message, to sender: NodeID, into effects: inout Effects) {
+  private func replyToStaleTerm(_ message: Message, to sender: NodeID, into effects: inout Effects)
+  {
     switch message.body {
     case .append, .heartbeat, .snapshotChunk, .voteRequest:
       send(.newerTerm, to: sender, into: &effects)
@@ -284,11 +288,11 @@ extension Consensus {
   }
 
   private mutating func tickFollower(now: Instant, into effects: inout Effects) {
-    if let askAgainAt = following?.askAgainAt, now >= askAgainAt {
-      askAgain(now: now, into: &effects)
+    if let askAgainAt = following?.readRetryDeadline, now >= askAgainAt {
+      retryReadIndex(now: now, into: &effects)
     }
     guard now >= electionDeadline else { return }
-    if now >= electionDeadline.advanced(by: settings.shortestElectionTimeout) {
+    if now >= electionDeadline.advanced(by: settings.minElectionTimeout) {
       // This node slept through its deadline. What its leader sent meanwhile may still wait to be read.
       return resetElectionTimer(now)
     }
@@ -305,7 +309,7 @@ extension Consensus {
   }
 
   /// Whether a message is of the present term and counts: from the leader or, if this node leads, from a member.
-  package func believes(_ message: Message, from sender: NodeID) -> Bool {
+  package func isFromCurrentPeer(_ message: Message, from sender: NodeID) -> Bool {
     guard message.term == term else { return false }
     guard isLeader else { return sender == leader }
     return membership.contains(sender, message.incarnation)
@@ -323,7 +327,7 @@ extension Message {
     switch body {
     case .preVoteReply, .voteReply, .accepted, .rejected, .newerTerm, .snapshotReceived: true
     case .stateCheck(let check): check.step == .answer
-    case .preVoteRequest, .voteRequest, .append, .heartbeat, .campaignNow, .snapshotChunk,
+    case .preVoteRequest, .voteRequest, .append, .heartbeat, .timeoutNow, .snapshotChunk,
       .readRequest, .readReply, .readRefused:
       false
     }
@@ -334,7 +338,7 @@ extension Log {
   /// The log as the disk has it.
   ///
   /// Entries before the snapshot's mark are kept for slow followers.
-  init(restoring restored: Restored) {
+  init(restoring restored: InitialState) {
     let mark = restored.mark
     guard let first = restored.entries.first else {
       self.init(base: mark.position, time: mark.time)

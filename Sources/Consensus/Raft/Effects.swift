@@ -48,7 +48,7 @@ package struct Effects: Hashable, Sendable {
   package internal(set) var snapshotToLoad: SnapshotDescriptor?
   /// A follower needs entries that are in no snapshot, and that the disk does not have any more or can't read: a newer
   /// snapshot would help it.
-  package internal(set) var snapshotIsWanted = false
+  package internal(set) var needsSnapshot = false
   /// The node's role, term or leader is not what it was.
   package internal(set) var leaderChanged = false
   /// Another membership is in force, or the one in force was committed.
@@ -61,7 +61,7 @@ package struct Effects: Hashable, Sendable {
       && readsFailed.isEmpty && entryReads.isEmpty && snapshotReads.isEmpty
       && snapshotChunks.isEmpty
       && snapshotToCheck == nil && snapshotToLoad == nil && !leaderChanged && !membershipChanged
-      && !snapshotIsWanted
+      && !needsSnapshot
   }
 
   /// Forgets what was asked, and keeps the memory for the next turn.
@@ -83,7 +83,7 @@ package struct Effects: Hashable, Sendable {
     snapshotChunks.removeAll(keepingCapacity: true)
     snapshotToCheck = nil
     snapshotToLoad = nil
-    snapshotIsWanted = false
+    needsSnapshot = false
     leaderChanged = false
     membershipChanged = false
   }
@@ -97,7 +97,7 @@ package struct Write: Hashable, Sendable {
   package internal(set) var restart: SnapshotDescriptor?
   /// The entry at this index and all behind it are cut off.
   package internal(set) var truncateFrom: LogIndex?
-  package internal(set) var entries: [Entry] = []
+  package internal(set) var entries: [LogEntry] = []
   package internal(set) var hardState: HardState?
   /// As far as the log is committed, with all that stands in this write.
   package var committed: LogIndex = .zero
@@ -106,7 +106,7 @@ package struct Write: Hashable, Sendable {
 
   package var isEmpty: Bool { ticket == .zero }
 
-  #if PLANTED_BUGS
+  #if INJECTED_BUGS
   /// Leaves term and vote out, as a shell with a planted bug does.
   package mutating func forgetHardState() { hardState = nil }
   #endif
@@ -141,9 +141,9 @@ package struct EntryRead: Hashable, Sendable {
 /// What the disk had of an ``EntryRead``: some entries from the first one on, and the place before them.
 package struct FoundEntries: Hashable, Sendable {
   package let previous: LogPosition
-  package let entries: [Entry]
+  package let entries: [LogEntry]
 
-  package init(after previous: LogPosition, _ entries: [Entry]) {
+  package init(after previous: LogPosition, _ entries: [LogEntry]) {
     self.previous = previous
     self.entries = entries
   }

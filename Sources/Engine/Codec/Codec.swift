@@ -2,14 +2,14 @@ package import RoostBase
 package import RoostWire
 
 /// What a node knows of itself and its cluster, for protocols that tell it in every answer.
-package struct NodeFacts: Equatable, Sendable {
+package struct NodeInfo: Equatable, Sendable {
   package var cluster = ClusterID.zero
   package var node = NodeID.zero
   package var term = Term.zero
   /// The newest revision that the node has applied.
   package var revision = Revision.zero
   /// The newest revision that a client of this node knows of: a write is answered once the leader has applied it.
-  package var toldRevision = Revision.zero
+  package var reportedRevision = Revision.zero
   package var hasLeader = true
   /// Whether clients have to use TLS.
   package var isEncrypted = false
@@ -24,7 +24,7 @@ package struct CodecContext: Sendable {
   package var clusterTime: ClusterTime
   /// For the identities of requests whose clients have none.
   package var random: SplitMix64
-  package var node = NodeFacts()
+  package var node = NodeInfo()
   /// Milliseconds since 1970 by the machine's clock, for clients that name a time of day; nothing else may depend on it.
   package var wallTime: Int64 = 0
   package var shared = SharedCodecState()
@@ -41,7 +41,7 @@ package struct CodecRequest: Equatable, Sendable {
   /// Requests of all protocols are translated into the kinds of Roost's own frames.
   package var kind: FrameKind
   /// The codec's own number for it; the reply comes back under the same.
-  package var correlation: UInt64
+  package var correlationID: UInt64
   /// Where the body lies: in the bytes that were parsed, or in ``CodecOutput/translated``.
   package var body: Range<Int>
   package var isTranslated: Bool
@@ -54,13 +54,13 @@ package struct CodecRequest: Equatable, Sendable {
 
   package init(
     _ kind: FrameKind,
-    correlation: UInt64,
+    correlationID: UInt64,
     body: Range<Int>,
     isTranslated: Bool = false,
     retryTimeout: Duration = .zero
   ) {
     self.kind = kind
-    self.correlation = correlation
+    self.correlationID = correlationID
     self.body = body
     self.isTranslated = isTranslated
     self.retryTimeout = retryTimeout
@@ -80,30 +80,30 @@ package struct CodecOutput: Sendable {
   package var greeting: Greeting?
   package var requests: [CodecRequest] = []
   /// Bodies of requests that were translated from another protocol, one behind the other.
-  package var translated: [UInt8] = []
+  package var requestBodies: [UInt8] = []
   /// Why nothing that follows on the connection can be trusted; the requests before it still count.
   package var failure: WireError?
   /// For whom is asked what is asked from now on, if the protocol says so with each request; nil: the connection says it.
   package var credential: Credential?
   /// No further request is read; the connection closes once everything that waits was sent.
-  package var isLast = false
+  package var shouldClose = false
 
   package init() {}
 
   /// Adds a request whose body `encode` appends.
-  package mutating func ask(
+  package mutating func appendRequest(
     _ kind: FrameKind,
-    correlation: UInt64,
+    correlationID: UInt64,
     retryTimeout: Duration = .zero,
     runsAsOwner: Bool = false,
     encode: (inout [UInt8]) -> Void
   ) {
-    let start = translated.count
-    encode(&translated)
+    let start = requestBodies.count
+    encode(&requestBodies)
     var request = CodecRequest(
       kind,
-      correlation: correlation,
-      body: start..<translated.count,
+      correlationID: correlationID,
+      body: start..<requestBodies.count,
       isTranslated: true,
       retryTimeout: retryTimeout
     )
@@ -116,19 +116,19 @@ package struct CodecOutput: Sendable {
   package mutating func removeAll() {
     greeting = nil
     requests.removeAll(keepingCapacity: true)
-    translated.removeAll(keepingCapacity: true)
+    requestBodies.removeAll(keepingCapacity: true)
     failure = nil
     credential = nil
-    isLast = false
+    shouldClose = false
   }
 }
 
 /// Why a client is not served at all.
-package enum ConnectionRefusal: Sendable {
+package enum RejectionReason: Sendable {
   /// The node has no room; another one may.
-  case noRoom
+  case tooManyConnections
   /// The node takes encrypted connections alone.
-  case notEncrypted
+  case tlsRequired
 }
 
 /// One application protocol on one connection.
@@ -143,13 +143,13 @@ package protocol ConnectionCodec: Sendable {
   mutating func refill(_ outbox: inout Outbox)
 
   /// Tells the client, if the protocol can, to go elsewhere with what it has not asked yet: the node is stopping.
-  mutating func endSoon(_ outbox: inout Outbox)
+  mutating func beginGracefulShutdown(_ outbox: inout Outbox)
 
   /// The connection is gone: asks for what must end with it; nobody hears the replies.
-  mutating func abandon(context: inout CodecContext, into output: inout CodecOutput)
+  mutating func handleDisconnect(context: inout CodecContext, into output: inout CodecOutput)
 
   /// What a client is told that is not served.
-  static func refusal(_ reason: ConnectionRefusal) -> [UInt8]
+  static func rejectionResponse(_ reason: RejectionReason) -> [UInt8]
 
   /// What it holds in memory besides the outbox; the server counts it in its budget.
   var heldByteCount: Int { get }
@@ -170,9 +170,9 @@ package protocol ConnectionCodec: Sendable {
   ) -> Int
 
   /// Takes the reply to a request; it is encoded as in a reply frame of Roost's own protocol.
-  mutating func reply(
+  mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
-    to correlation: UInt64,
+    to correlationID: UInt64,
     context: inout CodecContext,
     outbox: inout Outbox,
     into output: inout CodecOutput
@@ -181,7 +181,7 @@ package protocol ConnectionCodec: Sendable {
   /// Takes an event: of watches if `session` is 0, else about the locks of that session.
   ///
   /// The codec marks it in the outbox (``Outbox/markEvent(_:)``), so that its sending makes room for more.
-  mutating func tell(
+  mutating func handleEvent(
     _ event: borrowing Span<UInt8>,
     about session: UInt64,
     context: inout CodecContext,
@@ -199,6 +199,9 @@ package protocol ConnectionCodec: Sendable {
 
 extension ConnectionCodec {
   package mutating func refill(_ outbox: inout Outbox) {}
-  package mutating func endSoon(_ outbox: inout Outbox) {}
-  package mutating func abandon(context: inout CodecContext, into output: inout CodecOutput) {}
+  package mutating func beginGracefulShutdown(_ outbox: inout Outbox) {}
+  package mutating func handleDisconnect(
+    context: inout CodecContext,
+    into output: inout CodecOutput
+  ) {}
 }

@@ -46,7 +46,7 @@ package struct NativeCodec: Sendable {
         output.requests.append(
           CodecRequest(
             header.kind,
-            correlation: header.correlation,
+            correlationID: header.correlationID,
             body: start..<(start + header.bodyByteCount)
           )
         )

@@ -17,7 +17,7 @@ package struct Outbox: Sendable {
 
   package init() {}
 
-  package var waitingByteCount: Int { bytes.count - sentByteCount }
+  package var pendingByteCount: Int { bytes.count - sentByteCount }
 
   /// Lets `body` append to what will be sent.
   @inline(__always)
@@ -26,30 +26,30 @@ package struct Outbox: Sendable {
   /// Appends a frame of Roost's own protocol.
   package mutating func appendFrame(
     _ kind: FrameKind,
-    correlation: UInt64,
+    correlationID: UInt64,
     _ body: borrowing Span<UInt8>
   ) {
-    let start = bytes.beginFrame(kind, correlation: correlation)
+    let start = bytes.beginFrame(kind, correlationID: correlationID)
     bytes.append(contentsOf: body)
     bytes.endFrame(startedAt: start)
   }
 
   /// Marks what was appended last as events of watches of so many bytes.
   package mutating func markEvent(_ byteCount: Int) {
-    events.append((streamPosition + UInt64(waitingByteCount), byteCount))
+    events.append((streamPosition + UInt64(pendingByteCount), byteCount))
   }
 
   /// Lets `send` take from `offset` on; it answers how many bytes it took.
   ///
   /// - Returns: How many bytes of events have left with them.
   package mutating func send(_ send: (_ bytes: [UInt8], _ offset: Int) -> Int) -> Int {
-    while waitingByteCount > 0 {
+    while pendingByteCount > 0 {
       let count = send(bytes, sentByteCount)
       if count == 0 { break }
       sentByteCount += count
       streamPosition += UInt64(count)
     }
-    if waitingByteCount == 0 {
+    if pendingByteCount == 0 {
       // A buffer that once was long is given back.
       bytes.removeAll(keepingCapacity: bytes.capacity <= 1 << 18)
       sentByteCount = 0

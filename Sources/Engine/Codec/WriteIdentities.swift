@@ -7,10 +7,10 @@ package import RoostWire
 /// too much to remember of a client that writes all the time: it gets a session, whose replies are forgotten as soon as they have come.
 package struct WriteIdentities: Sendable {
   /// Changes after which a session is worth its opening.
-  private static let changesWithoutSession = 64
+  private static let sessionThreshold = 64
   private static let timeToLive: UInt64 = 30_000
   /// How long after its last sending a change without a session may still take effect, for clocks that differ.
-  private static let spareTime: UInt64 = 10_000_000_000
+  private static let expiryMargin: UInt64 = 10_000_000_000
 
   /// What the identities ask for themselves: their correlations are below 65 536, and no codec uses those.
   private enum Step: UInt64 { case open = 1, renew, close }
@@ -40,23 +40,23 @@ package struct WriteIdentities: Sendable {
 
   /// The identity of a change that is sent as `correlation`.
   package mutating func next(
-    for correlation: UInt64,
+    for correlationID: UInt64,
     retryTimeout: Duration,
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) -> RequestIdentity {
     count += 1
     usedAt = context.now
-    if case .open(let session) = phase, window.hasRoom, output.credential == credential {
-      let number = window.take()
-      numbers[correlation] = number
+    if case .open(let session) = phase, window.hasCapacity, output.credential == credential {
+      let number = window.allocate()
+      numbers[correlationID] = number
       return .session(session, number, firstIncomplete: SequenceNumber(window.firstIncomplete))
     }
-    if phase == .none, count > Self.changesWithoutSession {
+    if phase == .none, count > Self.sessionThreshold {
       phase = .opening
       credential = output.credential
       let open = OpenSession(ttl: Self.timeToLive, label: Array("\(label)".utf8))
-      ask(.open, makeOneShot(retryTimeout: retryTimeout, &context), .openSession(open), &output)
+      submit(.open, makeOneShot(retryTimeout: retryTimeout, &context), .openSession(open), &output)
     }
     return makeOneShot(retryTimeout: retryTimeout, &context)
   }
@@ -64,31 +64,36 @@ package struct WriteIdentities: Sendable {
   /// Creates a one-shot request identity that outlasts the retry timeout.
   package func makeOneShot(retryTimeout: Duration, _ context: inout CodecContext) -> RequestIdentity
   {
-    let time = retryTimeout.wholeNanoseconds + Self.spareTime
+    let time = retryTimeout.wholeNanoseconds + Self.expiryMargin
     let expiry = ClusterTime(context.clusterTime.rawValue &+ time)
     return .oneShot(OneShotID(random: &context.random), expiry: expiry)
   }
 
-  private func ask(
+  private func submit(
     _ step: Step,
     _ identity: RequestIdentity,
     _ command: Command,
     _ output: inout CodecOutput
   ) {
-    output.ask(.request, correlation: step.rawValue, retryTimeout: .seconds(10)) { bytes in
+    output.appendRequest(.request, correlationID: step.rawValue, retryTimeout: .seconds(10)) {
+      bytes in
       Request(identity, command).encode(into: &bytes)
     }
   }
 
   /// Takes note that the reply to a change has come.
-  package mutating func didReply(to correlation: UInt64) {
-    if let number = numbers.removeValue(forKey: correlation) { window.acknowledge(number) }
+  package mutating func didReply(to correlationID: UInt64) {
+    if let number = numbers.removeValue(forKey: correlationID) { window.acknowledge(number) }
   }
 
   /// Takes the reply to what it has asked itself.
-  package mutating func take(_ reply: borrowing Span<UInt8>, to correlation: UInt64, now: Instant) {
+  package mutating func handleReply(
+    _ reply: borrowing Span<UInt8>,
+    to correlationID: UInt64,
+    now: Instant
+  ) {
     let reply = try? Reply(decodingAll: reply)
-    switch (Step(rawValue: correlation), reply) {
+    switch (Step(rawValue: correlationID), reply) {
     case (.open, .sessionOpened(let opened)?):
       phase = .open(opened.session)
       window = SequenceWindow(from: 1)
@@ -108,21 +113,21 @@ package struct WriteIdentities: Sendable {
     guard now >= renewsAt, case .open(let session) = phase else { return }
     let time = Duration.milliseconds(Int64(Self.timeToLive))
     guard now < usedAt.advanced(by: time) || !numbers.isEmpty else {
-      return end(&output)
+      return closeSession(&output)
     }
     renewsAt = now.advanced(by: time / 3)
     output.credential = credential
     let identity = RequestIdentity.session(session, .zero, firstIncomplete: .zero)
-    ask(.renew, identity, .keepAlive, &output)
+    submit(.renew, identity, .keepAlive, &output)
   }
 
   /// Ends the session, if there is one.
-  package mutating func end(_ output: inout CodecOutput) {
+  package mutating func closeSession(_ output: inout CodecOutput) {
     guard case .open(let session) = phase else { return }
     output.credential = credential
     let number = SequenceNumber(window.next)
     let identity = RequestIdentity.session(session, number, firstIncomplete: number)
-    ask(.close, identity, .closeSession, &output)
+    submit(.close, identity, .closeSession, &output)
     phase = .none
     count = 0
     renewsAt = .distantFuture

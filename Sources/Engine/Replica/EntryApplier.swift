@@ -27,14 +27,14 @@ struct EntryApplier: Sendable {
   mutating func commit(through index: LogIndex) { committed = max(committed, index) }
 
   /// Applies an entry in one step.
-  mutating func apply(_ entry: Entry, to state: inout ReplicatedState) {
+  mutating func apply(_ entry: LogEntry, to state: inout ReplicatedState) {
     output.removeAll()
     state.apply(entry.requests, at: entry.index, time: entry.time, into: &output)
     applied = entry.index
   }
 
   /// Starts applying an entry to a copy of `state`, so that reads never see it partly applied.
-  mutating func beginLongEntry(_ entry: Entry, on state: ReplicatedState) {
+  mutating func beginLongEntry(_ entry: LogEntry, on state: ReplicatedState) {
     output.removeAll()
     var next = state
     let progress = next.begin(entry.requests, at: entry.index, time: entry.time, into: &output)
@@ -44,9 +44,9 @@ struct EntryApplier: Sendable {
   /// Runs one step of the long entry.
   ///
   /// After the last step, replaces `state` and returns the entry.
-  mutating func resumeLongEntry(on state: inout ReplicatedState) -> Entry? {
+  mutating func resumeLongEntry(on state: inout ReplicatedState) -> LogEntry? {
     guard var long = longEntry.take() else { preconditionFailure("no long entry is in progress") }
-    guard long.state.goOn(with: &long.progress, steps: Self.deletionSteps, into: &long.output)
+    guard long.state.resume(with: &long.progress, steps: Self.deletionSteps, into: &long.output)
     else {
       longEntry = long
       return nil
@@ -73,7 +73,7 @@ struct EntryApplier: Sendable {
 
 /// An entry that deletes so much that it is applied over several turns.
 private struct LongEntry: Sendable {
-  let entry: Entry
+  let entry: LogEntry
   var progress: EntryInProgress
   /// The state as it gets; nobody sees it before the entry is done.
   var state: ReplicatedState

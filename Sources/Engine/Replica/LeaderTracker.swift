@@ -19,13 +19,13 @@ struct LeaderTracker: Sendable {
 
   /// Records the leader's commit index as of `time`.
   mutating func recordCommit(_ index: LogIndex, at time: Instant, applied: LogIndex) {
-    freshness.didHear(committed: index, at: time, applied: applied)
+    freshness.record(committed: index, at: time, applied: applied)
   }
 
   mutating func didApply(through index: LogIndex) { freshness.didApply(through: index) }
 
   /// Returns the nanoseconds since the state was last known to be current, or `.max` if never.
   func staleness(now: Instant) -> UInt64 {
-    freshness.moment.map { now.nanoseconds(since: min($0, now)) } ?? .max
+    freshness.timestamp.map { now.nanoseconds(since: min($0, now)) } ?? .max
   }
 }

@@ -14,8 +14,8 @@ package import RoostWire
 /// How much a replica takes on for its clients.
 package struct ReplicaLimits: Sendable {
   /// Watches of all clients of this node.
-  package var watches = 100_000
-  package var watchesOfConnection = 10_000
+  package var maxWatches = 100_000
+  package var maxWatchesPerConnection = 10_000
 
   package init() {}
 }
@@ -35,12 +35,12 @@ package struct Replica: Sendable {
   /// Above it the size of the newest snapshot decides. A restart goes through so much log in about a second.
   package static let defaultSnapshotByteCount = 256 << 20
   /// How many bytes of applied entries stay in memory for followers that are a little behind.
-  static let keptByteCount = 32 << 20
+  static let retainedByteCount = 32 << 20
   /// How many changes are looked at in one turn for watches that are behind.
   static let catchUpSteps = 1000
   /// How many steps one turn tells those who keep up, about five an event for all watches of a connection that want the same: a
   /// thousand connections are told in one turn.
-  static let tellingSteps = 5000
+  static let watchDeliverySteps = 5000
   /// The most bytes of committed entries that wait here to be applied, while a snapshot is loaded for example; the leader
   /// sends on once half of them are.
   static let unappliedByteLimit = 256 << 20
@@ -49,7 +49,7 @@ package struct Replica: Sendable {
   package internal(set) var state: ReplicatedState
   var applier: EntryApplier
   /// What the consensus has asked for since the last turn's end.
-  var asked = Effects()
+  var raftEffects = Effects()
 
   var proposals = ProposalPipeline()
   var reads = ReadTable()
@@ -59,11 +59,11 @@ package struct Replica: Sendable {
   var evictor: ValueEvictor
   var throttle: WriteThrottle
   /// Whether the members hold the same state.
-  var agreement = StateAgreement()
+  var divergenceDetector = DivergenceDetector()
   /// How snapshots that found no room are tried again.
-  var patience = SnapshotPatience()
+  var snapshotBackoff = SnapshotBackoff()
   /// Operators whose requests are not fulfilled yet.
-  var waitingAdmin: [WaitingAdmin] = []
+  var pendingAdminRequests: [PendingAdminRequest] = []
   /// The watches of this node's clients, beside ``state``.
   var watches: WatchTable
   /// When watches that are behind were last told something.
@@ -72,14 +72,14 @@ package struct Replica: Sendable {
   /// Queries whose answers need values from the disk.
   var coldQueries = ColdQueries()
   var leaderTracker: LeaderTracker
-  #if PLANTED_BUGS
-  var plantedBug: ReplicaBug?
+  #if INJECTED_BUGS
+  var injectedBug: ReplicaBug?
   #endif
 
   package init(
     id: NodeID,
-    settings: Settings,
-    restored: Restored,
+    settings: RaftConfiguration,
+    restored: InitialState,
     state: ReplicatedState,
     random: SplitMix64,
     now: Instant,
@@ -135,16 +135,18 @@ package struct Replica: Sendable {
 
   /// Lets time pass.
   package mutating func tick(now: Instant) {
-    if now >= consensus.nextDeadline { consensus.tick(now: now, into: &asked) }
+    if now >= consensus.nextDeadline { consensus.tick(now: now, into: &raftEffects) }
   }
 
   /// Takes in a message of the protocol.
   package mutating func receive(_ message: Message, from member: NodeID, now: Instant) {
     // A lost message is always possible, and the leader offers the snapshot again.
-    if case .snapshotChunk = message.body, now < patience.until { return }
-    consensus.step(message, from: member, now: now, into: &asked)
-    if case .stateCheck(let check) = message.body, consensus.believes(message, from: member) {
-      take(check, from: member, now: now)
+    if case .snapshotChunk = message.body, now < snapshotBackoff.until { return }
+    consensus.step(message, from: member, now: now, into: &raftEffects)
+    if case .stateCheck(let check) = message.body,
+      consensus.isFromCurrentPeer(message, from: member)
+    {
+      handleStateCheck(check, from: member, now: now)
     }
     guard member == consensus.leader else { return }
     leaderTracker.recordContact(now: now)
@@ -157,38 +159,38 @@ package struct Replica: Sendable {
   /// ``applyCommitted(now:into:)`` is the turn's other half. The shell sends and begins to write before it calls that, so that disks and
   /// other members work meanwhile.
   package mutating func finishTurn(now: Instant, into effects: inout ReplicaEffects) {
-    misbehave()
+    applyInjectedBug()
     let kept = min(
       snapshotScheduler.threshold,
-      Self.keptByteCount,
+      Self.retainedByteCount,
       max(memory.byteCount / 8, 1 << 20)
     )
-    consensus.forget(keeping: kept, through: applied, now: now)
-    forgetUnapplied(keeping: kept * 8, now: now)
-    let report = MemberReport(
-      hasRoom: admitsRequests,
-      mendableAt: agreement.mendableAt,
+    consensus.trimLog(keeping: kept, through: applied, now: now)
+    discardUnapplied(keeping: kept * 8, now: now)
+    let report = PeerReport(
+      hasDiskSpace: admitsRequests,
+      minRepairIndex: divergenceDetector.minRepairIndex,
       isBehind: isBehind || awaitsMemory,
       snapshot: snapshotProgress,
       level: features.level.rawValue
     )
-    consensus.note(report, into: &asked)
-    if asked.leaderChanged { leadershipChanged(into: &effects) }
-    giveUpLostForwards(now: now, into: &effects)
-    mindRoom(now: now, into: &effects)
+    consensus.updateReport(report, into: &raftEffects)
+    if raftEffects.leaderChanged { leadershipChanged(into: &effects) }
+    expireForwards(now: now, into: &effects)
+    checkDiskSpace(now: now, into: &effects)
     compareStates(now: now)
-    reviewSnapshotTurns(now: now)
-    reviewLevels(now: now, into: &effects)
-    effects.warnings += agreement.sentences
-    agreement.sentences = []
+    coordinateSnapshots(now: now)
+    updateFeatureLevel(now: now, into: &effects)
+    effects.warnings += divergenceDetector.warnings
+    divergenceDetector.warnings = []
     proposeTime(now: now)
     proposeBatch(now: now, into: &effects)
-    askForReads(now: now)
-    if asked.leaderChanged { leadershipChanged(into: &effects) }
-    takeAsked(into: &effects)
+    requestReadIndex(now: now)
+    if raftEffects.leaderChanged { leadershipChanged(into: &effects) }
+    drainRaftEffects(into: &effects)
     if consensus.isLeader {
       leaderTracker.recordContact(now: now)
-      noteOwnCommit(now: now)
+      recordOwnCommit(now: now)
     }
   }
 
@@ -201,14 +203,14 @@ package struct Replica: Sendable {
     into effects: inout ReplicaEffects
   ) {
     if !isDiverged { applyEntries(byteLimit: byteLimit, into: &effects) }
-    tellNotedState(now: now)
+    reportStateHash(now: now)
     leaderTracker.didApply(through: applied)
     advanceEviction(into: &effects)
     planSnapshot(now: now, into: &effects)
     advanceWatches(now: now, into: &effects)
     // Behind the events: a read may begin a watch that takes the place of another.
-    answerReads(now: now, into: &effects)
-    answerAdmin(into: &effects)
+    serveReads(now: now, into: &effects)
+    completeAdminRequests(into: &effects)
   }
 
   /// Whether so much waits to be applied that the leader should send no more.
@@ -221,27 +223,27 @@ package struct Replica: Sendable {
   }
 
   /// Moves what the consensus asked for to where it is performed.
-  private mutating func takeAsked(into effects: inout ReplicaEffects) {
-    guard !asked.isEmpty else { return }
-    for read in asked.entryReads { effects.enqueue(.readEntries(read)) }
-    for read in asked.snapshotReads { effects.enqueue(.read(read)) }
-    for chunk in asked.snapshotChunks { effects.enqueue(.receive(chunk)) }
-    if let snapshot = asked.snapshotToLoad {
+  private mutating func drainRaftEffects(into effects: inout ReplicaEffects) {
+    guard !raftEffects.isEmpty else { return }
+    for read in raftEffects.entryReads { effects.enqueue(.readEntries(read)) }
+    for read in raftEffects.snapshotReads { effects.enqueue(.read(read)) }
+    for chunk in raftEffects.snapshotChunks { effects.enqueue(.receive(chunk)) }
+    if let snapshot = raftEffects.snapshotToLoad {
       applier.awaitSnapshot(snapshot)
       effects.enqueue(.load(snapshot))
     }
-    if asked.membershipChanged { effects.membershipChanged = true }
-    if asked.snapshotIsWanted { snapshotScheduler.request() }
-    if let index = asked.commitIndex { applier.commit(through: index) }
-    effects.messages += asked.messages
-    if !asked.write.isEmpty {
-      var write = asked.write
+    if raftEffects.membershipChanged { effects.membershipChanged = true }
+    if raftEffects.needsSnapshot { snapshotScheduler.request() }
+    if let index = raftEffects.commitIndex { applier.commit(through: index) }
+    effects.messages += raftEffects.messages
+    if !raftEffects.write.isEmpty {
+      var write = raftEffects.write
       write.committed = consensus.commitIndex
       effects.enqueue(.write(write))
     }
-    reads.didConfirm(asked.readsReady)
-    for id in asked.readsFailed { fail(reads.take(id), .noQuorum, into: &effects) }
-    asked.removeAll()
+    reads.didConfirm(raftEffects.readsReady)
+    for id in raftEffects.readsFailed { fail(reads.take(id), .noQuorum, into: &effects) }
+    raftEffects.removeAll()
   }
 
   // MARK: Proposing
@@ -252,20 +254,20 @@ package struct Replica: Sendable {
     guard consensus.isLeader else {
       return failBatch(Failure(.notLeader, detail: leader.rawValue), into: &effects)
     }
-    guard hasRoom else { return failBatch(Failure(.diskFull), into: &effects) }
-    guard !agreement.isSplit else { return failBatch(Failure(.diverged), into: &effects) }
+    guard hasSpaceToCommit else { return failBatch(Failure(.diskFull), into: &effects) }
+    guard !divergenceDetector.isSplit else { return failBatch(Failure(.diverged), into: &effects) }
     guard throttle.admit(now: now),
       proposals.canPropose(commitIndex: consensus.commitIndex, now: now)
     else { return }
     let (pieces, hasAuthChange) = proposals.takeBatch()
     var byteCount = 0
     for piece in pieces {
-      do throws(ProposalRefusal) {
-        let position = try consensus.propose(piece.bytes, now: now, into: &asked)
+      do throws(ProposalError) {
+        let position = try consensus.propose(piece.bytes, now: now, into: &raftEffects)
         proposals.didPropose(piece, at: position)
         byteCount += piece.bytes.count
       } catch {
-        for waiter in piece.waiters { answer(waiter, Self.failure(for: error), into: &effects) }
+        for waiter in piece.waiters { respond(waiter, Self.failure(for: error), into: &effects) }
       }
     }
     if hasAuthChange { proposals.markAuthChange(through: consensus.lastIndex) }
@@ -276,9 +278,9 @@ package struct Replica: Sendable {
       now: now
     )
     // All pieces are one write.
-    guard !asked.write.isEmpty else { return }
+    guard !raftEffects.write.isEmpty else { return }
     proposals.didStartWrite(
-      asked.write.ticket,
+      raftEffects.write.ticket,
       through: consensus.lastIndex,
       byteCount: byteCount,
       now: now
@@ -287,11 +289,11 @@ package struct Replica: Sendable {
 
   private mutating func failBatch(_ failure: Failure, into effects: inout ReplicaEffects) {
     for piece in proposals.takeBatch().pieces {
-      for waiter in piece.waiters { answer(waiter, failure, into: &effects) }
+      for waiter in piece.waiters { respond(waiter, failure, into: &effects) }
     }
   }
 
-  private static func failure(for refusal: ProposalRefusal) -> Failure {
+  private static func failure(for refusal: ProposalError) -> Failure {
     switch refusal {
     case .notLeader(let hint): Failure(.notLeader, detail: hint.rawValue)
     case .transferring(let target): Failure(.notLeader, detail: target.rawValue)
@@ -302,20 +304,20 @@ package struct Replica: Sendable {
 
   /// Leases end by the log's time alone: when the next end is due, an entry must carry the time there.
   private mutating func proposeTime(now: Instant) {
-    guard mayProposeTime else { return }
+    guard canProposeTime else { return }
     let isDue = state.nextDeadline.map { consensus.clusterTime(now: now) >= $0 } ?? false
     guard isDue || consensus.needsEntryForSnapshot else { return }
-    guard let position = try? consensus.propose([], now: now, into: &asked) else { return }
+    guard let position = try? consensus.propose([], now: now, into: &raftEffects) else { return }
     proposals.didPropose(OpenBatch.Piece(), at: position)
   }
 
-  private var mayProposeTime: Bool {
-    consensus.isEstablished && !consensus.isTransferring && proposals.isEmpty && hasRoom
+  private var canProposeTime: Bool {
+    consensus.isEstablished && !consensus.isTransferring && proposals.isEmpty && hasSpaceToCommit
   }
 
   /// Whether the last entry left something that the next one works off, and no request will bring that one.
   private var isTimeDue: Bool {
-    guard mayProposeTime, let due = state.nextDeadline else { return false }
+    guard canProposeTime, let due = state.nextDeadline else { return false }
     return due <= state.time
   }
 
@@ -323,9 +325,9 @@ package struct Replica: Sendable {
 
   private mutating func applyEntries(byteLimit: Int, into effects: inout ReplicaEffects) {
     var byteCount = 0
-    defer { noteAwaitedState() }
+    defer { recordAwaitedStateHash() }
     while applier.canApply, !coldQueries.holdsEntry, byteCount < byteLimit {
-      noteAwaitedState()
+      recordAwaitedStateHash()
       if applier.hasLongEntry {
         guard let entry = applier.resumeLongEntry(on: &state) else { return }
         didApply(entry, into: &effects)
@@ -336,14 +338,14 @@ package struct Replica: Sendable {
       guard let held = consensus.entry(at: index) else {
         preconditionFailure("a committed entry that is not applied is in the log")
       }
-      let entry = misread(held)
-      if entry.kind == .level, !takeLevel(of: entry, into: &effects) { return }
+      let entry = applyInjectedBug(to: held)
+      if entry.kind == .level, !adoptLevel(of: entry, into: &effects) { return }
       if let reason = incompatibility(with: entry) {
         effects.outdated = reason
         return
       }
       let payload = entry.requests
-      if state.takesLong(payload) {
+      if state.isLongRunning(payload) {
         applier.beginLongEntry(entry, on: state)
         continue
       }
@@ -360,23 +362,23 @@ package struct Replica: Sendable {
   /// Whether the next entry forgets changes: then whoever watches is told them before it.
   private var watchesComeFirst: Bool { state.hasTooMuchHistory && watches.count > 0 }
 
-  private mutating func didApply(_ entry: Entry, into effects: inout ReplicaEffects) {
+  private mutating func didApply(_ entry: LogEntry, into effects: inout ReplicaEffects) {
     snapshotScheduler.didApply(byteCount: entry.byteCount)
     routeReplies(to: entry, into: &effects)
-    if !applier.output.events.isEmpty { tellSessions(into: &effects) }
+    if !applier.output.events.isEmpty { emitLockEvents(into: &effects) }
   }
 
   /// Hands the replies to those who asked here, if the entry is the one that they were proposed in.
-  private mutating func routeReplies(to entry: Entry, into effects: inout ReplicaEffects) {
+  private mutating func routeReplies(to entry: LogEntry, into effects: inout ReplicaEffects) {
     guard let first = proposals.takeProposal(through: entry.index) else { return }
     guard first.position == entry.position else {
-      for waiter in first.waiters { answer(waiter, Failure(.leadershipLost), into: &effects) }
+      for waiter in first.waiters { respond(waiter, Failure(.leadershipLost), into: &effects) }
       return
     }
     precondition(first.waiters.count <= applier.output.replyCount, "every request has a reply")
     for (place, waiter) in first.waiters.enumerated() {
       let bytes = applier.output.replyBytes.span.extracting(applier.output.replyRange(place))
-      answer(waiter, bytes, into: &effects)
+      respond(waiter, bytes, into: &effects)
     }
   }
 
@@ -392,11 +394,11 @@ package struct Replica: Sendable {
     effects.changes.append(report)
     if !consensus.isLeader {
       for waiter in proposals.abandonProposals() {
-        answer(waiter, Failure(.leadershipLost), into: &effects)
+        respond(waiter, Failure(.leadershipLost), into: &effects)
       }
     }
     for forward in forwards.takeAll(exceptTo: leader) {
-      answer(.client(forward), Failure(.leadershipLost), into: &effects)
+      respond(.client(forward), Failure(.leadershipLost), into: &effects)
     }
   }
 
@@ -408,14 +410,14 @@ package struct Replica: Sendable {
   /// Hands leadership to whoever is best placed; false if this node leads and nobody can take over.
   ///
   /// If the disk is full that is a member that has room.
-  package mutating func handOver(now: Instant) -> Bool {
+  package mutating func transferLeadership(now: Instant) -> Bool {
     if consensus.isLeader, !admitsRequests, !admission.isStopping,
-      consensus.successorWithRoom(now) == nil
+      consensus.transferTargetWithDiskSpace(now) == nil
     {
       return false
     }
-    do throws(TransferRefusal) {
-      try consensus.transferLeadership(now: now, into: &asked)
+    do throws(LeadershipTransferError) {
+      try consensus.transferLeadership(now: now, into: &raftEffects)
       return true
     } catch {
       return error != .noSuccessor
@@ -423,14 +425,14 @@ package struct Replica: Sendable {
   }
 
   /// Writes the first entry of a new cluster's log and stands for election.
-  package mutating func found(_ membership: Membership, now: Instant) {
-    consensus.found(membership, now: now, into: &asked)
+  package mutating func bootstrap(_ membership: Membership, now: Instant) {
+    consensus.bootstrap(membership, now: now, into: &raftEffects)
   }
 
   /// Begins to make `members` the whole cluster; only a leader can, and it may refuse.
-  package mutating func change(to members: [Member], now: Instant) throws(ChangeRefusal) {
+  package mutating func change(to members: [Member], now: Instant) throws(MembershipChangeError) {
     let version = consensus.membership.version
-    try consensus.change(to: members, ifVersion: version, now: now, into: &asked)
+    try consensus.change(to: members, ifVersion: version, now: now, into: &raftEffects)
   }
 
   // MARK: Status
@@ -453,19 +455,19 @@ package struct Replica: Sendable {
     status.applied = applied
     status.revision = state.revision
     status.clusterTime = state.time
-    if isOutsider { status.role = .outsider }
+    if isNonMember { status.role = .outsider }
     status[.membershipVersion] = consensus.membership.version
     status[.membershipPhase] = UInt64(consensus.membership.phase.rawValue)
     status[.incarnation] = consensus.incarnation.rawValue
     status[.membershipCommitted] = consensus.isMembershipCommitted ? 1 : 0
-    status[.stateIsWrong] = isDiverged ? 1 : 0
-    status[.spokenLevel] = UInt64(features.level.rawValue)
+    status[.hasDiverged] = isDiverged ? 1 : 0
+    status[.supportedFeatureLevel] = UInt64(features.level.rawValue)
     status[.logLevel] = UInt64(state.level.rawValue)
     status[.isLevelHeld] = state.isLevelHeld ? 1 : 0
     status[.vote] = consensus.vote.rawValue
     status[.fault] = UInt64(ownFault(now: now)?.rawValue ?? 0)
     describeState(in: &status)
-    status.quietNanoseconds = quietNanoseconds(now: now)
+    status.nanosecondsSinceContact = nanosecondsSinceLeaderContact(now: now)
     let progress = consensus.memberStatus
     status.members = consensus.membership.members.map { member in
       var summary = MemberSummary(
@@ -505,8 +507,8 @@ package struct Replica: Sendable {
       let progress = consensus.memberStatus.first(where: { $0.id == member })
     else { return .notReplicating }
     if let report = consensus.reports.first(where: { $0.member.id == member })?.report {
-      if !report.hasRoom { return .diskFull }
-      if report.mendableAt != nil { return .diverged }
+      if !report.hasDiskSpace { return .diskFull }
+      if report.minRepairIndex != nil { return .diverged }
     }
     if progress.isReceivingSnapshot { return .lagging }
     guard progress.match < consensus.lastIndex else { return nil }
@@ -518,7 +520,7 @@ package struct Replica: Sendable {
   }
 
   /// How long no leader was heard, or as leader no quorum.
-  package func quietNanoseconds(now: Instant) -> UInt64 {
+  package func nanosecondsSinceLeaderContact(now: Instant) -> UInt64 {
     now.nanoseconds(since: leaderTracker.lastContact)
   }
 
@@ -528,7 +530,7 @@ package struct Replica: Sendable {
     status[.keys] = sizes.keys
     status[.stateBytes] = sizes.keyBytes
     status[.stateMemoryBytes] = UInt64(state.memoryByteCount)
-    status[.storedValueBytes] = state.storedByteCount
+    status[.storedValueBytes] = state.evictedByteCount
     status[.sessions] = sizes.sessions
     let acquires = state.acquires
     status[.heldLocks] = UInt64(acquires.holding)
@@ -536,7 +538,7 @@ package struct Replica: Sendable {
   }
 }
 
-extension Entry {
+extension LogEntry {
   /// What a state executes of the entry: of what the protocol itself wrote, only the time means something to it.
   package var requests: [UInt8] { kind == .requests ? payload : [] }
 }

@@ -5,22 +5,22 @@ package import RoostWire
 /// Who waits for a reply on a connection of this node.
 package struct ClientTicket: Hashable, Sendable {
   package let connection: UInt64
-  package let correlation: UInt64
+  package let correlationID: UInt64
   /// When the request came, and what it is counted as; the replica passes both on.
   package let arrivedAt: Instant
-  package let work: MeasuredWork
+  package let work: OperationKind
   /// What was shown by who sent it.
   package var credential: Credential
 
   package init(
     connection: UInt64,
-    correlation: UInt64,
+    correlationID: UInt64,
     arrivedAt: Instant = Instant(nanoseconds: 0),
-    work: MeasuredWork = .read,
+    work: OperationKind = .read,
     credential: Credential = .none
   ) {
     self.connection = connection
-    self.correlation = correlation
+    self.correlationID = correlationID
     self.arrivedAt = arrivedAt
     self.work = work
     self.credential = credential
@@ -31,11 +31,11 @@ package struct ClientTicket: Hashable, Sendable {
 package struct ForwardTicket: Hashable, Sendable {
   /// The other side, as this node sees it.
   package let member: NodeID
-  package let correlation: UInt64
+  package let correlationID: UInt64
 
-  package init(member: NodeID, correlation: UInt64) {
+  package init(member: NodeID, correlationID: UInt64) {
     self.member = member
-    self.correlation = correlation
+    self.correlationID = correlationID
   }
 }
 
@@ -49,7 +49,7 @@ package struct Forward: Equatable, Sendable {
 }
 
 /// Where a reply lies in ``ReplicaEffects/replyBytes``, and for whom.
-package struct ReplyPlace: Equatable, Sendable {
+package struct ReplyLocation: Equatable, Sendable {
   package let ticket: ClientTicket
   package let range: Range<Int>
 }
@@ -92,7 +92,7 @@ package struct ReplicaEffects: Sendable {
   package var forwards: [Forward] = []
   /// Replies, one behind the other, with their places.
   package var replyBytes: [UInt8] = []
-  package var replies: [ReplyPlace] = []
+  package var replies: [ReplyLocation] = []
   package var changes: [LeaderReport] = []
   /// Sentences for the operator's log, about what needs attention.
   package var warnings: [String] = []
@@ -107,7 +107,7 @@ package struct ReplicaEffects: Sendable {
   /// The membership in force is another, or was committed.
   package var membershipChanged = false
   /// What clients are told unasked.
-  package var news = News()
+  package var events = ClientEvents()
 
   package init() {}
 
@@ -115,13 +115,13 @@ package struct ReplicaEffects: Sendable {
   package mutating func reply(_ failure: Failure, to ticket: ClientTicket) {
     let start = replyBytes.count
     failure.encode(into: &replyBytes)
-    replies.append(ReplyPlace(ticket: ticket, range: start..<replyBytes.count))
+    replies.append(ReplyLocation(ticket: ticket, range: start..<replyBytes.count))
   }
 
   /// Whether nothing is left to be performed: a turn goes on until that is so.
   package var isEmpty: Bool {
     messages.isEmpty && storageRequests.isEmpty && forwards.isEmpty && replies.isEmpty
-      && changes.isEmpty && warnings.isEmpty && news.isEmpty && copies.isEmpty
+      && changes.isEmpty && warnings.isEmpty && events.isEmpty && copies.isEmpty
   }
 
   /// Adds a storage request after all those of the same or a lower rank.

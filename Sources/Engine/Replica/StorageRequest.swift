@@ -11,7 +11,7 @@ package enum StorageRequest: Sendable {
   /// Entries of the log, for a follower.
   indirect case readEntries(EntryRead)
   /// Keep the log from this entry on, if there is room, also where a snapshot holds it; nil: no longer.
-  case keepLog(from: LogIndex?)
+  case retainLog(from: LogIndex?)
   /// A part of this node's snapshot, for a follower.
   indirect case read(SnapshotRead)
   /// A part of a snapshot that came from the leader.
@@ -19,7 +19,7 @@ package enum StorageRequest: Sendable {
   /// The state of the newest snapshot.
   indirect case load(SnapshotDescriptor)
   /// Look for more values in the file of a snapshot.
-  case findValues(SoughtValues)
+  case findValues(ValueScanRequest)
   /// Values that answers need, and that are not at hand.
   indirect case readValues(ValueRead)
   /// Free a state that is of no use any more.
@@ -39,7 +39,7 @@ package enum StorageRequest: Sendable {
     case .receive: 4
     case .findValues: 5
     case .readValues: 6
-    case .load, .keepLog, .free, .retry: 7
+    case .load, .retainLog, .free, .retry: 7
     }
   }
 }
@@ -51,19 +51,19 @@ package enum StorageCompletion: Sendable {
   /// If it is not whole it leans on earlier ones, and can't be sent to others.
   case saved(SnapshotDescriptor, isWhole: Bool)
   /// Nil: there are no more.
-  indirect case foundValues(LeftValues?, SoughtValues)
+  indirect case foundValues(ValueScanResult?, ValueScanRequest)
   indirect case readValues(ValueRead)
-  case notSaved(reason: String)
+  case saveFailed(reason: String)
   indirect case readEntries(EntryRead, found: FoundEntries?)
   case read(SnapshotRead, bytes: [UInt8]?)
   /// Some bytes of a snapshot that comes in are written.
   case wrotePart(SnapshotDescriptor, byteCount: Int)
   case received(SnapshotDescriptor)
   /// A snapshot that came in is not what it should be, or could not be stored.
-  case refused(SnapshotDescriptor, reason: String)
+  case rejected(SnapshotDescriptor, reason: String)
   indirect case loaded(SnapshotDescriptor, ReplicatedState)
   /// Whether there is room for clients' writes.
-  case room(Bool)
+  case diskSpace(Bool)
 }
 
 extension Replica {
@@ -76,31 +76,31 @@ extension Replica {
     switch completion {
     case .persisted(let ticket):
       proposals.didPersist(through: ticket)
-      consensus.didPersist(through: ticket, now: now, into: &asked)
-    case .saved(let snapshot, let isWhole): didSaveSnapshot(snapshot, isWhole: isWhole)
-    case .notSaved: snapshotScheduler.didFailToSave()
+      consensus.didPersist(through: ticket, now: now, into: &raftEffects)
+    case .saved(let snapshot, let isWhole): didSaveSnapshot(snapshot, isSelfContained: isWhole)
+    case .saveFailed: snapshotScheduler.didFailToSave()
     case .foundValues(let found, let sought): evictor.didScan(found, for: sought, in: &state)
     case .readValues(let read): coldQueries.didRead(read.query)
     case .readEntries(let read, let found):
-      consensus.didReadEntries(read, found: found, now: now, into: &asked)
+      consensus.didReadEntries(read, found: found, now: now, into: &raftEffects)
     case .read(let read, let bytes):
-      consensus.didReadSnapshot(read, bytes: bytes, now: now, into: &asked)
+      consensus.didReadSnapshot(read, bytes: bytes, now: now, into: &raftEffects)
     case .wrotePart(let snapshot, let byteCount):
-      consensus.didWritePart(of: snapshot, byteCount: byteCount, into: &asked)
+      consensus.didWritePart(of: snapshot, byteCount: byteCount, into: &raftEffects)
     case .received(let snapshot):
-      consensus.didReceiveSnapshot(snapshot, isValid: true, now: now, into: &asked)
-      patience = SnapshotPatience()
-    case .refused(let snapshot, _):
-      consensus.didReceiveSnapshot(snapshot, isValid: false, now: now, into: &asked)
-      patience.didFail(now: now)
+      consensus.didReceiveSnapshot(snapshot, isValid: true, now: now, into: &raftEffects)
+      snapshotBackoff = SnapshotBackoff()
+    case .rejected(let snapshot, _):
+      consensus.didReceiveSnapshot(snapshot, isValid: false, now: now, into: &raftEffects)
+      snapshotBackoff.didFail(now: now)
     case .loaded(let snapshot, let state): return .free(didLoadSnapshot(snapshot, state))
-    case .room(let hasRoom):
+    case .diskSpace(let hasRoom):
       // Another member may still have disk space.
-      if admission.updateDisk(hasSpace: hasRoom), !hasRoom { _ = handOver(now: now) }
+      if admission.updateDisk(hasSpace: hasRoom), !hasRoom { _ = transferLeadership(now: now) }
     }
     return nil
   }
 
   /// Whether the last snapshot received from a leader was corrupt or couldn't be stored.
-  package var wasLastSnapshotRejected: Bool { patience.hasFailed }
+  package var wasLastSnapshotRejected: Bool { snapshotBackoff.hasFailed }
 }

@@ -12,9 +12,9 @@ struct Backups: Sendable {
   /// How many may be under way at once: each keeps what was overwritten since.
   static let limit = 2
   /// After how long without a request a client is taken to be gone.
-  static let patience = Duration.seconds(60)
+  static let idleTimeout = Duration.seconds(60)
 
-  private struct Running: Sendable {
+  private struct ActiveBackup: Sendable {
     let id: UInt64
     var stream: SnapshotStream
     /// The part that was given out last, for a client that did not get it.
@@ -23,12 +23,12 @@ struct Backups: Sendable {
     var usedAt: Instant
   }
 
-  private var running: [Running] = []
+  private var running: [ActiveBackup] = []
 
-  var hasRoom: Bool { running.count < Self.limit }
+  var hasCapacity: Bool { running.count < Self.limit }
 
   mutating func begin(_ id: UInt64, _ stream: SnapshotStream, now: Instant) {
-    running.append(Running(id: id, stream: stream, usedAt: now))
+    running.append(ActiveBackup(id: id, stream: stream, usedAt: now))
   }
 
   /// The part that begins at `offset`; nil if that backup is not under way.
@@ -46,7 +46,7 @@ struct Backups: Sendable {
     }
     return .part(
       from: offset,
-      isLast: running[place].stream.isOver,
+      isLast: running[place].stream.isFinished,
       bytes: running[place].last
     )
   }
@@ -54,8 +54,8 @@ struct Backups: Sendable {
   mutating func end(_ id: UInt64) { running.removeAll { $0.id == id } }
 
   /// Ends those whose clients have fallen silent.
-  mutating func endSilent(now: Instant) {
-    running.removeAll { now >= $0.usedAt.advanced(by: Self.patience) }
+  mutating func expireIdle(now: Instant) {
+    running.removeAll { now >= $0.usedAt.advanced(by: Self.idleTimeout) }
   }
 }
 
@@ -67,15 +67,15 @@ extension Server {
   ) throws(WireError) {
     switch try BackupRequest(decodingAll: body) {
     case .begin:
-      guard backups.hasRoom else { return effects.reply(Failure(.busy), to: client) }
+      guard backups.hasCapacity else { return effects.reply(Failure(.busy), to: client) }
       replica.requestCopy(for: client, into: &effects)
     case .part(let id, let offset):
       // It ended without a word, or this node has started anew.
       let reply = backups.part(of: id, from: offset, now: now)
-      answer((reply ?? .failure(Failure(.stale))).encoded().span, to: client)
+      sendReply((reply ?? .failure(Failure(.alreadyAcknowledged))).encoded().span, to: client)
     case .end(let id):
       backups.end(id)
-      answer(BackupReply.ended.encoded().span, to: client)
+      sendReply(BackupReply.ended.encoded().span, to: client)
     }
   }
 
@@ -83,15 +83,15 @@ extension Server {
   mutating func beginBackups() {
     guard !effects.copies.isEmpty else { return }
     for (client, copy) in effects.copies {
-      guard backups.hasRoom else {
+      guard backups.hasCapacity else {
         effects.reply(Failure(.busy), to: client)
         continue
       }
       let id = context.random.next()
       let stream = SnapshotStream(
-        SnapshotLabel(mark: copy.mark, stateHash: copy.state.stateHash),
+        SnapshotFileHeader(mark: copy.mark, stateHash: copy.state.stateHash),
         of: settings.cluster,
-        from: StateSource(writer: SnapshotWriter(of: copy.state))
+        from: StateSource(writer: StateEncoder(of: copy.state))
       )
       backups.begin(id, stream, now: now)
       let start = BackupStart(
@@ -101,8 +101,8 @@ extension Server {
       )
       let audited = AuditedRequest(action: "backup", subjects: [])
       finishAudit(audited, reply: Reply.done.encoded().span, to: client)
-      say(.info, "a backup of the state after entry \(copy.mark.index) begins")
-      answer(BackupReply.begun(start).encoded().span, to: client)
+      log(.info, "a backup of the state after entry \(copy.mark.index) begins")
+      sendReply(BackupReply.begun(start).encoded().span, to: client)
     }
     effects.copies.removeAll()
   }

@@ -7,7 +7,7 @@ import RoostWire
 /// What clients are told without having asked at that moment: watch events, and news of their locks.
 extension Server {
   /// Remembers on which connection a session sends; `body` is a request, or what claims to be one.
-  mutating func noteSession(
+  mutating func trackSession(
     of body: borrowing Span<UInt8>,
     by credential: Credential,
     on id: ConnectionID
@@ -26,47 +26,47 @@ extension Server {
 
   /// Tells sessions what became of their locks.
   mutating func routeLockEvents() {
-    guard !effects.news.locks.isEmpty else { return }
-    var news = News()
-    swap(&news, &effects.news)
+    guard !effects.events.locks.isEmpty else { return }
+    var news = ClientEvents()
+    swap(&news, &effects.events)
     for event in news.locks {
       guard let (id, credential) = connections.route(for: event.session),
         replica.state.canReceiveEvents(of: event.session, with: credential) == true
       else { continue }
       if connections[id].codec.isTranslated {
         let bytes = news.lockBytes.span.extracting(event.range)
-        translate(event: bytes, about: event.session.rawValue, on: id)
+        deliverEvent(bytes, forSession: event.session.rawValue, on: id)
         continue
       }
       connections[id].outbox.appendFrame(
         .event,
-        correlation: event.session.rawValue,
+        correlationID: event.session.rawValue,
         news.lockBytes.span.extracting(event.range)
       )
-      connections.markDirty(id)
+      connections.scheduleFlush(id)
     }
     news.removeLockEvents()
-    swap(&news, &effects.news)
+    swap(&news, &effects.events)
   }
 
   mutating func routeWatchEvents() {
-    guard !effects.news.watches.events.isEmpty else { return }
-    var news = News()
-    swap(&news, &effects.news)
+    guard !effects.events.watches.events.isEmpty else { return }
+    var news = ClientEvents()
+    swap(&news, &effects.events)
     for (token, watchCount, range) in news.watches.events {
       metrics.increment(\.events, by: UInt64(watchCount))
       let id = ConnectionID(token: token)
-      guard has(id) else { continue }
+      guard hasConnection(id) else { continue }
       let event = news.watches.bytes.span.extracting(range)
       if connections[id].codec.isTranslated {
-        translate(event: event, about: 0, on: id)
+        deliverEvent(event, forSession: 0, on: id)
         continue
       }
-      connections[id].outbox.appendFrame(.event, correlation: 0, event)
+      connections[id].outbox.appendFrame(.event, correlationID: 0, event)
       connections[id].outbox.markEvent(range.count)
       connections.markEventsPending(id)
     }
     news.watches.removeAll()
-    swap(&news, &effects.news)
+    swap(&news, &effects.events)
   }
 }

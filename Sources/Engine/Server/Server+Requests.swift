@@ -19,9 +19,9 @@ extension Server {
     case .client:
       let ticket = ClientTicket(
         connection: id.token,
-        correlation: request.correlation,
+        correlationID: request.correlationID,
         arrivedAt: arrivedAt ?? now,
-        work: MeasuredWork(of: request.kind, body),
+        work: OperationKind(of: request.kind, body),
         credential: credential(of: request, on: id)
       )
       try handle(request, body, fromClient: id, ticket)
@@ -35,35 +35,36 @@ extension Server {
     fromClient id: ConnectionID,
     _ ticket: ClientTicket
   ) throws(WireError) {
-    if let failure = refusal(of: request, body, ticket, on: id) {
-      return answer(failure.encoded().span, to: ticket)
+    if let failure = admissionError(of: request, body, ticket, on: id) {
+      return sendReply(failure.encoded().span, to: ticket)
     }
     switch request.kind {
     case .request:
       audits.audit(body, of: ticket)
-      noteSession(of: body, by: ticket.credential, on: id)
+      trackSession(of: body, by: ticket.credential, on: id)
       var ticket = ticket
       if request.runsAsOwner { ticket.credential = .owner }
       replica.request(body, from: ticket, now: now, into: &effects)
     case .query: replica.query(body, from: ticket, now: now, into: &effects)
     case .watch:
-      connections[id].watches = true
+      connections[id].hasWatches = true
       replica.watch(body, from: ticket, into: &effects)
     case .progress:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
-      replica.tellProgress(to: ticket, into: &effects)
+      replica.sendWatchProgress(to: ticket, into: &effects)
     case .cancelWatch: replica.cancelWatch(body, from: ticket, into: &effects)
     case .admin:
-      if let failure = refusal(ofAdmin: body) { return effects.reply(failure, to: ticket) }
+      if let failure = validationError(ofAdmin: body) { return effects.reply(failure, to: ticket) }
       audits.audit(admin: body, of: ticket)
       replica.admin(body, from: ticket, now: now, into: &effects)
     case .status:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
-      answerStatus(to: ticket)
+      sendStatus(to: ticket)
     case .clusterStatus:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
-      if !refuses(.look, to: ticket) { survey(for: ticket) }
-    case .backup: if !refuses(.administer, to: ticket) { try handleBackup(body, from: ticket) }
+      if !rejectIfDenied(.monitor, to: ticket) { collectClusterStatus(for: ticket) }
+    case .backup:
+      if !rejectIfDenied(.administer, to: ticket) { try handleBackup(body, from: ticket) }
     case .authenticate: try authenticate(body, on: id, ticket)
     default: throw .invalid("frame kind on this connection")
     }
@@ -75,24 +76,24 @@ extension Server {
     from member: NodeID,
     on id: ConnectionID
   ) throws(WireError) {
-    metrics.didHear(member, now: now)
-    peers.didHear(member, on: id)
-    let ticket = ForwardTicket(member: member, correlation: request.correlation)
+    metrics.recordContact(member, now: now)
+    peers.recordContact(member, on: id)
+    let ticket = ForwardTicket(member: member, correlationID: request.correlationID)
     switch request.kind {
     case .consensus:
       var input = body.extracting(...)
       let message = try Message(decoding: &input)
       try input.expectEnd()
-      guard founding?.accepts(message, from: member) ?? true else { return }
+      guard bootstrap?.accepts(message, from: member) ?? true else { return }
       replica.receive(message, from: member, now: now)
     case .forward: replica.receiveForward(body, from: ticket, now: now, into: &effects)
     case .forwardAdmin: replica.receiveForwardAdmin(body, from: ticket, now: now, into: &effects)
     case .forwardReply: replica.receiveForwardReply(body, for: ticket, into: &effects)
-    case .founding: try takeNotice(body, of: member, on: id)
-    case .probe: append(to: id) { $0.appendFrame(.probeReply, correlation: 0) { _ in } }
+    case .bootstrap: try handleBootstrapNotice(body, of: member, on: id)
+    case .probe: append(to: id) { $0.appendFrame(.probeReply, correlationID: 0) { _ in } }
     case .probeReply: peers.didAnswerProbe(member, on: id)
-    case .memberStatus: answerSurvey(of: member)
-    case .memberStatusReply: try takeStatus(body, of: member)
+    case .memberStatus: handleStatusRequest(of: member)
+    case .memberStatusReply: try handleStatusReply(body, of: member)
     default: throw .invalid("frame kind on this connection")
     }
   }
@@ -109,12 +110,12 @@ extension Server {
       var lane = Link.Lane.consensus
       // A snapshot is long, and heartbeats must not wait behind it.
       if case .snapshotChunk = envelope.message.body { lane = .bulk }
-      guard let id = peers.way(to: envelope.recipient, lane),
-        connections[id].outbox.waitingByteCount <= 2 * settings.outboxByteLimit
+      guard let id = peers.connection(to: envelope.recipient, lane),
+        connections[id].outbox.pendingByteCount <= 2 * settings.outboxByteLimit
       else { continue }
       peers.didUse(envelope.recipient, lane)
       append(to: id) { output in
-        output.appendFrame(.consensus, correlation: 0) { envelope.message.encode(into: &$0) }
+        output.appendFrame(.consensus, correlationID: 0) { envelope.message.encode(into: &$0) }
       }
     }
   }
@@ -131,11 +132,11 @@ extension Server {
       let member = forward.ticket.member
       let kind: FrameKind =
         forward.isReply ? .forwardReply : forward.isAdmin ? .forwardAdmin : .forward
-      guard let id = peers.way(to: member, .bulk) else {
+      guard let id = peers.connection(to: member, .bulk) else {
         if !forward.isReply { replica.didNotForward(forward.ticket, .noQuorum, into: &effects) }
         continue
       }
-      let waiting = connections[id].outbox.waitingByteCount
+      let waiting = connections[id].outbox.pendingByteCount
       if forward.isReply {
         // The member asked for more than it reads. Its clients learn with the connection that the outcome is open.
         if waiting > 4 * settings.outboxByteLimit {
@@ -149,17 +150,17 @@ extension Server {
       peers.didUse(member, .bulk)
       connections[id].outbox.appendFrame(
         kind,
-        correlation: forward.ticket.correlation,
+        correlationID: forward.ticket.correlationID,
         forward.bytes.span
       )
-      connections.markDirty(id)
+      connections.scheduleFlush(id)
     }
   }
 
   mutating func routeReplies() {
     guard !effects.replies.isEmpty else { return }
     // Taken out, so that connections can be changed meanwhile; the memory is put back.
-    var replies: [ReplyPlace] = []
+    var replies: [ReplyLocation] = []
     var bytes: [UInt8] = []
     swap(&replies, &effects.replies)
     swap(&bytes, &effects.replyBytes)
@@ -167,17 +168,17 @@ extension Server {
       let id = ConnectionID(token: reply.ticket.connection)
       let content = bytes.span.extracting(reply.range)
       measure(content, to: reply.ticket)
-      guard has(id) else { continue }
+      guard hasConnection(id) else { continue }
       if connections[id].codec.isTranslated {
-        translate(content, to: reply.ticket.correlation, on: id)
+        handleReply(content, to: reply.ticket.correlationID, on: id)
         continue
       }
       connections[id].outbox.appendFrame(
         .reply,
-        correlation: reply.ticket.correlation,
+        correlationID: reply.ticket.correlationID,
         content
       )
-      connections.markDirty(id)
+      connections.scheduleFlush(id)
     }
     replies.removeAll(keepingCapacity: true)
     bytes.removeAll(keepingCapacity: bytes.capacity <= 8 << 20)
@@ -188,13 +189,13 @@ extension Server {
   }
 
   /// What is wrong with an operator's request that only this node's edge can see.
-  private func refusal(ofAdmin body: borrowing Span<UInt8>) -> Failure? {
+  private func validationError(ofAdmin body: borrowing Span<UInt8>) -> Failure? {
     var input = body.extracting(...)
     guard case .change(let change)? = try? AdminRequest(decoding: &input) else { return nil }
-    for wish in change.wishes where !wish.address.isEmpty {
+    for wish in change.updates where !wish.address.isEmpty {
       let text = String(decoding: wish.address, as: UTF8.self)
       guard settings.host(text) == nil else { continue }
-      return Failure(.unsoundMembership, bytes: Array("'\(text)' is not an address".utf8))
+      return Failure(.invalidMembership, bytes: Array("'\(text)' is not an address".utf8))
     }
     return nil
   }

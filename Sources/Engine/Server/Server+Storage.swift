@@ -6,7 +6,7 @@ import RoostWire
 /// The disk: what is asked for, and what it answers.
 extension Server {
   /// Asks for everything that the replica wants stored or read.
-  mutating func askDisk() {
+  mutating func submitStorageRequests() {
     for request in effects.storageRequests {
       switch request {
       case .write(let write): metrics.didBeginWrite(write.ticket.rawValue, now: now)
@@ -28,12 +28,12 @@ extension Server {
   }
 
   /// Tells the disk how much of the log is still needed by others.
-  mutating func keepNeededLog() {
-    steps.retainLog(from: replica.neededLog(now: now))
+  mutating func updateLogRetention() {
+    steps.retainLog(from: replica.logRetentionIndex(now: now))
   }
 
   /// Takes in what the disk has done.
-  package mutating func didWork(_ results: [StorageCompletion]) {
+  package mutating func handleStorageCompletions(_ results: [StorageCompletion]) {
     for result in results {
       observe(result)
       if let request = replica.handle(result, now: now) { steps.append(.store(request)) }
@@ -45,24 +45,25 @@ extension Server {
     switch completion {
     case .persisted(let ticket): measureSyncs(through: ticket.rawValue)
     case .saved(let snapshot, let isWhole):
-      say(
+      log(
         .info,
         "has a snapshot through \(snapshot.mark.index), \(snapshot.byteCount) bytes"
           + (isWhole ? "" : ", which leans on earlier ones")
       )
       steps.append(.notify(.savedSnapshot(through: snapshot.mark.index)))
-      note(.snapshotWritten, number: UInt64(snapshot.byteCount))
-    case .notSaved(let reason): say(.warning, "a snapshot was not written: \(reason)")
+      recordEvent(.snapshotWritten, number: UInt64(snapshot.byteCount))
+    case .saveFailed(let reason): log(.warning, "a snapshot was not written: \(reason)")
     case .received(let snapshot):
-      say(.info, "received a snapshot through \(snapshot.mark.index)")
-      note(.snapshotReceived, number: UInt64(snapshot.byteCount))
-    case .refused(let snapshot, let reason) where !replica.wasLastSnapshotRejected:
-      say(.warning, "a snapshot through \(snapshot.mark.index) is not used: \(reason)")
-    case .room(true) where !replica.admitsRequests:
-      say(.warning, "the disk has room again: writes go on")
-    case .room(false) where replica.admitsRequests:
-      say(.error, "the disk is full: writes are refused until there is room; reads go on")
-    case .refused, .room, .foundValues, .readValues, .readEntries, .wrotePart, .read, .loaded: break
+      log(.info, "received a snapshot through \(snapshot.mark.index)")
+      recordEvent(.snapshotReceived, number: UInt64(snapshot.byteCount))
+    case .rejected(let snapshot, let reason) where !replica.wasLastSnapshotRejected:
+      log(.warning, "a snapshot through \(snapshot.mark.index) is not used: \(reason)")
+    case .diskSpace(true) where !replica.admitsRequests:
+      log(.warning, "the disk has room again: writes go on")
+    case .diskSpace(false) where replica.admitsRequests:
+      log(.error, "the disk is full: writes are refused until there is room; reads go on")
+    case .rejected, .diskSpace, .foundValues, .readValues, .readEntries, .wrotePart, .read, .loaded:
+      break
     }
   }
 }

@@ -27,7 +27,7 @@ package struct Server: Sendable {
     case reading
     case settling(applyByteLimit: Int)
     case applying(byteLimit: Int, isSettled: Bool)
-    case finishing, telling, over
+    case finishing, notifying, over
   }
 
   package internal(set) var settings: ServerSettings
@@ -47,16 +47,16 @@ package struct Server: Sendable {
 
   // Client requests.
   var retries = RetryQueue()
-  var survey = Survey()
+  var statusCollector = ClusterStatusCollector()
   /// How much users with limits have sent, by their numbers.
-  var paces: [UInt64: Pace] = [:]
+  var rateLimiters: [UInt64: RateLimiter] = [:]
   var audits: AuditTracker
   var backups = Backups()
 
   // Lifecycle and monitoring.
   /// The founding of the cluster, while that is under way.
-  var founding: Founding?
-  var ending: Ending?
+  var bootstrap: BootstrapState?
+  var shutdownPhase: ShutdownPhase?
   var timers: ServerTimers
   var membershipReporter: MembershipReporter
   var metrics: ServerMetrics
@@ -75,14 +75,14 @@ package struct Server: Sendable {
     context.node.node = settings.id
     context.node.cluster = settings.cluster
     context.node.isEncrypted = settings.encryption == .required
-    reads = ReadScheduler(maxBytesPerTurn: settings.clientByteLimitOfTurn)
-    peers = PeerTransport(probeTimeout: settings.linkSilence)
+    reads = ReadScheduler(maxBytesPerTurn: settings.maxClientBytesPerTurn)
+    peers = PeerTransport(probeTimeout: settings.probeTimeout)
     audits = AuditTracker(auditsWrites: settings.auditsWrites)
     timers = ServerTimers(settings, now: now)
     metrics = ServerMetrics(node: settings.id, startedAt: now)
-    note(.started, number: replica.consensus.lastIndex.rawValue)
-    beginFounding()
-    alignLinks()
+    recordEvent(.started, number: replica.consensus.lastIndex.rawValue)
+    beginBootstrap()
+    reconcileLinks()
   }
 
   /// The cluster's time, as this node knows it.
@@ -116,7 +116,12 @@ package struct Server: Sendable {
     guard !connections.hasPendingEvents, !reads.hasPendingClients else {
       return Instant(nanoseconds: 0)
     }
-    return min(replica.nextDeadline, timers.nextHousekeeping, nextTranslation, survey.until)
+    return min(
+      replica.nextDeadline,
+      timers.nextHousekeeping,
+      nextTranslationDeadline,
+      statusCollector.deadline
+    )
   }
 
   /// The next thing to do; nil: the turn is over.
@@ -127,10 +132,10 @@ package struct Server: Sendable {
       case .reading:
         if let id = nextToRead() { return .receive(id, byteLimit: readByteLimit(of: id)) }
         replica.tick(now: now)
-        if now >= nextTranslation { advanceTranslation() }
-        endSurveyInTime()
+        if now >= nextTranslationDeadline { runTranslationTimers() }
+        expireStatusCollection()
         stage = .settling(applyByteLimit: Replica.applyByteLimit)
-        return .lookAtDisk
+        return .pollStorage
       case .settling(let applyByteLimit):
         stage = .applying(byteLimit: applyByteLimit, isSettled: settle())
       case .applying(let applyByteLimit, let isSettled):
@@ -138,17 +143,17 @@ package struct Server: Sendable {
         replica.applyCommitted(now: now, byteLimit: applyByteLimit, into: &effects)
         guard isSettled, effects.isEmpty else {
           stage = .settling(applyByteLimit: 0)
-          return .lookAtDisk
+          return .pollStorage
         }
         stage = .finishing
       case .finishing:
         measureTurn()
-        if timers.fireHousekeeping(now: now) { keepHouse() }
+        if timers.fireHousekeeping(now: now) { runPeriodicTasks() }
         connections.sendDirty(into: &steps)
-        stage = .telling
-      case .telling:
+        stage = .notifying
+      case .notifying:
         connections.sendEvents(into: &steps)
-        if ending != nil { advanceEnding() }
+        if shutdownPhase != nil { advanceShutdown() }
         stage = .over
       case .over:
         return nil
@@ -170,19 +175,19 @@ package struct Server: Sendable {
     routeReplies()
     routeLockEvents()
     for change in effects.changes {
-      say(.info, "\(change)")
+      log(.info, "\(change)")
       steps.append(.notify(.leadership(change)))
     }
     effects.changes.removeAll(keepingCapacity: true)
-    for text in effects.warnings { say(.warning, text) }
+    for text in effects.warnings { log(.warning, text) }
     effects.warnings.removeAll()
     if let reason = effects.outdated {
-      say(.error, reason)
-      steps.append(.endOutdated(reason))
+      log(.error, reason)
+      steps.append(.exitOutdated(reason))
     }
     if effects.membershipChanged { membershipChanged() }
     connections.sendToMembers(into: &steps)
-    askDisk()
+    submitStorageRequests()
     return isSettled
   }
 }
@@ -201,15 +206,15 @@ package enum Step: Sendable {
   /// Take new connections from now on, or rest.
   case listen(Bool)
   case store(StorageRequest)
-  /// Hand what the disk has done to ``Server/didWork(_:)``.
-  case lookAtDisk
+  /// Hand what the disk has done to ``Server/handleStorageCompletions(_:)``.
+  case pollStorage
   case log(LogLine)
   /// Add a line to the audit trail.
   case audit(AuditLine)
   /// Tell the application, if it wants to know.
   case notify(ServerNotice)
   /// End the process: the log holds what this program is too old to know.
-  case endOutdated(String)
+  case exitOutdated(String)
   /// Hand back to the system what memory was freed.
   case returnMemory
   /// Let other threads have the processor: some of them may take part in the next write.

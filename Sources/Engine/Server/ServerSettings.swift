@@ -19,17 +19,17 @@ package struct ServerSettings: Sendable {
   /// The founding members with their addresses, ordered by id.
   package var peers: [Peer] = []
   /// Whether an empty log may be the first start of a new cluster.
-  package var mayFound = false
+  package var allowsBootstrap = false
 
   /// How long a connection to a member may take until both have greeted.
-  package var dialDeadline = Duration.milliseconds(500)
+  package var dialTimeout = Duration.milliseconds(500)
   /// How long a connection to a member may leave a probe unanswered before it is dialled again.
-  package var linkSilence = Duration.milliseconds(600)
-  package var helloDeadline = Duration.seconds(5)
-  package var frameDeadline = Duration.seconds(30)
+  package var probeTimeout = Duration.milliseconds(600)
+  package var handshakeTimeout = Duration.seconds(5)
+  package var frameTimeout = Duration.seconds(30)
   package var progressInterval = Duration.seconds(5)
   /// How long a stopping node waits for what is under way, and for another leader.
-  package var endingPatience = Duration.milliseconds(600)
+  package var shutdownGracePeriod = Duration.milliseconds(600)
 
   package var connectionLimit = 20_000
   /// Above it nothing more is read from a connection; at four times as much it is closed.
@@ -37,9 +37,9 @@ package struct ServerSettings: Sendable {
   /// What may be held for all clients together; above it the one that holds most is closed.
   package var heldByteLimit = 64 << 20
   /// What one turn reads from all clients.
-  package var clientByteLimitOfTurn = 1 << 20
+  package var maxClientBytesPerTurn = 1 << 20
   /// How many bytes of replies a turn collects before it reads no further requests.
-  package var replyByteLimitOfTurn = 4 << 20
+  package var maxReplyBytesPerTurn = 4 << 20
 
   /// The protocols served in addition to the native one.
   package var frontends: [Frontend] = []

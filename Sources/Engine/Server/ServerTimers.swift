@@ -18,7 +18,7 @@ struct ServerTimers: Sendable {
 
   init(_ settings: ServerSettings, now: Instant) {
     inspectionInterval =
-      min(settings.helloDeadline, settings.frameDeadline, settings.dialDeadline, .seconds(1)) / 2
+      min(settings.handshakeTimeout, settings.frameTimeout, settings.dialTimeout, .seconds(1)) / 2
     progressInterval = settings.progressInterval
     nextHousekeeping = now
     nextInspection = now

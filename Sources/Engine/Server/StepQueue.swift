@@ -6,8 +6,8 @@ import RoostStorage
 ///
 /// Suppresses repeated log lines and log retention updates.
 struct StepQueue: Sendable {
-  private var steps = Queue<Step>()
-  private var throttle = LogGate()
+  private var steps = FIFOQueue<Step>()
+  private var throttle = LogThrottle()
   /// The retention index that was last sent to storage.
   private var neededLog: LogIndex?
 
@@ -15,20 +15,20 @@ struct StepQueue: Sendable {
 
   mutating func popFirst() -> Step? { steps.popFirst() }
 
-  /// Logs a line unless the same text was logged within ``LogGate/interval``.
+  /// Logs a line unless the same text was logged within ``LogThrottle/interval``.
   mutating func logThrottled(_ severity: LogSeverity, _ text: String, now: Instant) {
     if let line = throttle.line(severity, text, now: now) { append(.log(line)) }
   }
 
   /// Logs a repeat count for each throttled line whose interval has ended.
   mutating func logSuppressedCounts(now: Instant) {
-    for line in throttle.takeRepetitions(now: now) { append(.log(line)) }
+    for line in throttle.takeSummaries(now: now) { append(.log(line)) }
   }
 
   /// Asks storage to keep the Raft log from `index`, if that differs from the last request.
   mutating func retainLog(from index: LogIndex?) {
     guard index != neededLog else { return }
     neededLog = index
-    append(.store(.keepLog(from: index)))
+    append(.store(.retainLog(from: index)))
   }
 }

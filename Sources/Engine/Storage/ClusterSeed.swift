@@ -8,7 +8,7 @@ import RoostWire
 /// What a new cluster begins with that takes over the data of another: from a backup, or from a member that has survived.
 package struct ClusterSeed: Sendable {
   /// Why a state can't be taken over.
-  package enum Refusal: Error, Equatable, Sendable {
+  package enum SeedError: Error, Equatable, Sendable {
     /// Its ids have room for so many restores and no more.
     case restoredTooOften
     /// The log holds what this program does not know.
@@ -22,7 +22,7 @@ package struct ClusterSeed: Sendable {
   package let position: LogPosition
 
   /// Makes a seed of a state as it was after an entry.
-  package init(_ old: ReplicatedState, at position: LogPosition) throws(Refusal) {
+  package init(_ old: ReplicatedState, at position: LogPosition) throws(SeedError) {
     guard old.canBeRestored else { throw .restoredTooOften }
     // An older version of the application's machine would drop the fields that it doesn't know.
     let supported = old.features.level.with(machine: old.machine?.version ?? 0)
@@ -43,14 +43,14 @@ package struct ClusterSeed: Sendable {
     incarnation: Incarnation,
     members: [Member] = []
   ) -> JournalSeed {
-    let mark = SnapshotMark(
+    let mark = SnapshotMetadata(
       index: position.index,
       term: position.term,
       time: state.time,
-      membership: members.isEmpty ? .none : Membership(founding: members)
+      membership: members.isEmpty ? .none : Membership(bootstrap: members)
     )
-    let label = SnapshotLabel(mark: mark, stateHash: state.stateHash)
-    let source = StateSource(writer: SnapshotWriter(of: state))
+    let label = SnapshotFileHeader(mark: mark, stateHash: state.stateHash)
+    let source = StateSource(writer: StateEncoder(of: state))
     return JournalSeed(of: identity, incarnation: incarnation, label, from: source)
   }
 }
@@ -59,7 +59,7 @@ package struct ClusterSeed: Sendable {
 package struct BackupContent: Sendable {
   /// The cluster that it was taken of.
   package let cluster: ClusterID
-  package let label: SnapshotLabel
+  package let label: SnapshotFileHeader
   package let state: ReplicatedState
   package let byteCount: Int
 
@@ -77,18 +77,18 @@ package struct BackupContent: Sendable {
     machine: any ReplicatedMachine = OpaqueMachine(),
     progress: (Int) -> Void = { _ in }
   ) throws(JournalError) {
-    var reader = RoostJournal.SnapshotReader(name, on: files, of: nil)
+    var reader = RoostJournal.SnapshotFileReader(name, on: files, of: nil)
     var sink = StateSink(machine: machine)
     while let piece = try reader.nextPiece({ sink.begin($0) }) {
-      try Self.believe(reader, name) { () throws(WireError) in try sink.add(piece) }
+      try Self.mapDecodingError(reader, name) { () throws(WireError) in try sink.add(piece) }
       progress(reader.byteCount)
     }
-    try Self.believe(reader, name) { () throws(WireError) in try sink.finish() }
+    try Self.mapDecodingError(reader, name) { () throws(WireError) in try sink.finish() }
     guard let cluster = reader.owner, let label = reader.label, let state = sink.state,
       state.stateHash == label.stateHash, state.appliedIndex <= label.index
     else {
       let reason = "it holds another state than it says"
-      throw .snapshotDamaged(Damage(file: name, offset: 0, reason: reason))
+      throw .snapshotDamaged(Corruption(file: name, offset: 0, reason: reason))
     }
     self.cluster = cluster
     self.label = label
@@ -96,8 +96,8 @@ package struct BackupContent: Sendable {
     byteCount = reader.byteCount
   }
 
-  private static func believe(
-    _ reader: RoostJournal.SnapshotReader,
+  private static func mapDecodingError(
+    _ reader: RoostJournal.SnapshotFileReader,
     _ name: String,
     _ body: () throws(WireError) -> Void
   ) throws(JournalError) {
@@ -105,18 +105,18 @@ package struct BackupContent: Sendable {
       try body()
     } catch {
       if case .incompatible(let reason) = error { throw .unusableState(reason) }
-      throw .snapshotDamaged(Damage(file: name, offset: reader.byteCount, reason: "\(error)"))
+      throw .snapshotDamaged(Corruption(file: name, offset: reader.byteCount, reason: "\(error)"))
     }
   }
 
   /// What a new cluster begins with that takes this over.
-  package func seed() throws(ClusterSeed.Refusal) -> ClusterSeed {
+  package func seed() throws(ClusterSeed.SeedError) -> ClusterSeed {
     try ClusterSeed(state, at: label.mark.position)
   }
 }
 
 /// What a member's directory holds when the majority of its cluster is lost: everything in its log, committed or not.
-package struct Survivor: Sendable {
+package struct SurvivingMember: Sendable {
   package let identity: JournalIdentity
   package let state: ReplicatedState
   /// The last entry of its log.
@@ -126,7 +126,7 @@ package struct Survivor: Sendable {
   /// What is not as it was written.
   package let findings: [Finding]
   /// Whether something is missing behind ``last`` that was asked for.
-  package let isCutShort: Bool
+  package let isTruncated: Bool
 
   /// Reads a journal without changing anything in it, and applies all of its log.
   ///
@@ -158,7 +158,9 @@ package struct Survivor: Sendable {
       case .membership:
         if let next = try? Membership(decodingAll: entry.payload) { membership = next }
       case .level:
-        if let change = try? LevelChange(decodingAll: entry.payload) { state.take(change) }
+        if let change = try? LevelChange(decodingAll: entry.payload) {
+          state.applyLevelChange(change)
+        }
       case .opening, .requests: break
       }
       let payload = entry.requests
@@ -179,11 +181,11 @@ package struct Survivor: Sendable {
       case .tornTail, .snapshotDamaged, .harmless: false
       }
     }
-    isCutShort = isDamaged && !reachesEnd
+    isTruncated = isDamaged && !reachesEnd
   }
 
   private static func state(
-    in recovered: Recovered,
+    in recovered: RecoveryResult,
     of inspection: JournalInspection,
     _ machine: any ReplicatedMachine
   ) throws(JournalError) -> ReplicatedState {
@@ -193,12 +195,12 @@ package struct Survivor: Sendable {
   }
 
   /// What a new cluster begins with that takes this over.
-  package func seed() throws(ClusterSeed.Refusal) -> ClusterSeed {
+  package func seed() throws(ClusterSeed.SeedError) -> ClusterSeed {
     try ClusterSeed(state, at: last)
   }
 }
 
-extension ClusterSeed.Refusal: CustomStringConvertible {
+extension ClusterSeed.SeedError: CustomStringConvertible {
   /// The sentence for the operator.
   package var description: String {
     switch self {

@@ -16,12 +16,12 @@ package final class Storage {
   private let journal: Journal
   private let loader: StateLoader
   /// The way through a snapshot's values, between two pieces.
-  private var search: ValueSearch?
+  private var search: ScanValuesJob?
   private var valueReads: [UInt64: ValueRead] = [:]
   /// A snapshot whose file was replaced by one that has the same values in other places.
   private var replaced: LogIndex?
   private var results: [StorageCompletion] = []
-  private var hadRoom = true
+  private var hadDiskSpace = true
   /// Parts of snapshots that are being read for other members, by their tags; and entries.
   private var reads: [UInt64: SnapshotRead] = [:]
   private var entryReads: [UInt64: EntryRead] = [:]
@@ -39,7 +39,7 @@ package final class Storage {
   package var isIdle: Bool { journal.isIdle && results.isEmpty }
 
   /// What is wrong with a value that was read since the node started: it ends when it looks at the disk again, before anything leaves.
-  package var damage: String? { loader.fault.reason }
+  package var corruption: String? { loader.fault.reason }
 
   /// Begins what a server asks for; the answer comes with ``takeResults()``.
   package func perform(_ work: StorageRequest) {
@@ -58,12 +58,12 @@ package final class Storage {
     case .readValues(let read):
       lastTag += 1
       valueReads[lastTag] = read
-      journal.start(ValueFetching(values: read.values), tag: lastTag)
+      journal.start(FetchValuesJob(values: read.values), tag: lastTag)
     case .readEntries(let read):
       lastTag += 1
       entryReads[lastTag] = read
       journal.startReadingLog(read.first...read.last, byteLimit: read.byteLimit, tag: lastTag)
-    case .keepLog(let first): journal.keepLog(from: first)
+    case .retainLog(let first): journal.keepLog(from: first)
     case .read(let read):
       lastTag += 1
       reads[lastTag] = read
@@ -74,10 +74,10 @@ package final class Storage {
         tag: lastTag
       )
     case .receive(let chunk):
-      do throws(SnapshotRefusal) {
+      do throws(SnapshotReceiveError) {
         try journal.receive(chunk.bytes, at: chunk.offset, of: chunk.snapshot)
       } catch {
-        results.append(.refused(chunk.snapshot, reason: "\(error)"))
+        results.append(.rejected(chunk.snapshot, reason: "\(error)"))
       }
     case .load: journal.startLoading(into: loader.makeSink())
     case .free(let state): outdated.append(state)
@@ -94,35 +94,35 @@ package final class Storage {
     if let failure = report.failure {
       throw StorageFailure(description: "the log can't be written: \(failure)")
     }
-    if let reason = damage {
-      journal.distrustKeys()
+    if let reason = corruption {
+      journal.invalidateKeyIndex()
       throw StorageFailure(description: "\(reason); the next start looks at all files")
     }
     if let failure = report.loadFailure {
       throw StorageFailure(description: "the state can't be loaded: \(failure)")
     }
-    if journal.admitsWrites != hadRoom {
-      hadRoom = journal.admitsWrites
-      results.append(.room(hadRoom))
+    if journal.admitsWrites != hadDiskSpace {
+      hadDiskSpace = journal.admitsWrites
+      results.append(.diskSpace(hadDiskSpace))
     }
     if let ticket = report.durable { results.append(.persisted(WriteTicket(ticket))) }
-    takeSnapshots(from: report)
+    handleSnapshots(from: report)
     if results.isEmpty { return [] }
     defer { results = [] }
     return results
   }
 
-  private func takeSnapshots(from report: JournalReport) {
+  private func handleSnapshots(from report: JournalReport) {
     if let saved = report.savedSnapshot {
-      results.append(.saved(saved.descriptor, isWhole: saved.isWhole))
+      results.append(.saved(saved.descriptor, isWhole: saved.isSelfContained))
     }
     for (tag, work) in report.finished { didFinish(work, tag) }
-    if let failure = report.snapshotFailure { results.append(.notSaved(reason: "\(failure)")) }
-    if let failure = report.unsavedState { results.append(.notSaved(reason: failure)) }
+    if let failure = report.snapshotFailure { results.append(.saveFailed(reason: "\(failure)")) }
+    if let failure = report.unsavedState { results.append(.saveFailed(reason: failure)) }
     if let received = report.receivedSnapshot { results.append(.received(received.descriptor)) }
-    if let refused = report.refusedSnapshot {
-      let reason = report.refusalReason.map { "\($0)" } ?? "it came in damaged"
-      results.append(.refused(refused, reason: reason))
+    if let refused = report.rejectedSnapshot {
+      let reason = report.rejectionReason.map { "\($0)" } ?? "it came in damaged"
+      results.append(.rejected(refused, reason: reason))
     }
     for part in report.logParts {
       guard let read = entryReads.removeValue(forKey: part.tag) else { continue }
@@ -172,7 +172,7 @@ package struct StateLoader: Sendable {
     incarnation: Incarnation,
     settings: JournalSettings,
     wasMoved: Bool
-  ) throws(JournalError) -> (Journal, Recovered, ReplicatedState?) {
+  ) throws(JournalError) -> (Journal, RecoveryResult, ReplicatedState?) {
     var state: ReplicatedState?
     var output = AppliedOutput()
     let (journal, recovered) = try Journal.open(
@@ -200,13 +200,13 @@ package struct StateLoader: Sendable {
 
   /// The state in a snapshot, read at once: for a start, before there is anything to wait for.
   package func load(
-    _ reader: inout RoostJournal.SnapshotReader
+    _ reader: inout RoostJournal.SnapshotFileReader
   ) throws(JournalError) -> ReplicatedState {
     var sink = makeSink()
     while let piece = try reader.nextPiece({ sink.begin($0) }) {
-      try believe { () throws(WireError) in try sink.add(piece) }
+      try mapDecodingError { () throws(WireError) in try sink.add(piece) }
     }
-    try believe { () throws(WireError) in try sink.finish() }
+    try mapDecodingError { () throws(WireError) in try sink.finish() }
     guard let state = sink.state else {
       preconditionFailure("a sink that has finished has a state")
     }
@@ -214,12 +214,12 @@ package struct StateLoader: Sendable {
   }
 
   /// The bytes are as they were written: if they make no state, this program is not the right one for them.
-  private func believe(_ body: () throws(WireError) -> Void) throws(JournalError) {
+  private func mapDecodingError(_ body: () throws(WireError) -> Void) throws(JournalError) {
     do throws(WireError) {
       try body()
     } catch {
       if case .incompatible(let reason) = error { throw .unusableState(reason) }
-      throw .contradiction(Damage(file: "snapshot", offset: 0, reason: "\(error)"))
+      throw .contradiction(Corruption(file: "snapshot", offset: 0, reason: "\(error)"))
     }
   }
 
@@ -233,20 +233,20 @@ extension Storage {
   /// Writes a state; values that lie in the files of earlier snapshots stay there, unless it has to be of use alone.
   private func save(_ snapshot: SnapshotToSave) {
     if journal.newestSnapshot?.label.index == snapshot.mark.index { replaced = snapshot.mark.index }
-    let used = snapshot.isWhole ? [] : snapshot.state.snapshotsInUse
-    let support = journal.possibleSupport.filter {
+    let used = snapshot.isSelfContained ? [] : snapshot.state.snapshotsInUse
+    let support = journal.availableBaseSnapshots.filter {
       used.contains($0.index.rawValue) && $0.index != replaced
     }
-    let label = SnapshotLabel(
+    let label = SnapshotFileHeader(
       mark: snapshot.mark,
       stateHash: snapshot.state.stateHash,
-      support: support
+      baseSnapshots: support
     )
-    let byteCount = snapshot.state.memoryByteCount + Int(snapshot.state.storedByteCount)
+    let byteCount = snapshot.state.memoryByteCount + Int(snapshot.state.evictedByteCount)
     var source = StateSource(
-      writer: SnapshotWriter(of: snapshot.state, leaningOn: Set(support.map(\.index)))
+      writer: StateEncoder(of: snapshot.state, basedOn: Set(support.map(\.index)))
     )
-    if byteCount >= journal.settings.keysFrom {
+    if byteCount >= journal.settings.keyIndexThreshold {
       source.keys = SnapshotKeys(
         of: snapshot.mark.index,
         shortestValue: loader.memory.shortestValue
@@ -256,10 +256,10 @@ extension Storage {
   }
 
   /// Goes on looking for values in a snapshot, or begins.
-  private func find(_ sought: SoughtValues) {
-    if search?.sought != sought {
+  private func find(_ sought: ValueScanRequest) {
+    if search?.request != sought {
       search = journal.walk(through: sought.snapshot).map {
-        ValueSearch(for: sought, $0, shortest: loader.memory.shortestValue)
+        ScanValuesJob(for: sought, $0, shortest: loader.memory.shortestValue)
       }
     }
     guard let search = search.take() else {
@@ -271,20 +271,23 @@ extension Storage {
 
   private func didFinish(_ work: any DiskWork, _ tag: UInt64) {
     if let read = valueReads.removeValue(forKey: tag) { return results.append(.readValues(read)) }
-    guard var next = work as? ValueSearch else { return }
-    var found: LeftValues?
+    guard var next = work as? ScanValuesJob else { return }
+    var found: ValueScanResult?
     if let values = next.takeFound(), let content = next.content {
-      found = LeftValues(
+      found = ValueScanResult(
         values: values,
         file: Self.valueFile(content, loader.fault),
-        isLast: next.isOver
+        isLast: next.isFinished
       )
     }
-    results.append(.foundValues(found, next.sought))
-    search = next.isOver ? nil : next
+    results.append(.foundValues(found, next.request))
+    search = next.isFinished ? nil : next
   }
 
-  fileprivate static func valueFile(_ content: SnapshotContent, _ fault: ValueFault) -> ValueFile {
+  fileprivate static func valueFile(
+    _ content: SnapshotFilePayload,
+    _ fault: ValueFault
+  ) -> ValueFile {
     ValueFile(byteCount: content.byteCount, fault: fault) { offset, byteCount, waits in
       content.read(at: offset, byteCount: byteCount, waits: waits)
     }
@@ -292,7 +295,7 @@ extension Storage {
 }
 
 /// Reads values, so that the system has them at hand when they are asked for again.
-private struct ValueFetching: DiskWork {
+private struct FetchValuesJob: DiskWork {
   let values: MissingValues
 
   mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
@@ -305,7 +308,7 @@ private struct ValueFetching: DiskWork {
 struct StateSink: SnapshotSink {
   private let fault: ValueFault
   private let memory: MemoryLimits
-  private var reader: RoostStore.SnapshotReader
+  private var reader: RoostStore.StateDecoder
   /// The state, once it is whole.
   private(set) var state: ReplicatedState?
 
@@ -317,10 +320,10 @@ struct StateSink: SnapshotSink {
   ) {
     self.fault = fault
     self.memory = memory
-    reader = RoostStore.SnapshotReader(machine: machine)
+    reader = RoostStore.StateDecoder(machine: machine)
   }
 
-  mutating func begin(_ contents: SnapshotContents) {
+  mutating func begin(_ contents: SnapshotFileSet) {
     // If the snapshot is longer than memory may be, values stay where they are. Beside its keys there are none.
     let byteCount = contents.files.values.reduce(0) { $0 + $1.byteCount }
     let leavesValues = contents.own == nil || byteCount > memory.byteCount
@@ -337,18 +340,18 @@ struct StateSink: SnapshotSink {
 
   mutating func finish() throws(WireError) {
     let whole = reader
-    reader = RoostStore.SnapshotReader()
+    reader = RoostStore.StateDecoder()
     state = try whole.finish()
   }
 }
 
 /// The pieces of a state, for whichever thread writes them.
 package struct StateSource: SnapshotSource {
-  package var writer: SnapshotWriter
+  package var writer: StateEncoder
   /// What makes the file of the keys, if there is to be one.
   var keys: SnapshotKeys?
 
-  package init(writer: SnapshotWriter, keys: SnapshotKeys? = nil) {
+  package init(writer: StateEncoder, keys: SnapshotKeys? = nil) {
     self.writer = writer
     self.keys = keys
   }

@@ -5,7 +5,7 @@ import RoostWire
 package struct EntryInProgress: Sendable {
   let payload: [UInt8]
   var offset = 0
-  var nextLook = 0
+  var nextPrefetchOffset = 0
   let replyStart: Int
   let eventStart: Int
   let firstChange: UInt64
@@ -17,7 +17,7 @@ package struct EntryInProgress: Sendable {
 /// A deletion of all keys of a range, however many: it takes as many steps as they are.
 struct RangeDeletion: Sendable {
   /// What keeps the reply once there is one.
-  enum Memory: Sendable {
+  enum ReplyDestination: Sendable {
     case session(slot: UInt32, sequence: UInt64)
     case once(OneShotKey)
   }
@@ -26,7 +26,7 @@ struct RangeDeletion: Sendable {
   /// The first key that may be left.
   var next: [UInt8]
   var count = 0
-  var memory: Memory?
+  var replyDestination: ReplyDestination?
 }
 
 /// Applying an entry in one go, or in several.
@@ -34,15 +34,16 @@ struct RangeDeletion: Sendable {
 /// Whoever holds the state must not show it to anybody before the entry is done.
 extension ReplicatedState {
   /// Keys that a deletion takes in one go.
-  private static let deletionWidth = 256
+  private static let deletionBatchSize = 256
 
   /// Whether an entry deletes so much that to apply it in one go would hold up everything else.
-  package func takesLong(_ payload: [UInt8]) -> Bool {
+  package func isLongRunning(_ payload: [UInt8]) -> Bool {
     var offset = 0
     while let request = Self.nextRequest(in: payload, at: &offset) {
-      guard let command = Self.commandOfDeletion(in: payload, request) else { continue }
+      guard let command = Self.deleteRangeOffset(in: payload, request) else { continue }
       var input = payload.span.extracting((command + 1)..<request.upperBound)
-      guard let delete = try? DeleteRange(decoding: &input), input.isEmpty, isWhole(delete) else {
+      guard let delete = try? DeleteRange(decoding: &input), input.isEmpty, isUnbounded(delete)
+      else {
         continue
       }
       let count = keyspace.map.liveCount(from: delete.range.start.span, to: delete.range.end)
@@ -52,8 +53,8 @@ extension ReplicatedState {
   }
 
   /// Where the command begins, if the request seems to delete a range.
-  private static func commandOfDeletion(in payload: [UInt8], _ request: Range<Int>) -> Int? {
-    guard let place = Request.commandPlace(in: payload.span.extracting(request)) else {
+  private static func deleteRangeOffset(in payload: [UInt8], _ request: Range<Int>) -> Int? {
+    guard let place = Request.commandOffset(in: payload.span.extracting(request)) else {
       return nil
     }
     let command = request.lowerBound + place
@@ -63,8 +64,8 @@ extension ReplicatedState {
   /// Whether a deletion takes all keys of its range, whatever their number.
   ///
   /// One that also wants to know what was there, or has to ask for each key whether it may, keeps the limit of other commands.
-  func isWhole(_ delete: DeleteRange) -> Bool {
-    delete.limit == nil && !delete.wantsPrevious && delete.lockGuard == nil
+  func isUnbounded(_ delete: DeleteRange) -> Bool {
+    delete.limit == nil && !delete.wantsPrevious && delete.fence == nil
       && locks.bindings.count == 0
   }
 
@@ -83,16 +84,16 @@ extension ReplicatedState {
       replyStart: output.replyBytes.count,
       eventStart: output.eventBytes.count,
       firstChange: keyspace.changes.next,
-      bytesBefore: keyspace.madeBytes
+      bytesBefore: keyspace.totalWrittenBytes
     )
-    clear(into: &output)
+    processTimers(into: &output)
     return entry
   }
 
   /// Goes on with an entry; answers whether it is applied.
   ///
   /// It stops within a deletion of many keys alone, after about so many of them.
-  package mutating func goOn(
+  package mutating func resume(
     with entry: inout EntryInProgress,
     steps: Int,
     into output: inout AppliedOutput
@@ -101,8 +102,8 @@ extension ReplicatedState {
     while true {
       guard finishDeletion(&entry, &stepsLeft, into: &output) else { return false }
       guard entry.offset < entry.payload.count else { break }
-      if entry.offset >= entry.nextLook {
-        entry.nextLook = lookAhead(in: entry.payload, from: entry.offset)
+      if entry.offset >= entry.nextPrefetchOffset {
+        entry.nextPrefetchOffset = prefetch(in: entry.payload, from: entry.offset)
       }
       guard let request = Self.nextRequest(in: entry.payload, at: &entry.offset) else {
         output.fail(.malformed)
@@ -120,15 +121,15 @@ extension ReplicatedState {
     // More than was made: history shrinks however large the entries are. What went with a range is forgotten in steps.
     let made = Int(keyspace.changes.next - entry.firstChange)
     let counted = made - max(entry.deletedCount - limits.operations, 0)
-    let madeBytes = Int(keyspace.madeBytes &- entry.bytesBefore)
-    forgetHistory(
+    let madeBytes = Int(keyspace.totalWrittenBytes &- entry.bytesBefore)
+    compactHistory(
       before: entry.firstChange,
-      steps: max(limits.clearingSteps, counted + counted / 4 + 1),
-      byteCount: max(Self.forgottenBytes, madeBytes + madeBytes / 4)
+      steps: max(limits.cleanupSteps, counted + counted / 4 + 1),
+      byteCount: max(Self.minCompactionBytes, madeBytes + madeBytes / 4)
     )
-    if madeBytes == 0 { keyspace.map.rest() }
-    settleTimers()
-    noteTranscript(output, repliesFrom: entry.replyStart, eventsFrom: entry.eventStart)
+    if madeBytes == 0 { keyspace.map.trimMemory() }
+    pruneStaleTimers()
+    updateTranscript(output, repliesFrom: entry.replyStart, eventsFrom: entry.eventStart)
   }
 
   /// Removes more keys of a range whose deletion has begun; answers whether none is left.
@@ -142,19 +143,19 @@ extension ReplicatedState {
         deletion = current
         return false
       }
-      var records: [Record] = []
+      var records: [KeyRecord] = []
       keyspace.map.visit(from: current.next.span, to: current.range.end, liveOnly: true) { record in
-        guard records.count < Self.deletionWidth else { return false }
+        guard records.count < Self.deletionBatchSize else { return false }
         if !record.isTombstone { records.append(record) }
         return true
       }
       for record in records {
         record.withKey { key in _ = keyspace.remove(key) }
-        if record.lease != 0 { endIfOfOneKey(record.lease) }
+        if record.lease != 0 { removeLeaseIfImplicit(record.lease) }
       }
       current.count += records.count
       stepsLeft -= max(records.count, 1)
-      guard records.count < Self.deletionWidth, let memory = current.memory else {
+      guard records.count < Self.deletionBatchSize, let memory = current.replyDestination else {
         current.next = (records.last?.key ?? current.next) + [0]
         deletion = current
         continue
@@ -164,7 +165,7 @@ extension ReplicatedState {
       let revision = Revision(visibleRevision)
       output.reply(.deleted(Deleted(revision: revision, count: UInt64(current.count))))
       keyspace.commit()
-      keep(output.replyBytes.span.extracting(droppingFirst: start), in: memory)
+      cacheReply(output.replyBytes.span.extracting(droppingFirst: start), in: memory)
       output.endReply()
     }
     return true

@@ -36,14 +36,14 @@ extension ReplicatedState {
     by credential: Credential = .none,
     into output: inout [UInt8]
   ) {
-    if place % OrderedMap.lookAheadWidth == 0 { lookAhead(in: batch, from: place) }
+    if place % RecordTree.prefetchWidth == 0 { prefetch(in: batch, from: place) }
     read(batch.bytes.span.extracting(batch.range(at: place)), by: credential, into: &output)
   }
 
-  private func lookAhead(in batch: QueryBatch, from place: Int) {
+  private func prefetch(in batch: QueryBatch, from place: Int) {
     var keys = InlineArray<16, Range<Int>>(repeating: 0..<0)
     var count = 0
-    for next in place..<min(place + OrderedMap.lookAheadWidth, batch.count) {
+    for next in place..<min(place + RecordTree.prefetchWidth, batch.count) {
       let query = batch.range(at: next)
       guard let key = Self.keyOfGet(batch.bytes.span.extracting(query)) else { continue }
       keys[count] = query.lowerBound + key.lowerBound..<query.lowerBound + key.upperBound

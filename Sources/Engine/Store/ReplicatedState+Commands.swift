@@ -12,13 +12,13 @@ extension ReplicatedState {
     let start = output.replyBytes.count
     do throws(WireError) {
       var input = bytes.extracting(...)
-      if try putPlainly(&input, by: caller.asker, into: &output.replyBytes) { return }
+      if try putFastPath(&input, by: caller.principal, into: &output.replyBytes) { return }
       let command = try Command(decoding: &input)
       try input.expectEnd()
       // An older program could not have decoded it: here it must be refused just so.
-      guard knows(command, kind: bytes[0]) else { throw .invalid("command kind") }
+      guard supports(command, kind: bytes[0]) else { throw .invalid("command kind") }
       do throws(Failure) {
-        try authorise(command, for: caller.asker)
+        try authorize(command, for: caller.principal)
         try executeWithBugInjection(command, by: caller, into: &output)
       } catch {
         output.replyBytes.removeSubrange(start...)
@@ -30,7 +30,7 @@ extension ReplicatedState {
   }
 
   /// Whether the log's level has this command, and all that is in it.
-  private func knows(_ command: Command, kind: UInt8) -> Bool {
+  private func supports(_ command: Command, kind: UInt8) -> Bool {
     guard !features.additions.isEmpty else { return true }
     let isNew = { [features, level] (kind: UInt8) in
       features.level(ofKind: kind).map { !level.covers($0) } ?? true
@@ -55,9 +55,9 @@ extension ReplicatedState {
   ///
   /// It does what ``run(_:_:into:)`` would, without arrays for key and value. Answers false, and takes
   /// nothing, if the command is another or a rule asks for a closer look.
-  private mutating func putPlainly(
+  private mutating func putFastPath(
     _ input: inout Span<UInt8>,
-    by asker: Asker,
+    by asker: Principal,
     into output: inout [UInt8]
   ) throws(WireError) -> Bool {
     guard input.count >= 4, input[0] == 1, input[1] == 0, locks.bindings.count == 0 else {
@@ -67,9 +67,9 @@ extension ReplicatedState {
     guard (1...CommandLimits.keyByteCount).contains(keyCount), input.count >= keyCount + 8 else {
       return false
     }
-    if !asker.isFree {
-      guard let place = asker.place else { return false }
-      guard users.mayWrite(place, input.extracting(4..<(4 + keyCount))) else { return false }
+    if !asker.isUnrestricted {
+      guard let place = asker.userIndex else { return false }
+      guard users.canWrite(place, input.extracting(4..<(4 + keyCount))) else { return false }
     }
     var rest = input.extracting(droppingFirst: 4 + keyCount)
     let valueCount = Int(try rest.read(UInt32.self))
@@ -88,14 +88,14 @@ extension ReplicatedState {
     by caller: Caller,
     into output: inout AppliedOutput
   ) throws(Failure) {
-    stepsLeft = limits.clearingSteps
+    stepsLeft = limits.cleanupSteps
     switch command {
     case .operation(let operation):
       try execute(operation, by: caller, into: &output.replyBytes)
     case .openSession(let open): try self.open(open, by: caller, into: &output)
     case .keepAlive: try keepAlive(caller, into: &output)
     case .closeSession: try close(caller, into: &output)
-    case .outcome(let outcome): try tell(outcome, into: &output)
+    case .outcome(let outcome): try reportOutcome(outcome, into: &output)
     case .grantLease(let ttl): try grantLease(ttl: ttl, by: caller, into: &output)
     case .renewLeases(let ids): renewLeases(ids, into: &output)
     case .grantNamedLease(let id, let ttl):

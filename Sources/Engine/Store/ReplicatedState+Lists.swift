@@ -3,14 +3,14 @@ import RoostWire
 
 /// Lists of what there is, for people and tools; each is bounded and goes on after the last id or name.
 extension ReplicatedState {
-  private var shownTime: UInt64 { max(time, presentTime).rawValue }
+  private var displayTime: UInt64 { max(time, presentTime).rawValue }
 
   private func remaining(_ deadline: UInt64) -> UInt64 {
-    (deadline - min(deadline, shownTime)) / 1_000_000
+    (deadline - min(deadline, displayTime)) / 1_000_000
   }
 
   private func age(_ since: UInt64) -> UInt64 {
-    (shownTime - min(since, shownTime)) / 1_000_000
+    (displayTime - min(since, displayTime)) / 1_000_000
   }
 
   /// The first slot to list after the object `id`: slots are listed in their order.
@@ -29,7 +29,7 @@ extension ReplicatedState {
           ttl: session.ttl / 1_000_000,
           remaining: session.isEnding ? 0 : remaining(session.deadline),
           storedBytes: UInt64(session.replies.byteCount),
-          attached: (keyCount(of: session.id), UInt64(session.claimCount)),
+          attached: (keyCount(of: session.id), UInt64(session.lockRequestCount)),
           label: session.label
         )
       )
@@ -39,12 +39,12 @@ extension ReplicatedState {
 
   /// How many keys live as long as a lease or session.
   private func keyCount(of id: UInt64) -> UInt64 {
-    let start = Keyspace.attachmentKey(id)
+    let start = MVCCStore.attachmentKey(id)
     let end = KeyRange(prefix: start).end
     return UInt64(keyspace.attachments.liveCount(from: start.span, to: end))
   }
 
-  private func describe(_ lease: Lease) -> LeaseInfo {
+  private func describe(_ lease: LeaseRecord) -> LeaseInfo {
     let left = lease.isEnding ? 0 : remaining(lease.deadline)
     return lifetime(lease.id, lease.ttl, left, owner: lease.owner)
   }
@@ -92,8 +92,8 @@ extension ReplicatedState {
     var keys: [[UInt8]] = []
     var byteCount = 0
     let limit = min(Int(limit), limits.listed)
-    let end = KeyRange(prefix: Keyspace.attachmentKey(id)).end
-    let start = Keyspace.attachmentKey(id, firstKey)
+    let end = KeyRange(prefix: MVCCStore.attachmentKey(id)).end
+    let start = MVCCStore.attachmentKey(id, firstKey)
     keyspace.attachments.visit(from: start.span, to: end) { record in
       guard keys.count < limit, byteCount < limits.pageBytes else { return false }
       keys.append(Array(record.key[8...]))
@@ -123,23 +123,23 @@ extension ReplicatedState {
 
   func describe(lock name: [UInt8], _ limit: UInt32, into output: inout [UInt8]) {
     let slot = locks.lock(named: name)
-    let lock = slot.flatMap { locks.locks[$0] } ?? Lock(name: name, total: 0)
+    let lock = slot.flatMap { locks.locks[$0] } ?? LockRecord(name: name, total: 0)
     let limit = min(Int(limit), limits.listed)
     let info = LockInfo(
       counts: (UInt64(lock.holders.count), UInt64(lock.waiters.count)),
-      rests: remaining(lock.restsUntil),
+      remainingLockDelay: remaining(lock.lockDelayDeadline),
       holders: describe(lock.holders, limit),
       waiters: describe(lock.waiters, limit)
     )
     Reply.inspection(.lock(info)).encode(into: &output)
   }
 
-  private func describe(_ list: ClaimList, _ limit: Int) -> [ClaimInfo] {
+  private func describe(_ list: LockEntryList, _ limit: Int) -> [ClaimInfo] {
     var infos: [ClaimInfo] = []
     var part = list.first
-    while infos.count < limit, let current = locks.parts[part, orNone: LockTable.none] {
+    while infos.count < limit, let current = locks.entries[part, orNone: LockTable.none] {
       part = current.next
-      guard let claim = locks.claims[current.claim] else { continue }
+      guard let claim = locks.lockRequests[current.claim] else { continue }
       let (mode, taken, _) = current.mode.fields
       var info = ClaimInfo()
       info.session = SessionID(claim.session)

@@ -15,15 +15,15 @@ extension ReplicatedState {
     into output: inout [UInt8]
   ) {
     let start = output.count
-    let asker = users.asker(with: credential, at: time.rawValue)
-    if let key = Self.keyOfGet(query), mayGet(query.extracting(key), asker) {
+    let asker = users.principal(with: credential, at: time.rawValue)
+    if let key = Self.keyOfGet(query), canGet(query.extracting(key), asker) {
       return appendValue(keyspace.find(query.extracting(key)), at: visibleRevision, to: &output)
     }
     do throws(WireError) {
       let query = try Query(decodingAll: query)
       do throws(Failure) {
-        try authorise(query, for: asker)
-        try answer(query, to: credential, into: &output)
+        try authorize(query, for: asker)
+        try executeQuery(query, to: credential, into: &output)
       } catch {
         output.removeSubrange(start...)
         error.encode(into: &output)
@@ -44,7 +44,7 @@ extension ReplicatedState {
     return 3..<keyEnd
   }
 
-  private func appendValue(_ record: Record?, at revision: UInt64, to output: inout [UInt8]) {
+  private func appendValue(_ record: KeyRecord?, at revision: UInt64, to output: inout [UInt8]) {
     output.append(littleEndian: UInt16(0))
     output.append(3)
     output.append(littleEndian: revision)
@@ -52,13 +52,13 @@ extension ReplicatedState {
     record?.encode(into: &output, from: keyspace.values)
   }
 
-  private func mayGet(_ key: borrowing Span<UInt8>, _ asker: Asker) -> Bool {
-    guard !asker.isFree else { return true }
-    guard let place = asker.place else { return false }
-    return users.mayRead(place, key)
+  private func canGet(_ key: borrowing Span<UInt8>, _ asker: Principal) -> Bool {
+    guard !asker.isUnrestricted else { return true }
+    guard let place = asker.userIndex else { return false }
+    return users.canRead(place, key)
   }
 
-  private func answer(
+  private func executeQuery(
     _ query: Query,
     to credential: Credential,
     into output: inout [UInt8]
@@ -66,7 +66,7 @@ extension ReplicatedState {
     switch query {
     case .get(let get): try read(get, into: &output)
     case .range(let range):
-      var looks = Looks(limits)
+      var looks = ScanBudget(limits)
       try read(range, &looks, into: &output)
     case .status: Reply.inspection(.status(status)).encode(into: &output)
     case .sessions(let id, let limit): listSessions(after: id, limit, into: &output)
@@ -76,15 +76,15 @@ extension ReplicatedState {
       try describe(lease: id, from: key, limit, into: &output)
     case .locks(let name, let limit): listLocks(from: name, limit, into: &output)
     case .lock(let name, let limit): describe(lock: name, limit, into: &output)
-    case .machine(let question): try askMachine(question, into: &output)
-    case .me: tellUser(of: credential, into: &output)
+    case .machine(let question): try queryMachine(question, into: &output)
+    case .me: reportUser(of: credential, into: &output)
     case .users(let name, let limit): listUsers(after: name, limit, into: &output)
-    case .right(let name, let rule): try tellRight(rule, of: name, into: &output)
+    case .permission(let name, let rule): try reportPermission(rule, of: name, into: &output)
     }
   }
 
   /// The revision to read at; `asked` is 0 for the newest.
-  private func readable(_ asked: Revision) throws(Failure) -> UInt64 {
+  private func resolveRevision(_ asked: Revision) throws(Failure) -> UInt64 {
     guard asked > .zero else { return visibleRevision }
     guard asked.rawValue >= keyspace.lowestReadable else {
       throw Failure(.compacted, detail: keyspace.lowestReadable)
@@ -96,7 +96,7 @@ extension ReplicatedState {
   }
 
   func read(_ get: Get, into output: inout [UInt8]) throws(Failure) {
-    let revision = try readable(get.revision)
+    let revision = try resolveRevision(get.revision)
     var record = keyspace.find(get.key.span)
     if get.revision > .zero {
       let newest = keyspace.map.find(get.key.span)
@@ -107,11 +107,11 @@ extension ReplicatedState {
 
   func read(
     _ asked: RangeQuery,
-    _ looks: inout Looks,
+    _ looks: inout ScanBudget,
     into output: inout [UInt8]
   ) throws(Failure) {
     let query = applyInjectedBug(to: asked)
-    let revision = try readable(query.revision)
+    let revision = try resolveRevision(query.revision)
     let range = query.range
     if query.countOnly, query.revision == .zero, query.filter == nil {
       let count = keyspace.map.liveCount(from: range.start.span, to: range.end)
@@ -127,7 +127,7 @@ extension ReplicatedState {
     output.append(contentsOf: [0, 0, 4])
     output.append(littleEndian: revision)
     let isPinned = query.revision > .zero
-    var page = PageInProgress(query, limits, looks)
+    var page = PageBuilder(query, limits, looks)
     var entries: [UInt8] = []
     keyspace.map.visit(
       from: range.start.span,
@@ -163,7 +163,7 @@ extension ReplicatedState {
     status.storedReplyBytes = UInt64(storedReplyBytes)
     status.leases = UInt64(leases.count)
     status.locks = UInt64(locks.locks.count)
-    status.claims = UInt64(locks.claims.count)
+    status.claims = UInt64(locks.lockRequests.count)
     status.oneShots = UInt64(replyCache.count)
     status.stateHash = stateHash
     return status
@@ -171,14 +171,14 @@ extension ReplicatedState {
 
   /// Acquires that hold locks, and those that wait for some.
   package var acquires: (holding: Int, waiting: Int) {
-    (locks.grants.liveCount, locks.claims.count - locks.grants.liveCount)
+    (locks.grants.liveCount, locks.lockRequests.count - locks.grants.liveCount)
   }
 }
 
 /// How many versions of keys one command or query may still look at, in eighths of a key.
 ///
 /// A key that is there counts for one, whatever is done with it then; a tombstone for an eighth.
-struct Looks {
+struct ScanBudget {
   private static var eighths: Int { 8 }
   /// Versions of a key's past that are looked at for nothing: that many any short history has.
   private static var freeVersions: Int { 16 }
@@ -187,26 +187,26 @@ struct Looks {
 
   init(_ limits: StateLimits) { left = Self.eighths * limits.operations }
 
-  var isSpent: Bool { left <= 0 }
+  var isExhausted: Bool { left <= 0 }
 
   /// Counts one place of the map, and the versions that were passed to find the one of an old revision.
-  mutating func count(isThere: Bool, past: Int = 0) {
-    left -= (isThere ? Self.eighths : 1) + max(past - Self.freeVersions, 0)
+  mutating func count(isLive: Bool, past: Int = 0) {
+    left -= (isLive ? Self.eighths : 1) + max(past - Self.freeVersions, 0)
   }
 }
 
 /// A page of a range while it is filled.
-private struct PageInProgress {
+private struct PageBuilder {
   let query: RangeQuery
   let keyLimit: Int
   let byteLimit: Int
-  private(set) var looks: Looks
+  private(set) var looks: ScanBudget
   var count: UInt64 = 0
   var byteCount = 0
   /// Where the next page begins, once this one is full.
   var next: [UInt8]?
 
-  init(_ query: RangeQuery, _ limits: StateLimits, _ looks: Looks) {
+  init(_ query: RangeQuery, _ limits: StateLimits, _ looks: ScanBudget) {
     self.query = query
     let keys = query.limit == 0 ? limits.pageKeys : Int(query.limit)
     keyLimit = query.countOnly ? .max : min(keys, limits.pageKeys)
@@ -217,14 +217,14 @@ private struct PageInProgress {
 
   /// Takes the next key of the range; answers whether the page goes on.
   mutating func add(
-    _ record: Record?,
+    _ record: KeyRecord?,
     past: Int,
-    newest: Record,
-    from values: borrowing StoredValues,
+    newest: KeyRecord,
+    from values: borrowing EvictedValues,
     to entries: inout [UInt8]
   ) -> Bool {
-    guard !looks.isSpent else { return end(before: newest) }
-    looks.count(isThere: record != nil, past: past)
+    guard !looks.isExhausted else { return end(before: newest) }
+    looks.count(isLive: record != nil, past: past)
     guard let record, passes(record) else { return true }
     let size = query.countOnly ? 0 : record.encodedByteCount(withValue: !query.keysOnly)
     let isFull = count >= UInt64(keyLimit) || (count > 0 && byteCount + size > byteLimit)
@@ -237,13 +237,13 @@ private struct PageInProgress {
     return true
   }
 
-  private func passes(_ record: Record) -> Bool {
+  private func passes(_ record: KeyRecord) -> Bool {
     guard let filter = query.filter else { return true }
     return filter.modified.contains(Revision(record.modified))
       && filter.created.contains(Revision(record.created))
   }
 
-  private mutating func end(before record: Record) -> Bool {
+  private mutating func end(before record: KeyRecord) -> Bool {
     // Forward the next page starts with this key; in reverse its open end is just behind it.
     next = query.isReverse ? record.key + [0] : record.key
     return false

@@ -14,7 +14,7 @@ package struct ReplicatedState: Sendable {
   /// Raised by every restore from a backup; ids of an earlier epoch name nothing.
   var epoch: UInt64
 
-  var keyspace = Keyspace()
+  var keyspace = MVCCStore()
   var sessions: SlotTable<Session>
   var leases: LeaseTable
   var locks: LockTable
@@ -45,11 +45,11 @@ package struct ReplicatedState: Sendable {
   /// What may still be cleared away or granted before the rest has to wait for another entry; it is set anew
   /// for each command and for what is due.
   var stepsLeft = 0
-  private let place = FixedPlace()
+  private let addressOnlyMarker = AddressOnlyMarker()
   /// A deletion of a whole range that has begun; nothing else happens before it is done.
   var deletion: RangeDeletion?
-  #if PLANTED_BUGS
-  var plantedBug: StateBug?
+  #if INJECTED_BUGS
+  var injectedBug: StateBug?
   #endif
 
   package init(limits: StateLimits = StateLimits(), epoch: UInt64 = 0) {
@@ -78,7 +78,7 @@ package struct ReplicatedState: Sendable {
   }
 
   /// Takes over the log's level from the entry that is applied next.
-  package mutating func take(_ change: LevelChange) {
+  package mutating func applyLevelChange(_ change: LevelChange) {
     level = change.level
     isLevelHeld = change.isHeld
   }
@@ -108,7 +108,7 @@ package struct ReplicatedState: Sendable {
     into output: inout AppliedOutput
   ) {
     var entry = begin(payload, at: index, time: stamp, into: &output)
-    let isDone = goOn(with: &entry, steps: .max, into: &output)
+    let isDone = resume(with: &entry, steps: .max, into: &output)
     precondition(isDone, "with enough steps an entry is applied in one go")
   }
 
@@ -121,7 +121,7 @@ package struct ReplicatedState: Sendable {
     return start..<offset
   }
 
-  mutating func noteTranscript(
+  mutating func updateTranscript(
     _ output: AppliedOutput,
     repliesFrom replyStart: Int,
     eventsFrom eventStart: Int
@@ -136,22 +136,22 @@ package struct ReplicatedState: Sendable {
   }
 
   /// Bytes of values that an entry which writes nothing gives back to the system: that takes time too.
-  static let forgottenBytes = 1 << 20
+  static let minCompactionBytes = 1 << 20
 
   /// Forgets changes that nothing keeps any more, a bounded number at a time.
   ///
   /// Those from `end` on are the entry's own, which watches have not been told yet: they stay.
-  mutating func forgetHistory(before end: UInt64, steps: Int, byteCount: Int) {
+  mutating func compactHistory(before end: UInt64, steps: Int, byteCount: Int) {
     var bytesLeft = byteCount
     for _ in 0..<steps {
       guard keyspace.changes.first < end, bytesLeft > 0 else { return }
-      let (revision, time) = keyspace.changes.moment(of: keyspace.changes.first)
-      guard isForgettable(changeOf: revision, at: time) else { return }
-      bytesLeft -= keyspace.forgetOldestChange()
+      let (revision, time) = keyspace.changes.revisionAndTime(of: keyspace.changes.first)
+      guard isCompactable(changeOf: revision, at: time) else { return }
+      bytesLeft -= keyspace.discardOldestChange()
     }
   }
 
-  private func isForgettable(changeOf revision: UInt64, at moment: UInt64) -> Bool {
+  private func isCompactable(changeOf revision: UInt64, at moment: UInt64) -> Bool {
     guard revision > keyspace.oldest, keyspace.historyBytes <= historyByteLimit else { return true }
     guard keyspace.revision - revision >= limits.historyRevisions else { return false }
     return time.rawValue - min(time.rawValue, moment) > limits.historyAge

@@ -59,7 +59,7 @@ struct SlotTable<Element: SlotElement>: Sendable {
     return word << 6 + bits.trailingZeroBitCount
   }
 
-  private mutating func note(_ slot: Int, isUsed: Bool) {
+  private mutating func mark(_ slot: Int, isUsed: Bool) {
     let bit = UInt64(1) << UInt64(slot & 63)
     used.update(slot >> 6) { word in
       if isUsed { word |= bit } else { word &= ~bit }
@@ -70,11 +70,11 @@ struct SlotTable<Element: SlotElement>: Sendable {
   private mutating func append(_ slot: Slot) {
     if slots.count & 63 == 0 { used.append(0) }
     slots.append(slot)
-    if slot.element != nil { note(slots.count - 1, isUsed: true) }
+    if slot.element != nil { mark(slots.count - 1, isUsed: true) }
   }
 
   /// Whether one more object has room.
-  var hasRoom: Bool { firstFree != Self.none || slots.count < Self.slotLimit }
+  var hasCapacity: Bool { firstFree != Self.none || slots.count < Self.slotLimit }
 
   /// The slot that `id` names, if its object still lives.
   func slot(of id: UInt64) -> UInt32? {
@@ -106,7 +106,7 @@ struct SlotTable<Element: SlotElement>: Sendable {
 
   /// Gives a new object a slot; `make` is told the id that it will have.
   mutating func insert(_ make: (UInt64) -> Element) -> UInt32 {
-    precondition(hasRoom, "there is room for one more")
+    precondition(hasCapacity, "there is room for one more")
     count += 1
     if firstFree == Self.none {
       append(Slot())
@@ -118,7 +118,7 @@ struct SlotTable<Element: SlotElement>: Sendable {
       slot.element = element
       return slot.nextFree
     }
-    note(Int(slot), isUsed: true)
+    mark(Int(slot), isUsed: true)
     return slot
   }
 
@@ -135,7 +135,7 @@ struct SlotTable<Element: SlotElement>: Sendable {
     }
     guard element != nil else { return nil }
     count -= 1
-    note(Int(slot), isUsed: false)
+    mark(Int(slot), isUsed: false)
     if !isUsedUp { firstFree = slot }
     return element
   }

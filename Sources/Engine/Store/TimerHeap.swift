@@ -7,7 +7,7 @@ struct Timer: Comparable, Sendable {
     case sessionEnd = 0
     case leaseEnd = 1
     case claimDeadline = 2
-    case lockRest = 3
+    case lockDelay = 3
     case sessionReap = 4
     case leaseReap = 5
     case lockAdvance = 6

@@ -9,11 +9,11 @@ struct AuthenticateCall: EtcdCall {
   private var name: [UInt8] = []
   private var token: [UInt8] = []
 
-  mutating func take(
+  mutating func handle(
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
-  ) throws(EtcdFailure) {
-    (name, token) = try EtcdFailure.reading(message) { (input) throws(WireError) in
+  ) throws(EtcdError) {
+    (name, token) = try EtcdError.reading(message) { (input) throws(WireError) in
       var texts: (name: [UInt8], token: [UInt8]) = ([], [])
       while let (number, wire) = try input.readField() {
         switch number {
@@ -25,21 +25,23 @@ struct AuthenticateCall: EtcdCall {
       return texts
     }
     turn.output.credential = Credential(token: token.span)
-    turn.ask(.me)
+    turn.submit(.me)
   }
 
-  func take(
+  func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
     _ turn: inout EtcdTurn
-  ) throws(EtcdFailure) {
+  ) throws(EtcdError) {
     guard case .inspection(.users(let areChecked, let users)) = try Reply(reply) else {
       throw .unexpectedReply
     }
-    guard let user = users.first else { throw areChecked ? .wrongToken : .noAuthentication }
-    guard name.isEmpty || name == user.name else { throw .wrongToken }
+    guard let user = users.first else {
+      throw areChecked ? .authenticationFailed : .authenticationNotEnabled
+    }
+    guard name.isEmpty || name == user.name else { throw .authenticationFailed }
     let header = turn.header()
-    turn.answer { output in
+    turn.respond { output in
       header.encode(into: &output)
       output.append(field: 2, token)
     }
@@ -48,14 +50,14 @@ struct AuthenticateCall: EtcdCall {
 
 extension ClusterCalls {
   /// Whether rights are checked.
-  static let authentication = OneQuestion { (_, turn) throws(EtcdFailure) in
-    turn.ask(.me)
-  } answer: { (reply, turn) throws(EtcdFailure) in
+  static let authentication = UnaryCall { (_, turn) throws(EtcdError) in
+    turn.submit(.me)
+  } answer: { (reply, turn) throws(EtcdError) in
     guard case .inspection(.users(let areChecked, _)) = try Reply(reply) else {
       throw .unexpectedReply
     }
     let header = turn.header()
-    turn.answer { output in
+    turn.respond { output in
       header.encode(into: &output)
       output.append(field: 2, areChecked)
     }

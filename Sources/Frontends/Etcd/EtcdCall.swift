@@ -20,38 +20,38 @@ protocol EtcdCall: Sendable {
   var heldByteCount: Int { get }
 
   /// Takes a message of the client.
-  mutating func take(
+  mutating func handle(
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
-  ) throws(EtcdFailure)
+  ) throws(EtcdError)
 
   /// Takes the reply to what was asked as `step`.
-  mutating func take(
+  mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
     _ turn: inout EtcdTurn
-  ) throws(EtcdFailure)
+  ) throws(EtcdError)
 
   /// Takes news of one of its watches.
-  mutating func take(
-    _ news: WatchNews,
+  mutating func handleEvent(
+    _ news: EncodedWatchEvent,
     of watch: UInt32,
     _ turn: inout EtcdTurn
-  ) throws(EtcdFailure)
+  ) throws(EtcdError)
 }
 
 extension EtcdCall {
-  mutating func take(
+  mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
     _ turn: inout EtcdTurn
-  ) throws(EtcdFailure) {}
+  ) throws(EtcdError) {}
 
-  mutating func take(
-    _ news: WatchNews,
+  mutating func handleEvent(
+    _ news: EncodedWatchEvent,
     of watch: UInt32,
     _ turn: inout EtcdTurn
-  ) throws(EtcdFailure) {}
+  ) throws(EtcdError) {}
 
   mutating func finish(_ turn: inout EtcdTurn) {}
   var wakesAt: Instant { .distantFuture }

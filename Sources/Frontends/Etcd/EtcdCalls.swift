@@ -3,15 +3,15 @@ package import RoostCodec
 package import RoostWire
 
 /// What a call says to its client.
-package enum EtcdAnswer: Equatable, Sendable {
+package enum EtcdResponse: Equatable, Sendable {
   /// A message behind gRPC's prefix.
   case message(call: UInt64, [UInt8])
   /// The one message of a call that has ended well with it.
   case response(call: UInt64, [UInt8])
   /// Nothing more comes; without a failure all went well.
-  case end(call: UInt64, EtcdFailure?)
+  case end(call: UInt64, EtcdError?)
   /// So many bytes of events of watches have been told by what stands before.
-  case told(byteCount: Int)
+  case eventsSent(byteCount: Int)
 }
 
 /// The calls of one connection that are under way, whatever protocol they came by.
@@ -20,26 +20,26 @@ package struct EtcdCalls: Sendable {
   private static let retryTimeout = Duration.seconds(10)
   private static let maxRetryTimeout = Duration.seconds(30)
   /// How long the cluster may be without a leader before calls end that want one: three election timeouts.
-  private static let leaderlessLimit = Duration.milliseconds(1800)
+  private static let leaderlessTimeout = Duration.milliseconds(1800)
   /// How often calls that want a leader are looked at.
-  private static let leaderInterval = Duration.milliseconds(500)
+  private static let leaderCheckInterval = Duration.milliseconds(500)
 
-  private struct Running: Sendable {
+  private struct ActiveCall: Sendable {
     var call: any EtcdCall
     let retryTimeout: Duration
     let needsLeader: Bool
     /// For whom it asks; nil: for whom the connection itself has shown.
     let credential: Credential?
     /// The client may send more than one message.
-    let takesMany: Bool
+    let isClientStreaming: Bool
     var hasMessage = false
     var heldByteCount = 0
 
-    var isComplete: Bool { hasMessage && !takesMany }
+    var isComplete: Bool { hasMessage && !isClientStreaming }
   }
 
-  private var running: [UInt64: Running] = [:]
-  private var answers: [EtcdAnswer] = []
+  private var running: [UInt64: ActiveCall] = [:]
+  private var responses: [EtcdResponse] = []
   private var identities = WriteIdentities(label: "etcd client")
   private var leaderlessSince: Instant?
   package private(set) var nextDeadline = Instant.distantFuture
@@ -52,10 +52,10 @@ package struct EtcdCalls: Sendable {
   package func has(_ number: UInt64) -> Bool { running[number] != nil }
 
   /// Takes what is to be said, in its order.
-  package mutating func takeAnswers() -> [EtcdAnswer] {
-    guard !answers.isEmpty else { return [] }
-    defer { answers = [] }
-    return answers
+  package mutating func takeResponses() -> [EtcdResponse] {
+    guard !responses.isEmpty else { return [] }
+    defer { responses = [] }
+    return responses
   }
 
   // MARK: What clients do
@@ -78,27 +78,27 @@ package struct EtcdCalls: Sendable {
     now: Instant
   ) {
     let retryTimeout = min(timeout ?? Self.retryTimeout, Self.maxRetryTimeout)
-    running[number] = Running(
+    running[number] = ActiveCall(
       call: method.call,
       retryTimeout: retryTimeout,
       needsLeader: needsLeader,
       credential: credential,
-      takesMany: method == .watch || method == .keepLeaseAlive
+      isClientStreaming: method == .watch || method == .keepLeaseAlive
     )
-    if needsLeader { nextDeadline = min(nextDeadline, now.advanced(by: Self.leaderInterval)) }
+    if needsLeader { nextDeadline = min(nextDeadline, now.advanced(by: Self.leaderCheckInterval)) }
   }
 
   /// Takes a message of the client.
-  package mutating func take(
+  package mutating func handle(
     message: borrowing Span<UInt8>,
     of number: UInt64,
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    work(on: number, &context, &output) { (current, turn) throws(EtcdFailure) in
-      guard current.takesMany || !current.hasMessage else { return }
+    withCall(on: number, &context, &output) { (current, turn) throws(EtcdError) in
+      guard current.isClientStreaming || !current.hasMessage else { return }
       current.hasMessage = true
-      try current.call.take(message: message, &turn)
+      try current.call.handle(message: message, &turn)
     }
   }
 
@@ -110,13 +110,13 @@ package struct EtcdCalls: Sendable {
   ) {
     // Of a call of one message nothing more is expected.
     guard running[number]?.isComplete == false,
-      var (current, turn) = enter(number, context, &output)
+      var (current, turn) = beginTurn(number, context, &output)
     else { return }
     current.call.finish(&turn)
     // A call that never says what it wants would be open for ever.
     let failure =
-      current.hasMessage ? nil : EtcdFailure(.internalError, "grpc: the request has no message")
-    leave(number, &current, &turn, &context, &output, failure)
+      current.hasMessage ? nil : EtcdError(.internalError, "grpc: the request has no message")
+    endTurn(number, &current, &turn, &context, &output, failure)
   }
 
   /// The client wants no answer any more.
@@ -125,18 +125,18 @@ package struct EtcdCalls: Sendable {
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    guard var (current, turn) = enter(number, context, &output) else { return }
+    guard var (current, turn) = beginTurn(number, context, &output) else { return }
     turn.end()
     current.call.abandon(&turn)
-    leave(number, &current, &turn, &context, &output)
+    endTurn(number, &current, &turn, &context, &output)
     // Nobody is left to hear that it is over.
-    answers.removeAll { if case .end(number, _) = $0 { true } else { false } }
+    responses.removeAll { if case .end(number, _) = $0 { true } else { false } }
   }
 
   /// The client is gone, and no call has anybody to answer to.
   package mutating func cancelAll(_ context: inout CodecContext, _ output: inout CodecOutput) {
     for number in running.keys.sorted() { cancel(number, &context, &output) }
-    identities.end(&output)
+    identities.closeSession(&output)
   }
 
   // MARK: What the node says
@@ -151,29 +151,29 @@ package struct EtcdCalls: Sendable {
     identities.didReply(to: correlation)
     let number = correlation >> 16
     guard number != 0 else {
-      identities.take(reply, to: correlation, now: context.now)
+      identities.handleReply(reply, to: correlation, now: context.now)
       return nextDeadline = min(nextDeadline, identities.renewsAt)
     }
-    work(on: number, &context, &output) { (current, turn) throws(EtcdFailure) in
-      try current.call.take(reply, to: Int(correlation & 0xFFFF), &turn)
+    withCall(on: number, &context, &output) { (current, turn) throws(EtcdError) in
+      try current.call.handleReply(reply, to: Int(correlation & 0xFFFF), &turn)
     }
   }
 
   /// Takes news of watches, which may belong to several calls.
-  package mutating func tell(
+  package mutating func handleEvent(
     _ event: borrowing Span<UInt8>,
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
     if case .watch(let news)? = try? Event(decodingAll: event) {
-      let news = WatchNews(news)
+      let news = EncodedWatchEvent(news)
       for watch in news.event.watches {
-        work(on: watch >> 32, &context, &output) { (current, turn) throws(EtcdFailure) in
-          try current.call.take(news, of: UInt32(truncatingIfNeeded: watch), &turn)
+        withCall(on: watch >> 32, &context, &output) { (current, turn) throws(EtcdError) in
+          try current.call.handleEvent(news, of: UInt32(truncatingIfNeeded: watch), &turn)
         }
       }
     }
-    answers.append(.told(byteCount: event.count))
+    responses.append(.eventsSent(byteCount: event.count))
   }
 
   /// Takes note that ``nextDeadline`` has come.
@@ -181,23 +181,23 @@ package struct EtcdCalls: Sendable {
     let now = context.now
     leaderlessSince = context.node.hasLeader ? nil : leaderlessSince ?? now
     let isLeaderless =
-      leaderlessSince.map { now >= $0.advanced(by: Self.leaderlessLimit) } ?? false
+      leaderlessSince.map { now >= $0.advanced(by: Self.leaderlessTimeout) } ?? false
     identities.renew(now: now, &output)
     nextDeadline = identities.renewsAt
     for number in running.keys.sorted() {
       guard let current = running[number] else { continue }
       if current.needsLeader, isLeaderless {
-        guard var (current, turn) = enter(number, context, &output) else { continue }
-        leave(number, &current, &turn, &context, &output, .noLeader)
+        guard var (current, turn) = beginTurn(number, context, &output) else { continue }
+        endTurn(number, &current, &turn, &context, &output, .noLeader)
       } else if current.call.wakesAt <= now {
-        work(on: number, &context, &output) { (current, turn) throws(EtcdFailure) in
+        withCall(on: number, &context, &output) { (current, turn) throws(EtcdError) in
           current.call.wake(&turn)
         }
       } else {
         nextDeadline = min(nextDeadline, current.call.wakesAt)
       }
       if current.needsLeader {
-        nextDeadline = min(nextDeadline, now.advanced(by: Self.leaderInterval))
+        nextDeadline = min(nextDeadline, now.advanced(by: Self.leaderCheckInterval))
       }
     }
   }
@@ -205,55 +205,55 @@ package struct EtcdCalls: Sendable {
   // MARK: A call at work
 
   /// Lets a call work; what it throws ends it.
-  private mutating func work(
+  private mutating func withCall(
     on number: UInt64,
     _ context: inout CodecContext,
     _ output: inout CodecOutput,
-    _ body: (inout Running, inout EtcdTurn) throws(EtcdFailure) -> Void
+    _ body: (inout ActiveCall, inout EtcdTurn) throws(EtcdError) -> Void
   ) {
-    guard var (current, turn) = enter(number, context, &output) else { return }
-    do throws(EtcdFailure) {
+    guard var (current, turn) = beginTurn(number, context, &output) else { return }
+    do throws(EtcdError) {
       try body(&current, &turn)
-      leave(number, &current, &turn, &context, &output)
+      endTurn(number, &current, &turn, &context, &output)
     } catch {
-      leave(number, &current, &turn, &context, &output, error)
+      endTurn(number, &current, &turn, &context, &output, error)
     }
   }
 
   /// Takes out a call, with what it works with; nothing is copied.
-  private mutating func enter(
+  private mutating func beginTurn(
     _ number: UInt64,
     _ context: CodecContext,
     _ output: inout CodecOutput
-  ) -> (Running, EtcdTurn)? {
+  ) -> (ActiveCall, EtcdTurn)? {
     guard let current = running.removeValue(forKey: number) else { return nil }
     var turn = EtcdTurn(context, call: number, retryTimeout: current.retryTimeout)
     swap(&turn.output, &output)
     swap(&turn.identities, &identities)
-    swap(&turn.answers, &answers)
+    swap(&turn.responses, &responses)
     turn.output.credential = current.credential
     return (current, turn)
   }
 
-  private mutating func leave(
+  private mutating func endTurn(
     _ number: UInt64,
-    _ current: inout Running,
+    _ current: inout ActiveCall,
     _ turn: inout EtcdTurn,
     _ context: inout CodecContext,
     _ output: inout CodecOutput,
-    _ failure: EtcdFailure? = nil
+    _ failure: EtcdError? = nil
   ) {
     if failure != nil { current.call.abandon(&turn) }
     swap(&turn.output, &output)
     swap(&turn.identities, &identities)
-    swap(&turn.answers, &answers)
+    swap(&turn.responses, &responses)
     context = turn.context
-    let isOver = turn.isOver || failure != nil
+    let isOver = turn.isFinished || failure != nil
     let held = isOver ? 0 : current.call.heldByteCount
     heldByteCount += held - current.heldByteCount
     current.heldByteCount = held
     if isOver {
-      if !turn.hasResponded { answers.append(.end(call: number, failure)) }
+      if !turn.hasResponded { responses.append(.end(call: number, failure)) }
     } else {
       nextDeadline = min(nextDeadline, current.call.wakesAt)
       running[number] = current

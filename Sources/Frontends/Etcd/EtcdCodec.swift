@@ -7,7 +7,7 @@ package struct EtcdCodec: ConnectionCodec {
   /// The longest message that is read, as in etcd.
   private static let messageLimit = 2 << 20
   /// What may wait for a client that does not read before it may ask no more.
-  private static let waitingLimit = 48 << 20
+  private static let maxPendingBytes = 48 << 20
 
   private var connection: HTTP2Connection
   private var calls = EtcdCalls()
@@ -27,21 +27,26 @@ package struct EtcdCodec: ConnectionCodec {
   package var isPaused: Bool { false }
 
   package var heldByteCount: Int {
-    connection.waitingByteCount + bufferedByteCount + calls.heldByteCount
+    connection.pendingByteCount + bufferedByteCount + calls.heldByteCount
   }
 
   /// A client that finds no room here may try another node at once.
-  package static func refusal(_ reason: ConnectionRefusal) -> [UInt8] {
-    HTTP2Connection.goAway(reason == .noRoom ? .none : .inadequateSecurity)
+  package static func rejectionResponse(_ reason: RejectionReason) -> [UInt8] {
+    HTTP2Connection.goAway(reason == .tooManyConnections ? .none : .inadequateSecurity)
   }
 
   package mutating func refill(_ outbox: inout Outbox) {
     if connection.hasWork { connection.flush(into: &outbox) }
   }
 
-  package mutating func endSoon(_ outbox: inout Outbox) { connection.endSoon(into: &outbox) }
+  package mutating func beginGracefulShutdown(_ outbox: inout Outbox) {
+    connection.beginGracefulShutdown(into: &outbox)
+  }
 
-  package mutating func abandon(context: inout CodecContext, into output: inout CodecOutput) {
+  package mutating func handleDisconnect(
+    context: inout CodecContext,
+    into output: inout CodecOutput
+  ) {
     calls.cancelAll(&context, &output)
   }
 
@@ -60,17 +65,17 @@ package struct EtcdCodec: ConnectionCodec {
         begin(stream, fields, now: context.now, &outbox)
         if isEnd { finish(stream, &context, &output) }
       case .data(let stream, let range, let isEnd):
-        take(input.extracting(range), of: stream, &context, &outbox, &output)
+        handleData(input.extracting(range), of: stream, &context, &outbox, &output)
         if isEnd { finish(stream, &context, &output) }
       case .cancelled(let stream):
-        forget(stream)
+        discardBuffer(stream)
         begun.remove(stream)
         calls.cancel(UInt64(stream), &context, &output)
       }
-      say(&outbox)
+      flushResponses(&outbox)
     }
     guard connection.failure != nil else { return place }
-    output.isLast = true
+    output.shouldClose = true
     return input.count
   }
 
@@ -86,13 +91,13 @@ package struct EtcdCodec: ConnectionCodec {
     }
     let head = last.head
     guard head.isCall else {
-      return connection.end(stream, with: GRPCHead.notACall, into: &outbox)
+      return connection.end(stream, with: GRPCHead.unsupportedMediaType, into: &outbox)
     }
     guard let method = last.method else {
       return fail(stream, .unknownMethod(head.path), &outbox)
     }
-    guard connection.waitingByteCount < Self.waitingLimit else {
-      return fail(stream, .tooMuch, &outbox)
+    guard connection.pendingByteCount < Self.maxPendingBytes else {
+      return fail(stream, .tooManyRequests, &outbox)
     }
     calls.begin(
       UInt64(stream),
@@ -106,7 +111,7 @@ package struct EtcdCodec: ConnectionCodec {
     if method.isStream { open(stream, &outbox) }
   }
 
-  private mutating func take(
+  private mutating func handleData(
     _ data: borrowing Span<UInt8>,
     of stream: UInt32,
     _ context: inout CodecContext,
@@ -115,16 +120,16 @@ package struct EtcdCodec: ConnectionCodec {
   ) {
     guard calls.has(UInt64(stream)) else { return }
     var buffer = takeBuffer(of: stream) ?? MessageBuffer(messageLimit: Self.messageLimit)
-    do throws(MessageBuffer.Refusal) {
-      try buffer.take(data) { message in
-        calls.take(message: message, of: UInt64(stream), &context, &output)
+    do throws(MessageBuffer.FramingError) {
+      try buffer.receive(data) { message in
+        calls.handle(message: message, of: UInt64(stream), &context, &output)
       }
       guard buffer.byteCount > 0, calls.has(UInt64(stream)) else { return }
       buffers[stream] = buffer
       bufferedByteCount += buffer.byteCount
     } catch {
       calls.cancel(UInt64(stream), &context, &output)
-      fail(stream, EtcdFailure(error, limit: Self.messageLimit), &outbox)
+      fail(stream, EtcdError(error, limit: Self.messageLimit), &outbox)
     }
   }
 
@@ -133,11 +138,11 @@ package struct EtcdCodec: ConnectionCodec {
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    forget(stream)
+    discardBuffer(stream)
     calls.finish(UInt64(stream), &context, &output)
   }
 
-  private mutating func forget(_ stream: UInt32) { _ = takeBuffer(of: stream) }
+  private mutating func discardBuffer(_ stream: UInt32) { _ = takeBuffer(of: stream) }
 
   private mutating func takeBuffer(of stream: UInt32) -> MessageBuffer? {
     guard !buffers.isEmpty, let buffer = buffers.removeValue(forKey: stream) else { return nil }
@@ -147,7 +152,7 @@ package struct EtcdCodec: ConnectionCodec {
 
   // MARK: What the node says
 
-  package mutating func reply(
+  package mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to correlation: UInt64,
     context: inout CodecContext,
@@ -155,18 +160,18 @@ package struct EtcdCodec: ConnectionCodec {
     into output: inout CodecOutput
   ) {
     calls.reply(reply, to: correlation, &context, &output)
-    say(&outbox)
+    flushResponses(&outbox)
   }
 
-  package mutating func tell(
+  package mutating func handleEvent(
     _ event: borrowing Span<UInt8>,
     about session: UInt64,
     context: inout CodecContext,
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) {
-    calls.tell(event, &context, &output)
-    say(&outbox)
+    calls.handleEvent(event, &context, &output)
+    flushResponses(&outbox)
   }
 
   package mutating func tick(
@@ -175,13 +180,13 @@ package struct EtcdCodec: ConnectionCodec {
     into output: inout CodecOutput
   ) {
     calls.tick(&context, &output)
-    say(&outbox)
+    flushResponses(&outbox)
   }
 
   /// Sends what the calls have to say.
-  private mutating func say(_ outbox: inout Outbox) {
+  private mutating func flushResponses(_ outbox: inout Outbox) {
     var lastStream: UInt32 = 0
-    for answer in calls.takeAnswers() {
+    for answer in calls.takeResponses() {
       switch answer {
       case .message(let call, let message):
         let stream = UInt32(truncatingIfNeeded: call)
@@ -190,7 +195,7 @@ package struct EtcdCodec: ConnectionCodec {
         connection.send(message, on: stream, into: &outbox)
       case .response(let call, let message):
         let stream = UInt32(truncatingIfNeeded: call)
-        forget(stream)
+        discardBuffer(stream)
         if begun.contains(stream) {
           connection.send(message, on: stream, into: &outbox)
           succeed(stream, &outbox)
@@ -200,9 +205,9 @@ package struct EtcdCodec: ConnectionCodec {
         }
       case .end(let call, let failure):
         let stream = UInt32(truncatingIfNeeded: call)
-        forget(stream)
+        discardBuffer(stream)
         if let failure { fail(stream, failure, &outbox) } else { succeed(stream, &outbox) }
-      case .told(let byteCount):
+      case .eventsSent(let byteCount):
         connection.markEvent(byteCount, on: lastStream, into: &outbox)
       }
     }
@@ -220,15 +225,15 @@ package struct EtcdCodec: ConnectionCodec {
     connection.end(stream, with: GRPCHead.success, into: &outbox)
   }
 
-  private mutating func fail(_ stream: UInt32, _ failure: EtcdFailure, _ outbox: inout Outbox) {
+  private mutating func fail(_ stream: UInt32, _ failure: EtcdError, _ outbox: inout Outbox) {
     let isBegun = begun.remove(stream) != nil
     let block = GRPCHead.failure(failure.code.rawValue, failure.text, isBegun: isBegun)
     connection.end(stream, with: block, into: &outbox)
   }
 }
 
-extension EtcdFailure {
-  fileprivate init(_ refusal: MessageBuffer.Refusal, limit: Int) {
+extension EtcdError {
+  fileprivate init(_ refusal: MessageBuffer.FramingError, limit: Int) {
     switch refusal {
     case .compressed:
       self.init(.unimplemented, "grpc: this server reads no compressed messages")

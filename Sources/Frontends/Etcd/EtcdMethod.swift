@@ -113,7 +113,7 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
     case .leases: LeaseListCall()
     case .members: ClusterCalls.members
     case .alarm: AlarmCall()
-    case .defragment: ClusterCalls.nothingToDo
+    case .defragment: ClusterCalls.noOp
     case .snapshot: SnapshotCall()
     case .status: ClusterCalls.status
     case .hash: HashCall(isOfKeys: false)
@@ -121,26 +121,26 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
     case .moveLeader: ClusterCalls.moveLeader
     case .authenticationStatus: ClusterCalls.authentication
     case .authenticate: AuthenticateCall()
-    case .lock: ClaimCall(isElection: false)
-    case .unlock: ClaimChanges.unlock
-    case .campaign: ClaimCall(isElection: true)
-    case .proclaim: ClaimChanges.proclaim
+    case .lock: AcquireCall(isElection: false)
+    case .unlock: LockCalls.unlock
+    case .campaign: AcquireCall(isElection: true)
+    case .proclaim: LockCalls.proclaim
     case .leader: LeaderCall(isStream: false)
     case .observe: LeaderCall(isStream: true)
-    case .resign: ClaimChanges.resign
+    case .resign: LockCalls.resign
     case .health: HealthCall(isStream: false)
     case .watchHealth: HealthCall(isStream: true)
     }
   }
 }
 
-extension EtcdFailure {
+extension EtcdError {
   /// What clients take for "an older server, which has no such method".
-  static func unknownMethod(_ path: String) -> EtcdFailure {
+  static func unknownMethod(_ path: String) -> EtcdError {
     // The message must fit in one HTTP/2 frame after percent-encoding.
     let parts = String(decoding: path.utf8.prefix(1024), as: UTF8.self).split(separator: "/")
     let service = parts.first.map(String.init) ?? ""
     let method = parts.count > 1 ? String(parts[1]) : ""
-    return EtcdFailure(.unimplemented, "unknown method \(method) for service \(service)")
+    return EtcdError(.unimplemented, "unknown method \(method) for service \(service)")
   }
 }

@@ -9,13 +9,13 @@ struct EtcdTurn: Sendable {
   /// Names the changes that are asked for.
   var identities = WriteIdentities.unused
   /// What the calls of the connection have to say; messages stand behind their prefix.
-  var answers: [EtcdAnswer] = []
+  var responses: [EtcdResponse] = []
   /// Names the call among those of the connection.
   let call: UInt64
   /// How long the server repeats a request while no leader answers it.
   let retryTimeout: Duration
 
-  private(set) var isOver = false
+  private(set) var isFinished = false
   /// The call has said all in one message.
   private(set) var hasResponded = false
 
@@ -31,39 +31,41 @@ struct EtcdTurn: Sendable {
   /// Whether a client may know of changes that this node has yet to apply.
   ///
   /// A member of etcd applies a write before it answers, so its clients expect to find there what they have written.
-  var isBehind: Bool { context.node.toldRevision > context.node.revision }
+  var isBehind: Bool { context.node.reportedRevision > context.node.revision }
 
   /// How to read what this node has itself.
   var localLevel: ReadLevel { isBehind ? .linearizable : .serializable }
 
-  private func correlation(_ step: Int) -> UInt64 { call << 16 | UInt64(step & 0xFFFF) }
+  private func correlationID(_ step: Int) -> UInt64 { call << 16 | UInt64(step & 0xFFFF) }
 
-  mutating func ask(_ query: Query, _ level: ReadLevel = .linearizable, step: Int = 0) {
-    output.ask(.query, correlation: correlation(step), retryTimeout: retryTimeout) { bytes in
+  mutating func submit(_ query: Query, _ level: ReadLevel = .linearizable, step: Int = 0) {
+    output.appendRequest(.query, correlationID: correlationID(step), retryTimeout: retryTimeout) {
+      bytes in
       bytes.append(level.rawValue)
       query.encode(into: &bytes)
     }
   }
 
   /// Asks for a change, which takes effect at most once however often the server has to send it.
-  mutating func ask(_ command: Command, step: Int = 0) {
-    let correlation = correlation(step)
+  mutating func submit(_ command: Command, step: Int = 0) {
+    let correlation = correlationID(step)
     let identity = identities.next(for: correlation, retryTimeout: retryTimeout, &context, &output)
-    output.ask(.request, correlation: correlation, retryTimeout: retryTimeout) { bytes in
+    output.appendRequest(.request, correlationID: correlation, retryTimeout: retryTimeout) {
+      bytes in
       Request(identity, command).encode(into: &bytes)
     }
   }
 
-  mutating func ask(_ request: AdminRequest, step: Int = 0) {
-    output.ask(.admin, correlation: correlation(step)) { request.encode(into: &$0) }
+  mutating func submit(_ request: AdminRequest, step: Int = 0) {
+    output.appendRequest(.admin, correlationID: correlationID(step)) { request.encode(into: &$0) }
   }
 
   /// Asks what needs no words: for a status, or for progress.
-  mutating func ask(_ kind: FrameKind, step: Int = 0) {
+  mutating func submit(_ kind: FrameKind, step: Int = 0) {
     let isRepeated = kind == .progress
-    output.ask(
+    output.appendRequest(
       kind,
-      correlation: correlation(step),
+      correlationID: correlationID(step),
       retryTimeout: isRepeated ? retryTimeout : .zero
     ) { _ in }
   }
@@ -78,22 +80,25 @@ struct EtcdTurn: Sendable {
   ) {
     var request = WatchRequest(watch: call << 32 | UInt64(number), range: range, start: start)
     change(&request)
-    output.ask(.watch, correlation: correlation(step), retryTimeout: retryTimeout) { bytes in
+    output.appendRequest(.watch, correlationID: correlationID(step), retryTimeout: retryTimeout) {
+      bytes in
       request.encode(into: &bytes)
     }
   }
 
   /// Ends a watch; the answer to it comes as that of `step`.
-  mutating func endWatch(_ number: UInt32, step: Int = 0) {
+  mutating func cancelWatch(_ number: UInt32, step: Int = 0) {
     let watch = call << 32 | UInt64(number)
-    output.ask(.cancelWatch, correlation: correlation(step)) { $0.append(littleEndian: watch) }
+    output.appendRequest(.cancelWatch, correlationID: correlationID(step)) {
+      $0.append(littleEndian: watch)
+    }
   }
 
   // MARK: Answers
 
   /// Sends a message of several that may follow each other.
   mutating func send(_ body: (inout [UInt8]) -> Void) {
-    answers.append(.message(call: call, Self.message(ofAbout: 64, body)))
+    responses.append(.message(call: call, Self.message(ofAbout: 64, body)))
   }
 
   private static func message(
@@ -107,35 +112,35 @@ struct EtcdTurn: Sendable {
   }
 
   /// Sends the one message of a response, which ends with it; it is quicker if about so many bytes are enough.
-  mutating func answer(ofAbout byteCount: Int = 64, _ body: (inout [UInt8]) -> Void) {
-    answers.append(.response(call: call, Self.message(ofAbout: byteCount, body)))
-    isOver = true
+  mutating func respond(ofAbout byteCount: Int = 64, _ body: (inout [UInt8]) -> Void) {
+    responses.append(.response(call: call, Self.message(ofAbout: byteCount, body)))
+    isFinished = true
     hasResponded = true
   }
 
   /// Ends the response.
-  mutating func end() { isOver = true }
+  mutating func end() { isFinished = true }
 
   /// Answers with nothing but a header, as many methods do.
-  mutating func answerDone(at revision: Revision? = nil) {
+  mutating func respondWithHeader(at revision: Revision? = nil) {
     let header = header(revision)
-    answer { header.encode(into: &$0) }
+    respond { header.encode(into: &$0) }
   }
 
   /// The header of an answer that shows the store at a revision; without one, of an answer that shows nothing of it.
   mutating func header(_ revision: Revision? = nil) -> EtcdHeader {
-    if let revision { context.node.toldRevision = max(context.node.toldRevision, revision) }
+    if let revision { context.node.reportedRevision = max(context.node.reportedRevision, revision) }
     return EtcdHeader(context.node, at: revision ?? context.node.revision)
   }
 }
 
 /// What stands at the front of every response.
 struct EtcdHeader: Sendable {
-  let node: NodeFacts
+  let node: NodeInfo
   /// As etcd counts.
   var revision: UInt64
 
-  init(_ node: NodeFacts, at revision: Revision) {
+  init(_ node: NodeInfo, at revision: Revision) {
     self.node = node
     self.revision = revision.inEtcd
   }

@@ -8,10 +8,10 @@ extension Frontend {
 
 extension HTTPRoute {
   /// The etcd v3 API as JSON, at `/v3/` and `/version`.
-  public static let etcdGateway = HTTPRoute { call throws(HTTPRefusal) in
+  public static let etcdGateway = HTTPRoute { call throws(HTTPError) in
     if call.target.path.starts(with: "/v3/".utf8) { return try EtcdGateway(call) }
     guard call.target.path.elementsEqual("/version".utf8) else { return nil }
     try call.expect(.get)
-    return KnownAnswer(response: EtcdGateway.version)
+    return StaticResponse(response: EtcdGateway.version)
   }
 }

@@ -8,9 +8,9 @@ enum HTTPRouter {
   static func exchange(
     for request: HTTPRequest,
     routes: [HTTPRoute]
-  ) throws(HTTPRefusal) -> any HTTPExchange {
+  ) throws(HTTPError) -> any HTTPExchange {
     var call = HTTPCall(request)
-    if request.head.method == .options { return KnownAnswer(response: call.options) }
+    if request.head.method == .options { return StaticResponse(response: call.options) }
     let exchange = try route(&call, routes)
     try call.target.finish()
     return exchange
@@ -19,17 +19,17 @@ enum HTTPRouter {
   private static func route(
     _ call: inout HTTPCall,
     _ routes: [HTTPRoute]
-  ) throws(HTTPRefusal) -> any HTTPExchange {
-    if let key = call.target.path(behind: "/v1/keys/") {
+  ) throws(HTTPError) -> any HTTPExchange {
+    if let key = call.target.path(after: "/v1/keys/") {
       return try KeyEndpoint.exchange(for: &call, key: key)
     }
-    if let prefix = call.target.path(behind: "/v1/watch/") {
+    if let prefix = call.target.path(after: "/v1/watch/") {
       return try WatchStream(&call, prefix: prefix)
     }
-    if let name = call.target.path(behind: "/v1/locks/") {
+    if let name = call.target.path(after: "/v1/locks/") {
       return try LockEndpoint.exchange(for: &call, name: name)
     }
-    if let id = call.target.path(behind: "/v1/leases/") {
+    if let id = call.target.path(after: "/v1/leases/") {
       return try LeaseEndpoint.exchange(for: &call, id: id)
     }
     for route in routes {
@@ -52,22 +52,22 @@ enum HTTPRouter {
   private static func read(
     _ path: String,
     _ call: inout HTTPCall
-  ) throws(HTTPRefusal) -> any HTTPExchange {
+  ) throws(HTTPError) -> any HTTPExchange {
     switch path {
-    case "/": return KnownAnswer(response: LivePage.response)
+    case "/": return StaticResponse(response: DashboardPage.response)
     case "/livez": return HealthCheck(.isAlive)
     case "/readyz": return HealthCheck(.isReady)
     case "/health": return HealthCheck(.isReadyForEtcdProbes)
     case "/metrics": return MetricsPage.exchange()
     case "/v1/status":
-      return StatusQuestion(ofCluster: { HTTPResponse(json: ClusterReport($0).json) })
+      return StatusExchange(ofCluster: { HTTPResponse(json: ClusterReport($0).json) })
     case "/v1/members":
-      return StatusQuestion(ofCluster: { HTTPResponse(json: MemberList.json($0)) })
+      return StatusExchange(ofCluster: { HTTPResponse(json: MemberList.json($0)) })
     case "/v1/live": return LiveStream()
     case "/v1/locks": return try LockList(&call)
     case "/v1/sessions": return try SessionList.exchange(&call)
     default:
-      throw HTTPRefusal(
+      throw HTTPError(
         .notFound,
         "there is nothing at \(path)",
         hint: "Docs/HTTP.md lists the paths"
@@ -97,9 +97,9 @@ package struct HTTPCall: Sendable {
     return response
   }
 
-  package func expect(_ methods: HTTPMethod...) throws(HTTPRefusal) {
+  package func expect(_ methods: HTTPMethod...) throws(HTTPError) {
     guard !methods.contains(method) else { return }
     let names = methods.map(\.rawValue).joined(separator: " or ")
-    throw HTTPRefusal(.methodNotAllowed, "this path takes \(names)")
+    throw HTTPError(.methodNotAllowed, "this path takes \(names)")
   }
 }

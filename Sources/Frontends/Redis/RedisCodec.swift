@@ -10,12 +10,12 @@ package struct RedisCodec: ConnectionCodec {
   /// How long commands are tried while there is no leader, or while others change the same keys.
   private static let retryTimeout = Duration.seconds(10)
   /// How long a batch rests that can't go on, before it is tried again.
-  private static let pause = Duration.milliseconds(10)
+  private static let retryDelay = Duration.milliseconds(10)
   /// Commands that run together at most.
-  private static let width = 128
-  private static let widthInBytes = 1 << 20
+  private static let maxBatchCommands = 128
+  private static let maxBatchBytes = 1 << 20
   /// No command begins while more than this waits to be read by the client.
-  private static let unreadLimit = 4 << 20
+  private static let maxUnreadBytes = 4 << 20
   /// The number of low correlation bits that identify a request within its round.
   private static let roundShift: UInt64 = 24
 
@@ -23,15 +23,15 @@ package struct RedisCodec: ConnectionCodec {
   private var session = RedisSession(id: 0)
   private var identities = WriteIdentities(label: "redis client")
   /// Commands that have not been answered.
-  private var waiting: [RedisCommand] = []
-  private var waitingByteCount = 0
+  private var pendingCommands: [RedisCommand] = []
+  private var pendingByteCount = 0
   /// What follows the waiting commands makes no sense.
-  private var protocolError: RedisFailure?
+  private var protocolError: RedisError?
   private var batch: RedisBatch?
   /// Names what is asked for one attempt of a batch.
   private var round: UInt64 = 0
   /// So many of the waiting commands run one by one, since they failed together.
-  private var loneCount = 0
+  private var unbatchedCount = 0
   /// When commands go on that wait until the client has read more.
   private var resumesAt = Instant.distantFuture
 
@@ -40,17 +40,17 @@ package struct RedisCodec: ConnectionCodec {
   package var nextDeadline: Instant { min(identities.renewsAt, resumesAt) }
 
   package var isPaused: Bool {
-    batch != nil || !waiting.isEmpty || session.isOver || protocolError != nil
+    batch != nil || !pendingCommands.isEmpty || session.hasQuit || protocolError != nil
   }
 
   package var heldByteCount: Int {
-    waitingByteCount + session.queuedByteCount + (batch?.heldByteCount ?? 0)
+    pendingByteCount + session.queuedByteCount + (batch?.heldByteCount ?? 0)
   }
 
-  package static func refusal(_ reason: ConnectionRefusal) -> [UInt8] {
+  package static func rejectionResponse(_ reason: RejectionReason) -> [UInt8] {
     switch reason {
-    case .noRoom: Array("-ERR max number of clients reached\r\n".utf8)
-    case .notEncrypted: Array("-ERR this node takes TLS alone: use rediss://\r\n".utf8)
+    case .tooManyConnections: Array("-ERR max number of clients reached\r\n".utf8)
+    case .tlsRequired: Array("-ERR this node takes TLS alone: use rediss://\r\n".utf8)
     }
   }
 
@@ -66,53 +66,56 @@ package struct RedisCodec: ConnectionCodec {
     output.credential = session.credential
     if session.id == 0 { session.id = Int64(context.random.next() >> 16) + 1 }
     var place = 0
-    do throws(RedisFailure) {
-      while waiting.count < Self.width, waitingByteCount < Self.widthInBytes,
+    do throws(RedisError) {
+      while pendingCommands.count < Self.maxBatchCommands, pendingByteCount < Self.maxBatchBytes,
         let command = try parser.next(in: input, from: &place)
       {
         guard !command.words.isEmpty else { continue }
-        waiting.append(command)
-        waitingByteCount += command.byteCount
+        pendingCommands.append(command)
+        pendingByteCount += command.byteCount
       }
     } catch {
       protocolError = error
       place = input.count
     }
-    work(&context, &outbox, &output)
+    processCommands(&context, &outbox, &output)
     return place
   }
 
-  package mutating func abandon(context: inout CodecContext, into output: inout CodecOutput) {
-    identities.end(&output)
+  package mutating func handleDisconnect(
+    context: inout CodecContext,
+    into output: inout CodecOutput
+  ) {
+    identities.closeSession(&output)
   }
 
   // MARK: Running commands
 
   /// Runs what waits, up to where the node has to be asked.
-  private mutating func work(
+  private mutating func processCommands(
     _ context: inout CodecContext,
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
   ) {
-    while !session.isOver {
+    while !session.hasQuit {
       if batch == nil {
-        guard !waiting.isEmpty else { break }
-        guard outbox.waitingByteCount <= Self.unreadLimit else {
-          return resumesAt = context.now.advanced(by: Self.pause)
+        guard !pendingCommands.isEmpty else { break }
+        guard outbox.pendingByteCount <= Self.maxUnreadBytes else {
+          return resumesAt = context.now.advanced(by: Self.retryDelay)
         }
-        let count = loneCount > 0 ? 1 : waiting.count
+        let count = unbatchedCount > 0 ? 1 : pendingCommands.count
         batch = RedisBatch(
-          commands: Array(waiting.prefix(count)),
+          commands: Array(pendingCommands.prefix(count)),
           until: context.now.advanced(by: Self.retryTimeout)
         )
       }
       guard attempt(&context, &outbox, &output) else { return }
     }
-    if let protocolError, !session.isOver {
+    if let protocolError, !session.hasQuit {
       outbox.append { RedisReply.failure(protocolError).encode(into: &$0, version: 2) }
-      session.isOver = true
+      session.hasQuit = true
     }
-    if session.isOver { output.isLast = true }
+    if session.hasQuit { output.shouldClose = true }
   }
 
   /// Runs the batch once; returns `false` if it is waiting for the node.
@@ -125,18 +128,18 @@ package struct RedisCodec: ConnectionCodec {
     var turn = RedisTurn(session, current, &context)
     current.run(on: &turn)
     // An incomplete attempt runs again and must not see scripts that its later commands loaded.
-    if turn.workspace.unanswered.isEmpty { context.shared[ScriptCache.self] = turn.scripts }
+    if turn.workspace.pendingQueries.isEmpty { context.shared[ScriptCache.self] = turn.scripts }
     current.flushesScripts = turn.flushesScripts
     round += 1
     switch current.next(turn) {
-    case .answer: answer(current, [], &outbox, &output)
-    case .ask(var questions):
+    case .answer: sendReplies(current, [], &outbox, &output)
+    case .submit(var questions):
       let retryTimeout = current.retryTimeout(at: context.now)
       for index in questions.indices {
         guard case .storeScript = questions[index].question else { continue }
         questions[index].identity = identities.makeOneShot(retryTimeout: retryTimeout, &context)
       }
-      current.ask(questions, as: round << Self.roundShift, retryTimeout: retryTimeout, &output)
+      current.submit(questions, as: round << Self.roundShift, retryTimeout: retryTimeout, &output)
       batch = current
     case .commit(let command):
       current.pendingOperations = turn.workspace.operations
@@ -148,7 +151,8 @@ package struct RedisCodec: ConnectionCodec {
         &context,
         &output
       )
-      output.ask(.request, correlation: correlation, retryTimeout: retryTimeout) { bytes in
+      output.appendRequest(.request, correlationID: correlation, retryTimeout: retryTimeout) {
+        bytes in
         Request(identity, command).encode(into: &bytes)
       }
       batch = current
@@ -166,12 +170,12 @@ package struct RedisCodec: ConnectionCodec {
 
   /// Discards an uncommitted batch and schedules its commands to run one at a time.
   private mutating func split(_ batch: RedisBatch, _ output: inout CodecOutput) {
-    loneCount = batch.commands.count
-    endWatches(of: batch, keeping: session, &output)
+    unbatchedCount = batch.commands.count
+    cancelWatches(of: batch, keeping: session, &output)
   }
 
   /// Sends the replies of a batch, and forgets its commands.
-  private mutating func answer(
+  private mutating func sendReplies(
     _ batch: RedisBatch,
     _ results: [Reply],
     _ outbox: inout Outbox,
@@ -184,16 +188,16 @@ package struct RedisCodec: ConnectionCodec {
       }
     }
     let count = batch.replies.count
-    waitingByteCount -= waiting.prefix(count).reduce(0) { $0 + $1.byteCount }
-    waiting.removeFirst(count)
-    loneCount = max(loneCount - count, 0)
-    endWatches(of: batch, keeping: after, &output)
+    pendingByteCount -= pendingCommands.prefix(count).reduce(0) { $0 + $1.byteCount }
+    pendingCommands.removeFirst(count)
+    unbatchedCount = max(unbatchedCount - count, 0)
+    cancelWatches(of: batch, keeping: after, &output)
     session = after
     output.credential = session.credential
   }
 
   /// Ends the watches of channels that the client does not listen to any more.
-  private func endWatches(
+  private func cancelWatches(
     of batch: RedisBatch,
     keeping after: RedisSession,
     _ output: inout CodecOutput
@@ -201,7 +205,7 @@ package struct RedisCodec: ConnectionCodec {
     let active = batch.startedWatches + session.subscriptions.values
     guard !active.isEmpty else { return }
     for watch in Set(active).subtracting(after.subscriptions.values).sorted() {
-      output.ask(.cancelWatch, correlation: ((round + 1) << Self.roundShift) - 1) {
+      output.appendRequest(.cancelWatch, correlationID: ((round + 1) << Self.roundShift) - 1) {
         $0.append(littleEndian: watch)
       }
     }
@@ -209,7 +213,7 @@ package struct RedisCodec: ConnectionCodec {
 
   // MARK: What the node says
 
-  package mutating func reply(
+  package mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to correlation: UInt64,
     context: inout CodecContext,
@@ -218,12 +222,12 @@ package struct RedisCodec: ConnectionCodec {
   ) {
     identities.didReply(to: correlation)
     guard correlation >> Self.roundShift != 0 else {
-      return identities.take(reply, to: correlation, now: context.now)
+      return identities.handleReply(reply, to: correlation, now: context.now)
     }
     guard correlation >> Self.roundShift == round, var current = batch.take() else { return }
     output.credential = session.credential
     if current.isReading {
-      current.take(reply, to: correlation, &output)
+      current.handleReply(reply, to: correlation, &output)
       if current.isReading { return batch = current }
       if current.failure?.isCommandSpecific == true, current.commands.count > 1 {
         split(current, &output)
@@ -233,16 +237,16 @@ package struct RedisCodec: ConnectionCodec {
         batch = current
         // The log has yet to remove a key whose time is over. A node that is asked again at once would do nothing else.
         if isOutdated, current.failure == nil {
-          return resumesAt = context.now.advanced(by: Self.pause)
+          return resumesAt = context.now.advanced(by: Self.retryDelay)
         }
       }
     } else {
-      take(reply, toCommitOf: current, &context, &outbox, &output)
+      handleCommitReply(reply, toCommitOf: current, &context, &outbox, &output)
     }
-    work(&context, &outbox, &output)
+    processCommands(&context, &outbox, &output)
   }
 
-  private mutating func take(
+  private mutating func handleCommitReply(
     _ reply: borrowing Span<UInt8>,
     toCommitOf committed: RedisBatch,
     _ context: inout CodecContext,
@@ -252,31 +256,31 @@ package struct RedisCodec: ConnectionCodec {
     var current = committed
     switch try? Reply(decodingAll: reply) {
     case .transaction(let result)? where result.succeeded && current.matches(result.results):
-      return answer(current, result.results, &outbox, &output)
+      return sendReplies(current, result.results, &outbox, &output)
     case .transaction(let result)? where !result.succeeded:
       // Another client was faster. The commands run again on what is there now.
       current.restart(context.now < current.until ? nil : .contended)
     case .failure(let failure)?:
-      if current.mayDefer, [.notANumber, .numberOverflow].contains(failure.code) {
+      if current.canDefer, [.notANumber, .numberOverflow].contains(failure.code) {
         // Which command it was shows when the numbers are read first.
-        current.mayDefer = false
+        current.canDefer = false
         current.restart()
       } else if current.commands.count > 1, failure.code.execution == .notExecuted,
-        !failure.code.isOfTheCluster
+        !failure.code.isClusterError
       {
         return split(current, &output)
       } else {
-        current.restart(RedisFailure(failure))
+        current.restart(RedisError(failure))
       }
     case let result? where current.matches([result]):
       if current.flushesScripts { context.shared[ScriptCache.self] = ScriptCache() }
-      return answer(current, [result], &outbox, &output)
+      return sendReplies(current, [result], &outbox, &output)
     default: current.restart(.unexpectedReply)
     }
     batch = current
   }
 
-  package mutating func tell(
+  package mutating func handleEvent(
     _ event: borrowing Span<UInt8>,
     about session: UInt64,
     context: inout CodecContext,
@@ -289,8 +293,8 @@ package struct RedisCodec: ConnectionCodec {
       .sorted { $0.value < $1.value }.map(\.key)
     guard news.compactedBelow == nil || listening.isEmpty else {
       // It has missed messages. A closed connection says so.
-      self.session.isOver = true
-      output.isLast = true
+      self.session.hasQuit = true
+      output.shouldClose = true
       return
     }
     for change in news.changes where !change.isRemoval {
@@ -312,13 +316,13 @@ package struct RedisCodec: ConnectionCodec {
     guard context.now >= resumesAt else { return }
     resumesAt = .distantFuture
     output.credential = session.credential
-    work(&context, &outbox, &output)
+    processCommands(&context, &outbox, &output)
   }
 }
 
 extension ErrorCode {
   /// Whether it says how the cluster is, and nothing about the commands.
-  fileprivate var isOfTheCluster: Bool {
+  fileprivate var isClusterError: Bool {
     switch self {
     case .notLeader, .noQuorum, .shuttingDown, .diskFull, .busy, .overloaded, .notMember,
       .diverged, .windowExceeded:

@@ -5,7 +5,7 @@ package enum RedisLimits {
   /// The names of keys go behind a prefix of their own.
   package static let nameByteCount = CommandLimits.keyByteCount - 32
 
-  package static let argumentsACommand = 16_384
+  package static let maxArgumentsPerCommand = 16_384
   package static let commandByteCount = 8 << 20
   /// What commands that came together may read.
   package static let readByteCount = 8 << 20

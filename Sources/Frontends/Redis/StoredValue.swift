@@ -68,8 +68,8 @@ enum StoredValue: Hashable, Sendable {
   }
 }
 
-extension RedisFailure {
-  static let wrongType = RedisFailure(
+extension RedisError {
+  static let wrongType = RedisError(
     "WRONGTYPE Operation against a key holding the wrong kind of value"
   )
 }

@@ -65,7 +65,7 @@ public struct BackupFile: Sendable {
   public func verify() throws(ReadError) {
     let files = try open()
     do throws(JournalError) {
-      var reader = RoostJournal.SnapshotReader(path, on: files, of: nil)
+      var reader = RoostJournal.SnapshotFileReader(path, on: files, of: nil)
       while try reader.nextPiece() != nil {}
     } catch {
       throw readError(for: error)
@@ -85,10 +85,10 @@ public struct BackupFile: Sendable {
     }
   }
 
-  private func open() throws(ReadError) -> LoneFile {
-    let file: LoneFile
+  private func open() throws(ReadError) -> StandaloneFile {
+    let file: StandaloneFile
     do throws(SystemError) {
-      file = try LoneFile(at: path)
+      file = try StandaloneFile(at: path)
     } catch {
       throw .unreadable("\(path) can't be read: \(error.reason)")
     }
@@ -98,9 +98,9 @@ public struct BackupFile: Sendable {
     {
       throw .unreadable("\(path) is not a Roost backup: expected a file written by kvctl backup")
     }
-    var reader = RoostJournal.SnapshotReader(path, on: file, of: nil)
+    var reader = RoostJournal.SnapshotFileReader(path, on: file, of: nil)
     _ = try? reader.nextPiece()
-    guard reader.label?.support.isEmpty ?? true else {
+    guard reader.label?.baseSnapshots.isEmpty ?? true else {
       throw .unreadable(
         "\(path) is no backup: it needs the files beside it in its node's directory. Make one with kvctl backup"
       )
@@ -115,7 +115,7 @@ public struct BackupFile: Sendable {
 }
 
 /// One file, whatever name is asked for.
-private final class LoneFile: ReadableFiles, OpenFile {
+private final class StandaloneFile: ReadableFiles, OpenFile {
   private let file: File
   let byteCount: Int
 

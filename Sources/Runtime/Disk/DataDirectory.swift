@@ -7,7 +7,7 @@ public struct DataDirectory {
   /// What a directory comes to.
   public enum Verdict: Equatable, Sendable {
     /// Everything is as it was written.
-    case sound
+    case valid
     /// The last write was cut by a crash; a start cuts it off, and nobody was promised it.
     case tornTail
     /// Something is not as it was written; the lines say what a start would do about it.
@@ -50,7 +50,7 @@ public struct DataDirectory {
       line("\(recovered.entries.count) entries, the last is \(last.index) of term \(last.term)")
       for finding in recovered.findings { line("\(finding)") }
       switch verdict {
-      case .sound: return .sound
+      case .sound: return .valid
       case .tornTail: return .tornTail
       case .damaged: return .damaged
       }
@@ -69,7 +69,7 @@ public struct DataDirectory {
   ) -> Verdict {
     inspect(line) { (inspection) throws(JournalError) in
       try inspection.dump(to: line, progress: progress)
-      return .sound
+      return .valid
     }
   }
 

@@ -7,11 +7,11 @@ protocol LogWriter: AnyObject {
   /// What this writer itself has completed.
   func takeCompletions() -> [DiskCompletion]
   /// Lets go what was kept for a write that is complete.
-  func forget(_ number: UInt64)
+  func releaseBuffer(_ number: UInt64)
 }
 
 /// A file that stays open while the log is in it.
-private final class OpenFile: Sendable {
+private final class OpenLogFile: Sendable {
   let file: File
 
   init(_ file: consuming File) { self.file = file }
@@ -20,7 +20,7 @@ private final class OpenFile: Sendable {
 /// The file of the log that was written to last, opened past the page cache.
 private struct OpenFiles {
   private static let limit = 1
-  private var open: [(name: String, file: OpenFile)] = []
+  private var open: [(name: String, file: OpenLogFile)] = []
   /// Whether files are for the ring.
   ///
   /// Then the kernel may write to them when this process has ended, and a shared lock tells the next one:
@@ -30,9 +30,9 @@ private struct OpenFiles {
 
   init(forRing areForRing: Bool) { self.areForRing = areForRing }
 
-  mutating func file(_ name: String, in files: DataFiles) throws(SystemError) -> OpenFile {
+  mutating func file(_ name: String, in files: DataFiles) throws(SystemError) -> OpenLogFile {
     if let known = open.last(where: { $0.name == name }) { return known.file }
-    let file = OpenFile(try openFile(name, in: files))
+    let file = OpenLogFile(try openFile(name, in: files))
     if open.count == Self.limit { open.removeFirst() }
     open.append((name, file))
     return file
@@ -53,9 +53,9 @@ private struct OpenFiles {
 /// Writes past the page cache through io_uring: no thread, and several may be under way.
 final class RingWriter: LogWriter {
   /// One write that the kernel has.
-  private struct UnderWay {
+  private struct InFlightWrite {
     let buffer: DiskBuffer
-    let file: OpenFile
+    let file: OpenLogFile
     let offset: Int
     var progress: WriteProgress
   }
@@ -63,14 +63,14 @@ final class RingWriter: LogWriter {
   private let files: DataFiles
   private let ring: IOUring
   private var open = OpenFiles(forRing: true)
-  private var underWay: [UInt64: UnderWay] = [:]
+  private var inFlight: [UInt64: InFlightWrite] = [:]
   private var failed: [DiskCompletion] = []
   private let completions: Completions
 
   init(files: DataFiles, completions: Completions) throws(SystemError) {
     self.files = files
     self.completions = completions
-    ring = try IOUring(signalling: completions.signal)
+    ring = try IOUring(signaling: completions.signal)
   }
 
   /// The kernel may still read from the buffers: none is freed before it has finished.
@@ -78,10 +78,10 @@ final class RingWriter: LogWriter {
   /// Only the thread that started the writes is told when that is. On another one the buffers are never freed, which costs
   /// a little memory; a freed one could put anything into the log.
   deinit {
-    while !underWay.isEmpty, let (number, _) = ring.reap(waiting: true) {
-      underWay[number] = nil
+    while !inFlight.isEmpty, let (number, _) = ring.reap(waiting: true) {
+      inFlight[number] = nil
     }
-    for write in underWay.values {
+    for write in inFlight.values {
       // SAFETY: nobody releases it.
       _ = unsafe Unmanaged.passRetained(write.buffer)
     }
@@ -91,7 +91,12 @@ final class RingWriter: LogWriter {
     do throws(SystemError) {
       let file = try open.file(name, in: files)
       let progress = WriteProgress(byteCount: buffer.byteCount)
-      underWay[number] = UnderWay(buffer: buffer, file: file, offset: offset, progress: progress)
+      inFlight[number] = InFlightWrite(
+        buffer: buffer,
+        file: file,
+        offset: offset,
+        progress: progress
+      )
       try start(number)
     } catch {
       fail(number, error)
@@ -99,7 +104,7 @@ final class RingWriter: LogWriter {
   }
 
   private func start(_ number: UInt64) throws(SystemError) {
-    guard let write = underWay[number] else { return }
+    guard let write = inFlight[number] else { return }
     // SAFETY: `underWay` holds the buffer until the kernel has completed the write.
     try unsafe ring.write(
       UnsafeRawBufferPointer(rebasing: write.buffer.unsafeBytes[write.progress.done...]),
@@ -110,7 +115,7 @@ final class RingWriter: LogWriter {
   }
 
   private func fail(_ number: UInt64, _ error: SystemError) {
-    let name = underWay.removeValue(forKey: number)?.file.file.name ?? "the log"
+    let name = inFlight.removeValue(forKey: number)?.file.file.name ?? "the log"
     failed.append(DiskCompletion(number: number, error: DiskError("write", name, error)))
     completions.signal.raise()
   }
@@ -118,14 +123,14 @@ final class RingWriter: LogWriter {
   func takeCompletions() -> [DiskCompletion] {
     var taken: [DiskCompletion] = []
     while let (number, result) = ring.reap() {
-      guard var write = underWay[number] else { continue }
+      guard var write = inFlight[number] else { continue }
       do throws(SystemError) {
-        try write.progress.take(Int(result))
-        underWay[number] = write
+        try write.progress.record(Int(result))
+        inFlight[number] = write
         if !write.progress.isComplete {
           try start(number)
         } else {
-          underWay[number] = nil
+          inFlight[number] = nil
           taken.append(DiskCompletion(number: number, error: nil))
         }
       } catch {
@@ -136,14 +141,14 @@ final class RingWriter: LogWriter {
     return taken + failed
   }
 
-  func forget(_ number: UInt64) {}
+  func releaseBuffer(_ number: UInt64) {}
 }
 
 extension RingWriter {
   private static let probe = "probe.new"
 
   /// Why the ring can't be used here; nil if a write through it worked.
-  static func refusal(in files: DataFiles) -> String? {
+  static func unavailabilityReason(in files: DataFiles) -> String? {
     defer { try? files.perform(.remove(probe)) }
     do throws(DiskError) {
       try files.perform(.fill(probe, byteCount: DiskBuffer.alignment))
@@ -151,7 +156,7 @@ extension RingWriter {
       return "\(error)"
     }
     do throws(SystemError) {
-      let ring = try IOUring(signalling: try Signal())
+      let ring = try IOUring(signaling: try Signal())
       var open = OpenFiles(forRing: true)
       let file = try open.file(probe, in: files)
       let buffer = DiskBuffer(capacity: DiskBuffer.alignment)
@@ -176,7 +181,7 @@ final class ThreadWriter: LogWriter {
   private let worker: Worker
   private var open = OpenFiles(forRing: false)
   /// The buffers of the writes that the thread has.
-  private var underWay: [UInt64: DiskBuffer] = [:]
+  private var inFlight: [UInt64: DiskBuffer] = [:]
 
   init(files: DataFiles, completions: Completions) throws(SystemError) {
     self.files = files
@@ -188,7 +193,7 @@ final class ThreadWriter: LogWriter {
     let completions = completions
     do throws(SystemError) {
       let file = try open.file(name, in: files)
-      underWay[number] = buffer
+      inFlight[number] = buffer
       // SAFETY: `underWay` holds the buffer, and its owner leaves it alone, until the completion is taken.
       let shared = unsafe SharedBytes(buffer.unsafeBytes)
       worker.queue.perform {
@@ -202,7 +207,7 @@ final class ThreadWriter: LogWriter {
 
   private static func write(
     _ shared: SharedBytes,
-    to open: OpenFile,
+    to open: OpenLogFile,
     at offset: Int
   ) -> DiskError? {
     do throws(SystemError) {
@@ -217,5 +222,5 @@ final class ThreadWriter: LogWriter {
 
   func takeCompletions() -> [DiskCompletion] { [] }
 
-  func forget(_ number: UInt64) { underWay[number] = nil }
+  func releaseBuffer(_ number: UInt64) { inFlight[number] = nil }
 }

@@ -8,11 +8,11 @@ package final class DataFiles: ReadableFiles, Sendable {
   private let directory: Directory
   /// Held for as long as this lives, so that no other process opens the directory.
   private let lock: File?
-  private let patience: DirectoryPatience
+  private let lockPolicy: DirectoryLockPolicy
 
   /// Opens a directory that exists, without making anything in it.
   package init(inspecting path: String) throws(DiskError) {
-    patience = DirectoryPatience()
+    lockPolicy = DirectoryLockPolicy()
     do throws(SystemError) {
       directory = try Directory(at: path)
       lock = try directory.names().contains("lock") ? directory.lock("lock") : nil
@@ -21,12 +21,14 @@ package final class DataFiles: ReadableFiles, Sendable {
     }
   }
 
-  init(at path: String, patience: DirectoryPatience) throws(DiskError) {
-    self.patience = patience
+  init(at path: String, lockPolicy: DirectoryLockPolicy) throws(DiskError) {
+    self.lockPolicy = lockPolicy
     do throws(SystemError) {
       directory = try Directory(at: path, creating: true)
-      lock = try directory.lock("lock", patience: patience.limit) { holder in
-        patience.report("waits up to \(patience.limit) for process \(holder), which has \(path)")
+      lock = try directory.lock("lock", timeout: lockPolicy.limit) { holder in
+        lockPolicy.report(
+          "waits up to \(lockPolicy.limit) for process \(holder), which has \(path)"
+        )
       }
     } catch {
       throw DiskError("open", path, error)
@@ -54,9 +56,9 @@ package final class DataFiles: ReadableFiles, Sendable {
         throw DiskError("read", name, error)
       }
       do throws(SystemError) {
-        try file.lock(.exclusive, patience: patience.limit) {
-          patience.report(
-            "waits up to \(patience.limit) for writes to \(name) that a process left behind when it ended"
+        try file.lock(.exclusive, timeout: lockPolicy.limit) {
+          lockPolicy.report(
+            "waits up to \(lockPolicy.limit) for writes to \(name) that a process left behind when it ended"
           )
         }
       } catch {
@@ -101,7 +103,7 @@ package final class DataFiles: ReadableFiles, Sendable {
       switch operation {
       case .fill(let name, let byteCount):
         let fill = try beginFilling(name, byteCount: byteCount)
-        while try !fill.goOn() {}
+        while try !fill.resume() {}
       case .write(let name, let offset, let bytes):
         try directory.open(name, for: .creating).write(bytes, at: offset)
       case .sync(let name): try directory.open(name, for: .writing).sync()
@@ -120,14 +122,14 @@ package final class DataFiles: ReadableFiles, Sendable {
   }
 
   /// Begins to fill a file with zeros, past the page cache where that is possible: nobody reads them again.
-  private func beginFilling(_ name: String, byteCount: Int) throws(SystemError) -> FillUnderWay {
+  private func beginFilling(_ name: String, byteCount: Int) throws(SystemError) -> FillProgress {
     try directory.open(name, for: .creating).reserve(byteCount: byteCount)
     do throws(SystemError) {
-      let fill = FillUnderWay(try directory.open(name, for: .direct), byteCount: byteCount)
-      _ = try fill.goOn()
+      let fill = FillProgress(try directory.open(name, for: .direct), byteCount: byteCount)
+      _ = try fill.resume()
       return fill
     } catch  where error.isNotSupported {
-      return FillUnderWay(try directory.open(name, for: .writing), byteCount: byteCount)
+      return FillProgress(try directory.open(name, for: .writing), byteCount: byteCount)
     }
   }
 
@@ -135,12 +137,12 @@ package final class DataFiles: ReadableFiles, Sendable {
   func fill(
     _ name: String,
     byteCount: Int,
-    after begun: FillUnderWay?
-  ) throws(DiskError) -> FillUnderWay? {
+    after begun: FillProgress?
+  ) throws(DiskError) -> FillProgress? {
     do throws(SystemError) {
-      defer { Thread.rest(for: .milliseconds(4)) }
+      defer { Thread.sleep(for: .milliseconds(4)) }
       let fill = if let begun { begun } else { try beginFilling(name, byteCount: byteCount) }
-      return try fill.goOn() ? nil : fill
+      return try fill.resume() ? nil : fill
     } catch {
       throw DiskError("fill", name, error)
     }
@@ -199,7 +201,7 @@ package final class DataFiles: ReadableFiles, Sendable {
 }
 
 /// A file that is being filled with zeros, a piece at a time, by one thread.
-final class FillUnderWay: Sendable {
+final class FillProgress: Sendable {
   private let file: File
   private let byteCount: Int
   private let done = Atomic(0)
@@ -210,7 +212,7 @@ final class FillUnderWay: Sendable {
   }
 
   /// Fills the next piece; answers whether it was the last.
-  fileprivate func goOn() throws(SystemError) -> Bool {
+  fileprivate func resume() throws(SystemError) -> Bool {
     let start = done.load(ordering: .relaxed)
     guard start < byteCount else { return true }
     // Nothing is put into the buffer, so it is zero as it came.
@@ -233,7 +235,7 @@ package final class DataFile: OpenFile {
     self.file = file
   }
 
-  deinit { file.freeAside() }
+  deinit { file.freeInBackground() }
 
   package func read(at offset: Int, byteCount: Int, waits: Bool) -> [UInt8]? {
     file.read(at: offset, byteCount: byteCount, waits: waits)
@@ -248,7 +250,7 @@ extension DiskError {
       : error.isMissing
         ? .missing
         : error.isReadOnly
-          ? .readOnly : error.isForbidden ? .forbidden : error.isLocked ? .locked : .failed
+          ? .readOnly : error.isPermissionDenied ? .forbidden : error.isLocked ? .locked : .failed
     self.init(operation: operation, file: file, reason: reason, code: error.errno)
   }
 

@@ -10,7 +10,7 @@ import Synchronization
 /// the other, which gives way to everybody else. None ever makes the caller wait.
 package final class FileDisk: Disk {
   /// How the log gets onto the disk.
-  package enum BackEnd: Equatable, Sendable {
+  package enum Backend: Equatable, Sendable {
     case ring
     /// The reason says why not the ring.
     case thread(reason: String)
@@ -19,15 +19,15 @@ package final class FileDisk: Disk {
   private let files: DataFiles
   private let completions: Completions
   private let background: Worker
-  private let patient: Worker
+  private let lowPriorityWorker: Worker
   private let log: any LogWriter
   /// How the log gets onto the disk.
-  package let backEnd: BackEnd
+  package let backend: Backend
 
   /// Writes through the ring overlap on the disk; those of the thread follow each other, and had better wait together.
   ///
   /// Four at once are faster than two through the ring, and one is faster than two on the thread.
-  package var writesAtOnce: Int { backEnd == .ring ? 4 : 1 }
+  package var maxConcurrentWrites: Int { backend == .ring ? 4 : 1 }
 
   /// How much was started and is not taken yet.
   private var startedCount = 0
@@ -36,22 +36,22 @@ package final class FileDisk: Disk {
   package init(
     at path: String,
     ring: Bool = true,
-    patience: DirectoryPatience = DirectoryPatience()
+    lockPolicy: DirectoryLockPolicy = DirectoryLockPolicy()
   ) throws(DiskError) {
-    files = try DataFiles(at: path, patience: patience)
+    files = try DataFiles(at: path, lockPolicy: lockPolicy)
     do throws(SystemError) {
       completions = try Completions()
       background = try Worker(named: "journal-files")
-      patient = try Worker(named: "snapshots", givingWay: true)
+      lowPriorityWorker = try Worker(named: "snapshots", givingWay: true)
       if !ring {
-        backEnd = .thread(reason: "as configured")
-      } else if let refusal = RingWriter.refusal(in: files) {
-        backEnd = .thread(reason: refusal)
+        backend = .thread(reason: "as configured")
+      } else if let refusal = RingWriter.unavailabilityReason(in: files) {
+        backend = .thread(reason: refusal)
       } else {
-        backEnd = .ring
+        backend = .ring
       }
       log =
-        backEnd == .ring
+        backend == .ring
         ? try RingWriter(files: files, completions: completions)
         : try ThreadWriter(files: files, completions: completions)
     } catch {
@@ -96,7 +96,7 @@ package final class FileDisk: Disk {
     try files.waitForEarlierWrites(to: names)
   }
 
-  package func expectRead(of name: String) {
+  package func prefetch(of name: String) {
     try? files.open(name, for: .reading).prefetch()
   }
 
@@ -106,15 +106,15 @@ package final class FileDisk: Disk {
 
   package func submit(_ work: any DiskWork, number: UInt64) {
     startedCount += 1
-    let queue = work.takesLong ? patient.queue : background.queue
-    let work = WorkUnderWay(work)
-    FileDisk.go(on: work, number: number, on: queue, files: files, into: completions)
+    let queue = work.takesLong ? lowPriorityWorker.queue : background.queue
+    let work = InFlightWork(work)
+    FileDisk.advance(on: work, number: number, on: queue, files: files, into: completions)
   }
 
   /// Performs one operation, or a piece of a long one, and lines up for the next behind whatever else waits.
-  private static func go(
-    on work: WorkUnderWay,
-    filling: (operation: DiskOperation, fill: FillUnderWay)? = nil,
+  private static func advance(
+    on work: InFlightWork,
+    filling: (operation: DiskOperation, fill: FillProgress)? = nil,
     number: UInt64,
     on queue: Worker.Queue,
     files: DataFiles,
@@ -125,14 +125,21 @@ package final class FileDisk: Disk {
         guard let operation = filling?.operation ?? work.next(reading: files) else {
           return completions.add(DiskCompletion(number: number, work: work.take(), error: nil))
         }
-        var rest: FillUnderWay?
+        var rest: FillProgress?
         if case .fill(let name, let byteCount) = operation {
           rest = try files.fill(name, byteCount: byteCount, after: filling?.fill)
         } else {
           try files.perform(operation)
         }
         let filling = rest.map { (operation, $0) }
-        go(on: work, filling: filling, number: number, on: queue, files: files, into: completions)
+        advance(
+          on: work,
+          filling: filling,
+          number: number,
+          on: queue,
+          files: files,
+          into: completions
+        )
       } catch {
         completions.add(DiskCompletion(number: number, work: work.take(), error: error))
       }
@@ -154,7 +161,7 @@ package final class FileDisk: Disk {
     // Asked every turn of the loop: no system call while there is nothing to wait for.
     guard startedCount > 0 else { return [] }
     let others = completions.take()
-    for completion in others { log.forget(completion.number) }
+    for completion in others { log.releaseBuffer(completion.number) }
     let taken = log.takeCompletions() + others
     startedCount -= taken.count
     return taken
@@ -162,7 +169,7 @@ package final class FileDisk: Disk {
 }
 
 /// How long a start waits for the process that had the directory before, and who is told that it does.
-package struct DirectoryPatience: Sendable {
+package struct DirectoryLockPolicy: Sendable {
   package var limit: Duration
   package var report: @Sendable (String) -> Void
 
@@ -176,7 +183,7 @@ package struct DirectoryPatience: Sendable {
   }
 }
 
-extension FileDisk.BackEnd: CustomStringConvertible {
+extension FileDisk.Backend: CustomStringConvertible {
   package var description: String {
     switch self {
     case .ring: "io_uring"
@@ -186,7 +193,7 @@ extension FileDisk.BackEnd: CustomStringConvertible {
 }
 
 /// Work that the background thread goes on with in place: a copy for each operation would copy what it holds.
-private final class WorkUnderWay: Sendable {
+private final class InFlightWork: Sendable {
   private let work: Mutex<any DiskWork>
 
   init(_ work: any DiskWork) { self.work = Mutex(work) }
@@ -198,7 +205,7 @@ private final class WorkUnderWay: Sendable {
   /// Gives away the work as it is after its last operation.
   func take() -> any DiskWork {
     work.withLock { work in
-      work.letGo()
+      work.releaseResources()
       defer { work = OperationList([]) }
       return work
     }

@@ -6,7 +6,7 @@ import Synchronization
 /// A thread of its own writes the file, so that a slow disk holds up no request. A node that stops writes all lines first.
 struct AuditTrail {
   /// How much may wait for the disk; lines beyond that are missing in the file.
-  private static let waitingLimit = 16 << 20
+  private static let maxPendingBytes = 16 << 20
 
   private let file: AuditFile
   private let worker: Worker
@@ -27,7 +27,7 @@ struct AuditTrail {
   ///   - members: Members of a JSON object.
   ///   - address: From where it was asked for, if that is known.
   mutating func add(_ members: [UInt8], from address: String?) {
-    let (seconds, milliseconds) = Machine.wallClock()
+    let (seconds, milliseconds) = SystemClock.wallClock()
     let time = CalendarTime(second: UInt64(seconds)).description.dropLast()
     lines += "{\"time\":\"\(time).\(String(1000 + milliseconds).dropFirst())Z\",".utf8
     if let address { lines += "\"from\":\"\(address)\",".utf8 }
@@ -40,8 +40,8 @@ struct AuditTrail {
     guard !lines.isEmpty else { return }
     let (file, turn) = (file, lines)
     lines = []
-    guard file.waitingByteCount.load(ordering: .relaxed) <= Self.waitingLimit else {
-      return worker.queue.perform { file.miss() }
+    guard file.waitingByteCount.load(ordering: .relaxed) <= Self.maxPendingBytes else {
+      return worker.queue.perform { file.recordDrop() }
     }
     file.waitingByteCount.add(turn.count, ordering: .relaxed)
     worker.queue.perform { file.append(turn) }
@@ -61,7 +61,7 @@ private final class AuditFile: Sendable {
 
   private static let byteLimit = 64 << 20
   private static let name = "audit.jsonl"
-  private static let earlierName = "audit.1.jsonl"
+  private static let rotatedName = "audit.1.jsonl"
 
   let waitingByteCount = Atomic(0)
   private let directory: Directory
@@ -78,7 +78,7 @@ private final class AuditFile: Sendable {
       do throws(SystemError) {
         if state.byteCount > Self.byteLimit {
           state.file = nil
-          try directory.rename(Self.name, to: Self.earlierName)
+          try directory.rename(Self.name, to: Self.rotatedName)
         }
         if state.file == nil {
           let opened = try directory.open(Self.name, for: .creating)
@@ -97,7 +97,7 @@ private final class AuditFile: Sendable {
   }
 
   /// Lines came faster than the disk took them.
-  func miss() {
+  func recordDrop() {
     state.withLock { fail(&$0, because: "the disk is too slow, and lines are missing") }
   }
 

@@ -40,7 +40,7 @@ public final class ClusterNode: Sendable {
   ///   goes on from it if the disk works.
   public func run() async throws(NodeError) {
     let end = await withTaskCancellationHandler {
-      await engine.end()
+      await engine.waitForExit()
     } onCancel: {
       Task { await engine.stop() }
     }
@@ -65,7 +65,7 @@ public final class ClusterNode: Sendable {
   {
     var configuration = configuration
     configuration.endpoints = ["this process"]
-    return try Cluster(configuration, near: engine.nearClients)
+    return try Cluster(configuration, inProcessNodes: engine.inProcessClients)
   }
 
   /// What happens to this node from now on, behind who leads and who the members are now.
@@ -78,8 +78,8 @@ public final class ClusterNode: Sendable {
   /// The copy may be behind the cluster's; `Replicated.ask` sees the newest. The node does nothing else meanwhile.
   ///
   /// - Returns: What `body` returned; nil if the node runs another machine, or has ended.
-  public func look<Machine: StateMachine, Result: Sendable>(
-    at machine: Machine.Type,
+  public func withLocalState<Machine: StateMachine, Result: Sendable>(
+    of machine: Machine.Type,
     _ body: @Sendable (Machine) throws -> Result
-  ) async rethrows -> Result? { try await engine.look(at: machine, body) }
+  ) async rethrows -> Result? { try await engine.withLocalState(of: machine, body) }
 }

@@ -5,15 +5,15 @@ import RoostServer
 struct NodeCertificates {
   /// How often the files are looked at, and how often their end is mentioned, nanoseconds.
   private static let interval: UInt64 = 10_000_000_000
-  private static let mentionInterval: UInt64 = 86_400_000_000_000
+  private static let warningInterval: UInt64 = 86_400_000_000_000
   /// From how long before its end a certificate is mentioned, seconds.
-  private static let mentionTime: Int64 = 14 * 86_400
+  private static let expiryWarningSeconds: Int64 = 14 * 86_400
 
   let acceptsPlain: Bool
   private var certificates: TLSCertificates
   private let log: (@Sendable (LogLevel, String) -> Void)?
-  private var nextLook: UInt64 = 0
-  private var nextMention: UInt64 = 0
+  private var nextPollAt: UInt64 = 0
+  private var nextWarningAt: UInt64 = 0
   /// Why the newest files can't be used; nil: they are in use.
   private(set) var fault: String?
 
@@ -36,33 +36,33 @@ struct NodeCertificates {
     } catch {
       throw .configuration("\(error)")
     }
-    guard let host, let own = certificates.accepting?.own else { return }
-    guard PeerCertificate(commonName: "", mayBeMember: true, hosts: own.hosts).isValid(for: host)
+    guard let host, let own = certificates.accepting?.localCertificate else { return }
+    guard PeerCertificate(commonName: "", canBeMember: true, hosts: own.hosts).isValid(for: host)
     else {
       throw .configuration(
         """
-        other members would refuse \(tls.certificate): it is valid for \(own.shownHosts), and this member's address is \(host)
+        other members would refuse \(tls.certificate): it is valid for \(own.hostsDescription), and this member's address is \(host)
         """
       )
     }
   }
 
-  var dialling: TLSContext { certificates.dialling }
+  var dialing: TLSContext { certificates.dialing }
   var accepting: TLSContext? { certificates.accepting }
   /// When the first certificate ends, in seconds since 1970.
-  var end: Int64 { certificates.dialling.end ?? 0 }
+  var expiry: Int64 { certificates.dialing.end ?? 0 }
 
   /// Looks at the files if that is due, or at once.
-  mutating func look(now: UInt64, atOnce: Bool = false) {
-    guard atOnce || now >= nextLook else { return }
-    nextLook = now + Self.interval
+  mutating func poll(now: UInt64, force: Bool = false) {
+    guard force || now >= nextPollAt else { return }
+    nextPollAt = now + Self.interval
     do throws(TLSError) {
       if try certificates.refresh() {
         log?(
           .info,
-          "new certificates are in use, until \(CalendarTime(second: UInt64(max(0, end))))"
+          "new certificates are in use, until \(CalendarTime(second: UInt64(max(0, expiry))))"
         )
-        nextMention = 0
+        nextWarningAt = 0
       }
       fault = nil
     } catch {
@@ -71,13 +71,15 @@ struct NodeCertificates {
       }
       fault = "\(error)"
     }
-    guard now >= nextMention, end - Int64(Machine.wallClock().seconds) < Self.mentionTime else {
+    guard now >= nextWarningAt,
+      expiry - Int64(SystemClock.wallClock().seconds) < Self.expiryWarningSeconds
+    else {
       return
     }
-    nextMention = now + Self.mentionInterval
+    nextWarningAt = now + Self.warningInterval
     log?(
       .warning,
-      "this node's certificate ends on \(CalendarTime(second: UInt64(max(0, end)))): replace the file, nothing has to be restarted"
+      "this node's certificate ends on \(CalendarTime(second: UInt64(max(0, expiry)))): replace the file, nothing has to be restarted"
     )
   }
 }

@@ -20,20 +20,20 @@ public struct NodeConfiguration: Sendable {
   ///
   /// Without this it is refused: a member that lost its
   /// directory may have forgotten a vote, and must be replaced instead of starting over under its old number.
-  public var mayFound = false
+  public var allowsBootstrap = false
   /// How long full log files and old snapshots are kept in the folder `archive` of the data directory, so that any moment can be
   /// restored; nil: they are removed when the node needs them no more.
-  public var keepsLogFor: Duration?
+  public var logRetention: Duration?
   /// The file of a backup that the new cluster begins with, or a folder with an archive; nil: with nothing.
   ///
-  /// All founding members need the same file, and ``mayFound``. A node that has begun with it before goes on where it was.
+  /// All founding members need the same file, and ``allowsBootstrap``. A node that has begun with it before goes on where it was.
   public var backup: String?
   /// The moment up to which an archive is restored, as `2026-12-17T13:59:00Z`; nil: to its end.
   public var restoresUntil: String?
   /// Whether an empty data directory belongs to a new member of a running cluster.
   ///
   /// The node then listens and waits until the cluster's members are told of it. ``peers`` may be empty; ``listen`` is needed.
-  public var mayJoin = false
+  public var allowsJoin = false
   /// Whether the data directory was copied from another place, where the node was stopped before and has not run since.
   ///
   /// Without this a copy is refused: it has forgotten what the node has acknowledged and voted since it was made. For the first start
@@ -52,17 +52,17 @@ public struct NodeConfiguration: Sendable {
   /// Whether the audit trail, `audit.jsonl` in the data directory, tells of each write, and not only of what operators do.
   public var auditsWrites = false
   /// The socket in the data directory whose clients may do everything, whatever users there are.
-  package static let doorName = "admin.socket"
+  package static let adminSocketName = "admin.socket"
   /// The rhythm of the cluster; the same for all members.
   public var timing = NodeTiming()
   /// How much a node takes on at once.
   public var limits = NodeLimits()
   /// Whether the log may be written through io_uring where the kernel and the file system permit it; else a thread
   /// writes and syncs.
-  public var mayUseRing = true
+  public var usesIOUring = true
   /// How long a start waits for another process to let go of the data directory, and for the writes that it left to the
   /// kernel: one that was killed may need a while to end.
-  public var directoryPatience: Duration = .seconds(60)
+  public var directoryLockTimeout: Duration = .seconds(60)
   /// Where lines for the operator go; nil: nowhere.
   public var log: (@Sendable (LogLevel, String) -> Void)?
   /// The application's own state machine, as new.
@@ -121,9 +121,9 @@ public struct NodeLimits: Sendable, Equatable {
   /// Connections of clients and members together.
   public var connections = 20_000
   /// How long an accepted connection may take to say hello.
-  public var helloDeadline: Duration = .seconds(5)
+  public var handshakeTimeout: Duration = .seconds(5)
   /// How long a frame may take from its first byte to its last.
-  public var frameDeadline: Duration = .seconds(30)
+  public var frameTimeout: Duration = .seconds(30)
   /// Bytes that wait for one slow reader: above it the node stops reading from it, at four times that it hangs up.
   public var outboxBytes = 4 << 20
 
@@ -132,7 +132,7 @@ public struct NodeLimits: Sendable, Equatable {
   /// Watches of all clients of this node.
   public var watches = 100_000
   /// Watches on one connection.
-  public var watchesOfConnection = 10_000
+  public var maxWatchesPerConnection = 10_000
 
   /// Length of the log's files, in whole megabytes from 16 to 4096; those that are there keep theirs.
   public var segmentBytes = 64 << 20
@@ -194,10 +194,10 @@ extension NodeConfiguration {
     guard id > 0 else { throw .configuration("a member's id is 1 or more") }
     guard cluster > 0 else { throw .configuration("the cluster's id is not 0") }
     guard !dataDirectory.isEmpty else { throw .configuration("a node needs a data directory") }
-    guard !(mayFound && mayJoin) else {
+    guard !(allowsBootstrap && allowsJoin) else {
       throw .configuration("a node founds a cluster or joins one, not both")
     }
-    guard backup == nil || mayFound else {
+    guard backup == nil || allowsBootstrap else {
       throw .configuration(
         "a backup is restored into a new cluster: say --bootstrap too, on every founding member"
       )
@@ -207,7 +207,7 @@ extension NodeConfiguration {
         "--restore-until is a moment of an archive: name the archive with --restore"
       )
     }
-    guard peers[id] != nil || mayJoin else {
+    guard peers[id] != nil || allowsJoin else {
       throw .configuration(
         "this node is \(id), which is not among the peers \(peers.keys.sorted())"
       )
@@ -226,19 +226,19 @@ extension NodeConfiguration {
       throw .configuration("a node that joins must be told where to listen")
     }
     guard let address = SocketAddress(own) else {
-      guard HostName(own) != nil else { throw .notAnAddress(own) }
+      guard HostName(own) != nil else { throw .invalidAddress(own) }
       throw .configuration(
         "\(own) is a name; say which address of this machine to listen at, or 0.0.0.0 for all of them"
       )
     }
-    if !address.isLoopback, !allowsRemote { try refuseStrangers(at: own) }
+    if !address.isLoopback, !allowsRemote { try checkRemoteAccess(at: own) }
     return CheckedConfiguration(listen: address, members: members)
   }
 
   private func members() throws(NodeError) -> [(id: UInt64, address: String)] {
     var members: [(id: UInt64, address: String)] = []
     for (id, text) in peers.sorted(by: { $0.key < $1.key }) {
-      guard Self.isAddress(text) else { throw .notAnAddress(text) }
+      guard Self.isAddress(text) else { throw .invalidAddress(text) }
       let address = SocketAddress(text)?.description ?? text
       guard !members.contains(where: { $0.address == address }) else {
         throw .configuration("two members share the address \(text)")
@@ -254,7 +254,7 @@ extension NodeConfiguration {
   }
 
   /// Refuses an address of the network, unless every client has to show a certificate.
-  private func refuseStrangers(at address: String) throws(NodeError) {
+  private func checkRemoteAccess(at address: String) throws(NodeError) {
     let isGuarded = tls.map { $0.clientsNeedCertificate && !$0.acceptsPlain } ?? false
     guard !isGuarded else { return }
     throw .configuration(
@@ -298,7 +298,7 @@ struct CheckedConfiguration {
 }
 
 extension NodeError {
-  static func notAnAddress(_ text: String) -> NodeError {
+  static func invalidAddress(_ text: String) -> NodeError {
     .configuration(
       "'\(text)' is not an address; write 127.0.0.1:7401, [::1]:7401, a name with a port, or unix:/path"
     )

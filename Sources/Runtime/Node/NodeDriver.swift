@@ -14,13 +14,13 @@ final class NodeDriver {
   private enum Token {
     static let listener = UInt64.max - 1
     static let disk = UInt64.max - 2
-    static let door = UInt64.max - 3
+    static let adminSocket = UInt64.max - 3
   }
 
   /// A connection's socket.
-  private final class Line {
+  private final class SocketState {
     let id: ConnectionID
-    let channel: Channel
+    let channel: SocketChannel
     /// Where it leads, if this node has made the connection.
     let address: SocketAddress?
     /// The kernel has not decided on the connection.
@@ -34,7 +34,7 @@ final class NodeDriver {
 
     init(
       _ id: ConnectionID,
-      _ channel: Channel,
+      _ channel: SocketChannel,
       to address: SocketAddress? = nil,
       peer: String? = nil
     ) {
@@ -61,11 +61,11 @@ final class NodeDriver {
   private let storage: Storage
   private var server: Server
   /// By the connections' slots.
-  private var lines: [Line?] = []
-  private let names: NameLookUps
+  private var sockets: [SocketState?] = []
+  private let resolver: DNSResolver
   /// Connections that wait for the address of a name, with the name.
-  private var nameless: [ConnectionID: String] = [:]
-  private let archive: ArchiveKeeper?
+  private var awaitingDNS: [ConnectionID: String] = [:]
+  private let archive: ArchiveManager?
   /// nil: no connection is encrypted.
   private var certificates: NodeCertificates?
   private var handshakesLeft = (members: 0, others: 0)
@@ -74,11 +74,11 @@ final class NodeDriver {
   /// Hosts that this node has dialled: members connect from there.
   private var memberHosts: Set<String> = []
   /// The way in for who owns the data directory, whatever users there are; nil: its path is too long for a socket.
-  private let door: Socket?
+  private let adminSocket: Socket?
   private var audit: AuditTrail
   /// Connections of clients in this process, by their tokens.
   private var pipes: [UInt64: MemoryPipe] = [:]
-  private let nearClients: NearClients
+  private let inProcessClients: InProcessClients
   private let events: NodeEvents
   /// Why the node can't go on.
   private(set) var failure: NodeError?
@@ -86,26 +86,26 @@ final class NodeDriver {
   private var nextMeasurement: UInt64 = 0
   /// nil as long as nobody plans any.
   private var faults: PlannedFaults?
-  private var buffer = [UInt8](repeating: 0, count: Server.longestRead)
+  private var buffer = [UInt8](repeating: 0, count: Server.maxReadSize)
 
   init(
     _ configuration: NodeConfiguration,
     loop: EventLoop,
-    _ nearClients: NearClients,
+    _ inProcessClients: InProcessClients,
     _ events: NodeEvents
   ) throws(NodeError) {
     let checked = try configuration.checked()
     certificates = try configuration.certificates()
     self.configuration = configuration
     self.loop = loop
-    names = NameLookUps(loop)
-    self.nearClients = nearClients
+    resolver = DNSResolver(loop)
+    self.inProcessClients = inProcessClients
     self.events = events
     faults = configuration.faultFile.map { PlannedFaults(in: $0) }
     (server, storage, disk) = try NodeStart.recover(configuration, checked)
     do throws(SystemError) {
-      archive = try configuration.keepsLogFor.map { (duration) throws(SystemError) in
-        try ArchiveKeeper(
+      archive = try configuration.logRetention.map { (duration) throws(SystemError) in
+        try ArchiveManager(
           in: configuration.dataDirectory,
           keeping: duration,
           log: configuration.log
@@ -116,7 +116,7 @@ final class NodeDriver {
     }
     do throws(SystemError) {
       audit = try AuditTrail(in: configuration.dataDirectory, log: configuration.log)
-      door = try Self.openDoor(configuration, loop)
+      adminSocket = try Self.openAdminSocket(configuration, loop)
     } catch {
       throw .system("\(error)")
     }
@@ -141,26 +141,26 @@ final class NodeDriver {
     measureOnce()
   }
 
-  private static func openDoor(
+  private static func openAdminSocket(
     _ configuration: NodeConfiguration,
     _ loop: EventLoop
   ) throws(SystemError) -> Socket? {
-    let path = "unix:\(configuration.dataDirectory)/\(NodeConfiguration.doorName)"
+    let path = "unix:\(configuration.dataDirectory)/\(NodeConfiguration.adminSocketName)"
     guard let address = SocketAddress(path) else {
       configuration.log?(.warning, "no socket for its owner: the path is too long: \(path)")
       return nil
     }
-    let door = try Socket.listening(at: address, isPrivate: true)
-    try loop.register(door.descriptor.number, token: Token.door)
-    return door
+    let adminSocket = try Socket.listening(at: address, isPrivate: true)
+    try loop.register(adminSocket.descriptor.number, token: Token.adminSocket)
+    return adminSocket
   }
 
   deinit {
     // While the directory is still locked: a copy of it has only files.
-    if door != nil {
-      WholeFile.remove("\(configuration.dataDirectory)/\(NodeConfiguration.doorName)")
+    if adminSocket != nil {
+      WholeFile.remove("\(configuration.dataDirectory)/\(NodeConfiguration.adminSocketName)")
     }
-    nearClients.shut()
+    inProcessClients.shutDown()
     for pipe in pipes.values { pipe.close(at: .node) }
   }
 
@@ -170,49 +170,49 @@ final class NodeDriver {
   /// What never changes while the process runs.
   private func measureOnce() {
     server.didMeasure(.openFileLimit, UInt64(Process.descriptorLimit))
-    server.didMeasure(.startTime, UInt64(Machine.wallClock().seconds))
+    server.didMeasure(.startTime, UInt64(SystemClock.wallClock().seconds))
   }
 
-  func beginStop() { server.beginStop() }
+  func beginStop() { server.beginShutdown() }
 
   /// Looks at once whether certificates were exchanged.
   func refreshCertificates() {
-    certificates?.look(now: Machine.monotonicNanoseconds(), atOnce: true)
+    certificates?.poll(now: SystemClock.monotonicNanoseconds(), force: true)
     nextMeasurement = 0
   }
 
   /// Takes one turn, and answers when the next one is due at the latest; nil ends the node.
   func turn(ready: [Readiness]) -> UInt64? {
-    let start = Machine.monotonicNanoseconds()
+    let start = SystemClock.monotonicNanoseconds()
     if start >= nextMeasurement { measure(now: start) }
     server.beginTurn(now: Instant(nanoseconds: start))
-    let (seconds, milliseconds) = Machine.wallClock()
+    let (seconds, milliseconds) = SystemClock.wallClock()
     server.setWallTime(Int64(seconds) * 1000 + Int64(milliseconds))
     // Before a leader tells it, this node knows the cluster's time only as it was when the last entry came.
     if let archive, server.replica.leader != .zero {
-      archive.note(server.clusterTime, at: seconds * 1000 + milliseconds, now: start)
+      archive.recordClockSample(server.clusterTime, at: seconds * 1000 + milliseconds, now: start)
     }
     if faults != nil { applyFaults(now: start) }
     handshakesLeft = (Self.handshakeLimit, Self.handshakeLimit)
-    for id in waitingHandshakes { server.isReadable(id) }
+    for id in waitingHandshakes { server.markReadable(id) }
     waitingHandshakes.removeAll(keepingCapacity: true)
-    for place in ready { take(place) }
-    if !nameless.isEmpty { connectToNames() }
-    takeNearClients()
+    for place in ready { handleReadiness(place) }
+    if !awaitingDNS.isEmpty { connectResolvedPeers() }
+    pollInProcessClients()
     while failure == nil, let step = server.next() { perform(step) }
     audit.flush()
-    let next = server.endTurn(nanoseconds: Machine.monotonicNanoseconds() - start)
+    let next = server.endTurn(nanoseconds: SystemClock.monotonicNanoseconds() - start)
     guard let next, failure == nil else { return nil }
     guard waitingHandshakes.isEmpty else { return start }
-    return min(next.nanoseconds, faults?.nextMoment ?? .max)
+    return min(next.nanoseconds, faults?.nextDeadline ?? .max)
   }
 
   /// Ends the connections to members that are cut off, and begins the writes that were late enough.
   private func applyFaults(now: UInt64) {
-    if faults?.look(now: now) == true {
-      for line in lines.compactMap(\.self) {
+    if faults?.poll(now: now) == true {
+      for line in sockets.compactMap(\.self) {
         guard let peer = line.peer, faults?.cut.contains(peer) == true else { continue }
-        server.didEnd(line.id, because: "a planned fault cuts it off")
+        server.didDisconnect(line.id, because: "a planned fault cuts it off")
       }
     }
     for work in faults?.takeDue(now: now) ?? [] { storage.perform(work) }
@@ -221,51 +221,51 @@ final class NodeDriver {
   /// Tells the server what it can't know of the machine; once a second, since that takes some system calls.
   private func measure(now: UInt64) {
     nextMeasurement = now + 1_000_000_000
-    server.didMeasure(.processorNanoseconds, Measurements.processorNanoseconds)
+    server.didMeasure(.processorNanoseconds, ResourceUsage.processorNanoseconds)
     if certificates != nil { measureCertificates(now: now) }
     let told: [(StatusField, UInt64?)] = [
-      (.residentBytes, Measurements.residentByteCount),
-      (.openFiles, Measurements.openFileCount),
-      (.diskFreeBytes, Measurements.freeByteCount(at: configuration.dataDirectory)),
+      (.residentBytes, ResourceUsage.residentByteCount),
+      (.openFiles, ResourceUsage.openFileCount),
+      (.diskFreeBytes, ResourceUsage.freeByteCount(at: configuration.dataDirectory)),
     ]
     for (field, value) in told { if let value { server.didMeasure(field, value) } }
   }
 
   private func measureCertificates(now: UInt64) {
-    certificates?.look(now: now)
-    server.didMeasure(.certificateExpiry, UInt64(max(0, certificates?.end ?? 0)))
+    certificates?.poll(now: now)
+    server.didMeasure(.certificateExpiry, UInt64(max(0, certificates?.expiry ?? 0)))
     server.didMeasure(.certificateFault, certificates?.fault == nil ? 0 : 1)
   }
 
-  private func take(_ place: Readiness) {
+  private func handleReadiness(_ place: Readiness) {
     switch place.token {
     case Token.listener: acceptAll()
-    case Token.door: acceptOwners()
+    case Token.adminSocket: acceptAdminConnections()
     // What the disk has done is asked for when the server wants to know it.
     case Token.disk: disk.clearNotification()
     default:
       let id = ConnectionID(token: place.token)
-      guard let line = line(id) else { return }
+      guard let line = socketState(id) else { return }
       if line.isConnecting, let address = line.address {
         line.isConnecting = false
         if let error = line.channel.connectionError(to: address) {
-          return server.didEnd(id, because: error.reason)
+          return server.didDisconnect(id, because: error.reason)
         }
         begin(line)
       }
       if place.isBroken { line.hasEnded = true }
-      if place.canRead || place.isBroken { server.isReadable(id) }
-      if place.canWrite { server.isWritable(id) }
+      if place.canRead || place.isBroken { server.markReadable(id) }
+      if place.canWrite { server.markWritable(id) }
     }
   }
 
   /// A connection that this node has made is there; if it is to be encrypted, the server is told once that is agreed on.
-  private func begin(_ line: Line) {
+  private func begin(_ line: SocketState) {
     guard line.channel.needsHandshake else { return server.didConnect(line.id) }
     do throws(SystemError) {
       _ = try line.channel.send([], from: 0)
     } catch {
-      server.didEnd(line.id, because: error.reason)
+      server.didDisconnect(line.id, because: error.reason)
     }
   }
 
@@ -275,24 +275,24 @@ final class NodeDriver {
     case .send(let id): send(id)
     case .connect(let id, let text): connect(id, text)
     case .close(let id):
-      nameless[id] = nil
-      if line(id) != nil { lines[id.slot] = nil }
+      awaitingDNS[id] = nil
+      if socketState(id) != nil { sockets[id.slot] = nil }
       pipes.removeValue(forKey: id.token)?.close(at: .node)
     case .inspect(let id):
       let unread = pipes[id.token]?.unreadByteCount(from: .node)
-      guard let count = line(id)?.channel.unacknowledgedByteCount ?? unread else { break }
+      guard let count = socketState(id)?.channel.unacknowledgedByteCount ?? unread else { break }
       server.didInspect(id, unacknowledgedByteCount: count)
     case .listen(let isListening): listen(isListening)
     case .store(let work):
-      let isHeld = faults?.hold(work, now: Machine.monotonicNanoseconds()) ?? false
+      let isHeld = faults?.hold(work, now: SystemClock.monotonicNanoseconds()) ?? false
       if !isHeld { storage.perform(work) }
-    case .lookAtDisk: lookAtDisk()
+    case .pollStorage: pollStorage()
     case .log(let line): configuration.log?(LogLevel(line.severity), line.text)
     case .audit(let entry):
-      audit.add(entry.members, from: line(entry.connection)?.channel.peerHost)
+      audit.add(entry.members, from: socketState(entry.connection)?.channel.peerHost)
     case .notify(let notice): events.send(NodeEvent(notice))
-    case .endOutdated(let reason): failure = .outdated(reason)
-    case .returnMemory: Memory.returnWhatIsFree()
+    case .exitOutdated(let reason): failure = .outdated(reason)
+    case .returnMemory: Memory.releaseFreeMemory()
     case .yield: Thread.yield()
     }
   }
@@ -300,9 +300,9 @@ final class NodeDriver {
   /// Ends the node if the disk has failed: nobody knows what is stored, so nothing more may leave.
   ///
   /// A new start reads what is there.
-  private func lookAtDisk() {
+  private func pollStorage() {
     do throws(StorageFailure) {
-      server.didWork(try storage.takeResults())
+      server.handleStorageCompletions(try storage.takeResults())
     } catch {
       fail(.disk("\(error)"))
     }
@@ -315,8 +315,8 @@ final class NodeDriver {
 
   // MARK: Clients in this process
 
-  private func takeNearClients() {
-    guard let opened = nearClients.takeOpened() else { return }
+  private func pollInProcessClients() {
+    guard let opened = inProcessClients.takeOpened() else { return }
     for pipe in opened {
       guard let id = server.didAccept(from: .thisProcess) else {
         pipe.close(at: .node)
@@ -324,8 +324,8 @@ final class NodeDriver {
       }
       pipes[id.token] = pipe
     }
-    for token in pipes.keys.sorted() where pipes[token]?.hasNews(at: .node) == true {
-      server.isReadable(ConnectionID(token: token))
+    for token in pipes.keys.sorted() where pipes[token]?.isReadable(at: .node) == true {
+      server.markReadable(ConnectionID(token: token))
     }
   }
 
@@ -333,22 +333,22 @@ final class NodeDriver {
     let (bytes, isEnded) = pipe.read(upTo: byteLimit, at: .node)
     if !bytes.isEmpty { server.didReceive(bytes.span, on: id) }
     if isEnded {
-      server.didEnd(id, because: nil)
-    } else if pipe.hasNews(at: .node) {
-      server.isReadable(id)
+      server.didDisconnect(id, because: nil)
+    } else if pipe.isReadable(at: .node) {
+      server.markReadable(id)
     }
   }
 
   // MARK: Sockets
 
-  private func line(_ id: ConnectionID) -> Line? {
-    guard id.slot < lines.count, let line = lines[id.slot], line.id == id else { return nil }
+  private func socketState(_ id: ConnectionID) -> SocketState? {
+    guard id.slot < sockets.count, let line = sockets[id.slot], line.id == id else { return nil }
     return line
   }
 
-  private func add(_ line: Line) throws(SystemError) {
-    while lines.count <= line.id.slot { lines.append(nil) }
-    lines[line.id.slot] = line
+  private func add(_ line: SocketState) throws(SystemError) {
+    while sockets.count <= line.id.slot { sockets.append(nil) }
+    sockets[line.id.slot] = line
     try loop.registerForChanges(line.channel.descriptor, token: line.id.token)
   }
 
@@ -363,10 +363,10 @@ final class NodeDriver {
           address.isPath ? .unixSocket : isNear ? .loopback : .network
         guard let id = server.didAccept(from: source) else { continue }
         guard let context = certificates?.accepting, !address.isPath else {
-          try add(Line(id, Channel(socket)))
+          try add(SocketState(id, SocketChannel(socket)))
           continue
         }
-        let line = Line(id, Channel(socket, accepting: context))
+        let line = SocketState(id, SocketChannel(socket, accepting: context))
         line.isFromMemberHost = host.map { memberHosts.contains($0) } ?? false
         try add(line)
       }
@@ -375,11 +375,11 @@ final class NodeDriver {
     }
   }
 
-  private func acceptOwners() {
+  private func acceptAdminConnections() {
     do throws(SystemError) {
-      while let socket = try door?.accept() {
+      while let socket = try adminSocket?.accept() {
         guard let id = server.didAccept(from: .dataDirectory) else { continue }
-        try add(Line(id, Channel(socket)))
+        try add(SocketState(id, SocketChannel(socket)))
       }
     } catch {
       server.didNotAccept(because: "\(error)")
@@ -401,30 +401,30 @@ final class NodeDriver {
 
   private func connect(_ id: ConnectionID, _ text: String) {
     guard faults?.cut.contains(text) != true else {
-      return server.didEnd(id, because: "a planned fault cuts it off")
+      return server.didDisconnect(id, because: "a planned fault cuts it off")
     }
     if let address = SocketAddress(text) { return connect(id, to: address, peer: text) }
     guard let name = HostName(text) else {
-      return server.didEnd(id, because: "'\(text)' is not an address")
+      return server.didDisconnect(id, because: "'\(text)' is not an address")
     }
     do throws(SystemError) {
-      try names.begin(name, for: id)
-      nameless[id] = text
+      try resolver.resolve(name, for: id)
+      awaitingDNS[id] = text
     } catch {
-      server.didEnd(id, because: error.reason)
+      server.didDisconnect(id, because: error.reason)
     }
   }
 
-  private func connectToNames() {
-    for (id, answer) in names.takeAnswers() {
-      guard let name = nameless.removeValue(forKey: id) else { continue }
+  private func connectResolvedPeers() {
+    for (id, answer) in resolver.takeResults() {
+      guard let name = awaitingDNS.removeValue(forKey: id) else { continue }
       switch answer {
       case .success(let addresses):
         // One of them may lead nowhere; the next attempt tries again.
-        let place = Int(Machine.randomBits() % UInt64(addresses.count))
+        let place = Int(SystemRandom.next() % UInt64(addresses.count))
         connect(id, to: addresses[place], peer: name)
       case .failure(let error):
-        server.didEnd(id, because: "its name can't be looked up: \(error.reason)")
+        server.didDisconnect(id, because: "its name can't be looked up: \(error.reason)")
       }
     }
   }
@@ -436,29 +436,29 @@ final class NodeDriver {
     isEncrypted: Bool = true
   ) {
     do throws(SystemError) {
-      let channel = try Channel.connecting(
+      let channel = try SocketChannel.connecting(
         to: address,
         as: NodeConfiguration.host(of: peer),
-        provedBy: isEncrypted ? certificates?.dialling : nil
+        provedBy: isEncrypted ? certificates?.dialing : nil
       )
-      try add(Line(id, channel, to: address, peer: peer))
+      try add(SocketState(id, channel, to: address, peer: peer))
       if certificates != nil { memberHosts.insert(address.host) }
     } catch {
-      server.didEnd(id, because: error.reason)
+      server.didDisconnect(id, because: error.reason)
     }
   }
 
   private func receive(_ id: ConnectionID, _ byteLimit: Int) {
-    guard let line = line(id) else {
+    guard let line = socketState(id) else {
       if let pipe = pipes[id.token] { receive(id, byteLimit, from: pipe) }
       return
     }
-    guard !line.channel.mayBeginHandshake || mayShakeHands(line) else {
+    guard !line.channel.mayBeginHandshake || admitHandshake(line) else {
       return waitingHandshakes.append(id)
     }
     do throws(SystemError) {
       let result = try line.channel.receive(into: &buffer, upTo: byteLimit)
-      if let peer = line.channel.takeSecurity() {
+      if let peer = line.channel.takeTLSPeer() {
         server.didSecure(id, PeerCertificate(peer))
         if line.address != nil { server.didConnect(id) }
       }
@@ -466,21 +466,21 @@ final class NodeDriver {
       switch result {
       case .bytes(let count):
         server.didReceive(buffer.span.extracting(first: count), on: id)
-        if line.channel.hasMore || line.hasEnded { server.isReadable(id) }
-      case .nothing: if line.channel.hasMore { server.isReadable(id) }
-      case .end: server.didEnd(id, because: nil)
+        if line.channel.hasMore || line.hasEnded { server.markReadable(id) }
+      case .wouldBlock: if line.channel.hasMore { server.markReadable(id) }
+      case .end: server.didDisconnect(id, because: nil)
       }
     } catch {
       guard error.isWithoutTLS, certificates?.acceptsPlain == true, let address = line.address,
         let peer = line.peer
-      else { return server.didEnd(id, because: error.reason) }
+      else { return server.didDisconnect(id, because: error.reason) }
       // The cluster changes over, and that member's turn has not come.
       connect(id, to: address, peer: peer, isEncrypted: false)
     }
   }
 
   /// Takes a handshake from what this turn has left for such a connection; false if nothing is.
-  private func mayShakeHands(_ line: Line) -> Bool {
+  private func admitHandshake(_ line: SocketState) -> Bool {
     if line.isFromMemberHost {
       handshakesLeft.members -= 1
       return handshakesLeft.members >= 0
@@ -496,7 +496,7 @@ final class NodeDriver {
         return bytes.count - offset
       }
     }
-    guard let line = line(id), !line.isConnecting else { return }
+    guard let line = socketState(id), !line.isConnecting else { return }
     var failure: SystemError?
     server.send(on: id) { bytes, offset in
       do throws(SystemError) {
@@ -506,7 +506,7 @@ final class NodeDriver {
         return 0
       }
     }
-    if let failure { server.didEnd(id, because: failure.reason) }
+    if let failure { server.didDisconnect(id, because: failure.reason) }
   }
 }
 
@@ -516,7 +516,7 @@ extension PeerCertificate {
     guard let certificate = peer.certificate else { return nil }
     self.init(
       commonName: certificate.commonName,
-      mayBeMember: peer.mayBeMember,
+      canBeMember: peer.mayBeMember,
       hosts: certificate.hosts
     )
   }

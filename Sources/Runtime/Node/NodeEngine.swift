@@ -14,7 +14,7 @@ actor NodeEngine: LoopDriver {
   private let configuration: NodeConfiguration
   private var driver: NodeDriver?
   /// Clients of this process, which need no socket.
-  nonisolated let nearClients: NearClients
+  nonisolated let inProcessClients: InProcessClients
   nonisolated let events = NodeEvents()
   private var waiting: [CheckedContinuation<Void, Never>] = []
   /// Why the node has ended by itself.
@@ -24,7 +24,7 @@ actor NodeEngine: LoopDriver {
     self.configuration = configuration
     do throws(SystemError) {
       loop = try EventLoop(spinLimit: configuration.limits.spin)
-      nearClients = NearClients(loop)
+      inProcessClients = InProcessClients(loop)
       try loop.start(named: "roost-node", driving: self)
     } catch {
       throw .system("\(error)")
@@ -34,7 +34,7 @@ actor NodeEngine: LoopDriver {
   /// Opens the directory and the socket, and answers where the node listens.
   func open() throws(NodeError) -> String {
     do throws(NodeError) {
-      let driver = try NodeDriver(configuration, loop: loop, nearClients, events)
+      let driver = try NodeDriver(configuration, loop: loop, inProcessClients, events)
       self.driver = driver
       configuration.log?(.info, "listens at \(driver.address)")
       return "\(driver.address)"
@@ -58,13 +58,13 @@ actor NodeEngine: LoopDriver {
   }
 
   /// Waits for the node's end, and answers why it came, if nobody asked for it.
-  func end() async -> NodeError? {
+  func waitForExit() async -> NodeError? {
     if driver != nil { await withCheckedContinuation { waiting.append($0) } }
     return failure
   }
 
-  func look<Machine: StateMachine, Result: Sendable>(
-    at machine: Machine.Type,
+  func withLocalState<Machine: StateMachine, Result: Sendable>(
+    of machine: Machine.Type,
     _ body: @Sendable (Machine) throws -> Result
   ) rethrows -> Result? {
     guard let copy = driver?.machine as? TypedMachine<Machine> else { return nil }
@@ -76,10 +76,10 @@ actor NodeEngine: LoopDriver {
 
   /// Called by the loop, on its own thread.
   nonisolated func turn(ready: [Readiness]) -> UInt64? {
-    assumeIsolated { $0.takeTurn(ready) }
+    assumeIsolated { $0.runTurn(ready) }
   }
 
-  private func takeTurn(_ ready: [Readiness]) -> UInt64? {
+  private func runTurn(_ ready: [Readiness]) -> UInt64? {
     // Between the thread's start and the first look at the directory there is nothing to drive.
     guard driver != nil else { return .max }
     if let deadline = driver?.turn(ready: ready) { return deadline }

@@ -17,13 +17,15 @@ enum NodeStart {
   ) throws(NodeError) -> (Server, Storage, FileDisk) {
     let consensus = try consensusSettings(for: configuration.timing)
     let log = configuration.log
-    let patience = DirectoryPatience(limit: configuration.directoryPatience) { log?(.warning, $0) }
+    let patience = DirectoryLockPolicy(limit: configuration.directoryLockTimeout) {
+      log?(.warning, $0)
+    }
     let disk: FileDisk
     do throws(DiskError) {
       disk = try FileDisk(
         at: configuration.dataDirectory,
-        ring: configuration.mayUseRing,
-        patience: patience
+        ring: configuration.usesIOUring,
+        lockPolicy: patience
       )
     } catch {
       throw .storage("\(error)")
@@ -33,36 +35,38 @@ enum NodeStart {
     let loader = StateLoader(machine: configuration.machine, memory: memory)
     let (journal, recovered, found) = try open(disk, configuration, loader)
     // The log was read in long pieces.
-    Memory.returnWhatIsFree()
+    Memory.releaseFreeMemory()
     for finding in recovered.findings { configuration.log?(.warning, "\(finding)") }
     var settings = serverSettings(configuration, checked)
-    settings.journalBackEnd = "\(disk.backEnd)"
+    settings.journalBackEnd = "\(disk.backend)"
     let founders = settings.peers.map { Member($0.id, contact: Array($0.address.utf8)) }
-    let restored = Restored(recovered, founders: founders)
-    tell(restored, disk, configuration)
-    let now = Instant(nanoseconds: Machine.monotonicNanoseconds())
+    let restored = InitialState(recovered, founders: founders)
+    logRecovery(restored, disk, configuration)
+    let now = Instant(nanoseconds: SystemClock.monotonicNanoseconds())
     var replica = Replica(
       id: settings.id,
       settings: consensus,
       restored: restored,
       state: found ?? loader.emptyState,
-      random: SplitMix64(seed: Machine.randomBits()),
+      random: SplitMix64(seed: SystemRandom.next()),
       now: now,
       snapshotByteCount: configuration.limits.snapshotBytes
     )
     replica.didStart(from: recovered)
-    if let reason = replica.speak(configuration.features) { throw .configuration(reason) }
+    if let reason = replica.setSupportedFeatures(configuration.features) {
+      throw .configuration(reason)
+    }
     replica.memory = memory
-    replica.admission.limits.watches = configuration.limits.watches
-    replica.admission.limits.watchesOfConnection = configuration.limits.watchesOfConnection
-    let random = SplitMix64(seed: Machine.randomBits())
+    replica.admission.limits.maxWatches = configuration.limits.watches
+    replica.admission.limits.maxWatchesPerConnection = configuration.limits.maxWatchesPerConnection
+    let random = SplitMix64(seed: SystemRandom.next())
     let server = Server(settings, replica: replica, random: random, now: now)
     return (server, Storage(journal, loader), disk)
   }
 
   /// Half of what the process may use, without what a node takes beside its keys and values; of little memory a quarter.
   private static var memoryByteCount: Int {
-    let limit = Int(clamping: Measurements.memoryByteLimit)
+    let limit = Int(clamping: ResourceUsage.memoryByteLimit)
     return max(limit / 4, limit / 2 - 64 << 20)
   }
 
@@ -71,9 +75,9 @@ enum NodeStart {
     _ disk: FileDisk,
     _ configuration: NodeConfiguration,
     _ loader: StateLoader
-  ) throws(NodeError) -> (Journal, Recovered, ReplicatedState?) {
+  ) throws(NodeError) -> (Journal, RecoveryResult, ReplicatedState?) {
     let path = configuration.dataDirectory
-    let mayStart = configuration.mayFound || configuration.mayJoin
+    let mayStart = configuration.allowsBootstrap || configuration.allowsJoin
     if let backup = configuration.backup { try restore(backup, on: disk, configuration) }
     do throws(JournalError) {
       let exists = try Journal.exists(on: disk)
@@ -85,7 +89,7 @@ enum NodeStart {
           node: NodeID(configuration.id)
         ),
         // No journal has the incarnation of another; 0 is that of journals from before founders asked each other.
-        incarnation: Incarnation(Machine.randomBits() | 1),
+        incarnation: Incarnation(SystemRandom.next() | 1),
         settings: journalSettings(configuration),
         wasMoved: configuration.wasMoved
       )
@@ -100,11 +104,11 @@ enum NodeStart {
       }
       return (journal, recovered, state)
     } catch {
-      throw refusal(of: path, because: error, mayStart: mayStart)
+      throw startupError(of: path, because: error, mayStart: mayStart)
     }
   }
 
-  private static func refusal(
+  private static func startupError(
     of path: String,
     because error: JournalError,
     mayStart: Bool
@@ -134,8 +138,8 @@ enum NodeStart {
     }
   }
 
-  private static func tell(
-    _ restored: Restored,
+  private static func logRecovery(
+    _ restored: InitialState,
     _ disk: FileDisk,
     _ configuration: NodeConfiguration
   ) {
@@ -143,7 +147,7 @@ enum NodeStart {
       .info,
       """
       member \(configuration.id) starts in term \(restored.hardState.term) with a snapshot through \
-      \(restored.mark.index) and \(restored.entries.count) log entries, written through \(disk.backEnd)
+      \(restored.mark.index) and \(restored.entries.count) log entries, written through \(disk.backend)
       """
     )
     guard let part = restored.incoming else { return }
@@ -158,8 +162,9 @@ enum NodeStart {
 
   static func journalSettings(_ configuration: NodeConfiguration) -> JournalSettings {
     var settings = JournalSettings(segmentByteCount: configuration.limits.segmentBytes)
-    settings.keepsLog = configuration.keepsLogFor != nil
-    settings.stockCount = configuration.limits.snapshotBytes / configuration.limits.segmentBytes + 1
+    settings.archivesLog = configuration.logRetention != nil
+    settings.maxRecycledSegments =
+      configuration.limits.snapshotBytes / configuration.limits.segmentBytes + 1
     return settings
   }
 
@@ -175,17 +180,17 @@ enum NodeStart {
     settings.peers = checked.members.map {
       ServerSettings.Peer(id: NodeID($0.id), address: $0.address)
     }
-    settings.mayFound = configuration.mayFound
+    settings.allowsBootstrap = configuration.allowsBootstrap
     settings.frontends = configuration.frontends
     settings.encryption = configuration.tls.map { $0.acceptsPlain ? .accepted : .required } ?? .off
     settings.auditsWrites = configuration.auditsWrites
     let longest = configuration.timing.election * 2
-    settings.linkSilence = longest
-    settings.dialDeadline = max(settings.dialDeadline, longest)
-    settings.endingPatience = longest
+    settings.probeTimeout = longest
+    settings.dialTimeout = max(settings.dialTimeout, longest)
+    settings.shutdownGracePeriod = longest
     let limits = configuration.limits
-    settings.helloDeadline = limits.helloDeadline
-    settings.frameDeadline = limits.frameDeadline
+    settings.handshakeTimeout = limits.handshakeTimeout
+    settings.frameTimeout = limits.frameTimeout
     settings.progressInterval = limits.progressInterval
     settings.outboxByteLimit = limits.outboxBytes
     settings.heldByteLimit = max(settings.heldByteLimit, 16 * limits.outboxBytes)
@@ -196,7 +201,7 @@ enum NodeStart {
   /// Leaves descriptors for the log and its snapshots, and for a few connections that are only told that there is no room.
   private static func connectionLimit(of configuration: NodeConfiguration) -> Int {
     let wanted = configuration.limits.connections
-    let room = max(16, Process.descriptorLimit - 64 - Server.refusalRoom)
+    let room = max(16, Process.descriptorLimit - 64 - Server.rejectionHeadroom)
     guard room < wanted else { return wanted }
     configuration.log?(
       .info,
@@ -205,12 +210,14 @@ enum NodeStart {
     return room
   }
 
-  private static func consensusSettings(for timing: NodeTiming) throws(NodeError) -> Settings {
-    var settings = Settings()
+  private static func consensusSettings(
+    for timing: NodeTiming
+  ) throws(NodeError) -> RaftConfiguration {
+    var settings = RaftConfiguration()
     settings.heartbeatInterval = timing.heartbeat
     settings.electionTimeout = timing.election...(timing.election * 2)
     settings.commitNoticeDelay = min(settings.commitNoticeDelay, timing.heartbeat)
-    do throws(SettingsError) {
+    do throws(RaftConfigurationError) {
       try settings.validate()
     } catch {
       throw .configuration("\(error)")

@@ -7,11 +7,11 @@ import RoostReplica
 /// A line `disk MILLISECONDS` says how late each write to the disk begins. Nothing that comes over the network can change any of it, and a
 /// node that was started without such a file has no planned faults.
 struct PlannedFaults {
-  private static let lookPeriod: UInt64 = 20_000_000
-  private static let longestFile = 1 << 16
+  private static let pollInterval: UInt64 = 20_000_000
+  private static let maxFileSize = 1 << 16
 
   private let path: [UInt8]
-  private var nextLook: UInt64 = 0
+  private var nextPollAt: UInt64 = 0
   private var diskDelay: UInt64 = 0
   /// Addresses that can't be reached.
   private(set) var cut: Set<String> = []
@@ -21,13 +21,13 @@ struct PlannedFaults {
   init(in path: String) { self.path = Array(path.utf8) }
 
   /// Looks at the file from time to time; answers whether other members are cut off now.
-  mutating func look(now: UInt64) -> Bool {
-    guard now >= nextLook else { return false }
-    nextLook = now + Self.lookPeriod
+  mutating func poll(now: UInt64) -> Bool {
+    guard now >= nextPollAt else { return false }
+    nextPollAt = now + Self.pollInterval
     let old = cut
     (cut, diskDelay) = ([], 0)
     // No file, no faults.
-    let text = (try? WholeFile.read(path, limit: Self.longestFile)) ?? nil
+    let text = (try? WholeFile.read(path, limit: Self.maxFileSize)) ?? nil
     for line in String(decoding: text ?? [], as: UTF8.self).split(separator: "\n") {
       let words = line.split(separator: " ")
       switch words.first {
@@ -54,5 +54,5 @@ struct PlannedFaults {
   }
 
   /// When the node must wake up for this at the latest.
-  var nextMoment: UInt64 { min(nextLook, held.first?.due ?? .max) }
+  var nextDeadline: UInt64 { min(nextPollAt, held.first?.due ?? .max) }
 }

@@ -6,7 +6,7 @@ package struct SystemError: Error, Equatable, Sendable {
   package let operation: String
   package let errno: Int32
   /// What a library says of the failure, where the system has no words for it.
-  private var sentence: String?
+  private var message: String?
 
   package init(_ operation: String, errno: Int32) {
     self.operation = operation
@@ -14,9 +14,9 @@ package struct SystemError: Error, Equatable, Sendable {
   }
 
   /// A failure that a library explains.
-  init(_ operation: String, because sentence: String, errno: Int32 = EPROTO) {
+  init(_ operation: String, because message: String, errno: Int32 = EPROTO) {
     self.init(operation, errno: errno)
-    self.sentence = sentence
+    self.message = message
   }
 
   /// The error of the call that just returned -1.
@@ -26,13 +26,13 @@ package struct SystemError: Error, Equatable, Sendable {
 
   /// Why it failed, for example "Connection refused".
   package var reason: String {
-    if let sentence { return sentence }
+    if let message { return message }
     // SAFETY: strerror answers a terminated string, which is copied at once.
     return unsafe strerror(errno).map { unsafe String(cString: $0) } ?? "errno \(errno)"
   }
 
   /// Whether a library explains it.
-  var isExplained: Bool { sentence != nil }
+  var isExplained: Bool { message != nil }
   /// The other side does not speak TLS, and was asked to.
   package var isWithoutTLS: Bool { errno == EPROTONOSUPPORT && isExplained }
   package var isNotConnectedYet: Bool { errno == ENOTCONN || errno == EAGAIN }

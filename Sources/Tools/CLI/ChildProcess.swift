@@ -38,7 +38,7 @@ package final class ChildProcess: Sendable {
     self.awaitsOrphans = awaitsOrphans
     if awaitsOrphans, roost_adopt_orphans() != 0 { throw SystemError("adopt orphans") }
     id = try Self.spawn(words, inOwnGroup: inOwnGroup, passing: passed)
-    try Thread.start(named: "roost-child") { self.waitForEnd() }
+    try Thread.start(named: "roost-child") { self.reap() }
   }
 
   /// Starts a program whose arguments are text.
@@ -69,7 +69,7 @@ package final class ChildProcess: Sendable {
     return id
   }
 
-  private func waitForEnd() {
+  private func reap() {
     var status: Int32 = 0
     while true {
       // SAFETY: the call fills one Int32.
@@ -121,7 +121,7 @@ package final class ChildProcess: Sendable {
   }
 
   /// Waits until it has ended, on a thread of its own, and answers its exit code.
-  package func end() async -> Int32 {
+  package func waitForExit() async -> Int32 {
     await withCheckedContinuation { continuation in
       do throws(SystemError) {
         try Thread.start(named: "roost-wait") {
@@ -165,7 +165,7 @@ package final class ChildProcess: Sendable {
   }
 
   /// Gives it the terminal, if this process has one and stands in front; answers whether it did.
-  package func takeTerminal() -> Bool {
+  package func moveToForeground() -> Bool {
     guard hasItsOwnGroup, isatty(STDIN_FILENO) == 1, tcgetpgrp(STDIN_FILENO) == getpgrp() else {
       return false
     }
@@ -174,5 +174,5 @@ package final class ChildProcess: Sendable {
   }
 
   /// Takes the terminal back.
-  package func giveTerminalBack() { tcsetpgrp(STDIN_FILENO, getpgrp()) }
+  package func reclaimTerminal() { tcsetpgrp(STDIN_FILENO, getpgrp()) }
 }

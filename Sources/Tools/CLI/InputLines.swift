@@ -9,7 +9,7 @@ package final class InputLines {
   private let name: String
   private let limit: Int
   private var buffer: [UInt8] = []
-  private var place = 0
+  private var offset = 0
   private var isAtEnd = false
 
   /// Opens a file, or standard input if there is no path; a line may have `limit` bytes.
@@ -29,21 +29,21 @@ package final class InputLines {
 
   /// The next line without its end; nil behind the last one.
   package func next() throws(SystemError) -> [UInt8]? {
-    var looked = place
+    var looked = offset
     while true {
       if let end = buffer[looked...].firstIndex(of: 10) {
-        defer { place = end + 1 }
-        return Array(buffer[place..<end])
+        defer { offset = end + 1 }
+        return Array(buffer[offset..<end])
       }
       looked = buffer.count
       guard !isAtEnd else {
-        defer { place = buffer.count }
-        return place < buffer.count ? Array(buffer[place...]) : nil
+        defer { offset = buffer.count }
+        return offset < buffer.count ? Array(buffer[offset...]) : nil
       }
-      guard buffer.count - place <= limit else { throw SystemError(name, errno: E2BIG) }
-      looked -= place
-      buffer.removeFirst(place)
-      place = 0
+      guard buffer.count - offset <= limit else { throw SystemError(name, errno: E2BIG) }
+      looked -= offset
+      buffer.removeFirst(offset)
+      offset = 0
       try fill()
     }
   }

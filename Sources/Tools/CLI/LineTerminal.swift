@@ -14,7 +14,7 @@ package struct LineTerminal: Sendable {
   }
 
   /// Lets keys come one by one, and shows none of them.
-  package func takeKeys() {
+  package func enableRawMode() {
     var raw = settings
     // SAFETY: both calls read or change one struct.
     unsafe cfmakeraw(&raw)
@@ -23,7 +23,7 @@ package struct LineTerminal: Sendable {
   }
 
   /// Sets the terminal as it was.
-  package func giveBack() {
+  package func restore() {
     var settings = settings
     // SAFETY: the call reads one struct.
     _ = unsafe tcsetattr(STDIN_FILENO, TCSADRAIN, &settings)

@@ -29,21 +29,21 @@ package struct NumberPipe: ~Copyable, Sendable {
 }
 
 /// What came through a ``NumberPipe`` that this process was passed.
-package enum PassedNumbers {
+package enum NumberPipeReader {
   /// What one attempt to read found.
-  package enum Found: Equatable, Sendable {
+  package enum ReadResult: Equatable, Sendable {
     case number(UInt64)
     /// The other side has gone.
     case end
   }
 
   /// Keeps the descriptor from the programs that this process starts.
-  package static func keepToThisProcess(_ descriptor: Int32) {
+  package static func setCloseOnExec(_ descriptor: Int32) {
     _ = fcntl(descriptor, F_SETFD, FD_CLOEXEC)
   }
 
   /// Takes the next number; call it when the descriptor is readable.
-  package static func take(from descriptor: Int32) -> Found {
+  package static func receive(from descriptor: Int32) -> ReadResult {
     var number: UInt64 = 0
     // SAFETY: eight bytes of an integer.
     let count = retryingInterrupted { unsafe read(descriptor, &number, 8) }
@@ -56,7 +56,7 @@ package enum Readable {
   /// Waits until one of these is readable or a moment of the monotonic clock has come, and answers which are.
   package static func wait(for descriptors: [Int32], until deadline: UInt64) -> [Bool] {
     var places = descriptors.map { pollfd(fd: $0, events: Int16(POLLIN), revents: 0) }
-    let now = Machine.monotonicNanoseconds()
+    let now = SystemClock.monotonicNanoseconds()
     let rest = deadline > now ? (deadline - now + 999_999) / 1_000_000 : 0
     // SAFETY: the places are given and counted.
     _ = unsafe poll(&places, nfds_t(places.count), Int32(min(rest, 60_000)))

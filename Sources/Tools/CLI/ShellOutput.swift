@@ -24,7 +24,7 @@ import RoostCSystem
   }
 
   /// Waits for the command's end, and answers its wait status.
-  package func end() -> Int32 {
+  package func waitForExit() -> Int32 {
     // SAFETY: the stream is open until this one call.
     unsafe roost_command_end(stream)
   }

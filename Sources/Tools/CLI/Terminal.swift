@@ -6,14 +6,14 @@ import Synchronization
 ///
 /// The painted screen lies beside the usual one, which comes back unchanged, also if a signal ends the process.
 package enum Terminal {
-  private static let isTaken = Atomic<Bool>(false)
+  private static let isActive = Atomic<Bool>(false)
   /// How the terminal treated keys before; written before `isTaken` is, and read after.
   private nonisolated(unsafe) static var modesBefore = termios()
   private static let enterText: StaticString = "\u{1B}[?1049h\u{1B}[?25l"
   private static let leaveText: StaticString = "\u{1B}[?25h\u{1B}[?1049l"
 
   /// Whether keys can be read.
-  package static var hasKeys: Bool { isatty(STDIN_FILENO) == 1 }
+  package static var isInteractive: Bool { isatty(STDIN_FILENO) == 1 }
 
   /// The descriptor that keys come from.
   package static var keyDescriptor: Int32 { STDIN_FILENO }
@@ -37,7 +37,7 @@ package enum Terminal {
   package static func enter() {
     // SAFETY: the calls fill and read the struct; no other thread uses it before `isTaken` is set.
     unsafe tcgetattr(STDIN_FILENO, &modesBefore)
-    isTaken.store(true, ordering: .sequentiallyConsistent)
+    isActive.store(true, ordering: .sequentiallyConsistent)
     for number in [SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGABRT, SIGILL, SIGTRAP, SIGSEGV] {
       signal(number) { number in
         Terminal.leave()
@@ -45,7 +45,7 @@ package enum Terminal {
         raise(number)
       }
     }
-    if hasKeys {
+    if isInteractive {
       var modes = unsafe modesBefore
       // SAFETY: as above.
       unsafe cfmakeraw(&modes)
@@ -56,10 +56,10 @@ package enum Terminal {
 
   /// Gives the terminal back as it was; may be called in a signal handler.
   package static func leave() {
-    guard isTaken.exchange(false, ordering: .sequentiallyConsistent) else { return }
+    guard isActive.exchange(false, ordering: .sequentiallyConsistent) else { return }
     write(leaveText)
     // SAFETY: `enter()` has filled the struct.
-    if hasKeys { unsafe tcsetattr(STDIN_FILENO, TCSADRAIN, &modesBefore) }
+    if isInteractive { unsafe tcsetattr(STDIN_FILENO, TCSADRAIN, &modesBefore) }
   }
 
   /// Gives the terminal back and stops this process, as Ctrl-Z does; returns when it goes on, on an empty screen.
@@ -85,7 +85,7 @@ package enum Terminal {
   }
 }
 
-extension Machine {
+extension SystemClock {
   /// What the clock on the wall showed so many nanoseconds ago, here: `14:02:11`.
   package static func timeOfDay(ago nanoseconds: UInt64 = 0) -> String {
     let now = wallClock()

@@ -1,7 +1,7 @@
 # Creates the CA and node certificates for `start --tls`. Sourced by cluster.sh.
 
 # What kvctl must know to believe the nodes; nothing without TLS.
-learn_trust() { if [ -d "$state/tls" ]; then trust=(--tls-authority "$state/tls/ca.pem"); fi; }
+learn_trust() { if [ -d "$state/tls" ]; then trust=(--tls-ca "$state/tls/ca.pem"); fi; }
 
 # Makes the cluster's own authority, which signs the certificates of its nodes and of nobody else.
 found_authority() {

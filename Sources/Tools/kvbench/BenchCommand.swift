@@ -66,10 +66,10 @@ enum BenchCommand {
     func directory() throws -> String { arguments.hasWord ? try arguments.next("DIR") : "." }
     switch command {
     case .state:
-      Memory.keepWhatIsFreed()
+      Memory.retainFreedMemory()
       StateBenchmark(keys: try count("KEYS") ?? 1_000_000, parts: arguments.takeRemaining()).run()
     case .shapes:
-      Memory.keepWhatIsFreed()
+      Memory.retainFreedMemory()
       StateShapes(count: try count("COUNT") ?? 100_000).run()
     case .client: ClientBenchmark.run()
     case .journal:

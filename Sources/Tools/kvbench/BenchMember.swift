@@ -14,14 +14,14 @@ struct Values: StateMachine {
 
   private var values: [Key: Command] = [:]
 
-  mutating func apply(_ command: Command, at moment: Moment) -> Command {
+  mutating func apply(_ command: Command, at moment: ApplyContext) -> Command {
     values[Key(bytes: Array(command.bytes.prefix(16)))] = command
     return Command(length: values.count)
   }
 
   var parts: [Command] { Array(values.values) }
 
-  mutating func restore(_ part: Command) { _ = apply(part, at: Moment()) }
+  mutating func restore(_ part: Command) { _ = apply(part, at: ApplyContext()) }
 }
 
 extension Values.Command {
@@ -50,7 +50,7 @@ enum BenchMember {
       peers: try NodeConfiguration.parsePeers(arguments.string("peers")),
       dataDirectory: try arguments.string("data-dir")
     )
-    configuration.mayFound = arguments.flag("bootstrap")
+    configuration.allowsBootstrap = arguments.flag("bootstrap")
     configuration.run(Values.self)
     try await ClusterNode(configuration).run()
   }

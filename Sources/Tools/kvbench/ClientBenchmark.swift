@@ -104,7 +104,7 @@ struct ClientBenchmark {
         let body = input.extracting(first: header.bodyByteCount)
         input = input.extracting(droppingFirst: header.bodyByteCount)
         let reply = Self.reply(header.kind, body)
-        replies.appendFrame(.reply, correlation: header.correlation) { reply.encode(into: &$0) }
+        replies.appendFrame(.reply, correlationID: header.correlationID) { reply.encode(into: &$0) }
       }
     }
     effects.sends.removeAll(keepingCapacity: true)

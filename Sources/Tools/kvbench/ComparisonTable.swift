@@ -26,7 +26,7 @@ struct ComparisonTable {
   ]
 
   private var systems: [String] = []
-  private var works: [String] = []
+  private var workloads: [String] = []
   /// By system, work and field: what each run had.
   private var values: [String: [Double]] = [:]
 
@@ -37,7 +37,7 @@ struct ComparisonTable {
       let (system, work) = (String(tag[..<space]), String(tag[tag.index(after: space)...]))
       let part = fields["part"].map { "\(work) \($0)" } ?? work
       if !systems.contains(system) { systems.append(system) }
-      if !works.contains(part) { works.append(part) }
+      if !workloads.contains(part) { workloads.append(part) }
       for (name, text) in fields {
         guard let number = Double(text) else { continue }
         values[Self.name(system, part, name), default: []].append(number)
@@ -61,7 +61,7 @@ struct ComparisonTable {
     guard let first = systems.first else { return "no lines with a tag\n" }
     var text = "| work | | " + systems.joined(separator: " | ") + " |\n"
     text += "| --- | --- |" + String(repeating: " --: |", count: systems.count) + "\n"
-    for work in works {
+    for work in workloads {
       for figure in Self.figures {
         let cells = systems.map { median($0, work, figure.field) }
         guard cells.contains(where: { $0 != nil }) else { continue }
@@ -86,10 +86,10 @@ struct ComparisonTable {
   static func fields(of line: Substring) -> [String: String] {
     var fields: [String: String] = [:]
     var rest = line.drop { $0 != "{" }.dropFirst()
-    while let name = takeText(from: &rest), rest.first == ":" {
+    while let name = parseString(from: &rest), rest.first == ":" {
       rest = rest.dropFirst()
       if rest.first == "\"" {
-        fields[name] = takeText(from: &rest) ?? ""
+        fields[name] = parseString(from: &rest) ?? ""
       } else {
         let number = rest.prefix { $0 != "," && $0 != "}" }
         fields[name] = String(number)
@@ -101,7 +101,7 @@ struct ComparisonTable {
     return fields
   }
 
-  private static func takeText(from rest: inout Substring) -> String? {
+  private static func parseString(from rest: inout Substring) -> String? {
     guard rest.first == "\"" else { return nil }
     rest = rest.dropFirst()
     var text = ""

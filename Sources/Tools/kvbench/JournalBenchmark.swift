@@ -74,7 +74,7 @@ struct JournalBenchmark {
 
     /// The blocks that a batch takes up in a segment.
     var blocks: Int {
-      let records = shape.batch * (shape.byteCount + Entry.overhead + 5)
+      let records = shape.batch * (shape.byteCount + LogEntry.overhead + 5)
       return (records + 600 + records / 63 + 4095) / 4096
     }
   }
@@ -132,8 +132,8 @@ struct JournalBenchmark {
     }
   }
 
-  static func entry(_ index: UInt64, _ payload: [UInt8]) -> Entry {
-    Entry(
+  static func entry(_ index: UInt64, _ payload: [UInt8]) -> LogEntry {
+    LogEntry(
       term: Term(1),
       index: LogIndex(index),
       time: ClusterTime(index),
@@ -192,7 +192,7 @@ private final class BareLoop {
 /// A journal that is given batch after batch.
 private final class JournalLoop {
   private let disk: FileDisk
-  var writesAtOnce: Int { disk.writesAtOnce }
+  var writesAtOnce: Int { disk.maxConcurrentWrites }
   private let journal: Journal
   private var index: UInt64 = 0
   private var ticket: UInt64 = 0
@@ -207,7 +207,7 @@ private final class JournalLoop {
   }
 
   /// What will be appended: entries are made by whoever appends them, so that is not measured.
-  func batches(_ shape: JournalBenchmark.Shape, rounds: Int) -> [[Entry]] {
+  func batches(_ shape: JournalBenchmark.Shape, rounds: Int) -> [[LogEntry]] {
     let payload = [UInt8](repeating: 7, count: shape.byteCount)
     return (0..<rounds).map { _ in
       (0..<shape.batch).map { _ in
@@ -217,7 +217,7 @@ private final class JournalLoop {
     }
   }
 
-  func run(_ batches: [[Entry]], ahead: Int) throws {
+  func run(_ batches: [[LogEntry]], ahead: Int) throws {
     for entries in batches {
       ticket += 1
       journal.append(ticket: ticket, entries: entries)

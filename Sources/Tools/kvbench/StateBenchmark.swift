@@ -42,7 +42,7 @@ final class StateBenchmark {
       }
       measure("add", 300_000) { _ in .operation(.update(Update(key: [99], .add(1)))) }
     }
-    part("rights") { measureRights(value) }
+    part("rights") { measurePermissions(value) }
     part("lock") { measureLocks() }
     part("lease") { measureLeases(1_000_000) }
     part("watch") { measureWatches(value) }
@@ -89,7 +89,7 @@ final class StateBenchmark {
   }
 
   /// The same puts and gets with and without rights to check, in turns.
-  private func measureRights(_ value: [UInt8]) {
+  private func measurePermissions(_ value: [UInt8]) {
     let user = Credential(token: "a user")
     func change(_ change: UserChange) {
       append(.user(change), of: .owner, to: &spare)
@@ -106,7 +106,7 @@ final class StateBenchmark {
     sequence = 0
     for round in 1...5 {
       for isChecked in [false, true] {
-        change(.check(isChecked, first: Credential(token: "\(round)")))
+        change(.setAuthEnabled(isChecked, first: Credential(token: "\(round)")))
         credential = isChecked ? user : .none
         let name = isChecked ? "with rights" : "without"
         measure("put, \(name)", 200_000) { _ in
@@ -115,7 +115,7 @@ final class StateBenchmark {
         measureRead("get, \(name)", 200_000) { .get(Get(key: self.randomKey())) }
       }
     }
-    change(.check(false, first: .none))
+    change(.setAuthEnabled(false, first: .none))
     credential = .none
   }
 
@@ -205,7 +205,7 @@ final class StateBenchmark {
     var token: UInt64 = 0
     let nanoseconds = applyAll(2 * count) { number in
       let name = Array("locks/\(number / 2 % 1000)".utf8)
-      guard number % 2 == 1 else { return .acquire(Acquire([Acquire.Want(name)])) }
+      guard number % 2 == 1 else { return .acquire(Acquire([Acquire.Target(name)])) }
       token += 1
       return .release(Release(token: token, name: name))
     }
@@ -297,8 +297,8 @@ final class StateBenchmark {
   }
 
   private func measureSnapshot() {
-    var writer = SnapshotWriter(of: state)
-    var reader = SnapshotReader()
+    var writer = StateEncoder(of: state)
+    var reader = StateDecoder()
     var byteCount = 0
     var (writing, reading): (UInt64, UInt64) = (0, 0)
     var longest: UInt64 = 0

@@ -33,7 +33,7 @@ final class StateShapes {
 
   // MARK: Driving
 
-  private func startAnew() {
+  private func reset() {
     state = ReplicatedState()
     sessions = []
     sequences = [:]
@@ -113,7 +113,7 @@ final class StateShapes {
   private func acquireAll(_ name: [UInt8], _ mode: Acquire.Mode) {
     for number in 0..<count {
       let session = sessions[number % sessions.count]
-      let want = Acquire.Want(name, mode)
+      let want = Acquire.Target(name, mode)
       apply([request(session, .acquire(Acquire([want], owner: UInt64(number), wait: .max)))])
     }
   }
@@ -123,7 +123,7 @@ final class StateShapes {
     openSessions(100)
     measure("\(count) holders come") { acquireAll(name, .shared) }
     measure("who waits behind \(count) holders looks for a circle") {
-      apply([request(sessions[0], .acquire(Acquire([Acquire.Want(name)], owner: 7, wait: 1000)))])
+      apply([request(sessions[0], .acquire(Acquire([Acquire.Target(name)], owner: 7, wait: 1000)))])
     }
     measure("all \(count) holders lose their lock") {
       apply([request(sessions[0], .forceRelease(name))])
@@ -133,10 +133,11 @@ final class StateShapes {
       apply([request(sessions[0], .closeSession)])
     }
     measure("100 sessions with \(count / 100) locks each end at once") { time += 3_700_000_000_000 }
-    startAnew()
+    reset()
     openSessions(100)
     var token: UInt64 = 0
-    let reply = apply([request(sessions[0], .acquire(Acquire([Acquire.Want(name)], owner: .max)))])
+    let reply = apply([request(sessions[0], .acquire(Acquire([Acquire.Target(name)], owner: .max)))]
+    )
     if case .lock(.granted(let granted))? = reply { token = granted }
     measure("\(count) waiters come") { acquireAll(name, .shared) }
     measure("one of \(count) waiters gives up") {
@@ -147,14 +148,14 @@ final class StateShapes {
       apply([request(sessions[0], .release(Release(token: token, name: name)))])
     }
     measure("their sessions end at once") { time += 3_700_000_000_000 }
-    startAnew()
+    reset()
     openSessions(count, ttl: 1_800_000)
     for (number, session) in sessions.enumerated() {
-      let want = Acquire.Want(Array("lock \(number)".utf8))
+      let want = Acquire.Target(Array("lock \(number)".utf8))
       apply([request(session, .acquire(Acquire([want])))])
     }
     measure("\(count) sessions with a lock each end at once") { time += 1_900_000_000_000 }
-    startAnew()
+    reset()
   }
 
   // MARK: Keys
@@ -195,7 +196,7 @@ final class StateShapes {
         let puts = (0..<512).map {
           Operation.put(Put(key: Self.key($0 * 100 + turn), value: value))
         }
-        let transaction = Transaction(compares: [], then: puts, otherwise: [])
+        let transaction = TransactionOperation(compares: [], then: puts, otherwise: [])
         apply([request(sessions[0], .operation(.transaction(transaction)))])
       }
     }
@@ -209,7 +210,7 @@ final class StateShapes {
     measure("and its deletion by range") {
       apply([request(sessions[0], .operation(.deleteRange(DeleteRange(.everything))))])
     }
-    startAnew()
+    reset()
   }
 
   private func historyShapes() {
@@ -227,7 +228,7 @@ final class StateShapes {
       apply([request(sessions[0], .compact(state.revision))])
       for _ in 0..<(10 * count / 250) { apply([]) }
     }
-    startAnew()
+    reset()
   }
 
   private func largeValues() {
@@ -244,7 +245,7 @@ final class StateShapes {
       apply([request(sessions[0], .compact(state.revision))])
       for _ in 0..<300 { apply([]) }
     }
-    startAnew()
+    reset()
   }
 
   // MARK: Leases
@@ -261,7 +262,7 @@ final class StateShapes {
       time += 61_000_000_000
     }
     measureRead("a list of what is left among \(leases) ended", .leases(after: 0, limit: 500))
-    startAnew()
+    reset()
   }
 }
 
@@ -336,13 +337,13 @@ extension StateShapes {
     put(0..<1, [UInt8](repeating: 7, count: 256), lease: nil)
     show("\(count) watch a key that is put", drain(&table, &output))
     let puts = (0..<512).map { Operation.put(Put(key: Self.key($0), value: [1])) }
-    let transaction = Transaction(compares: [], then: puts, otherwise: [])
+    let transaction = TransactionOperation(compares: [], then: puts, otherwise: [])
     apply([request(sessions[0], .operation(.transaction(transaction)))])
     show("\(count) watch 512 keys that are put at once", drain(&table, &output))
     put(0..<1, [UInt8](repeating: 7, count: 1 << 20), lease: nil)
     let watch = Stopwatch()
     output.removeAll()
-    table.noteProgress(into: &output)
+    table.notifyProgress(into: &output)
     print("notes begin: \(watch.nanoseconds / 1000) us")
     var big: (longest: UInt64, calls: Int, events: Int) = (0, 0, 0)
     for _ in 0..<300 {

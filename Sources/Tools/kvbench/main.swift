@@ -10,9 +10,9 @@ import Glibc
 do {
   exit(try await BenchCommand.run(Array(CommandLine.arguments.dropFirst())))
 } catch let error as UsageError {
-  Process.complain("kvbench: \(error.message)\nRun 'kvbench --help' for usage.")
+  Process.printError("kvbench: \(error.message)\nRun 'kvbench --help' for usage.")
   exit(2)
 } catch {
-  Process.complain("kvbench: \(error)")
+  Process.printError("kvbench: \(error)")
   exit(1)
 }

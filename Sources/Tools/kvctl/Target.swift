@@ -128,7 +128,7 @@ struct Target {
   }
 
   /// Keeps a token where later commands find it; answers where, or nil if the cluster has no name.
-  func keep(_ token: String) throws -> String? {
+  func saveToken(_ token: String) throws -> String? {
     guard let name, let folder = ClusterList.tokenFolder else { return nil }
     try WholeFile.makeDirectory(folder)
     try WholeFile.write(Array("\(token)\n".utf8), to: "\(folder)/\(name)")
@@ -152,21 +152,21 @@ struct Target {
   func run(isShort: Bool = true, _ body: (Cluster) async throws -> Int32) async -> Int32 {
     do {
       let cluster = try Cluster(configuration)
-      let telling = isShort && Process.errorIsTerminal ? Task { await tellDelay(cluster) } : nil
+      let telling = isShort && Process.errorIsTerminal ? Task { await reportDelay(cluster) } : nil
       defer { telling?.cancel() }
       return try await body(cluster)
     } catch let error as ClientError {
       return report(error)
     } catch let error as SystemError {
-      Complaint("\(error)").tell(asJSON: format.isJSON)
+      Diagnostic("\(error)").emit(asJSON: format.isJSON)
       return ExitCode.failed
     } catch {
-      Complaint("\(error)").tell(asJSON: format.isJSON)
+      Diagnostic("\(error)").emit(asJSON: format.isJSON)
       return ExitCode.unknownOutcome
     }
   }
 
-  private func tellDelay(_ cluster: Cluster) async {
+  private func reportDelay(_ cluster: Cluster) async {
     let line = ProgressLine()
     let start = ContinuousClock.now
     defer { line.clear() }
@@ -178,7 +178,7 @@ struct Target {
         .map { $0.level == .fine ? "no answer yet" : $0.finding } ?? "no node answers"
       if Task.isCancelled { return }
       line.show(
-        "waiting for \(Wording.time((ContinuousClock.now - start).wholeNanoseconds)): \(reason)"
+        "waiting for \(HumanFormat.time((ContinuousClock.now - start).wholeNanoseconds)): \(reason)"
       )
       try? await Task.sleep(for: .milliseconds(400))
     }
@@ -187,11 +187,12 @@ struct Target {
   // MARK: Failures
 
   func report(_ error: ClientError) -> Int32 {
-    var complaint = Complaint(error.description)
+    var complaint = Diagnostic(error.description)
     complaint.code = error.number.flatMap { ErrorCode(rawValue: $0)?.name }
-    complaint.mayHaveHappened = error.mayHaveHappened
+    complaint.isOutcomeUnknown = error.mayHaveHappened
     var code = ExitCode.failed
-    let isUnheard = error.code == .timedOut && error.number == nil && Self.nobodyAnswered(error)
+    let isUnheard =
+      error.code == .timedOut && error.number == nil && Self.isClusterUnreachable(error)
     switch isUnheard ? .unreachable : error.code {
     case .unreachable:
       code = ExitCode.unreachable
@@ -207,7 +208,7 @@ struct Target {
     case .timedOut where error.number == nil: complaint.details = Self.endpoints(error)
     case .invalid where error.number == nil, .tooLarge where error.number == nil:
       code = ExitCode.usage
-    case .notAuthorised: code = ExitCode.notAuthorised
+    case .permissionDenied: code = ExitCode.permissionDenied
     case .compacted: code = ExitCode.compacted
     default: break
     }
@@ -218,7 +219,7 @@ struct Target {
           : "nothing was changed"
       )
     }
-    complaint.tell(asJSON: format.isJSON)
+    complaint.emit(asJSON: format.isJSON)
     return error.mayHaveHappened ? ExitCode.unknownOutcome : code
   }
 
@@ -226,7 +227,7 @@ struct Target {
     configuration.endpoints.allSatisfy { $0.hasPrefix("127.") || $0.hasPrefix("unix:") }
   }
 
-  private static func nobodyAnswered(_ error: ClientError) -> Bool {
+  private static func isClusterUnreachable(_ error: ClientError) -> Bool {
     error.endpoints.allSatisfy { $0.failure != nil }
   }
 
@@ -245,5 +246,5 @@ extension Duration {
   }
 
   /// As a person says it: `0.4 ms`, `41 s`, `6 h`.
-  var shown: String { Wording.time(wholeNanoseconds) }
+  var displayText: String { HumanFormat.time(wholeNanoseconds) }
 }

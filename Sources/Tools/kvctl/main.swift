@@ -9,6 +9,6 @@ import RoostPlatform
 
 Signals.ignoreBrokenPipes()
 let words = Process.arguments
-if words.first == LockGuard.word { Process.exit(LockGuard.run(Array(words.dropFirst()))) }
+if words.first == LockWatchdog.word { Process.exit(LockWatchdog.run(Array(words.dropFirst()))) }
 let code = await CommandLine.run(words)
 Process.exit(code)

@@ -20,7 +20,7 @@ enum ServerArguments {
     }
     if let path { arguments.addDefaults(from: try readFile(path)) }
     var configuration = try mapUsageError { () throws(UsageError) in try readNode(&arguments) }
-    if !configuration.mayJoin || arguments.has("peers") {
+    if !configuration.allowsJoin || arguments.has("peers") {
       let peers = try mapUsageError { () throws(UsageError) in try arguments.string("peers") }
       configuration.peers = try NodeConfiguration.parsePeers(peers)
     }
@@ -31,7 +31,7 @@ enum ServerArguments {
   }
 
   /// Reads the options of `--force-new-cluster`, ignoring those that configure a running node.
-  static func parseRescue(
+  static func parseRecovery(
     _ commandLine: Arguments
   ) throws(NodeError) -> (path: String, cluster: UInt64, isAgreed: Bool) {
     var arguments = commandLine
@@ -80,13 +80,13 @@ enum ServerArguments {
     configuration.allowsRemote = arguments.flag("allow-remote")
     configuration.timing.heartbeat = try arguments.duration("heartbeat-interval")
     configuration.timing.election = try arguments.duration("election-timeout")
-    configuration.mayUseRing = !arguments.flag("no-io-uring")
-    configuration.mayJoin = arguments.flag("join")
-    configuration.mayFound = arguments.flag("bootstrap")
+    configuration.usesIOUring = !arguments.flag("no-io-uring")
+    configuration.allowsJoin = arguments.flag("join")
+    configuration.allowsBootstrap = arguments.flag("bootstrap")
     configuration.wasMoved = arguments.flag("allow-moved-data")
     configuration.backup = try arguments.value(of: "restore")
     configuration.restoresUntil = try arguments.value(of: "restore-until")
-    configuration.keepsLogFor = try arguments.time(of: "log-retention")
+    configuration.logRetention = try arguments.time(of: "log-retention")
     configuration.limits = try readLimits(&arguments)
     configuration.auditsWrites = try arguments.value(of: "audit") != nil
     configuration.faultFile = try arguments.value(of: "fault-file")
@@ -137,8 +137,8 @@ enum ServerArguments {
     limits.connections = try arguments.integer("max-connections")
     limits.watches = try arguments.integer("max-watches")
     limits.outboxBytes = try arguments.size("max-send-buffer")
-    limits.helloDeadline = try arguments.duration("handshake-timeout")
-    limits.frameDeadline = try arguments.duration("frame-timeout")
+    limits.handshakeTimeout = try arguments.duration("handshake-timeout")
+    limits.frameTimeout = try arguments.duration("frame-timeout")
     return limits
   }
 

@@ -14,19 +14,19 @@ enum ServerLog {
     ServiceManager.notify("STATUS=\(text.prefix { $0 != "\n" })", mayWait: false)
     let time = timestamp()
     guard isJSON.load(ordering: .relaxed) else {
-      return Process.complain("\(time) \(level.rawValue) \(text)")
+      return Process.printError("\(time) \(level.rawValue) \(text)")
     }
     let line = JSON.members(
       ("time", .text(time)),
       ("level", .text(level.rawValue)),
       ("text", .text(text))
     )
-    Process.complain(String(decoding: line.encoded(), as: UTF8.self))
+    Process.printError(String(decoding: line.encoded(), as: UTF8.self))
   }
 
   /// The wall clock as RFC 3339 has it, to the millisecond.
   private static func timestamp() -> String {
-    let (seconds, milliseconds) = Machine.wallClock()
+    let (seconds, milliseconds) = SystemClock.wallClock()
     let fraction = String(1000 + milliseconds).dropFirst()
     return "\(CalendarTime(second: UInt64(seconds)).description.dropLast()).\(fraction)Z"
   }

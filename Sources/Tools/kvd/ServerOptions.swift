@@ -205,14 +205,14 @@ enum ServerOptions {
       "handshake-timeout",
       timeout,
       aliases: [.init("hello-ms", unit: "ms")],
-      default: format(limits.helloDeadline),
+      default: format(limits.handshakeTimeout),
       help: "Time limit for a new connection's handshake"
     ),
     Option(
       "frame-timeout",
       timeout,
       aliases: [.init("frame-ms", unit: "ms")],
-      default: format(limits.frameDeadline),
+      default: format(limits.frameTimeout),
       help: "Time limit for receiving a frame after its first byte"
     ),
     Option(

@@ -7,7 +7,7 @@ import RoostCLI
 import RoostNode
 import RoostPlatform
 
-Memory.keepWhatIsFreed()
+Memory.retainFreedMemory()
 Signals.ignoreBrokenPipes()
 Process.raiseDescriptorLimit()
 let commandLine = Arguments(Array(CommandLine.arguments.dropFirst()), options: ServerOptions.all)
@@ -16,9 +16,9 @@ if commandLine.has("help") || commandLine.has("version") {
   Process.exit(0)
 }
 // Before signals are taken over: somebody may want to end it instead of an answer.
-if commandLine.has("force-new-cluster") { Process.exit(RescueCommand.run(commandLine)) }
+if commandLine.has("force-new-cluster") { Process.exit(QuorumRecoveryCommand.run(commandLine)) }
 do throws(SystemError) {
-  try Signals.takeOver()
+  try Signals.installHandlers()
 } catch {
   ServerLog.write(.error, "\(error)")
   Process.exit(NodeExitCode.system)

@@ -39,21 +39,21 @@ enum ExploreCommand: Subcommand {
     }
     let minutes = try options.integer("minutes")
     let byteLimit = try options.size("memory")
-    var models = ExplorationModel.catalogue
+    var models = ExplorationModel.catalog
     if let name = try options.value(of: "model") {
       models.removeAll { $0.name != name }
       guard !models.isEmpty else { throw UsageError("there is no model '\(name)'") }
     }
-    if let bug = try plantedBug(&options) {
+    if let bug = try injectedBug(&options) {
       for place in models.indices { models[place].bug = bug }
     }
     if options.has("outcomes") {
-      for place in models.indices { models[place].checksPromises = false }
+      for place in models.indices { models[place].checksDurability = false }
     }
-    let end = Machine.seconds + Double(minutes) * 60
+    let end = HostEnvironment.seconds + Double(minutes) * 60
     var total = 0
     for (place, model) in models.enumerated() {
-      let share = (end - Machine.seconds) / Double(models.count - place)
+      let share = (end - HostEnvironment.seconds) / Double(models.count - place)
       var run = ExploreRun(model, seconds: share, byteLimit: byteLimit)
       total += run.stateCountAtEnd()
       guard !run.foundViolation else { return 1 }
@@ -62,20 +62,20 @@ enum ExploreCommand: Subcommand {
     return 0
   }
 
-  private static func plantedBug(_ options: inout Arguments) throws(UsageError) -> ConsensusBug? {
+  private static func injectedBug(_ options: inout Arguments) throws(UsageError) -> ConsensusBug? {
     guard let name = try options.value(of: "bug") else { return nil }
     guard let bug = ConsensusBug(rawValue: name) else {
       throw UsageError("there is no bug '\(name)'")
     }
-    #if PLANTED_BUGS
+    #if INJECTED_BUGS
     return bug
     #else
-    throw UsageError("this build has no bugs; build with --traits PlantedBugs to plant \(bug)")
+    throw UsageError("this build has no bugs; build with --traits InjectedBugs to plant \(bug)")
     #endif
   }
 
   private static func list() {
-    for model in ExplorationModel.catalogue { print("model \(model.name): \(model.summary)") }
+    for model in ExplorationModel.catalog { print("model \(model.name): \(model.summary)") }
     for bug in ConsensusBug.allCases { print("bug \(bug.rawValue)") }
   }
 }
@@ -85,7 +85,7 @@ struct ExploreRun {
   private var explorer: Explorer
   private let seconds: Double
   private let byteLimit: Int
-  private static let statesATurn = 20_000
+  private static let statesPerBatch = 20_000
 
   init(_ model: ExplorationModel, seconds: Double, byteLimit: Int) {
     explorer = Explorer(model)
@@ -97,10 +97,10 @@ struct ExploreRun {
 
   mutating func stateCountAtEnd() -> Int {
     print("\(explorer.model.name): \(explorer.model.summary)")
-    let begin = Machine.seconds
+    let begin = HostEnvironment.seconds
     var ending: String?
-    while explorer.explore(atMost: Self.statesATurn) {
-      if Machine.seconds - begin > seconds {
+    while explorer.explore(atMost: Self.statesPerBatch) {
+      if HostEnvironment.seconds - begin > seconds {
         ending = "time is up"
       } else if explorer.byteCount > byteLimit {
         ending = "memory is used up"
@@ -110,7 +110,7 @@ struct ExploreRun {
       break
     }
     let regular = foundViolation ? "a rule is broken" : "all states visited"
-    report(seconds: Machine.seconds - begin, ending ?? regular)
+    report(seconds: HostEnvironment.seconds - begin, ending ?? regular)
     return explorer.stateCount
   }
 
@@ -122,11 +122,11 @@ struct ExploreRun {
       \(explorer.nodeStateCount) node states, \(explorer.messageCount) messages, \
       \(explorer.stepCount) steps of the core
         \(Int(seconds * 10) / 10) s, \(rate) states/s, \(explorer.byteCount >> 20) MiB, \
-      \(explorer.crowdedCount) states too crowded, \(explorer.frontierCount) waiting: \(ending)
+      \(explorer.prunedCount) states too crowded, \(explorer.frontierCount) waiting: \(ending)
       """
     )
     guard let violation = explorer.violation else { return }
-    print("  BROKEN: \(violation.sentence)")
-    for line in violation.story { print("  \(line)") }
+    print("  BROKEN: \(violation.message)")
+    for line in violation.trace { print("  \(line)") }
   }
 }

@@ -25,13 +25,13 @@ enum PlantCommand: Subcommand {
     For a missed bug, reports how many of 100 runs it affected, and exits with 1.
     Requires a build with bug injection:
 
-      swift build -c release --product kvsim --traits PlantedBugs
+      swift build -c release --product kvsim --traits InjectedBugs
     """
 
   static func run(_ options: inout Arguments) throws(UsageError) -> Int32 {
     let bug = try options.value(of: "bug")
     let module = try options.value(of: "module")
-    let wanted = PlantedBug.catalogue.map(\.name).filter { name in
+    let wanted = InjectedBug.catalog.map(\.name).filter { name in
       (bug ?? name) == name
         && (module.map { name.hasPrefix($0 + ".") } ?? true)
     }
@@ -39,8 +39,8 @@ enum PlantCommand: Subcommand {
       for name in wanted { print(name) }
       return 0
     }
-    guard PlantedBug.canPlant else {
-      throw UsageError("this build can't plant bugs; build it with --traits PlantedBugs")
+    guard InjectedBug.canInject else {
+      throw UsageError("this build can't plant bugs; build it with --traits InjectedBugs")
     }
     let minutes = try options.integer("minutes")
     let jobs = try options.integer("jobs")
@@ -48,13 +48,13 @@ enum PlantCommand: Subcommand {
     var missed: [String] = []
     for name in wanted {
       let work = Self.work(name, minutes: minutes, seconds: seconds)
-      let start = Machine.seconds
+      let start = HostEnvironment.seconds
       let swarm = SwarmParent(work, jobs: jobs).quietly()
-      let took = Int((Machine.seconds - start).rounded())
+      let took = Int((HostEnvironment.seconds - start).rounded())
       let padding = String(repeating: " ", count: max(1, 34 - name.count))
       let end = swarm.finding.map { String($0.prefix(150)) } ?? miss(work, swarm, jobs: jobs)
       print("\(name)\(padding)\(took) s  \(end)")
-      Machine.flush()
+      HostEnvironment.flush()
       if swarm.finding == nil { missed.append(name) }
     }
     print("\(wanted.count - missed.count) of \(wanted.count) bugs found")
@@ -64,7 +64,7 @@ enum PlantCommand: Subcommand {
   private static func work(_ bug: String, minutes: Int, seconds: Int) -> SwarmWork {
     var work = SwarmWork(first: 1, step: 1, seconds: UInt64(seconds))
     work.bug = bug
-    work.end = Machine.seconds + Double(minutes) * 60
+    work.end = HostEnvironment.seconds + Double(minutes) * 60
     return work
   }
 
@@ -74,7 +74,7 @@ enum PlantCommand: Subcommand {
     work.compares = true
     work.goesOn = true
     work.seedLimit = 100
-    work.end = Machine.seconds + 60
+    work.end = HostEnvironment.seconds + 60
     let compared = SwarmParent(work, jobs: jobs).quietly()
     let stop = swarm.stop.map { "; the process ended itself at \($0)" } ?? ""
     return "NOT FOUND in \(swarm.seedCount) runs; changed \(compared.changedCount) of "

@@ -40,8 +40,8 @@ enum RunCommand: Subcommand {
       recorder: isRecorded ? { print($0) } : nil
     )
     let report = cluster.run()
-    if isRecorded { Machine.complain("\(report)") } else { print(report) }
-    return report.isGood ? 0 : 1
+    if isRecorded { HostEnvironment.printError("\(report)") } else { print(report) }
+    return report.passed ? 0 : 1
   }
 }
 
@@ -50,10 +50,10 @@ extension Arguments {
   var bug: String? {
     mutating get throws(UsageError) {
       guard let name = try value(of: "bug") else { return nil }
-      guard PlantedBug.canPlant else {
-        throw UsageError("this build can't plant bugs; build it with --traits PlantedBugs")
+      guard InjectedBug.canInject else {
+        throw UsageError("this build can't plant bugs; build it with --traits InjectedBugs")
       }
-      guard PlantedBug(name) != nil else {
+      guard InjectedBug(name) != nil else {
         throw UsageError("there is no bug '\(name)'; 'kvsim plant --list' names them")
       }
       return name

@@ -31,17 +31,17 @@ enum ShrinkCommand: Subcommand {
       return 1
     }
     print("\(recipe.faultCount) faults: \(shrinker.violation.kind)")
-    let end = Machine.seconds + Double(minutes) * 60
+    let end = HostEnvironment.seconds + Double(minutes) * 60
     shrinker.shrink(
-      isOver: { Machine.seconds > end },
+      isOver: { HostEnvironment.seconds > end },
       tell: { step in
-        Machine.complain("run \(step.runCount): \(step.recipe.faultCount) faults")
+        HostEnvironment.printError("run \(step.runCount): \(step.recipe.faultCount) faults")
       }
     )
     let file = try options.value(of: "out") ?? "run-\(seed).txt"
     let small = shrinker.recipe
     let comment = "# \(shrinker.violation.kind): \(shrinker.violation.text)\n"
-    guard Machine.write(comment + small.text, to: file) else {
+    guard HostEnvironment.write(comment + small.text, to: file) else {
       throw UsageError("'\(file)' can't be written")
     }
     for fault in small.plan.faults { print("\(fault.time / 1_000_000) ms: \(fault.action)") }
@@ -75,7 +75,7 @@ enum ReplayCommand: Subcommand {
   static func run(_ options: inout Arguments) throws(UsageError) -> Int32 {
     let file = try options.next("FILE")
     try options.rejectExtraArguments()
-    guard let text = Machine.read(file) else { throw UsageError("'\(file)' can't be read") }
+    guard let text = HostEnvironment.read(file) else { throw UsageError("'\(file)' can't be read") }
     guard let recipe = SimulationRecipe(text) else {
       throw UsageError("'\(file)' does not describe a run")
     }

@@ -21,14 +21,14 @@ enum Subcommands {
   }
 
   static func run(_ words: [String]) -> Int32 {
-    guard let name = words.first else { return refuse(UsageError("missing command")) }
+    guard let name = words.first else { return reportUsageError(UsageError("missing command")) }
     if name == "--help" || name == "-h" || name == "help" {
       print(usage)
       return 0
     }
     guard let command = all.first(where: { $0.name == name }) else {
       let suggestion = Spelling.suggestion(for: name, among: all.map { $0.name })
-      return refuse(UsageError("unknown command '\(name)'\(suggestion)"))
+      return reportUsageError(UsageError("unknown command '\(name)'\(suggestion)"))
     }
     var options = Arguments(Array(words.dropFirst()), options: command.optionTable + [.help])
     if options.has("help") {
@@ -40,12 +40,12 @@ enum Subcommands {
       if !command.takesFile { try options.rejectExtraArguments() }
       return try command.run(&options)
     } catch {
-      return refuse(error)
+      return reportUsageError(error)
     }
   }
 
-  private static func refuse(_ error: UsageError) -> Int32 {
-    Machine.complain("kvsim: \(error.message)\nRun 'kvsim --help' for usage.")
+  private static func reportUsageError(_ error: UsageError) -> Int32 {
+    HostEnvironment.printError("kvsim: \(error.message)\nRun 'kvsim --help' for usage.")
     return 2
   }
 }
@@ -72,7 +72,7 @@ extension Option {
   static let bug = Option(
     "bug",
     .text("NAME"),
-    help: "Inject a bug; requires a build with the PlantedBugs trait"
+    help: "Inject a bug; requires a build with the InjectedBugs trait"
   )
   static let jobs = Option("jobs", .integer(1...256), default: "1", help: "Parallel processes")
   static let trace = Option(

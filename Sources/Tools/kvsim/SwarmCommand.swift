@@ -48,7 +48,7 @@ enum SwarmCommand: Subcommand {
     work.compares = options.has("compare")
     work.bug = try options.value(of: "bug")
     work.needsMachine = options.has("machine")
-    work.end = Machine.seconds + Double(minutes) * 60
+    work.end = HostEnvironment.seconds + Double(minutes) * 60
     guard let part = try options.number(of: "part") else {
       return SwarmParent(work, jobs: jobs).run()
     }
@@ -75,7 +75,7 @@ struct SwarmWork {
 
   func plan(_ seed: UInt64) -> SimulationPlan {
     var plan = SimulationPlan(seed: seed, length: seconds * 1_000_000_000)
-    plan.bug = bug.flatMap { PlantedBug($0) }
+    plan.bug = bug.flatMap { InjectedBug($0) }
     return plan
   }
 
@@ -84,7 +84,7 @@ struct SwarmWork {
     var seed = first
     var count = 0
     var result: Int32 = 0
-    while Machine.seconds < end, count < seedLimit {
+    while HostEnvironment.seconds < end, count < seedLimit {
       guard !needsMachine || plan(seed).workload.machine > 0 else {
         seed += step
         continue
@@ -102,7 +102,7 @@ struct SwarmWork {
       }
       for violation in report.violations { print("found\t\(violation.kind)\t\(violation.text)") }
       fflush(nil)
-      if !report.isGood {
+      if !report.passed {
         result = 1
         guard goesOn else { break }
       }

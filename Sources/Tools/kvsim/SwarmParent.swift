@@ -13,7 +13,7 @@ struct SwarmParent {
   private var faults: [String: Int] = [:]
   private var marks: [String: Int] = [:]
   private var foundCount = 0
-  private var nextWord = 10.0
+  private var nextReportTime = 10.0
   private var isQuiet = false
   private(set) var finding: String?
   /// The first seed in which the process ended itself.
@@ -34,7 +34,7 @@ struct SwarmParent {
 
   func run() -> Int32 {
     var copy = self
-    return copy.go()
+    return copy.runWorkers()
   }
 
   /// The same swarm when it is through, without a word.
@@ -44,14 +44,14 @@ struct SwarmParent {
   func quietly() -> SwarmParent {
     var copy = self
     copy.isQuiet = true
-    copy.watch(since: Machine.seconds)
+    copy.watch(since: HostEnvironment.seconds)
     return copy
   }
 
-  private mutating func go() -> Int32 {
-    let started = Machine.seconds
+  private mutating func runWorkers() -> Int32 {
+    let started = HostEnvironment.seconds
     watch(since: started)
-    tellTotal(since: started)
+    printSummary(since: started)
     return foundCount > 0 ? 1 : 0
   }
 
@@ -64,19 +64,19 @@ struct SwarmParent {
       for place in children.indices.reversed() {
         guard let line = children[place].output.readLine() else {
           let child = children.remove(at: place)
-          if let next = end(child) { children.append(next) }
+          if let next = handleExit(child) { children.append(next) }
           continue
         }
-        take(line, &children[place])
+        handleLine(line, &children[place])
       }
-      tellProgress(since: started)
+      reportProgress(since: started)
       if foundCount > 0, !work.goesOn { break }
     }
-    for child in children { leave(child) }
+    for child in children { reap(child) }
   }
 
   private func start(_ part: Int, from first: UInt64, limit: Int) -> Child? {
-    let minutes = max(0, Int((work.end - Machine.seconds) / 60 + 0.5))
+    let minutes = max(0, Int((work.end - HostEnvironment.seconds) / 60 + 0.5))
     var command = "exec '\(String(decoding: Process.program, as: UTF8.self))' swarm"
     command += " --part \(part) --jobs \(jobs) --from \(first)"
     command += " --minutes \(max(minutes, 1)) --seconds \(work.seconds)"
@@ -89,19 +89,19 @@ struct SwarmParent {
     return ShellOutput(of: command).map { Child(output: $0, part: part) }
   }
 
-  private mutating func take(_ line: String, _ child: inout Child) {
+  private mutating func handleLine(_ line: String, _ child: inout Child) {
     let words = line.split(separator: "\t").map(String.init)
     switch words.first {
     case "seed" where words.count > 1: child.seed = words[1]
-    case "done": takeDone(words)
+    case "done": handleDone(words)
     case "changed": changedCount += 1
     case "found" where words.count > 2:
-      found("seed \(child.seed) FOUND \(words[1]): \(words[2])")
+      recordFailure("seed \(child.seed) FOUND \(words[1]): \(words[2])")
     default: break
     }
   }
 
-  private mutating func takeDone(_ words: [String]) {
+  private mutating func handleDone(_ words: [String]) {
     guard words.count > 3 else { return }
     seedCount += 1
     virtualTime += UInt64(words[1]) ?? 0
@@ -118,31 +118,31 @@ struct SwarmParent {
     }
   }
 
-  private mutating func found(_ text: String) {
+  private mutating func recordFailure(_ text: String) {
     foundCount += 1
     finding = finding ?? text
     if !isQuiet { print(text) }
   }
 
   /// Waits for a child that is not listened to any more.
-  private func leave(_ child: Child) { _ = child.output.end() }
+  private func reap(_ child: Child) { _ = child.output.waitForExit() }
 
   /// Takes leave of a child; one that died in a run is a finding, and another goes on behind it.
-  private mutating func end(_ child: Child) -> Child? {
-    let status = child.output.end()
+  private mutating func handleExit(_ child: Child) -> Child? {
+    let status = child.output.waitForExit()
     guard status & 0x7F != 0 || status >> 8 > 1, let seed = UInt64(child.seed) else { return nil }
     let text = "seed \(child.seed) FOUND crash: the process ended with status \(status)"
-    if isQuiet { stop = stop ?? "seed \(child.seed)" } else { found(text) }
-    guard work.goesOn || isQuiet, Machine.seconds < work.end else { return nil }
+    if isQuiet { stop = stop ?? "seed \(child.seed)" } else { recordFailure(text) }
+    guard work.goesOn || isQuiet, HostEnvironment.seconds < work.end else { return nil }
     return start(child.part, from: seed + UInt64(jobs) - UInt64(child.part), limit: .max)
   }
 
-  private mutating func tellProgress(since started: Double) {
-    guard !isQuiet, Machine.seconds - started > nextWord else { return }
-    nextWord += 30
-    let seconds = max(Machine.seconds - started, 0.001)
+  private mutating func reportProgress(since started: Double) {
+    guard !isQuiet, HostEnvironment.seconds - started > nextReportTime else { return }
+    nextReportTime += 30
+    let seconds = max(HostEnvironment.seconds - started, 0.001)
     let faultCount = faults.values.reduce(0, +)
-    Machine.complain(
+    HostEnvironment.printError(
       "\(seedCount) seeds, \(decimal(Double(seedCount) / seconds)) a second, \(hours) virtual hours, "
         + "\(faultCount) faults of \(faults.count) kinds, "
         + "met \(marks.count) of \(CoverageMark.allCases.count) rare situations, \(foundCount) found"
@@ -156,8 +156,8 @@ struct SwarmParent {
     return "\(tenths / 10).\(tenths % 10)"
   }
 
-  private func tellTotal(since started: Double) {
-    let seconds = max(Machine.seconds - started, 0.001)
+  private func printSummary(since started: Double) {
+    let seconds = max(HostEnvironment.seconds - started, 0.001)
     let rate = Double(virtualTime) / 1e9 / seconds
     print("\(seedCount) seeds from \(work.first), \(hours) virtual hours, \(callCount) calls")
     print("\(decimal(Double(seedCount) / seconds)) seeds/s, \(decimal(rate)) virtual hours an hour")

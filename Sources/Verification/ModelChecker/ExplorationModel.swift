@@ -14,7 +14,7 @@ package struct ExplorationModel: Sendable {
   package var voterCount = 3
   package var learnerCount = 0
   /// Nodes that are started empty and know nobody, to be invited.
-  package var strangerCount = 0
+  package var joiningNodeCount = 0
 
   // How far it goes.
   package var termLimit: UInt64 = 2
@@ -37,9 +37,9 @@ package struct ExplorationModel: Sendable {
   /// How often a node comes back with an empty disk, as another incarnation.
   package var amnesiaLimit = 0
   /// How often a node comes back with a log that damage has cut, and knows where it once ended.
-  package var damageLimit = 0
+  package var corruptionLimit = 0
   /// Otherwise it takes what it has for all that there ever was.
-  package var seesDamage = true
+  package var detectsCorruption = true
   /// The memberships that a leader may be asked for, each by its voters and its learners.
   package var changes: [Change] = []
   package var changeLimit = 1
@@ -50,20 +50,20 @@ package struct ExplorationModel: Sendable {
   /// A crash may leave a part of a write.
   package var tearsWrites = false
   /// Pre-votes are asked and answered; otherwise each attempt to campaign succeeds.
-  package var asksPreVotes = false
+  package var usesPreVote = false
 
   /// What has happened before the search begins.
-  package var prologue: [Scene] = []
+  package var prologue: [PrologueStep] = []
 
   /// Promises of single nodes are checked too: no word before its sync.
-  package var checksPromises = true
+  package var checksDurability = true
   /// A planted bug; without effect in a build that has none.
   package var bug: ConsensusBug?
 
   /// Spent messages are dropped, and mirror images count once.
   ///
   /// Without, the search is much longer and should find the same situations.
-  package var takesShortcuts = true
+  package var usesStateReduction = true
   /// Keeps count of ``Explorer/situationCount``.
   package var countsSituations = false
 
@@ -86,7 +86,7 @@ package struct ExplorationModel: Sendable {
       return all.sorted { $0.id < $1.id }
     }
 
-    private func member(_ id: UInt64, _ goal: Goal) -> Member {
+    private func member(_ id: UInt64, _ goal: TargetRole) -> Member {
       Member(NodeID(id), goal: goal, incarnation: Incarnation(reborn.contains(id) ? 1 : 0))
     }
   }
@@ -94,7 +94,7 @@ package struct ExplorationModel: Sendable {
   /// A part of a prologue.
   ///
   /// After each that is something to do, everything under way arrives and is written.
-  package enum Scene: Sendable {
+  package enum PrologueStep: Sendable {
     case elect(UInt64)
     case heartbeat(UInt64)
     case propose(UInt64)
@@ -111,24 +111,24 @@ package struct ExplorationModel: Sendable {
 }
 
 extension ExplorationModel {
-  var nodeCount: Int { voterCount + learnerCount + strangerCount }
+  var nodeCount: Int { voterCount + learnerCount + joiningNodeCount }
 
-  var founding: Membership {
+  var bootstrapMembership: Membership {
     Membership(
-      founding: (1...UInt64(voterCount + learnerCount)).map {
+      bootstrap: (1...UInt64(voterCount + learnerCount)).map {
         Member(NodeID($0), goal: $0 <= UInt64(voterCount) ? .voter : .learner)
       }
     )
   }
 
   /// Whether disks may lose what they were told to keep.
-  var trustsDisks: Bool { amnesiaLimit == 0 && damageLimit == 0 }
+  var trustsDisks: Bool { amnesiaLimit == 0 && corruptionLimit == 0 }
 
-  func isFounder(_ id: NodeID) -> Bool { id.rawValue <= UInt64(voterCount + learnerCount) }
+  func isBootstrapMember(_ id: NodeID) -> Bool { id.rawValue <= UInt64(voterCount + learnerCount) }
 
   /// One entry a message, and a window of few.
-  var settings: Settings {
-    var settings = Settings()
+  var settings: RaftConfiguration {
+    var settings = RaftConfiguration()
     settings.electionTimeout = .seconds(10) ... .seconds(10)
     settings.messageByteLimit = 1
     settings.inFlightMessageLimit = 2
@@ -137,11 +137,11 @@ extension ExplorationModel {
   }
 
   /// The moment at which everything happens.
-  static let moment = Instant(nanoseconds: 1_000_000_000)
+  static let baseTime = Instant(nanoseconds: 1_000_000_000)
   /// A moment at which nobody refuses a vote for the sake of a leader that it has heard.
-  static let lateMoment = moment.advanced(by: .seconds(60))
+  static let leaderExpiryTime = baseTime.advanced(by: .seconds(60))
   /// A moment at which an unanswered question is asked again, and no leader is given up.
-  static let patientMoment = moment.advanced(by: .seconds(1))
+  static let retryTime = baseTime.advanced(by: .seconds(1))
 
   /// The ways to rename the nodes that leave every membership as it is; the first changes nothing.
   ///
@@ -149,7 +149,7 @@ extension ExplorationModel {
   var renamings: [[UInt64]] {
     let ids = (1...UInt64(nodeCount)).map { $0 }
     var groups: [Set<UInt64>] = [
-      Set(1...UInt64(voterCount)), Set(ids.filter { isFounder(NodeID($0)) }),
+      Set(1...UInt64(voterCount)), Set(ids.filter { isBootstrapMember(NodeID($0)) }),
     ]
     for change in changes { groups += [Set(change.voters), Set(change.learners), change.reborn] }
     return Self.permutations(of: ids).filter { names in

@@ -42,7 +42,7 @@ struct ExploredEvent {
   var delivered: Int?
   /// The message may arrive again.
   var isKept = false
-  var price = ExploredHistory.Price.nothing
+  var cost = ExploredHistory.Cost.nothing
   let action: ExploredAction
 }
 

@@ -8,7 +8,7 @@ struct ExploredHistory: Hashable {
   /// The term in which each entry of it was committed.
   var commitTerms: [UInt8] = []
   /// One bit a term that had a leader.
-  var reigns: UInt64 = 0
+  var termsWithLeader: UInt64 = 0
   /// What was committed when each read was asked; nil once it was answered.
   var readFloors: [UInt8?] = []
 
@@ -22,14 +22,14 @@ struct ExploredHistory: Hashable {
   var damages: UInt8 = 0
 
   /// What an event takes from what may happen.
-  enum Price: Hashable {
+  enum Cost: Hashable {
     case nothing, crash, duplicate, stepDown, change, transfer, snapshot, amnesia, damage
     case read(Int)
   }
 
   /// Counts the event; false if it may not happen any more.
-  mutating func pay(_ price: Price, in model: ExplorationModel) -> Bool {
-    switch price {
+  mutating func charge(_ cost: Cost, in model: ExplorationModel) -> Bool {
+    switch cost {
     case .nothing: return true
     case .crash: return Self.count(&crashes, upTo: model.crashLimit)
     case .duplicate: return Self.count(&duplicates, upTo: model.duplicateLimit)
@@ -38,7 +38,7 @@ struct ExploredHistory: Hashable {
     case .transfer: return Self.count(&transfers, upTo: model.transferLimit)
     case .snapshot: return Self.count(&snapshots, upTo: model.snapshotLimit)
     case .amnesia: return Self.count(&amnesias, upTo: model.amnesiaLimit)
-    case .damage: return Self.count(&damages, upTo: model.damageLimit)
+    case .damage: return Self.count(&damages, upTo: model.corruptionLimit)
     case .read(let number):
       guard readFloors.count + 1 == number else { return false }
       readFloors.append(UInt8(commitTerms.count))
@@ -56,7 +56,7 @@ struct ExploredHistory: Hashable {
 }
 
 extension ExploredMove {
-  var price: ExploredHistory.Price {
+  var cost: ExploredHistory.Cost {
     switch self {
     case .crash: .crash
     case .stepDown: .stepDown
@@ -66,7 +66,7 @@ extension ExploredMove {
     case .loseJournal: .amnesia
     case .damage: .damage
     case .read(let id): .read(Int(id.rawValue))
-    case .sync, .timeout, .heartbeat, .propose, .askAgain, .snapshotChecked: .nothing
+    case .sync, .timeout, .heartbeat, .propose, .retryReads, .snapshotChecked: .nothing
     }
   }
 }

@@ -10,7 +10,7 @@ struct ExploredLogs {
 
   private struct Row: Hashable {
     let before: Number
-    let entry: Entry
+    let entry: LogEntry
   }
 
   private var rows: [Row?] = [nil]
@@ -21,9 +21,9 @@ struct ExploredLogs {
   func length(of log: Number) -> UInt64 { lengths[Int(log)] }
   /// The term of the last entry.
   func lastTerm(of log: Number) -> UInt64 { terms[Int(log)] }
-  func lastEntry(of log: Number) -> Entry? { rows[Int(log)]?.entry }
+  func lastEntry(of log: Number) -> LogEntry? { rows[Int(log)]?.entry }
 
-  mutating func appending(_ entry: Entry, to log: Number) -> Number {
+  mutating func appending(_ entry: LogEntry, to log: Number) -> Number {
     let row = Row(before: log, entry: entry)
     if let known = numbers[row] { return known }
     let number = Number(rows.count)

@@ -12,10 +12,10 @@ struct ExploredPacket: Hashable {
 struct ExploredDisk: Hashable {
   var incarnation = Incarnation.zero
   var hardState = HardState()
-  var mark: SnapshotMark
-  var entries: [Entry] = []
+  var mark: SnapshotMetadata
+  var entries: [LogEntry] = []
   /// Where the log ended before it was damaged.
-  var promised = LogPosition.start
+  var lastPositionBeforeCorruption = LogPosition.start
   var snapshot: SnapshotDescriptor?
 
   /// The last index that is on the disk.
@@ -51,7 +51,7 @@ struct PendingWrite: Hashable {
   let ticket: Ticket
   let restart: SnapshotDescriptor?
   let truncateFrom: LogIndex?
-  let entries: [Entry]
+  let entries: [LogEntry]
   var hardState: HardState?
 
   init(_ write: Write) {
@@ -86,7 +86,7 @@ enum ExploredMove: Hashable {
   case propose
   case stepDown
   case read(ReadID)
-  case askAgain
+  case retryReads
   case change(Int)
   case transfer(to: NodeID)
   case snapshot
@@ -106,8 +106,8 @@ struct ExploredNode: Hashable {
   var startCount: UInt64 = 0
 
   init(_ id: NodeID, in model: ExplorationModel) {
-    let membership = model.isFounder(id) ? model.founding : .none
-    disk = ExploredDisk(mark: SnapshotMark(founding: membership))
+    let membership = model.isBootstrapMember(id) ? model.bootstrapMembership : .none
+    disk = ExploredDisk(mark: SnapshotMetadata(bootstrap: membership))
     core = Self.start(id, from: disk, startCount: 0, in: model)
   }
 
@@ -119,24 +119,24 @@ struct ExploredNode: Hashable {
     startCount: UInt64,
     in model: ExplorationModel
   ) -> Consensus {
-    let restored = Restored(
+    let restored = InitialState(
       incarnation: disk.incarnation,
       hardState: disk.hardState,
       mark: disk.mark,
       entries: disk.entries,
       snapshot: disk.snapshot,
-      promised: disk.promised
+      lastPositionBeforeCorruption: disk.lastPositionBeforeCorruption
     )
     var core = Consensus(
       id: id,
       settings: model.settings,
       restored: restored,
       random: SplitMix64(seed: startCount),
-      now: ExplorationModel.moment
+      now: ExplorationModel.baseTime
     )
-    core.standStill(at: ExplorationModel.moment)
-    #if PLANTED_BUGS
-    if let bug = model.bug { core = core.planted(bug) }
+    core.freezeTime(at: ExplorationModel.baseTime)
+    #if INJECTED_BUGS
+    if let bug = model.bug { core = core.injecting(bug) }
     #endif
     return core
   }
@@ -160,7 +160,7 @@ struct ExploredNode: Hashable {
     for read in 0..<model.readLimit { moves.append(.read(ReadID(UInt64(read) + 1))) }
     if model.snapshotLimit > 0, canSaveSnapshot { moves.append(.snapshot) }
     if model.crashLimit > 0 { moves += crashes(in: model) }
-    if model.damageLimit > 0 {
+    if model.corruptionLimit > 0 {
       moves += disk.entries.map { .damage(after: LogIndex($0.index.rawValue - 1)) }
     }
     if model.amnesiaLimit > 0 { moves.append(.loseJournal) }
@@ -181,7 +181,7 @@ struct ExploredNode: Hashable {
 
   private func followerMoves(in model: ExplorationModel) -> [ExploredMove] {
     var moves: [ExploredMove] = core.term.rawValue < model.termLimit ? [.timeout] : []
-    if model.readLimit > 0, core.leader > .zero { moves.append(.askAgain) }
+    if model.readLimit > 0, core.leader > .zero { moves.append(.retryReads) }
     return moves
   }
 

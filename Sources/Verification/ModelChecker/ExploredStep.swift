@@ -9,7 +9,7 @@ struct ExploredStep {
   var commits: [Commit] = []
   var readsReady: [ReadyRead] = []
   /// A rule that the node broke, as can be seen from it alone.
-  var breach: String?
+  var violation: String?
 
   private let model: ExplorationModel
 
@@ -28,15 +28,15 @@ struct ExploredStep {
   mutating func deliver(_ packet: ExploredPacket) {
     let now =
       switch packet.message.body {
-      case .preVoteRequest, .voteRequest: ExplorationModel.lateMoment
-      default: ExplorationModel.moment
+      case .preVoteRequest, .voteRequest: ExplorationModel.leaderExpiryTime
+      default: ExplorationModel.baseTime
       }
     act { $0.step(packet.message, from: packet.sender, now: now, into: &$1) }
     syncIfPrompt()
   }
 
   mutating func make(_ move: ExploredMove, logs: inout ExploredLogs) {
-    let now = ExplorationModel.moment
+    let now = ExplorationModel.baseTime
     switch move {
     case .sync: sync()
     case .crash(let writes, let part): crash(writes, part)
@@ -49,7 +49,7 @@ struct ExploredStep {
     case .propose: act { _ = try? $0.propose([1], now: now, into: &$1) }
     case .stepDown: act { $0.stepDown(now: now, into: &$1) }
     case .read(let id): act { $0.read(id, now: now, into: &$1) }
-    case .askAgain: act { $0.tick(now: ExplorationModel.patientMoment, into: &$1) }
+    case .retryReads: act { $0.tick(now: ExplorationModel.retryTime, into: &$1) }
     case .change(let number): change(to: model.changes[number])
     case .transfer(let transferee):
       act { try? $0.transferLeadership(to: transferee, now: now, into: &$1) }
@@ -67,7 +67,7 @@ struct ExploredStep {
     let before = node.disk.hardState
     node.disk.perform(write)
     checkDisk(before)
-    act { $0.didPersist(through: write.ticket.value, now: ExplorationModel.moment, into: &$1) }
+    act { $0.didPersist(through: write.ticket.value, now: ExplorationModel.baseTime, into: &$1) }
   }
 
   private mutating func syncIfPrompt() {
@@ -84,14 +84,16 @@ struct ExploredStep {
   }
 
   private mutating func damage(after last: LogIndex) {
-    if model.seesDamage, let end = node.disk.entries.last?.position { node.disk.promised = end }
+    if model.detectsCorruption, let end = node.disk.entries.last?.position {
+      node.disk.lastPositionBeforeCorruption = end
+    }
     node.disk.entries.removeAll { $0.index > last }
     start()
   }
 
   private mutating func loseJournal() {
     let incarnation = Incarnation(node.disk.incarnation.rawValue + 1)
-    node.disk = ExploredDisk(incarnation: incarnation, mark: SnapshotMark(founding: .none))
+    node.disk = ExploredDisk(incarnation: incarnation, mark: SnapshotMetadata(bootstrap: .none))
     start()
   }
 
@@ -110,20 +112,20 @@ struct ExploredStep {
 
   /// The term in the moment names the attempt, as the clock does outside.
   private mutating func timeOut() {
-    let now = ExplorationModel.moment.advanced(byNanoseconds: node.core.term.rawValue)
+    let now = ExplorationModel.baseTime.advanced(byNanoseconds: node.core.term.rawValue)
     act { $0.expireTimer(now: now, into: &$1) }
-    guard !model.asksPreVotes else { return }
+    guard !model.usesPreVote else { return }
     packets.removeAll { $0.message.isPreVoteRequest }
     for member in node.core.membership.members where node.core.role == .preCandidate {
       let agreed = Message.Body.preVoteReply(round: now.nanoseconds, granted: true)
       let reply = Message(term: node.core.term, incarnation: .zero, body: agreed)
-      act { $0.step(reply, from: member.id, now: ExplorationModel.moment, into: &$1) }
+      act { $0.step(reply, from: member.id, now: ExplorationModel.baseTime, into: &$1) }
     }
   }
 
   private mutating func change(to change: ExplorationModel.Change) {
     let version = node.core.membership.version
-    let now = ExplorationModel.moment
+    let now = ExplorationModel.baseTime
     act { _ = try? $0.change(to: change.members, ifVersion: version, now: now, into: &$1) }
   }
 
@@ -136,7 +138,7 @@ struct ExploredStep {
     node.disk.snapshot = saved
     node.disk.entries.removeAll { $0.index <= mark.index }
     node.core.didSaveSnapshot(saved)
-    node.core.forget(keeping: 0, through: mark.index, now: ExplorationModel.moment)
+    node.core.trimLog(keeping: 0, through: mark.index, now: ExplorationModel.baseTime)
   }
 
   // MARK: Effects
@@ -146,7 +148,7 @@ struct ExploredStep {
     let before = node.core
     input(&node.core, &effects)
     if !node.core.isLeader { node.heartbeatCount = 0 }
-    node.core.standStill(at: ExplorationModel.moment)
+    node.core.freezeTime(at: ExplorationModel.baseTime)
     check(before, effects)
     for envelope in effects.messages {
       packets.append(
@@ -157,13 +159,13 @@ struct ExploredStep {
     readsReady += effects.readsReady
     if let whole = effects.snapshotToCheck { node.checking = whole }
     for read in effects.entryReads {
-      let now = ExplorationModel.moment
+      let now = ExplorationModel.baseTime
       let found = node.disk.find(read)
       act { $0.didReadEntries(read, found: found, now: now, into: &$1) }
     }
     for read in effects.snapshotReads {
       let bytes: [UInt8]? = node.disk.snapshot == read.snapshot ? [0] : nil
-      let now = ExplorationModel.moment
+      let now = ExplorationModel.baseTime
       act { $0.didReadSnapshot(read, bytes: bytes, now: now, into: &$1) }
     }
   }
@@ -177,38 +179,38 @@ struct ExploredStep {
     if before.isLeader, node.core.isLeader, before.term == node.core.term {
       checkAppendOnly(before)
     }
-    guard model.checksPromises else { return }
-    if let broken = node.core.brokenInvariant { breach = breach ?? "not true: \(broken)" }
-    for envelope in effects.messages { checkPromise(envelope) }
+    guard model.checksDurability else { return }
+    if let broken = node.core.brokenInvariant { violation = violation ?? "not true: \(broken)" }
+    for envelope in effects.messages { checkDurability(envelope) }
   }
 
   private mutating func checkAppendOnly(_ before: Consensus) {
     var index = max(before.firstIndex, node.core.firstIndex)
     while index <= before.lastIndex {
       if node.core.entry(at: index) != before.entry(at: index) {
-        breach = breach ?? "leader append-only: \(node.id) changed its entry \(index)"
+        violation = violation ?? "leader append-only: \(node.id) changed its entry \(index)"
       }
       index = LogIndex(index.rawValue + 1)
     }
   }
 
   /// Nothing is said before the disk has what makes it true.
-  private mutating func checkPromise(_ envelope: Envelope) {
+  private mutating func checkDurability(_ envelope: Envelope) {
     let message = envelope.message
     let disk = node.disk
     switch message.body {
     case .voteReply(granted: true):
       let promised = HardState(term: message.term, vote: envelope.recipient)
       if disk.hardState != promised {
-        breach = breach ?? "\(node.id) told a vote that is not on its disk"
+        violation = violation ?? "\(node.id) told a vote that is not on its disk"
       }
     case .voteRequest:
       if disk.hardState != HardState(term: message.term, vote: node.id) {
-        breach = breach ?? "\(node.id) asked for votes before its own was on its disk"
+        violation = violation ?? "\(node.id) asked for votes before its own was on its disk"
       }
     case .accepted(let acceptance):
       if !holds(through: acceptance.match) {
-        breach = breach ?? "\(node.id) acknowledged entries that are not on its disk"
+        violation = violation ?? "\(node.id) acknowledged entries that are not on its disk"
       }
     default: break
     }
@@ -225,12 +227,12 @@ struct ExploredStep {
 
   /// A vote that is on the disk stays for its term.
   private mutating func checkDisk(_ before: HardState) {
-    guard model.checksPromises else { return }
+    guard model.checksDurability else { return }
     let after = node.disk.hardState
-    if after.term < before.term { breach = breach ?? "\(node.id) wrote an older term" }
+    if after.term < before.term { violation = violation ?? "\(node.id) wrote an older term" }
     if after.term == before.term, before.vote > .zero, after.vote != before.vote {
       let votes = "\(before.vote) and \(after.vote)"
-      breach = breach ?? "\(node.id) voted for \(votes) in term \(after.term)"
+      violation = violation ?? "\(node.id) voted for \(votes) in term \(after.term)"
     }
   }
 }

@@ -1,7 +1,7 @@
 // What has happened before a search begins.
 
 extension Explorer {
-  mutating func play(_ scenes: [ExplorationModel.Scene]) {
+  mutating func play(_ scenes: [ExplorationModel.PrologueStep]) {
     var deaf: Set<Int> = []
     var slow: Set<Int> = []
     for scene in scenes {
@@ -18,17 +18,17 @@ extension Explorer {
       }
       settle(deaf, slow)
     }
-    current.history = number(of: histories[Int(current.history)].rested)
+    current.history = number(of: histories[Int(current.history)].withBudgetsReset)
     for slot in current.nodes.indices {
-      var node = places.nodes[Int(current.nodes[slot])]
+      var node = cache.nodes[Int(current.nodes[slot])]
       node.heartbeatCount = 0
-      current.nodes[slot] = places.number(of: node)
+      current.nodes[slot] = cache.number(of: node)
     }
   }
 
   private mutating func make(_ move: ExploredMove, at id: UInt64) {
     let slot = Int(id) - 1
-    let transition = places.outcome(of: move, at: current.nodes[slot])
+    let transition = cache.outcome(of: move, at: current.nodes[slot])
     pass(ExploredEvent(slot: slot, transition: transition, action: ExploredAction(.move(0))))
   }
 
@@ -36,7 +36,7 @@ extension Explorer {
   private mutating func settle(_ deaf: Set<Int>, _ slow: Set<Int>) {
     lose(deaf, but: slow)
     while true {
-      if let slot = current.nodes.firstIndex(where: { !places.nodes[Int($0)].writes.isEmpty }) {
+      if let slot = current.nodes.firstIndex(where: { !cache.nodes[Int($0)].writes.isEmpty }) {
         make(.sync, at: UInt64(slot) + 1)
       } else if let place = current.packets.firstIndex(where: { !touches($0, slow) }) {
         pass(delivery(of: place))
@@ -52,13 +52,13 @@ extension Explorer {
   }
 
   private func touches(_ packet: UInt32, _ slots: Set<Int>) -> Bool {
-    let facts = places.packetFacts[Int(packet)]
+    let facts = cache.packetFacts[Int(packet)]
     return slots.contains(facts.sender) || slots.contains(facts.recipient)
   }
 
   private mutating func pass(_ event: ExploredEvent) {
     var breach: String?
-    if take(event, &breach) {
+    if apply(event, &breach) {
       precondition(breach == nil, "nothing is broken before a search begins")
       current.copy(next)
     } else if let delivered = event.delivered {
@@ -69,11 +69,11 @@ extension Explorer {
 
 extension ExploredHistory {
   /// What happened stays; what it took from what may happen is given back.
-  fileprivate var rested: ExploredHistory {
+  fileprivate var withBudgetsReset: ExploredHistory {
     var history = ExploredHistory()
     history.committed = committed
     history.commitTerms = commitTerms
-    history.reigns = reigns
+    history.termsWithLeader = termsWithLeader
     return history
   }
 }

@@ -11,7 +11,7 @@ import RoostBase
 /// about time and memory.
 package struct Explorer {
   package let model: ExplorationModel
-  var places: ExploredPlaces
+  var cache: TransitionCache
   var histories: [ExploredHistory] = []
   private var historyNumbers: [ExploredHistory: UInt32] = [:]
   private(set) var states = ExploredStates()
@@ -28,7 +28,7 @@ package struct Explorer {
 
   package private(set) var eventCount = 0
   /// States that were not gone on from because too much was under way.
-  package private(set) var crowdedCount = 0
+  package private(set) var prunedCount = 0
   package private(set) var depth = 0
   private var leftInLevel = 0
   private var situations = ExploredTable()
@@ -36,16 +36,16 @@ package struct Explorer {
 
   /// A rule that was broken, and how it came to that.
   package struct Violation: Sendable {
-    package let sentence: String
+    package let message: String
     /// One line an event, from the first state on.
-    package let story: [String]
+    package let trace: [String]
   }
 
   package init(_ model: ExplorationModel) {
     self.model = model
-    places = ExploredPlaces(model)
+    cache = TransitionCache(model)
     current.nodes = (1...UInt64(model.nodeCount)).map {
-      places.number(of: ExploredNode(NodeID($0), in: model))
+      cache.number(of: ExploredNode(NodeID($0), in: model))
     }
     current.history = number(of: ExploredHistory())
     play(model.prologue)
@@ -60,12 +60,12 @@ package struct Explorer {
   package var situationCount: Int { situations.count }
   package var frontierCount: Int { queue.count }
   package var isExhausted: Bool { queue.count == 0 }
-  package var nodeStateCount: Int { places.nodes.count }
-  package var messageCount: Int { places.packets.count }
+  package var nodeStateCount: Int { cache.nodes.count }
+  package var messageCount: Int { cache.packets.count }
   /// How often the shipped code was run.
-  package var stepCount: Int { places.transitions.count }
+  package var stepCount: Int { cache.transitions.count }
   /// The memory that is held for states, about; nodes, messages and their steps come on top.
-  package var byteCount: Int { states.byteCount + queue.byteCount + places.byteCount }
+  package var byteCount: Int { states.byteCount + queue.byteCount + cache.byteCount }
 
   /// Goes on from up to `count` states; false if nothing is left, or a rule is broken.
   package mutating func explore(atMost count: Int) -> Bool {
@@ -84,11 +84,11 @@ package struct Explorer {
 
   private mutating func expand() {
     for slot in 0..<model.nodeCount {
-      for place in places.moves(of: current.nodes[slot]) {
-        let (move, transition) = places.moves[place]
+      for place in cache.moves(of: current.nodes[slot]) {
+        let (move, transition) = cache.moves[place]
         let action = ExploredAction(.move(place))
         follow(
-          ExploredEvent(slot: slot, transition: transition, price: move.price, action: action)
+          ExploredEvent(slot: slot, transition: transition, cost: move.cost, action: action)
         )
       }
     }
@@ -100,13 +100,13 @@ package struct Explorer {
 
   mutating func delivery(of place: Int, again: Bool = false) -> ExploredEvent {
     let packet = current.packets[place]
-    let slot = places.packetFacts[Int(packet)].recipient
+    let slot = cache.packetFacts[Int(packet)].recipient
     return ExploredEvent(
       slot: slot,
-      transition: places.delivery(of: packet, to: current.nodes[slot]),
+      transition: cache.delivery(of: packet, to: current.nodes[slot]),
       delivered: place,
       isKept: again,
-      price: again ? .duplicate : .nothing,
+      cost: again ? .duplicate : .nothing,
       action: ExploredAction(again ? .duplicate(packet) : .delivery(packet))
     )
   }
@@ -115,13 +115,13 @@ package struct Explorer {
     guard violation == nil else { return }
     eventCount += 1
     var breach: String?
-    guard take(event, &breach) else { return }
+    guard apply(event, &breach) else { return }
     let found = states.insert(hash(of: next), parent: current.state, action: event.action.rawValue)
     guard found != nil || breach != nil else { return }
-    breach = breach ?? self.breach(after: event.slot)
+    breach = breach ?? self.findViolation(after: event.slot)
     if let breach {
       let path = states.path(to: current.state) + [event.action.rawValue]
-      violation = Violation(sentence: breach, story: story(path))
+      violation = Violation(message: breach, trace: trace(path))
     } else if let found {
       next.state = found
       push(next)
@@ -133,13 +133,13 @@ package struct Explorer {
     var bare = ExploredCluster()
     bare.history = cluster.history
     bare.nodes = cluster.nodes
-    let key = hash(of: bare, renamings: places.renamings.count)
+    let key = hash(of: bare, renamings: cache.renamings.count)
     if situations[key] == nil { situations.add(key, 0) }
   }
 
   private mutating func push(_ cluster: ExploredCluster) {
     guard cluster.packets.count <= model.messageLimit else {
-      crowdedCount += 1
+      prunedCount += 1
       return
     }
     countSituation(cluster)
@@ -152,8 +152,8 @@ package struct Explorer {
   /// Makes ``next`` of ``current``; false if the event may not happen, or changes nothing.
   ///
   /// That a message is used up is not a change: whatever can happen without it can happen with it.
-  mutating func take(_ event: ExploredEvent, _ breach: inout String?) -> Bool {
-    let transition = places.transitions[Int(event.transition)]
+  mutating func apply(_ event: ExploredEvent, _ breach: inout String?) -> Bool {
+    let transition = cache.transitions[Int(event.transition)]
     let before = current.nodes[event.slot]
     collect(transition)
     if transition.node == before, added.isEmpty, transition.finding == 0 { return false }
@@ -162,8 +162,8 @@ package struct Explorer {
     next.nodes[event.slot] = transition.node
     guard updateHistory(event, transition, &breach) else { return false }
     if let delivered = event.delivered, !event.isKept { next.packets.remove(at: delivered) }
-    for packet in added where !isSpent(packet) { next.packets.append(packet) }
-    if transition.node != before { dropSpent(event.slot, before) }
+    for packet in added where !isObsolete(packet) { next.packets.append(packet) }
+    if transition.node != before { dropObsoletePackets(event.slot, before) }
     return true
   }
 
@@ -171,30 +171,30 @@ package struct Explorer {
     added.removeAll(keepingCapacity: true)
     let first = Int(transition.firstPacket)
     for place in first..<(first + Int(transition.packetCount)) {
-      let packet = places.sent[place]
+      let packet = cache.sent[place]
       if !current.packets.contains(packet), !added.contains(packet) { added.append(packet) }
     }
   }
 
-  private func isSpent(_ packet: UInt32) -> Bool {
-    guard model.takesShortcuts else { return false }
-    let facts = places.packetFacts[Int(packet)]
-    return facts.isSpent(
-      places.facts[Int(next.nodes[facts.sender])],
-      places.facts[Int(next.nodes[facts.recipient])]
+  private func isObsolete(_ packet: UInt32) -> Bool {
+    guard model.usesStateReduction else { return false }
+    let facts = cache.packetFacts[Int(packet)]
+    return facts.isObsolete(
+      cache.facts[Int(next.nodes[facts.sender])],
+      cache.facts[Int(next.nodes[facts.recipient])]
     )
   }
 
-  private mutating func dropSpent(_ slot: Int, _ before: UInt32) {
-    let old = places.facts[Int(before)]
-    let new = places.facts[Int(next.nodes[slot])]
+  private mutating func dropObsoletePackets(_ slot: Int, _ before: UInt32) {
+    let old = cache.facts[Int(before)]
+    let new = cache.facts[Int(next.nodes[slot])]
     guard
       old.term != new.term || old.durableTerm != new.durableTerm || old.isLeader != new.isLeader
         || old.isCandidate != new.isCandidate
     else { return }
     var place = 0
     while place < next.packets.count {
-      if isSpent(next.packets[place]) {
+      if isObsolete(next.packets[place]) {
         next.packets.remove(at: place)
       } else {
         place += 1
@@ -207,28 +207,28 @@ package struct Explorer {
     _ transition: ExploredTransition,
     _ breach: inout String?
   ) -> Bool {
-    let old = places.facts[Int(current.nodes[event.slot])]
-    let new = places.facts[Int(transition.node)]
+    let old = cache.facts[Int(current.nodes[event.slot])]
+    let new = cache.facts[Int(transition.node)]
     let isElected = new.isLeader && !(old.isLeader && old.term == new.term)
     guard
-      event.price != .nothing || transition.finding != 0 || isElected
+      event.cost != .nothing || transition.finding != 0 || isElected
         || new.committed != old.committed
     else { return true }
 
     var history = histories[Int(current.history)]
-    guard history.pay(event.price, in: model) else { return false }
-    if isElected, !history.crown(new.term) {
+    guard history.charge(event.cost, in: model) else { return false }
+    if isElected, !history.recordLeader(new.term) {
       breach = "election safety: a second leader in term \(new.term)"
     }
-    if new.committed != old.committed, !history.commit(new, places.logs) {
+    if new.committed != old.committed, !history.commit(new, cache.logs) {
       breach = "state machine safety: \(new.id) committed what nobody else did"
     }
-    let finding = places.findings[Int(transition.finding)]
-    breach = breach ?? finding.breach
+    let finding = cache.findings[Int(transition.finding)]
+    breach = breach ?? finding.violation
     for commit in finding.commits where model.trustsDisks && !isDurable(commit, new) {
       breach = breach ?? "\(new.id) committed \(commit.index) without a quorum of disks"
     }
-    for read in finding.readsReady where !history.answer(read) {
+    for read in finding.readsReady where !history.recordRead(read) {
       breach = breach ?? "\(new.id) answered a read with less than was committed when it was asked"
     }
     next.history = number(of: history)
@@ -245,18 +245,18 @@ package struct Explorer {
 
   /// The same for all states that are equal but for the nodes' names.
   private func hash(of cluster: ExploredCluster) -> UInt64 {
-    hash(of: cluster, renamings: model.takesShortcuts ? places.renamings.count : 1)
+    hash(of: cluster, renamings: model.usesStateReduction ? cache.renamings.count : 1)
   }
 
   private func hash(of cluster: ExploredCluster, renamings: Int) -> UInt64 {
-    let width = places.renamings.count
+    let width = cache.renamings.count
     var least = UInt64.max
     for renaming in 0..<renamings {
       var sum: UInt64 = 0
-      for node in cluster.nodes { sum &+= places.nodeHashes[Int(node) * width + renaming] }
-      for packet in cluster.packets { sum &+= places.packetHashes[Int(packet) * width + renaming] }
+      for node in cluster.nodes { sum &+= cache.nodeHashes[Int(node) * width + renaming] }
+      for packet in cluster.packets { sum &+= cache.packetHashes[Int(packet) * width + renaming] }
       least = min(least, sum)
     }
-    return ExploredPlaces.mix(least ^ ExploredPlaces.mix(UInt64(cluster.history)))
+    return TransitionCache.mix(least ^ TransitionCache.mix(UInt64(cluster.history)))
   }
 }

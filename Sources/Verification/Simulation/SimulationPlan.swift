@@ -19,7 +19,7 @@ package struct SimulationPlan: Sendable {
   package var settlingTime: UInt64 = 12 * second
   /// The time in nanoseconds that clients keep running after `settlingTime`, to check liveness.
   package var probeTime: UInt64 = 3 * second
-  package var settings = Settings()
+  package var settings = RaftConfiguration()
   package var journal = JournalSettings(segmentByteCount: 32768, unit: 512, payloadLimit: 20_000)
   /// Whether values may be long, in larger segments.
   package var hasLargeValues = false
@@ -42,7 +42,7 @@ package struct SimulationPlan: Sendable {
   /// How much each node should lead.
   package var priorities: [UInt8] = []
   /// How many of the nodes found the cluster; the others are asked in later.
-  package var founderCount = 3
+  package var bootstrapMemberCount = 3
   package var clients: [ClientPlan] = []
   package var httpClients: [HTTPClientPlan] = []
   package var workload = WorkloadPlan()
@@ -51,7 +51,7 @@ package struct SimulationPlan: Sendable {
   /// The state machine that the nodes run beside their keys, and its version; nil: that of the workload, if it has one.
   package var application: (machine: any ReplicatedMachine, version: UInt8)?
   /// A bug that is planted into the nodes.
-  package var bug: PlantedBug?
+  package var bug: InjectedBug?
   /// Ordered by time.
   package var faults: [Fault] = []
 
@@ -63,7 +63,7 @@ package struct SimulationPlan: Sendable {
     self.seed = seed
     self.nodeCount = nodeCount
     self.length = length
-    founderCount = nodeCount
+    bootstrapMemberCount = nodeCount
     priorities = [UInt8](repeating: 1, count: nodeCount)
     clocks = [Int64](repeating: 0, count: nodeCount)
     clients = (0..<3).map { ClientPlan(hasSession: $0 % 2 == 1) }
@@ -90,15 +90,15 @@ package struct SimulationPlan: Sendable {
       memory.byteCount = disks.chance(1, in: 2) ? 0 : Int(disks.draw(from: 100_000...400_000))
       memory.shortestValue = Int(disks.draw(from: 1...24))
       // Simulated values are short, and files hold much beside them.
-      memory.fileFactor = Int(disks.draw(from: 2...200))
+      memory.spaceAmplification = Int(disks.draw(from: 2...200))
     }
-    journal.stockCount = Int(disks.below(6))
+    journal.maxRecycledSegments = Int(disks.below(6))
     if disks.chance(1, in: 3) { journal.reuseLimit = disks.below(12) }
     // Requests of simulated clients are short: all segments would be packed, and no file used again.
     if disks.chance(2, in: 3) { journal.packingDivisor = 1000 }
     if disks.chance(1, in: 2) { memory.leastGrowth = Int(disks.draw(from: 1000...100_000)) }
     if disks.chance(1, in: 2) {
-      journal.keysFrom = 0
+      journal.keyIndexThreshold = 0
       journal.keysPercentage = 1000
       if memory.byteCount == .max { memory.shortestValue = Int(disks.draw(from: 1...24)) }
     }
@@ -167,7 +167,7 @@ package struct SimulationPlan: Sendable {
     }
     if random.chance(1, in: 4) {
       settings.readRoundLimit = 1
-      settings.waitingReadLimit = Int(random.draw(from: 4...40))
+      settings.maxPendingReads = Int(random.draw(from: 4...40))
     }
     hasLargeValues = random.chance(1, in: 5)
     // A segment has room for all that clients can ask at once.
@@ -205,12 +205,14 @@ package struct SimulationPlan: Sendable {
   }
 
   private mutating func drawMembers(_ random: inout SplitMix64) {
-    founderCount = nodeCount
-    if random.chance(1, in: 5) { founderCount = Int(random.draw(from: 1...UInt64(nodeCount))) }
+    bootstrapMemberCount = nodeCount
+    if random.chance(1, in: 5) {
+      bootstrapMemberCount = Int(random.draw(from: 1...UInt64(nodeCount)))
+    }
     let isGraded = random.chance(1, in: 5)
     priorities = (0..<nodeCount).map { _ in isGraded ? UInt8(random.below(4)) : 1 }
     if !priorities.contains(where: { $0 > 0 }) { priorities[0] = 1 }
-    if priorities.prefix(founderCount).allSatisfy({ $0 == 0 }) { priorities[0] = 1 }
+    if priorities.prefix(bootstrapMemberCount).allSatisfy({ $0 == 0 }) { priorities[0] = 1 }
     settings.priorityDelay = .seconds(1)
     settings.leaseReads = random.chance(1, in: 3)
   }
@@ -230,7 +232,7 @@ package struct SimulationPlan: Sendable {
       stateLimits.requestWindow = random.draw(from: 30...200)
       stateLimits.storedReplyBytes = Int(random.draw(from: 4000...40_000))
     }
-    if random.chance(1, in: 4) { stateLimits.clearingSteps = Int(random.draw(from: 1...8)) }
+    if random.chance(1, in: 4) { stateLimits.cleanupSteps = Int(random.draw(from: 1...8)) }
     if random.chance(1, in: 6) { stateLimits.pageKeys = Int(random.draw(from: 5...12)) }
     if random.chance(1, in: 8) { stateLimits.oneShots = Int(random.draw(from: 8...60)) }
   }
@@ -275,7 +277,7 @@ package struct SimulationPlan: Sendable {
   private mutating func drawHTTPClients(_ random: inout SplitMix64) {
     guard random.chance(1, in: 2) else { return }
     httpClients = (0..<random.draw(from: 1...4)).map { _ in
-      let habits: [HTTPClientPlan.Habit] = [.requests, .watches, .nonsense]
+      let habits: [HTTPClientPlan.Behavior] = [.requests, .watches, .nonsense]
       var client = HTTPClientPlan(habits[Int(random.below(UInt64(habits.count)))])
       client.thinkTime = 1_000_000...random.draw(from: 50...1000) * Self.millisecond
       client.isSlow = random.chance(1, in: 4)

@@ -53,7 +53,7 @@ package struct SimulationRecipe: Equatable, Sendable {
         let extras = words.dropFirst().compactMap { Extra(rawValue: $0) }
         guard extras.count == words.count - 1 else { return nil }
         without += extras
-      case ("bug", _) where words.count == 2 && PlantedBug(words[1]) != nil: bug = words[1]
+      case ("bug", _) where words.count == 2 && InjectedBug(words[1]) != nil: bug = words[1]
       default: return nil
       }
     }
@@ -80,8 +80,8 @@ package struct SimulationRecipe: Equatable, Sendable {
     plan.length = min(end ?? plan.length, plan.length)
     plan.faults.removeAll { $0.time > plan.length }
     if let clients { plan.keepClients(clients) }
-    for extra in without { plan.leaveOut(extra) }
-    plan.bug = bug.flatMap { PlantedBug($0) }
+    for extra in without { plan.omit(extra) }
+    plan.bug = bug.flatMap { InjectedBug($0) }
     return plan
   }
 
@@ -97,7 +97,7 @@ extension SimulationPlan {
     }
   }
 
-  fileprivate mutating func leaveOut(_ extra: SimulationRecipe.Extra) {
+  fileprivate mutating func omit(_ extra: SimulationRecipe.Extra) {
     let usual = SimulationPlan(calm: seed, nodeCount: nodeCount)
     switch extra {
     case .conditions: conditions = usual.conditions
@@ -137,7 +137,7 @@ package struct PlanShrinker {
       known = size
       let end = violation.time + SimulationPlan.millisecond
       if end < recipe.plan.length { attempt(tell) { $0.end = end } }
-      leaveOutFaults(isOver, tell)
+      shrinkFaults(isOver, tell)
       for count in 1..<max(2, recipe.plan.clients.count) where !isOver() {
         if attempt(tell, { $0.clients = count }) { break }
       }
@@ -153,7 +153,7 @@ package struct PlanShrinker {
   }
 
   /// First whole halves, at last one by one.
-  private mutating func leaveOutFaults(_ isOver: () -> Bool, _ tell: (PlanShrinker) -> Void) {
+  private mutating func shrinkFaults(_ isOver: () -> Bool, _ tell: (PlanShrinker) -> Void) {
     var length = max(1, (recipe.faults?.count ?? 0) / 2)
     while true {
       var start = 0

@@ -29,7 +29,7 @@ package struct SimulationReport: Equatable, Sendable {
 
   package init() {}
 
-  package var isGood: Bool { violations.isEmpty }
+  package var passed: Bool { violations.isEmpty }
 }
 
 extension SimulationReport: CustomStringConvertible {

@@ -10,7 +10,7 @@ import Synchronization
 ///       try await TestCluster.with { test in
 ///         let scheduler = Scheduler(test.cluster)
 ///         try await scheduler.add("report")
-///         await test.strike(.death, of: .leader, for: .seconds(1))
+///         await test.inject(.crash, into: .leader, for: .seconds(1))
 ///         #expect(try await scheduler.next() == "report")
 ///       }
 ///     }
@@ -21,7 +21,7 @@ public final class TestCluster: Sendable {
   /// What can go wrong with a member.
   public enum Fault: Sendable, Hashable, CaseIterable {
     /// The process ends at once, and starts again.
-    case death
+    case crash
     /// The power goes, and with it what was not synced.
     case powerLoss
     /// The process stands still, and goes on as if nothing had been.
@@ -41,19 +41,19 @@ public final class TestCluster: Sendable {
   }
 
   /// The cluster broke a promise of its own; please report it.
-  public struct BrokenPromise: Error, CustomStringConvertible {
+  public struct InvariantViolation: Error, CustomStringConvertible {
     /// What was seen.
     public let description: String
   }
 
   /// A client of the cluster, as an application has one.
   public let cluster: Cluster
-  private let world: World
+  private let driver: TestClusterDriver
   private let clients: Mutex<[Cluster]>
 
-  private init(_ world: World) throws {
-    self.world = world
-    cluster = try world.makeClient(ClientConfiguration())
+  private init(_ driver: TestClusterDriver) throws {
+    self.driver = driver
+    cluster = try driver.makeClient(ClientConfiguration())
     clients = Mutex([cluster])
   }
 
@@ -64,7 +64,7 @@ public final class TestCluster: Sendable {
   ///   - seed: Decides the delays of network and disks.
   ///   - body: The test.
   /// - Returns: What `body` returned.
-  /// - Throws: What `body` threw, or ``BrokenPromise``.
+  /// - Throws: What `body` threw, or ``InvariantViolation``.
   @discardableResult
   public static func with<Result: Sendable>(
     members: Int = 3,
@@ -92,38 +92,38 @@ public final class TestCluster: Sendable {
     _ body: (TestCluster) async throws -> Result
   ) async throws -> Result {
     precondition((1...9).contains(plan.nodeCount), "a test's cluster has 1 to 9 members")
-    let test = try TestCluster(try await World.started(plan))
+    let test = try TestCluster(try await TestClusterDriver.started(plan))
     do {
       let result = try await body(test)
-      try await test.end()
+      try await test.shutDown()
       return result
     } catch {
-      try await test.end()
+      try await test.shutDown()
       throw error
     }
   }
 
-  private func end() async throws {
+  private func shutDown() async throws {
     for client in clients.withLock({ $0 }) { await client.close() }
-    if let problem = await world.end() { throw BrokenPromise(description: problem) }
+    if let problem = await driver.end() { throw InvariantViolation(description: problem) }
   }
 
   /// Another client, with a session of its own.
   public func client(_ configuration: ClientConfiguration = ClientConfiguration()) throws -> Cluster
   {
-    let client = try world.makeClient(configuration)
+    let client = try driver.makeClient(configuration)
     clients.withLock { $0.append(client) }
     return client
   }
 
   /// The number of the member that leads; nil if none does.
-  public func leader() async -> Int? { await world.leader }
+  public func leader() async -> Int? { await driver.leader }
 
   /// Lets a fault strike a member for so long.
   ///
   /// Nothing happens if the leader is meant and there is none.
-  public func strike(_ fault: Fault, of member: Member, for duration: Duration) async {
-    await world.strike(fault, member, duration)
+  public func inject(_ fault: Fault, into member: Member, for duration: Duration) async {
+    await driver.inject(fault, member, duration)
   }
 
   /// Lets time pass at once, for members and clients alike: sessions are renewed, and what is due happens.
@@ -131,7 +131,7 @@ public final class TestCluster: Sendable {
     var left = duration
     while left > .zero {
       let step = min(left, .milliseconds(50))
-      await world.pass(step)
+      await driver.advanceTime(step)
       for client in clients.withLock({ $0 }) { await client.catchUp() }
       left -= step
     }

@@ -43,7 +43,7 @@ import Testing
 
 @Suite struct QueueTests {
   @Test func preservesOrderAcrossCompaction() {
-    var queue = Queue<Int>()
+    var queue = FIFOQueue<Int>()
     var popped: [Int] = []
     for value in 0..<5000 {
       queue.append(value)
@@ -55,7 +55,7 @@ import Testing
   }
 
   @Test func removeAllResetsPartiallyDrainedQueue() {
-    var queue = Queue<Int>()
+    var queue = FIFOQueue<Int>()
     for value in 0..<3 { queue.append(value) }
     _ = queue.popFirst()
     queue.removeAll()

@@ -8,7 +8,7 @@ import Testing
   private static let ttl = Duration.seconds(10)
 
   private static func acquire(_ name: UInt8 = 108) -> CallKind {
-    .command(.acquire(Acquire([Acquire.Want([name])])))
+    .command(.acquire(Acquire([Acquire.Target([name])])))
   }
 
   /// A conversation with session 9 of 10 s, opened by a request that was sent at its beginning.
@@ -52,7 +52,7 @@ import Testing
     let id = world.call(Self.acquire(), within: .seconds(60))
     let sent = try #require(try world.takeFrames().first)
     world.answer(id, .lock(.waiting(ahead: 3)), on: link)
-    world.machine.didBreak(link, because: "reset", now: world.now, into: &world.effects)
+    world.machine.didDisconnect(link, because: "reset", now: world.now, into: &world.effects)
     let second = try world.accept()
     let again = try #require(try world.takeFrames().first)
     #expect(again.body == sent.body, "the same request finds its place, or its grant")
@@ -66,7 +66,7 @@ import Testing
     var (world, link) = try Self.opened(endpoints: 2)
     let id = world.call(Self.acquire(), within: .seconds(60))
     world.answer(id, .lock(.waiting(ahead: 3)), on: link)
-    world.machine.didBreak(link, because: "reset", now: world.now, into: &world.effects)
+    world.machine.didDisconnect(link, because: "reset", now: world.now, into: &world.effects)
     let second = try world.accept()
     _ = try world.takeFrames()
     world.answer(id, .failure(Failure(.diskFull)), on: second)
@@ -81,9 +81,9 @@ import Testing
     var (world, link) = try Self.opened(endpoints: 2)
     let id = world.call(Self.acquire(), within: .seconds(60))
     world.answer(id, .lock(.waiting(ahead: 3)), on: link)
-    world.machine.didBreak(link, because: "reset", now: world.now, into: &world.effects)
+    world.machine.didDisconnect(link, because: "reset", now: world.now, into: &world.effects)
     let second = try world.accept()
-    world.answer(id, .failure(Failure(.stale)), on: second)
+    world.answer(id, .failure(Failure(.alreadyAcknowledged)), on: second)
     let gone = Reply.failure(Failure(.lockTimedOut)).encoded()
     #expect(world.result(of: id) == .answered(gone))
   }
@@ -117,7 +117,7 @@ import Testing
       world.receive([], on: link)
     }
     #expect(world.machine.holds(41) && world.effects.notices.isEmpty)
-    let left = try #require(world.machine.surelyHeldUntil).nanoseconds(since: world.now)
+    let left = try #require(world.machine.validityDeadline).nanoseconds(since: world.now)
     #expect(left > 4_900_000_000, "\(left)")
   }
 
@@ -169,14 +169,14 @@ import Testing
   @Test func leasesAreRenewedTogetherUntilTheyEnd() throws {
     var world = Conversation(endpoints: 1)
     for lease: UInt64 in [7, 5, 6] {
-      world.machine.keepLease(lease, ttl: .seconds(9), now: world.now, into: &world.effects)
+      world.machine.keepLeaseAlive(lease, ttl: .seconds(9), now: world.now, into: &world.effects)
     }
     let link = try world.accept()
     _ = try world.takeFrames()
     world.wait(.milliseconds(700))
     // Nothing was answered so far: the first requests are still under way.
     world.answer(CallID(0), .done, on: link)
-    #expect(world.machine.surelyLives(5) == nil)
+    #expect(world.machine.leaseValidityDeadline(5) == nil)
     let frames = world.sentRequests
     for frame in frames {
       let request = try Request(decodingAll: frame.body)
@@ -184,7 +184,7 @@ import Testing
       let lives = ids.map { _ in true }
       world.answer(CallID(frame.correlation), .renewed(lives), on: link)
     }
-    #expect(world.machine.surelyLives(5) != nil)
+    #expect(world.machine.leaseValidityDeadline(5) != nil)
     world.sentRequests = []
     world.wait(.milliseconds(2900))
     _ = try world.takeFrames()

@@ -69,7 +69,7 @@ struct Conversation {
 
   mutating func refuse() throws {
     let (link, _) = try #require(takeConnect())
-    machine.didBreak(link, because: "connection refused", now: now, into: &effects)
+    machine.didDisconnect(link, because: "connection refused", now: now, into: &effects)
   }
 
   mutating func receive(_ bytes: [UInt8], on link: LinkID) {
@@ -78,14 +78,14 @@ struct Conversation {
 
   mutating func answer(_ id: CallID, _ reply: Reply, on link: LinkID) {
     var bytes: [UInt8] = []
-    bytes.appendFrame(.reply, correlation: id.rawValue) { reply.encode(into: &$0) }
+    bytes.appendFrame(.reply, correlationID: id.rawValue) { reply.encode(into: &$0) }
     receive(bytes, on: link)
   }
 
   /// An event comes; `session` is the correlation of news of locks.
   mutating func tell(_ event: Event, of session: UInt64 = 0, on link: LinkID) {
     var bytes: [UInt8] = []
-    bytes.appendFrame(.event, correlation: session) { event.encode(into: &$0) }
+    bytes.appendFrame(.event, correlationID: session) { event.encode(into: &$0) }
     receive(bytes, on: link)
   }
 
@@ -96,7 +96,7 @@ struct Conversation {
       var input = send.bytes.span
       while let header = try FrameHeader.next(in: &input, bodyLimit: 1 << 21) {
         let body = try input.readBytes(header.bodyByteCount)
-        frames.append((header.kind, header.correlation, body))
+        frames.append((header.kind, header.correlationID, body))
       }
     }
     effects.sends = []
@@ -124,7 +124,7 @@ struct Conversation {
     let first = try world.accept()
     let sent = try world.takeFrames()
     #expect(sent.count == 1 && sent.first?.kind == .request)
-    world.machine.didBreak(first, because: "reset", now: world.now, into: &world.effects)
+    world.machine.didDisconnect(first, because: "reset", now: world.now, into: &world.effects)
     let second = try world.accept()
     let again = try world.takeFrames()
     #expect(again.first?.body == sent.first?.body)
@@ -144,7 +144,7 @@ struct Conversation {
     let read = world.call(.query(.serializable, query))
     #expect(try world.takeFrames().last?.body == Self.bounded(9, query))
     // A node that lags refuses, and another one is asked for the same.
-    world.answer(read, .failure(Failure(.tooOld, detail: 8)), on: first)
+    world.answer(read, .failure(Failure(.replicaTooStale, detail: 8)), on: first)
     world.wait(.milliseconds(50))
     let second = try world.accept()
     #expect(try world.takeFrames().last?.body == Self.bounded(9, query))
@@ -155,7 +155,7 @@ struct Conversation {
     #expect(try world.takeFrames().last?.body == Self.bounded(12, query, age: 77))
     // Whoever finds nobody that is new enough is told so before its time is over.
     for _ in 0..<400 where world.result(of: recent) == nil {
-      world.answer(recent, .failure(Failure(.tooOld, detail: 12)), on: second)
+      world.answer(recent, .failure(Failure(.replicaTooStale, detail: 12)), on: second)
       world.wait(.milliseconds(25))
     }
     #expect(world.failure(of: recent)?.reason == .noQuorum)
@@ -176,7 +176,7 @@ struct Conversation {
     let id = world.put()
     let first = try world.accept()
     _ = try world.takeFrames()
-    world.machine.didBreak(first, because: "reset", now: world.now, into: &world.effects)
+    world.machine.didDisconnect(first, because: "reset", now: world.now, into: &world.effects)
     let second = try world.accept(leader: 2)
     #expect(try world.takeFrames().contains { $0.kind == .request })
     world.answer(id, .failure(Failure(code)), on: second)
@@ -359,7 +359,7 @@ struct Conversation {
     let first = try world.accept()
     #expect(try world.takeFrames().map(\.correlation) == ids.map(\.rawValue))
     for id in ids[..<1000] { world.answer(id, Self.written, on: first) }
-    world.machine.didBreak(first, because: "reset", now: world.now, into: &world.effects)
+    world.machine.didDisconnect(first, because: "reset", now: world.now, into: &world.effects)
     ids.append(world.put("later"))
     _ = try world.accept()
     #expect(try world.takeFrames().map(\.correlation) == ids[1000...].map(\.rawValue))

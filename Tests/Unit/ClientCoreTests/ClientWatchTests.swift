@@ -64,7 +64,7 @@ import Testing
   @Test func aWatchGoesOnBehindTheLastRevisionThatWasTold() throws {
     var (world, link, _, first) = try Self.started()
     Self.tell(&world, first.watch, through: 7, [Self.change(6), Self.change(7)], on: link)
-    world.machine.didBreak(link, because: "reset", now: world.now, into: &world.effects)
+    world.machine.didDisconnect(link, because: "reset", now: world.now, into: &world.effects)
     let second = try world.accept()
     let request = try #require(try Self.asked(&world).first?.1)
     #expect(request.start == Revision(8) && request.watch != first.watch)
@@ -77,7 +77,7 @@ import Testing
   // Holds G12.
   @Test func aWatchThatBrokeBeforeItsFirstNewsMissesNothing() throws {
     var (world, link, _, _) = try Self.started()
-    world.machine.didBreak(link, because: "reset", now: world.now, into: &world.effects)
+    world.machine.didDisconnect(link, because: "reset", now: world.now, into: &world.effects)
     _ = try world.accept()
     #expect(try Self.asked(&world).first?.1.start == Revision(5))
   }
@@ -87,7 +87,7 @@ import Testing
     var (world, link, _, first) = try Self.started()
     let parts = (97...100).map { Self.change(6, $0) }
     Self.tell(&world, first.watch, through: 6, Array(parts[..<2]), hasMore: true, on: link)
-    world.machine.didBreak(link, because: "reset", now: world.now, into: &world.effects)
+    world.machine.didDisconnect(link, because: "reset", now: world.now, into: &world.effects)
     let second = try world.accept()
     let request = try #require(try Self.asked(&world).first?.1)
     #expect(request.start == Revision(6))
@@ -120,7 +120,7 @@ import Testing
     )
     world.tell(.watch(end), on: link)
     #expect(world.effects.notices.last == .watch(id, .compacted(oldest: Revision(90))))
-    world.machine.didBreak(link, because: "reset", now: world.now, into: &world.effects)
+    world.machine.didDisconnect(link, because: "reset", now: world.now, into: &world.effects)
     #expect(world.effects.connects.isEmpty, "nothing is left to be asked")
   }
 
@@ -129,9 +129,9 @@ import Testing
     world.wait(.milliseconds(800))
     #expect(try world.takeFrames().map(\.kind) == [.status], "a silent node is asked")
     var status = NodeStatus()
-    status.quietNanoseconds = 4_000_000_000
+    status.nanosecondsSinceContact = 4_000_000_000
     var bytes: [UInt8] = []
-    bytes.appendFrame(.reply, correlation: 0) { status.encode(into: &$0) }
+    bytes.appendFrame(.reply, correlationID: 0) { status.encode(into: &$0) }
     world.receive(bytes, on: link)
     #expect(try world.takeFrames().map(\.kind) == [.cancelWatch])
     #expect(world.takeConnect()?.endpoint == 1)
@@ -210,7 +210,7 @@ import Testing
     Self.tell(&world, numbers + [stranger], through: 4, [Self.change(3), Self.change(4)], on: link)
     Self.tell(&world, [numbers[2], numbers[0]], through: 5, [Self.change(5)], on: link)
     #expect(Self.toldTo(world) == [ids[0]: [3, 4, 5], ids[1]: [3, 4], ids[2]: [3, 4, 5]])
-    world.machine.didBreak(link, because: "reset", now: world.now, into: &world.effects)
+    world.machine.didDisconnect(link, because: "reset", now: world.now, into: &world.effects)
     _ = try world.accept()
     let starts = try Self.asked(&world).map(\.1.start.rawValue)
     #expect(starts.sorted() == [5, 6, 6], "each goes on behind what it was told")

@@ -5,7 +5,7 @@ import Testing
 
 /// An acquire that nobody wants any more must not leave a lock behind that nobody gives back.
 @Suite struct GivenUpAcquireTests {
-  private static let acquire = Command.acquire(Acquire([Acquire.Want([108])]))
+  private static let acquire = Command.acquire(Acquire([Acquire.Target([108])]))
   private static let number = SequenceNumber(2)
 
   /// A conversation in which an acquire was sent, and then given up.
@@ -34,7 +34,7 @@ import Testing
   @Test func whatWasNotExecutedIsBarred() throws {
     var (world, link) = try Self.givenUp()
     let name = Outcome(session: SessionID(9), sequence: Self.number)
-    #expect(try Self.exchange(&world, link, .outcome(.barred)) == .outcome(name))
+    #expect(try Self.exchange(&world, link, .outcome(.aborted)) == .outcome(name))
     #expect(try world.takeFrames().isEmpty)
   }
 

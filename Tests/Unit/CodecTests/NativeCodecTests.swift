@@ -10,9 +10,9 @@ import Testing
   private static let stream: [UInt8] = {
     var bytes: [UInt8] = []
     hello.encode(into: &bytes)
-    bytes.appendFrame(.status, correlation: 1) { _ in }
-    bytes.appendFrame(.query, correlation: 2) { $0 += [0, 1, 2, 3] }
-    bytes.appendFrame(.request, correlation: 3) { $0 += [UInt8](repeating: 9, count: 300) }
+    bytes.appendFrame(.status, correlationID: 1) { _ in }
+    bytes.appendFrame(.query, correlationID: 2) { $0 += [0, 1, 2, 3] }
+    bytes.appendFrame(.request, correlationID: 3) { $0 += [UInt8](repeating: 9, count: 300) }
     return bytes
   }()
 
@@ -33,7 +33,7 @@ import Testing
         let used = codec.parse(waiting.span, into: &output)
         greeting = greeting ?? output.greeting
         requests += output.requests.map { request in
-          [request.kind.rawValue, UInt8(request.correlation)] + waiting[request.body]
+          [request.kind.rawValue, UInt8(request.correlationID)] + waiting[request.body]
         }
         if let failure = output.failure { return (greeting, requests, failure) }
         waiting.removeFirst(used)

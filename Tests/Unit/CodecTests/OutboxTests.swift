@@ -23,7 +23,7 @@ import Testing
     }
     sent += send(&outbox, .max).bytes
     #expect(sent == (0..<700).map { UInt8(truncatingIfNeeded: $0) })
-    #expect(outbox.waitingByteCount == 0)
+    #expect(outbox.pendingByteCount == 0)
   }
 
   @Test func anEventCountsOnceItsLastByteHasLeft() {

@@ -15,7 +15,7 @@ final class FaultyDisk: Disk {
 
   init(_ files: FileDisk) { self.files = files }
 
-  var writesAtOnce: Int { files.writesAtOnce }
+  var maxConcurrentWrites: Int { files.maxConcurrentWrites }
 
   func list() throws(DiskError) -> [String] { try files.list() }
 
@@ -98,7 +98,7 @@ final class FaultyDisk: Disk {
   private static func reopened(
     _ path: String,
     releasing disk: consuming FaultyDisk
-  ) throws -> (Journal, Recovered) {
+  ) throws -> (Journal, RecoveryResult) {
     let copy = try Scratch()
     for name in try FileManager.default.contentsOfDirectory(atPath: path) where name != "lock" {
       try FileManager.default.copyItem(atPath: path + "/" + name, toPath: copy.path + "/" + name)
@@ -199,7 +199,7 @@ final class FaultyDisk: Disk {
       }
     }
     var lines: [String] = []
-    #expect(DataDirectory(at: scratch.path).check { lines.append($0) } == .sound)
+    #expect(DataDirectory(at: scratch.path).check { lines.append($0) } == .valid)
     #expect(lines.contains("3 entries, the last is 3 of term 1"))
     let log = scratch.path + "/0000000000000001.log"
     let sound = try Data(contentsOf: URL(filePath: log))
@@ -213,7 +213,7 @@ final class FaultyDisk: Disk {
     try damaged.write(to: URL(filePath: log))
     #expect(DataDirectory(at: scratch.path).check { _ in } == .damaged)
     var dumped = 0
-    #expect(DataDirectory(at: scratch.path).dump { _ in dumped += 1 } == .sound)
+    #expect(DataDirectory(at: scratch.path).dump { _ in dumped += 1 } == .valid)
     #expect(dumped > 4)
     #expect(DataDirectory(at: scratch.path + "/nowhere").check { _ in } == .refused)
   }

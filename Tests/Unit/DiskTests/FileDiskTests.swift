@@ -30,8 +30,8 @@ final class Scratch {
     payloadLimit: 1 << 16
   )
 
-  static func entry(_ index: UInt64, byteCount: Int) -> Entry {
-    Entry(
+  static func entry(_ index: UInt64, byteCount: Int) -> LogEntry {
+    LogEntry(
       term: Term(1),
       index: LogIndex(index),
       time: ClusterTime(index),
@@ -60,11 +60,11 @@ final class Scratch {
     // SAFETY: as above.
     defer { _ = unsafe umount2(scratch.path, Int32(MNT_DETACH)) }
     let disk = try FileDisk(at: scratch.path)
-    guard case .thread(let reason) = disk.backEnd else {
-      Issue.record("\(disk.backEnd) on a file system that refuses it")
+    guard case .thread(let reason) = disk.backend else {
+      Issue.record("\(disk.backend) on a file system that refuses it")
       return
     }
-    #expect(!reason.isEmpty && disk.writesAtOnce == 1)
+    #expect(!reason.isEmpty && disk.maxConcurrentWrites == 1)
     let (journal, _) = try Journal.open(
       on: disk,
       as: Self.identity,
@@ -91,7 +91,7 @@ final class Scratch {
     let entries = (1...3000).map { Self.entry(UInt64($0), byteCount: $0 % 1500) }
     do {
       let disk = try FileDisk(at: scratch.path, ring: ring)
-      if ring, case .thread(let reason) = disk.backEnd { print("no io_uring here: \(reason)") }
+      if ring, case .thread(let reason) = disk.backend { print("no io_uring here: \(reason)") }
       let (journal, _) = try Journal.open(
         on: disk,
         as: Self.identity,
@@ -135,8 +135,8 @@ final class Scratch {
     try withoutIOUring {
       do {
         let disk = try FileDisk(at: path)
-        guard case .thread(let reason) = disk.backEnd else {
-          Issue.record("\(disk.backEnd) where io_uring is refused")
+        guard case .thread(let reason) = disk.backend else {
+          Issue.record("\(disk.backend) where io_uring is refused")
           return
         }
         #expect(reason.contains("io_uring"), "\(reason)")
@@ -191,7 +191,7 @@ final class Scratch {
     of written: inout [Weak]
   ) throws -> UInt? {
     let disk = try FileDisk(at: path)
-    guard disk.backEnd == .ring else { return nil }
+    guard disk.backend == .ring else { return nil }
     let (count, byteCount) = (4, 64 * DiskBuffer.alignment)
     try disk.perform(.fill("file", byteCount: count * byteCount))
     for place in 0..<count {
@@ -218,8 +218,8 @@ final class Scratch {
 
     var all: [String] { lines.withLock { $0 } }
 
-    func patience(of limit: Duration) -> DirectoryPatience {
-      DirectoryPatience(limit: limit) { line in self.lines.withLock { $0.append(line) } }
+    func patience(of limit: Duration) -> DirectoryLockPolicy {
+      DirectoryLockPolicy(limit: limit) { line in self.lines.withLock { $0.append(line) } }
     }
   }
 
@@ -237,7 +237,7 @@ final class Scratch {
     }
     let lines = Lines()
     func open(within limit: Duration) throws {
-      let disk = try FileDisk(at: path, patience: lines.patience(of: limit))
+      let disk = try FileDisk(at: path, lockPolicy: lines.patience(of: limit))
       _ = try Journal.open(on: disk, as: Self.identity, settings: Self.settings)
     }
     do {
@@ -259,7 +259,7 @@ final class Scratch {
   @Test func aWriterThroughTheRingLocksItsFile() throws {
     let scratch = try Scratch()
     let disk = try FileDisk(at: scratch.path)
-    guard disk.backEnd == .ring else { return print("no io_uring here: \(disk.backEnd)") }
+    guard disk.backend == .ring else { return print("no io_uring here: \(disk.backend)") }
     let (journal, _) = try Journal.open(on: disk, as: Self.identity, settings: Self.settings)
     journal.append(ticket: 1, entries: [Self.entry(1, byteCount: 100)])
     while journal.poll().durable == nil { Self.wait(for: disk) }
@@ -276,7 +276,7 @@ final class Scratch {
     let lines = Lines()
     let patience = lines.patience(of: .milliseconds(600))
     let error = #expect(throws: DiskError.self) {
-      try FileDisk(at: scratch.path, patience: patience)
+      try FileDisk(at: scratch.path, lockPolicy: patience)
     }
     #expect(error?.reason == .locked)
     #expect(lines.all.count == 1)

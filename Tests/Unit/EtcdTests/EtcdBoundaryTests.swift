@@ -141,10 +141,10 @@ import Testing
     var context = CodecContext(now: now, clusterTime: .zero, random: SplitMix64(seed: 1))
     var (calls, output) = (EtcdCalls(), CodecOutput())
     calls.begin(1, method, for: nil, now: now)
-    calls.take(message: request.span, of: 1, &context, &output)
-    let correlation = try #require(output.requests.first).correlation
+    calls.handle(message: request.span, of: 1, &context, &output)
+    let correlation = try #require(output.requests.first).correlationID
     calls.reply(Reply.released(depth: 0).encoded().span, to: correlation, &context, &output)
-    guard case .end(_, let failure)? = calls.takeAnswers().first else {
+    guard case .end(_, let failure)? = calls.takeResponses().first else {
       return #expect(Bool(false), "expected the call to fail")
     }
     #expect(failure?.code == .internalError)

@@ -72,7 +72,7 @@ struct HTTP2Client {
   mutating func sent() -> [String] {
     var bytes: [UInt8] = []
     connection.flush(into: &outbox)
-    while outbox.waitingByteCount > 0 {
+    while outbox.pendingByteCount > 0 {
       _ = outbox.send { waiting, offset in
         bytes += waiting[offset...]
         return waiting.count - offset

@@ -46,7 +46,7 @@ import Testing
     client.receive(Client.frame(8, stream: 1, Client.number(100_000)))
     let rest = client.sent()
     #expect(rest.last == "1 headers 1 end")
-    #expect(client.connection.waitingByteCount == 0)
+    #expect(client.connection.pendingByteCount == 0)
   }
 
   @Test func aWholeResponseLeavesAtOnceOrWaitsForRoom() {
@@ -201,7 +201,7 @@ import Testing
   @Test func afterAFarewellOpenRequestsEndWell() {
     var client = Client()
     client.receive(Client.request(1))
-    client.connection.endSoon(into: &client.outbox)
+    client.connection.beginGracefulShutdown(into: &client.outbox)
     #expect(client.sent() == ["0 farewell 0.0.0.1.0.0.0.0"])
     client.receive(Client.request(3) + Client.frame(0, flags: 1, stream: 3, [1]))
     client.connection.end(1, with: [0x88], into: &client.outbox)

@@ -77,7 +77,7 @@ import Testing
         prefix = []
       }
       // The first status had to leave for the second.
-      #expect(throws: HeaderDecoder.Unreadable()) { try decoder.decode([0xC2].span) }
+      #expect(throws: HeaderDecoder.CompressionError()) { try decoder.decode([0xC2].span) }
     }
   }
 

@@ -16,7 +16,7 @@ import Testing
       var counts: [Int] = []
       for start in stride(from: 0, to: bytes.count, by: size) {
         let piece = Array(bytes[start..<min(start + size, bytes.count)])
-        try buffer.take(piece.span) { counts.append($0.count) }
+        try buffer.receive(piece.span) { counts.append($0.count) }
       }
       #expect(counts == [3, 0, 700], "pieces of \(size)")
       #expect(buffer.byteCount == 0)
@@ -25,11 +25,11 @@ import Testing
 
   @Test func aMessageOverItsLimitIsRefusedByItsPrefix() {
     var buffer = MessageBuffer(messageLimit: 10)
-    #expect(throws: MessageBuffer.Refusal.tooLong(byteCount: 11)) {
-      try buffer.take([0, 0, 0, 0, 11].span) { _ in }
+    #expect(throws: MessageBuffer.FramingError.tooLong(byteCount: 11)) {
+      try buffer.receive([0, 0, 0, 0, 11].span) { _ in }
     }
-    #expect(throws: MessageBuffer.Refusal.compressed) {
-      try buffer.take([1, 0, 0, 0, 1, 0].span) { _ in }
+    #expect(throws: MessageBuffer.FramingError.compressed) {
+      try buffer.receive([1, 0, 0, 0, 1, 0].span) { _ in }
     }
   }
 

@@ -125,7 +125,7 @@ extension LoneServer {
     var server = LoneServer()
     server.run(.openSession(OpenSession(ttl: 10_000)))
     let last = SequenceNumber(.max)
-    let acquire = Acquire([Acquire.Want([97], .exclusive)], owner: 0x4854_5450, wait: 0)
+    let acquire = Acquire([Acquire.Target([97], .exclusive)], owner: 0x4854_5450, wait: 0)
     server.plant(.acquire(acquire), as: .session(SessionID(1 << 25), last, firstIncomplete: last))
     #expect(server.ask("DELETE /v1/locks/a?token=1").status == "409 Conflict")
     #expect(server.ask("GET /v1/locks/a").body.contains("\"held\":1"))

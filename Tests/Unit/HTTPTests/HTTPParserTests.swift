@@ -195,7 +195,7 @@ import Testing
     ("localhost:x", "400 Bad Request"), ("", "400 Bad Request"),
   ])
   func onlyKnownNamesAreAnswered(host: String, status: String) {
-    var settings = HTTPSettings()
+    var settings = HTTPConfiguration()
     settings.hosts = ["store.example"]
     var server = LoneServer(settings)
     let answer = server.send("GET /livez HTTP/1.1\nHost: \(host)\n\n")

@@ -10,9 +10,9 @@ import Testing
     var node = ClusterStatus.example.nodes[0]
     node.leader = .zero
     node.role = .candidate
-    node.quietNanoseconds = 4_200_000_000
-    node.members[1].quietNanoseconds = 4_300_000_000
-    node.members[2].quietNanoseconds = .max
+    node.nanosecondsSinceContact = 4_200_000_000
+    node.members[1].nanosecondsSinceContact = 4_300_000_000
+    node.members[2].nanosecondsSinceContact = .max
     return ClusterStatus(asked: NodeID(1), nodes: [node])
   }
 

@@ -11,9 +11,9 @@ import Testing
   private struct Start {
     /// The snapshot that was loaded last, and what was applied behind it.
     var snapshot = LogIndex.zero
-    var applied: [Entry] = []
+    var applied: [LogEntry] = []
     var loadCount = 0
-    var recovered: Recovered?
+    var recovered: RecoveryResult?
   }
 
   private static func start(
@@ -95,7 +95,9 @@ import Testing
     let recovered = try #require(start.recovered)
     #expect(start.loadCount == 2 && start.applied.isEmpty)
     #expect(recovered.applied == nil && recovered.entries.isEmpty)
-    #expect(recovered.promised == LogPosition(term: Term(1), index: LogIndex(51)))
+    #expect(
+      recovered.lastPositionBeforeCorruption == LogPosition(term: Term(1), index: LogIndex(51))
+    )
   }
 
   /// Whatever is written, and wherever power fails: what a start applies was committed, and the log goes on behind it.

@@ -6,20 +6,20 @@ import Testing
 
 /// What a journal does not need any more stays in its archive, from which any moment can be read.
 @Suite struct ArchiveTests {
-  private static func label(_ index: UInt64) -> SnapshotLabel {
-    let mark = SnapshotMark(
+  private static func label(_ index: UInt64) -> SnapshotFileHeader {
+    let mark = SnapshotMetadata(
       index: LogIndex(index),
       term: Term(1),
       time: ClusterTime(index * 1000),
       membership: .none
     )
-    return SnapshotLabel(mark: mark, stateHash: index)
+    return SnapshotFileHeader(mark: mark, stateHash: index)
   }
 
   /// A journal of ninety entries, one every microsecond, with a snapshot after every twentieth.
   private static func bench() throws -> JournalBench {
     var settings = JournalSettings.tiny
-    settings.keepsLog = true
+    settings.archivesLog = true
     let bench = try JournalBench(settings: settings)
     for number in UInt64(1)...90 {
       bench.append([700])
@@ -76,7 +76,7 @@ import Testing
   @Test func whatNoMomentNeedsMayBeRemoved() throws {
     let disk = try Self.copy(of: try Self.bench().disk)
     let names = try disk.list()
-    let old = Archive.superfluous(among: names, in: disk) { name in
+    let old = Archive.expiredFiles(among: names, in: disk) { name in
       name.hasSuffix(".log") || name < "0000000000000030"
     }
     #expect(old.contains { $0.hasSuffix(".log") } && old.contains { $0.hasSuffix(".snapshot") })
@@ -93,10 +93,10 @@ import Testing
   }
 
   @Test func theCalendarLeadsToClusterTime() {
-    var bytes = ClockNotes.line(moment: 1_000, ClusterTime(5_000_000_000))
-    bytes += ClockNotes.line(moment: 61_000, ClusterTime(35_000_000_000))
-    bytes += ClockNotes.line(moment: 121_000, ClusterTime(95_000_000_000)).dropLast(4)
-    let notes = ClockNotes(bytes)
+    var bytes = ClockSamples.line(moment: 1_000, ClusterTime(5_000_000_000))
+    bytes += ClockSamples.line(moment: 61_000, ClusterTime(35_000_000_000))
+    bytes += ClockSamples.line(moment: 121_000, ClusterTime(95_000_000_000)).dropLast(4)
+    let notes = ClockSamples(bytes)
     #expect(notes.time(at: 999) == nil)
     #expect(notes.time(at: 3_000) == ClusterTime(7_000_000_000))
     // There was no leader for half a minute.

@@ -15,7 +15,7 @@ import Testing
     try bench.reopen()
     bench.append([20])
     bench.finish()
-    try bench.disk.putBack(backup)
+    try bench.disk.restore(backup)
     #expect(throws: JournalError.copied) { try bench.reopen() }
     #expect(try JournalInspection(of: bench.disk).isCopy)
     // Nothing was changed: it is refused again.
@@ -27,7 +27,7 @@ import Testing
     let bench = try JournalBench()
     bench.append([10])
     bench.finish()
-    try bench.disk.putBack(try bench.disk.backUp())
+    try bench.disk.restore(try bench.disk.backUp())
     let (_, recovered) = try Journal.open(
       on: bench.disk,
       as: JournalBench.identity,
@@ -50,7 +50,7 @@ import Testing
     try bench.disk.tamper(.write("identity", offset: 0, bytes: bytes))
     try bench.reopen()
     #expect(bench.recovered.findings.isEmpty && bench.opened == bench.latest)
-    try bench.disk.putBack(try bench.disk.backUp())
+    try bench.disk.restore(try bench.disk.backUp())
     #expect(throws: JournalError.copied) { try bench.reopen() }
   }
 

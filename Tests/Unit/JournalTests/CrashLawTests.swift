@@ -224,7 +224,7 @@ struct JournalLife {
     entryByteCounts = entries
     random = SplitMix64(seed: seed)
     let variant = CrashLawTests.variants[Int(seed) % CrashLawTests.variants.count]
-    var settings = bug.map { variant.planted($0) } ?? variant
+    var settings = bug.map { variant.injecting($0) } ?? variant
     settings.snapshotChunkByteCount = 100
     self.settings = settings
     bench = try JournalBench(settings: settings, disk: SimulatedDisk(random: random.split()))
@@ -282,7 +282,7 @@ struct JournalLife {
   }
 
   /// Where the next snapshot ends: only in what is durable, for the state machine has applied what is committed.
-  private mutating func drawSnapshotLabel() -> SnapshotLabel? {
+  private mutating func drawSnapshotLabel() -> SnapshotFileHeader? {
     let durable = bench.state(after: bench.acknowledged)
     guard durable.entries.count > Int(bench.snapshotIndex),
       bench.latest.entries.starts(with: durable.entries)
@@ -309,7 +309,7 @@ struct JournalLife {
     let bytes =
       try peer.journal.readChunk(of: descriptor, at: start, byteCount: count, on: peer.disk) ?? []
     guard !bytes.isEmpty else { return }
-    do throws(SnapshotRefusal) {
+    do throws(SnapshotReceiveError) {
       try bench.journal.receive(bytes, at: start, of: descriptor)
     } catch .old {
       self.peer = nil
@@ -319,8 +319,9 @@ struct JournalLife {
   }
 
   /// A journal of another node with a snapshot.
-  private static func peer(_ label: SnapshotLabel) throws -> (journal: Journal, disk: SimulatedDisk)
-  {
+  private static func peer(
+    _ label: SnapshotFileHeader
+  ) throws -> (journal: Journal, disk: SimulatedDisk) {
     let identity = JournalIdentity(cluster: JournalBench.identity.cluster, node: NodeID(9))
     var settings = JournalSettings.tiny
     settings.snapshotChunkByteCount = 100

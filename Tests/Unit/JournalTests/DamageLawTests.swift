@@ -73,7 +73,7 @@ import Testing
     }
   }
 
-  static func objection(to recovered: Recovered, _ bench: JournalBench) -> String? {
+  static func objection(to recovered: RecoveryResult, _ bench: JournalBench) -> String? {
     let truth = bench.latest
     let base = Int(recovered.base.index.rawValue)
     guard base == 0 || base == 6 else { return "the log starts after \(base)" }
@@ -83,13 +83,15 @@ import Testing
     guard recovered.hardState == truth.hardState else { return "forgot \(truth.hardState)" }
     let last = recovered.entries.last?.position ?? recovered.base
     guard last == truth.last else {
-      guard recovered.promised == truth.last else { return "forgot that it had \(truth.last)" }
+      guard recovered.lastPositionBeforeCorruption == truth.last else {
+        return "forgot that it had \(truth.last)"
+      }
       let isReported = recovered.findings.contains {
         if case .damage = $0 { true } else { false }
       }
       return isReported ? nil : "lost entries without a word"
     }
-    return recovered.promised == nil ? nil : "promises what it has"
+    return recovered.lastPositionBeforeCorruption == nil ? nil : "promises what it has"
   }
 
   /// One bit costs a node entries at most, which its peers send again; it never has to be replaced.

@@ -85,17 +85,17 @@ import Testing
     let bench = try DamageLawTests.journal()
     let name = try #require(try bench.disk.list().first { $0.hasSuffix(".snapshot") })
     let snapshot = try bench.disk.read(name, at: 0, byteCount: 1 << 20)
-    let record = Record.entry(JournalBench.entry(3, byteCount: 40)).encoded()
+    let record = LogRecord.entry(JournalBench.entry(3, byteCount: 40)).encoded()
     var random = SplitMix64(seed: 12)
     for _ in 0..<Self.tries * 10 {
       var bytes = snapshot
       Self.mutate(&bytes, &random)
       var decoder = SnapshotDecoder(of: JournalBench.identity.cluster)
-      _ = try? decoder.take(bytes)
+      _ = try? decoder.decode(bytes)
       #expect(!decoder.isComplete || bytes == snapshot)
       bytes = record
       Self.mutate(&bytes, &random)
-      _ = try? Record(decodingAll: bytes)
+      _ = try? LogRecord(decodingAll: bytes)
     }
   }
 

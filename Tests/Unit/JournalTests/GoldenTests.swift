@@ -87,7 +87,7 @@ import Testing
     #expect(content == [UInt8](1...9))
   }
 
-  private static func checkEntries(of recovered: Recovered) {
+  private static func checkEntries(of recovered: RecoveryResult) {
     for entry in recovered.entries {
       let again = JournalBench.entry(
         entry.index.rawValue,

@@ -10,13 +10,13 @@ final class JournalBench {
 
   var disk: SimulatedDisk
   var journal: Journal
-  var recovered: Recovered
+  var recovered: RecoveryResult
   let settings: JournalSettings
 
   /// What a node has: its vote, and its log from the first entry on.
   struct State: Equatable {
     var hardState = HardState()
-    var entries: [Entry] = []
+    var entries: [LogEntry] = []
 
     var last: LogPosition { entries.last?.position ?? .start }
   }
@@ -75,12 +75,12 @@ final class JournalBench {
     )
   }
 
-  static func entry(_ index: UInt64, term: Term = Term(1), byteCount: Int) -> Entry {
+  static func entry(_ index: UInt64, term: Term = Term(1), byteCount: Int) -> LogEntry {
     var random = SplitMix64(seed: index ^ term.rawValue << 32)
     // Iterating over a range is several times slower in a debug build.
     var payload: [UInt8] = []
     while payload.count < byteCount { payload.append(UInt8(truncatingIfNeeded: random.next())) }
-    return Entry(
+    return LogEntry(
       term: term,
       index: LogIndex(index),
       time: ClusterTime(index * 1000),
@@ -113,8 +113,8 @@ final class JournalBench {
   /// Says why what was recovered is not what a crash may leave; nil if all is well.
   ///
   /// It must be the state after some change, and none before the last that was acknowledged.
-  func objection(to recovered: Recovered) -> String? {
-    guard recovered.promised == nil else {
+  func objection(to recovered: RecoveryResult) -> String? {
+    guard recovered.lastPositionBeforeCorruption == nil else {
       return "a crash is taken for damage: \(recovered.findings)"
     }
     let base = Int(recovered.base.index.rawValue)

@@ -47,8 +47,8 @@ import Testing
     for seed in UInt64(1)...50 {
       #expect(try Self.keepsWhatASuccessorAcknowledged(seed: seed, settings), "seed \(seed)")
     }
-    #if PLANTED_BUGS
-    let hasty = settings.planted(.ignoreEarlierWrites)
+    #if INJECTED_BUGS
+    let hasty = settings.injecting(.ignoreEarlierWrites)
     let lost = try (UInt64(1)...50).filter {
       try !Self.keepsWhatASuccessorAcknowledged(seed: $0, hasty)
     }

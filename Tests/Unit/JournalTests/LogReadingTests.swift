@@ -12,8 +12,8 @@ import Testing
     from first: UInt64,
     through last: UInt64,
     byteLimit: Int = 700
-  ) -> [Entry] {
-    var entries: [Entry] = []
+  ) -> [LogEntry] {
+    var entries: [LogEntry] = []
     var next = LogIndex(first)
     while next <= LogIndex(last), let found = part(bench, next...LogIndex(last), byteLimit) {
       #expect(found.previous.index.rawValue == next.rawValue - 1)
@@ -99,14 +99,14 @@ import Testing
     let last = UInt64(bench.latest.entries.count)
     let half = bench.latest.entries[Int(last / 2)].position
     bench.journal.keepLog(from: LogIndex(last / 2))
-    let mark = SnapshotMark(
+    let mark = SnapshotMetadata(
       index: LogIndex(last - 1),
       term: bench.latest.last.term,
       time: .zero,
-      membership: Membership(founding: [Member(NodeID(3))])
+      membership: Membership(bootstrap: [Member(NodeID(3))])
     )
     bench.journal.saveSnapshot(
-      SnapshotLabel(mark: mark, stateHash: 1),
+      SnapshotFileHeader(mark: mark, stateHash: 1),
       from: SnapshotTests.Pieces([[1]])
     )
     bench.finish()

@@ -50,10 +50,10 @@ import Testing
     bench.finish()
   }
 
-  private func expectCompleteLog(_ recovered: Recovered) {
+  private func expectCompleteLog(_ recovered: RecoveryResult) {
     let hasAllEntries = recovered.entries == Array(bench.latest.entries[25...])
     #expect(hasAllEntries, "recovered \(recovered.entries.count) entries after \(recovered.base)")
-    #expect(recovered.promised == nil)
+    #expect(recovered.lastPositionBeforeCorruption == nil)
     #expect(recovered.hardState == Self.vote)
   }
 
@@ -63,7 +63,7 @@ import Testing
       try toggle(fault)
       for _ in 0..<restartCount {
         try restartAndVote()
-        #expect(bench.recovered.promised == bench.latest.last)
+        #expect(bench.recovered.lastPositionBeforeCorruption == bench.latest.last)
       }
       try toggle(fault)
       expectCompleteLog(try JournalInspection(of: bench.disk).check(forRescue: true).recovered)
@@ -121,7 +121,7 @@ import Testing
     try toggle(.missingSegment)
     try bench.reopen()
     #expect(bench.recovered.entries.last?.position == bench.latest.last)
-    #expect(bench.recovered.promised == nil)
+    #expect(bench.recovered.lastPositionBeforeCorruption == nil)
   }
 
   @Test func keepsEntriesFromNewLeaderWhenFileReturns() throws {

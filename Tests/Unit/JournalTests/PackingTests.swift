@@ -97,7 +97,7 @@ import Testing
     #expect(try bench.disk.list().allSatisfy { !$0.hasSuffix(".new") })
     #expect(bench.journal.failure == nil)
     try bench.reopen()
-    #expect(bench.recovered.promised == bench.latest.last)
+    #expect(bench.recovered.lastPositionBeforeCorruption == bench.latest.last)
   }
 
   @Test func aFullDiskLeavesASegmentAsItIs() throws {

@@ -226,7 +226,7 @@ import Testing
     receiver.journal.saveSnapshot(SnapshotTests.label(55), from: SnapshotTests.Pieces([[1, 2, 3]]))
     receiver.finish()
     #expect(try Self.partials(on: receiver.disk).isEmpty)
-    #expect(throws: SnapshotRefusal.old) {
+    #expect(throws: SnapshotReceiveError.old) {
       try Self.send(20_000..<21_000, from: sender, to: receiver.journal)
     }
   }
@@ -242,8 +242,8 @@ import Testing
     try Self.send(20_000..<21_000, from: sender, to: receiver.journal)
     for job in receiver.disk.pending where !saving.contains(job) { receiver.disk.step(job) }
     let report = receiver.journal.poll()
-    #expect(report.refusedSnapshot == (try Self.descriptor(sender)))
-    #expect(report.refusalReason?.reason == .noSpace)
+    #expect(report.rejectedSnapshot == (try Self.descriptor(sender)))
+    #expect(report.rejectionReason?.reason == .noSpace)
     #expect(report.snapshotFailure == nil && receiver.journal.isSavingSnapshot)
     receiver.finish()
     #expect(receiver.journal.newestSnapshot?.label == SnapshotTests.label(2))
@@ -261,7 +261,7 @@ import Testing
     try Self.send(0..<11_100, from: sender, to: receiver.journal)
     let writes = receiver.disk.pending
     receiver.disk.step(writes[0])
-    #expect(receiver.journal.poll().refusedSnapshot == (try Self.descriptor(sender)))
+    #expect(receiver.journal.poll().rejectedSnapshot == (try Self.descriptor(sender)))
     try Self.send(0..<3700, from: sender, to: receiver.journal)
     while let late = receiver.disk.pending.first(where: { writes.contains($0) }) {
       receiver.disk.step(late)
@@ -277,7 +277,7 @@ import Testing
     let descriptor = try Self.descriptor(sender)
     let receiver = try Self.receiver(with: 20_000, of: sender)
     let tooMuch = [UInt8](repeating: 0, count: Int(descriptor.byteCount) - 19_999)
-    #expect(throws: SnapshotRefusal.invalid(.trailing(byteCount: tooMuch.count))) {
+    #expect(throws: SnapshotReceiveError.invalid(.trailing(byteCount: tooMuch.count))) {
       try receiver.journal.receive(tooMuch, at: 20_000, of: descriptor)
     }
     receiver.finish()

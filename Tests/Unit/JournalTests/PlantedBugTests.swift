@@ -2,7 +2,7 @@ import RoostJournal
 import RoostSimulation
 import Testing
 
-#if PLANTED_BUGS
+#if INJECTED_BUGS
 /// The laws are worth something: they find every mistake that is planted.
 @Suite struct PlantedBugTests {
   @Test(arguments: JournalBug.allCases)
@@ -37,7 +37,7 @@ import Testing
 
   private static func isFoundByDamage(_ bug: JournalBug) throws -> Bool {
     let bench = try DamageLawTests.journal()
-    let planted = bench.settings.planted(bug)
+    let planted = bench.settings.injecting(bug)
     for name in try bench.disk.list() where name.hasSuffix(".log") {
       for start in stride(from: 4096, to: 16384, by: 512) {
         for isLost in [true, false] {

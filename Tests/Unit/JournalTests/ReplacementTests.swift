@@ -19,7 +19,7 @@ import Testing
   }
 
   private static func seed() -> JournalSeed {
-    let mark = SnapshotMark(
+    let mark = SnapshotMetadata(
       index: LogIndex(40),
       term: Term(6),
       time: ClusterTime(7),
@@ -28,7 +28,7 @@ import Testing
     return JournalSeed(
       of: identity,
       incarnation: Incarnation(5),
-      SnapshotLabel(mark: mark, stateHash: 1),
+      SnapshotFileHeader(mark: mark, stateHash: 1),
       from: Pieces()
     )
   }

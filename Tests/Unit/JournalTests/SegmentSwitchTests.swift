@@ -93,7 +93,7 @@ import Testing
     let identity = JournalIdentity(cluster: ClusterID(1), node: NodeID(1))
     let (journal, _) = try Journal.open(on: disk, as: identity, settings: settings)
     let entries = (1...400).map { (index: UInt64) in
-      Entry(
+      LogEntry(
         term: Term(1),
         index: LogIndex(index),
         time: ClusterTime(index),

@@ -30,7 +30,7 @@ import Testing
   /// What a start reads, and what it finds.
   static func start(
     _ disk: SimulatedDisk
-  ) throws -> (journal: Journal, content: [UInt8], recovered: Recovered) {
+  ) throws -> (journal: Journal, content: [UInt8], recovered: RecoveryResult) {
     var content: [UInt8] = []
     let (journal, recovered) = try Journal.open(
       on: disk,
@@ -77,7 +77,7 @@ import Testing
     try bench.disk.flipBit(8 * 10_000, of: FileName.snapshot(LogIndex(2)))
     let (journal, content, _) = try Self.start(bench.disk)
     #expect(content == Self.keys)
-    journal.distrustKeys()
+    journal.invalidateKeyIndex()
     bench.disk.crash { false }
     let (_, _, recovered) = try Self.start(bench.disk)
     #expect(recovered.snapshot == nil)

@@ -7,9 +7,12 @@ import Testing
 @Suite struct SnapshotSupportTests {
   private typealias Pieces = SnapshotTests.Pieces
 
-  private static func label(_ index: UInt64, on support: [SnapshotPart]) -> SnapshotLabel {
+  private static func label(
+    _ index: UInt64,
+    on support: [SnapshotFileReference]
+  ) -> SnapshotFileHeader {
     let label = SnapshotTests.label(index)
-    return SnapshotLabel(mark: label.mark, stateHash: label.stateHash, support: support)
+    return SnapshotFileHeader(mark: label.mark, stateHash: label.stateHash, baseSnapshots: support)
   }
 
   /// A journal with a whole snapshot after entry 2, and one after entry 4 that leans on it.
@@ -19,7 +22,7 @@ import Testing
     bench.finish()
     bench.journal.saveSnapshot(SnapshotTests.label(2), from: Pieces(SnapshotTests.pieces))
     bench.finish()
-    let label = label(4, on: bench.journal.possibleSupport)
+    let label = label(4, on: bench.journal.availableBaseSnapshots)
     bench.journal.saveSnapshot(label, from: Pieces([[1, 2, 3]]))
     bench.finish()
     return bench
@@ -33,13 +36,13 @@ import Testing
   @Test func filesStayForAsLongAsTheNewestSnapshotNeedsThem() throws {
     let bench = try Self.bench()
     #expect(try Self.snapshots(bench.disk) == [2, 4])
-    #expect(bench.journal.newestSnapshot?.isWhole == false)
+    #expect(bench.journal.newestSnapshot?.isSelfContained == false)
     bench.disk.crash { false }
     try bench.reopen()
-    #expect(bench.recovered.snapshot?.label.support.map(\.index.rawValue) == [2])
+    #expect(bench.recovered.snapshot?.label.baseSnapshots.map(\.index.rawValue) == [2])
     #expect(bench.recovered.findings.isEmpty)
-    #expect(bench.journal.possibleSupport.map(\.index.rawValue) == [2, 4])
-    let support = bench.journal.possibleSupport.filter { $0.index.rawValue == 4 }
+    #expect(bench.journal.availableBaseSnapshots.map(\.index.rawValue) == [2, 4])
+    let support = bench.journal.availableBaseSnapshots.filter { $0.index.rawValue == 4 }
     bench.journal.saveSnapshot(Self.label(6, on: support), from: Pieces([[1]]))
     bench.finish()
     #expect(try Self.snapshots(bench.disk) == [4, 6])
@@ -53,7 +56,7 @@ import Testing
     let bench = try Self.bench()
     bench.journal.saveSnapshot(SnapshotTests.label(4), from: Pieces(SnapshotTests.pieces))
     bench.finish()
-    #expect(bench.journal.newestSnapshot?.isWhole == true)
+    #expect(bench.journal.newestSnapshot?.isSelfContained == true)
     #expect(try Self.snapshots(bench.disk) == [4])
     bench.disk.crash { false }
     try bench.reopen()
@@ -74,7 +77,7 @@ import Testing
         bench.finish()
         // The second leans on the first.
         guard number == 1 || number == writeCount / 2 else { continue }
-        let label = Self.label(UInt64(number) * 3 - 1, on: bench.journal.possibleSupport)
+        let label = Self.label(UInt64(number) * 3 - 1, on: bench.journal.availableBaseSnapshots)
         bench.journal.saveSnapshot(label, from: Pieces([[1]]))
         bench.finish()
       }
@@ -88,7 +91,10 @@ import Testing
         #expect(bench.recovered.snapshot?.label == SnapshotTests.label(2))
       }
       guard bench.recovered.entries.isEmpty else { continue }
-      #expect(bench.recovered.promised != nil, "how far the log once went is not forgotten")
+      #expect(
+        bench.recovered.lastPositionBeforeCorruption != nil,
+        "how far the log once went is not forgotten"
+      )
       count += 1
     }
     #expect(count > 5, "the log did not reach back \(count) times")
@@ -118,13 +124,13 @@ import Testing
   @Test func anArchiveGetsWholeSnapshots() throws {
     let bench = try Self.bench()
     var settings = JournalSettings.tiny
-    settings.keepsLog = true
+    settings.archivesLog = true
     let (journal, _) = try Journal.open(
       on: bench.disk.copy(),
       as: JournalBench.identity,
       settings: settings
     )
-    #expect(journal.possibleSupport.isEmpty)
+    #expect(journal.availableBaseSnapshots.isEmpty)
   }
 
   /// Chunks have headers between them, which are no part of the state.
@@ -135,7 +141,7 @@ import Testing
     let content = (0..<70_000).map { UInt8(truncatingIfNeeded: $0 &* 31 >> 3) }
     bench.journal.saveSnapshot(SnapshotTests.label(2), from: Pieces([content]))
     bench.finish()
-    let file = try SnapshotContent(FileName.snapshot(LogIndex(2)), on: bench.disk)
+    let file = try SnapshotFilePayload(FileName.snapshot(LogIndex(2)), on: bench.disk)
     // Out of the directory it is still there for who has it.
     try bench.disk.tamper(.remove(FileName.snapshot(LogIndex(2))))
     for (offset, count) in [

@@ -18,15 +18,15 @@ import Testing
   ]
   static let content = pieces.flatMap { $0 }
 
-  static func label(_ index: UInt64, term: UInt64 = 1) -> SnapshotLabel {
+  static func label(_ index: UInt64, term: UInt64 = 1) -> SnapshotFileHeader {
     let members = [Member(NodeID(3), contact: [1, 2, 3]), Member(NodeID(4), contact: [4])]
-    let mark = SnapshotMark(
+    let mark = SnapshotMetadata(
       index: LogIndex(index),
       term: Term(term),
       time: ClusterTime(index),
-      membership: Membership(founding: members)
+      membership: Membership(bootstrap: members)
     )
-    return SnapshotLabel(mark: mark, stateHash: index &* 77)
+    return SnapshotFileHeader(mark: mark, stateHash: index &* 77)
   }
 
   /// A journal with fifty entries and a snapshot of all of them.
@@ -181,12 +181,12 @@ import Testing
     try receiver.reopen()
     #expect(receiver.recovered.snapshot == nil)
     #expect(receiver.recovered.entries.isEmpty)
-    #expect(receiver.recovered.promised == entries[1].position)
+    #expect(receiver.recovered.lastPositionBeforeCorruption == entries[1].position)
     let vote = HardState(term: Term(9), vote: NodeID(2))
     receiver.journal.append(ticket: 1, hardState: vote)
     receiver.finish()
     try receiver.reopen()
-    #expect(receiver.recovered.promised == entries[1].position)
+    #expect(receiver.recovered.lastPositionBeforeCorruption == entries[1].position)
     #expect(receiver.recovered.hardState == vote)
 
     try Self.transfer(from: sender, to: receiver.journal, finish: receiver.finish)
@@ -196,7 +196,7 @@ import Testing
     try receiver.reopen()
     #expect(receiver.recovered.snapshot?.label == Self.label(50))
     #expect(receiver.recovered.entries == entries)
-    #expect(receiver.recovered.promised == nil)
+    #expect(receiver.recovered.lastPositionBeforeCorruption == nil)
   }
 
   /// The core began to take a snapshot anew, and the journal waited for what followed its first part: the two went
@@ -254,7 +254,7 @@ import Testing
     while offset < descriptor.byteCount {
       let read = try sender.readChunk(of: descriptor, at: offset, byteCount: 70_000)
       let bytes = try #require(read)
-      #expect(throws: SnapshotRefusal.expects(offset: Int(offset))) {
+      #expect(throws: SnapshotReceiveError.expects(offset: Int(offset))) {
         try receiver.receive(bytes, at: offset + 1, of: descriptor)
       }
       try receiver.receive(bytes, at: offset, of: descriptor)
@@ -279,7 +279,7 @@ import Testing
     try receiver.journal.receive(try #require(read), at: 0, of: descriptor)
     receiver.disk.finish()
     let report = receiver.journal.poll()
-    #expect(report.refusedSnapshot == descriptor)
+    #expect(report.rejectedSnapshot == descriptor)
     #expect(report.failure == nil)
     receiver.finish()
     try Self.transfer(from: sender, to: receiver.journal, finish: receiver.finish)
@@ -331,7 +331,7 @@ import Testing
     let bytes = try #require(read)
     let stranger = JournalIdentity(cluster: ClusterID(1), node: NodeID(1))
     let (journal, _) = try Journal.open(on: SimulatedDisk(), as: stranger, settings: .tiny)
-    #expect(throws: SnapshotRefusal.invalid(.invalid("cluster"))) {
+    #expect(throws: SnapshotReceiveError.invalid(.invalid("cluster"))) {
       try journal.receive(bytes, at: 0, of: descriptor)
     }
   }
@@ -348,8 +348,8 @@ import Testing
       }
     }
     var stream = SnapshotStream(Self.label(1), of: ClusterID(1), from: Source())
-    while !stream.next().isEmpty { #expect(!stream.isOver || stream.failure != nil) }
-    #expect(stream.isOver && stream.failure == "the rest can't be written")
+    while !stream.next().isEmpty { #expect(!stream.isFinished || stream.failure != nil) }
+    #expect(stream.isFinished && stream.failure == "the rest can't be written")
   }
 
   /// A state of millions of keys takes seconds to be freed: the node's thread must not be the last to hold it.

@@ -1,4 +1,4 @@
-#if PLANTED_BUGS
+#if INJECTED_BUGS
 
 import RoostModelChecker
 import RoostRaft
@@ -65,7 +65,7 @@ import Testing
       $0.crashLimit = 0
     },
     Plan(.ignoreOldVoters) {
-      $0.strangerCount = 1
+      $0.joiningNodeCount = 1
       $0.hasSlowDisks = false
       $0.crashLimit = 0
       $0.termLimit = 1
@@ -74,7 +74,7 @@ import Testing
       $0.prologue = [.elect(1), .heartbeat(1)]
     },
     Plan(.leaveJointEarly) {
-      $0.strangerCount = 1
+      $0.joiningNodeCount = 1
       $0.hasSlowDisks = false
       $0.crashLimit = 0
       $0.entryLimit = 0
@@ -156,7 +156,7 @@ import Testing
   @Test(arguments: outcomes.filter { isFullTestRun || !slowToFind.contains($0.bug) })
   func aPlantedBugIsFound(plan: Plan) {
     var model = plan.model
-    model.checksPromises = false
+    model.checksDurability = false
     expectFound(model)
   }
 
@@ -166,7 +166,7 @@ import Testing
     let found = explorer.violation
     let (states, depth) = (explorer.stateCount, explorer.depth)
     #expect(found != nil, "nothing in \(states) states, to depth \(depth)")
-    #expect(found.map { $0.story.count > depth } ?? true)
+    #expect(found.map { $0.trace.count > depth } ?? true)
   }
 }
 

@@ -10,9 +10,9 @@ import Testing
     model.entryLimit = 2
     var explorer = Explorer(model)
     while explorer.explore(atMost: 1000) {}
-    let story = explorer.violation?.story ?? []
+    let story = explorer.violation?.trace ?? []
     let (isExhausted, crowded, states) = (
-      explorer.isExhausted, explorer.crowdedCount, explorer.stateCount
+      explorer.isExhausted, explorer.prunedCount, explorer.stateCount
     )
     #expect(story == [])
     #expect(isExhausted)
@@ -21,12 +21,12 @@ import Testing
   }
 
   // Holds C3.
-  @Test(arguments: ExplorationModel.catalogue.map(\.name))
+  @Test(arguments: ExplorationModel.catalog.map(\.name))
   func nothingIsFoundInTheCore(name: String) throws {
-    let model = try #require(ExplorationModel.catalogue.first { $0.name == name })
+    let model = try #require(ExplorationModel.catalog.first { $0.name == name })
     var explorer = Explorer(model)
     while explorer.stateCount < scaled(500, full: 4000), explorer.explore(atMost: 100) {}
-    let story = explorer.violation?.story ?? []
+    let story = explorer.violation?.trace ?? []
     #expect(story == [])
   }
 
@@ -34,10 +34,10 @@ import Testing
   @Test func damageThatNobodySeesLosesEntries() {
     var model = ExplorationModel.damage
     model.termLimit = 2
-    model.seesDamage = false
+    model.detectsCorruption = false
     var explorer = Explorer(model)
     while explorer.stateCount < 50_000, explorer.explore(atMost: 500) {}
-    let sentence = explorer.violation?.sentence ?? "nothing"
+    let sentence = explorer.violation?.message ?? "nothing"
     #expect(sentence.hasPrefix("leader completeness"), "\(sentence)")
   }
 
@@ -67,7 +67,7 @@ import Testing
   ) -> (situations: Int, states: Int) {
     var model = model
     model.countsSituations = true
-    model.takesShortcuts = takesShortcuts
+    model.usesStateReduction = takesShortcuts
     model.messageLimit = .max
     var explorer = Explorer(model)
     while explorer.explore(atMost: 1000) {}

@@ -10,7 +10,7 @@ import Testing
   struct Sums: StateMachine, Codable, Storable {
     var sum = 0
 
-    mutating func apply(_ command: Int, at moment: Moment) -> Int {
+    mutating func apply(_ command: Int, at moment: ApplyContext) -> Int {
       sum += command
       return sum
     }
@@ -78,7 +78,7 @@ import Testing
         let answer = try await sums.apply(number)
         #expect(answer == sum)
       }
-      let seen = await node.look(at: Sums.self) { $0.sum }
+      let seen = await node.withLocalState(of: Sums.self) { $0.sum }
       #expect(seen == sum)
       await node.stop()
     }

@@ -39,11 +39,11 @@ import Testing
   ) throws -> [UInt8]? {
     let address = try #require(SocketAddress(node.address))
     let socket = try Socket.connecting(to: address)
-    let deadline = Machine.monotonicNanoseconds() + 10_000_000_000
+    let deadline = SystemClock.monotonicNanoseconds() + 10_000_000_000
     var sent = 0
     var received: [UInt8] = []
     var buffer = [UInt8](repeating: 0, count: 1 << 16)
-    while Machine.monotonicNanoseconds() < deadline {
+    while SystemClock.monotonicNanoseconds() < deadline {
       do throws(SystemError) {
         if sent < bytes.count { sent += try socket.send(bytes, from: sent) }
         switch try socket.receive(into: &buffer) {
@@ -51,7 +51,7 @@ import Testing
           received += buffer[..<count]
           if received.count >= limit { return received }
         case .end: return received
-        case .nothing: usleep(1000)
+        case .wouldBlock: usleep(1000)
         }
       } catch  where error.isNotConnectedYet {
         usleep(1000)
@@ -67,7 +67,7 @@ import Testing
 
   private static func frame(_ kind: FrameKind, _ body: [UInt8]) -> [UInt8] {
     var bytes: [UInt8] = []
-    bytes.appendFrame(kind, correlation: 1) { $0 += body }
+    bytes.appendFrame(kind, correlationID: 1) { $0 += body }
     return bytes
   }
 
@@ -179,7 +179,7 @@ import Testing
   @Test(.timeLimit(.minutes(5)))
   func whoeverSaysNothingIsLeftAlone() async throws {
     try await Self.withNode {
-      $0.limits.helloDeadline = .milliseconds(500)
+      $0.limits.handshakeTimeout = .milliseconds(500)
     } _: { node in
       let silent = try Self.talk([], to: node)
       #expect(silent == [])

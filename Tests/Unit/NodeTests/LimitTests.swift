@@ -28,11 +28,11 @@ import Testing
   @Test(.timeLimit(.minutes(5)))
   func whoStopsInTheMiddleOfAFrameIsLeftAlone() async throws {
     try await withLoneNode {
-      $0.limits.frameDeadline = .milliseconds(200)
+      $0.limits.frameTimeout = .milliseconds(200)
     } _: { node in
       let client = try WireClient(to: node.address)
       var frame: [UInt8] = []
-      frame.appendFrame(.status, correlation: 1) { _ in }
+      frame.appendFrame(.status, correlationID: 1) { _ in }
       // One byte at a time is not enough to go on for ever.
       for byte in frame.dropLast() {
         guard (try? client.send([byte])) != nil else { break }
@@ -49,11 +49,11 @@ import Testing
   func everyReasonToEndAConnectionIsCounted() async throws {
     try await withLoneNode { node in
       var spoiled: [UInt8] = []
-      spoiled.appendFrame(.status, correlation: 1) { _ in }
+      spoiled.appendFrame(.status, correlationID: 1) { _ in }
       spoiled[0] ^= 1
       try WireClient(to: node.address).send(spoiled)
       var huge: [UInt8] = []
-      huge.appendFrame(.request, correlation: 1) { _ in }
+      huge.appendFrame(.request, correlationID: 1) { _ in }
       huge.overwrite(at: 4, littleEndian: UInt32.max)
       try WireClient(to: node.address).send(huge)
       _ = try WireClient(to: node.address, Hello(role: .client, cluster: ClusterID(9)))
@@ -78,7 +78,7 @@ import Testing
       Query.get(Get(key: Array("k".utf8))).encode(into: &query)
       var frames: [UInt8] = []
       for number in 0..<2000 {
-        frames.appendFrame(.query, correlation: UInt64(number)) { $0 += query }
+        frames.appendFrame(.query, correlationID: UInt64(number)) { $0 += query }
       }
       // All of it would be 400 MB of answers. What one reading brought in may be answered before the limit is seen.
       try? deaf.send(frames)

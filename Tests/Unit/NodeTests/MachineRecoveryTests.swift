@@ -13,7 +13,7 @@ import Testing
     struct Command: Codable, Storable { var text: String }
     var lines: [String] = []
 
-    mutating func apply(_ command: Command, at moment: Moment) -> Int {
+    mutating func apply(_ command: Command, at moment: ApplyContext) -> Int {
       lines.append("\(command.text) \(moment.index) \(moment.time) \(moment.version)")
       return lines.count
     }
@@ -27,7 +27,7 @@ import Testing
     static let version = 2
     var lines: [String] = []
 
-    mutating func apply(_ command: Command, at moment: Moment) -> Int {
+    mutating func apply(_ command: Command, at moment: ApplyContext) -> Int {
       lines.append(command.title)
       return lines.count
     }
@@ -37,7 +37,7 @@ import Testing
   struct ChangedState: StateMachine, Codable, Storable {
     var count = 0
 
-    mutating func apply(_ command: Notes.Command, at moment: Moment) -> Int { count }
+    mutating func apply(_ command: Notes.Command, at moment: ApplyContext) -> Int { count }
   }
 
   private let root = "/tmp/roost-\(UUID().uuidString.prefix(8))"
@@ -59,8 +59,8 @@ import Testing
       peers: [1: "127.0.0.1:0"],
       dataDirectory: "\(root)/\(directory)"
     )
-    configuration.mayFound = true
-    configuration.keepsLogFor = .seconds(3600)
+    configuration.allowsBootstrap = true
+    configuration.logRetention = .seconds(3600)
     configuration.limits.segmentBytes = 16 << 20
     configuration.limits.snapshotBytes = 50_000
     if let machine { configuration.run(machine) }
@@ -87,7 +87,7 @@ import Testing
     var data = Data()
     while let part = try await backup.next() { data += part }
     try data.write(to: URL(fileURLWithPath: root + "/backup"))
-    let contents = try await notes.ask("\n")
+    let contents = try await notes.query("\n")
     await node.stop()
     return contents
   }
@@ -95,7 +95,7 @@ import Testing
   private func expectContents(_ contents: String, _ configuration: NodeConfiguration) async throws {
     let node = try await ClusterNode(configuration)
     let cluster = try node.client()
-    #expect(try await Replicated<Notes>(on: cluster).ask("\n") == contents)
+    #expect(try await Replicated<Notes>(on: cluster).query("\n") == contents)
     #expect(try await cluster.get("key", as: String.self)?.value == "value")
     await node.stop()
   }
@@ -126,7 +126,7 @@ import Testing
   func quorumRecoveryPreservesMachine(withSnapshot: Bool) async throws {
     let contents = try await populate(withSnapshot: withSnapshot)
     for cluster in [2, 3] as [UInt64] {
-      _ = try Rescue(of: root + "/original").perform(as: cluster)
+      _ = try QuorumRecovery(of: root + "/original").perform(as: cluster)
     }
     #expect(await startupError(configuration(ChangedCommand.self, cluster: 3)).contains("entry"))
     try await expectContents(contents, configuration(cluster: 3))
@@ -135,8 +135,8 @@ import Testing
   @Test func quorumRecoveryWithMachineRejectsUndecodableCommand() async throws {
     let contents = try await populate(withSnapshot: true)
     let path = root + "/original"
-    #expect(throws: NodeError.self) { try Rescue(of: path, running: ChangedCommand.self) }
-    _ = try Rescue(of: path, running: Notes.self).perform(as: 2)
+    #expect(throws: NodeError.self) { try QuorumRecovery(of: path, running: ChangedCommand.self) }
+    _ = try QuorumRecovery(of: path, running: Notes.self).perform(as: 2)
     try await expectContents(contents, configuration(cluster: 2))
   }
 
@@ -157,7 +157,7 @@ import Testing
       try await Replicated<Notes>(on: cluster).apply(.init(text: "invalid"))
     }
     await node.stop()
-    let rescue = try Rescue(of: root + "/original", running: Notes.self)
+    let rescue = try QuorumRecovery(of: root + "/original", running: Notes.self)
     let error = #expect(throws: NodeError.self) { try rescue.perform(as: 2) }
     #expect(error?.description.contains("version 2") == true)
   }

@@ -35,7 +35,7 @@ import Testing
         peers: Dictionary(uniqueKeysWithValues: zip(1..., endpoints)),
         dataDirectory: "\(folder)/d\(node)"
       )
-      configuration.mayFound = true
+      configuration.allowsBootstrap = true
       configuration.limits.segmentBytes = 16 << 20
       configuration.features = features
       nodes[node] = try await ClusterNode(configuration)
@@ -50,7 +50,7 @@ import Testing
         try await RollingUpgradeTests.wait(cluster) { states in
           states.count == 3 && states.allSatisfy { $0.leader != nil }
             && states.contains {
-              $0.id == UInt64(node) && $0.spokenLevel == UInt64(features.level.rawValue)
+              $0.id == UInt64(node) && $0.supportedFeatureLevel == UInt64(features.level.rawValue)
             }
         }
       }
@@ -74,7 +74,7 @@ import Testing
     do {
       var configuration = ClientConfiguration(endpoints: endpoints)
       configuration.timeout = .seconds(30)
-      configuration.quorumPatience = .seconds(30)
+      configuration.quorumTimeout = .seconds(30)
       return try await Cluster.with(configuration) { cluster in
         var count: Int = 0
         while !Task.isCancelled || count <= 20 {
@@ -107,13 +107,15 @@ import Testing
     try await cluster.admin.holdLevel(true)
     try await members.change(to: Self.later, cluster)
     try await Self.wait(cluster) { states in
-      states.allSatisfy { $0.isLevelHeld && $0.logLevel == 1 && $0.spokenLevel == 2 }
+      states.allSatisfy { $0.isLevelHeld && $0.logLevel == 1 && $0.supportedFeatureLevel == 2 }
     }
     guard case .failure(let held) = try Self.compact(at: endpoints[0]) else {
       Issue.record("the level is held")
       return await members.end()
     }
-    #expect(held.code == .olderProgram && held.bytes == Array("the log's level is held".utf8))
+    #expect(
+      held.code == .memberUpgradeRequired && held.bytes == Array("the log's level is held".utf8)
+    )
     // The way back is open.
     try await members.change(to: Self.earlier, cluster)
     try await members.change(to: Self.later, cluster)

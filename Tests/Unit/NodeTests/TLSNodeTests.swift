@@ -79,11 +79,14 @@ struct TLSNodeTests {
   ) throws -> HelloVerdict {
     let tls = client(of: node, identity).tls
     let address = try #require(SocketAddress(node.address))
-    let channel = try Channel.connecting(to: address, provedBy: try tls?.certificates().dialling)
+    let channel = try SocketChannel.connecting(
+      to: address,
+      provedBy: try tls?.certificates().dialing
+    )
     let bytes = hello.encoded()
     var (sent, received, buffer) = (0, [UInt8](), [UInt8](repeating: 0, count: 1 << 16))
-    let deadline = Machine.monotonicNanoseconds() + 10_000_000_000
-    while received.count < HelloReply.byteCount, Machine.monotonicNanoseconds() < deadline {
+    let deadline = SystemClock.monotonicNanoseconds() + 10_000_000_000
+    while received.count < HelloReply.byteCount, SystemClock.monotonicNanoseconds() < deadline {
       usleep(1000)
       do throws(SystemError) {
         if sent < bytes.count { sent += try channel.send(bytes, from: sent) }
@@ -189,7 +192,7 @@ struct TLSNodeTests {
   @Test(.timeLimit(.minutes(5)))
   func whoStopsInTheHandshakeIsLeftAlone() async throws {
     try await withNode {
-      $0.limits.helloDeadline = .seconds(1)
+      $0.limits.handshakeTimeout = .seconds(1)
     } _: { node in
       let address = try #require(SocketAddress(node.address))
       let socket = try Socket.connecting(to: address)
@@ -206,9 +209,9 @@ struct TLSNodeTests {
       let known = try Cluster(client(of: node))
       try await known.put("count", 0)
       let address = try #require(SocketAddress(node.address))
-      let context = try #require(try client(of: node).tls?.certificates().dialling)
+      let context = try #require(try client(of: node).tls?.certificates().dialing)
       let flood = try (0..<scaled(100, full: 400)).map { _ in
-        try Channel.connecting(to: address, provedBy: context)
+        try SocketChannel.connecting(to: address, provedBy: context)
       }
       usleep(100_000)
       for channel in flood { _ = try? channel.send([], from: 0) }

@@ -81,7 +81,7 @@ import Testing
   @Test(.timeLimit(.minutes(5)))
   func aWatchRequestThatMakesNoSenseIsAnswered() async throws {
     try await withLoneNode {
-      $0.limits.watchesOfConnection = 2
+      $0.limits.maxWatchesPerConnection = 2
     } _: { node in
       let client = try WireClient(to: node.address)
       for body in [[], [1, 2, 3], Self.watch(1) + [0]] {
@@ -185,7 +185,7 @@ import Testing
     try await withLoneNode { node in
       let (holder, waiter) = (try WireClient(to: node.address), try WireClient(to: node.address))
       let (first, second) = (try holder.openSession(), try waiter.openSession())
-      let acquire = Command.acquire(Acquire([Acquire.Want(Self.lock)]))
+      let acquire = Command.acquire(Acquire([Acquire.Target(Self.lock)]))
       guard case .lock(.granted(let token)) = try holder.run(acquire, of: first, 1) else {
         throw WireClient.Silence(waitedFor: "grant")
       }
@@ -207,7 +207,7 @@ import Testing
       let first = try holder.openSession()
       var waiter = try WireClient(to: node.address)
       let second = try waiter.openSession()
-      let acquire = Command.acquire(Acquire([Acquire.Want(Self.lock)]))
+      let acquire = Command.acquire(Acquire([Acquire.Target(Self.lock)]))
       guard case .lock(.granted(let token)) = try holder.run(acquire, of: first, 1) else {
         throw WireClient.Silence(waitedFor: "grant")
       }

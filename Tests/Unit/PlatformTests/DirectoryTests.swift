@@ -23,7 +23,9 @@ import Testing
   /// A child has copies of all descriptors from its start until it becomes another program, those of locks too.
   @Test func childrenThatStartDoNotKeepALockThatWasLetGo() async throws {
     let children = Task {
-      while !Task.isCancelled { _ = try await ChildProcess(["true"], inOwnGroup: false).end() }
+      while !Task.isCancelled {
+        _ = try await ChildProcess(["true"], inOwnGroup: false).waitForExit()
+      }
     }
     try Self.withDirectory { directory in
       for _ in 0..<500 { _ = try directory.lock("lock").number }
@@ -43,7 +45,7 @@ import Testing
       #expect(try directory.names() == [])
       #expect(try reader.read(at: 0, byteCount: bytes.count) == bytes)
       // Another one still has it.
-      other.freeAside()
+      other.freeInBackground()
       usleep(100_000)
       #expect(try reader.read(at: 0, byteCount: bytes.count) == bytes)
       try directory.open("alone", for: .creating).write(bytes, at: 0)

@@ -10,7 +10,7 @@ import Testing
   @Test func aRefusedRingIsAnErrorAndNothingMore() throws {
     try withoutIOUring {
       for _ in 0..<100 {
-        #expect(throws: SystemError.self) { _ = try IOUring(signalling: try Signal()) }
+        #expect(throws: SystemError.self) { _ = try IOUring(signaling: try Signal()) }
       }
     }
   }
@@ -25,7 +25,7 @@ import Testing
     let file = try directory.open("file", for: .creating)
     nonisolated(unsafe) let ring: IOUring
     do throws(SystemError) {
-      unsafe ring = try IOUring(signalling: try Signal())
+      unsafe ring = try IOUring(signaling: try Signal())
     } catch {
       return print("no io_uring here: \(error)")
     }

@@ -59,10 +59,10 @@ struct TLSSessionTests {
 
     /// Carries all that either side has to say, in pieces of so many bytes, the first of which is `first` long.
     mutating func talk(pieces: Int = 30_000, first: Int? = nil) throws {
-      if !client.isOpen { try client.shakeHands() }
+      if !client.isOpen { try client.performHandshake() }
       while true {
-        client.take(into: &up)
-        server.take(into: &down)
+        client.drainOutput(into: &up)
+        server.drainOutput(into: &down)
         if up.isEmpty, down.isEmpty { return }
         defer { (up, down) = ([], []) }
         for piece in Self.cut(up, pieces, first) where serverFailure == nil {
@@ -99,7 +99,7 @@ struct TLSSessionTests {
     let authority = try Authority()
     let node = try authority.identity("node")
     let server = try Self.context(Self.anyClient, believes: authority, shows: node)
-    let client = try Self.context(.dialling, believes: authority, shows: node)
+    let client = try Self.context(.dialing, believes: authority, shows: node)
     // Three records, the last one short.
     let text = (0..<40_000).map { UInt8(truncatingIfNeeded: $0 &* 31) }
     var bytewise = try Pair(client, server)
@@ -134,7 +134,7 @@ struct TLSSessionTests {
       members: members,
       shows: node
     )
-    let trusting = { try Self.context(.dialling, believes: members, shows: $0) }
+    let trusting = { try Self.context(.dialing, believes: members, shows: $0) }
     var pair = try Pair(trusting(user), server)
     try pair.talk()
     let seen = pair.server.peer()
@@ -154,7 +154,7 @@ struct TLSSessionTests {
     let node = try authority.identity("node")
     let user = try authority.identity("billing", uses: "clientAuth")
     let server = try Self.context(Self.anyClient, believes: authority, shows: node)
-    var pair = try Pair(try Self.context(.dialling, believes: authority, shows: user), server)
+    var pair = try Pair(try Self.context(.dialing, believes: authority, shows: user), server)
     try pair.talk()
     #expect(pair.server.peer().certificate?.commonName == "billing")
     #expect(!pair.server.peer().mayBeMember)
@@ -176,7 +176,7 @@ struct TLSSessionTests {
     let (authority, stranger) = (try Authority(), try Authority(named: "stranger"))
     let node = try authority.identity("node", hosts: ["IP:10.0.4.12", "DNS:*.example.org"])
     let server = try Self.context(Self.anyClient, believes: authority, shows: node)
-    let client = try Self.context(.dialling, believes: authority, shows: nil)
+    let client = try Self.context(.dialing, believes: authority, shows: nil)
     for host in ["10.0.4.12", "db.example.org"] {
       let failures = try Self.failures(of: client, with: server, at: host)
       #expect(failures.client == nil && failures.server == nil, "\(host)")
@@ -188,7 +188,7 @@ struct TLSSessionTests {
       )
       #expect(failures.server == "it refuses this side's certificate, and its log says why")
     }
-    let mistaken = try Self.context(.dialling, believes: stranger, shows: nil)
+    let mistaken = try Self.context(.dialing, believes: stranger, shows: nil)
     let failures = try Self.failures(of: mistaken, with: server, at: "10.0.4.12")
     #expect(
       failures.client
@@ -208,7 +208,7 @@ struct TLSSessionTests {
     )
     func failures(_ identity: Authority.Identity?) throws -> (client: String?, server: String?) {
       try Self.failures(
-        of: try Self.context(.dialling, believes: authority, shows: identity),
+        of: try Self.context(.dialing, believes: authority, shows: identity),
         with: server
       )
     }
@@ -232,9 +232,9 @@ struct TLSSessionTests {
     let (authority, stranger) = (try Authority(), try Authority(named: "stranger"))
     let node = try authority.identity("node")
     let server = try Self.context(Self.anyClient, believes: authority, shows: node)
-    var healthy = try Pair(try Self.context(.dialling, believes: authority, shows: nil), server)
+    var healthy = try Pair(try Self.context(.dialing, believes: authority, shows: nil), server)
     try healthy.talk()
-    let mistaken = try Self.context(.dialling, believes: stranger, shows: nil)
+    let mistaken = try Self.context(.dialing, believes: stranger, shows: nil)
     #expect(try Self.failures(of: mistaken, with: server).client != nil)
     try healthy.sayAsClient([1])
     try healthy.talk()
@@ -243,9 +243,9 @@ struct TLSSessionTests {
 
   @Test func whoSpeaksNoTLSIsKnownForIt() throws {
     let authority = try Authority()
-    let client = try Self.context(.dialling, believes: authority, shows: nil)
+    let client = try Self.context(.dialing, believes: authority, shows: nil)
     let session = try TLSSession(client, to: "127.0.0.1")
-    try session.shakeHands()
+    try session.performHandshake()
     var buffer = [UInt8](repeating: 0, count: 2 * TLSSession.slack)
     buffer.replaceSubrange(TLSSession.slack..<(TLSSession.slack + 4), with: Array("HTTP".utf8))
     let failure = session.open(&buffer, from: TLSSession.slack, count: 4).failure

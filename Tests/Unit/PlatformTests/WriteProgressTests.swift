@@ -12,12 +12,12 @@ import Testing
     while !progress.isComplete {
       calls += 1
       if calls % 3 == 0 {
-        try progress.take(-Int(calls % 2 == 0 ? EINTR : EAGAIN))
+        try progress.record(-Int(calls % 2 == 0 ? EINTR : EAGAIN))
         continue
       }
       let part = bytes[progress.done...].prefix(most)
       written += part
-      try progress.take(part.count)
+      try progress.record(part.count)
     }
     return written
   }
@@ -32,8 +32,8 @@ import Testing
 
   @Test func aWriteThatDoesNothingIsAnError() {
     var progress = WriteProgress(byteCount: 10)
-    #expect(throws: SystemError("write", errno: EIO)) { try progress.take(0) }
-    #expect(throws: SystemError("write", errno: ENOSPC)) { try progress.take(-Int(ENOSPC)) }
+    #expect(throws: SystemError("write", errno: EIO)) { try progress.record(0) }
+    #expect(throws: SystemError("write", errno: ENOSPC)) { try progress.record(-Int(ENOSPC)) }
     #expect(progress.done == 0)
   }
 

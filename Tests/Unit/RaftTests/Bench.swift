@@ -12,12 +12,12 @@ struct Bench {
     voters count: UInt64 = 3,
     term: UInt64 = 0,
     log terms: [UInt64] = [],
-    settings: Settings = Settings()
+    settings: RaftConfiguration = RaftConfiguration()
   ) {
     let membership = Membership(voters: (1...count).map { NodeID($0) })
-    let restored = Restored(
+    let restored = InitialState(
       hardState: HardState(term: Term(max(term, terms.last ?? 0))),
-      mark: SnapshotMark(founding: membership),
+      mark: SnapshotMetadata(bootstrap: membership),
       entries: Self.entries(terms, after: 0)
     )
     core = Consensus(
@@ -29,9 +29,9 @@ struct Bench {
     )
   }
 
-  static func entries(_ terms: [UInt64], after index: UInt64) -> [Entry] {
+  static func entries(_ terms: [UInt64], after index: UInt64) -> [LogEntry] {
     terms.enumerated().map { place, term in
-      Entry(
+      LogEntry(
         term: Term(term),
         index: LogIndex(index + UInt64(place) + 1),
         time: .zero,

@@ -6,7 +6,7 @@ struct Checker {
   /// Election safety: whom each term made leader.
   private var leaders: [Term: NodeID] = [:]
   /// State machine safety: what was committed at each index, from 1 on.
-  private(set) var committed: [Entry] = []
+  private(set) var committed: [LogEntry] = []
   /// The commit index when each read began.
   private var floors: [NodeID: [ReadID: LogIndex]] = [:]
   private(set) var readCount = 0

@@ -24,7 +24,7 @@ struct Coverage {
       switch envelope.message.body {
       case .rejected: count(.rejection)
       case .newerTerm: count(.newerTerm)
-      case .campaignNow: count(.transfer)
+      case .timeoutNow: count(.transfer)
       case .snapshotChunk(let chunk):
         if chunk.bytes.isEmpty, chunk.snapshot.mark.index == core.snapshot?.mark.index {
           count(.resumedSnapshot)

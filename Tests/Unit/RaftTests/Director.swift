@@ -29,7 +29,7 @@ struct Director {
   private var priorities: [UInt8] = []
   /// Pairs of nodes between which nothing arrives while a script settles or runs.
   private var cuts: Set<Set<NodeID>> = []
-  #if PLANTED_BUGS
+  #if INJECTED_BUGS
   /// A mistake in all nodes, to see whether the script would show it.
   var bug: ConsensusBug?
   #endif
@@ -56,7 +56,7 @@ struct Director {
     case "node":
       let incarnation = Incarnation(numbers.count > 1 ? numbers[1] : 0)
       world.crash(first, keeping: .nothing)
-      world.add(first, SnapshotMark(founding: .none), incarnation: incarnation)
+      world.add(first, SnapshotMetadata(bootstrap: .none), incarnation: incarnation)
     case "timeout": world.expireTimer(first)
     case "tick": world.tick(first)
     case "wait": world.now = world.now.advanced(by: .milliseconds(Int64(numbers.first ?? 0)))
@@ -80,7 +80,7 @@ struct Director {
   }
 
   private mutating func found(_ count: Int, _ words: [String]) {
-    var settings = words.contains("tiny") ? Settings.tiny : Settings()
+    var settings = words.contains("tiny") ? RaftConfiguration.tiny : RaftConfiguration()
     settings.leaseReads = words.contains("leases")
     if !words.contains("drawn") {
       settings.electionTimeout = .milliseconds(300) ... .milliseconds(300)
@@ -92,8 +92,8 @@ struct Director {
     }
     priorities = []
     cuts = []
-    let mark = SnapshotMark(founding: Membership(founding: members))
-    #if PLANTED_BUGS
+    let mark = SnapshotMetadata(bootstrap: Membership(bootstrap: members))
+    #if INJECTED_BUGS
     world.bug = bug
     #endif
     for member in members { world.add(member.id, mark) }
@@ -132,8 +132,7 @@ struct Director {
     case "propose":
       let payload = [UInt8](words.joined(separator: " ").utf8)
       return refusal(of: node) { core, effects in
-        do throws(ProposalRefusal) { _ = try core.propose(payload, now: now, into: &effects) } catch
-        {
+        do throws(ProposalError) { _ = try core.propose(payload, now: now, into: &effects) } catch {
           return "\(error)"
         }
         return nil
@@ -146,7 +145,7 @@ struct Director {
     case "transfer":
       return refusal(of: node) { core, effects in
         let target = number.map { NodeID($0) }
-        do throws(TransferRefusal) {
+        do throws(LeadershipTransferError) {
           try core.transferLeadership(to: target, now: now, into: &effects)
         } catch { return "\(error)" }
         return nil
@@ -161,7 +160,7 @@ struct Director {
       world.nodes[slot].disk.canReadLog = false
     case "forget":
       world.act(node) { core, _ in
-        core.forget(keeping: Int(number ?? 0), through: core.commitIndex, now: now)
+        core.trimLog(keeping: Int(number ?? 0), through: core.commitIndex, now: now)
       }
     default: return ["unknown directive"]
     }
@@ -193,7 +192,7 @@ struct Director {
       if word.hasPrefix("if") {
         version = UInt64(word.dropFirst(2))
       } else if let id = UInt64(word.drop { $0 == "l" }), let slot = world.slot(NodeID(id)) {
-        let goal: Goal = word.hasPrefix("l") ? .learner : .voter
+        let goal: TargetRole = word.hasPrefix("l") ? .learner : .voter
         let incarnation = world.nodes[slot].disk.incarnation
         let known = world.nodes.compactMap(\.core).first { $0.id == node }?.membership[NodeID(id)]
         members.append(
@@ -206,7 +205,7 @@ struct Director {
       }
     }
     return refusal(of: node) { core, effects in
-      do throws(ChangeRefusal) {
+      do throws(MembershipChangeError) {
         try core.change(
           to: members,
           ifVersion: version ?? core.membership.version,
@@ -225,7 +224,7 @@ struct Director {
     case "status": return world.nodes.map(status)
     case "log":
       guard let slot = world.slot(node), let core = world.nodes[slot].core else { return ["down"] }
-      var entries: [Entry] = []
+      var entries: [LogEntry] = []
       var index = core.firstIndex
       while let entry = core.entry(at: index) {
         entries.append(entry)

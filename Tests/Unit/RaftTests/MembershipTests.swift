@@ -19,7 +19,9 @@ import Testing
     for place in present {
       NodeID(UInt64(place) + 1).encode(into: &bytes)
       Incarnation.zero.encode(into: &bytes)
-      bytes += [1, old[place] ? 1 : 0, new[place] ? Goal.voter.rawValue : Goal.gone.rawValue]
+      bytes += [
+        1, old[place] ? 1 : 0, new[place] ? TargetRole.voter.rawValue : TargetRole.gone.rawValue,
+      ]
       bytes.append(prefixed: [])
     }
     return try? Membership(decodingAll: bytes)
@@ -74,7 +76,7 @@ import Testing
       Member(NodeID(3), incarnation: Incarnation(5), priority: 0, contact: [1, 2]),
       Member(NodeID(1), goal: .learner), Member(NodeID(9), priority: 255),
     ]
-    let membership = Membership(founding: founders)
+    let membership = Membership(bootstrap: founders)
     #expect(membership.members.map(\.id.rawValue) == [1, 3, 9])
     Laws.roundTrip(membership)
     Laws.everyBitCounts(membership)
@@ -92,7 +94,7 @@ import Testing
 
   @Test func foundersMustBeSound() async {
     await #expect(processExitsWith: .failure) {
-      _ = Membership(founding: [Member(NodeID(1), goal: .learner)])
+      _ = Membership(bootstrap: [Member(NodeID(1), goal: .learner)])
     }
     await #expect(processExitsWith: .failure) { _ = Membership(voters: [NodeID(1), NodeID(1)]) }
     await #expect(processExitsWith: .failure) { _ = Member(.zero) }
@@ -103,8 +105,12 @@ import Testing
     for promised in [LogPosition.start, LogPosition(term: Term(5), index: LogIndex(251))] {
       let core = Consensus(
         id: NodeID(1),
-        settings: Settings(),
-        restored: Restored(mark: SnapshotMark(founding: .none), entries: [], promised: promised),
+        settings: RaftConfiguration(),
+        restored: InitialState(
+          mark: SnapshotMetadata(bootstrap: .none),
+          entries: [],
+          lastPositionBeforeCorruption: promised
+        ),
         random: SplitMix64(seed: 1),
         now: Instant(nanoseconds: 1)
       )
@@ -122,9 +128,9 @@ import Testing
       // A gap between the snapshot and the log.
       _ = Consensus(
         id: NodeID(1),
-        settings: Settings(),
-        restored: Restored(
-          mark: SnapshotMark(founding: Membership(voters: [NodeID(1)])),
+        settings: RaftConfiguration(),
+        restored: InitialState(
+          mark: SnapshotMetadata(bootstrap: Membership(voters: [NodeID(1)])),
           entries: Bench.entries([1], after: 4)
         ),
         random: SplitMix64(seed: 1),
@@ -145,8 +151,8 @@ import Testing
 
 @Suite struct SettingsTests {
   @Test func theDefaultsAreSound() throws {
-    try Settings().validate()
-    try Settings.tiny.validate()
+    try RaftConfiguration().validate()
+    try RaftConfiguration.tiny.validate()
   }
 
   @Test func unstableTimesAreRefused() {
@@ -162,8 +168,9 @@ import Testing
     refuse(.clockErrorTooLarge) { $0.clockErrorPermille = 500 }
   }
 
-  private func refuse(_ error: SettingsError, _ change: (inout Settings) -> Void) {
-    var settings = Settings()
+  private func refuse(_ error: RaftConfigurationError, _ change: (inout RaftConfiguration) -> Void)
+  {
+    var settings = RaftConfiguration()
     change(&settings)
     #expect(throws: error) { try settings.validate() }
   }

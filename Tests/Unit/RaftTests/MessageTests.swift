@@ -6,7 +6,7 @@ import Testing
 /// What goes over the wire comes back, and what is no message is refused.
 @Suite struct MessageTests {
   private static let membership = Membership(
-    founding: [
+    bootstrap: [
       Member(NodeID(1), priority: 3, contact: [1, 2, 3]),
       Member(NodeID(7), goal: .learner, incarnation: Incarnation(9)),
     ]
@@ -16,14 +16,14 @@ import Testing
   private static let bodies: [Message.Body] = {
     let place = LogPosition(term: Term(3), index: LogIndex(8))
     let entries = [
-      Entry(
+      LogEntry(
         term: Term(3),
         index: LogIndex(9),
         time: ClusterTime(50),
         kind: .requests,
         payload: [1, 2, 3]
       ),
-      Entry(
+      LogEntry(
         term: Term(4),
         index: LogIndex(10),
         time: ClusterTime(60),
@@ -31,7 +31,7 @@ import Testing
         payload: membership.encoded()
       ),
     ]
-    let mark = SnapshotMark(
+    let mark = SnapshotMetadata(
       index: LogIndex(8),
       term: Term(3),
       time: ClusterTime(40),
@@ -54,7 +54,7 @@ import Testing
       .readRequest(ReadTicket(boot: 1, sequence: 2)),
       .readReply(ReadTicket(boot: 1, sequence: 2), LogIndex(7)),
       .readRefused(ReadTicket(boot: 1, sequence: 2)),
-      .campaignNow,
+      .timeoutNow,
       .snapshotChunk(SnapshotChunk(snapshot: snapshot, offset: 10, bytes: [4, 5, 6])),
       .snapshotReceived(SnapshotReceipt(index: LogIndex(8), checksum: 77, byteCount: 10)),
       .stateCheck(StateCheck(.verdict, at: LogIndex(8), hash: 77)),
@@ -63,7 +63,7 @@ import Testing
           match: LogIndex(7),
           received: LogIndex(8),
           round: 12,
-          report: MemberReport(hasRoom: false, mendableAt: LogIndex(9))
+          report: PeerReport(hasDiskSpace: false, minRepairIndex: LogIndex(9))
         )
       ),
     ]
@@ -96,7 +96,7 @@ import Testing
           match: LogIndex(7),
           received: LogIndex(8),
           round: 12,
-          report: MemberReport(hasRoom: false, isBehind: true, snapshot: .underWay, level: 3)
+          report: PeerReport(hasDiskSpace: false, isBehind: true, snapshot: .inProgress, level: 3)
         )
       )
     )
@@ -108,7 +108,7 @@ import Testing
 
   // Holds A5.
   @Test func anAppendWithAHoleIsRefused() {
-    let entry = Entry(
+    let entry = LogEntry(
       term: Term(3),
       index: LogIndex(10),
       time: ClusterTime(50),
@@ -123,7 +123,7 @@ import Testing
   }
 
   @Test func entriesOfALaterTermThanTheirLeadersAreRefused() {
-    let entry = Entry(
+    let entry = LogEntry(
       term: Term(5),
       index: LogIndex(1),
       time: ClusterTime(50),

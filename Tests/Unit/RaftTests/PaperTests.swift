@@ -120,7 +120,7 @@ import Testing
       .accepted(Acceptance(match: .zero, received: .zero, round: 0)),
       .rejected(Rejection(previous: .zero, hint: .start)),
       .readRequest(ReadTicket(boot: 1, sequence: 1)),
-      .readReply(ReadTicket(boot: 1, sequence: 1), .zero), .campaignNow,
+      .readReply(ReadTicket(boot: 1, sequence: 1), .zero), .timeoutNow,
     ]
     for body in bodies {
       var node = Bench()
@@ -389,10 +389,10 @@ import Testing
     let membership = Membership(voters: [NodeID(1), NodeID(2), NodeID(3)])
     let core = Consensus(
       id: NodeID(1),
-      settings: Settings(),
-      restored: Restored(
+      settings: RaftConfiguration(),
+      restored: InitialState(
         hardState: HardState(term: Term(3), vote: NodeID(2)),
-        mark: SnapshotMark(founding: membership),
+        mark: SnapshotMetadata(bootstrap: membership),
         entries: Bench.entries([1, 2], after: 0)
       ),
       random: SplitMix64(seed: 2),

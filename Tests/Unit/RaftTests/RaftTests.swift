@@ -45,12 +45,12 @@ import Testing
     var node = Consensus(
       id: NodeID(3),
       settings: .tiny,
-      restored: Restored(mark: SnapshotMark(founding: membership)),
+      restored: InitialState(mark: SnapshotMetadata(bootstrap: membership)),
       random: SplitMix64(seed: 1),
       now: now
     )
     func snapshot(at index: UInt64) -> SnapshotDescriptor {
-      let mark = SnapshotMark(
+      let mark = SnapshotMetadata(
         index: LogIndex(index),
         term: Term(1),
         time: .zero,

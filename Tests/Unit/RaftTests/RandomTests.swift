@@ -29,7 +29,7 @@ import Testing
     }
   }
 
-  #if PLANTED_BUGS
+  #if INJECTED_BUGS
   /// Those mistakes that a few dozen lives show; the exhaustive search is there for the others.
   @Test(
     arguments: [

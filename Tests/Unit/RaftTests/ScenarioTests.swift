@@ -15,7 +15,7 @@ import Testing
     #expect(!actual.contains("unknown directive"))
   }
 
-  #if PLANTED_BUGS
+  #if INJECTED_BUGS
   /// No mistake goes unseen by all of the scripts.
   @Test(arguments: ConsensusBug.allCases)
   func someScriptShows(_ bug: ConsensusBug) throws {

@@ -26,7 +26,7 @@ struct Schedule {
 
   init(seed: UInt64) {
     random = SplitMix64(seed: seed)
-    var settings = random.chance(1, in: 2) ? Settings.tiny : Settings()
+    var settings = random.chance(1, in: 2) ? RaftConfiguration.tiny : RaftConfiguration()
     settings.leaseReads = random.chance(1, in: 4)
     world = World(settings: settings, seed: random.next())
     world.gathersWrites = random.chance(1, in: 2)
@@ -37,9 +37,9 @@ struct Schedule {
     let founders = (1...count).map { id in
       Member(NodeID(id), priority: UInt8(id == 1 ? 1 : random.below(3)))
     }
-    let founding = SnapshotMark(founding: Membership(founding: founders))
+    let founding = SnapshotMetadata(bootstrap: Membership(bootstrap: founders))
     for id in 1...Self.pool {
-      let mark = id <= count ? founding : SnapshotMark(founding: .none)
+      let mark = id <= count ? founding : SnapshotMetadata(bootstrap: .none)
       let offset = random.below(1 << 40)
       let clock = World.Clock(offset: offset, gain: Int64(random.below(11)) - 5)
       world.add(NodeID(id), mark, clock: clock)
@@ -87,7 +87,7 @@ struct Schedule {
   private mutating func forget() {
     let node = anyNode()
     let (now, kept) = (world.now, Int(random.below(200)))
-    world.act(node) { core, _ in core.forget(keeping: kept, through: core.commitIndex, now: now) }
+    world.act(node) { core, _ in core.trimLog(keeping: kept, through: core.commitIndex, now: now) }
   }
 
   /// The disk of a node that has something to write, or sometimes of all of them, is done.
@@ -179,7 +179,7 @@ struct Schedule {
     else { return }
     var members: [Member] = []
     for id in 1...Self.pool {
-      let goal: Goal
+      let goal: TargetRole
       switch random.below(4) {
       case 0, 1: goal = .voter
       case 2: goal = .learner
@@ -220,7 +220,7 @@ struct Schedule {
     guard nextIncarnation <= 2 else { return }
     let node = anyNode()
     world.crash(node)
-    world.add(node, SnapshotMark(founding: .none), incarnation: Incarnation(nextIncarnation))
+    world.add(node, SnapshotMetadata(bootstrap: .none), incarnation: Incarnation(nextIncarnation))
     nextIncarnation += 1
   }
 

@@ -11,16 +11,20 @@ import Testing
   private static func send(_ delay: Duration, bytesPerSecond: UInt64) -> (UInt64, Duration) {
     var now = Instant(nanoseconds: 1_000_000_000)
     let end = now.advanced(by: .seconds(20))
-    let mark = SnapshotMark(index: LogIndex(1), term: Term(1), time: .zero, membership: .none)
+    let mark = SnapshotMetadata(index: LogIndex(1), term: Term(1), time: .zero, membership: .none)
     let snapshot = SnapshotDescriptor(mark: mark, byteCount: 1 << 40, checksum: 1)
-    var transfer = SnapshotTransfer(snapshot: snapshot, settings: Settings(), movedAt: now)
+    var transfer = SnapshotTransfer(
+      snapshot: snapshot,
+      settings: RaftConfiguration(),
+      lastProgressAt: now
+    )
     transfer.didArrive(through: 0, now: now)
     /// When the receipt of each part is back, and when it left.
     var underWay: [(end: UInt64, left: Instant, back: Instant)] = []
     var isFreeAt = now
     var last = Duration.zero
     while now < end {
-      while transfer.maySend {
+      while transfer.canSend {
         transfer.didSend(part, now: now)
         let time = UInt64(part) * 1_000_000_000 / bytesPerSecond
         isFreeAt = max(isFreeAt, now).advanced(byNanoseconds: time)
@@ -51,16 +55,20 @@ import Testing
   // Holds D27.
   @Test func whoStartsAgainWithLessIsSentTheRest() {
     let now = Instant(nanoseconds: 1_000_000_000)
-    let mark = SnapshotMark(index: LogIndex(1), term: Term(1), time: .zero, membership: .none)
+    let mark = SnapshotMetadata(index: LogIndex(1), term: Term(1), time: .zero, membership: .none)
     let snapshot = SnapshotDescriptor(mark: mark, byteCount: 10 << 20, checksum: 1)
-    var transfer = SnapshotTransfer(snapshot: snapshot, settings: Settings(), movedAt: now)
-    #expect(!transfer.maySend, "nobody knows what it has")
+    var transfer = SnapshotTransfer(
+      snapshot: snapshot,
+      settings: RaftConfiguration(),
+      lastProgressAt: now
+    )
+    #expect(!transfer.canSend, "nobody knows what it has")
     transfer.didArrive(through: 3 << 20, now: now)
-    #expect(transfer.maySend && transfer.sent == 3 << 20)
+    #expect(transfer.canSend && transfer.sent == 3 << 20)
     transfer.didSend(Self.part, now: now)
     transfer.didArrive(through: 1 << 20, now: now)
     #expect(transfer.sent == 1 << 20)
     transfer.startOver(now)
-    #expect(!transfer.maySend)
+    #expect(!transfer.canSend)
   }
 }

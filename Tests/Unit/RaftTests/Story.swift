@@ -26,7 +26,7 @@ enum Story {
           + " from \(read.offset) for \(read.follower)"
       )
     }
-    if effects.snapshotIsWanted { lines.append("\(node.id): wants a newer snapshot") }
+    if effects.needsSnapshot { lines.append("\(node.id): wants a newer snapshot") }
     if let whole = effects.snapshotToCheck {
       lines.append("\(node.id): has all of snapshot \(whole.mark.index)")
     }
@@ -51,7 +51,7 @@ enum Story {
     return parts.joined(separator: ", ")
   }
 
-  static func text(_ entries: [Entry]) -> String {
+  static func text(_ entries: [LogEntry]) -> String {
     entries.map { entry in
       let name =
         switch entry.kind {
@@ -103,7 +103,7 @@ enum Story {
     case .readRequest(let ticket): return "\(term) read \(ticket.sequence)?"
     case .readReply(let ticket, let index): return "\(term) read \(ticket.sequence) at \(index)"
     case .readRefused(let ticket): return "\(term) read \(ticket.sequence) refused"
-    case .campaignNow: return "\(term) campaign now"
+    case .timeoutNow: return "\(term) campaign now"
     case .snapshotChunk(let chunk):
       let part = chunk.bytes.isEmpty ? "offer" : "\(chunk.bytes.count) from \(chunk.offset)"
       return

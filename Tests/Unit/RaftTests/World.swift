@@ -10,7 +10,7 @@ struct World {
   var now = Instant(nanoseconds: 1_000_000_000)
   var nodes: [Node] = []
   var wire: [Packet] = []
-  var settings: Settings
+  var settings: RaftConfiguration
   var random: SplitMix64
   var checker = Checker()
   var violation: String?
@@ -24,7 +24,7 @@ struct World {
   var hasBadReads = false
   /// Told of everything that happens, for scripts.
   var trace: [String]?
-  #if PLANTED_BUGS
+  #if INJECTED_BUGS
   var bug: ConsensusBug?
   #endif
 
@@ -38,8 +38,8 @@ struct World {
   struct Disk {
     var incarnation: Incarnation
     var hardState = HardState()
-    var mark: SnapshotMark
-    var entries: [Entry] = []
+    var mark: SnapshotMetadata
+    var entries: [LogEntry] = []
     var snapshot: SnapshotDescriptor?
     var promised = LogPosition.start
     /// A snapshot that had come in part when the node stopped.
@@ -47,7 +47,7 @@ struct World {
     /// Whether entries for others can be read from it.
     var canReadLog = true
 
-    init(incarnation: Incarnation, mark: SnapshotMark) {
+    init(incarnation: Incarnation, mark: SnapshotMetadata) {
       self.incarnation = incarnation
       self.mark = mark
     }
@@ -80,7 +80,7 @@ struct World {
       guard canReadLog, let previous = position(at: LogIndex(read.first.rawValue - 1)) else {
         return nil
       }
-      var found: [Entry] = []
+      var found: [LogEntry] = []
       var byteCount = 0
       for entry in entries where entry.index >= read.first && entry.index <= read.last {
         guard found.isEmpty || byteCount + entry.byteCount <= read.byteLimit else { break }
@@ -90,15 +90,15 @@ struct World {
       return found.first?.index == read.first ? FoundEntries(after: previous, found) : nil
     }
 
-    var restored: Restored {
-      Restored(
+    var restored: InitialState {
+      InitialState(
         incarnation: incarnation,
         hardState: hardState,
         mark: mark,
         entries: entries,
         snapshot: snapshot,
         incoming: incoming.flatMap { $0.snapshot.mark.index > mark.index ? $0 : nil },
-        promised: promised
+        lastPositionBeforeCorruption: promised
       )
     }
   }
@@ -147,21 +147,21 @@ struct World {
     }
   }
 
-  init(settings: Settings = Settings(), seed: UInt64 = 1) {
+  init(settings: RaftConfiguration = RaftConfiguration(), seed: UInt64 = 1) {
     self.settings = settings
     random = SplitMix64(seed: seed)
   }
 
   /// A cluster of voters 1, 2, 3 and so on, founded and started.
-  init(voters count: UInt64, settings: Settings = Settings(), seed: UInt64 = 1) {
+  init(voters count: UInt64, settings: RaftConfiguration = RaftConfiguration(), seed: UInt64 = 1) {
     self.init(settings: settings, seed: seed)
     let membership = Membership(voters: (1...count).map { NodeID($0) })
-    for id in 1...count { add(NodeID(id), SnapshotMark(founding: membership)) }
+    for id in 1...count { add(NodeID(id), SnapshotMetadata(bootstrap: membership)) }
   }
 
   mutating func add(
     _ id: NodeID,
-    _ mark: SnapshotMark,
+    _ mark: SnapshotMetadata,
     incarnation: Incarnation = .zero,
     clock: Clock? = nil
   ) {
@@ -182,11 +182,11 @@ struct World {
     return core
   }
 
-  #if PLANTED_BUGS
+  #if INJECTED_BUGS
   /// Gives all nodes the same mistake.
   mutating func plant(_ bug: ConsensusBug) {
     self.bug = bug
-    for slot in nodes.indices { nodes[slot].core = nodes[slot].core?.planted(bug) }
+    for slot in nodes.indices { nodes[slot].core = nodes[slot].core?.injecting(bug) }
   }
   #endif
 
@@ -288,8 +288,8 @@ struct World {
       random: random.split(),
       now: now(of: id)
     )
-    #if PLANTED_BUGS
-    if let bug { core = core.planted(bug) }
+    #if INJECTED_BUGS
+    if let bug { core = core.injecting(bug) }
     #endif
     nodes[slot].applied = nodes[slot].disk.mark.index
     let part = nodes[slot].disk.restored.incoming
@@ -339,7 +339,7 @@ struct World {
       nodes[slot].incoming = chunk.snapshot
       nodes[slot].partOfSnapshot += chunk.bytes
     }
-    if effects.snapshotIsWanted, savesWhenAsked { saveSnapshot(id) }
+    if effects.needsSnapshot, savesWhenAsked { saveSnapshot(id) }
     if let whole = effects.snapshotToCheck {
       let isValid = nodes[slot].partOfSnapshot == Self.bytes(of: whole)
       nodes[slot].partOfSnapshot = []

@@ -10,7 +10,7 @@ import Testing
 private struct QuorumWorld {
   enum Happening {
     case tick(Int)
-    case question(Int, cluster: Int, generation: Int, QuorumLock.Question)
+    case question(Int, cluster: Int, generation: Int, QuorumLock.Request)
     case answer(Int, cluster: Int, generation: Int, question: UInt64, TransactionReply?)
     case release(Int, generation: Int)
   }
@@ -57,7 +57,7 @@ private struct QuorumWorld {
       let lock = QuorumLock(
         [],
         clusterCount: 1,
-        life: Self.life,
+        ttl: Self.life,
         random: random,
         now: Instant(nanoseconds: 0)
       )
@@ -86,11 +86,11 @@ private struct QuorumWorld {
     contenders[number].lock = QuorumLock(
       Array("lock".utf8),
       clusterCount: Self.clusterCount,
-      life: Self.life,
+      ttl: Self.life,
       random: random.split(),
       now: contenders[number].local(now + delay)
     )
-    #if PLANTED_BUGS
+    #if INJECTED_BUGS
     if let bug { contenders[number].lock.inject(bug) }
     #endif
     contenders[number].nextTick = .max
@@ -152,7 +152,7 @@ private struct QuorumWorld {
     default: return
     }
     let generation = contenders[number].generation
-    for question in effects.questions {
+    for question in effects.requests {
       for cluster in 0..<Self.clusterCount where !isLost(cluster) {
         add(
           .question(number, cluster: cluster, generation: generation, question),
@@ -166,7 +166,7 @@ private struct QuorumWorld {
         grants += 1
         add(.release(number, generation: generation), after: random.below(3 * Self.second))
       case .lost: break
-      case .over: return begin(number, after: random.below(Self.second))
+      case .finished: return begin(number, after: random.below(Self.second))
       }
     }
     let next = contenders[number].lock.nextDeadline
@@ -187,7 +187,7 @@ private struct QuorumWorld {
   }
 
   private mutating func apply(
-    _ transaction: RoostWire.Transaction,
+    _ transaction: RoostWire.TransactionOperation,
     to cluster: Int
   ) -> TransactionReply? {
     requestCount += 1
@@ -227,7 +227,7 @@ private struct QuorumWorld {
     #expect(grants > 10 * seedCount, "the lock is given although a cluster is lost")
   }
 
-  #if PLANTED_BUGS
+  #if INJECTED_BUGS
   // Holds R2.
   @Test(arguments: QuorumBug.allCases)
   func eachMistakeIsFound(bug: QuorumBug) {

@@ -19,7 +19,7 @@ import Testing
   }
 
   private mutating func execute(
-    _ transaction: RoostWire.Transaction,
+    _ transaction: RoostWire.TransactionOperation,
     on cluster: Int
   ) -> TransactionReply? {
     requestCount += 1
@@ -37,7 +37,7 @@ import Testing
 
   /// Sends a round to the given clusters in order, until the update decides how to continue.
   private mutating func send(
-    _ transaction: RoostWire.Transaction,
+    _ transaction: RoostWire.TransactionOperation,
     of change: inout QuorumChange,
     to targets: [Int]
   ) -> QuorumChange.Next {
@@ -54,11 +54,11 @@ import Testing
     var transaction = change.begin()
     while true {
       switch send(transaction, of: &change, to: [0, 1]) {
-      case .ask(let next): transaction = next
-      case .again: transaction = change.begin()
+      case .send(let next): transaction = next
+      case .retry: transaction = change.begin()
       case .done(let state): return state.value
       case .unknown: return nil
-      case .wait, .refused:
+      case .wait, .rejected:
         Issue.record("the update is stuck although a majority responded")
         return nil
       }
@@ -68,7 +68,7 @@ import Testing
   @Test(arguments: [0, 1, QuorumState.markLimit - 1, QuorumState.markLimit, 200])
   mutating func appliesInterruptedUpdateOnce(laterUpdateCount: Int) throws {
     var interrupted = append(1)
-    guard case .ask(let accept) = send(interrupted.begin(), of: &interrupted, to: [0, 1]) else {
+    guard case .send(let accept) = send(interrupted.begin(), of: &interrupted, to: [0, 1]) else {
       throw WireError.invalid("prepare result")
     }
     _ = send(accept, of: &interrupted, to: [0])
@@ -82,9 +82,10 @@ import Testing
   mutating func appliesEveryUpdateOnceUnderRandomInterleaving(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)
     var changes = (1...5).map(append)
-    var inFlight: [(writer: Int, cluster: Int, round: UInt64, transaction: RoostWire.Transaction)] =
-      []
-    func broadcast(_ transaction: RoostWire.Transaction, from writer: Int) {
+    var inFlight:
+      [(writer: Int, cluster: Int, round: UInt64, transaction: RoostWire.TransactionOperation)] =
+        []
+    func broadcast(_ transaction: RoostWire.TransactionOperation, from writer: Int) {
       inFlight += (0..<3).map { (writer, $0, changes[writer].round, transaction) }
     }
     for writer in changes.indices { broadcast(changes[writer].begin(), from: writer) }
@@ -94,10 +95,10 @@ import Testing
         at: Int(random.below(UInt64(inFlight.count)))
       )
       switch changes[writer].didAnswer(cluster, round: round, execute(transaction, on: cluster)) {
-      case .ask(let next): broadcast(next, from: writer)
-      case .again: broadcast(changes[writer].begin(), from: writer)
+      case .send(let next): broadcast(next, from: writer)
+      case .retry: broadcast(changes[writer].begin(), from: writer)
       case .done(let state): results.append(state.value)
-      case .wait, .refused, .unknown: break
+      case .wait, .rejected, .unknown: break
       }
     }
     let value = finish(append(6)) ?? []

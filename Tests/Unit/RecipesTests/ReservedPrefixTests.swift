@@ -8,7 +8,7 @@ import Testing
 
   /// Opens a circuit breaker and closes it again with a successful trial call.
   private func cycleBreaker(_ name: Key, in cluster: Cluster) async throws {
-    let breaker = try await CircuitBreaker(name, limit: 1, restingFor: .seconds(0.1), in: cluster)
+    let breaker = try await CircuitBreaker(name, limit: 1, cooldown: .seconds(0.1), in: cluster)
     _ = try? await breaker.run { throw ServiceError() }
     try await eventually { breaker.isOpen }
     try await eventually { (try? await breaker.run {}) != nil }
@@ -67,7 +67,7 @@ import Testing
 
   @Test func recipesWithNestedNamesAreIndependent() async throws {
     try await withCluster { cluster in
-      let maps = ["a", "a/b", "a%2Fb"].map { SharedMap<Int>($0, in: cluster.space("app")) }
+      let maps = ["a", "a/b", "a%2Fb"].map { SharedMap<Int>($0, in: cluster.namespace("app")) }
       for (number, map) in maps.enumerated() { try await map.set("\(number)", to: number) }
       for map in maps { #expect(try await map.count() == 1) }
       #expect(try await cluster.count(.prefix("app/_roost/")) == 3)

@@ -55,7 +55,7 @@ import Testing
   }
 
   @Test func sweepCoversEveryCommand() {
-    #expect(Set(Self.calls.map { $0[0] }) == Set(CommandRule.all.keys))
+    #expect(Set(Self.calls.map { $0[0] }) == Set(CommandSpec.all.keys))
   }
 
   @Test(arguments: calls) func commandHandlesBoundaryValues(call: [String]) {
@@ -152,7 +152,7 @@ import Testing
     _ = client.call("HSET", "h", "k", Self.repeated("x", 1 << 20))
     let keys = Self.repeated(" k", 9)
     for line in ["MGET" + keys, "HMGET h" + keys, "MULTI\n\(Self.repeated("GET k\n", 9))EXEC"] {
-      #expect(client.say(line).hasSuffix(RedisFailure.tooMuchToRead.text))
+      #expect(client.say(line).hasSuffix(RedisError.readLimitExceeded.text))
     }
   }
 
@@ -163,7 +163,7 @@ import Testing
     for group in 0..<scaled(1, full: 8) {
       _ = client.server.send(RedisDialogue.array(["EXISTS"] + (0...8192).map { "\(group):\($0)" }))
     }
-    #expect(client.say("EXEC\nGET k") == "-\(RedisFailure.tooManyKeys.text) $-1")
+    #expect(client.say("EXEC\nGET k") == "-\(RedisError.tooManyKeys.text) $-1")
   }
 
   @Test func rejectsInvalidArgumentsAndForgedRecords() {

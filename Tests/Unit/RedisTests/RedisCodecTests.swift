@@ -50,7 +50,7 @@ import Testing
       AUTH default any -> +OK
       """
     )
-    client.server.run(.user(.check(true, first: Credential(token: "admin"))))
+    client.server.run(.user(.setAuthEnabled(true, first: Credential(token: "admin"))))
     let refusal =
       "-NOAUTH Authentication required: the password is a token of one of the cluster's users"
     let wrong = "-WRONGPASS invalid username-password pair or user is disabled."

@@ -7,7 +7,7 @@ import Testing
 /// Locks, scripts, and pipelines for a user who can write only keys that start with `app:`.
 @Suite struct RedisPermissionTests {
   private var client = RedisDialogue()
-  private let denied = "-NOPERM \(ErrorCode.notAuthorised.sentence)"
+  private let denied = "-NOPERM \(ErrorCode.permissionDenied.message)"
   /// The SHA-1 digest of `return 1`.
   private let digest = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
 
@@ -21,7 +21,7 @@ import Testing
       client.server.run(.user(.set(user, rules.compactMap { UserRule($0) })))
       client.server.run(.user(.addToken(user: user, label: user, ttl: 0, Credential(token: name))))
     }
-    client.server.run(.user(.check(true, first: Credential(token: "admin"))))
+    client.server.run(.user(.setAuthEnabled(true, first: Credential(token: "admin"))))
     client.hold("AUTH app -> +OK")
   }
 
@@ -64,7 +64,7 @@ import Testing
       Issue.record("lock not found")
       return
     }
-    let failure = Reply.failure(Failure(.notAuthorised))
+    let failure = Reply.failure(Failure(.permissionDenied))
     #expect(try read(.lease(entry.lease, limit: 0), as: "app") != failure)
     #expect(try read(.lease(entry.lease, limit: 1), as: "app") == failure)
     #expect(try read(.lease(entry.lease, limit: 0), as: "other") == failure)
@@ -110,7 +110,7 @@ import Testing
 
   @Test(arguments: ["INCR app:n", "SET app:n 1", "DEL app:a app:b"])
   mutating func rejectsCachedReplyOfAnotherRequest(command: String) {
-    client.server.nextCommandOverride = .operation(.transaction(Transaction(then: [])))
+    client.server.nextCommandOverride = .operation(.transaction(TransactionOperation(then: [])))
     #expect(client.say(command) == "-ERR unexpected reply from the node")
   }
 

@@ -22,14 +22,14 @@ import Testing
     var state = ReplicatedState()
     var output = AppliedOutput()
     state.apply(payload, at: LogIndex(1), time: ClusterTime(1), into: &output)
-    var writer = SnapshotWriter(of: state)
+    var writer = StateEncoder(of: state)
     var content: [UInt8] = []
     while let chunk = writer.nextChunk() { content += chunk }
     let file = ValueFile(byteCount: content.count, fault: ValueFault()) {
       [content] offset, byteCount, waits in
       waits ? Array(content[Int(offset)..<Int(offset) + byteCount]) : nil
     }
-    var reader = SnapshotReader()
+    var reader = StateDecoder()
     reader.values = SnapshotValues(
       of: LogIndex(1),
       in: [LogIndex(1): file],
@@ -41,7 +41,7 @@ import Testing
 
   @Test func anAnswerWaitsForTheDiskBesideTheLoopAndComesInTheEnd() throws {
     let now = Instant(nanoseconds: 1_000_000_000)
-    let mark = SnapshotMark(
+    let mark = SnapshotMetadata(
       index: LogIndex(1),
       term: Term(1),
       time: ClusterTime(1),
@@ -49,14 +49,14 @@ import Testing
     )
     var replica = Replica(
       id: NodeID(1),
-      settings: Settings(),
-      restored: Restored(mark: mark),
+      settings: RaftConfiguration(),
+      restored: InitialState(mark: mark),
       state: try Self.state(),
       random: SplitMix64(seed: 1),
       now: now
     )
     var effects = ReplicaEffects()
-    let ticket = ClientTicket(connection: 1, correlation: 1)
+    let ticket = ClientTicket(connection: 1, correlationID: 1)
     let query = [ReadLevel.serializable.rawValue] + Query.get(Get(key: Self.key)).encoded()
     replica.query(query.span, from: ticket, now: now, into: &effects)
     var reads = 0

@@ -9,7 +9,12 @@ extension Instant {
 
 extension SnapshotDescriptor {
   static func fixture(at index: UInt64) -> SnapshotDescriptor {
-    let mark = SnapshotMark(index: LogIndex(index), term: Term(1), time: .zero, membership: .none)
+    let mark = SnapshotMetadata(
+      index: LogIndex(index),
+      term: Term(1),
+      time: .zero,
+      membership: .none
+    )
     return SnapshotDescriptor(mark: mark, byteCount: 100, checksum: 0)
   }
 }

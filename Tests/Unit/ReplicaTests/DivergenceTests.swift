@@ -5,12 +5,12 @@ import RoostStore
 import RoostWire
 import Testing
 
-#if PLANTED_BUGS
+#if INJECTED_BUGS
 /// Members whose states differ, by a bug that one of them alone has: who notices, who goes on, and how the wrong state goes away.
 @Suite struct DivergenceTests {
   /// Member 1 does not look at conditions.
   private static func trio(_ count: Int = 3) -> Trio {
-    var trio = Trio(count, states: [0: ReplicatedState().planted(.conditionIgnored)])
+    var trio = Trio(count, states: [0: ReplicatedState().injecting(.conditionIgnored)])
     trio.savesSnapshots = true
     return trio
   }
@@ -33,7 +33,7 @@ import Testing
     let leader = try trio.elect()
     guard leader != member else { return }
     let body = AdminRequest.transferLeadership(NodeID(UInt64(member + 1))).encoded()
-    let ticket = ClientTicket(connection: 9, correlation: 9)
+    let ticket = ClientTicket(connection: 9, correlationID: 9)
     trio.replicas[leader].admin(body.span, from: ticket, now: trio.now, into: &trio.effects[leader])
     trio.run(for: .milliseconds(300))
     try #require(trio.replicas[member].consensus.isLeader)
@@ -60,12 +60,12 @@ import Testing
       Issue.record("the others go on: \(String(describing: trio.replies[taken]))")
       return
     }
-    #expect(trio.replicas[0].status(now: trio.now)[.stateIsWrong] == 1)
+    #expect(trio.replicas[0].status(now: trio.now)[.hasDiverged] == 1)
     // With the others' help it is whole again, and what it acknowledged meanwhile is applied to the new state.
     trio.lacksRoomForSnapshots = []
     trio.run(for: .seconds(10))
     #expect(Set(trio.replicas.map(\.state.stateHash)).count == 1)
-    #expect(trio.replicas[0].status(now: trio.now)[.stateIsWrong] == 0)
+    #expect(trio.replicas[0].status(now: trio.now)[.hasDiverged] == 0)
     let again = trio.query("k", .linearizable, at: 0, 6)
     trio.run(for: .milliseconds(100))
     guard case .value(_, let found?) = trio.replies[again] else {
@@ -111,8 +111,8 @@ import Testing
       Issue.record("reads go on: \(String(describing: trio.replies[read]))")
       return
     }
-    let change = MembershipChange([MemberWish(NodeID(1), .gone)])
-    let ticket = ClientTicket(connection: 1, correlation: 5)
+    let change = MembershipChange([MemberUpdate(NodeID(1), .gone)])
+    let ticket = ClientTicket(connection: 1, correlationID: 5)
     trio.replicas[1].admin(
       AdminRequest.change(change).encoded().span,
       from: ticket,
@@ -135,7 +135,7 @@ import Testing
     var trio = Trio()
     trio.savesSnapshots = true
     let leader = try trio.elect()
-    trio.replicas[leader].plant(.entrySkipped)
+    trio.replicas[leader].inject(.entrySkipped)
     for number in 1...120 as ClosedRange<UInt64> {
       _ = trio.request(Trio.put("k\(number)", "v", number: number), at: leader, number)
       trio.run(for: .milliseconds(10))

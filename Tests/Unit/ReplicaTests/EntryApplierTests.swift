@@ -8,7 +8,7 @@ import Testing
 @Suite struct EntryApplierTests {
   private var applier = EntryApplier(applied: .zero)
   private var state = ReplicatedState()
-  private let entry = Entry(
+  private let entry = LogEntry(
     term: Term(1),
     index: LogIndex(1),
     time: ClusterTime(1),

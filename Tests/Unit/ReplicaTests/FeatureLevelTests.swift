@@ -42,7 +42,7 @@ import Testing
       if leader == 2 {
         #expect(failure.code == .unsupported)
       } else {
-        #expect(failure.code == .olderProgram && failure.detail == 3)
+        #expect(failure.code == .memberUpgradeRequired && failure.detail == 3)
         #expect(String(decoding: failure.bytes, as: UTF8.self) == "upgrade member 3 first")
       }
     }
@@ -80,7 +80,7 @@ import Testing
     let leader = try trio.elect()
     trio.run(for: .milliseconds(500))
     let old = (leader + 1) % 3
-    let problem = trio.replicas[old].speak(Self.earlier)
+    let problem = trio.replicas[old].setSupportedFeatures(Self.earlier)
     let sentence = try #require(problem)
     #expect(sentence.contains("level 2") && sentence.contains("up to 1"))
     // One that starts from nothing finds the level in the log, and applies nothing behind it.
@@ -101,13 +101,13 @@ import Testing
     let leader = try trio.elect()
     trio.run(for: .milliseconds(500))
     for goal in [MemberGoal.voter, .learner] {
-      let wish = MemberWish(
+      let wish = MemberUpdate(
         NodeID(4),
         goal,
         incarnation: Trio.joined.rawValue,
         address: Array("here".utf8)
       )
-      let ticket = ClientTicket(connection: 1, correlation: UInt64(goal.rawValue))
+      let ticket = ClientTicket(connection: 1, correlationID: UInt64(goal.rawValue))
       trio.replicas[leader].admin(
         AdminRequest.change(MembershipChange([wish])).encoded().span,
         from: ticket,
@@ -118,7 +118,9 @@ import Testing
       let text = Array("it speaks levels up to 1, and the log is at 2".utf8)
       // A learner is a member at once, so its operator was answered before it could say anything.
       if goal == .voter {
-        #expect(trio.replies[ticket] == .failure(Failure(.olderProgram, detail: 4, bytes: text)))
+        #expect(
+          trio.replies[ticket] == .failure(Failure(.memberUpgradeRequired, detail: 4, bytes: text))
+        )
       }
       #expect(trio.replicas[leader].consensus.membership.members.count == 3)
       #expect(trio.warnings[leader].contains { $0.contains("member 4 is not taken in") })
@@ -154,7 +156,7 @@ import Testing
 extension Trio {
   /// Gives a member a program that can go on with its state.
   fileprivate mutating func start(_ index: Int, speaking features: Features) {
-    let problem = replicas[index].speak(features)
+    let problem = replicas[index].setSupportedFeatures(features)
     #expect(problem == nil)
   }
 }

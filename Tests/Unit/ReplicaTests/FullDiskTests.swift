@@ -64,7 +64,7 @@ import Testing
       trio.replicas[full].admission.updateDisk(hasSpace: false)
       trio.replicas[leader].admission.updateDisk(hasSpace: false)
       trio.settle()
-      _ = trio.replicas[leader].handOver(now: trio.now)
+      _ = trio.replicas[leader].transferLeadership(now: trio.now)
       trio.run(for: .milliseconds(100))
       #expect(trio.replicas[(leader + roomy) % 3].consensus.isLeader)
     }

@@ -19,7 +19,7 @@ import Testing
       return 1
     }
 
-    mutating func apply(_ command: [UInt8], at moment: MachineMoment) -> MachineReply {
+    mutating func apply(_ command: [UInt8], at moment: MachineContext) -> MachineReply {
       applied += command
       return .answered(applied)
     }
@@ -57,7 +57,7 @@ import Testing
   ) -> ClientTicket {
     let expiry = ClusterTime(30_000_000_000)
     let bytes = Request(.oneShot(OneShotID(high: 1, low: id), expiry: expiry), command).encoded()
-    let ticket = ClientTicket(connection: 1, correlation: id, credential: credential)
+    let ticket = ClientTicket(connection: 1, correlationID: id, credential: credential)
     let member = follower
     var effects = trio.effects[member]
     trio.replicas[member].request(bytes.span, from: ticket, now: trio.now, into: &effects)
@@ -99,12 +99,14 @@ import Testing
 
   @Test mutating func decodesCommandsOnlyForPermittedCallers() {
     let (admin, user) = (Credential(token: "admin"), Credential(token: "user"))
-    _ = submit(.user(.check(true, first: admin)), id: 1)
+    _ = submit(.user(.setAuthEnabled(true, first: admin)), id: 1)
     _ = submit(.user(.set([117], [.read([])])), id: 2, as: admin)
     _ = submit(.user(.addToken(user: [117], label: [116], ttl: 0, user)), id: 3, as: admin)
     trio.run(for: .milliseconds(200))
     #expect(apply(Self.unauthorizedCommand, id: 4) == .failure(Failure(.notAuthenticated)))
-    #expect(apply(Self.unauthorizedCommand, id: 5, as: user) == .failure(Failure(.notAuthorised)))
+    #expect(
+      apply(Self.unauthorizedCommand, id: 5, as: user) == .failure(Failure(.permissionDenied))
+    )
 
     // The leader returns a retryable error while the permission change is pending.
     _ = submit(.user(.set([117], [.write([])])), id: 6, as: admin)

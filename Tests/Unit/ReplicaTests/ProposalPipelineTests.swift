@@ -7,7 +7,7 @@ import Testing
 
 @Suite struct ProposalPipelineTests {
   private var pipeline = ProposalPipeline()
-  private let waiter = Waiter.client(ClientTicket(connection: 1, correlation: 1))
+  private let waiter = Waiter.client(ClientTicket(connection: 1, correlationID: 1))
 
   private mutating func propose(at index: UInt64, byteCount: Int = 1) {
     let piece = OpenBatch.Piece(bytes: Array(repeating: 0, count: byteCount), waiters: [waiter])

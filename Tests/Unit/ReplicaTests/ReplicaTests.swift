@@ -36,7 +36,7 @@ import Testing
       var trio = Trio(start: start)
       let follower = (try trio.elect() + 1) % 3
       _ = trio.request(Trio.put("a", "1", number: 1), at: follower, 1)
-      return try #require(trio.effects[follower].forwards.first).ticket.correlation
+      return try #require(trio.effects[follower].forwards.first).ticket.correlationID
     }
     #expect(try number(0) != number(100))
   }
@@ -120,7 +120,7 @@ import Testing
     let follower = (leader + 1) % 3
     trio.losesForwardReplies = true
     let body = AdminRequest.transferLeadership(NodeID(UInt64(leader + 1))).encoded()
-    let ticket = ClientTicket(connection: UInt64(follower), correlation: 1)
+    let ticket = ClientTicket(connection: UInt64(follower), correlationID: 1)
     trio.replicas[follower].admin(
       body.span,
       from: ticket,
@@ -225,7 +225,7 @@ import Testing
       #expect(Self.value(in: reply) == "v" && (90_000_000...200_000_000).contains(age))
     }
     for place in [1, 2] {
-      #expect(trio.replies[asked[place]] == .failure(Failure(.tooOld, detail: 1)))
+      #expect(trio.replies[asked[place]] == .failure(Failure(.replicaTooStale, detail: 1)))
     }
     guard case .observed(_, let reply) = trio.replies[newest] else {
       Issue.record(
@@ -249,7 +249,7 @@ import Testing
     let bounded = trio.observe("k", ReadBound(revision: .zero, age: 1_000_000_000), at: behind, 2)
     let free = trio.observe("k", ReadBound(revision: .zero), at: behind, 3)
     trio.settle()
-    #expect(trio.replies[bounded] == .failure(Failure(.tooOld, detail: 0)))
+    #expect(trio.replies[bounded] == .failure(Failure(.replicaTooStale, detail: 0)))
     guard case .observed(let age, _) = trio.replies[free] else {
       Issue.record("any age will do: \(String(describing: trio.replies[free]))")
       return
@@ -279,7 +279,7 @@ import Testing
     let read = trio.query("k", .linearizable, at: leader, 3)
     trio.settle()
     #expect(Self.value(in: trio.replies[read]) == "v")
-    let isHandedOver = trio.replicas[leader].handOver(now: trio.now)
+    let isHandedOver = trio.replicas[leader].transferLeadership(now: trio.now)
     #expect(isHandedOver)
     let next = try trio.elect()
     #expect(next != leader)

@@ -55,10 +55,10 @@ struct Trio {
       replicas.append(
         Replica(
           id: id,
-          settings: Settings(),
-          restored: Restored(
+          settings: RaftConfiguration(),
+          restored: InitialState(
             incarnation: isFounder ? .zero : Self.joined,
-            mark: SnapshotMark(founding: isFounder ? founders : .none)
+            mark: SnapshotMetadata(bootstrap: isFounder ? founders : .none)
           ),
           state: states[Int(id.rawValue) - 1] ?? ReplicatedState(),
           random: SplitMix64(seed: id.rawValue + start),
@@ -115,7 +115,7 @@ struct Trio {
     for forward in asked.forwards {
       let target = Int(forward.ticket.member.rawValue) - 1
       guard isolated.isDisjoint(with: [index, target]) else { continue }
-      let ticket = ForwardTicket(member: own, correlation: forward.ticket.correlation)
+      let ticket = ForwardTicket(member: own, correlationID: forward.ticket.correlationID)
       if forward.isReply, losesForwardReplies { continue }
       if forward.isReply {
         replicas[target].receiveForwardReply(
@@ -146,7 +146,7 @@ struct Trio {
       return .saved(saved, isWhole: true)
     case .save:
       failedSnapshots[index] += 1
-      return .notSaved(reason: "disk full")
+      return .saveFailed(reason: "disk full")
     // These disks keep no log.
     case .readEntries(let read): return .readEntries(read, found: nil)
     case .read(let read): return .read(read, bytes: [UInt8](repeating: 0, count: read.byteCount))
@@ -155,7 +155,7 @@ struct Trio {
       if !hasRoom { refusedParts[index] += 1 }
       // Whoever sends without a pause would keep the test busy for ever.
       if refusedParts[index] > 1000 { isolated.insert(index) }
-      return hasRoom ? .received(chunk.snapshot) : .refused(chunk.snapshot, reason: "disk full")
+      return hasRoom ? .received(chunk.snapshot) : .rejected(chunk.snapshot, reason: "disk full")
     case .load(let snapshot): return savedStates[snapshot].map { .loaded(snapshot, $0) }
     default: return nil
     }
@@ -166,8 +166,8 @@ struct Trio {
     let ids = replicas.map(\.id)
     replicas[index] = Replica(
       id: ids[index],
-      settings: Settings(),
-      restored: Restored(mark: SnapshotMark(founding: Membership(voters: ids))),
+      settings: RaftConfiguration(),
+      restored: InitialState(mark: SnapshotMetadata(bootstrap: Membership(voters: ids))),
       state: ReplicatedState(),
       random: SplitMix64(seed: 99),
       now: now
@@ -199,7 +199,7 @@ struct Trio {
   }
 
   mutating func request(_ bytes: [UInt8], at index: Int, _ correlation: UInt64) -> ClientTicket {
-    let ticket = ClientTicket(connection: UInt64(index), correlation: correlation)
+    let ticket = ClientTicket(connection: UInt64(index), correlationID: correlation)
     replicas[index].request(bytes.span, from: ticket, now: now, into: &effects[index])
     return ticket
   }
@@ -210,7 +210,7 @@ struct Trio {
     at index: Int,
     _ correlation: UInt64
   ) -> ClientTicket {
-    let ticket = ClientTicket(connection: UInt64(index), correlation: correlation)
+    let ticket = ClientTicket(connection: UInt64(index), correlationID: correlation)
     var bytes = [level.rawValue]
     Query.get(Get(key: Array(key.utf8))).encode(into: &bytes)
     replicas[index].query(bytes.span, from: ticket, now: now, into: &effects[index])
@@ -233,7 +233,7 @@ extension Trio {
     at index: Int,
     _ correlation: UInt64
   ) -> ClientTicket {
-    let ticket = ClientTicket(connection: UInt64(index), correlation: correlation)
+    let ticket = ClientTicket(connection: UInt64(index), correlationID: correlation)
     var bytes = [ReadLevel.bounded.rawValue]
     bound.encode(into: &bytes)
     Query.get(Get(key: Array(key.utf8))).encode(into: &bytes)

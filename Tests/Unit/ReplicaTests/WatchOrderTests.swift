@@ -25,8 +25,8 @@ private struct Lone {
     let id = NodeID(1)
     replica = Replica(
       id: id,
-      settings: Settings(),
-      restored: Restored(mark: SnapshotMark(founding: Membership(voters: [id]))),
+      settings: RaftConfiguration(),
+      restored: InitialState(mark: SnapshotMetadata(bootstrap: Membership(voters: [id]))),
       state: ReplicatedState(),
       random: SplitMix64(seed: 1),
       now: now
@@ -52,16 +52,18 @@ private struct Lone {
   }
 
   private mutating func perform() throws {
-    for (_, _, range) in effects.news.watches.events {
+    for (_, _, range) in effects.events.watches.events {
       guard
-        case .watch(let event) = try Event(decodingAll: [UInt8](effects.news.watches.bytes[range]))
+        case .watch(let event) = try Event(
+          decodingAll: [UInt8](effects.events.watches.bytes[range])
+        )
       else { continue }
       sent.append(.event(event))
       replica.didSendEvents(range.count, on: 1)
     }
     for reply in effects.replies where reply.ticket.connection == 1 {
       let decoded = try Reply(decodingAll: [UInt8](effects.replyBytes[reply.range]))
-      sent.append(.reply(reply.ticket.correlation, decoded))
+      sent.append(.reply(reply.ticket.correlationID, decoded))
     }
     let ticket = effects.lastWriteTicket
     effects = ReplicaEffects()
@@ -70,13 +72,13 @@ private struct Lone {
 
   private mutating func ticket(on connection: UInt64) -> ClientTicket {
     correlation += 1
-    return ClientTicket(connection: connection, correlation: correlation)
+    return ClientTicket(connection: connection, correlationID: correlation)
   }
 
   mutating func put(_ key: String) {
     let ticket = ticket(on: 2)
     let put = Put(key: Array(key.utf8), value: [UInt8](repeating: 1, count: 50))
-    let id = OneShotID(high: 1, low: ticket.correlation)
+    let id = OneShotID(high: 1, low: ticket.correlationID)
     let request = Request(
       .oneShot(id, expiry: ClusterTime(50_000_000_000)),
       .operation(.put(put))
@@ -89,13 +91,13 @@ private struct Lone {
     let ticket = ticket(on: 1)
     let request = WatchRequest(watch: 7, range: .everything, start: start)
     replica.watch(request.encoded().span, from: ticket, into: &effects)
-    return ticket.correlation
+    return ticket.correlationID
   }
 
   mutating func cancelWatch() -> UInt64 {
     let ticket = ticket(on: 1)
     replica.cancelWatch(UInt64(7).littleEndianBytes.span, from: ticket, into: &effects)
-    return ticket.correlation
+    return ticket.correlationID
   }
 
   /// The answer to a question, and the changes that were told after it.

@@ -20,7 +20,7 @@ import Testing
       status.lastIndex = LogIndex(100_000)
       status.applied = LogIndex(100_000)
       status.role = id == leader ? .leader : .follower
-      status.quietNanoseconds = leader == nil ? 4_200_000_000 : 1
+      status.nanosecondsSinceContact = leader == nil ? 4_200_000_000 : 1
       status.members = (1...count).map { member in
         var summary = MemberSummary(
           id: NodeID(member),
@@ -28,7 +28,7 @@ import Testing
           address: "",
           matched: LogIndex(matched[member] ?? 100_000)
         )
-        if answering.contains(member) { summary.quietNanoseconds = 1 }
+        if answering.contains(member) { summary.nanosecondsSinceContact = 1 }
         return summary
       }
       return status
@@ -118,11 +118,13 @@ import Testing
   }
 
   @Test func numbersAreWrittenAsPeopleReadThem() {
-    #expect([0, 999, 84_120_331].map(Wording.count) == ["0", "999", "84,120,331"])
+    #expect([0, 999, 84_120_331].map(HumanFormat.count) == ["0", "999", "84,120,331"])
     let times: [UInt64] = [407_000, 12_000_000, 4_200_000_000, 41_000_000_000, 86_400_000_000_000]
-    #expect(times.map(Wording.time) == ["0.4 ms", "12 ms", "4.2 s", "41 s", "24 h"])
+    #expect(times.map(HumanFormat.time) == ["0.4 ms", "12 ms", "4.2 s", "41 s", "24 h"])
     #expect(
-      [91, 1130, 1 << 20, 851_443_712].map(Wording.bytes) == ["91 B", "1.1 KB", "1.0 MB", "812 MB"]
+      [91, 1130, 1 << 20, 851_443_712].map(HumanFormat.bytes) == [
+        "91 B", "1.1 KB", "1.0 MB", "812 MB",
+      ]
     )
   }
 }

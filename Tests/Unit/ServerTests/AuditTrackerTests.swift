@@ -5,7 +5,7 @@ import RoostWire
 import Testing
 
 @Suite struct AuditTrackerTests {
-  private let client = ClientTicket(connection: 1, correlation: 2)
+  private let client = ClientTicket(connection: 1, correlationID: 2)
 
   @Test(arguments: [false, true]) func tracksWritesOnlyWhenEnabled(auditsWrites: Bool) {
     var audits = AuditTracker(auditsWrites: auditsWrites)
@@ -20,7 +20,7 @@ import Testing
   @Test func returnsAdminRequestOnceForMatchingTicket() {
     var audits = AuditTracker(auditsWrites: false)
     audits.audit(admin: AdminRequest.transferLeadership(NodeID(3)).encoded().span, of: client)
-    #expect(audits.takeRequest(for: ClientTicket(connection: 9, correlation: 2)) == nil)
+    #expect(audits.takeRequest(for: ClientTicket(connection: 9, correlationID: 2)) == nil)
     #expect(audits.takeRequest(for: client)?.action == "transfer leadership")
     #expect(audits.takeRequest(for: client) == nil)
   }

@@ -65,7 +65,7 @@ import Testing
     var input = bytes.span
     let frame = try FrameHeader.next(in: &input, bodyLimit: FrameHeader.bodyLimit)
     let header = try #require(frame)
-    #expect(header.kind == .reply && header.correlation == 9)
+    #expect(header.kind == .reply && header.correlationID == 9)
     return try BackupReply(decodingAll: input)
   }
 
@@ -141,12 +141,12 @@ import Testing
     try Self.check(.end(first.id), .ended, on: client, of: &one)
     _ = try Self.begin(on: client, of: &one)
     let part = BackupRequest.part(of: first.id, from: 0)
-    try Self.check(part, .failure(Failure(.stale)), on: client, of: &one)
+    try Self.check(part, .failure(Failure(.alreadyAcknowledged)), on: client, of: &one)
     let beyond = BackupRequest.part(of: second.id, from: 77)
-    try Self.check(beyond, .failure(Failure(.stale)), on: client, of: &one)
+    try Self.check(beyond, .failure(Failure(.alreadyAcknowledged)), on: client, of: &one)
     for _ in 0..<130 { one.turn(after: .milliseconds(500)) }
     let late = BackupRequest.part(of: second.id, from: 0)
-    try Self.check(late, .failure(Failure(.stale)), on: client, of: &one)
+    try Self.check(late, .failure(Failure(.alreadyAcknowledged)), on: client, of: &one)
   }
 
   @Test func requestsAndRepliesComeBackFromTheirBytes() {

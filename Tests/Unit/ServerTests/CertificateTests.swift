@@ -9,7 +9,7 @@ import Testing
     _ hosts: [String],
     mayBeMember: Bool = true
   ) -> PeerCertificate {
-    PeerCertificate(commonName: "it", mayBeMember: mayBeMember, hosts: hosts)
+    PeerCertificate(commonName: "it", canBeMember: mayBeMember, hosts: hosts)
   }
 
   /// The verdict on a hello that comes on a connection with that certificate, and the last line of the log.

@@ -11,7 +11,12 @@ import Testing
   private mutating func add(_ peer: Connection.Peer = .client, unsentBytes: Int = 0) -> ConnectionID
   {
     let id = table.add(
-      Connection(codec: .undecided, phase: .greeting(until: .ms(1)), peer: peer, source: .network)
+      Connection(
+        codec: .undecided,
+        phase: .handshaking(until: .ms(1)),
+        peer: peer,
+        source: .network
+      )
     )
     table[id].outbox.append { $0 += repeatElement(0, count: unsentBytes) }
     return id
@@ -27,7 +32,7 @@ import Testing
     table.remove(old)
     let new = add()
     #expect(new.slot == old.slot)
-    #expect(!table.has(old))
+    #expect(!table.contains(old))
     #expect(table.ids == [new])
     #expect(table.frontendClients() == [])
   }
@@ -42,11 +47,11 @@ import Testing
 
   @Test mutating func flushesEachConnectionOnceWithMembersFirst() {
     let (client, closed, member) = (add(), add(), add(.member(NodeID(2))))
-    for id in [client, closed, member, client] { table.markDirty(id) }
+    for id in [client, closed, member, client] { table.scheduleFlush(id) }
     table.remove(closed)
     table.sendDirty(into: &steps)
     #expect(sends() == [member, client])
-    table.markDirty(client)
+    table.scheduleFlush(client)
     table.sendDirty(into: &steps)
     #expect(sends() == [client])
   }
@@ -82,7 +87,7 @@ import Testing
 
   @Test mutating func evictsOldestSessionRouteOverLimit() {
     let id = add()
-    for number in 1...UInt64(ConnectionTable.sessionLimitOfConnection + 1) {
+    for number in 1...UInt64(ConnectionTable.maxSessionsPerConnection + 1) {
       table.route(SessionID(number), to: id, credential: .none)
     }
     #expect(table.route(for: SessionID(1))?.connection == nil)

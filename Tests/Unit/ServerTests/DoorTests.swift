@@ -31,7 +31,7 @@ import Testing
       owner = try #require(id)
       lone.receive(Hello(role: .client, cluster: .zero).encoded(), on: owner)
       for _ in 0..<20 { lone.turn(after: .milliseconds(100)) }
-      try change(.check(true, first: Credential(token: "first")))
+      try change(.setAuthEnabled(true, first: Credential(token: "first")))
     }
 
     private var number: UInt64 = 0
@@ -65,14 +65,14 @@ import Testing
       // No request is sent twice: the second would get the answer to the first.
       count += 1
       if kind == .request { body[9] = count }
-      bytes.appendFrame(kind, correlation: 9) { $0 += body }
+      bytes.appendFrame(kind, correlationID: 9) { $0 += body }
       lone.receive(bytes, on: id)
       for _ in 0..<4 { lone.turn() }
       let sent = lone.takeSent(on: id)
       var rest = sent.span
       while let header = try FrameHeader.next(in: &rest, bodyLimit: FrameHeader.bodyLimit) {
         let body = try rest.readBytes(header.bodyByteCount)
-        if header.kind == .reply, header.correlation == 9 { return body }
+        if header.kind == .reply, header.correlationID == 9 { return body }
       }
       return []
     }
@@ -131,7 +131,7 @@ import Testing
     .clusterStatus: (.rule("look"), []),
     .reply: (.member, []), .event: (.member, []), .consensus: (.member, []),
     .forward: (.member, []), .forwardReply: (.member, []), .forwardAdmin: (.member, []),
-    .founding: (.member, []), .probe: (.member, []), .probeReply: (.member, []),
+    .bootstrap: (.member, []), .probe: (.member, []), .probeReply: (.member, []),
     .memberStatus: (.member, []), .memberStatusReply: (.member, []),
   ]
 
@@ -152,7 +152,7 @@ import Testing
       guard case .rule(let rule) = need else { continue }
       try house.set(["write other/", "lock", "limit watches 5"])
       let anna = try house.client(showing: "token")
-      #expect(try code(house.ask(kind, body, on: anna)) == .notAuthorised, "\(kind)")
+      #expect(try code(house.ask(kind, body, on: anna)) == .permissionDenied, "\(kind)")
       try house.set([rule])
       let reply = try house.ask(kind, body, on: anna)
       #expect(!reply.isEmpty && code(reply) == nil, "\(kind): \(reply)")
@@ -291,7 +291,7 @@ import Testing
     #expect(try code(house.ask(.query, body, on: near)) == nil)
     let opened = house.lone.server.didAccept(from: .network)
     let secured = try #require(opened)
-    let certificate = PeerCertificate(commonName: "anna", mayBeMember: false, hosts: [])
+    let certificate = PeerCertificate(commonName: "anna", canBeMember: false, hosts: [])
     house.lone.server.didSecure(secured, certificate)
     house.lone.receive(Hello(role: .client, cluster: .zero).encoded(), on: secured)
     house.lone.turn()
@@ -319,7 +319,7 @@ import Testing
     let body = [ReadLevel.serializable.rawValue] + Query.get(Get(key: [97])).encoded()
     var codes: [ErrorCode?] = []
     for _ in 0..<20 { codes.append(try code(house.ask(.query, body, on: id))) }
-    #expect(codes.prefix(5).allSatisfy { $0 == nil } && codes.last == .tooFast, "\(codes)")
+    #expect(codes.prefix(5).allSatisfy { $0 == nil } && codes.last == .rateLimited, "\(codes)")
     house.lone.turn(after: .seconds(3))
     #expect(try code(house.ask(.query, body, on: id)) == nil)
     house.lone.turn(after: .seconds(3))
@@ -327,7 +327,7 @@ import Testing
       WatchRequest(watch: number, range: KeyRange(prefix: [97])).encoded()
     }
     #expect(try code(house.ask(.watch, watch(1), on: id)) == nil)
-    #expect(try code(house.ask(.watch, watch(2), on: id)) == .userLimit)
+    #expect(try code(house.ask(.watch, watch(2), on: id)) == .quotaExceeded)
   }
 
   // Holds U9.

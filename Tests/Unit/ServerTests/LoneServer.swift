@@ -40,10 +40,10 @@ struct LoneServer {
     let members = voters.map { Member(NodeID($0), contact: Array("m\($0)".utf8)) }
     let replica = Replica(
       id: NodeID(1),
-      settings: Settings(),
-      restored: Restored(
+      settings: RaftConfiguration(),
+      restored: InitialState(
         incarnation: Incarnation(incarnation),
-        mark: SnapshotMark(founding: members.isEmpty ? .none : Membership(founding: members))
+        mark: SnapshotMetadata(bootstrap: members.isEmpty ? .none : Membership(bootstrap: members))
       ),
       state: ReplicatedState(),
       random: SplitMix64(seed: 1),
@@ -56,7 +56,7 @@ struct LoneServer {
   mutating func turn(after duration: Duration = .milliseconds(1)) {
     now = now.advanced(by: duration)
     server.beginTurn(now: now)
-    for id in incoming.keys.sorted(by: { $0.token < $1.token }) { server.isReadable(id) }
+    for id in incoming.keys.sorted(by: { $0.token < $1.token }) { server.markReadable(id) }
     while let step = server.next() { perform(step) }
   }
 
@@ -68,7 +68,7 @@ struct LoneServer {
       server.didReceive(bytes.span.extracting(first: min(byteLimit, bytes.count)), on: id)
       guard bytes.count > byteLimit else { return }
       incoming[id] = Array(bytes[byteLimit...])
-      server.isReadable(id)
+      server.markReadable(id)
     case .send(let id):
       let isStuck = stuck.contains(id)
       var taken: [UInt8] = []
@@ -82,13 +82,13 @@ struct LoneServer {
     case .close(let id): closed.append(id)
     case .store(.write(let write)): durable.append(.persisted(write.ticket))
     case .store, .listen, .notify, .yield, .returnMemory: break
-    case .lookAtDisk:
-      server.didWork(durable)
+    case .pollStorage:
+      server.handleStorageCompletions(durable)
       durable = []
     case .inspect(let id): server.didInspect(id, unacknowledgedByteCount: unacknowledged)
     case .log(let line): lines.append(line.text)
     case .audit(let line): audit.append(String(decoding: line.members, as: UTF8.self))
-    case .endOutdated(let reason): lines.append(reason)
+    case .exitOutdated(let reason): lines.append(reason)
     }
   }
 
@@ -137,7 +137,7 @@ struct LoneServer {
 extension [UInt8] {
   static func frame(_ kind: FrameKind, _ correlation: UInt64, _ body: [UInt8] = []) -> [UInt8] {
     var bytes: [UInt8] = []
-    bytes.appendFrame(kind, correlation: correlation) { $0 += body }
+    bytes.appendFrame(kind, correlationID: correlation) { $0 += body }
     return bytes
   }
 }

@@ -6,9 +6,9 @@ import Testing
 @Suite struct MembershipReporterTests {
   @Test(arguments: [false, true]) func reportsOnceAndWarnsOnlyFormerMembers(wasMember: Bool) {
     var reporter = MembershipReporter(isMember: wasMember)
-    let membership = Membership(founding: [Member(NodeID(2), contact: [])])
-    let line = reporter.report(membership, isOutsider: true)
+    let membership = Membership(bootstrap: [Member(NodeID(2), contact: [])])
+    let line = reporter.report(membership, isNonMember: true)
     #expect(line?.severity == (wasMember ? .warning : .info))
-    #expect(reporter.report(membership, isOutsider: true) == nil)
+    #expect(reporter.report(membership, isNonMember: true) == nil)
   }
 }

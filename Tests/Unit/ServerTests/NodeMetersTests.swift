@@ -8,10 +8,10 @@ import Testing
 @Suite struct NodeMetersTests {
   @Test func theLastMinuteIsRemembered() {
     var now = Instant(nanoseconds: 1_000_000_000)
-    var meters = NodeMeters(of: NodeID(2), startedAt: now)
+    var meters = NodeMetrics(of: NodeID(2), startedAt: now)
     for turn in 1...7000 {
       now = now.advanced(by: .milliseconds(10))
-      meters.did(.write, in: 400_000)
+      meters.recordDuration(.write, in: 400_000)
       let last = LogIndex(UInt64(turn))
       meters.didTurn(
         leader: NodeID(2),
@@ -44,7 +44,7 @@ import Testing
 
   @Test func aChangeOfLeadersIsRememberedWithItsGap() {
     let start = Instant(nanoseconds: 1_000_000_000)
-    var meters = NodeMeters(of: NodeID(2), startedAt: start)
+    var meters = NodeMetrics(of: NodeID(2), startedAt: start)
     meters.didTurn(
       leader: NodeID(1),
       term: Term(7),
@@ -77,13 +77,13 @@ import Testing
     var status = NodeStatus()
     meters.report(into: &status, now: lost.advanced(by: .seconds(2)))
     #expect(status[.leaderChanges] == 2 && status[.leaderNanoseconds] == 1_660_000_000)
-    #expect(status.milestones.map(\.title) == ["Node 1 leads, term 7", "Node 2 leads, term 8"])
-    #expect(status.milestones.map(\.detail) == ["", "No leader for 360 ms."])
+    #expect(status.historyEvents.map(\.title) == ["Node 1 leads, term 7", "Node 2 leads, term 8"])
+    #expect(status.historyEvents.map(\.detail) == ["", "No leader for 360 ms."])
   }
 
   @Test func aLeaderNotesWhoFallsSilentAndComesBack() {
     let start = Instant(nanoseconds: 1_000_000_000)
-    var meters = NodeMeters(of: NodeID(2), startedAt: start)
+    var meters = NodeMetrics(of: NodeID(2), startedAt: start)
     meters.didTurn(
       leader: NodeID(2),
       term: Term(1),
@@ -91,16 +91,16 @@ import Testing
       quietNanoseconds: 0,
       now: start
     )
-    meters.didHear(NodeID(1), now: start)
+    meters.recordContact(NodeID(1), now: start)
     func titles(_ seconds: Int) -> [String] {
       var status = NodeStatus()
       meters.report(into: &status, now: start.advanced(by: .seconds(seconds)))
-      return status.milestones.dropFirst().map {
+      return status.historyEvents.dropFirst().map {
         "\($0.title) \($0.ageNanoseconds / 1_000_000_000)"
       }
     }
     #expect(titles(5) == ["Node 1 stopped answering 5"])
-    meters.didHear(NodeID(1), now: start.advanced(by: .seconds(6)))
+    meters.recordContact(NodeID(1), now: start.advanced(by: .seconds(6)))
     #expect(titles(7) == ["Node 1 stopped answering 7", "Node 1 answers again 1"])
   }
 }

@@ -20,12 +20,12 @@ import Testing
   @Test mutating func bulkTrafficWaitsForItsOwnLane() {
     let inbound = ConnectionID(token: 9)
     peers.didAccept(inbound, from: member)
-    #expect(peers.way(to: member, .consensus) == inbound)
+    #expect(peers.connection(to: member, .consensus) == inbound)
     open(.consensus, on: consensus)
-    #expect(peers.way(to: member, .consensus) == consensus)
-    #expect(peers.way(to: member, .bulk) == nil)
+    #expect(peers.connection(to: member, .consensus) == consensus)
+    #expect(peers.connection(to: member, .bulk) == nil)
     open(.bulk, on: bulk)
-    #expect(peers.way(to: member, .bulk) == bulk)
+    #expect(peers.connection(to: member, .bulk) == bulk)
     #expect(peers.didLose(bulk, because: nil, now: .ms(1)) == .bulk(member))
   }
 

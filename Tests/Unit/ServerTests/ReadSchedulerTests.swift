@@ -22,7 +22,7 @@ import Testing
 
   @Test mutating func splitsBudgetAmongClientsAndIgnoresIdleTime() {
     reads.beginTurn(now: .ms(5000), previousTurn: .ms(0))
-    #expect(reads.clientReadLimit == ReadScheduler.longestRead)
+    #expect(reads.clientReadLimit == ReadScheduler.maxReadSize)
     for id in ids { reads.enqueue(id, isMember: false) }
     #expect(reads.clientReadLimit == 80_000)
   }

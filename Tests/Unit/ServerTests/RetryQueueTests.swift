@@ -6,11 +6,16 @@ import Testing
 
 @Suite struct RetryQueueTests {
   private var retries = RetryQueue()
-  private let id = ConnectionID(slot: 3, use: 0)
+  private let id = ConnectionID(slot: 3, generation: 0)
 
   private mutating func track(_ body: [UInt8], on id: ConnectionID, timeout: Duration = .seconds(1))
   {
-    let request = CodecRequest(.request, correlation: 7, body: body.indices, retryTimeout: timeout)
+    let request = CodecRequest(
+      .request,
+      correlationID: 7,
+      body: body.indices,
+      retryTimeout: timeout
+    )
     retries.track(request, body.span, on: id, now: .ms(0))
   }
 
@@ -49,7 +54,7 @@ import Testing
     #expect(reply(.busy, at: 0) == .retryScheduled)
     retries.removeAll(on: id)
     #expect(retries.byteCount(on: id) == 0)
-    track([2], on: ConnectionID(slot: id.slot, use: 1))
+    track([2], on: ConnectionID(slot: id.slot, generation: 1))
     #expect(retries.popDue(now: .ms(50))?.id == nil)
   }
 }

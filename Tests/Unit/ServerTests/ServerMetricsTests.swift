@@ -24,10 +24,14 @@ import Testing
   @Test mutating func reportsCountersRepliesAndUptime() {
     metrics.increment(\.events)
     metrics.increment(\.events, by: 4)
-    metrics.recordReply(to: ClientTicket(connection: 0, correlation: 0), error: .busy, now: .ms(2))
+    metrics.recordReply(
+      to: ClientTicket(connection: 0, correlationID: 0),
+      error: .busy,
+      now: .ms(2)
+    )
     #expect(status[.events] == 5)
     #expect(status[.failedBusy] == 1)
     #expect(status.durations[.read]?.count == 1)
-    #expect(status.upNanoseconds == 9_000_000)
+    #expect(status.uptimeNanoseconds == 9_000_000)
   }
 }

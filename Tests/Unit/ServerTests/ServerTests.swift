@@ -100,15 +100,15 @@ import Testing
       for (place, id) in clients.enumerated() where place <= round { one.receive(ask, on: id) }
       one.turn()
     }
-    let held = clients.reduce(0) { $0 + one.server.waitingByteCount(on: $1) }
+    let held = clients.reduce(0) { $0 + one.server.pendingByteCount(on: $1) }
     #expect(held <= 1 << 20 && held > 1 << 18, "\(held) bytes are held")
     #expect(one.closed.first == clients.first, "the greediest goes first")
-    #expect(one.server.has(clients[19]), "the most modest stays")
+    #expect(one.server.hasConnection(clients[19]), "the most modest stays")
   }
 
   // Holds I4.
   @Test func aTurnReadsSoMuchOfClientsAndNoMore() {
-    var one = LoneServer { $0.clientByteLimitOfTurn = 1000 }
+    var one = LoneServer { $0.maxClientBytesPerTurn = 1000 }
     let clients = (0..<10).compactMap { _ in one.client() }
     for id in clients {
       for number in 0..<20 { one.receive(.frame(.status, UInt64(number + 1)), on: id) }
@@ -125,7 +125,7 @@ import Testing
   // Holds B2.
   @Test func aLoneFounderSaysWhatItsCommandLineMustNotKeep() {
     var node = LoneServer(voters: [], incarnation: 5) { settings in
-      settings.mayFound = true
+      settings.allowsBootstrap = true
       settings.peers = [ServerSettings.Peer(id: NodeID(1), address: "m1")]
     }
     for _ in 0..<10 { node.turn(after: .milliseconds(100)) }

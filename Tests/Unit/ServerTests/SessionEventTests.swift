@@ -24,11 +24,11 @@ import Testing
     for _ in 0..<100 { node.turn(after: .milliseconds(50)) }
     let clients = (node.client(from: .loopback), node.client())
     let (holder, attacker) = (try #require(clients.0), try #require(clients.1))
-    send(.user(.check(true, first: Credential(token: "secret"))), on: holder)
+    send(.user(.setAuthEnabled(true, first: Credential(token: "secret"))), on: holder)
     node.receive(.frame(.authenticate, 100, Array("secret".utf8)), on: holder)
     send(.openSession(OpenSession(ttl: 10_000)), on: holder)
     send(
-      .acquire(Acquire([Acquire.Want([97], .exclusive)], owner: 1, wait: 0)),
+      .acquire(Acquire([Acquire.Target([97], .exclusive)], owner: 1, wait: 0)),
       sequence: 1,
       on: holder
     )

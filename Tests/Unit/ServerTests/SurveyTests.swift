@@ -5,11 +5,11 @@ import RoostWire
 import Testing
 
 @Suite struct SurveyTests {
-  private var survey = Survey()
+  private var survey = ClusterStatusCollector()
   private let member = NodeID(2)
 
   @Test mutating func concurrentClientsShareOneCachedResult() {
-    let clients = [1, 2].map { ClientTicket(connection: $0, correlation: 0) }
+    let clients = [1, 2].map { ClientTicket(connection: $0, correlationID: 0) }
     #expect(survey.enqueue(clients[0]) == true)
     survey.begin(awaiting: [member], now: .ms(0))
     #expect(survey.enqueue(clients[1]) == false)

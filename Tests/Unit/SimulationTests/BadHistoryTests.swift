@@ -20,10 +20,10 @@ import Testing
       return checker.didApply(entry(requests, at: count), in: Term(1), at: count * 1000)
     }
 
-    func entry(_ requests: [Request], at index: UInt64) -> Entry {
+    func entry(_ requests: [Request], at index: UInt64) -> LogEntry {
       var payload: [UInt8] = []
       for request in requests { RequestBatch.append(request.encoded().span, to: &payload) }
-      return Entry(
+      return LogEntry(
         term: Term(1),
         index: LogIndex(index),
         time: ClusterTime(index * millisecond),
@@ -77,9 +77,9 @@ import Testing
   @Test func aWatchThatIsToldEverythingInOrderIsBelieved() {
     var (watch, record) = Self.watch()
     #expect(watch.didStart(at: Revision(1), in: record) == nil)
-    #expect(watch.wasTold([record.changes[0]], through: Revision(1), in: record) == nil)
+    #expect(watch.didReceive([record.changes[0]], through: Revision(1), in: record) == nil)
     let rest = Array(record.changes[1...])
-    #expect(watch.wasTold(rest, through: Revision(4), in: record) == nil)
+    #expect(watch.didReceive(rest, through: Revision(4), in: record) == nil)
   }
 
   @Test(arguments: [[1], [0, 2], [1, 0], [0, 0], [0, 1, 0]])
@@ -87,13 +87,13 @@ import Testing
     var (watch, record) = Self.watch()
     #expect(watch.didStart(at: Revision(1), in: record) == nil)
     let told = places.map { record.changes[$0] }
-    #expect(watch.wasTold(told, through: nil, in: record) != nil)
+    #expect(watch.didReceive(told, through: nil, in: record) != nil)
   }
 
   @Test func aWatchThatSaysToHaveToldWhatItDidNotIsRefused() {
     var (watch, record) = Self.watch()
     #expect(watch.didStart(at: Revision(1), in: record) == nil)
-    #expect(watch.wasTold([record.changes[0]], through: Revision(2), in: record) != nil)
+    #expect(watch.didReceive([record.changes[0]], through: Revision(2), in: record) != nil)
   }
 
   @Test func aWatchThatTellsAnotherValueIsRefused() {
@@ -107,7 +107,7 @@ import Testing
       version: entry.version
     )
     let change = WatchEvent.Change(isRemoval: false, entry: other)
-    #expect(watch.wasTold([change], through: nil, in: record) != nil)
+    #expect(watch.didReceive([change], through: nil, in: record) != nil)
   }
 
   @Test func aWatchThatBeginsElsewhereThanItWasWantedIsRefused() {
@@ -139,7 +139,7 @@ import Testing
   }
 
   @Test func aReplyThatWasForgottenTooEarlyIsRefused() {
-    let stale = Reply.failure(Failure(.stale)).encoded()
+    let stale = Reply.failure(Failure(.alreadyAcknowledged)).encoded()
     let call = Self.call(.command(.operation(Self.put("a", 2))), .answered(stale), as: Self.name(2))
     #expect(Self.log().checker.check(call)?.kind == "forgotten")
   }
@@ -163,10 +163,10 @@ import Testing
     #expect(checker.check(Self.call(kind, failure(false), as: Self.name(9))) == nil)
   }
 
-  #if PLANTED_BUGS
+  #if INJECTED_BUGS
   @Test func aRequestThatRunsTwiceIsRefused() {
     var log = Log(
-      checker: ClusterChecker(ReplicatedState().planted(.oneShotRunsTwice), checksTime: false)
+      checker: ClusterChecker(ReplicatedState().injecting(.oneShotRunsTwice), checksTime: false)
     )
     #expect(log.add(Self.request("a", 1)) == nil)
     #expect(log.add(Self.request("a", 1)) != nil, "the second reply is another")
@@ -176,7 +176,7 @@ import Testing
   #endif
 
   @Test func anAcquireIsExcusedOnlyWhileItWaits() {
-    let acquire = Acquire([Acquire.Want([1])], wait: .max)
+    let acquire = Acquire([Acquire.Target([1])], wait: .max)
     let kind = CallKind.command(.acquire(acquire))
     let failure = CallFailure(
       reason: .timedOut,
@@ -232,9 +232,12 @@ import Testing
   @Test func aStateThatDiffersIsRefused() {
     let checker = Self.log().checker
     let hash = checker.oracle.stateHash
-    #expect(checker.hasState(hash, at: LogIndex(4)) == nil)
-    #expect(checker.hasState(hash ^ 1, at: LogIndex(4)) != nil)
-    #expect(checker.hasState(hash, at: LogIndex(3)) != nil, "that is the state of another index")
+    #expect(checker.checkStateHash(hash, at: LogIndex(4)) == nil)
+    #expect(checker.checkStateHash(hash ^ 1, at: LogIndex(4)) != nil)
+    #expect(
+      checker.checkStateHash(hash, at: LogIndex(3)) != nil,
+      "that is the state of another index"
+    )
   }
 
   @Test func aLogThatDiffersOrHasAGapIsRefused() {
@@ -249,10 +252,10 @@ import Testing
 
   @Test func twoLeadersInATermAreRefused() {
     var checker = Self.log().checker
-    #expect(checker.leads(NodeID(1), in: Term(3)) == nil)
-    #expect(checker.leads(NodeID(1), in: Term(3)) == nil)
-    #expect(checker.leads(NodeID(2), in: Term(4)) == nil)
-    #expect(checker.leads(NodeID(2), in: Term(3)) != nil)
+    #expect(checker.recordLeader(NodeID(1), in: Term(3)) == nil)
+    #expect(checker.recordLeader(NodeID(1), in: Term(3)) == nil)
+    #expect(checker.recordLeader(NodeID(2), in: Term(4)) == nil)
+    #expect(checker.recordLeader(NodeID(2), in: Term(3)) != nil)
   }
 
   @Test func memoryAboveItsBoundIsRefused() {
@@ -264,6 +267,6 @@ import Testing
     #expect(MemoryChecker.check(MemoryChecker.Load(watches: 3), bounds) != nil)
     #expect(MemoryChecker.check(MemoryChecker.Load(unsentEventBytes: 6 << 20), bounds) != nil)
     #expect(MemoryChecker.check(MemoryChecker.Load(unsentBytes: 17 << 20), bounds) != nil)
-    #expect(MemoryChecker.check(MemoryChecker.Load(owedAnswers: 2000), bounds) != nil)
+    #expect(MemoryChecker.check(MemoryChecker.Load(pendingResponses: 2000), bounds) != nil)
   }
 }

@@ -41,7 +41,7 @@ import Testing
     at milliseconds: UInt64 = 1
   ) -> String? {
     model.beginEntry()
-    let acquire = Acquire([Acquire.Want(lock, mode)], wait: 0, delay: delay)
+    let acquire = Acquire([Acquire.Target(lock, mode)], wait: 0, delay: delay)
     return model.follow(
       request(session, token, .acquire(acquire)),
       .lock(.granted(token: token)),
@@ -58,15 +58,18 @@ import Testing
 
   @Test func aLockThatEndsByItselfHasOneHolderAtATime() {
     var checker = ExpiringLockChecker()
-    #expect(checker.take(1, by: 1, until: 100, at: 10) == nil)
-    #expect(checker.take(2, by: 2, until: 100, at: 20) == nil, "another lock")
-    #expect(checker.take(1, by: 2, until: 200, at: 99) != nil, "it is held")
-    #expect(checker.take(1, by: 2, until: 200, at: 100) == nil, "its time is over")
-    checker.giveBack(1, by: 1)
-    #expect(checker.take(1, by: 3, until: 300, at: 150) != nil, "only its holder gives it back")
-    checker.giveBack(1, by: 2)
-    #expect(checker.take(1, by: 3, until: 300, at: 150) == nil)
-    #expect(checker.take(1, by: 1, until: 140, at: 160) == nil, "who hears too late holds nothing")
+    #expect(checker.acquire(1, by: 1, until: 100, at: 10) == nil)
+    #expect(checker.acquire(2, by: 2, until: 100, at: 20) == nil, "another lock")
+    #expect(checker.acquire(1, by: 2, until: 200, at: 99) != nil, "it is held")
+    #expect(checker.acquire(1, by: 2, until: 200, at: 100) == nil, "its time is over")
+    checker.release(1, by: 1)
+    #expect(checker.acquire(1, by: 3, until: 300, at: 150) != nil, "only its holder gives it back")
+    checker.release(1, by: 2)
+    #expect(checker.acquire(1, by: 3, until: 300, at: 150) == nil)
+    #expect(
+      checker.acquire(1, by: 1, until: 140, at: 160) == nil,
+      "who hears too late holds nothing"
+    )
   }
 
   @Test func readersShareAndWritersDoNot() {
@@ -131,7 +134,7 @@ import Testing
     #expect(Self.acquire(&model, 1, token: 1) == nil)
     let release = Self.request(1, 9, .release(Release(token: 1, name: Self.lock)))
     #expect(model.follow(release, .released(depth: 0), at: .zero, isFirst: true) == nil)
-    let options = WriteOptions(lockGuard: LockGuard(lock: Self.lock, token: 1))
+    let options = WriteOptions(fence: Fence(lock: Self.lock, token: 1))
     let put = Self.request(1, 10, .operation(.put(Put(key: [1], value: [], options: options))))
     let written = Reply.written(Written(revision: Revision(1), version: 1))
     #expect(model.follow(put, written, at: .zero, isFirst: true) != nil)
@@ -146,7 +149,7 @@ import Testing
 
   @Test func nobodyPassesThoseWhoWait() {
     var model = Self.model()
-    let wait = Self.request(1, 1, .acquire(Acquire([Acquire.Want(Self.lock)])))
+    let wait = Self.request(1, 1, .acquire(Acquire([Acquire.Target(Self.lock)])))
     #expect(model.follow(wait, .lock(.waiting(ahead: 0)), at: .zero, isFirst: true) == nil)
     #expect(Self.acquire(&model, 2, token: 1) == nil, "it is not through yet")
     #expect(model.endEntry() != nil)
@@ -155,10 +158,10 @@ import Testing
   /// In one entry a lock came to a request that waited, and another request of the same session took it once more.
   @Test func whatComesToAWaiterCanBeTakenOnceMore() {
     var model = Self.model()
-    let wait = Self.request(1, 1, .acquire(Acquire([Acquire.Want(Self.lock)])))
+    let wait = Self.request(1, 1, .acquire(Acquire([Acquire.Target(Self.lock)])))
     #expect(model.follow(wait, .lock(.waiting(ahead: 0)), at: .zero, isFirst: true) == nil)
     model.beginEntry(grantingLater: [5])
-    let again = Acquire([Acquire.Want(Self.lock)], isReentrant: true)
+    let again = Acquire([Acquire.Target(Self.lock)], isReentrant: true)
     let granted = Reply.lock(.granted(token: 5))
     let request = Self.request(1, 2, .acquire(again))
     #expect(model.follow(request, granted, at: .zero, isFirst: true) == nil)
@@ -169,7 +172,7 @@ import Testing
   @Test func whoWaitsIsPassedByNobodyWhoCameLater() {
     var model = Self.model()
     for session in 1...2 as ClosedRange<UInt64> {
-      let wait = Self.request(session, 1, .acquire(Acquire([Acquire.Want(Self.lock)])))
+      let wait = Self.request(session, 1, .acquire(Acquire([Acquire.Target(Self.lock)])))
       let reply = Reply.lock(.waiting(ahead: session - 1))
       #expect(model.follow(wait, reply, at: .zero, isFirst: true) == nil)
     }
@@ -295,7 +298,7 @@ import Testing
     func add(_ request: Request?, _ index: UInt64, at milliseconds: UInt64) {
       var payload: [UInt8] = []
       if let request { RequestBatch.append(request.encoded().span, to: &payload) }
-      let entry = Entry(
+      let entry = LogEntry(
         term: Term(1),
         index: LogIndex(index),
         time: ClusterTime(milliseconds * Self.millisecond),
@@ -307,11 +310,11 @@ import Testing
     add(open, 1, at: 1)
     let session = checker.locks.sessions.keys.first ?? 0
     let (now, later) = (Instant(nanoseconds: 5), Instant(nanoseconds: 6))
-    #expect(checker.checkBelief(in: session, until: later, at: now) == nil)
+    #expect(checker.checkAssumedValidity(in: session, until: later, at: now) == nil)
     add(nil, 2, at: 101)
-    #expect(checker.checkBelief(in: session, until: later, at: now) != nil)
-    #expect(checker.checkBelief(in: session, until: now, at: now) == nil)
-    #expect(checker.checkBelief(in: session, until: nil, at: now) == nil)
+    #expect(checker.checkAssumedValidity(in: session, until: later, at: now) != nil)
+    #expect(checker.checkAssumedValidity(in: session, until: now, at: now) == nil)
+    #expect(checker.checkAssumedValidity(in: session, until: nil, at: now) == nil)
   }
 
   @Test func timeThatRunsAheadIsRefused() {

@@ -9,8 +9,12 @@ import Testing
     LogPosition(term: Term(term), index: LogIndex(index))
   }
 
-  private static func entry(_ index: UInt64, _ term: UInt64 = 1, _ payload: [UInt8] = []) -> Entry {
-    Entry(
+  private static func entry(
+    _ index: UInt64,
+    _ term: UInt64 = 1,
+    _ payload: [UInt8] = []
+  ) -> LogEntry {
+    LogEntry(
       term: Term(term),
       index: LogIndex(index),
       time: .zero,
@@ -23,7 +27,7 @@ import Testing
     _ ticket: UInt64,
     _ hardState: HardState? = nil,
     cutFrom: UInt64? = nil,
-    _ entries: [Entry] = []
+    _ entries: [LogEntry] = []
   ) -> Write {
     var write = Write()
     write.ticket = WriteTicket(ticket)
@@ -41,12 +45,12 @@ import Testing
     _ hardState: HardState,
     endingAt index: UInt64,
     promised: LogPosition = .start
-  ) -> Restored {
-    Restored(
+  ) -> InitialState {
+    InitialState(
       hardState: hardState,
-      mark: SnapshotMark(founding: .none),
+      mark: SnapshotMetadata(bootstrap: .none),
       entries: index == 0 ? [] : (1...index).map { entry($0) },
-      promised: promised
+      lastPositionBeforeCorruption: promised
     )
   }
 

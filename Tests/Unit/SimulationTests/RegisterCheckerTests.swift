@@ -9,7 +9,7 @@ import Testing
   }
 
   private static func isRefused(_ calls: RegisterCall..., at place: Int) -> Bool {
-    guard case .refused(let refusal) = RegisterChecker.check(calls) else { return false }
+    guard case .notLinearizable(let refusal) = RegisterChecker.check(calls) else { return false }
     return refusal.call == place
   }
 
@@ -55,19 +55,19 @@ import Testing
         Self.read(1, version: 1, 3...4),
         Self.put(2, 5...6, version: 2),
         Self.read(2, version: 2, 7...8)
-      ) == .explained
+      ) == .linearizable
     )
   }
 
   @Test func aReadDuringAWriteSeesEither() {
     for seen in [Self.readNothing(2...3), Self.read(1, version: 1, 2...3)] {
-      #expect(Self.check(Self.put(1, 1...4, version: 1), seen) == .explained)
+      #expect(Self.check(Self.put(1, 1...4, version: 1), seen) == .linearizable)
     }
   }
 
   @Test func aLostWriteMayHaveHappenedOrNot() {
-    #expect(Self.check(Self.lost(1, 1...9), Self.readNothing(10...11)) == .explained)
-    #expect(Self.check(Self.lost(1, 1...9), Self.read(1, version: 1, 10...11)) == .explained)
+    #expect(Self.check(Self.lost(1, 1...9), Self.readNothing(10...11)) == .linearizable)
+    #expect(Self.check(Self.lost(1, 1...9), Self.read(1, version: 1, 10...11)) == .linearizable)
   }
 
   @Test func aLostWriteMayHappenLate() {
@@ -77,7 +77,7 @@ import Testing
         Self.put(2, 2...3, version: 1),
         Self.read(2, version: 1, 4...5),
         Self.read(1, version: 2, 6...7)
-      ) == .explained
+      ) == .linearizable
     )
   }
 
@@ -85,9 +85,9 @@ import Testing
     #expect(
       Self.check(
         Self.put(1, 1...2, version: 1),
-        RegisterCall(.putIf(.absent, 2), .refused, during: 3...4),
+        RegisterCall(.putIf(.absent, 2), .rejected, during: 3...4),
         Self.read(1, version: 1, 5...6)
-      ) == .explained
+      ) == .linearizable
     )
   }
 
@@ -175,7 +175,7 @@ import Testing
       during: 3...4
     )
     #expect(Self.isRefused(Self.put(1, 1...2, version: 1), put, at: 1))
-    let refused = RegisterCall(.putIf(.present, 2), .refused, during: 3...4)
+    let refused = RegisterCall(.putIf(.present, 2), .rejected, during: 3...4)
     #expect(Self.isRefused(Self.put(1, 1...2, version: 1), refused, at: 1))
   }
 
@@ -205,7 +205,7 @@ import Testing
       let seen = Self.read(Int64(number), version: number + 1, 4 * number + 2...4 * number + 10)
       calls.append(seen)
     }
-    #expect(RegisterChecker.check(calls) == .explained)
+    #expect(RegisterChecker.check(calls) == .linearizable)
   }
 
   /// As long as any that a long run makes, with four calls open at any time.
@@ -217,9 +217,9 @@ import Testing
       let seen = Self.read(Int64(number), version: number + 1, 4 * number + 2...4 * number + 10)
       calls.append(seen)
     }
-    #expect(RegisterChecker.check(calls) == .explained)
+    #expect(RegisterChecker.check(calls) == .linearizable)
     calls.append(Self.read(1, version: 2, 300_000...300_001))
-    guard case .refused(let refusal) = RegisterChecker.check(calls) else {
+    guard case .notLinearizable(let refusal) = RegisterChecker.check(calls) else {
       Issue.record("a stale read at the end of a long history was explained")
       return
     }

@@ -32,12 +32,12 @@ import Testing
     )
   }
 
-  #if PLANTED_BUGS
+  #if INJECTED_BUGS
   /// What is left fails in the same way, and nothing can be left out of it.
   @Test func aFailingRunIsMadeSmaller() throws {
     var recipe = SimulationRecipe(seed: 1, seconds: 5)
     recipe.bug = "replica.entrySkipped"
-    while SimulatedCluster(recipe.plan, frontends: allFrontends).run().isGood { recipe.seed += 1 }
+    while SimulatedCluster(recipe.plan, frontends: allFrontends).run().passed { recipe.seed += 1 }
     var shrinker = try #require(PlanShrinker(recipe, frontends: allFrontends))
     let kind = shrinker.violation.kind
     shrinker.shrink(isOver: { false }, tell: { _ in })

@@ -18,7 +18,7 @@ import Testing
       SimulationPlan(seed: seed, length: seconds * second).shortened(settlingSeconds: 3),
       frontends: allFrontends
     ).run()
-    #expect(report.isGood, "\(report)", sourceLocation: place)
+    #expect(report.passed, "\(report)", sourceLocation: place)
     return report
   }
 
@@ -42,7 +42,7 @@ import Testing
       .members(voters: [0, 1], learners: [2]),
       .members(voters: [0, 1, 2], learners: [])
     )
-    #expect(report.isGood, "\(report)")
+    #expect(report.passed, "\(report)")
     #expect(report.marks["membership changed", default: 0] >= 2)
   }
 
@@ -51,7 +51,7 @@ import Testing
     // Most draws hit what nobody misses.
     for draw in scaled(11, full: 7)...30 as ClosedRange<UInt64> {
       let report = Self.run(draw, .bitRot(node: Int(draw % 3), draw: draw, down: 300_000_000))
-      #expect(report.isGood, "draw \(draw): \(report)")
+      #expect(report.passed, "draw \(draw): \(report)")
       if report.marks["damaged log healed by the others"] != nil { return }
     }
     Issue.record("none of the draws hit what was acknowledged")
@@ -61,7 +61,7 @@ import Testing
   // Holds B2.
   @Test func aLostDiskIsReplaced() {
     let report = Self.run(1, .diskLoss(node: 1, down: 300_000_000))
-    #expect(report.isGood, "\(report)")
+    #expect(report.passed, "\(report)")
     #expect(report.marks["disk lost", default: 0] == 1)
     #expect(report.marks["membership changed", default: 0] >= 2)
   }
@@ -71,13 +71,13 @@ import Testing
   @Test func anOldCopyOfADirectoryIsRefused() {
     let copy = FaultAction.oldCopy(node: 1, down: 100_000_000)
     let report = Self.run(1, copy)
-    #expect(report.isGood, "\(report)")
+    #expect(report.passed, "\(report)")
     #expect(report.marks["old copy of a directory refused", default: 0] == 1)
     var plan = SimulationPlan(calm: 1, length: 3 * Self.second)
     plan.faults = [Fault(time: Self.second, action: copy)]
     plan.bug = .shell(.copyTakenForMoved)
     #expect(
-      !Self.run(plan).isGood,
+      !Self.run(plan).passed,
       "whoever takes the copy for the original is found"
     )
   }
@@ -93,7 +93,7 @@ import Testing
       Fault(time: Self.second, action: apart), Fault(time: Self.second, action: others),
     ]
     let report = Self.run(plan)
-    #expect(report.isGood, "\(report)")
+    #expect(report.passed, "\(report)")
     let outages = report.marks["majority without a leader for up to a second", default: 0]
     #expect(outages > 0, "there was something to recover from")
   }
@@ -111,7 +111,7 @@ import Testing
     }
     plan.diskLatency.background = 5_000_000...30_000_000
     let report = Self.run(plan)
-    #expect(report.isGood, "\(report)")
+    #expect(report.passed, "\(report)")
     #expect(report.marks["snapshot saved", default: 0] >= 6, "\(report.marks)")
     #expect(report.marks["two members write snapshots at once"] == nil)
   }
@@ -128,7 +128,7 @@ import Testing
       Fault(time: 7 * Self.second, action: .partition(side: [2], length: 3 * Self.second)),
     ]
     let report = Self.run(plan)
-    #expect(report.isGood, "\(report)")
+    #expect(report.passed, "\(report)")
     #expect(report.marks["entries for a member read from the disk", default: 0] > 0)
   }
 

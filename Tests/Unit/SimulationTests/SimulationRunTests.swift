@@ -15,7 +15,7 @@ import Testing
   @Test(arguments: scaled([1, 3], full: [1, 2, 3]))
   func staysSafeThenConverges(seed: UInt64) {
     let report = Self.run(SimulationPlan(seed: seed, length: 3 * Self.second))
-    #expect(report.isGood, "kvsim run --seed \(seed) --seconds 3: \(report)")
+    #expect(report.passed, "kvsim run --seed \(seed) --seconds 3: \(report)")
     #expect(report.answeredCount > 0)
   }
 
@@ -24,7 +24,7 @@ import Testing
     let report = Self.run(
       SimulationPlan(calm: 7, nodeCount: nodeCount, length: Self.second).withLightLoad()
     )
-    #expect(report.isGood, "\(report)")
+    #expect(report.passed, "\(report)")
     #expect(report.answeredCount == report.callCount)
     // The founding takes a term.
     #expect(report.highestTerm == 2, "nothing disturbs the first leader")

@@ -13,7 +13,7 @@ struct Accounts: StateMachine, Codable, Storable {
 
   var balances: [String: Int] = [:]
 
-  mutating func apply(_ command: Command, at moment: Moment) -> Bool {
+  mutating func apply(_ command: Command, at moment: ApplyContext) -> Bool {
     switch command {
     case .deposit(let sum, let name): balances[name, default: 0] += sum
     case .withdraw(let sum, let name):
@@ -29,7 +29,7 @@ private struct TextLog: StateMachine {
   var text = ""
   var parts: [String] { [text] }
 
-  mutating func apply(_ command: String, at moment: Moment) -> Bool {
+  mutating func apply(_ command: String, at moment: ApplyContext) -> Bool {
     text += command
     return true
   }
@@ -45,19 +45,19 @@ struct Stock: StateMachine {
   static let version = 2
   static func version(of command: Command) -> Int { if case .clear = command { 2 } else { 1 } }
 
-  var counts = OrderedMap<String, Int>()
-  var parts: OrderedMap<String, Int> { counts }
+  var counts = SortedMap<String, Int>()
+  var parts: SortedMap<String, Int> { counts }
 
-  mutating func apply(_ command: Command, at moment: Moment) -> Int {
+  mutating func apply(_ command: Command, at moment: ApplyContext) -> Int {
     switch command {
     case .add(let number, let name): counts[name, default: 0] += number
-    case .clear: counts = OrderedMap()
+    case .clear: counts = SortedMap()
     }
     return counts.count
   }
 
   func answer(_ question: String) -> Int { counts[question] ?? 0 }
-  mutating func restore(_ part: OrderedMap<String, Int>.Element) { counts[part.key] = part.value }
+  mutating func restore(_ part: SortedMap<String, Int>.Element) { counts[part.key] = part.value }
 }
 
 @Suite struct StateMachineTests {
@@ -68,7 +68,7 @@ struct Stock: StateMachine {
 
     init(_ machine: any ReplicatedMachine, version: UInt8 = 1) {
       state.machine = machine
-      state.take(LevelChange(FeatureLevel(release: 1, machine: version)))
+      state.applyLevelChange(LevelChange(FeatureLevel(release: 1, machine: version)))
     }
 
     mutating func apply(_ command: Command, number: UInt64? = nil) -> Reply? {
@@ -94,10 +94,10 @@ struct Stock: StateMachine {
 
     /// The state as another node makes it from a snapshot.
     func restored(with machine: (any ReplicatedMachine)?) throws -> ReplicatedState {
-      var writer = SnapshotWriter(of: state)
-      var reader = SnapshotReader(machine: machine)
+      var writer = StateEncoder(of: state)
+      var reader = StateDecoder(machine: machine)
       while let chunk = writer.nextChunk() { try reader.add(chunk) }
-      if let failure = writer.failure { throw Unreadable(failure) }
+      if let failure = writer.failure { throw ValueDecodingError(failure) }
       return try reader.finish()
     }
   }
@@ -127,9 +127,9 @@ struct Stock: StateMachine {
   // Holds M2.
   @Test func aCommandUnderALostGrantIsRefused() throws {
     var bench = Bench(TypedMachine<Accounts>())
-    let stale = LockGuard(lock: Array("ledger".utf8), token: 3)
+    let stale = Fence(lock: Array("ledger".utf8), token: 3)
     let bytes = try Accounts.Command.deposit(5, to: "ann").encoded()
-    let reply = bench.apply(.machine(MachineCommand(lockGuard: stale, bytes)))
+    let reply = bench.apply(.machine(MachineCommand(fence: stale, bytes)))
     #expect(reply == .failure(Failure(.fenced, bytes: stale.lock)))
   }
 
@@ -138,7 +138,7 @@ struct Stock: StateMachine {
     var bench = Bench(TypedMachine<Stock>(), version: 1)
     #expect(try bench.apply(Stock.Command.add(1, "a")) == Self.answered(1))
     #expect(try bench.apply(Stock.Command.clear, version: 2) == .failure(Failure(.unsupported)))
-    bench.state.take(LevelChange(FeatureLevel(release: 1, machine: 2)))
+    bench.state.applyLevelChange(LevelChange(FeatureLevel(release: 1, machine: 2)))
     #expect(try bench.apply(Stock.Command.clear, version: 2) == Self.answered(0))
   }
 
@@ -180,7 +180,7 @@ struct Stock: StateMachine {
     init(number: Int) { self.number = number }
 
     func encode(into bytes: inout [UInt8]) throws {
-      guard number < 10 else { throw Unreadable("\(number) has two digits") }
+      guard number < 10 else { throw ValueDecodingError("\(number) has two digits") }
       bytes += "\(number)".utf8
     }
 
@@ -191,7 +191,7 @@ struct Stock: StateMachine {
     var sum = Small(number: 0)
     var parts: [Small] { [sum] }
 
-    mutating func apply(_ command: Int, at moment: Moment) -> Small {
+    mutating func apply(_ command: Int, at moment: ApplyContext) -> Small {
       sum.number += command
       return sum
     }
@@ -205,6 +205,6 @@ struct Stock: StateMachine {
     _ = try bench.apply(9)
     _ = try bench.restored(with: TypedMachine<Sum>())
     #expect(try bench.apply(9) == .machine(.unsendable))
-    #expect(throws: Unreadable.self) { try bench.restored(with: TypedMachine<Sum>()) }
+    #expect(throws: ValueDecodingError.self) { try bench.restored(with: TypedMachine<Sum>()) }
   }
 }

@@ -8,7 +8,7 @@ import Testing
 @Suite struct BoundedStepsTests {
   private static func limits(_ steps: Int) -> StateLimits {
     var limits = StateLimits()
-    limits.clearingSteps = steps
+    limits.cleanupSteps = steps
     return limits
   }
 
@@ -19,7 +19,7 @@ import Testing
     _ mode: Acquire.Mode,
     owner: UInt64
   ) throws -> LockState {
-    let want = Acquire.Want(Array("L".utf8), mode)
+    let want = Acquire.Target(Array("L".utf8), mode)
     let reply = try driver.apply(
       at(session, sequence, acked: sequence),
       .acquire(Acquire([want], owner: owner, wait: .max))
@@ -61,7 +61,7 @@ import Testing
     #expect(told.count == 2)
     // Not one of them is cleared away by now, and none holds anything.
     var options = WriteOptions()
-    options.lockGuard = LockGuard(lock: name, token: 30)
+    options.fence = Fence(lock: name, token: 30)
     let write = Command.operation(.put(Put(key: [1], value: [], options: options)))
     let fenced = try driver.apply(at(holder, 31, acked: 31), write)
     #expect(fenced == .failure(Failure(.fenced, bytes: name)))
@@ -100,7 +100,7 @@ import Testing
     _ = try driver.apply(at(session, 21, acked: 21), .forceRelease(name))
     #expect(try acquire(&driver, session, 22, .shared, owner: 99) == .granted(token: 21))
     _ = try drain(&driver)
-    let guarded = LockGuard(lock: name, token: 21)
+    let guarded = Fence(lock: name, token: 21)
     #expect(driver.state.holds(guarded))
     let reply = try driver.read(.lock(name, limit: 10))
     guard case .inspection(.lock(let info)) = reply else { return #expect(Bool(false)) }
@@ -143,7 +143,7 @@ import Testing
       _ = try driver.apply(at(session, number, acked: number), .operation(.put(put)))
     }
     for number in UInt64(1)...40 {
-      let want = Acquire.Want([UInt8(number)])
+      let want = Acquire.Target([UInt8(number)])
       _ = try driver.apply(at(session, 60 + number), .acquire(Acquire([want])))
     }
     driver.time += 1_000_000_000
@@ -170,7 +170,7 @@ import Testing
   func whateverIsWorkedOffInStepsEndsUpWhole(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed &* 31)
     var limits = ModelTests.limits
-    limits.clearingSteps = 1 + Int(seed % 4)
+    limits.cleanupSteps = 1 + Int(seed % 4)
     limits.claims = 60
     var driver = Driver(limits: limits)
     for step in 0..<400 {
@@ -207,8 +207,8 @@ extension ReplicatedState {
   /// Checks what must be true of locks, their claims and their indexes at any moment, or when nothing is due.
   func checkLocks(isSettled: Bool) {
     var (waiting, requests, shares, granted) = (0, 0, 0, 0)
-    for slot in 0..<UInt32(locks.claims.slotCount) {
-      guard let claim = locks.claims[slot] else { continue }
+    for slot in 0..<UInt32(locks.lockRequests.slotCount) {
+      guard let claim = locks.lockRequests[slot] else { continue }
       if claim.isWaiting {
         waiting += 1
         var isFound = false
@@ -220,11 +220,11 @@ extension ReplicatedState {
       } else {
         granted += 1
         #expect(locks.claim(withToken: claim.token) == slot)
-        shares += locks.partsOf(slot).filter { locks.parts[$0]?.mode != .exclusive }.count
+        shares += locks.entrySlots(slot).filter { locks.entries[$0]?.mode != .exclusive }.count
       }
       if claim.hasWaited { requests += 1 }
     }
-    #expect(locks.awaiting.count == waiting && locks.requests.count == requests)
+    #expect(locks.awaiting.count == waiting && locks.requestIndex.count == requests)
     #expect(locks.shares.count == shares && locks.grants.count == granted)
     for slot in 0..<UInt32(locks.locks.slotCount) {
       guard let lock = locks.locks[slot] else { continue }
@@ -234,17 +234,17 @@ extension ReplicatedState {
       for case .permits(let count, _) in modes { taken += UInt64(count) }
       #expect(taken <= UInt64(lock.total))
       guard isSettled else { continue }
-      #expect(locks.voidPart(of: slot) == nil)
-      #expect(lock.holders.count + lock.waiters.count > 0 || lock.restsUntil > time.rawValue)
-      guard let first = locks.parts[lock.waiters.first, orNone: LockTable.none] else { continue }
+      #expect(locks.firstRevokedEntry(of: slot) == nil)
+      #expect(lock.holders.count + lock.waiters.count > 0 || lock.lockDelayDeadline > time.rawValue)
+      guard let first = locks.entries[lock.waiters.first, orNone: LockTable.none] else { continue }
       #expect(!locks.canGrant(first.claim, at: time.rawValue))
     }
   }
 
-  private func modes(of list: ClaimList) -> [Acquire.Mode] {
+  private func modes(of list: LockEntryList) -> [Acquire.Mode] {
     var modes: [Acquire.Mode] = []
     var part = list.first
-    while let current = locks.parts[part, orNone: LockTable.none] {
+    while let current = locks.entries[part, orNone: LockTable.none] {
       modes.append(current.mode)
       part = current.next
     }

@@ -71,18 +71,18 @@ import Testing
     #expect(first == Array(1...39))
     #expect(ErrorCode.timedOut.rawValue == 102 && ErrorCode.fenced.rawValue == 14)
     let unknown = ErrorCode.allCases.filter { $0.execution == .unknown }
-    #expect(unknown == [.stale, .timedOut, .leadershipLost])
-    for code in ErrorCode.allCases { #expect(code.sentence.count > 15) }
+    #expect(unknown == [.alreadyAcknowledged, .timedOut, .leadershipLost])
+    for code in ErrorCode.allCases { #expect(code.message.count > 15) }
   }
 
   // Holds H4.
   @Test func nestingHasABottom() throws {
     var operation = Operation.get(Get(key: [1]))
     for _ in 0..<CommandLimits.nestingDepth {
-      operation = .transaction(Transaction(then: [operation]))
+      operation = .transaction(TransactionOperation(then: [operation]))
     }
     #expect(try Operation(decodingAll: operation.encoded()) == operation)
-    let deeper = Operation.transaction(Transaction(then: [operation]))
+    let deeper = Operation.transaction(TransactionOperation(then: [operation]))
     #expect(throws: WireError.self) { try Operation(decodingAll: deeper.encoded()) }
   }
 

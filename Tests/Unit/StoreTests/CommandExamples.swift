@@ -7,7 +7,7 @@ enum CommandExamples {
 
   private static let token = Credential(token: "roost_0123456789abcdef")
   private static let range = KeyRange(prefix: bytes("jobs/"))
-  private static let grant = LockGuard(lock: bytes("deploy"), token: 41)
+  private static let grant = Fence(lock: bytes("deploy"), token: 41)
   private static let entry = KeyValue(
     key: bytes("a"),
     value: bytes("1"),
@@ -17,7 +17,7 @@ enum CommandExamples {
 
   private static let options: WriteOptions = {
     var options = WriteOptions(wantsPrevious: true, lifetime: .milliseconds(30_000))
-    options.lockGuard = grant
+    options.fence = grant
     options.condition = .version(3)
     return options
   }()
@@ -36,7 +36,7 @@ enum CommandExamples {
       "transaction",
       .operation(
         .transaction(
-          Transaction(
+          TransactionOperation(
             compares: [Compare(.version(key: bytes("a"), 2)), Compare(.lockHeld(grant))],
             then: [.put(Put(key: bytes("a"), value: bytes("2")))],
             otherwise: [.get(Get(key: bytes("a")))]
@@ -55,14 +55,14 @@ enum CommandExamples {
     ("renew leases", .renewLeases([0x0200_0003, 0x0200_0005])),
     ("revoke lease", .revokeLease(0x0200_0003)),
     ("grant named lease", .grantNamedLease(id: 1234, ttl: 60_000)),
-    ("acquire", .acquire(Acquire([Acquire.Want(bytes("deploy"))], wait: 5000))),
+    ("acquire", .acquire(Acquire([Acquire.Target(bytes("deploy"))], wait: 5000))),
     (
       "acquire two",
       .acquire(
         Acquire(
           [
-            Acquire.Want(bytes("deploy"), .shared),
-            Acquire.Want(bytes("slots"), .permits(2, of: 8)),
+            Acquire.Target(bytes("deploy"), .shared),
+            Acquire.Target(bytes("slots"), .permits(2, of: 8)),
           ],
           owner: 1,
           wait: 0,
@@ -76,7 +76,7 @@ enum CommandExamples {
     ("bind prefix", .bindPrefix(BindPrefix(prefix: bytes("jobs/"), lock: bytes("deploy")))),
     ("unbind prefix", .unbindPrefix(bytes("jobs/"))),
     ("compact", .compact(Revision(1000))),
-    ("machine", .machine(MachineCommand(version: 2, lockGuard: grant, bytes("deposit")))),
+    ("machine", .machine(MachineCommand(version: 2, fence: grant, bytes("deposit")))),
     ("compact once", .compactOnce(Revision(1000))),
     (
       "set user",
@@ -88,7 +88,7 @@ enum CommandExamples {
       .user(.addToken(user: bytes("billing"), label: bytes("prod"), ttl: 86_400_000, token))
     ),
     ("remove token", .user(.removeToken(user: bytes("billing"), label: bytes("prod")))),
-    ("check rights", .user(.check(true, first: token))),
+    ("check rights", .user(.setAuthEnabled(true, first: token))),
   ]
 
   static let queries: [(name: String, query: Query)] = [
@@ -118,7 +118,7 @@ enum CommandExamples {
     ("machine query", .machine(bytes("balance"))),
     ("me", .me),
     ("users", .users(after: [], limit: 100)),
-    ("right", .right(bytes("billing"), .write(bytes("orders/17")))),
+    ("right", .permission(bytes("billing"), .write(bytes("orders/17")))),
   ]
 
   static let replies: [(name: String, reply: Reply)] = [
@@ -163,7 +163,7 @@ enum CommandExamples {
     ("granted", .lock(.granted(token: 41))),
     ("released", .released(depth: 0)),
     ("outcome executed", .outcome(.executed(.done))),
-    ("outcome barred", .outcome(.barred)),
+    ("outcome barred", .outcome(.aborted)),
     ("watching", .watching(from: Revision(8))),
     ("observed", .observed(age: 40_000_000, .value(revision: Revision(9), nil))),
     ("machine reply", .machine(.answered(bytes("5")))),
@@ -191,7 +191,9 @@ enum CommandExamples {
     ),
     (
       "lock detail",
-      .inspection(.lock(LockInfo(counts: (1, 0), rests: 0, holders: [claim], waiters: [])))
+      .inspection(
+        .lock(LockInfo(counts: (1, 0), remainingLockDelay: 0, holders: [claim], waiters: []))
+      )
     ),
     (
       "user list",
@@ -208,7 +210,10 @@ enum CommandExamples {
         )
       )
     ),
-    ("allowed", .inspection(.right(UserRight(.write(bytes("orders/")), of: bytes("billing"))))),
+    (
+      "allowed",
+      .inspection(.permission(UserPermission(.write(bytes("orders/")), of: bytes("billing"))))
+    ),
   ]
 
   private static let lease = LeaseInfo(

@@ -64,7 +64,7 @@ final class Dialogue {
 
   private func once(_ words: [String]) throws -> [String] {
     var id = OneShotID(high: 2, low: UInt64(words[0].utf8.first ?? 0))
-    if words[0] == words[0].uppercased() { id = id.standingAlone }
+    if words[0] == words[0].uppercased() { id = id.standalone }
     let expiry = ClusterTime(1_000_000_000 + Self.nanoseconds(words[1]))
     let reply = try driver.apply(
       .oneShot(id, expiry: expiry),
@@ -141,7 +141,7 @@ final class Dialogue {
         DeleteRange(
           Self.range(plain[1]),
           wantsPrevious: options.wantsPrevious,
-          lockGuard: options.lockGuard,
+          fence: options.fence,
           limit: limit
         )
       )
@@ -175,7 +175,7 @@ final class Dialogue {
       try words.split(separator: ";").map { try operation(Array($0)) }
     }
     return .transaction(
-      Transaction(
+      TransactionOperation(
         compares: compares,
         then: try operations(branches[0]),
         otherwise: branches.count > 1 ? try operations(branches[1]) : []
@@ -184,7 +184,7 @@ final class Dialogue {
   }
 
   private func acquire(_ words: [String]) throws -> Acquire {
-    var wants: [Acquire.Want] = []
+    var wants: [Acquire.Target] = []
     var (owner, wait, delay) = (UInt64(0), UInt64.max, UInt64(0))
     for word in words where word != "again" {
       let sides = word.split(separator: "=").map(String.init)
@@ -201,7 +201,7 @@ final class Dialogue {
           let permits = pieces[1].split(separator: "/").compactMap { UInt32($0) }
           mode = .permits(permits[0], of: permits[1])
         }
-        wants.append(Acquire.Want(Array(pieces[0].utf8), mode))
+        wants.append(Acquire.Target(Array(pieces[0].utf8), mode))
       }
     }
     return Acquire(
@@ -246,7 +246,7 @@ final class Dialogue {
         options.lifetime = .lease(leases[sides[1]] ?? sessions[sides[1]]?.id.rawValue ?? 0)
       case "guard":
         let pieces = sides[1].split(separator: ":").map(String.init)
-        options.lockGuard = LockGuard(lock: Array(pieces[0].utf8), token: UInt64(pieces[1]) ?? 0)
+        options.fence = Fence(lock: Array(pieces[0].utf8), token: UInt64(pieces[1]) ?? 0)
       case "if" where sides[1] == "absent": options.condition = .absent
       case "if" where sides[1] == "present": options.condition = .present
       case "if" where sides[1].hasPrefix("v"):
@@ -362,7 +362,7 @@ final class Dialogue {
       let holders = lock.holders.map { " \(Self.text($0.label)) token \($0.token) \($0.age) ms" }
       let waiters = lock.waiters.map { " \(Self.text($0.label)) \($0.age) ms" }
       return "held by\(holders.joined(separator: ",")); awaited by\(waiters.joined(separator: ","))"
-        + (lock.rests > 0 ? "; rests \(lock.rests) ms" : "")
+        + (lock.remainingLockDelay > 0 ? "; rests \(lock.remainingLockDelay) ms" : "")
     case .locks(let locks):
       return locks.isEmpty
         ? "no locks"

@@ -8,7 +8,7 @@ import Testing
 @Suite struct HistoryTests {
   // Holds S4.
   @Test func anyOldVersionIsFoundInFewLooksHoweverOftenTheKeyChanged() {
-    var keyspace = Keyspace()
+    var keyspace = MVCCStore()
     let key: [UInt8] = [1]
     for number in UInt64(1)...20_000 {
       keyspace.begin(at: 0)
@@ -31,7 +31,7 @@ import Testing
   @Test(arguments: UInt64(1)...scaled(1, full: 6))
   func everyReadableRevisionIsReadAsItWas(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)
-    var keyspace = Keyspace()
+    var keyspace = MVCCStore()
     var states: [[UInt8: UInt64]] = [[:]]
     for revision in UInt64(1)...1500 {
       var state = states[states.count - 1]
@@ -54,7 +54,7 @@ import Testing
         while let first = keyspace.changes.count > 0 ? keyspace.changes.first : nil,
           keyspace.changes[first].revision <= keyspace.oldest
         {
-          _ = keyspace.forgetOldestChange()
+          _ = keyspace.discardOldestChange()
         }
       }
       guard revision % 50 == 0 else { continue }
@@ -112,7 +112,7 @@ import Testing
     }
     func ranges(_ count: Int) throws -> Reply {
       let range = Operation.range(RangeQuery(.everything))
-      let transaction = Transaction(
+      let transaction = TransactionOperation(
         compares: [],
         then: Array(repeating: range, count: count),
         otherwise: []
@@ -203,12 +203,12 @@ import Testing
     var driver = Driver()
     let session = try driver.openSession()
     let get = Operation.get(Get(key: [1]))
-    let inner = Transaction(
+    let inner = TransactionOperation(
       compares: [],
       then: Array(repeating: get, count: 700),
       otherwise: []
     )
-    let outer = Transaction(
+    let outer = TransactionOperation(
       compares: [Compare(.exists(key: [9], false))],
       then: [],
       otherwise: Array(repeating: .transaction(inner), count: 6)

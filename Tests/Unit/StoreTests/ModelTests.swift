@@ -9,7 +9,7 @@ import Testing
   /// Small enough that every limit is met, but for those whose steps the model does not count.
   static var limits: StateLimits {
     var limits = StateLimits.tiny
-    limits.clearingSteps = 10_000
+    limits.cleanupSteps = 10_000
     limits.operations = 40
     limits.historyRevisions = 25
     return limits
@@ -43,20 +43,20 @@ import Testing
   func oldAgeChangesNoAnswer(seed: UInt64) throws {
     var state = ReplicatedState(limits: Self.limits, epoch: 254)
     let revision = UInt64(Int64.max) - 1_000_000
-    state.keyspace = Keyspace(revision: revision, oldest: revision, firstChange: 1 << 40)
+    state.keyspace = MVCCStore(revision: revision, oldest: revision, firstChange: 1 << 40)
     state.time = ClusterTime(1 << 63)
     state.appliedIndex = LogIndex(.max - 1_000_000)
     #expect(try Self.firstDifference(seed: seed, steps: Self.steps, state) == nil)
   }
 
-  #if PLANTED_BUGS
+  #if INJECTED_BUGS
   /// The comparison is worth what it finds: each mistake shows within a few lives.
   // Holds S1.
   @Test(arguments: StateBug.allCases)
   func aPlantedBugIsFound(bug: StateBug) throws {
     let state = ReplicatedState(limits: Self.limits)
     let found = try (UInt64(1)...20).contains { seed in
-      try Self.firstDifference(seed: seed, steps: 250, state) { $0.planted(bug) } != nil
+      try Self.firstDifference(seed: seed, steps: 250, state) { $0.injecting(bug) } != nil
     }
     #expect(found, "nobody noticed")
   }
@@ -133,10 +133,10 @@ import Testing
     }
     let missed = ErrorCode.allCases.filter { $0.rawValue < 100 && codes[$0] == nil }
     let elsewhere: [ErrorCode] = [
-      .malformed, .unsupported, .tooLarge, .barred, .notAuthorised, .nestedTooDeep,
-      .lockTimedOut, .lockCancelled, .lockForced, .tooManyOperations,
+      .malformed, .unsupported, .tooLarge, .requestAborted, .permissionDenied, .nestedTooDeep,
+      .lockTimedOut, .lockCancelled, .lockRevoked, .tooManyOperations,
       // Users have a model of their own.
-      .notAuthenticated, .unsoundUsers, .userLimit,
+      .notAuthenticated, .invalidAuthConfiguration, .quotaExceeded,
     ]
     #expect(missed.allSatisfy { elsewhere.contains($0) }, "\(missed)")
     #expect(Set(0...11).subtracting(kinds.keys).isEmpty, "\(kinds)")

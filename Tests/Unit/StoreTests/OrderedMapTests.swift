@@ -6,11 +6,11 @@ import Testing
 /// The map against a sorted array, operation by operation.
 @Suite struct OrderedMapTests {
   /// Where the records lie that the tests put into maps; it keeps those that maps have let go of.
-  private let memory = RecordMemory()
+  private let memory = RecordAllocator()
 
   /// The same thing, done in the obvious way.
   private struct Model {
-    var records: [Record] = []
+    var records: [KeyRecord] = []
 
     func place(_ key: [UInt8]) -> (index: Int, isFound: Bool) {
       var (index, end) = (0, records.count)
@@ -25,7 +25,7 @@ import Testing
       return (index, index < records.count && records[index].key == key)
     }
 
-    mutating func put(_ record: Record) {
+    mutating func put(_ record: KeyRecord) {
       let (index, isFound) = place(record.key)
       if isFound { records[index] = record } else { records.insert(record, at: index) }
     }
@@ -48,11 +48,11 @@ import Testing
     }
   }
 
-  private func record(_ key: [UInt8], _ number: UInt64, isLive: Bool) -> Record {
+  private func record(_ key: [UInt8], _ number: UInt64, isLive: Bool) -> KeyRecord {
     memory.make(
       key.span,
       [1, 2, 3].span,
-      Record.Numbers(
+      KeyRecord.Metadata(
         modified: 1,
         created: 1,
         version: isLive ? 1 : 0,
@@ -85,7 +85,7 @@ import Testing
   }
 
   private static func range(
-    _ map: OrderedMap,
+    _ map: RecordTree,
     _ start: [UInt8],
     _ end: [UInt8]?,
     _ back: Bool
@@ -109,10 +109,10 @@ import Testing
     // Every tenth key comes late.
     let late = ordered.indices.filter { $0 % 10 == 9 }.map { ordered[$0] }
     ordered = ordered.enumerated().filter { $0.offset % 10 != 9 }.map(\.element) + late
-    var map = OrderedMap()
+    var map = RecordTree()
     var model = Model()
-    var copies: [(OrderedMap, [UInt64])] = []
-    var made: [Record] = []
+    var copies: [(RecordTree, [UInt64])] = []
+    var made: [KeyRecord] = []
     for (number, key) in ordered.enumerated() {
       made.append(record(key, UInt64(number), isLive: random.chance(4, in: 5)))
       guard random.chance(1, in: 40) || number == ordered.count - 1 else { continue }
@@ -131,9 +131,9 @@ import Testing
   @Test(arguments: UInt64(0)...5)
   func theMapIsASortedArray(seed: UInt64) {
     var random = SplitMix64(seed: seed)
-    var map = OrderedMap()
+    var map = RecordTree()
     var model = Model()
-    var copies: [(OrderedMap, [UInt64])] = []
+    var copies: [(RecordTree, [UInt64])] = []
     for step in 0..<scaled(1000, full: 2000) {
       let growth = step % 1000 < 600 ? UInt64(7) : 3
       let key = Self.key(&random, seed % 6)
@@ -161,14 +161,14 @@ import Testing
 
   /// Puts a record by the short way where that exists, else by the long one.
   private static func put(
-    _ record: Record,
+    _ record: KeyRecord,
     _ key: [UInt8],
-    into map: inout OrderedMap,
+    into map: inout RecordTree,
     _ model: Model
   ) {
     let old = model.records.first { $0.key == key }
     // SAFETY: the record is put there before the map changes.
-    guard !record.isTombstone, let place = unsafe map.placeOfLive(key.span) else {
+    guard !record.isTombstone, let place = unsafe map.pointerToLiveRecord(key.span) else {
       #expect(record.isTombstone || old?.isTombstone != false)
       return map.update(key.span) { seen in
         #expect(seen?.position == old?.position)
@@ -181,7 +181,7 @@ import Testing
   }
 
   private static func compare(
-    _ map: OrderedMap,
+    _ map: RecordTree,
     _ model: Model,
     _ random: inout SplitMix64,
     _ kind: UInt64
@@ -199,7 +199,7 @@ import Testing
 
   @Test func keysBesideACommonPrefixAreFoundInDeepTrees() {
     var random = SplitMix64(seed: 7)
-    var map = OrderedMap()
+    var map = RecordTree()
     var newest: [[UInt8]: UInt64] = [:]
     for number in UInt64(0)..<30_000 {
       let key = Self.keyNearPrefix(&random)
@@ -220,7 +220,7 @@ import Testing
   }
 
   @Test func keysInOrderFillTheirNodes() {
-    var map = OrderedMap()
+    var map = RecordTree()
     for number in UInt64(0)..<10_000 {
       let made = record(number.bigEndianBytes, number, isLive: true)
       map.update(number.bigEndianBytes.span) { _ in made }
@@ -232,15 +232,15 @@ import Testing
   /// Whoever writes a copy gives back what the original has changed since, while it writes.
   // Holds D25.
   @Test func whatAStreamHasShownIsLetGo() {
-    var map = OrderedMap()
+    var map = RecordTree()
     for number in 0..<5000 as Range<UInt64> {
       let key = number.bigEndianBytes
       map.update(key.span) { _ in record(key, number, isLive: true) }
     }
     var copy = map
-    weak var firstLeaf: MapNode?
+    weak var firstLeaf: RecordTreeNode?
     do {
-      var node = copy.topNode
+      var node = copy.rootNode
       while let inner = node, !inner.isLeaf { node = inner.child(at: 0) }
       firstLeaf = node
     }

@@ -87,7 +87,7 @@ struct RandomWorkload {
     let expiry = time + random.below(1_600_000_000)
     var id = OneShotID(high: random.below(2), low: random.next())
     // Some clients send a request again without knowing the expiry of its first copy.
-    if random.chance(1, in: 3) { id = OneShotID(high: 1, low: random.below(6)).standingAlone }
+    if random.chance(1, in: 3) { id = OneShotID(high: 1, low: random.below(6)).standalone }
     let opens = sessions.count < 2 || random.chance(1, in: 4)
     let ttl = random.chance(1, in: 4) ? 50 + random.below(3000) : 5000 + random.below(60_000)
     return Request(
@@ -130,7 +130,7 @@ struct RandomWorkload {
     Revision(firstRevision + random.below(revision - firstRevision + 3))
   }
 
-  private mutating func lockGuard() -> LockGuard { LockGuard(lock: lockName(), token: token()) }
+  private mutating func lockGuard() -> Fence { Fence(lock: lockName(), token: token()) }
 
   private mutating func options(forDelete: Bool = false) -> WriteOptions {
     var options = WriteOptions()
@@ -145,7 +145,7 @@ struct RandomWorkload {
       default: break
       }
     }
-    if random.chance(1, in: 4) { options.lockGuard = lockGuard() }
+    if random.chance(1, in: 4) { options.fence = lockGuard() }
     switch random.below(14) {
     case 0: options.condition = .absent
     case 1: options.condition = .present
@@ -167,7 +167,7 @@ struct RandomWorkload {
         DeleteRange(
           range(),
           wantsPrevious: random.chance(1, in: 2),
-          lockGuard: random.chance(1, in: 5) ? lockGuard() : nil,
+          fence: random.chance(1, in: 5) ? lockGuard() : nil,
           limit: limit
         )
       )
@@ -212,11 +212,11 @@ struct RandomWorkload {
     return query
   }
 
-  private mutating func transaction(depth: Int) -> Transaction {
+  private mutating func transaction(depth: Int) -> TransactionOperation {
     let compares = (0..<random.below(3)).map { _ in compare() }
     let then = (0..<random.below(4)).map { _ in operation(depth: depth) }
     let otherwise = (0..<random.below(3)).map { _ in operation(depth: depth) }
-    return Transaction(compares: compares, then: then, otherwise: otherwise)
+    return TransactionOperation(compares: compares, then: then, otherwise: otherwise)
   }
 
   private mutating func compare() -> Compare {
@@ -283,7 +283,7 @@ struct RandomWorkload {
       case 2, 3: mode = .shared
       default: mode = .permits(1 + UInt32(random.below(2)), of: 2 + UInt32(random.below(2)))
       }
-      return Acquire.Want(lockName(), mode)
+      return Acquire.Target(lockName(), mode)
     }
     let waits: [UInt64] = [0, 200, 1000, .max]
     return Acquire(

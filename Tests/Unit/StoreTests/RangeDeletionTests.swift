@@ -62,7 +62,7 @@ import Testing
       let number = sequence + UInt64(place)
       RequestBatch.append(Request(at(session, number, acked: sequence), command), to: &payload)
     }
-    #expect(driver.state.takesLong(payload))
+    #expect(driver.state.isLongRunning(payload))
     var whole = driver
     let replies = try whole.apply(payload)
     #expect(replies.count == 4)
@@ -72,7 +72,7 @@ import Testing
     let index = LogIndex(state.appliedIndex.rawValue + 1)
     var entry = state.begin(payload, at: index, time: ClusterTime(driver.time), into: &output)
     var pauses = 0
-    while !state.goOn(with: &entry, steps: steps, into: &output) { pauses += 1 }
+    while !state.resume(with: &entry, steps: steps, into: &output) { pauses += 1 }
     #expect(pauses >= 2000 / max(steps, 256) - 1)
     #expect(state.stateHash == whole.state.stateHash)
     #expect(output.replyBytes == whole.output.replyBytes)
@@ -89,7 +89,7 @@ import Testing
       var payload: [UInt8] = []
       let command = Command.operation(.deleteRange(deletion))
       RequestBatch.append(Request(at(session, sequence), command), to: &payload)
-      #expect(!driver.state.takesLong(payload))
+      #expect(!driver.state.isLongRunning(payload))
     }
   }
 

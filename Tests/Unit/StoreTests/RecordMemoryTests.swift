@@ -9,7 +9,7 @@ import Testing
 @Suite struct RecordMemoryTests {
   private typealias Contents = [[UInt8]: [UInt8]]
 
-  private static let numbers = Record.Numbers(
+  private static let numbers = KeyRecord.Metadata(
     modified: 1,
     created: 1,
     version: 1,
@@ -23,7 +23,7 @@ import Testing
     return [UInt8](repeating: UInt8(random.below(256)), count: Int(random.below(UInt64(limit))))
   }
 
-  private static func contents(_ map: OrderedMap) -> Contents {
+  private static func contents(_ map: RecordTree) -> Contents {
     var contents: Contents = [:]
     let start: [UInt8] = []
     map.visit(from: start.span, to: nil) { record in
@@ -37,20 +37,20 @@ import Testing
   @Test(arguments: UInt64(0)...scaled(0, full: 7))
   func copiesAreValues(seed: UInt64) {
     var random = SplitMix64(seed: seed)
-    var maps: [(map: OrderedMap, contents: Contents)] = [(OrderedMap(), [:])]
+    var maps: [(map: RecordTree, contents: Contents)] = [(RecordTree(), [:])]
     for step in 0..<6000 {
       let place = Int(random.below(UInt64(maps.count)))
       let key = random.below(300).bigEndianBytes
       switch random.below(100) {
       case 0 where maps.count < 6: maps.append(maps[place])
       case 1 where maps.count > 1: maps.remove(at: place)
-      case 2: maps[place].map.rest()
+      case 2: maps[place].map.trimMemory()
       case 3...30:
         // Free places wait in stocks, as those of what history forgets do.
         let record = maps[place].map.take(key.span)
         #expect(record?.value == maps[place].contents.removeValue(forKey: key))
         guard let record else { break }
-        maps[place].map.ownMemory().giveBack(record, byteCount: record.byteCount)
+        maps[place].map.uniqueAllocator().deallocate(record, byteCount: record.byteCount)
       case 31...50:
         let byteCount = maps[place].map.remove(key.span)
         let removed = maps[place].contents.removeValue(forKey: key)
@@ -67,7 +67,7 @@ import Testing
   }
 
   @Test func whatIsGivenBackIsUsedAgain() throws {
-    var map = OrderedMap()
+    var map = RecordTree()
     for round in 0..<20 {
       // Another length each time, so that whole segments change hands.
       let value = [UInt8](repeating: 1, count: 100 + 30 * round)
@@ -81,7 +81,7 @@ import Testing
   }
 
   @Test func stocksGoBackWhenNothingIsWritten() throws {
-    var map = OrderedMap()
+    var map = RecordTree()
     let value = [UInt8](repeating: 1, count: 300)
     for key in 0..<20_000 as Range<UInt64> {
       map.set(key.bigEndianBytes.span, value.span, Self.numbers)
@@ -89,16 +89,16 @@ import Testing
     for key in 0..<20_000 as Range<UInt64> {
       let taken = map.take(key.bigEndianBytes.span)
       let record = try #require(taken)
-      map.ownMemory().giveBack(record, byteCount: record.byteCount)
+      map.uniqueAllocator().deallocate(record, byteCount: record.byteCount)
     }
-    map.rest()
+    map.trimMemory()
     #expect(try #require(map.memory).byteCount <= 1 << 16, "one segment stays")
   }
 
   /// Copies that come again and again, as snapshots do, cost what is written while there is one, and not more each time.
   @Test func whatWaitedForCopiesIsUsedAgain() throws {
     var random = SplitMix64(seed: 1)
-    var map = OrderedMap()
+    var map = RecordTree()
     let value = [UInt8](repeating: 1, count: 500)
     func write(_ count: Int) {
       for _ in 0..<count {

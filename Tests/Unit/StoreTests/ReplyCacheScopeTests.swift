@@ -24,7 +24,7 @@ import Testing
     as credential: Credential
   ) throws -> Reply {
     driver.time += 1
-    let expiry = ClusterTime(45_000_000_000 + (id.standsAlone ? driver.time : 0))
+    let expiry = ClusterTime(45_000_000_000 + (id.isStandalone ? driver.time : 0))
     return try driver.apply(.oneShot(id, expiry: expiry), command, as: credential)
   }
 
@@ -63,7 +63,7 @@ import Testing
     try change(.addToken(user: name, label: [98], ttl: 0, new))
     try change(.removeToken(user: name, label: [97]))
     for isOn in [false, true] {
-      try change(.check(isOn, first: .admin))
+      try change(.setAuthEnabled(isOn, first: .admin))
       #expect(try send(id, as: new) == first)
     }
   }
@@ -72,24 +72,24 @@ import Testing
     _ = try send(id, as: anna)
     try change(.remove(Array("anna".utf8)))
     _ = try driver.set("anna", [])
-    #expect(try send(id, as: anna).code == .notAuthorised)
+    #expect(try send(id, as: anna).code == .permissionDenied)
   }
 
   @Test(arguments: ids, [Credential.none, .owner])
   mutating func unownedReplyIsNeitherLeakedNorRerun(id: OneShotID, sender: Credential) throws {
-    try change(.check(false, first: .admin))
+    try change(.setAuthEnabled(false, first: .admin))
     let first = try send(id, as: sender)
     #expect(try send(id, as: anna) == first)
-    try change(.check(true, first: .admin))
-    #expect(try send(id, as: anna).code == .stale)
+    try change(.setAuthEnabled(true, first: .admin))
+    #expect(try send(id, as: anna).code == .alreadyAcknowledged)
     #expect(try send(id, as: .admin) == first)
     #expect(driver.state.revision == Revision(1))
   }
 
   @Test(arguments: ids) mutating func anonymousRetryReportsUnknownOutcome(id: OneShotID) throws {
     _ = try send(id, as: anna)
-    try change(.check(false, first: .admin))
-    #expect(try send(id, as: .none).code == .stale)
+    try change(.setAuthEnabled(false, first: .admin))
+    #expect(try send(id, as: .none).code == .alreadyAcknowledged)
     #expect(driver.state.revision == Revision(1))
   }
 
@@ -100,9 +100,9 @@ import Testing
     let first = try driver.apply(at(session, 1), Self.increment, as: anna)
     for sequence in [SequenceNumber(1), SequenceNumber(2)] {
       let identity = RequestIdentity.session(session, sequence, firstIncomplete: sequence)
-      #expect(try driver.apply(identity, Self.increment, as: bert).code == .notAuthorised)
+      #expect(try driver.apply(identity, Self.increment, as: bert).code == .permissionDenied)
       let outcome = Command.outcome(Outcome(session: session, sequence: sequence))
-      #expect(try driver.once(outcome, as: bert).code == .notAuthorised)
+      #expect(try driver.once(outcome, as: bert).code == .permissionDenied)
     }
     #expect(try driver.apply(at(session, 1), Self.increment, as: anna) == first)
     #expect(try driver.apply(at(session, 2), Self.increment, as: anna).code == nil)

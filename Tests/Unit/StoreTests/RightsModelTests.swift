@@ -61,7 +61,7 @@ private struct RightsModel {
     case .outcome(let outcome): return owns(name, outcome.session.rawValue)
     case .renewLeases(let ids): return ids.allSatisfy { owns(name, $0) }
     case .revokeLease(let id): return owns(name, id)
-    case .acquire(let acquire): return acquire.wants.allSatisfy { mayLock(name, $0.name) }
+    case .acquire(let acquire): return acquire.targets.allSatisfy { mayLock(name, $0.name) }
     case .compact, .compactOnce: return mayWrite(name, .everything)
     case .forceRelease, .bindPrefix, .unbindPrefix, .user: return isAdmin(name)
     case .openSession, .keepAlive, .closeSession, .grantLease, .grantNamedLease, .release,
@@ -73,11 +73,11 @@ private struct RightsModel {
 
   private func may(_ name: [UInt8], _ operation: Operation) -> Bool {
     func one(_ key: [UInt8]) -> KeyRange { KeyRange(from: key, to: key + [0]) }
-    func may(_ lockGuard: LockGuard?) -> Bool {
+    func may(_ lockGuard: Fence?) -> Bool {
       lockGuard.map { mayLock(name, $0.lock) } ?? true
     }
     func may(_ key: [UInt8], _ options: WriteOptions) -> Bool {
-      guard mayWrite(name, one(key)), may(options.lockGuard) else { return false }
+      guard mayWrite(name, one(key)), may(options.fence) else { return false }
       guard case .lease(let id) = options.lifetime else { return true }
       return owns(name, id)
     }
@@ -85,7 +85,7 @@ private struct RightsModel {
     case .put(let put): return may(put.key, put.options)
     case .delete(let delete): return may(delete.key, delete.options)
     case .update(let update): return may(update.key, update.options)
-    case .deleteRange(let delete): return mayWrite(name, delete.range) && may(delete.lockGuard)
+    case .deleteRange(let delete): return mayWrite(name, delete.range) && may(delete.fence)
     case .get(let get): return mayRead(name, one(get.key))
     case .range(let range): return mayRead(name, range.range)
     case .transaction(let transaction):
@@ -111,7 +111,7 @@ private struct RightsModel {
     case .status, .me: true
     case .machine: mayWrite(name, .everything)
     case .users: isAdmin(name)
-    case .right(let other, _): other == name || isAdmin(name)
+    case .permission(let other, _): other == name || isAdmin(name)
     }
   }
 }
@@ -159,12 +159,12 @@ private struct RightsModel {
   @Test(arguments: UInt64(1)...scaled(3, full: 20))
   func everyAnswerIsTheModels(seed: UInt64) throws {
     var limits = StateLimits()
-    limits.clearingSteps = 10_000
+    limits.cleanupSteps = 10_000
     var driver = Driver(limits: limits)
     var workload = RandomWorkload(seed: seed, on: driver.state)
     var model = Model(like: driver.state)
     var rights = RightsModel()
-    _ = try driver.once(.user(.check(true, first: .admin)), as: .none)
+    _ = try driver.once(.user(.setAuthEnabled(true, first: .admin)), as: .none)
     _ = model.apply([], time: driver.time)
     for name in Self.names.reversed() { rights.users[name] = [] }
     for name in Self.names { _ = try driver.set(String(decoding: name, as: UTF8.self), []) }
@@ -195,7 +195,7 @@ private struct RightsModel {
       let reply = try driver.apply(request.identity, request.command, as: credential)
       // Who has a session that is over hears that first.
       guard isOwn && rights.may(name, request.command) || reply.code == .sessionExpired else {
-        #expect(reply.code == .notAuthorised, "seed \(seed), step \(step): \(request)")
+        #expect(reply.code == .permissionDenied, "seed \(seed), step \(step): \(request)")
         refusals += 1
         continue
       }
@@ -212,7 +212,7 @@ private struct RightsModel {
         if case .sessions = query { continue }
         #expect(answer == model.answer(query), "seed \(seed), step \(step): \(query)")
       } else {
-        #expect(answer.code == .notAuthorised, "seed \(seed), step \(step): \(query)")
+        #expect(answer.code == .permissionDenied, "seed \(seed), step \(step): \(query)")
       }
     }
     #expect((50...450).contains(refusals), "both happen: \(refusals)")

@@ -31,7 +31,7 @@ extension Driver {
   /// A cluster that checks rights, with one admin.
   static func checking(limits: StateLimits = StateLimits()) throws -> Driver {
     var driver = Driver(limits: limits)
-    _ = try driver.once(.user(.check(true, first: .admin)), as: .none)
+    _ = try driver.once(.user(.setAuthEnabled(true, first: .admin)), as: .none)
     return driver
   }
 
@@ -52,7 +52,7 @@ extension Reply {
   /// Whether somebody was refused because of who he is.
   var isRefusal: Bool {
     guard case .failure(let failure) = self else { return false }
-    return failure.code == .notAuthorised || failure.code == .notAuthenticated
+    return failure.code == .permissionDenied || failure.code == .notAuthenticated
   }
 
   var code: ErrorCode? { if case .failure(let failure) = self { failure.code } else { nil } }
@@ -171,7 +171,7 @@ extension Reply {
     #expect(try !answer(["admin"]).isRefusal)
     for missing in rules {
       let reply = try answer((rules + Self.others).filter { $0 != missing })
-      #expect(reply.code == .notAuthorised, "without \(missing)")
+      #expect(reply.code == .permissionDenied, "without \(missing)")
     }
     var driver = try Driver.checking()
     let stranger = try ask(&driver, Credential(token: "guessed"))

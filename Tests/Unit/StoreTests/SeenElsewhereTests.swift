@@ -74,7 +74,7 @@ import Testing
   private func acquire(wait: UInt64 = .max, delay: UInt64 = 0, again: Bool = false) -> Command {
     .acquire(
       Acquire(
-        [Acquire.Want(Array("L".utf8))],
+        [Acquire.Target(Array("L".utf8))],
         wait: wait,
         delay: delay,
         isReentrant: again
@@ -128,7 +128,7 @@ import Testing
     let session = try driver.openSession()
     _ = try driver.apply(at(session, 1), acquire())
     for number in UInt64(2)...100 {
-      let want = Acquire.Want(Array("L".utf8))
+      let want = Acquire.Target(Array("L".utf8))
       let waits = Command.acquire(Acquire([want], owner: number, wait: .max))
       _ = try driver.apply(at(session, number), waits)
     }
@@ -149,7 +149,7 @@ import Testing
     #expect(try driver.apply(at(first, 2), release(1)) == released)
     let anew = try driver.apply(at(first, 3), release(1))
     #expect(anew == .failure(Failure(.lockNotHeld, bytes: Array("L".utf8))))
-    #expect(driver.state.holds(LockGuard(lock: Array("L".utf8), token: 2)))
+    #expect(driver.state.holds(Fence(lock: Array("L".utf8), token: 2)))
   }
 
   // Holds F21.
@@ -267,7 +267,7 @@ import Testing
     let id = WatcherID(connection: 1, watch: 1)
     #expect(try table.start(request, as: id, by: .none, on: driver.state) == Revision(6))
     var output = WatchOutput()
-    table.noteProgress(into: &output)
+    table.notifyProgress(into: &output)
     #expect(output.events.isEmpty, "a note would promise what is not known yet")
     for number in UInt64(4)...7 {
       _ = try driver.apply(

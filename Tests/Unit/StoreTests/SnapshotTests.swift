@@ -6,14 +6,14 @@ import Testing
 extension ReplicatedState {
   /// All chunks of a snapshot.
   func snapshotChunks() -> [[UInt8]] {
-    var writer = SnapshotWriter(of: self)
+    var writer = StateEncoder(of: self)
     var chunks: [[UInt8]] = []
     while let chunk = writer.nextChunk() { chunks.append(chunk) }
     return chunks
   }
 
   init(chunks: [[UInt8]]) throws {
-    var reader = SnapshotReader()
+    var reader = StateDecoder()
     for chunk in chunks { try reader.add(chunk) }
     self = try reader.finish()
   }
@@ -35,7 +35,7 @@ extension StateLimits {
     limits.oneShotAhead = 1_500_000_000
     limits.replyBytes = 700
     limits.operations = 12
-    limits.clearingSteps = 3
+    limits.cleanupSteps = 3
     limits.historyRevisions = 20
     limits.historyAge = 1_000_000_000
     limits.historyBytes = 4000

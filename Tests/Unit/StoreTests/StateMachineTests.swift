@@ -83,7 +83,7 @@ func at(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> RequestI
     _ = try driver.apply(at(session, 1), put("a", "1"))
     _ = try driver.apply(at(session, 2, acked: 2), put("a", "2"))
     let reply = try driver.apply(at(session, 1), put("a", "1"))
-    #expect(reply == .failure(Failure(.stale)))
+    #expect(reply == .failure(Failure(.alreadyAcknowledged)))
   }
 
   // Holds E6.

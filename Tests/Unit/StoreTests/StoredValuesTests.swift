@@ -38,7 +38,7 @@ import Testing
     mutating func save(_ state: ReplicatedState, isWhole: Bool) throws -> LogIndex {
       let used: Set<LogIndex> =
         isWhole ? [] : support.filter { state.snapshotsInUse.contains($0.rawValue) }
-      var writer = SnapshotWriter(of: state, leaningOn: used)
+      var writer = StateEncoder(of: state, basedOn: used)
       var keyWriter = SnapshotKeys(of: state.appliedIndex, shortestValue: 3)
       var content: [UInt8] = []
       keys = []
@@ -64,7 +64,7 @@ import Testing
       while !rest.isEmpty, !finder.isOver {
         let found = try finder.add([UInt8](rest.prefix(pieces)))
         rest = rest.dropFirst(pieces)
-        state.leave(found, to: file(index), of: index, all: all)
+        state.evict(found, to: file(index), of: index, all: all)
       }
     }
 
@@ -74,7 +74,7 @@ import Testing
         var finder = ValueFinder(shortest: 1, withValues: true)
         var rest = (contents[index] ?? [])[...]
         while !rest.isEmpty, !finder.isOver {
-          state.takeBack(try finder.add([UInt8](rest.prefix(pieces))), from: index)
+          state.reload(try finder.add([UInt8](rest.prefix(pieces))), from: index)
           rest = rest.dropFirst(pieces)
         }
       }
@@ -82,7 +82,7 @@ import Testing
 
     /// The state of the newest snapshot, as a start makes it of the keys.
     func loadKeys() throws -> ReplicatedState {
-      var reader = SnapshotReader()
+      var reader = StateDecoder()
       let files = Dictionary(uniqueKeysWithValues: support.map { ($0, file($0)) })
       reader.values = SnapshotValues(of: nil, in: files, shortestStored: 3)
       try reader.add(keys)
@@ -91,7 +91,7 @@ import Testing
 
     /// The state of the newest snapshot.
     func load(_ index: LogIndex, shortestStored: Int?) throws -> ReplicatedState {
-      var reader = SnapshotReader()
+      var reader = StateDecoder()
       let files = Dictionary(uniqueKeysWithValues: support.map { ($0, file($0)) })
       reader.values = SnapshotValues(of: index, in: files, shortestStored: shortestStored)
       try reader.add(try #require(contents[index]))
@@ -110,13 +110,13 @@ import Testing
     for step in 0..<900 {
       if workload.random.chance(1, in: 25), original.state.appliedIndex > .zero {
         let copy = workload.random.chance(1, in: 4) ? lean.state : nil
-        if workload.random.chance(1, in: 2) { lean.state.prepareToLeaveValues() }
+        if workload.random.chance(1, in: 2) { lean.state.prepareForEviction() }
         let index = try files.save(lean.state, isWhole: workload.random.chance(1, in: 5))
         let pieces = Int(workload.random.draw(from: 20...4000))
         let all = workload.random.chance(3, in: 4)
         try files.leave(&lean.state, to: index, pieces: pieces, all: all)
         var position: UInt64 = 0
-        while !lean.state.gatherHistory(from: &position, steps: 7) {}
+        while !lean.state.defragmentHistory(from: &position, steps: 7) {}
         if workload.random.chance(1, in: 4) {
           let shortest = workload.random.chance(1, in: 3) ? nil : 3
           lean.state = try files.load(index, shortestStored: shortest)
@@ -124,14 +124,14 @@ import Testing
           lean.state = try files.loadKeys()
         }
         if workload.random.chance(1, in: 4) {
-          let before = lean.state.storedByteCount
+          let before = lean.state.evictedByteCount
           try files.takeBack(&lean.state, pieces: pieces)
-          takenBackCount += Int(before - lean.state.storedByteCount)
+          takenBackCount += Int(before - lean.state.evictedByteCount)
         }
         #expect(lean.state.snapshotChunks() == original.state.snapshotChunks())
         if let copy { #expect(copy.snapshotChunks() == original.state.snapshotChunks()) }
       }
-      storedCount = max(storedCount, Int(lean.state.storedByteCount))
+      storedCount = max(storedCount, Int(lean.state.evictedByteCount))
       let batch = workload.batch()
       original.time = workload.time
       lean.time = workload.time
@@ -160,7 +160,7 @@ import Testing
     _ = try driver.apply(identity, .operation(.put(Put(key: [1], value: value))))
     let index = try files.save(driver.state, isWhole: true)
     try files.leave(&driver.state, to: index, pieces: 100, all: true)
-    #expect(driver.state.storedByteCount == 300)
+    #expect(driver.state.evictedByteCount == 300)
     return driver.state
   }
 
@@ -169,14 +169,14 @@ import Testing
     var state = try stateWithOneValue(&files)
     let query = Query.get(Get(key: [1])).encoded()
     var answer: [UInt8] = []
-    state.beginPatience()
+    state.beginNonblockingReads()
     state.read(query.span, into: &answer)
-    let missing = state.endPatience()
+    let missing = state.endNonblockingReads()
     try #require(missing).fetch()
     answer = []
-    state.beginPatience()
+    state.beginNonblockingReads()
     state.read(query.span, into: &answer)
-    let rest = state.endPatience()
+    let rest = state.endNonblockingReads()
     #expect(rest == nil)
     #expect(answer.suffix(332).prefix(300) == [UInt8](repeating: 7, count: 300)[...])
   }
@@ -187,7 +187,7 @@ import Testing
     files.contents = files.contents.mapValues { content in content.map { $0 == 7 ? 8 : $0 } }
     try files.takeBack(&state, pieces: 100)
     #expect(files.fault.reason?.contains("as it was written") == true)
-    #expect(state.storedByteCount == 300, "it stays where it is")
+    #expect(state.evictedByteCount == 300, "it stays where it is")
   }
 
   @Test func aDamagedValueIsNoticed() throws {
@@ -205,7 +205,7 @@ import Testing
     try files.leave(&other, to: index, pieces: 100, all: false)
     var finder = ValueFinder(shortest: 1)
     let found = try finder.add(try #require(files.contents[index]))
-    other.leave(found, to: damaged.file(index), of: index, all: true)
+    other.evict(found, to: damaged.file(index), of: index, all: true)
     other.read(query.span, into: &answer)
     #expect(damaged.fault.reason?.contains("as it was written") == true)
   }

@@ -10,7 +10,7 @@ import Testing
   // Holds U2.
   @Test func whoTurnsChecksOnGetsATokenAndCanGoOn() throws {
     var driver = Driver()
-    let reply = try driver.once(.user(.check(true, first: .admin)), as: .none)
+    let reply = try driver.once(.user(.setAuthEnabled(true, first: .admin)), as: .none)
     guard case .inspection(.users(true, let admins)) = reply else {
       return #expect(Bool(false), "\(reply)")
     }
@@ -18,7 +18,10 @@ import Testing
     #expect(try driver.once(put("a", "1"), as: .none).code == .notAuthenticated)
     #expect(try driver.once(put("a", "1"), as: .admin).code == nil)
     // An admin needs no other token.
-    let again = try driver.once(.user(.check(true, first: Credential(token: "x"))), as: .admin)
+    let again = try driver.once(
+      .user(.setAuthEnabled(true, first: Credential(token: "x"))),
+      as: .admin
+    )
     #expect(again == .inspection(.users(areChecked: true, [])))
   }
 
@@ -30,20 +33,20 @@ import Testing
       UserChange.remove(name), .set(name, [.write([])], ),
       .removeToken(user: name, label: bytes("first 1")),
     ] {
-      #expect(try driver.once(.user(change), as: .admin).code == .unsoundUsers)
+      #expect(try driver.once(.user(change), as: .admin).code == .invalidAuthConfiguration)
       // Nor can the owner of a data directory forget to leave one.
-      #expect(try driver.once(.user(change), as: .owner).code == .unsoundUsers)
+      #expect(try driver.once(.user(change), as: .owner).code == .invalidAuthConfiguration)
     }
     let token = Credential(token: "another")
     _ = try driver.set("anna", ["admin"])
     // Nobody is known by anna's name alone.
-    #expect(try driver.once(.user(.remove(name)), as: .admin).code == .unsoundUsers)
+    #expect(try driver.once(.user(.remove(name)), as: .admin).code == .invalidAuthConfiguration)
     let add = UserChange.addToken(user: bytes("anna"), label: bytes("a"), ttl: 0, token)
     #expect(try driver.once(.user(add), as: .admin) == .done)
     #expect(try driver.once(.user(.remove(name)), as: .admin) == .done)
     #expect(try driver.once(put("a", "1"), as: .admin).code == .notAuthenticated)
     // Without checks nobody can be locked out.
-    #expect(try driver.once(.user(.check(false, first: token)), as: token).code == nil)
+    #expect(try driver.once(.user(.setAuthEnabled(false, first: token)), as: token).code == nil)
     #expect(try driver.once(.user(.remove(bytes("anna"))), as: .none) == .done)
   }
 
@@ -60,17 +63,19 @@ import Testing
     else { return #expect(Bool(false)) }
     let first = at(opened.session, 1)
     for other in [bert, .admin] {
-      #expect(try driver.apply(first, put("a", "1"), as: other).code == .notAuthorised)
+      #expect(try driver.apply(first, put("a", "1"), as: other).code == .permissionDenied)
     }
     #expect(try driver.apply(first, put("a", "1"), as: .none).code == .notAuthenticated)
     #expect(try driver.apply(first, put("a", "1"), as: anna).code == nil)
     let outcome = Command.outcome(Outcome(session: opened.session, sequence: SequenceNumber(1)))
-    #expect(try driver.once(outcome, as: bert).code == .notAuthorised)
+    #expect(try driver.once(outcome, as: bert).code == .permissionDenied)
     #expect(try driver.once(outcome, as: anna).code == nil)
     // A user of the same name that comes later is another.
     _ = try driver.once(.user(.remove(bytes("anna"))), as: .admin)
     _ = try driver.set("anna", ["write", "lock"])
-    #expect(try driver.apply(at(opened.session, 2), put("a", "1"), as: anna).code == .notAuthorised)
+    #expect(
+      try driver.apply(at(opened.session, 2), put("a", "1"), as: anna).code == .permissionDenied
+    )
   }
 
   // Holds U4.
@@ -85,9 +90,9 @@ import Testing
     options.lifetime = .lease(id)
     let attach = Command.operation(.put(Put(key: [1], value: [], options: options)))
     for command in [Command.renewLeases([id]), .revokeLease(id), attach] {
-      #expect(try driver.once(command, as: bert).code == .notAuthorised)
+      #expect(try driver.once(command, as: bert).code == .permissionDenied)
     }
-    #expect(try driver.read(.lease(id, limit: 1), as: bert).code == .notAuthorised)
+    #expect(try driver.read(.lease(id, limit: 1), as: bert).code == .permissionDenied)
     #expect(try driver.once(attach, as: anna).code == nil)
     #expect(try driver.read(.lease(id, limit: 1), as: anna).code == nil)
     #expect(try driver.once(.revokeLease(id), as: anna) == .done)
@@ -117,22 +122,25 @@ import Testing
     _ = try driver.set("reader", ["read"])
     let anna = try driver.set("anna", ["write orders/", "like reader"])
     #expect(try driver.once(put("orders/1", "1"), as: anna).code == nil)
-    #expect(try driver.once(put("order", "1"), as: anna).code == .notAuthorised)
+    #expect(try driver.once(put("order", "1"), as: anna).code == .permissionDenied)
     #expect(try driver.read(.get(Get(key: bytes("x"))), as: anna).code == nil)
-    let right = try driver.read(.right(bytes("anna"), .read(bytes("x"))), as: anna)
-    #expect(right == .inspection(.right(UserRight(.read([]), of: bytes("reader")))))
-    let write = try driver.read(.right(bytes("anna"), .write(bytes("x"))), as: anna)
-    #expect(write == .inspection(.right(nil)))
+    let right = try driver.read(.permission(bytes("anna"), .read(bytes("x"))), as: anna)
+    #expect(right == .inspection(.permission(UserPermission(.read([]), of: bytes("reader")))))
+    let write = try driver.read(.permission(bytes("anna"), .write(bytes("x"))), as: anna)
+    #expect(write == .inspection(.permission(nil)))
     // What others are like can't go, nor be like others itself; nobody is like nobody.
     let changes: [UserChange] = [
       .remove(bytes("reader")), .set(bytes("reader"), [.like(bytes("anna"))]),
       .set(bytes("bert"), [.like(bytes("anna"))]), .set(bytes("bert"), [.like(bytes("carl"))]),
     ]
     for change in changes {
-      #expect(try driver.once(.user(change), as: .admin).code == .unsoundUsers, "\(change)")
+      #expect(
+        try driver.once(.user(change), as: .admin).code == .invalidAuthConfiguration,
+        "\(change)"
+      )
     }
     _ = try driver.set("reader", ["read public/"])
-    #expect(try driver.read(.get(Get(key: bytes("x"))), as: anna).code == .notAuthorised)
+    #expect(try driver.read(.get(Get(key: bytes("x"))), as: anna).code == .permissionDenied)
   }
 
   // Holds U6.
@@ -147,9 +155,9 @@ import Testing
       }
       sessions.append(opened.session)
     }
-    #expect(try driver.once(open, as: anna) == .failure(Failure(.userLimit, detail: 2)))
+    #expect(try driver.once(open, as: anna) == .failure(Failure(.quotaExceeded, detail: 2)))
     driver.state = try ReplicatedState(chunks: driver.state.snapshotChunks())
-    #expect(try driver.once(open, as: anna).code == .userLimit)
+    #expect(try driver.once(open, as: anna).code == .quotaExceeded)
     #expect(try driver.apply(at(sessions[0], 1), .closeSession, as: anna) == .done)
     #expect(try driver.once(open, as: anna).code == nil)
   }
@@ -180,7 +188,7 @@ import Testing
     for var other in [restored, anew] {
       #expect(try other.once(put("a", "1"), as: anna).code == nil)
       #expect(try other.once(put("a", "1"), as: Credential(token: secret)).code == nil)
-      #expect(try other.once(put("b", "1"), as: anna).code == .notAuthorised)
+      #expect(try other.once(put("b", "1"), as: anna).code == .permissionDenied)
       other.time += 60_000_000_000
       let late = try other.once(put("a", "1"), as: Credential(token: secret))
       #expect(late.code == .notAuthenticated)

@@ -179,7 +179,7 @@ import Testing
     var fixture = try Fixture()
     for number in UInt64(0)..<60 { try fixture.watch(number) }
     let puts = (UInt8(0)..<40).map { put($0, [$0]) }
-    try fixture.run(.transaction(Transaction(compares: [], then: puts, otherwise: [])))
+    try fixture.run(.transaction(TransactionOperation(compares: [], then: puts, otherwise: [])))
     try fixture.run(put(1, [99]))
     repeat { _ = try fixture.advance(steps: 37) } while fixture.table.hasWork
     let expected = (UInt8(0)..<40).map { [$0] } + [[99]]
@@ -214,7 +214,7 @@ import Testing
     var fixture = try Fixture(fragmentByteCount: 300)
     try fixture.watch(1)
     let puts = (UInt8(0)..<20).map { put($0, [UInt8](repeating: $0, count: 100)) }
-    try fixture.run(.transaction(Transaction(compares: [], then: puts, otherwise: [])))
+    try fixture.run(.transaction(TransactionOperation(compares: [], then: puts, otherwise: [])))
     var calls = 0
     repeat {
       #expect(try fixture.advance(steps: 12) <= 4)
@@ -237,7 +237,7 @@ import Testing
       on: fixture.driver.state
     )
     let puts = (UInt8(0)..<20).map { put($0, [UInt8](repeating: $0, count: 100)) }
-    try fixture.run(.transaction(Transaction(compares: [], then: puts, otherwise: [])))
+    try fixture.run(.transaction(TransactionOperation(compares: [], then: puts, otherwise: [])))
     repeat { _ = try fixture.advance(steps: 12) } while fixture.table.hasWork
     let events = fixture.heard[1, default: []]
     #expect(fixture.values(1).map { $0[0] } == Array(0..<4))
@@ -276,7 +276,7 @@ import Testing
     try fixture.run(put(1, [1]))
     _ = try fixture.advance(steps: 100)
     var output = WatchOutput()
-    fixture.table.noteProgress(into: &output)
+    fixture.table.notifyProgress(into: &output)
     #expect(output.events.count < 1000)
     var count = output.events.count
     while fixture.table.hasWork { count += try fixture.advance(steps: 500) }
@@ -287,7 +287,7 @@ import Testing
   // Holds G11, U3.
   @Test func whoMayNotReadTheRangeAnyMoreIsToldSoAndNothingElse() throws {
     var fixture = try Fixture()
-    _ = try fixture.driver.once(.user(.check(true, first: .admin)), as: .none)
+    _ = try fixture.driver.once(.user(.setAuthEnabled(true, first: .admin)), as: .none)
     fixture.credential = try fixture.driver.set("anna", ["read"])
     let bert = try fixture.driver.set("bert", ["write"])
     try fixture.watch(1)

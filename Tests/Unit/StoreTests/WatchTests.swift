@@ -214,7 +214,7 @@ import Testing
     _ = try driver.apply(at(session, 1), put("a", "1"))
     var output = WatchOutput()
     table.advance(on: driver.state, into: &output)
-    table.noteProgress(into: &output)
+    table.notifyProgress(into: &output)
     let events = try output.events.map { try Event(decodingAll: Array(output.bytes[$0.bytes])) }
     guard events.count == 2, case .watch(let first) = events[0], case .watch(let note) = events[1]
     else { return #expect(Bool(false), "\(events)") }
@@ -249,13 +249,19 @@ import Testing
     let large = keys.map {
       Operation.put(Put(key: Array($0.utf8), value: [UInt8](repeating: 7, count: 500)))
     }
-    _ = try driver.apply(at(session, 1), .operation(.transaction(Transaction(then: large))))
+    _ = try driver.apply(
+      at(session, 1),
+      .operation(.transaction(TransactionOperation(then: large)))
+    )
     var table = WatchTable(beside: driver.state, byteBudget: 4000, fragmentByteCount: 1000)
     var request = WatchRequest(watch: 1, range: .everything)
     request.wantsPrevious = true
     let id = WatcherID(connection: 1, watch: 1)
     try table.start(request, as: id, by: .none, on: driver.state)
-    _ = try driver.apply(at(session, 2), .operation(.transaction(Transaction(then: large))))
+    _ = try driver.apply(
+      at(session, 2),
+      .operation(.transaction(TransactionOperation(then: large)))
+    )
     var told = 0
     var rounds = 0
     var last: WatchEvent?

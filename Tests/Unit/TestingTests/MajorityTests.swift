@@ -18,7 +18,7 @@ import Testing
   }
 
   private static func lose(_ cluster: TestCluster) async {
-    await cluster.strike(.powerLoss, of: .number(1), for: .seconds(100_000))
+    await cluster.inject(.powerLoss, into: .number(1), for: .seconds(100_000))
   }
 
   // Holds R2.
@@ -60,7 +60,7 @@ import Testing
   @Test(.timeLimit(.minutes(2)))
   func aLockOutlivesAWholeCluster() async throws {
     try await Self.withThree { tests in
-      let lock = MajorityLock("one", on: tests.map(\.cluster), life: .seconds(3))
+      let lock = MajorityLock("one", on: tests.map(\.cluster), ttl: .seconds(3))
       let room = Room()
       try await withThrowingTaskGroup(of: Void.self) { group in
         for number in 0..<3 {

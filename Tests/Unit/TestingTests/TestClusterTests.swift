@@ -10,7 +10,7 @@ import Testing
   struct Counts: StateMachine, Codable, Storable {
     var counts: [String: Int] = [:]
 
-    mutating func apply(_ command: String, at moment: Moment) -> Int {
+    mutating func apply(_ command: String, at moment: ApplyContext) -> Int {
       counts[command, default: 0] += 1
       return counts[command] ?? 0
     }
@@ -22,7 +22,7 @@ import Testing
     try await TestCluster.with { test in
       for number in 1...5 {
         try await test.cluster.put("n", number)
-        await test.strike(.death, of: .leader, for: .seconds(1))
+        await test.inject(.crash, into: .leader, for: .seconds(1))
         // The time without a leader passes at once.
         await test.advance(by: .seconds(3))
         let found = try await test.cluster.get("n", as: Int.self)
@@ -38,7 +38,7 @@ import Testing
       let counts = Replicated<Counts>(on: test.cluster)
       let roundCount = scaled(1, full: 3)
       for round in 1...roundCount {
-        let strikes = Task { await test.strike(fault, of: .leader, for: .milliseconds(700)) }
+        let strikes = Task { await test.inject(fault, into: .leader, for: .milliseconds(700)) }
         for number in 1...20 {
           let count = try await counts.apply("a")
           #expect(count == (round - 1) * 20 + number)
@@ -46,15 +46,15 @@ import Testing
         await strikes.value
         await test.advance(by: .seconds(2))
       }
-      #expect(try await counts.ask("a") == roundCount * 20)
+      #expect(try await counts.query("a") == roundCount * 20)
     }
   }
 
   @Test(.timeLimit(.minutes(2)))
   func timePassesForMembersAndClientsAlike() async throws {
     try await TestCluster.with(members: 1) { test in
-      try await test.cluster.put("short", 1, life: .time(.seconds(200)))
-      try await test.cluster.put("mine", 1, life: .client)
+      try await test.cluster.put("short", 1, expiration: .time(.seconds(200)))
+      try await test.cluster.put("mine", 1, expiration: .client)
       // The machine's own time goes on, too.
       await test.advance(by: .seconds(100))
       #expect(try await test.cluster.get("short", as: Int.self) != nil)
@@ -73,7 +73,9 @@ import Testing
       do {
         try await cluster.withLock("one") { grant in
           held.withLock { $0 = grant }
-          for member in 1...3 { await test.strike(.freeze, of: .number(member), for: .seconds(20)) }
+          for member in 1...3 {
+            await test.inject(.freeze, into: .number(member), for: .seconds(20))
+          }
           await test.advance(by: .seconds(15))
           // The lock's time is over, and this body is told.
           while !Task.isCancelled { await Task.yield() }

@@ -6,9 +6,9 @@ import Testing
 @Suite struct OrderedMapTests {
   @Test func itAgreesWithADictionary() {
     var random = SplitMix64(seed: 4)
-    var map = OrderedMap<UInt64, UInt64>()
+    var map = SortedMap<UInt64, UInt64>()
     var model: [UInt64: UInt64] = [:]
-    var copies: [(OrderedMap<UInt64, UInt64>, [UInt64: UInt64])] = []
+    var copies: [(SortedMap<UInt64, UInt64>, [UInt64: UInt64])] = []
     let stepCount: UInt64 = scaled(20_000, full: 200_000)
     let keyCount = stepCount * 3 / 10
     for step in 0..<stepCount {
@@ -35,7 +35,7 @@ import Testing
   }
 
   @Test func keysThatComeInOrderFillWholeChunks() {
-    var map = OrderedMap<Int, Int>()
+    var map = SortedMap<Int, Int>()
     for number in 0..<100_000 { map[number] = number }
     #expect(map.count == 100_000 && map[77_777] == 77_777)
     #expect(map.entries(from: 99_999).map(\.key) == [99_999])

@@ -76,7 +76,7 @@ import Testing
     ("", "it is not JSON at byte 0: a value is missing"),
   ])
   func whatCannotBeReadSaysWhy(text: String, reason: String) throws {
-    let error = #expect(throws: Unreadable.self) { try Self.read(text, as: Job.self) }
+    let error = #expect(throws: ValueDecodingError.self) { try Self.read(text, as: Job.self) }
     let said = error?.description ?? ""
     // Which of several missing fields is named first is the compiler's business.
     #expect(reason.contains("is missing") ? said.hasSuffix("is missing") : said == reason)
@@ -87,7 +87,7 @@ import Testing
   @Test func partsAndDamagedValuesAreRefusedOrSound() throws {
     let bytes = try Self.job.encoded()
     for count in bytes.indices {
-      #expect(throws: Unreadable.self) { try Job(decoding: Array(bytes[..<count])) }
+      #expect(throws: ValueDecodingError.self) { try Job(decoding: Array(bytes[..<count])) }
     }
     for place in bytes.indices {
       for bit in 0..<8 {
@@ -101,6 +101,6 @@ import Testing
 
   @Test func deepNestingIsRefusedAndNotFollowed() {
     let text = String(repeating: "[", count: 100_000)
-    #expect(throws: Unreadable.self) { try Self.read(text, as: [[Int]].self) }
+    #expect(throws: ValueDecodingError.self) { try Self.read(text, as: [[Int]].self) }
   }
 }

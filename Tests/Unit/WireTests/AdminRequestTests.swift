@@ -6,8 +6,8 @@ import Testing
 @Suite struct AdminRequestTests {
   private static let change: MembershipChange = {
     var change = MembershipChange([
-      MemberWish(NodeID(4), .voter, incarnation: 9, address: Array("127.0.0.1:7404".utf8)),
-      MemberWish(NodeID(1), .gone),
+      MemberUpdate(NodeID(4), .voter, incarnation: 9, address: Array("127.0.0.1:7404".utf8)),
+      MemberUpdate(NodeID(1), .gone),
     ])
     change.version = 3
     return change
@@ -30,6 +30,6 @@ import Testing
     var nobody = [UInt8](Self.change.encoded().prefix(9))
     nobody += [0, 0]
     #expect(throws: WireError.self) { try MembershipChange(decodingAll: nobody) }
-    #expect(Self.change.wishes.map(\.id) == [NodeID(1), NodeID(4)], "wishes are ordered")
+    #expect(Self.change.updates.map(\.id) == [NodeID(1), NodeID(4)], "wishes are ordered")
   }
 }

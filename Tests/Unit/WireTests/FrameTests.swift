@@ -6,7 +6,7 @@ import Testing
 @Suite struct FrameTests {
   private static func frame(_ body: [UInt8]) -> [UInt8] {
     var bytes: [UInt8] = []
-    bytes.appendFrame(.request, correlation: 0x0102_0304_0506_0708) { $0 += body }
+    bytes.appendFrame(.request, correlationID: 0x0102_0304_0506_0708) { $0 += body }
     return bytes
   }
 
@@ -111,11 +111,11 @@ import Testing
     status.members[1].incarnation = 77
     status[.incarnation] = 5
     status[.slow] = 1
-    status.members[1].quietNanoseconds = 5
+    status.members[1].nanosecondsSinceContact = 5
     status.members[1].fault = .lagging
     status.durations[.write, default: DurationHistogram()].add(400_000)
     status.samples = [NodeSample(), NodeSample()]
-    status.milestones = [Milestone(.elected, subject: NodeID(1), number: 4)]
+    status.historyEvents = [NodeHistoryEvent(.elected, subject: NodeID(1), number: 4)]
     Laws.roundTrip(status)
     Laws.everyBitCounts(status)
   }

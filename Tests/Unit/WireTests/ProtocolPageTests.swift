@@ -25,7 +25,7 @@ import Testing
     _ body: [UInt8]
   ) -> [UInt8] {
     var bytes: [UInt8] = []
-    bytes.appendFrame(kind, correlation: correlation) { $0 += body }
+    bytes.appendFrame(kind, correlationID: correlation) { $0 += body }
     return bytes
   }
 
@@ -88,8 +88,8 @@ import Testing
 
   private static let replacement = AdminRequest.change(
     MembershipChange([
-      MemberWish(NodeID(1), .gone),
-      MemberWish(
+      MemberUpdate(NodeID(1), .gone),
+      MemberUpdate(
         NodeID(4),
         .voter,
         incarnation: 0x0807_0605_0403_0201,

@@ -11,7 +11,7 @@ import Testing
     _ system: System,
     _ work: Work,
     _ more: [String] = [],
-    body: (Link) throws -> Void = { _ in }
+    body: (BenchLink) throws -> Void = { _ in }
   ) throws -> [UInt8] {
     let words = ["--system", system.rawValue, "--endpoints", "127.0.0.1:1"]
     let sizes = ["--key-bytes", "8", "--value-bytes", "0"]
@@ -34,7 +34,7 @@ import Testing
     )
     let put = Put(key: Array("k0000042".utf8), value: [])
     var expected: [UInt8] = []
-    expected.appendFrame(.request, correlation: 0) {
+    expected.appendFrame(.request, correlationID: 0) {
       Request(identity, .operation(.put(put))).encode(into: &$0)
     }
     #expect(bytes == expected)
@@ -44,7 +44,7 @@ import Testing
   func aGetIsWhatTheWireModuleMakesOfIt(work: Work, level: ReadLevel) throws {
     let bytes = try Self.sent(.roost, work)
     var expected: [UInt8] = []
-    expected.appendFrame(.query, correlation: 0) {
+    expected.appendFrame(.query, correlationID: 0) {
       $0.append(level.rawValue)
       Query.get(Get(key: Array("k0000042".utf8))).encode(into: &$0)
     }
@@ -61,7 +61,7 @@ import Testing
       Issue.record("\(request.command) is no acquire")
       return
     }
-    #expect(acquire.wait == 0 && acquire.wants.count == 1)
+    #expect(acquire.wait == 0 && acquire.targets.count == 1)
   }
 
   @Test func redisGetsItsCommandsInRESP() throws {

@@ -67,8 +67,8 @@ import Testing
     // Nothing for two seconds; then what was asked meanwhile is answered.
     for _ in 0..<100 { seconds.add(2 * second, now: 4 * second + 1) }
     seconds.advance(to: 5 * second)
-    #expect(seconds.fewestAnswers == 0)
-    #expect(seconds.longestP99 > 19 * second / 10)
-    #expect(WorstSecond(start: 0).fewestAnswers == nil, "no second is over")
+    #expect(seconds.minResponses == 0)
+    #expect(seconds.maxP99 > 19 * second / 10)
+    #expect(WorstSecond(start: 0).minResponses == nil, "no second is over")
   }
 }

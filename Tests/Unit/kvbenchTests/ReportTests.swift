@@ -52,11 +52,11 @@ import Testing
     let load = try Load(try LoadOptions(.watch, parsing: words))
     load.readClock()
     load.values.stamp(load.now - 5_000)
-    load.tally.beginMeasuring(now: load.now)
+    load.statistics.beginMeasuring(now: load.now)
     // SAFETY: the bytes are copied while they live.
     let value = unsafe load.values.withNext { unsafe [UInt8]($0) }
     load.didSee(value.span)
-    #expect(load.tally.events.count == 1)
-    #expect(load.tally.events.maximum == 5_000)
+    #expect(load.statistics.events.count == 1)
+    #expect(load.statistics.events.maximum == 5_000)
   }
 }

@@ -22,8 +22,8 @@ import Testing
     let past = (1...3).map { "{\"id\":\($0),\"samples\":[\(samples(of: $0))]}" }
     var trace = ClusterTrace()
     let now = 100 * second
-    try trace.take(past: JSON(decoding: Array("[\(past.joined(separator: ","))]".utf8)), at: now)
-    try trace.take(JSON(decoding: Array(line.utf8)), at: now)
+    try trace.record(past: JSON(decoding: Array("[\(past.joined(separator: ","))]".utf8)), at: now)
+    try trace.record(JSON(decoding: Array(line.utf8)), at: now)
     return trace
   }
 
@@ -40,9 +40,9 @@ import Testing
   private static func picture(
     columns: Int = 80,
     after seconds: UInt64 = 0,
-    change: (inout ClusterPicture) -> Void = { _ in }
-  ) throws -> ClusterPicture {
-    var picture = ClusterPicture(
+    change: (inout ClusterRenderer) -> Void = { _ in }
+  ) throws -> ClusterRenderer {
+    var picture = ClusterRenderer(
       trace: try trace(),
       now: (100 + seconds) * second,
       columns: columns,
@@ -52,7 +52,7 @@ import Testing
     return picture
   }
 
-  private static func text(_ picture: ClusterPicture, rows: Int = 40) -> [String] {
+  private static func text(_ picture: ClusterRenderer, rows: Int = 40) -> [String] {
     picture.lines(atMost: rows).map { $0.text(width: picture.columns, hasColors: false) }
   }
 
@@ -105,7 +105,7 @@ import Testing
   }
 
   @Test func lookingBackShowsTheNumbersOfThatMoment() throws {
-    let picture = try Self.picture { $0.lookingBack = 30 }
+    let picture = try Self.picture { $0.cursorOffset = 30 }
     let lines = Self.text(picture)
     #expect(lines.contains { $0.contains("▲") })
     let first = try #require(lines.first { $0.hasPrefix("1 silent") })

@@ -17,7 +17,7 @@ import Testing
 
   /// The command's name is found before it is known which table applies.
   @Test func commandsAgreeOnWhichOptionsTakeValues() {
-    let all = Command.allOptions
+    let all = CLICommand.allOptions
     for option in all {
       let words = ["--\(option.name)", "x"]
       #expect(Arguments(words, options: [option]).hasWord == Arguments(words, options: all).hasWord)

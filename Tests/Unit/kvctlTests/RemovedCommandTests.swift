@@ -5,6 +5,6 @@ import Testing
 @Suite struct RemovedCommandTests {
   /// Copying keys from etcd reset their revisions, which granted one lock to two clients.
   @Test func migrateCommandIsUnavailable() {
-    #expect(!Command.all.contains { ([$0.name] + $0.aliases).contains("migrate") })
+    #expect(!CLICommand.all.contains { ([$0.name] + $0.aliases).contains("migrate") })
   }
 }

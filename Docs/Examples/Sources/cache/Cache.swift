@@ -4,7 +4,7 @@ import RoostRecipes
 @main struct Cache {
   static func main() async throws {
     try await Cluster.with(.fromEnvironment()) { cluster in
-      let prices = try await cluster.space("prices").mirror(as: Int.self)
+      let prices = try await cluster.namespace("prices").mirror(as: Int.self)
       var last: UInt64 = 0
       while true {
         // Reading the mirror costs no round trip, so a service can do it for every request.

@@ -10,7 +10,7 @@ import RoostNode
       peers: [1: "unix:embedded.sock"],
       dataDirectory: "embedded-data"
     )
-    configuration.mayFound = true
+    configuration.allowsBootstrap = true
     let node = try await ClusterNode(configuration)
     let cluster = try node.client()
     try await cluster.put("greeting", "hello")

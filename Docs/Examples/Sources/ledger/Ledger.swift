@@ -12,7 +12,7 @@ struct Ledger: StateMachine, Codable, Storable {
   var balances: [String: Int] = [:]
 
   /// Answers whether it was done.
-  mutating func apply(_ command: Command, at moment: Moment) -> Bool {
+  mutating func apply(_ command: Command, at context: ApplyContext) -> Bool {
     switch command {
     case .deposit(let sum, let name): balances[name, default: 0] += sum
     case .transfer(let sum, let giver, let taker):
@@ -52,7 +52,7 @@ struct Ledger: StateMachine, Codable, Storable {
       peers: members,
       dataDirectory: "member\(id)"
     )
-    configuration.mayFound = true
+    configuration.allowsBootstrap = true
     // Serves /metrics and health checks. By default, a node speaks only the native protocol.
     configuration.frontends = [.http()]
     configuration.run(Ledger.self)
@@ -67,14 +67,14 @@ struct Ledger: StateMachine, Codable, Storable {
     configuration.timeout = .seconds(30)
     try await Cluster.with(configuration) { cluster in
       let ledger = Replicated<Ledger>(on: cluster)
-      let (ann, bob) = (try await ledger.ask("ann"), try await ledger.ask("bob"))
+      let (ann, bob) = (try await ledger.query("ann"), try await ledger.query("bob"))
       for _ in 0..<count {
         // Each takes effect once, whatever dies between the question and the answer.
         try await ledger.apply(.deposit(2, to: "ann"))
         let isPaid = try await ledger.apply(.transfer(1, from: "ann", to: "bob"))
         precondition(isPaid, "ann has what she was given")
       }
-      let sums = (try await ledger.ask("ann") - ann, try await ledger.ask("bob") - bob)
+      let sums = (try await ledger.query("ann") - ann, try await ledger.query("bob") - bob)
       precondition(sums == (Int(count), Int(count)), "\(sums) after \(count) payments")
       print("\(count) payments, and not a cent is missing")
     }

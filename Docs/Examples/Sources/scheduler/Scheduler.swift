@@ -12,18 +12,18 @@ import RoostRecipes
       let election = Election<String>("scheduler", in: cluster)
       try await election.lead(as: name) { grant in
         print("\(name) leads")
-        try await run(in: cluster.space("rests"), as: name, under: grant)
+        try await run(in: cluster.namespace("rests"), as: name, under: grant)
       }
     }
   }
 
   /// A job rests after each run: its key is there until the cluster's clock ends it.
-  static func run(in rests: Space, as name: String, under grant: Grant) async throws {
+  static func run(in rests: Namespace, as name: String, under grant: Grant) async throws {
     let resting = try await rests.mirror(as: String.self)
     while true {
       for (job, interval) in jobs where resting[job] == nil {
         // Written first: if this process dies now, the job is left out once instead of run twice.
-        guard try await rests.create(job, name, life: .time(interval), under: grant) else {
+        guard try await rests.create(job, name, expiration: .time(interval), under: grant) else {
           continue
         }
         print("\(name) runs \(job)")

@@ -14,7 +14,7 @@ import RoostRecipes
       var round = 0
       repeat {
         round += 1
-        let space = cluster.space("tour").space("\(UInt64.random(in: 0 ... .max))")
+        let space = cluster.namespace("tour").namespace("\(UInt64.random(in: 0 ... .max))")
         try await Keys(space: space).walk()
         try await Locks(space: space).walk()
         try await Queues(space: space).walk()
@@ -31,7 +31,7 @@ import RoostRecipes
 }
 
 struct Keys {
-  let space: Space
+  let space: Namespace
 
   func walk() async throws {
     try await SharedCounter("n", in: space).add(2)
@@ -52,7 +52,7 @@ struct Keys {
       try await space.getNewest(
         "n",
         as: Int.self,
-        waitingAtMost: .seconds(20),
+        timeout: .seconds(20),
         orWithin: .seconds(60)
       )
     }
@@ -62,10 +62,10 @@ struct Keys {
 
 /// An actor, since a body runs on its caller's.
 actor Locks {
-  let space: Space
+  let space: Namespace
   var bodies = 0
 
-  init(space: Space) { self.space = space }
+  init(space: Namespace) { self.space = space }
 
   func walk() async throws {
     try await ReadWriteLock("rw", in: space).read { _ in self.bodies += 1 }
@@ -92,7 +92,7 @@ actor Locks {
 }
 
 struct Queues {
-  let space: Space
+  let space: Namespace
 
   func walk() async throws {
     let queue = Queue<Int>("queue", in: space)
@@ -122,12 +122,12 @@ struct Queues {
 }
 
 struct Meetings {
-  let space: Space
+  let space: Namespace
 
   func walk() async throws {
     let members = try await Group<Int>("group", in: space).members()
     let gate = Barrier("gate", in: space)
-    try await gate.close(life: .client)
+    try await gate.close(expiration: .client)
     try await withThrowingTaskGroup(of: Void.self) { group in
       for number in 0..<3 {
         group.addTask {
@@ -153,7 +153,7 @@ struct Meetings {
 
 struct Limits {
   struct Broken: Error {}
-  let space: Space
+  let space: Namespace
 
   func walk() async throws {
     let window = SlidingWindow("window", limit: 2, per: .seconds(60), in: space)

@@ -12,7 +12,7 @@ package enum QuorumBug: CaseIterable, Sendable {
   case comparesVersions
 }
 
-#if PLANTED_BUGS
+#if INJECTED_BUGS
 extension QuorumLock {
   /// Weakens one safety rule so that tests can verify that the violation is detected.
   package mutating func inject(_ bug: QuorumBug) {

@@ -95,7 +95,7 @@ package struct GRPCHead: Equatable, Sendable {
   }
 
   /// The response to what is HTTP/2 and no call.
-  package static let notACall: [UInt8] = {
+  package static let unsupportedMediaType: [UInt8] = {
     var block: [UInt8] = []
     block.append(header: ":status", "415".utf8)
     return block

@@ -23,7 +23,7 @@ extension HTTP2Connection {
   package mutating func send(_ data: [UInt8], on id: UInt32, into outbox: inout Outbox) {
     guard let (room, hasWork) = streams[id].map({ ($0.sendWindow, $0.hasWork) }) else { return }
     if !hasWork, data.count <= min(sendWindow, room, frameByteLimit),
-      outbox.waitingByteCount < Self.outboxByteLimit
+      outbox.pendingByteCount < Self.outboxByteLimit
     {
       sendWindow -= data.count
       streams[id]?.sendWindow -= data.count
@@ -32,8 +32,8 @@ extension HTTP2Connection {
         bytes += data
       }
     }
-    waitingByteCount += data.count
-    streams[id]?.waiting += data
+    pendingByteCount += data.count
+    streams[id]?.pending += data
     queue(id)
     flush(into: &outbox)
   }
@@ -50,7 +50,7 @@ extension HTTP2Connection {
   ) {
     guard let place = streams.index(forKey: id) else { return }
     let room = min(sendWindow, streams.values[place].sendWindow, frameByteLimit)
-    guard data.count <= room, outbox.waitingByteCount < Self.outboxByteLimit else {
+    guard data.count <= room, outbox.pendingByteCount < Self.outboxByteLimit else {
       begin(id, with: block, into: &outbox)
       send(data, on: id, into: &outbox)
       return end(id, with: trailers, into: &outbox)
@@ -74,8 +74,8 @@ extension HTTP2Connection {
     on id: UInt32,
     into outbox: inout Outbox
   ) {
-    if let stream = streams[id], stream.waitingByteCount > 0 {
-      streams[id]?.events.append((stream.waiting.count, byteCount))
+    if let stream = streams[id], stream.pendingByteCount > 0 {
+      streams[id]?.events.append((stream.pending.count, byteCount))
     } else {
       // Nothing of it waits here, or nobody is left to read it.
       outbox.markEvent(byteCount)
@@ -90,7 +90,7 @@ extension HTTP2Connection {
   ) {
     guard streams[stream] != nil else { return }
     streams[stream]?.trailers = block
-    if streams[stream]?.waitingByteCount == 0 { return close(stream, into: &outbox) }
+    if streams[stream]?.pendingByteCount == 0 { return close(stream, into: &outbox) }
     queue(stream)
     flush(into: &outbox)
   }
@@ -103,16 +103,16 @@ extension HTTP2Connection {
 
   /// Forgets a stream; answers whether it was there.
   @discardableResult
-  mutating func forget(_ id: UInt32) -> Bool {
+  mutating func removeStream(_ id: UInt32) -> Bool {
     guard let stream = streams.removeValue(forKey: id) else { return false }
-    waitingByteCount -= stream.waitingByteCount
+    pendingByteCount -= stream.pendingByteCount
     unsentEvents += stream.events.reduce(0) { $0 + $1.byteCount }
     return true
   }
 
   private mutating func queue(_ id: UInt32) {
     guard let stream = streams[id], stream.hasWork, !stream.isQueued,
-      stream.sendWindow > 0 || stream.waitingByteCount == 0
+      stream.sendWindow > 0 || stream.pendingByteCount == 0
     else { return }
     streams[id]?.isQueued = true
     ready.append(id)
@@ -121,7 +121,7 @@ extension HTTP2Connection {
   // MARK: Room
 
   /// The client takes more: on one stream, or with 0 on all together.
-  mutating func widen(_ id: UInt32, by count: Int) throws(HTTP2Error) {
+  mutating func increaseSendWindow(_ id: UInt32, by count: Int) throws(HTTP2Error) {
     guard count > 0 else { throw .protocol }
     if id == 0 {
       sendWindow += count
@@ -130,13 +130,13 @@ extension HTTP2Connection {
       guard window + count < 1 << 31 else { throw .flowControl }
       streams[id]?.sendWindow = window + count
       queue(id)
-    } else if id > newestStream, !isEnding {
+    } else if id > lastStreamID, !isShuttingDown {
       throw .protocol
     }
   }
 
   /// The client has changed what it takes on each stream, which holds for those that are open too.
-  mutating func changeWindows(by difference: Int) throws(HTTP2Error) {
+  mutating func adjustSendWindows(by difference: Int) throws(HTTP2Error) {
     for id in streams.keys.sorted() {
       guard let window = streams[id]?.sendWindow else { continue }
       guard window + difference < 1 << 31 else { throw .flowControl }
@@ -155,7 +155,7 @@ extension HTTP2Connection {
       unsentEvents = 0
     }
     var place = 0
-    while place < ready.count, sendWindow > 0, outbox.waitingByteCount < Self.outboxByteLimit {
+    while place < ready.count, sendWindow > 0, outbox.pendingByteCount < Self.outboxByteLimit {
       let id = ready[place]
       place += 1
       guard streams[id] != nil else { continue }
@@ -168,24 +168,24 @@ extension HTTP2Connection {
 
   private mutating func sendFrame(of id: UInt32, into outbox: inout Outbox) {
     guard var stream = streams.removeValue(forKey: id) else { return }
-    let count = min(stream.waitingByteCount, sendWindow, stream.sendWindow, frameByteLimit)
+    let count = min(stream.pendingByteCount, sendWindow, stream.sendWindow, frameByteLimit)
     if count > 0 {
       let range = stream.sentByteCount..<(stream.sentByteCount + count)
       outbox.append { bytes in
         bytes.appendHTTP2(.data, stream: id, length: count)
-        bytes += stream.waiting[range]
+        bytes += stream.pending[range]
       }
       sendWindow -= count
       stream.sendWindow -= count
       stream.sentByteCount += count
-      waitingByteCount -= count
+      pendingByteCount -= count
       while let event = stream.events.first, event.end <= stream.sentByteCount {
         outbox.markEvent(event.byteCount)
         stream.events.removeFirst()
       }
       stream.dropSentBytes()
     }
-    let isOver = stream.waitingByteCount == 0 && stream.trailers != nil
+    let isOver = stream.pendingByteCount == 0 && stream.trailers != nil
     streams[id] = stream
     if isOver { close(id, into: &outbox) }
   }
@@ -205,8 +205,8 @@ extension [UInt8] {
 extension HTTP2Stream {
   /// Gives back the memory of what was sent, from time to time.
   fileprivate mutating func dropSentBytes() {
-    guard waitingByteCount == 0 || sentByteCount > 1 << 20 else { return }
-    waiting.removeFirst(sentByteCount)
+    guard pendingByteCount == 0 || sentByteCount > 1 << 20 else { return }
+    pending.removeFirst(sentByteCount)
     events = events.map { ($0.end - sentByteCount, $0.byteCount) }
     sentByteCount = 0
   }

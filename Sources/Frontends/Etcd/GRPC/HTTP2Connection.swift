@@ -30,7 +30,7 @@ package struct HTTP2Connection: Sendable {
     return bytes
   }
 
-  private enum Expected: Equatable, Sendable {
+  private enum State: Equatable, Sendable {
     case preface
     case settings
     case frames
@@ -39,29 +39,29 @@ package struct HTTP2Connection: Sendable {
   }
 
   let limits: HTTP2Limits
-  private var expected = Expected.preface
+  private var expected = State.preface
   private var decoder: HeaderDecoder
   private var block: [UInt8] = []
 
   var streams: [UInt32: HTTP2Stream] = [:]
   /// The newest stream that the client has opened.
-  private(set) var newestStream: UInt32 = 0
+  private(set) var lastStreamID: UInt32 = 0
   /// Why nothing more is read; nil while all is well.
   package private(set) var failure: HTTP2Error?
   /// The client was told to open no further streams.
-  private(set) var isEnding = false
+  private(set) var isShuttingDown = false
 
   private var receiveWindow = 65_535
-  private var takenByteCount = 0
+  private var consumedByteCount = 0
 
   /// What the client takes, for all streams together and for a new one.
   var sendWindow = 65_535
-  private var newSendWindow = 65_535
+  private var initialSendWindow = 65_535
   var frameByteLimit = 16_384
   /// Streams that have something to send and room for it, in turn.
   var ready: [UInt32] = []
   /// Bytes that wait for room on the client's side.
-  package internal(set) var waitingByteCount = 0
+  package internal(set) var pendingByteCount = 0
   /// Events of streams that ended before they could leave: nobody waits for them any more.
   var unsentEvents = 0
 
@@ -93,7 +93,7 @@ package struct HTTP2Connection: Sendable {
     do throws(HTTP2Error) {
       while failure == nil {
         guard expected != .preface else {
-          guard try takePreface(input, &place, &outbox) else { return nil }
+          guard try parsePreface(input, &place, &outbox) else { return nil }
           continue
         }
         guard input.count - place >= HTTP2FrameHeader.byteCount else { return nil }
@@ -103,7 +103,9 @@ package struct HTTP2Connection: Sendable {
         guard input.count - start >= header.length else { return nil }
         place = start + header.length
         let payload = start..<place
-        if let event = try take(header, payload, in: input, now: now, &outbox) { return event }
+        if let event = try handleFrame(header, payload, in: input, now: now, &outbox) {
+          return event
+        }
       }
     } catch {
       fail(error, into: &outbox)
@@ -111,7 +113,7 @@ package struct HTTP2Connection: Sendable {
     return nil
   }
 
-  private mutating func takePreface(
+  private mutating func parsePreface(
     _ input: borrowing Span<UInt8>,
     _ place: inout Int,
     _ outbox: inout Outbox
@@ -121,12 +123,12 @@ package struct HTTP2Connection: Sendable {
     guard count == Self.preface.count else { return false }
     place += count
     expected = .settings
-    greet(&outbox)
+    sendInitialSettings(&outbox)
     return true
   }
 
   /// Clients wait for the server's settings before they take a connection for good.
-  private mutating func greet(_ outbox: inout Outbox) {
+  private mutating func sendInitialSettings(_ outbox: inout Outbox) {
     let settings: [(UInt16, Int)] = [
       (3, limits.streams), (4, limits.streamWindow), (5, limits.frameByteCount),
       (6, limits.headerByteCount),
@@ -143,7 +145,7 @@ package struct HTTP2Connection: Sendable {
     }
   }
 
-  private mutating func take(
+  private mutating func handleFrame(
     _ header: HTTP2FrameHeader,
     _ payload: Range<Int>,
     in input: borrowing Span<UInt8>,
@@ -160,7 +162,7 @@ package struct HTTP2Connection: Sendable {
     case .preface, .frames: break
     }
     switch kind {
-    case .data: return try takeData(header, payload, in: input, now: now, &outbox)
+    case .data: return try handleData(header, payload, in: input, now: now, &outbox)
     case .headers:
       let fragment = try body(of: header, payload, in: input)
       block.removeAll(keepingCapacity: true)
@@ -168,26 +170,29 @@ package struct HTTP2Connection: Sendable {
         stream: header.stream,
         isEnd: header.has(HTTP2FrameHeader.Flag.endStream)
       )
-      return try takeHeaders(header, fragment, in: input, &outbox)
+      return try handleHeaders(header, fragment, in: input, &outbox)
     case .continuation:
       if payload.isEmpty { try countIdleFrame(now) }
-      return try takeHeaders(header, payload, in: input, &outbox)
+      return try handleHeaders(header, payload, in: input, &outbox)
     case .reset:
       guard header.stream != 0, payload.count == 4 else { throw .protocol }
-      guard header.stream <= newestStream else { throw .protocol }
+      guard header.stream <= lastStreamID else { throw .protocol }
       try countIdleFrame(now)
-      guard forget(header.stream) else { return nil }
+      guard removeStream(header.stream) else { return nil }
       // What it was told and never read makes room for the other watches.
       flush(into: &outbox)
       return .cancelled(stream: header.stream)
     case .windowUpdate:
       guard payload.count == 4 else { throw .frameSize }
-      try widen(header.stream, by: Int(input.number(at: payload.lowerBound) & 0x7FFF_FFFF))
+      try increaseSendWindow(
+        header.stream,
+        by: Int(input.number(at: payload.lowerBound) & 0x7FFF_FFFF)
+      )
       flush(into: &outbox)
     case .pushPromise: throw .protocol
     case .settings, .ping, .priority, .goAway, nil:
       try countIdleFrame(now)
-      try takeControl(kind, header, payload, in: input, &outbox)
+      try handleControlFrame(kind, header, payload, in: input, &outbox)
     }
     return nil
   }
@@ -225,7 +230,7 @@ package struct HTTP2Connection: Sendable {
     return start..<end
   }
 
-  private mutating func takeHeaders(
+  private mutating func handleHeaders(
     _ header: HTTP2FrameHeader,
     _ fragment: Range<Int>,
     in input: borrowing Span<UInt8>,
@@ -247,7 +252,7 @@ package struct HTTP2Connection: Sendable {
     _ block: borrowing Span<UInt8>
   ) throws(HTTP2Error) -> [HeaderField]? {
     expected = .frames
-    do throws(HeaderDecoder.Unreadable) {
+    do throws(HeaderDecoder.CompressionError) {
       return try decoder.decode(block)
     } catch {
       throw .compression
@@ -268,19 +273,19 @@ package struct HTTP2Connection: Sendable {
     }
     guard id & 1 == 1 else { throw .protocol }
     // Of a stream that this side has ended, or of one that came after the farewell.
-    guard id > newestStream, !isEnding else { return nil }
-    newestStream = id
+    guard id > lastStreamID, !isShuttingDown else { return nil }
+    lastStreamID = id
     guard let fields, streams.count < limits.streams else {
       reset(id, fields == nil ? .enhanceYourCalm : .refusedStream, into: &outbox)
       return nil
     }
-    var stream = HTTP2Stream(receiveWindow: limits.streamWindow, sendWindow: newSendWindow)
+    var stream = HTTP2Stream(receiveWindow: limits.streamWindow, sendWindow: initialSendWindow)
     stream.isHalfClosed = isEnd
     streams[id] = stream
     return .request(stream: id, fields, isEnd: isEnd)
   }
 
-  private mutating func takeData(
+  private mutating func handleData(
     _ header: HTTP2FrameHeader,
     _ payload: Range<Int>,
     in input: borrowing Span<UInt8>,
@@ -289,14 +294,14 @@ package struct HTTP2Connection: Sendable {
   ) throws(HTTP2Error) -> HTTP2Event? {
     let data = try body(of: header, payload, in: input)
     let id = header.stream
-    guard id <= newestStream || isEnding else { throw .protocol }
+    guard id <= lastStreamID || isShuttingDown else { throw .protocol }
     guard payload.count <= receiveWindow else { throw .flowControl }
     receiveWindow -= payload.count
-    takenByteCount += payload.count
-    if takenByteCount >= limits.connectionWindow / 2 {
-      let count = takenByteCount
+    consumedByteCount += payload.count
+    if consumedByteCount >= limits.connectionWindow / 2 {
+      let count = consumedByteCount
       receiveWindow += count
-      takenByteCount = 0
+      consumedByteCount = 0
       outbox.append { $0.appendHTTP2(.windowUpdate, stream: 0, number: UInt32(count)) }
     }
     let isEnd = header.has(HTTP2FrameHeader.Flag.endStream)
@@ -306,19 +311,19 @@ package struct HTTP2Connection: Sendable {
     guard !stream.isHalfClosed else { throw .streamClosed }
     guard payload.count <= stream.receiveWindow else { throw .flowControl }
     stream.receiveWindow -= payload.count
-    stream.takenByteCount += payload.count
+    stream.consumedByteCount += payload.count
     stream.isHalfClosed = isEnd
-    if !isEnd, stream.takenByteCount >= limits.streamWindow / 2 {
-      let count = stream.takenByteCount
+    if !isEnd, stream.consumedByteCount >= limits.streamWindow / 2 {
+      let count = stream.consumedByteCount
       stream.receiveWindow += count
-      stream.takenByteCount = 0
+      stream.consumedByteCount = 0
       outbox.append { $0.appendHTTP2(.windowUpdate, stream: id, number: UInt32(count)) }
     }
     streams[id] = stream
     return .data(stream: id, data, isEnd: isEnd)
   }
 
-  private mutating func takeControl(
+  private mutating func handleControlFrame(
     _ kind: HTTP2FrameKind?,
     _ header: HTTP2FrameHeader,
     _ payload: Range<Int>,
@@ -332,7 +337,7 @@ package struct HTTP2Connection: Sendable {
         guard payload.isEmpty else { throw .frameSize }
         return
       }
-      try takeSettings(input.extracting(payload))
+      try applySettings(input.extracting(payload))
       let flags = HTTP2FrameHeader.Flag.ack
       outbox.append { $0.appendHTTP2(.settings, flags: flags, stream: 0, length: 0) }
       flush(into: &outbox)
@@ -354,9 +359,9 @@ package struct HTTP2Connection: Sendable {
     }
   }
 
-  private mutating func takeSettings(_ payload: borrowing Span<UInt8>) throws(HTTP2Error) {
+  private mutating func applySettings(_ payload: borrowing Span<UInt8>) throws(HTTP2Error) {
     guard payload.count % 6 == 0 else { throw .frameSize }
-    var window = newSendWindow
+    var window = initialSendWindow
     for place in stride(from: 0, to: payload.count, by: 6) {
       let value = Int(payload.number(at: place + 2))
       switch Int(payload[place]) << 8 | Int(payload[place + 1]) {
@@ -370,12 +375,12 @@ package struct HTTP2Connection: Sendable {
       default: break
       }
     }
-    guard window != newSendWindow else { return }
+    guard window != initialSendWindow else { return }
     // Every open stream is looked at, so it counts for more where there are many.
     idleFramesLeft -= streams.count / 64
     guard idleFramesLeft >= 0 else { throw .enhanceYourCalm }
-    try changeWindows(by: window - newSendWindow)
-    newSendWindow = window
+    try adjustSendWindows(by: window - initialSendWindow)
+    initialSendWindow = window
   }
 
   // MARK: Ends
@@ -383,18 +388,18 @@ package struct HTTP2Connection: Sendable {
   /// Ends the connection for a reason that lies with the client.
   private mutating func fail(_ error: HTTP2Error, into outbox: inout Outbox) {
     failure = error
-    sayFarewell(error, into: &outbox)
+    sendGoAway(error, into: &outbox)
   }
 
   /// Tells the client to open no further streams here; those that it has opened go on.
-  package mutating func endSoon(into outbox: inout Outbox) {
-    guard !isEnding, expected != .preface else { return }
-    isEnding = true
-    sayFarewell(.none, into: &outbox)
+  package mutating func beginGracefulShutdown(into outbox: inout Outbox) {
+    guard !isShuttingDown, expected != .preface else { return }
+    isShuttingDown = true
+    sendGoAway(.none, into: &outbox)
   }
 
-  private func sayFarewell(_ error: HTTP2Error, into outbox: inout Outbox) {
-    let newest = newestStream
+  private func sendGoAway(_ error: HTTP2Error, into outbox: inout Outbox) {
+    let newest = lastStreamID
     outbox.append { bytes in
       bytes.appendHTTP2(.goAway, stream: 0, length: 8)
       bytes.append(bigEndian: newest)
@@ -408,7 +413,7 @@ package struct HTTP2Connection: Sendable {
     _ error: HTTP2Error,
     into outbox: inout Outbox
   ) {
-    forget(stream)
+    removeStream(stream)
     outbox.append { $0.appendHTTP2(.reset, stream: stream, number: error.rawValue) }
   }
 }

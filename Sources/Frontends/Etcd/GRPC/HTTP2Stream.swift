@@ -3,12 +3,12 @@ struct HTTP2Stream: Sendable {
   /// How many more bytes the client may send before it is told to go on.
   var receiveWindow: Int
   /// Bytes that came and for which the client has not got new room.
-  var takenByteCount = 0
+  var consumedByteCount = 0
   /// How many more bytes the client takes; it sinks below 0 if the client makes its windows smaller.
   var sendWindow: Int
 
   /// What waits for room on the client's side, from ``sentByteCount`` on.
-  var waiting: [UInt8] = []
+  var pending: [UInt8] = []
   var sentByteCount = 0
   /// Where events of watches end in ``waiting``, and how much each counts for.
   var events: [(end: Int, byteCount: Int)] = []
@@ -20,8 +20,8 @@ struct HTTP2Stream: Sendable {
   /// The client has said everything.
   var isHalfClosed = false
 
-  var waitingByteCount: Int { waiting.count - sentByteCount }
+  var pendingByteCount: Int { pending.count - sentByteCount }
 
   /// Whether something could be sent if there were room.
-  var hasWork: Bool { waitingByteCount > 0 || trailers != nil }
+  var hasWork: Bool { pendingByteCount > 0 || trailers != nil }
 }

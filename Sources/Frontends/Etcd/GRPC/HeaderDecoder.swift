@@ -3,7 +3,7 @@ import RoostBase
 /// Reads compressed header blocks (RFC 7541) in the order in which they came.
 package struct HeaderDecoder: Sendable {
   /// A block that can't be read; the connection has to end, since no later one can be either.
-  package struct Unreadable: Error, Equatable, Sendable {
+  package struct CompressionError: Error, Equatable, Sendable {
     package init() {}
   }
 
@@ -20,7 +20,7 @@ package struct HeaderDecoder: Sendable {
   /// The fields of a block; nil if they are over the limit, and then the next block can be read all the same.
   package mutating func decode(
     _ block: borrowing Span<UInt8>
-  ) throws(Unreadable) -> [HeaderField]? {
+  ) throws(CompressionError) -> [HeaderField]? {
     if block.isSame(as: last.block) { return last.fields }
     var isByNumbers = true
     var rest = block.extracting(...)
@@ -43,13 +43,15 @@ package struct HeaderDecoder: Sendable {
     _ first: UInt8,
     _ rest: inout Span<UInt8>,
     isFirst: Bool
-  ) throws(Unreadable) -> HeaderField? {
+  ) throws(CompressionError) -> HeaderField? {
     if first & 0x80 != 0 {
-      guard let field = table[try Self.number(bits: 7, &rest)] else { throw Unreadable() }
+      guard let field = table[try Self.number(bits: 7, &rest)] else { throw CompressionError() }
       return field
     }
     if first & 0xE0 == 0x20 {
-      guard isFirst, table.resize(to: try Self.number(bits: 5, &rest)) else { throw Unreadable() }
+      guard isFirst, table.resize(to: try Self.number(bits: 5, &rest)) else {
+        throw CompressionError()
+      }
       return nil
     }
     // With 01 in front the field is remembered, with 0000 and 0001 it is not.
@@ -59,7 +61,7 @@ package struct HeaderDecoder: Sendable {
     if number == 0 {
       name = try Self.text(&rest)
     } else {
-      guard let known = table[number] else { throw Unreadable() }
+      guard let known = table[number] else { throw CompressionError() }
       name = known.name
     }
     let field = HeaderField(name: name, value: try Self.text(&rest))
@@ -68,8 +70,8 @@ package struct HeaderDecoder: Sendable {
   }
 
   /// Takes a number whose first bits are the last of a byte (RFC 7541, 5.1).
-  private static func number(bits: Int, _ rest: inout Span<UInt8>) throws(Unreadable) -> Int {
-    guard let first = rest.first else { throw Unreadable() }
+  private static func number(bits: Int, _ rest: inout Span<UInt8>) throws(CompressionError) -> Int {
+    guard let first = rest.first else { throw CompressionError() }
     rest = rest.extracting(droppingFirst: 1)
     let mask = 1 << bits - 1
     var number = Int(first) & mask
@@ -81,17 +83,17 @@ package struct HeaderDecoder: Sendable {
       shift += 7
       if byte & 0x80 == 0 { return number }
     }
-    throw Unreadable()
+    throw CompressionError()
   }
 
-  private static func text(_ rest: inout Span<UInt8>) throws(Unreadable) -> [UInt8] {
-    guard let first = rest.first else { throw Unreadable() }
+  private static func text(_ rest: inout Span<UInt8>) throws(CompressionError) -> [UInt8] {
+    guard let first = rest.first else { throw CompressionError() }
     let count = try number(bits: 7, &rest)
-    guard count <= rest.count else { throw Unreadable() }
+    guard count <= rest.count else { throw CompressionError() }
     let bytes = rest.extracting(first: count)
     rest = rest.extracting(droppingFirst: count)
     guard first & 0x80 != 0 else { return bytes.copied() }
-    guard let text = HuffmanCode.decode(bytes) else { throw Unreadable() }
+    guard let text = HuffmanCode.decode(bytes) else { throw CompressionError() }
     return text
   }
 }

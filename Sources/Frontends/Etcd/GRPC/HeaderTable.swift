@@ -22,20 +22,20 @@ struct HeaderTable: Sendable {
   static let byteLimit = 4096
 
   /// The newest first; of the older ones, which fall out first, the order is the reverse of this array.
-  private var recent: [HeaderField] = []
+  private var dynamicEntries: [HeaderField] = []
   private var byteCount = 0
   private var limit = HeaderTable.byteLimit
 
   /// The field of a number, from 1.
   subscript(number: Int) -> HeaderField? {
-    let known = Self.entries.count
-    if (1...known).contains(number) { return Self.entries[number - 1] }
-    let place = recent.count - (number - known)
-    return number > known && place >= 0 ? recent[place] : nil
+    let known = Self.staticEntries.count
+    if (1...known).contains(number) { return Self.staticEntries[number - 1] }
+    let place = dynamicEntries.count - (number - known)
+    return number > known && place >= 0 ? dynamicEntries[place] : nil
   }
 
   mutating func insert(_ field: HeaderField) {
-    recent.append(field)
+    dynamicEntries.append(field)
     byteCount += field.byteCount
     evict()
   }
@@ -50,15 +50,15 @@ struct HeaderTable: Sendable {
 
   private mutating func evict() {
     var count = 0
-    while byteCount > limit, count < recent.count {
-      byteCount -= recent[count].byteCount
+    while byteCount > limit, count < dynamicEntries.count {
+      byteCount -= dynamicEntries[count].byteCount
       count += 1
     }
-    if count > 0 { recent.removeFirst(count) }
+    if count > 0 { dynamicEntries.removeFirst(count) }
   }
 
   /// RFC 7541, appendix A.
-  private static let entries: [HeaderField] = [
+  private static let staticEntries: [HeaderField] = [
     HeaderField(":authority"),
     HeaderField(":method", "GET"),
     HeaderField(":method", "POST"),

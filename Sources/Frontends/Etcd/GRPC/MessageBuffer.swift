@@ -8,7 +8,7 @@ import RoostBase
 ///     ...   message
 package struct MessageBuffer: Sendable {
   /// A body that is not made of messages, or has one that is too long.
-  package enum Refusal: Error, Equatable, Sendable {
+  package enum FramingError: Error, Equatable, Sendable {
     case compressed
     case tooLong(byteCount: Int)
   }
@@ -24,13 +24,13 @@ package struct MessageBuffer: Sendable {
   package var byteCount: Int { partial.count }
 
   /// Takes more of the body; `body` gets each message that is complete.
-  package mutating func take(
+  package mutating func receive(
     _ data: borrowing Span<UInt8>,
     _ body: (borrowing Span<UInt8>) -> Void
-  ) throws(Refusal) {
+  ) throws(FramingError) {
     guard !partial.isEmpty else {
       // The usual case: whole messages, which are read where they lie.
-      let used = try cut(data, body)
+      let used = try splitMessages(data, body)
       if used < data.count { partial = data.extracting(droppingFirst: used).copied() }
       return
     }
@@ -40,14 +40,14 @@ package struct MessageBuffer: Sendable {
     }
     let whole = partial
     partial = []
-    let used = try cut(whole.span, body)
+    let used = try splitMessages(whole.span, body)
     if used < whole.count { partial = Array(whole[used...]) }
   }
 
-  private func cut(
+  private func splitMessages(
     _ data: borrowing Span<UInt8>,
     _ body: (borrowing Span<UInt8>) -> Void
-  ) throws(Refusal) -> Int {
+  ) throws(FramingError) -> Int {
     var place = 0
     while data.count - place >= Self.prefixByteCount {
       let length = try length(data.extracting(droppingFirst: place))
@@ -59,7 +59,7 @@ package struct MessageBuffer: Sendable {
   }
 
   /// The length of the message at the front, with its prefix.
-  private func length(_ data: borrowing Span<UInt8>) throws(Refusal) -> Int {
+  private func length(_ data: borrowing Span<UInt8>) throws(FramingError) -> Int {
     guard data[0] == 0 else { throw .compressed }
     let byteCount = Int(data.number(at: 1))
     guard byteCount <= messageLimit else { throw .tooLong(byteCount: byteCount) }

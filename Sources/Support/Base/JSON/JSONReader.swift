@@ -23,23 +23,23 @@ extension JSON {
 
 private struct JSONReader {
   private let bytes: [UInt8]
-  private var place = 0
+  private var position = 0
 
   init(_ bytes: [UInt8]) { self.bytes = bytes }
 
-  var isAtEnd: Bool { place == bytes.count }
+  var isAtEnd: Bool { position == bytes.count }
 
-  func failure(_ reason: String) -> JSONError { JSONError(reason: reason, offset: place) }
+  func failure(_ reason: String) -> JSONError { JSONError(reason: reason, offset: position) }
 
-  private var next: UInt8? { place < bytes.count ? bytes[place] : nil }
+  private var next: UInt8? { position < bytes.count ? bytes[position] : nil }
 
   mutating func skipSpaces() {
-    while let byte = next, byte == 32 || byte == 9 || byte == 10 || byte == 13 { place += 1 }
+    while let byte = next, byte == 32 || byte == 9 || byte == 10 || byte == 13 { position += 1 }
   }
 
-  private mutating func take(_ character: Unicode.Scalar) -> Bool {
+  private mutating func consumeIfPresent(_ character: Unicode.Scalar) -> Bool {
     guard next == UInt8(ascii: character) else { return false }
-    place += 1
+    position += 1
     return true
   }
 
@@ -59,84 +59,84 @@ private struct JSONReader {
   }
 
   private mutating func word(_ word: String, _ value: JSON) throws(JSONError) -> JSON {
-    guard bytes[place...].starts(with: word.utf8) else { throw failure("this is no value") }
-    place += word.utf8.count
+    guard bytes[position...].starts(with: word.utf8) else { throw failure("this is no value") }
+    position += word.utf8.count
     return value
   }
 
   private mutating func list(depth: Int) throws(JSONError) -> JSON {
-    place += 1
+    position += 1
     var elements: [JSON] = []
     skipSpaces()
-    if take("]") { return .list(elements) }
+    if consumeIfPresent("]") { return .list(elements) }
     while true {
       elements.append(try value(depth: depth + 1))
       skipSpaces()
-      if take("]") { return .list(elements) }
-      guard take(",") else { throw failure("a list goes on with , or ]") }
+      if consumeIfPresent("]") { return .list(elements) }
+      guard consumeIfPresent(",") else { throw failure("a list goes on with , or ]") }
     }
   }
 
   private mutating func object(depth: Int) throws(JSONError) -> JSON {
-    place += 1
+    position += 1
     var members: [JSON.Member] = []
     var names: Set<String> = []
     skipSpaces()
-    if take("}") { return .object(members) }
+    if consumeIfPresent("}") { return .object(members) }
     while true {
       skipSpaces()
       guard next == UInt8(ascii: "\"") else { throw failure("a member begins with its name") }
       let name = try text()
       guard names.insert(name).inserted else { throw failure("a name stands there twice") }
       skipSpaces()
-      guard take(":") else { throw failure("a colon is missing behind a name") }
+      guard consumeIfPresent(":") else { throw failure("a colon is missing behind a name") }
       members.append(JSON.Member(name, try value(depth: depth + 1)))
       skipSpaces()
-      if take("}") { return .object(members) }
-      guard take(",") else { throw failure("an object goes on with , or }") }
+      if consumeIfPresent("}") { return .object(members) }
+      guard consumeIfPresent(",") else { throw failure("an object goes on with , or }") }
     }
   }
 
   private mutating func digits() -> Int {
-    let start = place
-    while let byte = next, (48...57).contains(byte) { place += 1 }
-    return place - start
+    let start = position
+    while let byte = next, (48...57).contains(byte) { position += 1 }
+    return position - start
   }
 
   private mutating func number() throws(JSONError) -> JSON {
-    let start = place
-    _ = take("-")
+    let start = position
+    _ = consumeIfPresent("-")
     let startsWithZero = next == 48
     let count = digits()
     guard count > 0, !startsWithZero || count == 1 else { throw failure("this is no value") }
-    if take(".") {
+    if consumeIfPresent(".") {
       guard digits() > 0 else { throw failure("digits are missing behind a point") }
     }
-    if take("e") || take("E") {
-      if !take("+") { _ = take("-") }
+    if consumeIfPresent("e") || consumeIfPresent("E") {
+      if !consumeIfPresent("+") { _ = consumeIfPresent("-") }
       guard digits() > 0 else { throw failure("digits are missing in an exponent") }
     }
-    return .number(text: String(decoding: bytes[start..<place], as: UTF8.self))
+    return .number(text: String(decoding: bytes[start..<position], as: UTF8.self))
   }
 
   private mutating func text() throws(JSONError) -> String {
-    place += 1
+    position += 1
     var result: [UInt8] = []
     while let byte = next {
       switch byte {
       case UInt8(ascii: "\""):
-        place += 1
+        position += 1
         guard let text = String(validating: result, as: UTF8.self) else {
           throw failure("a text is not UTF-8")
         }
         return text
       case UInt8(ascii: "\\"):
-        place += 1
+        position += 1
         try escape(into: &result)
       case ..<32: throw failure("a text holds a control character")
       default:
         result.append(byte)
-        place += 1
+        position += 1
       }
     }
     throw failure("a text does not end")
@@ -144,7 +144,7 @@ private struct JSONReader {
 
   private mutating func escape(into result: inout [UInt8]) throws(JSONError) {
     guard let byte = next else { throw failure("a text does not end") }
-    place += 1
+    position += 1
     switch byte {
     case UInt8(ascii: "\""), UInt8(ascii: "\\"), UInt8(ascii: "/"): result.append(byte)
     case UInt8(ascii: "b"): result.append(8)
@@ -161,7 +161,9 @@ private struct JSONReader {
   private mutating func scalar() throws(JSONError) -> Unicode.Scalar {
     let first = UInt32(try codeUnit())
     if let scalar = Unicode.Scalar(first) { return scalar }
-    guard first < 0xDC00, take("\\"), take("u") else { throw failure("half a character") }
+    guard first < 0xDC00, consumeIfPresent("\\"), consumeIfPresent("u") else {
+      throw failure("half a character")
+    }
     let second = UInt32(try codeUnit())
     guard (0xDC00...0xDFFF).contains(second),
       let scalar = Unicode.Scalar(0x10000 + (first - 0xD800) << 10 + (second - 0xDC00))
@@ -176,7 +178,7 @@ private struct JSONReader {
         throw failure("four hexadecimal digits belong to \\u")
       }
       unit = unit << 4 | UInt16(digit)
-      place += 1
+      position += 1
     }
     return unit
   }

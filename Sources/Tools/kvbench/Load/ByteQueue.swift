@@ -22,13 +22,13 @@ import Glibc
   /// Sets aside room for so many bytes at the end; ``commit(_:)`` takes what was written there.
   @inline(__always)
   func grow(by byteCount: Int) -> Cursor {
-    if capacity - end < byteCount { makeRoom(for: byteCount) }
+    if capacity - end < byteCount { reserveCapacity(for: byteCount) }
     return unsafe Cursor(at: base + end)
   }
 
   @inline(__always)
   func commit(_ cursor: Cursor) {
-    let count = unsafe cursor.place - base
+    let count = unsafe cursor.position - base
     precondition(count >= end && count <= capacity, "a writer keeps to the room that it asked for")
     end = count
   }
@@ -37,7 +37,7 @@ import Glibc
   func append(_ bytes: [UInt8]) { append(bytes[...]) }
 
   func append(_ bytes: ArraySlice<UInt8>) {
-    if capacity - end < bytes.count { makeRoom(for: bytes.count) }
+    if capacity - end < bytes.count { reserveCapacity(for: bytes.count) }
     // SAFETY: there is room for all of them behind `end`.
     unsafe bytes.withUnsafeBytes { source in
       guard let first = source.baseAddress else { return }
@@ -49,7 +49,7 @@ import Glibc
   /// A copy of all that is there.
   var bytes: [UInt8] { unsafe [UInt8](UnsafeRawBufferPointer(start: base + start, count: count)) }
 
-  private func makeRoom(for byteCount: Int) {
+  private func reserveCapacity(for byteCount: Int) {
     if start > 0, capacity - count >= byteCount, start >= capacity / 2 {
       // SAFETY: both ranges lie within the buffer; memmove allows that they overlap.
       unsafe memmove(base, base + start, count)
@@ -98,7 +98,7 @@ import Glibc
 
   /// Appends what a socket has; answers whether it filled the room, or nil at the end of the connection.
   func receive(from descriptor: Int32, atMost byteCount: Int) throws(SystemError) -> Bool? {
-    if capacity - end < byteCount { makeRoom(for: byteCount) }
+    if capacity - end < byteCount { reserveCapacity(for: byteCount) }
     // SAFETY: the call writes at most `byteCount` bytes behind `end`, which are there.
     let count = unsafe recv(descriptor, base + end, byteCount, 0)
     if count > 0 {

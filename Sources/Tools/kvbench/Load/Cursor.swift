@@ -2,15 +2,15 @@
 ///
 /// Each write moves on; the queue checks at the end that nothing was written beyond.
 @safe struct Cursor {
-  private(set) var place: UnsafeMutableRawPointer
+  private(set) var position: UnsafeMutableRawPointer
 
-  init(at place: UnsafeMutableRawPointer) { unsafe self.place = place }
+  init(at position: UnsafeMutableRawPointer) { unsafe self.position = position }
 
   @inline(__always)
   mutating func write<Value: FixedWidthInteger>(_ value: Value) {
     // SAFETY: ByteQueue.commit refuses a cursor that went beyond its space, which itself ends with slack.
-    unsafe place.storeBytes(of: value.littleEndian, as: Value.self)
-    unsafe place += MemoryLayout<Value>.size
+    unsafe position.storeBytes(of: value.littleEndian, as: Value.self)
+    unsafe position += MemoryLayout<Value>.size
   }
 
   @inline(__always)
@@ -22,8 +22,8 @@
   mutating func write(_ bytes: UnsafeRawBufferPointer) {
     guard let source = bytes.baseAddress else { return }
     // SAFETY: as above; source and destination are different buffers.
-    unsafe place.copyMemory(from: source, byteCount: bytes.count)
-    unsafe place += bytes.count
+    unsafe position.copyMemory(from: source, byteCount: bytes.count)
+    unsafe position += bytes.count
   }
 
   @inline(__always)
@@ -45,11 +45,11 @@
     while index >= 0 {
       let (quotient, digit) = rest.quotientAndRemainder(dividingBy: 10)
       // SAFETY: as above; the index lies within `width`.
-      unsafe place.storeBytes(of: 48 + UInt8(digit), toByteOffset: index, as: UInt8.self)
+      unsafe position.storeBytes(of: 48 + UInt8(digit), toByteOffset: index, as: UInt8.self)
       rest = quotient
       index -= 1
     }
-    unsafe place += width
+    unsafe position += width
   }
 }
 

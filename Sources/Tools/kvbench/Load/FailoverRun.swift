@@ -38,17 +38,17 @@ struct FailoverRun {
 
   /// Answers the milliseconds from the kill to the first success.
   private func measure(_ options: LoadOptions, _ kill: () -> Void) throws(LoadError) -> Double {
-    var attempts = try Attempts(options, interval: .milliseconds(5))
+    var attempts = try WriteProber(options, interval: .milliseconds(5))
     defer { attempts.close() }
     // Some life before, so that connections stand and leases of leaders are fresh.
-    let start = Machine.monotonicNanoseconds()
-    let warm = start + 1_000_000_000 + Machine.randomBits() % 100_000_000
+    let start = SystemClock.monotonicNanoseconds()
+    let warm = start + 1_000_000_000 + SystemRandom.next() % 100_000_000
     _ = try attempts.run(since: .max, until: warm)
     guard attempts.successCount > 0 else {
       throw LoadError("no write succeeds before the kill: \(attempts.lastError)")
     }
     kill()
-    let moment = Machine.monotonicNanoseconds()
+    let moment = SystemClock.monotonicNanoseconds()
     guard let end = try attempts.run(since: moment, until: moment + 60_000_000_000) else {
       throw LoadError("no write succeeded within 60 s: \(attempts.lastError)")
     }

@@ -14,7 +14,7 @@ struct Histogram: Equatable, Sendable {
   var mean: Double { count == 0 ? 0 : sum / Double(count) }
 
   mutating func add(_ value: UInt64, times: UInt64 = 1) {
-    counts[Self.place(of: value)] += times
+    counts[Self.bucketIndex(of: value)] += times
     count += times
     sum += Double(value) * Double(times)
     if value > maximum { maximum = value }
@@ -37,7 +37,7 @@ struct Histogram: Equatable, Sendable {
   }
 
   /// Values below 128 have a place each; above, the highest seven bits behind the first one count.
-  private static func place(of value: UInt64) -> Int {
+  private static func bucketIndex(of value: UInt64) -> Int {
     guard value >= steps else { return Int(value) }
     let shift = 63 - value.leadingZeroBitCount - bits
     return (shift + 1) << bits + Int(value >> shift) - steps

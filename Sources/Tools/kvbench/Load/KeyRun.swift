@@ -15,14 +15,14 @@ struct KeyRun {
     defer { load.close() }
     let measurement = try Self.measure(load)
     try load.drain()
-    try load.sayGoodbye()
-    return measurement.report(options, load.tally)
+    try load.closeSessions()
+    return measurement.report(options, load.statistics)
   }
 
   /// Lets every slot work through the warm-up, and then counts.
   static func measure(_ load: Load) throws(LoadError) -> Measurement {
     let options = load.options
-    var progress = Progress(options.verb.rawValue, isQuiet: options.isQuiet, now: load.now)
+    var progress = LoadProgress(options.verb.rawValue, isQuiet: options.isQuiet, now: load.now)
     defer { progress.end() }
     load.readClock()
     let start = load.now
@@ -32,16 +32,16 @@ struct KeyRun {
     try load.start(schedule.map { .open($0) } ?? .closed)
     while load.now < begin {
       try load.turn(until: min(begin, wakeUp(load)))
-      try progress.look(load.tally, now: load.now)
+      try progress.update(load.statistics, now: load.now)
     }
-    var measurement = Measurement(options, load.tally)
-    load.tally.beginMeasuring(now: load.now)
+    var measurement = Measurement(options, load.statistics)
+    load.statistics.beginMeasuring(now: load.now)
     while load.now < end {
       try load.turn(until: min(end, wakeUp(load)))
-      guard progress.goesOn(load.tally, now: load.now) else { break }
+      guard progress.tick(load.statistics, now: load.now) else { break }
     }
-    load.tally.endMeasuring(now: load.now)
-    measurement.end(load.tally)
+    load.statistics.endMeasuring(now: load.now)
+    measurement.end(load.statistics)
     if case .open(let schedule) = load.feed { measurement.backlog = schedule.backlog(at: load.now) }
     return measurement
   }
@@ -61,7 +61,7 @@ struct Fill {
 
   /// Answers how long it took, in seconds.
   @discardableResult
-  func run() throws(LoadError) -> (seconds: Double, tally: Tally) {
+  func run() throws(LoadError) -> (seconds: Double, tally: LoadStatistics) {
     var options = options
     options.clients = min(max(options.clients, 500), Int(clamping: options.keys))
     options.connections = min(max(options.connections, 50), options.clients)
@@ -70,21 +70,23 @@ struct Fill {
     load.addLinks(options.connections, to: target)
     try load.connect()
     defer { load.close() }
-    var progress = Progress("fill", isQuiet: options.isQuiet, now: load.now)
+    var progress = LoadProgress("fill", isQuiet: options.isQuiet, now: load.now)
     defer { progress.end() }
     load.readClock()
     let start = load.now
-    load.tally.beginMeasuring(now: load.now)
+    load.statistics.beginMeasuring(now: load.now)
     try load.start(.fill)
     while load.idle.count < load.slotCount {
       try load.turn(until: load.now + 100_000_000)
-      try progress.look(load.tally, now: load.now)
+      try progress.update(load.statistics, now: load.now)
     }
     let seconds = Double(load.now - start) / 1e9
-    guard load.tally.errors == 0 else {
-      throw LoadError("\(load.tally.errors) keys were not written: \(load.tally.lastError)")
+    guard load.statistics.errors == 0 else {
+      throw LoadError(
+        "\(load.statistics.errors) keys were not written: \(load.statistics.lastError)"
+      )
     }
-    try load.sayGoodbye()
-    return (seconds, load.tally)
+    try load.closeSessions()
+    return (seconds, load.statistics)
   }
 }

@@ -7,23 +7,23 @@ struct LeaderSearch {
 
   /// Asks again until some node says that it leads.
   func run(within seconds: Double = 20) throws(LoadError) -> SocketAddress {
-    let start = Machine.monotonicNanoseconds()
+    let start = SystemClock.monotonicNanoseconds()
     while true {
-      if let leader = try ask() { return leader }
-      guard Machine.monotonicNanoseconds() - start < UInt64(seconds * 1e9) else {
+      if let leader = try queryLeader() { return leader }
+      guard SystemClock.monotonicNanoseconds() - start < UInt64(seconds * 1e9) else {
         let names = options.endpoints.map(\.description).joined(separator: ", ")
         throw LoadError("no node of \(names) leads after \(Int(seconds)) s")
       }
     }
   }
 
-  private func ask() throws(LoadError) -> SocketAddress? {
+  private func queryLeader() throws(LoadError) -> SocketAddress? {
     let load = try Load(options)
-    load.toleratesBreaks = true
+    load.toleratesDisconnects = true
     load.addLinks(options.endpoints.count, to: options.endpoints)
     let scouts = load.links.compactMap { $0 as? RoostLink }
     for scout in scouts {
-      scout.isScout = true
+      scout.isProbe = true
       do throws(SystemError) { try scout.open() } catch { throw LoadError("\(error)") }
     }
     defer { load.close() }

@@ -15,37 +15,37 @@ struct LeaseRun {
     defer { load.close() }
     let granted = try grant(load)
     let renewed = try KeyRun.measure(load)
-    var line = renewed.report(all, load.tally)
+    var line = renewed.report(all, load.statistics)
     line.add("leases", options.leases)
     try load.drain()
-    try load.sayGoodbye()
+    try load.closeSessions()
     return [granted, line]
   }
 
   /// Grants every slot its lease, with as many requests under way as there are clients.
   private func grant(_ load: Load) throws(LoadError) -> JSONLine {
-    var progress = Progress("grant", isQuiet: options.isQuiet, now: load.now)
+    var progress = LoadProgress("grant", isQuiet: options.isQuiet, now: load.now)
     defer { progress.end() }
     load.feed = .nothing
     load.readClock()
-    var measurement = Measurement(load.options, load.tally)
-    load.tally.beginMeasuring(now: load.now)
+    var measurement = Measurement(load.options, load.statistics)
+    load.statistics.beginMeasuring(now: load.now)
     var next = 0
-    while load.tally.done < UInt64(options.leases) {
-      guard load.tally.errors == 0 else {
-        throw LoadError("a lease was not granted: \(load.tally.lastError)")
+    while load.statistics.done < UInt64(options.leases) {
+      guard load.statistics.errors == 0 else {
+        throw LoadError("a lease was not granted: \(load.statistics.lastError)")
       }
-      while next < options.leases, next < Int(load.tally.done) + options.clients {
+      while next < options.leases, next < Int(load.statistics.done) + options.clients {
         try load.issue(next, .grantLease, at: load.now, on: load.link(of: next))
         next += 1
       }
       try load.flushTouched()
       try load.turn(until: load.now + 100_000_000)
-      try progress.look(load.tally, now: load.now)
+      try progress.update(load.statistics, now: load.now)
     }
-    measurement.end(load.tally)
-    load.tally.isMeasuring = false
-    var line = measurement.report(options, load.tally)
+    measurement.end(load.statistics)
+    load.statistics.isMeasuring = false
+    var line = measurement.report(options, load.statistics)
     line.add("part", "grant")
     return line
   }

@@ -21,10 +21,10 @@ final class Load {
   /// Where encrypted bytes are opened.
   var buffer = [UInt8](repeating: 0, count: 1 << 17)
   let poller: Poller
-  private(set) var links: [Link] = []
+  private(set) var links: [BenchLink] = []
   /// How many of the links carry slots: the first ones.
   private(set) var workLinkCount = 0
-  let slots: SlotTable
+  let slots: InFlightTable
   let slotCount: Int
   /// The time of this turn, in nanoseconds.
   private(set) var now: UInt64
@@ -35,16 +35,16 @@ final class Load {
   /// Slots that have nothing to do: until the next arrival, or for good.
   var idle: [Int] = []
   private var nextKey: UInt64 = 0
-  private var touched: [Link] = []
+  private var touched: [BenchLink] = []
 
-  var tally = Tally()
+  var statistics = LoadStatistics()
   /// When the lock that all want was last given back.
   fileprivate var releasedAt: UInt64?
   fileprivate let runName: String
   /// Whether keys are written that may not be there yet.
   var isFilling = false
   /// Whether connections may break, as servers are killed on purpose.
-  var toleratesBreaks = false
+  var toleratesDisconnects = false
   /// Called for each request that ended.
   var observer: ((Int, Bool) -> Void)?
 
@@ -59,14 +59,14 @@ final class Load {
     }
     do throws(SystemError) { poller = try Poller() } catch { throw LoadError("\(error)") }
     slotCount = options.clients
-    slots = SlotTable(count: options.clients)
-    random = SplitMix64(seed: Machine.randomBits())
+    slots = InFlightTable(count: options.clients)
+    random = SplitMix64(seed: SystemRandom.next())
     values = ValueSource(byteCount: options.valueBytes, seed: random.next())
-    now = Machine.monotonicNanoseconds()
+    now = SystemClock.monotonicNanoseconds()
     runName = "bench/" + String(random.next(), radix: 36)
   }
 
-  func readClock() { now = Machine.monotonicNanoseconds() }
+  func readClock() { now = SystemClock.monotonicNanoseconds() }
 
   // MARK: Connections
 
@@ -92,16 +92,16 @@ final class Load {
       try turn(until: now + 10_000_000)
       guard now < deadline else {
         throw LoadError(
-          "\(waiting.address) did not take a connection within \(Int(seconds)) s \(tally.lastError)"
+          "\(waiting.address) did not take a connection within \(Int(seconds)) s \(statistics.lastError)"
         )
       }
     }
   }
 
   /// A connection broke.
-  func didLose(_ link: Link, because reason: String) throws(LoadError) {
-    tally.lastError = reason
-    guard !toleratesBreaks else {
+  func didLose(_ link: BenchLink, because reason: String) throws(LoadError) {
+    statistics.lastError = reason
+    guard !toleratesDisconnects else {
       for slot in stride(from: link.number, to: slotCount, by: max(workLinkCount, 1)) {
         slots[slot].isBusy = false
       }
@@ -118,8 +118,8 @@ final class Load {
   }
 
   /// Ends the sessions.
-  func sayGoodbye() throws(LoadError) {
-    for link in links { link.sayGoodbye() }
+  func closeSessions() throws(LoadError) {
+    for link in links { link.closeSession() }
     try flushTouched()
     try turn(until: now + 20_000_000)
   }
@@ -140,12 +140,12 @@ final class Load {
       let ready = poller[place]
       try links[Int(ready.token)].handle(ready)
     }
-    try takeArrivals()
+    try issueScheduledRequests()
     try flushTouched()
   }
 
   /// Marks a link as having something to send at the end of the turn.
-  func touch(_ link: Link) {
+  func touch(_ link: BenchLink) {
     guard !link.isTouched else { return }
     link.isTouched = true
     touched.append(link)
@@ -160,7 +160,7 @@ final class Load {
     touched.removeAll(keepingCapacity: true)
   }
 
-  private func takeArrivals() throws(LoadError) {
+  private func issueScheduledRequests() throws(LoadError) {
     guard case .open(var schedule) = feed else { return }
     while !idle.isEmpty, let moment = schedule.take(by: now) {
       let slot = idle.removeLast()
@@ -171,7 +171,7 @@ final class Load {
 
   // MARK: Requests
 
-  func link(of slot: Int) -> Link { links[slot % workLinkCount] }
+  func link(of slot: Int) -> BenchLink { links[slot % workLinkCount] }
 
   /// Gives every slot its first request.
   func start(_ feed: Feed) throws(LoadError) {
@@ -182,27 +182,27 @@ final class Load {
     for slot in 0..<slotCount {
       try next(slot, on: link(of: slot))
     }
-    try takeArrivals()
+    try issueScheduledRequests()
     try flushTouched()
   }
 
   /// A slot's request has ended; the link is the slot's own.
-  func finish(_ slot: Int, _ isDone: Bool, on link: Link) throws(LoadError) {
+  func finish(_ slot: Int, _ isDone: Bool, on link: BenchLink) throws(LoadError) {
     slots[slot].isBusy = false
     if isDone {
       let latency = now > slots[slot].intended ? now - slots[slot].intended : 0
-      tally.count(latency, isRead: slots[slot].work == .get, now: now)
+      statistics.count(latency, isRead: slots[slot].work == .get, now: now)
     } else {
-      tally.errors += 1
-      if tally.errors > 100_000, tally.errors > tally.done {
-        throw LoadError("most requests fail: \(tally.lastError)")
+      statistics.errors += 1
+      if statistics.errors > 100_000, statistics.errors > statistics.done {
+        throw LoadError("most requests fail: \(statistics.lastError)")
       }
     }
     if let observer { observer(slot, isDone) }
     try next(slot, on: link)
   }
 
-  private func next(_ slot: Int, on link: Link) throws(LoadError) {
+  private func next(_ slot: Int, on link: BenchLink) throws(LoadError) {
     switch feed {
     case .nothing: return
     case .closed: try begin(slot, at: now, on: link)
@@ -216,7 +216,7 @@ final class Load {
   }
 
   /// Draws what the verb asks next and asks it.
-  private func begin(_ slot: Int, at moment: UInt64, on link: Link) throws(LoadError) {
+  private func begin(_ slot: Int, at moment: UInt64, on link: BenchLink) throws(LoadError) {
     var work = options.verb.work
     if options.verb == .mix {
       work = random.below(100) < UInt64(options.readPercent) ? .get : .put
@@ -230,7 +230,7 @@ final class Load {
     try issue(slot, work, at: moment, on: link)
   }
 
-  func issue(_ slot: Int, _ work: Work, at moment: UInt64, on link: Link) throws(LoadError) {
+  func issue(_ slot: Int, _ work: Work, at moment: UInt64, on link: BenchLink) throws(LoadError) {
     slots[slot].work = work
     slots[slot].isBusy = true
     slots[slot].step = 0
@@ -242,13 +242,13 @@ final class Load {
 
   /// So many watchers were told of a value, which begins with the moment at which its write began.
   func didSee(_ value: Span<UInt8>, times: UInt64 = 1) {
-    guard tally.isMeasuring, value.count >= 16 else { return }
+    guard statistics.isMeasuring, value.count >= 16 else { return }
     var moment: UInt64 = 0
     for index in 0..<16 {
       let byte = value[index]
       moment = moment << 4 | UInt64(byte < 58 ? byte &- 48 : byte &- 87) & 15
     }
-    tally.events.add(now > moment ? now - moment : 0, times: times)
+    statistics.events.add(now > moment ? now - moment : 0, times: times)
   }
 
   var isQuiet: Bool { (0..<slotCount).allSatisfy { !slots[$0].isBusy } }
@@ -261,11 +261,11 @@ extension Load {
 
   /// A slot holds its lock.
   func didAcquire(_ slot: Int) {
-    guard tally.isMeasuring else { return }
+    guard statistics.isMeasuring else { return }
     let intended = slots[slot].intended
-    tally.acquisitions.add(now > intended ? now - intended : 0)
+    statistics.acquisitions.add(now > intended ? now - intended : 0)
     if slots[slot].work == .contendedLock, let releasedAt, now > releasedAt {
-      tally.handovers.add(now - releasedAt)
+      statistics.handovers.add(now - releasedAt)
     }
   }
 

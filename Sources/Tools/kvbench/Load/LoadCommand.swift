@@ -6,11 +6,11 @@ struct LoadCommand {
   static func run(_ verb: Verb, _ words: [String]) -> Int32 {
     do throws(LoadError) {
       let options = try LoadOptions(verb, parsing: words)
-      Progress.keepSignals()
+      LoadProgress.blockSignals()
       for line in try run(options) { print(line) }
       return 0
     } catch {
-      Process.complain("kvbench \(verb.rawValue): \(error)")
+      Process.printError("kvbench \(verb.rawValue): \(error)")
       return 1
     }
   }
@@ -18,7 +18,7 @@ struct LoadCommand {
   private static func run(_ given: LoadOptions) throws(LoadError) -> [JSONLine] {
     guard given.endpoints.isEmpty else { return try run(given, on: nil) }
     let cluster = try LocalCluster(given)
-    defer { cluster.end() }
+    defer { cluster.shutDown() }
     var options = given
     options.endpoints = cluster.addresses
     options.processes = cluster.processes

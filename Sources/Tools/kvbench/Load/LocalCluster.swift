@@ -13,7 +13,7 @@ final class LocalCluster {
     self.options = options
     // Members with a state machine are this very program.
     let name = options.verb == .apply ? "kvbench" : "kvd"
-    program = Self.folderOfThisProgram() + "/" + name
+    program = Self.executableDirectory() + "/" + name
     // SAFETY: the path is terminated.
     guard unsafe access(program, X_OK) == 0 else {
       throw LoadError("there is no \(program); build it: swift build -c release")
@@ -21,11 +21,11 @@ final class LocalCluster {
     folder = try Self.makeFolder(in: options.dataDirectory)
     addresses = try Self.freeAddresses(options.nodes)
     processes = [Int32](repeating: 0, count: options.nodes)
-    for node in 1...options.nodes { try start(node, founds: true) }
+    for node in 1...options.nodes { try start(node, bootstrap: true) }
   }
 
   /// Starts a node that does not run.
-  func start(_ node: Int, founds: Bool = false) throws(LoadError) {
+  func start(_ node: Int, bootstrap: Bool = false) throws(LoadError) {
     let peers = zip(1..., addresses).map { "\($0)=\($1)" }.joined(separator: ",")
     var words = [
       program, "--id", "\(node)", "--cluster-id", "be9c", "--peers", peers, "--data-dir",
@@ -35,7 +35,7 @@ final class LocalCluster {
     if !options.serverOptions.contains(where: { $0.hasPrefix("--protocols") }) {
       words += ["--protocols", "native"]
     }
-    words += options.serverOptions + (founds ? ["--bootstrap"] : [])
+    words += options.serverOptions + (bootstrap ? ["--bootstrap"] : [])
     processes[node - 1] = try Self.spawn(words, log: "\(folder)/n\(node).log")
   }
 
@@ -48,7 +48,7 @@ final class LocalCluster {
     processes[node - 1] = 0
   }
 
-  func end() {
+  func shutDown() {
     for node in 1...options.nodes { kill(node) }
     Self.remove(folder)
   }
@@ -67,7 +67,7 @@ final class LocalCluster {
 
   // MARK: The system
 
-  private static func folderOfThisProgram() -> String {
+  private static func executableDirectory() -> String {
     var bytes = [UInt8](repeating: 0, count: 4096)
     // SAFETY: at most `count` bytes are written.
     let count = unsafe bytes.withUnsafeMutableBytes { buffer in
@@ -83,7 +83,7 @@ final class LocalCluster {
     guard !isMemory(parent) else {
       throw LoadError("\(parent) is memory, not a disk: give --data-dir a directory on a disk")
     }
-    let path = "\(parent)/kvbench-\(String(Machine.randomBits(), radix: 36))"
+    let path = "\(parent)/kvbench-\(String(SystemRandom.next(), radix: 36))"
     guard unsafe mkdir(path, 0o700) == 0 else {
       throw LoadError("\(SystemError("create \(path)", errno: errno))")
     }

@@ -17,14 +17,14 @@ struct Measurement {
   /// Arrivals of an open loop that were due and had not been asked.
   var backlog: UInt64?
 
-  init(_ options: LoadOptions, _ tally: Tally) {
+  init(_ options: LoadOptions, _ tally: LoadStatistics) {
     processes = options.processes
     servers = ServerMeter(options.processes)
     doneBefore = tally.done
     errorsBefore = tally.errors
   }
 
-  mutating func end(_ tally: Tally) {
+  mutating func end(_ tally: LoadStatistics) {
     seconds = meter.wallSeconds
     clientSeconds = meter.processorSeconds
     let after = ServerMeter(processes)
@@ -35,7 +35,7 @@ struct Measurement {
   }
 
   /// The fields that every load has.
-  func report(_ options: LoadOptions, _ tally: Tally) -> JSONLine {
+  func report(_ options: LoadOptions, _ tally: LoadStatistics) -> JSONLine {
     var line = JSONLine()
     line.add("system", options.system.rawValue)
     line.add("verb", options.verb.rawValue)
@@ -53,9 +53,9 @@ struct Measurement {
     if errors > 0 { line.add("last_error", tally.lastError) }
     if let backlog { line.add("backlog", backlog) }
     line.add("", tally.latencies)
-    if let fewest = tally.worstSecond.fewestAnswers {
+    if let fewest = tally.worstSecond.minResponses {
       line.add("worst_second_answers", fewest)
-      line.add("worst_second_p99_us", Double(tally.worstSecond.longestP99) / 1000, digits: 1)
+      line.add("worst_second_p99_us", Double(tally.worstSecond.maxP99) / 1000, digits: 1)
     }
     if tally.reads.count > 0, options.verb == .mix { line.add("read_", tally.reads) }
     if tally.acquisitions.count > 0 { line.add("acquire_", tally.acquisitions) }

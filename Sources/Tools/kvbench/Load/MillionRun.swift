@@ -30,9 +30,9 @@ struct MillionRun {
       for node in 1...options.nodes { try cluster.start(node) }
       var probe = options
       probe.seconds = 120
-      let start = Machine.monotonicNanoseconds()
+      let start = SystemClock.monotonicNanoseconds()
       _ = try ProbeRun(options: probe).run()
-      let restart = Double(Machine.monotonicNanoseconds() - start) / 1e9
+      let restart = Double(SystemClock.monotonicNanoseconds() - start) / 1e9
       line.add("restart_seconds", restart, digits: 2)
     }
     return line

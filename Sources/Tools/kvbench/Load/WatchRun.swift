@@ -16,35 +16,39 @@ struct WatchRun {
     try awaitAll(within: 20)
     let load = try Load(options)
     load.addLinks(options.connections, to: target)
-    let each = min(options.system.watchesAConnection, (options.watchers + 99) / 100)
+    let each = min(options.system.maxWatchesPerConnection, (options.watchers + 99) / 100)
     let connections = (options.watchers + each - 1) / each
     load.addLinks(connections, to: options.endpoints, areWatchers: true)
     try load.connect(within: 40)
     defer { load.close() }
     try subscribe(load, each)
     let measurement = try KeyRun.measure(load)
-    var line = measurement.report(options, load.tally)
+    var line = measurement.report(options, load.statistics)
     line.add("watchers", options.watchers)
     line.add("watcher_connections", connections)
-    line.add("events", load.tally.events.count)
-    line.add("events_per_second", Double(load.tally.events.count) / measurement.seconds, digits: 0)
-    line.add("event_", load.tally.events)
-    let events = Double(max(load.tally.events.count, 1))
+    line.add("events", load.statistics.events.count)
+    line.add(
+      "events_per_second",
+      Double(load.statistics.events.count) / measurement.seconds,
+      digits: 0
+    )
+    line.add("event_", load.statistics.events)
+    let events = Double(max(load.statistics.events.count, 1))
     line.add("server_cpu_us_per_event", measurement.serverSeconds / events * 1e6, digits: 3)
     try load.drain()
-    let heard = load.links.flatMap(\.heard)
+    let heard = load.links.flatMap(\.eventCounts)
     if let least = heard.min(), let most = heard.max() {
       line.add("watcher_events_min", least)
       line.add("watcher_events_max", most)
     }
-    try load.sayGoodbye()
+    try load.closeSessions()
     return line
   }
 
   /// Waits until every server takes connections: one that has just started may not, though the others have a leader.
   private func awaitAll(within seconds: UInt64) throws(LoadError) {
     let load = try Load(options)
-    load.toleratesBreaks = true
+    load.toleratesDisconnects = true
     load.addLinks(options.endpoints.count, to: options.endpoints, areWatchers: true)
     defer { load.close() }
     load.readClock()
@@ -56,7 +60,7 @@ struct WatchRun {
       }
       try load.turn(until: load.now + 10_000_000)
       guard load.now < deadline else {
-        throw LoadError("\(waiting.address) takes no connection: \(load.tally.lastError)")
+        throw LoadError("\(waiting.address) takes no connection: \(load.statistics.lastError)")
       }
     }
   }

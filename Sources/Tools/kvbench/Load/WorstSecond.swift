@@ -7,8 +7,8 @@ struct WorstSecond: Sendable {
   private var end: UInt64
   private var current = Histogram()
   /// Of the whole seconds that are over.
-  private(set) var fewestAnswers: UInt64?
-  private(set) var longestP99: UInt64 = 0
+  private(set) var minResponses: UInt64?
+  private(set) var maxP99: UInt64 = 0
 
   /// Counts seconds from `start`, a moment in nanoseconds, on.
   init(start: UInt64 = 0) { end = start + Self.length }
@@ -22,9 +22,9 @@ struct WorstSecond: Sendable {
   /// Ends all seconds that are over by `now`, also those without an answer.
   mutating func advance(to now: UInt64) {
     while now >= end {
-      fewestAnswers = min(fewestAnswers ?? .max, current.count)
+      minResponses = min(minResponses ?? .max, current.count)
       if current.count > 0 {
-        longestP99 = max(longestP99, current.percentile(0.99))
+        maxP99 = max(maxP99, current.percentile(0.99))
         current.removeAll()
       }
       end += Self.length

@@ -4,7 +4,7 @@ import RoostBase
 ///
 /// Of the answers only frames are read, no headers: a call that fails ends with headers alone, and one that is done sends its
 /// message before them.
-final class EtcdLink: Link {
+final class EtcdLink: BenchLink {
   private static let preface: StaticString = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
   /// What the server may send before it has to hear that it was read.
   static let window = 1 << 28
@@ -24,11 +24,11 @@ final class EtcdLink: Link {
   private var calls: [UInt32: Call] = [:]
   private var nextStream: UInt32 = 1
   private var renewalStream: UInt32?
-  private var renewals = Queue<Int>()
+  private var renewals = FIFOQueue<Int>()
   private var watchStream: UInt32?
   /// How many bytes of data the server still takes.
   private var sendWindow = 65_535
-  private var waiting = Queue<Int>()
+  private var waiting = FIFOQueue<Int>()
   /// Bytes that were read since the server heard of it, in all and of the stream that stays.
   private var unreported = 0
 
@@ -63,11 +63,11 @@ final class EtcdLink: Link {
 
   override func send(_ slot: Int) throws(LoadError) {
     // What has to wait for room must not be overtaken without end.
-    guard waiting.isEmpty, hasRoom else { return waiting.append(slot) }
+    guard waiting.isEmpty, hasCapacity else { return waiting.append(slot) }
     sendNow(slot)
   }
 
-  private var hasRoom: Bool {
+  private var hasCapacity: Bool {
     sendWindow >= load.options.keyBytes + load.options.valueBytes + 512
   }
 
@@ -197,12 +197,12 @@ final class EtcdLink: Link {
       let stream = bytes.big32(at: offset + 5) & 0x7FFF_FFFF
       let payload = bytes.extracting((offset + 9)..<(offset + 9 + length))
       offset += 9 + length
-      try take(kind, flags, stream, payload)
+      try handleFrame(kind, flags, stream, payload)
     }
     return offset
   }
 
-  private func take(
+  private func handleFrame(
     _ kind: UInt8,
     _ flags: UInt8,
     _ stream: UInt32,
@@ -210,7 +210,7 @@ final class EtcdLink: Link {
   ) throws(LoadError) {
     switch HTTP2Frame(rawValue: kind) {
     case .data:
-      try takeData(stream, payload, isPadded: flags & 8 != 0)
+      try handleData(stream, payload, isPadded: flags & 8 != 0)
       if flags & 1 != 0 { try end(stream, because: nil) }
     case .headers:
       if flags & 1 != 0 { try end(stream, because: nil) }
@@ -221,7 +221,7 @@ final class EtcdLink: Link {
       throw LoadError("\(address) ends the connection: \(payload.text())")
     case .windowUpdate where stream == 0 && payload.count == 4:
       sendWindow += Int(payload.big32(at: 0) & 0x7FFF_FFFF)
-      while hasRoom, let slot = waiting.popFirst() { sendNow(slot) }
+      while hasCapacity, let slot = waiting.popFirst() { sendNow(slot) }
     default: break
     }
   }
@@ -233,7 +233,7 @@ final class EtcdLink: Link {
     out.commit(cursor)
   }
 
-  private func takeData(
+  private func handleData(
     _ stream: UInt32,
     _ payload: Span<UInt8>,
     isPadded: Bool
@@ -262,13 +262,13 @@ final class EtcdLink: Link {
       return
     }
     call.message += data.copiedBytes()
-    let taken = try takeMessages(call.message.span, stream)
+    let taken = try handleMessages(call.message.span, stream)
     call.message.removeFirst(taken)
     calls[stream] = call
   }
 
   /// Takes the whole messages of a stream that stays, and answers how many bytes they had.
-  private func takeMessages(_ bytes: Span<UInt8>, _ stream: UInt32) throws(LoadError) -> Int {
+  private func handleMessages(_ bytes: Span<UInt8>, _ stream: UInt32) throws(LoadError) -> Int {
     var offset = 0
     while bytes.count - offset >= 5 {
       let length = Int(bytes.big32(at: offset + 1))
@@ -276,17 +276,17 @@ final class EtcdLink: Link {
       let message = bytes.extracting((offset + 5)..<(offset + 5 + length))
       offset += 5 + length
       if stream == watchStream {
-        takeWatch(message)
+        handleWatchResponse(message)
       } else if let slot = renewals.popFirst() {
         let isAlive = (ProtobufField.first(3, in: message)?.value ?? 0) > 0
-        if !isAlive { load.tally.lastError = "the lease has ended" }
+        if !isAlive { load.statistics.lastError = "the lease has ended" }
         try load.finish(slot, isAlive, on: self)
       }
     }
     return offset
   }
 
-  private func takeWatch(_ message: Span<UInt8>) {
+  private func handleWatchResponse(_ message: Span<UInt8>) {
     var offset = 0
     while let field = ProtobufField.next(in: message, at: &offset) {
       if field.number == 3, field.value == 1 { confirmedWatches += 1 }
@@ -306,7 +306,7 @@ final class EtcdLink: Link {
       throw LoadError("\(address) ended a stream that was to stay")
     }
     guard call.hasMessage, reason == nil else {
-      load.tally.lastError = reason ?? "the call failed"
+      load.statistics.lastError = reason ?? "the call failed"
       return try load.finish(slot, false, on: self)
     }
     let span = call.message.span
@@ -315,23 +315,23 @@ final class EtcdLink: Link {
     case .put, .renewLease: try load.finish(slot, true, on: self)
     case .get, .staleGet:
       let isFound = ProtobufField.first(2, in: message) != nil
-      if !isFound { load.tally.lastError = "the key is not there" }
+      if !isFound { load.statistics.lastError = "the key is not there" }
       try load.finish(slot, isFound, on: self)
     case .grantLease:
       load.slots[slot].number = ProtobufField.first(2, in: message)?.value ?? 0
       try load.finish(slot, load.slots[slot].number != 0, on: self)
-    case .lock, .contendedLock: try takeLock(slot, message)
+    case .lock, .contendedLock: try handleLockResponse(slot, message)
     }
   }
 
-  private func takeLock(_ slot: Int, _ message: Span<UInt8>) throws(LoadError) {
+  private func handleLockResponse(_ slot: Int, _ message: Span<UInt8>) throws(LoadError) {
     switch load.slots[slot].step {
     case 0:
       load.slots[slot].number = ProtobufField.first(2, in: message)?.value ?? 0
       sendLock(slot)
     case 1:
       guard let key = ProtobufField.first(2, in: message) else {
-        load.tally.lastError = "a lock without a key"
+        load.statistics.lastError = "a lock without a key"
         return try load.finish(slot, false, on: self)
       }
       load.didAcquire(slot)

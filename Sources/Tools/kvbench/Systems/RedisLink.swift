@@ -4,8 +4,8 @@ import RoostBase
 ///
 /// Where copies have to confirm a write, `WAIT` follows each one, and the write counts when enough have. A connection
 /// waits while its `WAIT` does, so such loads want one connection a client.
-final class RedisLink: Link {
-  private var queue = Queue<Int>()
+final class RedisLink: BenchLink {
+  private var queue = FIFOQueue<Int>()
   /// How many replies of the first slot in the queue have come.
   private var part = 0
   private var isFirstGood = true
@@ -88,7 +88,7 @@ final class RedisLink: Link {
   // MARK: Answers
 
   /// One reply: its kind, its number or length, where its bytes are and where it ends.
-  private struct Answer {
+  private struct ParsedReply {
     var kind: UInt8
     var number: Int
     var bytes: Range<Int>
@@ -99,7 +99,7 @@ final class RedisLink: Link {
 
   override func receive(_ bytes: Span<UInt8>) throws(LoadError) -> Int {
     var offset = 0
-    while offset < bytes.count, let answer = Self.answer(in: bytes, at: offset) {
+    while offset < bytes.count, let answer = Self.parseReply(in: bytes, at: offset) {
       offset = answer.end
       if isWatcher {
         if let value = answer.third, !value.isEmpty {
@@ -108,17 +108,23 @@ final class RedisLink: Link {
           confirmedWatches += 1
         }
       } else {
-        try take(answer, in: bytes)
+        try handleReply(answer, in: bytes)
       }
     }
     return offset
   }
 
-  private static func answer(in bytes: Span<UInt8>, at start: Int) -> Answer? {
+  private static func parseReply(in bytes: Span<UInt8>, at start: Int) -> ParsedReply? {
     guard let line = bytes.firstIndex(of: UInt8(ascii: "\n"), from: start) else { return nil }
     let number = bytes.decimal(from: start + 1)
     let text = (start + 1)..<max(start + 1, line - 1)
-    var answer = Answer(kind: bytes[start], number: number, bytes: text, end: line + 1, third: nil)
+    var answer = ParsedReply(
+      kind: bytes[start],
+      number: number,
+      bytes: text,
+      end: line + 1,
+      third: nil
+    )
     switch answer.kind {
     case UInt8(ascii: "$") where number >= 0:
       guard bytes.count - answer.end >= number + 2 else { return nil }
@@ -126,7 +132,7 @@ final class RedisLink: Link {
       answer.end += number + 2
     case UInt8(ascii: "*") where number > 0:
       for element in 0..<number {
-        guard answer.end < bytes.count, let part = Self.answer(in: bytes, at: answer.end) else {
+        guard answer.end < bytes.count, let part = Self.parseReply(in: bytes, at: answer.end) else {
           return nil
         }
         if element == 2, part.kind == UInt8(ascii: "$") { answer.third = part.bytes }
@@ -137,7 +143,7 @@ final class RedisLink: Link {
     return answer
   }
 
-  private func take(_ answer: Answer, in bytes: Span<UInt8>) throws(LoadError) {
+  private func handleReply(_ answer: ParsedReply, in bytes: Span<UInt8>) throws(LoadError) {
     guard let slot = queue.first else { throw LoadError("\(address) answered what was not asked") }
     let work = load.slots[slot].work
     let isWrite = work != .get && work != .staleGet
@@ -145,16 +151,16 @@ final class RedisLink: Link {
     let last = isWrite ? published + (load.options.replicas > 0 ? 1 : 0) : 0
     if answer.kind == UInt8(ascii: "-") {
       isFirstGood = false
-      load.tally.lastError = bytes.extracting(answer.bytes).text()
+      load.statistics.lastError = bytes.extracting(answer.bytes).text()
     }
     let isNothing = answer.kind == UInt8(ascii: "$") && answer.number < 0
     if part == 0, isNothing, !isWrite || work == .lock {
       isFirstGood = false
-      load.tally.lastError = isWrite ? "the lock is held" : "the key is not there"
+      load.statistics.lastError = isWrite ? "the lock is held" : "the key is not there"
     }
     if part == last, isWrite, load.options.replicas > 0, answer.number < load.options.replicas {
       isFirstGood = false
-      load.tally.lastError = "too few replicas have confirmed it"
+      load.statistics.lastError = "too few replicas have confirmed it"
     }
     guard part == last else {
       part += 1

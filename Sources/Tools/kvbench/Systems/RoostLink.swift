@@ -5,7 +5,7 @@ import RoostWire
 ///
 /// Every mutating request carries its at-most-once identity and the lowest number that is unanswered, as a client in real life does.
 /// The correlation of a request is its slot's place on this connection.
-final class RoostLink: Link {
+final class RoostLink: BenchLink {
   /// The most requests of a session that may be unanswered.
   static let window = 512
   private static let openCorrelation = UInt64.max
@@ -15,7 +15,7 @@ final class RoostLink: Link {
   /// What the node said of itself and its leader.
   private(set) var hello: HelloReply?
   /// Whether it wants to know who leads, and nothing else.
-  var isScout = false
+  var isProbe = false
 
   var session = SessionID.zero
   private var nextSequence: UInt64 = 1
@@ -49,9 +49,9 @@ final class RoostLink: Link {
   }
 
   /// Which of this link's slots it is.
-  private func place(of slot: Int) -> UInt64 { UInt64(slot / load.workLinkCount) }
+  private func localIndex(of slot: Int) -> UInt64 { UInt64(slot / load.workLinkCount) }
 
-  private func takeSequence(for slot: Int) -> UInt64 {
+  private func allocateSequence(for slot: Int) -> UInt64 {
     let sequence = nextSequence
     nextSequence += 1
     isAnswered[Int(sequence & 1023)] = false
@@ -71,9 +71,9 @@ final class RoostLink: Link {
     let (keyBytes, valueBytes) = (load.options.keyBytes, load.options.valueBytes)
     let body = 24 + 1 + 1 + 2 + keyBytes + 4 + valueBytes
     var cursor = out.grow(by: FrameHeader.byteCount + body)
-    let start = unsafe cursor.place
-    writeHeader(.request, body: body, correlation: place(of: slot), to: &cursor)
-    let sequence = takeSequence(for: slot)
+    let start = unsafe cursor.position
+    writeHeader(.request, body: body, correlation: localIndex(of: slot), to: &cursor)
+    let sequence = allocateSequence(for: slot)
     cursor.write(session.rawValue)
     cursor.write(sequence)
     cursor.write(firstIncomplete)
@@ -92,9 +92,9 @@ final class RoostLink: Link {
     let (keyBytes, valueBytes) = (load.options.keyBytes, load.options.valueBytes)
     let body = 24 + 3 + 4 + keyBytes + valueBytes
     var cursor = out.grow(by: FrameHeader.byteCount + body)
-    let start = unsafe cursor.place
-    writeHeader(.request, body: body, correlation: place(of: slot), to: &cursor)
-    let sequence = takeSequence(for: slot)
+    let start = unsafe cursor.position
+    writeHeader(.request, body: body, correlation: localIndex(of: slot), to: &cursor)
+    let sequence = allocateSequence(for: slot)
     cursor.write(session.rawValue)
     cursor.write(sequence)
     cursor.write(firstIncomplete)
@@ -111,8 +111,8 @@ final class RoostLink: Link {
     let keyBytes = load.options.keyBytes
     let body = 1 + 1 + 2 + keyBytes + 8
     var cursor = out.grow(by: FrameHeader.byteCount + body)
-    let start = unsafe cursor.place
-    writeHeader(.query, body: body, correlation: place(of: slot), to: &cursor)
+    let start = unsafe cursor.position
+    writeHeader(.query, body: body, correlation: localIndex(of: slot), to: &cursor)
     cursor.write(level.rawValue)
     cursor.write(UInt8(5))
     cursor.write(UInt16(keyBytes))
@@ -167,20 +167,20 @@ final class RoostLink: Link {
   private func sendCommand(_ slot: Int, _ command: Command) {
     let identity = RequestIdentity.session(
       session,
-      SequenceNumber(takeSequence(for: slot)),
+      SequenceNumber(allocateSequence(for: slot)),
       firstIncomplete: SequenceNumber(firstIncomplete)
     )
-    sendRequest(Request(identity, command), correlation: place(of: slot))
+    sendRequest(Request(identity, command), correlation: localIndex(of: slot))
   }
 
   private func sendRequest(_ request: Request, correlation: UInt64) {
     var bytes: [UInt8] = []
-    bytes.appendFrame(.request, correlation: correlation) { request.encode(into: &$0) }
+    bytes.appendFrame(.request, correlationID: correlation) { request.encode(into: &$0) }
     out.append(bytes)
     load.touch(self)
   }
 
-  override func sayGoodbye() {
+  override func closeSession() {
     guard session > .zero, isReady else { return }
     let first = SequenceNumber(firstIncomplete)
     let identity = RequestIdentity.session(
@@ -203,10 +203,10 @@ final class RoostLink: Link {
         guard reply.verdict == .accepted else {
           throw WireError.invalid("hello: \(reply.verdict)")
         }
-        if isScout || isWatcher { isReady = true } else { openSession(reply) }
+        if isProbe || isWatcher { isReady = true } else { openSession(reply) }
       }
     } catch {
-      return try refuse("does not greet as a node does: \(error)")
+      return try reject("does not greet as a node does: \(error)")
     }
     while true {
       let header: FrameHeader
@@ -218,14 +218,14 @@ final class RoostLink: Link {
       } catch {
         throw LoadError("\(address) sent what is no frame: \(error)")
       }
-      try take(header, rest.extracting(first: header.bodyByteCount))
+      try handleFrame(header, rest.extracting(first: header.bodyByteCount))
       rest = rest.extracting(droppingFirst: header.bodyByteCount)
     }
     return bytes.count - rest.count
   }
 
-  private func refuse(_ reason: String) throws(LoadError) -> Int {
-    try loseHope(reason)
+  private func reject(_ reason: String) throws(LoadError) -> Int {
+    try fail(reason)
     return 0
   }
 
@@ -238,26 +238,26 @@ final class RoostLink: Link {
     sendRequest(Request(identity, .openSession(open)), correlation: Self.openCorrelation)
   }
 
-  private func take(_ header: FrameHeader, _ body: Span<UInt8>) throws(LoadError) {
+  private func handleFrame(_ header: FrameHeader, _ body: Span<UInt8>) throws(LoadError) {
     switch header.kind {
     case .reply: break
-    case .event: return try takeEvent(body)
+    case .event: return try handleEvent(body)
     default: throw LoadError("\(address) sent a frame of kind \(header.kind)")
     }
-    guard header.correlation < Self.watchCorrelation else {
-      return try takeOwn(header.correlation, body)
+    guard header.correlationID < Self.watchCorrelation else {
+      return try handleControlReply(header.correlationID, body)
     }
-    let slot = Int(header.correlation) * load.workLinkCount + number
+    let slot = Int(header.correlationID) * load.workLinkCount + number
     guard slot < load.slotCount, body.count >= 3 else {
       throw LoadError("\(address) answered what was not asked")
     }
     let isDone = body[0] == 0 && body[1] == 0
-    if !isDone { load.tally.lastError = Self.failure(body) }
+    if !isDone { load.statistics.lastError = Self.failure(body) }
     switch load.slots[slot].work {
     case .get, .staleGet:
       // Kind 3, a revision, and whether the key is there.
       let isFound = isDone && body.count > 11 && body[2] == 3 && body[11] == 1
-      if isDone, !isFound { load.tally.lastError = "the key is not there" }
+      if isDone, !isFound { load.statistics.lastError = "the key is not there" }
       try load.finish(slot, isFound, on: self)
     case .put:
       didAnswer(load.slots[slot].sequence)
@@ -271,11 +271,11 @@ final class RoostLink: Link {
       try load.finish(slot, isDone && body.count > 7 && body[7] == 1, on: self)
     case .lock, .contendedLock:
       didAnswer(load.slots[slot].sequence)
-      try takeLockReply(slot, body, isDone)
+      try handleLockReply(slot, body, isDone)
     }
   }
 
-  private func takeLockReply(
+  private func handleLockReply(
     _ slot: Int,
     _ body: Span<UInt8>,
     _ isDone: Bool
@@ -290,7 +290,7 @@ final class RoostLink: Link {
     load.didRelease(slot)
   }
 
-  private func takeEvent(_ body: Span<UInt8>) throws(LoadError) {
+  private func handleEvent(_ body: Span<UInt8>) throws(LoadError) {
     guard body.count > 9 else { throw LoadError("\(address) sent a short event") }
     if body[0] == 1 {
       let sequence = Self.number(in: body, at: 1)
@@ -298,33 +298,33 @@ final class RoostLink: Link {
       where load.slots[slot].sequence == sequence && load.slots[slot].step == 1 {
         let reply = body.extracting(droppingFirst: 9)
         let isDone = reply.count >= 3 && reply[0] == 0 && reply[1] == 0
-        if !isDone { load.tally.lastError = Self.failure(reply) }
-        return try takeLockReply(slot, reply, isDone)
+        if !isDone { load.statistics.lastError = Self.failure(reply) }
+        return try handleLockReply(slot, reply, isDone)
       }
     } else if body[0] == 16 {
-      try takeWatchEvent(body)
+      try handleWatchEvent(body)
     }
   }
 
   /// An event of watches: their numbers, 17 bytes, and changes that each of them is told.
-  private func takeWatchEvent(_ body: Span<UInt8>) throws(LoadError) {
+  private func handleWatchEvent(_ body: Span<UInt8>) throws(LoadError) {
     let watchCount = Int(body.little32(at: 1))
     guard body.count >= 5 + 8 * watchCount + 21 else {
       throw LoadError("\(address) sent a short event")
     }
     let changes = body.extracting(droppingFirst: 5 + 8 * watchCount + 17)
-    let changeCount = takeChanges(changes, ofWatches: UInt64(watchCount))
+    let changeCount = handleChanges(changes, ofWatches: UInt64(watchCount))
     for place in 0..<watchCount {
       let watch = body.little64(at: 5 + 8 * place)
-      guard watch > 0, watch <= heard.count else {
+      guard watch > 0, watch <= eventCounts.count else {
         throw LoadError("\(address) told of watch \(watch), which there is not")
       }
-      heard[Int(watch) - 1] += changeCount
+      eventCounts[Int(watch) - 1] += changeCount
     }
   }
 
   /// Takes the values of changes: flags, key behind 2, value behind 4, three numbers and a lease; answers how many there were.
-  private func takeChanges(_ body: Span<UInt8>, ofWatches watchCount: UInt64) -> UInt64 {
+  private func handleChanges(_ body: Span<UInt8>, ofWatches watchCount: UInt64) -> UInt64 {
     var offset = 4
     var count: UInt64 = 0
     for _ in 0..<body.little32(at: 0) {
@@ -348,17 +348,17 @@ final class RoostLink: Link {
     var key: [UInt8] = Array("k".utf8)
     key += [UInt8](repeating: UInt8(ascii: "0"), count: load.options.keyBytes - 1)
     var bytes: [UInt8] = []
-    heard = [UInt64](repeating: 0, count: count)
+    eventCounts = [UInt64](repeating: 0, count: count)
     for watch in 1...UInt64(count) {
       let request = WatchRequest(watch: watch, range: KeyRange(from: key, to: key + [0]))
-      bytes.appendFrame(.watch, correlation: Self.watchCorrelation + watch) {
+      bytes.appendFrame(.watch, correlationID: Self.watchCorrelation + watch) {
         request.encode(into: &$0)
       }
     }
     out.append(bytes)
   }
 
-  private func takeOwn(_ correlation: UInt64, _ body: Span<UInt8>) throws(LoadError) {
+  private func handleControlReply(_ correlation: UInt64, _ body: Span<UInt8>) throws(LoadError) {
     if correlation < Self.closeCorrelation {
       guard body.count >= 3, body[0] == 0, body[1] == 0 else {
         throw LoadError("\(address) watches nothing: \(Self.failure(body))")
@@ -370,7 +370,7 @@ final class RoostLink: Link {
     guard let reply = try? Reply(decodingAll: body.copied()),
       case .sessionOpened(let opened) = reply
     else {
-      return try loseHope("no session: \(Self.failure(body))")
+      return try fail("no session: \(Self.failure(body))")
     }
     session = opened.session
     isReady = true

@@ -2,7 +2,7 @@
 ///
 /// Little-endian. A request: length of the rest 4, id 4, what 4 (1 put, 2 get), key's length 4, key, value. An answer:
 /// length of the rest 4, id 4, value.
-final class SkeletonLink: Link {
+final class SkeletonLink: BenchLink {
   override func send(_ slot: Int) throws(LoadError) {
     let isPut = load.slots[slot].work == .put
     let (keyBytes, valueBytes) = (load.options.keyBytes, isPut ? load.options.valueBytes : 0)

@@ -6,7 +6,7 @@ enum System: String, CaseIterable, Sendable, CustomStringConvertible {
 
   var description: String { rawValue }
 
-  func makeLink(_ load: Load, number: Int, address: SocketAddress) -> Link {
+  func makeLink(_ load: Load, number: Int, address: SocketAddress) -> BenchLink {
     switch self {
     case .roost: RoostLink(load: load, number: number, address: address)
     case .skeleton: SkeletonLink(load: load, number: number, address: address)
@@ -29,7 +29,7 @@ enum System: String, CaseIterable, Sendable, CustomStringConvertible {
   }
 
   /// How many watches a connection may have, where one that is told twice tells nothing more.
-  var watchesAConnection: Int {
+  var maxWatchesPerConnection: Int {
     switch self {
     case .redis, .zookeeper: 1
     default: 1000

@@ -2,7 +2,7 @@
 ///
 /// A linearizable read is a `sync` and then a read, as its manual has it. Locks follow its recipe: a sequential ephemeral node,
 /// and a watch on the one before.
-final class ZooKeeperLink: Link {
+final class ZooKeeperLink: BenchLink {
   private enum Expectation {
     case nothing
     case end
@@ -27,7 +27,7 @@ final class ZooKeeperLink: Link {
   private var expectations: [(what: Expectation, slot: Int)] = []
   private var firstExpectation = 0
   private var nextNumber: UInt32 = 1
-  private var isGreeted = false
+  private var isHandshakeComplete = false
   /// The path of the node that each slot has made, and who waits for which to go.
   private var nodes: [Int: [UInt8]] = [:]
   private var awaited: [[UInt8]: Int] = [:]
@@ -35,7 +35,7 @@ final class ZooKeeperLink: Link {
   override func reset() {
     expectations = []
     firstExpectation = 0
-    isGreeted = false
+    isHandshakeComplete = false
     nodes = [:]
     awaited = [:]
   }
@@ -54,7 +54,7 @@ final class ZooKeeperLink: Link {
 
   // MARK: Asking
 
-  private func ask(_ kind: Kind, _ what: Expectation, _ slot: Int = 0, body: [UInt8]) {
+  private func sendRequest(_ kind: Kind, _ what: Expectation, _ slot: Int = 0, body: [UInt8]) {
     var cursor = out.grow(by: 12 + body.count)
     cursor.write(big: UInt32(8 + body.count))
     cursor.write(big: nextNumber)
@@ -100,7 +100,7 @@ final class ZooKeeperLink: Link {
     let access =
       Self.big(1) + Self.big(31) + Self.path("world") + Self.path("anyone")
     let body = Self.buffer(path) + Self.buffer(data) + access + Self.big(flags)
-    ask(.create, what, slot, body: body)
+    sendRequest(.create, what, slot, body: body)
   }
 
   private func nextValue() -> [UInt8] {
@@ -114,11 +114,11 @@ final class ZooKeeperLink: Link {
     case .put where load.isFilling: create(path, nextValue(), flags: 0, .end, slot)
     case .put:
       let body = Self.buffer(path) + Self.buffer(nextValue()) + Self.big(.max)
-      ask(.setData, .end, slot, body: body)
+      sendRequest(.setData, .end, slot, body: body)
     case .get:
-      ask(.sync, .nothing, body: Self.buffer(path))
-      ask(.getData, .end, slot, body: Self.buffer(path) + [0])
-    case .staleGet: ask(.getData, .end, slot, body: Self.buffer(path) + [0])
+      sendRequest(.sync, .nothing, body: Self.buffer(path))
+      sendRequest(.getData, .end, slot, body: Self.buffer(path) + [0])
+    case .staleGet: sendRequest(.getData, .end, slot, body: Self.buffer(path) + [0])
     case .lock, .contendedLock:
       let directory = lockDirectory(slot)
       if nodes[slot] == nil {
@@ -134,7 +134,7 @@ final class ZooKeeperLink: Link {
   override func subscribe(_ count: Int) throws(LoadError) {
     guard count == 1 else { throw LoadError("zookeeper tells a session once: one watcher on each") }
     // A persistent watch says that the key changed; its value has to be fetched.
-    ask(.addWatch, .watch, body: Self.buffer(keyPath(0)) + Self.big(0))
+    sendRequest(.addWatch, .watch, body: Self.buffer(keyPath(0)) + Self.big(0))
   }
 
   // MARK: Answers
@@ -146,11 +146,11 @@ final class ZooKeeperLink: Link {
       guard bytes.count - offset >= 4 + length else { break }
       let message = bytes.extracting((offset + 4)..<(offset + 4 + length))
       offset += 4 + length
-      if isGreeted {
+      if isHandshakeComplete {
         guard message.count >= 16 else { throw LoadError("\(address) sent a short answer") }
-        try take(message)
+        try handleMessage(message)
       } else {
-        isGreeted = true
+        isHandshakeComplete = true
         if load.isFilling { create(Array("/b".utf8), [], flags: 0, .nothing, 0) }
         isReady = true
       }
@@ -158,11 +158,11 @@ final class ZooKeeperLink: Link {
     return offset
   }
 
-  private func take(_ message: Span<UInt8>) throws(LoadError) {
+  private func handleMessage(_ message: Span<UInt8>) throws(LoadError) {
     let number = Int32(bitPattern: message.big32(at: 0))
     let failure = Int32(bitPattern: message.big32(at: 12))
     if number == -2 { return }
-    if number == -1 { return try takeEvent(message) }
+    if number == -1 { return try handleEvent(message) }
     guard firstExpectation < expectations.count else {
       throw LoadError("\(address) answered what was not asked")
     }
@@ -177,8 +177,8 @@ final class ZooKeeperLink: Link {
       return try load.finish(slot, true, on: self)
     }
     if failure != 0, what != .nothing, what != .absence {
-      load.tally.lastError = "zookeeper's error \(failure)"
-      if what == .watch || what == .fetched { throw LoadError(load.tally.lastError) }
+      load.statistics.lastError = "zookeeper's error \(failure)"
+      if what == .watch || what == .fetched { throw LoadError(load.statistics.lastError) }
       return try load.finish(slot, false, on: self)
     }
     switch what {
@@ -186,11 +186,11 @@ final class ZooKeeperLink: Link {
     case .end: try load.finish(slot, true, on: self)
     case .made:
       nodes[slot] = Self.string(in: message, at: 16)
-      askForChildren(slot)
-    case .children: try takeChildren(message, slot)
+      requestChildren(slot)
+    case .children: try handleChildren(message, slot)
     case .absence where failure == -101:
       awaited = awaited.filter { $0.value != slot }
-      askForChildren(slot)
+      requestChildren(slot)
     case .absence: break
     case .watch: confirmedWatches += 1
     case .fetched:
@@ -206,23 +206,23 @@ final class ZooKeeperLink: Link {
     return message.extracting((offset + 4)..<(offset + 4 + length)).copiedBytes()
   }
 
-  private func askForChildren(_ slot: Int) {
-    ask(.getChildren, .children, slot, body: Self.buffer(lockDirectory(slot)) + [0])
+  private func requestChildren(_ slot: Int) {
+    sendRequest(.getChildren, .children, slot, body: Self.buffer(lockDirectory(slot)) + [0])
   }
 
-  private func takeEvent(_ message: Span<UInt8>) throws(LoadError) {
+  private func handleEvent(_ message: Span<UInt8>) throws(LoadError) {
     let path = Self.string(in: message, at: 24)
     if isWatcher {
       // Kind 3: the data changed.
       if message.count >= 20, message.big32(at: 16) == 3 {
-        ask(.getData, .fetched, body: Self.buffer(path) + [0])
+        sendRequest(.getData, .fetched, body: Self.buffer(path) + [0])
       }
     } else if let slot = awaited.removeValue(forKey: path) {
-      askForChildren(slot)
+      requestChildren(slot)
     }
   }
 
-  private func takeChildren(_ message: Span<UInt8>, _ slot: Int) throws(LoadError) {
+  private func handleChildren(_ message: Span<UInt8>, _ slot: Int) throws(LoadError) {
     let directory = lockDirectory(slot) + [UInt8(ascii: "/")]
     let own = Array((nodes[slot] ?? []).dropFirst(directory.count))
     var before: [UInt8]?
@@ -235,10 +235,10 @@ final class ZooKeeperLink: Link {
     }
     if let before {
       awaited[directory + before] = slot
-      return ask(.exists, .absence, slot, body: Self.buffer(directory + before) + [1])
+      return sendRequest(.exists, .absence, slot, body: Self.buffer(directory + before) + [1])
     }
     load.didAcquire(slot)
-    ask(.delete, .end, slot, body: Self.buffer(directory + own) + Self.big(.max))
+    sendRequest(.delete, .end, slot, body: Self.buffer(directory + own) + Self.big(.max))
     load.didRelease(slot)
   }
 }

@@ -5,7 +5,7 @@ import RoostWire
 enum RequestForgery {
   /// `wasSent` says whether a call of that number went out before.
   static func applyInjectedBug(
-    _ bug: PlantedBug?,
+    _ bug: InjectedBug?,
     to bytes: [UInt8],
     wasSent: (UInt64) -> Bool
   ) -> [UInt8] {
@@ -17,11 +17,11 @@ enum RequestForgery {
       input = input.extracting(droppingFirst: header.bodyByteCount)
       if header.kind == .request {
         switch bug {
-        case .newNameForRetry: if wasSent(header.correlation) { body = renamed(body) }
+        case .newNameForRetry: if wasSent(header.correlationID) { body = renamed(body) }
         case .acknowledgesUnheard: body = acknowledging(body)
         }
       }
-      output.appendFrame(header.kind, correlation: header.correlation) { $0 += body }
+      output.appendFrame(header.kind, correlationID: header.correlationID) { $0 += body }
     }
     // What is no frame (a greeting) goes as it is.
     return output.isEmpty ? bytes : output
@@ -33,7 +33,7 @@ enum RequestForgery {
     var replies: [UInt64] = []
     while let header = try? FrameHeader.next(in: &input, bodyLimit: FrameHeader.bodyLimit) {
       input = input.extracting(droppingFirst: header.bodyByteCount)
-      if header.kind == .reply { replies.append(header.correlation) }
+      if header.kind == .reply { replies.append(header.correlationID) }
     }
     return Dictionary(zip(replies, replies.reversed())) { first, _ in first }
   }

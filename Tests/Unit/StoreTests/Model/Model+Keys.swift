@@ -61,7 +61,7 @@ extension Model {
 
   mutating func execute(_ operation: Operation, _ session: UInt64) throws(Failure) -> Reply {
     if case .deleteRange(let delete) = operation, delete.limit == nil, !delete.wantsPrevious,
-      delete.lockGuard == nil, bindings.isEmpty
+      delete.fence == nil, bindings.isEmpty
     {
       let found = keys(in: delete.range)
       for version in found { set(version.key, nil) }
@@ -197,7 +197,7 @@ extension Model {
     _ options: WriteOptions,
     _ running: inout Running
   ) throws(Failure) -> UInt64 {
-    try checkGuard(options.lockGuard, key)
+    try checkGuard(options.fence, key)
     let old = current(key)
     let isMet =
       switch options.condition {
@@ -223,12 +223,14 @@ extension Model {
     }
   }
 
-  private func checkGuard(_ lockGuard: LockGuard?, _ key: [UInt8]) throws(Failure) {
+  private func checkGuard(_ lockGuard: Fence?, _ key: [UInt8]) throws(Failure) {
     if let lockGuard, !holds(lockGuard) { throw Failure(.fenced, bytes: lockGuard.lock) }
     let bound = bindings.filter { key.starts(with: $0.prefix) }
       .max { $0.prefix.count < $1.prefix.count }
     guard let bound else { return }
-    guard lockGuard?.lock == bound.lock else { throw Failure(.prefixBound, bytes: bound.lock) }
+    guard lockGuard?.lock == bound.lock else {
+      throw Failure(.fencingTokenRequired, bytes: bound.lock)
+    }
   }
 
   private mutating func run(
@@ -254,7 +256,7 @@ extension Model {
     guard previous.reduce(0, { $0 + $1.encoded().count }) <= limits.replyBytes else {
       throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
     }
-    for version in removed { try checkGuard(delete.lockGuard, version.key) }
+    for version in removed { try checkGuard(delete.fence, version.key) }
     for version in removed { set(version.key, nil) }
     return .deleted(
       Deleted(
@@ -267,7 +269,7 @@ extension Model {
   }
 
   private mutating func run(
-    _ transaction: Transaction,
+    _ transaction: TransactionOperation,
     _ running: inout Running
   ) throws(Failure) -> Reply {
     var succeeded = true
@@ -444,12 +446,12 @@ extension Model {
 
   var stateHash: UInt64 {
     var sum: UInt64 = 0
-    let memory = RecordMemory()
+    let memory = RecordAllocator()
     for version in keys(in: .everything) {
       let record = memory.make(
         version.key.span,
         version.value.span,
-        Record.Numbers(
+        KeyRecord.Metadata(
           modified: version.modified,
           created: version.created,
           version: version.version,

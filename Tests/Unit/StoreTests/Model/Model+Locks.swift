@@ -28,7 +28,7 @@ extension Model {
     }
   }
 
-  func holds(_ lockGuard: LockGuard) -> Bool {
+  func holds(_ lockGuard: Fence) -> Bool {
     claims.contains { claim in
       claim.token == lockGuard.token && claim.token != 0 && session(claim.session) != nil
         && claim.wants.contains { $0.name == lockGuard.lock }
@@ -45,7 +45,7 @@ extension Model {
   }
 
   /// Whether a lock would take in another holder, were nobody waiting.
-  private func admits(_ want: Acquire.Want) -> Bool {
+  private func admits(_ want: Acquire.Target) -> Bool {
     let holders = holders(of: want.name)
     if let lock = locks.first(where: { $0.name == want.name }), lock.restsUntil > time {
       return false
@@ -71,28 +71,28 @@ extension Model {
     if acquire.isReentrant,
       let place = claims.firstIndex(where: { claim in
         claim.token != 0 && claim.session == session && claim.owner == acquire.owner
-          && claim.wants.contains(acquire.wants[0])
+          && claim.wants.contains(acquire.targets[0])
       })
     {
       // A claim of several locks counts each by itself; the workload re-enters single ones alone.
       let newest = claims.indices.filter { place in
         let claim = claims[place]
         return claim.token != 0 && claim.session == session && claim.owner == acquire.owner
-          && claim.wants.contains(acquire.wants[0])
+          && claim.wants.contains(acquire.targets[0])
       }.max { claims[$0].token < claims[$1].token }
       depths[
-        Depth(claim: claims[newest ?? place].number, lock: acquire.wants[0].name),
+        Depth(claim: claims[newest ?? place].number, lock: acquire.targets[0].name),
         default: 1
       ] += 1
       return .lock(.granted(token: claims[newest ?? place].token))
     }
-    for (index, want) in acquire.wants.enumerated() {
+    for (index, want) in acquire.targets.enumerated() {
       var total: UInt32 = 0
       if case .permits(_, let permits) = want.mode { total = permits }
       if let lock = locks.first(where: { $0.name == want.name }), lock.total != total {
         throw Failure(.lockModeMismatch, bytes: want.name)
       }
-      if acquire.wants[..<index].contains(where: { $0.name == want.name }) {
+      if acquire.targets[..<index].contains(where: { $0.name == want.name }) {
         throw Failure(.lockAlreadyHeld, bytes: want.name)
       }
     }
@@ -100,7 +100,7 @@ extension Model {
     guard claims.count < limits.claims, parts < limits.claims * 2 else {
       throw Failure(.limitReached, detail: UInt64(limits.claims))
     }
-    let isFree = acquire.wants.allSatisfy { waiters(of: $0.name).isEmpty && admits($0) }
+    let isFree = acquire.targets.allSatisfy { waiters(of: $0.name).isEmpty && admits($0) }
     if !isFree { try mayWait(acquire, session) }
     return add(acquire, session, sequence, isFree: isFree)
   }
@@ -117,7 +117,7 @@ extension Model {
       session: session,
       sequence: sequence,
       owner: acquire.owner,
-      wants: acquire.wants,
+      wants: acquire.targets,
       delay: min(acquire.delay, 60_000) * 1_000_000,
       deadline: wait > UInt64.max - time ? .max : time + wait,
       since: time
@@ -125,14 +125,14 @@ extension Model {
     claim.hasWaited = !isFree
     nextClaim += 1
     claimIDOf[claim.number] = claimIDs.next()
-    for want in acquire.wants where !locks.contains(where: { $0.name == want.name }) {
+    for want in acquire.targets where !locks.contains(where: { $0.name == want.name }) {
       var total: UInt32 = 0
       if case .permits(_, let permits) = want.mode { total = permits }
       locks.append((want.name, lockIDs.next(), total, 0))
     }
     claims.append(claim)
     guard isFree else {
-      let ahead = acquire.wants.map { waiters(of: $0.name).count - 1 }.max() ?? 0
+      let ahead = acquire.targets.map { waiters(of: $0.name).count - 1 }.max() ?? 0
       return .lock(.waiting(ahead: UInt64(ahead)))
     }
     grant(claims.count - 1)
@@ -156,12 +156,12 @@ extension Model {
     func isAsker(_ claim: Claim) -> Bool {
       claim.session == session && claim.owner == acquire.owner
     }
-    for want in acquire.wants where holders(of: want.name).contains(where: isAsker) {
+    for want in acquire.targets where holders(of: want.name).contains(where: isAsker) {
       throw Failure(.lockAlreadyHeld, bytes: want.name)
     }
-    guard acquire.wait > 0 else { throw Failure(.lockBusy, bytes: acquire.wants[0].name) }
+    guard acquire.wait > 0 else { throw Failure(.lockBusy, bytes: acquire.targets[0].name) }
     var reached: [Int] = []
-    var open = blockers(acquire.wants, before: .max)
+    var open = blockers(acquire.targets, before: .max)
     while let claim = open.popLast() {
       guard !reached.contains(claim.number) else { continue }
       reached.append(claim.number)
@@ -186,7 +186,7 @@ extension Model {
       while !input.isEmpty { links.append((try input.readLockName(), try input.read())) }
     } catch { return [] }
     let isCircle =
-      acquire.wants.contains { $0.name == links.first?.lock } && links.last?.holder == session
+      acquire.targets.contains { $0.name == links.first?.lock } && links.last?.holder == session
       && links.allSatisfy { link in
         claims.contains { claim in
           claim.session == link.holder && claim.wants.contains { $0.name == link.lock }
@@ -195,7 +195,7 @@ extension Model {
     return isCircle ? failure.bytes : []
   }
 
-  private func blockers(_ wants: [Acquire.Want], before number: Int) -> [Claim] {
+  private func blockers(_ wants: [Acquire.Target], before number: Int) -> [Claim] {
     wants.flatMap { want in
       holders(of: want.name)
         + waiters(of: want.name).filter { $0.number < number && $0.wants.count > 1 }
@@ -337,7 +337,7 @@ extension Model {
       .lock(
         LockInfo(
           counts: (UInt64(holders.count), UInt64(waiters.count)),
-          rests: (rests - min(rests, time)) / 1_000_000,
+          remainingLockDelay: (rests - min(rests, time)) / 1_000_000,
           holders: holders.prefix(limit).map { describe($0, name) },
           waiters: waiters.prefix(limit).map { describe($0, name) }
         )
@@ -409,7 +409,7 @@ extension Model {
           .sessions(sorted.prefix(min(Int(limit), limits.listed)).map { describe($0) })
         )
       case .status: return .done
-      case .machine, .me, .users, .right: throw Failure(.unsupported)
+      case .machine, .me, .users, .permission: throw Failure(.unsupported)
       }
     } catch {
       return .failure(error)

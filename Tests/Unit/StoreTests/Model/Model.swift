@@ -50,7 +50,7 @@ struct Model {
     var session: UInt64
     var sequence: UInt64
     var owner: UInt64
-    var wants: [Acquire.Want]
+    var wants: [Acquire.Target]
     var delay: UInt64
     var deadline: UInt64
     var since: UInt64
@@ -183,7 +183,7 @@ struct Model {
       return Self.decoded(earlier.reply)
     }
     // An id that stands alone names the request whatever its expiry, and is kept until the latest.
-    let place = oneShots.firstIndex { $0.id == id && id.standsAlone && $0.expiry >= time }
+    let place = oneShots.firstIndex { $0.id == id && id.isStandalone && $0.expiry >= time }
     if let place {
       oneShots[place].expiry = max(oneShots[place].expiry, expiry)
       return Self.decoded(oneShots[place].reply)
@@ -213,7 +213,7 @@ struct Model {
     guard sequence >= sessions[place].firstIncomplete else {
       // The reply is acknowledged, but while its claim lives a retry finds its place.
       let claim = claims.last { $0.session == id && $0.sequence == sequence && $0.hasWaited }
-      return claim.map { .lock(state(of: $0)) } ?? .failure(Failure(.stale))
+      return claim.map { .lock(state(of: $0)) } ?? .failure(Failure(.alreadyAcknowledged))
     }
     if let stored = sessions[place].stored.first(where: { $0.sequence == sequence }) {
       return Self.decoded(stored.reply)
@@ -343,12 +343,12 @@ struct Model {
     }
     let stored = sessions[place].stored.first { $0.sequence == sequence }
     guard let stored else {
-      let reply = Reply.failure(Failure(.barred)).encoded()
+      let reply = Reply.failure(Failure(.requestAborted)).encoded()
       sessions[place].stored.append((sequence, reply))
-      return .barred
+      return .aborted
     }
     switch Self.decoded(stored.reply) {
-    case .failure(Failure(.barred)): return .barred
+    case .failure(Failure(.requestAborted)): return .aborted
     case .lock(.waiting): return .waiting
     case let reply: return .executed(reply)
     }

@@ -1,0 +1,210 @@
+package import RoostBase
+
+extension Command: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    guard let kind = CommandKind(rawValue: try input.read()) else { throw .invalid("command kind") }
+    switch kind {
+    case .put, .delete, .deleteRange, .update, .get, .range, .transaction:
+      var room = TransactionDecodingBudget()
+      self = .operation(try Operation(kind: kind, decoding: &input, within: &room))
+    case .openSession: self = .openSession(try OpenSession(decoding: &input))
+    case .keepAlive: self = .keepAlive
+    case .closeSession: self = .closeSession
+    case .outcome: self = .outcome(try Outcome(decoding: &input))
+    case .grantLease: self = .grantLease(ttl: try input.read())
+    case .renewLeases: self = .renewLeases(try Self.leaseIDs(decoding: &input))
+    case .revokeLease: self = .revokeLease(try input.read())
+    case .grantNamedLease:
+      let id = try input.read(UInt64.self)
+      guard id != 0 else { throw .invalid("lease id") }
+      self = .grantNamedLease(id: id, ttl: try input.read())
+    case .acquire: self = .acquire(try Acquire(decoding: &input))
+    case .release: self = .release(try Release(decoding: &input))
+    case .cancelAcquire: self = .cancelAcquire(try SequenceNumber(decoding: &input))
+    case .forceRelease: self = .forceRelease(try input.readLockName())
+    case .bindPrefix: self = .bindPrefix(try BindPrefix(decoding: &input))
+    case .unbindPrefix: self = .unbindPrefix(try input.readKey())
+    case .compact: self = .compact(try Revision(decoding: &input))
+    case .compactOnce: self = .compactOnce(try Revision(decoding: &input))
+    case .machine: self = .machine(try MachineCommand(decoding: &input))
+    case .setUser, .removeUser, .addToken, .removeToken, .setAuthEnabled:
+      self = .user(try UserChange(kind: kind, decoding: &input))
+    }
+  }
+
+  private static func leaseIDs(decoding input: inout Span<UInt8>) throws(WireError) -> [UInt64] {
+    let count = try input.read(UInt32.self)
+    let limit = CommandLimits.maxLeasesPerRenewal
+    guard count <= limit else {
+      throw .tooLarge(what: "renewal", byteCount: UInt64(count), limit: limit)
+    }
+    var ids: [UInt64] = []
+    for _ in 0..<count { ids.append(try input.read()) }
+    return ids
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    if case .operation(let operation) = self { return operation.encode(into: &output) }
+    output.append(kind.rawValue)
+    switch self {
+    case .operation, .keepAlive, .closeSession: break
+    case .openSession(let open): open.encode(into: &output)
+    case .outcome(let outcome): outcome.encode(into: &output)
+    case .grantLease(let number), .revokeLease(let number): output.append(littleEndian: number)
+    case .grantNamedLease(let id, let ttl):
+      output.append(littleEndian: id)
+      output.append(littleEndian: ttl)
+    case .renewLeases(let ids):
+      output.append(littleEndian: UInt32(ids.count))
+      for id in ids { output.append(littleEndian: id) }
+    case .acquire(let acquire): acquire.encode(into: &output)
+    case .release(let release): release.encode(into: &output)
+    case .cancelAcquire(let sequence): sequence.encode(into: &output)
+    case .forceRelease(let bytes), .unbindPrefix(let bytes): output.append(short: bytes)
+    case .bindPrefix(let bind): bind.encode(into: &output)
+    case .compact(let revision), .compactOnce(let revision): revision.encode(into: &output)
+    case .machine(let command): command.encode(into: &output)
+    case .user(let change): change.encode(into: &output)
+    }
+  }
+
+  private var kind: CommandKind {
+    switch self {
+    case .operation(let operation): operation.kind
+    case .openSession: .openSession
+    case .keepAlive: .keepAlive
+    case .closeSession: .closeSession
+    case .outcome: .outcome
+    case .grantLease: .grantLease
+    case .renewLeases: .renewLeases
+    case .revokeLease: .revokeLease
+    case .grantNamedLease: .grantNamedLease
+    case .acquire: .acquire
+    case .release: .release
+    case .cancelAcquire: .cancelAcquire
+    case .forceRelease: .forceRelease
+    case .bindPrefix: .bindPrefix
+    case .unbindPrefix: .unbindPrefix
+    case .compact: .compact
+    case .compactOnce: .compactOnce
+    case .machine: .machine
+    case .user(let change): change.kind
+    }
+  }
+}
+
+extension OpenSession: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    ttl = try input.read()
+    label = try input.readShortBytes("label", limit: CommandLimits.labelByteCount)
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    output.append(littleEndian: ttl)
+    output.append(short: label)
+  }
+}
+
+extension Outcome: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    session = try SessionID(decoding: &input)
+    sequence = try SequenceNumber(decoding: &input)
+    guard sequence > .zero else { throw .invalid("sequence") }
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    session.encode(into: &output)
+    sequence.encode(into: &output)
+  }
+}
+
+extension Acquire: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    isReentrant = try input.readFlag("acquire flags")
+    owner = try input.read()
+    wait = try input.read()
+    delay = try input.read()
+    let count = try input.read(UInt16.self)
+    guard count >= 1, count <= CommandLimits.maxLocksPerAcquire, count == 1 || !isReentrant else {
+      throw .invalid("number of locks")
+    }
+    var wants: [Target] = []
+    for _ in 0..<count { wants.append(try Target(decoding: &input)) }
+    self.targets = wants
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    output.append(isReentrant ? 1 : 0)
+    output.append(littleEndian: owner)
+    output.append(littleEndian: wait)
+    output.append(littleEndian: delay)
+    output.append(littleEndian: UInt16(targets.count))
+    for want in targets { want.encode(into: &output) }
+  }
+}
+
+extension Acquire.Target: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    let kind = try input.read(UInt8.self)
+    let taken = try input.read(UInt32.self)
+    let total = try input.read(UInt32.self)
+    guard let mode = Acquire.Mode(kind: kind, taken: taken, total: total) else {
+      throw .invalid("lock mode")
+    }
+    self.mode = mode
+    name = try input.readLockName()
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    let (kind, taken, total) = mode.fields
+    output.append(kind)
+    output.append(littleEndian: taken)
+    output.append(littleEndian: total)
+    output.append(short: name)
+  }
+}
+
+extension Acquire.Mode {
+  /// The mode of these three fields, or nil if none is written so.
+  package init?(kind: UInt8, taken: UInt32, total: UInt32) {
+    switch (kind, taken, total) {
+    case (0, 0, 0): self = .exclusive
+    case (1, 0, 0): self = .shared
+    case (2, 1..., taken...): self = .permits(taken, of: total)
+    default: return nil
+    }
+  }
+
+  /// The three fields that say the mode.
+  package var fields: (kind: UInt8, taken: UInt32, total: UInt32) {
+    switch self {
+    case .exclusive: (0, 0, 0)
+    case .shared: (1, 0, 0)
+    case .permits(let taken, let total): (2, taken, total)
+    }
+  }
+}
+
+extension Release: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    token = try input.read()
+    name = try input.readShortBytes("lock name", limit: CommandLimits.lockNameByteCount)
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    output.append(littleEndian: token)
+    output.append(short: name)
+  }
+}
+
+extension BindPrefix: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    prefix = try input.readKey()
+    lock = try input.readLockName()
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    output.append(short: prefix)
+    output.append(short: lock)
+  }
+}

@@ -1,0 +1,376 @@
+package import RoostBase
+
+extension Operation: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    var budget = TransactionDecodingBudget()
+    try self.init(decoding: &input, within: &budget)
+  }
+
+  /// Decodes an operation that belongs to a transaction, perhaps.
+  init(
+    decoding input: inout Span<UInt8>,
+    within budget: inout TransactionDecodingBudget
+  ) throws(WireError) {
+    guard let kind = CommandKind(rawValue: try input.read()) else {
+      throw .invalid("operation kind")
+    }
+    try self.init(kind: kind, decoding: &input, within: &budget)
+  }
+
+  /// Decodes an operation whose kind was taken already.
+  init(
+    kind: CommandKind,
+    decoding input: inout Span<UInt8>,
+    within budget: inout TransactionDecodingBudget
+  ) throws(WireError) {
+    switch kind {
+    case .put: self = .put(try Put(decoding: &input))
+    case .delete: self = .delete(try Delete(decoding: &input))
+    case .deleteRange: self = .deleteRange(try DeleteRange(decoding: &input))
+    case .update: self = .update(try Update(decoding: &input))
+    case .get: self = .get(try Get(decoding: &input))
+    case .range: self = .range(try RangeQuery(decoding: &input))
+    case .transaction:
+      self = .transaction(try TransactionOperation(decoding: &input, within: &budget))
+    default: throw .invalid("operation kind")
+    }
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    output.append(kind.rawValue)
+    switch self {
+    case .put(let put): put.encode(into: &output)
+    case .delete(let delete): delete.encode(into: &output)
+    case .deleteRange(let delete): delete.encode(into: &output)
+    case .update(let update): update.encode(into: &output)
+    case .get(let get): get.encode(into: &output)
+    case .range(let range): range.encode(into: &output)
+    case .transaction(let transaction): transaction.encode(into: &output)
+    }
+  }
+
+  var kind: CommandKind {
+    switch self {
+    case .put: .put
+    case .delete: .delete
+    case .deleteRange: .deleteRange
+    case .update: .update
+    case .get: .get
+    case .range: .range
+    case .transaction: .transaction
+    }
+  }
+}
+
+extension Put: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    let flags = try input.read(UInt8.self)
+    key = try input.readKey()
+    value = try input.readValue()
+    options = try WriteOptions(flags: flags, decoding: &input)
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    output.append(options.flags)
+    output.append(short: key)
+    output.append(prefixed: value)
+    options.encodeFields(into: &output)
+  }
+}
+
+extension Delete: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    let flags = try input.read(UInt8.self)
+    guard flags & 14 == 0 else { throw .invalid("delete flags") }
+    key = try input.readKey()
+    options = try WriteOptions(flags: flags, decoding: &input)
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    output.append(options.flags)
+    output.append(short: key)
+    options.encodeFields(into: &output)
+  }
+}
+
+extension DeleteRange: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    let flags = try input.read(UInt8.self)
+    guard flags & ~0b101_0001 == 0 else { throw .invalid("delete flags") }
+    range = try KeyRange(decoding: &input)
+    let limit = try input.read(UInt32.self)
+    guard flags & 64 != 0 || limit == 0 else { throw .invalid("delete limit") }
+    self.limit = flags & 64 == 0 ? nil : limit
+    wantsPrevious = flags & 1 != 0
+    fence = flags & 16 == 0 ? nil : try Fence(decoding: &input)
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    let flags: UInt8 =
+      (wantsPrevious ? 1 : 0) | (fence == nil ? 0 : 16) | (limit == nil ? 0 : 64)
+    output.append(flags)
+    range.encode(into: &output)
+    output.append(littleEndian: limit ?? 0)
+    fence?.encode(into: &output)
+  }
+}
+
+extension Update: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    let flags = try input.read(UInt8.self)
+    key = try input.readKey()
+    switch try input.read(UInt8.self) {
+    case 0: change = .add(try input.read())
+    case 1: change = .min(try input.read())
+    case 2: change = .max(try input.read())
+    case 3: change = .append(try input.readValue())
+    default: throw .invalid("change")
+    }
+    options = try WriteOptions(flags: flags, decoding: &input)
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    output.append(options.flags)
+    output.append(short: key)
+    switch change {
+    case .add(let number):
+      output.append(0)
+      output.append(littleEndian: number)
+    case .min(let number):
+      output.append(1)
+      output.append(littleEndian: number)
+    case .max(let number):
+      output.append(2)
+      output.append(littleEndian: number)
+    case .append(let bytes):
+      output.append(3)
+      output.append(prefixed: bytes)
+    }
+    options.encodeFields(into: &output)
+  }
+}
+
+extension Get: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    key = try input.readKey()
+    revision = try Revision(decoding: &input)
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    output.append(short: key)
+    revision.encode(into: &output)
+  }
+}
+
+extension RangeQuery: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    let flags = try input.read(UInt8.self)
+    guard flags < 16 else { throw .invalid("range flags") }
+    range = try KeyRange(decoding: &input)
+    revision = try Revision(decoding: &input)
+    limit = try input.read()
+    byteLimit = try input.read()
+    isReverse = flags & 1 != 0
+    keysOnly = flags & 2 != 0
+    countOnly = flags & 4 != 0
+    filter = flags & 8 == 0 ? nil : try Filter(decoding: &input)
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    let flags: UInt8 =
+      (isReverse ? 1 : 0) | (keysOnly ? 2 : 0) | (countOnly ? 4 : 0) | (filter == nil ? 0 : 8)
+    output.append(flags)
+    range.encode(into: &output)
+    revision.encode(into: &output)
+    output.append(littleEndian: limit)
+    output.append(littleEndian: byteLimit)
+    filter?.encode(into: &output)
+  }
+}
+
+extension RangeQuery.Filter: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    let lowestModified = try Revision(decoding: &input)
+    let highestModified = try Revision(decoding: &input)
+    let lowestCreated = try Revision(decoding: &input)
+    let highestCreated = try Revision(decoding: &input)
+    guard lowestModified <= highestModified, lowestCreated <= highestCreated else {
+      throw .invalid("filter")
+    }
+    modified = lowestModified...highestModified
+    created = lowestCreated...highestCreated
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    modified.lowerBound.encode(into: &output)
+    modified.upperBound.encode(into: &output)
+    created.lowerBound.encode(into: &output)
+    created.upperBound.encode(into: &output)
+  }
+}
+
+/// What a transaction that is being decoded may still hold: without a bound on it, a small request could keep every
+/// node busy with taking it apart.
+struct TransactionDecodingBudget {
+  /// How deep transactions may still lie within each other.
+  var depth = CommandLimits.nestingDepth
+  private var steps = CommandLimits.maxStepsPerTransaction
+
+  /// Counts a compare or an operation, in whatever branch it stands.
+  mutating func consumeStep() throws(WireError) {
+    guard steps > 0 else {
+      throw .tooLarge(
+        what: "transaction",
+        byteCount: UInt64(CommandLimits.maxStepsPerTransaction) + 1,
+        limit: CommandLimits.maxStepsPerTransaction
+      )
+    }
+    steps -= 1
+  }
+}
+
+extension TransactionOperation: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    var budget = TransactionDecodingBudget()
+    try self.init(decoding: &input, within: &budget)
+  }
+
+  init(
+    decoding input: inout Span<UInt8>,
+    within budget: inout TransactionDecodingBudget
+  ) throws(WireError) {
+    guard budget.depth > 0 else { throw .invalid("nesting depth") }
+    budget.depth -= 1
+    // Lists grow as their elements are really there: a count alone allocates nothing.
+    var compares: [Compare] = []
+    for _ in 0..<(try input.read(UInt16.self)) {
+      try budget.consumeStep()
+      compares.append(try Compare(decoding: &input))
+    }
+    self.compares = compares
+    then = try Self.operations(decoding: &input, within: &budget)
+    otherwise = try Self.operations(decoding: &input, within: &budget)
+    budget.depth += 1
+  }
+
+  private static func operations(
+    decoding input: inout Span<UInt8>,
+    within budget: inout TransactionDecodingBudget
+  ) throws(WireError) -> [Operation] {
+    var operations: [Operation] = []
+    for _ in 0..<(try input.read(UInt16.self)) {
+      try budget.consumeStep()
+      operations.append(try Operation(decoding: &input, within: &budget))
+    }
+    return operations
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    output.append(littleEndian: UInt16(compares.count))
+    for compare in compares { compare.encode(into: &output) }
+    output.append(littleEndian: UInt16(then.count))
+    for operation in then { operation.encode(into: &output) }
+    output.append(littleEndian: UInt16(otherwise.count))
+    for operation in otherwise { operation.encode(into: &output) }
+  }
+}
+
+extension Compare: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    let subject = try input.read(UInt8.self)
+    guard let relation = Relation(rawValue: try input.read()) else { throw .invalid("relation") }
+    self.relation = relation
+    switch subject {
+    case 1: self.subject = .created(key: try input.readKey(), try input.read())
+    case 2: self.subject = .modified(key: try input.readKey(), try input.read())
+    case 3: self.subject = .version(key: try input.readKey(), try input.read())
+    case 4: self.subject = .lease(key: try input.readKey(), try input.read())
+    case 5: self.subject = .value(key: try input.readKey(), try input.readValue())
+    case 6:
+      let key = try input.readKey()
+      switch try input.read(UInt64.self) {
+      case 0: self.subject = .exists(key: key, false)
+      case 1: self.subject = .exists(key: key, true)
+      default: throw .invalid("existence")
+      }
+    case 7: self.subject = .count(try KeyRange(decoding: &input), try input.read())
+    case 8: self.subject = .lockHeld(try Fence(decoding: &input))
+    case 9:
+      let range = try KeyRange(decoding: &input)
+      self.subject = .every(range, try Trait(decoding: &input))
+    default: throw .invalid("compare subject")
+    }
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    output.append(subject.kind)
+    output.append(relation.rawValue)
+    switch subject {
+    case .created(let key, let number), .modified(let key, let number),
+      .version(let key, let number), .lease(let key, let number):
+      output.append(short: key)
+      output.append(littleEndian: number)
+    case .value(let key, let value):
+      output.append(short: key)
+      output.append(prefixed: value)
+    case .exists(let key, let exists):
+      output.append(short: key)
+      output.append(littleEndian: UInt64(exists ? 1 : 0))
+    case .count(let range, let number):
+      range.encode(into: &output)
+      output.append(littleEndian: number)
+    case .lockHeld(let lockGuard): lockGuard.encode(into: &output)
+    case .every(let range, let trait):
+      range.encode(into: &output)
+      trait.encode(into: &output)
+    }
+  }
+}
+
+extension Compare.Trait: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    switch try input.read(UInt8.self) {
+    case 1: self = .created(try input.read())
+    case 2: self = .modified(try input.read())
+    case 3: self = .version(try input.read())
+    case 4: self = .lease(try input.read())
+    case 5: self = .value(try input.readValue())
+    default: throw .invalid("compare subject")
+    }
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    switch self {
+    case .created(let number): output.append(1, littleEndian: number)
+    case .modified(let number): output.append(2, littleEndian: number)
+    case .version(let number): output.append(3, littleEndian: number)
+    case .lease(let number): output.append(4, littleEndian: number)
+    case .value(let value):
+      output.append(5)
+      output.append(prefixed: value)
+    }
+  }
+}
+
+extension [UInt8] {
+  fileprivate mutating func append(_ kind: UInt8, littleEndian number: UInt64) {
+    append(kind)
+    append(littleEndian: number)
+  }
+}
+
+extension Compare.Subject {
+  var kind: UInt8 {
+    switch self {
+    case .created: 1
+    case .modified: 2
+    case .version: 3
+    case .lease: 4
+    case .value: 5
+    case .exists: 6
+    case .count: 7
+    case .lockHeld: 8
+    case .every: 9
+    }
+  }
+}

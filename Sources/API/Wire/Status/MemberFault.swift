@@ -1,0 +1,64 @@
+package import RoostBase
+
+/// A reason why a member doesn't count toward the cluster's fault tolerance.
+package enum MemberFault: UInt8, CaseIterable, Sendable {
+  /// The member responds neither to the leader nor to status requests.
+  case unreachable = 1
+  /// The leader has had no valid Raft response from the member for an election timeout.
+  case notReplicating = 2
+  /// The node runs on a different data directory than the one the membership names.
+  case lostData = 3
+  /// The member's log lacks entries that it once acknowledged.
+  case incompleteLog = 4
+  case diskFull = 5
+  /// The member's state differs from the majority's, so it can't lead or serve clients.
+  case diverged = 6
+  /// The member needs a snapshot, or hasn't persisted an entry that is several seconds old.
+  case lagging = 7
+
+  /// A description that follows "Node 3".
+  package var summary: String {
+    switch self {
+    case .unreachable: "does not answer"
+    case .notReplicating: "is not replicating"
+    case .lostData: "lost its data and must be replaced"
+    case .incompleteLog: "has an incomplete log"
+    case .diskFull: "has a full disk"
+    case .diverged: "has diverged"
+    case .lagging: "is lagging"
+    }
+  }
+}
+
+extension MemberSummary {
+  /// Whether the member can vote and replicate.
+  ///
+  /// Meaningful only in the leader's status.
+  package var isAvailable: Bool { fault == nil }
+}
+
+extension NodeStatus {
+  /// The fault that the node has detected in itself.
+  package var fault: MemberFault? { MemberFault(rawValue: UInt8(clamping: self[.fault])) }
+}
+
+extension ClusterStatus {
+  /// The time that a new leader gets to learn its followers' progress, in nanoseconds.
+  private static let newLeaderGracePeriod: UInt64 = 1_000_000_000
+
+  /// The voters that can't currently vote and replicate.
+  package var faultyVoters: [(id: NodeID, fault: MemberFault)] {
+    members.filter(\.isVoter).compactMap { member in fault(of: member).map { (member.id, $0) } }
+  }
+
+  /// Returns a member's fault according to its own status and the leader's, if any.
+  package func fault(of member: MemberSummary) -> MemberFault? {
+    let observed = leader?.members.first { $0.id == member.id }?.fault
+    guard let node = self[member.id] else {
+      return unresponsiveMembers.contains { $0.id == member.id } ? .unreachable : observed
+    }
+    if node[.incarnation] != member.incarnation { return .lostData }
+    if let own = node.fault { return own }
+    return leader?[.leaderNanoseconds] ?? 0 < Self.newLeaderGracePeriod ? nil : observed
+  }
+}

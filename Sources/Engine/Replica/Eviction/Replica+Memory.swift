@@ -1,0 +1,33 @@
+import RoostBase
+import RoostRaft
+package import RoostStore
+
+extension Replica {
+  /// The limits that control value eviction and write throttling.
+  package var memory: MemoryLimits {
+    get { evictor.limits }
+    set { evictor.limits = newValue }
+  }
+
+  /// Whether this node takes no more entries for as long as values leave its memory.
+  var awaitsMemory: Bool {
+    (snapshotScheduler.isSaving || evictor.isMovingValues)
+      && throttle.isOverHardLimit(memoryUsed: state.memoryByteCount, limits: memory)
+  }
+
+  /// Runs one step of defragmentation, eviction, and reloading.
+  mutating func advanceEviction(into effects: inout ReplicaEffects) {
+    if evictor.defragment(&state) {
+      effects.hasFreedMemory = true
+      throttle.resetBaseline(to: state.memoryByteCount)
+    }
+    if let scan = evictor.nextEvictionScan() { effects.enqueue(.findValues(scan)) }
+    // Replay the log before reloading, because clients wait until an entry of this term is applied.
+    guard evictor.isReadyToReload, consensus.mark(at: applied)?.position.term == consensus.term
+    else { return }
+    let total = state.memoryByteCount + Int(clamping: state.evictedByteCount)
+    if let scan = evictor.nextReloadScan(totalByteCount: total) {
+      effects.enqueue(.findValues(scan))
+    }
+  }
+}

@@ -1,0 +1,48 @@
+import RoostBase
+import RoostWire
+
+/// The conditions outside Raft and the state machine under which a replica rejects client work.
+package struct AdmissionControl: Sendable {
+  package var limits = ReplicaLimits()
+  /// Whether the cluster is still bootstrapping and can't serve requests yet.
+  package var isBootstrapping = false
+  /// Whether this node's disk has space for entries, and not just for votes and terms.
+  package private(set) var hasDiskSpace = true
+  private(set) var isStopping = false
+  /// On a leader, the time since which no quorum has had disk space, or `nil` if one has.
+  private var quorumFullSince: Instant?
+
+  /// The error for all new client work, or `nil` if the node is serving.
+  var rejection: ErrorCode? {
+    if isStopping { return .shuttingDown }
+    return isBootstrapping ? .noQuorum : nil
+  }
+
+  /// Rejects all new work from now on.
+  ///
+  /// Work that was already accepted still completes.
+  package mutating func beginShutdown() { isStopping = true }
+
+  /// Returns whether another watch fits, given the current numbers of watches.
+  func canAddWatch(total: Int, onConnection: Int) -> Bool {
+    total < limits.maxWatches && onConnection < limits.maxWatchesPerConnection
+  }
+
+  /// Records whether this node has disk space, and returns whether that changed.
+  @discardableResult
+  package mutating func updateDisk(hasSpace: Bool) -> Bool {
+    defer { hasDiskSpace = hasSpace }
+    return hasSpace != hasDiskSpace
+  }
+
+  /// Records whether full disks block this leader's commits, and returns whether that changed.
+  mutating func updateQuorum(isFull: Bool, now: Instant) -> Bool {
+    guard isFull != (quorumFullSince != nil) else { return false }
+    quorumFullSince = isFull ? now : nil
+    return true
+  }
+
+  func hasQuorumBeenFull(for duration: Duration, now: Instant) -> Bool {
+    quorumFullSince.map { now >= $0.advanced(by: duration) } ?? false
+  }
+}

@@ -1,0 +1,67 @@
+import RoostBase
+
+/// Queues readable connections and limits how much client input each turn processes.
+///
+/// Members are exempt from the limit. The caller skips connections that closed while queued.
+struct ReadScheduler: Sendable {
+  static let maxReadSize = 1 << 18
+  private static let minReadSize = 1 << 13
+  /// Nanoseconds above which a turn is long: a third of what followers wait for their leader.
+  ///
+  /// Less would cost throughput where the processor is scarce, which is where renewals wait behind
+  /// everything else.
+  private static let longTurn: UInt64 = 100_000_000
+
+  private let maxBytesPerTurn: Int
+  private var readableMembers = FIFOQueue<ConnectionID>()
+  private var readableClients = FIFOQueue<ConnectionID>()
+  private var connectionsToResume = FIFOQueue<ConnectionID>()
+  /// The client byte budget at the start of this turn.
+  private var clientShare: Int
+  /// The unused part of `clientShare`.
+  private var clientBudget = 0
+
+  init(maxBytesPerTurn: Int) {
+    self.maxBytesPerTurn = maxBytesPerTurn
+    clientShare = maxBytesPerTurn
+  }
+
+  var hasPendingClients: Bool { !readableClients.isEmpty || !connectionsToResume.isEmpty }
+
+  /// The byte limit for the client that was just dequeued: an equal share of the turn's budget.
+  var clientReadLimit: Int {
+    min(Self.maxReadSize, max(Self.minReadSize, clientShare / (readableClients.count + 1)))
+  }
+
+  /// Refills the client budget, shrinking it after a slow turn so that heartbeats aren't starved.
+  mutating func beginTurn(now: Instant, previousTurn: Instant) {
+    // The driver doesn't sleep while clients are pending, so all of the elapsed time was work.
+    if hasPendingClients, now.nanoseconds(since: previousTurn) > Self.longTurn {
+      clientShare = max(clientShare / 2, maxBytesPerTurn / 16)
+    } else {
+      clientShare = min(clientShare * 2, maxBytesPerTurn)
+    }
+    clientBudget = clientShare
+  }
+
+  mutating func enqueue(_ id: ConnectionID, isMember: Bool) {
+    if isMember { readableMembers.append(id) } else { readableClients.append(id) }
+  }
+
+  /// Queues a paused client whose buffered input can now be processed.
+  mutating func resume(_ id: ConnectionID) { connectionsToResume.append(id) }
+
+  mutating func nextMember() -> ConnectionID? { readableMembers.popFirst() }
+
+  /// Dequeues a resumed client, unless the turn's budget is spent.
+  mutating func nextResumedClient() -> ConnectionID? {
+    clientBudget > 0 ? connectionsToResume.popFirst() : nil
+  }
+
+  /// Dequeues a readable client, unless the turn's budget is spent.
+  mutating func nextClient() -> ConnectionID? {
+    clientBudget > 0 ? readableClients.popFirst() : nil
+  }
+
+  mutating func didReadFromClient(byteCount: Int) { clientBudget -= byteCount }
+}

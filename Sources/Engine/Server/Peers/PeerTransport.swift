@@ -1,0 +1,210 @@
+import RoostBase
+
+/// Tracks the connections to other members and decides when to dial, probe, and drop them.
+///
+/// See ``Link`` for the two lanes and the probe protocol.
+struct PeerTransport: Sendable {
+  enum Action: Equatable {
+    /// Create a connection and pass it to ``PeerTransport/beginDial(to:_:on:)``.
+    case dial(NodeID, Link.Lane)
+    case probe(ConnectionID)
+    /// A probe is overdue. Check whether the peer's kernel acknowledged it.
+    case inspect(ConnectionID)
+  }
+
+  /// The consequence of losing an outbound connection.
+  enum Loss: Equatable {
+    /// Replies to requests that were forwarded to the member may be lost.
+    case bulk(NodeID)
+    /// `warning` is `nil` if the previous attempt failed for the same reason.
+    case consensus(retryAt: Instant, warning: String?)
+  }
+
+  /// How long a link to a member that has left is kept, so that it can be told.
+  static let removalGracePeriod = Duration.seconds(2)
+
+  private let probeTimeout: Duration
+  private var links: [Link] = []
+  /// The most recently active inbound connection from each member.
+  private var inbound: [NodeID: ConnectionID] = [:]
+
+  init(probeTimeout: Duration) { self.probeTimeout = probeTimeout }
+
+  // MARK: Lookup
+
+  var linkCount: Int { links.count }
+
+  var hasOpenLink: Bool { links.contains { $0.consensus.isOpen } }
+
+  func isKnown(_ member: NodeID) -> Bool { link(to: member) != nil || inbound[member] != nil }
+
+  /// Returns at least one address, or `nil` if there is no link to the member.
+  func addresses(of member: NodeID) -> [String]? { link(to: member).map { links[$0].addresses } }
+
+  func member(dialedOn id: ConnectionID) -> NodeID? { locate(id).map { links[$0.index].member } }
+
+  /// Returns whether the lane is connecting or open.
+  func hasDialed(_ member: NodeID, _ lane: Link.Lane) -> Bool {
+    links.contains { $0.member == member && $0[lane].connection != nil }
+  }
+
+  private func locate(_ id: ConnectionID) -> (index: Int, lane: Link.Lane)? {
+    links.firstIndex { $0.has(id) }.map { ($0, links[$0].lane(of: id)) }
+  }
+
+  private func link(to member: NodeID) -> Int? { links.firstIndex { $0.member == member } }
+
+  func isLink(_ id: ConnectionID) -> Bool { links.contains { $0.has(id) } }
+
+  /// The connection on which something for a member leaves.
+  ///
+  /// That is the one that this node dialled, or else the one that the member did: who has just been
+  /// invited knows nobody's address, and answers where it was asked.
+  func connection(to member: NodeID, _ lane: Link.Lane) -> ConnectionID? {
+    guard let place = link(to: member) else { return inbound[member] }
+    let way = links[place][lane]
+    if way.isOpen { return way.connection }
+    if lane == .bulk, links[place].consensus.isOpen, !links[place].bulk.isOpen { return nil }
+    return inbound[member]
+  }
+
+  // MARK: Membership
+
+  /// Adds or updates a link for each member with an address.
+  ///
+  /// Links to unlisted members expire.
+  mutating func setMembers(_ members: [(id: NodeID, addresses: [String])], now: Instant) {
+    for (member, addresses) in members where !addresses.isEmpty {
+      if let index = link(to: member) {
+        links[index].addresses = addresses
+        links[index].expiresAt = nil
+      } else {
+        links.append(Link(member: member, addresses: addresses))
+      }
+    }
+    for index in links.indices where links[index].expiresAt == nil {
+      if !members.contains(where: { $0.id == links[index].member }) {
+        links[index].expiresAt = now.advanced(by: Self.removalGracePeriod)
+      }
+    }
+  }
+
+  /// Removes and returns an expired link.
+  ///
+  /// The caller closes its connections.
+  mutating func popExpiredLink(now: Instant) -> Link? {
+    links.firstIndex { now >= $0.expiresAt ?? .distantFuture }.map { links.remove(at: $0) }
+  }
+
+  // MARK: Outbound connections
+
+  /// Returns the dials and probes that are due.
+  ///
+  /// The caller must perform all of them.
+  mutating func poll(now: Instant) -> [Action] {
+    var actions: [Action] = []
+    for index in links.indices where links[index].expiresAt == nil {
+      if let action = probe(index, .consensus, now: now) { actions.append(action) }
+      if let action = probe(index, .bulk, now: now) { actions.append(action) }
+      let lane: Link.Lane = links[index].consensus.isOpen ? .bulk : .consensus
+      if links[index][lane].connection == nil, now >= links[index][lane].nextAttempt {
+        actions.append(.dial(links[index].member, lane))
+      }
+    }
+    return actions
+  }
+
+  /// Assigns a new connection to a lane and returns the address to connect to.
+  mutating func beginDial(to member: NodeID, _ lane: Link.Lane, on id: ConnectionID) -> String {
+    guard let index = link(to: member) else { preconditionFailure("no link to member \(member)") }
+    links[index][lane].connection = id
+    return links[index].address(for: lane)
+  }
+
+  /// Records a completed handshake and returns its lane, or `nil` if `id` isn't part of a link.
+  mutating func didOpen(_ id: ConnectionID, now: Instant) -> Link.Lane? {
+    guard let (index, lane) = locate(id) else { return nil }
+    links[index][lane].isOpen = true
+    links[index][lane].nextProbe = now
+    links[index][lane].failures = 0
+    links[index].lastReason = nil
+    return lane
+  }
+
+  /// Schedules a closed connection to be redialed.
+  ///
+  /// Returns `nil` if `id` isn't part of a link.
+  mutating func didLose(_ id: ConnectionID, because reason: String?, now: Instant) -> Loss? {
+    guard let (index, lane) = locate(id) else { return nil }
+    let (member, address) = (links[index].member, links[index].address(for: lane))
+    let wasOpen = links[index][lane].isOpen
+    links[index][lane].didFail(now: now)
+    if lane == .bulk { return .bulk(member) }
+    let text = reason ?? "it closed the connection"
+    let isRepeat = !wasOpen && links[index].lastReason == text
+    links[index].lastReason = text
+    return .consensus(
+      retryAt: links[index].consensus.nextAttempt,
+      warning: isRepeat ? nil : "no connection to member \(member) at \(address): \(text)"
+    )
+  }
+
+  // MARK: Probes
+
+  private mutating func probe(_ index: Int, _ lane: Link.Lane, now: Instant) -> Action? {
+    let state = links[index][lane]
+    guard state.isOpen, let id = state.connection else { return nil }
+    if let probedAt = state.probedAt {
+      return now >= probedAt.advanced(by: probeTimeout) ? .inspect(id) : nil
+    }
+    let idleDelay = state.hasSent ? .zero : probeTimeout * 10
+    guard now >= state.nextProbe.advanced(by: idleDelay) else { return nil }
+    links[index][lane].hasSent = false
+    links[index][lane].probedAt = now
+    links[index][lane].nextProbe = now.advanced(by: probeTimeout / 3)
+    return .probe(id)
+  }
+
+  /// Returns when an overdue probe was sent, or `nil` if the connection should stay open.
+  ///
+  /// A peer whose kernel acknowledged the probe is probably just busy, so it gets more time.
+  func failedProbe(on id: ConnectionID, isAcknowledged: Bool, now: Instant) -> Instant? {
+    guard let (index, lane) = locate(id), let probedAt = links[index][lane].probedAt,
+      !isAcknowledged || now >= probedAt.advanced(by: probeTimeout * 8)
+    else { return nil }
+    return probedAt
+  }
+
+  /// Bytes have left that had waited: the member's system takes them, so the connection lives.
+  mutating func didMakeProgress(_ id: ConnectionID, now: Instant) {
+    guard let (place, lane) = locate(id) else { return }
+    if links[place][lane].probedAt != nil { links[place][lane].probedAt = now }
+  }
+
+  /// Something was sent to a member.
+  mutating func didUse(_ member: NodeID, _ lane: Link.Lane) {
+    if let place = link(to: member) { links[place][lane].hasSent = true }
+  }
+
+  /// A member has answered a probe.
+  mutating func didAnswerProbe(_ member: NodeID, on id: ConnectionID) {
+    guard let place = link(to: member), links[place].has(id) else { return }
+    links[place][links[place].lane(of: id)].probedAt = nil
+  }
+
+  // MARK: Inbound connections
+
+  /// Records an inbound connection, unless the member already has one.
+  mutating func didAccept(_ id: ConnectionID, from member: NodeID) {
+    if inbound[member] == nil { inbound[member] = id }
+  }
+
+  /// Makes `id` the member's preferred inbound connection, unless this node dialed it.
+  mutating func recordContact(_ member: NodeID, on id: ConnectionID) {
+    if inbound[member] != id, !isLink(id) { inbound[member] = id }
+  }
+
+  mutating func removeInbound(_ id: ConnectionID, from member: NodeID) {
+    if inbound[member] == id { inbound[member] = nil }
+  }
+}

@@ -1,0 +1,68 @@
+import RoostBase
+package import RoostWire
+
+/// Preserves an application state machine's data in a binary that doesn't contain its code.
+///
+/// Backup checks, restores, and quorum recovery use it. It keeps snapshot parts as bytes and defers
+/// commands replayed from the log. Both are written to the new snapshot, and the application
+/// applies the deferred commands when it loads that snapshot.
+package struct OpaqueMachine: ReplicatedMachine {
+  private struct Parts: MachineParts {
+    var remaining: ArraySlice<[UInt8]>
+
+    mutating func next() -> [UInt8]? { remaining.popFirst() }
+  }
+
+  private var parts: [[UInt8]] = []
+  private(set) var deferredCommands: [DeferredCommand] = []
+
+  package init() {}
+
+  package var version: UInt8 { .max }
+
+  package func version(of command: [UInt8]) -> Int { 1 }
+
+  /// Defers the command.
+  ///
+  /// No client sees the reply, because a restore discards cached replies.
+  package mutating func apply(_ command: [UInt8], at moment: MachineContext) -> MachineReply {
+    deferredCommands.append(DeferredCommand(bytes: command, moment: moment))
+    return .unsendable
+  }
+
+  package func answer(_ question: [UInt8]) -> MachineReply { .unreadable }
+
+  package func makeParts() -> any MachineParts { Parts(remaining: parts[...]) }
+
+  package mutating func restore(_ part: [UInt8]) { parts.append(part) }
+}
+
+/// A command that passed deduplication, permission, and fencing checks but hasn't been applied.
+///
+///     size  field
+///     8     log index
+///     8     cluster time
+///     1     machine version
+///     4+n   command
+struct DeferredCommand: Sendable {
+  let bytes: [UInt8]
+  let moment: MachineContext
+}
+
+extension DeferredCommand: WireCodable {
+  init(decoding input: inout Span<UInt8>) throws(WireError) {
+    moment = MachineContext(
+      index: try LogIndex(decoding: &input),
+      time: try ClusterTime(decoding: &input),
+      version: try input.read()
+    )
+    bytes = try input.readPrefixedBytes("command", limit: CommandLimits.valueByteCount)
+  }
+
+  func encode(into output: inout [UInt8]) {
+    moment.index.encode(into: &output)
+    moment.time.encode(into: &output)
+    output.append(moment.version)
+    output.append(prefixed: bytes)
+  }
+}

@@ -1,0 +1,128 @@
+import RoostBase
+import RoostWire
+
+/// The replies to one-shot requests, kept until they expire so that a retry doesn't execute twice.
+struct ReplyCache: Sendable {
+  /// The replies by ``OneShotKey/bytes``.
+  ///
+  /// Snapshots store only this map.
+  private(set) var replies = RecordTree()
+  /// The expiry under which each standalone ID's reply is stored, by ``OneShotKey/indexBytes``.
+  private var expiries = RecordTree()
+  private var byteCount = 0
+
+  var count: Int { replies.count }
+
+  /// Whether the cache has no replies, index entries, or bytes counted toward its limit.
+  var isEmpty: Bool { replies.count == 0 && expiries.count == 0 && byteCount == 0 }
+
+  func hasCapacity(within limits: StateLimits) -> Bool {
+    replies.count < limits.oneShots && byteCount < limits.oneShotBytes
+  }
+
+  /// Adds the next reply from a snapshot.
+  mutating func restore(decoding item: inout Span<UInt8>) throws(WireError) {
+    let record = try replies.restore(decoding: &item)
+    record.withKey { key in indexExpiry(ofKey: key) }
+    byteCount += OneShotKey.baseByteCount + record.valueByteCount
+  }
+
+  mutating func insert(_ reply: borrowing Span<UInt8>, for key: OneShotKey) {
+    let bytes = key.bytes
+    let numbers = KeyRecord.Metadata(modified: 0, created: 0, version: 1, lease: 0, position: 0)
+    replies.set(bytes.span, reply, numbers)
+    byteCount += OneShotKey.baseByteCount + reply.count
+    indexExpiry(ofKey: bytes.span)
+  }
+
+  /// Returns the reply to an earlier attempt by the same user, or `nil` if there is none.
+  ///
+  /// A standalone ID also matches an attempt with a different expiry. The reply is then kept until
+  /// the later of the two, because a copy of either attempt may still be in flight.
+  mutating func reply(for key: OneShotKey, at time: ClusterTime) -> KeyRecord? {
+    if let record = replies.find(key.bytes.span) { return record }
+    guard key.id.isStandalone, let known = expiries.find(key.indexBytes.span)?.modified,
+      known >= time.rawValue
+    else { return nil }
+    var earlier = key
+    earlier.expiry = ClusterTime(known)
+    guard let record = replies.find(earlier.bytes.span) else { return nil }
+    guard key.expiry > earlier.expiry else { return record }
+    record.withValue { reply in insert(reply, for: key) }
+    remove(earlier.bytes)
+    return replies.find(key.bytes.span)
+  }
+
+  /// Returns the reply to an earlier request with the same ID if exactly one of the two has a user.
+  ///
+  /// They may be attempts by one client that gained or lost its credential in between, for example
+  /// because auth was turned on or off.
+  mutating func ambiguousReply(for key: OneShotKey, at time: ClusterTime) -> KeyRecord? {
+    var other = key
+    other.user = 0
+    guard key.user == 0 else { return reply(for: other, at: time) }
+    let isIndexed = key.id.isStandalone
+    let prefix = isIndexed ? key.indexBytes : key.bytes
+    let end = KeyRange(prefix: prefix).end
+    let now = time.rawValue
+    (isIndexed ? expiries : replies).visit(from: prefix.span, to: end) { record in
+      let isExpired = isIndexed && record.modified < now
+      guard !isExpired, record.keyByteCount == prefix.count + 8 else { return true }
+      other.user = record.key.load(at: prefix.count)
+      return false
+    }
+    return other.user == 0 ? nil : reply(for: other, at: time)
+  }
+
+  /// Adds a key to the expiry index if its ID is standalone.
+  private mutating func indexExpiry(ofKey key: borrowing Span<UInt8>) {
+    guard key.count >= OneShotKey.baseByteCount, key[15] >> 7 == 1 else { return }
+    var bytes = key.extracting(...)
+    guard let expiry = try? bytes.read(UInt64.self).byteSwapped else { return }
+    let name = bytes.extracting(...)
+    let nothing: [UInt8] = []
+    let numbers = KeyRecord.Metadata(
+      modified: expiry,
+      created: 0,
+      version: 1,
+      lease: 0,
+      position: 0
+    )
+    guard (expiries.find(name)?.modified ?? 0) <= expiry else { return }
+    expiries.set(name, nothing.span, numbers)
+  }
+
+  private mutating func remove(_ key: [UInt8]) {
+    guard let size = replies.remove(key.span) else { return }
+    byteCount -= OneShotKey.baseByteCount + size - key.count
+    guard key[15] >> 7 == 1 else { return }
+    let name = Array(key[8...])
+    let expiry = UInt64(bigEndian: key.load(at: 0, as: UInt64.self).littleEndian)
+    if expiries.find(name.span)?.modified == expiry { expiries.remove(name.span) }
+  }
+
+  /// The earliest time at which a reply can be removed, or `nil` if the cache is empty.
+  var nextDeadline: UInt64? {
+    oldest.map { $0.expiry == .max ? .max : $0.expiry + 1 }
+  }
+
+  private var oldest: (key: [UInt8], expiry: UInt64)? {
+    guard replies.count > 0 else { return nil }
+    var first: (key: [UInt8], expiry: UInt64)?
+    let start: [UInt8] = []
+    replies.visit(from: start.span, to: nil) { record in
+      let key = record.key
+      first = (key, UInt64(bigEndian: key.load(at: 0, as: UInt64.self).littleEndian))
+      return false
+    }
+    return first
+  }
+
+  /// Removes up to `limit` replies that expired before `time`, oldest first.
+  mutating func removeExpired(at time: ClusterTime, limit: Int) {
+    for _ in 0..<limit {
+      guard let (key, expiry) = oldest, expiry < time.rawValue else { return }
+      remove(key)
+    }
+  }
+}

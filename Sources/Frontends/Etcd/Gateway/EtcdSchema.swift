@@ -1,0 +1,278 @@
+package import RoostBase
+
+/// etcd's messages as JSON, for clients that speak no gRPC.
+///
+/// Bytes are Base64, numbers of 64 bits are strings, what is 0 or empty is left out. A request may also have numbers as such, and
+/// names of fields in either of the two ways that protocol buffers know.
+package enum EtcdSchema {
+  private struct Field: Sendable {
+    let number: Int
+    let name: String
+    let type: String
+    let isRepeated: Bool
+
+    /// The other name that it may have in a request: `range_end` is `rangeEnd` too.
+    var camelName: String {
+      let words = name.split(separator: "_")
+      return words.dropFirst().reduce(String(words.first ?? "")) { name, word in
+        name + word.prefix(1).uppercased() + word.dropFirst()
+      }
+    }
+  }
+
+  /// A request as a message of protocol buffers.
+  package static func request(
+    _ json: JSON,
+    of method: EtcdMethod
+  ) throws(EtcdError) -> [UInt8] {
+    var output: [UInt8] = []
+    try encode(json, method.messages.request, into: &output)
+    return output
+  }
+
+  /// A response, behind gRPC's prefix, as JSON.
+  package static func response(_ message: [UInt8], of method: EtcdMethod) -> JSON {
+    var input = message.span.extracting(
+      droppingFirst: min(message.count, MessageBuffer.prefixByteCount)
+    )
+    return (try? decode(&input, method.messages.response)) ?? .null
+  }
+
+  // MARK: Requests
+
+  private static func encode(
+    _ json: JSON,
+    _ message: String,
+    into output: inout [UInt8]
+  ) throws(EtcdError) {
+    guard case .object(let members) = json, let fields = messages[message] else {
+      throw malformed("\(message) is not an object")
+    }
+    for member in members where member.value != .null {
+      guard
+        let field = fields.first(where: { $0.name == member.name || $0.camelName == member.name })
+      else { throw malformed("unknown field \"\(member.name)\" in \(message)") }
+      if field.isRepeated {
+        guard case .list(let elements) = member.value else {
+          throw malformed("\(field.name) is not a list")
+        }
+        for element in elements { try encode(element, field, into: &output) }
+      } else {
+        try encode(member.value, field, into: &output)
+      }
+    }
+  }
+
+  private static func malformed(_ reason: String) -> EtcdError {
+    EtcdError(.invalidArgument, reason)
+  }
+
+  private static func encode(
+    _ json: JSON,
+    _ field: Field,
+    into output: inout [UInt8]
+  ) throws(EtcdError) {
+    switch (field.type, json) {
+    case ("bytes", .text(let text)):
+      guard let bytes = Base64.decode(text) else { throw malformed("\(field.name) is not Base64") }
+      output.append(element: field.number, bytes)
+    case ("string", .text(let text)): output.append(element: field.number, Array(text.utf8))
+    case ("bool", .flag(let flag)): output.append(field: field.number, flag)
+    case ("int64", _), ("uint64", _), ("uint32", _):
+      let number =
+        field.type == "int64" ? json.signed.map { UInt64(bitPattern: $0) } : json.unsigned
+      guard let number else { throw malformed("\(field.name) is not a valid \(field.type)") }
+      output.append(field: field.number, number)
+    case (let type, _):
+      if let names = enums[type] {
+        guard
+          let number = json.unsigned
+            ?? names.firstIndex(where: { json == .text($0) }).map(UInt64.init)
+        else { throw malformed("\(field.name) is none of \(names.joined(separator: ", "))") }
+        return output.append(field: field.number, number)
+      }
+      guard messages[type] != nil else { throw malformed("\(field.name) is not of type \(type)") }
+      var part: [UInt8] = []
+      try encode(json, type, into: &part)
+      output.append(element: field.number, part)
+    }
+  }
+
+  // MARK: Responses
+
+  private static func decode(
+    _ input: inout Span<UInt8>,
+    _ message: String
+  ) throws(WireError) -> JSON {
+    var values: [Int: [JSON]] = [:]
+    let fields = messages[message] ?? []
+    while let (number, wire) = try input.readField() {
+      guard let field = fields.first(where: { $0.number == number }) else {
+        try input.skip(wire)
+        continue
+      }
+      values[number, default: []].append(try decode(&input, field, wire))
+    }
+    return .object(
+      fields.compactMap { field in
+        guard let found = values[field.number], let last = found.last else { return nil }
+        return JSON.Member(field.name, field.isRepeated ? .list(found) : last)
+      }
+    )
+  }
+
+  private static func decode(
+    _ input: inout Span<UInt8>,
+    _ field: Field,
+    _ wire: ProtobufWire
+  ) throws(WireError) -> JSON {
+    switch field.type {
+    case "bytes": return .text(Base64.encode(try input.readFieldBytes(wire)))
+    case "string": return .text(String(decoding: try input.readFieldBytes(wire), as: UTF8.self))
+    case "bool": return .flag(try input.readNumber(wire) != 0)
+    case "int64": return .text("\(try input.readSigned(wire))")
+    case "uint64": return .text("\(try input.readNumber(wire))")
+    case "uint32": return .number(try input.readNumber(wire))
+    case let type:
+      if let names = enums[type] {
+        let number = Int(clamping: try input.readNumber(wire))
+        return number < names.count ? .text(names[number]) : .number(number)
+      }
+      return try input.readMessage(wire) { (part) throws(WireError) in try decode(&part, type) }
+    }
+  }
+
+  // MARK: Messages
+
+  /// By their names: the fields, each as number, name and type; a star stands before a type that may occur more than once.
+  private static let messages: [String: [Field]] = {
+    var messages: [String: [Field]] = [:]
+    for words in paragraphs(definitions) {
+      messages[words[0]] = words.dropFirst().map { word in
+        let parts = word.split(separator: ":").map(String.init)
+        return Field(
+          number: Int(parts[0]) ?? 0,
+          name: parts[1],
+          type: String(parts[2].drop { $0 == "*" }),
+          isRepeated: parts[2].hasPrefix("*")
+        )
+      }
+    }
+    return messages
+  }()
+
+  private static let enums: [String: [String]] = Dictionary(
+    uniqueKeysWithValues: paragraphs(enumerations).map { ($0[0], Array($0.dropFirst())) }
+  )
+
+  /// The words of each paragraph: its first line begins at the margin, the others do not.
+  private static func paragraphs(_ text: String) -> [[String]] {
+    var paragraphs: [[String]] = []
+    for line in text.split(separator: "\n") {
+      let words = line.split(separator: " ").map(String.init)
+      if line.hasPrefix(" ") {
+        paragraphs[paragraphs.count - 1] += words
+      } else {
+        paragraphs.append(words)
+      }
+    }
+    return paragraphs
+  }
+
+  private static let enumerations = """
+    AlarmAction GET ACTIVATE DEACTIVATE
+    AlarmType NONE NOSPACE CORRUPT
+    CompareResult EQUAL GREATER LESS NOT_EQUAL
+    CompareTarget VERSION CREATE MOD VALUE LEASE
+    EventType PUT DELETE
+    FilterType NOPUT NODELETE
+    SortOrder NONE ASCEND DESCEND
+    SortTarget KEY VERSION CREATE MOD VALUE
+    """
+
+  private static let definitions = """
+    ResponseHeader 1:cluster_id:uint64 2:member_id:uint64 3:revision:int64 4:raft_term:uint64
+    RangeRequest 1:key:bytes 2:range_end:bytes 3:limit:int64 4:revision:int64 5:sort_order:SortOrder
+      6:sort_target:SortTarget 7:serializable:bool 8:keys_only:bool 9:count_only:bool
+      10:min_mod_revision:int64 11:max_mod_revision:int64 12:min_create_revision:int64
+      13:max_create_revision:int64
+    RangeResponse 1:header:ResponseHeader 2:kvs:*KeyValue 3:more:bool 4:count:int64
+    PutRequest 1:key:bytes 2:value:bytes 3:lease:int64 4:prev_kv:bool 5:ignore_value:bool
+      6:ignore_lease:bool
+    PutResponse 1:header:ResponseHeader 2:prev_kv:KeyValue
+    DeleteRangeRequest 1:key:bytes 2:range_end:bytes 3:prev_kv:bool
+    DeleteRangeResponse 1:header:ResponseHeader 2:deleted:int64 3:prev_kvs:*KeyValue
+    RequestOp 1:request_range:RangeRequest 2:request_put:PutRequest
+      3:request_delete_range:DeleteRangeRequest 4:request_txn:TxnRequest
+    ResponseOp 1:response_range:RangeResponse 2:response_put:PutResponse
+      3:response_delete_range:DeleteRangeResponse 4:response_txn:TxnResponse
+    Compare 1:result:CompareResult 2:target:CompareTarget 3:key:bytes 4:version:int64
+      5:create_revision:int64 6:mod_revision:int64 7:value:bytes 8:lease:int64 64:range_end:bytes
+    TxnRequest 1:compare:*Compare 2:success:*RequestOp 3:failure:*RequestOp
+    TxnResponse 1:header:ResponseHeader 2:succeeded:bool 3:responses:*ResponseOp
+    CompactionRequest 1:revision:int64 2:physical:bool
+    CompactionResponse 1:header:ResponseHeader
+    HashRequest
+    HashKVRequest 1:revision:int64
+    HashKVResponse 1:header:ResponseHeader 2:hash:uint32 3:compact_revision:int64
+      4:hash_revision:int64
+    HashResponse 1:header:ResponseHeader 2:hash:uint32
+    WatchRequest 1:create_request:WatchCreateRequest 2:cancel_request:WatchCancelRequest
+      3:progress_request:WatchProgressRequest
+    WatchCreateRequest 1:key:bytes 2:range_end:bytes 3:start_revision:int64 4:progress_notify:bool
+      5:filters:*FilterType 6:prev_kv:bool 7:watch_id:int64 8:fragment:bool
+    WatchCancelRequest 1:watch_id:int64
+    WatchProgressRequest
+    WatchResponse 1:header:ResponseHeader 2:watch_id:int64 3:created:bool 4:canceled:bool
+      5:compact_revision:int64 6:cancel_reason:string 7:fragment:bool 11:events:*Event
+    LeaseGrantRequest 1:TTL:int64 2:ID:int64
+    LeaseGrantResponse 1:header:ResponseHeader 2:ID:int64 3:TTL:int64 4:error:string
+    LeaseRevokeRequest 1:ID:int64
+    LeaseRevokeResponse 1:header:ResponseHeader
+    LeaseKeepAliveRequest 1:ID:int64
+    LeaseKeepAliveResponse 1:header:ResponseHeader 2:ID:int64 3:TTL:int64
+    LeaseTimeToLiveRequest 1:ID:int64 2:keys:bool
+    LeaseTimeToLiveResponse 1:header:ResponseHeader 2:ID:int64 3:TTL:int64 4:grantedTTL:int64
+      5:keys:*bytes
+    LeaseLeasesRequest
+    LeaseStatus 1:ID:int64
+    LeaseLeasesResponse 1:header:ResponseHeader 2:leases:*LeaseStatus
+    Member 1:ID:uint64 2:name:string 3:peerURLs:*string 4:clientURLs:*string 5:isLearner:bool
+    MemberListRequest 1:linearizable:bool
+    MemberListResponse 1:header:ResponseHeader 2:members:*Member
+    DefragmentRequest
+    DefragmentResponse 1:header:ResponseHeader
+    MoveLeaderRequest 1:targetID:uint64
+    MoveLeaderResponse 1:header:ResponseHeader
+    AlarmRequest 1:action:AlarmAction 2:memberID:uint64 3:alarm:AlarmType
+    AlarmMember 1:memberID:uint64 2:alarm:AlarmType
+    AlarmResponse 1:header:ResponseHeader 2:alarms:*AlarmMember
+    SnapshotRequest
+    SnapshotResponse 1:header:ResponseHeader 2:remaining_bytes:uint64 3:blob:bytes
+    StatusRequest
+    StatusResponse 1:header:ResponseHeader 2:version:string 3:dbSize:int64 4:leader:uint64
+      5:raftIndex:uint64 6:raftTerm:uint64 7:raftAppliedIndex:uint64 8:errors:*string
+      9:dbSizeInUse:int64 10:isLearner:bool 11:storageVersion:string 12:dbSizeQuota:int64
+      13:downgradeInfo:DowngradeInfo
+    AuthStatusRequest
+    AuthStatusResponse 1:header:ResponseHeader 2:enabled:bool 3:authRevision:uint64
+    AuthenticateRequest 1:name:string 2:password:string
+    AuthenticateResponse 1:header:ResponseHeader 2:token:string
+    KeyValue 1:key:bytes 2:create_revision:int64 3:mod_revision:int64 4:version:int64 5:value:bytes
+      6:lease:int64
+    Event 1:type:EventType 2:kv:KeyValue 3:prev_kv:KeyValue
+    LockRequest 1:name:bytes 2:lease:int64
+    LockResponse 1:header:ResponseHeader 2:key:bytes
+    UnlockRequest 1:key:bytes
+    UnlockResponse 1:header:ResponseHeader
+    CampaignRequest 1:name:bytes 2:lease:int64 3:value:bytes
+    CampaignResponse 1:header:ResponseHeader 2:leader:LeaderKey
+    LeaderKey 1:name:bytes 2:key:bytes 3:rev:int64 4:lease:int64
+    LeaderRequest 1:name:bytes
+    LeaderResponse 1:header:ResponseHeader 2:kv:KeyValue
+    ResignRequest 1:leader:LeaderKey
+    ResignResponse 1:header:ResponseHeader
+    ProclaimRequest 1:leader:LeaderKey 2:value:bytes
+    ProclaimResponse 1:header:ResponseHeader
+    """
+}

@@ -1,0 +1,113 @@
+import RoostWire
+import RoostBase
+import RoostCodec
+
+/// What clients ask of the server itself.
+enum ServerCommands {
+  static let specs: [String: CommandSpec] = [
+    "COMMAND": .readOnly(-1, command), "CONFIG": .readOnly(-2, configure),
+    "INFO": .readOnly(-1, info), "ROLE": .readOnly(1, role), "TIME": .readOnly(1, time),
+    "WAIT": .control(3, runsImmediately: false, wait), "CLUSTER": .readOnly(-2, cluster),
+    "MODULE": .readOnly(-2, modules),
+  ]
+
+  /// Clients take what they know of the commands from their own tables.
+  @Sendable private static func command(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    switch command.count > 1 ? command.keyword(1) : "" {
+    case "COUNT": .integer(Int64(CommandSpec.all.count))
+    case "DOCS": .map([])
+    case "LIST": .array(CommandSpec.all.keys.sorted().map { .text($0.lowercased()) })
+    default: .array([])
+    }
+  }
+
+  @Sendable private static func configure(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    switch command.keyword(1) {
+    case "GET" where command.count > 2: return .map([])
+    case "RESETSTAT": return .ok
+    default:
+      throw .failure("ERR a node of Roost is configured by kvd's own options: see kvd --help")
+    }
+  }
+
+  @Sendable private static func info(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    let node = turn.node
+    return .text(
+      """
+      # Server\r
+      redis_version:\(ConnectionCommands.serverVersion)\r
+      redis_mode:standalone\r
+      server_name:roost\r
+      arch_bits:64\r
+      roost_cluster:\(node.cluster)\r
+      roost_node:\(node.node)\r
+      \r
+      # Clients\r
+      \r
+      # Persistence\r
+      loading:0\r
+      aof_enabled:1\r
+      \r
+      # Replication\r
+      role:master\r
+      connected_slaves:0\r
+      master_repl_offset:\(node.revision)\r
+      \r
+      # Cluster\r
+      cluster_enabled:0\r
+
+      """
+    )
+  }
+
+  @Sendable private static func role(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    .array([.text("master"), .integer(Int64(clamping: turn.node.revision.rawValue)), .array([])])
+  }
+
+  @Sendable private static func time(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    let (seconds, milliseconds) = turn.wallTime.quotientAndRemainder(dividingBy: 1000)
+    return .array([.text(String(seconds)), .text(String(milliseconds * 1000))])
+  }
+
+  /// Every change that was answered is on the disks of a majority, so there is nothing to wait for.
+  @Sendable private static func wait(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    guard try command.integer(1) >= 0, try command.integer(2) >= 0 else {
+      throw .failure("ERR timeout is negative")
+    }
+    try turn.workspace.requireNoChanges()
+    guard case .count(let voters) = try turn.workspace.result(of: .voters) else {
+      return .integer(0)
+    }
+    return .integer(Int64(voters / 2))
+  }
+
+  @Sendable private static func cluster(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    throw .failure("ERR This instance has cluster support disabled")
+  }
+
+  @Sendable private static func modules(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply { .array([]) }
+}

@@ -1,0 +1,122 @@
+import RoostBase
+import RoostWire
+
+/// MULTI and what belongs to it.
+enum TransactionCommands {
+  static let specs: [String: CommandSpec] = [
+    "MULTI": .control(1, begin), "EXEC": .control(1, execute), "DISCARD": .control(1, discard),
+    "WATCH": .control(-2, watch), "UNWATCH": .control(1, runsImmediately: false, unwatch),
+  ]
+
+  @Sendable private static func begin(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    guard turn.session.queue == nil else { throw .failure("ERR MULTI calls can not be nested") }
+    turn.session.beginTransaction()
+    return .ok
+  }
+
+  @Sendable private static func discard(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    guard turn.session.queue != nil else { throw .failure("ERR DISCARD without MULTI") }
+    turn.session.endTransaction()
+    return .ok
+  }
+
+  @Sendable private static func watch(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    guard turn.session.queue == nil else {
+      throw .failure("ERR WATCH inside MULTI is not allowed")
+    }
+    try turn.workspace.requireNoChanges()
+    let keys = try turn.keys(command.words.dropFirst())
+    try turn.workspace.prepare(keys)
+    for key in keys where !turn.session.watches.contains(where: { $0.key == key }) {
+      guard turn.session.watches.count < RedisLimits.watchedKeys else {
+        throw .failure("ERR a client may watch \(RedisLimits.watchedKeys) keys at once")
+      }
+      let entry = try turn.workspace.committedValue(of: key)
+      turn.session.watches.append((key, entry?.modified ?? .zero))
+    }
+    return .ok
+  }
+
+  @Sendable private static func unwatch(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    turn.session.watches = []
+    return .ok
+  }
+
+  @Sendable private static func execute(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    guard let queue = turn.session.queue else { throw .failure("ERR EXEC without MULTI") }
+    let session = turn.session
+    turn.session.endTransaction()
+    guard !session.hasQueueError else {
+      throw .failure("EXECABORT Transaction discarded because of previous errors.")
+    }
+    do throws(CommandInterruption) {
+      return try run(queue, watching: session.watches, &turn)
+    } catch {
+      // A postponed EXEC needs its queue again, and a failed one must undo commands like SELECT.
+      if error != .needsQuery { turn.session = session }
+      if case .failure = error { turn.session.endTransaction() }
+      throw error
+    }
+  }
+
+  private static func run(
+    _ queue: [RedisCommand],
+    watching watches: [(key: [UInt8], modified: Revision)],
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    // Earlier commands in the pipeline may have modified a watched key.
+    if !watches.isEmpty { try turn.workspace.requireNoChanges() }
+    try turn.workspace.prepare(watches.map(\.key))
+    for watch in watches {
+      let modified = try turn.workspace.committedValue(of: watch.key)?.modified ?? .zero
+      guard modified == watch.modified else { return .nullArray }
+    }
+    let initialStepCount = turn.scriptStepCount
+    let stepLimit = RedisLimits.maxScriptStepsPerTransaction
+    var replies = ArrayReplyBuilder()
+    var isUnanswered = false
+    for queued in queue {
+      var reply = RedisReply.null
+      do throws(CommandInterruption) {
+        reply = try turn.run(queued)
+      } catch {
+        switch error {
+        case .failure(let failure) where failure.abortsTransaction: throw error
+        case .failure(let failure): reply = .failure(failure)
+        // The others say what they need too, so that all of it is asked at once.
+        case .needsQuery: isUnanswered = true
+        case .needsOwnBatch:
+          guard turn.commandCount == 0 else { throw error }
+          reply = .failure(notAllowedInTransaction(queued))
+        }
+      }
+      try replies.append(reply)
+      guard turn.scriptStepCount - initialStepCount <= stepLimit else {
+        throw .failure("ERR transaction discarded: its scripts exceeded \(stepLimit) steps")
+      }
+    }
+    if isUnanswered { throw .needsQuery }
+    return replies.reply
+  }
+
+  static func notAllowedInTransaction(_ command: RedisCommand) -> RedisError {
+    RedisError(
+      "ERR \(command.name) can't follow changes that are not committed: call it alone"
+    )
+  }
+}

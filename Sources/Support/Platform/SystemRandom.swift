@@ -1,0 +1,15 @@
+import RoostCSystem
+
+/// The operating system's random number generator.
+package enum SystemRandom {
+  /// Returns 64 cryptographically secure random bits.
+  package static func next() -> UInt64 {
+    var bits: UInt64 = 0
+    // SAFETY: the call fills the eight bytes that it is given.
+    let count = unsafe withUnsafeMutableBytes(of: &bits) { buffer in
+      unsafe roost_random(buffer.baseAddress, buffer.count)
+    }
+    precondition(count == 8, "short read from the random number generator")
+    return bits
+  }
+}

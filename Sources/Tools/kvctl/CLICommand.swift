@@ -1,0 +1,114 @@
+import RoostCLI
+
+/// One thing that kvctl can be asked to do.
+///
+/// Parsing, `kvctl help`, shell completion, and Docs/KVCTL.md are derived from this definition.
+struct CLICommand: Sendable {
+  /// What a word of a command is, so that a shell can complete it.
+  enum ArgumentKind: Sendable {
+    case key, lock, lease, member, cluster, file, command
+    case one([String])
+    case other
+  }
+
+  let name: String
+  /// Further names that are understood and not listed.
+  var aliases: [String] = []
+  /// One line for the list of commands.
+  let summary: String
+  /// Its words in order; the last one may be repeated.
+  var words: [ArgumentKind] = []
+  /// The usage lines and description, to which `helpPage` appends the options.
+  let help: String
+  var options: [Option] = []
+  /// Whether the command also accepts `Target.options`.
+  var usesCluster = true
+  var ignoresUnknownOptions = false
+  let run: @Sendable (inout Arguments) async throws(UsageError) -> Int32
+
+  /// Every command, by what it is for.
+  static let groups: [(title: String, commands: [CLICommand])] = [
+    (
+      "Keys",
+      [
+        PutCommand.command, GetCommand.command, RemoveCommand.command, ListCommand.command,
+        TreeCommand.command, IncrementCommand.command, EditCommand.command, DiffCommand.command,
+        HistoryCommand.command, WatchCommand.command, ExportCommand.command, ImportCommand.command,
+        TransactionCommand.command,
+      ]
+    ),
+    (
+      "Locks and leases",
+      [
+        LockCommand.command, LocksCommand.command, UnlockCommand.command, LeasesCommand.command,
+        LeaseCommand.command, OutcomeCommand.command,
+      ]
+    ),
+    (
+      "Cluster",
+      [
+        StatusCommand.command, TopCommand.command, DoctorCommand.command, ClientsCommand.command,
+        MembersCommand.command, MemberCommand.command, ClustersCommand.command,
+        ClusterCommand.command, BackupCommand.command, UpgradeCommand.command,
+        JournalCommand.command,
+      ]
+    ),
+    (
+      "Access control",
+      [UsersCommand.command, UserCommand.command, AuthCommand.command]
+    ),
+    (
+      "Other",
+      [
+        ShellCommand.command, CompletionCommand.command, CompletionCommand.candidates,
+        HelpCommand.command, HelpCommand.version, WorkloadCommand.command,
+      ]
+    ),
+  ]
+
+  static var all: [CLICommand] { groups.flatMap(\.commands) }
+
+  /// The command of that name.
+  static func named(_ name: String) -> CLICommand? {
+    all.first { $0.name == name || $0.aliases.contains(name) }
+  }
+
+  /// Commands that are shown: those without a summary are for programs.
+  static var listed: [CLICommand] { all.filter { !$0.summary.isEmpty } }
+
+  /// The options of all commands, for finding the command's name among the arguments.
+  static var allOptions: [Option] { all.flatMap(\.optionTable) }
+
+  var optionTable: [Option] { options + (usesCluster ? Target.options : []) + [.help, .version] }
+
+  var helpPage: String { Help.page(help, options: options) }
+
+  /// Returns the listed command whose name is closest to a mistyped one.
+  static func nearest(to word: String) -> String? {
+    Spelling.nearest(to: word, among: listed.map(\.name))
+  }
+}
+
+extension Option {
+  static let yes = Option("yes", short: "y", help: "Don't ask for confirmation")
+  static let prefix = Option(
+    "prefix",
+    short: "r",
+    help: "Select all keys with the given prefix; '' matches every key"
+  )
+  static let limit = Option("limit", .number("N"), short: "n", help: "Stop after N results")
+  static let revision = Option("at", .number("REVISION"), help: "Read at an earlier revision")
+  static let previous = Option("previous", help: "Also print the previous value")
+  static let local = Option(
+    "local",
+    help: "Read from the connected node without the leader; may be stale"
+  )
+  static let maxAge = Option("max-age", .time, help: "With --local, the maximum staleness")
+}
+
+extension Option.Kind {
+  static let timeRange = Duration.milliseconds(1)...Duration.seconds(366 * 86_400)
+  /// A positive duration, in seconds unless it has a unit.
+  static let time = duration(timeRange, defaultUnit: "s")
+  static let timeOrZero = duration(.zero...timeRange.upperBound, defaultUnit: "s")
+}

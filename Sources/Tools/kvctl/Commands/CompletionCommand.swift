@@ -1,0 +1,150 @@
+import RoostCLI
+import RoostClient
+import RoostWire
+
+/// Implements `kvctl completion`: scripts that let a shell ask this program what could come next.
+enum CompletionCommand {
+  static let command = CLICommand(
+    name: "completion",
+    summary: "Print a shell completion script",
+    words: [.one(["bash", "zsh", "fish"])],
+    help: """
+      usage: kvctl completion bash|zsh|fish
+
+      Prints a script that completes commands, options, keys, locks, and clusters.
+
+        bash:  echo 'eval "$(kvctl completion bash)"' >> ~/.bashrc
+        zsh:   echo 'eval "$(kvctl completion zsh)"' >> ~/.zshrc
+        fish:  kvctl completion fish > ~/.config/fish/completions/kvctl.fish
+      """,
+    usesCluster: false,
+    run: { (arguments) async throws(UsageError) in
+      let shell = try arguments.next("bash, zsh or fish")
+      try arguments.finish()
+      guard let script = scripts[shell] else {
+        throw UsageError("there is no completion for \(shell)", hint: "kvctl completion bash")
+      }
+      Output.line(script)
+      return ExitCode.success
+    }
+  )
+
+  /// `kvctl complete -- WORDS`: what the last word may become, a line each.
+  static let candidates = CLICommand(
+    name: "complete",
+    summary: "",
+    help: "usage: kvctl complete -- WORD ...\n\nPrints the completions of the last word.",
+    usesCluster: false,
+    ignoresUnknownOptions: true,
+    run: { (arguments) async throws(UsageError) in
+      let words = (arguments.takeCommand() ?? []).map { String(decoding: $0, as: UTF8.self) }
+      for candidate in await Completion(words).candidates() { Output.line(candidate) }
+      return ExitCode.success
+    }
+  )
+
+  private static let scripts = [
+    // Bash takes words apart at colons, which keys may have.
+    "bash": #"""
+    _kvctl() {
+      local line=${COMP_LINE:0:COMP_POINT} IFS=$' \t' word words
+      read -ra words <<<"$line"
+      [[ $line == *[$' \t'] ]] && words+=("")
+      word=${words[-1]}
+      IFS=$'\n'
+      COMPREPLY=($(kvctl complete -- "${words[@]:1}" 2>/dev/null))
+      [[ $word == *:* && $COMP_WORDBREAKS == *:* ]] &&
+        COMPREPLY=("${COMPREPLY[@]#"${word%"${word##*:}"}"}")
+      [[ ${#COMPREPLY[@]} == 1 && ${COMPREPLY[0]} == */ ]] && compopt -o nospace
+      return 0
+    }
+    complete -o default -F _kvctl kvctl
+    """#,
+    "zsh": #"""
+    _kvctl() {
+      local -a found
+      found=("${(@f)$(kvctl complete -- "${(@)words[2,CURRENT]}" 2>/dev/null)}")
+      found=(${found:#})
+      (( ${#found} )) || { _files; return }
+      compadd -S '' -- ${(M)found:#*/}
+      compadd -- ${found:#*/}
+    }
+    (( $+functions[compdef] )) || { autoload -Uz compinit && compinit }
+    compdef _kvctl kvctl
+    """#,
+    "fish": #"""
+    complete -c kvctl -f -a '(kvctl complete -- (commandline -opc)[2..-1] (commandline -ct))'
+    complete -c kvctl -n '__fish_seen_subcommand_from put import diff' -F
+    """#,
+  ]
+}
+
+/// What the last of some words may become.
+struct Completion {
+  private let before: [String]
+  private let word: String
+
+  /// The words behind `kvctl`; the last one is not complete.
+  init(_ words: [String]) {
+    before = Array(words.dropLast())
+    word = words.last ?? ""
+  }
+
+  func candidates() async -> [String] {
+    await all().filter { $0.hasPrefix(word) }
+  }
+
+  private func all() async -> [String] {
+    var arguments = Arguments(before, options: CLICommand.allOptions)
+    if let option = arguments.incompleteOption { return await values(of: option) }
+    let plain = arguments.takeRemaining()
+    guard let command = plain.first.flatMap({ CLICommand.named($0) }) else {
+      guard plain.isEmpty else { return [] }
+      return word.hasPrefix("-") ? Self.common : CLICommand.listed.map(\.name)
+    }
+    if word.hasPrefix("-") { return command.optionTable.visibleNames }
+    guard
+      let kind = command.words.isEmpty
+        ? nil : command.words[min(plain.count, command.words.count) - 1]
+    else { return [] }
+    return command.name == "help" ? CLICommand.listed.map(\.name) : await completions(kind)
+  }
+
+  private static let common = (Target.options + [.help, .version]).visibleNames
+
+  private func values(of option: Option) async -> [String] {
+    switch option.name {
+    case "cluster": await completions(.cluster)
+    case "lock": await completions(.lock)
+    case "lease": await completions(.lease)
+    default: option.choices ?? []
+    }
+  }
+
+  private func completions(_ kind: CLICommand.ArgumentKind) async -> [String] {
+    switch kind {
+    case .one(let words): return words
+    case .cluster: return ((try? ClusterList.read())?.items ?? []).map(\.name)
+    case .file, .command, .other: return []
+    case .key, .lock, .lease, .member: break
+    }
+    var arguments = Arguments(before, options: CLICommand.allOptions)
+    guard let target = try? Target(&arguments),
+      let cluster = try? Cluster(target.with { $0.timeout = .seconds(1) }.configuration)
+    else { return [] }
+    switch kind {
+    case .key:
+      let prefix = word.lastIndex(of: "/").map { word[...$0] } ?? ""
+      let folder = try? await KeyFolder(below: Array(prefix.utf8), in: cluster)
+      return (folder?.items ?? []).map { item in
+        switch item {
+        case .key(let entry): Escaping.field(entry.key.bytes)
+        case .folder(let prefix, _): Escaping.field(prefix)
+        }
+      }
+    case .lock: return ((try? await cluster.admin.locks()) ?? []).map { "\($0.name)" }
+    case .lease: return ((try? await cluster.admin.leases()) ?? []).map { "\($0.lease.id)" }
+    default: return (await cluster.status().status?.members ?? []).map { "\($0.id)" }
+    }
+  }
+}

@@ -1,0 +1,203 @@
+import RoostReports
+import RoostBase
+import RoostCLI
+import RoostClient
+import RoostPlatform
+
+/// Implements `kvctl edit`.
+enum EditCommand {
+  static let command = CLICommand(
+    name: "edit",
+    summary: "Edit a value in your editor",
+    words: [.key],
+    help: """
+      usage: kvctl edit KEY
+
+      Opens the value in $VISUAL, $EDITOR, or vi, then prints a diff and saves it. If
+      the key changed in the meantime, keeps your edits in a file and exits with 4.
+      """,
+    run: run
+  )
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let target = try Target(&arguments)
+    let key = try arguments.nextBytes("KEY")
+    try arguments.finish()
+    return await target.run(isShort: false) { (cluster) async throws in
+      let found = try await cluster.get(key)
+      let draft = Self.path(for: key)
+      try WholeFile.write(found?.value ?? [], to: draft)
+      guard try await openEditor(draft) else {
+        Diagnostic("the editor failed; nothing was changed").emit(asJSON: false)
+        WholeFile.remove(draft)
+        return ExitCode.failed
+      }
+      guard let edited = try WholeFile.read(Array(draft.utf8), limit: InputValue.limit) else {
+        let problem = "value exceeds the limit of \(InputValue.limit) bytes"
+        Diagnostic("\(problem); nothing was changed. Your text is in \(draft)").emit(asJSON: false)
+        return ExitCode.failed
+      }
+      let value = withoutAddedNewline(edited, found?.value ?? [])
+      guard TextDiff.printDiff(from: found?.value ?? [], to: value) || found == nil else {
+        WholeFile.remove(draft)
+        Diagnostic.note("nothing was changed")
+        return ExitCode.success
+      }
+      let condition = found.map { WriteCondition.modified($0.modified) } ?? .absent
+      let options = PutOptions(if: condition, expiration: found == nil ? .unbounded : .kept)
+      do {
+        PutCommand.printResult(try await cluster.put(key, value, options), target.format)
+        WholeFile.remove(draft)
+        return ExitCode.success
+      } catch let error as ClientError where error.code == .conditionFailed {
+        let name = Escaping.field(key)
+        Diagnostic.note("\(name) was changed while you edited. Your text is in \(draft).")
+        Diagnostic.hint(
+          target.hint("diff \(Output.shellQuoted(key)) @\(Output.shellQuoted(Array(draft.utf8)))")
+        )
+        return ExitCode.no
+      } catch {
+        Diagnostic.note("your text is in \(draft)")
+        throw error
+      }
+    }
+  }
+
+  /// A file whose name says what it is, in the folder for what may be lost.
+  private static func path(for key: [UInt8]) -> String {
+    let last = key.split(separator: UInt8(ascii: "/")).last ?? []
+    let name = last.map { byte in
+      let isPlain =
+        (48...57).contains(byte) || (65...90).contains(byte) || (97...122).contains(byte)
+      return isPlain || byte == UInt8(ascii: ".") ? String(UnicodeScalar(byte)) : "-"
+    }.joined().prefix(40)
+    let folder = Process.environment("TMPDIR") ?? "/tmp"
+    return "\(folder)/\(name.isEmpty ? "value" : String(name)).\(Process.id).edit"
+  }
+
+  private static func openEditor(_ path: String) async throws -> Bool {
+    let named = Process.environment("VISUAL") ?? Process.environment("EDITOR")
+    let editor = named.flatMap { $0.isEmpty ? nil : $0 } ?? "vi"
+    // An editor may be set with arguments, so the shell takes it apart.
+    let process = try ChildProcess(
+      ["/bin/sh", "-c", "\(editor) \"$1\"", "sh", path],
+      inOwnGroup: false
+    )
+    return await process.waitForExit() == 0
+  }
+
+  /// Most editors end a file with a line break, which a short value did not have.
+  private static func withoutAddedNewline(_ edited: [UInt8], _ old: [UInt8]) -> [UInt8] {
+    edited.last == 10 && old.last != 10 ? edited.dropLast() : edited
+  }
+}
+
+/// Implements `kvctl diff`.
+enum DiffCommand {
+  static let command = CLICommand(
+    name: "diff",
+    summary: "Compare a value with a file or an earlier revision",
+    words: [.key, .file],
+    help: """
+      usage: kvctl diff KEY VALUE
+             kvctl diff KEY --from REVISION [--to REVISION]
+
+      Prints a line diff from the key's value to VALUE, which may be - or @FILE, or
+      between two revisions. Exits with 4 if they differ.
+
+        kvctl diff config/mailer @mailer.json
+      """,
+    options: [
+      Option("from", .number("REVISION"), help: "The older revision"),
+      Option("to", .number("REVISION"), help: "The newer revision (default: latest)"),
+    ],
+    run: run
+  )
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let target = try Target(&arguments)
+    let from = try arguments.number(of: "from")
+    let to = try arguments.number(of: "to")
+    let key = try arguments.nextBytes("KEY")
+    let word = from == nil ? try arguments.nextBytes("VALUE") : nil
+    try arguments.finish()
+    guard to == nil || from != nil else {
+      throw UsageError("--to needs --from", hint: "kvctl help diff")
+    }
+    let other = if let word { try InputValue.read(word) } else { [UInt8]?.none }
+    return await target.run { (cluster) async throws in
+      let old = try await cluster.get(key, at: from ?? 0)
+      let new: [UInt8]?
+      if let other { new = other } else { new = try await cluster.get(key, at: to ?? 0)?.value }
+      guard old != nil || new != nil else {
+        Diagnostic.note("there is no key \(Escaping.field(key))")
+        return ExitCode.notFound
+      }
+      return TextDiff.printDiff(from: old?.value ?? [], to: new ?? [])
+        ? ExitCode.no : ExitCode.success
+    }
+  }
+}
+
+/// Implements `kvctl history`.
+enum HistoryCommand {
+  static let command = CLICommand(
+    name: "history",
+    summary: "List a key's past changes",
+    words: [.key],
+    help: """
+      usage: kvctl history KEY [OPTIONS]
+
+      Prints the changes to KEY that haven't been compacted, newest first. Use 'kvctl
+      get KEY --at REVISION' to read one version.
+      """,
+    options: [.limit],
+    run: run
+  )
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let target = try Target(&arguments)
+    let limit = Int(clamping: try arguments.number(of: "limit") ?? .max)
+    let key = try arguments.nextBytes("KEY")
+    try arguments.finish()
+    return await target.run { (cluster) async throws in
+      let changes = try await cluster.history(of: .key(Key(bytes: key)))
+      guard !changes.isEmpty || target.format.isJSON else {
+        // Its last change may be older than the history.
+        let found = try await cluster.get(key)
+        let name = Escaping.field(key)
+        Diagnostic.note(
+          found == nil
+            ? "there is no key \(name), nor was there as far as the history goes back"
+            : "\(name) has not changed for as long as the history goes back"
+        )
+        return found == nil ? ExitCode.notFound : ExitCode.success
+      }
+      var rows = Rows(["REVISION", "CHANGE", "SIZE", "VALUE"], target.format)
+      for change in changes.reversed().prefix(limit) {
+        let size = change.value.map { Field.size(UInt64($0.count)) } ?? .none
+        let what = change.value == nil ? "rm" : "put"
+        rows.add(
+          [.number(change.revision), .text(what), size, change.value.map { .bytes($0) } ?? .none],
+          change.json
+        )
+      }
+      rows.finish("changes")
+      return ExitCode.success
+    }
+  }
+}
+
+extension Change<[UInt8]> {
+  /// As a watch over HTTP tells it.
+  var json: JSON {
+    .members(
+      ("change", .text(value == nil ? "delete" : "put")),
+      ("key", JSON(bytes: key.bytes)),
+      ("value", value.map { JSON(bytes: $0) }),
+      ("revision", .number(revision)),
+      ("version", entry.map { .number($0.version) }),
+      ("previous", previous.map(\.wire.json))
+    )
+  }
+}

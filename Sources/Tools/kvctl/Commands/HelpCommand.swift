@@ -1,0 +1,88 @@
+import RoostCLI
+import RoostBase
+
+/// Implements `kvctl help` and `kvctl version`.
+enum HelpCommand {
+  /// What somebody sees who types `kvctl` alone.
+  static let overview = """
+      kvctl put orders/17 paid          write a key         get rm incr edit
+      kvctl ls orders/                  list keys           tree
+      kvctl watch -r orders/            stream changes      history diff
+      kvctl import orders.jsonl         load many keys      export txn
+      kvctl lock deploy -- ./deploy.sh  hold a lock         locks unlock
+      kvctl status                      check health        doctor clients
+      kvctl member add 10.0.4.14:7401   manage members      members clusters
+
+    Run 'kvctl help' to list all commands, or 'kvctl help COMMAND' for details.
+    """
+
+  static let command = CLICommand(
+    name: "help",
+    summary: "Show help for a command",
+    words: [.one([])],
+    help: """
+      usage: kvctl help [COMMAND]
+
+      Lists all commands, or describes one.
+      """,
+    usesCluster: false,
+    ignoresUnknownOptions: true,
+    run: { (arguments) async throws(UsageError) in
+      guard arguments.hasWord else {
+        Output.line(all)
+        return ExitCode.success
+      }
+      let name = try arguments.next("COMMAND")
+      guard let command = CLICommand.named(name) else {
+        let near = CLICommand.nearest(to: name).map { "kvctl help \($0)" }
+        throw UsageError("unknown command '\(name)'", hint: near ?? "kvctl help")
+      }
+      Output.line(command.helpPage)
+      return ExitCode.success
+    }
+  )
+
+  static let version = CLICommand(
+    name: "version",
+    summary: "Print the version",
+    help: """
+      usage: kvctl version
+
+      Prints the version of kvctl. Same as 'kvctl --version'.
+      """,
+    usesCluster: false,
+    run: { (arguments) async throws(UsageError) in
+      try arguments.finish()
+      Output.line("kvctl \(Program.version)")
+      return ExitCode.success
+    }
+  )
+
+  /// Every command, the options that all know, and the exit codes.
+  static var all: String {
+    let groups = CLICommand.groups.map { title, commands in
+      Help.section(
+        title,
+        rows: commands.filter { !$0.summary.isEmpty }.map { ($0.name, $0.summary) }
+      )
+    }
+    return """
+      usage: kvctl COMMAND [OPTIONS]
+
+      \(groups.joined(separator: "\n\n"))
+
+      \(Help.section("Options for commands that connect to a cluster", options: Target.options))
+
+      Put -- before a key or value that starts with -. Numbers may contain commas.
+      Durations are in seconds unless they have a unit, as in 300ms, 5m, 2h, or 7d.
+
+      Exit codes (see also 'kvctl help lock'):
+        0  success                       6   no leader; nothing was changed
+        1  failure                       7   outcome unknown
+        2  usage error                   8   journal has a torn tail
+        3  not found                     9   corrupt file
+        4  condition or check failed     10  revision compacted
+        5  cluster unreachable           11  permission denied
+      """
+  }
+}

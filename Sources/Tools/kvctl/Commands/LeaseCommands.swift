@@ -1,0 +1,158 @@
+import RoostCLI
+import RoostBase
+import RoostClient
+import RoostReports
+import RoostWire
+
+/// Implements `kvctl leases`.
+enum LeasesCommand {
+  static let command = CLICommand(
+    name: "leases",
+    summary: "List leases",
+    words: [.lease],
+    help: """
+      usage: kvctl leases [ID]
+
+      Lists each lease's TTL, remaining time, and number of keys. Given a lease or
+      session ID, lists its keys, or exits with 3 if it no longer exists.
+      """,
+    run: run
+  )
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let target = try Target(&arguments)
+    let id = arguments.hasWord ? try arguments.nextNumber("ID") : nil
+    try arguments.finish()
+    return await target.run { (cluster) async throws in
+      if let id { return try await show(id, cluster, target.format) }
+      var rows = Rows(["LEASE", "LIVES", "LEFT", "KEYS"], target.format)
+      var last: UInt64 = 0
+      while case .leases(let page) = try await cluster.inspect(.leases(after: last, limit: 250)),
+        let end = page.last
+      {
+        last = end.id
+        for lease in page {
+          rows.add(
+            [
+              .text("\(lease.id)"), .milliseconds(lease.ttl), .milliseconds(lease.remaining),
+              .number(lease.keyCount),
+            ],
+            JSONReport.describe(lease)
+          )
+        }
+      }
+      rows.finish("leases")
+      if rows.count == 0, target.format == .table { Diagnostic.note("there are no leases") }
+      return ExitCode.success
+    }
+  }
+
+  private static func show(
+    _ id: UInt64,
+    _ cluster: Cluster,
+    _ format: Format
+  ) async throws -> Int32 {
+    do {
+      guard case .lease(let lease, let keys) = try await cluster.inspect(.lease(id, limit: 250))
+      else { throw ClientError(.incompatible, "the answer does not fit the question") }
+      guard format != .json else {
+        Output.line(JSONReport.describe(lease, keys))
+        return ExitCode.success
+      }
+      var rows = Rows(["KEY"], format)
+      for key in keys { rows.add([.bytes(key)], JSON(bytes: key)) }
+      rows.finish("keys")
+      let left = HumanFormat.time(lease.remaining * 1_000_000)
+      Diagnostic.note(
+        "lease \(id) ends in \(left), and with it \(ExportCommand.keysText(Int(clamping: lease.keyCount)))"
+      )
+      return ExitCode.success
+    } catch let error as ClientError where error.code == .leaseNotFound {
+      return LeaseCommand.reportExpired(id)
+    }
+  }
+}
+
+/// Implements `kvctl lease`.
+enum LeaseCommand {
+  static let command = CLICommand(
+    name: "lease",
+    summary: "Grant, renew, keep alive, or revoke a lease",
+    words: [.one(["grant", "renew", "keep", "revoke"]), .lease],
+    help: """
+      usage: kvctl lease grant DURATION   Create a lease and print its ID
+             kvctl lease renew ID ...     Renew leases once
+             kvctl lease keep ID          Keep a lease alive until Ctrl-C
+             kvctl lease revoke ID        Revoke a lease and delete its keys
+
+      Keys written with 'kvctl put --lease ID' are deleted when the lease expires.
+      Exits with 3 if the lease no longer exists.
+      """,
+    run: run
+  )
+
+  static func reportExpired(_ id: UInt64) -> Int32 {
+    Diagnostic.note("lease \(id) has ended, or never was")
+    return ExitCode.notFound
+  }
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let target = try Target(&arguments)
+    let action = try arguments.next("grant, renew, keep or revoke")
+    if action == "grant" {
+      let time = try arguments.nextValue("DURATION")
+        .duration(in: Option.Kind.timeRange, defaultUnit: "s")
+      try arguments.finish()
+      return await target.run { (cluster) async throws in
+        let lease = try await cluster.admin.grantLease(time)
+        guard target.format.isJSON else {
+          Output.line(lease.id)
+          return ExitCode.success
+        }
+        let ttl = JSON.seconds(lease.lifetime.wholeNanoseconds)
+        Output.line(JSON.members(("lease", .text("\(lease.id)")), ("ttl", ttl)))
+        return ExitCode.success
+      }
+    }
+    guard ["renew", "keep", "revoke"].contains(action) else {
+      throw UsageError("there is no kvctl lease \(action)", hint: "kvctl help lease")
+    }
+    var ids = [try arguments.nextNumber("ID")]
+    while action == "renew", arguments.hasWord {
+      ids.append(try arguments.nextNumber("ID"))
+    }
+    try arguments.finish()
+    return await target.run(isShort: action != "keep") { [ids] (cluster) async throws in
+      switch action {
+      case "renew": try await renew(ids, cluster)
+      case "keep": try await keepAlive(ids[0], cluster)
+      default: try await revoke(ids[0], cluster)
+      }
+    }
+  }
+
+  private static func renew(_ ids: [UInt64], _ cluster: Cluster) async throws -> Int32 {
+    let lives = try await cluster.admin.renew(ids)
+    var code = ExitCode.success
+    for (id, lives) in zip(ids, lives) where !lives { code = reportExpired(id) }
+    return code
+  }
+
+  private static func keepAlive(_ id: UInt64, _ cluster: Cluster) async throws -> Int32 {
+    guard let (report, _) = try await cluster.admin.lease(id, keys: 0) else {
+      return reportExpired(id)
+    }
+    await cluster.admin.keepAlive(report.lease)
+    Diagnostic.note("keeping lease \(id) alive; Ctrl-C ends it")
+    return await cluster.admin.end(of: report.lease) ? reportExpired(id) : ExitCode.success
+  }
+
+  private static func revoke(_ id: UInt64, _ cluster: Cluster) async throws -> Int32 {
+    do {
+      try await cluster.admin.revoke(id)
+      return ExitCode.success
+    } catch let error as ClientError where error.code == .leaseNotFound {
+      return reportExpired(id)
+    }
+  }
+}

@@ -1,0 +1,168 @@
+import RoostCLI
+import RoostBase
+import RoostClient
+import RoostPlatform
+import RoostReports
+
+/// Implements `kvctl ls`.
+enum ListCommand {
+  static let command = CLICommand(
+    name: "ls",
+    aliases: ["list"],
+    summary: "List keys one level at a time",
+    words: [.key],
+    help: """
+      usage: kvctl ls [PREFIX] [OPTIONS]
+
+      Lists the keys under PREFIX like a directory, grouping and counting them by the
+      next /. To list every key, use 'kvctl get -r PREFIX -o name'.
+      """,
+    options: [.local, .maxAge],
+    run: run
+  )
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let target = try Target(&arguments)
+    let consistency = try GetCommand.consistency(&arguments)
+    let prefix = arguments.nextIfAny() ?? []
+    try arguments.finish()
+    return await target.run { (cluster) async throws in
+      let folder = try await KeyFolder(below: prefix, in: cluster, consistency)
+      guard target.format != .json else {
+        Output.line(json(folder))
+        return ExitCode.success
+      }
+      var rows = Rows(["NAME", "KEYS", "SIZE", "REVISION"], target.format)
+      for item in folder.items {
+        switch item {
+        case .folder(let prefix, let count):
+          rows.add([.bytes(prefix), .number(UInt64(count)), .none, .none], describe(item))
+        case .key(let entry):
+          let size = Field.size(UInt64(entry.value.count))
+          rows.add(
+            [.bytes(entry.key.bytes), .number(1), size, .number(entry.modified)],
+            describe(item)
+          )
+        }
+      }
+      rows.finish("keys")
+      if folder.items.isEmpty, target.format == .table {
+        Diagnostic.note(
+          prefix.isEmpty ? "there are no keys yet" : "no key begins with \(Escaping.field(prefix))"
+        )
+      }
+      return ExitCode.success
+    }
+  }
+
+  private static func describe(_ item: KeyFolder.Item) -> JSON {
+    switch item {
+    case .key(let entry): entry.wire.describe(withValue: false)
+    case .folder(let prefix, let count):
+      .members(("prefix", JSON(bytes: prefix)), ("count", .number(count)))
+    }
+  }
+
+  private static func json(_ folder: KeyFolder) -> JSON {
+    func list(_ isFolder: Bool) -> JSON {
+      .list(
+        folder.items.filter { if case .folder = $0 { isFolder } else { !isFolder } }.map(describe)
+      )
+    }
+    return .members(
+      ("revision", .number(folder.revision)),
+      ("prefixes", list(true)),
+      ("keys", list(false))
+    )
+  }
+}
+
+/// Implements `kvctl tree`.
+enum TreeCommand {
+  /// Folders that are shown within each one.
+  private static let limit = 8
+
+  static let command = CLICommand(
+    name: "tree",
+    summary: "Summarize the key hierarchy",
+    words: [.key],
+    help: """
+      usage: kvctl tree [PREFIX]
+
+      Shows two levels of prefixes with their key counts, limited to the eight largest
+      at each level.
+      """,
+    run: run
+  )
+
+  private struct Line {
+    let depth: Int
+    let prefix: [UInt8]
+    let count: Int
+  }
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let target = try Target(&arguments)
+    let prefix = arguments.nextIfAny() ?? []
+    try arguments.finish()
+    return await target.run { (cluster) async throws in
+      var lines: [Line] = []
+      try await add(below: prefix, 0, to: &lines, cluster)
+      let most = lines.map(\.count).max() ?? 1
+      let names = lines.map { line in
+        String(repeating: "  ", count: line.depth) + Escaping.field(line.prefix)
+      }
+      let width = names.map(\.count).max() ?? 0
+      let counts = lines.map { HumanFormat.count(UInt64($0.count)) }
+      let countWidth = counts.map(\.count).max() ?? 0
+      for (place, line) in lines.enumerated() {
+        guard target.format == .table else {
+          printLine(line, target.format)
+          continue
+        }
+        let name = names[place] + String(repeating: " ", count: width - names[place].count)
+        let count = String(repeating: " ", count: countWidth - counts[place].count) + counts[place]
+        let length = max(1, Int((Double(line.count) / Double(most) * 24).rounded()))
+        let bar = String(repeating: Process.supportsUTF8 ? "━" : "=", count: length)
+        Output.line("\(name)  \(count) \(line.count == 1 ? "key " : "keys")  \(bar)")
+      }
+      return ExitCode.success
+    }
+  }
+
+  private static func printLine(_ line: Line, _ format: Format) {
+    switch format {
+    case .json, .jsonl:
+      Output.line(
+        JSON.members(("prefix", JSON(bytes: line.prefix)), ("count", .number(line.count)))
+      )
+    case .name: Output.line(Escaping.field(line.prefix))
+    case .tsv, .table: Output.line("\(Escaping.field(line.prefix))\t\(line.count)")
+    }
+  }
+
+  private static func add(
+    below prefix: [UInt8],
+    _ depth: Int,
+    to lines: inout [Line],
+    _ cluster: Cluster
+  ) async throws {
+    let folder = try await KeyFolder(below: prefix, in: cluster)
+    let items = folder.items.map { item in
+      switch item {
+      case .key(let entry): Line(depth: depth, prefix: entry.key.bytes, count: 1)
+      case .folder(let prefix, let count): Line(depth: depth, prefix: prefix, count: count)
+      }
+    }
+    let fullest = items.enumerated().sorted {
+      ($1.element.count, $0.offset) < ($0.element.count, $1.offset)
+    }
+    for (_, line) in fullest.prefix(limit) {
+      lines.append(line)
+      if depth == 0, line.count > 1 { try await add(below: line.prefix, 1, to: &lines, cluster) }
+    }
+    if fullest.count > limit, depth == 0 {
+      Diagnostic.note("and \(HumanFormat.count(UInt64(fullest.count - limit))) more: kvctl ls")
+    }
+  }
+}

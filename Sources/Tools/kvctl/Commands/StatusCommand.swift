@@ -1,0 +1,173 @@
+import RoostBase
+import RoostCLI
+import RoostClient
+import RoostReports
+import RoostWire
+
+/// Implements `kvctl status`.
+enum StatusCommand {
+  static let command = CLICommand(
+    name: "status",
+    summary: "Show cluster health",
+    help: """
+      usage: kvctl status
+
+      Shows the cluster's health and fault tolerance, then each node's replication
+      lag, median fsync latency, memory use, and free disk space.
+
+      When piped, prints these columns without a header: node, address, role, behind,
+      sync, memory, disk free, up. A node that is down shows the reason instead, and a
+      node that can't replicate has an extra column with the cause.
+
+      Exits with 0 if a leader is serving, 1 if nodes have diverged, 5 if no node
+      responds, or 6 if there is no leader or too few voters are available.
+      """,
+    run: run
+  )
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let target = try Target(&arguments)
+    try arguments.finish()
+    return await target.run(isShort: false) { (cluster) async throws in
+      let answer = await cluster.status()
+      guard let status = answer.status else { return reportUnreachable(answer, target) }
+      let verdict = ClusterVerdict(status)
+      if target.format == .json {
+        Output.line(ClusterReport(status).json)
+      } else {
+        if target.format == .table { printVerdict(verdict, status) }
+        printNodes(answer, status, target.format)
+        if target.format == .table {
+          printContents(status)
+          if verdict.level != .fine { Diagnostic.hint(target.hint("doctor")) }
+        }
+      }
+      if !status.divergentNodes.isEmpty { return ExitCode.failed }
+      return verdict.level == .failed ? ExitCode.noQuorum : ExitCode.success
+    }
+  }
+
+  private static func reportUnreachable(_ answer: ClusterStatusResult, _ target: Target) -> Int32 {
+    let error = ClientError.unreachable(answer.failures)
+    if target.format == .tsv {
+      var rows = Rows([], target.format)
+      for failure in answer.failures {
+        let reason = failure.failure ?? "no answer"
+        rows.add([.text("-"), .text(failure.address), .text("down"), .text(reason)], .null)
+      }
+      rows.finish("nodes")
+    }
+    return target.report(error)
+  }
+
+  private static func printVerdict(_ verdict: ClusterVerdict, _ status: ClusterStatus) {
+    let style = Style.standardOutput
+    Output.line("\(style(verdict.level.color, verdict.finding)) \(verdict.outlook)")
+    if let leader = status.leader {
+      let since = LocalTime.text(nanosecondsAgo: leader[.leaderNanoseconds])
+      // What the last seconds brought, not the night before.
+      let recent = status.nodes.flatMap(\.samples).filter { $0.ageMilliseconds < 5000 }
+      let writes = recent.map { UInt64($0.writes) }.reduce(0, +) / 5
+      let slowest = recent.map { UInt64($0.p99Microseconds) }.max() ?? 0
+      let pace =
+        writes == 0
+        ? ""
+        : " \(HumanFormat.count(writes)) writes/s, 99 of 100 within \(HumanFormat.time(slowest * 1000))."
+      Output.line("Node \(leader.node) leads since \(since), term \(leader.term).\(pace)")
+    }
+    Output.line("")
+  }
+
+  private static func printNodes(
+    _ answer: ClusterStatusResult,
+    _ status: ClusterStatus,
+    _ format: Format
+  ) {
+    let heads = ["NODE", "ADDRESS", "ROLE", "BEHIND", "SYNC", "MEMORY", "DISK FREE", "UP"]
+    var rows = Rows(heads, format)
+    let descriptions = ClusterReport(status).nodes
+    for (member, json) in zip(status.members, descriptions) {
+      guard let node = status[member.id] else {
+        let reason = answer.failures.first { $0.address == member.address }?.failure
+        let silence = status.leader?.members.first { $0.id == member.id }?.nanosecondsSinceContact
+        let time = silence.flatMap { $0 == .max ? nil : " for \(HumanFormat.time($0))" } ?? ""
+        let text = format == .table ? "down\(time): \(reason ?? "no answer")" : "down"
+        let rest: [Field] = format == .table ? [] : [.text(reason ?? "no answer")]
+        rows.add([.text("\(member.id)"), .text(member.address), .text(text)] + rest, json)
+        continue
+      }
+      let sync = node.durations[.diskSync]?.quantile(permille: 500)
+      let fault = format == .tsv ? status.fault(of: member) : nil
+      let faultColumn = fault.map { [Field.text($0.summary)] } ?? []
+      rows.add(
+        [
+          .text("\(member.id)"), .text(member.address), .text(ClusterReport.word(for: node.role)),
+          json["behind"]?.unsigned.map { .number($0) } ?? .none, sync.map { .time($0) } ?? .none,
+          size(.residentBytes, of: node), size(.diskFreeBytes, of: node),
+          .time(node.uptimeNanoseconds),
+        ] + faultColumn,
+        json
+      )
+    }
+    rows.finish("nodes")
+  }
+
+  private static func size(_ field: StatusField, of node: NodeStatus) -> Field {
+    node.fields[field.rawValue].map { .size($0) } ?? .none
+  }
+
+  private static func printContents(_ status: ClusterStatus) {
+    guard let node = status.leader ?? status.nodes.first else { return }
+    let held = node[.heldLocks]
+    let locks = "\(HumanFormat.count(held)) \(held == 1 ? "lock" : "locks") held"
+    Output.line(
+      """
+
+      \(ExportCommand.keysText(Int(clamping: node[.keys]))), \(HumanFormat.bytes(node[.stateBytes])). \
+      \(locks), \(HumanFormat.count(node[.waitingAcquires])) waiting.
+      """
+    )
+  }
+}
+
+/// Implements `kvctl clients`.
+enum ClientsCommand {
+  static let command = CLICommand(
+    name: "clients",
+    aliases: ["sessions"],
+    summary: "List client sessions",
+    help: """
+      usage: kvctl clients
+
+      Lists each session with its remaining TTL, the number of locks it holds or waits
+      for, and the number of attached keys. 'kvctl leases SESSION' lists the keys.
+      """,
+    run: run
+  )
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let target = try Target(&arguments)
+    try arguments.finish()
+    return await target.run { (cluster) async throws in
+      var rows = Rows(["CLIENT", "LOCKS", "KEYS", "LEFT", "SESSION"], target.format)
+      var last: UInt64 = 0
+      while case .sessions(let page) = try await cluster.inspect(.sessions(after: last, limit: 250)),
+        let end = page.last
+      {
+        last = end.id.rawValue
+        for session in page {
+          rows.add(
+            [
+              .bytes(session.label), .number(session.claimCount), .number(session.keyCount),
+              .milliseconds(session.remaining), .text("\(session.id)"),
+            ],
+            JSONReport.describe(session)
+          )
+        }
+      }
+      rows.finish("sessions")
+      if rows.count == 0, target.format == .table { Diagnostic.note("no client has a session") }
+      return ExitCode.success
+    }
+  }
+}
