@@ -62,7 +62,7 @@ endpoints=$(endpoint 1),$(endpoint 2),$(endpoint 3)
 # begin [COMMAND]: starts the three nodes, with that command if there is one.
 begin() {
   for node in 1 2 3; do
-    run $node "$@" "$bin/kvd" --id $node --cluster be9c --peers "$peers" --data "$FOLDER/n$node" $found
+    run $node "$@" "$bin/kvd" --id $node --cluster-id be9c --peers "$peers" --data-dir "$FOLDER/n$node" $found
   done
 }
 
@@ -82,7 +82,7 @@ join() {
     --seconds "$((limit + 30))" >"$FOLDER/load" 2>&1 &
   load=$!
   sleep 10
-  run 4 "$bin/kvd" --id 4 --cluster be9c --join --listen "$(endpoint 4)" --data "$FOLDER/n4"
+  run 4 "$bin/kvd" --id 4 --cluster-id be9c --join --listen "$(endpoint 4)" --data-dir "$FOLDER/n4"
   wait_open $((BASE + 4))
   local start=$EPOCHREALTIME joined=false
   "$kvctl" --endpoints "$endpoints" --timeout "$limit" member add "$(endpoint 4)" >&2 && joined=true
@@ -122,7 +122,7 @@ gets() {
   printf '{"verb":"gets","keys":%s,"memory_mb":%s,"usual":%s,"per_second":%s}\n' "$keys" "$memory" $rates
 }
 
-found=--found
+found=--bootstrap
 begin
 found=''
 "$KVBENCH" fill --endpoints "$endpoints" --keys "$keys" --quiet >&2

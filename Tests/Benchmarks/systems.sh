@@ -132,8 +132,8 @@ settle() {
 node_roost() {
   local peers='' n found=()
   for n in 1 2 3; do peers+=${peers:+,}$n=$(endpoint $n); done
-  [ -e "$FOLDER/n$2/data" ] || found=(--found)
-  run "$2" "$ROOT/.build/release/kvd" --id "$2" --cluster be9c --peers "$peers" --data "$FOLDER/n$2/data" "${found[@]}"
+  [ -e "$FOLDER/n$2/data" ] || found=(--bootstrap)
+  run "$2" "$ROOT/.build/release/kvd" --id "$2" --cluster-id be9c --peers "$peers" --data-dir "$FOLDER/n$2/data" "${found[@]}"
 }
 
 node_skeleton() {
