@@ -22,6 +22,10 @@ import Testing
     #expect((http != nil) == list.contains("http"))
     // `/version` belongs to the etcd JSON gateway.
     #expect((http?.hasPrefix("HTTP/1.1 200") == true) == (list == "http,etcd"))
+    if list == "http,redis" {
+      let post = "POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n"
+      #expect(try await reply(to: post, from: address)?.hasPrefix("HTTP/1.1 404") == true)
+    }
   }
 
   /// Returns the start of the reply, or `nil` if the node closes the connection without one.

@@ -43,8 +43,10 @@ enum HTTPRouter {
       try call.expect(.post)
       return try LeaseEndpoint.grant(&call)
     case let path:
+      // Resolve the path first, so that an unknown path gets a 404 with any method.
+      let exchange = try read(path, &call)
       try call.expect(.get)
-      return try read(path, &call)
+      return exchange
     }
   }
 
