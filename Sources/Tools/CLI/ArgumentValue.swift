@@ -23,9 +23,14 @@ package struct ArgumentValue {
     throw invalid(expected: list + Spelling.suggestion(for: text, among: choices))
   }
 
-  /// Parses an unsigned integer, ignoring commas.
+  /// Parses an unsigned integer with optional thousands separators.
   func number() throws(UsageError) -> UInt64 {
-    if let number = UInt64(text.filter { $0 != "," }) { return number }
+    let groups = text.split(separator: ",", omittingEmptySubsequences: false)
+    let isGroupedByThousands =
+      (1...3).contains(groups[0].count) && groups.dropFirst().allSatisfy { $0.count == 3 }
+    if groups.count == 1 || isGroupedByThousands, let number = UInt64(groups.joined()) {
+      return number
+    }
     throw invalid(expected: "an unsigned 64-bit integer")
   }
 
@@ -45,10 +50,9 @@ package struct ArgumentValue {
     defaultUnit: String?
   ) throws(UsageError) -> Duration {
     let (low, high) = (range.lowerBound.attoseconds, range.upperBound.attoseconds)
-    if let time = Units.time.parse(text, defaultUnit: defaultUnit), time <= high {
+    if let time = Units.time.parse(text, defaultUnit: defaultUnit), (low...high).contains(time) {
       let millisecond = Duration.milliseconds(1).attoseconds
-      let rounded = (time + millisecond - 1) / millisecond * millisecond
-      if rounded >= low { return Duration(attoseconds: rounded) }
+      return Duration(attoseconds: (time + millisecond - 1) / millisecond * millisecond)
     }
     let bounds = "from \(Units.time.format(low)) to \(Units.time.format(high))"
     throw invalid(expected: "a duration \(bounds) with a unit (ms, s, m, h, d)")

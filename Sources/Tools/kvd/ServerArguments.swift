@@ -98,7 +98,8 @@ enum ServerArguments {
     var names: Set<String> = []
     let list = try arguments.string("protocols")
     for name in list.split(separator: ",", omittingEmptySubsequences: false) {
-      let value = ArgumentValue(String(name.drop(while: \.isWhitespace)), for: "--protocols")
+      let trimmed = name.split(whereSeparator: \.isWhitespace).joined(separator: " ")
+      let value = ArgumentValue(trimmed, for: "--protocols")
       names.insert(try value.choice(of: ServerOptions.protocols))
     }
     let hosts = try arguments.value(of: "http-host")?.split(separator: ",").map(String.init) ?? []

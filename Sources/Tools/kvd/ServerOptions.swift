@@ -178,7 +178,7 @@ enum ServerOptions {
     ),
     Option(
       "segment-size",
-      mebibytes(upTo: 4096),
+      .size((16 << 20)...(4096 << 20)),
       aliases: [.init("segment-mb", unit: "MiB")],
       default: format(bytes: limits.segmentBytes),
       help: "Size of each log file, from 16MiB to 4GiB"

@@ -50,6 +50,7 @@ import Testing
     ("-n 10", "invalid value '10' for --limit: expected an integer from 1 to 9"),
     ("-n \u{1B}", #"'\x1b'"#),
     ("--wait 5", "expected a duration from 1ms to 1m with a unit"),
+    ("--wait 0.1ms", "expected a duration"),
     ("--wait 0s", "expected a duration"),
     ("--wait 99999999999999999999s", "expected a duration"),
     ("--size 2048", "expected a size from 1KiB to 4KiB with a unit"),

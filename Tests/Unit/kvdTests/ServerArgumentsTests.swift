@@ -69,7 +69,7 @@ import Testing
   }
 
   @Test(arguments: [
-    "": "http etcd redis", "protocols = native": "", "protocols = redis, http": "http redis",
+    "": "http etcd redis", "protocols = native": "", "protocols = redis , http": "http redis",
   ])
   func protocolsSelectFrontends(file: String, expected: String) throws {
     let names = try parse([], file: file).frontends.map(\.signature.rawValue)
@@ -77,6 +77,7 @@ import Testing
   }
 
   @Test(arguments: [
+    "memory-mb=1,5", "heartbeat=0.1", "segment-size=8MiB",
     "protocols=", "protocols=http,", "protocols=grpc", "max-memory=64", "election-timeout=300",
     "segment-size=20MB", "memory-mb=18446744073709551615", "recover", "yes", "config=other",
     "found\nbootstrap",
