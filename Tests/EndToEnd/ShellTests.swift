@@ -91,7 +91,7 @@ import Testing
     let lock = try Self.fields(Kvctl(["locks", "mine"], endpoints: to).output)
     #expect(lock.first?[0] == "holds" && lock.first?[4] == "exclusive", "\(lock)")
     #expect(try Kvctl(["outcome", "\(session)", "1"], endpoints: to).output == "executed\n")
-    #expect(try Kvctl(["outcome", "\(session)", "99"], endpoints: to).output == "barred\n")
+    #expect(try Kvctl(["outcome", "\(session)", "99"], endpoints: to).output == "aborted\n")
     #expect(try Kvctl(["unlock", "mine"], endpoints: to).code == 2)
     #expect(try Kvctl(["unlock", "mine", "--yes"], endpoints: to).code == 0)
     #expect(try Kvctl(["locks", "mine"], endpoints: to).code == 3)

@@ -79,7 +79,7 @@ extension ClientMachine {
     _ = add(.command(command), for: .settle(acquire), deadline: patience, now: now)
   }
 
-  /// Goes on according to what is known now: what was barred is over, what waits is cancelled, what holds is released.
+  /// Goes on according to what is known now: what was aborted is over, what waits is cancelled, what holds is released.
   mutating func didSettle(
     _ acquire: AbandonedAcquire,
     _ call: PendingCall,

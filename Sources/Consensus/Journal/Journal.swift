@@ -17,7 +17,7 @@ package import RoostRaft
 ///
 /// The log lies in *segments*, files of one size of which no sector is written twice. Each is zero until it is
 /// used, or was an earlier segment, whose groups can be told from later ones. One write is one *group* of
-/// *records*. ``SegmentHeader``, ``GroupHeader``, ``Cell`` and ``Record`` say how they look, ``Recovery`` how they
+/// *records*. ``SegmentHeader``, ``GroupHeader``, ``Sector`` and ``LogRecord`` say how they look, ``Recovery`` how they
 /// are read again. The next segment is prepared beside the writes, so that they never wait for it on a healthy
 /// disk.
 ///

@@ -30,7 +30,7 @@ package struct Consensus: Hashable, Sendable {
   var memberships: [IndexedMembership]
   /// The newest snapshot on this node's disk.
   package internal(set) var snapshot: SnapshotDescriptor?
-  /// See ``Restored/promised``.
+  /// See ``InitialState/lastPositionBeforeCorruption``.
   var lastPositionBeforeCorruption: LogPosition
   /// The newest cluster time that any leader told.
   var lastLeaderTime: ClusterTime

@@ -84,7 +84,7 @@ package struct RaftConfiguration: Hashable, Sendable {
   var minElectionTimeout: Duration { electionTimeout.lowerBound }
 }
 
-/// Why a cluster should not run with some ``Settings``.
+/// Why a cluster should not run with some ``RaftConfiguration``.
 package enum RaftConfigurationError: Error, Equatable {
   case notPositive(String)
   case electionTooShort

@@ -42,7 +42,7 @@ package struct CodecRequest: Equatable, Sendable {
   package var kind: FrameKind
   /// The codec's own number for it; the reply comes back under the same.
   package var correlationID: UInt64
-  /// Where the body lies: in the bytes that were parsed, or in ``CodecOutput/translated``.
+  /// Where the body lies: in the bytes that were parsed, or in ``CodecOutput/requestBodies``.
   package var body: Range<Int>
   package var isTranslated: Bool
   /// The timeout for server-side retries, or zero if the client handles retries.

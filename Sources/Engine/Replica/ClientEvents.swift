@@ -2,7 +2,7 @@ package import RoostWire
 import RoostBase
 package import RoostStore
 
-/// News for one request of a session, in ``News/lockBytes``.
+/// News for one request of a session, in ``ClientEvents/lockBytes``.
 package struct SessionLockEvent: Equatable, Sendable {
   package let session: SessionID
   package let range: Range<Int>

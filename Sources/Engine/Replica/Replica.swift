@@ -420,7 +420,7 @@ package struct Replica: Sendable {
       try consensus.transferLeadership(now: now, into: &raftEffects)
       return true
     } catch {
-      return error != .noSuccessor
+      return error != .noTransferTarget
     }
   }
 

@@ -83,7 +83,7 @@ package struct LeaderReport: Equatable, Sendable, CustomStringConvertible {
 ///
 /// - ``storageRequests`` start in order. Their results go to ``Replica/handle(_:now:)``. Sending
 ///   ``messages`` first lets the followers write in parallel with this node.
-/// - ``news`` go into a connection before ``replies``, and both do before the replica gets another input. They are older than the replies
+/// - ``events`` go into a connection before ``replies``, and both do before the replica gets another input. They are older than the replies
 ///   beside them: so what a watch was told precedes the answer that ends it or puts another in its place, and nothing follows.
 package struct ReplicaEffects: Sendable {
   package var messages: [Envelope] = []

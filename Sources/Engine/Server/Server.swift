@@ -198,7 +198,7 @@ package enum Step: Sendable {
   case receive(ConnectionID, byteLimit: Int)
   /// Send what waits, as far as it goes, by ``Server/send(on:_:)``.
   case send(ConnectionID)
-  /// Open a connection; then ``Server/didConnect(_:)`` or ``Server/didEnd(_:because:)``.
+  /// Open a connection; then ``Server/didConnect(_:)`` or ``Server/didDisconnect(_:because:)``.
   case connect(ConnectionID, address: String)
   case close(ConnectionID)
   /// Say how much of what was sent is not acknowledged, by ``Server/didInspect(_:unacknowledgedByteCount:)``.

@@ -69,7 +69,7 @@ extension ReplicatedState {
       && locks.bindings.count == 0
   }
 
-  /// Begins to apply an entry; ``goOn(with:steps:into:)`` has to follow until it is done.
+  /// Begins to apply an entry; ``resume(with:steps:into:)`` has to follow until it is done.
   package mutating func begin(
     _ payload: [UInt8],
     at index: LogIndex,

@@ -154,7 +154,7 @@ import Testing
   }
 
   @Test(arguments: outcomes.filter { isFullTestRun || !slowToFind.contains($0.bug) })
-  func aPlantedBugIsFound(plan: Plan) {
+  func aInjectedBugIsFound(plan: Plan) {
     var model = plan.model
     model.checksDurability = false
     expectFound(model)

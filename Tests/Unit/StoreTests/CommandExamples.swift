@@ -163,7 +163,7 @@ enum CommandExamples {
     ("granted", .lock(.granted(token: 41))),
     ("released", .released(depth: 0)),
     ("outcome executed", .outcome(.executed(.done))),
-    ("outcome barred", .outcome(.aborted)),
+    ("outcome aborted", .outcome(.aborted)),
     ("watching", .watching(from: Revision(8))),
     ("observed", .observed(age: 40_000_000, .value(revision: Revision(9), nil))),
     ("machine reply", .machine(.answered(bytes("5")))),

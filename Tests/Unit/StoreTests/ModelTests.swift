@@ -53,7 +53,7 @@ import Testing
   /// The comparison is worth what it finds: each mistake shows within a few lives.
   // Holds S1.
   @Test(arguments: StateBug.allCases)
-  func aPlantedBugIsFound(bug: StateBug) throws {
+  func aInjectedBugIsFound(bug: StateBug) throws {
     let state = ReplicatedState(limits: Self.limits)
     let found = try (UInt64(1)...20).contains { seed in
       try Self.firstDifference(seed: seed, steps: 250, state) { $0.injecting(bug) } != nil

@@ -203,7 +203,7 @@ package enum LockState: Hashable, Sendable {
 /// Kind 11.
 ///
 ///     size  field
-///     1     state   0 executed, 1 barred, 2 forgotten, 3 waits for a lock
+///     1     state   0 executed, 1 aborted, 2 forgotten, 3 waits for a lock
 ///     4+n   reply   of the execution; for 0 alone
 package enum OutcomeReply: Hashable, Sendable {
   /// It was executed, and this was its reply.

@@ -167,7 +167,7 @@ package struct MemberSummary: Equatable, Sendable {
 /// Section 1: fields, each: number 2 (as in `StatusField`), value 8; ordered by number. Section 2: for each member, in the
 /// order from above: goal 1, priority 1, incarnation 8. Section 3: for each member, how long nothing was heard of it, 8.
 /// Section 4: for each kind of `OperationKind`, its number 1 and a `DurationHistogram`; ordered by number. Section 5:
-/// `Milestone`s, 33 bytes each. Section 6: `NodeSample`s of the last minute, oldest first.
+/// `NodeHistoryEvent`s, 33 bytes each. Section 6: `NodeSample`s of the last minute, oldest first.
 /// Section 7: for each member, its `MemberFault` or 0, 1 byte.
 /// Later versions add fields and sections: skip what is unknown.
 package struct NodeStatus: Equatable, Sendable {

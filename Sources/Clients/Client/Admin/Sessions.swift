@@ -26,7 +26,7 @@ public enum RequestOutcome: Sendable, Equatable {
   /// It was refused, and had no effect.
   case refused(ClientError)
   /// It was not executed, and from now on never will be.
-  case barred
+  case aborted
   /// It waits for a lock.
   case waiting
   /// Nobody knows any more: its session is gone, or has said that it needs the reply no longer.
@@ -66,7 +66,7 @@ extension Cluster {
     switch outcome {
     case .executed(.failure(let failure)): return .refused(ClientError(failure))
     case .executed: return .executed
-    case .aborted: return .barred
+    case .aborted: return .aborted
     case .waiting: return .waiting
     case .forgotten: return .forgotten
     }

@@ -15,7 +15,7 @@ package struct DurableSummary: Hashable, Sendable {
   package var hardState: HardState
   /// The last entry of the log.
   package var last: LogPosition
-  /// The end of the log that this node once had, until it has as much again: ``Recovered/promised``.
+  /// The end of the log that this node once had, until it has as much again: ``RecoveryResult/lastPositionBeforeCorruption``.
   package var lastPositionBeforeCorruption: LogPosition
   /// As far as the log was known to be committed.
   package var commitHint: LogIndex

@@ -264,7 +264,7 @@ extension Journal {
   /// Takes the next bytes of a snapshot from another node.
   ///
   /// They come in order; bytes at offset 0 start a snapshot, from its beginning, and drop what came of another
-  /// one or of the same one before. What came before a restart stays (``Recovered/incoming``). ``JournalReport/receivedSnapshot`` says when all of it is in place; how the log goes
+  /// one or of the same one before. What came before a restart stays (``RecoveryResult/incoming``). ``JournalReport/receivedSnapshot`` says when all of it is in place; how the log goes
   /// on after it is said by an ``append(ticket:hardState:restartAfter:truncateFrom:entries:)``.
   package func receive(
     _ bytes: [UInt8],

@@ -9,7 +9,7 @@ package enum LeadershipTransferError: Error, Equatable {
   /// A transfer to this node is under way.
   case transferring(to: NodeID)
   /// The node is no voter, should not lead, or was not heard of lately; or there is no such node.
-  case noSuccessor
+  case noTransferTarget
 }
 
 extension Consensus {
@@ -25,7 +25,7 @@ extension Consensus {
     if let transfer = leadership.transfer { throw .transferring(to: transfer.target) }
     guard let transferee = target ?? bestTransferTarget(now), canTransfer(to: transferee, now)
     else {
-      throw .noSuccessor
+      throw .noTransferTarget
     }
     defer { endInput(now: now, into: &effects) }
     let deadline = now.advanced(by: settings.electionTimeout.upperBound)

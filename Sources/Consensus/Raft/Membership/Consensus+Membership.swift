@@ -30,7 +30,7 @@ package enum MembershipChangeError: Error, Equatable {
   /// The leader does not know yet what is committed; ask again in a moment.
   case notEstablished
   /// Another change is under way. One that is catching up can be replaced, a joint one can't.
-  case changeUnderWay
+  case changeInProgress
   /// The membership is not the one that the change was meant for.
   case otherVersion(current: UInt64)
   /// Too few of the future voters are alive to decide anything.
@@ -88,7 +88,7 @@ extension Consensus {
     // Thesis §4.1, and the bug of 2015: nothing may begin before this term has a committed entry.
     guard isEstablished else { throw .notEstablished }
     guard isMembershipCommitted, membership.phase != .joint else {
-      throw .changeUnderWay
+      throw .changeInProgress
     }
     guard membership.version == version else { throw .otherVersion(current: membership.version) }
     let next = try planned(members)

@@ -1,6 +1,6 @@
 package import RoostBase
 
-/// What the payload of an ``Entry`` is.
+/// What the payload of an ``LogEntry`` is.
 package enum EntryKind: UInt8, Sendable {
   /// Nothing: the entry that opens a leader's term.
   case opening = 0

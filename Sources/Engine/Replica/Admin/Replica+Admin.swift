@@ -162,7 +162,7 @@ extension Replica {
     case .notLeader(let hint): Failure(.notLeader, detail: hint.rawValue)
     case .transferring(let target): Failure(.notLeader, detail: target.rawValue)
     case .notEstablished: Failure(.busy)
-    case .changeUnderWay: Failure(.membershipChangeInProgress)
+    case .changeInProgress: Failure(.membershipChangeInProgress)
     case .otherVersion(let current): Failure(.membershipVersionMismatch, detail: current)
     case .wouldLoseQuorum: Failure(.wouldLoseQuorum)
     case .idInUse(let id): Failure(.memberInUse, detail: id.rawValue)
@@ -182,7 +182,7 @@ extension Replica {
       case .notLeader(let hint): throw Failure(.notLeader, detail: hint.rawValue)
       case .transferring(let other):
         guard target == .zero || other == target else { throw Failure(.busy) }
-      case .noSuccessor: throw Failure(.noTransferTarget)
+      case .noTransferTarget: throw Failure(.noTransferTarget)
       }
     }
   }

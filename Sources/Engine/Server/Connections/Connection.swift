@@ -40,7 +40,7 @@ package struct Connection: Sendable {
   package var outbox = Outbox()
   /// Bytes that came and were not handled: the front of a request, or requests that are held back.
   var inputBuffer: [UInt8] = []
-  /// When the request whose front is in ``partial`` began.
+  /// When the request whose front is in ``inputBuffer`` began.
   var inputBufferedAt = Instant(nanoseconds: 0)
   var phase: Phase
   package var peer = Peer.unknown

@@ -46,7 +46,7 @@ struct ConnectionTable: Sendable {
 
   /// Accesses a connection in place.
   ///
-  /// Check ``has(_:)`` first if it may have been closed.
+  /// Check ``contains(_:)`` first if it may have been closed.
   ///
   /// Don't replace these accessors with `get` and `set`: copying connections once cost a third of
   /// the read throughput.

@@ -6,7 +6,7 @@ import Synchronization
 ///
 /// A record is the address of its bytes, and nobody counts who knows it. So a write costs no allocation and no reference
 /// count, and what history forgets is not even looked at. In exchange somebody has to say when a record is forgotten:
-/// ``giveBack(_:)``.
+/// ``deallocate(_:)``.
 ///
 /// A copy of the map shares the memory with it, and whoever of them writes next goes on in a memory of its own that keeps the
 /// common one (``init(behind:)``). What is given back meanwhile waits until nobody else reads there. So copies are

@@ -1,6 +1,6 @@
 import RoostBase
 
-/// A node of an ``OrderedMap``: one piece of memory with 56 places.
+/// A node of an ``RecordTree``: one piece of memory with 56 places.
 ///
 /// A leaf holds records, an inner node children and the separators between them. Beside each key stand
 /// eight bytes of it, its head, taken behind the prefix that all keys of the node share; so a search is a
@@ -16,7 +16,7 @@ import RoostBase
 /// a search brings any key, guards its prefix instead: a key that lacks it lies before or behind all separators.
 ///
 /// The methods keep what lies in the memory and the counts in step; a node that two trees share is never
-/// written (``OrderedMap`` sees to that), so trees can be read and written by different threads.
+/// written (``RecordTree`` sees to that), so trees can be read and written by different threads.
 final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
   struct Header {
     /// Records of a leaf, children of an inner node.

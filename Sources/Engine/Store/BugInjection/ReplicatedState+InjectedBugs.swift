@@ -12,7 +12,7 @@ package enum StateBug: String, CaseIterable, Sendable {
   case oneShotRunsTwice
   /// A repeated request is answered that it is done, and not what was answered first.
   case replyNotKept
-  /// The outcome of what was executed is told as barred.
+  /// The outcome of what was executed is told as aborted.
   case outcomeForgotten
   /// A session that was kept alive once lives on and on.
   case sessionOutlivesItsTime

@@ -80,7 +80,7 @@ extension ReplicatedState {
     }
     let firstIncomplete = sessions.withElement(slot) { $0.firstIncomplete }
     guard sequence >= firstIncomplete else { return output.reply(.outcome(.forgotten)) }
-    // What is barred is remembered, so no more than a window of it.
+    // What is aborted is remembered, so no more than a window of it.
     guard sequence - firstIncomplete < limits.requestWindow else {
       throw Failure(.windowExceeded)
     }
@@ -89,8 +89,8 @@ extension ReplicatedState {
       session.replies.append(replyTo: sequence, to: &stored)
     }
     if isStored { return reportOutcome(stored, into: &output) }
-    let barred = Reply.failure(Failure(.requestAborted)).encoded()
-    _ = updateReplies(of: slot) { $0.store(barred.span, for: sequence) }
+    let aborted = Reply.failure(Failure(.requestAborted)).encoded()
+    _ = updateReplies(of: slot) { $0.store(aborted.span, for: sequence) }
     output.reply(.outcome(.aborted))
   }
 

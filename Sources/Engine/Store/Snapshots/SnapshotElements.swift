@@ -102,7 +102,7 @@ struct RecordImage {
 }
 
 extension RecordAllocator {
-  /// Makes the record that ``Record/encodeForSnapshot(into:)`` wrote.
+  /// Makes the record that ``KeyRecord/encodeForSnapshot(into:)`` wrote.
   func make(decodingWhole input: inout Span<UInt8>) throws(WireError) -> KeyRecord {
     let start = input.extracting(...)
     let image = try RecordImage(decoding: &input)

@@ -4,7 +4,7 @@ import RoostWire
 /// Makes of the chunks of a snapshot the same state without long values: in their place stands where they lie in the snapshot.
 ///
 /// A node that starts reads these keys in a fraction of the time that all values take. They are a snapshot like one that leans on
-/// earlier files (``SnapshotReader``).
+/// earlier files (``StateDecoder``).
 package struct SnapshotKeys: Sendable {
   /// By its last entry.
   private let snapshot: UInt64

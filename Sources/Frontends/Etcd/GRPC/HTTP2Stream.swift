@@ -10,7 +10,7 @@ struct HTTP2Stream: Sendable {
   /// What waits for room on the client's side, from ``sentByteCount`` on.
   var pending: [UInt8] = []
   var sentByteCount = 0
-  /// Where events of watches end in ``waiting``, and how much each counts for.
+  /// Where events of watches end in ``pending``, and how much each counts for.
   var events: [(end: Int, byteCount: Int)] = []
   /// The header block that ends the response once everything before it was sent.
   var trailers: [UInt8]?

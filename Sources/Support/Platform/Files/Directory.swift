@@ -65,7 +65,7 @@ package struct Directory: ~Copyable, Sendable {
   ///
   /// - Parameters:
   ///   - name: The file's name.
-  ///   - patience: How long to wait for another process that has the lock. By default half a second: a child that is
+  ///   - timeout: How long to wait for another process that has the lock. By default half a second: a child that is
   ///     being started has copies of what its parent had open until it becomes another program.
   ///   - waiting: Called once if that takes longer, with the number that the other process has written.
   /// - Returns: The file, which has the lock until it is closed.

@@ -53,7 +53,7 @@ package struct File: ~Copyable, Sendable {
   ///
   /// - Parameters:
   ///   - kind: Whether others may have a lock too.
-  ///   - patience: How long to wait for others that have one.
+  ///   - timeout: How long to wait for others that have one.
   ///   - waiting: Called once if that takes longer than half a second.
   /// - Throws: If others still have a lock when the time is over.
   package func lock(

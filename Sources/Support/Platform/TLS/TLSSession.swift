@@ -10,7 +10,7 @@ package struct TLSPeer: Equatable, Sendable {
 
 /// TLS on one connection: bytes in, bytes out, no socket.
 ///
-/// Encrypted bytes go in by ``open(_:from:count:)`` and come out by ``take(into:)``.
+/// Encrypted bytes go in by ``open(_:from:count:)`` and come out by ``drainOutput(into:)``.
 package final class TLSSession {
   /// How much plain text may come out beyond the encrypted bytes that are put in: the rest of a record that came before.
   package static let slack = 32 << 10

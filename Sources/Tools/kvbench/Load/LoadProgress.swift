@@ -18,7 +18,7 @@ struct LoadProgress {
     nextUpdateTime = now + 100_000_000
   }
 
-  /// Keeps signals for ``look(_:now:)``, so that servers that were started are stopped.
+  /// Keeps signals for ``update(_:now:)``, so that servers that were started are stopped.
   static func blockSignals() {
     var set = sigset_t()
     // SAFETY: the set is a local that the calls fill and read.

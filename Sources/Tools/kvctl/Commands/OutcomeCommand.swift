@@ -15,7 +15,7 @@ enum OutcomeCommand {
 
         executed   the request took effect
         refused    the request was rejected and had no effect
-        barred     the request was not executed and now never will be
+        aborted    the request was not executed and now never will be
         waiting    the request is waiting for a lock
         forgotten  the outcome is no longer known (exit code 7)
       """,
@@ -34,7 +34,7 @@ enum OutcomeCommand {
         switch outcome {
         case .executed: "executed"
         case .refused: "refused"
-        case .barred: "barred"
+        case .aborted: "aborted"
         case .waiting: "waiting"
         case .forgotten: "forgotten"
         }

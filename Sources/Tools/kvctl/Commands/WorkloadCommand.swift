@@ -266,7 +266,7 @@ struct TransferWorker: Sendable {
           let time = ContinuousClock.now - start
           await ledger.didTransfer(by: worker, accounts, revision: 0, in: time)
         case .forgotten: await ledger.mayHaveTransferred(by: worker)
-        case .refused, .barred, .waiting: break
+        case .refused, .aborted, .waiting: break
         }
         return
       } catch let error as ClientError where error.isTransient {

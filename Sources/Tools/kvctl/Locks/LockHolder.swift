@@ -2,7 +2,7 @@ import RoostCLI
 import RoostClient
 import RoostPlatform
 
-/// Implements `kvctl lock NAME -- COMMAND`: takes the lock, renews it, and tells a ``LockGuard`` until when it is surely held.
+/// Implements `kvctl lock NAME -- COMMAND`: takes the lock, renews it, and tells a ``LockWatchdog`` until when it is surely held.
 actor LockHolder {
   private let cluster: Cluster
   private let lead: Duration

@@ -120,7 +120,7 @@ final class LiveReader {
     {
       if result == .wouldBlock { continue }
       guard case .bytes(let count) = result, received.count < Self.lineLimit else {
-        failOver("it has ended", now: now)
+        failOver("connection closed", now: now)
         break
       }
       received += buffer[..<count]

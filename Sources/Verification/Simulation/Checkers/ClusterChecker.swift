@@ -281,7 +281,7 @@ struct ClusterChecker {
     }
     note(request.command, decoded)
     if aborted.contains(name), decoded != .failure(Failure(.requestAborted)) {
-      return "\(request.command) was executed although its outcome was told as barred"
+      return "\(request.command) was executed although its outcome was told as aborted"
     }
     guard case .outcome(let outcome) = request.command else { return nil }
     return check(outcome, decoded)
@@ -293,7 +293,7 @@ struct ClusterChecker {
     of credential: Credential,
     at time: UInt64
   ) -> String? {
-    // A repeated request gets the answer of its first time, whatever its user may by now; one that is barred is told just that.
+    // A repeated request gets the answer of its first time, whatever its user may by now; one that is aborted is told just that.
     let name = RequestKey(request.identity)
     guard executions[name] == nil, !aborted.contains(name), !Self.isNotAdmitted(reply) else {
       return nil
@@ -334,7 +334,7 @@ struct ClusterChecker {
       aborted.insert(name)
       guard let execution = executions[name] else { return nil }
       guard execution.reply != Reply.failure(Failure(.requestAborted)).encoded() else { return nil }
-      return "the outcome of \(outcome) is told as barred, but it was executed"
+      return "the outcome of \(outcome) is told as aborted, but it was executed"
     default: break
     }
     return nil

@@ -98,7 +98,7 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case guestRefused = "user without the right is refused"
   case guestRefusedWatch = "watch ends with its user's right"
   case outcomeExecuted = "outcome: executed"
-  case outcomeAborted = "outcome: barred"
+  case outcomeAborted = "outcome: aborted"
 }
 
 /// How often each mark was met.

@@ -68,7 +68,7 @@ extension SimulatedCluster {
       hit(.membershipChanged)
     } catch {
       if error == .wouldLoseQuorum { hit(.changeRefusedForQuorum) }
-      if error != .nothingToChange, error != .changeUnderWay {
+      if error != .nothingToChange, error != .changeInProgress {
         trace("node \(node.id)", "refuses a change: \(error)")
       }
     }

@@ -82,7 +82,7 @@ extension Message {
       case .readReply(let id, let index):
         named("readReply", ("read", id.pair), ("index", "\(index)"))
       case .readRefused(let id): named("readRefused", ("read", id.pair))
-      case .timeoutNow: named("campaignNow")
+      case .timeoutNow: named("timeoutNow")
       case .snapshotChunk(let chunk):
         named(
           "snapshotChunk",

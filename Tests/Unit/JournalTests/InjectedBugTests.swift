@@ -4,7 +4,7 @@ import Testing
 
 #if INJECTED_BUGS
 /// The laws are worth something: they find every mistake that is planted.
-@Suite struct PlantedBugTests {
+@Suite struct InjectedBugTests {
   @Test(arguments: JournalBug.allCases)
   func theLawsFindIt(bug: JournalBug) throws {
     switch bug {
