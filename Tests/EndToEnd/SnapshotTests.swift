@@ -13,6 +13,21 @@ import Testing
     }
   }
 
+  /// Writes until every member except `stopped` has discarded its first log segment, so that
+  /// `stopped` can catch up only from a snapshot.
+  private static func forceLogCompaction(
+    _ servers: Servers,
+    _ cluster: Cluster,
+    stopped: Int
+  ) async throws {
+    let segments = (1...3).filter { $0 != stopped }
+      .map { "\(servers.folder)/d\($0)/0000000000000001.log" }
+    try await eventually {
+      try await cluster.put(Array("filler".utf8), [UInt8](repeating: 1, count: 500_000))
+      return !segments.contains(where: FileManager.default.fileExists(atPath:))
+    }
+  }
+
   private static func check(_ cluster: Cluster, _ last: Int) async throws {
     for number in (last - 19)...last {
       let found = try await cluster.get(Array("k\(number % 20)".utf8))
@@ -32,6 +47,7 @@ import Testing
     servers.crash(behind)
     // Several files of the log: those that a snapshot covers go, since the member is not heard.
     try await Self.fill(cluster, 20..<440)
+    try await Self.forceLogCompaction(servers, cluster, stopped: behind)
     try servers.start(behind)
     let one = try servers.client(of: [behind])
     try await Self.check(one, 439)
@@ -56,11 +72,14 @@ import Testing
     servers.crash(behind)
     let value = [UInt8](repeating: 7, count: 500_000)
     for number in 0..<120 { try await cluster.put(Array("k\(number)".utf8), value) }
+    try await Self.forceLogCompaction(servers, cluster, stopped: behind)
 
     try servers.start(behind)
     // `eventually` polls too slowly to interrupt the transfer.
     while servers.partialByteCount(of: behind) < 4 << 20 {
-      try await Task.sleep(for: .milliseconds(2))
+      try Task.checkCancellation()
+      try #require(!servers.log(behind).contains("received a snapshot"))
+      usleep(1000)
     }
     servers.crash(behind)
     let arrived = servers.partialByteCount(of: behind)
