@@ -35,6 +35,15 @@ import Testing
     return Self.run(plan)
   }
 
+  /// Every client used to log in as the guest, so auth setup never finished and no workload ran.
+  @Test func workloadRunsWithAuthEnabled() {
+    var plan = SimulationPlan(calm: 1, length: 3 * Self.second)
+    plan.hasUsers = true
+    let report = Self.run(plan)
+    #expect(report.passed, "\(report)")
+    #expect(report.marks[CoverageMark.guestServed.rawValue, default: 0] > 0)
+  }
+
   /// Its bytes were applied as if they were requests.
   @Test func anEntryWithAMembershipMeansNothingToTheState() {
     let report = Self.run(

@@ -161,7 +161,7 @@ extension Reply {
 /// A cluster that checks rights: its clients are an admin's, but for the last one, who is the guest.
 extension SimulatedCluster {
   func isGuest(_ client: SimulatedClient) -> Bool {
-    plan.hasUsers && client.number == clients.count - 1
+    plan.hasUsers && client.number == plan.clients.count - 1
   }
 
   /// Lets a client show who it is.
