@@ -157,7 +157,15 @@ import Testing
     #expect(servers.anyLog(contains: "has room again"))
     Self.check(clients)
     let cluster = try servers.client()
-    try await cluster.put([1], [2])
+    // Each node notices the free space on its own timer, so the leader may still reject writes.
+    try await eventually {
+      do {
+        try await cluster.put([1], [2])
+        return true
+      } catch let error as ClientError where error.code == .diskFull {
+        return false
+      }
+    }
     for node in 1...3 { servers.crash(node) }
     for node in 1...3 { try servers.start(node) }
     let found = try await cluster.get([1])
