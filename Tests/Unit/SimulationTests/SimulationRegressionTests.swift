@@ -44,6 +44,12 @@ import Testing
     #expect(report.marks[CoverageMark.guestServed.rawValue, default: 0] > 0)
   }
 
+  /// A missing segment rewound the group numbers, and the next start replayed a stale group from a
+  /// recycled segment.
+  @Test func recycledSegmentIsNotReusedAfterCorruption() {
+    Self.survive(19_617_700_014, seconds: 60)
+  }
+
   /// Its bytes were applied as if they were requests.
   @Test func anEntryWithAMembershipMeansNothingToTheState() {
     let report = Self.run(

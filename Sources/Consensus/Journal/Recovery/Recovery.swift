@@ -318,8 +318,15 @@ struct Recovery {
     finish()
   }
 
-  /// Whether groups get higher numbers than all before; else a file that was an earlier segment may hold one of the same number.
-  var continuesGroupNumbers: Bool { expected > 0 && revokesCutsFrom == nil }
+  /// Whether new groups are numbered higher than every group that was durable before this start.
+  ///
+  /// Otherwise a recycled spare segment is unsafe, because it may contain a stale group with the
+  /// same number as a new one. Corruption can rewind the numbering to before that segment's
+  /// previous use.
+  var continuesGroupNumbers: Bool {
+    if case .damaged = cut { return false }
+    return expected > 0 && revokesCutsFrom == nil
+  }
 
   /// Whether entries were applied that do not count: then all has to be read again without applying any.
   ///
