@@ -231,8 +231,14 @@ private struct LibraryFunctions {
   /// Here libraries never get each other's functions.
   private static let ownFunctions: Int32 = 0
   #else
-  /// Keeps the functions of another TLS library, which a program that embeds a node may have, from being mixed in.
-  private static let ownFunctions = RTLD_DEEPBIND
+  /// Prevents the library from binding to symbols of another TLS library in the embedding app.
+  ///
+  /// Sanitizer runtimes abort on `RTLD_DEEPBIND`, so it's omitted when one is loaded.
+  private static var ownFunctions: Int32 {
+    // SAFETY: the result is only compared with `nil`. A `nil` handle is `RTLD_DEFAULT`.
+    let hasSanitizer = unsafe dlsym(nil, "__sanitizer_print_stack_trace") != nil
+    return hasSanitizer ? 0 : RTLD_DEEPBIND
+  }
   #endif
 
   init(of name: String) throws(TLSError) {
