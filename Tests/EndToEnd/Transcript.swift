@@ -57,6 +57,8 @@ struct Transcript {
       found += masked(run.output + (run.output.hasSuffix("\n") || run.output.isEmpty ? "" : "\n"))
       for line in run.complaint.split(separator: "\n", omittingEmptySubsequences: false).dropLast()
       {
+        // Whether this progress notice appears depends on the machine's speed.
+        if line.hasPrefix("locked after ") { continue }
         found += masked("2| \(line)\n")
       }
     }
