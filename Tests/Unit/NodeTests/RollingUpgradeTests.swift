@@ -109,13 +109,13 @@ import Testing
     try await Self.wait(cluster) { states in
       states.allSatisfy { $0.isLevelHeld && $0.logLevel == 1 && $0.supportedFeatureLevel == 2 }
     }
-    guard case .failure(let held) = try Self.compact(at: endpoints[0]) else {
-      Issue.record("the level is held")
-      return await members.end()
+    // The leader learns of the last upgrade only from that member's next heartbeat response.
+    let held = Failure(.memberUpgradeRequired, bytes: Array("the log's level is held".utf8))
+    try await eventually {
+      let reply = try Self.compact(at: endpoints[0])
+      try #require(reply != .done)
+      return reply == .failure(held)
     }
-    #expect(
-      held.code == .memberUpgradeRequired && held.bytes == Array("the log's level is held".utf8)
-    )
     // The way back is open.
     try await members.change(to: Self.earlier, cluster)
     try await members.change(to: Self.later, cluster)
