@@ -4,7 +4,7 @@
 #   KIND       what kvbench --system calls it
 #   MORE       further options for kvbench
 #   ENDPOINTS  where its clients go, the leader first; PIDS: the processes in the same order
-# What is set for whom, and why, stands in Docs/BENCHMARKS.md.
+# What is set for whom, and why, stands in Docs/reference/BENCHMARKS.md.
 
 SYSTEMS="roost roost-etcd skeleton etcd34 etcd35 redis1 redis3 zookeeper"
 BUILT=${ROOST_PEERS:-${XDG_CACHE_HOME:-$HOME/.cache}/roost-peers}

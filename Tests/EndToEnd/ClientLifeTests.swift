@@ -63,7 +63,7 @@ import Testing
     #expect(closed?.code == .closed)
   }
 
-  // Holds L7.
+  // Invariants: L7.
   @Test(.timeLimit(.minutes(2)))
   func aCancelledTaskGetsOneErrorWhateverItWaitsFor() async throws {
     let servers = try Servers(1)
@@ -91,7 +91,7 @@ import Testing
   }
 
   /// Kubernetes and Compose have nothing but names, and give a node that starts anew another address.
-  // Holds L9.
+  // Invariants: L9.
   @Test(.timeLimit(.minutes(2)))
   func aNameIsLookedUpAgainWhenWhatWasFoundIsGone() async throws {
     let servers = try Servers(1)
@@ -130,7 +130,7 @@ import Testing
   }
 
   /// The session of a client that was asleep for too long has ended; its next call was surely not executed and needs no care.
-  // Holds L8.
+  // Invariants: L8.
   @Test(.timeLimit(.minutes(2)))
   func aCallThatFindsItsSessionEndedIsMadeUnderTheNextOne() async throws {
     let servers = try Servers(1)

@@ -44,7 +44,7 @@ import Testing
     #expect(try await clusters[0].admin.locks().isEmpty)
   }
 
-  // Holds L4.
+  // Invariants: L4.
   @Test(.timeLimit(.minutes(2)))
   func theBodyRunsOnItsCallersActor() async throws {
     let servers = try Servers(1)
@@ -77,7 +77,7 @@ import Testing
     #expect(try await other.withLockIfFree("l") { _ in true } == true)
   }
 
-  // Holds L4.
+  // Invariants: L4.
   @Test(.timeLimit(.minutes(5)))
   func aLockThatIsTakenAwayCancelsTheWork() async throws {
     let servers = try Servers(1)
@@ -94,7 +94,7 @@ import Testing
     #expect(error?.code == .lockLost && error?.loss == .forced)
   }
 
-  // Holds L4.
+  // Invariants: L4.
   @Test(.timeLimit(.minutes(5)))
   func aHolderThatReachesNobodyStopsBeforeItsSessionEnds() async throws {
     let servers = try Servers(1)
@@ -167,7 +167,7 @@ import Testing
     #expect(try await cluster.get("k", as: Int.self) == nil)
   }
 
-  // Holds L5.
+  // Invariants: L5.
   @Test(.timeLimit(.minutes(2)))
   func aKeyLivesAsLongAsItsClient() async throws {
     let servers = try Servers(1)
@@ -182,7 +182,7 @@ import Testing
     #expect(try await other.get("me", as: String.self) == nil)
   }
 
-  // Holds L5.
+  // Invariants: L5.
   @Test(.timeLimit(.minutes(2)))
   func aKeyLivesAsLongAsItsGrant() async throws {
     let servers = try Servers(1)

@@ -68,7 +68,7 @@ import Testing
     #expect(unreadable?.description.contains("'text' can't be read as Job") == true)
   }
 
-  // Holds L2.
+  // Invariants: L2.
   @Test(.timeLimit(.minutes(5)))
   func aSpaceIsAClusterOfItsOwn() async throws {
     let servers = try Servers(1)
@@ -131,7 +131,7 @@ import Testing
 
   // MARK: Atomically
 
-  // Holds L1.
+  // Invariants: L1.
   @Test(.timeLimit(.minutes(5)))
   func nothingIsLostBetweenAReadAndAWriteWhileLeadersAreKilled() async throws {
     let transfers = scaled(12, full: 50)
@@ -163,7 +163,7 @@ import Testing
     #expect(try await clients[0].get("b", as: Int.self)?.value == 4 * transfers)
   }
 
-  // Holds L1.
+  // Invariants: L1.
   @Test(.timeLimit(.minutes(5)))
   func aTransactionSeesItsOwnWritesAndTheRestAsItWas() async throws {
     let servers = try Servers(1)
@@ -186,7 +186,7 @@ import Testing
     #expect(try await cluster.get("n", as: Int.self)?.value == 2)
   }
 
-  // Holds L1.
+  // Invariants: L1.
   @Test(.timeLimit(.minutes(5)))
   func atomicallyRunsAgainIfWhatItReadHasChanged() async throws {
     let servers = try Servers(1)
@@ -225,7 +225,7 @@ import Testing
     #expect(counts == [2, 2, 2, 2, 1])
   }
 
-  // Holds L1.
+  // Invariants: L1.
   @Test(.timeLimit(.minutes(5)))
   func aTransactionUnderALostGrantWritesNothing() async throws {
     let servers = try Servers(1)

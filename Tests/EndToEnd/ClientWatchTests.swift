@@ -5,7 +5,7 @@ import Testing
 
 /// Watches and mirrors through the client library, against real servers.
 @Suite(.inTurn) struct ClientWatchTests {
-  // Holds L6.
+  // Invariants: L6.
   @Test(.timeLimit(.minutes(5)))
   func aWatchSeesEveryChangeOnceWhileLeadersAreKilled() async throws {
     let count = scaled(60, full: 400)
@@ -56,7 +56,7 @@ import Testing
     #expect(revisions == Array(1...60))
   }
 
-  // Holds L6.
+  // Invariants: L6.
   @Test(.timeLimit(.minutes(2)))
   func aMirrorIsTheRangeAndTellsWhenItIsSo() async throws {
     let servers = try Servers(1)

@@ -5,7 +5,7 @@ import Testing
 
 /// Faults that users of the command line have met; each of these tests failed before its fault was mended.
 @Suite(.inTurn) struct CommandFaultTests {
-  // Holds N3.
+  // Invariants: N3.
   @Test func keysAndValuesAreStoredToTheByte() async throws {
     let servers = try Servers(1)
     defer { servers.end() }
@@ -28,7 +28,7 @@ import Testing
     #expect(told == ["n/1\ta\\nb", "n/2\ta\\\\nb"])
   }
 
-  // Holds N4.
+  // Invariants: N4.
   @Test func anAnswerThatIsCutIsAFailure() async throws {
     let servers = try Servers(1)
     defer { servers.end() }
@@ -69,7 +69,7 @@ import Testing
     #expect(result.code == 0 && result.output == "revision 1\n", "\(result)")
   }
 
-  // Holds N7.
+  // Invariants: N7.
   @Test func aLocksAgeGrowsWhileNothingIsWritten() async throws {
     let servers = try Servers(1)
     defer { servers.end() }
@@ -98,7 +98,7 @@ import Testing
 
   // MARK: Locks
 
-  // Holds N5.
+  // Invariants: N5.
   @Test func aCommandIsNotStartedOnceItsLockIsOver() throws {
     let path = "/tmp/roost-late-\(UUID().uuidString.prefix(8))"
     // What kvctl would have started, had it not been frozen between the grant and the start.
@@ -108,7 +108,7 @@ import Testing
     #expect(!FileManager.default.fileExists(atPath: path))
   }
 
-  // Holds N5.
+  // Invariants: N5.
   @Test(.timeLimit(.minutes(2)))
   func theLockStaysWhileSomethingThatTheCommandStartedRuns() async throws {
     let servers = try Servers(1)
@@ -140,7 +140,7 @@ import Testing
     #expect(!FileManager.default.fileExists(atPath: "/proc/\(id)"))
   }
 
-  // Holds N6.
+  // Invariants: N6.
   @Test(.timeLimit(.minutes(2)))
   func aWaiterOutlivesAnOutageThatItsSessionDoesNot() async throws {
     let servers = try Servers(1)

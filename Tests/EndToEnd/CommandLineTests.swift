@@ -81,7 +81,7 @@ import Testing
     }
   }
 
-  // Holds D19.
+  // Invariants: D19.
   @Test(.timeLimit(.minutes(5)))
   func twoServersNeverShareADirectory() async throws {
     let servers = try Servers(1)
@@ -104,7 +104,7 @@ import Testing
   }
 
   /// A start may wait a minute for the directory.
-  // Holds D19.
+  // Invariants: D19.
   @Test func aStopIsNotKeptWaitingByAStart() async throws {
     let servers = try Servers(1)
     defer { servers.end() }

@@ -2,12 +2,13 @@ import TestSupport
 import Foundation
 import Testing
 
-/// Docs/KVCTL.md ends with what `kvctl help` says; `ROOST_REWRITE=1` writes that part anew.
+/// Docs/reference/KVCTL.md ends with what `kvctl help` says; `ROOST_REWRITE=1` writes that part anew.
 @Suite struct CommandPageTests {
-  private static let mark = "<!-- from here on kvctl help speaks -->\n"
+  private static let mark =
+    "<!-- Everything below is generated. Update it with ROOST_REWRITE=1 swift test. -->\n"
   private static let url =
     repositoryRoot
-    .appendingPathComponent("Docs/KVCTL.md")
+    .appendingPathComponent("Docs/reference/KVCTL.md")
 
   /// The names that `kvctl help` lists: two spaces, a name, and what it is for.
   private static func names(in help: String) -> [String] {
@@ -16,7 +17,7 @@ import Testing
       .compactMap { $0.split(separator: " ").first.map(String.init) }
   }
 
-  // Holds N8.
+  // Invariants: N8.
   @Test func thePageSaysOfEachCommandWhatItsHelpSays() throws {
     let help = try Kvctl(["help"], endpoints: []).output
     let names = Self.names(in: help)

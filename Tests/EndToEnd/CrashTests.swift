@@ -9,7 +9,7 @@ import Testing
 @Suite(.inTurn) struct CrashTests {
   private static func bytes(_ text: String) -> [UInt8] { Array(text.utf8) }
 
-  // Holds E14, A11, K4.
+  // Invariants: E14, A11, K4.
   @Test(.timeLimit(.minutes(4)))
   func noAcknowledgedPutIsLostWhileLeadersAreKilled() async throws {
     let count = scaled(90, full: 1000)
@@ -40,7 +40,7 @@ import Testing
     #expect(revisions.max() == UInt64(count), "each put took effect exactly once")
   }
 
-  // Holds A12.
+  // Invariants: A12.
   @Test(.timeLimit(.minutes(2)))
   func everyNodeComesBackFromItsFiles() async throws {
     let servers = try Servers(3)
@@ -76,7 +76,7 @@ import Testing
     #expect(found?.value == Self.bytes("x"))
   }
 
-  // Holds C1, C6, H1, K5.
+  // Invariants: C1, C6, H1, K5.
   @Test(.timeLimit(.minutes(2)))
   func aPausedLeaderServesNothingOldWhenItWakes() async throws {
     let servers = try Servers(3)
@@ -96,7 +96,7 @@ import Testing
     #expect(found?.value == Self.bytes("new"))
   }
 
-  // Holds E1.
+  // Invariants: E1.
   @Test(.timeLimit(.minutes(2)))
   func aMinorityRefusesAndSaysThatNothingHappened() async throws {
     let servers = try Servers(3)
@@ -116,7 +116,7 @@ import Testing
     #expect(local.code == 3, "\(local.complaint)")
   }
 
-  // Holds C8.
+  // Invariants: C8.
   @Test(.timeLimit(.minutes(2)))
   func aReadWithABoundIsNotAnsweredByANodeThatIsCutOff() async throws {
     let servers = try Servers(3)
@@ -145,7 +145,7 @@ import Testing
     #expect(alone.code == 2 && alone.complaint.contains("--max-age goes with --local"))
   }
 
-  // Holds B12.
+  // Invariants: B12.
   @Test(.timeLimit(.minutes(5)))
   func aLeaderThatIsStoppedHandsOver() async throws {
     let servers = try Servers(3, Servers.stableLeader)
@@ -180,7 +180,7 @@ import Testing
     #expect(used.allSatisfy { $0 < 40 }, "hundredths of a second in two seconds: \(used)")
   }
 
-  // Holds H7, K18.
+  // Invariants: H7, K18.
   @Test(.timeLimit(.minutes(5)))
   func aNodeStopsCleanlyAndIsStartedAgain() async throws {
     let servers = try Servers(1)

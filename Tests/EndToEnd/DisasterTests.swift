@@ -55,7 +55,7 @@ import Testing
     return (said.code, said.complaint)
   }
 
-  // Holds K7, K9.
+  // Invariants: K7, K9.
   @Test(.timeLimit(.minutes(3)))
   func aBackupUnderLoadHasAllThatWasAcknowledgedBefore() async throws {
     let servers = try Servers(3)
@@ -92,7 +92,7 @@ import Testing
   }
 
   /// Two of three nodes are destroyed under load; the third has what both of the last two had acknowledged.
-  // Holds K11.
+  // Invariants: K11.
   @Test(.timeLimit(.minutes(3)))
   func theOneThatHasSurvivedGoesOnAloneWithAllThatItHad() async throws {
     let servers = try Servers(3)
@@ -161,7 +161,7 @@ import Testing
   }
 
   /// A value that was overwritten comes back, by a moment between the two writes.
-  // Holds K10.
+  // Invariants: K10.
   @Test(.timeLimit(.minutes(2)))
   func anyMomentOfAnArchiveComesBack() async throws {
     let servers = try Servers(1, ["--snapshot-mb", "1", "--keep-log", "7d"])

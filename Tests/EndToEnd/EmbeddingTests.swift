@@ -6,7 +6,7 @@ import Foundation
 import TestSupport
 import Testing
 
-/// The code of Docs/EMBEDDING.md: it is compiled and run here, and the page has it word for word.
+/// The code of Docs/guides/EMBEDDING.md: it is compiled and run here, and the page has it word for word.
 @Suite(.inTurn) struct EmbeddingTests {
   // example: a node
   static func startNode(in folder: String) async throws -> ClusterNode {
@@ -197,7 +197,7 @@ import Testing
     let own = try String(contentsOfFile: #filePath, encoding: .utf8)
     let root = repositoryRoot
     let page = try String(
-      contentsOf: root.appendingPathComponent("Docs/EMBEDDING.md"),
+      contentsOf: root.appendingPathComponent("Docs/guides/EMBEDDING.md"),
       encoding: .utf8
     )
     let examples = own.components(separatedBy: "  // example: ").compactMap { piece -> String? in

@@ -115,7 +115,7 @@ import Testing
     #expect(current.code == 0)
   }
 
-  // Holds F17.
+  // Invariants: F17.
   @Test(.timeLimit(.minutes(5)))
   func aHolderThatReachesNobodyStopsItsCommandInTime() async throws {
     let servers = try Servers(1)

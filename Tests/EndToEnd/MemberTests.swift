@@ -37,7 +37,7 @@ import Testing
     )
   }
 
-  // Holds D20.
+  // Invariants: D20.
   @Test(.timeLimit(.minutes(3)))
   func aMemberWhoseDirectoryIsLostIsReplacedAndNothingAcknowledgedIsMissing() async throws {
     let count = scaled(30, full: 300)
@@ -85,7 +85,7 @@ import Testing
   }
 
   /// Everybody keeps `--found` on the command line; one of those who acknowledged a put loses its disk, the other is down.
-  // Holds B2.
+  // Invariants: B2.
   @Test(.timeLimit(.minutes(2)))
   func aFounderThatLostItsDiskDoesNotStartOver() async throws {
     let servers = try Servers(3)
@@ -138,7 +138,7 @@ import Testing
     #expect(try await servers.term() == before)
   }
 
-  // Holds I6.
+  // Invariants: I6.
   @Test(.timeLimit(.minutes(2)))
   func aMemberMovesToAnotherAddress() async throws {
     let servers = try Servers(3)

@@ -68,7 +68,7 @@ import Testing
     #expect(growth < dataSize * 5 / 2)
   }
 
-  // Holds S7.
+  // Invariants: S7.
   @Test(.timeLimit(.minutes(4)))
   func valuesAreAnsweredFromFilesAndOutliveEverything() async throws {
     let rounds = scaled(4, full: 7)

@@ -3,7 +3,7 @@ import Foundation
 import TestSupport
 import Testing
 
-/// What Docs/OPERATING.md tells an operator to type works, and prints what stands there.
+/// What Docs/operations/OPERATING.md tells an operator to type works, and prints what stands there.
 ///
 /// Every chapter gets a cluster of three of its own. `10.0.4.11` to `.13` are sockets in its folder.
 @Suite(.inTurn, Security.ownClusters)
@@ -18,7 +18,7 @@ struct OperatingPageTests {
   private static func blocks(of chapter: String) throws -> [Block] {
     let root = repositoryRoot
     let page = try String(
-      contentsOf: root.appendingPathComponent("Docs/OPERATING.md"),
+      contentsOf: root.appendingPathComponent("Docs/operations/OPERATING.md"),
       encoding: .utf8
     )
     let text = try #require(page.components(separatedBy: "\n## ").first { $0.hasPrefix(chapter) })
@@ -160,12 +160,12 @@ struct OperatingPageTests {
     #expect(found?.value == [7])
   }
 
-  // Holds K13.
+  // Invariants: K13.
   @Test(.timeLimit(.minutes(2))) func takeABackup() async throws {
     try await Self.withCluster { _, terminal in try await Self.run("Take a backup", on: terminal) }
   }
 
-  // Holds K13.
+  // Invariants: K13.
   @Test(.timeLimit(.minutes(3))) func restoreABackup() async throws {
     try await Self.withCluster { servers, terminal in
       try await Self.run("Take a backup", on: terminal)
@@ -177,7 +177,7 @@ struct OperatingPageTests {
     }
   }
 
-  // Holds K13.
+  // Invariants: K13.
   @Test(.timeLimit(.minutes(3))) func anyMomentOfTheLastDays() async throws {
     try await Self.withCluster(["--keep-log", "7d"]) { servers, terminal in
       try await Task.sleep(for: .seconds(1))
@@ -186,7 +186,7 @@ struct OperatingPageTests {
     }
   }
 
-  // Holds K13.
+  // Invariants: K13.
   @Test(.timeLimit(.minutes(3))) func theMajorityIsLost() async throws {
     try await Self.withCluster { servers, terminal in
       for node in 1...3 { servers.crash(node) }
@@ -197,7 +197,7 @@ struct OperatingPageTests {
     }
   }
 
-  // Holds K13.
+  // Invariants: K13.
   @Test(.timeLimit(.minutes(2))) func upgrade() async throws {
     try await Self.withCluster { _, terminal in
       _ = try await terminal.type(

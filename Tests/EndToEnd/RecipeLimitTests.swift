@@ -32,7 +32,7 @@ import Testing
     }
   }
 
-  // Holds R10.
+  // Invariants: R10.
   @Test(.timeLimit(.minutes(2)))
   func noWindowLetsMoreThroughThanItsLimit() async throws {
     let servers = try Servers(1)
@@ -58,7 +58,7 @@ import Testing
     #expect(clock.now - start >= window * 2)
   }
 
-  // Holds R10.
+  // Invariants: R10.
   @Test(.timeLimit(.minutes(2)))
   func aBucketGivesABurstAndThenASteadyRate() async throws {
     let servers = try Servers(1)
@@ -75,7 +75,7 @@ import Testing
     }
   }
 
-  // Holds R10.
+  // Invariants: R10.
   @Test(.timeLimit(.minutes(2)))
   func aBrokenServiceIsSparedByAllAndTriedByOne() async throws {
     let servers = try Servers(1)
@@ -133,7 +133,7 @@ import Testing
     #expect(await tryAll() == ["done", "done", "done"])
   }
 
-  // Holds R11.
+  // Invariants: R11.
   @Test(.timeLimit(.minutes(2)))
   func withoutALeaderAReaderGetsWhatIsNewEnough() async throws {
     let servers = try Servers(3)
@@ -162,7 +162,7 @@ import Testing
     #expect(old.entry?.value == 1 && old.age > .milliseconds(300))
   }
 
-  // Holds R11.
+  // Invariants: R11.
   @Test func aPolicyRepeatsOnlyWhatSurelyDidNotHappen() async throws {
     var policy = RetryPolicy()
     policy.initialBackoff = .milliseconds(1)

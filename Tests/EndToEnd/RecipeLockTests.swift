@@ -5,7 +5,7 @@ import Testing
 
 /// Recipes that keep people apart or together, against real servers.
 @Suite(.inTurn) struct RecipeLockTests {
-  // Holds R1.
+  // Invariants: R1.
   @Test(.timeLimit(.minutes(5)))
   func oneCandidateLeadsAtATimeWhileLeadersOfTheClusterAreKilled() async throws {
     let servers = try Servers(3)
@@ -49,7 +49,7 @@ import Testing
     #expect(try await Election<String>("e", in: clients[0]).leader() == nil)
   }
 
-  // Holds R1.
+  // Invariants: R1.
   @Test(.timeLimit(.minutes(2)))
   func aLeaderThatDiesIsReplaced() async throws {
     let servers = try Servers(1)
@@ -70,7 +70,7 @@ import Testing
     await #expect(throws: (any Error).self) { try await first.value }
   }
 
-  // Holds R3.
+  // Invariants: R3.
   @Test(.timeLimit(.minutes(5)))
   func readersShareAndWritersAreAloneWhileLeadersAreKilled() async throws {
     let servers = try Servers(3)
@@ -114,7 +114,7 @@ import Testing
     #expect((2...5).contains(permits.most) && permits.total == 24)
   }
 
-  // Holds R3.
+  // Invariants: R3.
   @Test(.timeLimit(.minutes(2)))
   func aMutexTellsHowManyWait() async throws {
     let servers = try Servers(1)
@@ -140,7 +140,7 @@ import Testing
 
   // MARK: Together
 
-  // Holds R4.
+  // Invariants: R4.
   @Test(.timeLimit(.minutes(5)))
   func nobodyPassesALatchOrBarrierBeforeItsTime() async throws {
     let servers = try Servers(3)
@@ -180,7 +180,7 @@ import Testing
     )
   }
 
-  // Holds R4.
+  // Invariants: R4.
   @Test(.timeLimit(.minutes(2)))
   func whoGivesUpAtABarrierHasNotArrived() async throws {
     let servers = try Servers(1)
@@ -201,7 +201,7 @@ import Testing
     try await second.value
   }
 
-  // Holds R4.
+  // Invariants: R4.
   @Test(.timeLimit(.minutes(2)))
   func aGateHoldsUpWhoComesUntilItOpensOrItsKeeperDies() async throws {
     let servers = try Servers(1)
@@ -223,7 +223,7 @@ import Testing
     }
   }
 
-  // Holds R4.
+  // Invariants: R4.
   @Test(.timeLimit(.minutes(2)))
   func aWaitGroupWaitsForAllAndNotForTheDead() async throws {
     let servers = try Servers(1)
@@ -260,7 +260,7 @@ import Testing
     dead.cancel()
   }
 
-  // Holds R9.
+  // Invariants: R9.
   @Test(.timeLimit(.minutes(2)))
   func membersAreListedWhileTheyLive() async throws {
     let servers = try Servers(1)

@@ -5,7 +5,7 @@ import Testing
 
 /// Recipes that pass values on, against real servers.
 @Suite(.inTurn) struct RecipeQueueTests {
-  // Holds R5.
+  // Invariants: R5.
   @Test(.timeLimit(.minutes(5)))
   func eachElementIsTakenOnceAndInOrderWhileLeadersAreKilled() async throws {
     let count = scaled(12, full: 40)
@@ -45,7 +45,7 @@ import Testing
     #expect(try await Queue<[Int]>("q", in: clients[0]).nextIfAny() == nil)
   }
 
-  // Holds R5.
+  // Invariants: R5.
   @Test(.timeLimit(.minutes(2)))
   func theMostUrgentElementComesFirst() async throws {
     let servers = try Servers(1)
@@ -64,7 +64,7 @@ import Testing
     #expect(try await next == "late")
   }
 
-  // Holds R5.
+  // Invariants: R5.
   @Test(.timeLimit(.minutes(2)))
   func nothingIsTakenBeforeItsTime() async throws {
     let servers = try Servers(scaled(1, full: 3))
@@ -92,7 +92,7 @@ import Testing
     #expect(late == [0, 1, 2])
   }
 
-  // Holds R6.
+  // Invariants: R6.
   @Test(.timeLimit(.minutes(5)))
   func everyJobIsDoneThoughWorkersDieAndLeadersAreKilled() async throws {
     let count = scaled(16, full: 60)
@@ -134,7 +134,7 @@ import Testing
     )
   }
 
-  // Holds R6.
+  // Invariants: R6.
   @Test(.timeLimit(.minutes(2)))
   func aWorkerLearnsHowOftenAJobWasTried() async throws {
     let servers = try Servers(1)
@@ -154,7 +154,7 @@ import Testing
 
   // MARK: Values
 
-  // Holds R7.
+  // Invariants: R7.
   @Test(.timeLimit(.minutes(5)))
   func countersAndMapsLoseNothingWhileLeadersAreKilled() async throws {
     let count = scaled(10, full: 40)
@@ -184,7 +184,7 @@ import Testing
     #expect(try await map.count() == 0)
   }
 
-  // Holds R8.
+  // Invariants: R8.
   @Test(.timeLimit(.minutes(2)))
   func aValueIsMadeOnceForAll() async throws {
     let servers = try Servers(1)

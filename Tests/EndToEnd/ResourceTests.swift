@@ -13,7 +13,7 @@ import Testing
     let written = Atomic(0)
   }
 
-  // Holds H6.
+  // Invariants: H6.
   @Test(
     .timeLimit(.minutes(2)),
     .enabled(if: FileManager.default.isExecutableFile(atPath: "/usr/bin/prlimit"), "needs prlimit")
@@ -47,7 +47,7 @@ import Testing
     #expect(newcomer.hello.verdict == .accepted)
   }
 
-  // Holds H6.
+  // Invariants: H6.
   @Test(.timeLimit(.minutes(2)))
   func connectionsLeaveRoomForTheLog() async throws {
     let servers = try Servers(1, openFiles: 200)
@@ -69,7 +69,7 @@ import Testing
   }
 
   /// A node that the system gives no more memory ends as if it were killed: the others go on, and it comes back.
-  // Holds K16.
+  // Invariants: K16.
   @Test(.timeLimit(.minutes(2)))
   func aNodeThatGetsNoMoreMemoryEndsAloneAndComesBack() async throws {
     let servers = try Servers(3)
@@ -94,7 +94,7 @@ import Testing
   }
 
   /// Renewals share a connection with as much as it carries, and a node with as much as it takes.
-  // Holds F18.
+  // Invariants: F18.
   @Test(.timeLimit(.minutes(2)))
   func renewalsDoNotStarveBehindBulk() async throws {
     let servers = try Servers(scaled(1, full: 3))
@@ -128,7 +128,7 @@ import Testing
   /// Fifty connections send valid requests over a follower as fast as they can, and read no answer.
   ///
   /// It needs the machine for itself: where other tests take the processors, an election is nobody's fault.
-  // Holds I4.
+  // Invariants: I4.
   @Test(
     .enabled(if: ProcessInfo.processInfo.environment["ROOST_SOAK_SECONDS"] != nil, "a soak"),
     .timeLimit(.minutes(2))
@@ -161,7 +161,7 @@ import Testing
   }
 
   /// What a node took from its clients before it was told to stop is answered, and what it answered is there.
-  // Holds H7.
+  // Invariants: H7.
   @Test(.timeLimit(.minutes(2)))
   func aStopAnswersWhatWasTaken() async throws {
     let servers = try Servers(1)

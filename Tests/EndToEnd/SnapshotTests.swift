@@ -98,7 +98,7 @@ import Testing
     #expect(servers.partialByteCount(of: behind) == 0)
   }
 
-  // Holds A13, K4.
+  // Invariants: A13, K4.
   @Test(.timeLimit(.minutes(3)))
   func aClusterComesBackFromItsSnapshots() async throws {
     let servers = try Servers(3, ["--snapshot-mb", "1"])
@@ -116,7 +116,7 @@ import Testing
     #expect(servers.log(1).contains("has a snapshot through"))
   }
 
-  // Holds B3, D20.
+  // Invariants: B3, D20.
   @Test(.timeLimit(.minutes(5)))
   func aMemberThatLostItsDirectoryDoesNotStartOver() async throws {
     let servers = try Servers(3)
@@ -131,7 +131,7 @@ import Testing
   }
 
   /// It started, and what had been acknowledged since the copy was gone with the leader.
-  // Holds D23.
+  // Invariants: D23.
   @Test(.timeLimit(.minutes(2)))
   func aMemberThatIsPutBackFromACopyDoesNotStart() async throws {
     let servers = try Servers(1)

@@ -15,7 +15,7 @@ import Testing
     return MemberState(status)
   }
 
-  // Holds A15.
+  // Invariants: A15.
   @Test func statesThatDifferAreToldApart() {
     let (first, second) = (Self.state(1, applied: 7, hash: 1), Self.state(2, applied: 7, hash: 1))
     #expect([first, second].divergent == [])
@@ -23,7 +23,7 @@ import Testing
     #expect([Self.state(3, applied: 7, hash: 2), second, first].divergent == [1, 2, 3])
   }
 
-  // Holds A15.
+  // Invariants: A15.
   @Test(.timeLimit(.minutes(2)))
   func nodesThatAppliedTheSameSayTheSame() async throws {
     let servers = try Servers(3)

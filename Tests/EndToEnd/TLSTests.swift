@@ -56,7 +56,7 @@ struct TLSTests {
     await cluster.close()
   }
 
-  // Holds I13.
+  // Invariants: I13.
   @Test(.timeLimit(.minutes(5)))
   func certificatesAreExchangedUnderLoad() async throws {
     let servers = try Servers(3, authority: try Authority())

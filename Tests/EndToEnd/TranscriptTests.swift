@@ -8,7 +8,7 @@ import Testing
     ["ROOST_HOME": folder + "/home", "FOLDER": folder, "TMPDIR": folder, "LC_ALL": "C.UTF-8"]
   }
 
-  // Holds N1.
+  // Invariants: N1.
   @Test(.timeLimit(.minutes(3)), arguments: ["kvctl-keys", "kvctl-locks", "kvctl-users"])
   func aTranscriptIsTrue(name: String) async throws {
     let servers = try Servers(1)
@@ -18,7 +18,7 @@ import Testing
     try Transcript.check(name, endpoints: servers.endpoints, environment: environment)
   }
 
-  // Holds N1.
+  // Invariants: N1.
   @Test(.timeLimit(.minutes(3))) func aClusterSaysHowItIs() async throws {
     let servers = try Servers(3, Servers.stableLeader)
     defer { servers.end() }
@@ -33,7 +33,7 @@ import Testing
     try Transcript.check("kvctl-cluster", endpoints: servers.endpoints, environment: environment)
   }
 
-  // Holds N1.
+  // Invariants: N1.
   @Test func mistakesAreExplained() throws {
     let nobody = ["unix:/tmp/roost-nobody-1", "unix:/tmp/roost-nobody-2"]
     let environment = Self.settings("/tmp/roost-nobody")
@@ -70,7 +70,7 @@ import Testing
     "members", "clusters", "doctor",
   ]
 
-  // Holds N2.
+  // Invariants: N2.
   @Test(.timeLimit(.minutes(3))) func everyCommandThatLooksHasEveryFormat() async throws {
     let servers = try Servers(1)
     defer { servers.end() }

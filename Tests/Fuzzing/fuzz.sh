@@ -2,7 +2,7 @@
 # usage: bash Tests/Fuzzing/fuzz.sh [SECONDS [all|http|redis]...]
 #
 # Fuzzes the named decoder groups (default: all three) in parallel. Corpora persist between runs,
-# and the HTTP corpus is seeded from Docs/HTTP.md. Failing inputs are saved in .build/fuzz/found.
+# and the HTTP corpus is seeded from Docs/reference/HTTP.md. Failing inputs are saved in .build/fuzz/found.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 seconds=${1:-600}
@@ -19,7 +19,7 @@ import re, shlex
 from pathlib import Path
 
 # The first byte chooses the decoder, for a whole node the second one how the request is cut.
-for place, line in enumerate(re.findall(r"^curl (.*)$", Path("Docs/HTTP.md").read_text(), re.M)):
+for place, line in enumerate(re.findall(r"^curl (.*)$", Path("Docs/reference/HTTP.md").read_text(), re.M)):
     words, method, fields, body, path = iter(shlex.split(line)), "GET", "", "", "/"
     for word in words:
         if word == "-X": method = next(words)

@@ -1,4 +1,4 @@
-"""Types what Docs/HTTP.md tells its reader to type, with the real curl on a real cluster, and has Prometheus' own tool judge
+"""Types what Docs/reference/HTTP.md tells its reader to type, with the real curl on a real cluster, and has Prometheus' own tool judge
 metrics, alerts and their tests: python3 Tests/Interop/curl.py [debug|release]"""
 
 import json
@@ -12,7 +12,7 @@ from local_cluster import ROOT, Cluster
 
 def examples():
     """Each fence marked `sh`, with the one marked `text` that follows at once."""
-    parts = (ROOT / "Docs/HTTP.md").read_text().split("```")
+    parts = (ROOT / "Docs/reference/HTTP.md").read_text().split("```")
     for place in range(1, len(parts), 2):
         if parts[place].startswith("sh\n"):
             answer = parts[place + 2] if parts[place + 1] == "\n" and place + 2 < len(parts) else ""
@@ -75,4 +75,4 @@ if __name__ == "__main__":
         assert any(re.fullmatch(r"In a browser: http://127.0.0.1:1940[123]", line) for line in first[:3]), cluster.said
         commands = check_examples(cluster)
         families = check_metrics(cluster)
-    print(f"curl: {commands} commands of Docs/HTTP.md and {families} families of metrics passed")
+    print(f"curl: {commands} commands of Docs/reference/HTTP.md and {families} families of metrics passed")

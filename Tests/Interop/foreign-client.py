@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A client in another language, written from Docs/PROTOCOL.md and Docs/COMMANDS.md alone.
+"""A client in another language, written from Docs/reference/PROTOCOL.md and Docs/reference/COMMANDS.md alone.
 
 It shows that the two pages are enough: hello, a request that is sent twice and happens once, reads, a watch, sessions, a lock that
 passes from one to the other, a guarded write, and a frame whose checksum is wrong. `foreign-client.py HOST:PORT`; exit code 0 if all of it went as the pages say.

@@ -96,7 +96,7 @@ private struct Module {
     try ReferencePage(name: "ARCHITECTURE.md").expect(table)
   }
 
-  // Holds F8, A14, B16, H5.
+  // Invariants: F8, A14, B16, H5.
   @Test func coreIsDeterministicAndSynchronous() throws {
     let banned = [
       "await ", "async ", " async", "Task {", "Task.", ".randomElement()", ".shuffled()",

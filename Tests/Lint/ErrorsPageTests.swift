@@ -14,6 +14,6 @@ import Testing
       text += "| \(code.rawValue) | `\(code.name)` | \(doubt) | \(code.message) |"
       text += " \(code.httpStatusNumber) |\n"
     }
-    try ReferencePage(name: "ERRORS.md").expect(text)
+    try ReferencePage(name: "reference/ERRORS.md").expect(text)
   }
 }

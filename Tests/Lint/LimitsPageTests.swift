@@ -120,7 +120,7 @@ import Testing
   }
 
   @Test func thePageListsEveryLimitAsTheCodeHasIt() throws {
-    try ReferencePage(name: "LIMITS.md").expect(
+    try ReferencePage(name: "reference/LIMITS.md").expect(
       [
         Self.table("A request", Self.requests),
         Self.table("A cluster", Self.cluster),

@@ -1,7 +1,7 @@
 import Foundation
 import Testing
 
-/// Docs/internals/PROMISES.md lists each promise with the tests that hold it.
+/// Docs/internals/INVARIANTS.md lists each promise with the tests that hold it.
 @Suite struct PromisesPageTests {
   private static let tests = URL(fileURLWithPath: #filePath)
     .deletingLastPathComponent().deletingLastPathComponent()
@@ -9,7 +9,7 @@ import Testing
   /// Names of tests and scripts, by the numbers of the promises that they hold.
   private static func holders() throws -> [Substring: [String]] {
     var holders: [Substring: [String]] = [:]
-    let mark = "Hol" + "ds "
+    let mark = "Invar" + "iants: "
     for path in try FileManager.default.subpathsOfDirectory(atPath: tests.path).sorted() {
       guard path.hasSuffix(".swift") || path.hasSuffix(".txt") else { continue }
       let text = try String(contentsOf: tests.appendingPathComponent(path), encoding: .utf8)
@@ -42,7 +42,7 @@ import Testing
 
   @Test func eachPromiseHasTestsAndStandsOnThePage() throws {
     let holders = try Self.holders()
-    let list = Self.tests.appendingPathComponent("Lint/promises.txt")
+    let list = Self.tests.appendingPathComponent("Lint/invariants.txt")
     var known: Set<Substring> = []
     var text = ""
     for line in try String(contentsOf: list, encoding: .utf8).split(separator: "\n") {
@@ -63,6 +63,6 @@ import Testing
       #expect(known.contains(number), "there is no promise \(number)")
     }
     #expect(known.count > 150, "the promises were read")
-    try ReferencePage(name: "internals/PROMISES.md").expect(text)
+    try ReferencePage(name: "internals/INVARIANTS.md").expect(text)
   }
 }

@@ -24,7 +24,7 @@ import Testing
   }
 
   @Test(arguments: [
-    "README.md", "Docs/BENCHMARKS.md", "Docs/CONTRIBUTING.md", "Docs/TUTORIAL.md",
+    "README.md", "Docs/reference/BENCHMARKS.md", "Docs/CONTRIBUTING.md", "Docs/guides/TUTORIAL.md",
   ])
   func whatAPageTellsToRunExists(page: String) throws {
     let programs = try SourceFile("Package.swift").text
@@ -54,7 +54,7 @@ import Testing
   }
 
   @Test(arguments: [
-    "README.md", "Docs/ARCHITECTURE.md", "Docs/BENCHMARKS.md", "Docs/CONTRIBUTING.md",
+    "README.md", "Docs/ARCHITECTURE.md", "Docs/reference/BENCHMARKS.md", "Docs/CONTRIBUTING.md",
     "Docs/internals/RAFT.md", "Docs/internals/STATE.md", "Docs/internals/TESTING.md",
   ])
   func everyFileThatAPageNamesExists(page: String) throws {
@@ -70,6 +70,6 @@ import Testing
 
   @Test func theTutorialsProgramIsTheOneThatIsTested() throws {
     let program = try SourceFile("Docs/Examples/Sources/mailer/Mailer.swift").text
-    #expect(try SourceFile("Docs/TUTORIAL.md").text.contains("```swift\n" + program + "```"))
+    #expect(try SourceFile("Docs/guides/TUTORIAL.md").text.contains("```swift\n" + program + "```"))
   }
 }

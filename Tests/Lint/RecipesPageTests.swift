@@ -1,7 +1,7 @@
 import Foundation
 import Testing
 
-/// Docs/RECIPES.md lists every recipe with what its own comment says; `ROOST_REWRITE=1` writes the list anew.
+/// Docs/guides/RECIPES.md lists every recipe with what its own comment says; `ROOST_REWRITE=1` writes the list anew.
 @Suite struct RecipesPageTests {
   private struct Recipe {
     let name: String
@@ -66,12 +66,13 @@ import Testing
       let guarantee = "**Guaranteed:** " + (recipe.guarantee ?? "")
       return "### \(recipe.name)\n\n\(Self.wrapped(recipe.summary))\n\n\(Self.wrapped(guarantee))\n"
     }.joined(separator: "\n")
-    let mark = "<!-- from here on the comments of Sources/Clients/Recipes speak -->\n"
-    let page = try SourceFile("Docs/RECIPES.md").text
+    let mark =
+      "<!-- Everything below is generated. Update it with ROOST_REWRITE=1 swift test. -->\n"
+    let page = try SourceFile("Docs/guides/RECIPES.md").text
     let head = try #require(page.components(separatedBy: mark).first)
     let wanted = head + mark + "\n" + list
     if ProcessInfo.processInfo.environment["ROOST_REWRITE"] == "1" {
-      let url = SourceFile.root.appendingPathComponent("Docs/RECIPES.md")
+      let url = SourceFile.root.appendingPathComponent("Docs/guides/RECIPES.md")
       try wanted.write(to: url, atomically: true, encoding: .utf8)
     } else {
       #expect(page == wanted, "run this test once with ROOST_REWRITE=1")

@@ -7,7 +7,8 @@ import Testing
 /// After an intended change run `ROOST_REWRITE=1 swift test --filter LintTests`, and read the page's diff as
 /// carefully as the code's.
 struct ReferencePage {
-  private static let mark = "<!-- from here on written by Tests/Lint -->\n"
+  private static let mark =
+    "<!-- Everything below is generated. Update it with ROOST_REWRITE=1 swift test. -->\n"
 
   let name: String
 

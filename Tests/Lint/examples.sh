@@ -71,7 +71,7 @@ swift build --package-path Docs/Examples --scratch-path .build >"$ROOST_HOME/bui
 ! grep -E 'Examples/.*warning:' "$ROOST_HOME/build.txt" || fail "Docs/Examples builds with warnings"
 programs=$root/.build/debug
 awk '/^<!-- Package.swift -->/ { wanted = 1 } /^```$/ { if (wanted == 2) exit } wanted == 2 { print }
-  /^```swift$/ { if (wanted == 1) wanted = 2 }' Docs/TUTORIAL.md >"$ROOST_HOME/Package.swift"
+  /^```swift$/ { if (wanted == 1) wanted = 2 }' Docs/guides/TUTORIAL.md >"$ROOST_HOME/Package.swift"
 swift package --package-path "$ROOST_HOME" dump-package >/dev/null || fail "the tutorial's manifest is wrong"
 (cd "$ROOST_HOME" && timeout 60 "$programs/embedded") || fail "the embedded example failed"
 [[ $build != --build ]] || exit 0

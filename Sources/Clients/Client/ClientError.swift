@@ -12,7 +12,7 @@ public struct ClientError: Error, Sendable, Hashable, CustomStringConvertible {
   public let description: String
   /// Whether a change that was asked for may have happened, or may still happen.
   public let mayHaveHappened: Bool
-  /// The cluster's stable number for a refusal, as Docs/COMMANDS.md lists them; nil if the cluster did not refuse.
+  /// The cluster's stable number for a refusal, as Docs/reference/COMMANDS.md lists them; nil if the cluster did not refuse.
   public let number: UInt16?
   /// What belongs to the code: a revision, a limit or a member; else 0.
   public let detail: UInt64

@@ -1,7 +1,7 @@
 import RoostBase
 import RoostWire
 
-/// Roost's own protocol: a greeting, then frames (Docs/PROTOCOL.md).
+/// Roost's own protocol: a greeting, then frames (Docs/reference/PROTOCOL.md).
 ///
 /// Frames are checked where they were received, and their bodies are handed on from there. Clients of this protocol
 /// repeat their requests themselves, and take replies in any order.

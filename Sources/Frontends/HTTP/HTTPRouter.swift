@@ -72,7 +72,7 @@ enum HTTPRouter {
       throw HTTPError(
         .notFound,
         "there is nothing at \(path)",
-        hint: "Docs/HTTP.md lists the paths"
+        hint: "Docs/reference/HTTP.md lists the paths"
       )
     }
   }

@@ -1,7 +1,7 @@
 // kvbench: what a cluster does under load, and what single parts cost without one.
 //
 // Owns the loads, on a cluster and on one module alone, the clock that reads what they took, and the protocols of other systems
-// as far as the same load needs them. It leaves to others what the figures mean: `Docs/BENCHMARKS.md`.
+// as far as the same load needs them. It leaves to others what the figures mean: `Docs/reference/BENCHMARKS.md`.
 
 import RoostCLI
 import RoostPlatform

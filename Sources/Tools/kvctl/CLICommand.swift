@@ -2,7 +2,7 @@ import RoostCLI
 
 /// One thing that kvctl can be asked to do.
 ///
-/// Parsing, `kvctl help`, shell completion, and Docs/KVCTL.md are derived from this definition.
+/// Parsing, `kvctl help`, shell completion, and Docs/reference/KVCTL.md are derived from this definition.
 struct CLICommand: Sendable {
   /// What a word of a command is, so that a shell can complete it.
   enum ArgumentKind: Sendable {

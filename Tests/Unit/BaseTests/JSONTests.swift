@@ -37,7 +37,7 @@ import Testing
     #expect(try JSON(decoding: Array(#""\ud83d\ude00\/""#.utf8)) == .text("😀/"))
   }
 
-  // Holds I8.
+  // Invariants: I8.
   @Test func depthIsLimited() {
     let deep = String(repeating: "[", count: 129) + String(repeating: "]", count: 129)
     #expect(throws: Never.self) { try JSON(decoding: Array(deep.utf8)) }

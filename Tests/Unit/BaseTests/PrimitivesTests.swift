@@ -76,7 +76,7 @@ import Testing
     }
   }
 
-  // Holds H2.
+  // Invariants: H2.
   @Test func timeStopsAtItsEndsInsteadOfTrapping() {
     let late = Instant(nanoseconds: .max - 1)
     #expect(late.advanced(by: .seconds(1)) == .distantFuture)

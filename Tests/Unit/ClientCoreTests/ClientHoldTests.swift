@@ -33,7 +33,7 @@ import Testing
     return (world, link)
   }
 
-  // Holds F13.
+  // Invariants: F13.
   @Test func anAcquireIsAnsweredWhenItWaitsNoLonger() throws {
     var (world, link) = try Self.opened()
     let id = world.call(Self.acquire(), within: .seconds(60))
@@ -46,7 +46,7 @@ import Testing
     #expect(world.result(of: id) == .answered(granted.encoded()) && world.machine.holds(41))
   }
 
-  // Holds F14.
+  // Invariants: F14.
   @Test func newsThatWasLostWithALinkIsAskedFor() throws {
     var (world, link) = try Self.opened(endpoints: 2)
     let id = world.call(Self.acquire(), within: .seconds(60))
@@ -61,7 +61,7 @@ import Testing
   }
 
   /// It was told that its request was refused, while that stood in the queue and got the lock.
-  // Holds E1.
+  // Invariants: E1.
   @Test func anAcquireThatWaitsIsNotRefusedByAFullDisk() throws {
     var (world, link) = try Self.opened(endpoints: 2)
     let id = world.call(Self.acquire(), within: .seconds(60))
@@ -88,7 +88,7 @@ import Testing
     #expect(world.result(of: id) == .answered(gone))
   }
 
-  // Holds F17.
+  // Invariants: F17.
   @Test func aHolderIsToldBeforeItsSessionCanHaveEnded() throws {
     var (world, _) = try Self.holding()
     let started = Instant(nanoseconds: 1_000_000_000)

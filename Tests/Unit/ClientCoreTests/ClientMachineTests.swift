@@ -117,7 +117,7 @@ struct Conversation {
 @Suite struct ClientMachineTests {
   private static let written = Reply.written(Written(revision: Revision(1), version: 1))
 
-  // Holds E9.
+  // Invariants: E9.
   @Test func aRetryIsTheSameRequest() throws {
     var world = Conversation()
     let id = world.put()
@@ -133,7 +133,7 @@ struct Conversation {
     #expect(world.effects.results.count == 1)
   }
 
-  // Holds C8.
+  // Invariants: C8.
   @Test func aClientNeverGoesBackInTime() throws {
     var world = Conversation(endpoints: 2)
     let put = world.put()
@@ -169,7 +169,7 @@ struct Conversation {
   }
 
   /// The refusal speaks of the copy that it answers; the first one was in the log all the time.
-  // Holds E1.
+  // Invariants: E1.
   @Test(arguments: [ErrorCode.diskFull, .overloaded, .windowExceeded])
   func aFullDiskThatRefusesARetryLeavesItOpen(code: ErrorCode) throws {
     var world = Conversation()
@@ -214,7 +214,7 @@ struct Conversation {
     #expect(world.now.nanoseconds(since: started) < 500_000_000)
   }
 
-  // Holds E12.
+  // Invariants: E12.
   @Test func aPatientClientGoesOnUntilTheDeadline() throws {
     var world = Conversation { $0.unreachableRounds = nil }
     let id = world.call(.query(.linearizable, .status), within: .seconds(2))
@@ -242,7 +242,7 @@ struct Conversation {
     #expect(failure.reason == .noQuorum && !failure.mayHaveExecuted)
   }
 
-  // Holds E1.
+  // Invariants: E1.
   @Test func anUnansweredRequestMayHaveHappened() throws {
     var world = Conversation(endpoints: 1)
     let id = world.put()
@@ -252,7 +252,7 @@ struct Conversation {
   }
 
   /// As a leader says whose disk became full after it had taken the request in.
-  // Holds E1.
+  // Invariants: E1.
   @Test func aNodeThatCantTellLeavesItOpen() throws {
     var world = Conversation(endpoints: 1)
     let id = world.put()
@@ -263,7 +263,7 @@ struct Conversation {
     #expect(failure.reason == .timedOut && failure.mayHaveExecuted)
   }
 
-  // Holds E12.
+  // Invariants: E12.
   @Test func aSilentNodeIsAskedForASignAndThenLeft() throws {
     var world = Conversation()
     let id = world.call(.query(.linearizable, .status), within: .seconds(10))
@@ -290,7 +290,7 @@ struct Conversation {
     #expect(world.effects.sends.map(\.link) == [third])
   }
 
-  // Holds E11.
+  // Invariants: E11.
   @Test func aLateAnswerOverAnOldLinkIsNotForAnotherCall() throws {
     var world = Conversation(endpoints: 1)
     let old = world.call(.query(.linearizable, .status), within: .milliseconds(100))
@@ -352,7 +352,7 @@ struct Conversation {
     #expect(expiry.rawValue < 60_000_000_000)
   }
 
-  // Holds E11.
+  // Invariants: E11.
   @Test func thousandsOfCallsKeepTheirOrderWhenALinkBreaks() throws {
     var world = Conversation()
     var ids = (0..<3000).map { world.put("\($0)") }
@@ -376,7 +376,7 @@ struct Conversation {
     #expect(try world.takeFrames().count == 100)
   }
 
-  // Holds E12.
+  // Invariants: E12.
   @Test func deadlinesEndTheirCallsAndNoOthers() throws {
     var world = Conversation()
     let link: LinkID

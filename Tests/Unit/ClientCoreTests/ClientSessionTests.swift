@@ -63,7 +63,7 @@ import Testing
     #expect(world.effects.results.count == 1, "the session's own calls are nobody's")
   }
 
-  // Holds E9, L8.
+  // Invariants: E9, L8.
   @Test func noRequestIsMovedToAnotherSession() throws {
     var (world, link, first) = try Self.opened()
     _ = try world.takeFrames()
@@ -124,7 +124,7 @@ import Testing
     #expect(next.number == 513 && next.first == 513)
   }
 
-  // Holds E16.
+  // Invariants: E16.
   @Test func theOutcomeOfAGivenUpRequestCanBeAskedForUntilRoomIsNeeded() throws {
     var (world, link, first) = try Self.opened()
     _ = try world.takeFrames()
@@ -140,7 +140,7 @@ import Testing
     #expect(firsts.last == 601)
   }
 
-  // Holds E15.
+  // Invariants: E15.
   @Test func repliesThatTheClusterCannotStoreMakeRoom() throws {
     var (world, link, first) = try Self.opened()
     _ = try world.takeFrames()
@@ -166,7 +166,7 @@ import Testing
     #expect(try world.takeFrames().isEmpty)
   }
 
-  // Holds E10.
+  // Invariants: E10.
   @Test func theNextSessionGoesOnCounting() throws {
     var (world, link, first) = try Self.opened()
     _ = try world.takeFrames()

@@ -60,7 +60,7 @@ import Testing
     return (world, link, id, request)
   }
 
-  // Holds G12.
+  // Invariants: G12.
   @Test func aWatchGoesOnBehindTheLastRevisionThatWasTold() throws {
     var (world, link, _, first) = try Self.started()
     Self.tell(&world, first.watch, through: 7, [Self.change(6), Self.change(7)], on: link)
@@ -74,7 +74,7 @@ import Testing
     #expect(Self.told(world).map { $0[0] } == [6, 7, 8, 9])
   }
 
-  // Holds G12.
+  // Invariants: G12.
   @Test func aWatchThatBrokeBeforeItsFirstNewsMissesNothing() throws {
     var (world, link, _, _) = try Self.started()
     world.machine.didDisconnect(link, because: "reset", now: world.now, into: &world.effects)
@@ -82,7 +82,7 @@ import Testing
     #expect(try Self.asked(&world).first?.1.start == Revision(5))
   }
 
-  // Holds G7.
+  // Invariants: G7.
   @Test func aRevisionThatWasToldInPartIsNotToldTwice() throws {
     var (world, link, _, first) = try Self.started()
     let parts = (97...100).map { Self.change(6, $0) }
@@ -110,7 +110,7 @@ import Testing
     #expect(try Self.asked(&world).first?.1.start == Revision(10))
   }
 
-  // Holds G4.
+  // Invariants: G4.
   @Test func compactedHistoryEndsAWatch() throws {
     var (world, link, id, first) = try Self.started()
     let end = WatchEvent(
@@ -224,7 +224,7 @@ import Testing
     #expect(Self.toldTo(world) == [ids[0]: [3], ids[2]: [3]])
   }
 
-  // Holds G5.
+  // Invariants: G5.
   @Test func eachWatchOfAnEventTakesOfItWhatItHasNotHeard() throws {
     var (world, link, ids, numbers) = try Self.several(2)
     Self.tell(&world, [numbers[0]], through: 4, [Self.change(3), Self.change(4)], on: link)

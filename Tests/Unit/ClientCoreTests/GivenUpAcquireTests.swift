@@ -30,7 +30,7 @@ import Testing
     return try Request(decodingAll: frame.body).command
   }
 
-  // Holds E16.
+  // Invariants: E16.
   @Test func whatWasNotExecutedIsBarred() throws {
     var (world, link) = try Self.givenUp()
     let name = Outcome(session: SessionID(9), sequence: Self.number)
@@ -57,7 +57,7 @@ import Testing
   }
 
   /// Otherwise the lock is held for as long as its client renews the session.
-  // Holds F24.
+  // Invariants: F24.
   @Test func aReleaseThatGotNoAnswerIsSentUntilItGetsOne() throws {
     var (world, link, first) = try ClientSessionTests.opened()
     world.answer(first, .done, on: link)

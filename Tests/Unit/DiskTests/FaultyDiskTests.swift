@@ -77,7 +77,7 @@ final class FaultyDisk: Disk {
     }
   }
 
-  // Holds D1.
+  // Invariants: D1.
   @Test(arguments: [true, false], [DiskError.Reason.failed, .noSpace])
   func aFailedWriteEndsItAndWhatWasAcknowledgedIsThere(
     ring: Bool,
@@ -113,7 +113,7 @@ final class FaultyDisk: Disk {
 
   /// A file system of 4 MiB, where this process may make one: it fills up, refuses, and goes on when there is
   /// space again.
-  // Holds D14.
+  // Invariants: D14.
   @Test func aSmallFileSystemFillsUpAndTheJournalGoesOn() throws {
     let scratch = try Scratch()
     guard Self.mountSmall(at: scratch.path) else {

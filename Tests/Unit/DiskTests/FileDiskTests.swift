@@ -49,7 +49,7 @@ final class Scratch {
   }
 
   /// ramfs writes nothing past the page cache, so io_uring as the log uses it is refused there.
-  // Holds H8.
+  // Invariants: H8.
   @Test func whereTheRingIsRefusedAThreadWrites() throws {
     let scratch = try Scratch()
     // SAFETY: the strings live until the call has returned.
@@ -84,7 +84,7 @@ final class Scratch {
     #expect(durable == 1)
   }
 
-  // Holds D22.
+  // Invariants: D22.
   @Test(arguments: [true, false])
   func whatIsAcknowledgedIsInTheFiles(ring: Bool) throws {
     let scratch = try Scratch()
@@ -128,7 +128,7 @@ final class Scratch {
   }
 
   /// As container run-times have it.
-  // Holds H8.
+  // Invariants: H8.
   @Test func whereTheKernelRefusesIOUringAThreadWrites() throws {
     let scratch = try Scratch()
     let path = scratch.path
@@ -167,7 +167,7 @@ final class Scratch {
   ///
   /// A fast disk may complete a write before the call that starts it returns. So disks are dropped until one leaves a
   /// buffer that the kernel still had.
-  // Holds D30.
+  // Invariants: D30.
   @Test func aDiskThatIsDroppedElsewhereDoesNotFreeWhatTheKernelStillReads() throws {
     let scratch = try Scratch()
     for _ in 0..<200 {
@@ -203,7 +203,7 @@ final class Scratch {
     return unsafe UInt(bitPattern: Unmanaged.passRetained(disk).toOpaque())
   }
 
-  // Holds D19.
+  // Invariants: D19.
   @Test(.inTurn) func aSecondProcessIsRefused() throws {
     let scratch = try Scratch()
     let disk = try FileDisk(at: scratch.path)
@@ -224,7 +224,7 @@ final class Scratch {
   }
 
   /// The kernel keeps a file open, with its lock, until the last write of a killed process has landed.
-  // Holds D29.
+  // Invariants: D29.
   @Test(.inTurn) func aStartWaitsForWritesThatAKilledProcessLeftBehind() throws {
     let scratch = try Scratch()
     let path = scratch.path
@@ -255,7 +255,7 @@ final class Scratch {
   }
 
   /// The ring's files carry that lock while the log is written.
-  // Holds D29.
+  // Invariants: D29.
   @Test func aWriterThroughTheRingLocksItsFile() throws {
     let scratch = try Scratch()
     let disk = try FileDisk(at: scratch.path)
@@ -269,7 +269,7 @@ final class Scratch {
     withExtendedLifetime(disk) {}
   }
 
-  // Holds D19.
+  // Invariants: D19.
   @Test(.inTurn) func whoWaitsForADirectorySaysForWhichProcess() throws {
     let scratch = try Scratch()
     let disk = try FileDisk(at: scratch.path)
@@ -285,7 +285,7 @@ final class Scratch {
   }
 
   /// What `cp` makes is another file, also when the original is gone and its inode is given out again.
-  // Holds D23.
+  // Invariants: D23.
   @Test func aCopiedDirectoryIsRefusedAndARenamedOneIsNot() throws {
     let scratch = try Scratch()
     let (original, other) = (scratch.path + "/original", scratch.path + "/other")

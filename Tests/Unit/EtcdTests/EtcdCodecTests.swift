@@ -75,7 +75,7 @@ import Testing
     return answers[stream]
   }
 
-  // Holds I10.
+  // Invariants: I10.
   @Test mutating func aPutIsAnsweredAsEtcdDoes() {
     let answer = call("/etcdserverpb.KV/Put", on: 1) { output in
       output.append(field: 1, "a")
@@ -91,7 +91,7 @@ import Testing
     #expect(answer?.isOver == true)
   }
 
-  // Holds I10.
+  // Invariants: I10.
   @Test mutating func aFailureIsOneHeaderBlock() {
     let answer = call("/etcdserverpb.Lease/LeaseRevoke", on: 1) {
       $0.append(field: 1, 77 as UInt64)

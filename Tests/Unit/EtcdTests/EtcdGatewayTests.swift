@@ -58,7 +58,7 @@ import Testing
   }
 
   /// Clients that list at revision 1 want to hear that it is gone, and were once told that there are no keys.
-  // Holds I10.
+  // Invariants: I10.
   @Test mutating func theFirstRevisionIsEmptyUntilItIsCompacted() {
     let first = "{\"key\":\"AA==\",\"range_end\":\"AA==\",\"revision\":1}"
     #expect(call("kv/range", first) == "1 }")
@@ -68,7 +68,7 @@ import Testing
     #expect(call("kv/range", first).contains("required revision has been compacted"))
   }
 
-  // Holds I10.
+  // Invariants: I10.
   @Test mutating func aRangeIsCountedWhateverItsLimit() {
     for key in ["k1", "k2", "k3", "l"] { server.put(key, "v") }
     let keysOnly = "\"keys_only\":true"
@@ -109,7 +109,7 @@ import Testing
     #expect(last.hasSuffix("\"more\":true,\"count\":\"1300\"}"))
   }
 
-  // Holds I10.
+  // Invariants: I10.
   @Test(arguments: [
     ("kv/range", "{}", 3, "key is not provided"), ("kv/put", "{}", 3, "key is not provided"),
     ("kv/put", "{\"key\":'b',\"ignore_value\":true}", 3, "key not found"),
@@ -160,7 +160,7 @@ import Testing
   }
 
   /// By etcd's rules an absent key has the numbers 0 and no value at all.
-  // Holds I10.
+  // Invariants: I10.
   @Test(arguments: [
     ("\"target\":\"VERSION\",\"version\":0", true), ("\"target\":\"VALUE\",\"value\":\"\"", false),
     ("\"target\":\"VALUE\",\"result\":\"NOT_EQUAL\",\"value\":\"YQ==\"", false),
@@ -197,7 +197,7 @@ import Testing
     #expect(call("lease/timetolive", "{\"ID\":\"\(id)\"}").hasSuffix("\"TTL\":\"-1\"}"))
   }
 
-  // Holds I10.
+  // Invariants: I10.
   @Test mutating func aWatchTellsFromARevisionOn() {
     server.put("a", "1")
     server.put("b", "1")

@@ -86,7 +86,7 @@ import Testing
     #expect(client.sent().count { $0.hasPrefix("1 room") } == 32)
   }
 
-  // Holds I9.
+  // Invariants: I9.
   @Test func whoSendsMoreThanThereIsRoomForIsRefused() {
     var limits = HTTP2Limits()
     limits.streamWindow = 10
@@ -138,7 +138,7 @@ import Testing
     )
   }
 
-  // Holds I9.
+  // Invariants: I9.
   @Test(arguments: [
     Client.frame(6, [1, 2, 3, 4, 5, 6, 7, 8]), Client.frame(4), Client.frame(77),
     Client.frame(2, stream: 1, [0, 0, 0, 0, 0]),
@@ -156,7 +156,7 @@ import Testing
     #expect(client.connection.failure == .enhanceYourCalm)
   }
 
-  // Holds I9.
+  // Invariants: I9.
   @Test func requestsThatAreResetAtOnceCountAsAFlood() {
     var limits = HTTP2Limits()
     limits.idleFrames = 50
@@ -169,7 +169,7 @@ import Testing
   }
 
   /// A new window is worked into each open request, so it costs more where there are many.
-  // Holds I9.
+  // Invariants: I9.
   @Test func newWindowsCountForMoreWithManyRequests() {
     var limits = HTTP2Limits()
     limits.idleFrames = 50
@@ -188,7 +188,7 @@ import Testing
     #expect(frames(requests: 640) == 5)
   }
 
-  // Holds I9.
+  // Invariants: I9.
   @Test func endlessHeadersEndTheConnection() {
     var client = Client()
     client.receive(Client.frame(1, flags: 0, stream: 1, [0x83]))
@@ -237,7 +237,7 @@ import Testing
     + Client.frame(8, Client.number(1000)) + Client.request(3)
     + Client.frame(3, stream: 3, Client.number(8))
 
-  // Holds I7.
+  // Invariants: I7.
   @Test func whereBytesAreCutDoesNotMatter() {
     var whole = Client(greets: false)
     whole.receive(Self.conversation)
@@ -252,7 +252,7 @@ import Testing
     }
   }
 
-  // Holds I9.
+  // Invariants: I9.
   @Test func noFlippedBitTraps() {
     Laws.flipEveryBit(of: Self.conversation) { flipped, _ in
       var client = Client(greets: false)

@@ -4,7 +4,7 @@ import Foundation
 import TestSupport
 import Testing
 
-/// What Docs/HTTP.md tells a reader to type works, and prints what stands there.
+/// What Docs/reference/HTTP.md tells a reader to type works, and prints what stands there.
 @Suite struct HTTPPageTests {
   private struct Example {
     let commands: [String]
@@ -18,7 +18,7 @@ import Testing
 
   /// The fences marked `sh`, each with the one marked `text` that follows at once.
   private static func examples() throws -> [Example] {
-    let parts = try file("Docs/HTTP.md").components(separatedBy: "```")
+    let parts = try file("Docs/reference/HTTP.md").components(separatedBy: "```")
     return parts.indices.filter { $0 % 2 == 1 && parts[$0].hasPrefix("sh\n") }.map { place in
       let commands = parts[place].split(separator: "\n").dropFirst().map(String.init)
       let next = place + 2 < parts.count ? parts[place + 2] : ""
@@ -54,7 +54,7 @@ import Testing
     return ("\(method) \(path)", fields, body)
   }
 
-  // Holds K3.
+  // Invariants: K3.
   @Test func everyCommandPrintsWhatThePageSays() throws {
     var server = LoneServer()
     var count = 0

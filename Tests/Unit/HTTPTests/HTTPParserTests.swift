@@ -63,7 +63,7 @@ import Testing
     #expect(answer == expected)
   }
 
-  // Holds I7.
+  // Invariants: I7.
   @Test func noFlippedBitTrapsOrIsTakenForTheSame() {
     Laws.flipEveryBit(of: Self.bytes) { bytes, position in
       // A stride of 9 visits every bit position and nearly every byte.
@@ -74,7 +74,7 @@ import Testing
     }
   }
 
-  // Holds I7.
+  // Invariants: I7.
   @Test func noiseInRequestsTrapsNothing() {
     var random = SplitMix64(seed: 14)
     for round in 0..<scaled(400, full: 4000) {
@@ -97,7 +97,7 @@ import Testing
     }
   }
 
-  // Holds I7.
+  // Invariants: I7.
   @Test(arguments: [
     "GET / HTTP/1.1\n\n",
     "GET / HTTP/1.1\nHost: a\nHost: localhost\n\n",
@@ -132,7 +132,7 @@ import Testing
     #expect(answer.hasPrefix("HTTP/1.1 400 "))
   }
 
-  // Holds I8.
+  // Invariants: I8.
   @Test func whatIsTooLongIsRefusedBeforeItHasCome() {
     var server = LoneServer()
     let field = "X: " + String(repeating: "a", count: 16 << 10)
@@ -161,7 +161,7 @@ import Testing
     #expect(server.send(head + "cd").hasPrefix("HTTP/1.1 200 OK\r\n"))
   }
 
-  // Holds I8.
+  // Invariants: I8.
   @Test func aRequestThatDoesNotCompleteEndsItsConnection() {
     var server = LoneServer()
     #expect(server.send("GET /livez HTTP/1.1\n") == "")
@@ -187,7 +187,7 @@ import Testing
     #expect(server.isClosed)
   }
 
-  // Holds I11.
+  // Invariants: I11.
   @Test(arguments: [
     ("127.0.0.1:7401", "200 OK"), ("[::1]:7401", "200 OK"), ("LocalHost", "200 OK"),
     ("store.example:80", "200 OK"), ("evil.example", "403 Forbidden"),
@@ -202,7 +202,7 @@ import Testing
     #expect(answer.hasPrefix("HTTP/1.1 \(status)\r\n"), "\(answer)")
   }
 
-  // Holds I11.
+  // Invariants: I11.
   @Test func aPageOfAnotherSiteMayAskNothing() {
     for origin in ["http://evil.example", "null", "http://localhost:1"] {
       var server = LoneServer()

@@ -24,7 +24,7 @@ import Testing
     #expect(server.ask("GET /health") == ("200 OK", "{\"health\":\"true\"}\n"))
   }
 
-  // Holds K1.
+  // Invariants: K1.
   @Test func aNodeWithoutLeaderIsAliveAndNotReady() {
     var server = LoneServer()
     server.cluster = Self.leaderless()
@@ -37,7 +37,7 @@ import Testing
     #expect(health.status.hasPrefix("503") && health.body.hasPrefix("{\"health\":\"false\""))
   }
 
-  // Holds K1.
+  // Invariants: K1.
   @Test func aProbeIsAnsweredBeforeItGivesUp() {
     var server = LoneServer()
     server.isSilent = true
@@ -87,7 +87,7 @@ import Testing
     return said.code == 0 && arguments[1] == "rules" ? "" : said.output + said.complaint
   }
 
-  // Holds K2.
+  // Invariants: K2.
   @Test(.enabled(if: promtool != nil, "promtool is not installed"))
   func prometheusAcceptsMetricsAndAlerts() throws {
     var server = LoneServer()
@@ -97,7 +97,7 @@ import Testing
     #expect(try Self.complaint("test", "rules", "Docs/deploy/alerts-test.yml") == "")
   }
 
-  // Holds K2.
+  // Invariants: K2.
   @Test func alertsAndDashboardNameMetricsThatExist() throws {
     var server = LoneServer()
     server.cluster = ClusterStatus(asked: NodeID(2), nodes: [ClusterStatus.example.nodes[1]])

@@ -70,7 +70,7 @@ import Testing
     #expect(server.requestCount == 0 && !server.isClosed)
   }
 
-  // Holds I11.
+  // Invariants: I11.
   @Test func aValueOfAnyBytesIsNeverShownAsAPage() {
     var server = LoneServer()
     _ = server.ask("PUT /v1/keys/a", body: "<script>alert(1)</script>")
@@ -190,7 +190,7 @@ import Testing
     #expect(server.ask("GET /v1/keys/a").status == "404 Not Found")
   }
 
-  // Holds E3.
+  // Invariants: E3.
   @Test func aWriteThatIsSentAgainUnderItsKeyHappensOnce() {
     var server = LoneServer()
     let key = "Idempotency-Key: 6ba7b810-9dad-11d1-80b4-00c04fd430c8"

@@ -101,7 +101,7 @@ import Testing
   }
 
   /// Whatever is written, and wherever power fails: what a start applies was committed, and the log goes on behind it.
-  // Holds D2.
+  // Invariants: D2.
   @Test(arguments: UInt64(0)...scaled(5, full: 30))
   func whatIsAppliedWasCommitted(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)

@@ -53,7 +53,7 @@ import Testing
     #expect(try inspection.check(forRescue: true).verdict == .damaged)
   }
 
-  // Holds K10.
+  // Invariants: K10.
   @Test func everyMomentCanBeRead() throws {
     let bench = try Self.bench()
     let archived = try bench.disk.list().filter { $0.hasPrefix("archive/") }
@@ -72,7 +72,7 @@ import Testing
     }
   }
 
-  // Holds K10.
+  // Invariants: K10.
   @Test func whatNoMomentNeedsMayBeRemoved() throws {
     let disk = try Self.copy(of: try Self.bench().disk)
     let names = try disk.list()

@@ -6,7 +6,7 @@ import Testing
 @Suite struct CopiedDirectoryTests {
   /// A member was stopped and copied, ran on, and was put back from the copy: it had forgotten what it had acknowledged, and
   /// with its vote a leader was elected that had never had it.
-  // Holds D23.
+  // Invariants: D23.
   @Test func aCopyThatIsPutBackIsRefused() throws {
     let bench = try JournalBench()
     bench.append([10])
@@ -22,7 +22,7 @@ import Testing
     #expect(throws: JournalError.copied) { try bench.reopen() }
   }
 
-  // Holds D23.
+  // Invariants: D23.
   @Test func aDirectoryThatWasMovedIsAtHomeAfterItsFirstStart() throws {
     let bench = try JournalBench()
     bench.append([10])
@@ -54,7 +54,7 @@ import Testing
     #expect(throws: JournalError.copied) { try bench.reopen() }
   }
 
-  // Holds D31.
+  // Invariants: D31.
   @Test(arguments: [20, 532])
   func oneDamagedCopyOfTheIdentityIsReportedAndMended(byte: Int) throws {
     let bench = try JournalBench()

@@ -74,7 +74,7 @@ import Testing
     ),
   ]
 
-  // Holds D2, K4.
+  // Invariants: D2, K4.
   @Test(arguments: variants)
   func everyCrashPointKeepsWhatWasAcknowledged(settings: JournalSettings) throws {
     var random = SplitMix64(seed: 42)
@@ -101,7 +101,7 @@ import Testing
     #expect(crashes > 100, "\(crashes)")
   }
 
-  // Holds D24.
+  // Invariants: D24.
   @Test func aCrashInTheFirstStartIsStartedOver() throws {
     var random = SplitMix64(seed: 7)
     var crashes = 0
@@ -166,7 +166,7 @@ import Testing
   }
 
   /// A long life: appends, truncations, snapshots, crashes, full disks, kills, all drawn from a seed.
-  // Holds D2.
+  // Invariants: D2.
   @Test(arguments: seeds)
   func aLifeOfCrashesLosesNothing(seed: UInt64) throws {
     var life = try JournalLife(seed: seed)
@@ -183,7 +183,7 @@ import Testing
   }
 
   /// The same with few crashes: most segments lie in files that were earlier ones.
-  // Holds D2.
+  // Invariants: D2.
   @Test(arguments: seeds)
   func aLifeInReusedFilesLosesNothing(seed: UInt64) throws {
     var life = try JournalLife(seed: seed, entries: 1300..<1500, crashInterval: 50)
@@ -360,7 +360,7 @@ struct JournalLife {
 extension CrashLawTests {
   /// A segment that a cut has voided says of itself that it starts early enough for a later snapshot; the entries
   /// that the snapshot needs lie before it all the same.
-  // Holds D17.
+  // Invariants: D17.
   @Test func aVoidSegmentIsNoPlaceToStartFrom() throws {
     let bench = try JournalBench(settings: Self.variants[1])
     for _ in 0..<15 {
@@ -391,7 +391,7 @@ extension CrashLawTests {
 }
 
 extension CrashLawTests {
-  // Holds D3.
+  // Invariants: D3.
   @Test func aSegmentOfWhichOnlyTheHeaderLandedIsCut() throws {
     let bench = try JournalBench()
     for _ in 0..<8 {

@@ -97,7 +97,7 @@ import Testing
   /// One bit costs a node entries at most, which its peers send again; it never has to be replaced.
   ///
   /// Samples cell headers densely and other bytes sparsely. `ROOST_EVERY_BIT=1` flips every bit.
-  // Holds D4.
+  // Invariants: D4.
   @Test(arguments: Kind.allCases)
   func noFlippedBitIsBelieved(kind: Kind) throws {
     let bench = try kind.journal()
@@ -122,7 +122,7 @@ import Testing
     #expect(flips > scaled(125, full: 1000), "\(flips)")
   }
 
-  // Holds D4.
+  // Invariants: D4.
   @Test(arguments: [[UInt8](), [0xFF], [0x5A, 0]], Kind.allCases)
   func noOverwrittenOrLostSectorIsBelieved(pattern: [UInt8], kind: Kind) throws {
     let bench = try kind.journal()
@@ -164,7 +164,7 @@ import Testing
       }
   }
 
-  // Holds D17.
+  // Invariants: D17.
   @Test(arguments: Kind.allCases)
   func sectorsOfAnotherPlaceAreNotBelieved(kind: Kind) throws {
     let bench = try kind.journal()
@@ -224,7 +224,7 @@ import Testing
     #expect(throws: JournalError.self) { try bench.reopen() }
   }
 
-  // Holds K14.
+  // Invariants: K14.
   @Test func anotherNodesDirectoryIsRefused() throws {
     let bench = try Self.journal()
     for stranger in [
@@ -239,7 +239,7 @@ import Testing
     }
   }
 
-  // Holds D17.
+  // Invariants: D17.
   @Test func anotherNodesSegmentIsRefused() throws {
     let bench = try Self.journal()
     let other = SimulatedDisk()
@@ -257,7 +257,7 @@ import Testing
     #expect(throws: JournalError.identityMissing) { try bench.reopen() }
   }
 
-  // Holds H9.
+  // Invariants: H9.
   @Test func aNewerFormatIsRefused() throws {
     let bench = try Self.journal()
     var bytes = try bench.disk.read("identity", at: 0, byteCount: 1000)

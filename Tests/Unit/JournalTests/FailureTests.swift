@@ -6,7 +6,7 @@ import Testing
 
 /// What happens when the disk says no.
 @Suite struct FailureTests {
-  // Holds D1.
+  // Invariants: D1.
   @Test(arguments: [DiskError.Reason.failed, .noSpace, .readOnly])
   func afterAFailedWriteNothingIsAcknowledgedAnyMore(reason: DiskError.Reason) throws {
     let bench = try JournalBench()
@@ -46,7 +46,7 @@ import Testing
     #expect(bench.acknowledged == 3)
   }
 
-  // Holds D14.
+  // Invariants: D14.
   @Test func aFullDiskRefusesAndRecoversByItself() throws {
     let bench = try JournalBench()
     bench.finish()
@@ -79,7 +79,7 @@ import Testing
   }
 
   /// With every try to make the next segment the disk seemed to have room again, for some milliseconds.
-  // Holds D14.
+  // Invariants: D14.
   @Test func aFullDiskHasRoomOnlyWhenTheNextSegmentIsThere() throws {
     let bench = try JournalBench()
     bench.finish()
@@ -105,7 +105,7 @@ import Testing
   }
 
   /// What there was of the segment had taken the last space, which the snapshot needs that makes room.
-  // Holds D14.
+  // Invariants: D14.
   @Test func aSegmentThatFoundNoSpaceLeavesNothingBehind() throws {
     let bench = try JournalBench()
     bench.finish()

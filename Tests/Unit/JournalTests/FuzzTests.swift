@@ -52,7 +52,7 @@ import Testing
     }
   }
 
-  // Holds D18.
+  // Invariants: D18.
   @Test(arguments: DamageLawTests.Kind.allCases)
   func aMutatedDirectoryIsAnswered(kind: DamageLawTests.Kind) throws {
     let bench = try kind.journal()
@@ -80,7 +80,7 @@ import Testing
     #expect(outcomes.contains(true) && outcomes.contains(false))
   }
 
-  // Holds D18.
+  // Invariants: D18.
   @Test func mutatedRecordsAndSnapshotsAreAnswered() throws {
     let bench = try DamageLawTests.journal()
     let name = try #require(try bench.disk.list().first { $0.hasSuffix(".snapshot") })

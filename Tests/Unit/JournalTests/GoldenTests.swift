@@ -45,7 +45,7 @@ import Testing
     return bench
   }
 
-  // Holds H9.
+  // Invariants: H9.
   @Test func format1StaysReadable() throws {
     let disk = try Self.golden("v1", from: Self.makeJournal)
     let (journal, recovered) = try Journal.open(

@@ -27,7 +27,7 @@ import Testing
     #expect(bench.recovered.findings.isEmpty)
   }
 
-  // Holds A9, C7.
+  // Invariants: A9, C7.
   @Test func nothingIsAcknowledgedBeforeItsWriteIsComplete() throws {
     let bench = try JournalBench()
     bench.finish()
@@ -74,7 +74,7 @@ import Testing
     #expect(bench.recovered.commitHint == LogIndex(2))
   }
 
-  // Holds D3.
+  // Invariants: D3.
   @Test func aTornTailIsCutAndSaidSo() throws {
     let bench = try JournalBench()
     bench.append([100])
@@ -98,7 +98,7 @@ import Testing
     #expect(bench.recovered.findings.isEmpty)
   }
 
-  // Holds D4.
+  // Invariants: D4.
   @Test func damageInTheMiddleIsNeverTakenForATornTail() throws {
     let bench = try JournalBench()
     for _ in 0..<5 {
@@ -118,7 +118,7 @@ import Testing
     }
   }
 
-  // Holds D5.
+  // Invariants: D5.
   @Test func healingByReplicationEndsThePromise() throws {
     let bench = try JournalBench()
     for _ in 0..<3 {

@@ -41,7 +41,7 @@ import Testing
   }
 
   /// They landed where the next process had already written, and took with them what it had acknowledged.
-  // Holds D29.
+  // Invariants: D29.
   @Test func writesOfAKilledProcessDoNotLandInTheLogOfTheNext() throws {
     let settings = CrashLawTests.variants[1]
     for seed in UInt64(1)...50 {
@@ -59,7 +59,7 @@ import Testing
   /// The cluster had committed, and this node saved as a snapshot, what its own disk was slow to write.
   ///
   /// The file of that write was made into a new segment, and the write landed in it.
-  // Holds D30.
+  // Invariants: D30.
   @Test func aSegmentIsNotUsedAgainWhileAWriteToItIsUnderWay() throws {
     let bench = try JournalBench(
       settings: JournalSettings(

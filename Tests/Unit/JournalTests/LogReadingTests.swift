@@ -57,7 +57,7 @@ import Testing
     return bench
   }
 
-  // Holds D26.
+  // Invariants: D26.
   @Test func whatIsReadIsTheLogWhereverItBegins() throws {
     let bench = try Self.bench()
     bench.journal.keepLog(from: LogIndex(1))
@@ -70,7 +70,7 @@ import Testing
     #expect(Self.read(bench, from: last + 1, through: last + 9).isEmpty)
   }
 
-  // Holds D26.
+  // Invariants: D26.
   @Test func aSegmentThatIsPackedMeanwhileSaysTheSame() throws {
     let bench = try JournalBench()
     bench.journal.keepLog(from: LogIndex(1))
@@ -91,7 +91,7 @@ import Testing
     )
   }
 
-  // Holds D26.
+  // Invariants: D26.
   @Test func segmentsStayForThoseWhoLackThemAndNoLonger() throws {
     let bench = try Self.bench()
     func logCount() throws -> Int { try bench.disk.list().filter { $0.hasSuffix(".log") }.count }
@@ -126,7 +126,7 @@ import Testing
     #expect(bench.recovered.entries == Array(rest.suffix(1)))
   }
 
-  // Holds D26.
+  // Invariants: D26.
   @Test func noMoreIsKeptThanTheLimit() throws {
     var settings = JournalSettings.tiny
     settings.keptLogByteCount = 2 * settings.segmentByteCount
@@ -142,7 +142,7 @@ import Testing
     #expect(logs.count <= 3, "a snapshot serves the member better: \(logs)")
   }
 
-  // Holds D26.
+  // Invariants: D26.
   @Test func whatCannotBeReadIsSaidSoAndEndsNothing() throws {
     let bench = try Self.bench()
     bench.journal.keepLog(from: LogIndex(1))

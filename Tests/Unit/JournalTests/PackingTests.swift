@@ -15,7 +15,7 @@ import Testing
     return count
   }
 
-  // Holds K6.
+  // Invariants: K6.
   @Test(arguments: CrashLawTests.variants)
   func aSegmentOfSmallGroupsIsPackedAndSaysTheSame(settings: JournalSettings) throws {
     let bench = try JournalBench(settings: settings)
@@ -119,7 +119,7 @@ import Testing
     #expect(bench.recovered.findings.isEmpty)
   }
 
-  // Holds D9.
+  // Invariants: D9.
   @Test func aSnapshotWhileASegmentIsPackedLeavesNothingBehind() throws {
     let bench = try JournalBench()
     for _ in 0..<30 {

@@ -232,7 +232,7 @@ import Testing
   }
 
   /// The replica was told that its own snapshot had failed, and asked for another while the first was being written.
-  // Holds D9.
+  // Invariants: D9.
   @Test func aSnapshotThatFindsNoSpaceAsItComesInIsNoFailureOfOurOwn() throws {
     let sender = try Self.sender(50)
     let receiver = try Self.receiver(with: 20_000, of: sender)
@@ -253,7 +253,7 @@ import Testing
   /// Such writes were counted as the new transfer's, which then waited for its end for ever.
   ///
   /// A full disk had refused one of several that were under way, and the transfer began anew before the others were done.
-  // Holds D9.
+  // Invariants: D9.
   @Test func writesOfATransferThatWasGivenUpDoNotEndTheNextOne() throws {
     let sender = try Self.sender(50)
     let receiver = try Self.receiver(with: 0, of: sender)

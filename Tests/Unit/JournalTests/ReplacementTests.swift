@@ -72,7 +72,7 @@ import Testing
   }
 
   /// At every moment the old journal is what it was, or the same call goes on until the new one is there.
-  // Holds K11.
+  // Invariants: K11.
   @Test func noCrashWhileAJournalIsReplacedLosesTheOldOneOrTheNew() throws {
     var random = SplitMix64(seed: 3)
     let bench = try Self.bench()

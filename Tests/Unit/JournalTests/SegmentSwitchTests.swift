@@ -28,7 +28,7 @@ import Testing
   }
 
   /// Else a steady log would write each byte twice.
-  // Holds D2.
+  // Invariants: D2.
   @Test func anOldSegmentBecomesANewOneWithoutBeingFilled() throws {
     let bench = try JournalBench(settings: Self.settings)
     var reused = 0
@@ -49,7 +49,7 @@ import Testing
   }
 
   /// Groups behind a cut don't count, and their numbers are given again: in a later segment they would seem to be its own.
-  // Holds D2.
+  // Invariants: D2.
   @Test func aFileWithACutIsFilledBeforeItIsUsedAgain() throws {
     let bench = try JournalBench(settings: Self.settings)
     for round in 1...3 { try Self.write(round, to: bench) }

@@ -59,7 +59,7 @@ import Testing
     #expect(try journal.loadSnapshot(on: bench.disk) == Self.pieces.flatMap { $0 })
   }
 
-  // Holds D6.
+  // Invariants: D6.
   @Test func allOfTheSnapshotIsReadWhereTheKeysAreDamaged() throws {
     let bench = try Self.bench()
     let name = try #require(try Self.files(of: bench.disk).first)
@@ -71,7 +71,7 @@ import Testing
   }
 
   /// What is wrong with a value is noticed when it is read: then all of the file has to be looked at.
-  // Holds D6.
+  // Invariants: D6.
   @Test func aStartLooksAtEverythingAfterAValueWasDamaged() throws {
     let bench = try Self.bench()
     try bench.disk.flipBit(8 * 10_000, of: FileName.snapshot(LogIndex(2)))

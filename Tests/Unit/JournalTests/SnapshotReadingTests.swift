@@ -53,7 +53,7 @@ import Testing
     return JournalReport()
   }
 
-  // Holds D25.
+  // Invariants: D25.
   @Test func aPartIsReadByTheDiskAndNotByTheCaller() throws {
     let bench = try Self.bench()
     let snapshot = try #require(bench.journal.newestSnapshot).descriptor
@@ -84,7 +84,7 @@ import Testing
     }
   }
 
-  // Holds D25.
+  // Invariants: D25.
   @Test func aSnapshotIsLoadedPieceByPieceWhileTheLogGoesOn() throws {
     let bench = try Self.bench()
     bench.journal.startLoading(into: Collector())
@@ -105,7 +105,7 @@ import Testing
     #expect(sink.pieces.flatMap { $0 } == Self.content)
   }
 
-  // Holds D25.
+  // Invariants: D25.
   @Test func aFileStaysForAsLongAsItIsLoaded() throws {
     let bench = try Self.bench()
     bench.journal.startLoading(into: Collector())
@@ -128,7 +128,7 @@ import Testing
   }
 
   /// The leader sent another snapshot before the state of the first was whole.
-  // Holds D25.
+  // Invariants: D25.
   @Test func aNewerSnapshotIsLoadedInsteadOfTheOneThatWasBegun() throws {
     let bench = try Self.bench()
     bench.journal.startLoading(into: Collector())
@@ -152,7 +152,7 @@ import Testing
     #expect(try bench.disk.list().filter { $0.hasSuffix(".snapshot") }.count == 1)
   }
 
-  // Holds D25.
+  // Invariants: D25.
   @Test func whatCannotBeLoadedIsSaidSo() throws {
     let bench = try Self.bench()
     bench.journal.startLoading(into: Collector(refusesAfter: 3))

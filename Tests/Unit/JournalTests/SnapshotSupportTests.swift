@@ -32,7 +32,7 @@ import Testing
     try disk.list().compactMap { FileName.snapshotIndex($0)?.rawValue }
   }
 
-  // Holds D6.
+  // Invariants: D6.
   @Test func filesStayForAsLongAsTheNewestSnapshotNeedsThem() throws {
     let bench = try Self.bench()
     #expect(try Self.snapshots(bench.disk) == [2, 4])
@@ -67,7 +67,7 @@ import Testing
   /// If the newest is damaged, the log may not reach back to the one before, and groups are numbered from 1 again.
   ///
   /// The file of the next segment was an earlier one, and had a group of that number: the second start refused it.
-  // Holds D2.
+  // Invariants: D2.
   @Test func aNodeThatGoesBackToAnOlderSnapshotStartsAgainAndAgain() throws {
     var count = 0
     for writeCount in 2...30 {
@@ -100,7 +100,7 @@ import Testing
     #expect(count > 5, "the log did not reach back \(count) times")
   }
 
-  // Holds D9.
+  // Invariants: D9.
   @Test func aSnapshotIsDamagedIfOneIsThatItNeeds() throws {
     for isGone in [false, true] {
       let bench = try Self.bench()

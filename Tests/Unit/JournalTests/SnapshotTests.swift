@@ -39,7 +39,7 @@ import Testing
     return sender
   }
 
-  // Holds D7, K6.
+  // Invariants: D7, K6.
   @Test func aSavedSnapshotComesBackAndTheLogBehindItGoes() throws {
     let bench = try JournalBench()
     for _ in 0..<30 {
@@ -95,7 +95,7 @@ import Testing
     #expect(bench.recovered.findings.isEmpty)
   }
 
-  // Holds D6.
+  // Invariants: D6.
   @Test func theOlderSnapshotServesUntilTheNewOneWasReadBack() throws {
     let bench = try JournalBench()
     bench.append([10, 10, 10, 10])
@@ -143,7 +143,7 @@ import Testing
     #expect(logs.count > 4 && read.count <= 3 && read == Array(logs.suffix(read.count)))
   }
 
-  // Holds D9.
+  // Invariants: D9.
   @Test func aSnapshotFromAnotherNodeStartsTheLogAnew() throws {
     let sender = try Self.sender()
     let receiver = try JournalBench()
@@ -166,7 +166,7 @@ import Testing
   ///
   /// It was left out without a word: the node voted for whoever asked, committed entries were lost, and what it wrote then
   /// made its directory unreadable.
-  // Holds D6.
+  // Invariants: D6.
   @Test func aLogWhoseSnapshotIsDamagedKeepsItsPromise() throws {
     let sender = try Self.sender()
     let receiver = try JournalBench()
@@ -201,7 +201,7 @@ import Testing
 
   /// The core began to take a snapshot anew, and the journal waited for what followed its first part: the two went
   /// round in circles.
-  // Holds D9.
+  // Invariants: D9.
   @Test func aSnapshotIsTakenAnewFromItsBeginning() throws {
     let sender = try Self.sender()
     let descriptor = try #require(sender.journal.newestSnapshot).descriptor
@@ -301,7 +301,7 @@ import Testing
     #expect(receiver.recovered.entries == Array(receiver.latest.entries[40...]))
   }
 
-  // Holds D6.
+  // Invariants: D6.
   @Test func aDamagedSnapshotIsNotBelieved() throws {
     let bench = try JournalBench()
     bench.append([10, 10, 10])
@@ -318,7 +318,7 @@ import Testing
     }
   }
 
-  // Holds B14, D23, K14.
+  // Invariants: B14, D23, K14.
   @Test func bytesOfAnotherClusterAreRefused() throws {
     let sender = try JournalBench()
     sender.append([10])
@@ -353,7 +353,7 @@ import Testing
   }
 
   /// A state of millions of keys takes seconds to be freed: the node's thread must not be the last to hold it.
-  // Holds D25.
+  // Invariants: D25.
   @Test func theStateIsFreedWhereItWasWritten() throws {
     final class State: Sendable {}
     struct Source: SnapshotSource {

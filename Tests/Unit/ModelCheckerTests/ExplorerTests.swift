@@ -20,7 +20,7 @@ import Testing
     #expect(states > 1000)
   }
 
-  // Holds C3.
+  // Invariants: C3.
   @Test(arguments: ExplorationModel.catalog.map(\.name))
   func nothingIsFoundInTheCore(name: String) throws {
     let model = try #require(ExplorationModel.catalog.first { $0.name == name })

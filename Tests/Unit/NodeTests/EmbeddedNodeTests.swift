@@ -16,7 +16,7 @@ import Testing
     }
   }
 
-  // Holds K18.
+  // Invariants: K18.
   @Test func aClientNeedsNoSocket() async throws {
     try await withLoneNode { node in
       var configuration = ClientConfiguration()
@@ -42,7 +42,7 @@ import Testing
     }
   }
 
-  // Holds U9.
+  // Invariants: U9.
   @Test func aNodeThatStopsHasWrittenItsWholeAuditTrail() async throws {
     let count = scaled(50, full: 300)
     var path = ""
@@ -61,7 +61,7 @@ import Testing
     #expect(!lines.contains { $0.contains("secret") })
   }
 
-  // Holds M3.
+  // Invariants: M3.
   @Test func aMachineOutlivesItsNode() async throws {
     let folder = "/tmp/roost-\(UUID().uuidString.prefix(8))"
     defer { try? FileManager.default.removeItem(atPath: folder) }
@@ -84,7 +84,7 @@ import Testing
     }
   }
 
-  // Holds K18.
+  // Invariants: K18.
   @Test func nobodyMissesAnEvent() async throws {
     try await withLoneNode { node in
       var first = node.events.makeAsyncIterator()
@@ -101,7 +101,7 @@ import Testing
     }
   }
 
-  // Holds K18.
+  // Invariants: K18.
   @Test func theEndOfATaskIsTheEndOfItsNode() async throws {
     try await withLoneNode { node in
       let service = Task { try await node.run() }
@@ -116,7 +116,7 @@ import Testing
     return (try? Program("/usr/bin/chattr", words))?.end() == 0
   }
 
-  // Holds K18.
+  // Invariants: K18.
   @Test(.timeLimit(.minutes(2)))
   func aFailedDiskIsThrownToTheOwner() async throws {
     var folder = ""

@@ -14,7 +14,7 @@ import Testing
   }
 
   /// It says what to do, and skips nothing.
-  // Holds H10.
+  // Invariants: H10.
   @Test(.timeLimit(.minutes(2)))
   func aProgramThatIsTooOldForItsLogEnds() async throws {
     let folder = "/tmp/roost-\(UUID().uuidString.prefix(8))"

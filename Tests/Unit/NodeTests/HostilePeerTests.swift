@@ -71,7 +71,7 @@ import Testing
     return bytes
   }
 
-  // Holds I2.
+  // Invariants: I2.
   @Test(.timeLimit(.minutes(5)))
   func whatIsNoHelloEndsTheConnectionAtOnce() async throws {
     try await Self.withNode { node in
@@ -110,7 +110,7 @@ import Testing
     }
   }
 
-  // Holds B14.
+  // Invariants: B14.
   @Test(.timeLimit(.minutes(5)))
   func anotherClusterAndAStrangerAreRefusedWithTheReason() async throws {
     try await Self.withNode { node in
@@ -145,7 +145,7 @@ import Testing
     }
   }
 
-  // Holds I2.
+  // Invariants: I2.
   @Test(.timeLimit(.minutes(5)))
   func nonsenseInsideAGoodFrameIsAnswered() async throws {
     try await Self.withNode { node in
@@ -163,7 +163,7 @@ import Testing
   }
 
   /// Whoever hangs up on its answers ends its connection, and no process.
-  // Holds H3.
+  // Invariants: H3.
   @Test(.timeLimit(.minutes(5)))
   func whoHangsUpOnItsAnswersEndsItsConnectionAlone() async throws {
     try await Self.withNode { node in
@@ -175,7 +175,7 @@ import Testing
     }
   }
 
-  // Holds I2.
+  // Invariants: I2.
   @Test(.timeLimit(.minutes(5)))
   func whoeverSaysNothingIsLeftAlone() async throws {
     try await Self.withNode {
@@ -188,7 +188,7 @@ import Testing
     }
   }
 
-  // Holds H6, I2.
+  // Invariants: H6, I2.
   @Test(.timeLimit(.minutes(5)))
   func moreClientsThanTheLimitAreToldThatTheNodeIsBusy() async throws {
     try await Self.withNode {

@@ -95,7 +95,7 @@ import Testing
     try WireClient(to: endpoint).once(.compact(.zero))
   }
 
-  // Holds K12.
+  // Invariants: K12.
   @Test(.timeLimit(.minutes(3)))
   func releasesAreChangedThereAndBackUnderLoad() async throws {
     let members = try await Members()

@@ -22,7 +22,7 @@ import Testing
     return news
   }
 
-  // Holds G9.
+  // Invariants: G9.
   @Test(.timeLimit(.minutes(5)))
   func aWatchIsToldWhatChangesFromNowOn() async throws {
     try await withLoneNode { node in
@@ -110,7 +110,7 @@ import Testing
   }
 
   /// A watcher that does not read: events stop at its budget, the node does not grow, and once it reads it misses nothing.
-  // Holds G1, I2.
+  // Invariants: G1, I2.
   @Test(.timeLimit(.minutes(2)))
   func aWatcherThatDoesNotReadCostsNoMemoryAndMissesNothing() async throws {
     let count = scaled(20, full: 60)
@@ -163,7 +163,7 @@ import Testing
     }
   }
 
-  // Holds G10.
+  // Invariants: G10.
   @Test(.timeLimit(.minutes(5)))
   func watchesEndWithTheirConnection() async throws {
     try await withLoneNode { node in

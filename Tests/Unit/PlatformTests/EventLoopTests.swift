@@ -29,7 +29,7 @@ private actor Counter: LoopDriver {
 }
 
 @Suite struct EventLoopTests {
-  // Holds H5.
+  // Invariants: H5.
   @Test(.timeLimit(.minutes(5)))
   func jobsOfManyTasksRunOneAfterAnother() async throws {
     let counter = try Counter()

@@ -6,7 +6,7 @@ import Testing
 /// The kernel's queue where it is refused, and where it does not take what it is given.
 @Suite struct IOUringTests {
   /// The failed ring was freed twice: a node in a container ended with SIGABRT.
-  // Holds H8.
+  // Invariants: H8.
   @Test func aRefusedRingIsAnErrorAndNothingMore() throws {
     try withoutIOUring {
       for _ in 0..<100 {
@@ -17,7 +17,7 @@ import Testing
 
   /// What the kernel had not taken stayed in the queue, and went to it with the next write, whose own bytes stayed
   /// instead: by then nobody kept the first ones.
-  // Holds D30.
+  // Invariants: D30.
   @Test func aWriteThatWasRefusedIsNotSubmittedWithTheNext() throws {
     let path = NSTemporaryDirectory() + "/roost-" + UUID().uuidString
     defer { try? FileManager.default.removeItem(atPath: path) }

@@ -12,7 +12,7 @@ import Testing
   }
 
   /// `--listen unix:PATH` removed whatever lay there.
-  // Holds K15.
+  // Invariants: K15.
   @Test func aFileThatIsNoSocketStays() throws {
     try Self.withPath { path, address in
       try Data("precious".utf8).write(to: URL(filePath: path))
@@ -21,7 +21,7 @@ import Testing
     }
   }
 
-  // Holds K15.
+  // Invariants: K15.
   @Test func aSocketThatSomebodyListensAtStays() throws {
     try Self.withPath { _, address in
       let first = try Socket.listening(at: address)
@@ -36,7 +36,7 @@ import Testing
     }
   }
 
-  // Holds K15.
+  // Invariants: K15.
   @Test func aSocketThatADeadProcessLeftBehindIsReplaced() throws {
     try Self.withPath { path, address in
       for _ in 0..<2 { _ = try Socket.listening(at: address).descriptor.number }

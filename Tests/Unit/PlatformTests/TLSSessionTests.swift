@@ -171,7 +171,7 @@ struct TLSSessionTests {
     return (pair.clientFailure, pair.serverFailure)
   }
 
-  // Holds I12.
+  // Invariants: I12.
   @Test func whoDialsChecksTheServer() throws {
     let (authority, stranger) = (try Authority(), try Authority(named: "stranger"))
     let node = try authority.identity("node", hosts: ["IP:10.0.4.12", "DNS:*.example.org"])
@@ -197,7 +197,7 @@ struct TLSSessionTests {
     #expect(failures.server == "it does not know who has signed this side's certificate")
   }
 
-  // Holds I13.
+  // Invariants: I13.
   @Test func aServerChecksWhoDials() throws {
     let (authority, stranger) = (try Authority(), try Authority(named: "stranger"))
     let node = try authority.identity("node")

@@ -22,7 +22,7 @@ import Testing
     return written
   }
 
-  // Holds D16.
+  // Invariants: D16.
   @Test(arguments: [1, 7, 512, 4096, 100_000])
   func shortAndInterruptedWritesAreContinued(most: Int) throws {
     let bytes = (0..<20_000).map { UInt8(truncatingIfNeeded: $0 * 31 >> 2) }
@@ -38,7 +38,7 @@ import Testing
   }
 
   /// The kernel writes the first page, which is all that it can read; the rest is tried, and why it can't be written is told.
-  // Holds D16.
+  // Invariants: D16.
   @Test func aWriteThatTheKernelCutsShortIsNotTakenForWhole() throws {
     let path = "/tmp/roost-short-\(getpid())"
     let directory = try Directory(at: path, creating: true)

@@ -56,7 +56,7 @@ import Testing
     }
   }
 
-  // Holds B10.
+  // Invariants: B10.
   @Test func whoCatchesUpDecidesNothing() throws {
     let membership = try #require(
       Self.membership(.catchingUp, old: Self.flags(0b0011), new: Self.flags(0b1100))
@@ -70,7 +70,7 @@ import Testing
     #expect(!Membership.none.hasQuorum { _ in true })
   }
 
-  // Holds D11.
+  // Invariants: D11.
   @Test func aMembershipComesBackFromItsBytes() {
     let founders = [
       Member(NodeID(3), incarnation: Incarnation(5), priority: 0, contact: [1, 2]),

@@ -106,7 +106,7 @@ import Testing
     #expect(message.encoded() == expected)
   }
 
-  // Holds A5.
+  // Invariants: A5.
   @Test func anAppendWithAHoleIsRefused() {
     let entry = LogEntry(
       term: Term(3),
@@ -146,7 +146,7 @@ import Testing
     #expect(throws: WireError.self) { try Message(decodingAll: bytes) }
   }
 
-  // Holds H2.
+  // Invariants: H2.
   @Test func aTermFromWhichCountingOnWouldOverflowIsRefused() {
     let message = Message(term: Term(.max), incarnation: .zero, body: .newerTerm)
     #expect(throws: WireError.invalid("term")) { try Message(decodingAll: message.encoded()) }
@@ -158,7 +158,7 @@ import Testing
   }
 
   /// A member may be broken: whatever it says, no node stops for it.
-  // Holds H2.
+  // Invariants: H2.
   @Test(arguments: 0..<4)
   func noDecodableMessageStopsANode(seed: UInt64) {
     var dice = SplitMix64(seed: seed)

@@ -61,7 +61,7 @@ import Testing
     )
   }
 
-  // Holds A3.
+  // Invariants: A3.
   @Test func appendEntries3DeleteAConflictingEntryAndAllThatFollowIt() {
     var node = Bench(log: [1, 1, 1, 1])
     node.append(after: Bench.place(1, 1), [2], term: 2)
@@ -69,7 +69,7 @@ import Testing
     #expect(node.effects.write.truncateFrom == LogIndex(2))
   }
 
-  // Holds A3.
+  // Invariants: A3.
   @Test func appendEntries3DeleteNothingWithoutAConflict() {
     var node = Bench(log: [1, 1, 1, 1])
     node.append(after: Bench.place(1, 1), [1], term: 1)
@@ -86,7 +86,7 @@ import Testing
     #expect(node.effects.write.entries.map(\.index.rawValue) == [3, 4])
   }
 
-  // Holds A2.
+  // Invariants: A2.
   @Test func appendEntries5CommitAtMostTheLastNewEntry() {
     var node = Bench(log: [1, 1, 1, 1])
     node.append(after: Bench.place(1, 1), [1], commit: 9, term: 2)
@@ -96,7 +96,7 @@ import Testing
     #expect(node.core.commitIndex == LogIndex(3))
   }
 
-  // Holds A9.
+  // Invariants: A9.
   @Test func appendEntriesIsAcknowledgedOnceItIsOnTheDisk() {
     var node = Bench()
     node.append(after: .start, [1, 1], term: 1)
@@ -110,7 +110,7 @@ import Testing
 
   // MARK: All servers
 
-  // Holds A6.
+  // Invariants: A6.
   @Test func allServersTakeOverANewerTermFromAnyMessage() {
     let bodies: [Message.Body] = [
       .preVoteReply(round: 1, granted: false), .voteReply(granted: false), .newerTerm,
@@ -226,7 +226,7 @@ import Testing
     #expect(node.core.leader == NodeID(3))
   }
 
-  // Holds B17.
+  // Invariants: B17.
   @Test func candidatesTryAgainWhenNobodyWins() {
     var node = Bench()
     node.core.expireTimer(now: node.now, into: &node.effects)
@@ -271,7 +271,7 @@ import Testing
     #expect(request.entries.count == 4)
   }
 
-  // Holds A8.
+  // Invariants: A8.
   @Test func leadersIgnoreRejectionsThatComeLate() {
     var node = Bench(log: [1, 1])
     node.lead()
@@ -284,7 +284,7 @@ import Testing
     #expect(node.core.memberStatus[1].match == LogIndex(3))
   }
 
-  // Holds A1.
+  // Invariants: A1.
   @Test func leadersCommitWhatAMajorityHasInTheirOwnTerm() {
     var node = Bench(log: [1, 1])
     node.lead()
@@ -333,7 +333,7 @@ import Testing
 
   // MARK: §5.2, §6: disturbance
 
-  // Holds B7.
+  // Invariants: B7.
   @Test func aNodeThatHearsALeaderTakesNoNewerTermFromACandidate() {
     var node = Bench()
     node.append(after: .start, [1], term: 1)
@@ -359,7 +359,7 @@ import Testing
 
   // MARK: §7
 
-  // Holds D7.
+  // Invariants: D7.
   @Test func nothingIsCompactedThatNoSnapshotOnTheDiskHas() {
     var node = Bench(voters: 1, log: [1, 1, 1])
     node.core.expireTimer(now: node.now, into: &node.effects)

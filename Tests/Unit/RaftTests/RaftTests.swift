@@ -37,7 +37,7 @@ import Testing
   ///
   /// The disk then had a
   /// snapshot that the core knew nothing of: it refused all further ones, or another state was loaded than was meant.
-  // Holds D9.
+  // Invariants: D9.
   @Test func aSnapshotThatIsBeingCheckedIsNotGivenUpForAnother() {
     let ids = (1...3).map { NodeID(UInt64($0)) }
     let membership = Membership(voters: ids)
@@ -113,7 +113,7 @@ import Testing
     }
   }
 
-  // Holds B9.
+  // Invariants: B9.
   @Test func aLeaderWithoutQuorumStepsDown() throws {
     var world = World(voters: 3)
     world.run(for: .seconds(2))
@@ -126,7 +126,7 @@ import Testing
     #expect(world.violation == nil)
   }
 
-  // Holds C4.
+  // Invariants: C4.
   @Test func readsAreAnsweredOnEveryNode() throws {
     var world = World(voters: 3)
     world.run(for: .seconds(2))

@@ -10,7 +10,7 @@ import Testing
   /// In blocks of seeds, so that all cores work.
   ///
   /// `ROOST_LIVES=20000 swift test --filter RandomTests` makes each block longer.
-  // Holds B6, D21.
+  // Invariants: B6, D21.
   @Test(arguments: 0..<blockCount)
   func randomLivesBreakNoPromise(block: UInt64) {
     let asked = ProcessInfo.processInfo.environment["ROOST_LIVES"].flatMap { UInt64($0) }

@@ -38,21 +38,21 @@ import Testing
     return (transfer.received ?? 0, last)
   }
 
-  // Holds D27.
+  // Invariants: D27.
   @Test func aLongWayIsFilled() {
     let (byteCount, _) = Self.send(.milliseconds(100), bytesPerSecond: 1 << 30)
     // One part a round trip would be 100 MiB.
     #expect(byteCount > 900 << 20, "\(byteCount >> 20) MiB in 20 s")
   }
 
-  // Holds D27.
+  // Invariants: D27.
   @Test func noQueueGrowsInFrontOfANarrowOne() {
     let (byteCount, time) = Self.send(.milliseconds(10), bytesPerSecond: 10 << 20)
     #expect(byteCount > 150 << 20, "\(byteCount >> 20) of 200 MiB")
     #expect(time < .milliseconds(300), "a reply behind it waits for \(time)")
   }
 
-  // Holds D27.
+  // Invariants: D27.
   @Test func whoStartsAgainWithLessIsSentTheRest() {
     let now = Instant(nanoseconds: 1_000_000_000)
     let mark = SnapshotMetadata(index: LogIndex(1), term: Term(1), time: .zero, membership: .none)

@@ -4,7 +4,7 @@ import RoostRecipes
 import Testing
 
 @Suite(.inTurn) struct ClaimTests {
-  // Holds R8.
+  // Invariants: R8.
   @Test(.timeLimit(.minutes(5)))
   func theFirstClaimantOwnsTheNameForGood() async throws {
     try await withCluster { cluster in

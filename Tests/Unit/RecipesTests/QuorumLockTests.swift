@@ -214,7 +214,7 @@ private struct QuorumWorld {
 }
 
 @Suite struct QuorumLockTests {
-  // Holds R2.
+  // Invariants: R2.
   @Test func neverDoTwoHoldALockOnSeveralClusters() {
     var grants = 0
     let seedCount = scaled(3, full: 15)
@@ -228,7 +228,7 @@ private struct QuorumWorld {
   }
 
   #if INJECTED_BUGS
-  // Holds R2.
+  // Invariants: R2.
   @Test(arguments: QuorumBug.allCases)
   func eachMistakeIsFound(bug: QuorumBug) {
     // Seed 191 is known to find the rarest bug.

@@ -39,7 +39,7 @@ import Testing
     try #require(trio.replicas[member].consensus.isLeader)
   }
 
-  // Holds A15.
+  // Invariants: A15.
   @Test(arguments: 0...1)
   func aStateThatTheMajorityContradictsIsReplaced(leader: Int) throws {
     var trio = Self.trio()
@@ -77,7 +77,7 @@ import Testing
   }
 
   /// A member that the cluster can't do without acknowledges entries while its state is replaced.
-  // Holds A15.
+  // Invariants: A15.
   @Test func aMemberWithAWrongStateStillCountsForTheLog() throws {
     var trio = Self.trio()
     try Self.lead(1, in: &trio)
@@ -96,7 +96,7 @@ import Testing
     #expect(trio.replicas[0].state.stateHash == trio.replicas[1].state.stateHash)
   }
 
-  // Holds A15.
+  // Invariants: A15.
   @Test func whereNoMajorityAgreesWritesStopUntilAnOperatorHasDecided() throws {
     var trio = Self.trio(2)
     try Self.lead(1, in: &trio)
@@ -130,7 +130,7 @@ import Testing
   }
 
   /// An entry that was not applied is a bug of the node, not of the state machine.
-  // Holds A15.
+  // Invariants: A15.
   @Test func aNodeThatSkipsAnEntryIsFoundOut() throws {
     var trio = Trio()
     trio.savesSnapshots = true

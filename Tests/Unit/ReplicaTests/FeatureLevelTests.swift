@@ -28,7 +28,7 @@ import Testing
     return trio
   }
 
-  // Holds M4, H10.
+  // Invariants: M4, H10.
   @Test func aCommandIsTakenInOnceEveryMemberKnowsIt() throws {
     var trio = Self.trio([Self.later, Self.later, Self.earlier])
     let leader = try trio.elect()
@@ -57,7 +57,7 @@ import Testing
   }
 
   /// A later program in a log of the first level answers as the earlier one does, whatever got into an entry.
-  // Holds H10.
+  // Invariants: H10.
   @Test func withinALevelEveryProgramAnswersAlike() {
     var payload: [UInt8] = []
     RequestBatch.append(Self.compact(1).span, to: &payload)
@@ -74,7 +74,7 @@ import Testing
     #expect(hashes.count == 1)
   }
 
-  // Holds H10.
+  // Invariants: H10.
   @Test func anOlderProgramStopsWhereTheLogGoesBeyondIt() throws {
     var trio = Self.trio([Self.later, Self.later, Self.later])
     let leader = try trio.elect()
@@ -93,7 +93,7 @@ import Testing
     #expect(trio.replicas[old].state.revision == .zero, "nothing behind the entry was applied")
   }
 
-  // Holds H10.
+  // Invariants: H10.
   @Test func aNewMemberWithAnOldProgramIsRefused() throws {
     var trio = Trio(3, joining: 1)
     for index in 0..<3 { trio.start(index, speaking: Self.later) }
@@ -128,7 +128,7 @@ import Testing
     }
   }
 
-  // Holds H10.
+  // Invariants: H10.
   @Test func aHeldLevelStaysUntilItIsLetGo() throws {
     var trio = Self.trio([Self.later, Self.later, Self.earlier])
     let leader = try trio.elect()

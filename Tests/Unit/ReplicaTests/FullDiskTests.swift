@@ -7,7 +7,7 @@ import Testing
 /// Members without room on their disks: what clients hear, who leads, and what is not tried without end.
 @Suite struct FullDiskTests {
   /// The leader had room and nobody else had: writes were taken and never answered.
-  // Holds D14.
+  // Invariants: D14.
   @Test func writesAreRefusedAtOnceWhereTooFewMembersHaveRoom() throws {
     var trio = Trio()
     let leader = try trio.elect()
@@ -32,7 +32,7 @@ import Testing
   }
 
   /// What was on its way when the disks filled up may be written once there is room: nobody can say whether.
-  // Holds D14.
+  // Invariants: D14.
   @Test func whatWaitsForFullDisksIsAnsweredThatItsOutcomeIsOpen() throws {
     var trio = Trio()
     let leader = try trio.elect()
@@ -55,7 +55,7 @@ import Testing
     #expect(written.revision == Revision(1), "it was executed once")
   }
 
-  // Holds D14.
+  // Invariants: D14.
   @Test func aLeaderWithAFullDiskHandsOverToAMemberThatHasRoom() throws {
     for roomy in 1...2 {
       var trio = Trio()
@@ -71,7 +71,7 @@ import Testing
   }
 
   /// The leader sent it again 25 to 200 times a second.
-  // Holds D15.
+  // Invariants: D15.
   @Test func aSnapshotThatFindsNoRoomIsTriedLessAndLessOften() throws {
     var trio = Trio(snapshotByteCount: 500)
     trio.savesSnapshots = true

@@ -11,7 +11,7 @@ import Testing
     return String(decoding: found.value, as: UTF8.self)
   }
 
-  // Holds E13, A10.
+  // Invariants: E13, A10.
   @Test func aRequestAtAnyNodeIsAnsweredOnceItIsCommitted() throws {
     var trio = Trio()
     let leader = try trio.elect()
@@ -53,7 +53,7 @@ import Testing
     #expect(trio.replicas[leader].consensus.lastIndex.rawValue == before.rawValue + 1)
   }
 
-  // Holds E2, E14.
+  // Invariants: E2, E14.
   @Test func aRetryAtAnotherNodeGetsTheFirstReply() throws {
     var trio = Trio()
     let leader = try trio.elect()
@@ -66,7 +66,7 @@ import Testing
     #expect(trio.replicas[leader].state.revision == Revision(1))
   }
 
-  // Holds E1.
+  // Invariants: E1.
   @Test func whoWaitsForADeposedLeaderHearsThatTheOutcomeIsOpen() throws {
     var trio = Trio()
     let leader = try trio.elect()
@@ -91,7 +91,7 @@ import Testing
 
   /// The leader answered over a connection that had just broken; the member's own stayed whole, and its client waited until
   /// its deadline, for an answer that was nowhere any more.
-  // Holds E13.
+  // Invariants: E13.
   @Test func whoeverWaitsForALostAnswerOfTheLeaderIsToldToAskAgain() throws {
     var trio = Trio()
     let follower = (try trio.elect() + 1) % 3
@@ -137,7 +137,7 @@ import Testing
   /// Two of three had dropped what the third lacked, and their disks were full when they tried to write a snapshot.
   ///
   /// When there was room again nobody tried: nothing was applied any more, since the third was what was missing for that.
-  // Holds D14.
+  // Invariants: D14.
   @Test func aSnapshotThatAFollowerNeedsIsTriedUntilItIsSaved() throws {
     var trio = Trio(snapshotByteCount: 500)
     let leader = try trio.elect()
@@ -156,7 +156,7 @@ import Testing
     #expect((3...7).contains(tries), "\(tries) tries in five seconds, one a second")
   }
 
-  // Holds A12, C4.
+  // Invariants: A12, C4.
   @Test func linearizableReadsSeeWhatWasAcknowledged() throws {
     var trio = Trio()
     let leader = try trio.elect()
@@ -172,7 +172,7 @@ import Testing
     }
   }
 
-  // Holds A11.
+  // Invariants: A11.
   @Test func aCutOffNodeStillReadsItsOwnState() throws {
     var trio = Trio()
     let leader = try trio.elect()
@@ -192,7 +192,7 @@ import Testing
     #expect(failure.code == .noQuorum && failure.detail > 1_000_000_000, "and says since when")
   }
 
-  // Holds C8.
+  // Invariants: C8.
   @Test func aNodesOwnStateAnswersIfItIsNewEnough() throws {
     var trio = Trio()
     let fresh = trio.observe("k", ReadBound(revision: .zero), at: 0, 1)
@@ -237,7 +237,7 @@ import Testing
   }
 
   /// Seen as "there is no value" for a key that had been written ten seconds before.
-  // Holds C8.
+  // Invariants: C8.
   @Test func aNodeThatLacksWhatIsCommittedKnowsHowOldItIs() throws {
     var trio = Trio()
     let leader = try trio.elect()
@@ -266,7 +266,7 @@ import Testing
     #expect(Self.value(in: reply) == "v")
   }
 
-  // Holds D14.
+  // Invariants: D14.
   @Test func aFullDiskRefusesWritesAndHandsLeadershipOver() throws {
     var trio = Trio()
     let leader = try trio.elect()

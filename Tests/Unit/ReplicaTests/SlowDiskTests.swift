@@ -63,7 +63,7 @@ import Testing
 
   /// The leader had proposed nothing beyond two writes that were not on its own disk, and went on leading for as long
   /// as that disk stood still.
-  // Holds D12.
+  // Invariants: D12.
   @Test func aLeaderWhoseDiskStallsHoldsUpNoWritesAndHandsOver() throws {
     var load = Load()
     load.run(for: .seconds(2))
@@ -85,7 +85,7 @@ import Testing
     #expect(Set(load.trio.replicas.map(\.state.stateHash)).count == 1)
   }
 
-  // Holds D12.
+  // Invariants: D12.
   @Test func leadershipLeavesASlowDiskOnceAndStaysAway() throws {
     var load = Load()
     load.run(for: .seconds(2))
@@ -97,7 +97,7 @@ import Testing
   }
 
   /// Whoever took over would be no faster, and would hand over in its turn.
-  // Holds D13.
+  // Invariants: D13.
   @Test(arguments: [50, 200, 1000])
   func aSlowDiskThatAllShareMovesNoLeadership(milliseconds: Int) throws {
     var load = Load()
@@ -108,7 +108,7 @@ import Testing
     #expect(load.writtenCount > 1000 * Self.soakSeconds / 60, "\(load.writtenCount)")
   }
 
-  // Holds D13.
+  // Invariants: D13.
   @Test func disksThatAreAllSlowMoveNoLeadership() {
     var load = Load()
     load.run(for: .seconds(2))
@@ -122,7 +122,7 @@ import Testing
   }
 
   /// Its timer ran out while its own vote was on the way to the disk: it began a new term, and so on for ever.
-  // Holds D13.
+  // Invariants: D13.
   @Test func aLeaderIsElectedOnDisksThatAreSlowerThanTheElectionTimeout() {
     var load = Load()
     load.trio.disks = (0..<3).map { SlowDisk(of: [$0], latency: .milliseconds(1000)) }
@@ -134,7 +134,7 @@ import Testing
   }
 
   /// It would ask for votes as soon as its disk is back, in a term that nobody has seen, and end a leadership that works.
-  // Holds D13.
+  // Invariants: D13.
   @Test func aNodeWhoseDiskDoesNotAnswerDoesNotCampaign() throws {
     var load = Load()
     load.run(for: .seconds(2))

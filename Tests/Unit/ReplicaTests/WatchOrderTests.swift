@@ -116,10 +116,10 @@ private struct Lone {
   }
 }
 
-/// Docs/PROTOCOL.md: once a watch that takes another's number is answered, nothing comes of the other one.
+/// Docs/reference/PROTOCOL.md: once a watch that takes another's number is answered, nothing comes of the other one.
 @Suite struct WatchOrderTests {
   /// Replaces a watch after each number of turns: in every phase of being told the past and the present.
-  // Holds G10.
+  // Invariants: G10.
   @Test(arguments: [false, true])
   func nothingOfAReplacedWatchFollowsTheAnswer(fromNowOn: Bool) throws {
     var lone = try Lone()
@@ -153,7 +153,7 @@ private struct Lone {
     }
   }
 
-  // Holds G10.
+  // Invariants: G10.
   @Test func nothingOfACancelledWatchFollowsTheAnswer() throws {
     var lone = try Lone()
     for _ in 0..<3000 { lone.put("r") }

@@ -112,7 +112,7 @@ import Testing
     }
   }
 
-  // Holds K7.
+  // Invariants: K7.
   @Test func aBackupIsTheStateAsItWasWhenItBegan() throws {
     let (server, client) = try Self.server()
     var one = server
@@ -159,7 +159,7 @@ import Testing
   }
 
   /// `ROOST_PLACES=10000` tries so many places instead of a few hundred.
-  // Holds K8.
+  // Invariants: K8.
   @Test func aFileThatWasCutOrChangedAnywhereIsRefused() throws {
     let (server, client) = try Self.server()
     var one = server
@@ -182,7 +182,7 @@ import Testing
   }
 
   /// Revisions, tokens, sessions and leases of the new cluster are none that the old one gave, and none that it gives later.
-  // Holds K9.
+  // Invariants: K9.
   @Test func noNumberGoesBackInAClusterThatBeginsWithABackup() throws {
     let (server, client) = try Self.server()
     var one = server

@@ -39,7 +39,7 @@ import Testing
   )
   private static let client = Hello(role: .client, cluster: .zero)
 
-  // Holds I12.
+  // Invariants: I12.
   @Test func onlyTheCertificateOfItsAddressSpeaksAsAMember() throws {
     #expect(try Self.verdict(on: Self.member, with: Self.certificate(["m9", "m2"])).0 == .accepted)
     let (other, lines) = try Self.verdict(on: Self.member, with: Self.certificate(["m3", "m4"]))

@@ -135,7 +135,7 @@ import Testing
     .memberStatus: (.member, []), .memberStatusReply: (.member, []),
   ]
 
-  // Holds U1.
+  // Invariants: U1.
   @Test func everyKindOfFrameAsks() throws {
     for number in UInt8.min...UInt8.max {
       guard let kind = FrameKind(rawValue: number) else { continue }
@@ -203,7 +203,7 @@ import Testing
     "/v1/sessions": (.rule("look"), "GET /v1/sessions"),
   ]
 
-  // Holds U1.
+  // Invariants: U1.
   @Test func everyPathOfHTTPAsks() throws {
     let source = try [
       "Sources/Frontends/HTTP/HTTPRouter.swift", "Sources/Frontends/Etcd/Frontend+Etcd.swift",
@@ -269,7 +269,7 @@ import Testing
     ),
   ]
 
-  // Holds U1.
+  // Invariants: U1.
   @Test func everyMethodOfEtcdAsks() throws {
     for method in EtcdMethod.allCases where method != .health && method != .watchHealth {
       let (need, path, body) = try #require(Self.methods[method], "\(method) is not in the table")
@@ -280,7 +280,7 @@ import Testing
     }
   }
 
-  // Holds U7.
+  // Invariants: U7.
   @Test func aTokenIsTakenWhereNobodyCanReadItAlone() throws {
     var house = try House()
     try house.set(["read a"])
@@ -298,7 +298,7 @@ import Testing
     #expect(try code(house.ask(.query, body, on: secured)) == nil, "a certificate names the user")
   }
 
-  // Holds U8.
+  // Invariants: U8.
   @Test func aClientCantSayForWhomItAsks() throws {
     var house = try House()
     let id = try house.client(showing: nil)
@@ -311,7 +311,7 @@ import Testing
     #expect(try code(house.ask(.request, claimed, on: id)) == .malformed)
   }
 
-  // Holds U6.
+  // Invariants: U6.
   @Test func whoSendsTooFastIsToldToWait() throws {
     var house = try House()
     try house.set(["read a", "limit requests 5", "limit watches 1"])
@@ -330,7 +330,7 @@ import Testing
     #expect(try code(house.ask(.watch, watch(2), on: id)) == .quotaExceeded)
   }
 
-  // Holds U9.
+  // Invariants: U9.
   @Test func theAuditTrailTellsWhoDidWhatAndNoSecrets() throws {
     var house = try House()
     try house.set(["write a"])

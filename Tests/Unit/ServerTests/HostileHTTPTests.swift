@@ -18,7 +18,7 @@ import Testing
     #expect(answer(server, id).hasPrefix("HTTP/1.1 200 OK"))
   }
 
-  // Holds I8.
+  // Invariants: I8.
   @Test(arguments: [
     ("GET / HTTP/1.1\r\nHost : localhost\r\n\r\n", "400"),
     (
@@ -40,7 +40,7 @@ import Testing
     #expect(server.closed.contains(id))
   }
 
-  // Holds I8.
+  // Invariants: I8.
   @Test func aRequestThatNeverEndsHasADeadline() throws {
     var server = LoneServer()
     let accepted = server.server.didAccept()
@@ -55,7 +55,7 @@ import Testing
     #expect(Self.answer(server, id).hasPrefix("HTTP/1.1 408 "))
   }
 
-  // Holds I8.
+  // Invariants: I8.
   @Test func aBodyThatNeverComesHasADeadline() throws {
     var server = LoneServer()
     let accepted = server.server.didAccept()

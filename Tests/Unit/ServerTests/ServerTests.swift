@@ -9,7 +9,7 @@ import Testing
 @Suite struct ServerTests {
   // MARK: Links to members
 
-  // Holds I3.
+  // Invariants: I3.
   @Test func aConnectionToAMemberThatIsDeadIsDialledAnew() throws {
     var one = LoneServer(voters: [1, 2])
     one.turn()
@@ -51,7 +51,7 @@ import Testing
     #expect(one.kinds(on: bulk, after: Hello.byteCount) == [.probe])
   }
 
-  // Holds I3.
+  // Invariants: I3.
   @Test func aDialHasADeadline() throws {
     var one = LoneServer(voters: [1, 2])
     one.turn()
@@ -70,7 +70,7 @@ import Testing
     #expect(one.kinds(on: id, after: HelloReply.byteCount).contains(.probeReply))
   }
 
-  // Holds I4.
+  // Invariants: I4.
   @Test func membersAreReadBeforeClients() throws {
     var one = LoneServer(voters: [1, 2])
     let clients = (0..<10).compactMap { _ in one.client() }
@@ -88,7 +88,7 @@ import Testing
   // MARK: Limits
 
   /// Each reader is within its own limit, and all together are not.
-  // Holds I5.
+  // Invariants: I5.
   @Test func allClientsTogetherHaveOneBudget() {
     var one = LoneServer { $0.heldByteLimit = 1 << 20 }
     let clients = (0..<20).compactMap { _ in one.client() }
@@ -106,7 +106,7 @@ import Testing
     #expect(one.server.hasConnection(clients[19]), "the most modest stays")
   }
 
-  // Holds I4.
+  // Invariants: I4.
   @Test func aTurnReadsSoMuchOfClientsAndNoMore() {
     var one = LoneServer { $0.maxClientBytesPerTurn = 1000 }
     let clients = (0..<10).compactMap { _ in one.client() }
@@ -122,7 +122,7 @@ import Testing
   }
 
   /// A cluster of one has grown, and its founder lost its disk: with the same command line it would start the cluster over.
-  // Holds B2.
+  // Invariants: B2.
   @Test func aLoneFounderSaysWhatItsCommandLineMustNotKeep() {
     var node = LoneServer(voters: [], incarnation: 5) { settings in
       settings.allowsBootstrap = true
@@ -133,7 +133,7 @@ import Testing
     #expect(node.lines.contains { $0.contains("without --bootstrap") }, "\(node.lines)")
   }
 
-  // Holds K17.
+  // Invariants: K17.
   @Test func whatOthersCanRepeatIsLoggedOnceAndCounted() {
     var one = LoneServer()
     for _ in 0..<500 {

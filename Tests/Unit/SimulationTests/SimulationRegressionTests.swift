@@ -73,7 +73,7 @@ import Testing
   }
 
   /// The node came back without its disk, as somebody else, and was asked in again.
-  // Holds B2.
+  // Invariants: B2.
   @Test func aLostDiskIsReplaced() {
     let report = Self.run(1, .diskLoss(node: 1, down: 300_000_000))
     #expect(report.passed, "\(report)")
@@ -82,7 +82,7 @@ import Testing
   }
 
   /// It lacks what the node has promised since, so the node must not start on it.
-  // Holds D23.
+  // Invariants: D23.
   @Test func anOldCopyOfADirectoryIsRefused() {
     let copy = FaultAction.oldCopy(node: 1, down: 100_000_000)
     let report = Self.run(1, copy)
@@ -98,7 +98,7 @@ import Testing
   }
 
   /// TCP waited about as long again as the network had been parted before it sent anything.
-  // Holds I3.
+  // Invariants: I3.
   @Test func aLongPartitionIsOverWithinTwoSeconds() {
     let span = 30 * Self.second
     var plan = SimulationPlan(calm: 3, length: span + 8 * Self.second)
@@ -114,7 +114,7 @@ import Testing
   }
 
   /// All of them did when they had applied as much, and every write waited for three busy disks.
-  // Holds D28.
+  // Invariants: D28.
   @Test func membersWriteTheirSnapshotsOneAfterTheOther() {
     var plan = SimulationPlan(calm: 5, length: scaled(6, full: 12) * Self.second)
     plan.snapshotByteCount = scaled(300, full: 12_000)
@@ -132,7 +132,7 @@ import Testing
   }
 
   /// What it lacked had left the leader's memory: it was sent snapshot after snapshot, each of which came too late.
-  // Holds D26.
+  // Invariants: D26.
   @Test func aMemberThatWasAwayIsServedFromTheDisk() {
     var plan = SimulationPlan(calm: 6, length: 12 * Self.second)
     plan.snapshotByteCount = scaled(1000, full: 4000)
@@ -175,7 +175,7 @@ import Testing
   }
 
   /// Damage took all that a founder had, and it founded the cluster anew beside the others.
-  // Holds B2.
+  // Invariants: B2.
   @Test(.enabled(if: isFullTestRun))
   func aFounderWhoseLogIsDamagedFoundsNothing() {
     Self.survive(990_001_911, seconds: 20)
@@ -185,7 +185,7 @@ import Testing
   ///
   /// One that had heard only the earlier life of the first never believed the next, and a first mend let a node that came
   /// back found a second cluster.
-  // Holds B2.
+  // Invariants: B2.
   @Test(
     arguments: scaled(
       [(1_000_001_904, 12)],
@@ -197,7 +197,7 @@ import Testing
   }
 
   /// A full disk held a request that was in the log, and the client took the node's doubt for a refusal.
-  // Holds E1.
+  // Invariants: E1.
   @Test func whatAFullDiskHoldsMayStillHappen() {
     Self.survive(1_800_000_326)
   }
@@ -208,7 +208,7 @@ import Testing
   }
 
   /// Its newest snapshot was damaged, and its log began behind the one before: the next segment seemed to have a group already.
-  // Holds D2.
+  // Invariants: D2.
   @Test func aNodeThatWentBackToAnOlderSnapshotStartsOnceMore() {
     Self.survive(2_600_015_788)
   }

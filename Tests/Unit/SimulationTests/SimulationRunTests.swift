@@ -11,7 +11,7 @@ import Testing
   }
 
   /// Nothing false is ever told, and once all is healed every call ends and all nodes know the same.
-  // Holds E13, M1, F16, A10, A15, B15, C7, C8, D21.
+  // Invariants: E13, M1, F16, A10, A15, B15, C7, C8, D21.
   @Test(arguments: scaled([1, 3], full: [1, 2, 3]))
   func staysSafeThenConverges(seed: UInt64) {
     let report = Self.run(SimulationPlan(seed: seed, length: 3 * Self.second))

@@ -106,7 +106,7 @@ struct Stock: StateMachine {
     .machine(.answered(try value.encoded()))
   }
 
-  // Holds M1.
+  // Invariants: M1.
   @Test func aCommandIsAppliedOnce() throws {
     var bench = Bench(TypedMachine<Accounts>())
     let bytes = try Accounts.Command.deposit(5, to: "ann").encoded()
@@ -124,7 +124,7 @@ struct Stock: StateMachine {
     #expect(machine.machine.balances.isEmpty)
   }
 
-  // Holds M2.
+  // Invariants: M2.
   @Test func aCommandUnderALostGrantIsRefused() throws {
     var bench = Bench(TypedMachine<Accounts>())
     let stale = Fence(lock: Array("ledger".utf8), token: 3)
@@ -133,7 +133,7 @@ struct Stock: StateMachine {
     #expect(reply == .failure(Failure(.fenced, bytes: stale.lock)))
   }
 
-  // Holds M4.
+  // Invariants: M4.
   @Test func aNewCommandWaitsForTheNewVersion() throws {
     var bench = Bench(TypedMachine<Stock>(), version: 1)
     #expect(try bench.apply(Stock.Command.add(1, "a")) == Self.answered(1))
@@ -142,7 +142,7 @@ struct Stock: StateMachine {
     #expect(try bench.apply(Stock.Command.clear, version: 2) == Self.answered(0))
   }
 
-  // Holds M3.
+  // Invariants: M3.
   @Test func aSnapshotBringsTheMachineAlong() throws {
     var bench = Bench(TypedMachine<Stock>())
     for number in 0..<2000 { _ = try bench.apply(Stock.Command.add(number, "item \(number)")) }
@@ -160,7 +160,7 @@ struct Stock: StateMachine {
   }
 
   /// A part may be longer than any item of a snapshot.
-  // Holds M3.
+  // Invariants: M3.
   @Test func aLongPartIsCutAndPutTogether() throws {
     var bench = Bench(TypedMachine<TextLog>())
     let name = String(repeating: "x", count: 900_000)
@@ -199,7 +199,7 @@ struct Stock: StateMachine {
   }
 
   /// What can't be encoded is said, and nothing traps.
-  // Holds M3.
+  // Invariants: M3.
   @Test func aPartThatCannotBeEncodedIsNoSnapshot() throws {
     var bench = Bench(TypedMachine<Sum>())
     _ = try bench.apply(9)

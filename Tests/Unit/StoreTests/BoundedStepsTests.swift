@@ -44,7 +44,7 @@ import Testing
     }
   }
 
-  // Holds F2.
+  // Invariants: F2.
   @Test func aForcedReleaseOfManyHoldersVoidsEveryTokenAtOnceAndTellsEachInSteps() throws {
     var driver = Driver(limits: Self.limits(4))
     let holder = try driver.openSession(id: 1)
@@ -89,7 +89,7 @@ import Testing
     )
   }
 
-  // Holds F3.
+  // Invariants: F3.
   @Test func whoComesWhileAForcedReleaseGoesOnIsNotTakenForOneOfItsVictims() throws {
     var driver = Driver(limits: Self.limits(2))
     let session = try driver.openSession(id: 1)
@@ -107,7 +107,7 @@ import Testing
     #expect(info.holders.map { $0.token } == [21])
   }
 
-  // Holds F14.
+  // Invariants: F14.
   @Test func manyReadersAreGrantedInTheirOrderAFewAnEntry() throws {
     var driver = Driver(limits: Self.limits(8))
     let writer = try driver.openSession(id: 1)
@@ -131,7 +131,7 @@ import Testing
     #expect(granted == expected)
   }
 
-  // Holds F10, F19.
+  // Invariants: F10, F19.
   @Test func aSessionWithManyKeysAndLocksEndsInStepsAndRunsNothingMeanwhile() throws {
     var driver = Driver(limits: Self.limits(8))
     let session = try driver.openSession(ttl: 1000, id: 1)
@@ -165,7 +165,7 @@ import Testing
 
   /// With small steps everything takes more entries, but ends where it should: no lock is held wrongly, nobody waits
   /// whom nothing holds up, and nothing is left of what is gone.
-  // Holds F14, F16, F19.
+  // Invariants: F14, F16, F19.
   @Test(arguments: UInt64(1)...scaled(4, full: 20))
   func whateverIsWorkedOffInStepsEndsUpWhole(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed &* 31)
@@ -187,7 +187,7 @@ import Testing
     }
   }
 
-  // Holds S6.
+  // Invariants: S6.
   @Test func aListPassesOverWhatEndedHoweverMuchItWas() throws {
     var driver = Driver()
     let session = try driver.openSession(ttl: 1_000_000)

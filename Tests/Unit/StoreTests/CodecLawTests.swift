@@ -75,7 +75,7 @@ import Testing
     for code in ErrorCode.allCases { #expect(code.message.count > 15) }
   }
 
-  // Holds H4.
+  // Invariants: H4.
   @Test func nestingHasABottom() throws {
     var operation = Operation.get(Get(key: [1]))
     for _ in 0..<CommandLimits.nestingDepth {
@@ -86,7 +86,7 @@ import Testing
     #expect(throws: WireError.self) { try Operation(decodingAll: deeper.encoded()) }
   }
 
-  // Holds H4.
+  // Invariants: H4.
   @Test(arguments: [UInt8(5), 6])
   func aHugeCountAllocatesNothing(kind: UInt8) {
     var bytes: [UInt8] = [0, 0, kind == 5 ? 8 : 33]

@@ -1,7 +1,7 @@
 import RoostBase
 import RoostWire
 
-/// One of everything that goes over the wire, under the name that Docs/COMMANDS.md gives it.
+/// One of everything that goes over the wire, under the name that Docs/reference/COMMANDS.md gives it.
 enum CommandExamples {
   private static func bytes(_ text: String) -> [UInt8] { Array(text.utf8) }
 

@@ -2,14 +2,14 @@ import TestSupport
 import Foundation
 import Testing
 
-/// Docs/COMMANDS.md is true to the byte.
+/// Docs/reference/COMMANDS.md is true to the byte.
 ///
 /// After an intended change run `ROOST_REWRITE=1 swift test --filter CommandsPageTests`, and read the page's diff
 /// as carefully as the code's.
 @Suite(.serialized) struct CommandsPageTests {
   private static let path =
     repositoryRoot
-    .appendingPathComponent("Docs/COMMANDS.md")
+    .appendingPathComponent("Docs/reference/COMMANDS.md")
 
   private static func page() throws -> String { try String(contentsOf: path, encoding: .utf8) }
 

@@ -16,7 +16,7 @@ import Testing
     return driver.state.stateHash ^ UInt64(CRC32C(of: snapshot.span).value)
   }
 
-  // Holds F9, A14, C9.
+  // Invariants: F9, A14, C9.
   @Test(arguments: UInt64(1)...3)
   func processesWithOtherHashSeedsAgree(seed: UInt64) async throws {
     let hash = try Self.hash(seed: seed)

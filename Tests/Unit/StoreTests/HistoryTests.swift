@@ -6,7 +6,7 @@ import Testing
 
 /// The past of keys: found quickly however long it is, and given up in steps.
 @Suite struct HistoryTests {
-  // Holds S4.
+  // Invariants: S4.
   @Test func anyOldVersionIsFoundInFewLooksHoweverOftenTheKeyChanged() {
     var keyspace = MVCCStore()
     let key: [UInt8] = [1]
@@ -27,7 +27,7 @@ import Testing
   }
 
   /// Every version that any key had at any readable revision, against a list of all states.
-  // Holds S4.
+  // Invariants: S4.
   @Test(arguments: UInt64(1)...scaled(1, full: 6))
   func everyReadableRevisionIsReadAsItWas(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)
@@ -69,7 +69,7 @@ import Testing
     }
   }
 
-  // Holds S6.
+  // Invariants: S6.
   @Test func aKeyBehindVeryManyRemovedOnesIsReadInOnePage() throws {
     var driver = Driver()
     let session = try driver.openSession()
@@ -101,7 +101,7 @@ import Testing
     #expect(deleted.count == 1 && !deleted.more)
   }
 
-  // Holds S6.
+  // Invariants: S6.
   @Test func theRangesOfOneTransactionTogetherLookAtNoMoreThanACommandMay() throws {
     var limits = StateLimits()
     limits.operations = 10
@@ -130,7 +130,7 @@ import Testing
   }
 
   /// One key that was given a value of 1 MB 800 times, and removed, cost 840 MB eleven minutes later.
-  // Holds S5.
+  // Invariants: S5.
   @Test func whoOverwritesLargeValuesDoesNotFillANode() throws {
     var limits = StateLimits()
     limits.historyBytes = 200_000
@@ -147,7 +147,7 @@ import Testing
     #expect((270...285).contains(oldest), "and a read below names it: \(oldest)")
   }
 
-  // Holds S5.
+  // Invariants: S5.
   @Test func historyMayCostATenthOfWhatLives() throws {
     var limits = StateLimits()
     limits.historyBytes = 10_000
@@ -177,7 +177,7 @@ import Testing
     #expect(driver.state.keyspace.historyBytes <= 10_000)
   }
 
-  // Holds S6.
+  // Invariants: S6.
   @Test func largeValuesAreForgottenAFewAnEntry() throws {
     var driver = Driver()
     let session = try driver.openSession(ttl: 100_000)
@@ -198,7 +198,7 @@ import Testing
     #expect(entries > 4)
   }
 
-  // Holds S6, H4.
+  // Invariants: S6, H4.
   @Test func aTransactionWithTooManyStepsIsRefusedBeforeItIsTakenApart() throws {
     var driver = Driver()
     let session = try driver.openSession()

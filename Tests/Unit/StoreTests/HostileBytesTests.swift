@@ -7,7 +7,7 @@ import Testing
 /// Bytes that no client of ours would send.
 @Suite struct HostileBytesTests {
   /// Whatever is in a committed batch, each request gets one reply, the same on every replica.
-  // Holds A14, I1.
+  // Invariants: A14, I1.
   @Test(arguments: UInt64(1)...scaled(2, full: 6))
   func anyBytesGetOneReplyEachAndTheSameEverywhere(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed)
@@ -51,7 +51,7 @@ import Testing
     }
   }
 
-  // Holds I1.
+  // Invariants: I1.
   @Test(arguments: UInt64(1)...4)
   func framingThatLiesEndsTheBatchWithOneReply(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)
@@ -69,7 +69,7 @@ import Testing
   }
 
   /// A snapshot with any byte changed is refused.
-  // Holds D6.
+  // Invariants: D6.
   @Test(arguments: UInt64(1)...scaled(1, full: 4))
   func damagedSnapshotsAreRefused(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed)
@@ -88,7 +88,7 @@ import Testing
     }
   }
 
-  // Holds F20, H2.
+  // Invariants: F20, H2.
   @Test func greatNumbersDoNotOverflow() throws {
     var driver = Driver()
     driver.time = .max - 10

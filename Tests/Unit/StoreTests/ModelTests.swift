@@ -19,7 +19,7 @@ import Testing
   static let steps = Environment.number("ROOST_STEPS") ?? 250
   static let seeds = UInt64(1)...UInt64(Environment.number("ROOST_SEEDS") ?? scaled(3, full: 10))
 
-  // Holds E2, E3, E4, E8, S1, S5, F1, F9, F11, F22, C9.
+  // Invariants: E2, E3, E4, E8, S1, S5, F1, F9, F11, F22, C9.
   @Test(arguments: seeds)
   func everyAnswerIsTheModels(seed: UInt64) throws {
     let limits = seed % 3 == 0 ? StateLimits() : Self.limits
@@ -38,7 +38,7 @@ import Testing
   ///
   /// Every number that only grows stands near its end: revisions where etcd's clients have no more, ids in the last
   /// epoch but one, the log's index and its time.
-  // Holds H11.
+  // Invariants: H11.
   @Test(arguments: seeds)
   func oldAgeChangesNoAnswer(seed: UInt64) throws {
     var state = ReplicatedState(limits: Self.limits, epoch: 254)
@@ -51,7 +51,7 @@ import Testing
 
   #if INJECTED_BUGS
   /// The comparison is worth what it finds: each mistake shows within a few lives.
-  // Holds S1.
+  // Invariants: S1.
   @Test(arguments: StateBug.allCases)
   func aInjectedBugIsFound(bug: StateBug) throws {
     let state = ReplicatedState(limits: Self.limits)
@@ -112,7 +112,7 @@ import Testing
   }
 
   /// A workload that never meets a rule proves nothing about it.
-  // Holds S1.
+  // Invariants: S1.
   @Test func theWorkloadMeetsNearlyEveryRule() throws {
     var codes: [ErrorCode: Int] = [:]
     var kinds: [UInt8: Int] = [:]

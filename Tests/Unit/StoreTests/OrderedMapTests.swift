@@ -127,7 +127,7 @@ import Testing
     for (copy, contents) in copies { #expect(Self.range(copy, [], nil, false) == contents) }
   }
 
-  // Holds S7.
+  // Invariants: S7.
   @Test(arguments: UInt64(0)...5)
   func theMapIsASortedArray(seed: UInt64) {
     var random = SplitMix64(seed: seed)
@@ -230,7 +230,7 @@ import Testing
   }
 
   /// Whoever writes a copy gives back what the original has changed since, while it writes.
-  // Holds D25.
+  // Invariants: D25.
   @Test func whatAStreamHasShownIsLetGo() {
     var map = RecordTree()
     for number in 0..<5000 as Range<UInt64> {

@@ -25,7 +25,7 @@ import Testing
     return (driver, session, sequence + 1)
   }
 
-  // Holds S3.
+  // Invariants: S3.
   @Test func aRangeOfAnySizeGoesInOneRevision() throws {
     var (driver, session, sequence) = try Self.store(of: 3000)
     let before = driver.state.revision
@@ -49,7 +49,7 @@ import Testing
     #expect(try driver.apply(identity, .operation(.deleteRange(DeleteRange(range)))) == reply)
   }
 
-  // Holds S3.
+  // Invariants: S3.
   @Test(arguments: [1, 100, 512, 100_000])
   func inHowManyStepsDoesNotMatter(steps: Int) throws {
     let (driver, session, sequence) = try Self.store(of: 2000)
@@ -93,7 +93,7 @@ import Testing
     }
   }
 
-  // Holds S3.
+  // Invariants: S3.
   @Test func everyWatchIsToldEachKeyOnce() throws {
     var (driver, session, sequence) = try Self.store(of: 9000)
     var watches = WatchTable(beside: driver.state)
@@ -133,7 +133,7 @@ import Testing
 
 /// What clients of other stores bring along: ids of their own, compaction, and questions about whole ranges.
 @Suite struct ForeignHabitsTests {
-  // Holds I10.
+  // Invariants: I10.
   @Test func aLeaseUnderAClientsIdLivesAndEndsAsOthersDo() throws {
     var driver = Driver()
     let session = try driver.openSession(ttl: 1_000_000)
@@ -206,7 +206,7 @@ import Testing
     #expect(driver.state.leases.slot(of: 7) == 1)
   }
 
-  // Holds I10.
+  // Invariants: I10.
   @Test func historyIsCompactedOnceToEachRevision() throws {
     var driver = Driver()
     let session = try driver.openSession()

@@ -33,7 +33,7 @@ import Testing
     return contents
   }
 
-  // Holds S7.
+  // Invariants: S7.
   @Test(arguments: UInt64(0)...scaled(0, full: 7))
   func copiesAreValues(seed: UInt64) {
     var random = SplitMix64(seed: seed)
@@ -123,7 +123,7 @@ import Testing
   }
 
   /// Two changes that name one version as the one before would both give its memory back.
-  // Holds D6.
+  // Invariants: D6.
   @Test func noVersionOfASnapshotHasTwoOwners() throws {
     var driver = Driver()
     let session = try driver.openSession()

@@ -155,7 +155,7 @@ private struct RightsModel {
     return Request(.session(session, number, firstIncomplete: number), command)
   }
 
-  // Holds U1, U3, S1.
+  // Invariants: U1, U3, S1.
   @Test(arguments: UInt64(1)...scaled(3, full: 20))
   func everyAnswerIsTheModels(seed: UInt64) throws {
     var limits = StateLimits()

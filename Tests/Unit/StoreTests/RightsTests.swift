@@ -137,7 +137,7 @@ extension Reply {
     }
   }
 
-  // Holds U1.
+  // Invariants: U1.
   @Test(arguments: CommandExamples.commands.map(\.name))
   func aCommandNeedsItsRulesAndNoOthers(name: String) throws {
     let command = try #require(CommandExamples.commands.first { $0.name == name }).command
@@ -147,7 +147,7 @@ extension Reply {
     }
   }
 
-  // Holds U1.
+  // Invariants: U1.
   @Test(arguments: CommandExamples.queries.map(\.name))
   func aQueryNeedsItsRulesAndNoOthers(name: String) throws {
     let query = try #require(CommandExamples.queries.first { $0.name == name }).query

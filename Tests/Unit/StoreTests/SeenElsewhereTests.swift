@@ -5,7 +5,7 @@ import Testing
 
 /// What went wrong with requests and sessions elsewhere does not go wrong here.
 @Suite struct SessionFailureTests {
-  // Holds E5.
+  // Invariants: E5.
   @Test func aReplyIsKeptUntilItIsAcknowledgedHoweverLongThatTakes() throws {
     var driver = Driver()
     let session = try driver.openSession(ttl: 366 * 86_400_000)
@@ -18,7 +18,7 @@ import Testing
     #expect(again == first)
   }
 
-  // Holds E7.
+  // Invariants: E7.
   @Test func aRepeatedReadIsAnsweredAsItWasAndNotAsItWouldBe() throws {
     var driver = Driver()
     let session = try driver.openSession()
@@ -29,7 +29,7 @@ import Testing
     #expect(try driver.apply(at(session, 2), get) == first)
   }
 
-  // Holds E6, E10.
+  // Invariants: E6, E10.
   @Test func idsOfWhatHasEndedNameNothingForEver() throws {
     var driver = Driver()
     var seen: Set<UInt64> = []
@@ -47,7 +47,7 @@ import Testing
     #expect(driver.state.revision == .zero)
   }
 
-  // Holds E15.
+  // Invariants: E15.
   @Test func storedRepliesAreBoundedAndMoreIsRefusedBeforeItRuns() throws {
     var limits = StateLimits()
     limits.storedReplyBytes = 2000
@@ -86,7 +86,7 @@ import Testing
     .release(Release(token: token, name: Array("L".utf8)))
   }
 
-  // Holds F1.
+  // Invariants: F1.
   @Test func aWaiterWhoseSessionIsOverIsGrantedNothing() throws {
     var driver = Driver()
     let holder = try driver.openSession(ttl: 100_000, id: 1)
@@ -103,7 +103,7 @@ import Testing
     #expect(try driver.apply(at(next, 1), acquire()) == .lock(.granted(token: 2)))
   }
 
-  // Holds F13.
+  // Invariants: F13.
   @Test func aDeadWaiterHoldsUpNobody() throws {
     var driver = Driver()
     let holder = try driver.openSession(ttl: 100_000, id: 1)
@@ -122,7 +122,7 @@ import Testing
     #expect(driver.output.events.map { $0.session } == [last])
   }
 
-  // Holds F15.
+  // Invariants: F15.
   @Test func oneReleaseWakesOneWaiterHoweverManyWait() throws {
     var driver = Driver()
     let session = try driver.openSession()
@@ -138,7 +138,7 @@ import Testing
     }
   }
 
-  // Holds F12.
+  // Invariants: F12.
   @Test func aRepeatedReleaseDoesNotTouchTheNextHolder() throws {
     var driver = Driver()
     let first = try driver.openSession(id: 1)
@@ -152,7 +152,7 @@ import Testing
     #expect(driver.state.holds(Fence(lock: Array("L".utf8), token: 2)))
   }
 
-  // Holds F21.
+  // Invariants: F21.
   @Test func aRetriedReentranceCountsOnceAlsoAfterASnapshot() throws {
     var driver = Driver()
     let session = try driver.openSession()
@@ -166,7 +166,7 @@ import Testing
     #expect(try driver.apply(at(session, 4), release(1)) == .released(depth: 0))
   }
 
-  // Holds F4.
+  // Invariants: F4.
   @Test func anOlderStampMovesNoTimeBackOrForth() throws {
     var driver = Driver()
     let session = try driver.openSession(ttl: 1000)
@@ -181,7 +181,7 @@ import Testing
     #expect(driver.state.nextDeadline == due)
   }
 
-  // Holds F6.
+  // Invariants: F6.
   @Test func deadlinesAreWhatTheyWereAfterASnapshot() throws {
     var driver = Driver()
     let session = try driver.openSession(ttl: 1000)
@@ -193,7 +193,7 @@ import Testing
     #expect(late == .failure(Failure(.sessionExpired)))
   }
 
-  // Holds F5, F10.
+  // Invariants: F5, F10.
   @Test func aLeaseThatIsOverTakesNoKeyAndNoRenewal() throws {
     var driver = Driver()
     let session = try driver.openSession(ttl: 100_000)
@@ -216,7 +216,7 @@ import Testing
     #expect(driver.state.keyspace.attachments.count == 0)
   }
 
-  // Holds F20.
+  // Invariants: F20.
   @Test(arguments: [0, 99, 366 * 86_400_000 + 1, UInt64(Int64.max), .max])
   func aTimeToLiveThatMakesNoSenseIsRefused(ttl: UInt64) throws {
     var driver = Driver()
@@ -258,7 +258,7 @@ import Testing
     return driver
   }
 
-  // Holds G6.
+  // Invariants: G6.
   @Test func aWatchOfTheFutureHearsNothingOfBefore() throws {
     var driver = try driver(revisions: 3)
     var table = WatchTable(beside: driver.state)
@@ -278,7 +278,7 @@ import Testing
     }
   }
 
-  // Holds G9.
+  // Invariants: G9.
   @Test func aWatchFromNowOnBeginsWithTheNextRevision() throws {
     var driver = try driver(revisions: 3)
     var table = WatchTable(beside: driver.state)
@@ -293,7 +293,7 @@ import Testing
     #expect(try told(request, driver, &table) == [4])
   }
 
-  // Holds G12.
+  // Invariants: G12.
   @Test func aResumedWatchNeitherRepeatsNorSkips() throws {
     let driver = try driver(revisions: 8)
     for last in UInt64(1)...8 {
@@ -306,7 +306,7 @@ import Testing
     }
   }
 
-  // Holds G2.
+  // Invariants: G2.
   @Test func aStateThatCameBySnapshotTellsWhatCameBetween() throws {
     var ahead = try driver(revisions: 2)
     let behind = ahead.state

@@ -7,7 +7,7 @@ import Testing
 ///
 /// Run with the thread sanitizer too.
 @Suite struct SharedCopyTests {
-  // Holds S7, D8.
+  // Invariants: S7, D8.
   @Test func aSnapshotIsWrittenWhileTheOriginalGoesOn() async throws {
     var driver = Driver()
     let session = try driver.openSession(ttl: 1_000_000)

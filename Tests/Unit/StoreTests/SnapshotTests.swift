@@ -48,7 +48,7 @@ extension StateLimits {
 
 @Suite struct SnapshotTests {
   /// Both go on alike, byte for byte, whatever comes.
-  // Holds E4, A13, D11.
+  // Invariants: E4, A13, D11.
   @Test(arguments: UInt64(1)...scaled(2, full: 12))
   func aRestoredStateGoesOnLikeTheOriginal(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed)

@@ -62,7 +62,7 @@ func at(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> RequestI
 }
 
 @Suite struct SessionTests {
-  // Holds E2.
+  // Invariants: E2.
   @Test func aRepeatedRequestGetsTheFirstReply() throws {
     var driver = Driver()
     let session = try driver.openSession()
@@ -76,7 +76,7 @@ func at(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> RequestI
     #expect(entry.value == Array("2".utf8))
   }
 
-  // Holds E5.
+  // Invariants: E5.
   @Test func anAcknowledgedRequestIsStaleAndDoesNotRun() throws {
     var driver = Driver()
     let session = try driver.openSession()
@@ -86,7 +86,7 @@ func at(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> RequestI
     #expect(reply == .failure(Failure(.alreadyAcknowledged)))
   }
 
-  // Holds E6.
+  // Invariants: E6.
   @Test func anUnknownOrEndedSessionRunsNothing() throws {
     var driver = Driver()
     let reply = try driver.apply(at(SessionID(12345), 1), put("a", "1"))
@@ -110,7 +110,7 @@ func at(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> RequestI
     #expect(late == .failure(Failure(.sessionExpired)))
   }
 
-  // Holds E8.
+  // Invariants: E8.
   @Test func requestsBeyondTheWindowAreRefused() throws {
     var driver = Driver()
     let session = try driver.openSession()
@@ -129,7 +129,7 @@ func at(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> RequestI
     .oneShot(OneShotID(high: 7, low: id), expiry: ClusterTime(expiry))
   }
 
-  // Holds E5.
+  // Invariants: E5.
   @Test func aDuplicateNeverRunsHoweverLateItComes() throws {
     var driver = Driver()
     let request = once(1, expiry: driver.time + 30_000_000_000)
@@ -154,7 +154,7 @@ func at(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> RequestI
     #expect(reply == .failure(Failure(.oneShotTooFarAhead, detail: driver.time)))
   }
 
-  // Holds E15.
+  // Invariants: E15.
   @Test func rememberedRequestsAreForgottenOnceTheyCannotRun() throws {
     var driver = Driver()
     _ = try driver.apply(once(1, expiry: driver.time + 1_000_000_000), put("a", "1"))

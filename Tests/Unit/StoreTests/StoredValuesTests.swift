@@ -99,7 +99,7 @@ import Testing
     }
   }
 
-  // Holds E4, A13, S7.
+  // Invariants: E4, A13, S7.
   @Test(arguments: UInt64(1)...scaled(2, full: 12))
   func aStateWithValuesInFilesIsTheSame(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed)

@@ -7,7 +7,7 @@ import Testing
 @Suite struct UserTests {
   private func bytes(_ text: String) -> [UInt8] { Array(text.utf8) }
 
-  // Holds U2.
+  // Invariants: U2.
   @Test func whoTurnsChecksOnGetsATokenAndCanGoOn() throws {
     var driver = Driver()
     let reply = try driver.once(.user(.setAuthEnabled(true, first: .admin)), as: .none)
@@ -25,7 +25,7 @@ import Testing
     #expect(again == .inspection(.users(areChecked: true, [])))
   }
 
-  // Holds U2.
+  // Invariants: U2.
   @Test func theLastAdminStaysWhateverIsAsked() throws {
     var driver = try Driver.checking()
     let name = bytes("admin")
@@ -50,7 +50,7 @@ import Testing
     #expect(try driver.once(.user(.remove(bytes("anna"))), as: .none) == .done)
   }
 
-  // Holds U4.
+  // Invariants: U4.
   @Test func aSessionBelongsToTheUserThatHasOpenedIt() throws {
     var driver = try Driver.checking()
     let anna = try driver.set("anna", ["write", "lock"])
@@ -78,7 +78,7 @@ import Testing
     )
   }
 
-  // Holds U4.
+  // Invariants: U4.
   @Test func aLeaseBelongsToTheUserThatHasAskedForIt() throws {
     var driver = try Driver.checking()
     let anna = try driver.set("anna", ["write"])
@@ -98,7 +98,7 @@ import Testing
     #expect(try driver.once(.revokeLease(id), as: anna) == .done)
   }
 
-  // Holds U3.
+  // Invariants: U3.
   @Test func aTokenCountsUntilItIsRemovedOrExpires() throws {
     var driver = try Driver.checking()
     _ = try driver.set("anna", ["write"])
@@ -116,7 +116,7 @@ import Testing
     #expect(try driver.once(put("a", "1"), as: long).code == .notAuthenticated)
   }
 
-  // Holds U1.
+  // Invariants: U1.
   @Test func aUserMayWhatThoseMayThatItIsLike() throws {
     var driver = try Driver.checking()
     _ = try driver.set("reader", ["read"])
@@ -143,7 +143,7 @@ import Testing
     #expect(try driver.read(.get(Get(key: bytes("x"))), as: anna).code == .permissionDenied)
   }
 
-  // Holds U6.
+  // Invariants: U6.
   @Test func aUserOpensNoMoreSessionsThanItMay() throws {
     var driver = try Driver.checking()
     let anna = try driver.set("anna", ["limit sessions 2"])
@@ -162,7 +162,7 @@ import Testing
     #expect(try driver.once(open, as: anna).code == nil)
   }
 
-  // Holds U5.
+  // Invariants: U5.
   @Test func snapshotsAndBackupsKeepUsersAndNoTokens() throws {
     var driver = try Driver.checking()
     let anna = try driver.set("anna", ["write a", "limit bytes 7", "look", "lock x", "read b"])

@@ -59,7 +59,7 @@ import Testing
     .put(Put(key: [key], value: value))
   }
 
-  // Holds G5, G13.
+  // Invariants: G5, G13.
   @Test func veryManyWatchersOfOneKeyAreToldOverSeveralCalls() throws {
     var fixture = try Fixture()
     for number in UInt64(0)..<1000 { try fixture.watch(number, on: number) }
@@ -135,7 +135,7 @@ import Testing
     }
   }
 
-  // Holds G5.
+  // Invariants: G5.
   @Test func whoBeganInTheMiddleOfWhatIsToldHearsItsOwnPartAlone() throws {
     var fixture = try Fixture()
     try fixture.watch(1, on: 1)
@@ -152,7 +152,7 @@ import Testing
     #expect(fixture.heard[3]?.map(\.watches) == [[1, 2, 3, 4]])
   }
 
-  // Holds G10.
+  // Invariants: G10.
   @Test func aWatchThatIsCancelledBetweenFindingAndTellingHearsNothing() throws {
     var fixture = try Fixture()
     for number in UInt64(0)..<40 { try fixture.watch(number, on: number / 4) }
@@ -189,7 +189,7 @@ import Testing
     }
   }
 
-  // Holds G4.
+  // Invariants: G4.
   @Test func whatIsForgottenBeforeAllWereToldEndsTheirWatchesWithTheLowestRevision() throws {
     var fixture = try Fixture()
     for number in UInt64(0)..<100 { try fixture.watch(number) }
@@ -209,7 +209,7 @@ import Testing
     #expect(fixture.table.count == 0)
   }
 
-  // Holds G7.
+  // Invariants: G7.
   @Test func aLongRevisionComesInMarkedFragmentsWhichOtherCallsMayContinue() throws {
     var fixture = try Fixture(fragmentByteCount: 300)
     try fixture.watch(1)
@@ -227,7 +227,7 @@ import Testing
     #expect(fixture.values(1).map { $0[0] } == Array(0..<20))
   }
 
-  // Holds G7.
+  // Invariants: G7.
   @Test func aFragmentThatAnnouncedMoreIsClosedThoughTheRestIsNotWanted() throws {
     var fixture = try Fixture(fragmentByteCount: 300)
     try fixture.table.start(
@@ -244,7 +244,7 @@ import Testing
     #expect(events.last?.hasMore == false && events.last?.revision == Revision(1))
   }
 
-  // Holds G10.
+  // Invariants: G10.
   @Test func aClosedConnectionIsClearedAwayInSteps() throws {
     var fixture = try Fixture()
     for number in UInt64(0)..<2000 { try fixture.watch(number) }
@@ -258,7 +258,7 @@ import Testing
     }
   }
 
-  // Holds G3.
+  // Invariants: G3.
   @Test func notesReachAllWhoWantThemOverSeveralCalls() throws {
     var fixture = try Fixture()
     for number in UInt64(0)..<3000 {
@@ -284,7 +284,7 @@ import Testing
     #expect(fixture.heard.values.allSatisfy { $0.map { $0.revision } == [Revision(1)] })
   }
 
-  // Holds G11, U3.
+  // Invariants: G11, U3.
   @Test func whoMayNotReadTheRangeAnyMoreIsToldSoAndNothingElse() throws {
     var fixture = try Fixture()
     _ = try fixture.driver.once(.user(.setAuthEnabled(true, first: .admin)), as: .none)

@@ -75,7 +75,7 @@ import Testing
     }
   }
 
-  // Holds G1, G2, G4, G5, G8.
+  // Invariants: G1, G2, G4, G5, G8.
   @Test(arguments: UInt64(1)...scaled(3, full: 10))
   func everyWatcherHearsEverythingOnceAndInOrder(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed &* 77)
@@ -202,7 +202,7 @@ import Testing
     }
   }
 
-  // Holds G3.
+  // Invariants: G3.
   @Test func aProgressNoteComesAfterAllThatItPromises() throws {
     var driver = Driver()
     var table = WatchTable(beside: driver.state)
@@ -241,7 +241,7 @@ import Testing
     #expect(event.revision == Revision(9))
   }
 
-  // Holds G7.
+  // Invariants: G7.
   @Test func aTransactionLargerThanTheBudgetIsToldInPiecesAsTheyAreRead() throws {
     var driver = Driver()
     let session = try driver.openSession()
@@ -285,7 +285,7 @@ import Testing
     #expect(!table.hasWork)
   }
 
-  // Holds G10.
+  // Invariants: G10.
   @Test func aCancelledConnectionLeavesNothingBehind() throws {
     let driver = Driver()
     var table = WatchTable(beside: driver.state)
@@ -303,7 +303,7 @@ import Testing
     #expect(table.count == 0 && !table.hasWork)
   }
 
-  // Holds G13.
+  // Invariants: G13.
   @Test func theIndexFindsTheRangesAroundAKey() {
     var random = SplitMix64(seed: 5)
     var workload = RandomWorkload(seed: 6)

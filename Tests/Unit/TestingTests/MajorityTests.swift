@@ -21,7 +21,7 @@ import Testing
     await cluster.inject(.powerLoss, into: .number(1), for: .seconds(100_000))
   }
 
-  // Holds R2.
+  // Invariants: R2.
   @Test(.timeLimit(.minutes(2)))
   func aRegisterOutlivesAWholeCluster() async throws {
     try await Self.withThree { tests in
@@ -56,7 +56,7 @@ import Testing
     func leave() { inside -= 1 }
   }
 
-  // Holds R2.
+  // Invariants: R2.
   @Test(.timeLimit(.minutes(2)))
   func aLockOutlivesAWholeCluster() async throws {
     try await Self.withThree { tests in

@@ -31,7 +31,7 @@ import Testing
     }
   }
 
-  // Holds M1.
+  // Invariants: M1.
   @Test(arguments: TestCluster.Fault.allCases)
   func aMachineCountsEachCommandOnce(fault: TestCluster.Fault) async throws {
     try await TestCluster.with(running: Counts.self) { test in

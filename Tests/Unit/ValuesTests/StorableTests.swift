@@ -33,7 +33,7 @@ import Testing
   )
 
   /// What is stored today is read by every later version.
-  // Holds L3.
+  // Invariants: L3.
   @Test func aCodableValueIsJSONWithItsFieldsInOrder() throws {
     #expect(
       try Self.text(Self.job) == #"""
@@ -83,7 +83,7 @@ import Testing
   }
 
   /// A law of every codec: no beginning of a value is a value, and whatever a changed bit makes of it is refused or a sound value.
-  // Holds L3.
+  // Invariants: L3.
   @Test func partsAndDamagedValuesAreRefusedOrSound() throws {
     let bytes = try Self.job.encoded()
     for count in bytes.indices {

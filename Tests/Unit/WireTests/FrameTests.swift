@@ -24,13 +24,13 @@ import Testing
     }
   }
 
-  // Holds I1.
+  // Invariants: I1.
   @Test func framesComeBackInOrder() {
     let bytes = Self.frame([]) + Self.frame([1, 2, 3]) + Self.frame([9])
     #expect(Self.bodies(in: bytes) == [[], [1, 2, 3], [9]])
   }
 
-  // Holds I1.
+  // Invariants: I1.
   @Test func aFrameSplitAnywhereWaitsForItsRest() {
     let bytes = Self.frame([1, 2, 3, 4, 5])
     for byteCount in 0..<bytes.count {
@@ -48,7 +48,7 @@ import Testing
     }
   }
 
-  // Holds I1.
+  // Invariants: I1.
   @Test func aLengthOverTheLimitIsRefusedBeforeItsBytesCome() {
     let bytes = Self.frame([UInt8](repeating: 7, count: 100))
     #expect(Self.bodies(in: [UInt8](bytes.prefix(FrameHeader.byteCount)), limit: 99) == nil)
@@ -120,7 +120,7 @@ import Testing
     Laws.everyBitCounts(status)
   }
 
-  // Holds H9.
+  // Invariants: H9.
   @Test func sectionsAndFieldsOfLaterVersionsAreSkipped() throws {
     var status = NodeStatus()
     status.fields[60_000] = 1

@@ -4,13 +4,13 @@ import RoostWire
 import Foundation
 import Testing
 
-/// The examples of Docs/PROTOCOL.md are what this code writes, byte for byte.
+/// The examples of Docs/reference/PROTOCOL.md are what this code writes, byte for byte.
 @Suite struct ProtocolPageTests {
   /// The bytes of the example that a line `<!-- example NAME -->` announces.
   private static func example(_ name: String) throws -> [UInt8] {
     let root = repositoryRoot
     let page = try String(
-      contentsOf: root.appendingPathComponent("Docs/PROTOCOL.md"),
+      contentsOf: root.appendingPathComponent("Docs/reference/PROTOCOL.md"),
       encoding: .utf8
     )
     let parts = page.components(separatedBy: "<!-- example \(name) -->\n```\n")

@@ -29,7 +29,7 @@ struct EtcdGateway: HTTPExchange {
       throw HTTPError(
         .notFound,
         "there is nothing at \(path)",
-        hint: "Docs/COMPATIBILITY.md lists what is served of etcd's API"
+        hint: "Docs/reference/COMPATIBILITY.md lists what is served of etcd's API"
       )
     }
     try call.expect(.post)

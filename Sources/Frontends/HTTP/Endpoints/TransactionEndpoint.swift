@@ -180,7 +180,11 @@ private struct TransactionStepParser {
 
   func failure(_ error: String) -> HTTPError {
     let text = String(decoding: step.encoded().prefix(200), as: UTF8.self)
-    return HTTPError(.badRequest, "\(error) in \(text)", hint: "Docs/HTTP.md lists the words")
+    return HTTPError(
+      .badRequest,
+      "\(error) in \(text)",
+      hint: "Docs/reference/HTTP.md lists the words"
+    )
   }
 
   mutating func next(_ name: String) throws(HTTPError) -> Word {

@@ -119,7 +119,7 @@ package struct HTTPTarget: Equatable, Sendable {
       throw HTTPError(
         .badRequest,
         "the parameter \(parameter.name) is unknown here",
-        hint: "Docs/HTTP.md lists what each path takes"
+        hint: "Docs/reference/HTTP.md lists what each path takes"
       )
     }
   }

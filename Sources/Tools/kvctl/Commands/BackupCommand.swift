@@ -20,7 +20,7 @@ enum BackupCommand {
       An existing FILE is replaced only after the new backup has been verified.
 
       'check' verifies a backup and summarizes its contents. Exits with 9 if the file
-      is corrupt. To restore a backup, use 'kvd --restore FILE' (Docs/OPERATING.md).
+      is corrupt. To restore a backup, use 'kvd --restore FILE' (Docs/operations/OPERATING.md).
       """,
     options: [
       Option(
