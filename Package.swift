@@ -2,7 +2,7 @@
 
 import PackageDescription
 
-/// The settings of every Swift target: the strictest that the toolchain has.
+/// The strict compiler settings shared by all Swift targets.
 let strict: [SwiftSetting] = [
   .swiftLanguageMode(.v6),
   .enableUpcomingFeature("ExistentialAny"),
@@ -63,7 +63,7 @@ func unitTests(_ module: String, _ uses: String..., exclude: [String] = []) -> T
 
 let package = Package(
   name: "roost",
-  // InlineArray and the spans of arrays came with this one. Elsewhere the package needs Linux.
+  // The first macOS version with InlineArray and Array.span. Linux is also supported.
   platforms: [.macOS(.v26)],
   products: [
     .library(name: "RoostNode", targets: ["RoostNode"]),
@@ -81,8 +81,8 @@ let package = Package(
     .executable(name: "kvbench", targets: ["kvbench"]),
   ],
   traits: [
-    .trait(name: "ExpensiveChecks", description: "Invariants that cost O(n) are checked too."),
-    .trait(name: "InjectedBugs", description: "Bugs can be switched on, to test the tests."),
+    .trait(name: "ExpensiveChecks", description: "Enables O(n) invariant checks."),
+    .trait(name: "InjectedBugs", description: "Allows injecting bugs to validate the tests."),
   ],
   targets: [
     // A module may import the modules listed here and their dependencies.
@@ -179,13 +179,13 @@ for target in package.targets where target.name == "kvctl" {
   target.swiftSettings?.append(.unsafeFlags(["-Osize"], .when(configuration: .release)))
 }
 
-// kvbench measures servers by what Linux tells of their processes.
+// kvbench relies on Linux process statistics to measure servers.
 #if os(macOS)
 package.products.removeAll { $0.name == "kvbench" }
 package.targets.removeAll { $0.name.hasPrefix("kvbench") }
 #endif
 
-// libFuzzer brings its own `main`, so the fuzzer is no part of any other build: Docs/CONTRIBUTING.md.
+// The fuzzer is opt-in because libFuzzer provides its own `main`. See Docs/CONTRIBUTING.md.
 if Context.environment["ROOST_FUZZER"] != nil {
   package.targets.append(
     .executableTarget(
@@ -198,16 +198,17 @@ if Context.environment["ROOST_FUZZER"] != nil {
   )
 }
 
-// Builds some targets and what they need, for those who work on a part: ROOST_ONLY=RaftTests,JournalTests swift test
+// ROOST_ONLY limits the build to the listed targets and their dependencies. For example:
+// ROOST_ONLY=RaftTests,JournalTests swift test
 if let only = Context.environment["ROOST_ONLY"] {
-  var wanted = Set(only.split(separator: ",").map(String.init))
-  var size = 0
-  while size < wanted.count {
-    size = wanted.count
-    for target in package.targets where wanted.contains(target.name) {
-      for case .targetItem(let name, _) in target.dependencies { wanted.insert(name) }
+  var selected = Set(only.split(separator: ",").map(String.init))
+  var previousCount = 0
+  while previousCount < selected.count {
+    previousCount = selected.count
+    for target in package.targets where selected.contains(target.name) {
+      for case .targetItem(let name, _) in target.dependencies { selected.insert(name) }
     }
   }
-  package.targets.removeAll { !wanted.contains($0.name) }
+  package.targets.removeAll { !selected.contains($0.name) }
   package.products = []
 }

@@ -2,7 +2,7 @@
 
 import PackageDescription
 
-// A package as a reader would write it: plain Swift 6, none of Roost's own settings.
+// The examples use default Swift 6 settings, like a typical package that depends on Roost.
 let roost: [Target.Dependency] = [.product(name: "RoostRecipes", package: "roost")]
 let node: Target.Dependency = .product(name: "RoostNode", package: "roost")
 

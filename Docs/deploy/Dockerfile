@@ -15,5 +15,5 @@ COPY --from=build /usr/local/bin/kvd /usr/local/bin/kvctl /usr/local/bin/
 USER 7401
 VOLUME /data
 EXPOSE 7401
-# Container run-times forbid io_uring: the log is written by a thread then, and the node says so once.
+# Container runtimes block io_uring, so the node logs a notice and falls back to a writer thread.
 ENTRYPOINT ["kvd", "--data-dir", "/data"]

@@ -1,5 +1,5 @@
-# Three nodes on one machine, to try Roost in containers: docker compose -f Docs/deploy/compose.yaml up
-# They find each other by name, and only this machine can reach them.
+# Runs a local three-node cluster: docker compose -f Docs/deploy/compose.yaml up
+# Nodes connect to each other by service name. Ports are published only on loopback.
 x-node: &node
   build:
     context: ../..

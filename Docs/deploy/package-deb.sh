@@ -1,21 +1,22 @@
 #!/usr/bin/env bash
-# Makes a Debian package from the release build: kvd, kvctl, the service and its configuration.
-# usage: Docs/deploy/package-deb.sh [FOLDER]     needs swift and dpkg-deb; the package is left in FOLDER (default: .build)
+# Builds a Debian package containing kvd, kvctl, the systemd unit, and a sample configuration.
+# usage: Docs/deploy/package-deb.sh [OUTPUT_DIR]
+# Requires swift and dpkg-deb. OUTPUT_DIR defaults to .build.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-folder=${1:-.build}
+output_dir=${1:-.build}
 command -v dpkg-deb >/dev/null || { echo "error: dpkg-deb is missing; this script needs Debian or Ubuntu" >&2; exit 1; }
 for product in kvd kvctl; do swift build -c release --static-swift-stdlib --product "$product"; done
-programs=$(swift build -c release --show-bin-path)
-version=$("$programs/kvctl" version)
+bin_dir=$(swift build -c release --show-bin-path)
+version=$("$bin_dir/kvctl" version)
 version=${version##* }
 architecture=$(dpkg --print-architecture)
 
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
 chmod 0755 "$root"
-install -D -s -m 0755 -t "$root/usr/bin" "$programs/kvd" "$programs/kvctl"
+install -D -s -m 0755 -t "$root/usr/bin" "$bin_dir/kvd" "$bin_dir/kvctl"
 install -D -m 0644 -t "$root/lib/systemd/system" Docs/deploy/roost.service
 install -D -m 0644 -t "$root/etc/roost" Docs/deploy/roost.conf
 install -D -m 0644 LICENSE "$root/usr/share/doc/roost/copyright"
@@ -31,12 +32,12 @@ Priority: optional
 Depends: libc6, libstdc++6
 Installed-Size: $(du -sk "$root/usr" | cut -f 1)
 Description: key-value store and lock service replicated by Raft
- Three or five nodes keep settings, locks and leases together. Every write
- can be retried, and locks are safe to hold.
+ Roost replicates configuration, locks, and leases across three or five nodes.
+ Writes are safe to retry, and locks provide fencing tokens.
  .
- Nothing starts by itself: edit /etc/roost/roost.conf, then run
+ The service is disabled by default. Edit /etc/roost/roost.conf, then run
  systemctl enable --now roost.
 TXT
-package=$folder/roost_${version}_$architecture.deb
+package=$output_dir/roost_${version}_$architecture.deb
 dpkg-deb --root-owner-group --build "$root" "$package" >/dev/null
 echo "$package"

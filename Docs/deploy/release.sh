@@ -1,33 +1,33 @@
 #!/usr/bin/env bash
-# Makes everything that a release consists of, from the last commit and nothing else: sources, programs, Debian package,
-# checksums.
-# usage: Docs/deploy/release.sh [FOLDER]     needs git, swift and dpkg-deb; FOLDER (default: .build/release-VERSION) must not exist
+# Builds release artifacts from HEAD: source and binary archives, a Debian package, and checksums.
+# usage: Docs/deploy/release.sh [OUTPUT_DIR]
+# Requires git, swift, and dpkg-deb. OUTPUT_DIR (default: .build/release-VERSION) must not exist.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 if [ -n "$(git status --porcelain)" ]; then
-  echo "error: the tree has changes that are not committed; a release is made of a commit" >&2
+  echo "error: the working tree has uncommitted changes; commit or stash them first" >&2
   exit 1
 fi
 commit=$(git rev-parse HEAD)
-clean=$(mktemp -d)
-trap 'rm -rf "$clean"' EXIT
-git archive --prefix=roost/ "$commit" | tar -x -C "$clean"
+staging_dir=$(mktemp -d)
+trap 'rm -rf "$staging_dir"' EXIT
+git archive --prefix=roost/ "$commit" | tar -x -C "$staging_dir"
 
-deb=$("$clean/roost/Docs/deploy/package-deb.sh" "$clean" | tail -n 1)
-programs=$(swift build --package-path "$clean/roost" -c release --static-swift-stdlib --show-bin-path)
-version=$("$programs/kvctl" version)
+deb=$("$staging_dir/roost/Docs/deploy/package-deb.sh" "$staging_dir" | tail -n 1)
+bin_dir=$(swift build --package-path "$staging_dir/roost" -c release --static-swift-stdlib --show-bin-path)
+version=$("$bin_dir/kvctl" version)
 version=${version##* }
-folder=${1:-.build/release-$version}
-mkdir -p "$(dirname "$folder")"
-mkdir "$folder"
+output_dir=${1:-.build/release-$version}
+mkdir -p "$(dirname "$output_dir")"
+mkdir "$output_dir"
 
 name=roost-$version
-git archive --prefix="$name/" --output "$folder/$name.tar.gz" "$commit"
-machine=$name-linux-$(uname -m)
-install -D -s -m 0755 -t "$clean/$machine" "$programs/kvd" "$programs/kvctl"
-install -m 0644 -t "$clean/$machine" README.md LICENSE CHANGELOG.md Docs/deploy/roost.service Docs/deploy/roost.conf
-tar -C "$clean" --owner=0 --group=0 --sort=name --mtime="@$(git log -1 --format=%ct)" -czf "$folder/$machine.tar.gz" "$machine"
-mv "$deb" "$folder/"
-(cd "$folder" && sha256sum -- * >SHA256SUMS)
-printf '%s\n' "$folder"/*
+git archive --prefix="$name/" --output "$output_dir/$name.tar.gz" "$commit"
+binary_name=$name-linux-$(uname -m)
+install -D -s -m 0755 -t "$staging_dir/$binary_name" "$bin_dir/kvd" "$bin_dir/kvctl"
+install -m 0644 -t "$staging_dir/$binary_name" README.md LICENSE CHANGELOG.md Docs/deploy/roost.service Docs/deploy/roost.conf
+tar -C "$staging_dir" --owner=0 --group=0 --sort=name --mtime="@$(git log -1 --format=%ct)" -czf "$output_dir/$binary_name.tar.gz" "$binary_name"
+mv "$deb" "$output_dir/"
+(cd "$output_dir" && sha256sum -- * >SHA256SUMS)
+printf '%s\n' "$output_dir"/*

@@ -1,23 +1,26 @@
 #!/usr/bin/env bash
-# Runs Roost and what is installed beside it, one after the other, with the same work on the same machine, in rounds, and
-# prints medians and ratios as a Markdown table. Starts and ends its own servers alone, all on loopback.
+# Runs the same workloads against Roost and other installed systems, one at a
+# time, and prints medians and ratios as a Markdown table. Starts its own servers
+# on loopback and stops only those.
 #
-#   compare.sh [--systems "roost skeleton etcd35 ..."] [--work "put:1 put:64 ..."] [--rounds 5] [--seconds 3]
-#              [--warmup 1] [--data DIRECTORY] [--out FILE]
+# usage: compare.sh [--systems "roost skeleton etcd35 ..."]
+#                   [--work "put:1 put:64 ..."] [--rounds 5] [--seconds 3]
+#                   [--warmup 1] [--data DIRECTORY] [--out FILE]
 #
-# Work is a verb of kvbench and how many clients: put:1 put:64 put:1000 get:64 sget:64 mix:64 lock:1 lockc:50 lease watch
-# failover load. The first system is what the others are compared with. FILE keeps one JSON line for each run. After a warm-up
-# of 15 seconds a busy log uses its files again, as it will from then on.
+# A workload is a kvbench command with an optional client count: put:1, put:64,
+# put:1000, get:64, sget:64, mix:64, lock:1, lockc:50, lease, watch, failover, or
+# load. The first system is the baseline. Each run appends one JSON line to FILE.
+# Use --warmup 15 to measure the steady state, when log segments are recycled.
 set -eu
-here=$(cd -- "${BASH_SOURCE[0]%/*}" && pwd)
-. "$here/systems.sh"
+script_dir=$(cd -- "${BASH_SOURCE[0]%/*}" && pwd)
+. "$script_dir/systems.sh"
 
 systems='' rounds=5 seconds=3 warmup=1 data=${TMPDIR:-/tmp} out=''
-work='put:1 put:64 put:1000 get:64 get:1000 sget:64 lock:1 lock:64 lockc:50 lease watch'
+workloads='put:1 put:64 put:1000 get:64 get:1000 sget:64 lock:1 lock:64 lockc:50 lease watch'
 while [ $# -gt 0 ]; do
   case $1 in
     --systems) systems=$2 ;;
-    --work) work=$2 ;;
+    --work) workloads=$2 ;;
     --rounds) rounds=$2 ;;
     --seconds) seconds=$2 ;;
     --warmup) warmup=$2 ;;
@@ -30,21 +33,21 @@ while [ $# -gt 0 ]; do
   esac
   shift 2
 done
-[ -x "$KVBENCH" ] || { echo "there is no $KVBENCH; build it: swift build -c release" >&2; exit 1; }
+[ -x "$KVBENCH" ] || { echo "$KVBENCH not found; run swift build -c release" >&2; exit 1; }
 if [ -z "$systems" ]; then
-  for system in $SYSTEMS; do installed "$system" && systems+="$system "; done
+  for system in $SYSTEMS; do is_installed "$system" && systems+="$system "; done
 fi
 for system in $systems; do
-  installed "$system" || { echo "$system is not installed; see install.sh" >&2; exit 1; }
+  is_installed "$system" || { echo "$system is not installed; see install.sh" >&2; exit 1; }
 done
 out=${out:-$data/compare-$(date +%Y%m%d-%H%M%S).jsonl}
 ulimit -n 65536 2>/dev/null || ulimit -n "$(ulimit -Hn)"
-FOLDER=$(mktemp -d -p "$data")
-trap 'stop; rm -rf "$FOLDER"' EXIT
+DATA_DIR=$(mktemp -d -p "$data")
+trap 'stop; rm -rf "$DATA_DIR"' EXIT
 trap 'exit 130' INT TERM
 
-# What kind of work a system is spared, since it has nothing like it.
-can() {
+# supports SYSTEM WORKLOAD: succeeds if SYSTEM has the features that WORKLOAD needs.
+supports() {
   case $1:${2%%:*} in
     *:put | *:get | *:sget | *:mix | *:load) return 0 ;;
     roost*:* | etcd*:*) return 0 ;;
@@ -54,45 +57,45 @@ can() {
   return 1
 }
 
-load() {
-  local system=$1 what=$2 clients=()
+run_workload() {
+  local system=$1 workload=$2 clients=()
   shift 2
-  case $what in
+  case $workload in
     *:*)
-      clients=(--clients "${what#*:}")
-      # A WAIT holds up its connection, so that each client needs its own.
-      [ "$system" != redis3 ] || clients+=(--connections "${what#*:}")
+      clients=(--clients "${workload#*:}")
+      # WAIT blocks its connection, so each client needs its own.
+      [ "$system" != redis3 ] || clients+=(--connections "${workload#*:}")
       ;;
   esac
-  "$KVBENCH" "${what%%:*}" --system "$KIND" --endpoints "$ENDPOINTS" --pids "$PIDS" --seconds "$seconds" \
-    --tag "$system $what" --quiet "${clients[@]}" "${MORE[@]}" "$@" ||
-    echo "{\"tag\":\"$system $what\",\"failed\":1}"
+  "$KVBENCH" "${workload%%:*}" --system "$KIND" --endpoints "$ENDPOINTS" --pids "$PIDS" --seconds "$seconds" \
+    --tag "$system $workload" --quiet "${clients[@]}" "${BENCH_FLAGS[@]}" "$@" ||
+    echo "{\"tag\":\"$system $workload\",\"failed\":1}"
 }
 
 measure() {
-  local system=$1 what filled='' warm=$warmup
-  rm -rf "$FOLDER"
-  mkdir -p "$FOLDER"
+  local system=$1 workload is_filled='' next_warmup=$warmup
+  rm -rf "$DATA_DIR"
+  mkdir -p "$DATA_DIR"
   start "$system"
-  for what in $work; do
-    can "$system" "$what" || continue
-    echo "$system $what" >&2
-    case ${what%%:*} in
+  for workload in $workloads; do
+    supports "$system" "$workload" || continue
+    echo "$system $workload" >&2
+    case ${workload%%:*} in
       put | get | sget | mix | lock | lockc)
-        if [ -z "$filled" ]; then
-          "$KVBENCH" fill --system "$KIND" --endpoints "$ENDPOINTS" --quiet "${MORE[@]}" \
+        if [ -z "$is_filled" ]; then
+          "$KVBENCH" fill --system "$KIND" --endpoints "$ENDPOINTS" --quiet "${BENCH_FLAGS[@]}" \
             $([ "$system" != redis3 ] || echo --connections 500) >/dev/null
-          filled=1
-          # A virtual machine compiles while it runs: give it time before anything counts.
-          [ "$system" != zookeeper ] || warm=5
+          is_filled=1
+          # Give the JVM's JIT compiler time to warm up before measuring.
+          [ "$system" != zookeeper ] || next_warmup=5
         fi
-        load "$system" "$what" --no-fill --warmup $warm
-        warm=$warmup
+        run_workload "$system" "$workload" --no-fill --warmup $next_warmup
+        next_warmup=$warmup
         ;;
-      *) load "$system" "$what" ;;
+      *) run_workload "$system" "$workload" ;;
     esac
-    # The killed leader is gone, and a million keys are no start for others.
-    case ${what%%:*} in failover | load) break ;; esac
+    # A killed leader or a million extra keys would skew any later workload.
+    case ${workload%%:*} in failover | load) break ;; esac
   done >>"$out"
   stop
 }

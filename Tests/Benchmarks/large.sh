@@ -1,110 +1,116 @@
 #!/usr/bin/env bash
-# What takes long, or is slow, where there are many keys. Starts and ends its own servers alone, all on loopback, fills them, and
-# prints a line for each measurement:
+# Benchmarks Roost with a large data set and prints one line per measurement.
+# Starts its own servers on loopback and stops only those.
 #
-#   restart   all nodes are killed: seconds until a write succeeds
-#   join      a fourth member joins while others write: its seconds, and then what the writers felt of it
-#   gets      all nodes are started again with little memory each: gets of 64 clients a second, before and after
+# usage: large.sh [--keys 5000000] [--rate 10000] [--limit 600]
+#                 [--memory-mb 300] [--bin DIRECTORY] [--data DIRECTORY]
+#                 WORKLOAD...
 #
-#   large.sh [--keys 5000000] [--rate 10000] [--limit 600] [--memory-mb 300] [--bin DIRECTORY] [--data DIRECTORY] WORK...
+#   restart   seconds until a write succeeds after all nodes are killed
+#   join      seconds to add a fourth member under load, and the effect on writes
+#   gets      read throughput of 64 clients, before and after restarting the
+#             nodes with a memory limit; requires root to create cgroups
 #
-# Keys have 16 bytes, values 256. RATE writes a second begin whatever is unanswered. LIMIT is how many seconds a member may take.
-# DIRECTORY of --bin has the kvd to measure; default: the release build. For gets it needs root, to make memory cgroups.
+#   --rate    writes per second during the join (open loop)
+#   --limit   join timeout in seconds
+#   --bin     directory that contains kvd (default: the release build)
+#
+# Keys are 16 bytes and values are 256 bytes.
 set -eu
-here=$(cd -- "${BASH_SOURCE[0]%/*}" && pwd)
-. "$here/systems.sh"
+script_dir=$(cd -- "${BASH_SOURCE[0]%/*}" && pwd)
+. "$script_dir/systems.sh"
 
-keys=5000000 rate=10000 limit=600 memory=300 bin=$ROOT/.build/release data=${TMPDIR:-/tmp} work=()
+keys=5000000 rate=10000 join_timeout=600 memory_mb=300 bin=$ROOT/.build/release data=${TMPDIR:-/tmp} workloads=()
 while [ $# -gt 0 ]; do
   case $1 in
     --keys) keys=$2 ;;
     --rate) rate=$2 ;;
-    --limit) limit=$2 ;;
-    --memory-mb) memory=$2 ;;
+    --limit) join_timeout=$2 ;;
+    --memory-mb) memory_mb=$2 ;;
     --bin) bin=$2 ;;
     --data) data=$2 ;;
     restart | join | gets)
-      work+=("$1")
+      workloads+=("$1")
       shift
       continue
       ;;
-    *) work=() && break ;;
+    *) workloads=() && break ;;
   esac
   shift 2
 done
-if [ ${#work[@]} = 0 ]; then
+if [ ${#workloads[@]} = 0 ]; then
   sed -n '2,/^set/{/^#/s/^# \{0,1\}//p;}' "${BASH_SOURCE[0]}"
   exit 2
 fi
 kvctl=$ROOT/.build/release/kvctl
 for program in "$bin/kvd" "$kvctl" "$KVBENCH"; do
-  [ -x "$program" ] || { echo "there is no $program; build it: swift build -c release" >&2; exit 1; }
+  [ -x "$program" ] || { echo "$program not found; run swift build -c release" >&2; exit 1; }
 done
 ulimit -n 65536 2>/dev/null || ulimit -n "$(ulimit -Hn)"
-FOLDER=$(mktemp -d -p "$data")
-load=''
+DATA_DIR=$(mktemp -d -p "$data")
+bench_pid=''
 pick_ports
-finish() {
-  [ -z "$load" ] || kill "$load" 2>/dev/null
+cleanup() {
+  [ -z "$bench_pid" ] || kill "$bench_pid" 2>/dev/null
   stop
-  rmdir /sys/fs/cgroup{,/memory}/roost-"$BASE"-* 2>/dev/null || true
-  rm -rf "$FOLDER"
+  rmdir /sys/fs/cgroup{,/memory}/roost-"$BASE_PORT"-* 2>/dev/null || true
+  rm -rf "$DATA_DIR"
 }
-trap finish EXIT
+trap cleanup EXIT
 trap 'exit 130' INT TERM
 
-# since MOMENT: the seconds that have passed, with one decimal.
-since() { awk "BEGIN { printf \"%.1f\", ${EPOCHREALTIME/,/.} - ${1/,/.} }"; }
+# seconds_since TIMESTAMP: prints the elapsed seconds to one decimal place.
+seconds_since() { awk "BEGIN { printf \"%.1f\", ${EPOCHREALTIME/,/.} - ${1/,/.} }"; }
 
 peers=1=$(endpoint 1),2=$(endpoint 2),3=$(endpoint 3)
 endpoints=$(endpoint 1),$(endpoint 2),$(endpoint 3)
 
-# begin [COMMAND]: starts the three nodes, with that command if there is one.
-begin() {
+# start_nodes [WRAPPER]: starts the three nodes, optionally through a wrapper command.
+start_nodes() {
   for node in 1 2 3; do
-    run $node "$@" "$bin/kvd" --id $node --cluster-id be9c --peers "$peers" --data-dir "$FOLDER/n$node" $found
+    run $node "$@" "$bin/kvd" --id $node --cluster-id be9c --peers "$peers" --data-dir "$DATA_DIR/n$node" $bootstrap_flag
   done
 }
 
-# For a load on keys that are there already.
-there=(--no-fill --endpoints "$endpoints" --keys "$keys" --quiet)
+# kvbench flags for workloads that use the existing keys.
+workload_flags=(--no-fill --endpoints "$endpoints" --keys "$keys" --quiet)
 
 restart() {
   stop
   local start=$EPOCHREALTIME
-  begin "$@"
+  start_nodes "$@"
   "$KVBENCH" probe --endpoints "$endpoints" --keys "$keys" >/dev/null
-  took=$(since "$start")
+  elapsed=$(seconds_since "$start")
 }
 
 join() {
-  "$KVBENCH" put "${there[@]}" --rate "$rate" --clients 2000 --pids "${PID[1]},${PID[2]},${PID[3]}" \
-    --seconds "$((limit + 30))" >"$FOLDER/load" 2>&1 &
-  load=$!
+  "$KVBENCH" put "${workload_flags[@]}" --rate "$rate" --clients 2000 --pids "${PID[1]},${PID[2]},${PID[3]}" \
+    --seconds "$((join_timeout + 30))" >"$DATA_DIR/load" 2>&1 &
+  bench_pid=$!
   sleep 10
-  run 4 "$bin/kvd" --id 4 --cluster-id be9c --join --listen "$(endpoint 4)" --data-dir "$FOLDER/n4"
-  wait_open $((BASE + 4))
+  run 4 "$bin/kvd" --id 4 --cluster-id be9c --join --listen "$(endpoint 4)" --data-dir "$DATA_DIR/n4"
+  wait_for_port $((BASE_PORT + 4))
   local start=$EPOCHREALTIME joined=false
-  "$kvctl" --endpoints "$endpoints" --timeout "$limit" member add "$(endpoint 4)" >&2 && joined=true
-  took=$(since "$start")
-  grep -h 'snapshot' "$FOLDER"/n*.out | tail -n 20 >&2 || true
-  printf '{"verb":"join","keys":%s,"rate":%s,"joined":%s,"seconds":%s}\n' "$keys" "$rate" "$joined" "$took"
-  # It prints what it has measured so far.
-  kill -INT "$load"
-  wait "$load" || true
-  load=''
-  cat "$FOLDER/load"
+  "$kvctl" --endpoints "$endpoints" --timeout "$join_timeout" member add "$(endpoint 4)" >&2 && joined=true
+  elapsed=$(seconds_since "$start")
+  grep -h 'snapshot' "$DATA_DIR"/n*.out | tail -n 20 >&2 || true
+  printf '{"verb":"join","keys":%s,"rate":%s,"joined":%s,"seconds":%s}\n' "$keys" "$rate" "$joined" "$elapsed"
+  # On SIGINT, kvbench prints the results it has collected so far.
+  kill -INT "$bench_pid"
+  wait "$bench_pid" || true
+  bench_pid=''
+  cat "$DATA_DIR/load"
 }
 
-# little COMMAND...: runs it in a memory cgroup of its own.
-little() {
+# with_memory_limit COMMAND...: runs COMMAND in a new memory cgroup.
+with_memory_limit() {
   local parent=/sys/fs/cgroup file=memory.max group
   [ ! -d $parent/memory ] || parent=$parent/memory file=memory.limit_in_bytes
-  group=$parent/roost-$BASE-$BASHPID
+  group=$parent/roost-$BASE_PORT-$BASHPID
   mkdir "$group"
-  echo $((memory << 20)) >"$group/$file"
+  echo $((memory_mb << 20)) >"$group/$file"
   echo $BASHPID >"$group/cgroup.procs"
-  # What the page cache has already is charged to nobody.
+  # Drop the page cache, because pages that are already cached aren't charged to the new cgroup.
   sync
   echo 1 >/proc/sys/vm/drop_caches
   exec "$@"
@@ -112,26 +118,26 @@ little() {
 
 gets() {
   local before after
-  # Ends here, and says why, where no cgroup can be made.
-  (little true)
-  before=$("$KVBENCH" get "${there[@]}" --clients 64 --warmup 5 --seconds 10)
-  restart little
-  after=$("$KVBENCH" get "${there[@]}" --clients 64 --warmup 20 --seconds 10)
+  # Fail early if cgroups can't be created.
+  (with_memory_limit true)
+  before=$("$KVBENCH" get "${workload_flags[@]}" --clients 64 --warmup 5 --seconds 10)
+  restart with_memory_limit
+  after=$("$KVBENCH" get "${workload_flags[@]}" --clients 64 --warmup 20 --seconds 10)
   restart
   rates=$(sed -n 's/.*"per_second":\([0-9.]*\).*/\1/p' <<<"$before"$'\n'"$after" | paste -sd ' ')
-  printf '{"verb":"gets","keys":%s,"memory_mb":%s,"usual":%s,"per_second":%s}\n' "$keys" "$memory" $rates
+  printf '{"verb":"gets","keys":%s,"memory_mb":%s,"usual":%s,"per_second":%s}\n' "$keys" "$memory_mb" $rates
 }
 
-found=--bootstrap
-begin
-found=''
+bootstrap_flag=--bootstrap
+start_nodes
+bootstrap_flag=''
 "$KVBENCH" fill --endpoints "$endpoints" --keys "$keys" --quiet >&2
-for item in "${work[@]}"; do
-  case $item in
+for workload in "${workloads[@]}"; do
+  case $workload in
     restart)
       restart
-      printf '{"verb":"restart","keys":%s,"seconds":%s}\n' "$keys" "$took"
+      printf '{"verb":"restart","keys":%s,"seconds":%s}\n' "$keys" "$elapsed"
       ;;
-    *) "$item" ;;
+    *) "$workload" ;;
   esac
 done

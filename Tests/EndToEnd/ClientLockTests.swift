@@ -3,9 +3,9 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Locks, leases and the lives of keys through the client library, against real servers.
-@Suite(.inTurn) struct ClientLockTests {
-  /// Something that only one task at a time may touch, as the compiler sees to.
+/// Tests the client's locks, leases, and key expiration against real servers.
+@Suite(.realTime) struct ClientLockTests {
+  /// An actor that accesses its isolated state from a `withLock` body.
   actor Worker {
     private(set) var count = 0
 
@@ -19,18 +19,18 @@ import Testing
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func aLockPassesFromHolderToHolder() async throws {
+  func lockSerializesConcurrentUpdates() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let clusters = try (0..<4).map { _ in try servers.client() }
     try await withThrowingTaskGroup(of: UInt64.self) { group in
       for cluster in clusters {
         for _ in 0..<5 {
           group.addTask {
             try await cluster.withLock("l") { grant in
-              // Without the lock, some of these would overwrite others.
-              let old = try await cluster.get("count", as: Int.self)?.value ?? 0
-              try await cluster.put("count", old + 1, under: grant)
+              // Without the lock, this read-modify-write would lose updates.
+              let oldCount = try await cluster.get("count", as: Int.self)?.value ?? 0
+              try await cluster.put("count", oldCount + 1, under: grant)
               return grant.token
             }
           }
@@ -46,9 +46,9 @@ import Testing
 
   // Invariants: L4.
   @Test(.timeLimit(.minutes(2)))
-  func theBodyRunsOnItsCallersActor() async throws {
+  func withLockRunsBodyOnCallingActor() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let cluster = try servers.client()
     let worker = Worker()
     try await withThrowingTaskGroup(of: Void.self) { group in
@@ -60,79 +60,82 @@ import Testing
   }
 
   @Test(.timeLimit(.minutes(2)))
-  func whoDoesNotWaitIsToldThatTheLockIsHeld() async throws {
+  func tryLockAndTimedAcquireFailWhenLockIsHeld() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
-    let (one, other) = (try servers.client(), try servers.client())
-    let grant = try await one.acquire("l", .shared("s"))
-    #expect(try await other.withLockIfFree("l") { _ in true } == nil)
-    #expect(try await other.acquire("l", timeout: .milliseconds(50)) == nil)
-    #expect(try await other.withLockIfFree(.shared("s")) { _ in true } == true)
-    let busy = await #expect(throws: ClientError.self) {
-      try await other.withLock("l", timeout: .milliseconds(50)) { _ in }
+    defer { servers.shutDown() }
+    let (holder, contender) = (try servers.client(), try servers.client())
+    let grant = try await holder.acquire("l", .shared("s"))
+    #expect(try await contender.withLockIfFree("l") { _ in true } == nil)
+    #expect(try await contender.acquire("l", timeout: .milliseconds(50)) == nil)
+    #expect(try await contender.withLockIfFree(.shared("s")) { _ in true } == true)
+    let error = await #expect(throws: ClientError.self) {
+      try await contender.withLock("l", timeout: .milliseconds(50)) { _ in }
     }
-    #expect(busy?.code == .lockBusy)
-    #expect(try await one.release(grant))
-    #expect(try await !one.release(grant))
-    #expect(try await other.withLockIfFree("l") { _ in true } == true)
+    #expect(error?.code == .lockBusy)
+    #expect(try await holder.release(grant))
+    #expect(try await !holder.release(grant))
+    #expect(try await contender.withLockIfFree("l") { _ in true } == true)
   }
 
   // Invariants: L4.
   @Test(.timeLimit(.minutes(5)))
-  func aLockThatIsTakenAwayCancelsTheWork() async throws {
+  func forcedReleaseCancelsLockBody() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let cluster = try servers.client()
-    let operators = try servers.client()
-    let work = Task {
+    let adminClient = try servers.client()
+    let task = Task {
       try await cluster.withLock("l") { grant in
-        try await operators.admin.forceRelease("l")
+        try await adminClient.admin.forceRelease("l")
         try await Task.sleep(for: .seconds(50))
       }
     }
-    let error = await #expect(throws: ClientError.self) { try await work.value }
+    let error = await #expect(throws: ClientError.self) { try await task.value }
     #expect(error?.code == .lockLost && error?.loss == .forced)
   }
 
   // Invariants: L4.
   @Test(.timeLimit(.minutes(5)))
-  func aHolderThatReachesNobodyStopsBeforeItsSessionEnds() async throws {
+  func disconnectedHolderStopsBeforeSessionExpires() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     var configuration = servers.configuration()
     configuration.sessionLifetime = .seconds(5)
     let cluster = try Cluster(configuration)
-    let (holding, holds) = AsyncStream.makeStream(of: Void.self)
-    let work = Task {
-      defer { holds.finish() }
+    let (stream, continuation) = AsyncStream.makeStream(of: Void.self)
+    let task = Task {
+      defer { continuation.finish() }
       try await cluster.withLock("l") { _ in
-        defer { holds.finish() }
-        holds.yield()
+        defer { continuation.finish() }
+        continuation.yield()
         try await Task.sleep(for: .seconds(20))
       }
     }
-    var events = holding.makeAsyncIterator()
+    var events = stream.makeAsyncIterator()
     await events.next()
     let clock = ContinuousClock()
-    let paused = clock.now
+    let pausedAt = clock.now
     try servers.pause(1)
     await events.next()
-    #expect(clock.now - paused < .seconds(5), "the last renewal preceded the pause")
+    #expect(
+      clock.now - pausedAt < .seconds(5),
+      "the body should be cancelled within the session TTL"
+    )
     servers.resume(1)
-    let error = await #expect(throws: ClientError.self) { try await work.value }
+    let error = await #expect(throws: ClientError.self) { try await task.value }
     #expect(error?.code == .lockLost && error?.loss == .unproven)
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func tasksThatWaitForEachOtherAreToldSo() async throws {
+  func detectsDeadlockBetweenTasks() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let cluster = try servers.client()
-    let holders = Tally()
-    func takeBoth(_ first: Lock, _ second: Lock) async -> ClientError? {
+    let holders = AtomicCounter()
+    func acquireBoth(_ first: Lock, _ second: Lock) async -> ClientError? {
       do {
         try await cluster.withLock(first) { _ in
-          holders.add()
+          holders.increment()
           try await eventually { holders.count == 2 }
           try await cluster.withLock(second) { _ in }
         }
@@ -141,81 +144,83 @@ import Testing
         return error as? ClientError
       }
     }
-    async let one = takeBoth("a", "b")
-    async let other = takeBoth("b", "a")
-    let failures = [await one, await other].compactMap { $0 }
+    async let firstError = acquireBoth("a", "b")
+    async let secondError = acquireBoth("b", "a")
+    let failures = [await firstError, await secondError].compactMap { $0 }
     #expect(failures.map(\.code) == [.deadlock])
   }
 
-  // MARK: Lives
+  // MARK: Key expiration
 
   @Test(.timeLimit(.minutes(5)))
-  func keysGoWithTheirLease() async throws {
+  func revokingLeaseDeletesAttachedKeys() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let cluster = try servers.client()
     let lease = try await cluster.admin.grantLease(.seconds(3))
     try await cluster.put("k", 1, expiration: .lease(lease.id))
     await cluster.admin.keepAlive(lease)
     try await Task.sleep(for: lease.lifetime + .milliseconds(500))
     #expect(try await cluster.get("k", as: Int.self)?.lease == lease.id)
-    let seen = try await cluster.admin.lease(lease.id)
-    #expect(seen?.keys == ["k"] && seen?.report.keyCount == 1)
-    async let end = cluster.admin.end(of: lease)
+    let details = try await cluster.admin.lease(lease.id)
+    #expect(details?.keys == ["k"] && details?.report.keyCount == 1)
+    async let didExpire = cluster.admin.waitForExpiration(of: lease)
     try await cluster.admin.revoke(lease.id)
-    #expect(await end)
+    #expect(await didExpire)
     #expect(try await cluster.get("k", as: Int.self) == nil)
   }
 
   // Invariants: L5.
   @Test(.timeLimit(.minutes(2)))
-  func aKeyLivesAsLongAsItsClient() async throws {
+  func closingClientDeletesEphemeralKeys() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
-    let other = try servers.client()
+    defer { servers.shutDown() }
+    let observer = try servers.client()
     try await Cluster.with(servers.configuration()) { cluster in
-      // The very first call: there is no session yet.
+      // This is the client's first call, so it has no session yet.
       let isNew = try await cluster.create("me", "here", expiration: .client)
-      let me = try await other.get("me", as: String.self)
-      #expect(isNew && me?.value == "here")
+      let entry = try await observer.get("me", as: String.self)
+      #expect(isNew && entry?.value == "here")
     }
-    #expect(try await other.get("me", as: String.self) == nil)
+    #expect(try await observer.get("me", as: String.self) == nil)
   }
 
   // Invariants: L5.
   @Test(.timeLimit(.minutes(2)))
-  func aKeyLivesAsLongAsItsGrant() async throws {
+  func releasingGrantDeletesAttachedKeys() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let (cluster, other) = (try servers.client(), try servers.client())
-    var old: Grant?
-    for life in 0..<2 {
+    var staleGrant: Grant?
+    for round in 0..<2 {
       let grant = try await cluster.acquire("l")
-      try await cluster.put("holder", "life \(life)", expiration: .grant(grant))
-      try await cluster.put("kept", life, expiration: .grant(grant))
-      // What is written anew with a life of its own stays.
-      try await cluster.put("kept", life)
-      var more = TransactionRequest()
-      more.put("more", 1, expiration: .grant(grant))
-      try await cluster.perform(more)
-      // The next holder finds nothing of this one's.
-      async let next = other.withLock("l") { _ in try await other.entries(as: String.self).all() }
+      try await cluster.put("holder", "life \(round)", expiration: .grant(grant))
+      try await cluster.put("kept", round, expiration: .grant(grant))
+      // Overwriting the key without the grant detaches it, so it survives the release.
+      try await cluster.put("kept", round)
+      var transaction = TransactionRequest()
+      transaction.put("more", 1, expiration: .grant(grant))
+      try await cluster.perform(transaction)
+      // The next holder must not see any keys attached to this grant.
+      async let remainingEntries = other.withLock("l") { _ in
+        try await other.entries(as: String.self).all()
+      }
       #expect(try await other.count() == 3)
       #expect(try await cluster.release(grant))
-      #expect(try await next.map(\.key) == ["kept"])
-      old = grant
+      #expect(try await remainingEntries.map(\.key) == ["kept"])
+      staleGrant = grant
     }
-    let late = await #expect(throws: ClientError.self) {
-      try await cluster.put("holder", "late", expiration: .grant(try #require(old)))
+    let error = await #expect(throws: ClientError.self) {
+      try await cluster.put("holder", "late", expiration: .grant(try #require(staleGrant)))
     }
-    #expect(late?.code == .fenced)
+    #expect(error?.code == .fenced)
     #expect(try await other.count() == 1)
   }
 
   @Test(.timeLimit(.minutes(2)))
-  func anAddedNumberKeepsItsLife() async throws {
+  func addPreservesExistingTTL() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let cluster = try servers.client()
     #expect(try await cluster.add(1, to: "window", expiration: .time(.seconds(600))) == 1)
     #expect(try await cluster.add(1, to: "window", expiration: .time(.seconds(6000))) == 2)

@@ -3,51 +3,51 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Watches and mirrors through the client library, against real servers.
-@Suite(.inTurn) struct ClientWatchTests {
+/// Tests the client's watches and mirrors against real servers.
+@Suite(.realTime) struct ClientWatchTests {
   // Invariants: L6.
   @Test(.timeLimit(.minutes(5)))
-  func aWatchSeesEveryChangeOnceWhileLeadersAreKilled() async throws {
+  func watchDeliversChangesExactlyOnceDuringLeaderCrashes() async throws {
     let count = scaled(60, full: 400)
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
     let watcher = try servers.client()
     let writer = try servers.client()
     let watch = try await watcher.watch(.prefix("w/"), as: Int.self)
     let mirror = try await watcher.mirror(.prefix("w/"), as: Int.self)
     let reader = Task {
-      var seen: [Change<Int>] = []
+      var changes: [Change<Int>] = []
       for try await change in watch {
-        seen.append(change)
-        if seen.count == count { break }
+        changes.append(change)
+        if changes.count == count { break }
       }
-      return seen
+      return changes
     }
-    for number in 0..<count {
-      if number == count / 4 || number == count * 5 / 8 {
+    for index in 0..<count {
+      if index == count / 4 || index == count * 5 / 8 {
         let leader = try await servers.leader()
         servers.crash(leader)
         try servers.start(leader)
       }
-      try await writer.put("w/\(number % 10)", number)
+      try await writer.put("w/\(index % 10)", index)
     }
-    let seen = try await reader.value
-    #expect(seen.map(\.value) == Array(0..<count))
-    #expect(zip(seen, seen.dropFirst()).allSatisfy { $0.revision < $1.revision })
+    let changes = try await reader.value
+    #expect(changes.map(\.value) == Array(0..<count))
+    #expect(zip(changes, changes.dropFirst()).allSatisfy { $0.revision < $1.revision })
     try await mirror.wait { $0["w/9"]?.value == count - 1 }
     #expect(mirror.entries.map(\.value) == Array(count - 10..<count))
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func aWatchBeginsInThePastAndASlowReaderMissesNothing() async throws {
+  func watchReplaysHistoryWithoutGapsForSlowReader() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let cluster = try servers.client()
-    let big = [UInt8](repeating: 1, count: 200_000)
-    for number in 0..<10 { try await cluster.put("k\(number)", big) }
+    let largeValue = [UInt8](repeating: 1, count: 200_000)
+    for index in 0..<10 { try await cluster.put("k\(index)", largeValue) }
     let watch = try await cluster.watch(as: [UInt8].self, after: 0)
-    for number in 10..<60 { try await cluster.put("k\(number)", big) }
+    for index in 10..<60 { try await cluster.put("k\(index)", largeValue) }
     var revisions: [UInt64] = []
     for try await change in watch {
       revisions.append(change.revision)
@@ -58,21 +58,21 @@ import Testing
 
   // Invariants: L6.
   @Test(.timeLimit(.minutes(2)))
-  func aMirrorIsTheRangeAndTellsWhenItIsSo() async throws {
+  func mirrorTracksRangeAndWakesWaiters() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let cluster = try servers.client()
     try await cluster.put("m/a", 1)
     try await cluster.put("other", 1)
     let mirror = try await cluster.namespace("m").mirror(as: Int.self)
     #expect(mirror.entries.map(\.key) == ["a"] && mirror["a"]?.value == 1)
-    async let isThere: Void = mirror.wait { $0.count == 3 }
+    async let allKeysMirrored: Void = mirror.wait { $0.count == 3 }
     try await cluster.put("m/b", 2)
     let revision = try await cluster.put("m/c", 3)
-    try await isThere
+    try await allKeysMirrored
     try await mirror.wait(for: revision)
     #expect(mirror.revision == revision)
-    // A value that is no number is not taken for one, and disturbs no other.
+    // A value that fails to decode is listed as unreadable and doesn't affect other keys.
     try await cluster.put("m/a", "text")
     try await mirror.wait { $0.unreadable == ["a"] }
     #expect(mirror["a"] == nil && mirror.count == 2)
@@ -80,12 +80,12 @@ import Testing
     try await cluster.remove("m/b")
     try await mirror.wait { $0.count == 2 && $0["b"] == nil }
     #expect(mirror.unreadable.isEmpty && mirror["a"]?.value == 5)
-    let waiting = Task { try await mirror.wait { _ in false } }
-    waiting.cancel()
-    await #expect(throws: CancellationError.self) { try await waiting.value }
-    let other = Task { try await mirror.wait { _ in false } }
+    let cancelledWait = Task { try await mirror.wait { _ in false } }
+    cancelledWait.cancel()
+    await #expect(throws: CancellationError.self) { try await cancelledWait.value }
+    let pendingWait = Task { try await mirror.wait { _ in false } }
     await cluster.close()
-    let closed = await #expect(throws: ClientError.self) { try await other.value }
-    #expect(closed?.code == .closed)
+    let error = await #expect(throws: ClientError.self) { try await pendingWait.value }
+    #expect(error?.code == .closed)
   }
 }

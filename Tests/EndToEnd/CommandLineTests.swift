@@ -2,141 +2,146 @@ import Foundation
 import TestSupport
 import Testing
 
-/// What a person and a script see of the programs.
-@Suite(.inTurn) struct CommandLineTests {
-  @Test func kvctlSaysAtOnceThatNobodyAnswers() throws {
-    let started = ContinuousClock.now
+/// Tests the output and exit codes of `kvctl` and `kvd`.
+@Suite(.realTime) struct CommandLineTests {
+  @Test func kvctlFailsFastWhenEndpointsAreUnreachable() throws {
+    let start = ContinuousClock.now
     let get = try Kvctl(
       ["get", "k"],
       endpoints: ["unix:/tmp/roost-nobody-1", "unix:/tmp/roost-nobody-2"]
     )
-    let elapsed = ContinuousClock.now - started
+    let elapsed = ContinuousClock.now - start
     #expect(get.code == 5)
     #expect(elapsed < .seconds(5), "kvctl waited for its default timeout")
-    #expect(get.complaint.contains("no server answered (2 tried)"))
-    #expect(get.complaint.contains("unix:/tmp/roost-nobody-1  no such file or directory"))
-    #expect(get.complaint.contains("hint: ./cluster.sh start"))
+    #expect(get.standardError.contains("no server responded (2 tried)"))
+    #expect(get.standardError.contains("unix:/tmp/roost-nobody-1  no such file or directory"))
+    #expect(get.standardError.contains("hint: ./cluster.sh start"))
   }
 
-  /// A service whose user can't read root's home directory still has root's `HOME`.
-  @Test func whoNamesEndpointsNeedsNoListOfClusters() throws {
-    let folder = "/tmp/roost-\(UUID().uuidString.prefix(8))"
-    defer { try? FileManager.default.removeItem(atPath: folder) }
+  /// A service can inherit root's `HOME` without having permission to read that directory.
+  @Test func explicitEndpointsBypassUnreadableClustersFile() throws {
+    let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
+    defer { try? FileManager.default.removeItem(atPath: directory) }
     try FileManager.default.createDirectory(
-      atPath: folder + "/roost/clusters",
+      atPath: directory + "/roost/clusters",
       withIntermediateDirectories: true
     )
-    let kvctl = Servers.programs + "/kvctl"
-    let environment = ["XDG_CONFIG_HOME": folder]
-    let lost = try Program.run(kvctl, ["get", "k"], environment: environment)
-    #expect(lost.code == 2 && lost.complaint.contains("roost/clusters"), "\(lost.complaint)")
-    let words = ["--endpoints", "unix:/tmp/roost-nobody", "get", "k"]
-    #expect(try Program.run(kvctl, words, environment: environment).code == 5)
+    let kvctl = Servers.binaryDirectory + "/kvctl"
+    let environment = ["XDG_CONFIG_HOME": directory]
+    let result = try TestProcess.run(kvctl, ["get", "k"], environment: environment)
+    #expect(
+      result.code == 2 && result.standardError.contains("roost/clusters"),
+      "\(result.standardError)"
+    )
+    let arguments = ["--endpoints", "unix:/tmp/roost-nobody", "get", "k"]
+    #expect(try TestProcess.run(kvctl, arguments, environment: environment).code == 5)
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func aKeyIsPutReadAndRemoved() async throws {
+  func putsGetsAndDeletesKey() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
-    let to = servers.endpoints
-    let put = try Kvctl(["put", "k", "some value"], endpoints: to)
-    #expect(put.code == 0 && put.output == "revision 1\n", "\(put.complaint)")
-    let get = try Kvctl(["get", "k"], endpoints: to)
+    let endpoints = servers.endpoints
+    let put = try Kvctl(["put", "k", "some value"], endpoints: endpoints)
+    #expect(put.code == 0 && put.output == "revision 1\n", "\(put.standardError)")
+    let get = try Kvctl(["get", "k"], endpoints: endpoints)
     #expect(get.code == 0 && get.output == "some value")
-    let taken = try Kvctl(["put", "k", "other", "--if-absent"], endpoints: to)
-    #expect(taken.code == 4)
-    let input = try Kvctl(["put", "k2", "-"], endpoints: to, input: "a\nb\n")
-    #expect(input.code == 0)
-    #expect(try Kvctl(["get", "k2"], endpoints: to).output == "a\nb\n")
-    #expect(try Kvctl(["del", "k"], endpoints: to).code == 0)
-    let absent = try Kvctl(["get", "k"], endpoints: to)
-    #expect(absent.code == 3 && absent.output.isEmpty)
-    #expect(absent.complaint == "there is no key k\n")
-    #expect(try Kvctl(["del", "k"], endpoints: to).code == 3)
-    let status = try Kvctl(["status"], endpoints: to)
+    let conflictingPut = try Kvctl(["put", "k", "other", "--if-absent"], endpoints: endpoints)
+    #expect(conflictingPut.code == 4)
+    let stdinPut = try Kvctl(["put", "k2", "-"], endpoints: endpoints, input: "a\nb\n")
+    #expect(stdinPut.code == 0)
+    #expect(try Kvctl(["get", "k2"], endpoints: endpoints).output == "a\nb\n")
+    #expect(try Kvctl(["del", "k"], endpoints: endpoints).code == 0)
+    let missingKey = try Kvctl(["get", "k"], endpoints: endpoints)
+    #expect(missingKey.code == 3 && missingKey.output.isEmpty)
+    #expect(missingKey.standardError == "key not found: k\n")
+    #expect(try Kvctl(["del", "k"], endpoints: endpoints).code == 3)
+    let status = try Kvctl(["status"], endpoints: endpoints)
     #expect(status.code == 0)
     let fields = status.output.split(separator: "\n").map { $0.split(separator: "\t") }
     #expect(fields.count == 1 && fields.first?[2] == "leader", "\(status.output)")
-    let json = try Kvctl(["status", "-o", "json"], endpoints: to).output
+    let json = try Kvctl(["status", "-o", "json"], endpoints: endpoints).output
     for field in [#""role":"leader""#, #""stateIsWrong":false"#, #""levelIsHeld":false"#] {
       #expect(json.contains(field), "\(json)")
     }
   }
 
-  @Test func aServerRefusesWhatMakesNoSense() throws {
-    let mistakes: [([String], Int32, String)] = [
+  @Test func kvdRejectsInvalidArguments() throws {
+    let testCases: [([String], Int32, String)] = [
       ([], 64, "--id is missing"),
       (["--id", "1", "--id", "2"], 64, "--id is given twice"),
       (["--id", "0"], 64, "expected an integer from 1"),
-      (words(id: "4"), 78, "not among the peers"),
-      (words(peers: "1=nowhere"), 78, "is not an address"),
-      (words(peers: "1=0.0.0.0:1"), 78, "can be reached from other machines"),
-      (words(data: "/proc/roost"), 65, "cannot"),
+      (kvdArguments(id: "4"), 78, "not among the peers"),
+      (kvdArguments(peers: "1=nowhere"), 78, "invalid address"),
+      (kvdArguments(peers: "1=0.0.0.0:1"), 78, "can be reached from other machines"),
+      (kvdArguments(data: "/proc/roost"), 65, "cannot"),
     ]
-    for (words, code, said) in mistakes {
-      let (status, complaint) = try Self.kvd(words)
-      #expect(status == code, "\(words): \(complaint)")
-      #expect(complaint.contains(said), "\(words): \(complaint)")
+    for (arguments, code, expectedMessage) in testCases {
+      let (status, standardError) = try Self.kvd(arguments)
+      #expect(status == code, "\(arguments): \(standardError)")
+      #expect(standardError.contains(expectedMessage), "\(arguments): \(standardError)")
     }
   }
 
   // Invariants: D19.
   @Test(.timeLimit(.minutes(5)))
-  func twoServersNeverShareADirectory() async throws {
+  func secondServerWaitsForDirectoryLock() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
-    let log = servers.folder + "/second.log"
+    let log = servers.directory + "/second.log"
     _ = FileManager.default.createFile(atPath: log, contents: nil)
-    let second = try Self.second(in: servers, log: log)
-    defer { second.signal(SIGTERM) }
-    func waitForLine(_ words: String) async throws {
+    let secondServer = try Self.startSecondServer(in: servers, log: log)
+    defer { secondServer.signal(SIGTERM) }
+    func waitForLine(_ text: String) async throws {
       try await eventually({ try String(contentsOfFile: log, encoding: .utf8) }) {
-        $0.contains(words)
+        $0.contains(text)
       }
     }
-    // It says for whom it waits, and starts when that process has ended.
-    try await waitForLine("for process \(try servers.processNumber(of: 1)), which has")
-    #expect(!(try String(contentsOfFile: log, encoding: .utf8)).contains("listens at"))
+    // The second server logs the PID that holds the directory lock and starts once that process
+    // exits.
+    try await waitForLine("for process \(try servers.processID(of: 1)) to unlock")
+    #expect(!(try String(contentsOfFile: log, encoding: .utf8)).contains("listening on"))
     servers.crash(1)
-    try await waitForLine("listens at")
+    try await waitForLine("listening on")
   }
 
-  /// A start may wait a minute for the directory.
+  /// Startup can wait up to a minute for the directory lock, which must not delay shutdown.
   // Invariants: D19.
-  @Test func aStopIsNotKeptWaitingByAStart() async throws {
+  @Test func sigtermInterruptsWaitForDirectoryLock() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
-    let log = servers.folder + "/second.log"
-    let second = try Self.second(in: servers, log: log)
-    // The first line says that it waits.
+    let log = servers.directory + "/second.log"
+    let secondServer = try Self.startSecondServer(in: servers, log: log)
+    // The first log line reports that the server is waiting for the lock.
     try await eventually { try !Data(contentsOf: URL(filePath: log)).isEmpty }
     let start = ContinuousClock.now
-    second.signal(SIGTERM)
-    #expect(second.end() == 0 && ContinuousClock.now - start < .seconds(20))
+    secondServer.signal(SIGTERM)
+    #expect(secondServer.waitForExit() == 0 && ContinuousClock.now - start < .seconds(20))
   }
 
-  /// Starts another server in the directory of the only one.
-  private static func second(in servers: Servers, log: String) throws -> Program {
-    let words = [
-      "--id", "1", "--cluster", "e2e0", "--peers", "1=unix:\(servers.folder)/other", "--data",
-      "\(servers.folder)/d1",
+  /// Starts a second server on node 1's data directory.
+  private static func startSecondServer(in servers: Servers, log: String) throws -> TestProcess {
+    let arguments = [
+      "--id", "1", "--cluster-id", "e2e0", "--peers", "1=unix:\(servers.directory)/other",
+      "--data-dir",
+      "\(servers.directory)/d1",
     ]
-    return try Program(Servers.programs + "/kvd", words, complaints: .file(log))
+    return try TestProcess(Servers.binaryDirectory + "/kvd", arguments, standardError: .file(log))
   }
 
-  private func words(
+  private func kvdArguments(
     id: String = "1",
     peers: String = "1=127.0.0.1:1",
     data: String = "/tmp/roost-none"
   ) -> [String] {
-    ["--id", id, "--cluster", "1", "--peers", peers, "--data", data]
+    ["--id", id, "--cluster-id", "1", "--peers", peers, "--data-dir", data]
   }
 
-  private static func kvd(_ words: [String]) throws -> (Int32, String) {
-    let said = try Program.run(Servers.programs + "/kvd", words)
-    return (said.code, said.complaint)
+  private static func kvd(_ arguments: [String]) throws -> (Int32, String) {
+    let result = try TestProcess.run(Servers.binaryDirectory + "/kvd", arguments)
+    return (result.code, result.standardError)
   }
 }

@@ -5,191 +5,198 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Real processes that are killed, paused and started again.
-@Suite(.inTurn) struct CrashTests {
+/// Tests that kill, pause, and restart server processes.
+@Suite(.realTime) struct CrashTests {
   private static func bytes(_ text: String) -> [UInt8] { Array(text.utf8) }
 
   // Invariants: E14, A11, K4.
   @Test(.timeLimit(.minutes(4)))
-  func noAcknowledgedPutIsLostWhileLeadersAreKilled() async throws {
+  func acknowledgedPutsSurviveLeaderCrashes() async throws {
     let count = scaled(90, full: 1000)
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
     let cluster = try servers.client()
     var acknowledged: [Int] = []
-    let kills = scaled(2, full: 5)
-    var crashed = 0
-    for number in 0..<count {
-      if number % (count / kills) == 30 {
+    let killCount = scaled(2, full: 5)
+    var crashCount = 0
+    for index in 0..<count {
+      if index % (count / killCount) == 30 {
         let leader = try await servers.leader()
         servers.crash(leader)
         try servers.start(leader)
-        crashed += 1
+        crashCount += 1
       }
-      try await cluster.put(Self.bytes("key \(number)"), Self.bytes("value \(number)"))
-      acknowledged.append(number)
+      try await cluster.put(Self.bytes("key \(index)"), Self.bytes("value \(index)"))
+      acknowledged.append(index)
     }
-    #expect(crashed == kills && acknowledged.count == count)
-    for number in acknowledged {
-      let found = try await cluster.get(Self.bytes("key \(number)"))
-      #expect(found?.value == Self.bytes("value \(number)"), "key \(number)")
-      #expect(found?.version == 1, "key \(number) was written more than once")
+    #expect(crashCount == killCount && acknowledged.count == count)
+    for index in acknowledged {
+      let entry = try await cluster.get(Self.bytes("key \(index)"))
+      #expect(entry?.value == Self.bytes("value \(index)"), "key \(index)")
+      #expect(entry?.version == 1, "key \(index) was written more than once")
     }
     let revisions = await cluster.admin.status().compactMap(\.status?.revision)
-    #expect(revisions.max() == UInt64(count), "each put took effect exactly once")
+    #expect(revisions.max() == UInt64(count), "each put should be applied exactly once")
   }
 
   // Invariants: A12.
   @Test(.timeLimit(.minutes(2)))
-  func everyNodeComesBackFromItsFiles() async throws {
+  func allNodesRecoverFromDiskAfterCrash() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let cluster = try servers.client()
-    for number in 0..<50 {
-      try await cluster.put(Self.bytes("k\(number)"), Self.bytes("\(number)"))
+    for index in 0..<50 {
+      try await cluster.put(Self.bytes("k\(index)"), Self.bytes("\(index)"))
     }
     for node in 1...3 { servers.crash(node) }
     for node in 1...3 { try servers.start(node) }
     _ = try await servers.leader()
-    // Each node by itself: a follower asks the leader how new it must be, and answers from its own state.
+    // Query each node separately. A follower gets a read index from the leader and serves the read
+    // from its own state.
     for node in 1...3 {
-      let one = try servers.client(of: [node])
-      let found = try await one.get(Self.bytes("k49"))
-      #expect(found?.value == Self.bytes("49"), "node \(node)")
+      let nodeClient = try servers.client(of: [node])
+      let entry = try await nodeClient.get(Self.bytes("k49"))
+      #expect(entry?.value == Self.bytes("49"), "node \(node)")
     }
   }
 
   @Test(.timeLimit(.minutes(2)))
-  func aRestartedNodeCatchesUp() async throws {
+  func restartedFollowerCatchesUp() async throws {
     let count = scaled(40, full: 200)
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let leader = try await servers.leader()
     let follower = leader % 3 + 1
     servers.crash(follower)
     let cluster = try servers.client()
-    for number in 0..<count { try await cluster.put(Self.bytes("k\(number)"), Self.bytes("x")) }
+    for index in 0..<count { try await cluster.put(Self.bytes("k\(index)"), Self.bytes("x")) }
     try servers.start(follower)
-    let one = try servers.client(of: [follower])
-    let found = try await one.get(Self.bytes("k\(count - 1)"))
-    #expect(found?.value == Self.bytes("x"))
+    let nodeClient = try servers.client(of: [follower])
+    let entry = try await nodeClient.get(Self.bytes("k\(count - 1)"))
+    #expect(entry?.value == Self.bytes("x"))
   }
 
   // Invariants: C1, C6, H1, K5.
   @Test(.timeLimit(.minutes(2)))
-  func aPausedLeaderServesNothingOldWhenItWakes() async throws {
+  func resumedLeaderDoesNotServeStaleReads() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let leader = try await servers.leader()
-    let others = (1...3).filter { $0 != leader }
-    let cluster = try servers.client(of: others)
+    let followers = (1...3).filter { $0 != leader }
+    let cluster = try servers.client(of: followers)
     try await cluster.put(Self.bytes("k"), Self.bytes("old"))
     try servers.pause(leader)
     try await cluster.put(Self.bytes("k"), Self.bytes("new"))
-    // The question waits in the paused leader's socket, and is the first thing that it sees.
-    let paused = try servers.client(of: [leader])
-    async let answer = paused.get(Self.bytes("k"))
+    // The read queues in the paused leader's socket, so it's handled as soon as the leader resumes.
+    let leaderClient = try servers.client(of: [leader])
+    async let pendingRead = leaderClient.get(Self.bytes("k"))
     try await Task.sleep(for: .milliseconds(300))
     servers.resume(leader)
-    let found = try await answer
-    #expect(found?.value == Self.bytes("new"))
+    let entry = try await pendingRead
+    #expect(entry?.value == Self.bytes("new"))
   }
 
   // Invariants: E1.
   @Test(.timeLimit(.minutes(2)))
-  func aMinorityRefusesAndSaysThatNothingHappened() async throws {
+  func minorityRejectsWritesAsNotExecuted() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let leader = try await servers.leader()
-    let others = (1...3).filter { $0 != leader }
-    // So that the one which is left has heard that there is a cluster.
-    #expect(try await servers.client(of: [others[1]]).get(Self.bytes("a")) == nil)
+    let followers = (1...3).filter { $0 != leader }
+    // Make sure that the surviving node has finished bootstrapping.
+    #expect(try await servers.client(of: [followers[1]]).get(Self.bytes("a")) == nil)
     servers.crash(leader)
-    servers.crash(others[0])
+    servers.crash(followers[0])
     // A write forwarded to the dead leader would have an unknown outcome.
-    try await servers.waitForStatus(of: others[1]) { $0.leader == .zero }
+    try await servers.waitForStatus(of: followers[1]) { $0.leader == .zero }
     let put = try Kvctl(["put", "a", "b"], endpoints: servers.endpoints)
-    #expect(put.code == 6, "\(put.complaint)")
-    #expect(put.complaint.contains("nothing was changed"))
+    #expect(put.code == 6, "\(put.standardError)")
+    #expect(put.standardError.contains("nothing was changed"))
     let local = try Kvctl(["get", "a", "--local"], endpoints: servers.endpoints)
-    #expect(local.code == 3, "\(local.complaint)")
+    #expect(local.code == 3, "\(local.standardError)")
   }
 
   // Invariants: C8.
   @Test(.timeLimit(.minutes(2)))
-  func aReadWithABoundIsNotAnsweredByANodeThatIsCutOff() async throws {
+  func isolatedNodeRejectsReadsBeyondStalenessBound() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let leader = try await servers.leader()
-    let others = (1...3).filter { $0 != leader }
+    let followers = (1...3).filter { $0 != leader }
     let cluster = try servers.client()
     try await cluster.put(Self.bytes("k"), Self.bytes("v"))
     // A bounded read may be served by any node, so all of them must have applied the write.
     for node in 1...3 { #expect(try await servers.client(of: [node]).get(Self.bytes("k")) != nil) }
-    let fresh = try await cluster.observe(Self.bytes("k"), within: .seconds(5))
-    #expect(fresh.entry?.value == Self.bytes("v") && fresh.revision == 1)
-    #expect(try #require(fresh.age) < .seconds(5))
+    let freshRead = try await cluster.observe(Self.bytes("k"), within: .seconds(5))
+    #expect(freshRead.entry?.value == Self.bytes("v") && freshRead.revision == 1)
+    #expect(try #require(freshRead.age) < .seconds(5))
     servers.crash(leader)
-    servers.crash(others[0])
+    servers.crash(followers[0])
     try await Task.sleep(for: .milliseconds(600))
-    let old = try await servers.client(of: [others[1]]).observe(Self.bytes("k"))
-    #expect(old.entry?.value == Self.bytes("v"))
-    #expect(try #require(old.age) >= .milliseconds(500))
+    let staleRead = try await servers.client(of: [followers[1]]).observe(Self.bytes("k"))
+    #expect(staleRead.entry?.value == Self.bytes("v"))
+    #expect(try #require(staleRead.age) >= .milliseconds(500))
     let local = try Kvctl(["get", "k", "--local", "--max-age", "60"], endpoints: servers.endpoints)
-    #expect(local.code == 0 && local.output == "v", "\(local.complaint)")
-    let young = ["get", "k", "--local", "--max-age", "0.2"]
-    let refused = try Kvctl(young, endpoints: servers.endpoints)
-    #expect(refused.code == 6, "\(refused.complaint)")
-    let alone = try Kvctl(["get", "k", "--max-age", "1"], endpoints: servers.endpoints)
-    #expect(alone.code == 2 && alone.complaint.contains("--max-age goes with --local"))
+    #expect(local.code == 0 && local.output == "v", "\(local.standardError)")
+    let strictArguments = ["get", "k", "--local", "--max-age", "0.2"]
+    let rejectedRead = try Kvctl(strictArguments, endpoints: servers.endpoints)
+    #expect(rejectedRead.code == 6, "\(rejectedRead.standardError)")
+    let withoutLocalFlag = try Kvctl(["get", "k", "--max-age", "1"], endpoints: servers.endpoints)
+    #expect(
+      withoutLocalFlag.code == 2
+        && withoutLocalFlag.standardError.contains("--max-age requires --local")
+    )
   }
 
   // Invariants: B12.
   @Test(.timeLimit(.minutes(5)))
-  func aLeaderThatIsStoppedHandsOver() async throws {
+  func leaderTransfersLeadershipOnShutdown() async throws {
     let servers = try Servers(3, Servers.stableLeader)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let leader = try await servers.leader()
-    let others = (1...3).filter { $0 != leader }
-    let cluster = try servers.client(of: others)
+    let followers = (1...3).filter { $0 != leader }
+    let cluster = try servers.client(of: followers)
     try await cluster.put(Self.bytes("k"), Self.bytes("v"))
     #expect(servers.stop(leader) == 0)
-    let next = try await servers.leader()
-    #expect(others.contains(next))
-    // Who is asked to take over does not ask around first.
-    let log = servers.log(next)
-    let end = log.components(separatedBy: "follows \(leader)").last ?? ""
-    #expect(end.contains("leads in term") && !end.contains("asks whether"), "\(log)")
-    let found = try await cluster.get(Self.bytes("k"))
-    #expect(found?.value == Self.bytes("v"))
+    let newLeader = try await servers.leader()
+    #expect(followers.contains(newLeader))
+    // The target of a leadership transfer skips the pre-vote phase.
+    let log = servers.log(newLeader)
+    let logTail = log.components(separatedBy: "following leader \(leader)").last ?? ""
+    #expect(
+      logTail.contains("became leader in term") && !logTail.contains("starting pre-vote"),
+      "\(log)"
+    )
+    let entry = try await cluster.get(Self.bytes("k"))
+    #expect(entry?.value == Self.bytes("v"))
   }
 
-  /// A loop that is woken again and again for nothing would take a whole core.
+  /// Spurious wakeups could make the event loop consume an entire core.
   @Test(.timeLimit(.minutes(5)))
-  func anIdleNodeSleeps() async throws {
+  func idleNodeDoesNotSpin() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let cluster = try servers.client()
-    for number in 0..<20 { try await cluster.put(Self.bytes("k\(number)"), Self.bytes("v")) }
+    for index in 0..<20 { try await cluster.put(Self.bytes("k\(index)"), Self.bytes("v")) }
     await cluster.close()
-    let before = try (1...3).map { try servers.processorTicks(of: $0) }
+    let before = try (1...3).map { try servers.cpuTicks(of: $0) }
     try await Task.sleep(for: .seconds(2))
-    let after = try (1...3).map { try servers.processorTicks(of: $0) }
-    let used = zip(before, after).map { $1 - $0 }
-    #expect(used.allSatisfy { $0 < 40 }, "hundredths of a second in two seconds: \(used)")
+    let after = try (1...3).map { try servers.cpuTicks(of: $0) }
+    let usedTicks = zip(before, after).map { $1 - $0 }
+    #expect(usedTicks.allSatisfy { $0 < 40 }, "idle nodes used \(usedTicks) CPU ticks in 2 s")
   }
 
   // Invariants: H7, K18.
   @Test(.timeLimit(.minutes(5)))
-  func aNodeStopsCleanlyAndIsStartedAgain() async throws {
+  func nodeRetainsDataAfterGracefulRestart() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let cluster = try servers.client()
     try await cluster.put(Self.bytes("k"), Self.bytes("v"))
     #expect(servers.stop(1) == 0)
     try servers.start(1)
-    let found = try await cluster.get(Self.bytes("k"))
-    #expect(found?.value == Self.bytes("v"))
+    let entry = try await cluster.get(Self.bytes("k"))
+    #expect(entry?.value == Self.bytes("v"))
   }
 }

@@ -4,17 +4,20 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Clusters that are lost, and come back from a backup or from one member that has survived.
-@Suite(.inTurn) struct DisasterTests {
-  /// What was acknowledged, in order.
-  private actor Book {
+/// Tests disaster recovery from a backup, a log archive, or a single surviving member.
+@Suite(.realTime) struct DisasterTests {
+  /// The keys of acknowledged writes, in acknowledgment order.
+  private actor AcknowledgedWrites {
     private(set) var keys: [Int] = []
 
-    func note(_ key: Int) { keys.append(key) }
+    func record(_ key: Int) { keys.append(key) }
   }
 
-  /// Writers that go on until their task is cancelled; only what is acknowledged is in the book.
-  private static func load(_ servers: Servers, into book: Book) throws -> Task<Void, Never> {
+  /// Starts writers that record each acknowledged key until the returned task is cancelled.
+  private static func startLoad(
+    _ servers: Servers,
+    into writes: AcknowledgedWrites
+  ) throws -> Task<Void, Never> {
     let clusters = try (0..<4).map { _ in try servers.client() }
     return Task {
       await withTaskGroup(of: Void.self) { group in
@@ -24,7 +27,7 @@ import Testing
             while !Task.isCancelled {
               let value = [UInt8](repeating: UInt8(truncatingIfNeeded: key), count: 2000)
               if (try? await cluster.put(Array("k\(key)".utf8), value)) != nil {
-                await book.note(key)
+                await writes.record(key)
               }
               key += 1
               try? await Task.sleep(for: loadPacing)
@@ -36,216 +39,257 @@ import Testing
     }
   }
 
-  private static func wait(for count: Int, in book: Book) async throws {
-    try await eventually({ await book.keys.count }) { $0 >= count }
+  private static func wait(for count: Int, in writes: AcknowledgedWrites) async throws {
+    try await eventually({ await writes.keys.count }) { $0 >= count }
   }
 
-  private static func missing(_ keys: [Int], in cluster: Cluster) async throws -> [Int] {
+  private static func missingKeys(_ keys: [Int], in cluster: Cluster) async throws -> [Int] {
     var missing: [Int] = []
     for key in keys {
-      let found = try await cluster.get(Array("k\(key)".utf8))
+      let entry = try await cluster.get(Array("k\(key)".utf8))
       let value = [UInt8](repeating: UInt8(truncatingIfNeeded: key), count: 2000)
-      if found?.value != value { missing.append(key) }
+      if entry?.value != value { missing.append(key) }
     }
     return missing
   }
 
-  private static func kvd(_ arguments: [String]) throws -> (code: Int32, complaint: String) {
-    let said = try Program.run(Servers.programs + "/kvd", arguments)
-    return (said.code, said.complaint)
+  private static func kvd(_ arguments: [String]) throws -> (code: Int32, standardError: String) {
+    let result = try TestProcess.run(Servers.binaryDirectory + "/kvd", arguments)
+    return (result.code, result.standardError)
   }
 
   // Invariants: K7, K9.
   @Test(.timeLimit(.minutes(3)))
-  func aBackupUnderLoadHasAllThatWasAcknowledgedBefore() async throws {
+  func backupUnderLoadContainsAcknowledgedWrites() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
-    let old = try servers.client()
-    let grant = try await old.acquire("L")
-    let book = Book()
-    let load = try Self.load(servers, into: book)
-    try await Self.wait(for: scaled(60, full: 400), in: book)
-    let before = await book.keys
-    let file = "\(servers.folder)/backup"
+    defer { servers.shutDown() }
+    let oldClient = try servers.client()
+    let grant = try await oldClient.acquire("L")
+    let writes = AcknowledgedWrites()
+    let loadTask = try Self.startLoad(servers, into: writes)
+    try await Self.wait(for: scaled(60, full: 400), in: writes)
+    let keysBeforeBackup = await writes.keys
+    let file = "\(servers.directory)/backup"
     let backup = try Kvctl(["backup", file], endpoints: servers.endpoints)
-    #expect(backup.code == 0 && backup.output.contains("Read back and sound."), "\(backup)")
-    load.cancel()
-    await load.value
-    #expect(servers.anyLog(contains: "a backup of the state"))
-    let revision = try await old.revision()
+    #expect(backup.code == 0 && backup.output.contains("Backup verified."), "\(backup)")
+    loadTask.cancel()
+    await loadTask.value
+    #expect(servers.anyLog(contains: "starting backup"))
+    let revision = try await oldClient.revision()
     let check = try Kvctl(["backup", "check", file], endpoints: [])
-    #expect(check.code == 0 && check.output.contains("keys of cluster e2e0"), "\(check)")
+    #expect(check.code == 0 && check.output.contains("keys from cluster e2e0"), "\(check)")
 
-    let restored = try Servers(3, ["--restore", file], cluster: "e2e1")
-    defer { restored.end() }
-    _ = try await restored.leader()
-    let new = try restored.client()
-    #expect(try await Self.missing(before, in: new).isEmpty)
-    #expect(try await new.revision() > revision)
-    let newer = try await new.acquire("L")
-    #expect(newer.token > grant.token)
-    // The command line may stay as it is.
-    restored.crash(1)
-    try restored.start(1, ["--found"])
-    try await new.put([1], [2])
-    try await restored.waitForLog(of: 1, toContain: "is not restored")
+    let restoredServers = try Servers(3, ["--restore", file], clusterID: "e2e1")
+    defer { restoredServers.shutDown() }
+    _ = try await restoredServers.leader()
+    let newClient = try restoredServers.client()
+    #expect(try await Self.missingKeys(keysBeforeBackup, in: newClient).isEmpty)
+    #expect(try await newClient.revision() > revision)
+    let newGrant = try await newClient.acquire("L")
+    #expect(newGrant.token > grant.token)
+    // Restarting with `--restore` still on the command line must not restore again.
+    restoredServers.crash(1)
+    try restoredServers.start(1, ["--bootstrap"])
+    try await newClient.put([1], [2])
+    try await restoredServers.waitForLog(of: 1, toContain: "skipping restore")
   }
 
-  /// Two of three nodes are destroyed under load; the third has what both of the last two had acknowledged.
+  /// Destroys two of three nodes under load, one at a time, and recovers from the third.
   // Invariants: K11.
   @Test(.timeLimit(.minutes(3)))
-  func theOneThatHasSurvivedGoesOnAloneWithAllThatItHad() async throws {
+  func quorumRecoveryPreservesSurvivorData() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let leader = try await servers.leader()
-    let (first, survivor) = (leader % 3 + 1, (leader + 1) % 3 + 1)
-    let book = Book()
-    let load = try Self.load(servers, into: book)
-    try await Self.wait(for: scaled(30, full: 300), in: book)
-    servers.crash(first)
-    let count = await book.keys.count
-    // From now on nothing is acknowledged that the survivor has not.
-    try await Self.wait(for: count + scaled(30, full: 300), in: book)
+    let (firstVictim, survivor) = (leader % 3 + 1, (leader + 1) % 3 + 1)
+    let writes = AcknowledgedWrites()
+    let loadTask = try Self.startLoad(servers, into: writes)
+    try await Self.wait(for: scaled(30, full: 300), in: writes)
+    servers.crash(firstVictim)
+    let count = await writes.keys.count
+    // From here on, every quorum includes the survivor, so it has every acknowledged write.
+    try await Self.wait(for: count + scaled(30, full: 300), in: writes)
     servers.crash(leader)
-    load.cancel()
-    await load.value
-    let acknowledged = await book.keys
-    let path = "\(servers.folder)/d\(survivor)"
-    let early = try Self.kvd(["--recover", "--cluster", "e2e2", "--data", path, "--yes"])
-    #expect(early.code == 65 && early.complaint.contains("still running"), "\(early)")
+    loadTask.cancel()
+    await loadTask.value
+    let acknowledged = await writes.keys
+    let path = "\(servers.directory)/d\(survivor)"
+    let whileRunning = try Self.kvd([
+      "--force-new-cluster", "--cluster-id", "e2e2", "--data-dir", path, "--yes",
+    ])
+    #expect(
+      whileRunning.code == 65 && whileRunning.standardError.contains("still running"),
+      "\(whileRunning)"
+    )
     servers.crash(survivor)
-    try FileManager.default.removeItem(atPath: "\(servers.folder)/d\(leader)")
+    try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(leader)")
 
-    let silent = try Self.kvd(["--recover", "--cluster", "e2e2", "--data", path])
-    #expect(silent.code == 64 && silent.complaint.contains("Nothing was changed"), "\(silent)")
-    let same = try Self.kvd(["--recover", "--cluster", "e2e0", "--data", path, "--yes"])
-    #expect(same.code == 64 && same.complaint.contains("a number of its own"), "\(same)")
-    let rescue = try Self.kvd(["--recover", "--cluster", "e2e2", "--data", path, "--yes"])
-    #expect(rescue.code == 0 && rescue.complaint.contains("\(path)/before-e2e2"), "\(rescue)")
-    #expect(rescue.complaint.contains("what only they had is lost"), "\(rescue)")
+    let unconfirmed = try Self.kvd([
+      "--force-new-cluster", "--cluster-id", "e2e2", "--data-dir", path,
+    ])
+    #expect(
+      unconfirmed.code == 64 && unconfirmed.standardError.contains("Nothing was changed"),
+      "\(unconfirmed)"
+    )
+    let sameClusterID = try Self.kvd([
+      "--force-new-cluster", "--cluster-id", "e2e0", "--data-dir", path, "--yes",
+    ])
+    #expect(
+      sameClusterID.code == 64 && sameClusterID.standardError.contains("differ from the old"),
+      "\(sameClusterID)"
+    )
+    let recovery = try Self.kvd([
+      "--force-new-cluster", "--cluster-id", "e2e2", "--data-dir", path, "--yes",
+    ])
+    #expect(
+      recovery.code == 0 && recovery.standardError.contains("\(path)/before-e2e2"),
+      "\(recovery)"
+    )
+    #expect(recovery.standardError.contains("missing from this log will be lost"), "\(recovery)")
 
-    servers.cluster = "e2e2"
+    servers.clusterID = "e2e2"
     try servers.start(survivor)
-    let alone = try servers.client(of: [survivor])
-    #expect(try await Self.missing(acknowledged, in: alone).isEmpty)
-    try await alone.put([1], [2])
-    try await Self.meetOldMember(first, survivor, servers)
-    // The old files are what they were: a member's directory, if nobody had gone on without it.
-    let old = try Kvctl(["journal", "check", "\(path)/before-e2e2"], endpoints: [])
-    #expect([0, 8].contains(old.code) && old.output.contains("of cluster e2e0"), "\(old)")
-    // It is not alone for long.
+    let survivorClient = try servers.client(of: [survivor])
+    #expect(try await Self.missingKeys(acknowledged, in: survivorClient).isEmpty)
+    try await survivorClient.put([1], [2])
+    try await Self.expectOldMemberIsRejected(firstVictim, survivor, servers)
+    // The original files are preserved as a data directory of the old cluster.
+    let journalCheck = try Kvctl(["journal", "check", "\(path)/before-e2e2"], endpoints: [])
+    #expect(
+      [0, 8].contains(journalCheck.code) && journalCheck.output.contains("of cluster e2e0"),
+      "\(journalCheck)"
+    )
+    // The recovered cluster can add new members.
     try servers.join(4)
     try await servers.waitForStatus(of: 4)
-    let added = try Kvctl(
+    let addResult = try Kvctl(
       ["member", "add", servers.endpoint(4)],
       endpoints: [servers.endpoint(survivor)]
     )
-    #expect(added.code == 0, "\(added)")
-    #expect(try await Self.missing(acknowledged, in: try servers.client(of: [4])).isEmpty)
+    #expect(addResult.code == 0, "\(addResult)")
+    #expect(try await Self.missingKeys(acknowledged, in: try servers.client(of: [4])).isEmpty)
   }
 
-  /// A member of the old cluster comes back, and the new one has nothing to do with it.
-  private static func meetOldMember(
-    _ old: Int,
+  /// Restarts a member of the old cluster and checks that the recovered cluster rejects it.
+  private static func expectOldMemberIsRejected(
+    _ oldMember: Int,
     _ survivor: Int,
     _ servers: Servers
   ) async throws {
-    servers.cluster = "e2e0"
-    try servers.start(old)
-    try await servers.waitForStatus(of: survivor) { $0[.refusedHellos] > 0 }
-    servers.cluster = "e2e2"
-    let reports = try await servers.client(of: [old, survivor]).admin.status()
+    servers.clusterID = "e2e0"
+    try servers.start(oldMember)
+    try await servers.waitForStatus(of: survivor) { $0[.rejectedHandshakes] > 0 }
+    servers.clusterID = "e2e2"
+    let reports = try await servers.client(of: [oldMember, survivor]).admin.status()
     #expect(reports.first?.status?.role != .leader && reports.last?.status?.role == .leader)
     #expect(reports.last?.status?.members.map(\.id) == [UInt64(survivor)])
-    servers.crash(old)
+    servers.crash(oldMember)
   }
 
-  /// A value that was overwritten comes back, by a moment between the two writes.
+  /// Recovers an overwritten value by restoring to a time between the two writes.
   // Invariants: K10.
   @Test(.timeLimit(.minutes(2)))
-  func anyMomentOfAnArchiveComesBack() async throws {
-    let servers = try Servers(1, ["--snapshot-mb", "1", "--keep-log", "7d"])
-    defer { servers.end() }
+  func restoresArchiveToPointInTime() async throws {
+    let servers = try Servers(1, ["--snapshot-threshold", "1MiB", "--log-retention", "7d"])
+    defer { servers.shutDown() }
     let cluster = try servers.client()
     try await cluster.put([1], [1])
-    // The cluster's time stands still with its leader.
+    // Cluster time doesn't advance while the leader is paused.
     try servers.pause(1)
     try await Task.sleep(for: .milliseconds(2500))
     servers.resume(1)
-    // Whole seconds: the moment lies between the writes.
+    // The timestamp is truncated to seconds, so leave enough margin for it to fall between the
+    // writes.
     try await Task.sleep(for: .seconds(2))
-    let moment = ISO8601DateFormatter().string(from: Date())
+    let timestamp = ISO8601DateFormatter().string(from: Date())
     try await Task.sleep(for: .seconds(1))
     try await cluster.put([1], [2])
     let value = [UInt8](repeating: 7, count: 1_000_000)
-    for number in 0..<60 { try await cluster.put([2, UInt8(number)], value) }
-    let archive = "\(servers.folder)/d1/archive"
+    for index in 0..<60 { try await cluster.put([2, UInt8(index)], value) }
+    let archive = "\(servers.directory)/d1/archive"
     try await eventually {
       (try? FileManager.default.contentsOfDirectory(atPath: archive)) ?? []
     } satisfies: {
       $0.contains { $0.hasSuffix(".log") }
     }
     servers.crash(1)
-    let path = "\(servers.folder)/d1"
-    let restored = try Servers(1, ["--restore", path, "--until", moment], cluster: "e2e1")
-    defer { restored.end() }
-    let found = try await restored.client().get([1])
-    #expect(found?.value == [1], "\(restored.log(1))")
-    let late = try Servers(1, ["--restore", path], cluster: "e2e1")
-    defer { late.end() }
-    let last = try await late.client().get([1])
-    let big = try await late.client().get([2, 59])
-    #expect(last?.value == [2] && big?.value == value, "\(late.log(1))")
-    let early = try Self.kvd([
-      "--id", "1", "--cluster", "e2e1", "--peers", "1=unix:\(servers.folder)/x", "--found",
-      "--data", "\(servers.folder)/x1", "--restore", path, "--until", "1999-01-01T00:00:00Z",
+    let path = "\(servers.directory)/d1"
+    let restoredServers = try Servers(
+      1,
+      ["--restore", path, "--restore-until", timestamp],
+      clusterID: "e2e1"
+    )
+    defer { restoredServers.shutDown() }
+    let entry = try await restoredServers.client().get([1])
+    #expect(entry?.value == [1], "\(restoredServers.log(1))")
+    let latestServers = try Servers(1, ["--restore", path], clusterID: "e2e1")
+    defer { latestServers.shutDown() }
+    let latestEntry = try await latestServers.client().get([1])
+    let largeEntry = try await latestServers.client().get([2, 59])
+    #expect(latestEntry?.value == [2] && largeEntry?.value == value, "\(latestServers.log(1))")
+    let tooEarly = try Self.kvd([
+      "--id", "1", "--cluster-id", "e2e1", "--peers", "1=unix:\(servers.directory)/x",
+      "--bootstrap",
+      "--data-dir", "\(servers.directory)/x1", "--restore", path, "--restore-until",
+      "1999-01-01T00:00:00Z",
     ])
-    #expect(early.code == 65 && early.complaint.contains("begins after"), "\(early)")
+    #expect(tooEarly.code == 65 && tooEarly.standardError.contains("begins after"), "\(tooEarly)")
   }
 
   @Test(.timeLimit(.minutes(2)))
-  func everyMistakeIsToldWithWhatToDo() async throws {
+  func reportsActionableBackupAndRestoreErrors() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
     try await servers.client().put([1], [2])
-    let file = "\(servers.folder)/backup"
-    func said(_ words: [String], _ endpoints: [String]? = nil) throws -> (Int32, String) {
-      let result = try Kvctl(words, endpoints: endpoints ?? servers.endpoints)
-      return (result.code, result.complaint)
+    let file = "\(servers.directory)/backup"
+    func kvctl(_ arguments: [String], _ endpoints: [String]? = nil) throws -> (Int32, String) {
+      let result = try Kvctl(arguments, endpoints: endpoints ?? servers.endpoints)
+      return (result.code, result.standardError)
     }
-    let whole = try said(["backup", file])
-    #expect(whole.0 == 0 && whole.1.isEmpty, "\(whole)")
-    let kept = try Data(contentsOf: URL(fileURLWithPath: file))
-    #expect(try said(["backup", file], ["unix:/tmp/roost-nobody"]).0 == 5)
-    #expect(try Data(contentsOf: URL(fileURLWithPath: file)) == kept)
-    let nowhere = try said(["backup", "\(servers.folder)/none/backup"])
-    #expect(nowhere.0 == 1 && nowhere.1.contains("No such file or directory"), "\(nowhere)")
-    #expect(try said(["backup", servers.folder]).0 == 2)
-    #expect(try said(["backup", "/dev/full"]).0 == 2)
-    #expect(try said(["backup", "check", "\(servers.folder)/none"]).0 == 1)
-    try kept.dropLast(9).write(to: URL(fileURLWithPath: file + "-cut"))
-    let cut = try said(["backup", "check", file + "-cut"])
-    #expect(cut.0 == 9 && cut.1.contains("is damaged at byte"), "\(cut)")
+    let success = try kvctl(["backup", file])
+    #expect(success.0 == 0 && success.1.isEmpty, "\(success)")
+    let backupData = try Data(contentsOf: URL(fileURLWithPath: file))
+    #expect(try kvctl(["backup", file], ["unix:/tmp/roost-nobody"]).0 == 5)
+    #expect(try Data(contentsOf: URL(fileURLWithPath: file)) == backupData)
+    let missingDirectory = try kvctl(["backup", "\(servers.directory)/none/backup"])
+    #expect(
+      missingDirectory.0 == 1 && missingDirectory.1.contains("No such file or directory"),
+      "\(missingDirectory)"
+    )
+    #expect(try kvctl(["backup", servers.directory]).0 == 2)
+    #expect(try kvctl(["backup", "/dev/full"]).0 == 2)
+    #expect(try kvctl(["backup", "check", "\(servers.directory)/none"]).0 == 1)
+    try backupData.dropLast(9).write(to: URL(fileURLWithPath: file + "-cut"))
+    let truncated = try kvctl(["backup", "check", file + "-cut"])
+    #expect(truncated.0 == 9 && truncated.1.contains("is corrupt at byte"), "\(truncated)")
 
-    func restore(_ file: String, _ words: [String]) throws -> (Int32, String) {
-      let folder = "\(servers.folder)/new"
+    func restore(_ file: String, _ arguments: [String]) throws -> (Int32, String) {
+      let directory = "\(servers.directory)/new"
       let result = try Self.kvd(
-        ["--id", "1", "--data", folder, "--peers", "1=unix:\(servers.folder)/new1"]
-          + ["--restore", file] + words
+        ["--id", "1", "--data-dir", directory, "--peers", "1=unix:\(servers.directory)/new1"]
+          + ["--restore", file] + arguments
       )
-      return (result.code, result.complaint)
+      return (result.code, result.standardError)
     }
-    let damaged = try restore(file + "-cut", ["--found", "--cluster", "e2e1"])
-    #expect(damaged.0 == 65 && damaged.1.contains("is damaged at byte"), "\(damaged)")
-    let noFile = try restore(file + "-none", ["--found", "--cluster", "e2e1"])
+    let corrupt = try restore(file + "-cut", ["--bootstrap", "--cluster-id", "e2e1"])
+    #expect(corrupt.0 == 65 && corrupt.1.contains("is corrupt at byte"), "\(corrupt)")
+    let noFile = try restore(file + "-none", ["--bootstrap", "--cluster-id", "e2e1"])
     #expect(noFile.0 == 65 && noFile.1.contains("No such file"), "\(noFile)")
-    let same = try restore(file, ["--found", "--cluster", "e2e0"])
-    #expect(same.0 == 78 && same.1.contains("another number"), "\(same)")
-    let notFound = try restore(file, ["--cluster", "e2e1"])
-    #expect(notFound.0 == 78 && notFound.1.contains("--bootstrap"), "\(notFound)")
-    let missing = servers.folder + "/missing"
-    let nothing = try Self.kvd(["--recover", "--cluster", "e2e1", "--data", missing])
-    #expect(nothing.code == 65 && !FileManager.default.fileExists(atPath: missing))
+    let sameClusterID = try restore(file, ["--bootstrap", "--cluster-id", "e2e0"])
+    #expect(
+      sameClusterID.0 == 78 && sameClusterID.1.contains("different --cluster-id"),
+      "\(sameClusterID)"
+    )
+    let withoutBootstrap = try restore(file, ["--cluster-id", "e2e1"])
+    #expect(
+      withoutBootstrap.0 == 78 && withoutBootstrap.1.contains("--bootstrap"),
+      "\(withoutBootstrap)"
+    )
+    let missingPath = servers.directory + "/missing"
+    let recovery = try Self.kvd([
+      "--force-new-cluster", "--cluster-id", "e2e1", "--data-dir", missingPath,
+    ])
+    #expect(recovery.code == 65 && !FileManager.default.fileExists(atPath: missingPath))
   }
 }

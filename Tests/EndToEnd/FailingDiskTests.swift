@@ -3,38 +3,42 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Real processes whose disk fails, where this process may make it so.
-@Suite(.inTurn) struct FailingDiskTests {
-  /// A file that may not be changed any more, even by who has it open: the nearest to a broken disk that needs none.
-  private static func setChangeable(_ isChangeable: Bool, _ path: String) -> Bool {
-    let words = [isChangeable ? "-i" : "+i", path]
-    return (try? Program("/usr/bin/chattr", words))?.end() == 0
+/// Tests disk write failures on a real server, if the test process has the privileges to cause
+/// them.
+@Suite(.realTime) struct FailingDiskTests {
+  /// Clears or sets a file's immutable attribute and returns whether that succeeded.
+  ///
+  /// Writes to an immutable file fail even through open descriptors, which simulates a disk
+  /// failure.
+  private static func setMutable(_ isMutable: Bool, _ path: String) -> Bool {
+    let arguments = [isMutable ? "-i" : "+i", path]
+    return (try? TestProcess("/usr/bin/chattr", arguments))?.waitForExit() == 0
   }
 
   @Test(.timeLimit(.minutes(2)))
-  func aFailedWriteEndsTheProcessAndARestartReadsWhatIsTrue() async throws {
+  func nodeExitsOnWriteFailureAndRecoversOnRestart() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
     let cluster = try servers.client()
-    for number in 0..<20 {
-      try await cluster.put(Array("key \(number)".utf8), Array("\(number)".utf8))
+    for index in 0..<20 {
+      try await cluster.put(Array("key \(index)".utf8), Array("\(index)".utf8))
     }
-    let log = servers.folder + "/d1/0000000000000001.log"
-    guard Self.setChangeable(false, log) else { return print("no file can be locked here") }
-    defer { _ = Self.setChangeable(true, log) }
+    let log = servers.directory + "/d1/0000000000000001.log"
+    guard Self.setMutable(false, log) else { return print("skipped: chattr +i is unavailable") }
+    defer { _ = Self.setMutable(true, log) }
     await #expect(throws: (any Error).self) {
       try await servers.client(timeout: .seconds(2)).put(Array("lost".utf8), Array("lost".utf8))
     }
-    #expect(servers.waitForEnd(of: 1) == 74)
-    #expect(servers.log(1).contains("the log can't be written"))
-    #expect(Self.setChangeable(true, log))
+    #expect(servers.waitForExit(of: 1) == 74)
+    #expect(servers.log(1).contains("cannot write the log"))
+    #expect(Self.setMutable(true, log))
     try servers.start(1)
     _ = try await servers.leader()
-    let again = try servers.client()
-    for number in 0..<20 {
-      let found = try await again.get(Array("key \(number)".utf8))
-      #expect(found?.value == Array("\(number)".utf8))
+    let newClient = try servers.client()
+    for index in 0..<20 {
+      let entry = try await newClient.get(Array("key \(index)".utf8))
+      #expect(entry?.value == Array("\(index)".utf8))
     }
   }
 }

@@ -3,24 +3,26 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Real processes under real faults, checked by what their clients saw.
+/// Injects faults into real servers and checks that the clients' histories are linearizable.
 ///
-/// `ROOST_SOAK_SECONDS=600 swift test --filter HistoryTests` makes each run longer, and pauses up to 30 s long.
-@Suite(.inTurn) struct HistoryTests {
-  private static let soak = ProcessInfo.processInfo.environment["ROOST_SOAK_SECONDS"]
+/// Run `ROOST_SOAK_SECONDS=600 swift test --filter HistoryTests` for longer runs with pauses of up
+/// to 30 s.
+@Suite(.realTime) struct HistoryTests {
+  private static let soakSeconds = ProcessInfo.processInfo.environment["ROOST_SOAK_SECONDS"]
     .flatMap { Int($0) }
-  private static let duration = Duration.seconds(soak ?? scaled(0, full: 12))
-  private static let limit = soak.map { 20 + $0 / 30 } ?? 5
-  private static let longestPause = soak == nil ? scaled(1000, full: 2000) : 30_000
+  private static let duration = Duration.seconds(soakSeconds ?? scaled(0, full: 12))
+  private static let timeLimitMinutes = soakSeconds.map { 20 + $0 / 30 } ?? 5
+  private static let maxPauseMilliseconds = soakSeconds == nil ? scaled(1000, full: 2000) : 30_000
 
-  /// Lets `count` clients work while `fault` strikes again and again, and for a while after it.
-  private static func storm(
+  /// Runs `count` clients while repeatedly injecting `fault`, and keeps them running after
+  /// recovery.
+  private static func runWithFaults(
     _ count: Int,
     _ clients: RecordedClients,
     of servers: Servers,
     _ fault: () async throws -> Void
   ) async throws {
-    try await clients.work(count) {
+    try await clients.runWorkload(count) {
       let start = ContinuousClock.now
       for _ in 0..<2 { try await fault() }
       while ContinuousClock.now - start < duration { try await fault() }
@@ -33,30 +35,34 @@ import Testing
     try await Task.sleep(for: .milliseconds(Int.random(in: milliseconds)))
   }
 
-  /// Lets the clients go on after the faults until there is something to check, however slow the machine is.
+  /// Waits until the clients have completed enough calls for a meaningful check, even on a slow
+  /// machine.
   private static func wait(for clients: RecordedClients) async throws {
-    let target = max(200, clients.answered + 30)
-    try await eventually({ clients.answered }) { $0 >= target }
+    let target = max(200, clients.completedCount + 30)
+    try await eventually({ clients.completedCount }) { $0 >= target }
   }
 
   /// Waits until the clients have completed more calls, so that a fault hits a working cluster.
   private static func waitForProgress(of clients: RecordedClients) async throws {
-    let target = clients.answered + .random(in: 30...scaled(60, full: 600))
-    try await eventually({ clients.answered }) { $0 >= target }
+    let target = clients.completedCount + .random(in: 30...scaled(60, full: 600))
+    try await eventually({ clients.completedCount }) { $0 >= target }
   }
 
   private static func check(_ clients: RecordedClients) {
-    clients.check()
-    #expect(clients.answered >= 200, "\(clients.answered) answers, \(clients.unknown) unknown")
+    clients.checkLinearizability()
+    #expect(
+      clients.completedCount >= 200,
+      "\(clients.completedCount) completed, \(clients.unknownCount) unknown"
+    )
   }
 
-  @Test(.timeLimit(.minutes(limit)))
-  func killedNodesLoseAndRepeatNothing() async throws {
-    let servers = try Servers(3, ["--snapshot-mb", "1"])
-    defer { servers.end() }
+  @Test(.timeLimit(.minutes(timeLimitMinutes)))
+  func historyIsLinearizableDuringCrashes() async throws {
+    let servers = try Servers(3, ["--snapshot-threshold", "1MiB"])
+    defer { servers.shutDown() }
     _ = try await servers.leader()
     let clients = RecordedClients(of: servers)
-    try await Self.storm(6, clients, of: servers) {
+    try await Self.runWithFaults(6, clients, of: servers) {
       try await Self.waitForProgress(of: clients)
       let victims =
         Bool.random() ? [try await servers.leader()] : Array((1...3).shuffled().prefix(2))
@@ -67,94 +73,102 @@ import Testing
     Self.check(clients)
   }
 
-  @Test(.timeLimit(.minutes(limit)))
-  func pausedNodesServeNothingOldWhenTheyWake() async throws {
+  @Test(.timeLimit(.minutes(timeLimitMinutes)))
+  func historyIsLinearizableDuringPauses() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
     let clients = RecordedClients(of: servers)
-    try await Self.storm(6, clients, of: servers) {
+    try await Self.runWithFaults(6, clients, of: servers) {
       try await Self.waitForProgress(of: clients)
       let victim = Int.random(in: 0..<3) < 2 ? try await servers.leader() : Int.random(in: 1...3)
       try servers.pause(victim)
-      try await Self.sleep(scaled(700, full: 200)...Self.longestPause)
+      try await Self.sleep(scaled(700, full: 200)...Self.maxPauseMilliseconds)
       servers.resume(victim)
     }
     Self.check(clients)
   }
 
-  /// Hundreds of connections come and go at once, many in the middle of a hello or a frame.
-  @Test(.timeLimit(.minutes(limit)))
-  func aStormOfConnectionsHarmsNobodyElse() async throws {
+  /// Opens and closes hundreds of connections, many of them partway through a handshake or frame.
+  @Test(.timeLimit(.minutes(timeLimitMinutes)))
+  func connectionStormDoesNotAffectOtherClients() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
     let clients = RecordedClients(of: servers)
-    let before = try await Self.descriptorCounts(of: servers)
-    try await Self.storm(4, clients, of: servers) {
+    let initialCounts = try await Self.descriptorCounts(of: servers)
+    try await Self.runWithFaults(4, clients, of: servers) {
       for node in 1...3 {
-        var storm: [WireClient] = []
+        var connections: [WireClient] = []
         for _ in 0..<100 {
-          guard let one = try? WireClient(to: servers.endpoint(node)) else { continue }
-          try one.send([UInt8](repeating: 0, count: .random(in: 0...30)))
-          storm.append(one)
+          guard let connection = try? WireClient(to: servers.endpoint(node)) else { continue }
+          try connection.send([UInt8](repeating: 0, count: .random(in: 0...30)))
+          connections.append(connection)
         }
-        #expect(storm.count > 90)
+        #expect(connections.count > 90)
       }
       try await Self.waitForProgress(of: clients)
     }
     Self.check(clients)
-    // What came has gone.
+    // The closed connections must not leak file descriptors.
     for node in 1...3 {
-      try await eventually({ try servers.descriptorCount(of: node) }) { $0 <= before[node - 1] }
+      try await eventually({ try servers.descriptorCount(of: node) }) {
+        $0 <= initialCounts[node - 1]
+      }
     }
   }
 
-  /// How many descriptors each node has once all have found each other: the numbers rest for a second.
+  /// Returns each node's file descriptor count after the counts have been stable for one second.
+  ///
+  /// By then, all peer connections are established.
   private static func descriptorCounts(of servers: Servers) async throws -> [Int] {
     var counts: [Int] = []
-    var equal = 0
-    while equal < 20 {
-      let now = try (1...3).map { try servers.descriptorCount(of: $0) }
-      equal = now == counts ? equal + 1 : 0
-      counts = now
+    var stableSamples = 0
+    while stableSamples < 20 {
+      let currentCounts = try (1...3).map { try servers.descriptorCount(of: $0) }
+      stableSamples = currentCounts == counts ? stableSamples + 1 : 0
+      counts = currentCounts
       try await Task.sleep(for: .milliseconds(50))
     }
     return counts
   }
 
-  /// A prepared segment has to be used up before anything is missing, which the clients alone do slowly.
-  private static func writeUntilADiskIsFull(_ servers: Servers) async throws {
-    // Who leads when the first disk is full may change, and a call that can't be answered is of no use here.
-    let filler = try servers.client(timeout: .seconds(1))
-    let large = [UInt8](repeating: 7, count: 1 << 20)
+  /// Writes large values until a node reports a full disk.
+  ///
+  /// A node must exhaust its preallocated segment first, which the regular workload does too
+  /// slowly.
+  private static func writeUntilDiskIsFull(_ servers: Servers) async throws {
+    // Use a short timeout, because leadership may change and calls may stall once a disk is full.
+    let writer = try servers.client(timeout: .seconds(1))
+    let largeValue = [UInt8](repeating: 7, count: 1 << 20)
     try await eventually {
-      _ = try? await filler.put([9], large)
+      _ = try? await writer.put([9], largeValue)
       return servers.anyLog(contains: "the disk is full")
     }
-    await filler.close()
+    await writer.close()
   }
 
-  /// A disk that fills up refuses writes, keeps what it acknowledged, and goes on when there is room.
-  @Test(.timeLimit(.minutes(limit)))
-  func aFullDiskLosesNothingAndRecovers() async throws {
+  /// A node with a full disk rejects writes, retains acknowledged data, and resumes once space is
+  /// freed.
+  @Test(.timeLimit(.minutes(timeLimitMinutes)))
+  func recoversFromFullDiskWithoutDataLoss() async throws {
     let servers = try Servers(3, diskMegabytes: 100)
-    defer { servers.end() }
-    guard servers.hasOwnDisks else { return }
+    defer { servers.shutDown() }
+    guard servers.hasDedicatedDisks else { return }
     _ = try await servers.leader()
     let clients = RecordedClients(of: servers)
-    try await clients.work(4) {
+    try await clients.runWorkload(4) {
       try await Self.waitForProgress(of: clients)
       let leader = try await servers.leader()
       for node in [leader, leader % 3 + 1] { try servers.fillDisk(of: node) }
-      // Two of three disks are full: nothing can be committed, and no client is told that it was.
-      try await Self.writeUntilADiskIsFull(servers)
-      for node in [leader, leader % 3 + 1] { try servers.emptyDisk(of: node) }
-      try await eventually { servers.anyLog(contains: "has room again") }
+      // With two of three disks full, no write can be committed or acknowledged.
+      try await Self.writeUntilDiskIsFull(servers)
+      for node in [leader, leader % 3 + 1] { try servers.freeDiskSpace(of: node) }
+      try await eventually { servers.anyLog(contains: "disk space is available again") }
       try await Self.wait(for: clients)
     }
     #expect(servers.anyLog(contains: "the disk is full"))
-    #expect(servers.anyLog(contains: "has room again"))
+    #expect(servers.anyLog(contains: "disk space is available again"))
     Self.check(clients)
     let cluster = try servers.client()
     // Each node notices the free space on its own timer, so the leader may still reject writes.
@@ -168,7 +182,7 @@ import Testing
     }
     for node in 1...3 { servers.crash(node) }
     for node in 1...3 { try servers.start(node) }
-    let found = try await cluster.get([1])
-    #expect(found?.value == [2])
+    let entry = try await cluster.get([1])
+    #expect(entry?.value == [2])
   }
 }

@@ -3,28 +3,33 @@ import Foundation
 import TestSupport
 import Testing
 
-/// `kvctl journal` on the directory of a real server.
-@Suite(.inTurn) struct JournalCommandTests {
+/// Tests `kvctl journal` on a real server's data directory.
+@Suite(.realTime) struct JournalCommandTests {
   @Test(.timeLimit(.minutes(5)))
-  func aDirectoryIsCheckedAndDumpedFromTheShell() async throws {
+  func checksAndDumpsDataDirectory() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let cluster = try servers.client()
-    for number in 0..<20 { try await cluster.put(Array("k\(number)".utf8), [1, 2, 3]) }
+    for index in 0..<20 { try await cluster.put(Array("k\(index)".utf8), [1, 2, 3]) }
     let status = try #require(await cluster.admin.status().first?.status)
     #expect(status.journal == "io_uring" || status.journal.hasPrefix("fdatasync on a thread"))
 
-    let path = "\(servers.folder)/d1"
-    let locked = try Kvctl(["journal", "check", path], endpoints: [])
-    #expect(locked.code == 1 && locked.output.contains("another process"), "\(locked.output)")
+    let path = "\(servers.directory)/d1"
+    let lockedResult = try Kvctl(["journal", "check", path], endpoints: [])
+    #expect(
+      lockedResult.code == 1 && lockedResult.output.contains("another process"),
+      "\(lockedResult.output)"
+    )
     #expect(servers.stop(1) == 0)
-    let sound = try Kvctl(["journal", "check", path], endpoints: [])
-    #expect(sound.code == 0, "\(sound.output)")
-    #expect(sound.output.contains("entries, the last is") && sound.output.contains("node 1 of"))
-    #expect(sound.complaint.contains("reading 0000000000000001.log"))
+    let validResult = try Kvctl(["journal", "check", path], endpoints: [])
+    #expect(validResult.code == 0, "\(validResult.output)")
+    #expect(
+      validResult.output.contains("entries, last index") && validResult.output.contains("node 1 of")
+    )
+    #expect(validResult.standardError.contains("reading 0000000000000001.log"))
     let dump = try Kvctl(["journal", "dump", path], endpoints: [])
     #expect(dump.code == 0 && dump.output.contains("entry 2 of term"), "\(dump.output)")
-    #expect(dump.complaint.contains("reading 0000000000000001.log"))
+    #expect(dump.standardError.contains("reading 0000000000000001.log"))
 
     let log = URL(filePath: "\(path)/0000000000000001.log")
     let file = try FileHandle(forUpdating: log)
@@ -33,8 +38,11 @@ import Testing
     try file.seek(toOffset: 4096 + 100)
     try file.write(contentsOf: Data([byte ^ 16]))
     try file.close()
-    let damaged = try Kvctl(["journal", "check", path], endpoints: [])
-    #expect(damaged.code == 9, "\(damaged.output)")
-    #expect(damaged.output.contains("0000000000000001.log"), "the file is named")
+    let corruptResult = try Kvctl(["journal", "check", path], endpoints: [])
+    #expect(corruptResult.code == 9, "\(corruptResult.output)")
+    #expect(
+      corruptResult.output.contains("0000000000000001.log"),
+      "the output should name the file"
+    )
   }
 }

@@ -4,27 +4,28 @@ import Synchronization
 import Testing
 
 extension Servers {
-  /// Runs `work` while one leader after the other is killed and comes back, and answers what it returned.
-  func whileLeadersAreKilled<Result: Sendable>(
+  /// Runs `work` while repeatedly killing and restarting the current leader, and returns its
+  /// result.
+  func withLeaderCrashes<Result: Sendable>(
     _ work: @escaping @Sendable () async throws -> Result
   ) async throws -> Result {
-    let ends = Tally()
+    let completions = AtomicCounter()
     let task = Task {
-      defer { ends.add() }
+      defer { completions.increment() }
       return try await work()
     }
     for kills in 0..<scaled(3, full: 20) {
       let leader = try await leader()
       // Each leader serves longer than the last, so the work progresses on a slow machine too.
       try await Task.sleep(for: .milliseconds(100) * kills)
-      if kills > 0, ends.count > 0 { break }
+      if kills > 0, completions.count > 0 { break }
       crash(leader)
       try start(leader)
     }
     return try await task.value
   }
 
-  /// So many clients of their own, as separate processes would be.
+  /// Creates `count` independent clients to simulate separate processes.
   func clients(_ count: Int, sessionLifetime: Duration = .seconds(10)) throws -> [Cluster] {
     var configuration = configuration()
     configuration.sessionLifetime = sessionLifetime
@@ -32,39 +33,39 @@ extension Servers {
   }
 }
 
-/// A number that tasks count up.
-final class Tally: Sendable {
-  private let number = Atomic(0)
-  var count: Int { number.load(ordering: .relaxed) }
+/// A counter that can be shared between tasks.
+final class AtomicCounter: Sendable {
+  private let value = Atomic(0)
+  var count: Int { value.load(ordering: .relaxed) }
 
-  /// Counts one more, and answers the number.
+  /// Increments the counter and returns the new value.
   @discardableResult
-  func add() -> Int { number.add(1, ordering: .relaxed).newValue }
+  func increment() -> Int { value.add(1, ordering: .relaxed).newValue }
 }
 
-/// What tasks write down.
-final class Notebook<Note: Sendable>: Sendable {
-  private let state = Mutex<[Note]>([])
-  var notes: [Note] { state.withLock { $0 } }
-  func write(_ note: Note) { state.withLock { $0.append(note) } }
+/// An append-only list that can be shared between tasks.
+final class ConcurrentList<Element: Sendable>: Sendable {
+  private let state = Mutex<[Element]>([])
+  var elements: [Element] { state.withLock { $0 } }
+  func append(_ element: Element) { state.withLock { $0.append(element) } }
 }
 
-/// Counts how many are somewhere at the same time.
-final class Crowd: Sendable {
-  private let state = Mutex((now: 0, most: 0, total: 0))
+/// Tracks how many tasks are running a section of code concurrently.
+final class ConcurrencyTracker: Sendable {
+  private let state = Mutex((current: 0, peak: 0, total: 0))
 
-  /// The most that were there at a time, and how many came in all.
-  var most: Int { state.withLock { $0.most } }
+  /// The highest number of tasks that were in the section at the same time.
+  var peak: Int { state.withLock { $0.peak } }
   var total: Int { state.withLock { $0.total } }
-  var now: Int { state.withLock { $0.now } }
+  var current: Int { state.withLock { $0.current } }
 
-  func pass<Result>(_ body: () async throws -> Result) async rethrows -> Result {
+  func track<Result>(_ body: () async throws -> Result) async rethrows -> Result {
     state.withLock { state in
-      state.now += 1
+      state.current += 1
       state.total += 1
-      state.most = max(state.most, state.now)
+      state.peak = max(state.peak, state.current)
     }
-    defer { state.withLock { $0.now -= 1 } }
+    defer { state.withLock { $0.current -= 1 } }
     return try await body()
   }
 }

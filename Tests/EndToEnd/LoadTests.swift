@@ -6,121 +6,129 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Many at once.
-@Suite(.inTurn) struct LoadTests {
+/// Tests resource usage and failover time under load.
+@Suite(.realTime) struct LoadTests {
   @Test(.timeLimit(.minutes(3)))
-  func tenThousandIdleConnectionsAndSomeWorkGoTogether() async throws {
+  func servesRequestsWithThousandsOfIdleConnections() async throws {
     let count = min(scaled(1000, full: 10_000), RoostPlatform.Process.descriptorLimit / 2)
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let leader = try await servers.leader()
-    var idle: [WireClient] = []
-    for _ in 0..<count { idle.append(try WireClient(to: servers.endpoint(leader))) }
-    let asked = try #require(idle.last)
-    #expect(try asked.status()[.clientConnections] >= UInt64(count))
+    var idleClients: [WireClient] = []
+    for _ in 0..<count { idleClients.append(try WireClient(to: servers.endpoint(leader))) }
+    let lastClient = try #require(idleClients.last)
+    #expect(try lastClient.status()[.clientConnections] >= UInt64(count))
     let clients = RecordedClients(of: servers)
-    try await clients.work(8) {
-      try await eventually({ clients.answered }) { $0 > 300 }
+    try await clients.runWorkload(8) {
+      try await eventually({ clients.completedCount }) { $0 > 300 }
     }
-    clients.check()
-    #expect(clients.answered > 300 && clients.unknown == 0, "\(clients.answered)")
-    // Each of them is served when it wakes.
-    for place in stride(from: 0, to: count, by: count / 20) {
-      #expect(try idle[place].status().node == NodeID(UInt64(leader)))
+    clients.checkLinearizability()
+    #expect(clients.completedCount > 300 && clients.unknownCount == 0, "\(clients.completedCount)")
+    // The idle connections must still be usable.
+    for index in stride(from: 0, to: count, by: count / 20) {
+      #expect(try idleClients[index].status().node == NodeID(UInt64(leader)))
     }
     let bytes = try servers.residentBytes(of: leader)
     #expect(bytes < scaled(100, full: 400) << 20, "\(bytes >> 20) MiB for \(count) connections")
   }
 
-  /// The first write after `kill -9` of the leader, with the defaults.
+  /// Measures the latency of the first write after `kill -9` of the leader, with default timeouts.
   ///
-  /// `ROOST_KILLS=10` for as many.
+  /// Set `ROOST_KILLS` to change the number of kills.
   @Test(.timeLimit(.minutes(5)))
-  func theFirstWriteAfterTheLeaderIsKilledTakesLessThanASecond() async throws {
+  func failoverCompletesWithinOneSecond() async throws {
     let kills = ProcessInfo.processInfo.environment["ROOST_KILLS"].flatMap { Int($0) } ?? 2
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let cluster = try servers.client()
-    var times: [Int] = []
-    for number in 0..<kills {
+    var latencies: [Int] = []
+    for index in 0..<kills {
       let leader = try await servers.leader()
-      try await cluster.put([1], [UInt8(number % 256)])
+      try await cluster.put([1], [UInt8(index % 256)])
       let start = ContinuousClock.now
       servers.crash(leader)
-      try await cluster.put([2], [UInt8(number % 256)])
-      let took = ContinuousClock.now - start
-      times.append(Int(took / .milliseconds(1)))
+      try await cluster.put([2], [UInt8(index % 256)])
+      let elapsed = ContinuousClock.now - start
+      latencies.append(Int(elapsed / .milliseconds(1)))
       try servers.start(leader)
     }
-    print("first write after the kill of the leader, ms: \(times.sorted())")
-    // A machine that tests many things at once may be late; a lone run holds the promise.
-    #expect(times.allSatisfy { $0 < (kills > 2 ? 1000 : 3000) }, "\(times)")
+    print("first write latency after leader crash (ms): \(latencies.sorted())")
+    // Concurrent tests can delay failover, so enforce the 1 s limit only in a dedicated run with
+    // more kills.
+    #expect(latencies.allSatisfy { $0 < (kills > 2 ? 1000 : 3000) }, "\(latencies)")
   }
 
-  /// Over and over: nothing is left behind.
+  /// Checks that connection churn leaks neither file descriptors nor memory.
   ///
-  /// `ROOST_SOAK_CONNECTIONS=1000000` for as many.
+  /// Set `ROOST_SOAK_CONNECTIONS` to change the number of connections, for example to 1000000.
   @Test(.timeLimit(.minutes(60)))
-  func connectionsThatComeAndGoLeaveNothingBehind() async throws {
-    let asked = ProcessInfo.processInfo.environment["ROOST_SOAK_CONNECTIONS"].flatMap { Int($0) }
+  func connectionChurnDoesNotLeakResources() async throws {
+    let connectionCount = ProcessInfo.processInfo.environment["ROOST_SOAK_CONNECTIONS"].flatMap {
+      Int($0)
+    }
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
     let start = ContinuousClock.now
-    let keeper = try WireClient(to: servers.endpoint(1))
-    let session = try keeper.openSession()
-    _ = try keeper.put("k", [1])
-    for round in 0..<4 { try Self.visit(servers, session, round) }
-    try await Self.waitUntilAlone(keeper)
-    let before = (try servers.descriptorCount(of: 1), try servers.residentBytes(of: 1))
-    let rounds = (asked ?? scaled(500, full: 3000)) / Self.crowd
-    for round in 0..<rounds { try Self.visit(servers, session, round) }
-    try await Self.waitUntilAlone(keeper)
-    try await eventually({ try servers.descriptorCount(of: 1) }) { $0 <= before.0 }
-    let grown = try servers.residentBytes(of: 1) - before.1
-    #expect(grown < 48 << 20, "grew by \(grown >> 20) MiB")
-    let accepted = try keeper.status()[.accepted]
-    print("\(accepted) connections in \(ContinuousClock.now - start), grew by \(grown >> 10) KiB")
+    let monitor = try WireClient(to: servers.endpoint(1))
+    let session = try monitor.openSession()
+    _ = try monitor.put("k", [1])
+    for round in 0..<4 { try Self.churnConnections(servers, session, round) }
+    try await Self.waitForOtherConnectionsToClose(monitor)
+    let baseline = (try servers.descriptorCount(of: 1), try servers.residentBytes(of: 1))
+    let rounds = (connectionCount ?? scaled(500, full: 3000)) / Self.batchSize
+    for round in 0..<rounds { try Self.churnConnections(servers, session, round) }
+    try await Self.waitForOtherConnectionsToClose(monitor)
+    try await eventually({ try servers.descriptorCount(of: 1) }) { $0 <= baseline.0 }
+    let growth = try servers.residentBytes(of: 1) - baseline.1
+    #expect(growth < 48 << 20, "RSS grew by \(growth >> 20) MiB")
+    let accepted = try monitor.status()[.acceptedConnections]
+    print(
+      "\(accepted) connections in \(ContinuousClock.now - start), RSS grew by \(growth >> 10) KiB"
+    )
   }
 
-  /// How many come at once.
-  private static let crowd = 50
+  /// The number of concurrent connections per round.
+  private static let batchSize = 50
 
-  private static func visit(_ servers: Servers, _ session: SessionID, _ round: Int) throws {
-    let clients = try WireClient.several(crowd, to: servers.endpoint(1))
-    for (number, client) in clients.enumerated() {
+  private static func churnConnections(
+    _ servers: Servers,
+    _ session: SessionID,
+    _ round: Int
+  ) throws {
+    let clients = try WireClient.connectMany(batchSize, to: servers.endpoint(1))
+    for (index, client) in clients.enumerated() {
       try client.send(.keepAlive, of: session, 0)
-      guard number % 3 == round % 3 else { continue }
-      let request = WatchRequest(watch: 1, range: .everything, start: Revision(1))
-      try client.ask(.watch, request.encoded())
+      guard index % 3 == round % 3 else { continue }
+      let request = WatchRequest(watch: 1, range: .all, start: Revision(1))
+      try client.sendFrame(.watch, request.encoded())
     }
-    for client in clients.prefix(crowd / 2) { _ = try client.next() }
+    for client in clients.prefix(batchSize / 2) { _ = try client.next() }
   }
 
-  private static func waitUntilAlone(_ keeper: WireClient) async throws {
-    try await keeper.waitForStatus { $0[.connections] == 1 && $0[.watches] == 0 }
+  private static func waitForOtherConnectionsToClose(_ monitor: WireClient) async throws {
+    try await monitor.waitForStatus { $0[.connections] == 1 && $0[.watches] == 0 }
   }
 
-  /// A watcher that does not read costs its node no memory.
   @Test(.timeLimit(.minutes(3)))
-  func aWatcherThatNeverReadsCostsNoMemory() async throws {
+  func stalledWatcherUsesBoundedMemory() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
-    let (deaf, writer) = (
+    let (stalledWatcher, writer) = (
       try WireClient(to: servers.endpoint(1)), try WireClient(to: servers.endpoint(1))
     )
-    for number in UInt64(1)...20 {
-      let request = WatchRequest(watch: number, range: .everything)
-      _ = try deaf.call(.watch, request.encoded())
+    for watchID in UInt64(1)...20 {
+      let request = WatchRequest(watch: watchID, range: .all)
+      _ = try stalledWatcher.call(.watch, request.encoded())
     }
     let value = [UInt8](repeating: 1, count: 100_000)
     for _ in 0..<20 { _ = try writer.put("k", value) }
-    let before = try servers.residentBytes(of: 1)
-    // Two megabytes of events each: 160 MB in all, of which the store's history needs eight.
+    let baseline = try servers.residentBytes(of: 1)
+    // Each put produces 2 MB of events, for a total of 160 MB. The store's history needs only 8 MB.
     for _ in 0..<80 { _ = try writer.put("k", value) }
-    let grown = try servers.residentBytes(of: 1) - before
-    #expect(grown < 96 << 20, "grew by \(grown >> 20) MiB")
-    #expect(try writer.status()[.waitingBytes] < 6 << 20)
+    let growth = try servers.residentBytes(of: 1) - baseline
+    #expect(growth < 96 << 20, "RSS grew by \(growth >> 20) MiB")
+    #expect(try writer.status()[.sendBufferBytes] < 6 << 20)
   }
 }

@@ -5,11 +5,14 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Members that come and go while the cluster serves.
-@Suite(.inTurn) struct MemberTests {
-  private static func change(_ wishes: [MemberUpdate], on servers: Servers) async throws -> Reply {
-    let body = AdminRequest.change(MembershipChange(wishes)).encoded()
-    // A new leader does not know at once what is committed, and then says that it is busy.
+/// Tests membership changes on a running cluster.
+@Suite(.realTime) struct MemberTests {
+  private static func changeMembership(
+    _ updates: [MemberUpdate],
+    on servers: Servers
+  ) async throws -> Reply {
+    let body = AdminRequest.change(MembershipChange(updates)).encoded()
+    // A new leader responds with `busy` until it has established its commit index.
     let transient: [ErrorCode] = [.busy, .leadershipLost, .notLeader, .noQuorum, .wouldLoseQuorum]
     return try await eventually {
       let client = try WireClient(to: servers.endpoint(try await servers.leader()))
@@ -20,9 +23,9 @@ import Testing
     }
   }
 
-  private static func wish(
+  private static func makeUpdate(
     _ node: Int,
-    _ goal: MemberGoal,
+    _ role: MemberTargetRole,
     on servers: Servers
   ) async throws
     -> MemberUpdate
@@ -31,7 +34,7 @@ import Testing
     #expect(status.node == NodeID(UInt64(node)))
     return MemberUpdate(
       status.node,
-      goal,
+      role,
       incarnation: status[.incarnation],
       address: Array(servers.endpoint(node).utf8)
     )
@@ -39,181 +42,206 @@ import Testing
 
   // Invariants: D20.
   @Test(.timeLimit(.minutes(3)))
-  func aMemberWhoseDirectoryIsLostIsReplacedAndNothingAcknowledgedIsMissing() async throws {
+  func replacesWipedMemberWithoutDataLoss() async throws {
     let count = scaled(30, full: 300)
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let cluster = try servers.client()
-    for number in 0..<count {
-      try await cluster.put(Array("k\(number)".utf8), Array("\(number)".utf8))
+    for index in 0..<count {
+      try await cluster.put(Array("k\(index)".utf8), Array("\(index)".utf8))
     }
-    let lost = try await servers.leader()
-    servers.crash(lost)
-    try FileManager.default.removeItem(atPath: "\(servers.folder)/d\(lost)")
+    let lostNode = try await servers.leader()
+    servers.crash(lostNode)
+    try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(lostNode)")
     try servers.join(4)
     try await servers.waitForStatus(of: 4)
-    let newcomer = try WireClient(to: servers.endpoint(4))
-    #expect(try newcomer.status().role == .outsider)
-    let early = Failure(.notMember)
-    #expect(try newcomer.once(.operation(.put(Put(key: [1], value: [])))) == .failure(early))
-    let wishes = [
-      try await Self.wish(4, .voter, on: servers), MemberUpdate(NodeID(UInt64(lost)), .gone),
+    let newMember = try WireClient(to: servers.endpoint(4))
+    #expect(try newMember.status().role == .nonMember)
+    let expectedFailure = Failure(.notMember)
+    #expect(
+      try newMember.runOneShot(.operation(.put(Put(key: [1], value: []))))
+        == .failure(expectedFailure)
+    )
+    let updates = [
+      try await Self.makeUpdate(4, .voter, on: servers),
+      MemberUpdate(NodeID(UInt64(lostNode)), .gone),
     ]
-    #expect(try await Self.change(wishes, on: servers) == .done)
-    // A retry does no harm.
-    #expect(try await Self.change(wishes, on: servers) == .done)
-    let voters = (1...4).filter { $0 != lost }
+    #expect(try await Self.changeMembership(updates, on: servers) == .done)
+    // The change is idempotent.
+    #expect(try await Self.changeMembership(updates, on: servers) == .done)
+    let voters = (1...4).filter { $0 != lostNode }
     try await servers.waitForStatus(of: 4) { status in
       status.members.filter(\.isVoter).map { Int($0.id.rawValue) } == voters
     }
-    // The newcomer counts: with one of the old ones down it decides with the other.
-    let old = try #require((1...3).first { $0 != lost })
-    servers.crash(old)
-    let others = try servers.client(of: (1...4).filter { $0 != lost && $0 != old })
-    for number in 0..<count {
-      let found = try await others.get(Array("k\(number)".utf8))
-      #expect(found?.value == Array("\(number)".utf8), "k\(number)")
+    // With one original member down, the new member is needed for a quorum.
+    let originalMember = try #require((1...3).first { $0 != lostNode })
+    servers.crash(originalMember)
+    let remainingClient = try servers.client(
+      of: (1...4).filter { $0 != lostNode && $0 != originalMember }
+    )
+    for index in 0..<count {
+      let entry = try await remainingClient.get(Array("k\(index)".utf8))
+      #expect(entry?.value == Array("\(index)".utf8), "k\(index)")
     }
-    try await others.put([1], [2])
-    // What has joined comes back from its own directory.
+    try await remainingClient.put([1], [2])
+    // The new member restarts from its own data directory.
     servers.crash(4)
     try servers.join(4)
-    try await others.put([1], [3])
-    let own = try servers.client(of: [4])
-    let again = try await own.get([1])
-    #expect(again?.value == [3])
+    try await remainingClient.put([1], [3])
+    let newMemberClient = try servers.client(of: [4])
+    let latestEntry = try await newMemberClient.get([1])
+    #expect(latestEntry?.value == [3])
   }
 
-  /// Everybody keeps `--found` on the command line; one of those who acknowledged a put loses its disk, the other is down.
+  /// Leaving `--bootstrap` on every node's command line must not lose acknowledged writes.
+  ///
+  /// Of the two nodes that acknowledged a put, one loses its disk while the other is down.
   // Invariants: B2.
   @Test(.timeLimit(.minutes(2)))
-  func aFounderThatLostItsDiskDoesNotStartOver() async throws {
+  func wipedMemberDoesNotBootstrapAgain() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let leader = try await servers.leader()
-    let (lossy, late) = (leader % 3 + 1, (leader + 1) % 3 + 1)
-    // Only who knows the members can tell the other what it was.
-    try await servers.waitForLog(of: late, toContain: "the members are")
-    servers.crash(late)
+    let (wipedNode, laggingNode) = (leader % 3 + 1, (leader + 1) % 3 + 1)
+    // The lagging node must know the membership to recognize the wiped node as a former member.
+    try await servers.waitForLog(of: laggingNode, toContain: "cluster members:")
+    servers.crash(laggingNode)
     try await servers.client().put([1], [7])
     servers.crash(leader)
-    servers.crash(lossy)
-    try FileManager.default.removeItem(atPath: "\(servers.folder)/d\(lossy)")
-    try servers.start(lossy, ["--found"])
-    try servers.start(late, ["--found"])
-    try await servers.waitForStatus(of: late)
-    try await servers.waitForLog(of: lossy, toContain: "its disk was lost")
-    let others = try servers.client(of: [lossy, late], timeout: .seconds(1))
-    await #expect(throws: ClientError.self) { _ = try await others.get([1]) }
-    try servers.start(leader, ["--found"])
-    let found = try await servers.client().get([1])
-    #expect(found?.value == [7])
+    servers.crash(wipedNode)
+    try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(wipedNode)")
+    try servers.start(wipedNode, ["--bootstrap"])
+    try servers.start(laggingNode, ["--bootstrap"])
+    try await servers.waitForStatus(of: laggingNode)
+    try await servers.waitForLog(of: wipedNode, toContain: "disk was lost")
+    let remainingClient = try servers.client(of: [wipedNode, laggingNode], timeout: .seconds(1))
+    await #expect(throws: ClientError.self) { _ = try await remainingClient.get([1]) }
+    try servers.start(leader, ["--bootstrap"])
+    let entry = try await servers.client().get([1])
+    #expect(entry?.value == [7])
   }
 
   @Test(.timeLimit(.minutes(2)))
-  func aRemovedMemberSaysSoAndTheOthersGoOn() async throws {
+  func removedMemberRejectsRequestsWithoutDisruptingCluster() async throws {
     let servers = try Servers(3, Servers.stableLeader)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let cluster = try servers.client()
     try await cluster.put([1], [1])
-    let removed = try await servers.leader()
-    let wish = MemberUpdate(NodeID(UInt64(removed)), .gone)
-    #expect(try await Self.change([wish], on: servers) == .done)
-    let client = try WireClient(to: servers.endpoint(removed))
-    try await client.waitForStatus { $0.role == .outsider }
-    try await servers.waitForLog(of: removed, toContain: "takes no part")
+    let removedNode = try await servers.leader()
+    let update = MemberUpdate(NodeID(UInt64(removedNode)), .gone)
+    #expect(try await Self.changeMembership([update], on: servers) == .done)
+    let client = try WireClient(to: servers.endpoint(removedNode))
+    try await client.waitForStatus { $0.role == .nonMember }
+    try await servers.waitForLog(of: removedNode, toContain: "was removed from the cluster")
     #expect(
-      try client.once(.operation(.put(Put(key: [1], value: [])))) == .failure(Failure(.notMember))
+      try client.runOneShot(.operation(.put(Put(key: [1], value: []))))
+        == .failure(Failure(.notMember))
     )
-    let others = try servers.client(of: (1...3).filter { $0 != removed })
-    try await others.put([1], [2])
-    // Also after a restart it disturbs nobody.
-    let before = try await servers.term()
-    servers.crash(removed)
-    try servers.start(removed)
-    try await servers.waitForStatus(of: removed)
+    let remainingClient = try servers.client(of: (1...3).filter { $0 != removedNode })
+    try await remainingClient.put([1], [2])
+    // The removed member must not trigger an election, even after a restart.
+    let initialTerm = try await servers.term()
+    servers.crash(removedNode)
+    try servers.start(removedNode)
+    try await servers.waitForStatus(of: removedNode)
     // Outlast the longest election timeout.
     try await Task.sleep(for: .seconds(2.2))
-    try await others.put([1], [3])
-    #expect(try await servers.term() == before)
+    try await remainingClient.put([1], [3])
+    #expect(try await servers.term() == initialTerm)
   }
 
   // Invariants: I6.
   @Test(.timeLimit(.minutes(2)))
-  func aMemberMovesToAnotherAddress() async throws {
+  func movesMemberToNewAddress() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let leader = try await servers.leader()
     let cluster = try servers.client()
     try await cluster.put([1], [1])
-    let (mover, other) = (leader % 3 + 1, (leader + 1) % 3 + 1)
-    servers.crash(mover)
-    let place = servers.otherEndpoint(mover)
-    try servers.start(mover, at: place)
-    try await eventually { (try? WireClient(to: place)) != nil }
-    let strange = try Kvctl(["member", "move", "\(other)", place], endpoints: servers.endpoints)
-    #expect(strange.code == 2 && strange.complaint.contains("is node \(mover)"), "\(strange)")
-    let moved = try Kvctl(["member", "move", "\(mover)", place], endpoints: servers.endpoints)
-    #expect(moved.code == 0, "\(moved.complaint)")
-    let last = try Kvctl(["member", "priority", "\(mover)", "0"], endpoints: servers.endpoints)
-    #expect(last.code == 0, "\(last.complaint)")
+    let (movedNode, otherFollower) = (leader % 3 + 1, (leader + 1) % 3 + 1)
+    servers.crash(movedNode)
+    let newAddress = servers.alternateEndpoint(movedNode)
+    try servers.start(movedNode, at: newAddress)
+    try await eventually { (try? WireClient(to: newAddress)) != nil }
+    let wrongNodeResult = try Kvctl(
+      ["member", "move", "\(otherFollower)", newAddress],
+      endpoints: servers.endpoints
+    )
+    #expect(
+      wrongNodeResult.code == 2
+        && wrongNodeResult.standardError.contains("found node \(movedNode)"),
+      "\(wrongNodeResult)"
+    )
+    let moveResult = try Kvctl(
+      ["member", "move", "\(movedNode)", newAddress],
+      endpoints: servers.endpoints
+    )
+    #expect(moveResult.code == 0, "\(moveResult.standardError)")
+    let priorityResult = try Kvctl(
+      ["member", "priority", "\(movedNode)", "0"],
+      endpoints: servers.endpoints
+    )
+    #expect(priorityResult.code == 0, "\(priorityResult.standardError)")
     let list = try Kvctl(["members", "-o", "json"], endpoints: servers.endpoints).output
-    #expect(list.contains(place) && list.contains("\"priority\":0"), "\(list)")
-    // With the other one down, what is written needs the one that moved.
-    servers.crash(other)
+    #expect(list.contains(newAddress) && list.contains("\"priority\":0"), "\(list)")
+    // With the other follower down, writes need the moved member for a quorum.
+    servers.crash(otherFollower)
     try await cluster.put([1], [2])
-    // It finds its way back with its old command line too.
-    servers.crash(mover)
-    try servers.start(mover, at: place)
+    // The member also rejoins after restarting with its outdated `--peers` list.
+    servers.crash(movedNode)
+    try servers.start(movedNode, at: newAddress)
     try await cluster.put([1], [3])
-    let found = try await cluster.get([1])
-    #expect(found?.value == [3])
+    let entry = try await cluster.get([1])
+    #expect(entry?.value == [3])
   }
 
   @Test(.timeLimit(.minutes(2)))
-  func leadershipGoesWhereItIsWanted() async throws {
+  func transfersLeadershipToRequestedMember() async throws {
     let servers = try Servers(3, Servers.stableLeader)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let leader = try await servers.leader()
     let target = leader % 3 + 1
-    // Asked at a member that does not lead: it hands the request on.
-    let third = try #require((1...3).first { $0 != leader && $0 != target })
-    try await servers.waitForStatus(of: third)
-    let client = try WireClient(to: servers.endpoint(third))
+    // Send the request to a follower, which forwards it to the leader.
+    let follower = try #require((1...3).first { $0 != leader && $0 != target })
+    try await servers.waitForStatus(of: follower)
+    let client = try WireClient(to: servers.endpoint(follower))
     let body = AdminRequest.transferLeadership(NodeID(UInt64(target))).encoded()
     let reply = try Reply(decodingAll: try client.call(.admin, body).body)
     #expect(try await servers.leader() == target, "\(reply)")
     #expect([.done, .failure(Failure(.leadershipLost))].contains(reply))
     #expect(try Reply(decodingAll: try client.call(.admin, body).body) == .done)
-    let nobody = AdminRequest.transferLeadership(NodeID(9)).encoded()
+    let invalidTransfer = AdminRequest.transferLeadership(NodeID(9)).encoded()
     #expect(
-      try Reply(decodingAll: try client.call(.admin, nobody).body)
+      try Reply(decodingAll: try client.call(.admin, invalidTransfer).body)
         == .failure(Failure(.noTransferTarget))
     )
   }
 
   @Test(.timeLimit(.minutes(2)))
-  func aChangeThatMakesNoSenseIsRefusedWithTheReason() async throws {
+  func rejectsInvalidMembershipChanges() async throws {
     let servers = try Servers(3, Servers.stableLeader)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
-    func code(_ wishes: [MemberUpdate]) async throws -> ErrorCode? {
-      guard case .failure(let failure) = try await Self.change(wishes, on: servers) else {
+    func errorCode(_ updates: [MemberUpdate]) async throws -> ErrorCode? {
+      guard case .failure(let failure) = try await Self.changeMembership(updates, on: servers)
+      else {
         return nil
       }
       return failure.code
     }
-    #expect(try await code([MemberUpdate(NodeID(9), .voter)]) == .invalidMembership)
-    let nowhere = MemberUpdate(NodeID(9), .voter, address: Array("nowhere".utf8))
-    #expect(try await code([nowhere]) == .invalidMembership)
-    #expect(try await code((1...3).map { MemberUpdate(NodeID($0), .gone) }) == .invalidMembership)
-    #expect(try await code([MemberUpdate(NodeID(2), .voter, incarnation: 77)]) == .memberInUse)
-    var guarded = MembershipChange([MemberUpdate(NodeID(3), .learner)])
-    guarded.version = 40
+    #expect(try await errorCode([MemberUpdate(NodeID(9), .voter)]) == .invalidMembership)
+    let invalidAddress = MemberUpdate(NodeID(9), .voter, address: Array("nowhere".utf8))
+    #expect(try await errorCode([invalidAddress]) == .invalidMembership)
+    #expect(
+      try await errorCode((1...3).map { MemberUpdate(NodeID($0), .gone) }) == .invalidMembership
+    )
+    #expect(try await errorCode([MemberUpdate(NodeID(2), .voter, incarnation: 77)]) == .memberInUse)
+    var versionedChange = MembershipChange([MemberUpdate(NodeID(3), .learner)])
+    versionedChange.version = 40
     let client = try WireClient(to: servers.endpoint(try await servers.leader()))
-    let reply = try client.call(.admin, AdminRequest.change(guarded).encoded()).reply
+    let reply = try client.call(.admin, AdminRequest.change(versionedChange).encoded()).reply
     #expect(reply == .failure(Failure(.membershipVersionMismatch, detail: 1)))
-    guarded.version = 1
-    #expect(try client.call(.admin, AdminRequest.change(guarded).encoded()).reply != reply)
+    versionedChange.version = 1
+    #expect(try client.call(.admin, AdminRequest.change(versionedChange).encoded()).reply != reply)
   }
 }

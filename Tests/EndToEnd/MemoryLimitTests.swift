@@ -4,24 +4,24 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Nodes whose values do not fit into the memory that they may use.
-@Suite(.inTurn) struct MemoryLimitTests {
+/// Tests memory usage and the eviction of values that exceed a node's memory limit.
+@Suite(.realTime) struct MemoryLimitTests {
   private static let keyCount = 600
 
-  private static func value(_ number: Int, _ round: Int) -> [UInt8] {
-    [UInt8](repeating: UInt8(truncatingIfNeeded: number &* 7 &+ round), count: 10_000 + number)
+  private static func value(_ index: Int, _ round: Int) -> [UInt8] {
+    [UInt8](repeating: UInt8(truncatingIfNeeded: index &* 7 &+ round), count: 10_000 + index)
   }
 
   private static func fill(
     _ cluster: Cluster,
-    _ numbers: Range<Int> = 0..<keyCount,
+    _ indices: Range<Int> = 0..<keyCount,
     round: Int
   ) async throws {
     try await withThrowingTaskGroup(of: Void.self) { group in
-      for part in 0..<20 {
+      for writer in 0..<20 {
         group.addTask {
-          for number in numbers where number % 20 == part {
-            try await cluster.put(Array("k\(number)".utf8), value(number, round))
+          for index in indices where index % 20 == writer {
+            try await cluster.put(Array("k\(index)".utf8), value(index, round))
           }
         }
       }
@@ -30,9 +30,9 @@ import Testing
   }
 
   private static func check(_ cluster: Cluster, round: Int) async throws {
-    for number in stride(from: 0, to: keyCount, by: 7) {
-      let found = try await cluster.get(Array("k\(number)".utf8))
-      #expect(found?.value == value(number, round), "k\(number)")
+    for index in stride(from: 0, to: keyCount, by: 7) {
+      let entry = try await cluster.get(Array("k\(index)".utf8))
+      #expect(entry?.value == value(index, round), "k\(index)")
     }
   }
 
@@ -47,54 +47,55 @@ import Testing
   )
   func residentMemoryIsProportionalToData(valueSize: Int) async throws {
     // A small snapshot threshold also limits how much of the log stays in memory.
-    let servers = try Servers(1, ["--snapshot-mb", "4"])
-    defer { servers.end() }
+    let servers = try Servers(1, ["--snapshot-threshold", "4MiB"])
+    defer { servers.shutDown() }
     _ = try await servers.leader()
     let cluster = try servers.client()
-    let before = try servers.residentBytes(of: 1)
+    let baseline = try servers.residentBytes(of: 1)
     let value = [UInt8](repeating: 1, count: valueSize)
     let dataSize = 32 << 20
     try await withThrowingTaskGroup(of: Void.self) { group in
       for writer in 0..<16 {
         group.addTask {
-          for number in 0..<dataSize / valueSize / 16 {
-            try await cluster.put(Array("\(writer)/\(number)".utf8), value)
+          for index in 0..<dataSize / valueSize / 16 {
+            try await cluster.put(Array("\(writer)/\(index)".utf8), value)
           }
         }
       }
       try await group.waitForAll()
     }
-    let growth = try servers.residentBytes(of: 1) - before
+    let growth = try servers.residentBytes(of: 1) - baseline
     #expect(growth < dataSize * 5 / 2)
   }
 
   // Invariants: S7.
   @Test(.timeLimit(.minutes(4)))
-  func valuesAreAnsweredFromFilesAndOutliveEverything() async throws {
+  func evictedValuesAreReadableAndSurviveRestarts() async throws {
     let rounds = scaled(4, full: 7)
-    let servers = try Servers(3, ["--snapshot-mb", "1", "--memory-mb", "1"])
-    defer { servers.end() }
+    let servers = try Servers(3, ["--snapshot-threshold", "1MiB", "--max-memory", "1MiB"])
+    defer { servers.shutDown() }
     let leader = try await servers.leader()
     let cluster = try servers.client()
     try await Self.fill(cluster, round: 0)
-    // While few keys change, snapshots name the others' values where they lie.
-    while !servers.log(leader).contains("leans on earlier ones") {
+    // When few keys change, an incremental snapshot references the unchanged values in earlier
+    // files.
+    while !servers.log(leader).contains("(incremental)") {
       try await Self.fill(cluster, 0..<40, round: 0)
     }
     try await Self.check(cluster, round: 0)
-    try await servers.waitForStatus(of: leader) { $0[.storedValueBytes] > 4 << 20 }
+    try await servers.waitForStatus(of: leader) { $0[.evictedValueBytes] > 4 << 20 }
 
-    // One that lacks much gets it while all this goes on.
-    let behind = leader % 3 + 1
-    servers.crash(behind)
+    // A lagging follower must be able to catch up while values are evicted.
+    let laggingNode = leader % 3 + 1
+    servers.crash(laggingNode)
     for round in 1...rounds { try await Self.fill(cluster, round: round) }
-    try servers.start(behind)
-    try await Self.check(try servers.client(of: [behind]), round: rounds)
+    try servers.start(laggingNode)
+    try await Self.check(try servers.client(of: [laggingNode]), round: rounds)
 
     for node in 1...3 { servers.crash(node) }
     for node in 1...3 { try servers.start(node) }
     try await Self.check(cluster, round: rounds)
-    // Followers hear of the last entry a moment later.
+    // Followers learn that the last entry is committed slightly later than the leader.
     for node in 1...3 { try await servers.waitForStatus(of: node) }
     try await eventually {
       try Set((1...3).map { try Self.status(servers, $0)[.stateHash] })

@@ -3,139 +3,144 @@ import Foundation
 import TestSupport
 import Testing
 
-/// What Docs/operations/OPERATING.md tells an operator to type works, and prints what stands there.
+/// Runs the commands in Docs/operations/OPERATING.md and compares their output with the guide.
 ///
-/// Every chapter gets a cluster of three of its own. `10.0.4.11` to `.13` are sockets in its folder.
-@Suite(.inTurn, Security.ownClusters)
+/// Each section gets its own three-node cluster. The addresses `10.0.4.11` through `10.0.4.13` map
+/// to Unix sockets in the cluster's directory.
+@Suite(.realTime, Security.skipInSecureMode)
 struct OperatingPageTests {
   private struct Block {
-    /// The last part of the machine's address; 0: anywhere.
-    let machine: Int
+    /// The last digit of the host's address, or 0 if the commands can run on any host.
+    let host: Int
     let commands: [String]
     let output: String?
   }
 
-  private static func blocks(of chapter: String) throws -> [Block] {
+  private static func blocks(of section: String) throws -> [Block] {
     let root = repositoryRoot
     let page = try String(
       contentsOf: root.appendingPathComponent("Docs/operations/OPERATING.md"),
       encoding: .utf8
     )
-    let text = try #require(page.components(separatedBy: "\n## ").first { $0.hasPrefix(chapter) })
+    let text = try #require(page.components(separatedBy: "\n## ").first { $0.hasPrefix(section) })
     let parts = text.components(separatedBy: "```")
-    return try parts.indices.filter { parts[$0].hasPrefix("sh\n") }.map { (place) throws -> Block in
-      // A command may go on in the next line.
-      let lines = parts[place].replacing(#/ \\\n */#, with: " ").split(separator: "\n")
+    return try parts.indices.filter { parts[$0].hasPrefix("sh\n") }.map { (index) throws -> Block in
+      // Join continuation lines.
+      let lines = parts[index].replacing(#/ \\\n */#, with: " ").split(separator: "\n")
         .dropFirst().map(String.init)
-      let machine = try #require(lines.first, "a block says where it is typed")
-      let number = machine == "# anywhere" ? 0 : try #require(Int(machine.suffix(1)))
-      let next = place + 2 < parts.count ? parts[place + 2] : ""
-      let isAnswered = parts[place + 1] == "\n\n" && next.hasPrefix("text\n")
+      let hostComment = try #require(lines.first, "a shell block must start with a host comment")
+      let host = hostComment == "# anywhere" ? 0 : try #require(Int(hostComment.suffix(1)))
+      let next = index + 2 < parts.count ? parts[index + 2] : ""
+      let hasOutput = parts[index + 1] == "\n\n" && next.hasPrefix("text\n")
       return Block(
-        machine: number,
+        host: host,
         commands: Array(lines.dropFirst()),
-        output: isAnswered ? String(next.dropFirst(5)) : nil
+        output: hasOutput ? String(next.dropFirst(5)) : nil
       )
     }
   }
 
-  /// A terminal on the page's machines.
+  /// A shell session that emulates the hosts in the guide.
   private final class Terminal {
     let servers: Servers
     private var exports: [String] = []
-    private var started: [Int: Program] = [:]
+    private var processes: [Int: TestProcess] = [:]
 
     init(_ servers: Servers) { self.servers = servers }
 
-    func end() {
-      for process in started.values {
+    func shutDown() {
+      for process in processes.values {
         process.signal(SIGKILL)
-        process.end()
+        process.waitForExit()
       }
     }
 
-    /// A line of the page as it has to be typed here.
-    private func here(_ line: String, on machine: Int) -> String {
-      var line = line.replacing("/var/lib/roost", with: "\(servers.folder)/d\(machine)")
+    /// Replaces the guide's paths, addresses, and placeholders with those of the test cluster.
+    private func substitutingTestValues(_ line: String, on host: Int) -> String {
+      var line = line.replacing("/var/lib/roost", with: "\(servers.directory)/d\(host)")
       for node in 1...3 {
         line = line.replacing("10.0.4.1\(node):7401", with: servers.endpoint(node))
       }
       line = line.replacing("MOMENT", with: ISO8601DateFormatter().string(from: Date()))
-      return line.replacing("orders.roost", with: "\(servers.folder)/orders.roost")
+      return line.replacing("orders.roost", with: "\(servers.directory)/orders.roost")
     }
 
-    /// What was printed here, as the page has it.
-    private func there(_ text: String, on machine: Int) -> String {
-      text.replacing("\(servers.folder)/d\(machine)", with: "/var/lib/roost")
+    /// Replaces the test cluster's data directory with the path that the guide uses.
+    private func restoringGuidePaths(_ text: String, on host: Int) -> String {
+      text.replacing("\(servers.directory)/d\(host)", with: "/var/lib/roost")
     }
 
-    func type(_ line: String, on machine: Int) async throws -> String {
-      let command = here(line, on: machine)
+    func execute(_ line: String, on host: Int) async throws -> String {
+      let command = substitutingTestValues(line, on: host)
       if command.hasPrefix("export ") {
         exports.append(command)
         return ""
       }
       if command.hasPrefix("kvd "), !command.contains("--force-new-cluster") {
-        started[machine]?.signal(SIGKILL)
-        started[machine]?.end()
-        started[machine] = try shell(
-          "exec \(command) --segment-mb 16",
-          output: "\(servers.folder)/m\(machine).log"
+        processes[host]?.signal(SIGKILL)
+        processes[host]?.waitForExit()
+        processes[host] = try shell(
+          "exec \(command) --segment-size 16MiB",
+          output: "\(servers.directory)/m\(host).log"
         )
         return ""
       }
-      let path = "\(servers.folder)/said"
-      // Servers that were started a moment ago need a while.
+      let path = "\(servers.directory)/output"
+      // Retry while recently started servers are still unavailable.
       let result = try await eventually { () -> (code: Int32, output: String, logs: [String]) in
-        let code = try shell(command, output: path).end()
+        let code = try shell(command, output: path).waitForExit()
         let logs = (1...3).compactMap {
-          try? String(contentsOfFile: "\(servers.folder)/m\($0).log", encoding: .utf8)
+          try? String(contentsOfFile: "\(servers.directory)/m\($0).log", encoding: .utf8)
         }
         return (code: code, output: try String(contentsOfFile: path, encoding: .utf8), logs: logs)
       } satisfies: { result in
-        result.code != 5 && result.code != 6 && !result.output.contains("no server answers")
+        result.code != 5 && result.code != 6 && !result.output.contains("cannot reach a node")
       }
       guard result.code == 0 else {
-        throw Failure(command: command, said: result.output, code: result.code)
+        throw Failure(command: command, output: result.output, code: result.code)
       }
-      return there(result.output, on: machine)
+      return restoringGuidePaths(result.output, on: host)
     }
 
-    private func shell(_ command: String, output path: String) throws -> Program {
-      let lines = ["PATH=\(Servers.programs):$PATH"] + exports + [command]
+    private func shell(_ command: String, output path: String) throws -> TestProcess {
+      let lines = ["PATH=\(Servers.binaryDirectory):$PATH"] + exports + [command]
       try Data().write(to: URL(fileURLWithPath: path))
-      return try Program(
+      return try TestProcess(
         "/bin/bash",
         ["-c", lines.joined(separator: "\n")],
         output: .file(path),
-        complaints: .file(path)
+        standardError: .file(path)
       )
     }
   }
 
   private struct Failure: Error {
     let command: String
-    let said: String
+    let output: String
     let code: Int32
   }
 
-  /// Text without its numbers and their units, which are never the same; how many files a log has depends on the moment.
+  /// Returns the lines of `text` with numbers and units masked, because they vary between runs.
+  ///
+  /// Also collapses repeated progress lines, because the number of log segments depends on timing.
   private static func masked(_ text: String) -> [String] {
     let lines = text.replacing(/[0-9][0-9a-f.,:]*( (B|KB|MB|GB|ms|s)\b)?/, with: "#")
       .split(separator: "\n").map(String.init)
-    return lines.enumerated().filter { place, line in
-      place == 0 || line != "reading #log" || lines[place - 1] != line
+    return lines.enumerated().filter { index, line in
+      index == 0 || line != "reading #log" || lines[index - 1] != line
     }.map(\.element)
   }
 
-  private static func run(_ chapter: String, on terminal: Terminal) async throws {
-    let blocks = try blocks(of: chapter)
+  private static func run(_ section: String, on terminal: Terminal) async throws {
+    let blocks = try blocks(of: section)
     #expect(!blocks.isEmpty)
     for block in blocks {
-      var said = ""
-      for command in block.commands { said += try await terminal.type(command, on: block.machine) }
+      var actualOutput = ""
+      for command in block.commands {
+        actualOutput += try await terminal.execute(command, on: block.host)
+      }
       guard let output = block.output else { continue }
-      #expect(masked(said) == masked(output), "\(block.commands)")
+      #expect(masked(actualOutput) == masked(output), "\(block.commands)")
     }
   }
 
@@ -143,64 +148,64 @@ struct OperatingPageTests {
     _ options: [String] = [],
     _ body: (Servers, Terminal) async throws -> Void
   ) async throws {
-    let servers = try Servers(3, options, cluster: "c1")
+    let servers = try Servers(3, options, clusterID: "c1")
     let terminal = Terminal(servers)
     defer {
-      terminal.end()
-      servers.end()
+      terminal.shutDown()
+      servers.shutDown()
     }
     _ = try await servers.leader()
     let cluster = try servers.client()
-    for number in 0..<10 { try await cluster.put(Array("k\(number)".utf8), [7]) }
+    for index in 0..<10 { try await cluster.put(Array("k\(index)".utf8), [7]) }
     // A backup may come from any node, so all of them must have applied the writes.
     for node in 1...3 { _ = try await servers.client(of: [node]).get(Array("k9".utf8)) }
     try await body(servers, terminal)
-    // Whatever happened, the data is there.
-    let found = try await servers.client().get(Array("k9".utf8))
-    #expect(found?.value == [7])
+    // The data must survive every procedure.
+    let entry = try await servers.client().get(Array("k9".utf8))
+    #expect(entry?.value == [7])
   }
 
   // Invariants: K13.
-  @Test(.timeLimit(.minutes(2))) func takeABackup() async throws {
+  @Test(.timeLimit(.minutes(2))) func backupProcedureMatchesGuide() async throws {
     try await Self.withCluster { _, terminal in try await Self.run("Take a backup", on: terminal) }
   }
 
   // Invariants: K13.
-  @Test(.timeLimit(.minutes(3))) func restoreABackup() async throws {
+  @Test(.timeLimit(.minutes(3))) func restoreProcedureMatchesGuide() async throws {
     try await Self.withCluster { servers, terminal in
       try await Self.run("Take a backup", on: terminal)
       for node in 1...3 {
         servers.crash(node)
-        try FileManager.default.removeItem(atPath: "\(servers.folder)/d\(node)")
+        try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(node)")
       }
       try await Self.run("Restore a backup", on: terminal)
     }
   }
 
   // Invariants: K13.
-  @Test(.timeLimit(.minutes(3))) func anyMomentOfTheLastDays() async throws {
-    try await Self.withCluster(["--keep-log", "7d"]) { servers, terminal in
+  @Test(.timeLimit(.minutes(3))) func pointInTimeRecoveryMatchesGuide() async throws {
+    try await Self.withCluster(["--log-retention", "7d"]) { servers, terminal in
       try await Task.sleep(for: .seconds(1))
       for node in 1...3 { servers.crash(node) }
-      try await Self.run("Any moment of the last days", on: terminal)
+      try await Self.run("Restore to a point in time", on: terminal)
     }
   }
 
   // Invariants: K13.
-  @Test(.timeLimit(.minutes(3))) func theMajorityIsLost() async throws {
+  @Test(.timeLimit(.minutes(3))) func quorumRecoveryMatchesGuide() async throws {
     try await Self.withCluster { servers, terminal in
       for node in 1...3 { servers.crash(node) }
       for node in 1...2 {
-        try FileManager.default.removeItem(atPath: "\(servers.folder)/d\(node)")
+        try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(node)")
       }
-      try await Self.run("The majority is lost", on: terminal)
+      try await Self.run("Recover from quorum loss", on: terminal)
     }
   }
 
   // Invariants: K13.
-  @Test(.timeLimit(.minutes(2))) func upgrade() async throws {
+  @Test(.timeLimit(.minutes(2))) func upgradeProcedureMatchesGuide() async throws {
     try await Self.withCluster { _, terminal in
-      _ = try await terminal.type(
+      _ = try await terminal.execute(
         "export KVCTL_ENDPOINTS=10.0.4.11:7401,10.0.4.12:7401,10.0.4.13:7401",
         on: 0
       )

@@ -2,11 +2,11 @@ import RoostPlatform
 import TestSupport
 import Testing
 
-@Suite(.inTurn) struct ProtocolSelectionTests {
+@Suite(.realTime) struct ProtocolSelectionTests {
   @Test(.timeLimit(.minutes(5)), arguments: ["native", "http,redis", "http,etcd"])
   func servesOnlyListedProtocolsAndNative(list: String) async throws {
     let servers = try Servers(1, ["--protocols", list])
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
     #expect(try Kvctl(["put", "k", "v"], endpoints: servers.endpoints).code == 0)
 
@@ -37,7 +37,7 @@ import Testing
     while true {
       switch try socket.receive(into: &buffer) {
       case .bytes(let count): return String(decoding: buffer[..<count], as: UTF8.self)
-      case .end: return nil
+      case .endOfStream: return nil
       case .wouldBlock: try await Task.sleep(for: .milliseconds(5))
       }
     }

@@ -3,38 +3,38 @@ import Synchronization
 import TestSupport
 import Testing
 
-/// Recipes that keep people apart or together, against real servers.
-@Suite(.inTurn) struct RecipeLockTests {
+/// Tests the election, lock, barrier, and group recipes against real servers.
+@Suite(.realTime) struct RecipeLockTests {
   // Invariants: R1.
   @Test(.timeLimit(.minutes(5)))
-  func oneCandidateLeadsAtATimeWhileLeadersOfTheClusterAreKilled() async throws {
+  func electionHasSingleWinnerDuringRaftLeaderCrashes() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let clients = try servers.clients(4)
-    let crowd = Crowd()
-    let terms = Notebook<String>()
-    let observations = Tally()
+    let tracker = ConcurrencyTracker()
+    let terms = ConcurrentList<String>()
+    let observations = AtomicCounter()
     let observer = Task {
-      var seen: [String] = []
+      var observedLeaders: [String] = []
       for try await leader in Election<String>("e", in: clients[0]).leaders {
-        observations.add()
-        if let leader { seen.append(leader.value) }
-        if seen.count == 12 { break }
+        observations.increment()
+        if let leader { observedLeaders.append(leader.value) }
+        if observedLeaders.count == 12 { break }
       }
-      return seen
+      return observedLeaders
     }
     // The observer would miss terms that end before its watch starts.
     try await eventually { observations.count > 0 }
-    try await servers.whileLeadersAreKilled {
+    try await servers.withLeaderCrashes {
       try await withThrowingTaskGroup(of: Void.self) { group in
-        for (number, client) in clients.enumerated() {
+        for (index, client) in clients.enumerated() {
           group.addTask {
             let election = Election<String>("e", in: client)
             for term in 0..<3 {
-              try await election.lead(as: "\(number).\(term)") { grant in
-                try await crowd.pass {
-                  terms.write("\(number).\(term)")
-                  try await client.put("leader", number, under: grant)
+              try await election.lead(as: "\(index).\(term)") { grant in
+                try await tracker.track {
+                  terms.append("\(index).\(term)")
+                  try await client.put("leader", index, under: grant)
                   try await Task.sleep(for: .milliseconds(50))
                 }
               }
@@ -44,25 +44,25 @@ import Testing
         try await group.waitForAll()
       }
     }
-    #expect(crowd.most == 1 && crowd.total >= 12)
-    #expect(try await Set(observer.value) == Set(terms.notes))
+    #expect(tracker.peak == 1 && tracker.total >= 12)
+    #expect(try await Set(observer.value) == Set(terms.elements))
     #expect(try await Election<String>("e", in: clients[0]).leader() == nil)
   }
 
   // Invariants: R1.
   @Test(.timeLimit(.minutes(2)))
-  func aLeaderThatDiesIsReplaced() async throws {
+  func electionReplacesLeaderWhenClientCloses() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let clients = try servers.clients(2)
-    let (leading, leads) = AsyncStream.makeStream(of: Void.self)
+    let (electedEvents, continuation) = AsyncStream.makeStream(of: Void.self)
     let first = Task {
       try await Election<Int>("e", in: clients[0]).lead(as: 0) { _ in
-        leads.yield()
+        continuation.yield()
         try await Task.sleep(for: .seconds(60))
       }
     }
-    for await _ in leading { break }
+    for await _ in electedEvents { break }
     let second = Task { try await Election<Int>("e", in: clients[1]).lead(as: 1) { $0.token } }
     await clients[0].close()
     #expect(try await second.value > 1)
@@ -72,35 +72,37 @@ import Testing
 
   // Invariants: R3.
   @Test(.timeLimit(.minutes(5)))
-  func readersShareAndWritersAreAloneWhileLeadersAreKilled() async throws {
+  func readWriteLockAndSemaphoreLimitConcurrencyDuringLeaderCrashes() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let clients = try servers.clients(3)
-    let (readers, writers, permits) = (Crowd(), Crowd(), Crowd())
-    try await servers.whileLeadersAreKilled {
+    let (readers, writers, permits) = (
+      ConcurrencyTracker(), ConcurrencyTracker(), ConcurrencyTracker()
+    )
+    try await servers.withLeaderCrashes {
       try await withThrowingTaskGroup(of: Void.self) { group in
-        for number in 0..<24 {
-          let client = clients[number % 3]
+        for index in 0..<24 {
+          let client = clients[index % 3]
           let lock = ReadWriteLock("rw", in: client)
           group.addTask {
-            if number % 4 == 0 {
+            if index % 4 == 0 {
               try await lock.write { _ in
-                try await writers.pass {
-                  #expect(readers.now == 0)
+                try await writers.track {
+                  #expect(readers.current == 0)
                   try await Task.sleep(for: .milliseconds(10))
                 }
               }
             } else {
               try await lock.read { _ in
-                try await readers.pass {
-                  #expect(writers.now == 0)
+                try await readers.track {
+                  #expect(writers.current == 0)
                   try await Task.sleep(for: .milliseconds(30))
                 }
               }
             }
             try await Semaphore("s", permits: 5, in: client).withPermits { _ in
-              try await permits.pass {
-                try await eventually { permits.most > 1 }
+              try await permits.track {
+                try await eventually { permits.peak > 1 }
                 try await Task.sleep(for: .milliseconds(30))
               }
             }
@@ -109,25 +111,25 @@ import Testing
         try await group.waitForAll()
       }
     }
-    #expect(writers.most == 1 && writers.total == 6)
-    #expect(readers.most > 1 && readers.total == 18)
-    #expect((2...5).contains(permits.most) && permits.total == 24)
+    #expect(writers.peak == 1 && writers.total == 6)
+    #expect(readers.peak > 1 && readers.total == 18)
+    #expect((2...5).contains(permits.peak) && permits.total == 24)
   }
 
   // Invariants: R3.
   @Test(.timeLimit(.minutes(2)))
-  func aMutexTellsHowManyWait() async throws {
+  func mutexReportsWaiterCount() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let clients = try servers.clients(2)
     let mutex = FairMutex("m", in: clients[0].namespace("a"))
     #expect(try await mutex.load() == (0, false))
     try await mutex.withLock { _ in
-      let waiting = (0..<3).map { _ in
+      let waiters = (0..<3).map { _ in
         Task { try await FairMutex("m", in: clients[1].namespace("a")).withLock { _ in } }
       }
       try await eventually({ try await mutex.load() }) { $0.waiters == 3 }
-      for task in waiting { task.cancel() }
+      for task in waiters { task.cancel() }
       let load = try await mutex.load()
       #expect(load.isHeld)
     }
@@ -138,31 +140,31 @@ import Testing
     #expect(inner == nil)
   }
 
-  // MARK: Together
+  // MARK: Barriers and groups
 
   // Invariants: R4.
   @Test(.timeLimit(.minutes(5)))
-  func nobodyPassesALatchOrBarrierBeforeItsTime() async throws {
+  func latchesAndBarriersBlockUntilAllPartiesArrive() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let clients = try servers.clients(4)
-    let arrived = Tally()
-    let inside = Tally()
-    try await servers.whileLeadersAreKilled {
+    let arrivals = AtomicCounter()
+    let entries = AtomicCounter()
+    try await servers.withLeaderCrashes {
       try await withThrowingTaskGroup(of: Void.self) { group in
         for client in clients {
           group.addTask {
             for round in 1...5 {
-              arrived.add()
+              arrivals.increment()
               try await CyclicBarrier("c", parties: 4, in: client).arrive()
-              #expect(arrived.count >= 4 * round)
+              #expect(arrivals.count >= 4 * round)
             }
             for round in 1...3 {
               try await DoubleBarrier("d", parties: 4, in: client).run {
-                inside.add()
+                entries.increment()
                 try await Task.sleep(for: .milliseconds(20))
               }
-              #expect(inside.count >= 4 * round)
+              #expect(entries.count >= 4 * round)
             }
             let latch = CountDownLatch("l", count: 4, in: client)
             try await latch.countDown()
@@ -173,29 +175,29 @@ import Testing
         try await group.waitForAll()
       }
     }
-    #expect(arrived.count == 20 && inside.count == 12)
+    #expect(arrivals.count == 20 && entries.count == 12)
     #expect(
       try await clients[0].get("_roost/count-down-latch/l", as: Int.self)?.value == 8,
-      "each count counts once"
+      "each countDown() should be applied exactly once"
     )
   }
 
   // Invariants: R4.
   @Test(.timeLimit(.minutes(2)))
-  func whoGivesUpAtABarrierHasNotArrived() async throws {
+  func cyclicBarrierIgnoresCancelledArrival() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let clients = try servers.clients(3)
     let first = Task { try await CyclicBarrier("c", parties: 2, in: clients[0]).arrive() }
-    let seats = Keys.prefix("_roost/cyclic-barrier/c/seats/")
-    try await eventually { try await clients[2].count(seats) > 0 }
+    let participantKeys = Keys.prefix("_roost/cyclic-barrier/c/seats/")
+    try await eventually { try await clients[2].count(participantKeys) > 0 }
     first.cancel()
     await #expect(throws: CancellationError.self) { try await first.value }
     let second = Task { try await CyclicBarrier("c", parties: 2, in: clients[1]).arrive() }
-    try await eventually { try await clients[2].count(seats) > 0 }
+    try await eventually { try await clients[2].count(participantKeys) > 0 }
     #expect(
       try await clients[2].get("_roost/cyclic-barrier/c/round", as: Int.self) == nil,
-      "one is not two"
+      "the barrier should not trip with only one party"
     )
     try await CyclicBarrier("c", parties: 2, in: clients[2]).arrive()
     try await second.value
@@ -203,73 +205,73 @@ import Testing
 
   // Invariants: R4.
   @Test(.timeLimit(.minutes(2)))
-  func aGateHoldsUpWhoComesUntilItOpensOrItsKeeperDies() async throws {
+  func barrierBlocksUntilOpenedOrOwnerCloses() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let clients = try servers.clients(2)
-    let (gate, other) = (Barrier("g", in: clients[0]), Barrier("g", in: clients[1]))
-    try await other.pass()
-    for isOpened in [true, false] {
+    let (gate, remoteGate) = (Barrier("g", in: clients[0]), Barrier("g", in: clients[1]))
+    try await remoteGate.pass()
+    for opensExplicitly in [true, false] {
       try await gate.close(expiration: .client)
-      let passed = Tally()
-      async let pass: Void = {
-        try await other.pass()
-        passed.add()
+      let completions = AtomicCounter()
+      async let waiter: Void = {
+        try await remoteGate.pass()
+        completions.increment()
       }()
       try await Task.sleep(for: .milliseconds(100))
-      #expect(passed.count == 0)
-      if isOpened { try await gate.open() } else { await clients[0].close() }
-      try await pass
+      #expect(completions.count == 0)
+      if opensExplicitly { try await gate.open() } else { await clients[0].close() }
+      try await waiter
     }
   }
 
   // Invariants: R4.
   @Test(.timeLimit(.minutes(2)))
-  func aWaitGroupWaitsForAllAndNotForTheDead() async throws {
+  func waitGroupWaitsOnlyForLiveClients() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let clients = try servers.clients(3)
-    let crowd = Crowd()
-    let (begun, begins) = AsyncStream.makeStream(of: Void.self)
+    let tracker = ConcurrencyTracker()
+    let (startEvents, continuation) = AsyncStream.makeStream(of: Void.self)
     for client in clients.dropLast() {
       Task {
         try await WaitGroup("w", in: client).run {
-          begins.yield()
-          try await crowd.pass { try await Task.sleep(for: .milliseconds(300)) }
+          continuation.yield()
+          try await tracker.track { try await Task.sleep(for: .milliseconds(300)) }
         }
       }
     }
-    let dead = Task {
+    let stalledTask = Task {
       try await WaitGroup("w", in: clients[0]).run {
-        begins.yield()
+        continuation.yield()
         try await Task.sleep(for: .seconds(60))
       }
     }
     var count = 0
-    for await _ in begun {
+    for await _ in startEvents {
       count += 1
       if count == 3 { break }
     }
-    let waiting = Task { try await WaitGroup("w", in: clients[2]).wait() }
-    // The two that are done leave; the third stays for as long as its client lives.
+    let waiter = Task { try await WaitGroup("w", in: clients[2]).wait() }
+    // The two finished tasks leave the group. The third remains until its client closes.
     try await eventually { try await clients[2].count(.prefix("_roost/wait-group/w/")) <= 1 }
     #expect(try await clients[2].count(.prefix("_roost/wait-group/w/")) == 1)
     await clients[0].close()
-    try await waiting.value
-    #expect(crowd.now == 0 && crowd.total == 2)
-    dead.cancel()
+    try await waiter.value
+    #expect(tracker.current == 0 && tracker.total == 2)
+    stalledTask.cancel()
   }
 
   // Invariants: R9.
   @Test(.timeLimit(.minutes(2)))
-  func membersAreListedWhileTheyLive() async throws {
+  func groupListsLiveMembers() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let clients = try servers.clients(3)
     let members = try await Group<Int>("g", in: clients[2]).members()
-    let tasks = (0..<2).map { number in
+    let tasks = (0..<2).map { index in
       Task {
-        try await Group<Int>("g", in: clients[number]).join("m\(number)", as: number) {
+        try await Group<Int>("g", in: clients[index]).join("m\(index)", as: index) {
           try await Task.sleep(for: .seconds(60))
         }
       }
@@ -278,10 +280,11 @@ import Testing
     await #expect(throws: Group<Int>.NameInUse.self) {
       try await Group<Int>("g", in: clients[2]).join("m0", as: 2) {}
     }
-    // It lives, but its session ends: it comes back.
-    let old = try #require(members["m1"]?.modified)
+    // Simulate session expiry by deleting the key. The member is still running, so it registers
+    // again.
+    let oldRevision = try #require(members["m1"]?.modified)
     try await clients[2].remove("_roost/group/g/m1")
-    try await members.wait { ($0["m1"]?.modified ?? 0) > old }
+    try await members.wait { ($0["m1"]?.modified ?? 0) > oldRevision }
     tasks[1].cancel()
     await clients[0].close()
     try await members.wait { $0.count == 0 }

@@ -3,43 +3,45 @@ import Synchronization
 import TestSupport
 import Testing
 
-/// Recipes that pass values on, against real servers.
-@Suite(.inTurn) struct RecipeQueueTests {
+/// Tests the queue and shared value recipes against real servers.
+@Suite(.realTime) struct RecipeQueueTests {
   // Invariants: R5.
   @Test(.timeLimit(.minutes(5)))
-  func eachElementIsTakenOnceAndInOrderWhileLeadersAreKilled() async throws {
+  func queueDeliversOnceInOrderDuringLeaderCrashes() async throws {
     let count = scaled(12, full: 40)
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let clients = try servers.clients(4)
-    let taken = try await servers.whileLeadersAreKilled {
+    let receivedByConsumer = try await servers.withLeaderCrashes {
       try await withThrowingTaskGroup(of: [[Int]].self) { group in
         for sender in 0..<2 {
           group.addTask {
-            for number in 0..<count {
-              try await Queue("q", in: clients[sender]).add([sender, number])
+            for index in 0..<count {
+              try await Queue("q", in: clients[sender]).add([sender, index])
             }
             return []
           }
         }
         for receiver in 2..<4 {
           group.addTask {
-            var taken: [[Int]] = []
-            for _ in 0..<count { taken.append(try await Queue("q", in: clients[receiver]).next()) }
-            return taken
+            var received: [[Int]] = []
+            for _ in 0..<count {
+              received.append(try await Queue("q", in: clients[receiver]).next())
+            }
+            return received
           }
         }
-        var all: [[[Int]]] = []
-        for try await taken in group where !taken.isEmpty { all.append(taken) }
-        return all
+        var results: [[[Int]]] = []
+        for try await received in group where !received.isEmpty { results.append(received) }
+        return results
       }
     }
-    let all = taken.flatMap { $0 }
-    #expect(all.count == 2 * count && Set(all).count == 2 * count)
-    for one in taken {
+    let allElements = receivedByConsumer.flatMap { $0 }
+    #expect(allElements.count == 2 * count && Set(allElements).count == 2 * count)
+    for received in receivedByConsumer {
       for sender in 0..<2 {
-        let numbers = one.filter { $0[0] == sender }.map { $0[1] }
-        #expect(numbers == numbers.sorted(), "one receiver gets each sender's elements in order")
+        let numbers = received.filter { $0[0] == sender }.map { $0[1] }
+        #expect(numbers == numbers.sorted(), "each sender's elements should arrive in order")
       }
     }
     #expect(try await Queue<[Int]>("q", in: clients[0]).nextIfAny() == nil)
@@ -47,9 +49,9 @@ import Testing
 
   // Invariants: R5.
   @Test(.timeLimit(.minutes(2)))
-  func theMostUrgentElementComesFirst() async throws {
+  func priorityQueueDeliversInPriorityOrder() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let cluster = try servers.client()
     let queue = PriorityQueue<String>("p", in: cluster)
     for (element, priority) in [("c", 300), ("a", 2), ("d", 300), ("b", 10)] as [(String, UInt32)] {
@@ -66,79 +68,79 @@ import Testing
 
   // Invariants: R5.
   @Test(.timeLimit(.minutes(2)))
-  func nothingIsTakenBeforeItsTime() async throws {
+  func delayQueueWithholdsElementsUntilDue() async throws {
     let servers = try Servers(scaled(1, full: 3))
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
     let clients = try servers.clients(2)
     let queue = DelayQueue<Int>("d", in: clients[0])
     let clock = ContinuousClock()
     let start = clock.now
-    // Far enough apart that slow additions don't change the order.
+    // The delays are far enough apart that slow enqueues don't change the order.
     for delay in [2400, 300, 300, 1200] { try await queue.add(delay, after: .milliseconds(delay)) }
     var order: [Int] = []
-    for place in 0..<4 {
-      let delay = try await DelayQueue<Int>("d", in: clients[place % 2]).next()
+    for index in 0..<4 {
+      let delay = try await DelayQueue<Int>("d", in: clients[index % 2]).next()
       #expect(clock.now - start >= .milliseconds(delay))
       order.append(delay)
     }
     #expect(order == [300, 300, 1200, 2400])
     #expect(try await queue.count() == 0)
-    // What became due while nobody waited is found, and several at once.
-    for number in 0..<3 { try await queue.add(number, after: .milliseconds(100)) }
+    // Elements that become due while no consumer is waiting are still delivered.
+    for index in 0..<3 { try await queue.add(index, after: .milliseconds(100)) }
     try await Task.sleep(for: .milliseconds(400))
-    var late: Set<Int> = []
-    for _ in 0..<3 { late.insert(try await queue.next()) }
-    #expect(late == [0, 1, 2])
+    var overdue: Set<Int> = []
+    for _ in 0..<3 { overdue.insert(try await queue.next()) }
+    #expect(overdue == [0, 1, 2])
   }
 
   // Invariants: R6.
   @Test(.timeLimit(.minutes(5)))
-  func everyJobIsDoneThoughWorkersDieAndLeadersAreKilled() async throws {
+  func workQueueCompletesJobsDespiteWorkerAndLeaderCrashes() async throws {
     let count = scaled(16, full: 60)
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let clients = try servers.clients(4, sessionLifetime: .seconds(4))
-    let begun = Notebook<Int>()
+    let startedJobs = ConcurrentList<Int>()
     let queue = WorkQueue<Int>("jobs", in: clients[0])
     let workers = clients.dropFirst().map { client in
       Task {
         try await WorkQueue<Int>("jobs", in: client).run(workers: 3) { delivery in
-          begun.write(delivery.job)
-          // Some fail at first.
+          startedJobs.append(delivery.job)
+          // Some jobs fail on their first attempt.
           if delivery.job % 7 == 0, delivery.attempt == 1 { throw RecipeFailure() }
           try await Task.sleep(for: .milliseconds(20))
-          // Counts only if the job was still this worker's.
-          try await client.atomically { t in
-            t.requireHeld(delivery.grant)
-            t.add(1, to: "done" / delivery.job)
+          // Record the completion only if this worker still holds the job.
+          try await client.atomically { transaction in
+            transaction.requireHeld(delivery.grant)
+            transaction.add(1, to: "done" / delivery.job)
           }
         }
       }
     }
-    try await servers.whileLeadersAreKilled {
-      for number in 0..<count {
-        try await queue.add(number)
-        // One of the workers' processes dies in the middle of its jobs.
-        if number == count / 2 { await clients[1].close() }
+    try await servers.withLeaderCrashes {
+      for index in 0..<count {
+        try await queue.add(index)
+        // Simulate a worker process exiting with jobs in progress.
+        if index == count / 2 { await clients[1].close() }
       }
       try await queue.waitUntilEmpty()
     }
-    let done = try await clients[0].entries(.prefix("done/"), as: Int.self).all()
-    #expect(done.count == count)
-    #expect(begun.notes.count { $0 == 7 } >= 2)
+    let completedJobs = try await clients[0].entries(.prefix("done/"), as: Int.self).all()
+    #expect(completedJobs.count == count)
+    #expect(startedJobs.elements.count { $0 == 7 } >= 2)
     for worker in workers { worker.cancel() }
     #expect(
       try await clients[0].count(.prefix("_roost/work-queue/jobs/")) == 1,
-      "only the count of jobs is left"
+      "only the job counter should remain"
     )
   }
 
   // Invariants: R6.
   @Test(.timeLimit(.minutes(2)))
-  func aWorkerLearnsHowOftenAJobWasTried() async throws {
+  func workQueueReportsAttemptCount() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let queue = WorkQueue<String>("jobs", in: try servers.client())
     try await queue.add("a")
     let clock = ContinuousClock()
@@ -148,20 +150,20 @@ import Testing
     }
 
     #expect(try await queue.next { "\($0.job) \($0.attempt)" } == "a 2")
-    #expect(clock.now - start > .milliseconds(50), "the job rested")
+    #expect(clock.now - start > .milliseconds(50), "the retry should be delayed")
     #expect(try await queue.count() == 0)
   }
 
-  // MARK: Values
+  // MARK: Shared values
 
   // Invariants: R7.
   @Test(.timeLimit(.minutes(5)))
-  func countersAndMapsLoseNothingWhileLeadersAreKilled() async throws {
+  func counterAndMapUpdatesSurviveLeaderCrashes() async throws {
     let count = scaled(10, full: 40)
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let clients = try servers.clients(3)
-    try await servers.whileLeadersAreKilled {
+    try await servers.withLeaderCrashes {
       try await withThrowingTaskGroup(of: Void.self) { group in
         for client in clients {
           group.addTask {
@@ -186,29 +188,35 @@ import Testing
 
   // Invariants: R8.
   @Test(.timeLimit(.minutes(2)))
-  func aValueIsMadeOnceForAll() async throws {
+  func onceAndSingleFlightDeduplicateComputation() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let clients = try servers.clients(4)
-    let (once, flights) = (Crowd(), Crowd())
-    @Sendable func make(_ crowd: Crowd) async throws -> Int {
-      try await crowd.pass {
+    let (once, flights) = (ConcurrencyTracker(), ConcurrencyTracker())
+    @Sendable func computeValue(_ tracker: ConcurrencyTracker) async throws -> Int {
+      try await tracker.track {
         try await Task.sleep(for: .milliseconds(50))
-        return crowd.total
+        return tracker.total
       }
     }
-    func all(_ get: @escaping @Sendable (Cluster) async throws -> Int) async throws -> Set<Int> {
+    func collectValues(
+      _ get: @escaping @Sendable (Cluster) async throws -> Int
+    ) async throws -> Set<Int> {
       try await withThrowingTaskGroup(of: Int.self) { group in
-        for place in 0..<12 { group.addTask { try await get(clients[place % 4]) } }
+        for index in 0..<12 { group.addTask { try await get(clients[index % 4]) } }
         var values: Set<Int> = []
         for try await value in group { values.insert(value) }
         return values
       }
     }
-    let first = try await all { try await Once("o", in: $0).value { _ in try await make(once) } }
-    let again = try await all { try await Once("o", in: $0).value { _ in try await make(once) } }
-    #expect(first == [1] && again == [1] && once.total == 1)
-    let flight = try await all {
+    let first = try await collectValues {
+      try await Once("o", in: $0).value { _ in try await computeValue(once) }
+    }
+    let second = try await collectValues {
+      try await Once("o", in: $0).value { _ in try await computeValue(once) }
+    }
+    #expect(first == [1] && second == [1] && once.total == 1)
+    let flight = try await collectValues {
       try await SingleFlight("f", in: $0).value {
         // A caller that arrived after this flight would start another one.
         try await eventually {
@@ -216,26 +224,28 @@ import Testing
         } satisfies: {
           $0 == 11
         }
-        return try await make(flights)
+        return try await computeValue(flights)
       }
     }
     #expect(flight == [1] && flights.total == 1)
-    // Who comes later gets a fresh value.
-    #expect(try await SingleFlight("f", in: clients[0]).value { try await make(flights) } == 2)
-    // If the first one fails, another makes it.
-    let failed = Tally()
-    let rest = try await all { client in
+    // A later caller computes a new value.
+    #expect(
+      try await SingleFlight("f", in: clients[0]).value { try await computeValue(flights) } == 2
+    )
+    // If the first caller fails, another caller computes the value.
+    let attempts = AtomicCounter()
+    let results = try await collectValues { client in
       do {
         return try await SingleFlight("g", in: client).value {
           try await Task.sleep(for: .milliseconds(50))
-          if failed.add() == 1 { throw RecipeFailure() }
+          if attempts.increment() == 1 { throw RecipeFailure() }
           return 7
         }
       } catch is RecipeFailure { return 0 }
     }
-    #expect(rest == [0, 7])
+    #expect(results == [0, 7])
   }
 }
 
-/// What a test's own work throws.
+/// An error that tests throw from the closures they pass to recipes.
 struct RecipeFailure: Error, Equatable {}

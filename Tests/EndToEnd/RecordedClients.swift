@@ -9,16 +9,17 @@ import Foundation
 import Synchronization
 import Testing
 
-/// Clients that work on a few keys at once and write down what they asked and heard, for the simulator's checker.
+/// Concurrent clients that operate on a few keys and record a history for the linearizability
+/// checker.
 final class RecordedClients: Sendable {
-  private struct Record {
+  private struct History {
     var calls: [String: [RegisterCall]] = [:]
-    var answered = 0
-    var unknown = 0
+    var completedCount = 0
+    var unknownCount = 0
   }
 
-  private let record = Mutex(Record())
-  private let isOver = Atomic(false)
+  private let history = Mutex(History())
+  private let shouldStop = Atomic(false)
   private let keys: [String]
   private let configuration: ClientConfiguration
 
@@ -27,49 +28,49 @@ final class RecordedClients: Sendable {
     configuration = servers.configuration()
   }
 
-  var answered: Int { record.withLock { $0.answered } }
-  var unknown: Int { record.withLock { $0.unknown } }
+  var completedCount: Int { history.withLock { $0.completedCount } }
+  var unknownCount: Int { history.withLock { $0.unknownCount } }
 
-  /// Lets `count` clients work while `body` does what it wants to the servers.
-  func work(_ count: Int, while body: () async throws -> Void) async throws {
+  /// Runs `count` clients until `body` returns.
+  func runWorkload(_ count: Int, while body: () async throws -> Void) async throws {
     try await withThrowingTaskGroup(of: Void.self) { group in
-      for number in 1...count { group.addTask { try await self.run(number) } }
+      for clientID in 1...count { group.addTask { try await self.runClient(clientID) } }
       do {
         try await body()
       } catch {
-        isOver.store(true, ordering: .relaxed)
+        shouldStop.store(true, ordering: .relaxed)
         throw error
       }
-      isOver.store(true, ordering: .relaxed)
+      shouldStop.store(true, ordering: .relaxed)
       try await group.waitForAll()
     }
   }
 
-  private func run(_ number: Int) async throws {
+  private func runClient(_ clientID: Int) async throws {
     var settings = ClientSettings()
     settings.unreachableRounds = nil
     settings.identity = .session(ttl: .seconds(60))
     let endpoints = configuration.endpoints
-    let places = endpoints.compactMap { AddressBook.Endpoint($0) }
+    let parsedEndpoints = endpoints.compactMap { AddressBook.Endpoint($0) }
     let engine = try ClientEngine(
       names: endpoints,
-      places,
+      parsedEndpoints,
       settings,
       tokenFile: configuration.tokenFile
     )
     try engine.start()
-    var value = Int64(number) * 1_000_000
-    while !isOver.load(ordering: .relaxed) {
+    var value = Int64(clientID) * 1_000_000
+    while !shouldStop.load(ordering: .relaxed) {
       let key = keys[.random(in: keys.indices)]
       value += 1
-      await call(Self.anyAction(value), on: key, engine)
+      await call(Self.randomAction(value), on: key, engine)
       try await Task.sleep(for: .milliseconds(Int.random(in: 1...scaled(40, full: 8))))
     }
     await engine.close()
     engine.stop()
   }
 
-  private static func anyAction(_ value: Int64) -> RegisterCall.Action {
+  private static func randomAction(_ value: Int64) -> RegisterCall.Action {
     switch Int.random(in: 0..<10) {
     case 0..<4: .read
     case 4..<7: .put(value)
@@ -86,31 +87,32 @@ final class RecordedClients: Sendable {
     let outcome: RegisterCall.Outcome
     switch result {
     case .answered(let bytes):
-      guard let reply = try? Reply(decodingAll: bytes), let heard = action.outcome(of: reply) else {
-        return  // It surely did not happen, or was a read that was not answered.
+      guard let reply = try? Reply(decodingAll: bytes), let replyOutcome = action.outcome(of: reply)
+      else {
+        return  // Skip unexecuted writes and failed reads.
       }
-      outcome = heard
+      outcome = replyOutcome
     case .failed(let failure):
       guard failure.mayHaveExecuted, action != .read else { return }
       outcome = .unknown
     }
-    record.withLock { record in
-      if outcome == .unknown { record.unknown += 1 } else { record.answered += 1 }
-      let last = outcome == .unknown ? UInt64.max : end
-      record.calls[key, default: []].append(RegisterCall(action, outcome, during: start...last))
+    history.withLock { history in
+      if outcome == .unknown { history.unknownCount += 1 } else { history.completedCount += 1 }
+      let endTime = outcome == .unknown ? UInt64.max : end
+      history.calls[key, default: []].append(RegisterCall(action, outcome, during: start...endTime))
     }
   }
 
-  /// Refuses what can't be explained by requests that take effect one at a time.
-  func check() {
-    for (key, calls) in record.withLock({ $0.calls }) {
+  /// Records a test failure for each key whose history can't be shown to be linearizable.
+  func checkLinearizability() {
+    for (key, calls) in history.withLock({ $0.calls }) {
       switch RegisterChecker.check(calls) {
       case .linearizable: break
-      case .undecided: Issue.record("\(key): too much was open at once to decide")
-      case .notLinearizable(let refusal):
-        let near = calls[max(0, refusal.call - 12)...min(refusal.call + 2, calls.count - 1)]
+      case .undecided: Issue.record("\(key): too many concurrent calls to check linearizability")
+      case .notLinearizable(let violation):
+        let context = calls[max(0, violation.call - 12)...min(violation.call + 2, calls.count - 1)]
         Issue.record(
-          "\(key): \(calls[refusal.call]) can't be explained from \(refusal.possible); \(near)"
+          "\(key): \(calls[violation.call]) is not linearizable from \(violation.possibleStates); \(context)"
         )
       }
     }
@@ -128,23 +130,23 @@ extension RegisterCall.Action {
           .put(Put(key: key, value: text(value), options: WriteOptions(condition: .absent)))
         )
       )
-    case .add(let number): .command(.operation(.update(Update(key: key, .add(number)))))
+    case .add(let amount): .command(.operation(.update(Update(key: key, .add(amount)))))
     case .delete: .command(.operation(.delete(Delete(key: key))))
     }
   }
 
   private func text(_ value: Int64) -> [UInt8] { Array("\(value)".utf8) }
 
-  /// What a reply says of this action; nil if it did not happen.
+  /// Returns the outcome that `reply` represents, or `nil` if the action had no effect.
   func outcome(of reply: Reply) -> RegisterCall.Outcome? {
     switch reply {
     case .written(let written):
       return .written(version: written.version, number: written.number)
     case .deleted(let deleted): return .deleted(deleted.count > 0)
     case .value(_, let entry):
-      guard let entry else { return .saw(.absent) }
+      guard let entry else { return .observed(.absent) }
       let value = Int64(String(decoding: entry.value, as: UTF8.self)) ?? 0
-      return .saw(RegisterState(value: value, version: entry.version))
+      return .observed(RegisterState(value: value, version: entry.version))
     case .failure(let failure):
       if failure.code == .conditionFailed { return .rejected }
       return failure.code.execution == .unknown && self != .read ? .unknown : nil

@@ -2,13 +2,13 @@ import Foundation
 import TestSupport
 import Testing
 
-/// What an operator and a service manager see of `kvd`, beside its errors.
-@Suite(.inTurn) struct ServerShellTests {
-  private static func kvd(_ words: [String]) throws -> Program.Said {
-    try Program.run(Servers.programs + "/kvd", words)
+/// Tests `kvd` configuration files, log formats, and service manager notifications.
+@Suite(.realTime) struct ServerShellTests {
+  private static func kvd(_ arguments: [String]) throws -> TestProcess.RunResult {
+    try TestProcess.run(Servers.binaryDirectory + "/kvd", arguments)
   }
 
-  /// Calls `body` with a file that has this text.
+  /// Calls `body` with the path of a temporary file that contains `text`.
   private static func withFile(_ text: String, _ body: (String) throws -> Void) throws {
     let path = "/tmp/roost-\(UUID().uuidString).conf"
     try text.write(toFile: path, atomically: true, encoding: .utf8)
@@ -16,7 +16,7 @@ import Testing
     try body(path)
   }
 
-  private static let options = """
+  private static let configurationText = """
     # node 1 of three
     id = 1
     cluster = 5e1f
@@ -26,31 +26,31 @@ import Testing
 
     """
 
-  @Test func aConfigurationIsReadFromAFileAndChecked() throws {
-    try Self.withFile(Self.options) { path in
-      let sound = try Self.kvd(["--config", path, "--check-config"])
-      #expect(sound.code == 0 && sound.output == "the configuration is valid\n")
-      let other = try Self.kvd(["--config", path, "--id", "4", "--check-config"])
-      #expect(other.code == 78 && other.complaint.contains("not among the peers"))
+  @Test func loadsAndValidatesConfigurationFile() throws {
+    try Self.withFile(Self.configurationText) { path in
+      let valid = try Self.kvd(["--config", path, "--check-config"])
+      #expect(valid.code == 0 && valid.output == "the configuration is valid\n")
+      let overridden = try Self.kvd(["--config", path, "--id", "4", "--check-config"])
+      #expect(overridden.code == 78 && overridden.standardError.contains("not among the peers"))
     }
-    try Self.withFile(Self.options + "colour = red\n") { path in
+    try Self.withFile(Self.configurationText + "colour = red\n") { path in
       let unknown = try Self.kvd(["--config", path, "--check-config"])
-      #expect(unknown.code == 64 && unknown.complaint.contains("unknown option --colour"))
+      #expect(unknown.code == 64 && unknown.standardError.contains("unknown option --colour"))
     }
     let missing = try Self.kvd(["--config", "/tmp/roost-nowhere"])
-    #expect(missing.code == 78 && missing.complaint.contains("No such file"))
+    #expect(missing.code == 78 && missing.standardError.contains("No such file"))
   }
 
-  @Test func logLinesHaveDatesAndCanBeJSON() throws {
-    let text = try Self.kvd(["--id", "0"]).complaint
+  @Test func textAndJSONLogsIncludeTimestamps() throws {
+    let text = try Self.kvd(["--id", "0"]).standardError
     #expect(
       text.wholeMatch(of: /\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z error .*\n/) != nil,
       "\(text)"
     )
-    let words = [
-      "--id", "4", "--cluster", "1", "--peers", "1=127.0.0.1:1", "--data", "/tmp/\"none",
+    let arguments = [
+      "--id", "4", "--cluster-id", "1", "--peers", "1=127.0.0.1:1", "--data-dir", "/tmp/\"none",
     ]
-    let json = try Self.kvd(words + ["--log", "json"]).complaint
+    let json = try Self.kvd(arguments + ["--log-format", "json"]).standardError
     let line = try JSONDecoder().decode([String: String].self, from: Data(json.utf8))
     #expect(line["level"] == "error" && line["text"]?.contains("not among the peers") == true)
     let time = try #require(line["time"])
@@ -64,31 +64,32 @@ import Testing
     )
   }
 
-  /// systemd starts what depends on a node once it serves.
+  /// systemd waits for `READY=1` before starting units that depend on the node.
   @Test(.timeLimit(.minutes(5)))
-  func aServiceManagerIsToldOfStartAndStop() async throws {
-    let folder = "/tmp/roost-\(UUID().uuidString.prefix(8))"
-    try FileManager.default.createDirectory(atPath: folder, withIntermediateDirectories: true)
-    defer { try? FileManager.default.removeItem(atPath: folder) }
-    let manager = try DatagramSocket(at: folder + "/notify")
+  func notifiesSystemdOfStartupAndShutdown() async throws {
+    let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
+    try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
+    defer { try? FileManager.default.removeItem(atPath: directory) }
+    let notifySocket = try DatagramSocket(at: directory + "/notify")
     let options = [
-      "--id", "1", "--cluster", "1", "--peers", "1=unix:\(folder)/s", "--data", "\(folder)/d",
-      "--found",
+      "--id", "1", "--cluster-id", "1", "--peers", "1=unix:\(directory)/s", "--data-dir",
+      "\(directory)/d",
+      "--bootstrap",
     ]
-    let process = try Program(
-      Servers.programs + "/kvd",
+    let process = try TestProcess(
+      Servers.binaryDirectory + "/kvd",
       options,
-      environment: ["NOTIFY_SOCKET": folder + "/notify"]
+      environment: ["NOTIFY_SOCKET": directory + "/notify"]
     )
     defer { process.signal(SIGTERM) }
-    try manager.wait(for: "READY=1")
+    try notifySocket.wait(for: "READY=1")
     process.signal(SIGTERM)
-    try manager.wait(for: "STOPPING=1")
-    #expect(process.end() == 0)
+    try notifySocket.wait(for: "STOPPING=1")
+    #expect(process.waitForExit() == 0)
   }
 }
 
-/// A socket that takes messages, as a service manager has it.
+/// A Unix datagram socket that stands in for systemd's notification socket.
 private final class DatagramSocket {
   private let descriptor: Int32
 
@@ -97,9 +98,9 @@ private final class DatagramSocket {
     var address = sockaddr_un()
     address.sun_family = sa_family_t(AF_UNIX)
     let length = socklen_t(MemoryLayout<sockaddr_un>.size)
-    // SAFETY: the path fits, and a sockaddr_un may be seen as a sockaddr.
-    unsafe withUnsafeMutableBytes(of: &address.sun_path) { space in
-      for (place, byte) in path.utf8.enumerated() { unsafe space[place] = byte }
+    // SAFETY: The path fits in `sun_path`, and a `sockaddr_un` can be rebound to `sockaddr`.
+    unsafe withUnsafeMutableBytes(of: &address.sun_path) { buffer in
+      for (index, byte) in path.utf8.enumerated() { unsafe buffer[index] = byte }
     }
     let result = unsafe withUnsafePointer(to: &address) { pointer in
       unsafe pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) {
@@ -107,10 +108,10 @@ private final class DatagramSocket {
       }
     }
     try #require(result == 0)
-    var patience = timeval(tv_sec: 30, tv_usec: 0)
+    var timeout = timeval(tv_sec: 30, tv_usec: 0)
     let size = socklen_t(MemoryLayout<timeval>.size)
-    // SAFETY: the call reads the struct.
-    _ = unsafe setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &patience, size)
+    // SAFETY: `setsockopt` reads only `size` bytes of the struct, during the call.
+    _ = unsafe setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &timeout, size)
   }
 
   deinit { close(descriptor) }
@@ -118,9 +119,9 @@ private final class DatagramSocket {
   func wait(for text: String) throws {
     var buffer = [UInt8](repeating: 0, count: 4096)
     while true {
-      // SAFETY: the call fills at most the buffer.
+      // SAFETY: `recv` writes at most `buffer.count` bytes.
       let count = unsafe recv(descriptor, &buffer, buffer.count, 0)
-      try #require(count > 0, "\(text) was not said within 30 s")
+      try #require(count > 0, "timed out after 30 s waiting for \(text)")
       if String(decoding: buffer[..<count], as: UTF8.self) == text { return }
     }
   }

@@ -4,117 +4,124 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Real `kvd` processes on unix sockets in a folder of their own, killed and removed at the end.
+/// A cluster of real `kvd` processes that listen on Unix sockets in a temporary directory.
 ///
-/// Those with an authority have addresses of this machine that nobody else uses, since no certificate names a unix socket.
+/// Clusters with a CA use random loopback addresses instead, because a certificate can't name a
+/// Unix socket. Call `shutDown()` to kill the processes and delete the directory.
 final class Servers {
-  let folder: String
+  let directory: String
   let count: Int
-  /// The cluster's number, as the command line has it.
-  var cluster: String
+  /// The cluster ID in hexadecimal, as passed on the command line.
+  var clusterID: String
   private let options: [String]
-  /// The option of `ulimit` that nodes are started with.
-  private var limit: String?
-  /// Who signs the nodes' certificates.
-  let authority: Authority?
-  private let checksRights: Bool
-  /// Whether nodes that start from now on speak TLS: `require`, `accept`, or nil for not at all.
-  var encryption: String?
-  private let network = "127.\(Int.random(in: 1...254)).\(Int.random(in: 0...255))"
-  private var processes: [Int: Program] = [:]
+  /// The `ulimit` option to apply when starting a node.
+  private var ulimitOption: String?
+  /// The CA that signs the nodes' certificates.
+  let authority: TestCertificateAuthority?
+  private let usesAuthentication: Bool
+  /// The TLS mode for nodes started from now on: `require`, `accept`, or `nil` to disable TLS.
+  var tlsMode: String?
+  private let subnet = "127.\(Int.random(in: 1...254)).\(Int.random(in: 0...255))"
+  private var processes: [Int: TestProcess] = [:]
   private var mounts: [String] = []
 
-  /// Where the programs of this build are.
-  static let programs: String = {
+  /// The directory that contains this build's executables.
+  static let binaryDirectory: String = {
     let arguments = CommandLine.arguments
-    if let place = arguments.firstIndex(of: "--test-bundle-path"), place + 1 < arguments.count {
-      return URL(fileURLWithPath: arguments[place + 1]).deletingLastPathComponent().path
+    if let index = arguments.firstIndex(of: "--test-bundle-path"), index + 1 < arguments.count {
+      return URL(fileURLWithPath: arguments[index + 1]).deletingLastPathComponent().path
     }
-    let own = URL(fileURLWithPath: "/proc/self/exe").resolvingSymlinksInPath()
-    return own.deletingLastPathComponent().path
+    let executable = URL(fileURLWithPath: "/proc/self/exe").resolvingSymlinksInPath()
+    return executable.deletingLastPathComponent().path
   }()
 
   /// Options for tests that assume the leader doesn't change when the machine stalls briefly.
-  static let stableLeader = ["--election", "1000"]
+  static let stableLeader = ["--election-timeout", "1000ms"]
 
-  /// Whether each node has a small disk of its own.
-  private(set) var hasOwnDisks = false
+  /// Whether each node's data directory is on its own size-limited tmpfs.
+  private(set) var hasDedicatedDisks = false
 
-  /// Starts `count` nodes; with `diskMegabytes` each in a file system of that size, if the machine lets us mount one.
+  /// Starts `count` nodes.
+  ///
+  /// If `diskMegabytes` is set and mounting is permitted, each node gets a tmpfs of that size.
   init(
     _ count: Int,
     _ options: [String] = [],
-    cluster: String = "e2e0",
+    clusterID: String = "e2e0",
     diskMegabytes: Int? = nil,
     openFiles: Int? = nil,
-    authority: Authority? = nil,
-    encryption: String? = "require"
+    authority: TestCertificateAuthority? = nil,
+    tlsMode: String? = "require"
   ) throws {
     self.count = count
-    checksRights = Security.isOn && authority == nil
+    usesAuthentication = Security.isEnabled && authority == nil
     self.authority = authority ?? Security.authority
-    // Tests that speak the protocol themselves do so without encryption.
-    self.encryption = checksRights ? "accept" : encryption
-    self.cluster = cluster
+    // Tests that use the wire protocol directly connect without TLS.
+    self.tlsMode = usesAuthentication ? "accept" : tlsMode
+    self.clusterID = clusterID
     // Every node preallocates two segments, and spinning takes CPU time from concurrent tests.
-    self.options = options + ["--segment-mb", "16"] + scaled(["--no-spin"], full: [])
-    limit = openFiles.map { "-n \($0)" }
-    // Short, since the path of a unix socket is.
-    folder = "/tmp/roost-\(UUID().uuidString.prefix(8))"
-    try FileManager.default.createDirectory(atPath: folder, withIntermediateDirectories: true)
+    self.options = options + ["--segment-size", "16MiB"] + scaled(["--no-busy-poll"], full: [])
+    ulimitOption = openFiles.map { "-n \($0)" }
+    // Keep the path short, because Unix socket paths have a length limit.
+    directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
+    try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
     if let diskMegabytes {
-      hasOwnDisks = true
-      for node in 1...count { hasOwnDisks = try mount(node, diskMegabytes) && hasOwnDisks }
+      hasDedicatedDisks = true
+      for node in 1...count {
+        hasDedicatedDisks = try mount(node, diskMegabytes) && hasDedicatedDisks
+      }
     }
-    for node in 1...count { try certify(node) }
-    for node in 1...count { try start(node, ["--found"]) }
-    if checksRights { try Security.checkRights(through: "unix:\(folder)/d1/admin.socket") }
+    for node in 1...count { try issueCertificate(node) }
+    for node in 1...count { try start(node, ["--bootstrap"]) }
+    if usesAuthentication {
+      try Security.enableAuthentication(through: "unix:\(directory)/d1/admin.socket")
+    }
   }
 
-  /// Signs a new certificate for a node, if there is an authority.
-  func certify(_ node: Int) throws {
-    let hosts = ["IP:\(network).\(node)", "DNS:kv.example.org"]
-    _ = try authority?.identity("node-\(node)", hosts: hosts, file: "\(network).\(node)")
+  /// Issues a new certificate for a node if the cluster has a CA.
+  func issueCertificate(_ node: Int) throws {
+    let hosts = ["IP:\(subnet).\(node)", "DNS:kv.example.org"]
+    _ = try authority?.issueCertificate("node-\(node)", hosts: hosts, file: "\(subnet).\(node)")
   }
 
   private func certificateOptions(_ node: Int) -> [String] {
-    guard let authority, let encryption else { return [] }
-    let files = "\(authority.folder)/\(network).\(node)"
+    guard let authority, let tlsMode else { return [] }
+    let basePath = "\(authority.directory)/\(subnet).\(node)"
     return [
-      "--tls-authority", authority.certificate, "--tls-certificate", files + ".pem", "--tls-key",
-      files + ".key", "--tls", encryption,
+      "--tls-ca", authority.certificate, "--tls-certificate", basePath + ".pem", "--tls-key",
+      basePath + ".key", "--tls", tlsMode,
     ]
   }
 
-  func end() {
+  func shutDown() {
     for process in processes.values { process.signal(SIGKILL) }
-    for process in processes.values { process.end() }
+    for process in processes.values { process.waitForExit() }
     for mount in mounts { _ = try? Self.run("/usr/bin/umount", ["-l", mount]) }
-    try? FileManager.default.removeItem(atPath: folder)
+    try? FileManager.default.removeItem(atPath: directory)
   }
 
-  // MARK: Small disks
+  // MARK: Resource limits
 
   private func mount(_ node: Int, _ megabytes: Int) throws -> Bool {
-    let path = "\(folder)/d\(node)"
+    let path = "\(directory)/d\(node)"
     try FileManager.default.createDirectory(atPath: path, withIntermediateDirectories: true)
     let options = ["-t", "tmpfs", "-o", "size=\(megabytes)m,mode=0700", "tmpfs", path]
     guard try Self.run("/usr/bin/mount", options) == 0 else { return false }
     mounts.append(path)
-    // Where the size isn't kept, filling the disk would fill the machine.
-    let found = try FileManager.default.attributesOfFileSystem(forPath: path)[.systemSize]
-    return (found as? NSNumber).map { $0.intValue <= megabytes << 20 } ?? false
+    // Verify the size limit. If it were ignored, filling the disk would exhaust the host's memory.
+    let size = try FileManager.default.attributesOfFileSystem(forPath: path)[.systemSize]
+    return (size as? NSNumber).map { $0.intValue <= megabytes << 20 } ?? false
   }
 
-  /// Runs a program of the system; -1 if there is none.
+  /// Runs a system executable and returns its exit code, or -1 if it isn't installed.
   private static func run(_ program: String, _ arguments: [String]) throws -> Int32 {
     guard FileManager.default.isExecutableFile(atPath: program) else { return -1 }
-    return try Program(program, arguments).end()
+    return try TestProcess(program, arguments).waitForExit()
   }
 
-  /// Takes all room on a node's disk but a few pages.
+  /// Fills a node's disk, leaving at most a few pages free.
   func fillDisk(of node: Int) throws {
-    let path = "\(folder)/d\(node)/ballast"
+    let path = "\(directory)/d\(node)/ballast"
     _ = FileManager.default.createFile(atPath: path, contents: nil)
     let file = try #require(FileHandle(forWritingAtPath: path))
     let block = Data(count: 1 << 16)
@@ -122,70 +129,70 @@ final class Servers {
     try? file.close()
   }
 
-  func emptyDisk(of node: Int) throws {
-    try FileManager.default.removeItem(atPath: "\(folder)/d\(node)/ballast")
+  func freeDiskSpace(of node: Int) throws {
+    try FileManager.default.removeItem(atPath: "\(directory)/d\(node)/ballast")
   }
 
-  func processNumber(of node: Int) throws -> Int32 {
+  func processID(of node: Int) throws -> Int32 {
     try #require(processes[node]).id
   }
 
-  /// Takes from a process that runs the right to have more than `count` descriptors.
+  /// Lowers a running node's file descriptor limit to `count`.
   func limitDescriptors(of node: Int, to count: Int) throws {
-    let arguments = ["--pid", "\(try processNumber(of: node))", "--nofile=\(count):\(count)"]
+    let arguments = ["--pid", "\(try processID(of: node))", "--nofile=\(count):\(count)"]
     try #require(try Self.run("/usr/bin/prlimit", arguments) == 0)
   }
 
-  /// Starts a node anew, with so much memory that it may ask for.
+  /// Restarts a node with its virtual memory limited to `byteCount` bytes.
   func restart(_ node: Int, withMemory byteCount: Int) throws {
     crash(node)
-    limit = "-v \(byteCount >> 10)"
-    defer { limit = nil }
+    ulimitOption = "-v \(byteCount >> 10)"
+    defer { ulimitOption = nil }
     try start(node)
   }
 
   func isRunning(_ node: Int) -> Bool { processes[node]?.isRunning ?? false }
 
-  /// The memory that a process holds.
+  /// Returns a node's resident set size in bytes.
   func residentBytes(of node: Int) throws -> Int {
-    let number = try processNumber(of: node)
-    let text = try String(contentsOfFile: "/proc/\(number)/statm", encoding: .utf8)
+    let pid = try processID(of: node)
+    let text = try String(contentsOfFile: "/proc/\(pid)/statm", encoding: .utf8)
     return (text.split(separator: " ").dropFirst().first.flatMap { Int($0) } ?? 0) * 4096
   }
 
-  /// How many descriptors a process has open.
+  /// Returns the number of file descriptors that a node has open.
   func descriptorCount(of node: Int) throws -> Int {
-    let number = try processNumber(of: node)
-    return try FileManager.default.contentsOfDirectory(atPath: "/proc/\(number)/fd").count
+    let pid = try processID(of: node)
+    return try FileManager.default.contentsOfDirectory(atPath: "/proc/\(pid)/fd").count
   }
 
   func endpoint(_ node: Int) -> String {
-    authority == nil ? "unix:\(folder)/n\(node)" : "\(network).\(node):17101"
+    authority == nil ? "unix:\(directory)/n\(node)" : "\(subnet).\(node):17101"
   }
 
-  /// How much there is of a snapshot that a node receives.
-  func partialByteCount(of node: Int) -> Int {
-    let folder = URL(fileURLWithPath: "\(folder)/d\(node)")
-    let names = (try? FileManager.default.contentsOfDirectory(atPath: folder.path)) ?? []
+  /// Returns the size of a node's partially received snapshot, or 0 if there is none.
+  func partialSnapshotSize(of node: Int) -> Int {
+    let dataDirectory = URL(fileURLWithPath: "\(directory)/d\(node)")
+    let names = (try? FileManager.default.contentsOfDirectory(atPath: dataDirectory.path)) ?? []
     let sizes = names.filter { $0.hasSuffix(".partial") }.map { name in
-      let path = folder.appendingPathComponent(name).path
+      let path = dataDirectory.appendingPathComponent(name).path
       return (try? FileManager.default.attributesOfItem(atPath: path)[.size] as? Int) ?? 0
     }
     return sizes.max() ?? 0
   }
 
-  /// Another address at which a node can listen.
-  func otherEndpoint(_ node: Int) -> String {
-    authority == nil ? "unix:\(folder)/other\(node)" : "\(network).\(node):17102"
+  /// Returns an alternate listen address for a node.
+  func alternateEndpoint(_ node: Int) -> String {
+    authority == nil ? "unix:\(directory)/other\(node)" : "\(subnet).\(node):17102"
   }
 
   var endpoints: [String] { (1...count).map { endpoint($0) } }
 
   func log(_ node: Int) -> String {
-    (try? String(contentsOfFile: "\(folder)/n\(node).log", encoding: .utf8)) ?? ""
+    (try? String(contentsOfFile: "\(directory)/n\(node).log", encoding: .utf8)) ?? ""
   }
 
-  func anyLog(contains words: String) -> Bool { (1...count).contains { log($0).contains(words) } }
+  func anyLog(contains text: String) -> Bool { (1...count).contains { log($0).contains(text) } }
 
   /// Waits until a node's log contains `text`.
   func waitForLog(
@@ -209,67 +216,74 @@ final class Servers {
     }
   }
 
-  /// Starts a node that waits to be added, or one that was.
+  /// Starts a node with `--join`, either before or after it's added to the cluster.
   func join(_ node: Int) throws {
-    if node > count { try certify(node) }
+    if node > count { try issueCertificate(node) }
     try run(node, ["--join", "--listen", endpoint(node)])
   }
 
-  func start(_ node: Int, _ more: [String] = []) throws {
+  func start(_ node: Int, _ extraArguments: [String] = []) throws {
     let peers = (1...count).map { "\($0)=\(endpoint($0))" }.joined(separator: ",")
-    try run(node, ["--peers", peers] + more)
+    try run(node, ["--peers", peers] + extraArguments)
   }
 
-  /// Starts a node at another address than the others know.
+  /// Starts a node on a different address from the one in the peer list.
   func start(_ node: Int, at address: String) throws { try start(node, ["--listen", address]) }
 
-  private func run(_ node: Int, _ more: [String]) throws {
-    var program = Self.programs + "/kvd"
-    var words = ["--id", "\(node)", "--cluster", cluster, "--data", "\(folder)/d\(node)"]
-    words += options + certificateOptions(node) + more
-    if let limit {
+  private func run(_ node: Int, _ extraArguments: [String]) throws {
+    var program = Self.binaryDirectory + "/kvd"
+    var arguments = [
+      "--id", "\(node)", "--cluster-id", clusterID, "--data-dir", "\(directory)/d\(node)",
+    ]
+    arguments += options + certificateOptions(node) + extraArguments
+    if let ulimitOption {
       // Symbolicating the backtrace of an expected crash takes seconds.
-      let script = "ulimit \(limit) && SWIFT_BACKTRACE=enable=no exec \"$0\" \"$@\""
-      words = ["-c", script, program] + words
+      let script = "ulimit \(ulimitOption) && SWIFT_BACKTRACE=enable=no exec \"$0\" \"$@\""
+      arguments = ["-c", script, program] + arguments
       program = "/bin/sh"
     }
-    processes[node] = try Program(program, words, complaints: .file("\(folder)/n\(node).log"))
+    processes[node] = try TestProcess(
+      program,
+      arguments,
+      standardError: .file("\(directory)/n\(node).log")
+    )
   }
 
-  /// Ends a process as a crash would, and waits until it is gone.
+  /// Kills a node with SIGKILL and waits for it to exit.
   func crash(_ node: Int) {
     processes[node]?.signal(SIGKILL)
-    processes[node]?.end()
+    processes[node]?.waitForExit()
   }
 
-  /// Ends a process politely, and answers its exit code.
+  /// Stops a node with SIGTERM and returns its exit code, or `nil` if it wasn't running.
   func stop(_ node: Int) -> Int32? {
     guard let process = processes[node], process.isRunning else { return nil }
     process.signal(SIGTERM)
-    return process.end()
+    return process.waitForExit()
   }
 
-  /// The processor time that a process has used, in hundredths of a second.
-  func processorTicks(of node: Int) throws -> Int {
-    let number = try processNumber(of: node)
-    let line = try String(contentsOfFile: "/proc/\(number)/stat", encoding: .utf8)
+  /// Returns the CPU time that a node has used, in 10 ms ticks.
+  func cpuTicks(of node: Int) throws -> Int {
+    let pid = try processID(of: node)
+    let line = try String(contentsOfFile: "/proc/\(pid)/stat", encoding: .utf8)
     let fields = line.split(separator: ")").last?.split(separator: " ") ?? []
     return [11, 12].compactMap { Int(fields[$0]) }.reduce(0, +)
   }
 
-  /// Waits until a process ends by itself, and answers its exit code.
-  func waitForEnd(of node: Int) -> Int32? {
-    processes[node]?.end()
+  /// Waits for a node to exit and returns its exit code.
+  func waitForExit(of node: Int) -> Int32? {
+    processes[node]?.waitForExit()
   }
 
-  /// Stops a process, and returns once it has stopped: the signal alone only asks for it.
+  /// Sends SIGSTOP to a node and waits until it has stopped, because signal delivery is
+  /// asynchronous.
   func pause(_ node: Int) throws {
     signal(SIGSTOP, to: node)
     guard let process = processes[node] else { return }
     while process.isRunning {
       let path = "/proc/\(process.id)/stat"
       let line = try String(contentsOfFile: path, encoding: .utf8)
-      // The state stands behind the program's name, which is in parentheses.
+      // The state field follows the parenthesized executable name.
       if line.split(separator: ")").last?.hasPrefix(" T") == true { return }
       usleep(1000)
     }
@@ -277,42 +291,42 @@ final class Servers {
 
   func resume(_ node: Int) { signal(SIGCONT, to: node) }
 
-  /// Lets a process look at its certificates.
-  func hangUp(_ node: Int) { signal(SIGHUP, to: node) }
+  /// Sends SIGHUP to make a node reload its certificates.
+  func reloadCertificates(_ node: Int) { signal(SIGHUP, to: node) }
 
-  private func signal(_ number: Int32, to node: Int) { processes[node]?.signal(number) }
+  private func signal(_ signalNumber: Int32, to node: Int) { processes[node]?.signal(signalNumber) }
 
-  /// What a client of all nodes has to know, or of some.
+  /// Returns a client configuration for the given nodes, or for all nodes by default.
   func configuration(of nodes: [Int]? = nil) -> ClientConfiguration {
     var configuration =
-      checksRights ? ClientConfiguration.fromEnvironment() : ClientConfiguration()
+      usesAuthentication ? ClientConfiguration.fromEnvironment() : ClientConfiguration()
     configuration.endpoints = nodes.map { $0.map { endpoint($0) } } ?? endpoints
-    // On a busy machine an election may take as long as a client would wait for it.
+    // On a busy machine, an election can outlast the default timeouts.
     configuration.quorumTimeout = .seconds(30)
     configuration.timeout = .seconds(30)
     return configuration
   }
 
-  /// A client of all nodes, or of some.
+  /// Creates a client for the given nodes, or for all nodes by default.
   func client(of nodes: [Int]? = nil, timeout: Duration = .seconds(30)) throws -> Cluster {
     var configuration = configuration(of: nodes)
     configuration.timeout = timeout
     return try Cluster(configuration)
   }
 
-  /// A client over TLS, which shows no certificate.
+  /// Creates a TLS client without a client certificate.
   func encryptedClient() throws -> Cluster {
     var configuration = configuration()
     configuration.tls = authority.map { ClientTLS(authority: $0.certificate) }
     return try Cluster(configuration)
   }
 
-  /// The newest term that any node knows.
+  /// Returns the highest term that any node reports.
   func term() async throws -> UInt64 {
     try await client().admin.status().compactMap(\.status?.term).max() ?? 0
   }
 
-  /// Waits until every running founder follows the same leader, and returns that leader.
+  /// Waits until all initial members that are running agree on a leader, and returns its ID.
   func leader(using client: Cluster? = nil) async throws -> Int {
     let cluster = try client ?? self.client()
     let observed = try await eventually {
@@ -333,53 +347,58 @@ final class Servers {
   }
 }
 
-/// Runs `kvctl` and answers what it said.
+/// The exit code and output of a completed `kvctl` invocation.
 struct Kvctl {
   let code: Int32
   let output: String
-  let complaint: String
+  let standardError: String
 
   init(_ arguments: [String], endpoints: [String], input: String? = nil) throws {
-    let named = endpoints.isEmpty ? [] : ["--endpoints", endpoints.joined(separator: ",")]
-    let said = try Program.run(Servers.programs + "/kvctl", named + arguments, input: input ?? "")
-    (code, output, complaint) = (said.code, said.output, said.complaint)
+    let endpointArguments =
+      endpoints.isEmpty ? [] : ["--endpoints", endpoints.joined(separator: ",")]
+    let result = try TestProcess.run(
+      Servers.binaryDirectory + "/kvctl",
+      endpointArguments + arguments,
+      input: input ?? ""
+    )
+    (code, output, standardError) = (result.code, result.output, result.standardError)
   }
 }
 
-/// A `kvctl` that runs beside the test.
+/// A `kvctl` process that runs in the background.
 final class KvctlProcess {
-  private let process: Program
+  private let process: TestProcess
   private let path = "/tmp/roost-kvctl-\(UUID().uuidString.prefix(8))"
 
   init(_ arguments: [String], endpoints: [String]) throws {
-    // Files, since what the process leaves behind could hold a pipe open.
-    process = try Program(
-      Servers.programs + "/kvctl",
+    // Redirect to files, because an orphaned child process could hold a pipe open.
+    process = try TestProcess(
+      Servers.binaryDirectory + "/kvctl",
       ["--endpoints", endpoints.joined(separator: ",")] + arguments,
       output: .file(path + ".out"),
-      complaints: .file(path + ".err")
+      standardError: .file(path + ".err")
     )
   }
 
-  func signal(_ number: Int32) { process.signal(number) }
+  func signal(_ signalNumber: Int32) { process.signal(signalNumber) }
   /// The standard error output so far.
   func errorOutput() throws -> String { try String(contentsOfFile: path + ".err", encoding: .utf8) }
 
   deinit {
     kill()
-    process.end()
+    process.waitForExit()
     for suffix in [".out", ".err"] { try? FileManager.default.removeItem(atPath: path + suffix) }
   }
 
   func kill() { signal(SIGKILL) }
 
-  /// Waits until it has ended, and answers what it said.
-  func end() async -> (code: Int32, output: String, complaint: String) {
+  /// Waits for the process to exit and returns its exit code and output.
+  func waitForExit() async -> (code: Int32, output: String, standardError: String) {
     // `eventually` records the timeout as a test failure.
     do { try await eventually { !process.isRunning } } catch { kill() }
-    let said = [".out", ".err"].map {
+    let outputs = [".out", ".err"].map {
       (try? String(contentsOfFile: path + $0, encoding: .utf8)) ?? ""
     }
-    return (process.end(), said[0], said[1])
+    return (process.waitForExit(), outputs[0], outputs[1])
   }
 }

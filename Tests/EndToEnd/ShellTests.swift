@@ -3,32 +3,35 @@ import Foundation
 import TestSupport
 import Testing
 
-/// kvctl's commands on a real cluster, as scripts use them.
-@Suite(.inTurn) struct ShellTests {
+/// Tests non-interactive use of `kvctl` against a real cluster.
+@Suite(.realTime) struct ShellTests {
   private static func fields(_ output: String) -> [[String]] {
     output.split(separator: "\n").map { $0.components(separatedBy: "\t") }
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func keysCanBeWrittenUnderConditionsAndListed() async throws {
+  func writesKeysConditionallyAndListsRanges() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
-    let to = servers.endpoints
+    let endpoints = servers.endpoints
     for key in ["a/1", "a/2", "b"] {
-      #expect(try Kvctl(["put", key, "v \(key)"], endpoints: to).code == 0)
+      #expect(try Kvctl(["put", key, "v \(key)"], endpoints: endpoints).code == 0)
     }
-    let all = try Kvctl(["get", "a/", "--prefix"], endpoints: to)
-    #expect(all.output == "a/1\tv a/1\na/2\tv a/2\n", "\(all.complaint)")
+    let listing = try Kvctl(["get", "a/", "--prefix"], endpoints: endpoints)
+    #expect(listing.output == "a/1\tv a/1\na/2\tv a/2\n", "\(listing.standardError)")
     #expect(
-      try Kvctl(["get", "-r", "", "--from", "a/2", "-o", "name", "--reverse"], endpoints: to).output
+      try Kvctl(
+        ["get", "-r", "", "--from", "a/2", "-o", "name", "--reverse"],
+        endpoints: endpoints
+      ).output
         == "b\na/2\n"
     )
-    #expect(try Kvctl(["get", "-r", "", "--count"], endpoints: to).output == "3\n")
-    #expect(try Kvctl(["put", "b", "x", "--if-version", "7"], endpoints: to).code == 4)
+    #expect(try Kvctl(["get", "-r", "", "--count"], endpoints: endpoints).output == "3\n")
+    #expect(try Kvctl(["put", "b", "x", "--if-version", "7"], endpoints: endpoints).code == 4)
     let put = try Kvctl(
       ["put", "b", "x", "--if-value", "v b", "--previous", "--json"],
-      endpoints: to
+      endpoints: endpoints
     )
     #expect(
       put.code == 0
@@ -37,129 +40,129 @@ import Testing
         ),
       "\(put.output)"
     )
-    #expect(try Kvctl(["get", "b", "--at", "3"], endpoints: to).output == "v b")
-    let short = try Kvctl(["put", "s", "x", "--ttl", "0.2"], endpoints: to)
-    #expect(short.code == 0)
-    try await eventually { try Kvctl(["get", "s"], endpoints: to).code == 3 }
-    let removed = try Kvctl(["del", "a/", "--prefix", "--yes"], endpoints: to)
-    #expect(removed.code == 0 && removed.complaint.hasPrefix("2 keys deleted"), "\(removed)")
+    #expect(try Kvctl(["get", "b", "--at", "3"], endpoints: endpoints).output == "v b")
+    let expiringPut = try Kvctl(["put", "s", "x", "--ttl", "0.2"], endpoints: endpoints)
+    #expect(expiringPut.code == 0)
+    try await eventually { try Kvctl(["get", "s"], endpoints: endpoints).code == 3 }
+    let deletion = try Kvctl(["del", "a/", "--prefix", "--yes"], endpoints: endpoints)
+    #expect(deletion.code == 0 && deletion.standardError.hasPrefix("2 keys deleted"), "\(deletion)")
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func aTransactionIsReadFromArgumentsOrInput() async throws {
+  func txnReadsFromArgumentsOrStandardInput() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
-    let to = servers.endpoints
+    let endpoints = servers.endpoints
     let lines = [
       "if exists a", "then put b \"x y\"", "then del a", "else put a made", "else get a",
     ]
-    let first = try Kvctl(["txn"] + lines, endpoints: to)
-    #expect(first.code == 4, "\(first.complaint)")
+    let first = try Kvctl(["txn"] + lines, endpoints: endpoints)
+    #expect(first.code == 4, "\(first.standardError)")
     #expect(first.output == "else\trevision 1\nwritten\tversion 1\nvalue\tmade\n")
     let text = "# a comment\n" + lines.joined(separator: "\n") + "\n"
-    let second = try Kvctl(["txn"], endpoints: to, input: text)
-    #expect(second.code == 0, "\(second.complaint)")
+    let second = try Kvctl(["txn"], endpoints: endpoints, input: text)
+    #expect(second.code == 0, "\(second.standardError)")
     #expect(second.output == "then\trevision 2\nwritten\tversion 1\nremoved\t1\n")
-    #expect(try Kvctl(["get", "b"], endpoints: to).output == "x y")
+    #expect(try Kvctl(["get", "b"], endpoints: endpoints).output == "x y")
     for line in ["when x", "if value a", "then jump a", "if value a ~ b", "then put a \"b"] {
-      let wrong = try Kvctl(["txn", line], endpoints: to)
-      #expect(wrong.code == 2 && wrong.output.isEmpty, "\(line): \(wrong.complaint)")
+      let result = try Kvctl(["txn", line], endpoints: endpoints)
+      #expect(result.code == 2 && result.output.isEmpty, "\(line): \(result.standardError)")
     }
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func leasesSessionsLocksAndOutcomesAreTold() async throws {
+  func reportsLeasesSessionsLocksAndOutcomes() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
-    let to = servers.endpoints
-    let grant = try Kvctl(["lease", "grant", "30"], endpoints: to)
+    let endpoints = servers.endpoints
+    let grant = try Kvctl(["lease", "grant", "30"], endpoints: endpoints)
     let lease = grant.output.trimmingCharacters(in: .newlines)
-    #expect(try Kvctl(["put", "k", "v", "--lease", lease], endpoints: to).code == 0)
-    #expect(try Kvctl(["leases", lease], endpoints: to).output == "k\n")
-    #expect(try Kvctl(["lease", "renew", lease], endpoints: to).code == 0)
-    #expect(try Kvctl(["leases"], endpoints: to).output.hasPrefix("\(lease)\t30\t"))
-    #expect(try Kvctl(["lease", "revoke", lease], endpoints: to).code == 0)
-    #expect(try Kvctl(["lease", "renew", lease], endpoints: to).code == 3)
-    #expect(try Kvctl(["get", "k"], endpoints: to).code == 3)
+    #expect(try Kvctl(["put", "k", "v", "--lease", lease], endpoints: endpoints).code == 0)
+    #expect(try Kvctl(["leases", lease], endpoints: endpoints).output == "k\n")
+    #expect(try Kvctl(["lease", "renew", lease], endpoints: endpoints).code == 0)
+    #expect(try Kvctl(["leases"], endpoints: endpoints).output.hasPrefix("\(lease)\t30\t"))
+    #expect(try Kvctl(["lease", "revoke", lease], endpoints: endpoints).code == 0)
+    #expect(try Kvctl(["lease", "renew", lease], endpoints: endpoints).code == 3)
+    #expect(try Kvctl(["get", "k"], endpoints: endpoints).code == 3)
     let client = try servers.client()
     _ = try await client.acquire("mine")
     let session = try #require(await client.session())
-    #expect(try Kvctl(["clients"], endpoints: to).output.hasSuffix("\t\(session)\n"))
-    #expect(try Kvctl(["locks", "-o", "name"], endpoints: to).output == "mine\n")
-    let lock = try Self.fields(Kvctl(["locks", "mine"], endpoints: to).output)
+    #expect(try Kvctl(["clients"], endpoints: endpoints).output.hasSuffix("\t\(session)\n"))
+    #expect(try Kvctl(["locks", "-o", "name"], endpoints: endpoints).output == "mine\n")
+    let lock = try Self.fields(Kvctl(["locks", "mine"], endpoints: endpoints).output)
     #expect(lock.first?[0] == "holds" && lock.first?[4] == "exclusive", "\(lock)")
-    #expect(try Kvctl(["outcome", "\(session)", "1"], endpoints: to).output == "executed\n")
-    #expect(try Kvctl(["outcome", "\(session)", "99"], endpoints: to).output == "aborted\n")
-    #expect(try Kvctl(["unlock", "mine"], endpoints: to).code == 2)
-    #expect(try Kvctl(["unlock", "mine", "--yes"], endpoints: to).code == 0)
-    #expect(try Kvctl(["locks", "mine"], endpoints: to).code == 3)
+    #expect(try Kvctl(["outcome", "\(session)", "1"], endpoints: endpoints).output == "executed\n")
+    #expect(try Kvctl(["outcome", "\(session)", "99"], endpoints: endpoints).output == "aborted\n")
+    #expect(try Kvctl(["unlock", "mine"], endpoints: endpoints).code == 2)
+    #expect(try Kvctl(["unlock", "mine", "--yes"], endpoints: endpoints).code == 0)
+    #expect(try Kvctl(["locks", "mine"], endpoints: endpoints).code == 3)
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func aWatchInATerminalLosesNothingWhenTheLeaderIsKilled() async throws {
+  func watchPrintsAllEventsDuringLeaderCrashes() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
-    let to = servers.endpoints
-    #expect(try Kvctl(["put", "w/0", "0"], endpoints: to).code == 0)
+    let endpoints = servers.endpoints
+    #expect(try Kvctl(["put", "w/0", "0"], endpoints: endpoints).code == 0)
     let watch = try KvctlProcess(
       ["watch", "w/", "--prefix", "--from", "1", "--limit", "60"],
-      endpoints: to
+      endpoints: endpoints
     )
     defer { watch.kill() }
     let writer = try servers.client()
-    for number in 1..<60 {
-      if number == 20 || number == 40 {
+    for index in 1..<60 {
+      if index == 20 || index == 40 {
         let leader = try await servers.leader()
         servers.crash(leader)
         try servers.start(leader)
       }
-      try await writer.put(Array("w/\(number)".utf8), Array("\(number)".utf8))
+      try await writer.put(Array("w/\(index)".utf8), Array("\(index)".utf8))
     }
-    let result = await watch.end()
-    #expect(result.code == 0, "\(result.complaint)")
-    let told = Self.fields(result.output)
-    #expect(told.map { $0.last } == (0..<60).map { "\($0)" })
-    #expect(told.map { $0[1] }.allSatisfy { $0 == "put" })
+    let result = await watch.waitForExit()
+    #expect(result.code == 0, "\(result.standardError)")
+    let events = Self.fields(result.output)
+    #expect(events.map { $0.last } == (0..<60).map { "\($0)" })
+    #expect(events.map { $0[1] }.allSatisfy { $0 == "put" })
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func leadershipIsHandedOnAndMembersAreListed() async throws {
+  func listsMembersAndTransfersLeadership() async throws {
     let servers = try Servers(3, Servers.stableLeader)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let leader = try await servers.leader()
-    let next = leader % 3 + 1
-    let to = servers.endpoints
-    let listed = try Self.fields(Kvctl(["members"], endpoints: to).output)
-    #expect(listed.map { $0[0] } == ["1", "2", "3"] && listed.allSatisfy { $0[2] == "voter" })
-    let transfer = try Kvctl(["member", "lead", "\(next)"], endpoints: to)
-    #expect(transfer.code == 0, "\(transfer.complaint)")
-    let now = try await servers.leader()
-    #expect(now == next)
+    let target = leader % 3 + 1
+    let endpoints = servers.endpoints
+    let members = try Self.fields(Kvctl(["members"], endpoints: endpoints).output)
+    #expect(members.map { $0[0] } == ["1", "2", "3"] && members.allSatisfy { $0[2] == "voter" })
+    let transfer = try Kvctl(["member", "lead", "\(target)"], endpoints: endpoints)
+    #expect(transfer.code == 0, "\(transfer.standardError)")
+    let newLeader = try await servers.leader()
+    #expect(newLeader == target)
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func aMemberTakesThePlaceOfAnother() async throws {
+  func replacesMemberIdempotently() async throws {
     let servers = try Servers(3, Servers.stableLeader)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let leader = try await servers.leader()
-    let leaver = leader % 3 + 1
-    let to = servers.endpoints
-    #expect(try Kvctl(["put", "k", "v"], endpoints: to).code == 0)
+    let oldMember = leader % 3 + 1
+    let endpoints = servers.endpoints
+    #expect(try Kvctl(["put", "k", "v"], endpoints: endpoints).code == 0)
     try servers.join(4)
     try await eventually { try Kvctl(["status"], endpoints: [servers.endpoint(4)]).code != 5 }
-    let words = ["member", "replace", "\(leaver)", servers.endpoint(4), "--yes"]
-    let replaced = try Kvctl(words, endpoints: to)
-    #expect(replaced.code == 0 && replaced.output == "4\n", "\(replaced.complaint)")
-    let rest = [leader, 4].map { servers.endpoint($0) }
-    let listed = try Self.fields(Kvctl(["members"], endpoints: rest).output)
-    #expect(Set(listed.map { $0[0] }) == Set(["1", "2", "3", "4"]).subtracting(["\(leaver)"]))
-    #expect(listed.allSatisfy { $0[2] == "voter" && $0[3] == "voter" }, "\(listed)")
-    let again = try Kvctl(words, endpoints: rest)
-    #expect(again.code == 0, "what is so already is no change: \(again.complaint)")
-    let found = try Kvctl(["get", "k"], endpoints: [servers.endpoint(4)])
-    #expect(found.output == "v", "\(found.complaint)")
+    let arguments = ["member", "replace", "\(oldMember)", servers.endpoint(4), "--yes"]
+    let replacement = try Kvctl(arguments, endpoints: endpoints)
+    #expect(replacement.code == 0 && replacement.output == "4\n", "\(replacement.standardError)")
+    let remainingEndpoints = [leader, 4].map { servers.endpoint($0) }
+    let members = try Self.fields(Kvctl(["members"], endpoints: remainingEndpoints).output)
+    #expect(Set(members.map { $0[0] }) == Set(["1", "2", "3", "4"]).subtracting(["\(oldMember)"]))
+    #expect(members.allSatisfy { $0[2] == "voter" && $0[3] == "voter" }, "\(members)")
+    let retry = try Kvctl(arguments, endpoints: remainingEndpoints)
+    #expect(retry.code == 0, "replace should be idempotent: \(retry.standardError)")
+    let result = try Kvctl(["get", "k"], endpoints: [servers.endpoint(4)])
+    #expect(result.output == "v", "\(result.standardError)")
   }
 }

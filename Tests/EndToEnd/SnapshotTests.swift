@@ -4,12 +4,12 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Logs that are cut behind snapshots, and members that need one.
-@Suite(.inTurn) struct SnapshotTests {
-  private static func fill(_ cluster: Cluster, _ numbers: Range<Int>) async throws {
-    for number in numbers {
-      let value = [UInt8](repeating: UInt8(truncatingIfNeeded: number), count: 100_000)
-      try await cluster.put(Array("k\(number % 20)".utf8), value)
+/// Tests log compaction, snapshot transfer, and restarts from a lost or copied data directory.
+@Suite(.realTime) struct SnapshotTests {
+  private static func fill(_ cluster: Cluster, _ indices: Range<Int>) async throws {
+    for index in indices {
+      let value = [UInt8](repeating: UInt8(truncatingIfNeeded: index), count: 100_000)
+      try await cluster.put(Array("k\(index % 20)".utf8), value)
     }
   }
 
@@ -21,135 +21,141 @@ import Testing
     stopped: Int
   ) async throws {
     let segments = (1...3).filter { $0 != stopped }
-      .map { "\(servers.folder)/d\($0)/0000000000000001.log" }
+      .map { "\(servers.directory)/d\($0)/0000000000000001.log" }
     try await eventually {
       try await cluster.put(Array("filler".utf8), [UInt8](repeating: 1, count: 500_000))
       return !segments.contains(where: FileManager.default.fileExists(atPath:))
     }
   }
 
-  private static func check(_ cluster: Cluster, _ last: Int) async throws {
-    for number in (last - 19)...last {
-      let found = try await cluster.get(Array("k\(number % 20)".utf8))
-      #expect(found?.value.count == 100_000)
-      #expect(found?.value.first == UInt8(truncatingIfNeeded: number), "k\(number % 20)")
+  private static func check(_ cluster: Cluster, _ lastIndex: Int) async throws {
+    for index in (lastIndex - 19)...lastIndex {
+      let entry = try await cluster.get(Array("k\(index % 20)".utf8))
+      #expect(entry?.value.count == 100_000)
+      #expect(entry?.value.first == UInt8(truncatingIfNeeded: index), "k\(index % 20)")
     }
   }
 
   @Test(.timeLimit(.minutes(3)))
-  func aMemberFarBehindGetsASnapshotAndGoesOn() async throws {
-    let servers = try Servers(3, ["--snapshot-mb", "1"])
-    defer { servers.end() }
+  func laggingMemberCatchesUpFromSnapshot() async throws {
+    let servers = try Servers(3, ["--snapshot-threshold", "1MiB"])
+    defer { servers.shutDown() }
     let leader = try await servers.leader()
-    let behind = leader % 3 + 1
+    let laggingNode = leader % 3 + 1
     let cluster = try servers.client()
     try await Self.fill(cluster, 0..<20)
-    servers.crash(behind)
-    // Several files of the log: those that a snapshot covers go, since the member is not heard.
+    servers.crash(laggingNode)
+    // Write several segments. The follower is unreachable, so segments covered by a snapshot are
+    // discarded.
     try await Self.fill(cluster, 20..<440)
-    try await Self.forceLogCompaction(servers, cluster, stopped: behind)
-    try servers.start(behind)
-    let one = try servers.client(of: [behind])
-    try await Self.check(one, 439)
-    #expect(servers.log(behind).contains("received a snapshot"), "\(servers.log(behind))")
+    try await Self.forceLogCompaction(servers, cluster, stopped: laggingNode)
+    try servers.start(laggingNode)
+    let nodeClient = try servers.client(of: [laggingNode])
+    try await Self.check(nodeClient, 439)
+    #expect(servers.log(laggingNode).contains("received a snapshot"), "\(servers.log(laggingNode))")
     try await Self.fill(cluster, 440..<460)
-    try await Self.check(one, 459)
-    // What it received it also finds again.
-    servers.crash(behind)
-    try servers.start(behind)
-    try await Self.check(one, 459)
+    try await Self.check(nodeClient, 459)
+    // The received snapshot must survive a restart.
+    servers.crash(laggingNode)
+    try servers.start(laggingNode)
+    try await Self.check(nodeClient, 459)
   }
 
-  /// The receiver of a long snapshot is killed in the middle: what had arrived does not come again.
+  /// Kills the receiver partway through a large snapshot and checks that received bytes aren't
+  /// resent.
   @Test(.timeLimit(.minutes(3)))
-  func aReceiverThatIsKilledGoesOnWithWhatHadArrived() async throws {
-    let servers = try Servers(3, ["--snapshot-mb", "1"] + Servers.stableLeader)
-    defer { servers.end() }
+  func snapshotTransferResumesAfterReceiverCrash() async throws {
+    let servers = try Servers(3, ["--snapshot-threshold", "1MiB"] + Servers.stableLeader)
+    defer { servers.shutDown() }
     let leader = try await servers.leader()
-    let behind = leader % 3 + 1
+    let laggingNode = leader % 3 + 1
     let cluster = try servers.client()
     try await cluster.put(Array("first".utf8), [1])
-    servers.crash(behind)
+    servers.crash(laggingNode)
     let value = [UInt8](repeating: 7, count: 500_000)
-    for number in 0..<120 { try await cluster.put(Array("k\(number)".utf8), value) }
-    try await Self.forceLogCompaction(servers, cluster, stopped: behind)
+    for index in 0..<120 { try await cluster.put(Array("k\(index)".utf8), value) }
+    try await Self.forceLogCompaction(servers, cluster, stopped: laggingNode)
 
-    try servers.start(behind)
+    try servers.start(laggingNode)
     // `eventually` polls too slowly to interrupt the transfer.
-    while servers.partialByteCount(of: behind) < 4 << 20 {
+    while servers.partialSnapshotSize(of: laggingNode) < 4 << 20 {
       try Task.checkCancellation()
-      try #require(!servers.log(behind).contains("received a snapshot"))
+      try #require(!servers.log(laggingNode).contains("received a snapshot"))
       usleep(1000)
     }
-    servers.crash(behind)
-    let arrived = servers.partialByteCount(of: behind)
-    #expect(!servers.log(behind).contains("received a snapshot"))
+    servers.crash(laggingNode)
+    let partialSize = servers.partialSnapshotSize(of: laggingNode)
+    #expect(!servers.log(laggingNode).contains("received a snapshot"))
 
-    try servers.start(behind)
-    let one = try servers.client(of: [behind])
-    #expect(try await one.get(Array("k119".utf8))?.value == value)
-    let words = /has ([0-9]+) of ([0-9]+) bytes of a snapshot/
-    let found = try #require(try words.firstMatch(in: servers.log(behind)))
-    let (had, whole) = (try #require(Int(found.1)), try #require(Int(found.2)))
-    #expect(had > arrived - (1 << 18) - 8 && had <= arrived)
-    let came = try WireClient(to: servers.endpoint(behind)).status()[.snapshotBytes]
-    #expect(Int(came) == whole - had, "\(came) of \(whole) bytes came after the restart")
-    #expect(servers.log(behind).contains("received a snapshot"))
-    #expect(servers.partialByteCount(of: behind) == 0)
+    try servers.start(laggingNode)
+    let nodeClient = try servers.client(of: [laggingNode])
+    #expect(try await nodeClient.get(Array("k119".utf8))?.value == value)
+    let pattern = /recovered ([0-9]+) of ([0-9]+) bytes of a partially received snapshot/
+    let match = try #require(try pattern.firstMatch(in: servers.log(laggingNode)))
+    let (recoveredBytes, totalBytes) = (try #require(Int(match.1)), try #require(Int(match.2)))
+    #expect(recoveredBytes > partialSize - (1 << 18) - 8 && recoveredBytes <= partialSize)
+    let receivedBytes = try WireClient(to: servers.endpoint(laggingNode)).status()[.snapshotBytes]
+    #expect(
+      Int(receivedBytes) == totalBytes - recoveredBytes,
+      "received \(receivedBytes) of \(totalBytes) bytes after the restart"
+    )
+    #expect(servers.log(laggingNode).contains("received a snapshot"))
+    #expect(servers.partialSnapshotSize(of: laggingNode) == 0)
   }
 
   // Invariants: A13, K4.
   @Test(.timeLimit(.minutes(3)))
-  func aClusterComesBackFromItsSnapshots() async throws {
-    let servers = try Servers(3, ["--snapshot-mb", "1"])
-    defer { servers.end() }
+  func clusterRestartsFromSnapshots() async throws {
+    let servers = try Servers(3, ["--snapshot-threshold", "1MiB"])
+    defer { servers.shutDown() }
     let cluster = try servers.client()
     try await Self.fill(cluster, 0..<60)
     for node in 1...3 {
-      try await servers.waitForLog(of: node, toContain: "has a snapshot through")
+      try await servers.waitForLog(of: node, toContain: "saved a snapshot through")
     }
     for node in 1...3 { servers.crash(node) }
     for node in 1...3 { try servers.start(node) }
     try await Self.check(cluster, 59)
     let revisions = await cluster.admin.status().compactMap(\.status?.revision)
     #expect(revisions.max() == 60)
-    #expect(servers.log(1).contains("has a snapshot through"))
+    #expect(servers.log(1).contains("saved a snapshot through"))
   }
 
   // Invariants: B3, D20.
   @Test(.timeLimit(.minutes(5)))
-  func aMemberThatLostItsDirectoryDoesNotStartOver() async throws {
+  func memberRefusesToStartWithoutDataDirectory() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let leader = try await servers.leader()
-    let lost = leader % 3 + 1
-    servers.crash(lost)
-    try FileManager.default.removeItem(atPath: "\(servers.folder)/d\(lost)")
-    try servers.start(lost)
-    #expect(servers.waitForEnd(of: lost) == 65)
-    #expect(servers.log(lost).contains("may have forgotten a vote"))
+    let wipedNode = leader % 3 + 1
+    servers.crash(wipedNode)
+    try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(wipedNode)")
+    try servers.start(wipedNode)
+    #expect(servers.waitForExit(of: wipedNode) == 65)
+    #expect(servers.log(wipedNode).contains("could vote twice"))
   }
 
-  /// It started, and what had been acknowledged since the copy was gone with the leader.
+  /// Regression test: a member restored from a stale copy used to start, so writes acknowledged
+  /// after the copy were lost if the leader failed.
   // Invariants: D23.
   @Test(.timeLimit(.minutes(2)))
-  func aMemberThatIsPutBackFromACopyDoesNotStart() async throws {
+  func memberRefusesToStartFromCopiedDirectory() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
     #expect(servers.stop(1) == 0)
-    let (folder, copy) = ("\(servers.folder)/d1", "\(servers.folder)/copy")
-    try FileManager.default.copyItem(atPath: folder, toPath: copy)
+    let (directory, copy) = ("\(servers.directory)/d1", "\(servers.directory)/copy")
+    try FileManager.default.copyItem(atPath: directory, toPath: copy)
     try servers.start(1)
     _ = try await servers.leader()
     servers.crash(1)
-    try FileManager.default.removeItem(atPath: folder)
-    try FileManager.default.moveItem(atPath: copy, toPath: folder)
+    try FileManager.default.removeItem(atPath: directory)
+    try FileManager.default.moveItem(atPath: copy, toPath: directory)
     try servers.start(1)
-    #expect(servers.waitForEnd(of: 1) == 65)
+    #expect(servers.waitForExit(of: 1) == 65)
     #expect(servers.log(1).contains("is a copy") && servers.log(1).contains("--allow-moved-data"))
-    // Only who knows that nothing is missing may say so.
-    try servers.start(1, ["--moved"])
+    // With this flag, the operator confirms that the copy is up to date.
+    try servers.start(1, ["--allow-moved-data"])
     _ = try await servers.leader()
     servers.crash(1)
     try servers.start(1)

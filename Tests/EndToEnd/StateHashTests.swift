@@ -5,8 +5,8 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Replicas that tell what they hold, so that one that differs is noticed.
-@Suite(.inTurn) struct StateHashTests {
+/// Tests the state hashes that replicas report for divergence detection.
+@Suite(.realTime) struct StateHashTests {
   private static func state(_ node: UInt64, applied: UInt64, hash: UInt64) -> MemberState {
     var status = NodeStatus()
     status.node = NodeID(node)
@@ -16,7 +16,7 @@ import Testing
   }
 
   // Invariants: A15.
-  @Test func statesThatDifferAreToldApart() {
+  @Test func detectsDifferentHashesAtSameAppliedIndex() {
     let (first, second) = (Self.state(1, applied: 7, hash: 1), Self.state(2, applied: 7, hash: 1))
     #expect([first, second].divergent == [])
     #expect([first, Self.state(2, applied: 8, hash: 2), second].divergent == [])
@@ -25,15 +25,15 @@ import Testing
 
   // Invariants: A15.
   @Test(.timeLimit(.minutes(2)))
-  func nodesThatAppliedTheSameSayTheSame() async throws {
+  func replicasReportSameHashAtSameAppliedIndex() async throws {
     let servers = try Servers(3)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let leader = try await servers.leader()
     let cluster = try servers.client()
-    for number in 0..<10 { try await cluster.put(Array("k\(number)".utf8), [UInt8(number)]) }
-    let early = await cluster.admin.status().compactMap(\.status?.stateHash)
+    for index in 0..<10 { try await cluster.put(Array("k\(index)".utf8), [UInt8(index)]) }
+    let initialHashes = await cluster.admin.status().compactMap(\.status?.stateHash)
     servers.crash(leader)
-    for number in 10..<20 { try await cluster.put(Array("k\(number)".utf8), [UInt8(number)]) }
+    for index in 10..<20 { try await cluster.put(Array("k\(index)".utf8), [UInt8(index)]) }
     try servers.start(leader)
     let states = try await eventually {
       await cluster.admin.status().compactMap(\.status)
@@ -41,8 +41,8 @@ import Testing
       $0.count == 3 && Set($0.map(\.applied)).count == 1
     }
     #expect(Set(states.map(\.stateHash)).count == 1 && states.divergent == [])
-    #expect(!early.contains(states[0].stateHash), "the hash says nothing of what was written")
+    #expect(!initialHashes.contains(states[0].stateHash), "the hash should change after writes")
     let status = try Kvctl(["status"], endpoints: servers.endpoints)
-    #expect(status.code == 0, "\(status.complaint)")
+    #expect(status.code == 0, "\(status.standardError)")
   }
 }

@@ -4,112 +4,124 @@ import Synchronization
 import TestSupport
 import Testing
 
-/// Clusters whose connections are encrypted, as their operators run them.
+/// Tests failover, certificate rotation, and migration on clusters that use TLS.
 @Suite(
-  .inTurn,
-  Security.ownClusters,
-  .enabled(if: Authority.absence == nil, "\(Authority.absence ?? "")")
+  .realTime,
+  Security.skipInSecureMode,
+  .enabled(
+    if: TestCertificateAuthority.skipReason == nil,
+    "\(TestCertificateAuthority.skipReason ?? "")"
+  )
 )
 struct TLSTests {
-  /// Counts upwards in a cluster until it is told to stop; each request must succeed.
-  private final class Counting: Sendable {
-    private let isOver = Atomic(false)
+  /// A background task that writes increasing values to a key and fails if any write fails.
+  private final class BackgroundWriter: Sendable {
+    private let shouldStop = Atomic(false)
     private let task = Mutex<Task<Int, any Error>?>(nil)
 
     init(on cluster: Cluster, _ key: Key) {
       let task = Task {
-        var number = 0
-        while !isOver.load(ordering: .relaxed) || number <= 10 {
-          number += 1
-          try await cluster.put(key, number)
+        var lastValue = 0
+        while !shouldStop.load(ordering: .relaxed) || lastValue <= 10 {
+          lastValue += 1
+          try await cluster.put(key, lastValue)
           try await Task.sleep(for: loadPacing)
         }
-        return number
+        return lastValue
       }
       self.task.withLock { $0 = task }
     }
 
-    /// Stops, and answers how far it came.
-    func end() async throws -> Int {
-      isOver.store(true, ordering: .relaxed)
+    /// Stops the task and returns the last value written.
+    func stop() async throws -> Int {
+      shouldStop.store(true, ordering: .relaxed)
       return try await task.withLock { $0 }?.value ?? 0
     }
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func aClusterSurvivesItsLeaderAndKvctlSpeaksToIt() async throws {
-    let authority = try Authority()
+  func tlsClusterFailsOverAndRejectsPlaintext() async throws {
+    let authority = try TestCertificateAuthority()
     let servers = try Servers(3, authority: authority)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     let cluster = try servers.encryptedClient()
     _ = try await servers.leader(using: cluster)
     try await cluster.put("greeting", "hello")
     let leader = try await servers.leader(using: cluster)
     servers.crash(leader)
     try await cluster.put("greeting", "still here")
-    let trust = ["--tls-authority", authority.certificate]
-    let said = try Kvctl(["get", "greeting"] + trust, endpoints: servers.endpoints)
-    #expect(said.code == 0 && said.output.contains("still here"), "\(said.complaint)")
-    let plain = try Kvctl(["get", "greeting"], endpoints: servers.endpoints)
-    #expect(plain.code == 5)
-    #expect(plain.complaint.contains("it takes TLS alone"), "\(plain.complaint)")
+    let caArguments = ["--tls-ca", authority.certificate]
+    let result = try Kvctl(["get", "greeting"] + caArguments, endpoints: servers.endpoints)
+    #expect(result.code == 0 && result.output.contains("still here"), "\(result.standardError)")
+    let plaintextResult = try Kvctl(["get", "greeting"], endpoints: servers.endpoints)
+    #expect(plaintextResult.code == 5)
+    #expect(
+      plaintextResult.standardError.contains("server requires TLS"),
+      "\(plaintextResult.standardError)"
+    )
     await cluster.close()
   }
 
   // Invariants: I13.
   @Test(.timeLimit(.minutes(5)))
-  func certificatesAreExchangedUnderLoad() async throws {
-    let servers = try Servers(3, authority: try Authority())
-    defer { servers.end() }
+  func rotatesCertificatesUnderLoad() async throws {
+    let servers = try Servers(3, authority: try TestCertificateAuthority())
+    defer { servers.shutDown() }
     let cluster = try servers.encryptedClient()
     _ = try await servers.leader(using: cluster)
-    let counting = Counting(on: cluster, "count")
+    let writer = BackgroundWriter(on: cluster, "count")
     for round in 1...scaled(1, full: 3) {
       for node in 1...3 {
-        try servers.certify(node)
-        servers.hangUp(node)
-        // Who connects anew is served meanwhile.
-        let another = try servers.encryptedClient()
-        try await another.put("round", round)
-        await another.close()
+        try servers.issueCertificate(node)
+        servers.reloadCertificates(node)
+        // New connections must succeed during the rotation.
+        let newClient = try servers.encryptedClient()
+        try await newClient.put("round", round)
+        await newClient.close()
       }
     }
-    let number = try await counting.end()
-    let found = try await cluster.get("count", as: Int.self)
-    #expect(number > 10 && found?.value == number)
+    let lastValue = try await writer.stop()
+    let entry = try await cluster.get("count", as: Int.self)
+    #expect(lastValue > 10 && entry?.value == lastValue)
     for node in 1...3 {
-      try await servers.waitForLog(of: node, toContain: "new certificates are in use")
-      #expect(!servers.log(node).contains("no member"), "\(servers.log(node))")
+      try await servers.waitForLog(of: node, toContain: "reloaded TLS certificates")
+      let membershipErrors = [
+        "failed to authenticate member", "rejected the certificate", "doesn't recognize member",
+        "not a cluster member", "was removed",
+      ]
+      for message in membershipErrors {
+        #expect(!servers.log(node).contains(message), "\(servers.log(node))")
+      }
     }
     await cluster.close()
   }
 
-  /// Without TLS, then with both, then with TLS alone: one node after the other.
+  /// Migrates from plaintext to optional TLS and then to required TLS, one node at a time.
   @Test(.timeLimit(.minutes(5)))
-  func aRunningClusterChangesOver() async throws {
-    let servers = try Servers(3, authority: try Authority(), encryption: nil)
-    defer { servers.end() }
-    let plain = try servers.client()
-    _ = try await servers.leader(using: plain)
-    var counting = Counting(on: plain, "plain")
-    try await restartAll(servers, "accept", watchedBy: plain)
-    var number = try await counting.end()
-    #expect(number > 0)
-    await plain.close()
-    let encrypted = try servers.encryptedClient()
-    counting = Counting(on: encrypted, "encrypted")
-    try await restartAll(servers, "require", watchedBy: encrypted)
-    number = try await counting.end()
-    #expect(number > 0)
-    await encrypted.close()
+  func enablesTLSWithRollingRestart() async throws {
+    let servers = try Servers(3, authority: try TestCertificateAuthority(), tlsMode: nil)
+    defer { servers.shutDown() }
+    let plaintextClient = try servers.client()
+    _ = try await servers.leader(using: plaintextClient)
+    var writer = BackgroundWriter(on: plaintextClient, "plain")
+    try await rollingRestart(servers, "accept", using: plaintextClient)
+    var lastValue = try await writer.stop()
+    #expect(lastValue > 0)
+    await plaintextClient.close()
+    let tlsClient = try servers.encryptedClient()
+    writer = BackgroundWriter(on: tlsClient, "encrypted")
+    try await rollingRestart(servers, "require", using: tlsClient)
+    lastValue = try await writer.stop()
+    #expect(lastValue > 0)
+    await tlsClient.close()
   }
 
-  private func restartAll(
+  private func rollingRestart(
     _ servers: Servers,
-    _ encryption: String,
-    watchedBy cluster: Cluster
+    _ tlsMode: String,
+    using cluster: Cluster
   ) async throws {
-    servers.encryption = encryption
+    servers.tlsMode = tlsMode
     for node in 1...servers.count {
       #expect(servers.stop(node) == 0)
       try servers.start(node)

@@ -2,91 +2,99 @@ import Foundation
 import TestSupport
 import Testing
 
-/// What only a person at a terminal sees: tables, colours and questions.
-@Suite(.inTurn) struct TerminalTests {
-  /// Keys that somebody presses once they have seen some words, in their order.
-  private struct Typing {
+/// Tests `kvctl` features that require a terminal: tables, colors, and prompts.
+@Suite(.realTime) struct TerminalTests {
+  /// Keystrokes to send once the strings in `after` have appeared in the output.
+  private struct InputStep {
     let after: [String]
     let keys: String
 
-    /// Whether `text` shows all the words.
+    /// Returns whether `text` contains all the expected strings in order.
     func isDue(after text: Substring) -> Bool {
-      var rest = text
-      for words in after {
-        guard let place = rest.range(of: words) else { return false }
-        rest = rest[place.upperBound...]
+      var remaining = text
+      for expected in after {
+        guard let range = remaining.range(of: expected) else { return false }
+        remaining = remaining[range.upperBound...]
       }
       return true
     }
   }
 
-  /// What a command shows on a terminal of 80 columns, and how it ends.
-  private struct Screen {
+  /// The output and exit code of a `kvctl` command run on an 80-column pseudoterminal.
+  private struct TerminalSession {
     let code: Int32
     let text: String
 
     init(
-      _ words: [String],
-      typing steps: [Typing] = [],
+      _ arguments: [String],
+      typing steps: [InputStep] = [],
       endpoints: [String],
       environment: [String: String] = [:]
     ) throws {
       let master = unsafe open("/dev/ptmx", O_RDWR | O_NOCTTY | O_CLOEXEC)
-      var (isLocked, number): (Int32, Int32) = (0, 0)
-      // TIOCSPTLCK and TIOCGPTN, which Swift does not know.
-      let hasNumber =
+      var (isLocked, ptyNumber): (Int32, Int32) = (0, 0)
+      // Swift doesn't import the TIOCSPTLCK and TIOCGPTN macros, so use their values.
+      let didOpenPTY =
         unsafe ioctl(master, 0x4004_5431, &isLocked) == 0
-        && ioctl(master, 0x8004_5430, &number) == 0
-      try #require(hasNumber)
-      let terminal = unsafe open("/dev/pts/\(number)", O_RDWR | O_NOCTTY | O_CLOEXEC)
+        && ioctl(master, 0x8004_5430, &ptyNumber) == 0
+      try #require(didOpenPTY)
+      let terminal = unsafe open("/dev/pts/\(ptyNumber)", O_RDWR | O_NOCTTY | O_CLOEXEC)
       try #require(terminal >= 0)
       var variables = ProcessInfo.processInfo.environment
       variables["KVCTL_ENDPOINTS"] = endpoints.joined(separator: ",")
       (variables["TERM"], variables["NO_COLOR"], variables["LC_ALL"]) = ("xterm", nil, "C.UTF-8")
-      let process = try Program(
-        Servers.programs + "/kvctl",
-        words,
+      let process = try TestProcess(
+        Servers.binaryDirectory + "/kvctl",
+        arguments,
         environment: variables.merging(environment) { $1 },
         input: .descriptor(terminal),
         output: .descriptor(terminal),
-        complaints: .descriptor(terminal)
+        standardError: .descriptor(terminal)
       )
       close(terminal)
       var (bytes, buffer) = ([UInt8](), [UInt8](repeating: 0, count: 4096))
-      var (steps, seen) = (steps[...], 0)
+      var (steps, consumedCount) = (steps[...], 0)
       while true {
-        let text = String(decoding: bytes[seen...], as: UTF8.self)
+        let text = String(decoding: bytes[consumedCount...], as: UTF8.self)
         if let step = steps.first, step.isDue(after: text[...]) {
           steps.removeFirst()
-          seen = bytes.count
+          consumedCount = bytes.count
           FileHandle(fileDescriptor: master).write(Data(step.keys.utf8))
         }
         let count = unsafe read(master, &buffer, buffer.count)
-        // The terminal's other side has gone.
+        // The child process has closed the terminal.
         if count <= 0 { break }
         bytes += buffer[..<count]
       }
       close(master)
-      code = process.end()
+      code = process.waitForExit()
       text = String(decoding: bytes, as: UTF8.self)
     }
   }
 
-  @Test(.timeLimit(.minutes(2))) func coloursAndTablesAreForPeople() async throws {
+  @Test(.timeLimit(.minutes(2))) func printsColorsAndTablesOnTerminal() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
-    let to = servers.endpoints
-    let status = try Screen(["status"], endpoints: to)
+    let endpoints = servers.endpoints
+    let status = try TerminalSession(["status"], endpoints: endpoints)
     #expect(
-      status.code == 0 && status.text.contains("\u{1B}[32mThe only node serves."),
+      status.code == 0 && status.text.contains("\u{1B}[32mThe only node is healthy."),
       "\(status)"
     )
-    let plain = try Screen(["status"], endpoints: to, environment: ["NO_COLOR": "1"])
-    #expect(plain.text.hasPrefix("The only node serves.") && !plain.text.contains("\u{1B}["))
-    let long = String(repeating: "x", count: 200)
-    #expect(try Kvctl(["put", "k", long], endpoints: to).code == 0)
-    let table = try Screen(["get", "-r", "k"], endpoints: to, environment: ["NO_COLOR": "1"])
+    let plain = try TerminalSession(
+      ["status"],
+      endpoints: endpoints,
+      environment: ["NO_COLOR": "1"]
+    )
+    #expect(plain.text.hasPrefix("The only node is healthy.") && !plain.text.contains("\u{1B}["))
+    let longValue = String(repeating: "x", count: 200)
+    #expect(try Kvctl(["put", "k", longValue], endpoints: endpoints).code == 0)
+    let table = try TerminalSession(
+      ["get", "-r", "k"],
+      endpoints: endpoints,
+      environment: ["NO_COLOR": "1"]
+    )
     let lines = table.text.components(separatedBy: "\r\n")
     #expect(
       lines.first == "KEY  VALUE" && lines[1].count == 80 && lines[1].hasSuffix("x…"),
@@ -94,46 +102,51 @@ import Testing
     )
   }
 
-  @Test(.timeLimit(.minutes(2))) func aQuestionNamesTheClusterAndEnterMeansNo() async throws {
+  @Test(.timeLimit(.minutes(2))) func confirmationPromptNamesClusterAndDefaultsToNo() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
-    let to = servers.endpoints
-    for key in ["a/1", "a/2"] { #expect(try Kvctl(["put", key, "v"], endpoints: to).code == 0) }
-    let no = try Screen(
+    let endpoints = servers.endpoints
+    for key in ["a/1", "a/2"] {
+      #expect(try Kvctl(["put", key, "v"], endpoints: endpoints).code == 0)
+    }
+    let declined = try TerminalSession(
       ["rm", "-r", "a/"],
-      typing: [Typing(after: ["[y/N]"], keys: "\n")],
-      endpoints: to
+      typing: [InputStep(after: ["[y/N]"], keys: "\n")],
+      endpoints: endpoints
     )
-    #expect(no.code == 4 && no.text.contains("Delete 2 keys that begin with a/ in \(to[0])? [y/N]"))
-    #expect(try Kvctl(["get", "-r", "a/", "--count"], endpoints: to).output == "2\n")
-    let yes = try Screen(
+    #expect(
+      declined.code == 4
+        && declined.text.contains("Delete 2 keys with prefix a/ in \(endpoints[0])? [y/N]")
+    )
+    #expect(try Kvctl(["get", "-r", "a/", "--count"], endpoints: endpoints).output == "2\n")
+    let confirmed = try TerminalSession(
       ["rm", "-r", "a/"],
-      typing: [Typing(after: ["[y/N]"], keys: "y\n")],
-      endpoints: to
+      typing: [InputStep(after: ["[y/N]"], keys: "y\n")],
+      endpoints: endpoints
     )
-    #expect(yes.code == 0 && yes.text.contains("2 keys deleted"), "\(yes)")
+    #expect(confirmed.code == 0 && confirmed.text.contains("2 keys deleted"), "\(confirmed)")
   }
 
-  @Test(.timeLimit(.minutes(2))) func theShellCompletesAndRemembers() async throws {
+  @Test(.timeLimit(.minutes(2))) func shellCompletesKeysAndSavesHistory() async throws {
     let servers = try Servers(1)
-    defer { servers.end() }
+    defer { servers.shutDown() }
     _ = try await servers.leader()
-    let environment = ["ROOST_HOME": servers.folder + "/home", "NO_COLOR": "1"]
+    let environment = ["ROOST_HOME": servers.directory + "/home", "NO_COLOR": "1"]
     // Tab completes the key; Ctrl-D ends the shell.
     let steps = [
-      Typing(after: ["> "], keys: "put greeting 'hello there'\r"),
-      Typing(after: ["revision 1", "> "], keys: "get gree\t\r"),
-      Typing(after: ["\nhello there", "> "], keys: "\u{4}"),
+      InputStep(after: ["> "], keys: "put greeting 'hello there'\r"),
+      InputStep(after: ["revision 1", "> "], keys: "get gree\t\r"),
+      InputStep(after: ["\nhello there", "> "], keys: "\u{4}"),
     ]
-    let shell = try Screen(
+    let shell = try TerminalSession(
       ["shell"],
       typing: steps,
       endpoints: servers.endpoints,
       environment: environment
     )
     #expect(shell.code == 0 && shell.text.contains("\r\nhello there\r\n"), "\(shell)")
-    let history = try String(contentsOfFile: servers.folder + "/home/history", encoding: .utf8)
+    let history = try String(contentsOfFile: servers.directory + "/home/history", encoding: .utf8)
     #expect(history == "put greeting 'hello there'\nget greeting \n")
   }
 }

@@ -1,17 +1,20 @@
 import Foundation
 import Testing
 
-/// What somebody types at a shell and what appears, as a file that a test compares with what really does.
+/// A golden file of shell commands and their expected output.
 ///
-/// A line `$ COMMAND` is run; `# N` behind it is its exit code where that is not 0. Below stand standard output and then standard
-/// error, whose lines begin with `2| `. What differs from run to run is masked: times are TIME, for example. With `ROOST_REWRITE=1`
-/// the file is written anew; read its difference as carefully as that of code.
+/// Each `$ COMMAND` line is executed, and a trailing `# N` gives its exit code if nonzero. The
+/// command is followed by its standard output, and then by its standard error with each line
+/// prefixed by `2| `. Values that vary between runs are masked; for example, durations become
+/// `TIME`.
+///
+/// Set `ROOST_REWRITE=1` to regenerate the file, and review the diff as you would code.
 struct Transcript {
-  private static let folder = URL(fileURLWithPath: #filePath).deletingLastPathComponent()
+  private static let directory = URL(fileURLWithPath: #filePath).deletingLastPathComponent()
     .appendingPathComponent("Transcripts")
 
-  /// What is replaced, in this order.
-  private static let masks: [(pattern: String, by: String)] = [
+  /// The substitutions for values that vary between runs, applied in order.
+  private static let masks: [(pattern: String, replacement: String)] = [
     (#"unix:/tmp/roost-[0-9A-F]{8}/n"#, "unix:n"),
     (#"/tmp/roost-[0-9A-F]{8}"#, "FOLDER"),
     (#"(^|[ "\t])[A-Za-z0-9._-]+ \d+ (?=kvctl\b)"#, "$1HOST PID "),
@@ -23,58 +26,68 @@ struct Transcript {
     (#"\b\d{8,}\b"#, "ID"),
   ]
 
-  /// The text without what differs from run to run, and without the spaces that make room for it.
+  /// Masks values that vary between runs and collapses the column padding that depends on them.
   static func masked(_ text: String) -> String {
     text.components(separatedBy: "\n").map { line in
       let masked = masks.reduce(line) { line, mask in
-        line.replacingOccurrences(of: mask.pattern, with: mask.by, options: .regularExpression)
+        line.replacingOccurrences(
+          of: mask.pattern,
+          with: mask.replacement,
+          options: .regularExpression
+        )
       }
-      let isHead = line.contains("  ") && !line.contains { $0.isLowercase || $0.isNumber }
-      guard isHead || masked != line else { return line }
+      let isHeader = line.contains("  ") && !line.contains { $0.isLowercase || $0.isNumber }
+      guard isHeader || masked != line else { return line }
       return masked.replacingOccurrences(of: "   *", with: "  ", options: .regularExpression)
     }.joined(separator: "\n")
   }
 
-  /// Runs the file's commands one after another and compares what they say.
+  /// Runs the transcript's commands in order and compares their output with the file.
   static func check(
     _ name: String,
     endpoints: [String],
     environment: [String: String] = [:]
   ) throws {
-    let url = folder.appendingPathComponent(name + ".txt")
-    let wanted = try String(contentsOf: url, encoding: .utf8)
-    var found = ""
-    for line in wanted.split(separator: "\n", omittingEmptySubsequences: false) {
+    let url = directory.appendingPathComponent(name + ".txt")
+    let expected = try String(contentsOf: url, encoding: .utf8)
+    var actual = ""
+    for line in expected.split(separator: "\n", omittingEmptySubsequences: false) {
       if line.hasPrefix("# ") || line.isEmpty {
-        // Comments and the empty lines before them; those of an answer are made anew.
-        if line.hasPrefix("# ") { found += (found.isEmpty ? "" : "\n") + line + "\n" }
+        // Keep each comment, preceded by a blank line. Blank lines in command output are
+        // regenerated.
+        if line.hasPrefix("# ") { actual += (actual.isEmpty ? "" : "\n") + line + "\n" }
         continue
       }
       guard line.hasPrefix("$ ") else { continue }
       let command = line.dropFirst(2).components(separatedBy: "    #")[0]
-      let run = try ShellCommand(command, endpoints: endpoints, environment: environment)
-      found += "$ \(command)\(run.code == 0 ? "" : "    # \(run.code)")\n"
-      found += masked(run.output + (run.output.hasSuffix("\n") || run.output.isEmpty ? "" : "\n"))
-      for line in run.complaint.split(separator: "\n", omittingEmptySubsequences: false).dropLast()
+      let result = try ShellCommand(command, endpoints: endpoints, environment: environment)
+      actual += "$ \(command)\(result.code == 0 ? "" : "    # \(result.code)")\n"
+      actual += masked(
+        result.output + (result.output.hasSuffix("\n") || result.output.isEmpty ? "" : "\n")
+      )
+      for line in result.standardError.split(separator: "\n", omittingEmptySubsequences: false)
+        .dropLast()
       {
         // Whether this progress notice appears depends on the machine's speed.
         if line.hasPrefix("locked after ") { continue }
-        found += masked("2| \(line)\n")
+        actual += masked("2| \(line)\n")
       }
     }
     if ProcessInfo.processInfo.environment["ROOST_REWRITE"] != nil {
-      try found.write(to: url, atomically: true, encoding: .utf8)
+      try actual.write(to: url, atomically: true, encoding: .utf8)
       return
     }
-    let (old, new) = (wanted.components(separatedBy: "\n"), found.components(separatedBy: "\n"))
-    let place = zip(old, new).prefix { $0 == $1 }.count
+    let (expectedLines, actualLines) = (
+      expected.components(separatedBy: "\n"), actual.components(separatedBy: "\n")
+    )
+    let index = zip(expectedLines, actualLines).prefix { $0 == $1 }.count
     #expect(
-      wanted == found,
+      expected == actual,
       """
-      \(name).txt:\(place + 1) says
-        \(old.indices.contains(place) ? old[place] : "nothing more")
-      and there is
-        \(new.indices.contains(place) ? new[place] : "nothing more")
+      \(name).txt:\(index + 1): expected
+        \(expectedLines.indices.contains(index) ? expectedLines[index] : "<end>")
+      but got
+        \(actualLines.indices.contains(index) ? actualLines[index] : "<end>")
       """
     )
   }

@@ -2,7 +2,8 @@
 # usage: bash Tests/Fuzzing/fuzz.sh [SECONDS [all|http|redis]...]
 #
 # Fuzzes the named decoder groups (default: all three) in parallel. Corpora persist between runs,
-# and the HTTP corpus is seeded from Docs/reference/HTTP.md. Failing inputs are saved in .build/fuzz/found.
+# and the HTTP corpus is seeded from Docs/reference/HTTP.md. Failing inputs are saved in
+# .build/fuzz/found.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 seconds=${1:-600}
@@ -18,17 +19,18 @@ python3 - <<'PYTHON'
 import re, shlex
 from pathlib import Path
 
-# The first byte chooses the decoder, for a whole node the second one how the request is cut.
-for place, line in enumerate(re.findall(r"^curl (.*)$", Path("Docs/reference/HTTP.md").read_text(), re.M)):
-    words, method, fields, body, path = iter(shlex.split(line)), "GET", "", "", "/"
-    for word in words:
-        if word == "-X": method = next(words)
-        elif word == "-H": fields += next(words) + "\r\n"
-        elif word in ("-d", "--data-binary"): method, body = ("POST" if word == "-d" else method), next(words)
-        elif word != "-N": path = word[word.index("/"):]
-    request = f"{method} {path} HTTP/1.1\r\nHost: localhost\r\n{fields}Content-Length: {len(body)}\r\n\r\n{body}".encode()
-    Path(f".build/fuzz/corpus/http/page-{place}-parser").write_bytes(b"\0" + request)
-    Path(f".build/fuzz/corpus/http/page-{place}-node").write_bytes(b"\1\2" + request * 2)
+# The first byte selects the decoder. For the full-server target, the second byte controls how the
+# request is split into chunks.
+for index, line in enumerate(re.findall(r"^curl (.*)$", Path("Docs/reference/HTTP.md").read_text(), re.M)):
+    args, method, headers, body, path = iter(shlex.split(line)), "GET", "", "", "/"
+    for arg in args:
+        if arg == "-X": method = next(args)
+        elif arg == "-H": headers += next(args) + "\r\n"
+        elif arg in ("-d", "--data-binary"): method, body = ("POST" if arg == "-d" else method), next(args)
+        elif arg != "-N": path = arg[arg.index("/"):]
+    request = f"{method} {path} HTTP/1.1\r\nHost: localhost\r\n{headers}Content-Length: {len(body)}\r\n\r\n{body}".encode()
+    Path(f".build/fuzz/corpus/http/page-{index}-parser").write_bytes(b"\0" + request)
+    Path(f".build/fuzz/corpus/http/page-{index}-node").write_bytes(b"\1\2" + request * 2)
 PYTHON
 
 fuzz() {

@@ -1,11 +1,12 @@
-"""Opens the page of a real cluster in a headless Chromium, works through it, and kills leaders while it watches.
+"""Tests the dashboard in headless Chromium against a local cluster, including leader failures.
 
-usage: python3 Tests/Interop/browser.py [debug|release] [--pictures FOLDER] [--edited]
+usage: python3 Tests/Interop/browser.py [debug|release] [--pictures DIRECTORY] [--edited]
 
-  --pictures FOLDER   saves how each view looks: 1440 and 390 pixels wide, light and dark
-  --edited            shows Sources/Frontends/CPage/page.html as it is now, instead of the page in the program
+  --pictures DIRECTORY  save screenshots of each view (1440 and 390 pixels wide, light and dark)
+  --edited              load Sources/Frontends/CPage/page.html instead of the copy embedded in kvd
 
-It drives the browser over the DevTools protocol, through a pipe: messages of JSON with a zero byte behind each."""
+The script controls the browser with the DevTools protocol, sending NUL-terminated JSON over a pipe.
+"""
 
 import base64
 import json
@@ -23,8 +24,8 @@ from urllib.parse import quote
 
 from local_cluster import ROOT, Cluster
 
-# What somebody may call a key so that it harms whoever looks at it.
-HOSTILE = [
+# Key names that attempt script injection, text spoofing, or path traversal.
+MALICIOUS_KEYS = [
     "<img src=x onerror=\"document.title='owned'\">",
     "</script><script>document.title='owned'</script>",
     "a\"'><svg onload=document.title='owned'>",
@@ -34,36 +35,37 @@ HOSTILE = [
 ]
 
 
-AGREED = "document.querySelector('main h1')?.innerText == 'All three nodes agree. Any one of them may fail.'"
+IS_HEALTHY = "document.querySelector('main h1')?.innerText == 'All three nodes agree. The cluster can lose one of them.'"
 
 
 class Browser:
-    """One tab, from `with` to the end of its block."""
+    """A context manager that launches headless Chromium and controls a single tab."""
 
     def __enter__(self):
-        program = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
-        if not program:
-            sys.exit("there is no browser: apt-get install chromium")
+        executable = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
+        if not executable:
+            sys.exit("Chromium not found; run apt-get install chromium")
         self.profile = tempfile.mkdtemp()
-        inlet, self.outgoing = os.pipe()
-        self.incoming, outlet = os.pipe()
+        child_read_fd, self.write_fd = os.pipe()
+        self.read_fd, child_write_fd = os.pipe()
 
-        def place_pipes():
-            # The browser reads its descriptor 3 and writes to 4; neither end may be lost while they are moved.
-            ends = [os.dup(inlet), os.dup(outlet)]
-            high = [os.dup2(end, 100 + place) for place, end in enumerate(ends)]
-            for place, end in enumerate(high):
-                os.dup2(end, 3 + place)
+        def remap_pipes():
+            # Chromium reads from descriptor 3 and writes to 4. Move both pipes to high descriptors
+            # first so that dup2 can't overwrite either of them.
+            fds = [os.dup(child_read_fd), os.dup(child_write_fd)]
+            high_fds = [os.dup2(fd, 100 + index) for index, fd in enumerate(fds)]
+            for index, fd in enumerate(high_fds):
+                os.dup2(fd, 3 + index)
 
-        self.program = subprocess.Popen(
-            [program, "--headless=new", "--remote-debugging-pipe", "--no-sandbox", "--disable-gpu",
+        self.process = subprocess.Popen(
+            [executable, "--headless=new", "--remote-debugging-pipe", "--no-sandbox", "--disable-gpu",
              "--disable-dev-shm-usage", "--no-first-run", "--hide-scrollbars", f"--user-data-dir={self.profile}", "about:blank"],
-            preexec_fn=place_pipes, pass_fds=(3, 4), stdin=subprocess.DEVNULL,
+            preexec_fn=remap_pipes, pass_fds=(3, 4), stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        os.close(inlet)
-        os.close(outlet)
-        self.number, self.answers, self.complaints = 0, {}, []
-        self.arrived = threading.Condition(threading.RLock())
+        os.close(child_read_fd)
+        os.close(child_write_fd)
+        self.last_id, self.responses, self.console_errors = 0, {}, []
+        self.condition = threading.Condition(threading.RLock())
         self.session = None
         threading.Thread(target=self.read, daemon=True).start()
         target = self.send("Target.createTarget", url="about:blank")["targetId"]
@@ -72,108 +74,108 @@ class Browser:
             self.send(domain + ".enable")
         return self
 
-    def __exit__(self, kind, error, trace):
-        self.program.kill()
-        self.program.wait()
+    def __exit__(self, exc_type, exc_value, traceback):
+        self.process.kill()
+        self.process.wait()
         shutil.rmtree(self.profile, ignore_errors=True)
 
     def read(self):
-        waiting = b""
-        while piece := os.read(self.incoming, 1 << 16):
-            *messages, waiting = (waiting + piece).split(b"\0")
+        buffer = b""
+        while chunk := os.read(self.read_fd, 1 << 16):
+            *messages, buffer = (buffer + chunk).split(b"\0")
             for message in map(json.loads, messages):
-                with self.arrived:
-                    self.take(message)
-                    self.arrived.notify_all()
+                with self.condition:
+                    self.handle_message(message)
+                    self.condition.notify_all()
 
-    def take(self, message):
+    def handle_message(self, message):
         if "id" in message:
-            self.answers[message["id"]] = message
+            self.responses[message["id"]] = message
             return
-        about = message.get("params", {})
+        params = message.get("params", {})
         match message["method"]:
             case "Fetch.requestPaused":
                 page = (ROOT / "Sources/Frontends/CPage/page.html").read_bytes()
-                self.write("Fetch.fulfillRequest", requestId=about["requestId"], responseCode=200,
+                self.write("Fetch.fulfillRequest", requestId=params["requestId"], responseCode=200,
                            responseHeaders=[{"name": "Content-Type", "value": "text/html; charset=utf-8"}],
                            body=base64.b64encode(page).decode())
             case "Runtime.exceptionThrown":
-                self.complaints.append(json.dumps(about["exceptionDetails"])[:600])
-            case "Runtime.consoleAPICalled" if about["type"] in ("error", "warning", "assert"):
-                self.complaints.append(json.dumps(about["args"])[:600])
-            case "Log.entryAdded" if about["entry"]["level"] in ("error", "warning"):
-                self.complaints.append(json.dumps(about["entry"])[:600])
+                self.console_errors.append(json.dumps(params["exceptionDetails"])[:600])
+            case "Runtime.consoleAPICalled" if params["type"] in ("error", "warning", "assert"):
+                self.console_errors.append(json.dumps(params["args"])[:600])
+            case "Log.entryAdded" if params["entry"]["level"] in ("error", "warning"):
+                self.console_errors.append(json.dumps(params["entry"])[:600])
 
     def write(self, method, **parameters):
-        with self.arrived:
-            self.number += 1
-            message = {"id": self.number, "method": method, "params": parameters}
+        with self.condition:
+            self.last_id += 1
+            message = {"id": self.last_id, "method": method, "params": parameters}
             if self.session:
                 message["sessionId"] = self.session
-            os.write(self.outgoing, json.dumps(message).encode() + b"\0")
-            return self.number
+            os.write(self.write_fd, json.dumps(message).encode() + b"\0")
+            return self.last_id
 
     def send(self, method, **parameters):
-        number = self.write(method, **parameters)
-        with self.arrived:
-            if not self.arrived.wait_for(lambda: number in self.answers, 30):
+        request_id = self.write(method, **parameters)
+        with self.condition:
+            if not self.condition.wait_for(lambda: request_id in self.responses, 30):
                 raise TimeoutError(method)
-            answer = self.answers.pop(number)
-        if "error" in answer:
-            raise RuntimeError(f"{method}: {answer['error']}")
-        return answer["result"]
+            response = self.responses.pop(request_id)
+        if "error" in response:
+            raise RuntimeError(f"{method}: {response['exc_value']}")
+        return response["result"]
 
-    def run(self, script):
-        """The value of an expression in the page; a promise is awaited."""
+    def evaluate(self, script):
+        """Evaluates a JavaScript expression and returns its value, awaiting any promise."""
         result = self.send("Runtime.evaluate", expression=script, awaitPromise=True, returnByValue=True)
         if "exceptionDetails" in result:
             raise RuntimeError(f"{script}: {result['exceptionDetails']}")
         return result["result"].get("value")
 
-    def wait(self, script, seconds=15):
-        """Waits until an expression is true, and answers its value."""
-        end = time.monotonic() + seconds
-        while not (value := self.run(script)):
-            if time.monotonic() > end:
-                raise AssertionError(f"never came true: {script}\n{self.run('document.body.innerText')}")
+    def wait(self, script, timeout=15):
+        """Waits until an expression is truthy and returns its value."""
+        deadline = time.monotonic() + timeout
+        while not (value := self.evaluate(script)):
+            if time.monotonic() > deadline:
+                raise AssertionError(f"timed out waiting for: {script}\n{self.evaluate('document.body.innerText')}")
             time.sleep(0.02)
         return value
 
-    def open(self, address):
-        self.send("Page.navigate", url=address)
+    def open(self, url):
+        self.send("Page.navigate", url=url)
         self.wait("!!document.querySelector('main h1')?.innerText")
 
-    def look(self, width, scheme):
-        """Makes the window so wide and its colours light or dark."""
+    def set_viewport(self, width, scheme):
+        """Sets the viewport width and the preferred color scheme."""
         self.send(
             "Emulation.setDeviceMetricsOverride", width=width, height=900 if width > 800 else 844,
             deviceScaleFactor=1 if width > 800 else 2, mobile=width < 800)
         self.send("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
 
-    def picture(self, path):
+    def save_screenshot(self, path):
         image = self.send("Page.captureScreenshot", format="png", captureBeyondViewport=True)
         Path(path).write_bytes(base64.b64decode(image["data"]))
 
 
-class Traffic(threading.Thread):
-    """Writes and reads like some programs would, so that there is something to see."""
+class TrafficGenerator(threading.Thread):
+    """Generates background reads and writes so that the dashboard has activity to display."""
 
     def __init__(self, cluster):
         super().__init__(daemon=True)
-        self.cluster, self.is_over = cluster, False
+        self.cluster, self.should_stop = cluster, False
         self.start()
 
     def run(self):
-        number, node, connection = 0, 1, None
-        while not self.is_over:
+        sequence, node, connection = 0, 1, None
+        while not self.should_stop:
             try:
                 connection = connection or self.cluster.connect(node)
                 for _ in range(8):
-                    number += 1
-                    connection.request("PUT", f"/v1/keys/orders/{number % 500:04}", f"paid {number}",
+                    sequence += 1
+                    connection.request("PUT", f"/v1/keys/orders/{sequence % 500:04}", f"paid {sequence}",
                                        {"Idempotency-Key": str(uuid.UUID(int=uuid.uuid4().int))})
                     connection.getresponse().read()
-                    connection.request("GET", f"/v1/keys/orders/{number % 500:04}")
+                    connection.request("GET", f"/v1/keys/orders/{sequence % 500:04}")
                     connection.getresponse().read()
                 time.sleep(0.05)
             except OSError:
@@ -181,196 +183,196 @@ class Traffic(threading.Thread):
                 time.sleep(0.02)
 
 
-def fill(cluster):
-    """Keys, locks and sessions that a person would find in a cluster."""
+def populate(cluster):
+    """Populates the cluster with sample keys, locks, and sessions."""
     for name in ("ada", "grace", "linus", "margaret"):
         cluster.put(f"users/{name}", json.dumps({"name": name, "plan": "team", "seats": len(name)}))
     cluster.put("config/limits/upload", "64 MB")
     cluster.put("config/limits/rate", "200/s")
     cluster.put("config/features/search", "on")
-    for key in HOSTILE:
+    for key in MALICIOUS_KEYS:
         cluster.put("hostile/" + key, "<b>" + key + "</b>")
     cluster.put(b"hostile/\xff\xfe", b"\x00\xff")
-    for lock, label in (("deploy", "ci-runner-4"), ("billing/close-month", "billing-7c9f"), (HOSTILE[0], HOSTILE[1])):
-        for place in range(2):
-            asked = f"/v1/locks/{quote(lock)}?ttl=300s&label={quote(label if place == 0 else 'next-in-line')}"
-            if place == 0:
-                status, said = cluster.ask("POST", asked)
-                assert status == 200, said
+    for lock, label in (("deploy", "ci-runner-4"), ("billing/close-month", "billing-7c9f"), (MALICIOUS_KEYS[0], MALICIOUS_KEYS[1])):
+        for index in range(2):
+            path = f"/v1/locks/{quote(lock)}?ttl=300s&label={quote(label if index == 0 else 'next-in-line')}"
+            if index == 0:
+                status, body = cluster.request("POST", path)
+                assert status == 200, body
             else:
-                threading.Thread(target=wait_for_lock, args=(cluster, asked + "&wait=4m"), daemon=True).start()
+                threading.Thread(target=wait_for_lock, args=(cluster, path + "&wait=4m"), daemon=True).start()
 
 
-def wait_for_lock(cluster, asked):
-    """Stands in a lock's queue until the lock or the cluster is gone."""
+def wait_for_lock(cluster, path):
+    """Waits for a lock, ignoring the connection error when the cluster shuts down."""
     try:
-        cluster.ask("POST", asked, patience=300)
+        cluster.request("POST", path, timeout=300)
     except OSError:
         pass
 
 
-def check_cluster(browser):
-    browser.run("location.hash = 'cluster'")
-    browser.wait(AGREED)
+def check_cluster_view(browser):
+    browser.evaluate("location.hash = 'cluster'")
+    browser.wait(IS_HEALTHY)
     browser.wait("document.querySelectorAll('.tag.leader').length == 1 && document.querySelectorAll('.tag.follower').length == 2")
     browser.wait("document.querySelector('#live').innerText == 'live'")
-    browser.wait(r"/Node \d leads since .* writes?\/s/.test(document.querySelector('.sub').innerText)")
+    browser.wait(r"/Node \d has been leader since .* writes?\/s/.test(document.querySelector('.sub').innerText)")
 
 
-def check_raft(browser):
-    browser.run("location.hash = 'raft'")
-    browser.wait(r"/Node \d leads in term \d+: [23] of 3 voted for it/.test(document.querySelector('.tale').innerText)")
-    # Entries are on their way: the picture changes.
-    shot = "document.querySelector('.raft canvas').toDataURL()"
-    before = browser.run(shot)
-    browser.wait(f"{shot} != {json.dumps(before)}")
+def check_raft_view(browser):
+    browser.evaluate("location.hash = 'raft'")
+    browser.wait(r"/Node \d is the leader in term \d+: [23] of 3 voted for it/.test(document.querySelector('.explanation').innerText)")
+    # The canvas should animate while entries are being replicated.
+    canvas_data = "document.querySelector('.raft canvas').toDataURL()"
+    before = browser.evaluate(canvas_data)
+    browser.wait(f"{canvas_data} != {json.dumps(before)}")
 
 
-def check_keys(browser):
-    browser.run("location.hash = 'keys'")
+def check_keys_view(browser):
+    browser.evaluate("location.hash = 'keys'")
     browser.wait("[...document.querySelectorAll('.folder')].some(folder => folder.innerText.startsWith('orders/'))")
     click = "[...document.querySelectorAll({0})].find(item => item.innerText.includes({1})).click()"
-    browser.run(click.format("'.folder'", "'users/'"))
+    browser.evaluate(click.format("'.folder'", "'users/'"))
     browser.wait("document.querySelectorAll('button.entry').length == 4")
-    browser.run(click.format("'button.entry'", "'grace'"))
+    browser.evaluate(click.format("'button.entry'", "'grace'"))
     browser.wait("document.querySelector('.value pre')?.innerText.includes('\"seats\": 5')")
-    browser.run(click.format("'.folder'", "'hostile/'"))
-    browser.wait(f"document.querySelectorAll('button.entry').length == {len(HOSTILE) + 1}")
-    for place in range(len(HOSTILE) + 1):
-        browser.run(f"document.querySelectorAll('button.entry')[{place}].click()")
-        browser.wait(f"document.querySelectorAll('button.entry')[{place}]?.getAttribute('aria-selected') == 'true' && !!document.querySelector('.value pre')")
-    check_harmless(browser)
+    browser.evaluate(click.format("'.folder'", "'hostile/'"))
+    browser.wait(f"document.querySelectorAll('button.entry').length == {len(MALICIOUS_KEYS) + 1}")
+    for index in range(len(MALICIOUS_KEYS) + 1):
+        browser.evaluate(f"document.querySelectorAll('button.entry')[{index}].click()")
+        browser.wait(f"document.querySelectorAll('button.entry')[{index}]?.getAttribute('aria-selected') == 'true' && !!document.querySelector('.value pre')")
+    check_no_injection(browser)
 
 
-def check_harmless(browser):
-    assert browser.run("document.title").startswith("Roost"), "a name has become a script"
-    strangers = browser.run("document.querySelectorAll('main img, main script, main svg, main b > b').length")
-    assert strangers == 0, "a name has become an element"
+def check_no_injection(browser):
+    assert browser.evaluate("document.title").startswith("Roost"), "an injected script was executed"
+    injected_count = browser.evaluate("document.querySelectorAll('main img, main script, main svg, main b > b').length")
+    assert injected_count == 0, "a name was rendered as unescaped HTML"
 
 
-def check_lists(browser):
-    browser.run("location.hash = 'locks'")
+def check_locks_and_sessions(browser):
+    browser.evaluate("location.hash = 'locks'")
     browser.wait("document.querySelectorAll('.line:not(.head)').length == 3")
     browser.wait("document.querySelector('main').innerText.includes('ci-runner-4') && document.querySelector('main').innerText.includes('next-in-line')")
-    check_harmless(browser)
-    browser.run("location.hash = 'sessions'")
+    check_no_injection(browser)
+    browser.evaluate("location.hash = 'sessions'")
     browser.wait("document.querySelectorAll('.line.session:not(.head)').length >= 3")
-    check_harmless(browser)
+    check_no_injection(browser)
 
 
 def kill_leader(cluster, browser):
-    """Kills the leader while a page of another node is open; answers after how many seconds the page shows it."""
+    """Kills the leader and returns its ID and the seconds until a follower's dashboard updates."""
     leader = None
-    # A node that has just started again may not know the leader yet.
+    # A node that just restarted may not know the leader yet.
     while leader is None:
-        leader = json.loads(cluster.ask("GET", "/v1/status")[1])["leader"]
-    other = leader % 3 + 1
-    browser.open(f"http://127.0.0.1:{cluster.port + other - 1}/")
-    check_cluster(browser)
-    # The page's own clock is the wall's, as this program's is.
-    browser.run("""window.seen = new Promise(resolve => {
-      const look = () => document.querySelector('main h1').innerText.startsWith('All three') || resolve(Date.now())
-      new MutationObserver(look).observe(document.querySelector('main'), {subtree: true, childList: true, characterData: true})
+        leader = json.loads(cluster.request("GET", "/v1/status")[1])["leader"]
+    follower = leader % 3 + 1
+    browser.open(f"http://127.0.0.1:{cluster.port + follower - 1}/")
+    check_cluster_view(browser)
+    # Date.now() and time.time() both read the wall clock, so their values are comparable.
+    browser.evaluate("""window.failureDetected = new Promise(resolve => {
+      const check = () => document.querySelector('main h1').innerText.startsWith('All three') || resolve(Date.now())
+      new MutationObserver(check).observe(document.querySelector('main'), {subtree: true, childList: true, characterData: true})
     }); 0""")
-    killed = time.time()
-    os.kill(cluster.process(leader), 9)
-    shown = browser.run("window.seen") / 1000 - killed
-    browser.wait(f"document.querySelector('main h1').innerText == 'Node {leader} does not answer. If another one fails, writes stop.'")
+    killed_at = time.time()
+    os.kill(cluster.pid(leader), 9)
+    delay = browser.evaluate("window.failureDetected") / 1000 - killed_at
+    browser.wait(f"document.querySelector('main h1').innerText == 'Node {leader} is unreachable. If another node fails, writes stop.'")
     browser.wait("document.querySelectorAll('.tag.leader').length == 1 && document.querySelectorAll('.tag.silent').length == 1")
-    browser.wait("[...document.querySelectorAll('.event')].some(event => /Node . leads, term/.test(event.innerText))")
-    return leader, shown
+    browser.wait("[...document.querySelectorAll('.event')].some(event => /Node . became leader in term/.test(event.innerText))")
+    return leader, delay
 
 
-def check_token(cluster, browser, folder):
-    """A cluster that checks rights: the page asks for a token, and shows what its user may see."""
-    def kvctl(*words):
-        command = [cluster.programs / "kvctl", "--endpoints", f"127.0.0.1:{cluster.port}", *words]
+def check_authentication(cluster, browser, screenshot_dir):
+    """Checks that the dashboard prompts for a token and respects the user's permissions."""
+    def kvctl(*args):
+        command = [cluster.bin_dir / "kvctl", "--endpoints", f"127.0.0.1:{cluster.port}", *args]
         return subprocess.run(command, check=True, text=True, capture_output=True).stdout.strip()
 
     kvctl("user", "set", "viewer", "look", "read users/")
     token = kvctl("user", "token", "viewer", "--label", "page")
-    admin = kvctl("auth", "on")
+    admin_token = kvctl("auth", "on")
     browser.open(f"http://127.0.0.1:{cluster.port}/")
-    browser.wait("document.querySelector('main h1').innerText == 'This cluster checks who asks.'")
-    enter = "document.querySelector('form input').value = {0}; document.querySelector('form button').click()"
-    browser.run(enter.format("'wrong'"))
+    browser.wait("document.querySelector('main h1').innerText == 'Authentication required'")
+    submit_token = "document.querySelector('form input').value = {0}; document.querySelector('form button').click()"
+    browser.evaluate(submit_token.format("'wrong'"))
     browser.wait("!!document.querySelector('.sub .failed')")
-    if folder:
-        take_pictures(browser, folder, "token-", ["cluster"])
-    browser.run(enter.format(json.dumps(token)))
-    browser.wait(AGREED)
-    browser.run("location.hash = 'keys'")
+    if screenshot_dir:
+        take_screenshots(browser, screenshot_dir, "token-", ["cluster"])
+    browser.evaluate(submit_token.format(json.dumps(token)))
+    browser.wait(IS_HEALTHY)
+    browser.evaluate("location.hash = 'keys'")
     browser.wait("!!document.querySelector('.card.empty')?.innerText")
-    browser.run("location.hash = 'sessions'")
+    browser.evaluate("location.hash = 'sessions'")
     browser.wait("/session/.test(document.querySelector('main h1').innerText)")
-    # The token outlives a new look at the page, and what it is good for ends when it is taken away.
+    # The token persists across navigation, and revoking it signs the user out.
     browser.open(f"http://127.0.0.1:{cluster.port}/#cluster")
-    browser.wait(AGREED)
-    (Path(cluster.home) / "admin").write_text(admin)
+    browser.wait(IS_HEALTHY)
+    (Path(cluster.home) / "admin").write_text(admin_token)
     kvctl("--token-file", f"{cluster.home}/admin", "user", "revoke", "viewer", "page")
-    browser.wait("document.querySelector('main h1').innerText == 'This cluster checks who asks.'")
-    another = kvctl("--token-file", f"{cluster.home}/admin", "user", "token", "viewer", "--label", "other")
-    browser.run(enter.format(json.dumps(another)))
-    browser.wait(AGREED)
-    assert browser.run("document.querySelectorAll('nav a').length") == 5, "the views can't be chosen any more"
-    refusals = [complaint for complaint in browser.complaints if "Failed to load resource" not in complaint]
-    assert not refusals, "the console has:\n" + "\n".join(refusals)
+    browser.wait("document.querySelector('main h1').innerText == 'Authentication required'")
+    new_token = kvctl("--token-file", f"{cluster.home}/admin", "user", "token", "viewer", "--label", "other")
+    browser.evaluate(submit_token.format(json.dumps(new_token)))
+    browser.wait(IS_HEALTHY)
+    assert browser.evaluate("document.querySelectorAll('nav a').length") == 5, "navigation links are missing"
+    unexpected = [message for message in browser.console_errors if "Failed to load resource" not in message]
+    assert not unexpected, "unexpected console errors:\n" + "\n".join(unexpected)
 
 
-def take_pictures(browser, folder, name, views):
+def take_screenshots(browser, screenshot_dir, prefix, views):
     for view in views:
-        browser.run(f"location.hash = '{view}'")
+        browser.evaluate(f"location.hash = '{view}'")
         for width in (1440, 390):
             for scheme in ("light", "dark"):
-                browser.look(width, scheme)
+                browser.set_viewport(width, scheme)
                 time.sleep(0.7)
-                browser.picture(f"{folder}/{name}{view}-{width}-{scheme}.png")
-    browser.look(1440, "light")
+                browser.save_screenshot(f"{screenshot_dir}/{prefix}{view}-{width}-{scheme}.png")
+    browser.set_viewport(1440, "light")
 
 
 def main():
-    words = sys.argv[1:]
-    folder = words[words.index("--pictures") + 1] if "--pictures" in words else None
-    build = "debug" if "debug" in words else "release"
+    args = sys.argv[1:]
+    screenshot_dir = args[args.index("--pictures") + 1] if "--pictures" in args else None
+    build = "debug" if "debug" in args else "release"
     with Cluster("browser", 19501, build) as cluster, Browser() as browser:
-        fill(cluster)
-        traffic = Traffic(cluster)
-        browser.look(1440, "light")
-        if "--edited" in words:
+        populate(cluster)
+        traffic = TrafficGenerator(cluster)
+        browser.set_viewport(1440, "light")
+        if "--edited" in args:
             browser.send("Fetch.enable", patterns=[{"urlPattern": "*/", "resourceType": "Document"}])
         browser.open(f"http://127.0.0.1:{cluster.port}/")
-        check_cluster(browser)
-        check_raft(browser)
-        check_keys(browser)
-        if folder:
-            browser.run("[...document.querySelectorAll('.folder')].find(item => item.innerText.startsWith('users/')).click()")
+        check_cluster_view(browser)
+        check_raft_view(browser)
+        check_keys_view(browser)
+        if screenshot_dir:
+            browser.evaluate("[...document.querySelectorAll('.folder')].find(item => item.innerText.startsWith('users/')).click()")
             browser.wait("document.querySelectorAll('button.entry').length == 4")
-            browser.run("document.querySelectorAll('button.entry')[0].click()")
-            take_pictures(browser, folder, "", ["keys"])
-        check_lists(browser)
-        if folder:
+            browser.evaluate("document.querySelectorAll('button.entry')[0].click()")
+            take_screenshots(browser, screenshot_dir, "", ["keys"])
+        check_locks_and_sessions(browser)
+        if screenshot_dir:
             time.sleep(30)
-            take_pictures(browser, folder, "", ["cluster", "raft", "locks", "sessions"])
-        times = []
+            take_screenshots(browser, screenshot_dir, "", ["cluster", "raft", "locks", "sessions"])
+        delays = []
         for _ in range(3):
-            leader, shown = kill_leader(cluster, browser)
-            times.append(shown)
-            if folder and len(times) == 1:
-                take_pictures(browser, folder, "down-", ["cluster", "raft"])
-            cluster.do("restart", str(leader))
-            check_cluster(browser)
-        assert not browser.complaints, "the console has:\n" + "\n".join(browser.complaints)
-        assert statistics.median(times) < 0.5, f"killed leaders were shown after {times} s"
-        # The node behind the page itself is lost: the page says so, and where to go.
-        asked = int(browser.run("location.port")) - cluster.port + 1
-        os.kill(cluster.process(asked), 9)
-        browser.wait(f"document.querySelector('main h1').innerText == 'Node {asked} does not answer. What you see is old.'")
-        assert browser.run("document.querySelectorAll('.sub a').length") == 2
-        cluster.do("restart", str(asked))
-        check_cluster(browser)
-        traffic.is_over = True
-        check_token(cluster, browser, folder)
-    print("browser: passed; killed leaders were shown after " + ", ".join(f"{shown * 1000:.0f} ms" for shown in times))
+            leader, delay = kill_leader(cluster, browser)
+            delays.append(delay)
+            if screenshot_dir and len(delays) == 1:
+                take_screenshots(browser, screenshot_dir, "down-", ["cluster", "raft"])
+            cluster.run("restart", str(leader))
+            check_cluster_view(browser)
+        assert not browser.console_errors, "unexpected console errors:\n" + "\n".join(browser.console_errors)
+        assert statistics.median(delays) < 0.5, f"median failure detection time exceeds 0.5 s: {delays}"
+        # If the node serving the dashboard fails, the dashboard reports it and links to the others.
+        serving_node = int(browser.evaluate("location.port")) - cluster.port + 1
+        os.kill(cluster.pid(serving_node), 9)
+        browser.wait(f"document.querySelector('main h1').innerText == 'Node {serving_node} is not responding. This data is out of date.'")
+        assert browser.evaluate("document.querySelectorAll('.sub a').length") == 2
+        cluster.run("restart", str(serving_node))
+        check_cluster_view(browser)
+        traffic.should_stop = True
+        check_authentication(cluster, browser, screenshot_dir)
+    print("browser: passed; leader failures detected in " + ", ".join(f"{delay * 1000:.0f} ms" for delay in delays))
 
 
 if __name__ == "__main__":

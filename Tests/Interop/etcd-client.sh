@@ -1,33 +1,33 @@
 #!/usr/bin/env bash
-# Drives a cluster with etcd's own command, as its users do, and kills the leader meanwhile. Needs Debian's etcd-client.
+# Tests a cluster with etcdctl, including leader failover. Requires Debian's etcd-client package.
 # usage: etcd-client.sh [--debug]
 export ETCDCTL_API=3
 source "${BASH_SOURCE[0]%/*}/with-cluster.sh" etcd 17451 "$@"
 
-# One node alone: what the others do must not matter to its clients.
+# Connect to a single node, whose clients must not be affected when other nodes fail.
 ctl() { timeout 20 etcdctl --endpoints "127.0.0.1:$((port + node - 1))" "$@"; }
-# expect PATTERN COMMAND...: the command succeeds, and prints what the pattern says.
+# expect PATTERN COMMAND...: asserts that COMMAND succeeds and its output matches PATTERN.
 expect() { expect_code 0 "$@"; }
 
-transaction() { printf 'version("%s") = "0"\n\nput %s 1\n\nget %s\n\n' "$1" "$1" "$1" | ctl txn; }
-keys() { for ((n = 0; n < $1; n++)); do printf 'put many/%s x\n' "$n"; done; }
-# As many keys as a transaction may have, again and again.
+put_if_absent() { printf 'version("%s") = "0"\n\nput %s 1\n\nget %s\n\n' "$1" "$1" "$1" | ctl txn; }
+print_puts() { for ((n = 0; n < $1; n++)); do printf 'put many/%s x\n' "$n"; done; }
+# Writes $1 keys in transactions of 100 puts each.
 fill() {
   local n
   for ((n = 0; n < $1; n += 100)); do
-    { printf '\n'; keys 100 | sed "s|many/|many/$n-|"; printf '\n\n'; } | ctl txn || return
+    { printf '\n'; print_puts 100 | sed "s|many/|many/$n-|"; printf '\n\n'; } | ctl txn || return
   done
 }
 
-cluster start 3 >/dev/null || fail "the cluster does not start"
+cluster start 3 >/dev/null || fail "cluster failed to start"
 node=1
 expect OK ctl put greeting hello
 node=2
 expect $'greeting\nhello' ctl get greeting
 expect '*"mod_revision":2*' ctl get greeting -w json
 expect $'OK\ngreeting\nhello' ctl put greeting again --prev-kv
-expect $'SUCCESS\n\nOK' transaction 'done'
-expect $'FAILURE\n\ndone\n1' transaction 'done'
+expect $'SUCCESS\n\nOK' put_if_absent 'done'
+expect $'FAILURE\n\ndone\n1' put_if_absent 'done'
 lease=$(ctl lease grant 60 | awk '{print $2}')
 expect OK ctl put mortal x --lease="$lease"
 expect '*remaining(*mortal*' ctl lease timetolive "$lease" --keys
@@ -41,20 +41,21 @@ expect 1200 ctl del many/ --prefix
 expect '*saved*' ctl snapshot save "$ROOST_HOME/snapshot.db"
 expect '*|*|*' ctl snapshot status "$ROOST_HOME/snapshot.db" -w table
 
-# A watch sees every write once and in order, and no write fails, while the leader dies. The node that is asked lives on.
+# Kill the leader while connected to a follower. Every write must succeed, and the watch must
+# deliver each one exactly once, in order.
 leader=$(cluster status | awk '$3 == "leader" { print $1; exit }')
 node=$((leader % 3 + 1))
-ctl watch counter >"$ROOST_HOME/seen" 2>&1 &
-watcher=$!
+ctl watch counter >"$ROOST_HOME/events" 2>&1 &
+watcher_pid=$!
 sleep 0.3
 for ((n = 1; n <= 60; n++)); do
   ((n == 20)) && cluster kill leader >/dev/null
   expect OK ctl put counter "$n"
 done
-for ((tenths = 0; tenths < 50; tenths++)); do
-  [ "$(grep -c PUT "$ROOST_HOME/seen")" = 60 ] && break
+for ((attempt = 0; attempt < 50; attempt++)); do
+  [ "$(grep -c PUT "$ROOST_HOME/events")" = 60 ] && break
   sleep 0.1
 done
-kill "$watcher" 2>/dev/null
-expect "$(seq 60)" awk 'previous == "counter" { print } { previous = $0 }' "$ROOST_HOME/seen"
+kill "$watcher_pid" 2>/dev/null
+expect "$(seq 60)" awk 'previous == "counter" { print } { previous = $0 }' "$ROOST_HOME/events"
 printf 'etcd-client.sh: %s passed, 0 failed\n' "$passed"

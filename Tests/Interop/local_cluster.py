@@ -1,4 +1,4 @@
-"""A cluster that cluster.sh starts for tests in Python, with ports and a folder of its own."""
+"""Runs an isolated local cluster for the Python tests, using cluster.sh."""
 
 import http.client
 import os
@@ -12,45 +12,45 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 class Cluster:
-    """Three nodes from `with` to the end of its block, whatever happens in it."""
+    """A context manager that starts a three-node cluster and deletes it on exit."""
 
     def __init__(self, name, port, build):
-        self.words = ["--name", name, "--port", str(port)] + (["--debug"] if build == "debug" else [])
-        self.programs = ROOT / ".build" / build
+        self.flags = ["--name", name, "--port", str(port)] + (["--debug"] if build == "debug" else [])
+        self.bin_dir = ROOT / ".build" / build
         self.port = port
 
     def __enter__(self):
         self.home = tempfile.mkdtemp()
-        self.said = self.do("start", "3")
+        self.start_output = self.run("start", "3")
         return self
 
-    def __exit__(self, kind, error, trace):
-        if kind:
-            print(self.do("logs")[-4000:])
-        self.do("clean")
+    def __exit__(self, exc_type, exc_value, traceback):
+        if exc_type:
+            print(self.run("logs")[-4000:])
+        self.run("clean")
         shutil.rmtree(self.home, ignore_errors=True)
 
-    def do(self, *words):
-        """Runs cluster.sh and answers what it said."""
+    def run(self, *args):
+        """Runs cluster.sh and returns its combined stdout and stderr."""
         environment = {**os.environ, "ROOST_HOME": self.home}
-        run = subprocess.run(
-            [ROOT / "cluster.sh", *words, *self.words], env=environment, text=True,
+        result = subprocess.run(
+            [ROOT / "cluster.sh", *args, *self.flags], env=environment, text=True,
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-        if run.returncode:
-            raise RuntimeError(f"cluster.sh {' '.join(words)}: {run.stdout}")
-        return run.stdout
+        if result.returncode:
+            raise RuntimeError(f"cluster.sh {' '.join(args)}: {result.stdout}")
+        return result.stdout
 
-    def process(self, node):
-        """The process of a node, as cluster.sh remembers it."""
-        name = self.words[1]
+    def pid(self, node):
+        """Returns the process ID that cluster.sh recorded for a node."""
+        name = self.flags[1]
         return int((Path(self.home) / name / f"n{node}" / "pid").read_text().split()[0])
 
-    def connect(self, node=1, patience=10):
-        return http.client.HTTPConnection("127.0.0.1", self.port + node - 1, timeout=patience)
+    def connect(self, node=1, timeout=10):
+        return http.client.HTTPConnection("127.0.0.1", self.port + node - 1, timeout=timeout)
 
-    def ask(self, method, path, body=None, node=1, patience=10):
-        """One request on a connection of its own; answers the status code and the body."""
-        connection = self.connect(node, patience)
+    def request(self, method, path, body=None, node=1, timeout=10):
+        """Sends a request on a new connection and returns the status code and body."""
+        connection = self.connect(node, timeout)
         try:
             connection.request(method, path, body.encode() if isinstance(body, str) else body)
             response = connection.getresponse()
@@ -59,7 +59,7 @@ class Cluster:
             connection.close()
 
     def put(self, key, value):
-        """Gives a key of any bytes a value."""
-        status, said = self.ask("PUT", "/v1/keys/" + urllib.parse.quote(key), value)
+        """Stores a value under a key, which may contain arbitrary bytes."""
+        status, body = self.request("PUT", "/v1/keys/" + urllib.parse.quote(key), value)
         if status != 200:
-            raise RuntimeError(f"PUT {key}: {status} {said}")
+            raise RuntimeError(f"PUT {key}: {status} {body}")

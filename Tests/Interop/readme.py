@@ -45,7 +45,7 @@ class Shell:
         assert (status != 0) == should_fail, f"exit status {status}:\n{output}"
         if expected is not None:
             # Any node can win the first election.
-            actual = re.sub(r"node \d is killed", "node 1 is killed", output)
+            actual = re.sub(r"node \d killed", "node 1 killed", output)
             assert actual.strip() == expected.strip(), f"expected:\n{expected}got:\n{output}"
         leaked = [name for name in self.processes().values() if name != "kvd"]
         assert not leaked, f"processes left behind: {leaked}"
@@ -53,13 +53,13 @@ class Shell:
 
     def processes(self):
         """Returns the names of all running processes started from this shell, by process ID."""
-        found = {}
+        names = {}
         for path in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):
                 if f"ROOST_HOME={self.home}".encode() in (path / "environ").read_bytes():
-                    found[int(path.name)] = (path / "comm").read_text().strip()
-        found.pop(self.process.pid, None)
-        return found
+                    names[int(path.name)] = (path / "comm").read_text().strip()
+        names.pop(self.process.pid, None)
+        return names
 
 
 def follow_readme(shell):
@@ -79,7 +79,7 @@ def interrupt_demo_on_degraded_cluster(shell):
     shell.run("./cluster.sh start && kvctl put demo/mine kept && ./cluster.sh kill leader")
     log = f"{shell.home}/demo"
     shell.run(f"./cluster.sh demo >{log} & "
-              f"until grep -qs 'leads after' {log} || ! kill -0 $!; do sleep 0.1; done; "
+              f"until grep -qs 'became leader after' {log} || ! kill -0 $!; do sleep 0.1; done; "
               "kill $!; wait $!; test $? = 130")
     shell.run("./cluster.sh chaos --for 1s")
     shell.run("kvctl get demo/mine | grep -x kept")

@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Drives a cluster with Redis' own commands, as its users do, and kills the leader meanwhile. Needs Debian's redis-tools.
+# Tests a cluster with redis-cli and redis-benchmark, including leader failover. Requires Debian's
+# redis-tools package.
 # usage: redis-client.sh [--debug]
 source "${BASH_SOURCE[0]%/*}/with-cluster.sh" redis "${PORT:-17461}" "$@"
 
-# One node alone: what the others do must not matter to its clients.
+# Connect to a single node, whose clients must not be affected when other nodes fail.
 redis() { timeout 20 redis-cli -p "$((port + node - 1))" "$@"; }
 
 release='if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end'
 
-cluster start 3 >/dev/null || fail "the cluster does not start"
+cluster start 3 >/dev/null || fail "cluster failed to start"
 node=1
 expect OK redis set greeting hello
 node=2
@@ -24,34 +25,35 @@ sleep 0.5
 expect '' redis get short
 expect 1 redis wait 1 0
 expect 'ERR unknown command*' redis lpush list x
-printf 'multi\nincr visits\nexpire visits 60\nexec\nttl visits\n' | redis >"$ROOST_HOME/said"
-expect $'OK\nQUEUED\nQUEUED\n1\n1\n60' cat "$ROOST_HOME/said"
-redis subscribe news >"$ROOST_HOME/heard" 2>&1 &
-listener=$!
-for ((tenths = 0; tenths < 50; tenths++)); do
-  grep -q subscribe "$ROOST_HOME/heard" && break
+printf 'multi\nincr visits\nexpire visits 60\nexec\nttl visits\n' | redis >"$ROOST_HOME/replies"
+expect $'OK\nQUEUED\nQUEUED\n1\n1\n60' cat "$ROOST_HOME/replies"
+redis subscribe news >"$ROOST_HOME/messages" 2>&1 &
+subscriber_pid=$!
+for ((attempt = 0; attempt < 50; attempt++)); do
+  grep -q subscribe "$ROOST_HOME/messages" && break
   sleep 0.1
 done
 node=1
 expect 1 redis publish news hello
 sleep 0.3
-kill "$listener" 2>/dev/null
-expect '*message*news*hello*' cat "$ROOST_HOME/heard"
+kill "$subscriber_pid" 2>/dev/null
+expect '*message*news*hello*' cat "$ROOST_HOME/messages"
 benchmark=$(redis-benchmark -p "$port" -t ping,set,get,incr,mset -n 2000 -c 10 -P 4 -q 2>&1 </dev/null)
 [ "$(grep -c 'requests per second' <<<"${benchmark//$'\r'/$'\n'}")" -ge 5 ] || fail "redis-benchmark: $benchmark"
 
-# Programs count under a lock, while the leader dies. Nobody loses a lock that it holds, and no command fails.
+# Kill the leader while workers increment a counter under a lock. No worker may lose a lock that it
+# holds, and no command may fail.
 leader=$(cluster status | awk '$3 == "leader" { print $1; exit }')
 node=$((leader % 3 + 1))
-work() {
-  local token=$1 turns=0 count
-  while ((turns < 10)); do
+run_worker() {
+  local token=$1 increments=0 count
+  while ((increments < 10)); do
     if [ "$(redis set ledger "$token" nx px 20000)" = OK ]; then
-      # Two steps that another program must not come between.
+      # This read-modify-write loses updates unless the lock is exclusive.
       count=$(redis get count)
       redis set count "$((count + 1))" | grep -qx OK || echo "set" >>"$ROOST_HOME/failures"
       [ "$(redis eval "$release" 1 ledger "$token")" = 1 ] || echo "release" >>"$ROOST_HOME/failures"
-      turns=$((turns + 1))
+      increments=$((increments + 1))
     else
       sleep 0.01
     fi
@@ -60,20 +62,20 @@ work() {
 expect OK redis set count 0
 workers=()
 for name in a b c; do
-  work "$name" &
+  run_worker "$name" &
   workers+=($!)
 done
 sleep 0.2
 cluster kill leader >/dev/null
 wait "${workers[@]}"
 expect 30 redis get count
-# A cluster that checks rights knows a client by its password, which is a token of a user.
+# With authentication enabled, clients send a user token as the Redis password.
 eval "$(cluster env)"
 build=release
 [[ " $* " == *' --debug '* ]] && build=debug
 kvctl() { "$root/.build/$build/kvctl" "$@"; }
 expect '*' kvctl user set worker 'write redis/0/jobs/'
-token=$(kvctl user token worker --label test) || fail "there is no token"
+token=$(kvctl user token worker --label test) || fail "could not create a token"
 expect '*' kvctl auth on
 expect '*NOAUTH*' redis get jobs/1
 expect '*WRONGPASS*' redis -a wrong --no-auth-warning get jobs/1

@@ -1,5 +1,7 @@
-"""Runs `kvctl top` on a terminal of its own while nodes are killed, and sees that the terminal comes back as it was:
-python3 Tests/Interop/terminal.py [debug|release]"""
+"""Tests that `kvctl top` survives node failures and restores the terminal on exit.
+
+usage: python3 Tests/Interop/terminal.py [debug|release]
+"""
 
 import fcntl
 import os
@@ -16,63 +18,63 @@ import time
 from local_cluster import Cluster
 
 
-class Top:
-    """`kvctl top` in a terminal of 80 columns and 24 rows."""
+class TopProcess:
+    """A `kvctl top` process running in an 80x24 pseudoterminal."""
 
     def __init__(self, cluster, **environment):
         self.cluster = cluster
-        self.words = ["kvctl", "top", "--endpoints", endpoints(cluster)]
-        self.process, self.terminal = pty.fork()
-        if self.process == 0:
-            # The modes are read before the program changes them.
+        self.args = ["kvctl", "top", "--endpoints", endpoints(cluster)]
+        self.pid, self.terminal = pty.fork()
+        if self.pid == 0:
+            # Block until the parent has saved the original terminal attributes.
             os.read(0, 1)
             os.environ.update({"TERM": "xterm", "LANG": "C.UTF-8", **environment})
-            os.execv(cluster.programs / "kvctl", self.words)
+            os.execv(cluster.bin_dir / "kvctl", self.args)
         self.resize(24, 80)
-        self.modes = termios.tcgetattr(self.terminal)
-        self.said = ""
+        self.original_attributes = termios.tcgetattr(self.terminal)
+        self.output = ""
         os.write(self.terminal, b"\n")
 
     def resize(self, rows, columns):
         fcntl.ioctl(self.terminal, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
 
     @property
-    def picture(self):
-        """What stands on the screen, without colours."""
-        pictures = [text for text in self.said.split("\x1b[H") if "\x1b[J" in text]
-        return re.sub(r"\x1b\[[?\d;]*[a-zA-Z]", "", pictures[-1]) if pictures else ""
+    def frame(self):
+        """The most recent frame, with escape sequences removed."""
+        frames = [text for text in self.output.split("\x1b[H") if "\x1b[J" in text]
+        return re.sub(r"\x1b\[[?\d;]*[a-zA-Z]", "", frames[-1]) if frames else ""
 
-    def wait(self, is_there, seconds=15):
-        """Waits until the screen is as wanted."""
-        end = time.monotonic() + seconds
-        while not is_there(self.picture):
-            assert time.monotonic() < end, f"it never came:\n{self.picture}"
+    def wait(self, predicate, timeout=15):
+        """Waits until the screen contents satisfy the predicate."""
+        deadline = time.monotonic() + timeout
+        while not predicate(self.frame):
+            assert time.monotonic() < deadline, f"timed out waiting for the expected output; last frame:\n{self.frame}"
             if select.select([self.terminal], [], [], 0.1)[0]:
-                self.said += os.read(self.terminal, 1 << 16).decode(errors="replace")
+                self.output += os.read(self.terminal, 1 << 16).decode(errors="replace")
 
-    def end(self, keys=b"", by=None):
-        """Ends it by a key or a signal, and answers what the terminal shows then."""
-        modes = termios.tcgetattr(self.terminal)
-        assert modes != self.modes, "keys come one by one"
-        if by:
-            os.kill(self.process, by)
+    def stop(self, keys=b"", signum=None):
+        """Stops kvctl with keystrokes or a signal and returns its output on the main screen."""
+        attributes = termios.tcgetattr(self.terminal)
+        assert attributes != self.original_attributes, "terminal is not in raw mode"
+        if signum:
+            os.kill(self.pid, signum)
         os.write(self.terminal, keys)
-        rest = ""
+        final_output = ""
         while True:
-            # The modes can be asked for as long as the terminal's other end is open here.
+            # The terminal attributes remain readable as long as the master side is open.
             if select.select([self.terminal], [], [], 0.05)[0]:
                 try:
-                    rest += os.read(self.terminal, 1 << 16).decode(errors="replace")
+                    final_output += os.read(self.terminal, 1 << 16).decode(errors="replace")
                 except OSError:
                     break
-            ended, status = os.waitpid(self.process, os.WNOHANG)
-            if ended:
+            exited_pid, status = os.waitpid(self.pid, os.WNOHANG)
+            if exited_pid:
                 break
-        assert termios.tcgetattr(self.terminal) == self.modes, "the terminal's modes are those of before"
+        assert termios.tcgetattr(self.terminal) == self.original_attributes, "terminal attributes were not restored"
         os.close(self.terminal)
-        screen, _, after = rest.partition("\x1b[?1049l")
-        assert "\x1b[?25h" in screen, "the cursor is shown again"
-        return after
+        alternate_screen, _, main_screen = final_output.partition("\x1b[?1049l")
+        assert "\x1b[?25h" in alternate_screen, "cursor is still hidden"
+        return main_screen
 
 
 def endpoints(cluster):
@@ -83,34 +85,34 @@ def main():
     build = sys.argv[1] if len(sys.argv) > 1 else "release"
     with Cluster("terminal", 19601, build) as cluster:
         cluster.put("greeting", "hello")
-        fine = "All three nodes agree. Any one of them may fail."
-        piped = subprocess.run([cluster.programs / "kvctl", "top", "--endpoints", endpoints(cluster)],
+        healthy = "All three nodes agree. The cluster can lose one of them."
+        piped = subprocess.run([cluster.bin_dir / "kvctl", "top", "--endpoints", endpoints(cluster)],
                                capture_output=True, text=True, env={"LANG": "C"}, check=True).stdout
-        assert piped.startswith(fine) and piped.isascii() and "\x1b" not in piped, piped
+        assert piped.startswith(healthy) and piped.isascii() and "\x1b" not in piped, piped
 
-        top = Top(cluster)
-        top.wait(lambda picture: fine in picture and "q quit" in picture)
-        # It asks the first node, and goes on with another when that one is killed.
-        os.kill(cluster.process(1), signal.SIGKILL)
-        top.wait(lambda picture: "Node 1 does not answer." in picture and "leader" in picture)
+        top = TopProcess(cluster)
+        top.wait(lambda frame: healthy in frame and "q quit" in frame)
+        # kvctl connects to node 1 first, so killing that node forces a failover.
+        os.kill(cluster.pid(1), signal.SIGKILL)
+        top.wait(lambda frame: "Node 1 is unreachable." in frame and "leader" in frame)
         top.resize(9, 40)
-        top.wait(lambda picture: 0 < len(picture.split("\r\n")) <= 9 and max(map(len, picture.split("\r\n"))) <= 40)
-        assert "Node 1 does not answer." in top.end(b"q"), "the last picture stays"
+        top.wait(lambda frame: 0 < len(frame.split("\r\n")) <= 9 and max(map(len, frame.split("\r\n"))) <= 40)
+        assert "Node 1 is unreachable." in top.stop(b"q"), "last frame was not printed on exit"
 
-        top = Top(cluster, NO_COLOR="1")
-        top.wait(lambda picture: "Node 1 does not answer." in picture)
+        top = TopProcess(cluster, NO_COLOR="1")
+        top.wait(lambda frame: "Node 1 is unreachable." in frame)
         for node in (2, 3):
-            os.kill(cluster.process(node), signal.SIGKILL)
-        top.wait(lambda picture: "No node answers for" in picture)
-        assert not re.search(r"\x1b\[[\d;]+m", top.said), "NO_COLOR is heeded"
+            os.kill(cluster.pid(node), signal.SIGKILL)
+        top.wait(lambda frame: "No response from any node for" in frame)
+        assert not re.search(r"\x1b\[[\d;]+m", top.output), "output is colored despite NO_COLOR"
         for node in (1, 2, 3):
-            cluster.do("restart", str(node))
-        top.wait(lambda picture: fine in picture)
-        top.end(b"\x03")
+            cluster.run("restart", str(node))
+        top.wait(lambda frame: healthy in frame)
+        top.stop(b"\x03")
 
-        top = Top(cluster)
-        top.wait(lambda picture: fine in picture)
-        top.end(by=signal.SIGTERM)
+        top = TopProcess(cluster)
+        top.wait(lambda frame: healthy in frame)
+        top.stop(signum=signal.SIGTERM)
     print("terminal: passed")
 
 

@@ -1,5 +1,5 @@
-# Gives a test script a cluster of its own, and stops at the first surprise. The script reads this file with `source`:
-# source with-cluster.sh NAME PORT [OPTIONS OF cluster.sh]
+# Provides an isolated cluster and assertion helpers that exit on the first failure.
+# usage: source with-cluster.sh NAME PORT [CLUSTER_OPTION...]
 set -u
 root=$(cd -- "${BASH_SOURCE[0]%/*}/../.." && pwd)
 ROOST_HOME=$(mktemp -d)
@@ -10,14 +10,14 @@ cluster_name=$1 port=$2
 cluster_options=("${@:3}")
 cluster() { "$root/cluster.sh" "$@" "${cluster_options[@]}" --name "$cluster_name" --port "$port"; }
 
-finish() {
+cleanup() {
   local code=$?
   if ((code != 0)); then cluster logs | tail -n 40; fi
   cluster clean >/dev/null 2>&1
   rm -rf -- "$ROOST_HOME"
   exit "$code"
 }
-trap finish EXIT
+trap cleanup EXIT
 
 fail() {
   printf 'FAILED: %s\n' "$1"
@@ -25,7 +25,8 @@ fail() {
 }
 
 passed=0
-# expect_code CODE PATTERN COMMAND...: the command ends with CODE, or with any if that is 'any', and prints what the pattern says.
+# expect_code CODE PATTERN COMMAND...: asserts that COMMAND exits with CODE and that its output
+# matches the glob PATTERN. Pass 'any' to accept any exit code.
 expect_code() {
   local code=$1 pattern=$2 output status
   shift 2
@@ -37,5 +38,5 @@ expect_code() {
   passed=$((passed + 1))
 }
 
-# expect PATTERN COMMAND...: the command prints what the pattern says, whatever its exit code.
+# expect PATTERN COMMAND...: asserts that the output matches PATTERN, ignoring the exit code.
 expect() { expect_code any "$@"; }

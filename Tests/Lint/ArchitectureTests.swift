@@ -25,14 +25,16 @@ private struct Module {
   static var all: [Module] { get throws { try parsed.get() } }
 
   /// Returns the direct and indirect dependencies of the named module.
-  static func closure(of name: String) throws -> Set<String> {
+  static func transitiveDependencies(of name: String) throws -> Set<String> {
     let direct = try #require(all.first { $0.name == name }).dependencies
-    return try direct.reduce(Set(direct)) { try $0.union(closure(of: $1)) }
+    return try direct.reduce(Set(direct)) { try $0.union(transitiveDependencies(of: $1)) }
   }
 
   /// Whether the module has no access to system calls.
   var isPure: Bool {
-    get throws { try Self.closure(of: name).union([name]).isDisjoint(with: ["Libc", "CSystem"]) }
+    get throws {
+      try Self.transitiveDependencies(of: name).union([name]).isDisjoint(with: ["Libc", "CSystem"])
+    }
   }
 }
 
@@ -41,7 +43,7 @@ private struct Module {
   @Test func importsMatchManifest() throws {
     let systemModules = ["Libc": ["Darwin", "Glibc"], "kvbench": ["Glibc"]]
     for module in try Module.all {
-      var allowed = try Module.closure(of: module.name).map { "Roost" + $0 }
+      var allowed = try Module.transitiveDependencies(of: module.name).map { "Roost" + $0 }
       allowed += systemModules[module.name] ?? []
       // The store uses atomics for the memory that it shares with snapshots.
       if try !module.isPure || module.name == "Store" { allowed.append("Synchronization") }
@@ -63,7 +65,7 @@ private struct Module {
     ("Simulation", ["Libc"]), ("ModelChecker", ["Libc"]), ("Etcd", ["Libc"]), ("Redis", ["Libc"]),
   ])
   func moduleAvoidsForbiddenDependencies(module: String, forbidden: [String]) throws {
-    #expect(try Module.closure(of: module).intersection(forbidden) == [])
+    #expect(try Module.transitiveDependencies(of: module).intersection(forbidden) == [])
   }
 
   @Test func libraryTypeNamesAreUnique() throws {

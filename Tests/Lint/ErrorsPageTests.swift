@@ -3,17 +3,17 @@ import RoostWire
 import Testing
 
 @Suite struct ErrorsPageTests {
-  @Test func thePageListsEveryErrorAsTheCodeHasIt() throws {
-    var text = """
-      | code | name | may it have happened? | what it means, and what to do | HTTP |
+  @Test func errorTableMatchesErrorCodes() throws {
+    var table = """
+      | Code | Name | May have taken effect | Description | HTTP status |
       | --: | --- | --- | --- | --: |
 
       """
     for code in ErrorCode.allCases {
-      let doubt = code.execution == .unknown ? "**yes**" : "no"
-      text += "| \(code.rawValue) | `\(code.name)` | \(doubt) | \(code.message) |"
-      text += " \(code.httpStatusNumber) |\n"
+      let mayHaveTakenEffect = code.execution == .unknown ? "**yes**" : "no"
+      table += "| \(code.rawValue) | `\(code.name)` | \(mayHaveTakenEffect) | \(code.message) |"
+      table += " \(code.httpStatusCode) |\n"
     }
-    try ReferencePage(name: "reference/ERRORS.md").expect(text)
+    try ReferencePage(name: "reference/ERRORS.md").expect(table)
   }
 }

@@ -5,7 +5,7 @@ import RoostWire
 import Testing
 
 @Suite struct LimitsPageTests {
-  private static func bytes(_ count: some BinaryInteger) -> String {
+  private static func formatBytes(_ count: some BinaryInteger) -> String {
     for (shift, unit) in [(30, "GiB"), (20, "MiB"), (10, "KiB")]
     where count >= 1 << shift && count % (1 << shift) == 0 {
       return "\(count >> shift) \(unit)"
@@ -13,119 +13,122 @@ import Testing
     return "\(count) bytes"
   }
 
-  private static func number(_ count: some BinaryInteger) -> String {
+  private static func formatCount(_ count: some BinaryInteger) -> String {
     var digits = Array(String(count))
-    var place = digits.count - 3
-    while place > 0 {
-      digits.insert(" ", at: place)
-      place -= 3
+    var index = digits.count - 3
+    while index > 0 {
+      digits.insert(",", at: index)
+      index -= 3
     }
     return String(digits)
   }
 
-  private static func time(_ duration: Duration) -> String {
+  private static func formatDuration(_ duration: Duration) -> String {
     let (seconds, attoseconds) = duration.components
     if attoseconds != 0 { return "\(duration / .microseconds(1)) us" }
-    for (length, unit) in [(86_400, "days"), (60, "minutes")]
-    where seconds >= 2 * Int64(length) && seconds % Int64(length) == 0 {
-      return "\(seconds / Int64(length)) \(unit)"
+    for (unitSeconds, unit) in [(86_400, "days"), (60, "minutes")]
+    where seconds >= 2 * Int64(unitSeconds) && seconds % Int64(unitSeconds) == 0 {
+      return "\(seconds / Int64(unitSeconds)) \(unit)"
     }
     return "\(seconds) s"
   }
 
-  private static func table(_ head: String, _ rows: [(String, String)]) -> String {
+  private static func table(_ heading: String, _ rows: [(String, String)]) -> String {
     let lines = rows.map { "| \($0.0) | \($0.1) |\n" }.joined()
-    return "## \(head)\n\n| what | limit |\n| --- | --- |\n\(lines)"
+    return "## \(heading)\n\n| Resource | Limit |\n| --- | --- |\n\(lines)"
   }
 
-  private static var requests: [(String, String)] {
-    let state = StateLimits()
+  private static var requestRows: [(String, String)] {
+    let limits = StateLimits()
     return [
-      ("key", "1 byte to \(bytes(CommandLimits.keyByteCount))"),
-      ("value", bytes(CommandLimits.valueByteCount)),
-      ("name of a lock", bytes(CommandLimits.lockNameByteCount)),
-      ("label of a session", bytes(CommandLimits.labelByteCount)),
+      ("Key size", "1 byte to \(formatBytes(CommandLimits.keyByteCount))"),
+      ("Value size", formatBytes(CommandLimits.valueByteCount)),
+      ("Lock name size", formatBytes(CommandLimits.lockNameByteCount)),
+      ("Session label size", formatBytes(CommandLimits.labelByteCount)),
       (
-        "time to live",
-        "\(StateLimits.minTTL) ms to \(time(.milliseconds(StateLimits.maxTTL)))"
+        "TTL",
+        "\(StateLimits.minTTL) ms to \(formatDuration(.milliseconds(StateLimits.maxTTL)))"
       ),
       (
-        "rest of a lock whose holder died", time(.milliseconds(StateLimits.maxLockDelay))
+        "Lock delay", formatDuration(.milliseconds(StateLimits.maxLockDelay))
       ),
-      ("compares and key operations that one transaction executes", number(state.operations)),
+      ("Comparisons and key operations executed per transaction", formatCount(limits.operations)),
       (
-        "compares and operations in all branches of a transaction",
-        number(CommandLimits.maxStepsPerTransaction)
+        "Comparisons and operations in all branches of a transaction",
+        formatCount(CommandLimits.maxStepsPerTransaction)
       ),
-      ("transactions within each other", number(CommandLimits.nestingDepth)),
-      ("locks taken together", number(CommandLimits.maxLocksPerAcquire)),
-      ("rules of a user", number(CommandLimits.maxRulesPerUser)),
-      ("prefix in a rule", bytes(CommandLimits.ruleByteCount)),
-      ("reply to a write", bytes(state.replyBytes)),
-      ("page of a range", "\(number(state.pageKeys)) keys, \(bytes(state.pageBytes))"),
-      ("unanswered requests of a session", number(state.requestWindow)),
+      ("Transaction nesting depth", formatCount(CommandLimits.nestingDepth)),
+      ("Locks per acquire request", formatCount(CommandLimits.maxLocksPerAcquire)),
+      ("Rules per user", formatCount(CommandLimits.maxRulesPerUser)),
+      ("Rule prefix size", formatBytes(CommandLimits.ruleByteCount)),
+      ("Write reply size", formatBytes(limits.replyBytes)),
+      ("Range page size", "\(formatCount(limits.pageKeys)) keys, \(formatBytes(limits.pageBytes))"),
+      ("In-flight requests per session", formatCount(limits.requestWindow)),
     ]
   }
 
-  private static var cluster: [(String, String)] {
-    let state = StateLimits()
-    let age = time(.nanoseconds(Int64(state.historyAge)))
+  private static var clusterRows: [(String, String)] {
+    let limits = StateLimits()
+    let age = formatDuration(.nanoseconds(Int64(limits.historyAge)))
     return [
-      ("sessions", number(state.sessions)),
-      ("leases", number(state.leases)),
-      ("locks held or awaited", number(state.claims)),
-      ("prefixes bound to a lock", number(state.bindings)),
+      ("Sessions", formatCount(limits.sessions)),
+      ("Leases", formatCount(limits.leases)),
+      ("Lock holders and waiters", formatCount(limits.lockRequests)),
+      ("Prefixes bound to a lock", formatCount(limits.bindings)),
       (
-        "history of keys",
-        "\(number(state.historyRevisions)) revisions or \(age), whichever is longer"
+        "Key history retention",
+        "\(formatCount(limits.historyRevisions)) revisions or \(age), whichever is longer"
       ),
-      ("bytes of history", "\(bytes(state.historyBytes)), or a tenth of the live data if more"),
-      ("stored replies of a session", bytes(state.storedReplyBytes)),
-      ("stored replies of all sessions", bytes(state.allStoredReplyBytes)),
       (
-        "remembered requests without a session",
-        "\(number(state.oneShots)), \(bytes(state.oneShotBytes))"
+        "Key history size",
+        "\(formatBytes(limits.historyBytes)) or 10% of live data, whichever is larger"
+      ),
+      ("Stored replies per session", formatBytes(limits.storedReplyBytes)),
+      ("Stored replies across all sessions", formatBytes(limits.totalStoredReplyBytes)),
+      (
+        "Stored replies to sessionless requests",
+        "\(formatCount(limits.oneShots)), \(formatBytes(limits.oneShotBytes))"
       ),
     ]
   }
 
-  private static var node: [(String, String)] {
-    let node = NodeLimits()
+  private static var nodeRows: [(String, String)] {
+    let limits = NodeLimits()
     return [
-      ("connections", number(node.connections)),
+      ("Connections", formatCount(limits.connections)),
       (
-        "watches; of one connection",
-        "\(number(node.watches)); \(number(node.maxWatchesPerConnection))"
+        "Watches",
+        "\(formatCount(limits.watches)) (\(formatCount(limits.maxWatchesPerConnection)) per connection)"
       ),
-      ("time to say hello", time(node.handshakeTimeout)),
-      ("time for one frame to arrive", time(node.frameTimeout)),
-      ("bytes that wait for a slow reader", bytes(node.outboxBytes)),
+      ("Handshake timeout", formatDuration(limits.handshakeTimeout)),
+      ("Frame timeout", formatDuration(limits.frameTimeout)),
+      ("Send buffer per connection", formatBytes(limits.outboxBytes)),
     ]
   }
 
-  private static var redis: [(String, String)] {
+  private static var redisRows: [(String, String)] {
     [
-      ("name of a key, channel, or channel pattern", bytes(RedisLimits.nameByteCount)),
-      ("arguments of a command", number(RedisLimits.maxArgumentsPerCommand)),
-      ("bytes of a command", bytes(RedisLimits.commandByteCount)),
-      ("bytes that one answer reads", bytes(RedisLimits.readByteCount)),
-      ("commands between `MULTI` and `EXEC`", bytes(RedisLimits.queueByteCount)),
-      ("watched keys of a connection", number(RedisLimits.watchedKeys)),
-      ("channels of a connection", number(RedisLimits.channels)),
-      ("script", bytes(RedisLimits.scriptByteCount)),
-      ("steps of a script", number(RedisLimits.scriptSteps)),
-      ("steps of all scripts in one `MULTI`", number(RedisLimits.maxScriptStepsPerTransaction)),
-      ("total allocations of a script", bytes(RedisLimits.scriptMemory)),
+      ("Key, channel name, or channel pattern size", formatBytes(RedisLimits.maxNameBytes)),
+      ("Arguments per command", formatCount(RedisLimits.maxArgumentsPerCommand)),
+      ("Command size", formatBytes(RedisLimits.maxCommandBytes)),
+      ("Data read per reply", formatBytes(RedisLimits.maxReadBytes)),
+      ("Commands queued between `MULTI` and `EXEC`", formatBytes(RedisLimits.maxQueuedBytes)),
+      ("Watched keys per connection", formatCount(RedisLimits.maxWatchedKeys)),
+      ("Channels per connection", formatCount(RedisLimits.maxSubscriptions)),
+      ("Script size", formatBytes(RedisLimits.maxScriptBytes)),
+      ("Steps per script", formatCount(RedisLimits.maxScriptSteps)),
+      ("Script steps per `MULTI` block", formatCount(RedisLimits.maxScriptStepsPerTransaction)),
+      ("Total allocations per script", formatBytes(RedisLimits.maxScriptMemory)),
     ]
   }
 
-  @Test func thePageListsEveryLimitAsTheCodeHasIt() throws {
+  @Test func limitTablesMatchConstants() throws {
     try ReferencePage(name: "reference/LIMITS.md").expect(
       [
-        Self.table("A request", Self.requests),
-        Self.table("A cluster", Self.cluster),
-        Self.table("A node", Self.node),
-        Self.table("A client of Redis", Self.redis),
+        Self.table("Request limits", Self.requestRows),
+        Self.table("Cluster limits", Self.clusterRows),
+        Self.table("Node limits", Self.nodeRows),
+        Self.table("Redis limits", Self.redisRows),
       ].joined(separator: "\n")
     )
   }

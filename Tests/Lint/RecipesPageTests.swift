@@ -1,7 +1,9 @@
 import Foundation
 import Testing
 
-/// Docs/guides/RECIPES.md lists every recipe with what its own comment says; `ROOST_REWRITE=1` writes the list anew.
+/// Checks that `Docs/guides/RECIPES.md` matches the recipes' doc comments.
+///
+/// Set `ROOST_REWRITE=1` to regenerate the page.
 @Suite struct RecipesPageTests {
   private struct Recipe {
     let name: String
@@ -9,7 +11,7 @@ import Testing
     let guarantee: String?
   }
 
-  /// Paragraphs of the comment that ends above a line, without code.
+  /// Returns the paragraphs of the doc comment above `line`, omitting indented code blocks.
   private static func comment(above line: Int, in lines: [Substring]) -> [String] {
     var comment: [Substring] = []
     for line in lines[..<line].reversed() {
@@ -25,21 +27,21 @@ import Testing
     var recipes: [Recipe] = []
     for file in try SourceFile.all(in: "Sources/Clients/Recipes") {
       let lines = file.text.split(separator: "\n", omittingEmptySubsequences: false)
-      for (number, line) in lines.enumerated() {
+      for (index, line) in lines.enumerated() {
         let isType = line.hasPrefix("public struct ")
         guard isType || line.hasPrefix("  public func getNewest") else { continue }
         let name = line.split { !$0.isLetter && !$0.isNumber }[2]
-        let plain = lines.map { $0.hasPrefix("  ///") ? $0.dropFirst(2) : $0 }
-        let paragraphs = comment(above: number, in: isType ? lines : plain).map {
+        let unindentedLines = lines.map { $0.hasPrefix("  ///") ? $0.dropFirst(2) : $0 }
+        let paragraphs = comment(above: index, in: isType ? lines : unindentedLines).map {
           $0.replacingOccurrences(of: "``", with: "`")
         }
-        let mark = "**Guarantee:** "
-        let guarantee = paragraphs.first { $0.hasPrefix(mark) }
+        let marker = "**Guarantee:** "
+        let guarantee = paragraphs.first { $0.hasPrefix(marker) }
         recipes.append(
           Recipe(
             name: String(name),
             summary: paragraphs.first ?? "",
-            guarantee: guarantee.map { String($0.dropFirst(mark.count)) }
+            guarantee: guarantee.map { String($0.dropFirst(marker.count)) }
           )
         )
       }
@@ -47,7 +49,7 @@ import Testing
     return recipes.sorted { $0.name < $1.name }
   }
 
-  /// The words in lines of up to 100 columns.
+  /// Returns `text` wrapped at 100 columns.
   private static func wrapped(_ text: String) -> String {
     var lines = [""]
     for word in text.split(separator: " ") {
@@ -58,29 +60,31 @@ import Testing
     return lines.joined(separator: "\n")
   }
 
-  @Test func thePageSaysOfEachRecipeWhatItsCommentSays() throws {
+  @Test func recipesPageMatchesDocComments() throws {
     let recipes = try Self.recipes()
     #expect(recipes.count > 20)
-    for recipe in recipes { #expect(recipe.guarantee != nil, "\(recipe.name) guarantees nothing") }
+    for recipe in recipes {
+      #expect(recipe.guarantee != nil, "\(recipe.name) has no documented guarantee")
+    }
     let list = recipes.map { recipe in
-      let guarantee = "**Guaranteed:** " + (recipe.guarantee ?? "")
+      let guarantee = "**Guarantee:** " + (recipe.guarantee ?? "")
       return "### \(recipe.name)\n\n\(Self.wrapped(recipe.summary))\n\n\(Self.wrapped(guarantee))\n"
     }.joined(separator: "\n")
-    let mark =
+    let marker =
       "<!-- Everything below is generated. Update it with ROOST_REWRITE=1 swift test. -->\n"
     let page = try SourceFile("Docs/guides/RECIPES.md").text
-    let head = try #require(page.components(separatedBy: mark).first)
-    let wanted = head + mark + "\n" + list
+    let introduction = try #require(page.components(separatedBy: marker).first)
+    let expected = introduction + marker + "\n" + list
     if ProcessInfo.processInfo.environment["ROOST_REWRITE"] == "1" {
       let url = SourceFile.root.appendingPathComponent("Docs/guides/RECIPES.md")
-      try wanted.write(to: url, atomically: true, encoding: .utf8)
+      try expected.write(to: url, atomically: true, encoding: .utf8)
     } else {
-      #expect(page == wanted, "run this test once with ROOST_REWRITE=1")
+      #expect(page == expected, "RECIPES.md is out of date; rerun with ROOST_REWRITE=1")
     }
     for recipe in recipes {
       #expect(
-        head.contains("`\(recipe.name)`"),
-        "the table does not say what \(recipe.name) is for"
+        introduction.contains("`\(recipe.name)`"),
+        "\(recipe.name) is missing from the overview table in RECIPES.md"
       )
     }
   }

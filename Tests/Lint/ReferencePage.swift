@@ -2,12 +2,12 @@ import TestSupport
 import Foundation
 import Testing
 
-/// A page of Docs whose end is written by a test, from what the code says.
+/// A page in `Docs` that ends with a section generated from the source code.
 ///
-/// After an intended change run `ROOST_REWRITE=1 swift test --filter LintTests`, and read the page's diff as
-/// carefully as the code's.
+/// After an intentional change, run `ROOST_REWRITE=1 swift test --filter LintTests` and review the
+/// page's diff.
 struct ReferencePage {
-  private static let mark =
+  private static let marker =
     "<!-- Everything below is generated. Update it with ROOST_REWRITE=1 swift test. -->\n"
 
   let name: String
@@ -17,16 +17,19 @@ struct ReferencePage {
       .appendingPathComponent("Docs/\(name)")
   }
 
-  /// Expects that the page ends with `text`, or makes it so.
+  /// Checks that the generated section equals `text`, or overwrites it if `ROOST_REWRITE` is set.
   func expect(_ text: String) throws {
     let page = try String(contentsOf: url, encoding: .utf8)
-    let parts = page.components(separatedBy: Self.mark)
-    try #require(parts.count == 2, "\(name) has the line \(Self.mark)")
-    let wanted = parts[0] + Self.mark + "\n" + text
+    let parts = page.components(separatedBy: Self.marker)
+    try #require(parts.count == 2, "\(name) must contain this line exactly once: \(Self.marker)")
+    let expected = parts[0] + Self.marker + "\n" + text
     if ProcessInfo.processInfo.environment["ROOST_REWRITE"] != nil {
-      try wanted.write(to: url, atomically: true, encoding: .utf8)
+      try expected.write(to: url, atomically: true, encoding: .utf8)
     } else {
-      #expect(page == wanted, "run ROOST_REWRITE=1 swift test --filter LintTests")
+      #expect(
+        page == expected,
+        "\(name) is out of date; run ROOST_REWRITE=1 swift test --filter LintTests"
+      )
     }
   }
 }

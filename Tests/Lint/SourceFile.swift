@@ -2,7 +2,7 @@ import TestSupport
 import Foundation
 import Testing
 
-/// A file of this package, as the tidy tests read it.
+/// A text file in the repository, loaded for linting.
 struct SourceFile: CustomTestStringConvertible {
   let path: String
   let text: String
@@ -11,7 +11,7 @@ struct SourceFile: CustomTestStringConvertible {
 
   var testDescription: String { path }
 
-  /// The package's folder, found from this file's own place.
+  /// The root directory of the package.
   static let root = repositoryRoot
 
   init(_ path: String) throws {
@@ -33,36 +33,36 @@ struct SourceFile: CustomTestStringConvertible {
     contains(word) ? code.filter { $0.contains(word) } : []
   }
 
-  private static let wordsBeforeImport: Set<Substring> = [
+  private static let importModifiers: Set<Substring> = [
     "@_exported", "@testable", "internal", "package", "private", "public",
   ]
 
-  /// The modules that the file imports, with any access level before the word.
+  /// The modules that the file imports, regardless of access level.
   var imports: [String] {
     code.compactMap { line in
       // The formatter doesn't indent imports, even inside `#if`.
       guard !line.hasPrefix(" ") else { return nil }
       let words = line.split(separator: " ")
-      guard let place = words.firstIndex(of: "import"), place + 1 < words.count,
-        words[..<place].allSatisfy({ Self.wordsBeforeImport.contains($0) })
+      guard let index = words.firstIndex(of: "import"), index + 1 < words.count,
+        words[..<index].allSatisfy({ Self.importModifiers.contains($0) })
       else { return nil }
-      return String(words[place + 1])
+      return String(words[index + 1])
     }
   }
 
-  /// Returns the Swift files under `folder`, which is in `Sources` or `Tests`, sorted by path.
-  static func all(in folder: String) throws -> [SourceFile] {
-    try cache.get().filter { $0.path.hasPrefix(folder + "/") }
+  /// Returns the Swift files under `directory`, which is in `Sources` or `Tests`, sorted by path.
+  static func all(in directory: String) throws -> [SourceFile] {
+    try cache.get().filter { $0.path.hasPrefix(directory + "/") }
   }
 
   private static let cache = Result { try load("Sources") + load("Tests") }
 
-  private static func load(_ folder: String) throws -> [SourceFile] {
-    let base = root.appendingPathComponent(folder)
-    guard let found = FileManager.default.enumerator(atPath: base.path) else { return [] }
-    return try found.compactMap { $0 as? String }
+  private static func load(_ directory: String) throws -> [SourceFile] {
+    let base = root.appendingPathComponent(directory)
+    guard let enumerator = FileManager.default.enumerator(atPath: base.path) else { return [] }
+    return try enumerator.compactMap { $0 as? String }
       .filter { $0.hasSuffix(".swift") }
       .sorted()
-      .map { try SourceFile(folder + "/" + $0) }
+      .map { try SourceFile(directory + "/" + $0) }
   }
 }

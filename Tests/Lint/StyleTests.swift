@@ -1,54 +1,55 @@
 import Testing
 
-/// The rules of Docs/STYLE.md that a machine can check beyond what the formatter does.
+/// Enforces the mechanical rules in `Docs/STYLE.md` that the formatter doesn't check.
 @Suite struct StyleTests {
-  private static let functionLimit = 60
-  private static let fileLimit = 700
+  private static let maxFunctionLines = 60
+  private static let maxFileLines = 700
 
   @Test(arguments: ["Sources", "Tests"])
-  func filesAreReadInOneSitting(folder: String) throws {
-    for file in try SourceFile.all(in: folder) {
+  func filesStayWithinLineLimit(directory: String) throws {
+    for file in try SourceFile.all(in: directory) {
       let count = file.code.count
       #expect(
-        count <= Self.fileLimit,
-        "\(file.path) has \(count) lines: where does it want to be cut?"
+        count <= Self.maxFileLines,
+        "\(file.path) has \(count) lines; the limit is \(Self.maxFileLines)"
       )
     }
   }
 
   @Test(arguments: ["Sources", "Tests"])
-  func functionsAreReadAtAGlance(folder: String) throws {
-    for file in try SourceFile.all(in: folder) {
-      for function in Self.functions(in: file) where function.lineCount > Self.functionLimit {
+  func functionsStayWithinLineLimit(directory: String) throws {
+    for file in try SourceFile.all(in: directory) {
+      for function in Self.functions(in: file) where function.lineCount > Self.maxFunctionLines {
         Issue.record(
-          "\(file.path):\(function.line) has \(function.lineCount) lines: \(function.head)"
+          "\(file.path):\(function.line) has \(function.lineCount) lines (limit \(Self.maxFunctionLines)): \(function.signature)"
+
         )
       }
     }
   }
 
-  @Test func nothingUnfinishedIsLeft() throws {
-    let marks = ["TO" + "DO", "FIX" + "ME", "X" + "XX", "not imple" + "mented"]
-    for folder in ["Sources", "Tests"] {
-      for file in try SourceFile.all(in: folder) {
-        for mark in marks where file.contains(mark) {
-          Issue.record("\(file.path) holds the mark \(mark)")
+  @Test func codeHasNoToDoMarkers() throws {
+    let markers = ["TO" + "DO", "FIX" + "ME", "X" + "XX", "not imple" + "mented"]
+    for directory in ["Sources", "Tests"] {
+      for file in try SourceFile.all(in: directory) {
+        for marker in markers where file.contains(marker) {
+          Issue.record("\(file.path) contains the to-do marker '\(marker)'")
         }
       }
     }
   }
 
-  @Test func promisesToTheCompilerStayInPlatform() throws {
-    // The state's own memory, which copies share: the smallest place where the compiler has to be promised something.
-    let memory = [
+  @Test func uncheckedFeaturesAppearOnlyInAllowedFiles() throws {
+    // Copies of the store share manually managed memory, whose safety the compiler can't verify.
+    let exemptPaths = [
       "Sources/Engine/Store/BTree/KeyRecord.swift",
       "Sources/Engine/Store/BTree/RecordAllocator.swift",
     ]
     for file in try SourceFile.all(in: "Sources")
     where !file.path.hasPrefix("Sources/Support/Platform/")
-      && !file.path.hasPrefix("Sources/Tools/CLI/") && !memory.contains(file.path)
+      && !file.path.hasPrefix("Sources/Tools/CLI/") && !exemptPaths.contains(file.path)
     {
-      // The one way to show a module's users the types of another that its own functions speak of.
+      // Allow `@_exported`, the only way to re-export types that appear in a module's public API.
       let reexport = "@_exported public import Roost"
       guard file.path != "Sources/Support/Libc/Libc.swift" else { continue }
       for word in ["@unchecked Sendable", "nonisolated(unsafe)", "Task.detached", "@_"] {
@@ -58,8 +59,8 @@ import Testing
     }
   }
 
-  /// Whoever imports such a module too could name nothing in it any more.
-  @Test func noPublicTypeHidesAModuleOfTheToolchain() throws {
+  /// A public type named after a module breaks module-qualified names in code that imports both.
+  @Test func publicTypesDoNotShadowToolchainModules() throws {
     let modules: Set<Substring> = [
       "Builtin", "Cxx", "CxxStdlib", "Darwin", "Dispatch", "Distributed", "Foundation",
       "FoundationEssentials", "FoundationNetworking", "Glibc", "Musl", "Observation",
@@ -70,49 +71,57 @@ import Testing
       for line in file.code where line.hasPrefix("public ") {
         let words = line.split { !$0.isLetter && !$0.isNumber && $0 != "_" }
         let kinds: Set<Substring> = ["actor", "class", "enum", "protocol", "struct", "typealias"]
-        guard let place = words.firstIndex(where: { kinds.contains($0) }), place + 1 < words.count
+        guard let index = words.firstIndex(where: { kinds.contains($0) }), index + 1 < words.count
         else { continue }
         count += 1
-        #expect(!modules.contains(words[place + 1]), "\(file.path): \(line)")
+        #expect(!modules.contains(words[index + 1]), "\(file.path): \(line)")
       }
     }
-    #expect(count > 30, "the types were found")
+    #expect(count > 30, "expected to find public type declarations")
   }
 
-  @Test func foundationStaysAboveTheLibraries() throws {
+  @Test func sourcesDoNotImportFoundation() throws {
     for file in try SourceFile.all(in: "Sources") {
-      #expect(!file.imports.contains { $0.hasPrefix("Foundation") }, "\(file.path)")
+      #expect(
+        !file.imports.contains { $0.hasPrefix("Foundation") },
+        "\(file.path) must not import Foundation"
+      )
     }
   }
 
-  @Test func everyUnsafeBlockSaysWhyItIsSafe() throws {
+  @Test func filesUsingUnsafeHaveSafetyComment() throws {
     for file in try SourceFile.all(in: "Sources") {
-      let uses = file.code(containing: "unsafe ").contains { !$0.contains("@safe") }
-      #expect(!uses || file.contains("SAFETY:"), "\(file.path) uses unsafe without a reason")
+      let usesUnsafe = file.code(containing: "unsafe ").contains { !$0.contains("@safe") }
+      #expect(
+        !usesUnsafe || file.contains("SAFETY:"),
+        "\(file.path) uses unsafe without a SAFETY comment"
+      )
     }
   }
 
   private struct Function {
-    let head: Substring
+    let signature: Substring
     let line: Int
     let lineCount: Int
   }
 
-  /// Functions by their indentation, which the formatter guarantees: from `func` or `init` to the brace below it.
+  /// Returns the functions and initializers in `file`.
+  ///
+  /// Relies on the formatter to align each closing brace with its declaration.
   private static func functions(in file: SourceFile) -> [Function] {
     let lines = file.code
     var functions: [Function] = []
-    for (number, line) in lines.enumerated() {
+    for (index, line) in lines.enumerated() {
       // Protocol requirements have no body.
       guard line.hasSuffix("{") || line.hasSuffix("(") else { continue }
       let indent = line.prefix { $0 == " " }
-      let head = line.dropFirst(indent.count)
-      let words = head.split(separator: " ")
+      let signature = line.dropFirst(indent.count)
+      let words = signature.split(separator: " ")
       let isFunction = words.contains("func") || words.contains { $0.hasPrefix("init(") }
-      guard isFunction, !head.hasPrefix("self.") else { continue }
-      let end = lines[(number + 1)...].firstIndex(of: indent + "}")
+      guard isFunction, !signature.hasPrefix("self.") else { continue }
+      let end = lines[(index + 1)...].firstIndex(of: indent + "}")
       guard let end else { continue }
-      functions.append(Function(head: head, line: number + 1, lineCount: end - number + 1))
+      functions.append(Function(signature: signature, line: index + 1, lineCount: end - index + 1))
     }
     return functions
   }

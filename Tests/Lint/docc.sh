@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
-# Makes the pages of the public modules with DocC, from a debug build; a warning is an error.
-# usage: bash Tests/Lint/docc.sh [FOLDER]     where they are left; without it nothing is
+# Generates DocC archives for the public modules from a debug build, treating warnings as errors.
+# The archives are discarded unless an output directory is given.
+#
+# usage: bash Tests/Lint/docc.sh [OUTPUT_DIRECTORY]
 set -euo pipefail
 cd "${BASH_SOURCE[0]%/*}/../.."
 work=$(mktemp -d)

@@ -1,16 +1,17 @@
 #!/usr/bin/env bash
-# Checks on Linux that the sources compile for macOS, and runs nothing. Needs Apple's C headers, which zig brings:
-# python3 -m pip install ziglang
+# Checks on Linux that the sources compile for macOS, without running them. Requires Apple's C
+# headers, which ship with Zig: python3 -m pip install ziglang
 #
-# The C files are compiled and linked by zig. The Swift files are compiled by Swift itself, against the headers and against
-# the standard library's own interfaces: these say which version of macOS has what. The first time takes some minutes.
+# Zig compiles and links the C files. swiftc compiles the Swift files against those headers and the
+# standard library's module interfaces, which include macOS availability annotations. The first run
+# takes several minutes.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 version=$(sed -n 's/.*platforms: \[\.macOS(\.v\([0-9]*\))\].*/\1.0/p' Package.swift)
 out=$PWD/.build/macos
 zig=$(python3 -c 'import os, ziglang; print(os.path.dirname(ziglang.__file__))' 2>/dev/null) || {
-  echo "zig is missing: python3 -m pip install ziglang" >&2
+  echo "zig not found; install it with: python3 -m pip install ziglang" >&2
   exit 1
 }
 swift=$(swiftc -print-target-info | sed -n 's/.*"runtimeResourcePath": "\(.*\)".*/\1/p')
@@ -18,7 +19,7 @@ linux=$(uname -m)-unknown-linux-gnu
 case $linux in aarch64*) processor=arm64 ;; *) processor=x86_64 ;; esac
 mkdir -p "$out"/{toolchain/macosx,sdk/usr,modules}
 
-# --- C -------------------------------------------------------------------------------------------------------
+# --- C --------------------------------------------------------------------------------------------
 
 for target in aarch64-macos x86_64-macos; do
   "$zig/zig" cc -target "$target" -std=gnu17 -Wall -Wextra -Werror -shared -o "$out/C.dylib" \
@@ -26,25 +27,25 @@ for target in aarch64-macos x86_64-macos; do
 done
 echo "C: compiled and linked"
 
-# --- what Swift brings ---------------------------------------------------------------------------------------
+# --- Toolchain modules ----------------------------------------------------------------------------
 
-# Makes the interface of a module for macOS out of the one for Linux. What Linux alone has in it is replaced.
+# Derives a module's macOS interface from its Linux interface by replacing Linux-specific code.
 interface() {
-  local folder=$out/toolchain/macosx/$1.swiftmodule
-  mkdir -p "$folder"
+  local directory=$out/toolchain/macosx/$1.swiftmodule
+  mkdir -p "$directory"
   sed -e "s/-target $linux/-target $processor-apple-macos$version/" -e 's/^import Glibc/import Darwin/' \
     -e 's/-target-min-inlining-version min/-target-min-inlining-version target/' -e 's/@backDeployed([^)]*)//' \
     -e 's/let selfId = _swift_stdlib_gettid()/let selfId: UInt32 = 1/' -e 's/_swift_stdlib_gettid()/1/' \
     "$swift/linux/$1.swiftmodule/$linux.swiftinterface" >"$out/interface"
-  # An unchanged file keeps its time, and so the compiler keeps what it has made of it.
-  cmp -s "$out/interface" "$folder/$processor-apple-macos.swiftinterface" ||
-    mv "$out/interface" "$folder/$processor-apple-macos.swiftinterface"
+  # Preserve the modification time of an unchanged file so that the module cache stays valid.
+  cmp -s "$out/interface" "$directory/$processor-apple-macos.swiftinterface" ||
+    mv "$out/interface" "$directory/$processor-apple-macos.swiftinterface"
 }
 
 for module in Swift SwiftOnoneSupport Synchronization _Builtin_float _Concurrency _RegexParser _StringProcessing; do
   interface "$module"
 done
-for folder in shims clang apinotes; do ln -sfn "$swift/$folder" "$out/toolchain/$folder"; done
+for directory in shims clang apinotes; do ln -sfn "$swift/$directory" "$out/toolchain/$directory"; done
 ln -sfn "$zig/lib/libc/include/any-darwin-any" "$out/sdk/usr/include"
 
 compile() {
@@ -55,26 +56,26 @@ compile() {
 
 compile -emit-module -o "$out/modules/Darwin.swiftmodule" -module-name Darwin -import-underlying-module \
   -parse-as-library Tests/Lint/MacOS/Darwin.swift
-echo "Swift's own modules: compiled"
+echo "Toolchain modules: compiled"
 
-# --- this package --------------------------------------------------------------------------------------------
+# --- Roost modules --------------------------------------------------------------------------------
 
 for module in CChecksum CPage CSystem; do
   printf 'module Roost%s { header "%s" export * }\n' "$module" "$(ls "$PWD/Sources"/*/"$module/include/"*.h)"
 done >"$out/modules/module.modulemap"
 
-# Its modules with their folders, each behind those that it uses. kvbench is for Linux.
+# List the modules and their paths in dependency order. Skip kvbench, which is Linux-only.
 swift package describe --type json | python3 -c '
 import json, sys
 targets = {target["name"]: target for target in json.load(sys.stdin)["targets"]}
-told = set()
-def tell(name):
+visited = set()
+def visit(name):
     target = targets[name]
-    if name in told or target["type"] == "test" or name == "kvbench": return
-    told.add(name)
-    for used in target.get("target_dependencies", []): tell(used)
+    if name in visited or target["type"] == "test" or name == "kvbench": return
+    visited.add(name)
+    for dependency in target.get("target_dependencies", []): visit(dependency)
     if target["module_type"] == "SwiftTarget": print(name, target["path"])
-for name in sorted(targets): tell(name)' >"$out/order"
+for name in sorted(targets): visit(name)' >"$out/order"
 
 failed=''
 while read -r name path; do
@@ -88,5 +89,5 @@ while read -r name path; do
     -enable-upcoming-feature MemberImportVisibility -enable-upcoming-feature NonisolatedNonsendingByDefault \
     "${files[@]}" </dev/null || failed+=" $name"
 done <"$out/order"
-[ -z "$failed" ] || { echo "do not compile for macOS:$failed" >&2; exit 1; }
-echo "$(wc -l <"$out/order") modules of this package: compiled"
+[ -z "$failed" ] || { echo "failed to compile for macOS:$failed" >&2; exit 1; }
+echo "$(wc -l <"$out/order") Roost modules: compiled"

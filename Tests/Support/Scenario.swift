@@ -1,15 +1,17 @@
 import Foundation
 
-/// A script with recorded answers: a reader sees the dialogue, a test sees where it changes.
+/// A data-driven test script containing directives and their expected output.
 ///
-///     # Why this is so.
-///     a directive
-///     another one
-///     ----
-///     what they answered
+/// ```
+/// # A comment.
+/// first directive
+/// second directive
+/// ----
+/// expected output
+/// ```
 ///
-/// Blank lines part the blocks. With `ROOST_REWRITE=1` in the environment the answers are recorded
-/// anew; read that difference as carefully as code.
+/// Blocks are separated by blank lines. Set `ROOST_REWRITE=1` to regenerate the expected output,
+/// and review the diff as carefully as a code change.
 package struct Scenario {
   package let path: String
   private let blocks: [Block]
@@ -17,20 +19,21 @@ package struct Scenario {
   private struct Block {
     var comments: [String] = []
     var directives: [String] = []
-    var answer: [String] = []
+    var output: [String] = []
 
     var text: String {
-      (comments + directives + (directives.isEmpty ? [] : ["----"] + answer))
+      (comments + directives + (directives.isEmpty ? [] : ["----"] + output))
         .joined(separator: "\n")
     }
   }
 
-  /// The scripts in a folder beside the test's own file, in the order of their names.
-  package static func files(in folder: String, besides source: String = #filePath) -> [String] {
-    let place = URL(fileURLWithPath: source).deletingLastPathComponent()
-      .appendingPathComponent(folder).path
-    let names = (try? FileManager.default.contentsOfDirectory(atPath: place)) ?? []
-    return names.filter { $0.hasSuffix(".txt") }.sorted().map { place + "/" + $0 }
+  /// Returns the sorted paths of the scripts in a directory next to the calling source file.
+  package static func files(in directory: String, relativeTo source: String = #filePath) -> [String]
+  {
+    let directoryPath = URL(fileURLWithPath: source).deletingLastPathComponent()
+      .appendingPathComponent(directory).path
+    let names = (try? FileManager.default.contentsOfDirectory(atPath: directoryPath)) ?? []
+    return names.filter { $0.hasSuffix(".txt") }.sorted().map { directoryPath + "/" + $0 }
   }
 
   package init(path: String) throws {
@@ -38,16 +41,16 @@ package struct Scenario {
     let text = try String(contentsOfFile: path, encoding: .utf8)
     var blocks: [Block] = []
     var block = Block()
-    var isAnswer = false
+    var isOutput = false
     for line in text.split(separator: "\n", omittingEmptySubsequences: false).map(String.init) {
       if line.isEmpty {
         if !block.comments.isEmpty || !block.directives.isEmpty { blocks.append(block) }
         block = Block()
-        isAnswer = false
-      } else if isAnswer {
-        block.answer.append(line)
+        isOutput = false
+      } else if isOutput {
+        block.output.append(line)
       } else if line == "----" {
-        isAnswer = true
+        isOutput = true
       } else if line.hasPrefix("#") {
         block.comments.append(line)
       } else {
@@ -58,35 +61,35 @@ package struct Scenario {
     self.blocks = blocks
   }
 
-  /// Carries out the directives, and records their answers if that is asked for.
-  package func run(_ answer: (String) -> [String]) throws -> (expected: String, actual: String) {
-    let texts = compare(answer)
-    guard ProcessInfo.processInfo.environment["ROOST_REWRITE"] == "1" else { return texts }
-    try texts.actual.write(toFile: path, atomically: true, encoding: .utf8)
-    return (texts.actual, texts.actual)
+  /// Runs the directives, and rewrites the expected output if `ROOST_REWRITE=1` is set.
+  package func run(_ execute: (String) -> [String]) throws -> (expected: String, actual: String) {
+    let transcripts = compare(execute)
+    guard ProcessInfo.processInfo.environment["ROOST_REWRITE"] == "1" else { return transcripts }
+    try transcripts.actual.write(toFile: path, atomically: true, encoding: .utf8)
+    return (transcripts.actual, transcripts.actual)
   }
 
-  /// Carries out the directives; the answer is the script as it should be and as it is.
-  package func compare(_ answer: (String) -> [String]) -> (expected: String, actual: String) {
+  /// Runs the directives and returns the expected and actual transcripts.
+  package func compare(_ execute: (String) -> [String]) -> (expected: String, actual: String) {
     let expected = blocks.map(\.text).joined(separator: "\n\n") + "\n"
     let actual =
       blocks.map { block in
         var block = block
-        block.answer = block.directives.flatMap(answer)
-        if block.answer.isEmpty { block.answer = ["ok"] }
+        block.output = block.directives.flatMap(execute)
+        if block.output.isEmpty { block.output = ["ok"] }
         return block.text
       }.joined(separator: "\n\n") + "\n"
     return (expected, actual)
   }
 
-  /// The first line in which two texts differ, for a message that fits on a screen.
+  /// Describes the first line that differs, to keep failure messages short.
   package static func firstDifference(_ expected: String, _ actual: String) -> String {
-    let one = expected.split(separator: "\n", omittingEmptySubsequences: false)
-    let other = actual.split(separator: "\n", omittingEmptySubsequences: false)
-    for line in 0..<max(one.count, other.count) {
-      let left = line < one.count ? one[line] : "(the end)"
-      let right = line < other.count ? other[line] : "(the end)"
-      if left != right { return "line \(line + 1): expected '\(left)', but it is '\(right)'" }
+    let expectedLines = expected.split(separator: "\n", omittingEmptySubsequences: false)
+    let actualLines = actual.split(separator: "\n", omittingEmptySubsequences: false)
+    for line in 0..<max(expectedLines.count, actualLines.count) {
+      let left = line < expectedLines.count ? expectedLines[line] : "(end of file)"
+      let right = line < actualLines.count ? actualLines[line] : "(end of file)"
+      if left != right { return "line \(line + 1): expected '\(left)', got '\(right)'" }
     }
     return "no difference"
   }

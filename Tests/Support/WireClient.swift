@@ -5,82 +5,84 @@ import Foundation
 import RoostLibc
 package import Testing
 
-/// A client that speaks frames and nothing else: what it sends and when it reads is the test's choice.
+/// A low-level native protocol client that lets tests control when frames are sent and read.
 package final class WireClient {
   package struct Frame {
     package let kind: FrameKind
-    package let correlation: UInt64
+    package let correlationID: UInt64
     package let body: [UInt8]
 
     package var event: Event? { kind == .event ? try? Event(decodingAll: body) : nil }
     package var reply: Reply? { kind == .reply ? try? Reply(decodingAll: body) : nil }
   }
 
-  package struct Silence: Error {
-    package let waitedFor: String
+  package struct MissingResponseError: Error {
+    package let expected: String
 
-    package init(waitedFor: String) { self.waitedFor = waitedFor }
+    package init(expected: String) { self.expected = expected }
   }
 
-  private let link: Link
+  private let transport: Transport
   private var received: [UInt8]
-  /// The rest of a request that was pushed and found no room.
-  private var waiting: [UInt8] = []
-  private var correlation: UInt64 = 0
-  package private(set) var isEnded = false
+  /// The unsent bytes of a request that didn't fit in the socket's send buffer.
+  private var unsentBytes: [UInt8] = []
+  private var correlationID: UInt64 = 0
+  package private(set) var isClosed = false
   package let hello: HelloReply
 
   package convenience init(
     to address: String,
     _ hello: Hello = Hello(role: .client, cluster: .zero)
   ) throws {
-    try self.init(try Link(to: address, saying: hello))
+    try self.init(try Transport(to: address, hello: hello))
   }
 
-  /// Many at once: all say hello before the first answer is waited for.
-  package static func several(_ count: Int, to address: String) throws -> [WireClient] {
+  /// Opens `count` connections, sending every `Hello` before waiting for any reply.
+  package static func connectMany(_ count: Int, to address: String) throws -> [WireClient] {
     let hello = Hello(role: .client, cluster: .zero)
-    let links = try (0..<count).map { _ in try Link(to: address, saying: hello) }
-    return try links.map { try WireClient($0) }
+    let transports = try (0..<count).map { _ in try Transport(to: address, hello: hello) }
+    return try transports.map { try WireClient($0) }
   }
 
-  /// Waits for the answer to the hello.
-  private init(_ link: Link) throws {
+  /// Waits for the handshake to complete.
+  private init(_ transport: Transport) throws {
     var input: [UInt8] = []
     let deadline = SystemClock.monotonicNanoseconds() + 30_000_000_000
     while input.count < HelloReply.byteCount, SystemClock.monotonicNanoseconds() < deadline {
-      guard let bytes = link.pull() else { throw Silence(waitedFor: "hello") }
+      guard let bytes = transport.readAvailable() else {
+        throw MissingResponseError(expected: "hello")
+      }
       input += bytes
-      if bytes.isEmpty { link.waitUntilReadable() }
+      if bytes.isEmpty { transport.waitUntilReadable() }
     }
     self.hello = try HelloReply(decodingAll: [UInt8](input.prefix(HelloReply.byteCount)))
-    self.link = link
+    self.transport = transport
     received = [UInt8](input.dropFirst(HelloReply.byteCount))
-    if hello.verdict == .accepted, let file = Process.environment("ROOST_TOKEN_FILE") {
-      try showToken(in: file)
+    if hello.result == .accepted, let file = Process.environment("ROOST_TOKEN_FILE") {
+      try authenticate(tokenFile: file)
     }
   }
 
-  /// Says who it is, where clusters want to know.
-  private func showToken(in file: String) throws {
+  /// Authenticates with the token stored in `file`.
+  private func authenticate(tokenFile file: String) throws {
     let token = try String(contentsOfFile: file, encoding: .utf8)
     guard try call(.authenticate, Array(token.utf8)).reply == .done else {
-      throw Silence(waitedFor: "a token's welcome")
+      throw MissingResponseError(expected: "successful authentication")
     }
   }
 
-  /// The socket with what it needs to be read.
-  private final class Link {
+  /// A nonblocking socket and its receive buffer.
+  private final class Transport {
     private let socket: Socket
     private var buffer = [UInt8](repeating: 0, count: 1 << 16)
 
-    init(to address: String, saying hello: Hello) throws {
-      let place = try #require(SocketAddress(address))
-      socket = try Socket.connecting(to: place)
-      try push(hello.encoded())
+    init(to address: String, hello: Hello) throws {
+      let socketAddress = try #require(SocketAddress(address))
+      socket = try Socket.connecting(to: socketAddress)
+      try sendAll(hello.encoded())
     }
 
-    func push(_ bytes: [UInt8]) throws {
+    func sendAll(_ bytes: [UInt8]) throws {
       var sent = 0
       let deadline = SystemClock.monotonicNanoseconds() + 30_000_000_000
       while sent < bytes.count {
@@ -93,28 +95,28 @@ package final class WireClient {
           usleep(500)
         }
         guard SystemClock.monotonicNanoseconds() < deadline else {
-          throw Silence(waitedFor: "room")
+          throw MissingResponseError(expected: "send buffer space")
         }
       }
     }
 
-    /// Sends as much as goes at once; answers how many bytes that were.
-    func offer(_ bytes: [UInt8]) -> Int { (try? socket.send(bytes, from: 0)) ?? 0 }
+    /// Sends as many bytes as possible without blocking and returns the number sent.
+    func sendNonblocking(_ bytes: [UInt8]) -> Int { (try? socket.send(bytes, from: 0)) ?? 0 }
 
     /// Blocks until the socket is readable, for at most 50 ms.
     func waitUntilReadable() {
-      var request = pollfd(fd: socket.descriptor.number, events: Int16(POLLIN), revents: 0)
+      var request = pollfd(fd: socket.descriptor.rawValue, events: Int16(POLLIN), revents: 0)
       // SAFETY: the count matches the single request.
       _ = unsafe poll(&request, 1, 50)
     }
 
-    /// What is there; nil at the end.
-    func pull() -> [UInt8]? {
+    /// Returns the available bytes, or `nil` if the connection is closed.
+    func readAvailable() -> [UInt8]? {
       do throws(SystemError) {
         switch try socket.receive(into: &buffer) {
         case .bytes(let count): return [UInt8](buffer[..<count])
         case .wouldBlock: return []
-        case .end: return nil
+        case .endOfStream: return nil
         }
       } catch {
         return error.isNotConnectedYet ? [] : nil
@@ -122,19 +124,19 @@ package final class WireClient {
     }
   }
 
-  package func send(_ bytes: [UInt8]) throws { try link.push(bytes) }
+  package func send(_ bytes: [UInt8]) throws { try transport.sendAll(bytes) }
 
-  /// Sends a frame, and answers its correlation.
+  /// Sends a frame and returns its correlation ID.
   @discardableResult
-  package func ask(_ kind: FrameKind, _ body: [UInt8]) throws -> UInt64 {
-    correlation += 1
+  package func sendFrame(_ kind: FrameKind, _ body: [UInt8]) throws -> UInt64 {
+    correlationID += 1
     var bytes: [UInt8] = []
-    bytes.appendFrame(kind, correlationID: correlation) { $0 += body }
+    bytes.appendFrame(kind, correlationID: correlationID) { $0 += body }
     try send(bytes)
-    return correlation
+    return correlationID
   }
 
-  /// The next frame that comes; nil if none does in time, or the connection has ended.
+  /// Returns the next frame, or `nil` if the timeout expires or the connection is closed.
   package func next(within timeout: Duration = .seconds(30)) throws -> Frame? {
     let nanoseconds =
       UInt64(timeout.components.seconds) * 1_000_000_000
@@ -142,14 +144,14 @@ package final class WireClient {
     let deadline = SystemClock.monotonicNanoseconds() + nanoseconds
     while true {
       if let frame = try takeFrame() { return frame }
-      if let bytes = link.pull() {
+      if let bytes = transport.readAvailable() {
         received += bytes
         if !bytes.isEmpty { continue }
       } else {
-        isEnded = true
+        isClosed = true
       }
-      guard !isEnded, SystemClock.monotonicNanoseconds() < deadline else { return nil }
-      link.waitUntilReadable()
+      guard !isClosed, SystemClock.monotonicNanoseconds() < deadline else { return nil }
+      transport.waitUntilReadable()
     }
   }
 
@@ -164,43 +166,45 @@ package final class WireClient {
       return nil
     }
     let body = [UInt8](bytes[FrameHeader.byteCount...])
-    return Frame(kind: header.kind, correlation: header.correlationID, body: body)
+    return Frame(kind: header.kind, correlationID: header.correlationID, body: body)
   }
 
-  /// Sends a frame and answers the reply to it; events that come before it are handed to `event`.
+  /// Sends a frame and returns its reply, passing any frames that arrive first to `event`.
   package func call(
     _ kind: FrameKind,
     _ body: [UInt8],
     event: (Frame) -> Void = { _ in }
   ) throws -> Frame {
-    let asked = try ask(kind, body)
+    let requestID = try sendFrame(kind, body)
     while let frame = try next() {
-      if frame.kind == .reply, frame.correlation == asked { return frame }
+      if frame.kind == .reply, frame.correlationID == requestID { return frame }
       event(frame)
     }
-    throw Silence(waitedFor: "reply \(asked)")
+    throw MissingResponseError(expected: "reply \(requestID)")
   }
 
-  /// Sends a request without waiting for room or for its answer; false if there is no room.
-  package func push(_ command: Command) -> Bool {
-    if waiting.isEmpty {
-      correlation += 1
+  /// Sends a command without blocking, and returns `false` if the send buffer is full.
+  ///
+  /// If an earlier request is still incomplete, this resumes that request and ignores `command`.
+  package func trySend(_ command: Command) -> Bool {
+    if unsentBytes.isEmpty {
+      correlationID += 1
       let expiry = ClusterTime(hello.clusterTime.rawValue + 50_000_000_000)
-      let id = OneShotID(high: .random(in: 0...(.max)), low: correlation)
-      waiting.appendFrame(.request, correlationID: correlation) {
+      let id = OneShotID(high: .random(in: 0...(.max)), low: correlationID)
+      unsentBytes.appendFrame(.request, correlationID: correlationID) {
         Request(.oneShot(id, expiry: expiry), command).encode(into: &$0)
       }
     }
-    waiting.removeFirst(link.offer(waiting))
-    return waiting.isEmpty
+    unsentBytes.removeFirst(transport.sendNonblocking(unsentBytes))
+    return unsentBytes.isEmpty
   }
 
-  /// The next event.
+  /// Returns the next event, discarding other frames.
   package func event(within timeout: Duration = .seconds(30)) throws -> Event {
     while let frame = try next(within: timeout) {
       if let event = frame.event { return event }
     }
-    throw Silence(waitedFor: "event")
+    throw MissingResponseError(expected: "event")
   }
 
   package func status() throws -> NodeStatus {
@@ -219,7 +223,7 @@ package final class WireClient {
   // MARK: Commands
 
   /// Runs a command without a session.
-  package func once(_ command: Command) throws -> Reply {
+  package func runOneShot(_ command: Command) throws -> Reply {
     let expiry = ClusterTime(hello.clusterTime.rawValue + 50_000_000_000)
     let id = OneShotID(high: .random(in: 0...(.max)), low: .random(in: 0...(.max)))
     return try Reply(
@@ -229,20 +233,23 @@ package final class WireClient {
 
   package func put(_ key: String, _ value: [UInt8]) throws -> Revision {
     guard
-      case .written(let written) = try once(
+      case .written(let written) = try runOneShot(
         .operation(.put(Put(key: Array(key.utf8), value: value)))
       )
-    else { throw Silence(waitedFor: "put") }
+    else { throw MissingResponseError(expected: "put") }
     return written.revision
   }
 
   package func openSession(ttl: UInt64 = 60_000) throws -> SessionID {
-    guard case .sessionOpened(let opened) = try once(.openSession(OpenSession(ttl: ttl, label: [])))
-    else { throw Silence(waitedFor: "session") }
+    guard
+      case .sessionOpened(let opened) = try runOneShot(
+        .openSession(OpenSession(ttl: ttl, label: []))
+      )
+    else { throw MissingResponseError(expected: "session") }
     return opened.session
   }
 
-  /// Sends a session's request, and answers its correlation.
+  /// Sends a command in a session and returns its correlation ID.
   @discardableResult
   package func send(_ command: Command, of session: SessionID, _ sequence: UInt64) throws -> UInt64
   {
@@ -251,20 +258,20 @@ package final class WireClient {
       SequenceNumber(sequence),
       firstIncomplete: SequenceNumber(sequence == 0 ? 0 : 1)
     )
-    return try ask(.request, Request(identity, command).encoded())
+    return try sendFrame(.request, Request(identity, command).encoded())
   }
 
   package func run(_ command: Command, of session: SessionID, _ sequence: UInt64) throws -> Reply {
-    let asked = try send(command, of: session, sequence)
+    let requestID = try send(command, of: session, sequence)
     while let frame = try next() {
-      if frame.correlation == asked, let reply = frame.reply { return reply }
+      if frame.correlationID == requestID, let reply = frame.reply { return reply }
     }
-    throw Silence(waitedFor: "reply \(asked)")
+    throw MissingResponseError(expected: "reply \(requestID)")
   }
 }
 
-/// A connection that never says a word.
-package final class StillSocket {
+/// A connection that never sends any data.
+package final class IdleSocket {
   private let socket: Socket
 
   package init(to address: String) throws {

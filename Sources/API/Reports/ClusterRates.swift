@@ -1,36 +1,42 @@
 package import RoostWire
 
-/// What a cluster did between two looks at it.
+/// Request rates and latencies computed from two consecutive cluster status samples.
 package struct ClusterRates: Sendable {
-  let nanoseconds: UInt64
+  let elapsedNanoseconds: UInt64
   private let earlier: ClusterStatus
   private let later: ClusterStatus
 
-  package init(from earlier: ClusterStatus, to later: ClusterStatus, in nanoseconds: UInt64) {
+  package init(from earlier: ClusterStatus, to later: ClusterStatus, in elapsedNanoseconds: UInt64)
+  {
     self.earlier = earlier
     self.later = later
-    self.nanoseconds = max(nanoseconds, 1)
+    self.elapsedNanoseconds = max(elapsedNanoseconds, 1)
   }
 
-  /// What one node did; all that it ever did, if it was not there before or has started anew.
-  func histogram(_ histogram: OperationKind, of node: NodeStatus) -> DurationHistogram {
-    let now = node.durations[histogram] ?? DurationHistogram()
-    guard let then = earlier[node.node], then.uptimeNanoseconds <= node.uptimeNanoseconds,
-      let before = then.durations[histogram]
-    else { return now }
-    return now.since(before)
+  /// Returns the latencies that `node` recorded between the two samples.
+  ///
+  /// Falls back to the node's cumulative histogram if it is missing from the earlier sample or has
+  /// restarted since.
+  func histogram(_ kind: OperationKind, of node: NodeStatus) -> DurationHistogram {
+    let current = node.durations[kind] ?? DurationHistogram()
+    guard let previousStatus = earlier[node.node],
+      previousStatus.uptimeNanoseconds <= node.uptimeNanoseconds,
+      let previous = previousStatus.durations[kind]
+    else { return current }
+    return current.since(previous)
   }
 
-  /// What all nodes did that were there at both moments.
+  /// Returns the merged histogram of all nodes that appear in both samples.
   func histogram(_ kind: OperationKind) -> DurationHistogram {
     var sum = DurationHistogram()
     for node in later.nodes where earlier[node.node] != nil { sum += histogram(kind, of: node) }
     return sum
   }
 
-  /// How much of a piece of work was done in a second.
+  /// Returns the cluster-wide number of operations per second.
   func rate(_ kind: OperationKind) -> UInt64 {
     let product = histogram(kind).count.multipliedFullWidth(by: 1_000_000_000)
-    return product.high < nanoseconds ? nanoseconds.dividingFullWidth(product).quotient : .max
+    return product.high < elapsedNanoseconds
+      ? elapsedNanoseconds.dividingFullWidth(product).quotient : .max
   }
 }

@@ -1,15 +1,16 @@
 import RoostBase
 package import RoostWire
 
-/// How a cluster is, in two sentences: what is so, and what the next failure would do.
+/// A short summary of cluster health: the current state and the impact of another failure.
 ///
-/// The page, `/v1/status` and `kvctl` all begin with them. The worst news wins.
+/// The dashboard, `/v1/status`, and `kvctl` use it as their headline. If there are several
+/// problems, it reports the most severe one.
 package struct ClusterVerdict: Equatable, Sendable {
   package enum Level: String, Sendable {
-    case fine = "ok"
-    /// It serves, and somebody should look.
+    case healthy = "ok"
+    /// The cluster is serving requests but is degraded.
     case attention
-    /// It does not serve, or not as it should.
+    /// The cluster is unavailable or may return incorrect results.
     case failed
   }
 
@@ -36,55 +37,63 @@ package struct ClusterVerdict: Equatable, Sendable {
       let names = HumanFormat.list(divergent.map { "\($0)" })
       self.init(
         .failed,
-        "Nodes \(names) hold different states.",
-        "What one of them answers is wrong."
+        "Nodes \(names) have diverged.",
+        "At least one of them returns incorrect data."
       )
       return
     }
-    let spare = voters.count - faulty.count - quorum
+    let spareVoters = voters.count - faulty.count - quorum
     guard faulty.isEmpty else {
-      self.init(spare < 0 ? .failed : .attention, Self.describe(faulty), Self.outlook(spare: spare))
+      self.init(
+        spareVoters < 0 ? .failed : .attention,
+        Self.describe(faulty),
+        Self.outlook(spare: spareVoters)
+      )
       return
     }
-    let behind = leader.members.filter { $0.isVoter && Self.lag(of: $0, behind: leader) > 0 }
-    if let slowest = behind.max(by: { $0.matched > $1.matched }), behind.count > spare - 1 {
+    let laggingVoters = leader.members.filter { $0.isVoter && Self.lag(of: $0, behind: leader) > 0 }
+    if let slowest = laggingVoters.max(by: { $0.matchIndex > $1.matchIndex }),
+      laggingVoters.count > spareVoters - 1
+    {
       let lag = HumanFormat.count(Self.lag(of: slowest, behind: leader))
       self.init(
         .attention,
         "Node \(slowest.id) is \(lag) entries behind.",
-        "If another one fails, writes wait for it."
+        "If another node fails, writes stall until it catches up."
       )
       return
     }
-    self = Self.fine(voters.count, spare: spare)
+    self = Self.healthy(voters.count, spare: spareVoters)
   }
 
-  private static func fine(_ count: Int, spare: Int) -> ClusterVerdict {
+  private static func healthy(_ count: Int, spare: Int) -> ClusterVerdict {
     switch count {
-    case 1: ClusterVerdict(.fine, "The only node serves.", "If it fails, everything stops.")
-    case 2: ClusterVerdict(.fine, "Both nodes agree.", "If one of them fails, writes stop.")
+    case 1: ClusterVerdict(.healthy, "The only node is healthy.", "There is no fault tolerance.")
+    case 2: ClusterVerdict(.healthy, "Both nodes agree.", "If either node fails, writes stop.")
     default:
       ClusterVerdict(
-        .fine,
+        .healthy,
         "All \(HumanFormat.spelledOut(count)) nodes agree.",
-        "Any \(HumanFormat.spelledOut(spare)) of them may fail."
+        "The cluster can lose \(HumanFormat.spelledOut(spare)) of them."
       )
     }
   }
 
   private static func withoutLeader(_ cluster: ClusterStatus, voterCount: Int) -> ClusterVerdict {
     guard voterCount > 0 else {
-      let fault = cluster[cluster.asked]?.fault
+      let fault = cluster[cluster.responder]?.fault
       return ClusterVerdict(
         .failed,
-        "Node \(cluster.asked) \(fault?.summary ?? "is not a member of a cluster yet").",
+        "Node \(cluster.responder) \(fault?.summary ?? "is not a member of a cluster yet").",
         fault == .incompleteLog
-          ? "If no leader repairs it, put back its missing files and restart it."
+          ? "If no leader repairs it, restore its missing files and restart it."
           : "Ask another node for the cluster's status."
       )
     }
-    let quiet = cluster.nodes.map(\.nanosecondsSinceContact).min() ?? 0
-    let finding = quiet < 100_000_000 ? "No leader." : "No leader for \(HumanFormat.time(quiet))."
+    let timeSinceContact = cluster.nodes.map(\.nanosecondsSinceContact).min() ?? 0
+    let finding =
+      timeSinceContact < 100_000_000
+      ? "No leader." : "No leader for \(HumanFormat.time(timeSinceContact))."
     let faulty = cluster.faultyVoters
     let quorum = voterCount / 2 + 1
     let outlook =
@@ -100,21 +109,23 @@ package struct ClusterVerdict: Equatable, Sendable {
     guard faulty.count > 1, faulty.allSatisfy({ $0.fault == .unreachable }) else {
       return faulty.map { "Node \($0.id) \($0.fault.summary)." }.joined(separator: " ")
     }
-    return "Nodes \(HumanFormat.list(faulty.map { "\($0.id)" })) do not answer."
+    return "Nodes \(HumanFormat.list(faulty.map { "\($0.id)" })) are unreachable."
   }
 
   private static func outlook(spare: Int) -> String {
     switch spare {
     case ..<0: "Too few voters are available to commit writes."
-    case 0: "If another one fails, writes stop."
-    default: "\(spare == 1 ? "One" : "\(spare)") more may fail."
+    case 0: "If another node fails, writes stop."
+    default: "The cluster can lose \(spare == 1 ? "one" : "\(spare)") more."
     }
   }
 
-  /// How many entries a member lacks; what a busy cluster has under way does not count.
+  /// Returns the number of entries by which a member trails the leader.
+  ///
+  /// A small lag is reported as 0, because a busy cluster always has entries in flight.
   private static func lag(of member: MemberSummary, behind leader: NodeStatus) -> UInt64 {
     let last = leader.lastIndex.rawValue
-    let lag = last - min(last, member.matched.rawValue)
+    let lag = last - min(last, member.matchIndex.rawValue)
     return member.id == leader.node || lag < 10_000 ? 0 : lag
   }
 }

@@ -1,23 +1,23 @@
-/// Numbers and lists as people read them; the page, `kvctl` and the reasons of health checks all say them alike.
+/// Human-readable formatting shared by the dashboard, `kvctl`, and health checks.
 package enum HumanFormat {
-  /// A number with commas: `84,120,331`.
+  /// Formats a number with thousands separators, such as `84,120,331`.
   package static func count(_ number: UInt64) -> String {
     let digits = String(number)
     var text = ""
-    for (place, digit) in digits.enumerated() {
-      if place > 0, (digits.count - place) % 3 == 0 { text.append(",") }
+    for (index, digit) in digits.enumerated() {
+      if index > 0, (digits.count - index) % 3 == 0 { text.append(",") }
       text.append(digit)
     }
     return text
   }
 
-  /// `0.4 ms`, `41 s`, `6 h`, `12 d`: never more digits than matter.
+  /// Formats a duration in a suitable unit, such as `0.4 ms`, `41 s`, `6 h`, or `12 d`.
   package static func time(_ nanoseconds: UInt64) -> String {
     let microseconds = nanoseconds / 1000
     switch microseconds {
-    case ..<10_000: return tenths(microseconds / 100) + " ms"
+    case ..<10_000: return formatTenths(microseconds / 100) + " ms"
     case ..<1_000_000: return "\(microseconds / 1000) ms"
-    case ..<10_000_000: return tenths(microseconds / 100_000) + " s"
+    case ..<10_000_000: return formatTenths(microseconds / 100_000) + " s"
     case ..<120_000_000: return "\(microseconds / 1_000_000) s"
     case ..<7_200_000_000: return "\(microseconds / 60_000_000) min"
     case ..<172_800_000_000: return "\(microseconds / 3_600_000_000) h"
@@ -25,7 +25,7 @@ package enum HumanFormat {
     }
   }
 
-  /// `91 B`, `1.1 KB`, `812 MB`: steps of 1024.
+  /// Formats a byte count in powers of 1024, such as `91 B`, `1.1 KB`, or `812 MB`.
   package static func bytes(_ count: UInt64) -> String {
     guard count >= 1024 else { return "\(count) B" }
     var unit = 0
@@ -35,23 +35,24 @@ package enum HumanFormat {
       unit += 1
     }
     let name = ["KB", "MB", "GB", "TB"][unit]
-    return value < 10 * 1024 ? "\(tenths(value * 10 / 1024)) \(name)" : "\(value / 1024) \(name)"
+    return value < 10 * 1024
+      ? "\(formatTenths(value * 10 / 1024)) \(name)" : "\(value / 1024) \(name)"
   }
 
-  private static func tenths(_ number: UInt64) -> String { "\(number / 10).\(number % 10)" }
+  private static func formatTenths(_ number: UInt64) -> String { "\(number / 10).\(number % 10)" }
 
-  /// Items as a sentence has them: `1, 2 and 3`.
+  /// Joins items into an English list, such as `1, 2 and 3`.
   package static func list(_ items: [String]) -> String {
     guard items.count > 1, let last = items.last else { return items.first ?? "" }
     return items.dropLast().joined(separator: ", ") + " and " + last
   }
 
-  /// Small numbers as words: `three`, but `13`.
+  /// Spells out numbers up to twelve, using "no" for 0, and formats other numbers as digits.
   package static func spelledOut(_ number: Int) -> String {
-    let words = [
+    let numberNames = [
       "no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten",
       "eleven", "twelve",
     ]
-    return words.indices.contains(number) ? words[number] : "\(number)"
+    return numberNames.indices.contains(number) ? numberNames[number] : "\(number)"
   }
 }

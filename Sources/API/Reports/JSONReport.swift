@@ -12,32 +12,32 @@ extension KeyValue {
       ("revision", .number(modified.rawValue)),
       ("created", .number(created.rawValue)),
       ("version", .number(version)),
-      ("lease", lease > 0 ? .text("\(lease)") : nil)
+      ("lease", lease > 0 ? .string("\(lease)") : nil)
     )
   }
 }
 
 /// JSON representations shared by the HTTP API and `kvctl --json`.
 package enum JSONReport {
-  /// A lease; with some of its keys where they were asked for.
+  /// Returns the JSON representation of a lease, including `keys` if provided.
   package static func describe(_ lease: LeaseInfo, _ keys: [[UInt8]]? = nil) -> JSON {
     .members(
-      ("lease", .text("\(lease.id)")),
+      ("lease", .string("\(lease.id)")),
       ("ttl", .seconds(lease.ttl * 1_000_000)),
       ("left", .seconds(lease.remaining * 1_000_000)),
       ("count", .number(lease.keyCount)),
-      ("keys", keys.map { .list($0.map { JSON(bytes: $0) }) })
+      ("keys", keys.map { .array($0.map { JSON(bytes: $0) }) })
     )
   }
 
   package static func describe(_ session: SessionInfo) -> JSON {
     .members(
-      ("session", .text("\(session.id)")),
+      ("session", .string("\(session.id)")),
       ("label", JSON(bytes: session.label)),
       ("ttl", .seconds(session.ttl * 1_000_000)),
       ("left", .seconds(session.remaining * 1_000_000)),
       ("keys", .number(session.keyCount)),
-      ("locks", .number(session.claimCount))
+      ("locks", .number(session.lockRequestCount))
     )
   }
 
@@ -47,18 +47,18 @@ package enum JSONReport {
       ("held", .number(lock.holderCount)),
       ("waiting", .number(lock.waiterCount)),
       ("rests", lock.remainingLockDelay == 0 ? nil : .seconds(lock.remainingLockDelay * 1_000_000)),
-      ("holders", .list(lock.holders.map(describe))),
-      ("waiters", .list(lock.waiters.map(describe)))
+      ("holders", .array(lock.holders.map(describe))),
+      ("waiters", .array(lock.waiters.map(describe)))
     )
   }
 
-  package static func describe(_ claim: ClaimInfo) -> JSON {
+  package static func describe(_ request: LockRequestInfo) -> JSON {
     .members(
-      ("session", .text("\(claim.session)")),
-      ("label", JSON(bytes: claim.label)),
-      ("token", claim.token == 0 ? nil : .text("\(claim.token)")),
-      ("for", .seconds(claim.age.multipliedReportingOverflow(by: 1_000_000).partialValue)),
-      ("mode", .text(["exclusive", "shared", "permits"][Int(min(claim.mode, 2))]))
+      ("session", .string("\(request.session)")),
+      ("label", JSON(bytes: request.label)),
+      ("token", request.token == 0 ? nil : .string("\(request.token)")),
+      ("for", .seconds(request.age.multipliedReportingOverflow(by: 1_000_000).partialValue)),
+      ("mode", .string(["exclusive", "shared", "permits"][Int(min(request.mode, 2))]))
     )
   }
 }

@@ -1,28 +1,28 @@
 package import RoostBase
 package import RoostWire
 
-/// `/v1/members`: who belongs to the cluster.
+/// The JSON representation of the cluster membership served by `/v1/members`.
 package enum MemberList {
   package static func json(_ cluster: ClusterStatus) -> JSON {
     .members(
       ("leader", cluster.leader.map { .number($0.node.rawValue) } ?? .null),
-      ("members", .list(cluster.members.map { json($0, cluster) }))
+      ("members", .array(cluster.members.map { json($0, cluster) }))
     )
   }
 
   package static func json(_ member: MemberSummary, _ cluster: ClusterStatus) -> JSON {
     .members(
       ("id", .number(member.id.rawValue)),
-      ("address", .text(member.address)),
-      ("is", .text(member.isVoter ? "voter" : "learner")),
-      ("becomes", .text(word(for: member.goal))),
+      ("address", .string(member.address)),
+      ("is", .string(member.isVoter ? "voter" : "learner")),
+      ("becomes", .string(name(for: member.targetRole))),
       ("priority", .number(member.priority)),
-      ("answers", .flag(cluster[member.id] != nil))
+      ("answers", .bool(cluster[member.id] != nil))
     )
   }
 
-  package static func word(for goal: MemberGoal) -> String {
-    switch goal {
+  package static func name(for role: MemberTargetRole) -> String {
+    switch role {
     case .voter: "voter"
     case .learner: "learner"
     case .gone: "gone"

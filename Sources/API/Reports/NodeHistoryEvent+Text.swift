@@ -2,30 +2,31 @@ import RoostBase
 package import RoostWire
 
 extension NodeHistoryEvent {
-  /// What happened, in one sentence without a full stop.
+  /// A one-line summary of the event, without a trailing period.
   package var title: String {
     switch kind {
     case .started: "Node \(subject) started"
-    case .elected: "Node \(subject) leads, term \(number)"
-    case .becameUnreachable: "Node \(subject) stopped answering"
-    case .returned: "Node \(subject) answers again"
+    case .elected: "Node \(subject) became leader in term \(value)"
+    case .becameUnreachable: "Node \(subject) became unreachable"
+    case .becameReachable: "Node \(subject) is reachable again"
     case .snapshotWritten: "Node \(subject) wrote a snapshot"
-    case .snapshotReceived: "Node \(subject) got a snapshot from the leader"
-    case .membersChanged: "The members changed"
+    case .snapshotReceived: "Node \(subject) received a snapshot from the leader"
+    case .membershipChanged: "Membership changed"
     }
   }
 
-  /// What else is known about it, in whole sentences; empty if there is nothing.
+  /// Additional details with a trailing period, or an empty string if there are none.
   package var detail: String {
     switch kind {
-    case .started: number == 0 ? "" : "Its log ends with entry \(HumanFormat.count(number))."
+    case .started: value == 0 ? "" : "Last log index: \(HumanFormat.count(value))."
     case .elected:
-      timeNanoseconds == 0 ? "" : "No leader for \(HumanFormat.time(timeNanoseconds))."
+      durationNanoseconds == 0 ? "" : "No leader for \(HumanFormat.time(durationNanoseconds))."
     case .becameUnreachable: ""
-    case .returned: "Silent for \(HumanFormat.time(timeNanoseconds))."
-    case .snapshotWritten: "\(HumanFormat.bytes(number)) in \(HumanFormat.time(timeNanoseconds))."
-    case .snapshotReceived: "\(HumanFormat.bytes(number))."
-    case .membersChanged: "Membership \(number) is in force."
+    case .becameReachable: "Unreachable for \(HumanFormat.time(durationNanoseconds))."
+    case .snapshotWritten:
+      "\(HumanFormat.bytes(value)) in \(HumanFormat.time(durationNanoseconds))."
+    case .snapshotReceived: "\(HumanFormat.bytes(value))."
+    case .membershipChanged: "Membership version is now \(value)."
     }
   }
 }

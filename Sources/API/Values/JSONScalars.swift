@@ -1,19 +1,19 @@
 import RoostBase
 
 extension Bool: JSONScalar {
-  var tree: JSON { .flag(self) }
+  var tree: JSON { .bool(self) }
 
   init?(tree: JSON) {
-    guard case .flag(let value) = tree else { return nil }
+    guard case .bool(let value) = tree else { return nil }
     self = value
   }
 }
 
 extension String: JSONScalar {
-  var tree: JSON { .text(self) }
+  var tree: JSON { .string(self) }
 
   init?(tree: JSON) {
-    guard case .text(let text) = tree else { return nil }
+    guard case .string(let text) = tree else { return nil }
     self = text
   }
 }
@@ -21,7 +21,7 @@ extension String: JSONScalar {
 extension JSONScalar where Self: FixedWidthInteger {
   var tree: JSON { .number(self) }
 
-  /// Other languages may write a whole number as `1.0`.
+  /// Decodes an integer, also accepting forms such as `1.0` that other languages may produce.
   init?(tree: JSON) {
     guard case .number(let digits) = tree else { return nil }
     guard let value = Self(digits) ?? Double(digits).flatMap({ Self(exactly: $0) }) else {
@@ -43,13 +43,13 @@ extension UInt32: JSONScalar {}
 extension UInt64: JSONScalar {}
 
 extension JSONScalar where Self: BinaryFloatingPoint & LosslessStringConvertible {
-  /// JSON has no number for infinity and none for what is no number: they are texts.
-  var tree: JSON { isFinite ? .number(text: description) : .text(description) }
+  /// A JSON number, or a string for infinity and NaN, which JSON numbers can't represent.
+  var tree: JSON { isFinite ? .number(text: description) : .string(description) }
 
   init?(tree: JSON) {
     switch tree {
     case .number(let digits): self.init(digits)
-    case .text(let text):
+    case .string(let text):
       guard let value = Self(text), !value.isFinite else { return nil }
       self = value
     default: return nil

@@ -1,89 +1,97 @@
 import RoostBase
 
-/// The name of a value: some bytes, mostly text, by which keys are ordered.
+/// A key in the store, consisting of arbitrary bytes that usually hold UTF-8 text.
+///
+/// Keys are ordered lexicographically by their bytes.
 ///
 ///     let key: Key = "users/\(name)"
-///     let job = "jobs" / 17  // after "jobs" / 9
+///     let job = "jobs" / 17  // sorts after "jobs" / 9
 public struct Key: Hashable, Sendable {
-  /// What the cluster compares and stores.
+  /// The raw bytes of the key.
   public var bytes: [UInt8]
 
-  /// A key of any bytes.
+  /// Creates a key from raw bytes.
   public init(bytes: [UInt8]) { self.bytes = bytes }
 
-  /// A key of a text's UTF-8 bytes.
+  /// Creates a key from the UTF-8 encoding of a string.
   public init(_ text: some StringProtocol) { bytes = Array(text.utf8) }
 
-  /// Whether this key begins with all bytes of another one.
+  /// Returns whether the key starts with the given prefix.
   public func hasPrefix(_ prefix: Key) -> Bool { bytes.starts(with: prefix.bytes) }
 
-  /// What follows a prefix; nil if the key does not begin with it.
+  /// Returns the key with the given prefix removed.
+  ///
+  /// - Parameter prefix: The prefix to remove.
+  /// - Returns: The remainder of the key, or `nil` if the key doesn't start with `prefix`.
   public func dropping(_ prefix: Key) -> Key? {
     hasPrefix(prefix) ? Key(bytes: Array(bytes.dropFirst(prefix.bytes.count))) : nil
   }
 }
 
 extension Key: Comparable {
-  /// Compares bytes, as the cluster does.
+  /// Compares two keys lexicographically by their bytes, matching the order used by the cluster.
   public static func < (left: Key, right: Key) -> Bool {
     left.bytes.lexicographicallyPrecedes(right.bytes)
   }
 }
 
 extension Key: ExpressibleByStringInterpolation {
-  /// Collects the bytes of a key that is written with values in it.
+  /// A builder for keys written as interpolated string literals.
   ///
-  /// An optional value is refused by the compiler, so that no key contains the word "nil" by mistake.
+  /// Interpolating an optional is a compile-time error, which prevents "nil" from accidentally
+  /// becoming part of a key.
   public struct StringInterpolation: StringInterpolationProtocol {
     fileprivate var bytes: [UInt8] = []
 
-    /// Begins with no bytes.
+    /// Creates an empty interpolation with storage reserved for the expected contents.
     public init(literalCapacity: Int, interpolationCount: Int) {
       bytes.reserveCapacity(literalCapacity + 8 * interpolationCount)
     }
 
-    /// Adds the text between two values.
+    /// Appends a literal segment.
     public mutating func appendLiteral(_ literal: String) { bytes += literal.utf8 }
 
-    /// Adds another key, byte for byte.
+    /// Appends the raw bytes of another key.
     public mutating func appendInterpolation(_ key: Key) { bytes += key.bytes }
 
-    /// Adds a value as text.
+    /// Appends the textual representation of a value.
     public mutating func appendInterpolation(_ value: some CustomStringConvertible) {
       bytes += value.description.utf8
     }
   }
 
-  /// A key as it is written in the source.
+  /// Creates a key from a string literal.
   public init(stringLiteral text: String) { self.init(text) }
 
-  /// A key that is written with values in it.
+  /// Creates a key from an interpolated string literal.
   public init(stringInterpolation: StringInterpolation) { bytes = stringInterpolation.bytes }
 }
 
-/// Paths and numbers.
+/// Hierarchical keys and numeric path components.
 extension Key {
-  /// As many digits as the greatest number has.
+  /// The number of decimal digits in `UInt64.max`.
   private static let digitCount = 20
 
-  /// One key, a slash, and another key.
+  /// Joins two keys with a slash.
   public static func / (left: Key, right: Key) -> Key {
     Key(bytes: left.bytes + [UInt8(ascii: "/")] + right.bytes)
   }
 
-  /// A key, a slash, and a number with zeros in front, so that keys are in the order of their numbers.
+  /// Appends a slash and a number, zero-padded to 20 digits so that keys sort in numeric order.
   public static func / (left: Key, right: UInt64) -> Key {
     let digits = "\(right)"
     return left / Key(String(repeating: "0", count: digitCount - digits.utf8.count) + digits)
   }
 
-  /// The same for a number that is not negative.
+  /// Appends a slash and a number, zero-padded to 20 digits so that keys sort in numeric order.
+  ///
+  /// - Precondition: The number must not be negative.
   public static func / (left: Key, right: Int) -> Key {
-    precondition(right >= 0, "a number in a key is not negative")
+    precondition(right >= 0, "numeric key component must not be negative")
     return left / UInt64(right)
   }
 
-  /// The number that `/` put at the end of this key; nil if there is none.
+  /// The numeric suffix appended by the `/` operator, or `nil` if the key doesn't have one.
   public var number: UInt64? {
     let digits = bytes.suffix(Self.digitCount)
     guard digits.count == Self.digitCount,
@@ -94,7 +102,7 @@ extension Key {
 }
 
 extension Key: CustomStringConvertible {
-  /// The key as text; bytes that are none are written as `\x00`.
+  /// A textual representation of the key, with unprintable bytes escaped in the form `\x00`.
   public var description: String {
     let isControl: (UInt8) -> Bool = { $0 < 0x20 || $0 == 0x7F }
     if !bytes.contains(where: isControl), let text = String(validating: bytes, as: UTF8.self) {

@@ -1,47 +1,52 @@
-/// A dictionary in the order of its keys, for state machines with much to keep: a copy costs next to nothing, and so does the
-/// first change after it.
+/// A sorted dictionary that is cheap to mutate after a copy, intended for large state machines.
 ///
 ///     struct Inventory: StateMachine {
 ///       var stock = SortedMap<String, Int>()
 ///       var parts: SortedMap<String, Int> { stock }
-///       mutating func restore(_ part: SortedMap<String, Int>.Element) { stock[part.key] = part.value }
+///       mutating func restore(_ part: SortedMap<String, Int>.Element) {
+///         stock[part.key] = part.value
+///       }
 ///       ...
 ///
-/// While a snapshot is written, the machine goes on from a copy. The first change of a `Dictionary` then duplicates all of it,
-/// which takes 17 ms for a million numbers, and nothing else happens meanwhile; here it duplicates some hundred entries.
+/// Snapshots are written from a copy of the state machine while the original keeps applying
+/// commands. With a `Dictionary`, the next mutation copies the entire storage, which blocks the
+/// node for 17 ms per million integers. `SortedMap` copies only a few hundred entries.
 public struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable {
-  /// A key with its value.
+  /// A key-value pair.
   public struct Element: Sendable {
-    /// The key.
+    /// The entry's key.
     public let key: Key
-    /// Its value.
+    /// The value associated with the key.
     public var value: Value
 
-    /// An entry.
+    /// Creates an entry with the given key and value.
     public init(key: Key, value: Value) {
       self.key = key
       self.value = value
     }
   }
 
-  /// Entries that are copied together, in order and never empty.
+  /// A sorted, nonempty run of entries that forms the unit of copy-on-write.
   private typealias Chunk = [Element]
 
-  private static var chunkLimit: Int { 256 }
-  private static var groupLimit: Int { 256 }
+  private static var maxChunkSize: Int { 256 }
+  private static var maxGroupSize: Int { 256 }
 
-  /// Chunks in groups, so that a change after a copy duplicates a list of groups, one group and one chunk.
+  /// The chunks, arranged in two levels so that a mutation copies at most the top-level array, one
+  /// group, and one chunk.
   private var groups: [[Chunk]] = []
-  /// How many entries there are.
+  /// The number of entries in the map.
   public private(set) var count = 0
 
-  /// A map without entries.
+  /// Creates an empty map.
   public init() {}
 
-  /// Whether there are no entries.
+  /// Whether the map has no entries.
   public var isEmpty: Bool { count == 0 }
 
-  /// The value of a key; nil removes it.
+  /// Accesses the value for the given key.
+  ///
+  /// Reading a missing key returns `nil`. Assigning `nil` removes the key.
   public subscript(key: Key) -> Value? {
     get {
       guard let position = position(of: key), position.isPresent else { return nil }
@@ -52,19 +57,24 @@ public struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable {
     }
   }
 
-  /// The value of a key, which may be changed where it lies; if there is none, it is the default.
+  /// Accesses the value for the given key, falling back to a default if the key is missing.
+  ///
+  /// Mutations happen in place. If the key is missing, the default value is inserted first.
   public subscript(key: Key, default value: @autoclosure () -> Value) -> Value {
     get { self[key] ?? value() }
     _modify {
       if self[key] == nil { set(key, to: value()) }
       guard let position = position(of: key) else {
-        preconditionFailure("a key that was set is there")
+        preconditionFailure("key not found after insertion")
       }
       yield &groups[position.group][position.chunk][position.entry].value
     }
   }
 
-  /// Removes a key, and answers its value.
+  /// Removes a key and its value from the map.
+  ///
+  /// - Parameter key: The key to remove.
+  /// - Returns: The removed value, or `nil` if the key wasn't present.
   @discardableResult
   public mutating func remove(_ key: Key) -> Value? {
     guard let position = position(of: key), position.isPresent else { return nil }
@@ -77,7 +87,7 @@ public struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable {
     return removed.value
   }
 
-  // MARK: Places
+  // MARK: Lookup and insertion
 
   private struct Position {
     var group: Int
@@ -86,11 +96,11 @@ public struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable {
     var isPresent: Bool
   }
 
-  /// Where a key is, or would be; nil for a map without entries.
+  /// Returns the position of `key` or its insertion point, or `nil` if the map is empty.
   private func position(of key: Key) -> Position? {
     guard !groups.isEmpty else { return nil }
-    let group = Self.last(in: groups) { $0[0][0].key <= key }
-    let chunk = Self.last(in: groups[group]) { $0[0].key <= key }
+    let group = Self.lastIndex(in: groups) { $0[0][0].key <= key }
+    let chunk = Self.lastIndex(in: groups[group]) { $0[0].key <= key }
     let entries = groups[group][chunk]
     var low = 0
     var high = entries.count
@@ -102,13 +112,15 @@ public struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable {
     return Position(group: group, chunk: chunk, entry: low, isPresent: isPresent)
   }
 
-  /// The last element for which something holds that holds for all before it; the first if it holds for none.
-  private static func last<Item>(in items: [Item], where holds: (Item) -> Bool) -> Int {
+  /// Returns the index of the last element that satisfies the predicate, or 0 if none does.
+  ///
+  /// All matching elements must come first.
+  private static func lastIndex<Item>(in items: [Item], where predicate: (Item) -> Bool) -> Int {
     var low = 0
     var high = items.count
     while low < high {
       let middle = (low + high) / 2
-      if holds(items[middle]) { low = middle + 1 } else { high = middle }
+      if predicate(items[middle]) { low = middle + 1 } else { high = middle }
     }
     return Swift.max(low - 1, 0)
   }
@@ -131,30 +143,30 @@ public struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable {
     split(position)
   }
 
-  /// Halves a chunk that is full, and then its group if that is.
+  /// Splits the chunk at `position` if it exceeds the size limit, then does the same for its group.
   private mutating func split(_ position: Position) {
     let chunk = groups[position.group][position.chunk]
-    guard chunk.count > Self.chunkLimit else { return }
-    // Keys that come in order leave full chunks behind.
-    let cut = position.entry == chunk.count - 1 ? chunk.count - 1 : chunk.count / 2
-    groups[position.group][position.chunk] = Array(chunk[..<cut])
-    groups[position.group].insert(Array(chunk[cut...]), at: position.chunk + 1)
+    guard chunk.count > Self.maxChunkSize else { return }
+    // After an append, split off only the new entry so that ascending inserts produce full chunks.
+    let splitIndex = position.entry == chunk.count - 1 ? chunk.count - 1 : chunk.count / 2
+    groups[position.group][position.chunk] = Array(chunk[..<splitIndex])
+    groups[position.group].insert(Array(chunk[splitIndex...]), at: position.chunk + 1)
     let group = groups[position.group]
-    guard group.count > Self.groupLimit else { return }
+    guard group.count > Self.maxGroupSize else { return }
     groups[position.group] = Array(group[..<(group.count / 2)])
     groups.insert(Array(group[(group.count / 2)...]), at: position.group + 1)
   }
 }
 
 extension SortedMap: Sequence {
-  /// Gives the entries in the order of their keys.
+  /// An iterator over the entries of a map in ascending key order.
   public struct Iterator: IteratorProtocol, Sendable {
     fileprivate let groups: [[[Element]]]
     fileprivate var group = 0
     fileprivate var chunk = 0
     fileprivate var entry = 0
 
-    /// The next entry; nil after the last.
+    /// Returns the next entry, or `nil` if there are no more entries.
     public mutating func next() -> Element? {
       guard group < groups.count else { return nil }
       let element = groups[group][chunk][entry]
@@ -166,17 +178,20 @@ extension SortedMap: Sequence {
     }
   }
 
-  /// Begins with the least key.
+  /// Returns an iterator over the entries in ascending key order.
   public func makeIterator() -> Iterator { Iterator(groups: groups) }
 
-  /// The entries from a key on, in order.
+  /// Returns the entries starting at the given key.
+  ///
+  /// - Parameter key: The inclusive lower bound, which doesn't need to be present in the map.
+  /// - Returns: A sequence of entries in ascending key order.
   public func entries(from key: Key) -> IteratorSequence<Iterator> {
     var iterator = makeIterator()
     if let position = position(of: key) {
       (iterator.group, iterator.chunk, iterator.entry) = (
         position.group, position.chunk, position.entry
       )
-      // The key would stand behind the last of its chunk.
+      // If the insertion point is at the end of the chunk, advance to the next chunk.
       if position.entry == groups[position.group][position.chunk].count {
         iterator.entry -= 1
         _ = iterator.next()
@@ -187,7 +202,7 @@ extension SortedMap: Sequence {
 }
 
 extension SortedMap: Equatable where Value: Equatable {
-  /// Compares entries.
+  /// Returns whether two maps contain the same keys and values.
   public static func == (left: SortedMap, right: SortedMap) -> Bool {
     left.count == right.count
       && zip(left, right).allSatisfy { $0.key == $1.key && $0.value == $1.value }
@@ -195,7 +210,7 @@ extension SortedMap: Equatable where Value: Equatable {
 }
 
 extension SortedMap.Element: Storable where Key: Storable, Value: Storable {
-  /// Appends the length of the key in 4 bytes, and the bytes of both.
+  /// Appends the key length as a 32-bit little-endian integer, followed by the key and the value.
   public func encode(into bytes: inout [UInt8]) throws {
     let key = try key.encoded()
     for shift in [0, 8, 16, 24] { bytes.append(UInt8(truncatingIfNeeded: key.count >> shift)) }
@@ -203,10 +218,10 @@ extension SortedMap.Element: Storable where Key: Storable, Value: Storable {
     try value.encode(into: &bytes)
   }
 
-  /// Reads a key and its value.
+  /// Decodes an entry from a length-prefixed key followed by a value.
   public init(decoding bytes: [UInt8]) throws {
     let length = bytes.prefix(4).reversed().reduce(0) { $0 << 8 | Int($1) }
-    guard bytes.count >= 4 + length else { throw ValueDecodingError("the key is not whole") }
+    guard bytes.count >= 4 + length else { throw ValueDecodingError("truncated map key") }
     key = try Key(decoding: Array(bytes[4..<(4 + length)]))
     value = try Value(decoding: Array(bytes[(4 + length)...]))
   }

@@ -1,102 +1,136 @@
-/// A value that is the same on every member of a cluster, because all apply the same commands in the same order.
+/// Application state that is replicated by applying the same commands in the same order on every
+/// member of a cluster.
 ///
 ///     struct Accounts: StateMachine, Codable, Storable {
-///       enum Command: Codable, Storable { case deposit(Int, to: String), withdraw(Int, from: String) }
+///       enum Command: Codable, Storable {
+///         case deposit(Int, to: String), withdraw(Int, from: String)
+///       }
 ///       var balances: [String: Int] = [:]
 ///
 ///       mutating func apply(_ command: Command, at context: ApplyContext) -> Bool {
 ///         switch command {
-///         case .deposit(let sum, let name): balances[name, default: 0] += sum
-///         case .withdraw(let sum, let name):
-///           guard balances[name, default: 0] >= sum else { return false }
-///           balances[name, default: 0] -= sum
+///         case .deposit(let amount, let name): balances[name, default: 0] += amount
+///         case .withdraw(let amount, let name):
+///           guard balances[name, default: 0] >= amount else { return false }
+///           balances[name, default: 0] -= amount
 ///         }
 ///         return true
 ///       }
 ///     }
 ///
-/// The members run it by `configuration.run(Accounts.self)`, and programs use it through `Replicated<Accounts>(on: cluster)`.
+/// Register the state machine on each member with `configuration.run(Accounts.self)`, and access it
+/// from clients through `Replicated<Accounts>(on: cluster)`.
 ///
-/// **Guarantee:** An acknowledged command was applied once, on every member, and survives the loss of any minority of them. A
-/// command takes effect as a whole, at one moment between call and answer.
+/// **Guarantee:** An acknowledged command is applied exactly once on every member and survives the
+/// loss of any minority of members. Each command takes effect atomically at some point between the
+/// call and its response.
 ///
-/// Nothing but the machine, the command and its moment may decide what ``apply(_:at:)`` does: no clock, no dice, no file, and no
-/// order of a `Dictionary` or `Set`, which is another one in every process. Members compare their answers now and then, and
-/// one that differs is replaced.
+/// ``apply(_:at:)`` must be deterministic: it may depend only on the current state, the command,
+/// and the context. Don't use clocks, random numbers, files, or the iteration order of a
+/// `Dictionary` or `Set`, which varies between processes. Members periodically compare their
+/// responses, and the state of a member that has diverged is replaced.
 public protocol StateMachine: Sendable {
-  /// What changes the machine.
+  /// The type of the commands that mutate the state.
   associatedtype Command: Storable
-  /// What a command answers; what the machine refuses is an answer like any other.
+  /// The type of a command's result, including application-level failures.
   associatedtype Response: Storable
-  /// What can be asked without changing anything.
+  /// The type of the read-only queries that the state machine supports.
   associatedtype Query: Storable = Never
-  /// What the machine says to a question.
+  /// The type of a query's result.
   associatedtype QueryResult: Storable = Never
-  /// What a snapshot consists of.
+  /// The sequence of values that make up a snapshot.
   associatedtype Parts: Sequence & Sendable
   where Parts.Element: Storable, Parts.Iterator: Sendable
 
-  /// Applies a command.
+  /// Applies a committed command to the state.
+  ///
+  /// - Parameters:
+  ///   - command: The command to apply.
+  ///   - context: The log index, cluster time, and active version, which are the same on all
+  ///     members.
+  /// - Returns: The response to send to the client.
   mutating func apply(_ command: Command, at context: ApplyContext) -> Response
 
-  /// Answers a question.
+  /// Evaluates a read-only query against the current state.
+  ///
+  /// - Parameter query: The query to evaluate.
+  /// - Returns: The result to send to the client.
   func answer(_ query: Query) -> QueryResult
 
-  /// The whole machine in parts, in any order: a snapshot is written from them, on another thread and out of a copy.
+  /// The complete state, split into snapshot parts in any order.
   ///
-  /// A machine that is `Storable` is its own only part. A large one gives many small parts, and keeps them in a ``SortedMap``,
-  /// since the first change after a copy duplicates a whole `Dictionary`.
+  /// The parts are read from a copy of the state machine and encoded on a background thread.
+  ///
+  /// By default, a `Storable` state machine is saved as a single part. For a large state, return
+  /// many small parts and store them in a ``SortedMap``, because mutating a copied `Dictionary`
+  /// duplicates its entire storage.
   var parts: Parts { get }
 
-  /// Takes in one part of a snapshot; all of them are given to a new machine.
+  /// Restores one part of a snapshot.
+  ///
+  /// To load a snapshot, Roost creates a new instance and calls this method once for each part.
+  ///
+  /// - Parameter part: A value that was produced by `parts`.
   mutating func restore(_ part: Parts.Element)
 
-  /// Raise it, by one, in a program whose machine has new commands or does something else for old ones.
+  /// The version of the state machine's logic.
   ///
-  /// Members may run several versions while they are upgraded one by one. ``ApplyContext/version`` says from which command on all of
-  /// them have the new one.
+  /// Increment it by one whenever you add commands or change the behavior of existing ones. Members
+  /// run different versions during a rolling upgrade, so check ``ApplyContext/version`` before
+  /// using new behavior.
   static var version: Int { get }
 
-  /// The version in which a command was new; until all members have it, the command is refused.
+  /// Returns the version that introduced a command.
+  ///
+  /// The cluster rejects the command until all members support that version.
   static func version(of command: Command) -> Int
 
-  /// The machine before its first command.
+  /// Creates the initial state, before any command has been applied.
   init()
 }
 
 extension StateMachine {
-  /// The first.
+  /// The default version, which is 1.
   public static var version: Int { 1 }
 
-  /// Every command was there from the beginning.
+  /// Returns 1, treating every command as part of the first version.
   public static func version(of command: Command) -> Int { 1 }
 }
 
 extension StateMachine where Query == Never, QueryResult == Never {
-  /// There are no questions.
+  /// Satisfies the query requirement for state machines that don't support queries.
   public func answer(_ query: Never) -> Never {}
 }
 
 extension StateMachine where Self: Storable {
-  /// The machine itself.
+  /// A single snapshot part that contains the entire state.
   public var parts: CollectionOfOne<Self> { CollectionOfOne(self) }
 
-  /// Takes the place of the machine.
+  /// Replaces the entire state with the snapshot's only part.
   public mutating func restore(_ part: Self) { self = part }
 }
 
-/// When a command is applied: the same on every member.
+/// Metadata about the command being applied, which is identical on every member.
 public struct ApplyContext: Sendable, Hashable {
-  /// The place in the cluster's log; several commands may share one.
-  public let index: UInt64
-  /// The cluster's time since its founding.
+  /// The index of the log entry that contains the command.
   ///
-  /// It never runs back, and stands still while there is no leader.
+  /// Commands that were batched together share an index.
+  public let index: UInt64
+  /// The cluster time, measured from when the cluster was bootstrapped.
+  ///
+  /// Cluster time is monotonic and doesn't advance while there is no leader.
   public let time: Duration
-  /// The version of the machine that every member has: below it nothing new may happen.
+  /// The state machine version that all members support.
+  ///
+  /// Don't use behavior that was introduced in a later version.
   public let version: Int
 
-  /// A moment, for tests of a machine alone.
+  /// Creates a context for testing a state machine without a cluster.
+  ///
+  /// - Parameters:
+  ///   - index: The log index of the command.
+  ///   - time: The cluster time at which the command is applied.
+  ///   - version: The state machine version that all members support.
   public init(index: UInt64 = 1, time: Duration = .zero, version: Int = 1) {
     self.index = index
     self.time = time

@@ -1,36 +1,45 @@
 import RoostBase
 
-/// What can be the value of a key.
+/// A type that can be stored as the value of a key.
 ///
-/// A `Codable` type adopts it in one line, and is stored as JSON that every language and `kvctl` can read:
+/// `Codable` types only need to declare the conformance. They are stored as JSON, which `kvctl` and
+/// clients in other languages can read:
 ///
 ///     struct Job: Codable, Storable { var mail: String }
 ///
-/// Text is stored as it is, and numbers in decimal, so that the cluster can add to them. A type whose size or speed matters
-/// writes its own bytes.
+/// Strings are stored as raw UTF-8. Numbers are stored as decimal text so that the cluster can
+/// increment them. For a faster or more compact encoding, implement the requirements yourself.
 public protocol Storable: Sendable {
-  /// Appends the value's bytes.
+  /// Appends the encoded value to a buffer.
   ///
-  /// Equal values should have equal bytes. Beware of a `Set`: its order is another one in every process.
+  /// Equal values should produce identical bytes. Take care with `Set`, whose iteration order
+  /// varies between processes.
+  ///
+  /// - Parameter bytes: The buffer to append to.
+  /// - Throws: An error if the value can't be encoded.
   func encode(into bytes: inout [UInt8]) throws
 
-  /// Reads a value from all of its bytes.
+  /// Creates a value by decoding the given bytes.
   ///
-  /// - Throws: ``ValueDecodingError``, or whatever else says best what is wrong.
+  /// - Parameter bytes: The complete encoding of one value.
+  /// - Throws: ``ValueDecodingError`` or a custom error if the bytes are invalid.
   init(decoding bytes: [UInt8]) throws
 }
 
-/// Bytes that are no value of the type that was asked for.
+/// An error indicating that bytes couldn't be decoded as the requested type.
 public struct ValueDecodingError: Error, Hashable, CustomStringConvertible {
-  /// What is wrong with them.
+  /// The reason that decoding failed.
   public let description: String
 
-  /// Says what is wrong.
+  /// Creates an error with the given description.
   public init(_ description: String) { self.description = description }
 }
 
 extension Storable {
-  /// The value's bytes.
+  /// Encodes the value into a new byte array.
+  ///
+  /// - Returns: The encoded bytes.
+  /// - Throws: An error if the value can't be encoded.
   public func encoded() throws -> [UInt8] {
     var bytes: [UInt8] = []
     try encode(into: &bytes)
@@ -39,19 +48,19 @@ extension Storable {
 }
 
 extension Storable where Self: Codable {
-  /// Appends the value as JSON, with the fields of each object in alphabetical order.
+  /// Appends the value as JSON with sorted object keys.
   public func encode(into bytes: inout [UInt8]) throws {
     let slot = TreeSlot()
     try slot.write(self, at: [])
     slot.tree.encode(into: &bytes)
   }
 
-  /// Reads a value from JSON; fields that it does not know are passed over.
+  /// Decodes a value from JSON, ignoring unknown fields.
   public init(decoding bytes: [UInt8]) throws {
     do {
       self = try TreeDecoder(JSON(decoding: bytes), at: []).decode(Self.self)
     } catch let error as JSONError {
-      throw ValueDecodingError("it is not JSON at byte \(error.offset): \(error.reason)")
+      throw ValueDecodingError("invalid JSON at byte \(error.offset): \(error.reason)")
     } catch let error as DecodingError {
       throw ValueDecodingError(error)
     }
@@ -61,29 +70,30 @@ extension Storable where Self: Codable {
 extension ValueDecodingError {
   init(_ error: DecodingError) {
     let context: DecodingError.Context
-    let problem: String
+    let reason: String
     switch error {
-    case .keyNotFound(let key, let found):
-      (context, problem) = (found, "the field '\(key.stringValue)' is missing")
-    case .typeMismatch(_, let found), .valueNotFound(_, let found), .dataCorrupted(let found):
-      (context, problem) = (found, found.debugDescription)
+    case .keyNotFound(let key, let errorContext):
+      (context, reason) = (errorContext, "missing field '\(key.stringValue)'")
+    case .typeMismatch(_, let errorContext), .valueNotFound(_, let errorContext),
+      .dataCorrupted(let errorContext):
+      (context, reason) = (errorContext, errorContext.debugDescription)
     @unknown default:
       self.init("\(error)")
       return
     }
     let path = context.codingPath.map(\.stringValue).joined(separator: ".")
-    self.init(path.isEmpty ? problem : "\(path): \(problem)")
+    self.init(path.isEmpty ? reason : "\(path): \(reason)")
   }
 }
 
 extension String: Storable {
-  /// Appends the text as UTF-8.
+  /// Appends the string as UTF-8.
   public func encode(into bytes: inout [UInt8]) { bytes += utf8 }
 
-  /// Reads UTF-8.
+  /// Decodes a string from UTF-8, throwing an error if the bytes are invalid.
   public init(decoding bytes: [UInt8]) throws {
     guard let text = String(validating: bytes, as: UTF8.self) else {
-      throw ValueDecodingError("it is not UTF-8")
+      throw ValueDecodingError("invalid UTF-8")
     }
     self = text
   }
@@ -97,10 +107,10 @@ extension UInt64: Storable {}
 extension Double: Storable {}
 
 extension Array: Storable where Element: Codable & Storable {
-  /// Appends bytes as they are, and anything else as JSON.
+  /// Appends the array as JSON, or as raw bytes if the element type is `UInt8`.
   public func encode(into bytes: inout [UInt8]) throws {
-    if let plain = self as? [UInt8] {
-      bytes += plain
+    if let rawBytes = self as? [UInt8] {
+      bytes += rawBytes
     } else {
       let slot = TreeSlot()
       try slot.write(self, at: [])
@@ -108,17 +118,17 @@ extension Array: Storable where Element: Codable & Storable {
     }
   }
 
-  /// Reads bytes as they are, and anything else from JSON.
+  /// Decodes an array from JSON, or from raw bytes if the element type is `UInt8`.
   public init(decoding bytes: [UInt8]) throws {
-    if let plain = bytes as? [Element] {
-      self = plain
+    if let rawBytes = bytes as? [Element] {
+      self = rawBytes
     } else {
       self = try StoredList(decoding: bytes).elements
     }
   }
 }
 
-/// A list that is read as every other `Codable` value is.
+/// A wrapper that lets an array use the default JSON decoding for `Codable` types.
 private struct StoredList<Element: Codable & Storable>: Codable, Storable {
   let elements: [Element]
 

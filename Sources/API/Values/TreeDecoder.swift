@@ -1,6 +1,6 @@
 import RoostBase
 
-/// Reads a `Codable` value from a tree.
+/// A decoder that reads `Decodable` values from a parsed JSON tree.
 struct TreeDecoder: Decoder {
   let tree: JSON
   let codingPath: [any CodingKey]
@@ -13,23 +13,25 @@ struct TreeDecoder: Decoder {
 
   func decode<Value: Decodable>(_ type: Value.Type) throws -> Value {
     guard let scalar = type as? any JSONScalar.Type else { return try Value(from: self) }
-    guard let value = scalar.init(tree: tree) as? Value else { throw mismatch(type, "\(type)") }
+    guard let value = scalar.init(tree: tree) as? Value else {
+      throw typeMismatchError(type, "\(type)")
+    }
     return value
   }
 
-  private func mismatch(_ type: Any.Type, _ wanted: String) -> DecodingError {
-    let text = "\(wanted) was expected, and there is \(kind)"
-    return .typeMismatch(type, .init(codingPath: codingPath, debugDescription: text))
+  private func typeMismatchError(_ type: Any.Type, _ expected: String) -> DecodingError {
+    let message = "expected \(expected) but found \(typeDescription)"
+    return .typeMismatch(type, .init(codingPath: codingPath, debugDescription: message))
   }
 
-  /// What the tree is, for an error.
-  private var kind: String {
+  /// The JSON type of the value, for use in error messages.
+  private var typeDescription: String {
     switch tree {
     case .null: "null"
-    case .flag: "a truth value"
+    case .bool: "a boolean"
     case .number: "a number"
-    case .text: "a text"
-    case .list: "a list"
+    case .string: "a string"
+    case .array: "an array"
     case .object: "an object"
     }
   }
@@ -37,20 +39,24 @@ struct TreeDecoder: Decoder {
   func container<Name: CodingKey>(
     keyedBy type: Name.Type
   ) throws -> KeyedDecodingContainer<Name> {
-    guard case .object(let members) = tree else { throw mismatch([String: Any].self, "an object") }
-    // No name stands there twice: the reader has seen to that.
+    guard case .object(let members) = tree else {
+      throw typeMismatchError([String: Any].self, "an object")
+    }
+    // The parser rejects duplicate keys, so this can't trap.
     let fields = Dictionary(uniqueKeysWithValues: members.map { ($0.name, $0.value) })
-    return KeyedDecodingContainer(Fields(fields: fields, codingPath: codingPath))
+    return KeyedDecodingContainer(KeyedContainer(fields: fields, codingPath: codingPath))
   }
 
   func unkeyedContainer() throws -> any UnkeyedDecodingContainer {
-    guard case .list(let elements) = tree else { throw mismatch([Any].self, "a list") }
-    return Elements(elements: elements, codingPath: codingPath)
+    guard case .array(let elements) = tree else { throw typeMismatchError([Any].self, "an array") }
+    return UnkeyedContainer(elements: elements, codingPath: codingPath)
   }
 
-  func singleValueContainer() -> any SingleValueDecodingContainer { Single(decoder: self) }
+  func singleValueContainer() -> any SingleValueDecodingContainer {
+    SingleValueContainer(decoder: self)
+  }
 
-  private struct Single: SingleValueDecodingContainer {
+  private struct SingleValueContainer: SingleValueDecodingContainer {
     let decoder: TreeDecoder
     var codingPath: [any CodingKey] { decoder.codingPath }
 
@@ -58,7 +64,7 @@ struct TreeDecoder: Decoder {
     func decode<Value: Decodable>(_ type: Value.Type) throws -> Value { try decoder.decode(type) }
   }
 
-  private struct Elements: UnkeyedDecodingContainer {
+  private struct UnkeyedContainer: UnkeyedDecodingContainer {
     let elements: [JSON]
     let codingPath: [any CodingKey]
     var currentIndex = 0
@@ -66,10 +72,10 @@ struct TreeDecoder: Decoder {
     var isAtEnd: Bool { currentIndex == elements.count }
 
     private mutating func next(_ type: Any.Type) throws -> TreeDecoder {
-      let path = codingPath + [PathStep(currentIndex)]
+      let path = codingPath + [AnyCodingKey(currentIndex)]
       guard !isAtEnd else {
-        let text = "the list has only \(elements.count) elements"
-        throw DecodingError.valueNotFound(type, .init(codingPath: path, debugDescription: text))
+        let message = "unexpected end of array after \(elements.count) elements"
+        throw DecodingError.valueNotFound(type, .init(codingPath: path, debugDescription: message))
       }
       defer { currentIndex += 1 }
       return TreeDecoder(elements[currentIndex], at: path)
@@ -96,17 +102,17 @@ struct TreeDecoder: Decoder {
     mutating func superDecoder() throws -> any Decoder { try next(Any.self) }
   }
 
-  private struct Fields<Key: CodingKey>: KeyedDecodingContainerProtocol {
+  private struct KeyedContainer<Key: CodingKey>: KeyedDecodingContainerProtocol {
     let fields: [String: JSON]
     let codingPath: [any CodingKey]
     var allKeys: [Key] { fields.keys.sorted().compactMap { Key(stringValue: $0) } }
 
     private func decoder(_ key: any CodingKey) throws -> TreeDecoder {
       guard let tree = fields[key.stringValue] else {
-        let text = "there is no such field"
+        let message = "field not found"
         throw DecodingError.keyNotFound(
           key,
-          .init(codingPath: codingPath, debugDescription: text)
+          .init(codingPath: codingPath, debugDescription: message)
         )
       }
       return TreeDecoder(tree, at: codingPath + [key])
@@ -128,7 +134,7 @@ struct TreeDecoder: Decoder {
       try decoder(key).unkeyedContainer()
     }
 
-    func superDecoder() throws -> any Decoder { try decoder(PathStep("super")) }
+    func superDecoder() throws -> any Decoder { try decoder(AnyCodingKey("super")) }
     func superDecoder(forKey key: Key) throws -> any Decoder { try decoder(key) }
   }
 }

@@ -1,24 +1,24 @@
 import RoostBase
 
-/// What JSON has a form of its own for.
+/// A type that maps directly to a JSON boolean, number, or string.
 protocol JSONScalar {
   var tree: JSON { get }
   init?(tree: JSON)
 }
 
-/// A place in a tree that a value is written to.
+/// A mutable node in the JSON tree being encoded.
 ///
-/// Encoders hand out containers that write to the same place, which is why it is a class.
+/// This is a class because an encoder and its containers must all write to the same node.
 final class TreeSlot {
   private var leaf: JSON?
   private var elements: [TreeSlot]?
   private var fields: [String: TreeSlot] = [:]
 
   var tree: JSON {
-    leaf ?? elements.map { .list($0.map(\.tree)) } ?? .object(members)
+    leaf ?? elements.map { .array($0.map(\.tree)) } ?? .object(members)
   }
 
-  /// In the order of their names' bytes, since a dictionary has another order in every process.
+  /// The object's members, sorted by UTF-8 name because dictionary order varies between processes.
   private var members: [JSON.Member] {
     fields.sorted { $0.key.utf8.lexicographicallyPrecedes($1.key.utf8) }
       .map { JSON.Member($0.key, $0.value.tree) }
@@ -36,7 +36,7 @@ final class TreeSlot {
     }
   }
 
-  func becomeList() { elements = elements ?? [] }
+  func beginArray() { elements = elements ?? [] }
 
   func append() -> TreeSlot {
     let slot = TreeSlot()
@@ -44,35 +44,35 @@ final class TreeSlot {
     return slot
   }
 
-  func field(_ name: String) -> TreeSlot {
+  func addField(_ name: String) -> TreeSlot {
     let slot = TreeSlot()
     fields[name] = slot
     return slot
   }
 }
 
-/// Writes a `Codable` value to a ``TreeSlot``.
+/// An encoder that writes `Encodable` values to a ``TreeSlot``.
 struct TreeEncoder: Encoder {
   let slot: TreeSlot
   let codingPath: [any CodingKey]
   var userInfo: [CodingUserInfoKey: Any] { [:] }
 
   func container<Name: CodingKey>(keyedBy type: Name.Type) -> KeyedEncodingContainer<Name> {
-    KeyedEncodingContainer(Fields(slot: slot, codingPath: codingPath))
+    KeyedEncodingContainer(KeyedContainer(slot: slot, codingPath: codingPath))
   }
 
   func unkeyedContainer() -> any UnkeyedEncodingContainer {
-    slot.becomeList()
-    return Elements(slot: slot, codingPath: codingPath)
+    slot.beginArray()
+    return UnkeyedContainer(slot: slot, codingPath: codingPath)
   }
 
   func singleValueContainer() -> any SingleValueEncodingContainer {
-    Single(slot: slot, codingPath: codingPath)
+    SingleValueContainer(slot: slot, codingPath: codingPath)
   }
 
-  // The generic method of each container stands for those of all number types, too.
+  // Each container's generic `encode` method also satisfies the overloads for primitive types.
 
-  private struct Single: SingleValueEncodingContainer {
+  private struct SingleValueContainer: SingleValueEncodingContainer {
     let slot: TreeSlot
     let codingPath: [any CodingKey]
 
@@ -82,7 +82,7 @@ struct TreeEncoder: Encoder {
     }
   }
 
-  private struct Elements: UnkeyedEncodingContainer {
+  private struct UnkeyedContainer: UnkeyedEncodingContainer {
     let slot: TreeSlot
     let codingPath: [any CodingKey]
     var count: Int { slot.count }
@@ -90,7 +90,7 @@ struct TreeEncoder: Encoder {
     mutating func encodeNil() { slot.append().write(.null) }
 
     mutating func encode<Value: Encodable>(_ value: Value) throws {
-      let path = codingPath + [PathStep(count)]
+      let path = codingPath + [AnyCodingKey(count)]
       try slot.append().write(value, at: path)
     }
 
@@ -109,18 +109,18 @@ struct TreeEncoder: Encoder {
     }
   }
 
-  private struct Fields<Key: CodingKey>: KeyedEncodingContainerProtocol {
+  private struct KeyedContainer<Key: CodingKey>: KeyedEncodingContainerProtocol {
     let slot: TreeSlot
     let codingPath: [any CodingKey]
 
-    mutating func encodeNil(forKey key: Key) { slot.field(key.stringValue).write(.null) }
+    mutating func encodeNil(forKey key: Key) { slot.addField(key.stringValue).write(.null) }
 
     mutating func encode<Value: Encodable>(_ value: Value, forKey key: Key) throws {
-      try slot.field(key.stringValue).write(value, at: codingPath + [key])
+      try slot.addField(key.stringValue).write(value, at: codingPath + [key])
     }
 
     private func encoder(_ key: any CodingKey) -> TreeEncoder {
-      TreeEncoder(slot: slot.field(key.stringValue), codingPath: codingPath + [key])
+      TreeEncoder(slot: slot.addField(key.stringValue), codingPath: codingPath + [key])
     }
 
     mutating func nestedContainer<Name: CodingKey>(
@@ -132,13 +132,13 @@ struct TreeEncoder: Encoder {
       encoder(key).unkeyedContainer()
     }
 
-    mutating func superEncoder() -> any Encoder { encoder(PathStep("super")) }
+    mutating func superEncoder() -> any Encoder { encoder(AnyCodingKey("super")) }
     mutating func superEncoder(forKey key: Key) -> any Encoder { encoder(key) }
   }
 }
 
-/// A step of a path that no type of the application names.
-struct PathStep: CodingKey {
+/// A coding key for array indices and the `super` key.
+struct AnyCodingKey: CodingKey {
   let stringValue: String
   let intValue: Int?
 
@@ -147,9 +147,9 @@ struct PathStep: CodingKey {
     intValue = nil
   }
 
-  init(_ place: Int) {
-    stringValue = "\(place)"
-    intValue = place
+  init(_ index: Int) {
+    stringValue = "\(index)"
+    intValue = index
   }
 
   init?(stringValue: String) { self.init(stringValue) }

@@ -1,6 +1,6 @@
 public import RoostBase
 
-/// A state of the store: grows by one with each transaction that changes it.
+/// A version of the store, incremented by each transaction that modifies it.
 @usableFromInline
 package struct Revision: WireNumber {
   @usableFromInline
@@ -10,7 +10,7 @@ package struct Revision: WireNumber {
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 }
 
-/// A client's session, named by the log; 0 is none.
+/// A client session ID assigned through the log, where 0 means no session.
 @usableFromInline
 package struct SessionID: WireNumber {
   @usableFromInline
@@ -20,7 +20,7 @@ package struct SessionID: WireNumber {
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 }
 
-/// A request within a session; the first is 1.
+/// The sequence number of a request within its session, starting at 1.
 @usableFromInline
 package struct SequenceNumber: WireNumber {
   @usableFromInline

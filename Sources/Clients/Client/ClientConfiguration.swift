@@ -1,47 +1,58 @@
 import RoostClientCore
 package import RoostPlatform
 
-/// How to reach a cluster, and how patiently.
+/// The endpoints, credentials, and timeouts that a client uses.
 public struct ClientConfiguration: Sendable {
-  /// Members, such as `127.0.0.1:7401` or `kv.example.org:7401`; more than one, so that one may be down.
+  /// The addresses of cluster members, such as `127.0.0.1:7401` or `kv.example.org:7401`.
   ///
-  /// A name is looked up when it is needed, and again when what was found does not answer. It may stand for several members.
+  /// List several members so that the client can fail over. A hostname is resolved on first use and
+  /// again after all of its addresses have failed. It may resolve to several members.
   public var endpoints: [String]
-  /// The files with which connections are encrypted, and nodes prove who they are; nil: everything is sent as it is.
+  /// The TLS configuration, or `nil` to use plaintext connections.
   public var tls: ClientTLS?
-  /// How long a call may take, retries included.
+  /// The timeout for each call, including retries.
   public var timeout: Duration = .seconds(5)
-  /// Whether a call fails as soon as every endpoint has refused twice, instead of trying until its timeout: for people who
-  /// wait at a terminal.
-  public var failsFast = false
-  /// How long the cluster remembers this client without a sign of life, and locks stay held; nil: every request stands for itself,
-  /// which saves a round trip for programs that make only a few, and there are no locks.
-  public var sessionLifetime: Duration? = .seconds(10)
-  /// Who this is, for people who look at the cluster's sessions and locks.
-  public var label = ""
-  /// A file that holds the token of a user, for clusters that check rights.
+  /// Whether a call fails once every endpoint has failed twice, instead of retrying until it times
+  /// out.
   ///
-  /// It is read again every few seconds, so that a token can be exchanged while the client works: put the new one there, wait ten
-  /// seconds, and remove the old one from the cluster.
+  /// This is useful for interactive tools.
+  public var failsFast = false
+  /// The session TTL, or `nil` to disable sessions.
+  ///
+  /// If the client doesn't renew its session within this time, the cluster expires the session and
+  /// releases its locks. Disabling sessions saves a round trip for programs that make only a few
+  /// requests, but makes locks unavailable.
+  public var sessionLifetime: Duration? = .seconds(10)
+  /// A human-readable label that identifies this client in session and lock listings.
+  public var label = ""
+  /// The path of a file that contains the user's token, for clusters that require authentication.
+  ///
+  /// The file is reloaded every few seconds. To rotate a token without a restart, write the new
+  /// token to the file, wait ten seconds, and then remove the old token from the cluster.
   public var tokenFile: String?
-  /// How long the nodes may answer that they have no leader before a call gives up.
+  /// The maximum time to retry a call while nodes report that there is no leader.
   package var quorumTimeout = ClientSettings().quorumTimeout
-  /// What the application wants to be told, for its log, metrics and traces.
+  /// Callbacks for logging, metrics, and tracing.
   public var hooks = ClientHooks()
 
-  /// A configuration with the defaults of a local cluster.
+  /// Creates a configuration with default settings.
+  ///
+  /// - Parameter endpoints: The member addresses. Defaults to a local three-node cluster.
   public init(endpoints: [String] = ["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"]) {
     self.endpoints = endpoints
   }
 
-  /// The endpoints that `kvctl` would use: those of `KVCTL_ENDPOINTS`, separated by commas, or a local cluster's; with the files
-  /// that `KVCTL_TLS_CA`, `KVCTL_TLS_CERTIFICATE`, `KVCTL_TLS_KEY` and `ROOST_TOKEN_FILE` name.
+  /// Creates a configuration from the environment variables that `kvctl` uses.
   ///
-  /// `./cluster.sh env` prints the variables for a cluster on this machine.
+  /// `KVCTL_ENDPOINTS` is a comma-separated list of endpoints and defaults to a local cluster.
+  /// `KVCTL_TLS_CA`, `KVCTL_TLS_CERTIFICATE`, `KVCTL_TLS_KEY`, and `ROOST_TOKEN_FILE` are file
+  /// paths. Run `./cluster.sh env` to print the variables for a local cluster.
+  ///
+  /// - Returns: The configuration, with defaults for any unset variables.
   public static func fromEnvironment() -> ClientConfiguration {
     var configuration = ClientConfiguration()
-    if let named = Process.environment("KVCTL_ENDPOINTS") {
-      configuration.endpoints = named.split(separator: ",").map { String($0) }
+    if let endpointList = Process.environment("KVCTL_ENDPOINTS") {
+      configuration.endpoints = endpointList.split(separator: ",").map { String($0) }
     }
     configuration.tls = .fromEnvironment()
     configuration.tokenFile = Process.environment("ROOST_TOKEN_FILE")
@@ -49,25 +60,33 @@ public struct ClientConfiguration: Sendable {
   }
 }
 
-/// The files with which a client encrypts its connections, all of them PEM.
+/// The PEM files that a client uses for TLS.
 ///
-/// They are looked at again for each new connection, so they may be exchanged at any time.
+/// The files are checked for changes before each new connection, so you can rotate them at any
+/// time.
 public struct ClientTLS: Sendable, Equatable {
-  /// Certificates of those who sign the nodes' certificates.
+  /// The path of the CA bundle used to verify server certificates.
   public var authority: String
-  /// The client's own certificate, for nodes that ask for one; its common name is the user.
+  /// The path of the client certificate for mutual TLS, whose common name identifies the user.
   public var certificate: String?
-  /// The certificate's key, which not every user of the machine may read.
+  /// The path of the client's private key, which must not be world-readable.
   public var key: String?
 
-  /// Names the files; certificate and key come together.
+  /// Creates a TLS configuration.
+  ///
+  /// - Parameters:
+  ///   - authority: The path of the CA bundle.
+  ///   - certificate: The path of the client certificate. Requires `key`.
+  ///   - key: The path of the private key. Requires `certificate`.
   public init(authority: String, certificate: String? = nil, key: String? = nil) {
     self.authority = authority
     self.certificate = certificate
     self.key = key
   }
 
-  /// The files that `KVCTL_TLS_CA`, `KVCTL_TLS_CERTIFICATE` and `KVCTL_TLS_KEY` name; nil without the first.
+  /// Creates a configuration from `KVCTL_TLS_CA`, `KVCTL_TLS_CERTIFICATE`, and `KVCTL_TLS_KEY`.
+  ///
+  /// - Returns: The configuration, or `nil` if no CA bundle is specified.
   public static func fromEnvironment() -> ClientTLS? {
     func file(_ name: String) -> String? {
       Process.environment("KVCTL_TLS_" + name).flatMap { $0.isEmpty ? nil : $0 }
@@ -78,10 +97,10 @@ public struct ClientTLS: Sendable, Equatable {
     }
   }
 
-  /// Reads the files.
+  /// Loads the certificates and private key from disk.
   package func certificates() throws(TLSError) -> TLSCertificates {
     guard (certificate == nil) == (key == nil) else {
-      throw TLSError("a certificate and its key come together: name both files, or none")
+      throw TLSError("TLS certificate and key must be specified together")
     }
     var paths = TLSFiles.Paths(authority: authority)
     if let certificate, let key { paths.identity = (certificate, key) }

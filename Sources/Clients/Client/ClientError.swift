@@ -2,115 +2,117 @@ import RoostBase
 import RoostClientCore
 import RoostWire
 
-/// Why a call failed, and whether it may have happened all the same.
+/// An error that describes why a call failed and whether it may still have taken effect.
 ///
-/// A cancelled task gets a `CancellationError` instead, whatever it was waiting for.
+/// Calls throw `CancellationError` instead if their task is canceled.
 public struct ClientError: Error, Sendable, Hashable, CustomStringConvertible {
-  /// What went wrong.
+  /// The category of the error.
   public let code: Code
-  /// What happened and what to do about it, in one sentence.
+  /// A human-readable error message.
   public let description: String
-  /// Whether a change that was asked for may have happened, or may still happen.
+  /// Whether the requested change may have taken effect, or may still take effect later.
   public let mayHaveHappened: Bool
-  /// The cluster's stable number for a refusal, as Docs/reference/COMMANDS.md lists them; nil if the cluster did not refuse.
+  /// The server's numeric error code, or `nil` if the error originated in the client.
+  ///
+  /// The codes are stable and are listed in `Docs/reference/ERRORS.md`.
   public let number: UInt16?
-  /// What belongs to the code: a revision, a limit or a member; else 0.
+  /// A code-specific value such as a revision, limit, or member ID, or 0 if there is none.
   public let detail: UInt64
-  /// Under which name the cluster may know what became of the call: ask with `outcome(of:)`.
+  /// The ID to pass to ``Cluster/outcome(of:)``, or `nil` if none is available.
   public let request: RequestID?
-  /// Each endpoint with what went wrong there last, if the call got no answer.
+  /// The most recent failure of each endpoint, if the call received no response.
   public let endpoints: [EndpointFailure]
-  /// Why the lock was lost, if it was.
+  /// The reason the lock was lost, or `nil` unless the code is `lockLost`.
   public let loss: LockLoss?
 
   /// An endpoint and its last failure.
   public struct EndpointFailure: Sendable, Hashable {
-    /// The endpoint, as it was configured.
+    /// The endpoint's configured address.
     public let address: String
-    /// What went wrong there last; nil: nothing did.
+    /// The most recent error message, or `nil` if the endpoint hasn't failed.
     public let failure: String?
   }
 
-  /// The kinds of failures.
+  /// The categories of client errors.
   @nonexhaustive
   public enum Code: String, Sendable, CaseIterable {
-    // Nobody said no.
+    // Availability errors.
 
-    /// No endpoint could be connected to.
+    /// The client couldn't connect to any endpoint.
     case unreachable
-    /// Nodes answer, but can't reach a majority of the cluster.
+    /// The nodes that responded can't reach a majority of the cluster.
     case noQuorum
-    /// There was no answer before the deadline.
+    /// No response arrived before the deadline.
     case timedOut
-    /// The cluster ended this client's session before it answered.
+    /// The client's session ended before the call completed.
     case sessionEnded
     /// The client was closed.
     case closed
 
-    // The call can't be made.
+    // Request errors.
 
-    /// An argument breaks a rule; nothing was sent.
+    /// An argument or setting is invalid.
     case invalid
-    /// A key, a value, an answer or a transaction is over its limit.
+    /// A key, value, response, or transaction exceeds its size limit.
     case tooLarge
-    /// The value is none of the type that was asked for.
+    /// The value can't be decoded as the requested type.
     case unreadable
-    /// Client and server do not fit together.
+    /// The client and server are incompatible.
     case incompatible
-    /// The system refused a thread or a socket.
+    /// The operating system failed to create a thread or socket.
     case system
-    /// The caller may not do this.
+    /// The caller isn't authenticated or lacks the required permission.
     case permissionDenied
 
-    // Keys.
+    // Key errors.
 
-    /// The key is not in the state that the call asked for.
+    /// The key doesn't satisfy the write's condition.
     case conditionFailed
-    /// The value is no decimal number.
+    /// The value isn't a decimal integer.
     case notANumber
-    /// The result does not fit 64 bits.
+    /// The result overflows a 64-bit integer.
     case numberOverflow
-    /// History before ``ClientError/detail`` is gone.
+    /// History before the revision in ``ClientError/detail`` has been compacted.
     case compacted
-    /// The store has not reached that revision.
+    /// The requested revision is newer than the store's current revision.
     case futureRevision
-    /// The lease has ended or never was.
+    /// The lease has expired or doesn't exist.
     case leaseNotFound
 
-    // Locks.
+    // Lock errors.
 
-    /// Others hold the lock.
+    /// The lock is held by another owner.
     case lockBusy
-    /// Waiting for the lock would close a circle of waiters.
+    /// Waiting for the lock would cause a deadlock.
     case deadlock
-    /// The lock was lost while work was done under it.
+    /// The lock was lost during the critical section.
     case lockLost
-    /// The grant that guards a write no longer holds.
+    /// The write's fencing token is stale or missing.
     case fenced
-    /// The caller does not hold that lock.
+    /// The caller doesn't hold the lock.
     case lockNotHeld
-    /// The caller holds or awaits the lock already.
+    /// The caller already holds or is waiting for the lock.
     case lockAlreadyHeld
-    /// The lock is in use with another number of permits.
+    /// The lock is in use with a different total number of permits.
     case lockModeMismatch
-    /// An operator took the lock away from those who waited, too.
+    /// An operator force-released the lock while the caller was waiting for it.
     case lockRevoked
 
-    // The cluster's own affairs.
+    // Cluster errors.
 
-    /// The cluster has as much to do, or as many of these, as it may.
+    /// The cluster is overloaded, or a quota or rate limit was exceeded.
     case overloaded
-    /// The cluster's disks are full.
+    /// The cluster is out of disk space.
     case diskFull
-    /// A change of the members or users is not possible now, or would not be sound.
+    /// A membership or user change is invalid or can't be applied right now.
     case membershipRefused
   }
 }
 
 extension ClientError {
-  /// Whether the same call may succeed later without anybody's doing.
+  /// Whether the error is temporary, so that retrying the call may succeed.
   ///
-  /// A change may be asked for again if it surely did not happen, or does no harm when it happens twice: see ``mayHaveHappened``.
+  /// Retry a write only if it is idempotent or ``mayHaveHappened`` is `false`.
   public var isTransient: Bool {
     switch code {
     case .unreachable, .noQuorum, .timedOut, .sessionEnded, .overloaded, .diskFull: true
@@ -118,7 +120,7 @@ extension ClientError {
     }
   }
 
-  /// A failure that was found here, before anything was sent.
+  /// Creates an error for a call that is known to have had no effect.
   package init(_ code: Code, _ description: String) {
     self.init(code, description, mayHaveHappened: false)
   }
@@ -143,10 +145,10 @@ extension ClientError {
     self.loss = loss
   }
 
-  /// No endpoint answered.
+  /// Returns an error indicating that no endpoint responded.
   package static func unreachable(_ endpoints: [EndpointFailure]) -> ClientError {
-    let text = "no server answered (\(endpoints.count) tried)"
-    return ClientError(.unreachable, text, mayHaveHappened: false, endpoints: endpoints)
+    let message = "no server responded (\(endpoints.count) tried)"
+    return ClientError(.unreachable, message, mayHaveHappened: false, endpoints: endpoints)
   }
 
   static let closed = ClientError(.closed, "the client was closed")
@@ -155,19 +157,19 @@ extension ClientError {
 
   static let unexpectedReply = ClientError(
     .incompatible,
-    "the answer does not fit the question; are client and server of one version?",
+    "unexpected response; check that the client and server versions match",
     mayHaveHappened: true
   )
 
-  /// The command was applied, but nobody can read what the machine said.
+  /// Returns an error indicating that a command was applied but its response is unreadable.
   static func unreadableResponse(of machine: Any.Type, because reason: String) -> ClientError {
-    let description = "\(machine) has answered, but the answer is of no use: \(reason)"
+    let description = "\(machine) returned an unreadable response: \(reason)"
     return ClientError(.unreadable, description, mayHaveHappened: true)
   }
 
-  /// Too few of several clusters answer.
+  /// Returns an error indicating that fewer than a majority of `count` clusters responded.
   package static func noMajority(of count: Int) -> ClientError {
-    let description = "fewer than \(count / 2 + 1) of \(count) clusters answer"
+    let description = "fewer than \(count / 2 + 1) of \(count) clusters responded"
     return ClientError(.noQuorum, description, mayHaveHappened: true)
   }
 
@@ -185,25 +187,25 @@ extension ClientError {
   }
 
   static func compacted(oldest: UInt64) -> ClientError {
-    let description = "history before revision \(oldest) is gone; start from there"
+    let description = "history has been compacted; the oldest available revision is \(oldest)"
     return ClientError(.compacted, description, mayHaveHappened: false, detail: oldest)
   }
 
-  // MARK: No answer
+  // MARK: Client-side failures
 
-  /// What is thrown for a call without an answer.
+  /// Returns the error to throw for a call that failed without a reply.
   static func error(for failure: CallFailure) -> any Error {
     let (code, description): (Code, String)
     switch failure.reason {
     case .cancelled: return CancellationError()
     case .unreachable:
-      (code, description) = (.unreachable, "no server answered (\(failure.endpoints.count) tried)")
+      (code, description) = (.unreachable, "no server responded (\(failure.endpoints.count) tried)")
     case .noQuorum:
-      let text = "no leader: the servers that answer can't reach a majority of the cluster"
-      (code, description) = (.noQuorum, text)
-    case .timedOut: (code, description) = (.timedOut, "no answer in time")
+      let message = "no leader: the responding servers can't reach a majority of the cluster"
+      (code, description) = (.noQuorum, message)
+    case .timedOut: (code, description) = (.timedOut, "request timed out")
     case .sessionEnded:
-      (code, description) = (.sessionEnded, "the cluster ended this client's session")
+      (code, description) = (.sessionEnded, "the client's session expired")
     case .closed: (code, description) = (.closed, Self.closed.description)
     }
     return ClientError(
@@ -217,17 +219,17 @@ extension ClientError {
     )
   }
 
-  // MARK: Refusals
+  // MARK: Server errors
 
   init(_ failure: Failure) {
-    let text = String(decoding: failure.bytes, as: UTF8.self)
+    let serverMessage = String(decoding: failure.bytes, as: UTF8.self)
     var description = failure.code.message
     switch failure.code {
     case .fenced, .fencingTokenRequired, .lockBusy, .lockNotHeld, .lockAlreadyHeld,
       .lockModeMismatch,
       .invalidMembership, .invalidAuthConfiguration, .notAuthenticated:
-      if !text.isEmpty { description += " (\(text))" }
-    case .compacted: description += "; the oldest is \(failure.detail)"
+      if !serverMessage.isEmpty { description += " (\(serverMessage))" }
+    case .compacted: description += "; the oldest available revision is \(failure.detail)"
     default: break
     }
     self.init(
@@ -278,12 +280,12 @@ extension ClientError.Code {
 }
 
 extension LockLoss: CustomStringConvertible {
-  /// Why, as the end of a sentence.
+  /// A lowercase description of the reason, suitable for use in an error message.
   public var description: String {
     switch self {
-    case .forced: "an operator took it away"
-    case .sessionEnded: "the cluster ended this client's session"
-    case .unproven: "the cluster was not reached in time to renew it"
+    case .forced: "an operator force-released it"
+    case .sessionEnded: "the client's session expired"
+    case .unproven: "the session could not be renewed in time"
     }
   }
 }

@@ -1,6 +1,7 @@
-/// What a client tells its application about itself: for logs, metrics and traces.
+/// Callbacks for integrating a client with logging, metrics, and tracing.
 ///
-/// The client depends on no package for these; an application passes on what it wants in a few lines:
+/// The client has no observability dependencies. Use these hooks to forward events to the libraries
+/// of your choice:
 ///
 ///     configuration.hooks.event = { logger.info("\($0)") }
 ///     configuration.hooks.call = { operation in
@@ -11,21 +12,21 @@
 ///       }
 ///     }
 public struct ClientHooks: Sendable {
-  /// What happened to the client's connections, session and locks.
+  /// A change in the state of the client's connections, session, or locks.
   @nonexhaustive
   public enum Event: Sendable, Hashable, CustomStringConvertible {
-    /// A connection to that endpoint was made.
+    /// The client connected to the given endpoint.
     case connected(String)
-    /// A connection was given up, or could not be made.
+    /// A connection was closed or couldn't be established.
     case disconnected(String, reason: String)
     /// The cluster opened a session for this client.
     case sessionOpened(UInt64)
-    /// The session has ended, and with it the client's locks.
+    /// The session ended, releasing all of the client's locks.
     case sessionEnded(UInt64)
-    /// A lock is held no longer, or can't be relied on any more.
+    /// A lock was lost or can no longer be assumed to be held.
     case lockLost(token: UInt64, LockLoss)
 
-    /// The event in a few words.
+    /// A short description of the event, suitable for logging.
     public var description: String {
       switch self {
       case .connected(let endpoint): "connected to \(endpoint)"
@@ -37,22 +38,25 @@ public struct ClientHooks: Sendable {
     }
   }
 
-  /// How a call ended.
+  /// Information about a completed call.
   public struct CallEnd: Sendable {
-    /// How often it was sent: more than once if connections broke or leaders changed; 0 if it never was.
+    /// The number of times the request was sent, including retries, or 0 if it was never sent.
     public let sendCount: Int
-    /// What was thrown; nil if the call succeeded.
+    /// The error that the call threw, or `nil` if it succeeded.
     public let error: (any Error)?
   }
 
-  /// Called for every event, on the client's own thread: it must not wait for anything.
+  /// A callback that receives every event.
+  ///
+  /// It runs on the client's event loop thread and must not block.
   public var event: (@Sendable (Event) -> Void)?
 
-  /// Called when a call begins, in the task that makes it; the closure that it answers is called when the call ends.
+  /// A callback that runs in the calling task when a call starts and returns a completion handler.
   ///
-  /// The name is that of what is asked for, such as `put` or `acquire`, and one of a small number.
+  /// The operation name, such as `put` or `acquire`, comes from a small fixed set, so it is safe to
+  /// use as a metric label.
   public var call: (@Sendable (_ operation: String) -> @Sendable (CallEnd) -> Void)?
 
-  /// No hooks.
+  /// Creates an empty set of hooks.
   public init() {}
 }

@@ -4,26 +4,29 @@ package import RoostPlatform
 import RoostWire
 import Synchronization
 
-/// A connection to a cluster, shared by any number of tasks.
+/// A cluster client that can be shared by any number of tasks.
 ///
-/// Every change that is asked for takes effect at most once, however often it had to be sent; a call that fails says
-/// whether it may have happened. One object owns one thread; it ends when the object goes or ``close()`` is called.
+/// Each write takes effect at most once, even if the client has to resend it. If a call fails, the
+/// error indicates whether it may have taken effect. Each instance owns one thread, which exits
+/// when you call ``close()`` or the instance is deallocated.
 ///
-/// What can be done with keys and locks is described at ``Keyspace``.
+/// See ``Keyspace`` for key and lock operations.
 public final class Cluster: Sendable {
   let engine: ClientEngine
   let configuration: ClientConfiguration
   let grantKeys = GrantKeys()
-  private let owners = Atomic<UInt64>(0)
+  private let lastOwnerID = Atomic<UInt64>(0)
 
-  /// Starts a client; connections are made when the first call needs one.
+  /// Creates a client that connects lazily on first use.
   ///
-  /// - Throws: ``ClientError`` if an endpoint is no address, or the system has no thread left.
+  /// - Parameter configuration: The endpoints and settings to use.
+  /// - Throws: ``ClientError`` if the configuration is invalid or the client's thread can't be
+  ///   started.
   public convenience init(_ configuration: ClientConfiguration = ClientConfiguration()) throws {
     try self.init(configuration, lookUp: nil)
   }
 
-  /// A client that finds out in its own way where names lead, or whose endpoints are nodes of this process.
+  /// Creates a client that uses a custom DNS resolver or connects to in-process nodes.
   package init(
     _ configuration: ClientConfiguration,
     lookUp: HostResolver? = nil,
@@ -31,10 +34,10 @@ public final class Cluster: Sendable {
   ) throws {
     var endpoints: [AddressBook.Endpoint] = []
     for text in configuration.endpoints where inProcessNodes == nil {
-      guard let endpoint = AddressBook.Endpoint(text) else { throw Self.badEndpoint(text) }
+      guard let endpoint = AddressBook.Endpoint(text) else { throw Self.invalidEndpoint(text) }
       endpoints.append(endpoint)
     }
-    guard !configuration.endpoints.isEmpty else { throw Self.badEndpoint("") }
+    guard !configuration.endpoints.isEmpty else { throw Self.invalidEndpoint("") }
     if let file = configuration.tokenFile { _ = try TokenFile.read(file) }
     self.configuration = configuration
     var settings = ClientSettings()
@@ -43,7 +46,7 @@ public final class Cluster: Sendable {
     settings.label = Array(configuration.label.utf8.prefix(CommandLimits.labelByteCount))
     if let lifetime = configuration.sessionLifetime {
       settings.identity = .session(ttl: lifetime)
-      // A node that has died must be found out, and another one asked, well within a session's life.
+      // The client must detect a dead node and fail over well before the session expires.
       settings.idleTimeout = max(min(settings.idleTimeout, lifetime / 10), .milliseconds(100))
     }
     let certificates: TLSCertificates?
@@ -69,13 +72,19 @@ public final class Cluster: Sendable {
     }
   }
 
-  private static func badEndpoint(_ text: String) -> ClientError {
-    ClientError(.invalid, "'\(text)' is not an endpoint; write 127.0.0.1:7401 or name:7401")
+  private static func invalidEndpoint(_ text: String) -> ClientError {
+    ClientError(.invalid, "invalid endpoint '\(text)'; expected HOST:PORT, such as 127.0.0.1:7401")
   }
 
   deinit { engine.stop() }
 
-  /// Runs `body` with a client and closes it afterwards.
+  /// Creates a client, passes it to a closure, and closes it afterward.
+  ///
+  /// - Parameters:
+  ///   - configuration: The endpoints and settings to use.
+  ///   - body: A closure that uses the client.
+  /// - Returns: The value returned by `body`.
+  /// - Throws: Any error thrown by `body`, or ``ClientError`` if the client can't be created.
   public static func with<Result: Sendable>(
     _ configuration: ClientConfiguration = ClientConfiguration(),
     _ body: (Cluster) async throws -> Result
@@ -91,25 +100,28 @@ public final class Cluster: Sendable {
     }
   }
 
-  /// Waits until its task is cancelled, or the client is closed elsewhere, and then closes the client.
+  /// Waits until the task is canceled or the client is closed, and then shuts the client down.
   ///
-  /// This is what a service of ServiceLifecycle does. The client works without it, too: the call only ties its end to that of the
-  /// application.
+  /// Use this method to run the client as a ServiceLifecycle service. Calling it is optional and
+  /// only ties the client's lifetime to the application's.
   public func run() async throws {
     await engine.waitForClose()
     await close()
   }
 
-  /// Ends this client's session, and with it whatever it holds; then every call that still waits, and the connections.
+  /// Closes the client.
+  ///
+  /// This closes the session, which releases its locks and deletes its keys. It then fails all
+  /// pending calls and closes all connections.
   public func close() async {
     if await engine.session != nil {
-      let patience = min(configuration.timeout, .seconds(1))
-      _ = await Task { await engine.call(.command(.closeSession), within: patience) }.value
+      let timeout = min(configuration.timeout, .seconds(1))
+      _ = await Task { await engine.call(.command(.closeSession), within: timeout) }.value
     }
     await engine.close()
   }
 
-  /// Lets the client notice at once that time has passed or that bytes have come.
+  /// Immediately processes expired timers and pending in-process input.
   package func catchUp() async { await engine.catchUp() }
 
   // MARK: Calls
@@ -120,29 +132,30 @@ public final class Cluster: Sendable {
     try await send(kind, within: configuration.timeout)
   }
 
-  /// Asks, for so long; nil: until there is an answer.
-  func send(_ kind: CallKind, within limit: Duration?) async throws -> Reply {
-    let answer = try await call(kind, within: limit)
-    if case .observed(_, let reply) = answer { return reply }
-    return answer
+  /// Sends a request and returns its reply, waiting indefinitely if `timeout` is `nil`.
+  func send(_ kind: CallKind, within timeout: Duration?) async throws -> Reply {
+    let response = try await call(kind, within: timeout)
+    if case .boundedRead(_, let reply) = response { return reply }
+    return response
   }
 
-  /// The same with what a node says of the age of its state.
-  func call(_ kind: CallKind, within limit: Duration?) async throws -> Reply {
-    let tellEnd = configuration.hooks.call?(kind.name)
-    var end = await engine.call(kind, within: limit)
-    if case .failed(let failure) = end.result, failure.reason == .sessionEnded,
+  /// Sends a request and returns its reply, including any staleness information from the node.
+  func call(_ kind: CallKind, within timeout: Duration?) async throws -> Reply {
+    let onCompletion = configuration.hooks.call?(kind.name)
+    var completion = await engine.call(kind, within: timeout)
+    if case .failed(let failure) = completion.result, failure.reason == .sessionEnded,
       !failure.mayHaveExecuted, kind != .command(.closeSession)
     {
-      // This client was asleep for longer than its session lives. Nothing was done, so the call may be made anew under the next session.
-      end = await engine.call(kind, within: limit)
+      // The session expired, for example while the process was suspended. The request wasn't
+      // executed, so it is safe to retry in a new session.
+      completion = await engine.call(kind, within: timeout)
     }
     do {
-      let reply = try Self.reply(from: end.result)
-      tellEnd?(ClientHooks.CallEnd(sendCount: end.sendCount, error: nil))
+      let reply = try Self.reply(from: completion.result)
+      onCompletion?(ClientHooks.CallEnd(sendCount: completion.sendCount, error: nil))
       return reply
     } catch {
-      tellEnd?(ClientHooks.CallEnd(sendCount: end.sendCount, error: error))
+      onCompletion?(ClientHooks.CallEnd(sendCount: completion.sendCount, error: error))
       throw error
     }
   }
@@ -153,39 +166,40 @@ public final class Cluster: Sendable {
     case .answered(let bytes):
       guard let reply = try? Reply(decodingAll: bytes) else { throw ClientError.unexpectedReply }
       if case .failure(let failure) = reply { throw ClientError(failure) }
-      if case .observed(_, .failure(let failure)) = reply { throw ClientError(failure) }
+      if case .boundedRead(_, .failure(let failure)) = reply { throw ClientError(failure) }
       return reply
     }
   }
 
-  /// This client's session; nil before its first change and after the session's end.
+  /// Returns the current session ID, or `nil` before the first write or after the session ends.
   package func session() async -> UInt64? { await engine.session }
 
-  /// This client's session, which is opened if there is none.
+  /// Returns the current session ID, opening a session if necessary.
   func openSession() async throws -> UInt64 {
     guard configuration.sessionLifetime != nil else {
-      throw ClientError(.invalid, "this needs a session; give the client a session lifetime")
+      throw ClientError(.invalid, "this operation requires a session; set sessionLifetime")
     }
     while true {
       if let session = await engine.session { return session }
-      // A command that changes nothing: the first one opens the session.
+      // The first command opens the session, so send a no-op transaction.
       _ = try await run(.operation(.transaction(RoostWire.TransactionOperation(then: []))))
     }
   }
 
-  // MARK: Owners of locks
+  // MARK: Lock owners
 
-  /// Who asks for a lock: whatever a task asks for while it holds one is asked for by the same owner, so that the cluster finds
-  /// the circle in which nobody would ever get on.
+  /// Returns the current task's lock owner ID, or a new ID if the task has none.
+  ///
+  /// Nested acquisitions share an owner so that the cluster can detect deadlocks.
   func owner() -> UInt64 {
-    Self.lockOwner ?? owners.wrappingAdd(1, ordering: .relaxed).newValue
+    Self.lockOwner ?? lastOwnerID.wrappingAdd(1, ordering: .relaxed).newValue
   }
 
   @TaskLocal static var lockOwner: UInt64?
 }
 
 extension CallKind {
-  /// What the hooks call it.
+  /// The operation name reported to `ClientHooks.call`.
   fileprivate var name: String {
     switch self {
     case .command(let command): command.name
@@ -233,7 +247,7 @@ extension Query {
     case .range: "list"
     case .status, .sessions, .leases, .lease, .leaseKeys, .locks, .lock: "inspection"
     case .machine: "ask"
-    case .me, .users, .permission: "users"
+    case .currentUser, .users, .permission: "users"
     }
   }
 }

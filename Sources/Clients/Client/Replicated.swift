@@ -1,58 +1,59 @@
 public import RoostValues
 import RoostWire
 
-/// A state machine of the application's own, on a cluster whose members run it.
+/// A client for an application-defined state machine that runs on the cluster's members.
 ///
 ///     let accounts = Replicated<Accounts>(on: cluster)
 ///     let isPaid = try await accounts.apply(.withdraw(5, from: "ann"))
 ///
-/// Any program that has a client can use it, whichever member it reaches.
+/// Any client can use the state machine through any member.
 public struct Replicated<Machine: StateMachine>: Sendable {
   private let cluster: Cluster
 
-  /// The machine on that cluster.
+  /// Creates a client for the state machine that runs on the given cluster.
   public init(_: Machine.Type = Machine.self, on cluster: Cluster) { self.cluster = cluster }
 
-  /// Applies a command, on every member and at most once.
+  /// Replicates a command and applies it at most once on every member.
   ///
   /// - Parameters:
-  ///   - command: The command.
-  ///   - grant: The command is refused with the code `fenced` unless this grant still holds when it is applied.
-  /// - Returns: What the machine answered.
-  /// - Throws: ``ClientError``, which says whether the command may have been applied. The code is `incompatible` if the members run
-  ///   no such machine, or an older version that lacks this command.
+  ///   - command: The command to apply.
+  ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
+  /// - Returns: The state machine's response.
+  /// - Throws: ``ClientError``, which indicates whether the command may have been applied. The code
+  ///   is `fenced` if `grant` is no longer held, or `incompatible` if the members don't run a
+  ///   version of the state machine that supports the command.
   @discardableResult
   public func apply(
     _ command: Machine.Command,
     under grant: Grant? = nil
   ) async throws -> Machine.Response {
-    let wire = MachineCommand(
+    let request = MachineCommand(
       version: UInt8(clamping: max(Machine.version(of: command), 1)),
       fence: grant?.fence,
       try Self.encode(command)
     )
-    return try Self.value(from: try await cluster.run(.machine(wire)))
+    return try Self.value(from: try await cluster.run(.machine(request)))
   }
 
-  /// Asks the machine something.
+  /// Runs a read-only query against the state machine.
   ///
   /// - Parameters:
-  ///   - question: The question.
-  ///   - consistency: How new the machine must be that answers.
-  /// - Returns: Its answer.
-  /// - Throws: ``ClientError``.
+  ///   - query: The query to run.
+  ///   - consistency: The consistency level of the read.
+  /// - Returns: The query result.
+  /// - Throws: ``ClientError`` if the request fails.
   public func query(
-    _ question: Machine.Query,
+    _ query: Machine.Query,
     _ consistency: ReadConsistency = .linearizable
   ) async throws -> Machine.QueryResult {
-    let query = Query.machine(try Self.encode(question))
-    return try Self.value(from: try await cluster.send(consistency.call(query)))
+    let request = Query.machine(try Self.encode(query))
+    return try Self.value(from: try await cluster.send(consistency.call(request)))
   }
 
   private static func encode(_ value: some Storable) throws -> [UInt8] {
     let bytes: [UInt8]
     do { bytes = try value.encoded() } catch {
-      throw ClientError(.invalid, "it can't be sent: \(error)")
+      throw ClientError(.invalid, "cannot encode request: \(error)")
     }
     guard bytes.count <= CommandLimits.valueByteCount else {
       throw ClientError(
@@ -66,17 +67,17 @@ public struct Replicated<Machine: StateMachine>: Sendable {
   private static func value<Value: Storable>(from reply: Reply) throws -> Value {
     guard case .machine(let reply) = reply else { throw ClientError.unexpectedReply }
     switch reply {
-    case .answered(let bytes):
+    case .response(let bytes):
       do { return try Value(decoding: bytes) } catch {
         throw ClientError.unreadableResponse(of: Machine.self, because: "\(error)")
       }
-    case .unreadable:
-      let text =
+    case .decodingFailed:
+      let message =
         "invalid request for the cluster's state machine; check that \(Machine.self) matches it"
-      throw ClientError(.incompatible, text)
-    case .unsendable:
-      let text = "its response can't be encoded, or exceeds \(CommandLimits.valueByteCount) bytes"
-      throw ClientError.unreadableResponse(of: Machine.self, because: text)
+      throw ClientError(.incompatible, message)
+    case .encodingFailed:
+      let message = "encoding failed or the size exceeds \(CommandLimits.valueByteCount) bytes"
+      throw ClientError.unreadableResponse(of: Machine.self, because: message)
     }
   }
 }

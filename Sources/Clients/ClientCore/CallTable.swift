@@ -1,10 +1,10 @@
-/// The calls that are under way, each in a slot of its own and in one queue.
+/// A slot table of pending calls, each of which belongs to at most one queue.
 ///
-/// Whatever happens to a call costs the same however many there are: its id names its slot, and the queues are
-/// linked through the slots.
+/// Operations on a single call are O(1), because its ID encodes its slot and the queues are
+/// intrusive linked lists.
 struct CallTable: Sendable {
   private struct Slot: Sendable {
-    /// 0 while the slot is free.
+    /// The call ID, or 0 if the slot is free.
     var id: UInt64 = 0
     var next: Int32 = none
     var previous: Int32 = none
@@ -15,17 +15,17 @@ struct CallTable: Sendable {
   private static let slotBits: UInt64 = 24
 
   private var slots: [Slot] = []
-  private var free: [Int32] = []
+  private var freeSlots: [Int32] = []
   private var lastSerial: UInt64 = 0
   private(set) var count = 0
 
-  /// Adds a call, which stands in no queue yet.
+  /// Inserts a call without adding it to a queue.
   ///
-  /// Ids ascend, and none is given twice.
+  /// IDs increase monotonically and are never reused.
   mutating func insert(_ call: PendingCall) -> CallID {
     lastSerial += 1
-    let slot = free.popLast() ?? Int32(slots.count)
-    precondition(slot < 1 << Self.slotBits, "a client has fewer than 16 million calls at once")
+    let slot = freeSlots.popLast() ?? Int32(slots.count)
+    precondition(slot < 1 << Self.slotBits, "too many concurrent calls (limit: 2^24)")
     if Int(slot) == slots.count { slots.append(Slot()) }
     let id = lastSerial << Self.slotBits | UInt64(slot)
     slots[Int(slot)].id = id
@@ -34,11 +34,11 @@ struct CallTable: Sendable {
     return CallID(id)
   }
 
-  /// Takes away a call that stands in no queue.
+  /// Removes a call, which must already have been unlinked from its queue.
   mutating func remove(_ id: CallID) {
     guard let slot = slot(of: id) else { return }
     slots[slot] = Slot()
-    free.append(Int32(slot))
+    freeSlots.append(Int32(slot))
     count -= 1
   }
 
@@ -47,40 +47,39 @@ struct CallTable: Sendable {
     return slot < slots.count && slots[slot].id == id.rawValue ? slot : nil
   }
 
-  /// The call of that id, while there is one.
+  /// Accesses the call with the given ID, which is `nil` once the call has been removed.
   subscript(id: CallID) -> PendingCall? {
     get { slot(of: id).flatMap { slots[$0].call } }
     _modify {
       if let slot = slot(of: id) {
         yield &slots[slot].call
       } else {
-        var nothing: PendingCall?
-        yield &nothing
+        var placeholder: PendingCall?
+        yield &placeholder
       }
     }
   }
 
-  /// Whether that call is under way.
   func contains(_ id: CallID) -> Bool { slot(of: id) != nil }
 
-  /// Every call, in the order in which they came.
+  /// The IDs of all pending calls, in insertion order.
   var ids: [CallID] { slots.filter { $0.id != 0 }.map { CallID($0.id) }.sorted() }
 
   // MARK: Queues
 
-  /// Calls one behind the other.
+  /// A FIFO queue of calls, linked through the table's slots.
   struct Queue: Sendable {
     fileprivate var firstSlot = CallTable.none
     fileprivate var lastSlot = CallTable.none
     var isEmpty: Bool { firstSlot == CallTable.none }
   }
 
-  /// The call that has stood longest in a queue.
+  /// Returns the call at the head of a queue, or `nil` if the queue is empty.
   func first(of queue: Queue) -> CallID? {
     queue.isEmpty ? nil : CallID(slots[Int(queue.firstSlot)].id)
   }
 
-  /// The call behind another one in its queue.
+  /// Returns the call that follows `id` in its queue, if any.
   func next(after id: CallID) -> CallID? {
     guard let slot = slot(of: id), slots[slot].next != Self.none else { return nil }
     return CallID(slots[Int(slots[slot].next)].id)
@@ -105,7 +104,7 @@ struct CallTable: Sendable {
     if next == Self.none { queue.lastSlot = previous } else { slots[Int(next)].previous = previous }
   }
 
-  /// Puts all calls of `other` before those of `queue`.
+  /// Moves all calls from `other` to the front of `queue`.
   mutating func prepend(_ other: inout Queue, to queue: inout Queue) {
     guard !other.isEmpty else { return }
     if queue.isEmpty {

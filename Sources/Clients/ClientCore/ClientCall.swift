@@ -1,62 +1,62 @@
 import RoostBase
 package import RoostWire
 
-/// One attempt to be connected to one endpoint; never used again.
+/// The identifier of one connection attempt, which is never reused.
 package struct LinkID: WireNumber {
   package let rawValue: UInt64
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 }
 
-/// One call of the application.
+/// The identifier of a call, which is never reused.
 ///
-/// It is the correlation id on every link that the call is sent over, since any answer to
-/// the same request will do. It is never used again.
+/// Every attempt uses it as the correlation ID, because a response to any attempt completes the
+/// call.
 package struct CallID: WireNumber {
   package let rawValue: UInt64
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 }
 
-/// What the application wants.
+/// The request that a call sends.
 package enum CallKind: Hashable, Sendable {
-  /// Changes something: sent again under the same identity until it is answered.
+  /// A mutation, which is retried with the same request identity until it gets a reply.
   ///
-  /// An `acquire` that has to wait is answered when it waits no longer.
+  /// A queued `acquire` completes only when it leaves the lock's wait queue.
   case command(Command)
-  /// Reads.
+  /// A read.
   ///
-  /// A serializable one is answered by a state that is no older than what this client has seen, and its answer is
-  /// an observation.
+  /// A serializable read never returns a revision older than one this client has seen. Its result
+  /// is wrapped in `Reply.observed`.
   case query(ReadLevel, Query)
-  /// The same of a node whose state had all that was committed so many nanoseconds ago at most.
+  /// A serializable read with a maximum staleness of `age` nanoseconds.
   case recent(Query, age: UInt64)
-  /// How one endpoint is.
+  /// A request for one endpoint's node status.
   case status(endpoint: Int)
-  /// Takes a backup of one endpoint's state; the answer is a `BackupReply`.
+  /// A backup request to one endpoint, which responds with a `BackupReply`.
   case backup(endpoint: Int, BackupRequest)
-  /// How the cluster is, as one endpoint can find out.
+  /// A request for the cluster status as seen by one endpoint.
   case cluster(endpoint: Int)
-  /// Changes the cluster itself: says what shall be, so it does no harm when it is sent again.
+  /// An administrative request, which is idempotent because it specifies the desired state.
   case admin(AdminRequest)
 }
 
-/// What became of a call.
+/// The response to a call, or the reason it didn't get one.
 package enum CallResult: Equatable, Sendable {
-  /// The bytes of a `Reply`, or for a status call of a `NodeStatus` or `ClusterStatus`.
+  /// An encoded `Reply`, `NodeStatus`, `ClusterStatus`, or `BackupReply`, depending on the call.
   case answered([UInt8])
   case failed(CallFailure)
 }
 
-/// Why a call got no answer, and what that means.
+/// An error for a call that completed without a reply.
 package struct CallFailure: Error, Equatable, Sendable {
   package enum Reason: Equatable, Sendable {
-    /// No endpoint could be connected to.
+    /// The client couldn't connect to any endpoint.
     case unreachable
-    /// Nodes answer, but none of them serves: no leader, or no quorum.
+    /// Nodes are reachable but have no leader or no quorum.
     case noQuorum
     case timedOut
-    /// The session ended before the request was answered.
+    /// The session ended before the reply arrived.
     case sessionEnded
-    /// The application wants the answer no more.
+    /// The application canceled the call.
     case cancelled
     case closed
   }
@@ -64,9 +64,9 @@ package struct CallFailure: Error, Equatable, Sendable {
   package let reason: Reason
   /// Whether a mutating request may have had, or may still have, an effect.
   package let mayHaveExecuted: Bool
-  /// What each endpoint last said, in the order in which they were given.
+  /// The most recent failure of each endpoint, in configuration order.
   package let endpoints: [EndpointReport]
-  /// The name under which the cluster may know what became of it, where a session gave it one.
+  /// The session and sequence number for looking up the outcome, if the call was assigned them.
   package let request: Outcome?
 
   package init(
@@ -81,13 +81,13 @@ package struct CallFailure: Error, Equatable, Sendable {
     self.request = request
   }
 
-  /// A call that came after the client was closed.
+  /// The failure for a call made after the client was closed.
   package static let closed = CallFailure(reason: .closed, mayHaveExecuted: false)
 }
 
-/// How it stands with one endpoint.
+/// An endpoint's address and most recent failure.
 package struct EndpointReport: Equatable, Sendable {
   package let address: String
-  /// What went wrong last; nil if it is connected or was not tried.
+  /// The most recent error message, or `nil` if the endpoint is healthy or hasn't been tried.
   package let failure: String?
 }

@@ -1,18 +1,17 @@
-/// What the machine asks of the world.
+/// The actions that a `ClientMachine` requests from its driver.
 package struct ClientEffects: Equatable, Sendable {
-  /// Connections to make: to the endpoint of that index, under that name.
+  /// The connections to open, each with its assigned ID and endpoint index.
   package var connects: [(link: LinkID, endpoint: Int)] = []
-  /// Bytes to send; one item a link, as far as nothing came between.
+  /// The bytes to send, with consecutive writes to the same connection coalesced.
   package var sends: [(link: LinkID, bytes: [UInt8])] = []
   package var closes: [LinkID] = []
-  /// Calls that are over, with how often each was sent.
+  /// The completed calls and the number of times each was sent.
   package var results: [(call: CallID, result: CallResult, sendCount: Int)] = []
-  /// What the application should know, in order.
+  /// The notifications to deliver to the application, in order.
   package var notices: [ClientNotice] = []
 
   package init() {}
 
-  /// Whether nothing is asked.
   package var isEmpty: Bool {
     sends.isEmpty && results.isEmpty && notices.isEmpty && closes.isEmpty && connects.isEmpty
   }
@@ -23,7 +22,7 @@ package struct ClientEffects: Equatable, Sendable {
       && left.results.elementsEqual(right.results, by: ==) && left.notices == right.notices
   }
 
-  /// Lets `body` append to what goes out on a link, behind what does so already.
+  /// Calls `body` to append bytes to a connection's pending output.
   mutating func send(on link: LinkID, _ body: (inout [UInt8]) -> Void) {
     if sends.last?.link != link { sends.append((link, [])) }
     body(&sends[sends.count - 1].bytes)

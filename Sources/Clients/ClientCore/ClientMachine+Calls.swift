@@ -1,62 +1,62 @@
 import RoostBase
 import RoostWire
 
-/// Calls: how they are sent, answered, tried again and ended.
+/// Sending, retrying, and completing calls.
 extension ClientMachine {
   // MARK: Queues
 
-  /// Puts a call that is to be sent into its queue.
+  /// Adds an unsent call to the appropriate queue.
   mutating func enqueue(_ id: CallID) {
     guard let call = calls[id] else { return }
-    if let pinned = call.pinned {
+    if let pinned = call.pinnedEndpoint {
       move(id, to: .pinned(pinned))
     } else if needsSequenceNumber(call) {
-      move(id, to: .held)
+      move(id, to: .awaitingSequence)
     } else {
       move(id, to: .waiting)
     }
   }
 
-  mutating func move(_ id: CallID, to place: PendingCall.Location) {
-    guard let old = calls[id]?.location else { return }
-    switch old {
+  mutating func move(_ id: CallID, to location: PendingCall.Location) {
+    guard let oldLocation = calls[id]?.location else { return }
+    switch oldLocation {
     case .none: break
-    case .waiting: calls.remove(id, from: &waiting)
-    case .held: calls.remove(id, from: &held)
-    case .paused: calls.remove(id, from: &paused)
+    case .waiting: calls.remove(id, from: &sendQueue)
+    case .awaitingSequence: calls.remove(id, from: &awaitingSequence)
+    case .awaitingRetry: calls.remove(id, from: &retryQueue)
     case .parked:
-      if let index = calls[id]?.queuedAt { endpoints[index].listenerCount -= 1 }
-      calls.remove(id, from: &parked)
+      if let index = calls[id]?.queuedEndpoint { endpoints[index].listenerCount -= 1 }
+      calls.remove(id, from: &parkedQueue)
     case .pinned(let index): calls.remove(id, from: &endpoints[index].pinned)
-    case .sent(let index): calls.remove(id, from: &endpoints[index].sent)
+    case .sent(let index): calls.remove(id, from: &endpoints[index].inFlight)
     }
-    calls[id]?.location = place
-    switch place {
+    calls[id]?.location = location
+    switch location {
     case .none: break
-    case .waiting: calls.append(id, to: &waiting)
-    case .held: calls.append(id, to: &held)
-    case .paused: calls.append(id, to: &paused)
+    case .waiting: calls.append(id, to: &sendQueue)
+    case .awaitingSequence: calls.append(id, to: &awaitingSequence)
+    case .awaitingRetry: calls.append(id, to: &retryQueue)
     case .parked:
-      if let index = calls[id]?.queuedAt { endpoints[index].listenerCount += 1 }
-      calls.append(id, to: &parked)
+      if let index = calls[id]?.queuedEndpoint { endpoints[index].listenerCount += 1 }
+      calls.append(id, to: &parkedQueue)
     case .pinned(let index): calls.append(id, to: &endpoints[index].pinned)
-    case .sent(let index): calls.append(id, to: &endpoints[index].sent)
+    case .sent(let index): calls.append(id, to: &endpoints[index].inFlight)
     }
   }
 
   // MARK: Sending
 
-  mutating func sendWaiting(now: Instant, into effects: inout ClientEffects) {
+  mutating func sendQueuedCalls(now: Instant, into effects: inout ClientEffects) {
     for index in endpoints.indices {
       guard endpoints[index].isOpen, let link = endpoints[index].link else { continue }
       while let id = calls.first(of: endpoints[index].pinned) {
         send(id, to: index, on: link, now: now, into: &effects)
       }
-      guard index == preferred else { continue }
-      while let id = calls.first(of: waiting) {
+      guard index == preferredIndex else { continue }
+      while let id = calls.first(of: sendQueue) {
         send(id, to: index, on: link, now: now, into: &effects)
       }
-      while let id = calls.first(of: held), assignSequenceNumber(for: id) {
+      while let id = calls.first(of: awaitingSequence), assignSequenceNumber(for: id) {
         send(id, to: index, on: link, now: now, into: &effects)
       }
     }
@@ -69,13 +69,14 @@ extension ClientMachine {
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    // The clock of silence runs from the question, not from the last answer.
+    // On an idle connection, measure the idle timeout from this request, not from the last
+    // response.
     if !endpoints[index].isBusy { endpoints[index].lastReceivedAt = now }
     move(id, to: .sent(index))
     if calls[id]?.sentAt == nil { calls[id]?.sentAt = now }
     calls[id]?.sendCount += 1
     if calls[id]?.isCommand == true, calls[id]?.identity == nil {
-      let identity = unnumberedIdentity(for: id, through: index, now: now)
+      let identity = unsequencedIdentity(for: id, through: index, now: now)
       calls[id]?.identity = identity
     }
     guard let call = calls[id] else { return }
@@ -86,29 +87,30 @@ extension ClientMachine {
     }
   }
 
-  private mutating func unnumberedIdentity(
+  private mutating func unsequencedIdentity(
     for id: CallID,
     through index: Int,
     now: Instant
   ) -> RequestIdentity {
-    if calls[id]?.isIdempotent == true, case .open(let open) = session {
-      // May be repeated freely, so it takes no number.
-      let first = SequenceNumber(open.window.firstIncomplete)
-      return .session(open.id, .zero, firstIncomplete: first)
+    if calls[id]?.isIdempotent == true, case .open(let activeSession) = session {
+      // Idempotent commands don't need a sequence number.
+      let firstIncomplete = SequenceNumber(activeSession.window.firstIncomplete)
+      return .session(activeSession.id, .zero, firstIncomplete: firstIncomplete)
     }
     let oneShot = OneShotID(random: &random)
-    let left = calls[id]?.deadline.nanoseconds(since: now) ?? 0
-    // Two seconds more than the call has left: a retry at the last moment is still the same request.
-    let wanted = left.addingReportingOverflow(2_000_000_000)
+    let remainingNanoseconds = calls[id]?.deadline.nanoseconds(since: now) ?? 0
+    // Expire two seconds after the call's deadline so that a last-moment retry is still
+    // deduplicated.
+    let paddedLifetime = remainingNanoseconds.addingReportingOverflow(2_000_000_000)
     let limit = settings.oneShotLifetime.wholeNanoseconds
-    let lifetime = wanted.overflow ? limit : min(wanted.partialValue, limit)
+    let lifetime = paddedLifetime.overflow ? limit : min(paddedLifetime.partialValue, limit)
     let time = endpoints[index].clusterTime(now: now)
     return .oneShot(oneShot, expiry: ClusterTime(time.rawValue &+ lifetime))
   }
 
-  // MARK: Answers
+  // MARK: Responses
 
-  /// An answer came, from whatever link the question went over.
+  /// Completes or retries a call based on a response from any endpoint.
   mutating func handleResponse(
     _ id: CallID,
     _ body: [UInt8],
@@ -117,8 +119,10 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     guard let call = calls[id] else { return }
-    // The answer to what is asked of one endpoint alone is no reply.
-    if call.pinned != nil { return finish(id, with: .answered(body), now: now, into: &effects) }
+    // Responses to pinned calls aren't encoded as `Reply`, so pass them through unparsed.
+    if call.pinnedEndpoint != nil {
+      return finish(id, with: .answered(body), now: now, into: &effects)
+    }
     guard let failure = Self.failure(in: body) else {
       return didSucceed(id, body, from: index, now: now, into: &effects)
     }
@@ -127,48 +131,51 @@ extension ClientMachine {
       .replicaTooStale:
       retry(id, after: failure, from: index, now: now)
     case .timedOut:
-      // It stands in the log of a node whose disk is full, and may be committed at any time.
-      calls[id]?.isUncertain = true
+      // The request is in the log of a node whose disk is full and may still commit at any time.
+      calls[id]?.hasUnknownOutcome = true
       finish(id, .timedOut, now: now, into: &effects)
-    case .oneShotExpired where !call.isUncertain, .oneShotTooFarAhead where !call.isUncertain:
-      // The node's idea of the cluster's time was old, or that time stood still since without a leader. Nothing was executed under
-      // this name, so another may be taken.
+    case .oneShotExpired where !call.hasUnknownOutcome,
+      .oneShotTooFarAhead where !call.hasUnknownOutcome:
+      // The cluster time estimate was wrong, because the node was stale or the clock paused while
+      // there was no leader. Nothing was executed under this identity, so retry with a new one.
       endpoints[index].clusterTime = ClusterTime(failure.detail)
       endpoints[index].openedAt = now
       calls[id]?.identity = nil
-      pause(id, now: now)
+      scheduleRetry(id, now: now)
     case .oneShotTooFarAhead:
-      // An earlier copy may be on its way, and be taken once the cluster's time has come so far.
-      pause(id, now: now)
+      // Keep the identity. An earlier attempt may still be in flight and could be accepted once
+      // cluster time catches up.
+      scheduleRetry(id, now: now)
     case .oneShotExpired:
-      // An earlier attempt may have been executed, and is forgotten by now.
+      // An earlier attempt may have been executed, but its deduplication record has expired.
       finish(id, .timedOut, now: now, into: &effects)
     case .sessionExpired where call.isCommand:
-      // What this copy asked was not done; of an earlier one nobody knows.
+      // This attempt wasn't executed, so only earlier attempts can make the outcome unknown.
       move(id, to: .none)
-      sessionEnded(for: call, now: now, into: &effects)
+      handleSessionExpired(for: call, now: now, into: &effects)
       finish(id, .sessionEnded, now: now, into: &effects)
     case .diskFull where call.mayBeInLog, .overloaded where call.mayBeInLog,
       .windowExceeded where call.mayBeInLog:
-      // This copy was refused; an earlier one may be in the log, and only its own reply says so.
-      pause(id, now: now)
+      // This attempt was rejected, but an earlier one may be in the log. Retry to learn its
+      // outcome.
+      scheduleRetry(id, now: now)
     case .diskFull where call.release != nil, .overloaded where call.release != nil:
-      // Others wait for the lock as long as this session lives.
-      pause(id, now: now)
-    case .rateLimited: pause(id, now: now)
+      // Keep retrying, or the lock would block waiters for the rest of the session.
+      scheduleRetry(id, now: now)
+    case .rateLimited: scheduleRetry(id, now: now)
     case .storedReplyLimit where call.request != nil:
-      renumber(id)
-      pause(id, now: now)
-    case .alreadyAcknowledged where call.queuedAt != nil:
-      // Its place in the queue is gone, and it holds nothing.
-      let gone = Reply.failure(Failure(.lockTimedOut)).encoded()
-      finish(id, with: .answered(gone), now: now, into: &effects)
+      refreshAcknowledgment(id)
+      scheduleRetry(id, now: now)
+    case .alreadyAcknowledged where call.queuedEndpoint != nil:
+      // The request left the lock's wait queue without acquiring the lock.
+      let timeoutReply = Reply.failure(Failure(.lockTimedOut)).encoded()
+      finish(id, with: .answered(timeoutReply), now: now, into: &effects)
     default:
       finish(id, with: .answered(body), now: now, into: &effects)
     }
   }
 
-  /// The failure that a reply is, if it is one.
+  /// Decodes an error reply, or returns `nil` if the reply indicates success.
   private static func failure(in body: [UInt8]) -> Failure? {
     guard body.count >= 2, body[0] != 0 || body[1] != 0 else { return nil }
     return try? Failure(decodingAll: body)
@@ -193,56 +200,57 @@ extension ClientMachine {
     from index: Int,
     now: Instant
   ) {
-    if failure.code.execution == .unknown { calls[id]?.isUncertain = true }
+    if failure.code.execution == .unknown { calls[id]?.hasUnknownOutcome = true }
     if [.noQuorum, .notLeader, .replicaTooStale].contains(failure.code) {
-      if calls[id]?.withoutQuorumSince == nil, calls[id]?.queuedAt == nil {
-        calls[id]?.withoutQuorumSince = now
+      if calls[id]?.noQuorumSince == nil, calls[id]?.queuedEndpoint == nil {
+        calls[id]?.noQuorumSince = now
         deadlines.set(id, at: now.advanced(by: settings.quorumTimeout))
       }
       endpoints[index].failure = failure.code.message
     } else {
-      calls[id]?.withoutQuorumSince = nil
+      calls[id]?.noQuorumSince = nil
     }
-    pause(id, now: now)
+    scheduleRetry(id, now: now)
     if failure.code == .notLeader, failure.detail != 0 {
       prefer(NodeID(failure.detail))
-    } else if index == preferred {
-      preferred = (preferred + 1) % endpoints.count
+    } else if index == preferredIndex {
+      preferredIndex = (preferredIndex + 1) % endpoints.count
     }
   }
 
-  private mutating func pause(_ id: CallID, now: Instant) {
+  private mutating func scheduleRetry(_ id: CallID, now: Instant) {
     calls[id]?.retryAt = now.advanced(by: settings.retryDelay)
-    move(id, to: .paused)
+    move(id, to: .awaitingRetry)
   }
 
-  mutating func resumePausedCalls(now: Instant) {
-    while let id = calls.first(of: paused), let call = calls[id], now >= call.retryAt {
-      move(id, to: call.pinned.map { .pinned($0) } ?? .waiting)
+  mutating func enqueueDueRetries(now: Instant) {
+    while let id = calls.first(of: retryQueue), let call = calls[id], now >= call.retryAt {
+      move(id, to: call.pinnedEndpoint.map { .pinned($0) } ?? .waiting)
     }
   }
 
-  // MARK: Ends
+  // MARK: Completion
 
-  /// Looks at every call whose time has come: a deadline, the end of patience, or a long wait for a lock.
+  /// Handles expired call deadlines, quorum timeouts, and resend timers for queued acquires.
   mutating func processDeadlines(now: Instant, into effects: inout ClientEffects) {
-    while let alarm = deadlines.first, now >= alarm.time {
+    while let timer = deadlines.first, now >= timer.time {
       deadlines.removeFirst()
-      guard let call = calls[alarm.call] else { continue }
+      guard let call = calls[timer.call] else { continue }
       if now >= call.deadline {
         if case .sent(let index) = call.location { endpoints[index].hasOverdueResponse = true }
-        finish(alarm.call, .timedOut, now: now, into: &effects)
-      } else if let since = call.withoutQuorumSince,
+        finish(timer.call, .timedOut, now: now, into: &effects)
+      } else if let since = call.noQuorumSince,
         now >= since.advanced(by: settings.quorumTimeout)
       {
-        finish(alarm.call, .noQuorum, now: now, into: &effects)
+        finish(timer.call, .noQuorum, now: now, into: &effects)
       } else if call.location == .parked {
-        resendParked(alarm.call, now: now)
+        resendParked(timer.call, now: now)
       }
     }
   }
 
-  /// Ends calls that went nowhere, once it has been tried often enough.
+  /// Fails the calls pinned to a failed endpoint and any that have exhausted their connection
+  /// attempts.
   mutating func failUnreachableCalls(_ index: Int, now: Instant, into effects: inout ClientEffects)
   {
     while let id = calls.first(of: endpoints[index].pinned) {
@@ -250,12 +258,12 @@ extension ClientMachine {
     }
     guard let limit = settings.unreachableRounds else { return }
     let rounds = completedRounds
-    for queue in [waiting, held, paused] {
+    for queue in [sendQueue, awaitingSequence, retryQueue] {
       var next = calls.first(of: queue)
       while let id = next {
         next = calls.next(after: id)
-        // An acquire that stands in a queue has been heard: it waits for the cluster as it waits for the lock.
-        guard let call = calls[id], rounds >= call.rounds + limit, call.queuedAt == nil else {
+        // An acquire that is already in a lock's wait queue keeps waiting through an outage.
+        guard let call = calls[id], rounds >= call.rounds + limit, call.queuedEndpoint == nil else {
           continue
         }
         finish(id, .unreachable, now: now, into: &effects)
@@ -267,9 +275,10 @@ extension ClientMachine {
     let call = calls[id]
     var isSent = false
     if case .sent = call?.location { isSent = true }
-    // An acquire that waited holds nothing once its session is over.
-    let isOver = reason == .sessionEnded && call?.queuedAt != nil
-    let isUncertain = !isOver && (isSent || call?.isUncertain == true || call?.queuedAt != nil)
+    // A queued acquire can't hold a lock after its session ends, so its outcome is known.
+    let isExpiredWaiter = reason == .sessionEnded && call?.queuedEndpoint != nil
+    let isUncertain =
+      !isExpiredWaiter && (isSent || call?.hasUnknownOutcome == true || call?.queuedEndpoint != nil)
     return CallFailure(
       reason: reason,
       mayHaveExecuted: isUncertain && call?.isMutation == true,
@@ -288,7 +297,7 @@ extension ClientMachine {
     finish(id, with: .failed(failure), now: now, into: &effects)
   }
 
-  /// Ends a call: it leaves its queue, the session takes note, and whoever asked is told.
+  /// Removes a call, updates the session's sequence window, and delivers the result.
   mutating func finish(
     _ id: CallID,
     with result: CallResult,
@@ -306,7 +315,7 @@ extension ClientMachine {
     case .openSession: didOpenSession(call, result, now: now, into: &effects)
     case .renewal: didRenew(call, result, now: now)
     case .renewLeases(let ids): didRenew(ids, call, result, now: now, into: &effects)
-    case .settle(let acquire): didSettle(acquire, call, result, now: now)
+    case .lockCleanup(let acquire): continueCleanup(acquire, call, result, now: now)
     }
   }
 }

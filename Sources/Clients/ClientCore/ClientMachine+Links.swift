@@ -1,9 +1,9 @@
 package import RoostBase
 import RoostWire
 
-/// Links: how they come up, bring bytes and break.
+/// Connection setup, input processing, and failover.
 extension ClientMachine {
-  /// The connection is made; the greeting goes out.
+  /// Starts the handshake on a newly established connection.
   package mutating func didConnect(
     _ link: LinkID,
     now: Instant,
@@ -15,7 +15,7 @@ extension ClientMachine {
     effects.send(on: link) { Hello(role: .client, cluster: .zero).encode(into: &$0) }
   }
 
-  /// The link could not be made, or broke.
+  /// Handles a failed connection attempt or a dropped connection.
   package mutating func didDisconnect(
     _ link: LinkID,
     because reason: String,
@@ -23,11 +23,11 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     guard let index = endpoint(of: link) else { return }
-    fail(index, because: reason, now: now, into: &effects)
+    failEndpoint(index, because: reason, now: now, into: &effects)
     advance(now: now, into: &effects)
   }
 
-  /// Bytes came in on a link.
+  /// Processes bytes received on a connection.
   package mutating func didReceive(
     _ bytes: borrowing Span<UInt8>,
     on link: LinkID,
@@ -39,27 +39,27 @@ extension ClientMachine {
     endpoints[index].isProbePending = false
     endpoints[index].hasOverdueResponse = false
     do throws(WireError) {
-      if endpoints[index].partial.isEmpty {
+      if endpoints[index].partialFrame.isEmpty {
         var input = bytes.extracting(...)
         try processInput(&input, on: link, from: index, now: now, into: &effects)
       } else {
-        var whole = endpoints[index].partial
-        endpoints[index].partial = []
-        whole.append(contentsOf: bytes)
-        var input = whole.span
+        var buffer = endpoints[index].partialFrame
+        endpoints[index].partialFrame = []
+        buffer.append(contentsOf: bytes)
+        var input = buffer.span
         try processInput(&input, on: link, from: index, now: now, into: &effects)
       }
     } catch {
       effects.closes.append(link)
-      let reason = "it does not speak the protocol: \(error)"
-      fail(index, because: reason, now: now, into: &effects)
+      let reason = "protocol error: \(error)"
+      failEndpoint(index, because: reason, now: now, into: &effects)
     }
     advance(now: now, into: &effects)
   }
 
   private func endpoint(of link: LinkID) -> Int? { endpoints.firstIndex { $0.link == link } }
 
-  /// Takes in whole frames, and keeps the beginning of one that is not.
+  /// Processes all complete frames and buffers any trailing partial frame.
   private mutating func processInput(
     _ input: inout Span<UInt8>,
     on link: LinkID,
@@ -76,34 +76,37 @@ extension ClientMachine {
     {
       let body = try input.readBytes(header.bodyByteCount)
       switch header.kind {
-      case .reply: try didReply(header.correlationID, body, from: index, now: now, into: &effects)
+      case .reply:
+        try dispatchReply(header.correlationID, body, from: index, now: now, into: &effects)
       case .event:
         let event = try Event(decodingAll: body)
         handleEvent(event, of: header.correlationID, now: now, into: &effects)
       default: throw .invalid("frame kind")
       }
     }
-    if endpoints[index].link == link, !input.isEmpty { endpoints[index].partial = input.copied() }
+    if endpoints[index].link == link, !input.isEmpty {
+      endpoints[index].partialFrame = input.copied()
+    }
   }
 
-  private mutating func didReply(
-    _ correlation: UInt64,
+  private mutating func dispatchReply(
+    _ correlationID: UInt64,
     _ body: [UInt8],
     from index: Int,
     now: Instant,
     into effects: inout ClientEffects
   ) throws(WireError) {
-    if correlation == 0 {
+    if correlationID == 0 {
       handleProbeReply(body, from: index, into: &effects)
-    } else if correlation & Self.watchCorrelationBit != 0 {
-      let number = correlation & ~Self.watchCorrelationBit
-      try handleWatchResponse(number, body, from: index, now: now, into: &effects)
+    } else if correlationID & Self.watchCorrelationBit != 0 {
+      let wireID = correlationID & ~Self.watchCorrelationBit
+      try handleWatchResponse(wireID, body, from: index, now: now, into: &effects)
     } else {
-      handleResponse(CallID(correlation), body, from: index, now: now, into: &effects)
+      handleResponse(CallID(correlationID), body, from: index, now: now, into: &effects)
     }
   }
 
-  /// A node that has heard of no leader for long knows nothing new: its watches go on elsewhere.
+  /// Fails over watches and queued acquires if the node has been without a leader for too long.
   private mutating func handleProbeReply(
     _ body: [UInt8],
     from index: Int,
@@ -114,8 +117,8 @@ extension ClientMachine {
       status.nanosecondsSinceContact > settings.quorumTimeout.wholeNanoseconds
     else { return }
     endpoints[index].failure = ErrorCode.noQuorum.message
-    if index == preferred { preferred = (preferred + 1) % endpoints.count }
-    moveWatches(from: index, into: &effects)
+    if index == preferredIndex { preferredIndex = (preferredIndex + 1) % endpoints.count }
+    failOverWatches(from: index, into: &effects)
     resendParked(for: index)
   }
 
@@ -129,10 +132,10 @@ extension ClientMachine {
     case .watch(let event): handleWatchEvent(event, now: now, into: &effects)
     case .lockResolved(let sequence, let reply):
       guard isOpen(SessionID(session)) else { return }
-      didResolve(sequence, reply, now: now, into: &effects)
+      completeParkedAcquire(sequence, reply, now: now, into: &effects)
     case .lockLost(let token, let name):
       guard isOpen(SessionID(session)) else { return }
-      didLose(token, name, into: &effects)
+      handleForcedRelease(token, name, into: &effects)
     }
   }
 
@@ -142,13 +145,13 @@ extension ClientMachine {
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    guard reply.verdict == .accepted else {
+    guard reply.result == .accepted else {
       if let link = endpoints[index].link { effects.closes.append(link) }
       let reason =
-        reply.verdict == .notEncrypted
-        ? "it takes TLS alone: name the authority of its certificate (--tls-ca)"
-        : "it refused the connection: \(reply.verdict)"
-      return fail(index, because: reason, now: now, into: &effects)
+        reply.result == .notEncrypted
+        ? "server requires TLS; specify its CA certificate (--tls-ca)"
+        : "server rejected the handshake: \(reply.result)"
+      return failEndpoint(index, because: reason, now: now, into: &effects)
     }
     endpoints[index].state = .open
     endpoints[index].node = reply.node
@@ -158,35 +161,39 @@ extension ClientMachine {
     if let link = endpoints[index].link { sendToken(on: link, into: &effects) }
   }
 
-  /// A link is gone: what was sent over it is unanswered, and the next endpoint is preferred.
-  mutating func fail(
+  /// Marks an endpoint as failed and moves its calls and watches to the next endpoint.
+  mutating func failEndpoint(
     _ index: Int,
     because reason: String,
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    endpoints[index].becomeIdle()
+    endpoints[index].resetConnection()
     endpoints[index].failureCount += 1
     endpoints[index].failure = reason
     endpoints[index].retryAt = now.advanced(by: .milliseconds(100))
-    if index == preferred { preferred = (preferred + 1) % endpoints.count }
+    if index == preferredIndex { preferredIndex = (preferredIndex + 1) % endpoints.count }
     requeueSentCalls(from: index)
     resendParked(for: index)
-    moveWatches(from: index, into: &effects)
+    failOverWatches(from: index, into: &effects)
     failUnreachableCalls(index, now: now, into: &effects)
   }
 
-  /// Everything that was sent to an endpoint is to be sent again, before what came later.
+  /// Requeues an endpoint's in-flight calls ahead of those that haven't been sent yet.
   private mutating func requeueSentCalls(from index: Int) {
     var pinned: [CallID] = []
-    var next = calls.first(of: endpoints[index].sent)
+    var next = calls.first(of: endpoints[index].inFlight)
     while let id = next {
       next = calls.next(after: id)
-      calls[id]?.isUncertain = true
-      if calls[id]?.pinned == nil { calls[id]?.location = .waiting } else { pinned.append(id) }
+      calls[id]?.hasUnknownOutcome = true
+      if calls[id]?.pinnedEndpoint == nil {
+        calls[id]?.location = .waiting
+      } else {
+        pinned.append(id)
+      }
     }
     for id in pinned { move(id, to: .pinned(index)) }
-    calls.prepend(&endpoints[index].sent, to: &waiting)
+    calls.prepend(&endpoints[index].inFlight, to: &sendQueue)
   }
 
   mutating func expireLinks(now: Instant, into effects: inout ClientEffects) {
@@ -196,39 +203,40 @@ extension ClientMachine {
       }
       if endpoints[index].isOpen, !endpoints[index].isProbePending {
         endpoints[index].isProbePending = true
-        // Correlation 0 is no call: whatever comes back is the sign of life.
+        // Send a liveness probe. No call uses correlation ID 0, and any response counts.
         effects.send(on: link) { $0.appendFrame(.status, correlationID: 0) { _ in } }
       } else {
         effects.closes.append(link)
-        fail(index, because: "no answer in time", now: now, into: &effects)
+        failEndpoint(index, because: "timed out", now: now, into: &effects)
       }
     }
   }
 
-  /// Whether calls that are not under way want to go to an endpoint.
+  /// Returns whether any calls or watches are waiting to be sent to the endpoint.
   func needsConnection(_ index: Int) -> Bool {
     if !endpoints[index].pinned.isEmpty { return true }
-    guard index == preferred else { return false }
-    return !(waiting.isEmpty && held.isEmpty && paused.isEmpty && idleWatches.isEmpty)
+    guard index == preferredIndex else { return false }
+    return
+      !(sendQueue.isEmpty && awaitingSequence.isEmpty && retryQueue.isEmpty && idleWatches.isEmpty)
   }
 
-  mutating func connectWhereNeeded(now: Instant, into effects: inout ClientEffects) {
+  mutating func connectIfNeeded(now: Instant, into effects: inout ClientEffects) {
     for index in endpoints.indices
     where endpoints[index].link == nil && now >= endpoints[index].retryAt && needsConnection(index)
     {
-      lastLink += 1
-      let link = LinkID(lastLink)
+      lastLinkID += 1
+      let link = LinkID(lastLinkID)
       endpoints[index].link = link
       endpoints[index].state = .connecting(since: now)
       effects.connects.append((link, index))
     }
   }
 
-  /// Sends calls to the endpoint of that member from now on, if it is known which one that is.
+  /// Makes the given node's endpoint the preferred one, if its endpoint is known.
   mutating func prefer(_ node: NodeID) {
     guard node != .zero, let index = endpoints.firstIndex(where: { $0.node == node }) else {
       return
     }
-    preferred = index
+    preferredIndex = index
   }
 }

@@ -1,51 +1,53 @@
 package import RoostBase
 import RoostWire
 
-/// An acquire that nobody wants any more, but that the cluster may have executed or may execute yet; or a grant whose release
-/// got no answer.
+/// A lock request that the client must clean up in the background.
+///
+/// This is either a failed or canceled acquire that the cluster may still execute, or a grant whose
+/// release got no reply.
 struct AbandonedAcquire: Equatable, Sendable {
   let sequence: SequenceNumber
-  /// The lock's name, if it asked for one alone.
+  /// The lock's name, or empty if the request covers several locks.
   let name: [UInt8]
 }
 
 /// A grant that the application holds.
 struct HeldGrant: Sendable {
   let token: UInt64
-  /// The locks that it still has of those that it was given.
+  /// The names of the grant's locks that haven't been released.
   var names: [[UInt8]]
 }
 
-/// Locks: acquires that wait, and acquires that nobody wants any more.
+/// Tracking of queued acquires, abandoned acquires, and held grants.
 extension ClientMachine {
-  // MARK: Waiting
+  // MARK: Queued acquires
 
-  /// The acquire stands in its queues: an event will say what became of it, over the link that it was sent on.
+  /// Parks a queued acquire until its result arrives as an event on the same connection.
   mutating func park(_ id: CallID, at index: Int, now: Instant) {
     guard let request = calls[id]?.request else { return }
-    calls[id]?.queuedAt = index
-    calls[id]?.withoutQuorumSince = nil
+    calls[id]?.queuedEndpoint = index
+    calls[id]?.noQuorumSince = nil
     parkedCalls[request.sequence] = id
     move(id, to: .parked)
-    updateWindow(of: request.session) { $0.yield(request.sequence) }
-    guard case .open(let open) = session else { return }
-    // An event may be lost with the node that was to send it.
-    deadlines.set(id, at: now.advanced(by: max(open.ttl, .seconds(10))))
+    updateWindow(of: request.session) { $0.markSkippable(request.sequence) }
+    guard case .open(let activeSession) = session else { return }
+    // Resend periodically, because the event can be lost if the node fails.
+    deadlines.set(id, at: now.advanced(by: max(activeSession.ttl, .seconds(10))))
   }
 
-  /// Acquires whose news would have come from that endpoint ask where they stand, elsewhere.
+  /// Resends the acquires that were waiting for an event from the given endpoint.
   mutating func resendParked(for index: Int) {
-    var next = calls.first(of: parked)
+    var next = calls.first(of: parkedQueue)
     while let id = next {
       next = calls.next(after: id)
-      if calls[id]?.queuedAt == index { move(id, to: .waiting) }
+      if calls[id]?.queuedEndpoint == index { move(id, to: .waiting) }
     }
   }
 
   mutating func resendParked(_ id: CallID, now: Instant) { move(id, to: .waiting) }
 
-  /// An acquire waits no longer.
-  mutating func didResolve(
+  /// Completes a parked acquire with its final reply.
+  mutating func completeParkedAcquire(
     _ sequence: SequenceNumber,
     _ reply: Reply,
     now: Instant,
@@ -55,32 +57,35 @@ extension ClientMachine {
     finish(id, with: .answered(reply.encoded()), now: now, into: &effects)
   }
 
-  // MARK: Giving up
+  // MARK: Abandoned acquires
 
-  /// Sees to it that an acquire which was given up neither holds nor awaits anything.
-  mutating func settle(_ acquire: Acquire, _ request: Outcome, now: Instant) {
+  /// Starts cleaning up an abandoned acquire by looking up its outcome.
+  mutating func cleanUp(_ acquire: Acquire, _ request: Outcome, now: Instant) {
     guard isOpen(request.session) else { return }
     let name = acquire.targets.count == 1 ? acquire.targets[0].name : []
     let acquire = AbandonedAcquire(sequence: request.sequence, name: name)
-    settle(acquire, with: .outcome(request), now: now)
+    cleanUp(acquire, with: .outcome(request), now: now)
   }
 
-  /// Goes on to release a grant whose holder did not wait for the answer: the session keeps it for as long as this client lives.
-  mutating func settle(_ release: Release, _ request: Outcome, now: Instant) {
+  /// Retries an unacknowledged release in the background.
+  ///
+  /// Otherwise, the session would hold the lock for the lifetime of the client.
+  mutating func cleanUp(_ release: Release, _ request: Outcome, now: Instant) {
     guard isOpen(request.session) else { return }
-    drop(release.token, release.name)
+    removeHeldLock(release.token, release.name)
     let grant = AbandonedAcquire(sequence: request.sequence, name: release.name)
-    settle(grant, with: .release(release), now: now)
+    cleanUp(grant, with: .release(release), now: now)
   }
 
-  private mutating func settle(_ acquire: AbandonedAcquire, with command: Command, now: Instant) {
-    guard case .open(let open) = session else { return }
-    let patience = now.advanced(by: open.ttl)
-    _ = add(.command(command), for: .settle(acquire), deadline: patience, now: now)
+  private mutating func cleanUp(_ acquire: AbandonedAcquire, with command: Command, now: Instant) {
+    guard case .open(let activeSession) = session else { return }
+    let deadline = now.advanced(by: activeSession.ttl)
+    _ = add(.command(command), for: .lockCleanup(acquire), deadline: deadline, now: now)
   }
 
-  /// Goes on according to what is known now: what was aborted is over, what waits is cancelled, what holds is released.
-  mutating func didSettle(
+  /// Continues cleanup by releasing the lock if it was granted, or canceling the request if it may
+  /// still be queued.
+  mutating func continueCleanup(
     _ acquire: AbandonedAcquire,
     _ call: PendingCall,
     _ result: CallResult,
@@ -88,44 +93,45 @@ extension ClientMachine {
   ) {
     guard case .command(let command) = call.kind else { return }
     guard case .answered(let body) = result else {
-      // As long as the session lives, so may the claim.
-      return settle(acquire, with: command, now: now)
+      // The request may hold the lock until the session ends, so keep retrying.
+      return cleanUp(acquire, with: command, now: now)
     }
     switch try? Reply(decodingAll: body) {
     case .outcome(.executed(.lock(.granted(let token)))), .lock(.granted(let token)):
       let release = Release(token: token, name: acquire.name)
-      settle(acquire, with: .release(release), now: now)
-    case .outcome(.waiting), .outcome(.forgotten):
-      settle(acquire, with: .cancelAcquire(acquire.sequence), now: now)
+      cleanUp(acquire, with: .release(release), now: now)
+    case .outcome(.waiting), .outcome(.discarded):
+      cleanUp(acquire, with: .cancelAcquire(acquire.sequence), now: now)
     default: break
     }
   }
 
-  // MARK: Holding
+  // MARK: Held grants
 
-  /// Until when the session, and with it every grant, is surely alive by this client's clock; nil without a session.
+  /// The local time until which the session and its grants are known to be valid, or `nil` if no
+  /// session is open.
   package var validityDeadline: Instant? {
-    if case .open(let open) = session { open.validUntil } else { nil }
+    if case .open(let activeSession) = session { activeSession.validUntil } else { nil }
   }
 
-  /// Whether a grant is held, as far as this client can prove.
+  /// Returns whether the grant with the given fencing token is known to be held.
   package func holds(_ token: UInt64) -> Bool { heldGrants.contains { $0.token == token } }
 
-  /// When holders must be told that nothing is proven any more.
-  func lockLossDeadline(_ open: OpenClientSession) -> Instant {
-    let lead = (settings.lockLossMargin ?? open.ttl / 10).wholeNanoseconds
-    let end = open.validUntil.nanoseconds
-    return Instant(nanoseconds: end > lead ? end - lead : 0)
+  /// Returns the time at which grants must be reported as lost unless the session is renewed.
+  func lockLossDeadline(_ activeSession: OpenClientSession) -> Instant {
+    let margin = (settings.lockLossMargin ?? activeSession.ttl / 10).wholeNanoseconds
+    let expiry = activeSession.validUntil.nanoseconds
+    return Instant(nanoseconds: expiry > margin ? expiry - margin : 0)
   }
 
-  /// Keeps count of what is held, and of the session's end, by what the application's own commands were answered.
+  /// Updates the latest revision, held grants, and session state from an application call's result.
   mutating func recordResult(
     _ call: PendingCall,
     _ result: CallResult,
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    guard case .answered(let body) = result, call.pinned == nil else { return }
+    guard case .answered(let body) = result, call.pinnedEndpoint == nil else { return }
     if let revision = Reply.revision(in: body) { newestRevision = max(newestRevision, revision) }
     guard case .command(let command) = call.kind else { return }
     switch command {
@@ -150,7 +156,7 @@ extension ClientMachine {
     guard let request = call.request, isOpen(request.session) else {
       return effects.notices.append(.lockLost(token: token, .sessionEnded))
     }
-    // A lock that is taken once more has its token already.
+    // A reentrant acquire returns the existing token.
     guard !holds(token) else { return }
     heldGrants.append(HeldGrant(token: token, names: names))
     heldGrants.sort { $0.token < $1.token }
@@ -158,35 +164,39 @@ extension ClientMachine {
 
   private mutating func didRelease(_ release: Release, _ reply: Reply?) {
     switch reply {
-    case .released(depth: 0), .failure: drop(release.token, release.name)
+    case .released(depth: 0), .failure: removeHeldLock(release.token, release.name)
     default: return
     }
   }
 
-  private mutating func drop(_ token: UInt64, _ name: [UInt8]) {
-    guard let place = heldGrants.firstIndex(where: { $0.token == token }) else { return }
-    heldGrants[place].names.removeAll { $0 == name }
-    if name.isEmpty || heldGrants[place].names.isEmpty { heldGrants.remove(at: place) }
+  private mutating func removeHeldLock(_ token: UInt64, _ name: [UInt8]) {
+    guard let index = heldGrants.firstIndex(where: { $0.token == token }) else { return }
+    heldGrants[index].names.removeAll { $0 == name }
+    if name.isEmpty || heldGrants[index].names.isEmpty { heldGrants.remove(at: index) }
   }
 
-  /// An operator took a grant away; of several locks that were taken together, what is left is worth nothing to their holder.
-  mutating func didLose(_ token: UInt64, _ name: [UInt8], into effects: inout ClientEffects) {
-    guard let place = heldGrants.firstIndex(where: { $0.token == token }) else { return }
-    heldGrants.remove(at: place)
+  /// Handles a forced release, treating the entire grant as lost even if it covers other locks.
+  mutating func handleForcedRelease(
+    _ token: UInt64,
+    _ name: [UInt8],
+    into effects: inout ClientEffects
+  ) {
+    guard let index = heldGrants.firstIndex(where: { $0.token == token }) else { return }
+    heldGrants.remove(at: index)
     effects.notices.append(.lockLost(token: token, .forced))
   }
 
   mutating func expireUnconfirmedGrants(
-    _ open: OpenClientSession,
+    _ activeSession: OpenClientSession,
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    guard !heldGrants.isEmpty, now >= lockLossDeadline(open) else { return }
+    guard !heldGrants.isEmpty, now >= lockLossDeadline(activeSession) else { return }
     dropAllGrants(.unproven, into: &effects)
   }
 
   mutating func dropAllGrants(_ loss: ClientNotice.Loss, into effects: inout ClientEffects) {
-    for hold in heldGrants { effects.notices.append(.lockLost(token: hold.token, loss)) }
+    for grant in heldGrants { effects.notices.append(.lockLost(token: grant.token, loss)) }
     heldGrants = []
   }
 }

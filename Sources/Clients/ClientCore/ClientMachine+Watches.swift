@@ -1,59 +1,62 @@
 package import RoostBase
 package import RoostWire
 
-/// Watches: asked for at one endpoint after another, so that the application sees one sequence without gap or repeat.
+/// Watches that resume on another endpoint after a failure, without gaps or duplicates.
 extension ClientMachine {
-  /// What tells the answer to a watch frame from the answer to a call.
+  /// The correlation ID bit that distinguishes watch responses from call responses.
   static let watchCorrelationBit: UInt64 = 1 << 63
-  /// How often a watch may be asked for before its numbers would meet those of the next one.
-  private static let numberBits: UInt64 = 24
+  /// The number of low bits in a wire ID that count attempts; the high bits hold the `WatchID`.
+  private static let attemptBits: UInt64 = 24
 
-  /// Watches a range, until ``cancelWatch(_:now:into:)`` or a notice that ends it.
+  /// Starts a watch that runs until it is canceled, compacted, or rejected.
   ///
-  /// The number in `wanted` is the machine's business, and ignored.
+  /// The watch ID in `request` is ignored because the client assigns its own.
   package mutating func watch(
-    _ wanted: WatchRequest,
+    _ request: WatchRequest,
     now: Instant,
     into effects: inout ClientEffects
   ) -> WatchID {
-    lastWatch += 1
-    let id = WatchID(lastWatch)
-    watches.append(ClientWatch(id: id, wanted: wanted))
+    lastWatchID += 1
+    let id = WatchID(lastWatchID)
+    watches.append(ClientWatch(id: id, originalRequest: request))
     idleWatches.append(id)
     advance(now: now, into: &effects)
     return id
   }
 
-  /// Ends a watch: nothing more is told of it.
+  /// Cancels a watch, after which it produces no more notices.
   package mutating func cancelWatch(
     _ id: WatchID,
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    guard let place = watchIndex(of: id) else { return }
-    detachWatch(place, into: &effects)
-    watches.remove(at: place)
+    guard let slot = watchIndex(of: id) else { return }
+    detachWatch(slot, into: &effects)
+    watches.remove(at: slot)
     advance(now: now, into: &effects)
   }
 
-  /// The application has read so many bytes of what a watch told, as ``WatchEvent/Change/byteCount`` counts them.
+  /// Records that the application consumed watch data, and resumes the watch if its buffer has
+  /// drained enough.
+  ///
+  /// The size is measured with `WatchEvent.Change.byteCount`.
   package mutating func didRead(
     _ byteCount: Int,
     of id: WatchID,
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    guard let place = watchIndex(of: id) else { return }
-    watches[place].unreadByteCount -= byteCount
-    guard watches[place].state == .behind,
-      watches[place].unreadByteCount <= settings.watchByteBudget / 2
+    guard let slot = watchIndex(of: id) else { return }
+    watches[slot].unreadByteCount -= byteCount
+    guard watches[slot].state == .backpressured,
+      watches[slot].unreadByteCount <= settings.watchByteBudget / 2
     else { return }
-    watches[place].state = .idle
+    watches[slot].state = .idle
     idleWatches.append(id)
     advance(now: now, into: &effects)
   }
 
-  /// Its place in the list, which ascends.
+  /// Returns the index of a watch in `watches`, using binary search.
   private func watchIndex(of id: WatchID) -> Int? {
     var (low, high) = (0, watches.count)
     while low < high {
@@ -63,46 +66,48 @@ extension ClientMachine {
     return low < watches.count && watches[low].id == id ? low : nil
   }
 
-  private func watchIndex(ofNumber number: UInt64) -> Int? {
-    guard let place = watchIndex(of: WatchID(number >> Self.numberBits)) else { return nil }
-    return watches[place].number == number ? place : nil
+  private func watchIndex(forWireID wireID: UInt64) -> Int? {
+    guard let slot = watchIndex(of: WatchID(wireID >> Self.attemptBits)) else { return nil }
+    return watches[slot].wireID == wireID ? slot : nil
   }
 
-  // MARK: Asking
+  // MARK: Registration
 
   mutating func startWatches(now: Instant, into effects: inout ClientEffects) {
     while let first = pausedWatches.first, now >= first.until {
       pausedWatches.removeFirst()
-      guard let place = watchIndex(of: first.id), watches[place].state == .paused else { continue }
-      watches[place].state = .idle
+      guard let slot = watchIndex(of: first.id), watches[slot].state == .paused else { continue }
+      watches[slot].state = .idle
       idleWatches.append(first.id)
     }
-    guard !idleWatches.isEmpty, endpoints[preferred].isOpen, let link = endpoints[preferred].link
+    guard !idleWatches.isEmpty, endpoints[preferredIndex].isOpen,
+      let link = endpoints[preferredIndex].link
     else { return }
-    let idle = idleWatches
+    let idleIDs = idleWatches
     idleWatches = []
-    for id in idle {
-      guard let place = watchIndex(of: id), watches[place].state == .idle else { continue }
-      start(place, at: preferred, on: link, now: now, into: &effects)
+    for id in idleIDs {
+      guard let slot = watchIndex(of: id), watches[slot].state == .idle else { continue }
+      start(slot, at: preferredIndex, on: link, now: now, into: &effects)
     }
   }
 
   private mutating func start(
-    _ place: Int,
+    _ slot: Int,
     at index: Int,
     on link: LinkID,
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    let id = watches[place].id.rawValue
-    let mask: UInt64 = 1 << Self.numberBits - 1
-    watches[place].number = id << Self.numberBits | (watches[place].number + 1) & mask
-    watches[place].state = .running(index)
-    // What is told of the newest state alone is not the same list another time.
-    watches[place].skipCount = watches[place].wanted.newestOnly ? 0 : watches[place].deliveredCount
+    let id = watches[slot].id.rawValue
+    let mask: UInt64 = 1 << Self.attemptBits - 1
+    watches[slot].wireID = id << Self.attemptBits | (watches[slot].wireID + 1) & mask
+    watches[slot].state = .running(index)
+    // A coalescing watch may replay a different list of changes, so it can't skip them by count.
+    watches[slot].skipCount =
+      watches[slot].originalRequest.newestOnly ? 0 : watches[slot].deliveredCount
     if !endpoints[index].isBusy { endpoints[index].lastReceivedAt = now }
     endpoints[index].listenerCount += 1
-    let request = watches[place].request
+    let request = watches[slot].request
     effects.send(on: link) { bytes in
       bytes.appendFrame(.watch, correlationID: Self.watchCorrelationBit | request.watch) {
         request.encode(into: &$0)
@@ -110,111 +115,111 @@ extension ClientMachine {
     }
   }
 
-  /// Ends the present watch at its node, if there is one.
-  private mutating func detachWatch(_ place: Int, into effects: inout ClientEffects) {
-    guard case .running(let index) = watches[place].state else { return }
+  /// Cancels a watch's current registration on its node, if any.
+  private mutating func detachWatch(_ slot: Int, into effects: inout ClientEffects) {
+    guard case .running(let index) = watches[slot].state else { return }
     endpoints[index].listenerCount -= 1
-    let number = watches[place].number
-    watches[place].state = .idle
+    let wireID = watches[slot].wireID
+    watches[slot].state = .idle
     guard let link = endpoints[index].link, endpoints[index].isOpen else { return }
-    // Nobody waits for the answer.
+    // Use correlation ID 0 because the response is ignored.
     effects.send(on: link) { bytes in
-      bytes.appendFrame(.cancelWatch, correlationID: 0) { $0.append(littleEndian: number) }
+      bytes.appendFrame(.cancelWatch, correlationID: 0) { $0.append(littleEndian: wireID) }
     }
   }
 
-  /// Watches at an endpoint go on elsewhere: its link is gone, or it hears of nothing new.
-  mutating func moveWatches(from index: Int, into effects: inout ClientEffects) {
-    for place in watches.indices where watches[place].state == .running(index) {
-      detachWatch(place, into: &effects)
-      idleWatches.append(watches[place].id)
+  /// Fails over the watches on an endpoint that has disconnected or lost its leader.
+  mutating func failOverWatches(from index: Int, into effects: inout ClientEffects) {
+    for slot in watches.indices where watches[slot].state == .running(index) {
+      detachWatch(slot, into: &effects)
+      idleWatches.append(watches[slot].id)
     }
   }
 
-  // MARK: News
+  // MARK: Events
 
-  /// The answer to a watch frame.
+  /// Handles a node's response to a watch request.
   mutating func handleWatchResponse(
-    _ number: UInt64,
+    _ wireID: UInt64,
     _ body: [UInt8],
     from index: Int,
     now: Instant,
     into effects: inout ClientEffects
   ) throws(WireError) {
-    guard let place = watchIndex(ofNumber: number), watches[place].state == .running(index) else {
+    guard let slot = watchIndex(forWireID: wireID), watches[slot].state == .running(index) else {
       return
     }
     switch try Reply(decodingAll: body) {
     case .watching(let start):
-      if watches[place].next == .zero { watches[place].next = start }
-      guard !watches[place].isStarted else { return }
-      watches[place].isStarted = true
-      effects.notices.append(.watch(watches[place].id, .started(from: watches[place].next)))
+      if watches[slot].nextRevision == .zero { watches[slot].nextRevision = start }
+      guard !watches[slot].isStarted else { return }
+      watches[slot].isStarted = true
+      effects.notices.append(.watch(watches[slot].id, .started(from: watches[slot].nextRevision)))
     case .failure(let failure):
-      handleWatchRejection(failure, place, at: index, now: now, into: &effects)
-    default: throw .invalid("answer to a watch")
+      handleWatchRejection(failure, slot, at: index, now: now, into: &effects)
+    default: throw .invalid("watch response")
     }
   }
 
   private mutating func handleWatchRejection(
     _ failure: Failure,
-    _ place: Int,
+    _ slot: Int,
     at index: Int,
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    let id = watches[place].id
+    let id = watches[slot].id
     endpoints[index].listenerCount -= 1
     switch failure.code {
     case .compacted:
       let oldest = Revision(failure.detail)
-      watches.remove(at: place)
+      watches.remove(at: slot)
       effects.notices.append(.watch(id, .compacted(oldest: oldest)))
     case .notLeader, .noQuorum, .shuttingDown, .busy, .leadershipLost, .diverged, .notMember,
       .timedOut, .overloaded, .limitReached:
-      watches[place].state = .paused
+      watches[slot].state = .paused
       pausedWatches.append((now.advanced(by: .milliseconds(100)), id))
       endpoints[index].failure = failure.code.message
-      if index == preferred { preferred = (preferred + 1) % endpoints.count }
+      if index == preferredIndex { preferredIndex = (preferredIndex + 1) % endpoints.count }
     default:
-      watches.remove(at: place)
+      watches.remove(at: slot)
       effects.notices.append(.watch(id, .refused(failure)))
     }
   }
 
-  /// News of one watch, or of several that are told the same.
+  /// Delivers an event to each watch that it addresses.
   mutating func handleWatchEvent(
     _ event: WatchEvent,
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    for number in event.watches { handleWatchEvent(event, ofNumber: number, into: &effects) }
+    for wireID in event.watches { handleWatchEvent(event, forWireID: wireID, into: &effects) }
   }
 
   private mutating func handleWatchEvent(
     _ event: WatchEvent,
-    ofNumber number: UInt64,
+    forWireID wireID: UInt64,
     into effects: inout ClientEffects
   ) {
-    guard let place = watchIndex(ofNumber: number), case .running(let index) = watches[place].state
+    guard let slot = watchIndex(forWireID: wireID), case .running(let index) = watches[slot].state
     else { return }
-    let id = watches[place].id
+    let id = watches[slot].id
     if let oldest = event.compactedBelow {
       endpoints[index].listenerCount -= 1
-      watches.remove(at: place)
-      let end: ClientWatchUpdate =
+      watches.remove(at: slot)
+      let finalUpdate: ClientWatchUpdate =
         oldest == .zero ? .refused(Failure(.permissionDenied)) : .compacted(oldest: oldest)
-      return effects.notices.append(.watch(id, end))
+      return effects.notices.append(.watch(id, finalUpdate))
     }
     newestRevision = max(newestRevision, event.revision)
-    let changes = watches[place].accept(event)
-    guard !changes.isEmpty || watches[place].wanted.wantsProgress else { return }
+    let changes = watches[slot].accept(event)
+    guard !changes.isEmpty || watches[slot].originalRequest.wantsProgress else { return }
     effects.notices.append(
-      .watch(id, .changes(changes, revision: event.revision, isWhole: !event.hasMore))
+      .watch(id, .changes(changes, revision: event.revision, isComplete: !event.hasMore))
     )
-    watches[place].unreadByteCount += changes.reduce(0) { $0 + $1.byteCount }
-    guard watches[place].unreadByteCount > settings.watchByteBudget else { return }
-    detachWatch(place, into: &effects)
-    watches[place].state = .behind
+    watches[slot].unreadByteCount += changes.reduce(0) { $0 + $1.byteCount }
+    guard watches[slot].unreadByteCount > settings.watchByteBudget else { return }
+    detachWatch(slot, into: &effects)
+    watches[slot].state = .backpressured
   }
 }

@@ -1,58 +1,61 @@
 package import RoostBase
 import RoostWire
 
-/// A client as a value: calls and links in, effects out.
+/// The client's I/O-free state machine, which turns calls and connection events into effects.
 ///
-/// Calls go to one endpoint, the preferred one, until it fails or names the leader; whatever was unanswered there is
-/// sent again elsewhere under the same identity, so that it takes effect once however often it arrives. What an event
-/// costs does not grow with the calls that are under way, except for those that it concerns.
+/// Calls go to the preferred endpoint until it fails or redirects to the leader. In-flight calls
+/// are then resent with the same request identity, so that each takes effect at most once. The cost
+/// of handling an event depends on the calls it affects, not on the total number pending.
 package struct ClientMachine: Sendable {
   package let settings: ClientSettings
   package internal(set) var endpoints: [Endpoint]
-  /// What every connection shows first; empty: nothing.
+  /// The auth token sent after each handshake, or empty if there is none.
   private(set) var token: [UInt8] = []
   var calls = CallTable()
   var deadlines = DeadlineQueue()
   /// Calls to be sent to the preferred endpoint.
-  var waiting = CallTable.Queue()
-  /// Commands that have no number in the session yet.
-  var held = CallTable.Queue()
-  /// Calls that are tried again soon, earliest first: every pause is as long.
-  var paused = CallTable.Queue()
-  /// Acquires that wait for their locks.
-  var parked = CallTable.Queue()
-  /// The same by their numbers.
+  var sendQueue = CallTable.Queue()
+  /// Commands waiting for a session sequence number.
+  var awaitingSequence = CallTable.Queue()
+  /// Calls waiting to be retried, which stay sorted by retry time because the delay is constant.
+  var retryQueue = CallTable.Queue()
+  /// Acquires that are waiting in a lock's queue on the server.
+  var parkedQueue = CallTable.Queue()
+  /// The parked acquires, indexed by sequence number.
   var parkedCalls: [SequenceNumber: CallID] = [:]
-  /// Ascending by id.
+  /// All watches, sorted by ID.
   var watches: [ClientWatch] = []
-  /// Watches to be asked for at the preferred endpoint.
+  /// Watches waiting to be registered with the preferred endpoint.
   var idleWatches: [WatchID] = []
-  /// Watches that are asked for again soon, earliest first.
+  /// Watches waiting to be retried, sorted by retry time.
   var pausedWatches: [(until: Instant, id: WatchID)] = []
-  var lastWatch: UInt64 = 0
-  /// Grants, ascending by token.
+  var lastWatchID: UInt64 = 0
+  /// The grants that the application holds, sorted by fencing token.
   var heldGrants: [HeldGrant] = []
-  /// Leases that are kept alive, ascending by id.
+  /// The leases being kept alive, sorted by ID.
   var leases: [KeptLease] = []
   var leaseRenewalAt = Instant.distantFuture
-  var preferred: Int
-  /// The newest revision of the store that any answer or watch has shown: no read of this client shows an older one.
+  var preferredIndex: Int
+  /// The highest revision seen in any reply or watch event, used to keep reads monotonic.
   var newestRevision = Revision.zero
   var session = ClientSession.none
-  /// The number that the next session begins with: an event about an earlier session's request fits no later one.
+  /// The first sequence number of the next session.
+  ///
+  /// Numbering continues across sessions so that a late event can't match a newer session's
+  /// request.
   var nextSequence: UInt64 = 1
   var random: SplitMix64
-  var lastLink: UInt64 = 0
+  var lastLinkID: UInt64 = 0
 
   package init(endpoints: [String], settings: ClientSettings, random: SplitMix64) {
-    precondition(!endpoints.isEmpty, "a client knows at least one endpoint")
+    precondition(!endpoints.isEmpty, "endpoints must not be empty")
     self.settings = settings
     self.random = random
     self.endpoints = endpoints.map { Endpoint(address: $0) }
-    preferred = 0
+    preferredIndex = 0
   }
 
-  /// Shows another token from now on, also on connections that there are.
+  /// Sets the auth token and reauthenticates all open connections.
   package mutating func authenticate(_ token: [UInt8], into effects: inout ClientEffects) {
     guard token != self.token else { return }
     self.token = token
@@ -61,13 +64,15 @@ package struct ClientMachine: Sendable {
     }
   }
 
-  /// The answer is nobody's: what is asked next is refused if the token is none.
+  /// Sends the auth token without waiting for the response.
+  ///
+  /// If the token is invalid, the server rejects the requests that follow.
   func sendToken(on link: LinkID, into effects: inout ClientEffects) {
     guard !token.isEmpty else { return }
     effects.send(on: link) { $0.appendFrame(.authenticate, correlationID: 0) { $0 += token } }
   }
 
-  /// Takes a call, to be answered once in some later effects; its deadline ends it at the latest.
+  /// Starts a call, whose result appears in the effects exactly once and no later than `deadline`.
   package mutating func call(
     _ kind: CallKind,
     deadline: Instant,
@@ -97,19 +102,19 @@ package struct ClientMachine: Sendable {
     return id
   }
 
-  /// Ends a call whose answer is wanted no more; its result says whether it may have been executed.
+  /// Cancels a call, producing a result that indicates whether it may have been executed.
   package mutating func cancel(_ id: CallID, now: Instant, into effects: inout ClientEffects) {
     guard calls[id]?.purpose == .application else { return }
     finish(id, .cancelled, now: now, into: &effects)
     advance(now: now, into: &effects)
   }
 
-  /// Lets time pass: deadlines, retries and signs of life are due at ``nextDeadline``.
+  /// Runs the timeouts, retries, and keep-alives that are due.
   package mutating func tick(now: Instant, into effects: inout ClientEffects) {
     advance(now: now, into: &effects)
   }
 
-  /// Ends every call and link.
+  /// Fails all pending calls and closes all connections.
   package mutating func close(now: Instant, into effects: inout ClientEffects) {
     session = .none
     watches = []
@@ -118,14 +123,14 @@ package struct ClientMachine: Sendable {
     for id in calls.ids { finish(id, .closed, now: now, into: &effects) }
     for index in endpoints.indices {
       if let link = endpoints[index].link { effects.closes.append(link) }
-      endpoints[index].becomeIdle()
+      endpoints[index].resetConnection()
     }
   }
 
-  /// When ``tick(now:into:)`` should be called at the latest.
+  /// The time by which the driver must call ``tick(now:into:)``.
   package var nextDeadline: Instant {
     var deadline = min(deadlines.first?.time ?? .distantFuture, sessionDeadline)
-    if let first = calls.first(of: paused), let call = calls[first] {
+    if let first = calls.first(of: retryQueue), let call = calls[first] {
       deadline = min(deadline, call.retryAt)
     }
     if let first = pausedWatches.first { deadline = min(deadline, first.until) }
@@ -133,33 +138,33 @@ package struct ClientMachine: Sendable {
     for index in endpoints.indices {
       let endpoint = endpoints[index]
       deadline = min(deadline, endpoint.deadline(settings))
-      // An idle endpoint is waited for only where a call wants it.
+      // A disconnected endpoint's retry time matters only if there is something to send to it.
       if endpoint.link == nil, needsConnection(index) { deadline = min(deadline, endpoint.retryAt) }
     }
     return deadline
   }
 
-  /// The machine's one rule, after whatever has happened: end what is over, connect what is needed, send what can be sent.
+  /// Fires expired timers, opens connections, and sends queued requests after each input.
   mutating func advance(now: Instant, into effects: inout ClientEffects) {
     expireLinks(now: now, into: &effects)
     processDeadlines(now: now, into: &effects)
-    resumePausedCalls(now: now)
+    enqueueDueRetries(now: now)
     advanceSession(now: now, into: &effects)
     renewLeases(now: now)
-    connectWhereNeeded(now: now, into: &effects)
-    sendWaiting(now: now, into: &effects)
+    connectIfNeeded(now: now, into: &effects)
+    sendQueuedCalls(now: now, into: &effects)
     startWatches(now: now, into: &effects)
     deadlines.removeStale(calls)
   }
 
-  /// How often every endpoint has failed.
+  /// The number of failed connection rounds, which is the lowest failure count of any endpoint.
   var completedRounds: Int {
     var rounds = Int.max
     for endpoint in endpoints { rounds = min(rounds, endpoint.failureCount) }
     return rounds
   }
 
-  /// Each endpoint with its last failure.
+  /// The most recent failure of each endpoint.
   package var reports: [EndpointReport] {
     endpoints.map { EndpointReport(address: $0.address, failure: $0.failure) }
   }

@@ -1,36 +1,37 @@
 import RoostBase
 package import RoostWire
 
-/// What a client learns without having asked at that moment.
+/// An asynchronous notification about a lock, session, lease, or watch.
 package enum ClientNotice: Equatable, Sendable {
-  /// Why a grant holds no longer, or can't be relied on any more.
+  /// The reason a grant was lost or can no longer be assumed to be held.
   package enum Loss: Equatable, Sendable {
-    /// An operator took it away.
+    /// An operator force-released the lock.
     case forced
-    /// The session that it belonged to has ended.
+    /// The owning session ended.
     case sessionEnded
-    /// The session was not renewed in time: from now on it may have ended.
+    /// The session wasn't renewed in time and may expire.
     case unproven
   }
 
-  /// A grant is not held any more; told once for each.
+  /// A grant was lost, which is reported once per grant.
   case lockLost(token: UInt64, Loss)
-  /// The cluster has ended the session; the next command opens another.
+  /// The session ended, and the next command will open a new one.
   case sessionEnded(SessionID)
-  /// A lease that was kept alive has ended.
+  /// A lease that was being kept alive expired or was revoked.
   case leaseEnded(UInt64)
-  /// What a watch saw.
   case watch(WatchID, ClientWatchUpdate)
 }
 
-/// What a watch saw.
+/// A batch of changes or a lifecycle event for one watch.
 package enum ClientWatchUpdate: Equatable, Sendable {
-  /// A node watches: every change from that revision on will be told. Once for each watch.
+  /// The watch was registered for the first time and will report changes from the given revision.
   case started(from: Revision)
-  /// Changes in order; with `isWhole`, everything through `revision` has been told now.
-  case changes([WatchEvent.Change], revision: Revision, isWhole: Bool)
-  /// The history that the watch needs is gone: it ends, and another can start from that revision.
+  /// An ordered batch of changes.
+  ///
+  /// If `isComplete` is `true`, all changes through `revision` have now been delivered.
+  case changes([WatchEvent.Change], revision: Revision, isComplete: Bool)
+  /// The watch terminated because of compaction, and a new one can start from `oldest`.
   case compacted(oldest: Revision)
-  /// The cluster refuses the watch.
+  /// The cluster rejected the watch.
   case refused(Failure)
 }

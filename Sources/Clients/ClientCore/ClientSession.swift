@@ -1,10 +1,10 @@
 import RoostBase
 package import RoostWire
 
-/// The session under which a client's requests are numbered.
+/// The state of the client's session, which assigns sequence numbers to requests.
 enum ClientSession: Sendable {
   case none
-  /// Asked for by an internal call.
+  /// An `openSession` request is pending.
   case opening
   case open(OpenClientSession)
 }
@@ -15,16 +15,19 @@ struct OpenClientSession: Sendable {
   let ttl: Duration
   var window: SequenceWindow
   var renewAt: Instant
-  /// Until when the session surely lives, by this client's clock.
+  /// The local time until which the session is guaranteed not to expire.
   var validUntil: Instant
   var renewal: CallID?
 }
 
-/// The session's life: opened with the first command, kept alive while it is in use, never replaced under a request.
+/// Session lifecycle management.
+///
+/// The first command opens a session, which is then renewed periodically. A request never moves
+/// from one session to another.
 extension ClientMachine {
-  /// Whether a session is open.
+  /// The current session ID, or `nil` if no session is open.
   package var openSession: SessionID? {
-    if case .open(let open) = session { open.id } else { nil }
+    if case .open(let state) = session { state.id } else { nil }
   }
 
   mutating func advanceSession(now: Instant, into effects: inout ClientEffects) {
@@ -32,38 +35,38 @@ extension ClientMachine {
     switch session {
     case .opening: return
     case .none:
-      guard !held.isEmpty else { return }
+      guard !awaitingSequence.isEmpty else { return }
       session = .opening
-      let open = OpenSession(ttl: ttl.wholeNanoseconds / 1_000_000, label: settings.label)
-      let patience = now.advanced(by: ttl)
-      _ = add(.command(.openSession(open)), for: .openSession, deadline: patience, now: now)
-    case .open(var open):
-      expireUnconfirmedGrants(open, now: now, into: &effects)
-      guard now >= open.renewAt, open.renewal == nil else { return }
-      // One that gets no answer for long makes way for another, which would prove more.
-      let patience = now.advanced(by: max(ttl / 3, .milliseconds(100)))
-      open.renewal = add(.command(.keepAlive), for: .renewal, deadline: patience, now: now)
-      session = .open(open)
+      let request = OpenSession(ttl: ttl.wholeNanoseconds / 1_000_000, label: settings.label)
+      let deadline = now.advanced(by: ttl)
+      _ = add(.command(.openSession(request)), for: .openSession, deadline: deadline, now: now)
+    case .open(var state):
+      expireUnconfirmedGrants(state, now: now, into: &effects)
+      guard now >= state.renewAt, state.renewal == nil else { return }
+      // Validity is measured from the first send, so time out a slow renewal and start a new one.
+      let deadline = now.advanced(by: max(ttl / 3, .milliseconds(100)))
+      state.renewal = add(.command(.keepAlive), for: .renewal, deadline: deadline, now: now)
+      session = .open(state)
     }
   }
 
-  /// When the session is due to be renewed.
+  /// The time of the next session renewal or lock loss notice, whichever comes first.
   var sessionDeadline: Instant {
-    guard case .open(let open) = session else { return .distantFuture }
-    let end = heldGrants.isEmpty ? .distantFuture : lockLossDeadline(open)
-    return open.renewal == nil ? min(open.renewAt, end) : end
+    guard case .open(let state) = session else { return .distantFuture }
+    let lossDeadline = heldGrants.isEmpty ? .distantFuture : lockLossDeadline(state)
+    return state.renewal == nil ? min(state.renewAt, lossDeadline) : lossDeadline
   }
 
-  /// Until when something surely lives that was given that long when a request was executed, by the client's own clock.
+  /// Returns the earliest local time at which a TTL requested at `sentAt` can expire.
   ///
-  /// The cluster's time may run one percent faster.
-  static func conservativeExpiry(_ ttl: Duration, from sent: Instant) -> Instant {
-    sent.advanced(by: ttl - ttl / 100)
+  /// The result allows for the cluster's clock running 1% faster than the client's.
+  static func conservativeExpiry(_ ttl: Duration, from sentAt: Instant) -> Instant {
+    sentAt.advanced(by: ttl - ttl / 100)
   }
 
-  // MARK: Numbers
+  // MARK: Sequence numbers
 
-  /// Whether a call must have a number of the session before it can be sent.
+  /// Returns whether a call must be assigned a sequence number before it can be sent.
   func needsSequenceNumber(_ call: PendingCall) -> Bool {
     guard case .session = settings.identity, call.isCommand, call.identity == nil else {
       return false
@@ -71,37 +74,38 @@ extension ClientMachine {
     return call.purpose != .openSession && !call.isIdempotent
   }
 
-  /// Gives a call a number, if the session has one.
+  /// Assigns the next sequence number, or returns `false` if no session is open or its window is
+  /// full.
   mutating func assignSequenceNumber(for id: CallID) -> Bool {
-    guard case .open(var open) = session, open.window.hasCapacity else { return false }
-    // Two owners of one window would copy it with every number.
+    guard case .open(var state) = session, state.window.hasCapacity else { return false }
+    // Drop the second reference to the window to avoid a copy-on-write.
     session = .opening
-    let sequence = open.window.allocate()
-    let first = SequenceNumber(open.window.firstIncomplete)
-    calls[id]?.identity = .session(open.id, sequence, firstIncomplete: first)
-    session = .open(open)
+    let sequence = state.window.allocate()
+    let firstIncomplete = SequenceNumber(state.window.firstIncomplete)
+    calls[id]?.identity = .session(state.id, sequence, firstIncomplete: firstIncomplete)
+    session = .open(state)
     return true
   }
 
-  /// Lets a request that was refused for the replies that the session stores acknowledge what it can.
-  mutating func renumber(_ id: CallID) {
+  /// Updates a request to acknowledge as many replies as possible after a `storedReplyLimit` error.
+  mutating func refreshAcknowledgment(_ id: CallID) {
     guard let request = calls[id]?.request else { return }
-    updateWindow(of: request.session) { $0.reclaimYielded() }
-    guard case .open(let open) = session, open.id == request.session else { return }
-    let first = min(SequenceNumber(open.window.firstIncomplete), request.sequence)
-    calls[id]?.identity = .session(open.id, request.sequence, firstIncomplete: first)
+    updateWindow(of: request.session) { $0.reclaimSkippable() }
+    guard case .open(let state) = session, state.id == request.session else { return }
+    let firstIncomplete = min(SequenceNumber(state.window.firstIncomplete), request.sequence)
+    calls[id]?.identity = .session(state.id, request.sequence, firstIncomplete: firstIncomplete)
   }
 
   func isOpen(_ id: SessionID) -> Bool { openSession == id }
 
   mutating func updateWindow(of id: SessionID, _ body: (inout SequenceWindow) -> Void) {
-    guard case .open(var open) = session, open.id == id else { return }
+    guard case .open(var state) = session, state.id == id else { return }
     session = .opening
-    body(&open.window)
-    session = .open(open)
+    body(&state.window)
+    session = .open(state)
   }
 
-  /// A numbered request is over: its reply has come, or it was given up.
+  /// Releases a completed call's sequence number and starts lock cleanup if it got no reply.
   mutating func releaseSequenceNumber(of call: PendingCall, _ result: CallResult, now: Instant) {
     guard let request = call.request else { return }
     parkedCalls[request.sequence] = nil
@@ -109,14 +113,14 @@ extension ClientMachine {
       updateWindow(of: request.session) { $0.acknowledge(request.sequence) }
       return
     }
-    updateWindow(of: request.session) { $0.yield(request.sequence) }
-    if let acquire = call.acquire { settle(acquire, request, now: now) }
+    updateWindow(of: request.session) { $0.markSkippable(request.sequence) }
+    if let acquire = call.acquire { cleanUp(acquire, request, now: now) }
     if let release = call.release, call.purpose == .application {
-      settle(release, request, now: now)
+      cleanUp(release, request, now: now)
     }
   }
 
-  // MARK: Beginning and end
+  // MARK: Lifecycle
 
   mutating func didOpenSession(
     _ call: PendingCall,
@@ -126,18 +130,18 @@ extension ClientMachine {
   ) {
     session = .none
     guard case .answered(let body) = result, case .session = settings.identity else { return }
-    guard case .sessionOpened(let opened) = try? Reply(decodingAll: body) else {
-      // The cluster takes no session now, which is the answer to whatever waited for one.
-      while let id = calls.first(of: held) {
+    guard case .sessionOpened(let reply) = try? Reply(decodingAll: body) else {
+      // The cluster refused to open a session. Pass its error to every call waiting for one.
+      while let id = calls.first(of: awaitingSequence) {
         finish(id, with: result, now: now, into: &effects)
       }
       return
     }
-    let ttl = Duration.milliseconds(Int64(clamping: opened.ttl))
+    let ttl = Duration.milliseconds(Int64(clamping: reply.ttl))
     let sentAt = call.sentAt ?? now
     session = .open(
       OpenClientSession(
-        id: opened.session,
+        id: reply.session,
         ttl: ttl,
         window: SequenceWindow(from: nextSequence),
         renewAt: sentAt.advanced(by: ttl / 3),
@@ -147,42 +151,42 @@ extension ClientMachine {
   }
 
   mutating func didRenew(_ call: PendingCall, _ result: CallResult, now: Instant) {
-    guard case .open(var open) = session else { return }
-    open.renewal = nil
+    guard case .open(var state) = session else { return }
+    state.renewal = nil
     if case .answered(let body) = result, case .done = try? Reply(decodingAll: body) {
       let sentAt = call.sentAt ?? now
-      open.renewAt = sentAt.advanced(by: open.ttl / 3)
-      open.validUntil = max(open.validUntil, Self.conservativeExpiry(open.ttl, from: sentAt))
+      state.renewAt = sentAt.advanced(by: state.ttl / 3)
+      state.validUntil = max(state.validUntil, Self.conservativeExpiry(state.ttl, from: sentAt))
     } else {
-      // Refused or unanswered: nothing is proven.
-      open.renewAt = now.advanced(by: min(open.ttl / 20, .milliseconds(500)))
+      // The renewal was rejected or timed out. Retry soon without extending `validUntil`.
+      state.renewAt = now.advanced(by: min(state.ttl / 20, .milliseconds(500)))
     }
-    session = .open(open)
+    session = .open(state)
   }
 
-  /// The cluster has ended the session.
+  /// Ends the current session if it is the one that `call` was sent in.
   ///
-  /// The next command opens another; no request is moved over to it.
-  mutating func sessionEnded(
+  /// The next command opens a new session. Requests that were already sent aren't moved to it.
+  mutating func handleSessionExpired(
     for call: PendingCall,
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    guard case .session(let named, _, _) = call.identity, isOpen(named) else { return }
+    guard case .session(let sessionID, _, _) = call.identity, isOpen(sessionID) else { return }
     endSession(now: now, into: &effects)
   }
 
   mutating func endSession(now: Instant, into effects: inout ClientEffects) {
-    guard case .open(let open) = session else { return }
-    nextSequence = open.window.next
+    guard case .open(let state) = session else { return }
+    nextSequence = state.window.next
     session = .none
     dropAllGrants(.sessionEnded, into: &effects)
-    effects.notices.append(.sessionEnded(open.id))
-    if let renewal = open.renewal {
+    effects.notices.append(.sessionEnded(state.id))
+    if let renewal = state.renewal {
       move(renewal, to: .none)
       calls.remove(renewal)
     }
-    while let id = calls.first(of: parked) {
+    while let id = calls.first(of: parkedQueue) {
       finish(id, .sessionEnded, now: now, into: &effects)
     }
   }

@@ -1,32 +1,38 @@
-/// A client's patience and habits.
+/// The timeouts, retry policy, and limits of a `ClientMachine`.
 package struct ClientSettings: Hashable, Sendable {
-  /// How a mutating request is told from every other.
+  /// The way mutating requests are identified for deduplication.
   package enum Identity: Hashable, Sendable {
-    /// By 128 random bits: one round trip, for programs that make a few requests.
+    /// A random 128-bit ID, which saves short-lived programs the round trip to open a session.
     case oneShot
-    /// By its number in a session, which lives that long without a sign of life.
+    /// A sequence number in a session that expires unless it is renewed within `ttl`.
     case session(ttl: Duration)
   }
 
   package var identity = Identity.oneShot
-  /// How long one endpoint may take to be connected.
+  /// The timeout for connecting to an endpoint, and separately for the handshake.
   package var connectTimeout = Duration.milliseconds(500)
-  /// How long a node may be silent while a call waits before it is asked for a sign of life, and again as long before it is given up.
+  /// The time to wait for data from a node before sending a liveness probe.
+  ///
+  /// It applies only while a response or event is expected. The connection is closed after twice
+  /// this time.
   package var idleTimeout = Duration.milliseconds(700)
-  /// How often every endpoint must fail before a call that was sent nowhere gives up; nil: its deadline decides.
+  /// The number of times every endpoint must fail before a call fails as unreachable, or `nil` to
+  /// retry until its deadline.
   package var unreachableRounds: Int? = 2
-  /// How long nodes may answer that they have no leader before a call gives up.
+  /// The maximum time to retry a call while nodes report that there is no leader.
   package var quorumTimeout = Duration.seconds(3)
-  /// The pause before the same thing is tried again.
+  /// The delay before retrying a call.
   package var retryDelay = Duration.milliseconds(20)
-  /// The longest life of a one-shot request; the cluster takes none that ends more than a minute ahead.
+  /// The maximum lifetime of a one-shot request ID, which the cluster limits to one minute.
   package var oneShotLifetime = Duration.seconds(45)
-  /// How long before the end of the time for which a lock is surely held its holder is told to stop; nil: a tenth of the session's
-  /// time to live.
+  /// The advance warning that lock holders get before the session can expire, or `nil` for one
+  /// tenth of the session TTL.
   package var lockLossMargin: Duration?
-  /// Bytes that a watch may have told and the application not read; above it the watch pauses, and later goes on from history.
+  /// The maximum number of unread bytes per watch.
+  ///
+  /// A watch that exceeds this limit is suspended and later resumes from history.
   package var watchByteBudget = 4 << 20
-  /// The label of the session, for people who look at the cluster.
+  /// A human-readable label that identifies the session to operators.
   package var label: [UInt8] = []
 
   package init() {}

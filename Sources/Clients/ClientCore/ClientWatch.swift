@@ -1,79 +1,80 @@
 import RoostBase
 package import RoostWire
 
-/// One watch of the application; never used again.
+/// The identifier of an application's watch, which is never reused.
 package struct WatchID: WireNumber {
   package let rawValue: UInt64
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 }
 
-/// What the application wants to be told of; the machine numbers and resumes the watches that it asks nodes for.
+/// The client-side state of a watch, including the position to resume from after a failover.
 struct ClientWatch: Sendable {
   enum State: Equatable, Sendable {
-    /// To be asked for.
+    /// Waiting to be registered with a node.
     case idle
-    /// To be asked for again after a pause.
+    /// Waiting to retry after a transient rejection.
     case paused
-    /// Asked for at that endpoint.
+    /// Registered with the endpoint at the given index.
     case running(Int)
-    /// Its reader is behind: nothing is asked for until it has caught up.
-    case behind
+    /// Suspended until the application consumes its buffered changes.
+    case backpressured
   }
 
   let id: WatchID
-  let wanted: WatchRequest
+  let originalRequest: WatchRequest
   var state = State.idle
-  /// The number of the present watch at the node; each has another, so that news of an earlier one is known as such.
-  var number: UInt64 = 0
-  /// The first revision that has not been told to its end; 0: whatever comes next.
-  var next: Revision
-  /// How many changes of that revision have been told.
+  /// The watch ID sent to the node, which changes with each attempt so stale events can be ignored.
+  var wireID: UInt64 = 0
+  /// The first revision that hasn't been fully delivered, or 0 to start with the next change.
+  var nextRevision: Revision
+  /// The number of changes in `nextRevision` that have already been delivered.
   var deliveredCount = 0
-  /// How many changes of that revision the present watch will tell once more.
+  /// The number of duplicate changes in `nextRevision` left to skip after resuming.
   var skipCount = 0
-  /// Bytes that were told and not read.
+  /// The size of the changes that were delivered but that the application hasn't consumed.
   var unreadByteCount = 0
-  /// Whether a node has ever said that it watches.
+  /// Whether any node has confirmed the watch.
   var isStarted = false
 
-  init(id: WatchID, wanted: WatchRequest) {
+  init(id: WatchID, originalRequest: WatchRequest) {
     self.id = id
-    self.wanted = wanted
-    next = wanted.start
+    self.originalRequest = originalRequest
+    nextRevision = originalRequest.start
   }
 
-  /// What a node is asked for.
+  /// The request that starts or resumes the watch at `nextRevision`.
   var request: WatchRequest {
-    var request = WatchRequest(watch: number, range: wanted.range, start: next)
-    request.withoutPuts = wanted.withoutPuts
-    request.withoutRemovals = wanted.withoutRemovals
-    request.wantsPrevious = wanted.wantsPrevious
-    request.newestOnly = wanted.newestOnly
-    request.wantsProgress = wanted.wantsProgress
+    var request = WatchRequest(watch: wireID, range: originalRequest.range, start: nextRevision)
+    request.excludesPuts = originalRequest.excludesPuts
+    request.excludesDeletes = originalRequest.excludesDeletes
+    request.wantsPrevious = originalRequest.wantsPrevious
+    request.newestOnly = originalRequest.newestOnly
+    request.wantsProgress = originalRequest.wantsProgress
     return request
   }
 
-  /// Takes in an event, and answers what of it is new.
+  /// Advances past an event and returns the changes that haven't been delivered before.
   mutating func accept(_ event: WatchEvent) -> [WatchEvent.Change] {
-    // Mostly all of it is new and nothing follows: then all watches of the event share its list.
+    // Fast path: if the event is complete and has no duplicates, all its watches share one array.
     let changes = !event.hasMore && isNew(event) ? event.changes : undeliveredChanges(event)
-    if !event.hasMore, event.revision >= next {
-      next = Revision(event.revision.rawValue + 1)
+    if !event.hasMore, event.revision >= nextRevision {
+      nextRevision = Revision(event.revision.rawValue + 1)
       deliveredCount = 0
       skipCount = 0
     }
     return changes
   }
 
-  /// Whether all of an event comes behind what was told, up to where it says to have told everything.
+  /// Returns whether all of an event's changes are undelivered, in order, and no newer than
+  /// `event.revision`.
   private func isNew(_ event: WatchEvent) -> Bool {
     guard deliveredCount == 0, skipCount == 0 else { return false }
-    var last = next
+    var lastRevision = nextRevision
     for change in event.changes {
-      guard change.entry.modified >= last else { return false }
-      last = change.entry.modified
+      guard change.entry.modified >= lastRevision else { return false }
+      lastRevision = change.entry.modified
     }
-    return last <= event.revision
+    return lastRevision <= event.revision
   }
 
   private mutating func undeliveredChanges(_ event: WatchEvent) -> [WatchEvent.Change] {
@@ -81,9 +82,9 @@ struct ClientWatch: Sendable {
     changes.reserveCapacity(event.changes.count)
     for change in event.changes {
       let revision = change.entry.modified
-      guard revision >= next else { continue }
-      if revision > next {
-        next = revision
+      guard revision >= nextRevision else { continue }
+      if revision > nextRevision {
+        nextRevision = revision
         deliveredCount = 0
         skipCount = 0
       }
@@ -99,7 +100,7 @@ struct ClientWatch: Sendable {
 }
 
 extension WatchEvent.Change {
-  /// About how much memory it takes.
+  /// The approximate memory footprint of the change, in bytes.
   package var byteCount: Int {
     64 + entry.key.count + entry.value.count
       + (previous.map { $0.key.count + $0.value.count } ?? 0)

@@ -1,9 +1,9 @@
 import RoostBase
 
-/// Moments at which calls must be looked at, earliest first: a binary heap.
+/// A min-heap of call deadlines.
 ///
-/// A call that ends leaves its alarms behind; they are dropped when they come to the front, and all at once when they are
-/// more than the calls.
+/// Entries for completed calls are removed lazily when they reach the front, or in bulk when they
+/// far outnumber the pending calls.
 struct DeadlineQueue: Sendable {
   struct Deadline: Comparable, Sendable {
     let time: Instant
@@ -25,7 +25,7 @@ struct DeadlineQueue: Sendable {
 
   mutating func removeFirst() { _ = heap.popFirst() }
 
-  /// Drops alarms of calls that are over, so that ``first`` is a real one.
+  /// Discards entries for completed calls so that ``first`` refers to a pending call.
   mutating func removeStale(_ calls: CallTable) {
     while let first = heap.first, !calls.contains(first.call) { removeFirst() }
     guard heap.count > 64 + 4 * calls.count else { return }

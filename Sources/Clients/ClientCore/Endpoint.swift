@@ -1,6 +1,6 @@
 package import RoostBase
 
-/// One address of the cluster, and the link to it.
+/// The address and connection state of one cluster endpoint.
 package struct Endpoint: Sendable {
   enum State: Sendable {
     case idle
@@ -10,25 +10,25 @@ package struct Endpoint: Sendable {
   }
 
   package let address: String
-  /// Which member answered there last.
+  /// The node ID from the most recent handshake.
   package internal(set) var node = NodeID.zero
   var state = State.idle
   var link: LinkID?
-  /// Calls that are for this endpoint alone and were not sent.
+  /// Unsent calls that must go to this endpoint.
   var pinned = CallTable.Queue()
-  /// Calls that were sent over the link and not answered.
-  var sent = CallTable.Queue()
-  /// Watches, and acquires in queues, that news is expected for over the link.
+  /// Calls that were sent on the connection and are awaiting a response.
+  var inFlight = CallTable.Queue()
+  /// The number of watches and queued acquires that expect events on the connection.
   var listenerCount = 0
-  /// Bytes of a frame whose rest has not come.
-  var partial: [UInt8] = []
+  /// The buffered bytes of an incomplete frame.
+  var partialFrame: [UInt8] = []
   var lastReceivedAt = Instant(nanoseconds: 0)
   var isProbePending = false
-  /// Whether a call was given up that the node has not answered, and nothing has come since.
+  /// Whether an in-flight call timed out and nothing has been received since.
   ///
-  /// The connection may be dead; later calls must not start the clock of silence anew.
+  /// The connection may be dead, so later calls must not reset the idle timer.
   var hasOverdueResponse = false
-  /// The cluster's time when the link was opened, and when that was here.
+  /// The cluster time that the node reported at the local time `openedAt`.
   var clusterTime = ClusterTime.zero
   var openedAt = Instant(nanoseconds: 0)
   var failureCount = 0
@@ -41,18 +41,18 @@ package struct Endpoint: Sendable {
     if case .open = state { true } else { false }
   }
 
-  /// Whether the node has something to say, now or later.
-  var isBusy: Bool { !sent.isEmpty || listenerCount > 0 || hasOverdueResponse }
+  /// Whether a response or event is expected from the node.
+  var isBusy: Bool { !inFlight.isEmpty || listenerCount > 0 || hasOverdueResponse }
 
-  mutating func becomeIdle() {
+  mutating func resetConnection() {
     state = .idle
     link = nil
-    partial = []
+    partialFrame = []
     isProbePending = false
     hasOverdueResponse = false
   }
 
-  /// When the link needs a look: a connection that takes too long, or a node that says nothing.
+  /// Returns the time at which the connect timeout or idle timeout expires.
   func deadline(_ settings: ClientSettings) -> Instant {
     switch state {
     case .idle: .distantFuture
@@ -67,7 +67,7 @@ package struct Endpoint: Sendable {
     }
   }
 
-  /// What the cluster's time is by now, as far as this link knows.
+  /// Estimates the current cluster time from the last value that the node reported.
   func clusterTime(now: Instant) -> ClusterTime {
     ClusterTime(clusterTime.rawValue &+ now.nanoseconds(since: openedAt))
   }

@@ -1,19 +1,19 @@
 package import RoostBase
 import RoostWire
 
-/// A lease that the machine keeps alive.
+/// A lease that the client renews automatically.
 struct KeptLease: Sendable {
   let id: UInt64
   let ttl: Duration
   var renewAt: Instant
-  /// Until when it surely lives; nil before the first renewal was answered.
+  /// The local time until which the lease is known to be valid, or `nil` before the first renewal.
   var validUntil: Instant?
   var isBeingRenewed = false
 }
 
-/// Leases: renewed together, long before they end.
+/// Batched background renewal of leases.
 extension ClientMachine {
-  /// Keeps a lease alive from now on; a notice says when it has ended all the same.
+  /// Starts renewing a lease, emitting a `leaseEnded` notice if it expires or is revoked.
   package mutating func keepLeaseAlive(
     _ id: UInt64,
     ttl: Duration,
@@ -21,20 +21,21 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     guard leaseIndex(ofLease: id) == nil else { return }
-    let place = leases.firstIndex { $0.id > id } ?? leases.count
-    // When it was granted is not known here, so the first renewal is due at once.
-    leases.insert(KeptLease(id: id, ttl: ttl, renewAt: now), at: place)
+    let index = leases.firstIndex { $0.id > id } ?? leases.count
+    // The lease's remaining TTL is unknown, so renew it immediately.
+    leases.insert(KeptLease(id: id, ttl: ttl, renewAt: now), at: index)
     leaseRenewalAt = min(leaseRenewalAt, now)
     advance(now: now, into: &effects)
   }
 
-  /// Lets a lease go its way.
+  /// Stops renewing a lease, allowing it to expire.
   package mutating func stopLeaseKeepAlive(_ id: UInt64) {
-    guard let place = leaseIndex(ofLease: id) else { return }
-    leases.remove(at: place)
+    guard let index = leaseIndex(ofLease: id) else { return }
+    leases.remove(at: index)
   }
 
-  /// Until when a kept lease surely lives, by this client's clock; nil if that is not known yet, or no more.
+  /// Returns the local time until which a lease is known to be valid, or `nil` if it isn't tracked
+  /// or hasn't been renewed yet.
   package func leaseValidityDeadline(_ lease: UInt64) -> Instant? {
     leaseIndex(ofLease: lease).flatMap { leases[$0].validUntil }
   }
@@ -48,24 +49,25 @@ extension ClientMachine {
     return low < leases.count && leases[low].id == id ? low : nil
   }
 
-  /// Renews what is due, and what soon would be: one request for many costs hardly more than for one.
+  /// Renews the leases that are due or nearly due, since a batch costs little more than one
+  /// renewal.
   mutating func renewLeases(now: Instant) {
     guard now >= leaseRenewalAt else { return }
-    var due: [UInt64] = []
+    var dueIDs: [UInt64] = []
     var timeout = Duration.seconds(60)
-    for place in leases.indices where !leases[place].isBeingRenewed {
-      let lease = leases[place]
+    for index in leases.indices where !leases[index].isBeingRenewed {
+      let lease = leases[index]
       guard now.advanced(by: lease.ttl / 12) >= lease.renewAt else { continue }
-      leases[place].isBeingRenewed = true
+      leases[index].isBeingRenewed = true
       timeout = min(timeout, max(lease.ttl / 3, .milliseconds(100)))
-      due.append(lease.id)
-      if due.count == CommandLimits.maxLeasesPerRenewal {
-        renew(due, timeout: timeout, now: now)
-        due = []
+      dueIDs.append(lease.id)
+      if dueIDs.count == CommandLimits.maxLeasesPerRenewal {
+        renew(dueIDs, timeout: timeout, now: now)
+        dueIDs = []
       }
     }
-    if !due.isEmpty { renew(due, timeout: timeout, now: now) }
-    findNextRenewal()
+    if !dueIDs.isEmpty { renew(dueIDs, timeout: timeout, now: now) }
+    scheduleNextRenewal()
   }
 
   private mutating func renew(_ ids: [UInt64], timeout: Duration, now: Instant) {
@@ -73,7 +75,7 @@ extension ClientMachine {
     _ = add(.command(.renewLeases(ids)), for: .renewLeases(ids), deadline: deadline, now: now)
   }
 
-  private mutating func findNextRenewal() {
+  private mutating func scheduleNextRenewal() {
     leaseRenewalAt = .distantFuture
     for lease in leases where !lease.isBeingRenewed {
       leaseRenewalAt = min(leaseRenewalAt, lease.renewAt)
@@ -87,27 +89,27 @@ extension ClientMachine {
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    var lives: [Bool] = []
+    var isAlive: [Bool] = []
     if case .answered(let body) = result, case .renewed(let renewed) = try? Reply(decodingAll: body)
     {
-      lives = renewed
+      isAlive = renewed
     }
     let sentAt = call.sentAt ?? now
-    for (number, id) in ids.enumerated() {
-      guard let place = leaseIndex(ofLease: id) else { continue }
-      leases[place].isBeingRenewed = false
-      if number >= lives.count {
-        // Nobody answered: again, and soon.
-        leases[place].renewAt = now.advanced(by: settings.retryDelay)
-      } else if lives[number] {
-        let ttl = leases[place].ttl
-        leases[place].renewAt = sentAt.advanced(by: ttl / 3)
-        leases[place].validUntil = Self.conservativeExpiry(ttl, from: sentAt)
+    for (offset, id) in ids.enumerated() {
+      guard let index = leaseIndex(ofLease: id) else { continue }
+      leases[index].isBeingRenewed = false
+      if offset >= isAlive.count {
+        // The renewal request failed, so retry after a short delay.
+        leases[index].renewAt = now.advanced(by: settings.retryDelay)
+      } else if isAlive[offset] {
+        let ttl = leases[index].ttl
+        leases[index].renewAt = sentAt.advanced(by: ttl / 3)
+        leases[index].validUntil = Self.conservativeExpiry(ttl, from: sentAt)
       } else {
-        leases.remove(at: place)
+        leases.remove(at: index)
         effects.notices.append(.leaseEnded(id))
       }
     }
-    findNextRenewal()
+    scheduleNextRenewal()
   }
 }

@@ -1,52 +1,52 @@
 import RoostBase
 import RoostWire
 
-/// A call that has not been answered.
+/// The state of a call that hasn't completed.
 struct PendingCall: Sendable {
-  /// For whose sake it was made; the application hears of its own calls alone.
+  /// The reason for a call, which determines whether its result is reported or handled internally.
   enum Purpose: Equatable, Sendable {
     case application
     case openSession
     case renewal
     case renewLeases([UInt64])
-    /// To see to it that an acquire which was given up holds nothing.
-    case settle(AbandonedAcquire)
+    /// Cancels or releases an abandoned acquire.
+    case lockCleanup(AbandonedAcquire)
   }
 
-  /// Which queue it stands in.
+  /// The queue that a call is in.
   enum Location: Equatable, Sendable {
     case none
-    /// To be sent to the preferred endpoint.
+    /// Waiting to be sent to the preferred endpoint.
     case waiting
-    /// To be sent to an endpoint of its own.
+    /// Waiting to be sent to the endpoint at the given index.
     case pinned(Int)
-    /// Until the session has a number for it.
-    case held
-    /// Until its retry is due.
-    case paused
+    /// Waiting for a session sequence number.
+    case awaitingSequence
+    /// Waiting for the retry delay to elapse.
+    case awaitingRetry
     case sent(Int)
-    /// Executed, and waits for a lock.
+    /// Executed by the cluster and waiting in a lock's queue.
     case parked
   }
 
   let kind: CallKind
   let purpose: Purpose
   let deadline: Instant
-  /// How often every endpoint had failed when the call came.
+  /// The value of `ClientMachine.completedRounds` when the call was created.
   let rounds: Int
   var location = Location.none
-  /// Made at the first sending and then kept, so that a retry is the same request.
+  /// The deduplication identity, assigned on the first attempt and reused for retries.
   var identity: RequestIdentity?
-  /// When it was first sent.
+  /// The time of the first attempt.
   var sentAt: Instant?
   var sendCount = 0
-  /// Whether it was sent and nobody can say any more what became of that.
-  var isUncertain = false
+  /// Whether an earlier attempt has an unknown outcome.
+  var hasUnknownOutcome = false
   var retryAt = Instant(nanoseconds: 0)
-  /// Since when nodes say that there is no leader to ask.
-  var withoutQuorumSince: Instant?
-  /// The endpoint that has said last that it waits for a lock.
-  var queuedAt: Int?
+  /// The time at which nodes started reporting that there is no leader.
+  var noQuorumSince: Instant?
+  /// The index of the endpoint that last reported this acquire as queued.
+  var queuedEndpoint: Int?
 
   init(kind: CallKind, purpose: Purpose, deadline: Instant, rounds: Int) {
     self.kind = kind
@@ -55,7 +55,7 @@ struct PendingCall: Sendable {
     self.rounds = rounds
   }
 
-  var pinned: Int? {
+  var pinnedEndpoint: Int? {
     switch kind {
     case .status(let endpoint), .cluster(let endpoint), .backup(let endpoint, _): endpoint
     case .command, .query, .recent, .admin: nil
@@ -66,10 +66,9 @@ struct PendingCall: Sendable {
     if case .command = kind { true } else { false }
   }
 
-  /// Whether an earlier copy may have reached the log, or did and waits there.
-  var mayBeInLog: Bool { (isUncertain || queuedAt != nil) && isMutation }
+  /// Whether an earlier attempt may have been appended to the Raft log.
+  var mayBeInLog: Bool { (hasUnknownOutcome || queuedEndpoint != nil) && isMutation }
 
-  /// Whether it can change anything.
   var isMutation: Bool {
     switch kind {
     case .command, .admin: true
@@ -77,7 +76,7 @@ struct PendingCall: Sendable {
     }
   }
 
-  /// Whether it does no harm when it is executed twice, and so takes no number.
+  /// Whether the command is safe to execute twice and therefore needs no sequence number.
   var isIdempotent: Bool {
     switch kind {
     case .command(.keepAlive), .command(.renewLeases): true
@@ -93,7 +92,7 @@ struct PendingCall: Sendable {
     if case .command(.release(let release)) = kind { release } else { nil }
   }
 
-  /// Its place in a session, if it has one.
+  /// The call's session ID and sequence number, if it has been assigned one.
   var request: Outcome? {
     guard case .session(let session, let sequence, _) = identity, sequence > .zero else {
       return nil
@@ -112,7 +111,7 @@ struct PendingCall: Sendable {
     }
   }
 
-  /// The body of its frame; `newest` is the newest revision that the client has seen.
+  /// Encodes the frame body, using `newest` as the minimum revision for local reads.
   func encode(_ identity: RequestIdentity?, newest: Revision, into output: inout [UInt8]) {
     switch kind {
     case .status, .cluster: break

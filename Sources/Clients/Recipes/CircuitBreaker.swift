@@ -1,16 +1,17 @@
 public import RoostClient
 
-/// Stops a fleet from calling a service that fails, and lets one caller at a time find out
-/// whether it has recovered.
+/// A circuit breaker that stops all processes from calling a failing service until a trial call
+/// succeeds.
 ///
 ///     let breaker = try await CircuitBreaker("payments", in: cluster)
 ///     let receipt = try await breaker.run { try await payments.charge(order) }
 ///
-/// **Guarantee:** After the limit of failures, each process stops calling as soon as it is told,
-/// which takes about a network's delay. When the rest is over, one process makes one call, and
-/// its outcome decides for all. While calls succeed, the breaker costs no round trip.
+/// **Guarantee:** Once the failure limit is reached, each process stops calling as soon as it is
+/// notified, which takes about one network delay. After the cooldown, one process makes a trial
+/// call, which closes or reopens the breaker for all processes. A closed breaker adds no round
+/// trips to successful calls.
 public struct CircuitBreaker: Sendable {
-  /// The breaker is open: the call was not made.
+  /// An error indicating that the call was skipped because the breaker is open.
   public struct Open: Error, Hashable {}
 
   private let space: Namespace
@@ -19,15 +20,15 @@ public struct CircuitBreaker: Sendable {
   private let window: Duration
   private let cooldown: Duration
 
-  /// The breaker of that name.
+  /// Creates a handle to the named circuit breaker and starts watching its state.
   ///
   /// - Parameters:
-  ///   - name: Names the service.
-  ///   - limit: So many failures within the window open the breaker.
-  ///   - window: How long failures are counted together.
-  ///   - cooldown: How long the breaker stays open before one call is tried.
-  ///   - space: Where the breaker's state is kept.
-  /// - Throws: `ClientError` if that can't be read.
+  ///   - name: The name of the protected service.
+  ///   - limit: The number of failures within `window` that opens the breaker.
+  ///   - window: The period over which failures are counted.
+  ///   - cooldown: The time the breaker stays open before allowing a trial call.
+  ///   - space: The keyspace in which to store the shared state.
+  /// - Throws: `ClientError` if the breaker's state can't be read.
   public init(
     _ name: Key,
     limit: Int = 5,
@@ -42,24 +43,27 @@ public struct CircuitBreaker: Sendable {
     state = try await self.space.mirror()
   }
 
-  /// Whether calls are not made now.
+  /// Whether the breaker has tripped and no trial call has succeeded since.
   public var isOpen: Bool { state["tripped"] != nil }
 
-  /// Makes a call, unless the breaker is open.
+  /// Runs `call` unless the breaker is open.
   ///
   /// - Parameters:
-  ///   - isolation: The caller's actor, on which `call` runs.
-  ///   - call: Whatever it throws, other than `CancellationError`, is a failure of the service.
-  /// - Returns: What `call` returned.
-  /// - Throws: What `call` threw, or ``Open``.
+  ///   - isolation: The actor on which `call` runs, which defaults to the caller's.
+  ///   - call: The call to the service. Any error other than `CancellationError` counts toward the
+  ///     failure limit.
+  /// - Returns: The result of `call`.
+  /// - Throws: ``Open`` if the call was skipped, any error thrown by `call`, or `ClientError` if a
+  ///   request fails during a trial call.
   public func run<Value: Sendable>(
     isolation: isolated (any Actor)? = #isolation,
     _ call: @escaping () async throws -> Value
   ) async throws -> Value {
-    guard isOpen else { return try await count(call) }
+    guard isOpen else { return try await runCountingFailures(call) }
     guard state["rest"] == nil else { throw Open() }
-    let end = try await space.withLockIfFree("trial", isolation: isolation) { _ in
-      // Another's trial may have ended a moment ago, well or badly.
+    let result = try await space.withLockIfFree("trial", isolation: isolation) { _ in
+      // The mirror may be stale: another process's trial may have just failed and restarted the
+      // cooldown.
       guard try await space.get("rest", as: Int.self) == nil else { throw Open() }
       let value: Value
       do { value = try await call() } catch {
@@ -69,25 +73,27 @@ public struct CircuitBreaker: Sendable {
       try await space.removeAll(.all)
       return value
     }
-    guard let end else { throw Open() }
-    return end
+    guard let result else { throw Open() }
+    return result
   }
 
-  private func count<Value: Sendable>(_ call: () async throws -> Value) async throws -> Value {
+  private func runCountingFailures<Value: Sendable>(
+    _ call: () async throws -> Value
+  ) async throws -> Value {
     do { return try await call() } catch is CancellationError {
       throw CancellationError()
     } catch {
-      // The service's failure is what the caller must hear of, whatever becomes of the count.
-      _ = try? await didFail()
+      // Rethrow the service's error even if the failure can't be recorded.
+      _ = try? await recordFailure()
       throw error
     }
   }
 
-  private func didFail() async throws {
+  private func recordFailure() async throws {
     guard try await space.add(1, to: "failures", expiration: .time(window)) >= limit else { return }
-    var open = TransactionRequest()
-    open.put("rest", 1, expiration: .time(cooldown))
-    open.put("tripped", 1)
-    try await space.perform(open)
+    var transaction = TransactionRequest()
+    transaction.put("rest", 1, expiration: .time(cooldown))
+    transaction.put("tripped", 1)
+    try await space.perform(transaction)
   }
 }

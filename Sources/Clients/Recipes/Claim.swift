@@ -1,37 +1,45 @@
 public import RoostClient
 
-/// Gives a name for good to the first that claims it: to run a migration, or to found a cluster.
+/// A permanent, first-come claim on a name, for one-time tasks such as running a migration.
 ///
-/// **Guarantee:** All claimants are told the same owner, until somebody gives the name back. The
-/// claim does not end when its owner dies. A claimant that lost the reply can claim again with
-/// the same mark.
+/// **Guarantee:** All claimants see the same owner until the claim is withdrawn. The claim persists
+/// if its owner crashes. A claimant that didn't receive the response can retry with the same
+/// identifier.
 public struct Claim: Sendable {
   private let space: any Keyspace
   private let name: Key
 
-  /// A claim to a name.
+  /// Creates a handle to the named claim.
+  ///
+  /// - Parameters:
+  ///   - name: The name of the claim.
+  ///   - space: The keyspace in which to store the shared state.
   public init(_ name: Key, in space: some Keyspace) {
     self.space = space
     self.name = .recipe("claim", name)
   }
 
-  /// Claims the name for `owner`.
+  /// Claims the name for `owner` unless it is already claimed.
   ///
-  /// - Parameter owner: A mark that no other claimant uses, such as a host name with a process number.
-  /// - Returns: Whose the name is: `owner`'s, or that of whoever came first.
-  /// - Throws: `ClientError`; the call may be repeated with the same mark whatever was thrown.
+  /// - Parameter owner: An identifier unique to this claimant, such as a host name and process ID.
+  /// - Returns: The current owner, which equals `owner` if the claim succeeded.
+  /// - Throws: `ClientError` if a request fails. It is always safe to retry with the same
+  ///   identifier.
   public func make(for owner: String) async throws -> String {
     while true {
       if try await space.create(name, owner) { return owner }
-      if let found = try await self.owner() { return found }
-      // Somebody gave the name back between the two calls: it is free again.
+      if let currentOwner = try await self.owner() { return currentOwner }
+      // The claim was withdrawn between the two requests, so try again.
     }
   }
 
-  /// Whose the name is, or nil.
+  /// Returns the current owner, or `nil` if the name is unclaimed.
   public func owner() async throws -> String? { try await space.get(name)?.value }
 
-  /// Gives the name back, whoever owns it; answers whether anybody did.
+  /// Withdraws the claim, regardless of who owns it.
+  ///
+  /// - Returns: Whether the name was claimed.
+  /// - Throws: `ClientError` if the request fails.
   @discardableResult
   public func withdraw() async throws -> Bool { try await space.remove(name) }
 }

@@ -1,58 +1,65 @@
 public import RoostClient
 
-/// Elects one leader among many candidates, and tells everybody who leads.
+/// A leader election whose current leader any client can observe.
 ///
 ///     let election = Election<String>("scheduler", in: cluster)
 ///     try await election.lead(as: hostName) { grant in
-///       try await schedule(under: grant)  // cancelled before another can lead
+///       try await schedule(under: grant)  // Cancelled before another candidate can lead.
 ///     }
 ///
-/// **Guarantee:** At most one candidate's work runs at a time, as long as the work ends when it
-/// is cancelled. Writes that name the grant of an earlier leader are refused in any case. A dead
-/// leader is replaced within its session's lifetime.
+/// **Guarantee:** At most one candidate's work runs at a time, provided that the work stops when it
+/// is cancelled. Writes fenced by a previous leader's grant are always rejected. A crashed leader
+/// is replaced within its session TTL.
 public struct Election<Candidate: Storable>: Sendable {
   private let space: Namespace
 
-  /// The election of that name.
+  /// Creates a handle to the named election.
+  ///
+  /// - Parameters:
+  ///   - name: The name of the election.
+  ///   - space: The keyspace in which to store the shared state.
   public init(_ name: Key, in space: some Keyspace) {
     self.space = space.namespace(.recipe("election", name))
   }
 
-  /// Campaigns, and runs `work` each time that this candidate leads, until `work` returns or throws.
+  /// Campaigns for leadership and runs `work` each time this candidate is elected, until `work`
+  /// returns or throws.
   ///
-  /// If leadership is lost, `work` is cancelled, and the candidate lines up again.
+  /// If leadership is lost, `work` is cancelled and the candidate campaigns again.
   ///
   /// - Parameters:
-  ///   - me: What the others are told of this candidate, such as its address.
-  ///   - isolation: The caller's actor, on which `work` runs.
-  ///   - work: What the leader does.
-  /// - Returns: What `work` returned.
-  /// - Throws: What `work` threw; `CancellationError` if the candidate's task was cancelled.
+  ///   - candidate: The value to publish while this candidate is the leader, such as its address.
+  ///   - isolation: The actor on which `work` runs, which defaults to the caller's.
+  ///   - work: The closure to run as the leader.
+  /// - Returns: The result of `work`.
+  /// - Throws: Any error thrown by `work`, `CancellationError` if the task is cancelled, or a
+  ///   non-transient `ClientError`.
   @discardableResult
   public func lead<Value: Sendable>(
-    as me: Candidate,
+    as candidate: Candidate,
     isolation: isolated (any Actor)? = #isolation,
     _ work: @escaping (Grant) async throws -> Value
   ) async throws -> Value {
     while true {
-      let end: Result<Value, any Error>
+      let result: Result<Value, any Error>
       do {
-        end = try await space.withLock("leader", isolation: isolation) { grant in
-          try await space.put("leader", me, expiration: .grant(grant))
-          // What the work throws ends the candidacy, and is told from what befalls the lock.
+        result = try await space.withLock("leader", isolation: isolation) { grant in
+          try await space.put("leader", candidate, expiration: .grant(grant))
+          // Wrap errors from `work` so that they aren't mistaken for lock errors and retried.
           do { return .success(try await work(grant)) } catch { return .failure(error) }
         }
       } catch let error as ClientError where error.code == .lockLost || error.isTransient {
         try await Task.sleep(for: .milliseconds(100))
         continue
       }
-      return try end.get()
+      return try result.get()
     }
   }
 
-  /// Who leads now; nil between two leaders.
+  /// Returns the current leader, or `nil` if there is none.
   public func leader() async throws -> Candidate? { try await space.get("leader")?.value }
 
-  /// Who leads now, and then every new leader; nil between two leaders.
+  /// A sequence of the current leader and each later one, which yields `nil` when there is no
+  /// leader.
   public var leaders: CurrentValues<Candidate> { space.values(of: "leader") }
 }

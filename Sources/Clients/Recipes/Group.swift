@@ -1,32 +1,37 @@
 public import RoostClient
 
-/// Lists the members of a group, with what each one says of itself.
+/// A registry of live group members and their metadata.
 ///
 ///     let workers = Group<String>("workers", in: cluster)
 ///     try await workers.join("worker-7", as: "10.0.0.7:80") { try await serve() }
 ///
-/// **Guarantee:** A member is listed while its body runs. If its session ends although it lives,
-/// it is missing for a moment and then listed again. A dead member is listed no longer than its
-/// session lives.
+/// **Guarantee:** A member is listed while its closure runs. If a live member's session expires, it
+/// disappears briefly and then rejoins automatically. A crashed member is removed when its session
+/// expires.
 public struct Group<Member: Storable>: Sendable {
   private let space: Namespace
 
-  /// The group of that name.
+  /// Creates a handle to the named group.
+  ///
+  /// - Parameters:
+  ///   - name: The name of the group.
+  ///   - space: The keyspace in which to store the shared state.
   public init(_ name: Key, in space: some Keyspace) {
     self.space = space.namespace(.recipe("group", name))
   }
 
-  /// The members now, by name, in a copy that follows every change.
+  /// Returns an automatically updated local copy of the members, keyed by name.
   public func members() async throws -> Mirror<Member> { try await space.mirror() }
 
-  /// Is a member while `body` runs.
+  /// Joins the group for the duration of `body`.
   ///
   /// - Parameters:
-  ///   - name: The member's name, which no other uses at the same time.
-  ///   - member: What the others are told of it.
-  ///   - body: What is done meanwhile.
-  /// - Returns: What `body` returned.
-  /// - Throws: What `body` threw; `ClientError` if the name is in use.
+  ///   - name: The member's name, which must be unique among current members.
+  ///   - member: The metadata to publish, such as an address.
+  ///   - body: The closure to run as a member.
+  /// - Returns: The result of `body`.
+  /// - Throws: ``NameInUse`` if the name is taken, any error thrown by `body`, or `ClientError` if
+  ///   a request fails.
   public func join<Value>(
     _ name: Key,
     as member: Member,
@@ -36,23 +41,24 @@ public struct Group<Member: Storable>: Sendable {
       throw NameInUse(name: name)
     }
     return try await space.withKeyCleanup(name) {
-      let keeper = Task { try await maintainMembership(name, member) }
-      let end: Result<Value, any Error>
-      do { end = .success(try await body()) } catch { end = .failure(error) }
-      // Else it would list the member again.
-      keeper.cancel()
-      _ = await keeper.result
-      return try end.get()
+      let rejoinTask = Task { try await maintainMembership(name, member) }
+      let result: Result<Value, any Error>
+      do { result = .success(try await body()) } catch { result = .failure(error) }
+      // Stop the task before the key is removed, or it would recreate the key.
+      rejoinTask.cancel()
+      _ = await rejoinTask.result
+      return try result.get()
     }
   }
 
-  /// Another member has that name.
+  /// An error indicating that another member has the same name.
   public struct NameInUse: Error, Hashable {
-    /// The name.
+    /// The conflicting name.
     public let name: Key
   }
 
-  /// Joins again when the client's session has ended: it was cut off for too long, and lives.
+  /// Recreates the member's key whenever it disappears, such as when the session expires during a
+  /// partition.
   private func maintainMembership(_ name: Key, _ member: Member) async throws {
     for try await entry in space.values(of: name, as: Member.self) where entry == nil {
       _ = try await withoutCancellation {

@@ -1,53 +1,69 @@
 public import RoostClient
 
-/// Releases its waiters once something has happened so many times.
+/// A latch that releases its waiters after being counted down a given number of times.
 ///
-/// **Guarantee:** Each count counts once, however often the client had to send it. No waiter
-/// returns before the last count, and every waiter returns after it.
+/// **Guarantee:** Each decrement is applied exactly once, even if the client has to resend it. All
+/// waiters resume when the count reaches zero, and none before.
 public struct CountDownLatch: Sendable {
   private let space: any Keyspace
   private let key: Key
-  /// How many counts there are at first.
+  /// The initial count.
   public let count: Int
 
-  /// The latch of that name; everybody names the same count.
+  /// Creates a handle to the named latch.
+  ///
+  /// - Parameters:
+  ///   - name: The name of the latch.
+  ///   - count: The initial count, which must be the same for all clients.
+  ///   - space: The keyspace in which to store the shared state.
   public init(_ name: Key, count: Int, in space: some Keyspace) {
     self.space = space
     key = .recipe("count-down-latch", name)
     self.count = count
   }
 
-  /// Counts down by one, and answers how many are left.
+  /// Decrements the count.
+  ///
+  /// - Returns: The remaining count, which is never negative.
+  /// - Throws: `ClientError` if the request fails.
   @discardableResult
   public func countDown() async throws -> Int {
-    // What is kept is how often it was counted, so that nobody has to set the latch up.
+    // The key stores the number of decrements, so the latch needs no initialization.
     max(0, count - (try await space.add(1, to: key)))
   }
 
-  /// Waits for the last count.
+  /// Waits until the count reaches zero.
   public func wait() async throws {
-    for try await counted in space.values(of: key, as: Int.self) {
-      if counted?.value ?? 0 >= count { return }
+    for try await decrements in space.values(of: key, as: Int.self) {
+      if decrements?.value ?? 0 >= count { return }
     }
   }
 
-  /// Begins anew, for those who wait from now on.
+  /// Restores the initial count for future waiters.
   public func reset() async throws { try await space.remove(key) }
 }
 
-/// Waits until all work that was begun is done, in whatever process.
+/// A wait group that tracks running work across processes.
 ///
-/// **Guarantee:** No waiter returns while work is under way that had begun before. The work of a
-/// dead client counts as done when its session ends.
+/// **Guarantee:** `wait` doesn't return while work that started before the call is still running. A
+/// crashed client's work counts as finished when its session expires.
 public struct WaitGroup: Sendable {
   private let space: Namespace
 
-  /// The group of that name.
+  /// Creates a handle to the named wait group.
+  ///
+  /// - Parameters:
+  ///   - name: The name of the wait group.
+  ///   - space: The keyspace in which to store the shared state.
   public init(_ name: Key, in space: some Keyspace) {
     self.space = space.namespace(.recipe("wait-group", name))
   }
 
-  /// Runs `work`, and lets nobody go before it has ended.
+  /// Runs `work` as part of the group, blocking waiters until it finishes.
+  ///
+  /// - Parameter work: The closure to run.
+  /// - Returns: The result of `work`.
+  /// - Throws: Any error thrown by `work`, or `ClientError` if a request fails.
   public func run<Result>(_ work: () async throws -> Result) async throws -> Result {
     let member = Key.unique()
     return try await space.withKeyCleanup(member) {
@@ -56,50 +72,62 @@ public struct WaitGroup: Sendable {
     }
   }
 
-  /// Waits until no work is under way.
+  /// Waits until no work is running in the group.
   public func wait() async throws {
     let members = try await space.mirror(as: Bool.self)
     try await members.wait { $0.count == 0 }
   }
 }
 
-/// Stops callers while it is closed, and lets them pass while it is open.
+/// A barrier that blocks callers while it is closed.
 ///
-/// **Guarantee:** No caller passes between the end of `close` and the beginning of `open`. A
-/// barrier that is closed with the life `client` opens when that client dies.
+/// **Guarantee:** No caller passes after `close` returns and before `open` is called. A barrier
+/// closed with the `.client` expiration opens when that client's session ends.
 public struct Barrier: Sendable {
   private let space: any Keyspace
   private let key: Key
 
-  /// The barrier of that name, which is open until somebody closes it.
+  /// Creates a handle to the named barrier, which is initially open.
+  ///
+  /// - Parameters:
+  ///   - name: The name of the barrier.
+  ///   - space: The keyspace in which to store the shared state.
   public init(_ name: Key, in space: some Keyspace) {
     self.space = space
     key = .recipe("barrier", name)
   }
 
-  /// Closes the gate.
+  /// Closes the barrier.
+  ///
+  /// - Parameter expiration: The condition under which the barrier reopens automatically.
+  /// - Throws: `ClientError` if the request fails.
   public func close(expiration: Expiration = .unbounded) async throws {
     try await space.put(key, true, expiration: expiration)
   }
 
-  /// Opens the gate, and lets go who waits at it.
+  /// Opens the barrier and releases all waiters.
   public func open() async throws { try await space.remove(key) }
 
-  /// Passes the gate, as soon as it is open.
+  /// Waits until the barrier is open.
   public func pass() async throws {
-    for try await closed in space.values(of: key, as: Bool.self) where closed == nil { return }
+    for try await marker in space.values(of: key, as: Bool.self) where marker == nil { return }
   }
 }
 
-/// Lets a number of parties continue together, round after round.
+/// A reusable barrier that releases a fixed number of parties together.
 ///
-/// **Guarantee:** No party continues before the full number waits at the same moment. A party
-/// that is cancelled while it waits has not arrived, and the others wait for another one. A party
-/// that dies is counted until its session ends.
+/// **Guarantee:** No party continues until all parties are waiting at the same time. A party that
+/// is cancelled while waiting no longer counts, so the others wait for a replacement. A crashed
+/// party counts until its session expires.
 public struct CyclicBarrier: Sendable {
   private let rendezvous: Rendezvous
 
-  /// The barrier of that name; everybody names the same number of parties.
+  /// Creates a handle to the named barrier.
+  ///
+  /// - Parameters:
+  ///   - name: The name of the barrier.
+  ///   - parties: The number of parties, which must be the same for all clients.
+  ///   - space: The keyspace in which to store the shared state.
   public init(_ name: Key, parties: Int, in space: some Keyspace) {
     rendezvous = Rendezvous(
       space: space.namespace(.recipe("cyclic-barrier", name)),
@@ -107,21 +135,26 @@ public struct CyclicBarrier: Sendable {
     )
   }
 
-  /// Arrives, and waits for the others.
+  /// Waits until all parties have arrived at the barrier.
   public func arrive() async throws {
-    let seat = try await rendezvous.enter()
-    try await rendezvous.space.withKeyCleanup(seat.key) {}
+    let participant = try await rendezvous.enter()
+    try await rendezvous.space.withKeyCleanup(participant.key) {}
   }
 }
 
-/// Lets a number of parties begin together and end together.
+/// A barrier that makes a fixed number of parties start and finish together.
 ///
-/// **Guarantee:** No body runs before all parties have arrived, and no call returns before all
-/// bodies have ended. The body of a dead client counts as ended when its session ends.
+/// **Guarantee:** No closure runs until all parties have arrived, and no call returns until all
+/// closures have finished. A crashed client's closure counts as finished when its session expires.
 public struct DoubleBarrier: Sendable {
   private let rendezvous: Rendezvous
 
-  /// The barrier of that name; everybody names the same number of parties.
+  /// Creates a handle to the named barrier.
+  ///
+  /// - Parameters:
+  ///   - name: The name of the barrier.
+  ///   - parties: The number of parties, which must be the same for all clients.
+  ///   - space: The keyspace in which to store the shared state.
   public init(_ name: Key, parties: Int, in space: some Keyspace) {
     rendezvous = Rendezvous(
       space: space.namespace(.recipe("double-barrier", name)),
@@ -129,19 +162,24 @@ public struct DoubleBarrier: Sendable {
     )
   }
 
-  /// Runs `body` when all have come, and returns when all are done.
+  /// Waits for all parties to arrive, runs `body`, and waits for all parties to finish.
+  ///
+  /// - Parameter body: The closure to run.
+  /// - Returns: The result of `body`.
+  /// - Throws: Any error thrown by `body`, or `ClientError` if a request fails.
   public func run<Result>(_ body: () async throws -> Result) async throws -> Result {
-    let seat = try await rendezvous.enter()
-    let result = try await rendezvous.space.withKeyCleanup(seat.key, after: body)
-    let others = try await rendezvous.space.mirror(seat.peers, as: Bool.self)
+    let participant = try await rendezvous.enter()
+    let result = try await rendezvous.space.withKeyCleanup(participant.key, after: body)
+    let others = try await rendezvous.space.mirror(participant.peers, as: Bool.self)
     try await others.wait { $0.count == 0 }
     return result
   }
 }
 
-/// Rounds of so many parties each.
+/// Groups arriving parties into rounds of a fixed size.
 ///
-/// Who comes takes a seat in the present round. Who takes the last one begins the next round, in the same transaction.
+/// Each party registers in the current round. The party that fills the round increments the round
+/// number in the same transaction.
 struct Rendezvous: Sendable {
   struct Participant: Sendable {
     let round: Int
@@ -152,42 +190,47 @@ struct Rendezvous: Sendable {
       key = "seats" / round / name
     }
 
-    /// The seats of its round.
+    /// The keys of all participants in the same round.
     var peers: Keys { .prefix("seats" / round / "") }
   }
 
   let space: Namespace
   let parties: Int
 
-  /// Takes a seat, and waits until the round is full.
+  /// Registers in the current round and waits until it is full.
   func enter() async throws -> Participant {
-    let seat = try await withoutCancellation { try await register() }
+    let participant = try await withoutCancellation { try await register() }
     do {
       for try await round in space.values(of: "round", as: Int.self) {
-        if round?.value ?? 0 > seat.round { break }
+        if round?.value ?? 0 > participant.round { break }
       }
-      return seat
+      return participant
     } catch {
-      // If the round has just begun, the others have counted on this one and do not notice.
-      _ = try? await withoutCancellation { try await space.remove(seat.key) }
+      // If the round has just filled, the other parties have already counted this one and continue
+      // anyway.
+      _ = try? await withoutCancellation { try await space.remove(participant.key) }
       throw error
     }
   }
 
   private func register() async throws -> Participant {
     let name = Key.unique()
-    var seat = Participant(name, round: 0)
+    var participant = Participant(name, round: 0)
     do {
-      try await space.atomically { t in
-        seat = Participant(name, round: try await t.get("round", as: Int.self) ?? 0)
-        let count = try await t.count(seat.peers) + 1
-        t.put(seat.key, true, expiration: .client)
-        if count >= parties { t.put("round", seat.round + 1) }
+      try await space.atomically { transaction in
+        participant = Participant(
+          name,
+          round: try await transaction.get("round", as: Int.self) ?? 0
+        )
+        let count = try await transaction.count(participant.peers) + 1
+        transaction.put(participant.key, true, expiration: .client)
+        if count >= parties { transaction.put("round", participant.round + 1) }
       }
-      return seat
+      return participant
     } catch {
-      // Whether the seat was taken may be unknown; it goes with the client at the latest.
-      _ = try? await space.remove(seat.key)
+      // The registration may have committed. If this removal fails too, the key expires with the
+      // session.
+      _ = try? await space.remove(participant.key)
       throw error
     }
   }

@@ -1,75 +1,101 @@
 public import RoostClient
 
-/// Limits how often something happens in any stretch of time, for a whole fleet.
+/// A sliding-window rate limiter shared by many processes.
 ///
-/// **Guarantee:** In any time as long as the window, on the cluster's clock, no more callers pass
-/// than the limit.
+/// **Guarantee:** At most `limit` callers are admitted in any period as long as the window,
+/// measured on the cluster's clock.
 public struct SlidingWindow: Sendable {
-  private let gate: Gate
+  private let permits: ExpiringPermits
 
-  /// The limit of that name: so many per window, which is 100 ms at least.
-  public init(_ name: Key, limit: Int, per window: Duration, in space: some Keyspace) {
-    gate = Gate(space: space.namespace(.recipe("sliding-window", name)), limit: limit) { _ in window
-    }
-  }
-
-  /// Whether one more may pass now; it is counted if it may.
-  public func take() async throws -> Bool { try await gate.take() }
-
-  /// Waits until one more may pass; those who wait are served in order.
-  public func wait() async throws { try await gate.wait() }
-}
-
-/// Limits a fleet to a steady rate, with room for bursts.
-///
-/// **Guarantee:** In any time t, on the cluster's clock, no more callers pass than the capacity
-/// plus t divided by the interval.
-public struct TokenBucket: Sendable {
-  private let gate: Gate
-
-  /// The bucket of that name: it holds so many tokens at most, and gets a new one each interval.
+  /// Creates a handle to the named rate limiter.
   ///
-  /// The time in which it is filled anew, interval times capacity, should be some tenths of a second at least: a token takes 100 ms to come back, however
-  /// short the interval is.
-  public init(_ name: Key, capacity: Int, interval: Duration, in space: some Keyspace) {
-    // Tokens come back one after the other: the last one that was taken waits for all that were taken before.
-    gate = Gate(space: space.namespace(.recipe("token-bucket", name)), limit: capacity) { out in
-      interval * (out + 1)
+  /// - Parameters:
+  ///   - name: The name of the rate limiter.
+  ///   - limit: The maximum number of callers admitted per window.
+  ///   - window: The length of the window. Values below 100 ms are treated as 100 ms.
+  ///   - space: The keyspace in which to store the shared state.
+  public init(_ name: Key, limit: Int, per window: Duration, in space: some Keyspace) {
+    permits = ExpiringPermits(space: space.namespace(.recipe("sliding-window", name)), limit: limit)
+    { _ in window
     }
   }
 
-  /// Takes a token; false if there is none.
-  public func take() async throws -> Bool { try await gate.take() }
+  /// Tries to admit the caller without waiting.
+  ///
+  /// - Returns: Whether the caller was admitted and counted toward the limit.
+  /// - Throws: `ClientError` if the request fails.
+  public func take() async throws -> Bool { try await permits.take() }
 
-  /// Waits for a token; those who wait are served in order.
-  public func wait() async throws { try await gate.wait() }
+  /// Waits until the caller is admitted, serving waiters in FIFO order.
+  public func wait() async throws { try await permits.wait() }
 }
 
-/// Lets through so many at a time; each holds a place for a while, as a key that the cluster ends.
-private struct Gate: Sendable {
+/// A token-bucket rate limiter that allows bursts and is shared by many processes.
+///
+/// **Guarantee:** At most `capacity + t / interval` callers are admitted in any period `t`,
+/// measured on the cluster's clock.
+public struct TokenBucket: Sendable {
+  private let permits: ExpiringPermits
+
+  /// Creates a handle to the named token bucket.
+  ///
+  /// A token takes at least 100 ms to be replenished, so the full refill time,
+  /// `interval * capacity`, should be at least a few hundred milliseconds.
+  ///
+  /// - Parameters:
+  ///   - name: The name of the bucket.
+  ///   - capacity: The maximum number of tokens.
+  ///   - interval: The time it takes to replenish one token.
+  ///   - space: The keyspace in which to store the shared state.
+  public init(_ name: Key, capacity: Int, interval: Duration, in space: some Keyspace) {
+    // Tokens are replenished one at a time, so each one waits for all those taken before it.
+    permits = ExpiringPermits(
+      space: space.namespace(.recipe("token-bucket", name)),
+      limit: capacity
+    ) { usedCount in
+      interval * (usedCount + 1)
+    }
+  }
+
+  /// Tries to take a token without waiting.
+  ///
+  /// - Returns: Whether a token was taken.
+  /// - Throws: `ClientError` if the request fails.
+  public func take() async throws -> Bool { try await permits.take() }
+
+  /// Waits for a token and takes it, serving waiters in FIFO order.
+  public func wait() async throws { try await permits.wait() }
+}
+
+/// A fixed number of permits, where each permit in use is a key with a TTL.
+private struct ExpiringPermits: Sendable {
   let space: Namespace
   let limit: Int
-  /// How long a place is held, by how many others are.
-  let hold: @Sendable (Int) -> Duration
+  /// Returns the TTL of a new permit, given the number already in use.
+  let permitTTL: @Sendable (Int) -> Duration
 
   func take() async throws -> Bool {
-    try await space.atomically { t in
-      let out = try await t.count(.prefix("out/"))
-      guard out < limit else { return false }
-      t.put("out" / Key.unique(), true, expiration: .time(max(hold(out), .milliseconds(100))))
+    try await space.atomically { transaction in
+      let usedCount = try await transaction.count(.prefix("out/"))
+      guard usedCount < limit else { return false }
+      transaction.put(
+        "out" / Key.unique(),
+        true,
+        expiration: .time(max(permitTTL(usedCount), .milliseconds(100)))
+      )
       return true
     }
   }
 
   func wait() async throws {
     if try await take() { return }
-    // Of all who wait, one is woken by a place.
+    // Only the lock holder watches for expirations, so a freed permit wakes just one waiter.
     try await space.withLock("next") { _ in
       var options = WatchOptions()
       options.withoutPuts = true
-      let ends = try await space.watch(.prefix("out/"), as: Bool.self, options)
+      let expirations = try await space.watch(.prefix("out/"), as: Bool.self, options)
       if try await take() { return }
-      for try await _ in ends {
+      for try await _ in expirations {
         if try await take() { return }
       }
     }

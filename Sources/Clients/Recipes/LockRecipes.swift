@@ -1,21 +1,33 @@
 public import RoostClient
 
-/// Admits many readers at a time, or one writer.
+/// A lock that can be held by multiple readers or one writer.
 ///
-/// **Guarantee:** While a writer's body runs, no other body runs, as long as bodies end when they
-/// are cancelled. Writes that name a lost grant are refused in any case. Readers that come after
-/// a waiting writer wait for it, so neither side starves.
+/// **Guarantee:** No other closure runs at the same time as a writer's, provided that closures stop
+/// when they are cancelled. Writes fenced by a lost grant are always rejected. New readers queue
+/// after a waiting writer, so neither side starves.
 public struct ReadWriteLock: Sendable {
   fileprivate let space: any Keyspace
   fileprivate let name: Key
 
-  /// The lock of that name.
+  /// Creates a handle to the named lock.
+  ///
+  /// - Parameters:
+  ///   - name: The name of the lock.
+  ///   - space: The keyspace in which to store the shared state.
   public init(_ name: Key, in space: some Keyspace) {
     self.space = space
     self.name = name
   }
 
-  /// Runs `body` together with other readers.
+  /// Runs `body` while holding the lock in shared mode.
+  ///
+  /// - Parameters:
+  ///   - timeout: The maximum time to wait, or `nil` to wait indefinitely.
+  ///   - isolation: The actor on which `body` runs, which defaults to the caller's.
+  ///   - body: The closure to run. It is cancelled if the grant is lost.
+  /// - Returns: The result of `body`.
+  /// - Throws: Any error thrown by `body`, or `ClientError`. The code is `lockBusy` if the wait
+  ///   times out and `lockLost` if the grant is lost.
   @discardableResult
   public func read<Result: Sendable>(
     timeout: Duration? = nil,
@@ -25,7 +37,15 @@ public struct ReadWriteLock: Sendable {
     try await space.withLock(.shared(name), timeout: timeout, isolation: isolation, body)
   }
 
-  /// Runs `body` while nobody else reads or writes.
+  /// Runs `body` while holding the lock in exclusive mode.
+  ///
+  /// - Parameters:
+  ///   - timeout: The maximum time to wait, or `nil` to wait indefinitely.
+  ///   - isolation: The actor on which `body` runs, which defaults to the caller's.
+  ///   - body: The closure to run. It is cancelled if the grant is lost.
+  /// - Returns: The result of `body`.
+  /// - Throws: Any error thrown by `body`, or `ClientError`. The code is `lockBusy` if the wait
+  ///   times out and `lockLost` if the grant is lost.
   @discardableResult
   public func write<Result: Sendable>(
     timeout: Duration? = nil,
@@ -36,24 +56,38 @@ public struct ReadWriteLock: Sendable {
   }
 }
 
-/// Limits how many bodies run at a time, in all processes together.
+/// A counting semaphore that limits concurrency across processes.
 ///
-/// **Guarantee:** There are never more holders than permits. The permits of a dead client come
-/// back when its session ends. Waiters are served in order.
+/// **Guarantee:** There are never more holders than permits. A crashed client's permits are
+/// released when its session expires. Waiters are served in FIFO order.
 public struct Semaphore: Sendable {
   private let space: any Keyspace
   private let name: Key
-  /// How many permits there are.
+  /// The total number of permits.
   public let permits: Int
 
-  /// The semaphore of that name; everybody who uses it at the same time must name the same number of permits.
+  /// Creates a handle to the named semaphore.
+  ///
+  /// - Parameters:
+  ///   - name: The name of the semaphore.
+  ///   - permits: The total number of permits, which must be the same for all concurrent users.
+  ///   - space: The keyspace in which to store the shared state.
   public init(_ name: Key, permits: Int, in space: some Keyspace) {
     self.space = space
     self.name = name
     self.permits = permits
   }
 
-  /// Runs `body` with one or several permits.
+  /// Runs `body` while holding one or more permits.
+  ///
+  /// - Parameters:
+  ///   - count: The number of permits to acquire.
+  ///   - timeout: The maximum time to wait, or `nil` to wait indefinitely.
+  ///   - isolation: The actor on which `body` runs, which defaults to the caller's.
+  ///   - body: The closure to run. It is cancelled if the grant is lost.
+  /// - Returns: The result of `body`.
+  /// - Throws: Any error thrown by `body`, or `ClientError`. The code is `lockBusy` if the wait
+  ///   times out and `lockLost` if the grant is lost.
   @discardableResult
   public func withPermits<Result: Sendable>(
     _ count: Int = 1,
@@ -65,7 +99,15 @@ public struct Semaphore: Sendable {
     return try await space.withLock(lock, timeout: timeout, isolation: isolation, body)
   }
 
-  /// Runs `body` if there are permits now; nil if there are none.
+  /// Runs `body` if the requested permits are available immediately.
+  ///
+  /// - Parameters:
+  ///   - count: The number of permits to acquire.
+  ///   - isolation: The actor on which `body` runs, which defaults to the caller's.
+  ///   - body: The closure to run. It is cancelled if the grant is lost.
+  /// - Returns: The result of `body`, or `nil` if the permits aren't available.
+  /// - Throws: Any error thrown by `body`, or `ClientError` if a request fails or the grant is
+  ///   lost.
   @discardableResult
   public func withPermitsIfFree<Result: Sendable>(
     _ count: Int = 1,
@@ -77,18 +119,30 @@ public struct Semaphore: Sendable {
   }
 }
 
-/// Runs one body at a time and tells how many wait, so that a service can refuse work instead of
-/// letting a queue grow.
+/// A mutex that reports its queue length so that a service can shed load.
 ///
-/// **Guarantee:** One body runs at a time, as long as bodies end when they are cancelled. Waiters
-/// are served in order. The number of waiters was right at some moment during the call.
+/// **Guarantee:** One closure runs at a time, provided that closures stop when they are cancelled.
+/// Waiters are served in FIFO order. The reported number of waiters was accurate at some point
+/// during the call.
 public struct FairMutex: Sendable {
   private let lock: ReadWriteLock
 
-  /// The mutex of that name.
+  /// Creates a handle to the named mutex.
+  ///
+  /// - Parameters:
+  ///   - name: The name of the mutex.
+  ///   - space: The keyspace in which to store the shared state.
   public init(_ name: Key, in space: some Keyspace) { lock = ReadWriteLock(name, in: space) }
 
-  /// Runs `body` alone; those who wait are served in order.
+  /// Runs `body` while holding the mutex.
+  ///
+  /// - Parameters:
+  ///   - timeout: The maximum time to wait, or `nil` to wait indefinitely.
+  ///   - isolation: The actor on which `body` runs, which defaults to the caller's.
+  ///   - body: The closure to run. It is cancelled if the grant is lost.
+  /// - Returns: The result of `body`.
+  /// - Throws: Any error thrown by `body`, or `ClientError`. The code is `lockBusy` if the wait
+  ///   times out and `lockLost` if the grant is lost.
   @discardableResult
   public func withLock<Result: Sendable>(
     timeout: Duration? = nil,
@@ -98,10 +152,10 @@ public struct FairMutex: Sendable {
     try await lock.write(timeout: timeout, isolation: isolation, body)
   }
 
-  /// How many wait, and whether somebody holds the mutex.
+  /// Returns the number of waiters and whether the mutex is held.
   public func load() async throws -> (waiters: Int, isHeld: Bool) {
     let (space, name) = (lock.space, lock.name)
-    let found = try await space.cluster.admin.lock("\(space.prefix)\(name)", waiters: 1)
-    return (found.waiterCount, !found.holders.isEmpty)
+    let status = try await space.cluster.admin.lock("\(space.prefix)\(name)", waiters: 1)
+    return (status.waiterCount, !status.holders.isEmpty)
   }
 }

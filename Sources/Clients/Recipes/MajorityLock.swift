@@ -2,97 +2,102 @@ import RoostBase
 public import RoostClient
 import RoostWire
 
-/// A lock on several independent clusters, which survives the loss of a whole one.
+/// A lock replicated across independent clusters, which survives the loss of an entire cluster.
 ///
 ///     let lock = MajorityLock("billing", on: [berlin, oslo, madrid])
 ///     try await lock.withLock { token in try await bill(fencedBy: token) }
 ///
-/// **Guarantee:** One body runs at a time, as long as bodies end when they are cancelled and clocks differ by less
-/// than one percent. Tokens grow with each grant: whatever keeps the greatest that it saw, and refuses
-/// smaller ones, is safe without clocks. The lock is given as long as more than half of the clusters
-/// can be reached. After one of the clusters was restored from a backup or rescued, this holds only under a new name.
+/// **Guarantee:** One closure runs at a time, provided that closures stop when they are cancelled
+/// and clock rates differ by less than 1%. Fencing tokens increase with each grant, so a resource
+/// that rejects tokens below the highest it has seen is safe regardless of clocks. The lock is
+/// available while a majority of the clusters is reachable. After a restore or quorum recovery on
+/// any of the clusters, these guarantees hold only for a new lock name.
 ///
-/// A lock on one cluster is faster, queues its waiters, and survives the loss of members. This is for those who must outlive a
-/// cluster.
+/// Prefer a single-cluster lock unless you need to tolerate losing a cluster. It is faster, queues
+/// its waiters, and already tolerates member failures.
 public struct MajorityLock: Sendable {
   private let name: Key
   private let clusters: [Cluster]
   private let ttl: Duration
 
-  /// The lock of that name; everybody names the same clusters, in the same order, and the same life.
+  /// Creates a handle to the named lock.
+  ///
+  /// All clients must pass the same TTL and the same clusters in the same order.
   ///
   /// - Parameters:
-  ///   - name: The lock's name.
-  ///   - clusters: Three or five clusters that don't fail together.
-  ///   - ttl: How long a dead holder keeps the lock.
+  ///   - name: The name of the lock.
+  ///   - clusters: Three or five clusters in independent failure domains.
+  ///   - ttl: The time after which a crashed holder loses the lock.
   public init(_ name: Key, on clusters: [Cluster], ttl: Duration = .seconds(10)) {
-    precondition(!clusters.isEmpty, "a majority needs clusters")
+    precondition(!clusters.isEmpty, "clusters must not be empty")
     self.name = .recipe("majority-lock", name)
     self.clusters = clusters
     self.ttl = ttl
   }
 
-  /// Runs `body` while the lock is held.
+  /// Runs `body` while holding the lock.
   ///
-  /// The lock is renewed meanwhile. If that fails, `body` is cancelled before anyone else can get the lock.
+  /// The lock is renewed in the background. If renewal fails, `body` is cancelled before another
+  /// client can acquire the lock.
   ///
   /// - Parameters:
-  ///   - isolation: The caller's actor, on which `body` runs.
-  ///   - body: What is done; it is given the token.
-  /// - Returns: What `body` returned.
-  /// - Throws: What `body` threw; `ClientError` with the code `lockLost` if the lock was lost meanwhile; `CancellationError`.
+  ///   - isolation: The actor on which `body` runs, which defaults to the caller's.
+  ///   - body: The closure to run, which receives the fencing token.
+  /// - Returns: The result of `body`.
+  /// - Throws: Any error thrown by `body`, `ClientError` with the code `lockLost` if the lock is
+  ///   lost, or `CancellationError`.
   @discardableResult
   public func withLock<Result: Sendable>(
     isolation: isolated (any Actor)? = #isolation,
     _ body: @escaping (_ token: UInt64) async throws -> Result
   ) async throws -> Result {
-    let holder = MajorityHolder(name, clusters, ttl)
-    await holder.start()
+    let driver = MajorityLockDriver(name, clusters, ttl)
+    await driver.start()
     let token = await withTaskCancellationHandler {
-      await holder.grant()
+      await driver.waitForGrant()
     } onCancel: {
-      Task { await holder.release() }
+      Task { await driver.release() }
     }
     guard let token else { throw CancellationError() }
     let work = Task {
-      // Named, so that the task runs on that actor.
+      // Capture `isolation` so that the task runs on the caller's actor.
       _ = isolation
       return try await body(token)
     }
-    let watchdog = Task { if await holder.loss() { work.cancel() } }
+    let watchdog = Task { if await driver.waitForLoss() { work.cancel() } }
     let result = await withTaskCancellationHandler {
       await work.result
     } onCancel: {
       work.cancel()
     }
-    let isLost = await holder.isLost
-    await holder.release()
+    let isLost = await driver.isLost
+    await driver.release()
     await watchdog.value
     if isLost { throw ClientError.majorityLockLost }
     return try result.get()
   }
 }
 
-/// Drives a ``QuorumLock`` over real clusters.
-private actor MajorityHolder {
+/// Connects a ``QuorumLock`` state machine to real clusters and timers.
+private actor MajorityLockDriver {
   private let clusters: [Cluster]
-  private let began = ContinuousClock.now
-  /// How long before the end of its belief the holder is told to stop.
+  private let startTime = ContinuousClock.now
+  /// The remaining validity at which the lock is reported as lost.
   private let lossMargin: Duration
-  /// How long it is tried to give the lock back; then it ends by itself.
-  private let timeout: Duration
-  private var isSilent = false
+  /// The time limit for retrying a release, after which the lock is left to expire.
+  private let releaseTimeout: Duration
+  private var isStopped = false
   private var lock: QuorumLock
   private var timer: Task<Void, Never>?
   private var token: UInt64?
   private var isFinished = false
   private(set) var isLost = false
-  private var waiting: [CheckedContinuation<Void, Never>] = []
+  private var waiters: [CheckedContinuation<Void, Never>] = []
 
   init(_ name: Key, _ clusters: [Cluster], _ ttl: Duration) {
     self.clusters = clusters
     lossMargin = ttl / 10
-    timeout = ttl
+    releaseTimeout = ttl
     lock = QuorumLock(
       name.bytes,
       clusterCount: clusters.count,
@@ -102,100 +107,102 @@ private actor MajorityHolder {
     )
   }
 
-  /// This process's time, which goes on while the machine sleeps.
+  /// The time since initialization, including any time the system was suspended.
   private var now: Instant {
-    Instant(nanoseconds: 0).advanced(by: ContinuousClock.now - began)
+    Instant(nanoseconds: 0).advanced(by: ContinuousClock.now - startTime)
   }
 
   func start() { tick() }
 
-  /// The token, as soon as the lock is held; nil if it is given up before.
-  func grant() async -> UInt64? {
+  /// Waits for the lock and returns its fencing token, or `nil` if `release()` is called first.
+  func waitForGrant() async -> UInt64? {
     while token == nil, !isFinished { await waitForChange() }
     return isFinished ? nil : token
   }
 
-  /// Waits until the lock is lost, or was given back and then answers false.
-  func loss() async -> Bool {
+  /// Waits until the lock is lost or released, and returns whether it was lost.
+  func waitForLoss() async -> Bool {
     while !isLost, !isFinished { await waitForChange() }
     return isLost
   }
 
-  /// Gives the lock back, or ends the wait for it.
+  /// Releases the lock or cancels a pending acquisition.
   func release() {
     guard !isFinished else { return }
     isFinished = true
     var effects = QuorumLock.Effects()
     lock.release(now: now, into: &effects)
     perform(effects)
-    wake()
+    resumeWaiters()
     Task {
-      try? await Task.sleep(for: timeout)
-      self.beSilent()
+      try? await Task.sleep(for: releaseTimeout)
+      self.stop()
     }
   }
 
-  private func beSilent() {
-    isSilent = true
+  private func stop() {
+    isStopped = true
     timer?.cancel()
   }
 
-  private func waitForChange() async { await withCheckedContinuation { waiting.append($0) } }
+  private func waitForChange() async { await withCheckedContinuation { waiters.append($0) } }
 
-  private func wake() {
-    let woken = waiting
-    waiting = []
-    for continuation in woken { continuation.resume() }
+  private func resumeWaiters() {
+    let continuations = waiters
+    waiters = []
+    for continuation in continuations { continuation.resume() }
   }
 
   private func tick() {
     var effects = QuorumLock.Effects()
     lock.tick(now: now, into: &effects)
-    // The body needs a moment to end.
-    if token != nil, !isFinished, lock.holds(at: now.advanced(by: lossMargin)) == nil { lose() }
+    // Report the loss early so that the caller's closure has time to stop.
+    if token != nil, !isFinished, lock.validToken(at: now.advanced(by: lossMargin)) == nil {
+      markLost()
+    }
     perform(effects)
   }
 
-  private func lose() {
+  private func markLost() {
     isLost = true
-    wake()
+    resumeWaiters()
   }
 
   private func perform(_ effects: QuorumLock.Effects) {
-    for question in effects.requests { broadcast(question) }
+    for request in effects.requests { broadcast(request) }
     for event in effects.events {
       switch event {
       case .granted(let token): self.token = token
       case .lost: isLost = true
       case .finished: timer?.cancel()
       }
-      wake()
+      resumeWaiters()
     }
-    schedule()
+    scheduleTimer()
   }
 
-  private func broadcast(_ question: QuorumLock.Request) {
-    for (number, cluster) in clusters.enumerated() {
+  private func broadcast(_ request: QuorumLock.Request) {
+    for (index, cluster) in clusters.enumerated() {
       Task {
-        let reply = try? await cluster.transact(question.transaction)
-        self.handleReply(number, question.number, reply)
+        let reply = try? await cluster.transact(request.transaction)
+        self.handleReply(index, request.id, reply)
       }
     }
   }
 
-  private func handleReply(_ cluster: Int, _ question: UInt64, _ reply: TransactionReply?) {
+  private func handleReply(_ cluster: Int, _ requestID: UInt64, _ reply: TransactionReply?) {
     var effects = QuorumLock.Effects()
-    lock.didAnswer(cluster, to: question, reply, now: now, into: &effects)
+    lock.handleReply(cluster, to: requestID, reply, now: now, into: &effects)
     perform(effects)
   }
 
-  private func schedule() {
+  private func scheduleTimer() {
     timer?.cancel()
-    guard lock.nextDeadline != .distantFuture, !isSilent else { return }
-    var pause = lock.nextDeadline.nanoseconds(since: now)
-    if token != nil, !isFinished { pause = min(pause, lossMargin.wholeNanoseconds / 2) }
+    guard lock.nextDeadline != .distantFuture, !isStopped else { return }
+    var delay = lock.nextDeadline.nanoseconds(since: now)
+    if token != nil, !isFinished { delay = min(delay, lossMargin.wholeNanoseconds / 2) }
     timer = Task {
-      guard (try? await Task.sleep(for: .nanoseconds(Int64(clamping: pause)))) != nil else {
+      guard (try? await Task.sleep(for: .nanoseconds(Int64(clamping: delay)))) != nil else {
         return
       }
       self.tick()

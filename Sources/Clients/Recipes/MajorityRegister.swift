@@ -1,61 +1,65 @@
 public import RoostClient
 import RoostWire
 
-/// Keeps a value on several independent clusters, so that it survives the loss of a whole one.
+/// A value replicated across independent clusters, which survives the loss of an entire cluster.
 ///
 ///     let region = MajorityRegister<String>("active-region", on: [berlin, oslo, madrid])
 ///     try await region.update { $0 == nil || $0 == "berlin" ? "oslo" : $0 }
 ///
-/// **Guarantee:** Changes take effect one after the other, as long as more than half of the
-/// clusters can be reached. An update that returns was applied exactly once. One that throws was
-/// applied at most once, and `mayHaveHappened` reports an unknown outcome. An applied update
-/// survives the loss of a minority of the clusters and is visible to later reads. After restoring
-/// or rescuing one of the clusters, use a new name, because that cluster has lost its promises.
+/// **Guarantee:** Updates are serialized and require a majority of the clusters to be reachable. An
+/// update that returns was applied exactly once. One that throws was applied at most once, and
+/// `mayHaveHappened` reports an unknown outcome. An applied update survives the loss of a minority
+/// of the clusters and is visible to later reads. After a restore or quorum recovery on any of the
+/// clusters, use a new name, because that cluster may have lost its Paxos promises.
 public struct MajorityRegister<Value: Storable>: Sendable {
   private let quorum: Quorum
 
-  /// The register of that name; everybody names the same clusters in the same order.
+  /// Creates a handle to the named register.
+  ///
+  /// All clients must pass the same clusters in the same order.
   ///
   /// - Parameters:
-  ///   - name: The register's name.
-  ///   - clusters: Three or five clusters that don't fail together.
-  ///   - timeout: How long a call tries to reach a majority.
+  ///   - name: The name of the register.
+  ///   - clusters: Three or five clusters in independent failure domains.
+  ///   - timeout: The time limit for each operation to reach a majority.
   public init(_ name: Key, on clusters: [Cluster], timeout: Duration = .seconds(10)) {
     quorum = Quorum(name: .recipe("majority-register", name), clusters: clusters, timeout: timeout)
   }
 
-  /// The value now; nil if there is none.
+  /// Returns the current value, or `nil` if the register is empty.
   public func get() async throws -> Value? {
     try Self.decode(try await quorum.run(isIdempotent: true) { $0.value }.state.value)
   }
 
-  /// Makes the next value of the present one; nil stands for none.
+  /// Atomically replaces the value with the result of a closure.
   ///
-  /// - Parameter change: It may be asked more than once, and must do nothing but answer.
+  /// - Parameter change: A closure that computes the new value from the current one, where `nil`
+  ///   means empty. It may run more than once and must not have side effects.
   /// - Returns: The new value.
   /// - Throws: `ClientError` with the code `noQuorum` if too few clusters respond, or `timedOut` if
   ///   concurrent updates prevent a definite result. Either way, the update may have been applied.
   @discardableResult
   public func update(_ change: @escaping @Sendable (Value?) -> Value?) async throws -> Value? {
-    let (isDone, state) = try await quorum.run { state in
+    let (wasApplied, state) = try await quorum.run { state in
       try? Self.encode(change(try Self.decode(state.value)))
     }
     let value = try Self.decode(state.value)
-    // It was refused only because one of the values can't be read or written.
-    if !isDone { _ = try Self.encode(change(value)) }
+    // The change is rejected only if decoding or encoding failed. Repeat the encoding to throw its
+    // error.
+    if !wasApplied { _ = try Self.encode(change(value)) }
     return value
   }
 
   private static func decode(_ bytes: [UInt8]) throws -> Value? {
     do { return bytes.isEmpty ? nil : try Value(decoding: Array(bytes.dropFirst())) } catch {
-      throw ClientError(.unreadable, "the register holds no \(Value.self): \(error)")
+      throw ClientError(.unreadable, "cannot decode register value as \(Value.self): \(error)")
     }
   }
 
   private static func encode(_ value: Value?) throws -> [UInt8] {
     let bytes: [UInt8]
     do { bytes = try value.map { [1] + (try $0.encoded()) } ?? [] } catch {
-      throw ClientError(.invalid, "the value can't be stored: \(error)")
+      throw ClientError(.invalid, "cannot encode the value: \(error)")
     }
     let limit = QuorumState.maxValueSize
     guard bytes.count <= limit else {
@@ -65,7 +69,7 @@ public struct MajorityRegister<Value: Storable>: Sendable {
   }
 }
 
-/// Several clusters that keep a register together, and who asks them.
+/// Runs Paxos rounds for one register against a set of clusters.
 struct Quorum: Sendable {
   private struct Response: Sendable {
     let cluster: Int
@@ -79,49 +83,49 @@ struct Quorum: Sendable {
   let timeout: Duration
 
   init(name: Key, clusters: [Cluster], timeout: Duration) {
-    precondition(!clusters.isEmpty, "a majority needs clusters")
+    precondition(!clusters.isEmpty, "clusters must not be empty")
     self.name = name
     self.clusters = clusters
     self.timeout = timeout
   }
 
-  /// Makes a change; false if it does not apply to the newest state, which is answered in any case.
+  /// Attempts a change and returns whether it was applied, along with the resulting state.
   ///
   /// An idempotent change is restarted if its outcome is unknown.
   func run(
     isIdempotent: Bool = false,
-    _ decide: @escaping @Sendable (QuorumState) -> [UInt8]?
-  ) async throws -> (isDone: Bool, state: QuorumState) {
+    _ transform: @escaping @Sendable (QuorumState) -> [UInt8]?
+  ) async throws -> (wasApplied: Bool, state: QuorumState) {
     let makeChange = {
       QuorumChange(
         of: name.bytes,
         clusterCount: clusters.count,
         proposer: .random(in: 1 ... .max),
-        mark: .random(in: 0 ... .max),
-        decide
+        baseProposalID: .random(in: 0 ... .max),
+        transform
       )
     }
     var change = makeChange()
-    let end = ContinuousClock.now + timeout
-    var pause = Duration.milliseconds(5)
+    let deadline = ContinuousClock.now + timeout
+    var backoff = Duration.milliseconds(5)
     var hasProposed = false
     while true {
-      var rejecting: Set<Int> = []
-      let (answers, inbox) = AsyncStream.makeStream(of: Response.self)
-      broadcast(change.begin(), change.round, inbox)
-      attempt: for await answer in answers {
-        if let error = answer.error, !error.isTransient {
-          rejecting.insert(answer.cluster)
+      var failedClusters: Set<Int> = []
+      let (responses, continuation) = AsyncStream.makeStream(of: Response.self)
+      broadcast(change.begin(), change.round, continuation)
+      attempt: for await response in responses {
+        if let error = response.error, !error.isTransient {
+          failedClusters.insert(response.cluster)
           // Retrying can't fix an error such as a missing permission.
-          guard clusters.count - rejecting.count > clusters.count / 2 else {
+          guard clusters.count - failedClusters.count > clusters.count / 2 else {
             throw hasProposed ? ClientError.noMajority(of: clusters.count) : error
           }
         }
-        switch change.didAnswer(answer.cluster, round: answer.round, answer.reply) {
+        switch change.handleReply(response.cluster, round: response.round, response.reply) {
         case .wait: continue
         case .send(let transaction):
           hasProposed = true
-          broadcast(transaction, change.round, inbox)
+          broadcast(transaction, change.round, continuation)
         case .done(let state): return (true, state)
         case .rejected(let state): return (false, state)
         case .unknown:
@@ -132,26 +136,26 @@ struct Quorum: Sendable {
         }
       }
       try Task.checkCancellation()
-      guard ContinuousClock.now < end else {
+      guard ContinuousClock.now < deadline else {
         throw change.hasConflict ? ClientError.registerContention : .noMajority(of: clusters.count)
       }
-      try await Task.sleep(for: pause * Double.random(in: 0.2...1))
-      pause = min(pause * 2, .milliseconds(500))
+      try await Task.sleep(for: backoff * Double.random(in: 0.2...1))
+      backoff = min(backoff * 2, .milliseconds(500))
     }
   }
 
   private func broadcast(
     _ transaction: RoostWire.TransactionOperation,
     _ round: UInt64,
-    _ inbox: AsyncStream<Response>.Continuation
+    _ continuation: AsyncStream<Response>.Continuation
   ) {
-    for (number, cluster) in clusters.enumerated() {
+    for (index, cluster) in clusters.enumerated() {
       Task {
-        var answer = Response(cluster: number, round: round)
-        do { answer.reply = try await cluster.transact(transaction) } catch {
-          answer.error = error as? ClientError
+        var response = Response(cluster: index, round: round)
+        do { response.reply = try await cluster.transact(transaction) } catch {
+          response.error = error as? ClientError
         }
-        inbox.yield(answer)
+        continuation.yield(response)
       }
     }
   }

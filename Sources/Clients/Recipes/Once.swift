@@ -1,75 +1,89 @@
 public import RoostClient
 
-/// Makes a value the first time that it is wanted, and then gives it to everybody.
+/// A value that is computed on first use and then shared by all clients.
 ///
-/// **Guarantee:** All callers get the same value, for as long as it lives. One caller at a time
-/// makes it. If that caller dies or throws, the next one makes the value, and late writes of the
-/// first one that name its grant are refused.
+/// **Guarantee:** All callers get the same value until it expires. Only one caller computes it at a
+/// time. If that caller crashes or throws, the next one takes over, and late writes fenced by the
+/// first caller's grant are rejected.
 public struct Once<Value: Storable>: Sendable {
   private let space: any Keyspace
   private let key: Key
 
-  /// Creates a handle to the value with the given name.
+  /// Creates a handle to the named value.
+  ///
+  /// - Parameters:
+  ///   - name: The name of the value.
+  ///   - space: The keyspace in which to store the shared state.
   public init(_ name: Key, in space: some Keyspace) {
     self.space = space
     key = .recipe("once", name)
   }
 
-  /// The value, which is made if there is none.
+  /// Returns the stored value, computing it first if necessary.
   ///
   /// - Parameters:
-  ///   - expiration: How long the value lives before it is made anew.
-  ///   - isolation: The caller's actor, on which `make` runs.
-  ///   - make: Makes the value.
-  /// - Returns: The value, whoever made it.
-  /// - Throws: What `make` threw, or `ClientError`.
+  ///   - expiration: The lifetime of a newly computed value.
+  ///   - isolation: The actor on which `compute` runs, which defaults to the caller's.
+  ///   - compute: A closure that computes the value.
+  /// - Returns: The value computed by this or another caller.
+  /// - Throws: Any error thrown by `compute`, or `ClientError` if a request fails.
   public func value(
     expiration: Expiration = .unbounded,
     isolation: isolated (any Actor)? = #isolation,
-    _ make: @escaping (Grant) async throws -> Value
+    _ compute: @escaping (Grant) async throws -> Value
   ) async throws -> Value {
-    if let found = try await space.get(key, as: Value.self) { return found.value }
+    if let entry = try await space.get(key, as: Value.self) { return entry.value }
     return try await space.withLock(.exclusive(key), isolation: isolation) { grant in
-      if let found = try await space.get(key, as: Value.self) { return found.value }
-      let value = try await make(grant)
+      if let entry = try await space.get(key, as: Value.self) { return entry.value }
+      let value = try await compute(grant)
       try await space.put(key, value, expiration: expiration, under: grant)
       return value
     }
   }
 }
 
-/// Lets one caller make a costly value for all that ask at the same time.
+/// Coalesces concurrent requests for an expensive value into one computation.
 ///
-/// **Guarantee:** Each caller gets a value that was finished after its call began. One caller at
-/// a time makes it. Later calls get a fresh value.
+/// **Guarantee:** Each caller gets a value whose computation finished after its call began. Only
+/// one caller computes at a time. Later calls get a fresh value.
 public struct SingleFlight<Value: Storable>: Sendable {
   private let space: Namespace
 
-  /// The flights of that name.
+  /// Creates a handle to the named computation.
+  ///
+  /// - Parameters:
+  ///   - name: The name of the computation.
+  ///   - space: The keyspace in which to store the shared state.
   public init(_ name: Key, in space: some Keyspace) {
     self.space = space.namespace(.recipe("single-flight", name))
   }
 
-  /// The value that is being made, or one that this call makes.
+  /// Waits for the computation in flight, or starts one if there is none.
+  ///
+  /// - Parameters:
+  ///   - isolation: The actor on which `compute` runs, which defaults to the caller's.
+  ///   - compute: A closure that computes the value.
+  /// - Returns: The value computed by this or another caller.
+  /// - Throws: Any error thrown by `compute`, or `ClientError` if a request fails.
   public func value(
     isolation: isolated (any Actor)? = #isolation,
-    _ make: @escaping () async throws -> Value
+    _ compute: @escaping () async throws -> Value
   ) async throws -> Value {
-    let old = try await space.get("value", as: Value.self)?.modified ?? 0
+    let initialRevision = try await space.get("value", as: Value.self)?.modified ?? 0
     while true {
-      let made = try await space.withLockIfFree("making", isolation: isolation) { grant in
-        let value = try await make()
-        // Long enough for all who wait for it now.
+      let computedValue = try await space.withLockIfFree("making", isolation: isolation) { grant in
+        let value = try await compute()
+        // Keep the value long enough for the current waiters to read it.
         try await space.put("value", value, expiration: .time(.seconds(10)), under: grant)
         return value
       }
-      if let made { return made }
-      // All who wait are let in together as soon as it is made.
-      let found = try await space.withLock(.shared("making"), isolation: isolation) { _ in
+      if let computedValue { return computedValue }
+      // A shared lock lets all waiters proceed together once the computation finishes.
+      let entry = try await space.withLock(.shared("making"), isolation: isolation) { _ in
         try await space.get("value", as: Value.self)
       }
-      if let found, found.modified > old { return found.value }
-      // Whoever made it has died or failed.
+      if let entry, entry.modified > initialRevision { return entry.value }
+      // The caller computing the value crashed or threw an error, so try again.
     }
   }
 }

@@ -1,35 +1,39 @@
 package import RoostBase
 package import RoostWire
 
-/// A lock that several independent clusters keep together: it is held on, and can be taken, while most of them can be reached.
+/// The state machine for a lock that is replicated across independent clusters and available while
+/// a majority is reachable.
 ///
-/// The register's state names the holder. A holder changes it again and again, and so does nobody else while it does. What two sides
-/// believe is kept apart by time that each measures on its own clock:
+/// The lock is a Paxos register that stores the holder's ID. The holder renews the lock by
+/// rewriting the register periodically. Mutual exclusion relies on each client measuring time on
+/// its own clock:
 ///
-/// - A holder believes until the *first attempt* of its last successful change plus 0.98 times the lock's life.
-/// - Who waits notes a whole state when it has seen it. If the state is still the same 1.02 times the life later, it takes over, by a
-///   change that does not apply to any other state.
+/// - The holder treats the lock as valid for 0.98 times the TTL, starting from the *first attempt*
+///   of its last successful change.
+/// - A waiter records the entire state and the time it first saw it. If the state is unchanged
+///   after 1.02 times the TTL, the waiter takes over with a change conditional on that state.
 ///
-/// The noted state was made by a change that had begun before, so the holder's belief ends first, if clocks differ by less than one
-/// percent. A renewal that comes first makes the other's change fail, and the other way round. Whoever ignores time is stopped
-/// by the token: it is the version that granted the lock, and grows with each grant.
+/// The change that produced the state began before the waiter saw it, so the holder's validity ends
+/// first as long as clock rates differ by less than 1%. If a renewal races with a takeover, only
+/// one succeeds. The fencing token protects against holders that overrun their validity: it is the
+/// register version that granted the lock, so it increases with each grant.
 package struct QuorumLock: Sendable {
-  /// What the lock's owner must be told.
+  /// A change in the lock's status, reported to the caller.
   package enum Event: Equatable, Sendable {
     case granted(token: UInt64)
-    /// It can't be relied on any more.
+    /// The lock expired or was taken over, so the caller must stop relying on it.
     case lost
-    /// It was given back, or others have it already.
+    /// The release completed, or this client no longer held the lock.
     case finished
   }
 
-  /// Something to ask every cluster; the answers go to ``didAnswer(_:to:_:now:into:)``.
+  /// A transaction to send to every cluster, whose replies must be passed to `handleReply`.
   package struct Request: Sendable {
-    package let number: UInt64
+    package let id: UInt64
     package let transaction: RoostWire.TransactionOperation
   }
 
-  /// What follows from an input.
+  /// The requests to send and events to report after processing an input.
   package struct Effects: Sendable {
     package var requests: [Request] = []
     package var events: [Event] = []
@@ -51,7 +55,7 @@ package struct QuorumLock: Sendable {
     var register = QuorumChange.SafetyRules()
   }
 
-  private enum Work: Sendable {
+  private enum PendingOperation: Sendable {
     case read(QuorumRead)
     case acquire(QuorumChange, QuorumState)
     case renew(QuorumChange)
@@ -64,21 +68,21 @@ package struct QuorumLock: Sendable {
   private let ttl: UInt64
   private let holderID: UInt64
   private var random: SplitMix64
-  private var work = Work.idle
-  /// The question that is under way.
-  private var question: UInt64 = 0
-  /// When the first attempt of the present change began.
-  private var workBegan = Instant(nanoseconds: 0)
-  /// What another holder's state was, and when it was first seen so.
+  private var operation = PendingOperation.idle
+  /// The ID of the in-flight request, used to ignore stale replies.
+  private var requestID: UInt64 = 0
+  /// The start time of the current operation's first attempt.
+  private var operationStartTime = Instant(nanoseconds: 0)
+  /// The state written by another holder, and the time it was first observed.
   private var observed: (state: QuorumState, at: Instant)?
   private var token: UInt64?
   private var validUntil = Instant(nanoseconds: 0)
   private var isReleasing = false
-  /// When ``tick(now:into:)`` is due.
+  /// The time at which the caller must next call ``tick(now:into:)``.
   package private(set) var nextDeadline: Instant
   var rules = SafetyRules()
 
-  /// A lock that is wanted from now on.
+  /// Creates a state machine that starts acquiring the lock on its first tick.
   package init(
     _ name: [UInt8],
     clusterCount: Int,
@@ -94,24 +98,25 @@ package struct QuorumLock: Sendable {
     nextDeadline = now
   }
 
-  /// The grant's token, while it can be relied on.
-  package func holds(at now: Instant) -> UInt64? {
+  /// Returns the fencing token, or `nil` if the lock isn't held or has expired by `now`.
+  package func validToken(at now: Instant) -> UInt64? {
     now < validUntil && !isReleasing ? token : nil
   }
 
-  /// Gives the lock back, or ends the wait for it.
+  /// Releases the lock or cancels a pending acquisition.
   package mutating func release(now: Instant, into effects: inout Effects) {
     guard !isReleasing else { return }
     isReleasing = true
-    // Whether an attempt to take it got through may be open: it is given back all the same.
+    // Release even without a token, because an acquisition with an unknown outcome may have
+    // succeeded.
     begin(
-      .release(change { [holderID] in $0.holder == holderID ? QuorumState.free : nil }),
+      .release(makeChange { [holderID] in $0.holder == holderID ? QuorumState.free : nil }),
       now,
       into: &effects
     )
   }
 
-  /// Lets time pass.
+  /// Handles lock expiry and starts any renewal, poll, or retry that is due.
   package mutating func tick(now: Instant, into effects: inout Effects) {
     if token != nil, now >= validUntil, !isReleasing {
       token = nil
@@ -119,40 +124,44 @@ package struct QuorumLock: Sendable {
       return release(now: now, into: &effects)
     }
     guard now >= nextDeadline else { return }
-    switch work {
+    switch operation {
     case .idle where isReleasing: nextDeadline = .distantFuture
     case .idle where token != nil: renew(now, into: &effects)
     case .idle: begin(.read(QuorumRead(at: name, clusterCount: clusterCount)), now, into: &effects)
-    // An attempt that nobody answered, or that somebody else has overtaken.
+    // The previous attempt timed out or was preempted by another proposer.
     default: startAttempt(now, into: &effects)
     }
   }
 
-  // MARK: Questions
+  // MARK: Requests
 
-  private mutating func begin(_ work: Work, _ now: Instant, into effects: inout Effects) {
-    self.work = work
-    workBegan = now
+  private mutating func begin(
+    _ operation: PendingOperation,
+    _ now: Instant,
+    into effects: inout Effects
+  ) {
+    self.operation = operation
+    operationStartTime = now
     startAttempt(now, into: &effects)
   }
 
   private mutating func startAttempt(_ now: Instant, into effects: inout Effects) {
     let transaction: RoostWire.TransactionOperation
-    switch work {
+    switch operation {
     case .idle: return
     case .read:
       let read = QuorumRead(at: name, clusterCount: clusterCount)
-      work = .read(read)
+      operation = .read(read)
       transaction = read.request
     case .acquire(var change, let state):
       transaction = change.begin()
-      work = .acquire(change, state)
+      operation = .acquire(change, state)
     case .renew(var change):
       transaction = change.begin()
-      work = .renew(change)
+      operation = .renew(change)
     case .release(var change):
       transaction = change.begin()
-      work = .release(change)
+      operation = .release(change)
     }
     send(transaction, now, into: &effects)
   }
@@ -162,9 +171,10 @@ package struct QuorumLock: Sendable {
     _ now: Instant,
     into effects: inout Effects
   ) {
-    question += 1
-    effects.requests.append(Request(number: question, transaction: transaction))
-    // A cluster that is lost says nothing: the others' answers are enough, or it is tried again.
+    requestID += 1
+    effects.requests.append(Request(id: requestID, transaction: transaction))
+    // Unreachable clusters may never reply, so retry if a majority hasn't responded by this
+    // deadline.
     setDeadline(now, in: ttl / 4 + random.below(ttl / 8 + 1))
   }
 
@@ -173,64 +183,64 @@ package struct QuorumLock: Sendable {
     if token != nil, !isReleasing { nextDeadline = min(nextDeadline, validUntil) }
   }
 
-  /// Takes in a cluster's answer to a question; nil: there will be none.
-  package mutating func didAnswer(
+  /// Handles a cluster's reply, which is `nil` if the request failed.
+  package mutating func handleReply(
     _ cluster: Int,
-    to question: UInt64,
+    to requestID: UInt64,
     _ reply: TransactionReply?,
     now: Instant,
     into effects: inout Effects
   ) {
-    guard question == self.question else { return }
-    let next: QuorumChange.Next
-    switch work {
+    guard requestID == self.requestID else { return }
+    let action: QuorumChange.Action
+    switch operation {
     case .idle: return
     case .read(var read):
-      next = read.didAnswer(cluster, reply)
-      work = .read(read)
+      action = read.handleReply(cluster, reply)
+      operation = .read(read)
     case .acquire(var change, let state):
-      next = change.didAnswer(cluster, round: change.round, reply)
-      work = .acquire(change, state)
+      action = change.handleReply(cluster, round: change.round, reply)
+      operation = .acquire(change, state)
     case .renew(var change):
-      next = change.didAnswer(cluster, round: change.round, reply)
-      work = .renew(change)
+      action = change.handleReply(cluster, round: change.round, reply)
+      operation = .renew(change)
     case .release(var change):
-      next = change.didAnswer(cluster, round: change.round, reply)
-      work = .release(change)
+      action = change.handleReply(cluster, round: change.round, reply)
+      operation = .release(change)
     }
-    switch next {
+    switch action {
     case .wait: return
     case .send(let transaction): send(transaction, now, into: &effects)
     case .retry: setDeadline(now, in: random.below(ttl / 16 + 1))
     case .done(let state), .rejected(let state), .unknown(let state):
-      let isDone = if case .done = next { true } else { false }
-      end(isDone, state, now, into: &effects)
+      let succeeded = if case .done = action { true } else { false }
+      finishOperation(succeeded, state, now, into: &effects)
     }
   }
 
-  // MARK: What comes of them
+  // MARK: State transitions
 
-  private mutating func end(
-    _ isDone: Bool,
+  private mutating func finishOperation(
+    _ succeeded: Bool,
     _ state: QuorumState,
     _ now: Instant,
     into effects: inout Effects
   ) {
-    let ended = work
-    work = .idle
-    switch ended {
+    let completedOperation = operation
+    operation = .idle
+    switch completedOperation {
     case .idle: break
-    case .read: consider(state, now, into: &effects)
+    case .read: acquireIfAvailable(state, now, into: &effects)
     case .release:
       token = nil
       nextDeadline = .distantFuture
       effects.events.append(.finished)
-    case .acquire where isDone:
+    case .acquire where succeeded:
       token = state.version
       extendValidity(now)
       effects.events.append(.granted(token: state.version))
     case .acquire: observe(state, now)
-    case .renew where isDone: extendValidity(now)
+    case .renew where succeeded: extendValidity(now)
     case .renew:
       token = nil
       effects.events.append(.lost)
@@ -239,21 +249,21 @@ package struct QuorumLock: Sendable {
   }
 
   private mutating func extendValidity(_ now: Instant) {
-    let start = rules.validityStart(workBegan, now)
+    let start = rules.validityStart(operationStartTime, now)
     validUntil = start.advanced(byNanoseconds: ttl / 100 * rules.validityPercent)
     nextDeadline = start.advanced(byNanoseconds: ttl / 3)
   }
 
-  /// Decides what to do about the newest state: take the lock, or wait.
-  private mutating func consider(
+  /// Tries to acquire the lock if it is free or expired, and otherwise schedules another poll.
+  private mutating func acquireIfAvailable(
     _ state: QuorumState,
     _ now: Instant,
     into effects: inout Effects
   ) {
     guard state.holder != 0 else { return acquire(state, now, into: &effects) }
-    let wait = ttl / 100 * rules.takeoverPercent
+    let takeoverDelay = ttl / 100 * rules.takeoverPercent
     guard let observed, rules.isUnchanged(observed.state, state) else { return observe(state, now) }
-    guard now >= observed.at.advanced(byNanoseconds: wait) else { return backOff(now) }
+    guard now >= observed.at.advanced(byNanoseconds: takeoverDelay) else { return backOff(now) }
     acquire(state, now, into: &effects)
   }
 
@@ -271,29 +281,30 @@ package struct QuorumLock: Sendable {
     _ now: Instant,
     into effects: inout Effects
   ) {
-    let change = change { [holderID, rules] found in
-      rules.isUnchanged(found, state) || found.holder == 0 ? QuorumState.held(by: holderID) : nil
+    let change = makeChange { [holderID, rules] current in
+      rules.isUnchanged(current, state) || current.holder == 0
+        ? QuorumState.held(by: holderID) : nil
     }
     begin(.acquire(change, state), now, into: &effects)
   }
 
   private mutating func renew(_ now: Instant, into effects: inout Effects) {
     begin(
-      .renew(change { [holderID] in $0.holder == holderID ? $0.value : nil }),
+      .renew(makeChange { [holderID] in $0.holder == holderID ? $0.value : nil }),
       now,
       into: &effects
     )
   }
 
-  private mutating func change(
-    _ decide: @escaping @Sendable (QuorumState) -> [UInt8]?
+  private mutating func makeChange(
+    _ transform: @escaping @Sendable (QuorumState) -> [UInt8]?
   ) -> QuorumChange {
     var change = QuorumChange(
       of: name,
       clusterCount: clusterCount,
       proposer: holderID,
-      mark: random.next(),
-      decide
+      baseProposalID: random.next(),
+      transform
     )
     change.rules = rules.register
     return change
@@ -301,7 +312,7 @@ package struct QuorumLock: Sendable {
 }
 
 extension QuorumState {
-  /// Who holds the lock that this is the state of; 0: nobody.
+  /// The ID of the lock's holder, or 0 if the lock is free.
   var holder: UInt64 {
     var input = value.span
     return (try? input.read(UInt64.self)) ?? 0

@@ -1,60 +1,64 @@
 package import RoostBase
 package import RoostWire
 
-/// What a register holds that several independent clusters keep together.
+/// The state of a register that is replicated across independent clusters.
 package struct QuorumState: Hashable, Sendable {
-  /// How often it was changed.
+  /// The number of changes applied to the register.
   package var version: UInt64 = 0
   package var value: [UInt8] = []
-  /// The marks of the most recent proposals, newest first, one per version.
+  /// The IDs of the most recent proposals, newest first, one per version.
   ///
-  /// A writer that didn't learn the outcome of its proposal looks for its mark here.
-  package var marks: [UInt64] = []
+  /// A writer that didn't learn the outcome of its proposal looks for its ID here.
+  package var proposalIDs: [UInt64] = []
 
-  package static let markLimit = 128
-  /// The largest value that leaves room for the ballot, the version, and all marks.
-  package static let maxValueSize = CommandLimits.valueByteCount - 8 * markLimit - 64
+  package static let maxProposalIDs = 128
+  /// The maximum value size that leaves space for the ballot, the version, and all proposal IDs.
+  package static let maxValueSize = CommandLimits.valueByteCount - 8 * maxProposalIDs - 64
 
   package init() {}
 }
 
-/// Orders attempts: each has a ballot of its own, and the greater one wins.
+/// A Paxos ballot number, which is unique to each attempt and totally ordered.
 struct Ballot: Hashable, Comparable, Sendable {
   static let byteCount = 16
 
   var counter: UInt64 = 0
   var proposer: UInt64 = 0
 
-  static func < (left: Ballot, right: Ballot) -> Bool {
-    (left.counter, left.proposer) < (right.counter, right.proposer)
+  static func < (lhs: Ballot, rhs: Ballot) -> Bool {
+    (lhs.counter, lhs.proposer) < (rhs.counter, rhs.proposer)
   }
 }
 
-/// One change of a register: Paxos over clusters, each of which is one acceptor that never forgets.
+/// A Paxos proposer for one change to a register, with each cluster acting as a durable acceptor.
 ///
-/// Each cluster holds under `promised` the greatest ballot that it has promised, and under `accepted` a ballot with a state. A
-/// transaction compares and writes both at once, so servers know nothing of this.
+/// Each cluster stores its highest promised ballot in the `promised` key, and a ballot and state in
+/// the `accepted` key. Ordinary transactions compare and update both keys atomically, so no server
+/// support is needed.
 ///
-/// 1. *Prepare b*: where `promised` < b, it becomes b, and `accepted` is read.
-/// 2. When a majority has promised, the accepted state with the greatest ballot is the newest that can have been chosen. The next
-///    state is made from it; if it already has the mark of an earlier attempt, it is proposed
-///    unchanged. If that mark could have been evicted, the outcome is unknown.
-/// 3. *Accept b*: where `promised` <= b, `accepted` becomes b with that state. Once a majority has accepted, the change is done.
+/// 1. *Prepare b*: If `promised` < b, the cluster sets it to b and returns `accepted`.
+/// 2. Once a majority has promised, the accepted state with the highest ballot is the latest that
+///    could have been chosen. The proposer derives the next state from it, or proposes it unchanged
+///    if it already contains the proposal ID of an earlier attempt. If that ID could have been
+///    evicted, the outcome is unknown.
+/// 3. *Accept b*: If `promised` <= b, the cluster stores b and the state in `accepted`. The change
+///    is committed once a majority has accepted it.
 ///
-/// Whoever prepares later hears at least one cluster of that majority, so every later state descends from this one.
+/// Any later prepare quorum overlaps that majority, so every later state descends from this one.
 package struct QuorumChange: Sendable {
-  /// What follows from an answer.
-  package enum Next: Sendable {
+  /// The action for the caller to take after a reply.
+  package enum Action: Sendable {
     case wait
-    /// Ask every cluster this.
+    /// Send this transaction to every cluster.
     case send(RoostWire.TransactionOperation)
-    /// The change was made, and this came of it.
+    /// The operation succeeded with the given state.
     case done(QuorumState)
     /// The change does not apply to the newest state.
     case rejected(QuorumState)
     /// An earlier attempt may have taken effect, and the given state doesn't show whether it did.
     case unknown(QuorumState)
-    /// Somebody else was faster: rest for a random while, then ``begin()``.
+    /// The attempt was preempted or couldn't reach a majority, so call ``begin()`` after a random
+    /// backoff.
     case retry
   }
 
@@ -77,9 +81,9 @@ package struct QuorumChange: Sendable {
   private let keys: QuorumKeys
   private let clusterCount: Int
   private let proposer: UInt64
-  private let mark: UInt64
-  /// The value that follows a state; nil if the change does not apply to it.
-  private let decide: @Sendable (QuorumState) -> [UInt8]?
+  private let baseProposalID: UInt64
+  /// Computes the new value from a state, or returns `nil` to reject the change.
+  private let transform: @Sendable (QuorumState) -> [UInt8]?
 
   /// The ballot of the current attempt.
   ///
@@ -95,37 +99,40 @@ package struct QuorumChange: Sendable {
   /// Whether a cluster rejected the current round in favor of another writer.
   package private(set) var hasConflict = false
   private var phase = Phase.idle
-  private var yes: Set<Int> = []
-  private var no: Set<Int> = []
-  /// The accepted state with the greatest ballot that was heard.
+  private var acks: Set<Int> = []
+  private var rejections: Set<Int> = []
+  /// The accepted state with the highest ballot among the prepare replies.
   private var newest: (ballot: Ballot, state: QuorumState)?
-  /// Counts questions, so that answers to earlier ones are known.
+  /// The current round number, used to ignore replies from earlier rounds.
   package private(set) var round: UInt64 = 0
   var rules = SafetyRules()
 
+  /// Creates a proposer for one change.
+  ///
   /// - Parameters:
-  ///   - register: Under which name the clusters keep it.
-  ///   - clusterCount: How many clusters there are.
-  ///   - proposer: Who asks: a number that nobody else has.
-  ///   - mark: A random number from which each proposal's unique mark is derived.
-  ///   - decide: The value that follows a state; nil if the change does not apply to it. It may be asked more than once.
+  ///   - register: The key prefix under which each cluster stores the register.
+  ///   - clusterCount: The number of clusters.
+  ///   - proposer: An ID that is unique to this proposer.
+  ///   - baseProposalID: A random number from which each proposal's unique ID is derived.
+  ///   - transform: Computes the new value from a state, or returns `nil` to reject the change. It
+  ///     may be called more than once.
   package init(
     of register: [UInt8],
     clusterCount: Int,
     proposer: UInt64,
-    mark: UInt64,
-    _ decide: @escaping @Sendable (QuorumState) -> [UInt8]?
+    baseProposalID: UInt64,
+    _ transform: @escaping @Sendable (QuorumState) -> [UInt8]?
   ) {
     keys = QuorumKeys(of: register)
     self.clusterCount = clusterCount
     self.proposer = proposer
-    self.mark = mark
-    self.decide = decide
+    self.baseProposalID = baseProposalID
+    self.transform = transform
   }
 
   private var majority: Int { rules.quorumSize(clusterCount) }
 
-  /// Begins an attempt: ask every cluster this.
+  /// Starts an attempt and returns the prepare transaction to send to every cluster.
   package mutating func begin() -> RoostWire.TransactionOperation {
     // Other writers advance the counter while this one backs off. A growing step lets it overtake
     // them instead of starving.
@@ -146,73 +153,77 @@ package struct QuorumChange: Sendable {
   private mutating func startRound(_ phase: Phase) {
     self.phase = phase
     round += 1
-    yes = []
-    no = []
+    acks = []
+    rejections = []
     hasConflict = false
   }
 
-  /// Takes in a cluster's answer to the question of a round; nil: there will be none.
-  package mutating func didAnswer(
+  /// Handles a cluster's reply for `round`, where `nil` means that the request failed.
+  package mutating func handleReply(
     _ cluster: Int,
     round: UInt64,
     _ reply: TransactionReply?
-  ) -> Next {
-    guard round == self.round, !yes.contains(cluster), !no.contains(cluster) else { return .wait }
+  ) -> Action {
+    guard round == self.round, !acks.contains(cluster), !rejections.contains(cluster) else {
+      return .wait
+    }
     switch phase {
     case .idle: return .wait
     case .preparing:
       if let reply, reply.succeeded {
-        yes.insert(cluster)
-        if let found = Self.accepted(in: reply.results.last),
-          found.ballot > newest?.ballot ?? Ballot()
+        acks.insert(cluster)
+        if let candidate = Self.accepted(in: reply.results.last),
+          candidate.ballot > newest?.ballot ?? Ballot()
         {
-          newest = found
+          newest = candidate
         }
       } else {
         recordRejection(cluster, reply)
       }
-      if yes.count >= majority { return propose() }
+      if acks.count >= majority { return propose() }
     case .accepting(let state):
-      if reply?.succeeded == true { yes.insert(cluster) } else { recordRejection(cluster, reply) }
-      if yes.count >= majority {
+      if reply?.succeeded == true { acks.insert(cluster) } else { recordRejection(cluster, reply) }
+      if acks.count >= majority {
         phase = .idle
         return .done(state)
       }
     }
     // After a conflict, don't wait for the remaining minority: it may be down.
-    let isPreempted = hasConflict && yes.count + no.count >= majority
-    guard isPreempted || clusterCount - no.count < majority else { return .wait }
+    let isPreempted = hasConflict && acks.count + rejections.count >= majority
+    guard isPreempted || clusterCount - rejections.count < majority else { return .wait }
     phase = .idle
     return .retry
   }
 
-  /// Learns from a refusal how great a ballot must be.
+  /// Records a rejection and the competing ballot that the next attempt must exceed.
   private mutating func recordRejection(_ cluster: Int, _ reply: TransactionReply?) {
-    no.insert(cluster)
+    rejections.insert(cluster)
     guard case .value(_, let promised?)? = reply?.results.first else { return }
     var input = promised.value.span
-    guard let greater = try? Ballot(decoding: &input) else { return }
+    guard let promisedBallot = try? Ballot(decoding: &input) else { return }
     hasConflict = true
-    highestCounter = max(highestCounter, greater.counter)
+    highestCounter = max(highestCounter, promisedBallot.counter)
   }
 
-  private mutating func propose() -> Next {
-    let found = newest?.state ?? QuorumState()
-    var next = found
-    if let earlier = proposals.first(where: { found.marks.contains($0.marks[0]) }) {
+  private mutating func propose() -> Action {
+    let current = newest?.state ?? QuorumState()
+    var next = current
+    if let earlier = proposals.first(where: { current.proposalIDs.contains($0.proposalIDs[0]) }) {
       // An earlier attempt reached at least one cluster. Make sure that a majority accepts it.
       startRound(.accepting(result: earlier))
     } else {
       let mayBeEvicted = proposals.contains {
-        $0.version + UInt64(found.marks.count) <= found.version
+        $0.version + UInt64(current.proposalIDs.count) <= current.version
       }
-      guard !mayBeEvicted, let value = decide(found) else {
+      guard !mayBeEvicted, let value = transform(current) else {
         phase = .idle
-        return proposals.isEmpty ? .rejected(found) : .unknown(found)
+        return proposals.isEmpty ? .rejected(current) : .unknown(current)
       }
       next.version += 1
       next.value = value
-      next.marks = [mark &+ UInt64(proposals.count)] + found.marks.prefix(QuorumState.markLimit - 1)
+      next.proposalIDs =
+        [baseProposalID &+ UInt64(proposals.count)]
+        + current.proposalIDs.prefix(QuorumState.maxProposalIDs - 1)
       proposals.append(next)
       startRound(.accepting(result: next))
     }
@@ -229,8 +240,8 @@ package struct QuorumChange: Sendable {
   }
 
   fileprivate static func accepted(in reply: Reply?) -> (ballot: Ballot, state: QuorumState)? {
-    guard case .value(_, let found?)? = reply else { return nil }
-    var input = found.value.span
+    guard case .value(_, let entry?)? = reply else { return nil }
+    var input = entry.value.span
     guard let ballot = try? Ballot(decoding: &input),
       let state = try? QuorumState(decodingAll: input.copied())
     else { return nil }
@@ -238,14 +249,15 @@ package struct QuorumChange: Sendable {
   }
 }
 
-/// A look at a register that changes nothing, and disturbs nobody who does.
+/// A read of a register that writes nothing and therefore never preempts a proposer.
 ///
-/// It sees every state that a majority accepted before it began, or a later one; that may be one which only some have accepted.
+/// The result is at least as recent as any state that a majority accepted before the read began. It
+/// may be a state that only a minority has accepted.
 package struct QuorumRead: Sendable {
   private let keys: QuorumKeys
   private let clusterCount: Int
   private var responded: Set<Int> = []
-  private var lost: Set<Int> = []
+  private var failed: Set<Int> = []
   private var newest: (ballot: Ballot, state: QuorumState)?
 
   package init(at register: [UInt8], clusterCount: Int) {
@@ -253,29 +265,32 @@ package struct QuorumRead: Sendable {
     self.clusterCount = clusterCount
   }
 
-  /// What every cluster is asked.
+  /// The transaction to send to every cluster.
   package var request: RoostWire.TransactionOperation {
     RoostWire.TransactionOperation(then: [.get(Get(key: keys.accepted))])
   }
 
-  /// Takes in a cluster's answer; `again` if no majority can be heard.
-  package mutating func didAnswer(_ cluster: Int, _ reply: TransactionReply?) -> QuorumChange.Next {
+  /// Handles a cluster's reply, returning `.retry` if a majority can no longer respond.
+  package mutating func handleReply(
+    _ cluster: Int,
+    _ reply: TransactionReply?
+  ) -> QuorumChange.Action {
     if let reply {
       responded.insert(cluster)
-      if let found = QuorumChange.accepted(in: reply.results.last),
-        found.ballot > newest?.ballot ?? Ballot()
+      if let candidate = QuorumChange.accepted(in: reply.results.last),
+        candidate.ballot > newest?.ballot ?? Ballot()
       {
-        newest = found
+        newest = candidate
       }
     } else {
-      lost.insert(cluster)
+      failed.insert(cluster)
     }
     if responded.count > clusterCount / 2 { return .done(newest?.state ?? QuorumState()) }
-    return clusterCount - lost.count > clusterCount / 2 ? .wait : .retry
+    return clusterCount - failed.count > clusterCount / 2 ? .wait : .retry
   }
 }
 
-/// Where a cluster keeps its part of a register.
+/// The keys in which each cluster stores its acceptor state.
 private struct QuorumKeys: Sendable {
   let promised: [UInt8]
   let accepted: [UInt8]
@@ -292,7 +307,7 @@ extension Ballot: WireCodable {
     proposer = try input.read(UInt64.self).byteSwapped
   }
 
-  /// The greater number first, so that clusters can compare the bytes.
+  /// Encodes the ballot in big-endian order so that clusters can compare ballots bytewise.
   func encode(into output: inout [UInt8]) {
     output.append(littleEndian: counter.byteSwapped)
     output.append(littleEndian: proposer.byteSwapped)
@@ -304,14 +319,14 @@ extension QuorumState: WireCodable {
     version = try input.read()
     value = try input.readPrefixedBytes("value", limit: CommandLimits.valueByteCount)
     let count = Int(try input.read(UInt8.self))
-    guard count <= Self.markLimit else { throw .invalid("number of marks") }
-    for _ in 0..<count { marks.append(try input.read()) }
+    guard count <= Self.maxProposalIDs else { throw .invalid("proposal ID count") }
+    for _ in 0..<count { proposalIDs.append(try input.read()) }
   }
 
   package func encode(into output: inout [UInt8]) {
     output.append(littleEndian: version)
     output.append(prefixed: value)
-    output.append(UInt8(marks.count))
-    for mark in marks { output.append(littleEndian: mark) }
+    output.append(UInt8(proposalIDs.count))
+    for proposalID in proposalIDs { output.append(littleEndian: proposalID) }
   }
 }

@@ -1,24 +1,28 @@
-// RoostRecipes: what people build from a few calls to the cluster, built once and right.
+// RoostRecipes: common coordination primitives, such as elections, queues, and barriers.
 //
-// Owns recipes on the public API of `Client`. Each says in its comment what it guarantees. None of them polls: who waits is told. It leaves
-// the safety of each call to the cluster, and knows nothing that an application could not know.
+// Owns the recipes built on the `RoostClient` API. Each recipe documents its guarantee.
+// Single-cluster recipes wait on watches and locks instead of polling, and rely only on guarantees
+// that the cluster offers to any application.
 
 @_exported public import RoostClient
 
-/// Makes a change to its end, also if its caller is cancelled meanwhile: half a step would hold up others, or lose what was taken.
+/// Runs `operation` to completion even if the calling task is cancelled.
+///
+/// Use this where an interrupted operation could block other clients or lose a dequeued element.
 func withoutCancellation<Result: Sendable>(
-  _ change: @escaping @Sendable () async throws -> Result
-) async throws -> Result { try await Task { try await change() }.value }
+  _ operation: @escaping @Sendable () async throws -> Result
+) async throws -> Result { try await Task { try await operation() }.value }
 
 extension Namespace {
-  /// Runs `body`, and then removes a key that says that this client takes part, whatever came of it.
+  /// Runs `body` and then removes this client's participation key, even if `body` throws.
   func withKeyCleanup<Result>(
     _ key: Key,
     after body: () async throws -> Result
   ) async throws -> Result {
     let result: Result
     do { result = try await body() } catch {
-      // The caller must hear of this error, whatever becomes of the key: it goes with the client at the latest.
+      // Rethrow the original error even if the removal fails. The key expires with the session
+      // anyway.
       _ = try? await withoutCancellation { try await remove(key) }
       throw error
     }
@@ -42,6 +46,6 @@ extension Key {
     return "_roost" / kind / Key(bytes: escaped)
   }
 
-  /// A key that nobody else has.
+  /// Returns a unique key generated from 128 random bits.
   static func unique() -> Key { Key(String(UInt128.random(in: 0...UInt128.max), radix: 36)) }
 }

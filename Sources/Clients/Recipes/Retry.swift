@@ -1,36 +1,42 @@
 public import RoostClient
 
-/// Repeats what may succeed later, with growing and random pauses.
+/// A policy for retrying transient failures with exponential backoff and jitter.
 ///
 ///     let order = try await RetryPolicy().run { try await cluster.add(1, to: "orders") }
 ///
-/// The client itself tries for as long as a call's timeout. This goes on behind that.
+/// The client already retries each request until its timeout. Use a policy to keep trying after
+/// that.
 ///
-/// **Guarantee:** By default it repeats a call only if the error says that nothing happened. Any
-/// other error ends it.
+/// **Guarantee:** By default, an operation is retried only after a transient error that shows the
+/// request had no effect. Any other error is rethrown immediately.
 public struct RetryPolicy: Sendable {
-  /// How often it is tried in all.
+  /// The maximum number of attempts, including the first.
   public var attempts = 5
-  /// The longest pause behind the first attempt; each further one may be twice as long.
+  /// The maximum delay before the first retry, which doubles with each later retry.
   public var initialBackoff = Duration.milliseconds(100)
-  /// The longest pause of all.
+  /// The upper bound on the delay between attempts.
   public var maxBackoff = Duration.seconds(10)
-  /// Whether it is tried again after an error.
+  /// A predicate that returns whether to retry after the given error.
   public var shouldRetry: @Sendable (any Error) -> Bool = { error in
     guard let error = error as? ClientError else { return false }
     return error.isTransient && !error.mayHaveHappened
   }
 
-  /// Five attempts.
+  /// Creates the default policy, which makes up to five attempts.
   public init() {}
 
-  /// Runs `body` until it succeeds, throws what is not worth another attempt, or was tried often enough.
+  /// Runs `body` until it succeeds, throws a non-retryable error, or runs out of attempts.
+  ///
+  /// - Parameter body: The operation to attempt.
+  /// - Returns: The result of the successful attempt.
+  /// - Throws: The error from the last attempt, or `CancellationError` if the task is cancelled
+  ///   between attempts.
   public func run<Value>(_ body: () async throws -> Value) async throws -> Value {
-    var pause = initialBackoff
+    var backoff = initialBackoff
     for _ in 1..<max(attempts, 1) {
       do { return try await body() } catch  where shouldRetry(error) {
-        try await Task.sleep(for: pause * Double.random(in: 0.5...1))
-        pause = min(pause * 2, maxBackoff)
+        try await Task.sleep(for: backoff * Double.random(in: 0.5...1))
+        backoff = min(backoff * 2, maxBackoff)
       }
     }
     return try await body()
@@ -38,18 +44,19 @@ public struct RetryPolicy: Sendable {
 }
 
 extension Keyspace {
-  /// Reads a key, and falls back to an older value when the cluster has no leader.
+  /// Reads a key, falling back to a possibly stale value if the cluster has no leader.
   ///
-  /// **Guarantee:** The answer is the newest state, with an age of zero, if it comes in time. Otherwise it
-  /// is the state of a member that heard a leader within the given age, and the answer says how old it is.
+  /// **Guarantee:** If a linearizable read completes within the timeout, its result is returned
+  /// with an age of zero. Otherwise, the result comes from a member that had contact with a leader
+  /// within the given age, and includes its staleness.
   ///
   /// - Parameters:
-  ///   - key: The key.
-  ///   - type: What the value is read as.
-  ///   - timeout: How long the newest state is waited for.
-  ///   - age: How old another answer may be.
-  /// - Returns: The key with its value, and the age of the answer.
-  /// - Throws: `ClientError` if no member has a state that is new enough.
+  ///   - key: The key to read.
+  ///   - type: The type to decode the value as.
+  ///   - timeout: The time limit for the linearizable read.
+  ///   - age: The maximum staleness of the fallback read.
+  /// - Returns: The entry, or `nil` if the key doesn't exist, and the staleness of the result.
+  /// - Throws: `ClientError` if no member is sufficiently up to date.
   public func getNewest<Value: Storable>(
     _ key: Key,
     as type: Value.Type = Value.self,
@@ -57,19 +64,19 @@ extension Keyspace {
     orWithin age: Duration
   ) async throws -> (entry: Entry<Value>?, age: Duration) {
     let space = self
-    let newest = Task { try await space.get(key, as: type) }
-    let alarm = Task {
+    let readTask = Task { try await space.get(key, as: type) }
+    let timeoutTask = Task {
       try await Task.sleep(for: timeout)
-      newest.cancel()
+      readTask.cancel()
     }
-    defer { alarm.cancel() }
+    defer { timeoutTask.cancel() }
     do {
-      let found = try await withTaskCancellationHandler {
-        try await newest.value
+      let entry = try await withTaskCancellationHandler {
+        try await readTask.value
       } onCancel: {
-        newest.cancel()
+        readTask.cancel()
       }
-      return (found, .zero)
+      return (entry, .zero)
     } catch {
       try Task.checkCancellation()
       if let error = error as? ClientError, !error.isTransient { throw error }

@@ -1,52 +1,63 @@
 public import RoostClient
 
-/// Gives jobs to workers, and gives them to others if the workers die.
+/// A job queue that redelivers a job if its worker fails.
 ///
 ///     try await mails.run(workers: 8) { delivery in try await send(delivery.job) }
 ///
-/// **Guarantee:** Each job is done at least once, and is removed once: when a worker has returned
-/// while it still held the job. Two workers never have a job at the same time, as long as they
-/// end when they are cancelled. The job of a dead worker comes back when its session ends, and
-/// the job of one that threw comes back after a pause.
+/// **Guarantee:** Each job is processed at least once, and is removed only when a worker returns
+/// while still holding it. Two workers never process a job at the same time, provided that they
+/// stop when they are cancelled. A job is redelivered when a crashed worker's session expires, or
+/// after a backoff if the worker throws.
 public struct WorkQueue<Job: Storable>: Sendable {
-  /// A job in a worker's hands.
+  /// A job that has been delivered to a worker.
   public struct Delivery: Sendable {
-    /// The job.
+    /// The job to process.
     public let job: Job
-    /// 1 at the first time, more if earlier workers died or threw: after so many a worker may want to put the job aside.
+    /// The delivery attempt number, starting at 1.
+    ///
+    /// Use this to set aside jobs that fail repeatedly.
     public let attempt: Int
-    /// Guards the worker's writes: they are refused once another may have the job.
+    /// The grant for fencing the worker's writes, which are rejected once the worker loses the job.
     public let grant: Grant
   }
 
   private let space: Namespace
 
-  /// The queue of that name.
+  /// Creates a handle to the named queue.
+  ///
+  /// - Parameters:
+  ///   - name: The name of the queue.
+  ///   - space: The keyspace in which to store the shared state.
   public init(_ name: Key, in space: some Keyspace) {
     self.space = space.namespace(.recipe("work-queue", name))
   }
 
-  /// Adds a job at the end.
+  /// Appends a job to the queue.
   public func add(_ job: Job) async throws {
-    let number = try await space.add(1, to: "last")
-    try await space.put("jobs" / number, job)
+    let jobID = try await space.add(1, to: "last")
+    try await space.put("jobs" / jobID, job)
   }
 
-  /// How many jobs are not done.
+  /// Returns the number of unfinished jobs, including those in progress.
   public func count() async throws -> Int { try await space.count(.prefix("jobs/")) }
 
-  /// Waits until every job is done.
+  /// Waits until all jobs have finished.
   public func waitUntilEmpty() async throws {
     var options = WatchOptions()
     options.withoutPuts = true
-    let ends = try await space.watch(.prefix("jobs/"), as: Job.self, options).makeAsyncIterator()
-    var iterator = ends
+    let removals = try await space.watch(.prefix("jobs/"), as: Job.self, options)
+      .makeAsyncIterator()
+    var iterator = removals
     while try await count() > 0 { _ = try await iterator.next() }
   }
 
-  /// Runs so many workers until the task is cancelled.
+  /// Processes jobs concurrently until the task is cancelled.
   ///
-  /// A job whose worker throws is given out again; `work` finds out by ``Delivery/attempt``.
+  /// - Parameters:
+  ///   - workers: The number of concurrent workers.
+  ///   - work: A closure that processes a job. If it throws, the job is redelivered with a higher
+  ///     ``Delivery/attempt``.
+  /// - Throws: `CancellationError` when the task is cancelled.
   public func run(
     workers: Int,
     _ work: @escaping @Sendable (Delivery) async throws -> Void
@@ -59,7 +70,7 @@ public struct WorkQueue<Job: Storable>: Sendable {
               try await next(work)
             } catch {
               try Task.checkCancellation()
-              // The job rests by itself; a cluster that can't be reached needs a pause.
+              // Failed jobs have their own backoff, so sleep only if the cluster is unavailable.
               if let error = error as? ClientError, error.isTransient {
                 try await Task.sleep(for: .milliseconds(100))
               }
@@ -71,26 +82,27 @@ public struct WorkQueue<Job: Storable>: Sendable {
     }
   }
 
-  /// Waits for a job, and runs `work` with it.
+  /// Waits for a job and processes it.
   ///
   /// - Parameters:
-  ///   - isolation: The caller's actor, on which `work` runs.
-  ///   - work: Does the job.
-  /// - Returns: What `work` returned.
-  /// - Throws: What `work` threw, and then the job comes back; or `ClientError`, with the code `lockLost` if the job was taken from this worker.
+  ///   - isolation: The actor on which `work` runs, which defaults to the caller's.
+  ///   - work: A closure that processes the job. If it throws, the job is redelivered.
+  /// - Returns: The result of `work`.
+  /// - Throws: Any error thrown by `work`, or `ClientError`. The code `lockLost` means that this
+  ///   worker lost the job.
   @discardableResult
   public func next<Value: Sendable>(
     isolation: isolated (any Actor)? = #isolation,
     _ work: @escaping (Delivery) async throws -> Value
   ) async throws -> Value {
     while true {
-      if let number = try await firstFree() {
-        let lock = Lock.exclusive("jobs" / number)
-        let end = try await space.withLockIfFree(lock, isolation: isolation) { grant in
-          try await perform(number, under: grant, work)
+      if let jobID = try await firstUnclaimedJob() {
+        let lock = Lock.exclusive("jobs" / jobID)
+        let result = try await space.withLockIfFree(lock, isolation: isolation) { grant in
+          try await perform(jobID, under: grant, work)
         }
-        // Another was faster, or it was done a moment ago.
-        if let value = end.flatMap({ $0 }) { return value }
+        // A `nil` result means that another worker locked or finished the job first.
+        if let value = result.flatMap({ $0 }) { return value }
       } else {
         try await waitForJob()
       }
@@ -98,59 +110,61 @@ public struct WorkQueue<Job: Storable>: Sendable {
   }
 
   private func perform<Value: Sendable>(
-    _ number: UInt64,
+    _ jobID: UInt64,
     under grant: Grant,
     _ work: (Delivery) async throws -> Value
   ) async throws -> Value? {
-    guard let job = try await space.get("jobs" / number, as: Job.self)?.value else { return nil }
+    guard let job = try await space.get("jobs" / jobID, as: Job.self)?.value else { return nil }
     var claim = TransactionRequest()
-    claim.add(1, to: "attempts" / number, under: grant)
-    claim.put("claims" / number, true, expiration: .grant(grant))
-    guard case .written(let written) = try await space.perform(claim).steps.first,
-      let attempt = written.number.map({ Int($0) })
+    claim.add(1, to: "attempts" / jobID, under: grant)
+    claim.put("claims" / jobID, true, expiration: .grant(grant))
+    guard case .written(let writeResult) = try await space.perform(claim).steps.first,
+      let attempt = writeResult.number.map({ Int($0) })
     else { return nil }
     let value: Value
     do {
       value = try await work(Delivery(job: job, attempt: attempt, grant: grant))
     } catch {
-      try await backOff(number, after: attempt, under: grant)
+      try await backOff(jobID, after: attempt, under: grant)
       throw error
     }
     try await withoutCancellation {
-      var end = TransactionRequest()
-      for key in ["jobs", "attempts", "claims"] as [Key] { end.remove(key / number, under: grant) }
-      try await space.perform(end)
+      var cleanup = TransactionRequest()
+      for key in ["jobs", "attempts", "claims"] as [Key] {
+        cleanup.remove(key / jobID, under: grant)
+      }
+      try await space.perform(cleanup)
     }
     return value
   }
 
-  /// Keeps a job from everybody for a while; twice as long after each attempt.
-  private func backOff(_ number: UInt64, after attempt: Int, under grant: Grant) async throws {
-    let pause = Duration.milliseconds(100 << min(attempt - 1, 9))
+  /// Delays redelivery of a job, doubling the delay with each attempt.
+  private func backOff(_ jobID: UInt64, after attempt: Int, under grant: Grant) async throws {
+    let delay = Duration.milliseconds(100 << min(attempt - 1, 9))
     try await withoutCancellation {
-      _ = try await space.put("claims" / number, true, expiration: .time(pause), under: grant)
+      _ = try await space.put("claims" / jobID, true, expiration: .time(delay), under: grant)
     }
   }
 
-  /// The first job that nobody has.
-  private func firstFree() async throws -> UInt64? {
+  /// Returns the ID of the first unclaimed job, or `nil` if there is none.
+  private func firstUnclaimedJob() async throws -> UInt64? {
     let claims = try await space.entries(.prefix("claims/"), as: Bool.self).all()
-    let taken = Set(claims.map(\.key.number))
+    let claimedIDs = Set(claims.map(\.key.number))
     for try await job in space.entries(.prefix("jobs/"), as: Job.self) {
-      if !taken.contains(job.key.number) { return job.key.number }
+      if !claimedIDs.contains(job.key.number) { return job.key.number }
     }
     return nil
   }
 
-  /// Waits until there is a job that nobody has: of all who wait, one is woken by a job.
+  /// Waits for an unclaimed job, holding a lock so that each job wakes just one worker.
   private func waitForJob() async throws {
     try await space.withLock("next") { _ in
-      let news = try await space.watch(as: [UInt8].self)
-      if try await firstFree() != nil { return }
-      for try await change in news {
+      let changes = try await space.watch(as: [UInt8].self)
+      if try await firstUnclaimedJob() != nil { return }
+      for try await change in changes {
         let isNewJob = change.entry != nil && change.key.hasPrefix("jobs/")
-        let isFreeJob = change.entry == nil && change.key.hasPrefix("claims/")
-        if isNewJob || isFreeJob, try await firstFree() != nil { return }
+        let isClaimReleased = change.entry == nil && change.key.hasPrefix("claims/")
+        if isNewJob || isClaimReleased, try await firstUnclaimedJob() != nil { return }
       }
     }
   }

@@ -1,39 +1,42 @@
-// RoostJournal: the log, the vote and the snapshots of one node, in files that survive what disks do.
+// RoostJournal: crash-safe storage for a node's log, vote, and snapshots.
 //
-// Owns the formats of a data directory, what is written when, and what may be believed when it is read
-// again. Pure: files are behind the `Disk` protocol, which real files and a simulated disk implement.
+// This module defines the on-disk formats, write ordering, and recovery rules. It makes no system
+// calls: all I/O goes through the `Disk` protocol, which has real and simulated implementations.
 //
-// Leaves to `Raft` what the entries mean, to the state machine what is in a snapshot, and to `Node` the
-// system calls, the threads, and the end of the process after a failed write.
+// `Raft` interprets log entries, and the state machine interprets snapshots. `Node` provides the
+// system calls and threads, and terminates the process after a failed write.
 
 package import RoostBase
 package import RoostRaft
 
-/// The log, the vote and the term of one node, in the files of a ``Disk``.
+/// A write-ahead log that stores a node's entries, term, and vote on a ``Disk``.
 ///
-/// A turn of the node is one ``append(ticket:hardState:restartAfter:truncateFrom:entries:)``; its ticket comes back
-/// from ``poll()`` when all of it is durable. While a write is under way, what is appended waits, and
-/// goes out together as the next write: commits are grouped by what waited, without a timer.
+/// Each turn submits its changes in one call to
+/// ``append(ticket:hardState:restartAfter:truncateFrom:entries:committed:)``, and ``poll()``
+/// reports the ticket once they are durable. Changes appended while the disk is busy are batched
+/// into the next write, which provides group commit without a timer.
 ///
-/// The log lies in *segments*, files of one size of which no sector is written twice. Each is zero until it is
-/// used, or was an earlier segment, whose groups can be told from later ones. One write is one *group* of
-/// *records*. ``SegmentHeader``, ``GroupHeader``, ``Sector`` and ``LogRecord`` say how they look, ``Recovery`` how they
-/// are read again. The next segment is prepared beside the writes, so that they never wait for it on a healthy
+/// The log consists of fixed-size files called *segments*, in which no sector is written twice. A
+/// new segment is either zero-filled or recycled from an old segment, whose stale groups are
+/// distinguishable from new ones. Each write is one *group* of *records*. See ``SegmentHeader``,
+/// ``GroupHeader``, ``Sector``, and ``LogRecord`` for the format, and ``Recovery`` for how it is
+/// read. The next segment is prepared in the background, so writes never wait for it on a healthy
 /// disk.
 ///
-/// A journal belongs to one thread, does nothing on its own, and ends with the first failed write.
+/// A journal must be used from a single thread and makes progress only when called. It fails
+/// permanently on the first write error.
 package final class Journal {
   package let identity: JournalIdentity
   package let settings: JournalSettings
   let disk: any Disk
 
-  /// As it is after everything that was handed to the disk.
+  /// The summary as of the last write submitted to the disk.
   var summary: DurableSummary
   var terms: LogTerms
   var active: ActiveSegment
   var spare: Spare = .none
-  /// Whether there was no space for the next segment, and there is none yet.
-  var isFull = false
+  /// Whether the next segment is unavailable because the disk ran out of space.
+  var isDiskFull = false
   /// Whether entries lost to a missing or corrupt file have yet to be durably replaced.
   ///
   /// No segment or snapshot is deleted or recycled until then, because it may hold the only copy.
@@ -44,77 +47,79 @@ package final class Journal {
   var durableSegment: UInt64
   /// The segments named by marker files, in ascending order.
   var markers: [UInt64]
-  /// The segments that exist, from the oldest to the active one.
+  /// The live segments, from the oldest to the active one.
   var segments: [SegmentStart]
-  /// Full segments that are mostly padding, and the one that is being packed.
-  var packable: [Packable] = []
-  var packing: UInt64?
-  /// Old segments that are kept to become new ones.
-  var recycled: [SegmentStart] = []
-  /// From where on other members need the log, and where those who read it stand.
-  var neededLog: LogIndex?
+  /// Full segments that are mostly padding and are waiting to be repacked.
+  var repackQueue: [RepackCandidate] = []
+  var repackingSegment: UInt64?
+  /// Old segments retained for reuse.
+  var recycledSegments: [SegmentStart] = []
+  /// The first index that other members still need, or `nil` if none are catching up.
+  var firstNeededIndex: LogIndex?
   var logCursors: [LogCursor] = []
-  var snapshots = Snapshots()
+  var snapshots = SnapshotInventory()
   var pendingWrites = PendingWrites()
   private let inFlightLimit: Int
   private var inFlight: [Group] = []
-  private var buffers: [DiskBuffer] = []
+  private var freeBuffers: [DiskBuffer] = []
   private var nextGroup: UInt64
   var durableThrough: UInt64
-  var background = BackgroundJobs()
+  var backgroundJobs = BackgroundJobs()
   package internal(set) var failure: DiskError?
 
-  /// The segment that is written to.
+  /// The segment currently being written.
   struct ActiveSegment {
     var number: UInt64
     var byteCount: Int
-    /// Where the next group starts.
+    /// The file offset of the next group.
     var offset: Int
-    var unit: Int
-    /// Whether the header has still to be written, with the first group.
+    var blockSize: Int
+    /// Whether the segment header must be written along with the next group.
     var needsHeader: Bool
-    /// If its file was an earlier segment: which one first.
-    var reuse: SegmentHeader.Reuse?
-    /// The bytes of records in it.
+    /// The file's origin if it was recycled, or `nil` if it was zero-filled.
+    var reuse: SegmentHeader.ReuseInfo?
+    /// The total size of the segment's records.
     var recordByteCount = 0
 
     var remainingCapacity: Int { byteCount - offset }
   }
 
-  /// A segment, and the last entry before it.
+  /// A segment and the point in the log at which it starts.
   struct SegmentStart: Equatable {
     let number: UInt64
-    /// Past all indexes if no log may ever be read from it on.
-    let after: LogIndex
-    /// The number that its file was made with, if another segment can be made of that without filling it with zeros.
-    let madeAs: UInt64?
+    /// The last index before the segment, or the maximum index if reads must never start here.
+    let previousIndex: LogIndex
+    /// The file's original segment number, or `nil` if the file must be zero-filled before reuse.
+    let originalNumber: UInt64?
 
-    var withoutReuse: SegmentStart { SegmentStart(number: number, after: after, madeAs: nil) }
+    var withoutReuse: SegmentStart {
+      SegmentStart(number: number, previousIndex: previousIndex, originalNumber: nil)
+    }
   }
 
-  /// The segment after the active one.
+  /// The state of the preallocated segment that follows the active one.
   enum Spare: Equatable {
     case none
     case preparing(UInt64)
-    case ready(UInt64, SegmentHeader.Reuse?)
-    /// There was no space to prepare it, and nothing of it is left.
-    case refused
+    case ready(UInt64, SegmentHeader.ReuseInfo?)
+    /// Preparation ran out of disk space, and the partial file has been removed.
+    case outOfSpace
   }
 
-  /// One write that is under way.
+  /// An in-flight log write.
   private struct Group {
     let number: UInt64
-    /// The segment that it is written to.
+    /// The number of the destination segment.
     let segment: UInt64
     let buffer: DiskBuffer
-    /// The newest ticket that is complete with this group.
+    /// The latest ticket that this group completes.
     let ticket: UInt64?
     /// Whether the log needs no repair once this group is durable.
     let isLogComplete: Bool
     var isDurable = false
   }
 
-  init(disk: any Disk, settings: JournalSettings, start: Start) {
+  init(disk: any Disk, settings: JournalSettings, start: StartupState) {
     self.disk = disk
     self.settings = settings
     inFlightLimit = settings.inFlightLimit ?? disk.maxConcurrentWrites
@@ -127,52 +132,53 @@ package final class Journal {
     markers = start.markers
     durableSegment = start.active.number
     lastPositionAtStart = start.summary.last
-    packable = start.packable
+    repackQueue = start.repackQueue
     snapshots.newest = start.snapshot
-    snapshots.keys = start.keys
+    snapshots.keyIndexName = start.keyIndexName
     snapshots.files = start.snapshotFiles
-    snapshots.receiving = start.partial.map { SnapshotReceiveState($0) }
+    snapshots.receiving = start.partialSnapshot.map { SnapshotReceiveState($0) }
     nextGroup = start.nextGroup
     durableThrough = start.nextGroup - 1
   }
 
-  /// What opening finds out.
-  struct Start {
+  /// The initial state produced by recovery.
+  struct StartupState {
     var identity: JournalIdentity
     var summary: DurableSummary
     var terms: LogTerms
     var active: ActiveSegment
     var segments: [SegmentStart]
     var markers: [UInt64]
-    var packable: [Packable]
+    var repackQueue: [RepackCandidate]
     var nextGroup: UInt64
     var snapshot: StoredSnapshot?
-    /// The file with the keys of that snapshot.
-    var keys: String?
+    /// The name of the snapshot's key index file, if any.
+    var keyIndexName: String?
     var snapshotFiles: Set<LogIndex>
-    var partial: PartialSnapshot?
+    var partialSnapshot: PartialSnapshot?
   }
 
-  /// Whether a write would start at once, because none is under way.
+  /// Whether no log writes are pending or in flight.
   package var isIdle: Bool { inFlight.isEmpty && pendingWrites.isEmpty }
 
-  /// Whether more client writes should be taken in.
+  /// Whether the node should accept more client writes.
   ///
-  /// False when the disk is full and the room that is left is kept for votes, terms and the handing
-  /// over of leadership. It becomes true again when the next segment has found its space (``retry()``).
+  /// When the disk is full, the last quarter of the active segment is reserved for votes, term
+  /// changes, and leadership transfers. Writes are admitted again once ``retry()`` succeeds in
+  /// allocating the next segment.
   package var admitsWrites: Bool {
-    failure == nil && (!isFull || active.remainingCapacity > settings.segmentByteCount / 4)
+    failure == nil && (!isDiskFull || active.remainingCapacity > settings.segmentByteCount / 4)
   }
 
-  /// Starts making a turn's changes durable, in the order of the parameters.
+  /// Starts persisting a turn's changes, applying them in parameter order.
   ///
   /// - Parameters:
-  ///   - ticket: Comes back from ``poll()``; each is greater than the one before.
+  ///   - ticket: A strictly increasing value that ``poll()`` reports once the changes are durable.
   ///   - hardState: The new term and vote, if they changed.
-  ///   - restartAfter: The end of the newest snapshot, after which the log begins anew.
+  ///   - restartAfter: The position of the newest snapshot, if the log must restart after it.
   ///   - truncateFrom: The first index to remove.
-  ///   - entries: What is appended after that, without a gap.
-  ///   - committed: As far as the log, as it is with all this, is known to be committed.
+  ///   - entries: The entries to append, which must be contiguous with the log.
+  ///   - committed: The highest index known to be committed in the resulting log.
   package func append(
     ticket: UInt64,
     hardState: HardState? = nil,
@@ -190,14 +196,15 @@ package final class Journal {
     startWrites()
   }
 
-  /// Takes the disk's completions, starts what waited for them, and says what is durable now.
+  /// Processes disk completions, starts pending writes, and returns the results since the last
+  /// poll.
   package func poll() -> JournalReport {
     var report = JournalReport()
     for completion in disk.takeCompletions() {
-      if let group = BackgroundJobs.group(of: completion.number) {
+      if let group = BackgroundJobs.group(of: completion.id) {
         didWrite(group, completion.error, into: &report)
       } else {
-        didPerform(completion, into: &report)
+        didCompleteJob(completion, into: &report)
       }
     }
     if failure == nil { startWrites() }
@@ -213,8 +220,8 @@ package final class Journal {
     while let group = inFlight.first, group.isDurable {
       inFlight.removeFirst()
       durableThrough = group.number
-      buffers.append(group.buffer)
-      report.durable = group.ticket ?? report.durable
+      freeBuffers.append(group.buffer)
+      report.durableTicket = group.ticket ?? report.durableTicket
       durableSegment = group.segment
       if group.segment > markers.last ?? 1 { markLastSegment(group.segment) }
       if isRepairing, group.isLogComplete { finishRepair() }
@@ -224,8 +231,8 @@ package final class Journal {
   /// Releases the files that were retained while the log was incomplete.
   func finishRepair() {
     isRepairing = false
-    retireSegments(through: snapshots.newest?.label.mark.position ?? .start)
-    archiveOrDelete(unneededSnapshots())
+    retireSegments(through: snapshots.newest?.header.metadata.position ?? .start)
+    archiveOrDelete(takeUnneededSnapshots())
     removeFiles(takeExcessRecycledSegments())
   }
 }
@@ -233,52 +240,59 @@ package final class Journal {
 // MARK: Writing
 
 extension Journal {
-  /// Starts as many writes as may be under way.
+  /// Starts pending writes, up to the in-flight limit.
   func startWrites() {
     while inFlight.count < inFlightLimit, !pendingWrites.isEmpty {
       guard ensureCapacity() else { break }
-      let before = summary
-      let batch = pendingWrites.take(
+      let previousSummary = summary
+      let batch = pendingWrites.takeBatch(
         byteLimit: min(
-          max(settings.groupByteLimit, pendingWrites.firstByteCount),
+          max(settings.groupByteLimit, pendingWrites.firstRecordByteCount),
           GroupHeader.recordCapacity(of: active.remainingCapacity)
         ),
         summary: &summary,
         terms: &terms
       )
-      write(batch, segmentSummary: before)
+      write(batch, segmentSummary: previousSummary)
       pendingWrites.remove(batch)
     }
     if failure == nil {
       prepareSpare()
-      packNext()
+      repackNextSegment()
     }
   }
 
-  /// Makes sure that the first waiting record fits into the active segment.
+  /// Switches to the spare segment if needed, and returns whether the first pending record fits.
   private func ensureCapacity() -> Bool {
-    if pendingWrites.firstByteCount <= GroupHeader.recordCapacity(of: active.remainingCapacity) {
+    if pendingWrites.firstRecordByteCount
+      <= GroupHeader.recordCapacity(of: active.remainingCapacity)
+    {
       return true
     }
     guard case .ready(let number, let reuse) = spare else { return false }
     spare = .none
     if settings.isSparse(active.recordByteCount, in: active.byteCount) {
-      packable.append(Packable(number: active.number, lastGroup: nextGroup - 1))
+      repackQueue.append(RepackCandidate(number: active.number, lastGroup: nextGroup - 1))
     }
     segments.append(
-      SegmentStart(number: number, after: summary.last.index, madeAs: reuse?.madeAs ?? number)
+      SegmentStart(
+        number: number,
+        previousIndex: summary.last.index,
+        originalNumber: reuse?.originalNumber ?? number
+      )
     )
     active = ActiveSegment(
       number: number,
       byteCount: settings.segmentByteCount,
       offset: SegmentHeader.areaByteCount,
-      unit: settings.unit,
+      blockSize: settings.blockSize,
       needsHeader: true,
       reuse: reuse
     )
     precondition(
-      pendingWrites.firstByteCount <= GroupHeader.recordCapacity(of: active.remainingCapacity),
-      "an entry is within the limit of the journal"
+      pendingWrites.firstRecordByteCount
+        <= GroupHeader.recordCapacity(of: active.remainingCapacity),
+      "log entry exceeds the segment capacity"
     )
     return true
   }
@@ -291,18 +305,18 @@ extension Journal {
       recordCount: batch.recordCount,
       summary: summary
     )
-    let area = active.needsHeader ? SegmentHeader.areaByteCount : 0
-    let byteCount = (header.byteCount + active.unit - 1) / active.unit * active.unit
-    let buffer = takeBuffer(byteCount: area + byteCount)
+    let headerByteCount = active.needsHeader ? SegmentHeader.areaByteCount : 0
+    let byteCount = (header.byteCount + active.blockSize - 1) / active.blockSize * active.blockSize
+    let buffer = takeBuffer(byteCount: headerByteCount + byteCount)
     if active.needsHeader {
       let segment = segmentHeader(summary: segmentSummary)
       buffer.put(segment.areaBytes.span, at: 0)
     }
     var writer = GroupWriter(
       buffer: buffer,
-      start: area,
+      start: headerByteCount,
       segmentOffset: active.offset,
-      place: SegmentSalt(identity, segment: active.reuse?.madeAs ?? active.number)
+      salt: SegmentSalt(identity, segment: active.reuse?.originalNumber ?? active.number)
     )
     pendingWrites.withRecords(of: batch) { writer.write(header, records: $0) }
     inFlight.append(
@@ -314,33 +328,34 @@ extension Journal {
         isLogComplete: summary.lastPositionBeforeCorruption == .start
       )
     )
-    let number = BackgroundJobs.number(ofGroup: nextGroup)
+    let id = BackgroundJobs.id(ofGroup: nextGroup)
     let file = FileName.segment(active.number)
-    let offset = active.offset - area
+    let offset = active.offset - headerByteCount
     nextGroup += 1
     active.offset += byteCount
     active.recordByteCount += batch.byteCount
     active.needsHeader = false
-    disk.write(buffer, to: file, at: offset, number: number)
+    disk.write(buffer, to: file, at: offset, id: id)
   }
 
   func segmentHeader(summary: DurableSummary) -> SegmentHeader {
     SegmentHeader(
-      unit: active.unit,
+      blockSize: active.blockSize,
       identity: identity,
       number: active.number,
       segmentByteCount: active.byteCount,
       firstGroup: nextGroup,
       summary: summary,
-      reuse: active.reuse.map { SegmentHeader.Reuse(madeAs: $0.madeAs) }
+      reuse: active.reuse.map { SegmentHeader.ReuseInfo(originalNumber: $0.originalNumber) }
     )
   }
 
   private func takeBuffer(byteCount: Int) -> DiskBuffer {
-    let fitting = buffers.lastIndex { $0.capacity >= byteCount }
+    let reusableIndex = freeBuffers.lastIndex { $0.capacity >= byteCount }
     let buffer =
-      fitting.map { buffers.remove(at: $0) } ?? DiskBuffer(capacity: max(byteCount, 65536))
-    if buffers.count > inFlightLimit { buffers.removeFirst() }
+      reusableIndex.map { freeBuffers.remove(at: $0) }
+      ?? DiskBuffer(capacity: max(byteCount, 65536))
+    if freeBuffers.count > inFlightLimit { freeBuffers.removeFirst() }
     buffer.reset(byteCount: byteCount)
     return buffer
   }

@@ -1,38 +1,38 @@
 package import RoostBase
 package import RoostRaft
 
-/// Why a journal cannot be opened.
+/// An error that prevents a journal from being opened.
 ///
-/// A failed write is missing on purpose: after one, nobody can say which bytes are on the disk, so it
-/// ends the process instead (``JournalReport/failure``).
+/// Failed log writes are deliberately excluded. They leave the on-disk state unknown, so they
+/// terminate the process instead (see ``JournalReport/failure``).
 package enum JournalError: Error, Equatable, Sendable {
   case disk(DiskError)
-  /// The directory, or a segment in it, was made by another node or another cluster.
-  case foreign(file: String, found: JournalIdentity)
-  case newerFormat(found: UInt32)
-  /// A file that says who the directory belongs to can't be read.
-  case unreadable(file: String)
-  /// The directory was copied, so what the original promised since may be missing.
-  case copied
-  /// The log is there and the file that says whose it is is not.
+  /// The directory or one of its segments belongs to a different node or cluster.
+  case ownerMismatch(file: String, owner: JournalIdentity)
+  case newerFormat(version: UInt32)
+  /// The identity file is corrupt.
+  case corruptIdentity(file: String)
+  /// The directory is a copy, so it may lack votes and entries that the original recorded later.
+  case copiedDirectory
+  /// The directory contains a log but no identity file.
   case identityMissing
-  /// A restore or a rescue was interrupted while it put its journal in the place of the old one.
-  case replacementUnfinished
-  /// An archive has nothing from the moment that is asked for.
-  case archiveBeginsLater
-  /// A file with the name of one segment holds another one.
-  case misplaced(file: String, holds: UInt64)
-  /// A snapshot is not what was written.
-  case snapshotDamaged(Corruption)
+  /// A restore or quorum recovery was interrupted while replacing the journal.
+  case replacementInterrupted
+  /// The requested time is before the start of the archive.
+  case timeBeforeArchiveStart
+  /// A segment's file name doesn't match the number in its header.
+  case misnamedSegment(file: String, actualNumber: UInt64)
+  /// A snapshot failed validation.
+  case corruptSnapshot(Corruption)
   /// The files are intact, but this binary can't load or convert the state in them.
   case unusableState(String)
-  /// Records with good checksums say what cannot be: a bug, or a forgery.
-  case contradiction(Corruption)
-  /// What was damaged may have held a vote or an acknowledgement that nothing else repeats.
-  case mustBeReplaced(Corruption)
+  /// Records with valid checksums are inconsistent, which indicates a bug or tampering.
+  case inconsistentData(Corruption)
+  /// Corruption may have destroyed the only record of a vote or an acknowledged entry.
+  case unrecoverableCorruption(Corruption)
 }
 
-/// A place in the files where something else stands than was written.
+/// The location and description of corrupt data in a file.
 package struct Corruption: Equatable, Hashable, Sendable {
   package let file: String
   package let offset: Int
@@ -50,104 +50,104 @@ extension Corruption: CustomStringConvertible {
 }
 
 extension JournalError: CustomStringConvertible {
-  /// A sentence for the operator: what is wrong, where, and what to do about it.
+  /// An operator-facing message that describes the problem and how to fix it.
   package var description: String {
     switch self {
     case .disk(let error):
       "\(error)"
-    case .foreign(let file, let found):
+    case .ownerMismatch(let file, let owner):
       """
-      \(file) belongs to node \(found.node) of cluster \(found.cluster); \
-      compare the data directory and the node's id with its configuration
+      \(file) belongs to node \(owner.node) of cluster \(owner.cluster); \
+      check the configured data directory and node ID
       """
-    case .newerFormat(let found):
+    case .newerFormat(let version):
       """
-      the directory has format \(found), this program reads up to \(JournalIdentity.version); \
-      start it with the newer release that wrote it
+      unsupported data directory format \(version) (maximum: \(JournalIdentity.version)); \
+      use the newer release that wrote it
       """
-    case .unreadable(let file):
+    case .corruptIdentity(let file):
       """
-      \(file) is damaged, so nobody can say whose directory this is; \
+      \(file) is corrupt, so the owner of the data directory is unknown; \
       remove this node from the cluster and add a new one with an empty directory
       """
-    case .copied:
+    case .copiedDirectory:
       """
-      the directory is a copy. What this member has acknowledged or voted since it was copied is not in it, and \
-      would be lost for the whole cluster: remove the member and add a new one with an empty directory
+      the data directory is a copy and may lack later votes and acknowledged writes, which could \
+      cause cluster-wide data loss; remove the member and add a new one with an empty directory
       """
     case .identityMissing:
       """
-      the directory holds a log but no file 'identity'; restore that file from where the directory \
-      was copied from, or remove this node from the cluster and add a new one with an empty directory
+      the data directory has a log but no 'identity' file; restore it from the original \
+      directory, or remove this node from the cluster and add a new one with an empty directory
       """
-    case .replacementUnfinished:
-      "a restore or a rescue was interrupted here; give the same command again, and it goes on where it was"
-    case .archiveBeginsLater:
-      "the archive begins after that moment; ask for a later one, or restore a backup"
-    case .misplaced(let file, let holds):
-      "\(file) holds segment \(holds): it is a copy under a wrong name; move it away"
-    case .snapshotDamaged(let damage):
-      "the snapshot is damaged: \(damage); start the node again, and it does without it"
+    case .replacementInterrupted:
+      "a restore or quorum recovery was interrupted; run the same command again to resume it"
+    case .timeBeforeArchiveStart:
+      "the archive starts after the requested time; choose a later time or restore a backup"
+    case .misnamedSegment(let file, let actualNumber):
+      "\(file) is a misnamed copy of segment \(actualNumber); move it out of the data directory"
+    case .corruptSnapshot(let corruption):
+      "the snapshot is corrupt: \(corruption); restart the node to recover without it"
     case .unusableState(let reason): reason
-    case .contradiction(let damage):
+    case .inconsistentData(let corruption):
       """
-      \(damage); the checksums are good, so this is a bug of ours: please report it. \
+      \(corruption); the checksums are valid, so this is a bug in Roost. Please report it. \
       Remove this node from the cluster and add a new one with an empty directory
       """
-    case .mustBeReplaced(let damage):
+    case .unrecoverableCorruption(let corruption):
       """
-      \(damage); a vote or an acknowledgement may have stood there and nothing else repeats it. \
+      \(corruption); the only record of a vote or an acknowledged write may be lost. \
       Nothing was changed. If you have the original file, put it back and restart. Otherwise \
-      this node must not vote again: remove it from the cluster, then add a new one with an empty \
-      directory; it gets everything from the others
+      this node must not vote again: remove it from the cluster, then add a new one with an \
+      empty directory, which will catch up from the leader
       """
     }
   }
 }
 
-/// Something that was noticed while a journal was opened, and what was done about it.
-package enum Finding: Equatable, Sendable {
-  /// The last write was cut by a crash. Nobody was told that it had happened.
+/// A nonfatal problem detected during recovery.
+package enum RecoveryFinding: Equatable, Sendable {
+  /// A crash interrupted the last write, which was never acknowledged.
   case tornTail(file: String, offset: Int, afterIndex: LogIndex)
-  /// Acknowledged content is damaged: the log is cut before it and must be fetched from the others.
-  case damage(Corruption, keptThrough: LogIndex, promised: LogPosition)
-  /// An earlier start cut the log because of damage, and it hasn't been repaired yet.
-  case incomplete(last: LogIndex, promised: LogPosition)
+  /// Acknowledged entries are corrupt, so the log was truncated and must be repaired by the leader.
+  case corruptLog(Corruption, keptThrough: LogIndex, previousEnd: LogPosition)
+  /// An earlier start truncated a corrupt log, which hasn't been repaired yet.
+  case incompleteLog(last: LogIndex, previousEnd: LogPosition)
   /// The newest segments are missing, which only quorum recovery tolerates.
   case missingTail(Corruption)
-  /// A snapshot is damaged: an older one with its log stands in, or the others must send one.
-  case snapshotDamaged(Corruption)
-  /// Something is damaged that is not needed.
-  case harmless(Corruption)
+  /// A snapshot is corrupt, so the node falls back to an older one or needs one from the leader.
+  case corruptSnapshot(Corruption)
+  /// Redundant or unused data is corrupt.
+  case harmlessCorruption(Corruption)
 }
 
-extension Finding: CustomStringConvertible {
+extension RecoveryFinding: CustomStringConvertible {
   package var description: String {
     switch self {
     case .tornTail(let file, let offset, let index):
       """
-      torn tail cut at \(file) byte \(offset), after entry \(index): \
-      an unfinished write that was never acknowledged
+      torn tail truncated at \(file) byte \(offset), after entry \(index): \
+      the incomplete write was never acknowledged
       """
-    case .damage(let damage, let kept, let promised):
+    case .corruptLog(let corruption, let lastValidIndex, let previousEnd):
       """
-      damaged: \(damage). Entries through \(kept) are good; this node once had entry \
-      \(promised.index) of term \(promised.term), so it will not lead, and votes only for nodes that \
-      have it, until the others have sent it that much again. If a file is missing, put it back \
-      and restart; nothing has been deleted
+      log corruption: \(corruption). Entries through \(lastValidIndex) are intact, but the log \
+      once reached entry \(previousEnd.index) of term \(previousEnd.term). Until a \
+      leader repairs it, this node will not campaign and votes only for candidates that are at \
+      least that up to date. If a file is missing, put it back and restart; nothing has been deleted
       """
-    case .missingTail(let damage):
-      "\(damage), so acknowledged writes may be missing"
-    case .incomplete(let last, let promised):
+    case .missingTail(let corruption):
+      "\(corruption), so acknowledged writes may be missing"
+    case .incompleteLog(let last, let previousEnd):
       """
-      the log is incomplete: it ends at entry \(last) but once reached entry \(promised.index), so \
-      acknowledged writes may be missing. A leader repairs it automatically; without one, put back \
-      the missing or corrupt files and restart
+      the log is incomplete: it ends at entry \(last) but once reached entry \
+      \(previousEnd.index), so acknowledged writes may be missing. A leader repairs it \
+      automatically; without one, put back the missing or corrupt files and restart
       """
-    case .snapshotDamaged(let damage):
-      "a snapshot is damaged and not used: \(damage)"
-    case .harmless(let damage):
-      "not what was written, but not needed: \(damage)"
+    case .corruptSnapshot(let corruption):
+      "ignoring corrupt snapshot: \(corruption)"
+    case .harmlessCorruption(let corruption):
+      "harmless corruption: \(corruption)"
     }
   }
 }

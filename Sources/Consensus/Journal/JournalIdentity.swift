@@ -1,9 +1,9 @@
 package import RoostBase
 import RoostRaft
 
-/// Whose journal it is: the member of the cluster that a data directory belongs to.
+/// The cluster and node that own a data directory.
 package struct JournalIdentity: Hashable, Sendable {
-  /// The newest format that this program reads, and the one that it writes.
+  /// The directory format version that this binary writes, and the newest that it can read.
   package static let version: UInt32 = 1
 
   package let cluster: ClusterID
@@ -21,13 +21,13 @@ enum FileName {
   private static let segmentSuffix = ".log"
   private static let snapshotSuffix = ".snapshot"
   private static let partialSuffix = ".partial"
-  private static let keysSuffix = ".keys"
+  private static let keyIndexSuffix = ".keys"
   private static let markerPrefix = "last-segment-"
-  private static let newSuffix = ".new"
+  private static let temporarySuffix = ".new"
 
   static func segment(_ number: UInt64) -> String { String(hexadecimal: number) + segmentSuffix }
 
-  /// The number of a segment, if the name is one's.
+  /// Parses the number from a segment's file name, or returns `nil` for any other file.
   static func segmentNumber(_ name: String) -> UInt64? {
     guard name.hasSuffix(segmentSuffix), name.utf8.count == 16 + segmentSuffix.utf8.count,
       let number = UInt64(name.dropLast(segmentSuffix.count), radix: 16), number > 0,
@@ -48,7 +48,7 @@ enum FileName {
     String(hexadecimal: index.rawValue) + snapshotSuffix
   }
 
-  /// The index of a snapshot, if the name is one's.
+  /// Parses the index from a snapshot's file name, or returns `nil` for any other file.
   static func snapshotIndex(_ name: String) -> LogIndex? {
     guard name.hasSuffix(snapshotSuffix),
       let index = UInt64(name.dropLast(snapshotSuffix.count), radix: 16), index > 0,
@@ -57,15 +57,17 @@ enum FileName {
     return LogIndex(index)
   }
 
-  /// What a snapshot from another node is called while it comes in: by its index, its length and its checksum, so that it is
-  /// never continued by the bytes of another.
+  /// Returns the file name for a partially received snapshot.
+  ///
+  /// The name includes the index, size, and checksum so that a transfer can't resume with bytes
+  /// from a different snapshot.
   static func partial(_ index: LogIndex, byteCount: UInt64, checksum: UInt64) -> String {
-    name(of: index, byteCount, checksum) + partialSuffix
+    stem(of: index, byteCount, checksum) + partialSuffix
   }
 
   static func partial(_ descriptor: SnapshotDescriptor) -> String {
     partial(
-      descriptor.mark.index,
+      descriptor.metadata.index,
       byteCount: descriptor.byteCount,
       checksum: descriptor.checksum
     )
@@ -73,52 +75,52 @@ enum FileName {
 
   static func isPartial(_ name: String) -> Bool { name.hasSuffix(partialSuffix) }
 
-  /// The index, the length and the checksum of a snapshot that came in part, if the name is one's.
-  static func partialNumbers(_ name: String) -> (LogIndex, byteCount: UInt64, checksum: UInt64)? {
-    numbers(in: name, before: partialSuffix)
+  /// Parses the file name of a partially received snapshot, or returns `nil` for any other file.
+  static func parsePartial(_ name: String) -> (LogIndex, byteCount: UInt64, checksum: UInt64)? {
+    parseStem(in: name, before: partialSuffix)
   }
 
-  /// A snapshot's index, length and checksum, as names of files tell them.
-  private static func name(of index: LogIndex, _ byteCount: UInt64, _ checksum: UInt64) -> String {
+  /// Returns a file name stem that encodes a snapshot's index, size, and checksum.
+  private static func stem(of index: LogIndex, _ byteCount: UInt64, _ checksum: UInt64) -> String {
     [index.rawValue, byteCount, checksum].map { String(hexadecimal: $0) }.joined(separator: "-")
   }
 
-  private static func numbers(
+  private static func parseStem(
     in file: String,
     before suffix: String
   ) -> (LogIndex, byteCount: UInt64, checksum: UInt64)? {
     guard file.hasSuffix(suffix) else { return nil }
-    let numbers = file.dropLast(suffix.count).split(separator: "-").compactMap {
+    let fields = file.dropLast(suffix.count).split(separator: "-").compactMap {
       UInt64($0, radix: 16)
     }
-    guard numbers.count == 3, numbers[0] > 0,
-      name(of: LogIndex(numbers[0]), numbers[1], numbers[2]) + suffix == file
+    guard fields.count == 3, fields[0] > 0,
+      stem(of: LogIndex(fields[0]), fields[1], fields[2]) + suffix == file
     else { return nil }
-    return (LogIndex(numbers[0]), numbers[1], numbers[2])
+    return (LogIndex(fields[0]), fields[1], fields[2])
   }
 
-  /// The file of a snapshot's keys, by the snapshot's index, length and checksum: it is of no use for another.
-  static func keys(of snapshot: SnapshotFileReference) -> String {
-    name(of: snapshot.index, UInt64(snapshot.byteCount), UInt64(snapshot.checksum)) + keysSuffix
+  /// Returns the name of a snapshot's key index, which is valid only for that exact snapshot file.
+  static func keyIndex(of snapshot: SnapshotFileReference) -> String {
+    stem(of: snapshot.index, UInt64(snapshot.byteCount), UInt64(snapshot.checksum)) + keyIndexSuffix
   }
 
-  /// What that is called while it is made.
-  static func newKeys(of index: LogIndex) -> String {
-    new(String(hexadecimal: index.rawValue) + keysSuffix)
+  /// Returns the name of a key index while it is being written.
+  static func temporaryKeyIndex(of index: LogIndex) -> String {
+    temporary(String(hexadecimal: index.rawValue) + keyIndexSuffix)
   }
 
-  static func isKeys(_ name: String) -> Bool { name.hasSuffix(keysSuffix) }
+  static func isKeyIndex(_ name: String) -> Bool { name.hasSuffix(keyIndexSuffix) }
 
-  /// The snapshot whose keys are in a file, if the name is that of one.
-  static func snapshotOfKeys(_ name: String) -> SnapshotFileReference? {
-    guard let (index, byteCount, checksum) = numbers(in: name, before: keysSuffix),
+  /// Returns the snapshot that a key index belongs to, or `nil` if the file isn't a key index.
+  static func parseKeyIndex(_ name: String) -> SnapshotFileReference? {
+    guard let (index, byteCount, checksum) = parseStem(in: name, before: keyIndexSuffix),
       let byteCount = Int(exactly: byteCount), let checksum = UInt32(exactly: checksum)
     else { return nil }
     return SnapshotFileReference(index: index, byteCount: byteCount, checksum: checksum)
   }
 
-  /// What a file is called while it is made.
-  static func new(_ name: String) -> String { name + newSuffix }
+  /// Returns the name of a file while it is being written.
+  static func temporary(_ name: String) -> String { name + temporarySuffix }
 
-  static func isNew(_ name: String) -> Bool { name.hasSuffix(newSuffix) }
+  static func isTemporary(_ name: String) -> Bool { name.hasSuffix(temporarySuffix) }
 }

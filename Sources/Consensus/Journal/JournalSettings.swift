@@ -2,42 +2,48 @@ import RoostRaft
 
 /// The limits and sizes of a ``Journal``.
 package struct JournalSettings: Equatable, Sendable {
-  /// The largest segment that a header may claim.
-  static let segmentLimit = 4 << 30
-  static let units = [512, 1024, 2048, 4096]
+  /// The maximum segment size accepted in a segment header.
+  static let maxSegmentByteCount = 4 << 30
+  static let supportedBlockSizes = [512, 1024, 2048, 4096]
 
-  /// The length of new segments.
+  /// The size of new segments in bytes.
   package var segmentByteCount: Int
-  /// Writes of the log start and end at multiples of this: the block that a disk writes as one.
+  /// The alignment of log writes, which should match the disk's block size.
   ///
-  /// A smaller one saves room when single small entries are written, but then the disk rewrites a
-  /// block that holds acknowledged bytes.
-  package var unit: Int
-  /// How many writes of the log may be under way at once; nil for as many as suit the disk.
+  /// A smaller value saves space when small entries are written individually, but makes the disk
+  /// rewrite blocks that contain acknowledged data.
+  package var blockSize: Int
+  /// The maximum number of in-flight log writes, or `nil` to use the disk's preferred limit.
   package var inFlightLimit: Int?
-  /// The most bytes of records in one write, unless one record alone is longer.
+  /// The maximum number of record bytes per write, which only a single large record may exceed.
   package var groupByteLimit: Int
-  /// The longest payload of an entry that is appended.
+  /// The maximum payload size of an appended entry.
   package var payloadLimit: Int
-  /// The length of the chunks of the snapshots that are written: what is checked, and taken up again, as one.
+  /// The size of a snapshot chunk, which is the unit of checksumming and of resuming a transfer.
   package var snapshotChunkByteCount = 262_144
-  /// Snapshots of states that are so long get a file of their keys too, unless it is longer than this percentage of them.
-  package var keyIndexThreshold = 64 << 20
-  package var keysPercentage = 50
-  /// Whether full segments and old snapshots are moved into the ``Archive`` instead of being removed.
-  package var archivesLog = false
-  /// A full segment is packed if records take less than one part in so many of it.
-  package var packingDivisor = 2
-  /// How much of a snapshot is written between two syncs.
-  var snapshotSyncInterval: Int { snapshotChunkByteCount * 32 }
-  /// How much of the log before the newest snapshot is kept for members that lack it, unless that snapshot is longer than half of
-  /// it.
-  package var keptLogByteCount = 1 << 30
-  /// How many old segments may wait to become new ones: as many as are written between two snapshots need never be made.
-  package var maxRecycledSegments = 4
-  /// How many numbers after it was made the file of a segment may become another one without being filled with zeros.
+  /// The minimum state size, in bytes, at which a snapshot also gets a key index.
   ///
-  /// Cells name their groups by 30 bits, so the groups of one file must not lie too far apart.
+  /// The index is discarded if it exceeds `maxKeyIndexPercentage` of the snapshot's size.
+  package var keyIndexThreshold = 64 << 20
+  package var maxKeyIndexPercentage = 50
+  /// Whether obsolete segments and snapshots are moved to the ``Archive`` instead of deleted.
+  package var archivesLog = false
+  /// A full segment is repacked if its records occupy less than `1 / repackDivisor` of it.
+  package var repackDivisor = 2
+  /// The number of snapshot bytes written between fsyncs.
+  var snapshotSyncInterval: Int { snapshotChunkByteCount * 32 }
+  /// The maximum number of log bytes before the newest snapshot to retain for lagging members.
+  ///
+  /// The effective limit is at least twice the size of that snapshot.
+  package var maxRetainedLogBytes = 1 << 30
+  /// The maximum number of old segments retained for reuse.
+  ///
+  /// If this covers the segments written between two snapshots, no new files need to be created.
+  package var maxRecycledSegments = 4
+  /// The maximum age, in segment numbers, at which a file can be recycled without zero-filling it.
+  ///
+  /// Sectors store only 30 bits of the group number, so the groups in a file must be close enough
+  /// to compare despite wraparound.
   package var reuseLimit: UInt64
   #if INJECTED_BUGS
   var injectedBug: JournalBug?
@@ -45,49 +51,53 @@ package struct JournalSettings: Equatable, Sendable {
 
   package init(
     segmentByteCount: Int = 64 << 20,
-    unit: Int = 4096,
+    blockSize: Int = 4096,
     inFlightLimit: Int? = nil,
     groupByteLimit: Int = 8 << 20,
     payloadLimit: Int = LogEntry.payloadLimit
   ) {
-    precondition(Self.units.contains(unit), "the unit is 512, 1024, 2048 or 4096")
     precondition(
-      segmentByteCount % 4096 == 0 && segmentByteCount <= Self.segmentLimit
-        && segmentByteCount - SegmentHeader.areaByteCount
-          >= GroupHeader.sectorCount(recordByteCount: payloadLimit + 64) * Sector.byteCount + unit,
-      "a segment is whole pages, and has room for the longest entry"
+      Self.supportedBlockSizes.contains(blockSize),
+      "block size must be 512, 1024, 2048, or 4096"
     )
-    precondition(inFlightLimit ?? 1 > 0 && groupByteLimit > 0, "something is written")
+    precondition(
+      segmentByteCount % 4096 == 0 && segmentByteCount <= Self.maxSegmentByteCount
+        && segmentByteCount - SegmentHeader.areaByteCount
+          >= GroupHeader.sectorCount(recordByteCount: payloadLimit + 64) * Sector.byteCount
+          + blockSize,
+      "segment size must be a multiple of 4096, at most 4 GiB, and fit the largest entry"
+    )
+    precondition(inFlightLimit ?? 1 > 0 && groupByteLimit > 0, "write limits must be positive")
     self.segmentByteCount = segmentByteCount
-    // A group takes two cells at least.
+    // A group occupies at least two sectors.
     reuseLimit = UInt64(min(1024, (1 << 28) * 2 * Sector.byteCount / segmentByteCount))
-    self.unit = unit
+    self.blockSize = blockSize
     self.inFlightLimit = inFlightLimit
     self.groupByteLimit = groupByteLimit
     self.payloadLimit = payloadLimit
   }
 
-  /// Whether a segment with so many bytes of records is worth being written again.
+  /// Returns whether a segment contains enough padding to be worth repacking.
   func isSparse(_ recordByteCount: Int, in byteCount: Int) -> Bool {
-    recordByteCount < byteCount / packingDivisor
+    recordByteCount < byteCount / repackDivisor
   }
 
-  /// Whether a start saves much by reading the keys of a snapshot alone.
-  func shouldKeepKeyIndex(keysByteCount: Int, of byteCount: Int) -> Bool {
-    keysByteCount / max(keysPercentage, 1) <= byteCount / 100
+  /// Returns whether a key index is small enough, relative to its snapshot, to speed up startup.
+  func shouldKeepKeyIndex(indexByteCount: Int, of byteCount: Int) -> Bool {
+    indexByteCount / max(maxKeyIndexPercentage, 1) <= byteCount / 100
   }
 
-  /// Segments of a few pages, so that tests meet every border soon.
+  /// Settings with very small segments, so that tests reach boundary conditions quickly.
   package static let tiny = {
     var settings = JournalSettings(
       segmentByteCount: 16384,
-      unit: 512,
+      blockSize: 512,
       inFlightLimit: 1,
       groupByteLimit: 2048,
       payloadLimit: 1500
     )
     settings.snapshotChunkByteCount = 20_000
-    settings.keptLogByteCount = 65536
+    settings.maxRetainedLogBytes = 65536
     settings.reuseLimit = 6
     settings.maxRecycledSegments = 1
     return settings

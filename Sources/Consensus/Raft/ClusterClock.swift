@@ -1,23 +1,24 @@
 import RoostBase
 
-/// A leader's view of cluster time: from where its predecessors left it, at the rate of its own clock.
+/// The leader's source of cluster time, which resumes from the previous leader's time and advances
+/// with the local monotonic clock.
 ///
-/// A reading moves the time by what has passed since the last one, and by a limit at most: a leader that
-/// slept must not end everybody's leases in one jump.
+/// Each reading advances the time by at most a given limit, so that a leader resuming from a pause
+/// doesn't expire every lease at once.
 struct ClusterClock: Hashable, Sendable {
   private(set) var time: ClusterTime
-  private var readAt: Instant
+  private var lastReadAt: Instant
 
   init(time: ClusterTime, now: Instant) {
     self.time = time
-    readAt = now
+    lastReadAt = now
   }
 
   mutating func read(at now: Instant, limit: Duration) -> ClusterTime {
-    let passed = min(now.nanoseconds(since: readAt), limit.wholeNanoseconds)
-    let (sum, overflow) = time.rawValue.addingReportingOverflow(passed)
+    let elapsed = min(now.nanoseconds(since: lastReadAt), limit.wholeNanoseconds)
+    let (sum, overflow) = time.rawValue.addingReportingOverflow(elapsed)
     time = overflow ? time : ClusterTime(sum)
-    readAt = max(now, readAt)
+    lastReadAt = max(now, lastReadAt)
     return time
   }
 }

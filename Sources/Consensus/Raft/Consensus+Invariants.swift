@@ -8,69 +8,71 @@ extension Consensus {
     checkInvariants()
   }
 
-  /// Stops the process if something is false that is true between any two inputs.
+  /// Traps if an invariant doesn't hold between inputs.
   ///
-  /// Each is a bug here if it breaks, never bad input.
+  /// A violation always indicates a bug in this module, never invalid input.
   func checkInvariants() {
-    if let brokenInvariant { requireUnlessBugInjected(false, brokenInvariant) }
+    if let invariantViolation { requireUnlessBugInjected(false, invariantViolation) }
   }
 
-  /// The first sentence that should be true and is not.
-  package var brokenInvariant: String? {
-    if commitIndex > log.lastIndex { return "what is committed is held" }
-    if log.base.index > commitIndex { return "only what is committed is compacted" }
-    if durability.durableIndex > log.lastIndex { return "the disk is never ahead of the memory" }
-    if log.lastTerm > term { return "no entry is from the future" }
-    if memberships.isEmpty { return "a node knows a membership, if only that of nobody" }
-    if roleCount > 1 { return "a node has one role" }
-    if role == .candidate, vote != id { return "a candidate votes for itself" }
-    if let following, let broken = brokenInvariant(of: following) { return broken }
-    if let leadership, let broken = brokenInvariant(of: leadership) { return broken }
+  /// A description of the first violated invariant, or `nil` if all invariants hold.
+  package var invariantViolation: String? {
+    if commitIndex > log.lastIndex { return "commit index exceeds last index" }
+    if log.base.index > commitIndex { return "log is compacted past the commit index" }
+    if durability.durableIndex > log.lastIndex { return "durable index exceeds last index" }
+    if log.lastTerm > term { return "last entry's term exceeds the current term" }
+    if memberships.isEmpty { return "membership history is empty" }
+    if roleCount > 1 { return "node has more than one role" }
+    if role == .candidate, vote != id { return "candidate did not vote for itself" }
+    if let followerState, let violation = invariantViolation(of: followerState) { return violation }
+    if let leaderState, let violation = invariantViolation(of: leaderState) { return violation }
     #if EXPENSIVE_CHECKS
-    return brokenLog
+    return logViolation
     #else
     return nil
     #endif
   }
 
   private var roleCount: Int {
-    (following == nil ? 0 : 1) + (candidacy == nil ? 0 : 1) + (isLeader ? 1 : 0)
+    (followerState == nil ? 0 : 1) + (candidateState == nil ? 0 : 1) + (isLeader ? 1 : 0)
   }
 
-  private func brokenInvariant(of following: FollowerState) -> String? {
-    if following.leader == id { return "a node does not follow itself" }
-    if following.verified > log.lastIndex { return "only what is held is verified" }
-    if following.acknowledged > following.verified { return "only what is verified is promised" }
-    if commitIndex > following.verified { return "only what is verified is committed" }
+  private func invariantViolation(of following: FollowerState) -> String? {
+    if following.leader == id { return "node is following itself" }
+    if following.verifiedIndex > log.lastIndex { return "verified index exceeds last index" }
+    if following.acknowledgedIndex > following.verifiedIndex {
+      return "acknowledged index exceeds verified index"
+    }
+    if commitIndex > following.verifiedIndex { return "commit index exceeds verified index" }
     return nil
   }
 
-  private func brokenInvariant(of leadership: LeaderState) -> String? {
-    if vote != id { return "a leader voted for itself" }
-    if leadership.openingIndex > log.lastIndex { return "a term begins with its opening entry" }
-    var earlier = NodeID.zero
+  private func invariantViolation(of leadership: LeaderState) -> String? {
+    if vote != id { return "leader did not vote for itself" }
+    if leadership.noOpIndex > log.lastIndex { return "leader's no-op entry is missing" }
+    var previousID = NodeID.zero
     for progress in leadership.progress {
-      if progress.id <= earlier { return "members are ordered" }
-      earlier = progress.id
-      if progress.match >= progress.next { return "what matched is not sent again" }
-      if progress.match > log.lastIndex { return "nobody has more than the leader" }
-      if progress.next > log.lastIndex.next { return "only what is there is sent" }
+      if progress.id <= previousID { return "progress list is not sorted by node ID" }
+      previousID = progress.id
+      if progress.match >= progress.next { return "match index is not below next index" }
+      if progress.match > log.lastIndex { return "match index exceeds the leader's last index" }
+      if progress.next > log.lastIndex.next { return "next index is past the end of the log" }
       if (progress.mode == .snapshot) != (progress.transfer?.repairsState == false) {
-        return "a snapshot is sent from a file"
+        return "progress mode is inconsistent with the snapshot transfer state"
       }
     }
     return nil
   }
 
   #if EXPENSIVE_CHECKS
-  private var brokenLog: String? {
-    var before = log.base
-    while let entry = log.entry(at: before.index.next) {
-      if entry.index != before.index.next { return "the log has no gaps" }
-      if entry.term < before.term { return "terms never fall along the log" }
-      before = entry.position
+  private var logViolation: String? {
+    var previous = log.base
+    while let entry = log.entry(at: previous.index.next) {
+      if entry.index != previous.index.next { return "log indexes are not contiguous" }
+      if entry.term < previous.term { return "entry term is lower than the previous term" }
+      previous = entry.position
     }
-    return before == log.last ? nil : "the log ends where it says"
+    return previous == log.last ? nil : "last position does not match the last entry"
   }
   #endif
 }

@@ -1,40 +1,40 @@
 package import RoostBase
 
-// What the exhaustive search needs so that two nodes that will act alike are equal.
+// State normalization for the model checker, so that nodes that behave identically compare equal.
 
 extension Consensus {
-  /// Sets every moment that the node remembers to `now`, and its dice to nothing.
+  /// Sets every stored timestamp to `now` and resets the random number generator.
   ///
-  /// For a search in which time stands still and timers run out when the search says so. The rounds
-  /// of a leader and the attempts of a candidate keep their numbers: these are names.
+  /// The model checker doesn't advance time and fires timers explicitly. Heartbeat and pre-vote
+  /// rounds are derived from timestamps but serve as identifiers, so they are left unchanged.
   package mutating func freezeTime(at now: Instant) {
     random = SplitMix64(seed: 0)
     electionDeadline = now
     rejectsVotesUntil = now
-    following?.lastContact = now
-    if following?.readRetryDeadline != nil { following?.readRetryDeadline = now }
-    leadership?.freezeTime(at: now)
+    followerState?.lastContact = now
+    if followerState?.readRetryDeadline != nil { followerState?.readRetryDeadline = now }
+    leaderState?.freezeTime(at: now)
   }
 
-  /// The same node in a cluster whose members have other names.
+  /// Returns a copy of this node with node IDs permuted by `mapID`.
   ///
-  /// `name` must give each member one that is of the same kind in every membership that the node
-  /// knows, so that all memberships stay as they are.
-  package func renamed(_ name: (NodeID) -> NodeID) -> Consensus {
+  /// Memberships aren't rewritten, so `mapID` must map each member to one with the same role in
+  /// every membership this node stores.
+  package func renamed(_ mapID: (NodeID) -> NodeID) -> Consensus {
     var copy = self
-    copy.id = name(id)
-    copy.hardState.vote = name(vote)
-    if let following { copy.following?.leader = name(following.leader) }
-    copy.candidacy = candidacy?.renamed(name)
-    copy.leadership?.rename(name)
+    copy.id = mapID(id)
+    copy.hardState.vote = mapID(vote)
+    if let followerState { copy.followerState?.leader = mapID(followerState.leader) }
+    copy.candidateState = candidateState?.renamed(mapID)
+    copy.leaderState?.rename(mapID)
     return copy
   }
 }
 
 extension CandidateState {
-  fileprivate func renamed(_ name: (NodeID) -> NodeID) -> CandidateState {
+  fileprivate func renamed(_ mapID: (NodeID) -> NodeID) -> CandidateState {
     var copy = CandidateState(kind, round: round)
-    for voter in granted { copy.grant(by: name(voter)) }
+    for voter in grantedVotes { copy.grant(by: mapID(voter)) }
     return copy
   }
 }
@@ -43,10 +43,10 @@ extension LeaderState {
   fileprivate mutating func freezeTime(at now: Instant) {
     clock = ClusterClock(time: clock.time, now: now)
     heartbeatDeadline = now
-    noticeDeadline = nil
+    commitNoticeDeadline = nil
     quorumCheckStart = now
     transfer?.deadline = now
-    // The search decides by itself when a leader hands over or steps down.
+    // The model checker triggers leadership transfers and step-downs explicitly.
     localWrite = nil
     preferred?.since = now
     for slot in progress.indices {
@@ -56,16 +56,16 @@ extension LeaderState {
     }
   }
 
-  fileprivate mutating func rename(_ name: (NodeID) -> NodeID) {
-    for slot in progress.indices { progress[slot].id = name(progress[slot].id) }
+  fileprivate mutating func rename(_ mapID: (NodeID) -> NodeID) {
+    for slot in progress.indices { progress[slot].id = mapID(progress[slot].id) }
     progress.sort { $0.id < $1.id }
     for slot in reads.indices {
       if case .follower(let follower, let ticket) = reads[slot].source {
-        reads[slot].source = .follower(name(follower), ticket)
+        reads[slot].source = .follower(mapID(follower), ticket)
       }
     }
-    if let target = transfer?.target { transfer?.target = name(target) }
-    if snapshotWriter > .zero { snapshotWriter = name(snapshotWriter) }
-    if let known = preferred?.id { preferred?.id = name(known) }
+    if let target = transfer?.target { transfer?.target = mapID(target) }
+    if snapshotWriter > .zero { snapshotWriter = mapID(snapshotWriter) }
+    if let preferredID = preferred?.id { preferred?.id = mapID(preferredID) }
   }
 }

@@ -1,116 +1,122 @@
 package import RoostBase
 
-/// One member's part in Raft: elections, the log, commitment, reads and membership.
+/// The Raft state machine of one node, covering elections, log replication, reads, and membership.
 ///
-/// A plain value without clock, dice, disk or network: each input carries the moment it happens, and
-/// what shall be done about it is added to an ``Effects``. Two copies that get the same inputs stay
-/// equal, so tests and the exhaustive search run the shipped code.
+/// This is a deterministic value type that performs no I/O. Each input carries the current time and
+/// appends the resulting work to an ``Effects``. Two copies that receive the same inputs remain
+/// equal, which lets tests and the model checker run the production code.
 ///
-/// The core itself withholds what it promises. A vote, a candidate's own vote and an acknowledgement
-/// appear only in the answer to ``didPersist(through:now:into:)`` for the write that made them true,
-/// so no shell can get that order wrong.
+/// Votes (including a candidate's own) and acknowledgments are withheld until
+/// ``didPersist(through:now:into:)`` reports that the corresponding write is durable, so a driver
+/// can't send them too early.
 ///
-/// Read it beside the paper: `+Elections`, `+Following` (a follower's side of replication),
-/// `+Replication` (the leader's), `+Reads`, `+Membership`, `+Snapshots`, `+Transfer`, `+Durability`.
+/// The extensions follow the structure of the Raft paper: `+Elections`, `+Follower` and
+/// `+Replication` (the two sides of log replication), `+Reads`, `+Membership`, `+Snapshots`,
+/// `+Transfer`, and `+Durability`.
 package struct Consensus: Hashable, Sendable {
   package internal(set) var id: NodeID
   package internal(set) var incarnation: Incarnation
   package internal(set) var settings: RaftConfiguration
 
-  // Raft Figure 2, persistent state. In memory it may be ahead of the disk by what `ledger` knows.
+  // Persistent state (Raft Figure 2). `durability` tracks the changes that aren't on disk yet.
   var hardState: HardState
   var log: Log
   var durability: DurabilityTracker
-  /// A vote was granted and its reply waits for the disk.
-  var owesVoteReply = false
+  /// Whether this node granted a vote and must reply once the vote is durable.
+  var hasPendingVoteReply = false
 
   // Volatile state.
   package internal(set) var commitIndex: LogIndex
-  /// The memberships in the log and the one before it, with the entries that brought them.
+  /// The membership in effect at the start of the log, followed by each membership in the log.
   var memberships: [IndexedMembership]
-  /// The newest snapshot on this node's disk.
+  /// The latest snapshot on disk, if it can be sent to followers.
   package internal(set) var snapshot: SnapshotDescriptor?
   /// See ``InitialState/lastPositionBeforeCorruption``.
   var lastPositionBeforeCorruption: LogPosition
-  /// The newest cluster time that any leader told.
+  /// The latest cluster time received from a leader.
   var lastLeaderTime: ClusterTime
-  /// The term of the leader that told it.
+  /// The term in which `lastLeaderTime` was received.
   var lastLeaderTimeTerm: Term
   var electionDeadline: Instant
-  /// Until then no vote is given, because one given before a restart may support a leader's lease.
+  /// The time until which vote requests are ignored, because a leader's lease may depend on a
+  /// heartbeat that this node acknowledged before restarting or changing terms.
   var rejectsVotesUntil: Instant
-  var boot: UInt64
+  var bootID: UInt64
   var readSequence: UInt64 = 0
   var random: SplitMix64
-  /// The feature level of the log: no member gets a vote whose program speaks less.
+  /// The log's feature level, which a member must support before it can be promoted to voter.
   package var minFeatureLevel: UInt16 = 0
 
-  // State of one role. At most one of the three is there; a follower that knows no leader has none.
-  var following: FollowerState?
-  var candidacy: CandidateState?
-  var leadership: LeaderState?
-  /// A snapshot of which parts have come.
+  // Role-specific state. At most one is non-nil, and all are nil on a follower with no known
+  // leader.
+  var followerState: FollowerState?
+  var candidateState: CandidateState?
+  var leaderState: LeaderState?
+  /// The snapshot currently being received, if any.
   var incoming: IncomingSnapshot?
-  /// What this node tells its leader about itself.
+  /// The status that this node reports to the leader.
   package internal(set) var report = PeerReport()
 
-  private let place = AddressOnlyMarker()
+  private let addressOnlyMarker = AddressOnlyMarker()
 
   #if INJECTED_BUGS
   var injectedBug: ConsensusBug?
-  /// What it remembers from before an input.
-  var durabilityBefore: DurabilityTracker?
-  var readsBefore = 0
+  /// The durability state before the current input.
+  var previousDurability: DurabilityTracker?
+  var previousReadCount = 0
   #endif
 
-  /// Starts a node from what was on its disk.
+  /// Creates a node from the state recovered from disk.
   ///
-  /// `random` must differ from every earlier start's: it tells this start's questions from theirs.
+  /// `random` must be seeded differently on every start. It generates the boot ID that
+  /// distinguishes new read requests from those sent before a restart.
   package init(
     id: NodeID,
     settings: RaftConfiguration,
-    restored: InitialState,
+    initialState: InitialState,
     random: SplitMix64,
     now: Instant
   ) {
-    precondition(id > .zero, "0 is nobody")
+    precondition(id > .zero, "node ID must not be 0")
     precondition(
       settings.electionTimeout.lowerBound > settings.heartbeatInterval,
-      "times make sense"
+      "election timeout must exceed the heartbeat interval"
     )
     self.id = id
     self.settings = settings
-    incarnation = restored.incarnation
-    hardState = restored.hardState
-    log = Log(restoring: restored)
+    incarnation = initialState.incarnation
+    hardState = initialState.hardState
+    log = Log(restoring: initialState)
     durability = DurabilityTracker(durableIndex: log.lastIndex)
-    commitIndex = restored.mark.index
-    memberships = IndexedMembership.all(in: restored)
-    snapshot = restored.snapshot
+    commitIndex = initialState.metadata.index
+    memberships = IndexedMembership.all(in: initialState)
+    snapshot = initialState.snapshot
     precondition(
-      restored.incoming.map { $0.snapshot.mark.index > restored.mark.index && !$0.isComplete }
+      initialState.incoming.map {
+        $0.snapshot.metadata.index > initialState.metadata.index && !$0.isComplete
+      }
         ?? true,
-      "what had come in part is newer than the snapshot, and not all there"
+      "incoming snapshot must be incomplete and newer than the current snapshot"
     )
-    incoming = restored.incoming
-    lastPositionBeforeCorruption = restored.lastPositionBeforeCorruption
+    incoming = initialState.incoming
+    lastPositionBeforeCorruption = initialState.lastPositionBeforeCorruption
     lastLeaderTime = log.lastTime
     lastLeaderTimeTerm = log.lastTerm
     electionDeadline = now
     rejectsVotesUntil =
       settings.leaseReads ? now.advanced(by: settings.minElectionTimeout) : now
     self.random = random
-    boot = self.random.next()
-    // A crash can keep an entry and lose the term that was in the same write. That term has a leader,
-    // and this node has no vote left in it.
+    bootID = self.random.next()
+    // A torn write can persist an entry but lose the term update in the same write. That term
+    // already has a leader, so record a self-vote to avoid voting in it again.
     if log.lastTerm > hardState.term { hardState = HardState(term: log.lastTerm, vote: id) }
     resetElectionTimer(now)
   }
 }
 
-// MARK: - What the shell and the replica see
+// MARK: - Status
 
-/// What a node is doing in its term.
+/// A node's role in the current term.
 package enum Role: String, Sendable {
   case follower, preCandidate, candidate, leader
 }
@@ -121,61 +127,66 @@ extension Consensus {
 
   package var role: Role {
     if isLeader { return .leader }
-    guard let candidacy else { return .follower }
-    return candidacy.kind == .preVote ? .preCandidate : .candidate
+    guard let candidateState else { return .follower }
+    return candidateState.kind == .preVote ? .preCandidate : .candidate
   }
 
-  /// The leader of the term, or 0 while none is known.
-  package var leader: NodeID { isLeader ? id : following?.leader ?? .zero }
+  /// The leader of the current term, or 0 if it is unknown.
+  package var leader: NodeID { isLeader ? id : followerState?.leader ?? .zero }
 
-  /// Whether this node leads its term.
+  /// Whether this node is the leader of the current term.
   ///
-  /// Asked all the time: a comparison with `nil` would copy what a leader knows.
+  /// This is a hot path. It uses pattern matching because comparing with `nil` would copy the
+  /// leader state.
   package var isLeader: Bool {
-    if case .some = leadership { true } else { false }
+    if case .some = leaderState { true } else { false }
   }
 
-  /// A leader that has committed an entry of its own term, so knows all that was committed before.
+  /// Whether this node is the leader and has committed an entry in its term, so its commit index is
+  /// up to date.
   package var isEstablished: Bool {
-    guard let openingIndex = leadership?.openingIndex else { return false }
+    guard let openingIndex = leaderState?.noOpIndex else { return false }
     return commitIndex >= openingIndex
   }
 
   package var firstIndex: LogIndex { log.firstIndex }
   package var lastIndex: LogIndex { log.lastIndex }
   package var lastPosition: LogPosition { log.last }
-  /// The entries up to here are on this node's disk.
+  /// The index of the last entry that is durable on this node.
   package var durableIndex: LogIndex { durability.durableIndex }
   package func entry(at index: LogIndex) -> LogEntry? { log.entry(at: index) }
-  /// The term of an entry that is held, or of the one before the first.
+  /// Returns the term at `index`, or `nil` unless the entry is in memory or immediately precedes
+  /// `firstIndex`.
   package func term(at index: LogIndex) -> Term? { log.term(at: index) }
-  /// The bytes of the entries behind the commit index.
+  /// The total size of the entries after the commit index.
   package var uncommittedByteCount: Int { log.byteCount(after: commitIndex) }
 
-  /// The bytes of the committed entries behind an index, as far as memory has them.
+  /// Returns the total size of the committed in-memory entries after `index`.
   package func committedByteCount(after index: LogIndex) -> Int {
     log.byteCount(after: index) - uncommittedByteCount
   }
 
-  /// When ``tick(now:into:)`` is due.
+  /// The time at which ``tick(now:into:)`` should next be called.
   package var nextDeadline: Instant {
-    if var deadline = leadership?.heartbeatDeadline {
-      if let notice = leadership?.noticeDeadline { deadline = min(deadline, notice) }
-      if let transfer = leadership?.transfer?.deadline { deadline = min(deadline, transfer) }
+    if var deadline = leaderState?.heartbeatDeadline {
+      if let noticeDeadline = leaderState?.commitNoticeDeadline {
+        deadline = min(deadline, noticeDeadline)
+      }
+      if let transfer = leaderState?.transfer?.deadline { deadline = min(deadline, transfer) }
       return deadline
     }
-    guard let askAgainAt = following?.readRetryDeadline else { return electionDeadline }
-    return min(electionDeadline, askAgainAt)
+    guard let retryDeadline = followerState?.readRetryDeadline else { return electionDeadline }
+    return min(electionDeadline, retryDeadline)
   }
 }
 
-// MARK: - Inputs: a message, a moment
+// MARK: - Messages and timers
 
 extension Consensus {
-  /// Takes in a message from another node.
+  /// Handles a message from another node.
   ///
-  /// A message never causes an error: the network may delay, repeat or drop it, so the only answer to
-  /// one that makes no sense is to ignore it.
+  /// The network may delay, duplicate, or drop messages, so an unexpected message is ignored rather
+  /// than treated as an error.
   package mutating func step(
     _ message: Message,
     from sender: NodeID,
@@ -187,7 +198,7 @@ extension Consensus {
     guard sender != id, sender > .zero, hasExpectedIncarnation(message, from: sender) else {
       return
     }
-    guard isCurrent(message, from: sender, now: now, into: &effects) else { return }
+    guard checkTerm(message, from: sender, now: now, into: &effects) else { return }
 
     switch message.body {
     case .preVoteRequest(let request):
@@ -195,48 +206,50 @@ extension Consensus {
     case .preVoteReply(let round, let granted):
       if granted { countPreVote(in: round, from: sender, now: now, into: &effects) }
     case .voteRequest(let request):
-      vote(on: request, of: sender, now: now, into: &effects)
+      handleVoteRequest(request, from: sender, now: now, into: &effects)
     case .voteReply(let granted):
       if granted { countVote(from: sender, now: now, into: &effects) }
     case .append(let request):
-      append(request, from: sender, now: now, into: &effects)
+      handleAppend(request, from: sender, now: now, into: &effects)
     case .heartbeat(let heartbeat):
       handleHeartbeat(heartbeat, from: sender, now: now, into: &effects)
     case .accepted(let acceptance):
-      didAccept(acceptance, from: sender, now: now, into: &effects)
+      handleAck(acceptance, from: sender, now: now, into: &effects)
     case .rejected(let rejection):
-      didReject(rejection, from: sender, now: now, into: &effects)
+      handleRejection(rejection, from: sender, now: now, into: &effects)
     case .readRequest(let ticket):
-      read(for: sender, ticket, now: now, into: &effects)
+      handleReadRequest(from: sender, ticket, now: now, into: &effects)
     case .readReply(let ticket, let index):
       handleReadReply(ticket, index, from: sender, into: &effects)
-    case .readRefused(let ticket):
+    case .readRejected(let ticket):
       handleReadRejection(ticket, from: sender, into: &effects)
     case .timeoutNow:
       handleTimeoutNow(from: sender, now: now, into: &effects)
     case .snapshotChunk(let chunk):
-      receive(chunk, from: sender, now: now, into: &effects)
+      handleSnapshotChunk(chunk, from: sender, now: now, into: &effects)
     case .snapshotReceived(let receipt):
-      didReceive(receipt, from: sender, now: now, into: &effects)
+      handleSnapshotReceipt(receipt, from: sender, now: now, into: &effects)
     case .newerTerm, .stateCheck:
       break
     }
   }
 
-  /// Answers of nodes that are not members, or were in an earlier life, count for nothing.
+  /// Returns `false` for a reply from a non-member or from a different incarnation of a member.
   ///
-  /// Requests are judged by their content: a node that has fallen behind may not know the newer
-  /// members (thesis §4.1).
+  /// Requests always pass, because a lagging node may not know about newer members (thesis §4.1).
   private func hasExpectedIncarnation(_ message: Message, from sender: NodeID) -> Bool {
     guard message.isReply else { return true }
-    if let slot = leadership?.slot(of: sender) {
-      return leadership?.progress[slot].incarnation == message.incarnation
+    if let slot = leaderState?.slot(of: sender) {
+      return leaderState?.progress[slot].incarnation == message.incarnation
     }
     return membership.contains(sender, message.incarnation)
   }
 
-  /// Raft §5.1: a newer term always wins; an older one is told so, which ends its leadership.
-  private mutating func isCurrent(
+  /// Applies the term rules of Raft §5.1 and returns whether the message should be handled.
+  ///
+  /// A higher term makes this node a follower. A request with a stale term gets a reply that makes
+  /// its sender step down.
+  private mutating func checkTerm(
     _ message: Message,
     from sender: NodeID,
     now: Instant,
@@ -246,7 +259,7 @@ extension Consensus {
     case .preVoteRequest:
       return true
     case .voteRequest(let request) where rejectsVotes(now) && !request.isTransfer:
-      // Thesis §4.2.3: a node that hears a leader does not let others disturb it.
+      // Ignore disruptive candidates while the leader is active (thesis §4.2.3).
       return false
     default: break
     }
@@ -265,7 +278,9 @@ extension Consensus {
     }
   }
 
-  /// Lets time pass: call it when ``nextDeadline`` has come, or at any time.
+  /// Fires any expired timers.
+  ///
+  /// Call this method at ``nextDeadline``. Additional calls are harmless.
   package mutating func tick(now: Instant, into effects: inout Effects) {
     defer { endInput(now: now, into: &effects) }
     if isLeader {
@@ -275,40 +290,42 @@ extension Consensus {
     }
   }
 
-  /// Acts as if the timer of the node's role had run out, whatever the clock says.
+  /// Forces a heartbeat on the leader, or an election timeout on any other node.
   ///
-  /// For the exhaustive search and for scripts, in which time stands still.
+  /// Used by the model checker and scripted tests, which don't advance time.
   package mutating func expireTimer(now: Instant, into effects: inout Effects) {
     defer { endInput(now: now, into: &effects) }
     if isLeader {
       beginRound(now: now, into: &effects)
     } else {
-      electionTimeout(now: now, into: &effects)
+      handleElectionTimeout(now: now, into: &effects)
     }
   }
 
   private mutating func tickFollower(now: Instant, into effects: inout Effects) {
-    if let askAgainAt = following?.readRetryDeadline, now >= askAgainAt {
+    if let retryDeadline = followerState?.readRetryDeadline, now >= retryDeadline {
       retryReadIndex(now: now, into: &effects)
     }
     guard now >= electionDeadline else { return }
     if now >= electionDeadline.advanced(by: settings.minElectionTimeout) {
-      // This node slept through its deadline. What its leader sent meanwhile may still wait to be read.
+      // The process was paused well past the deadline, so heartbeats may still be waiting to be
+      // read.
       return resetElectionTimer(now)
     }
-    electionTimeout(now: now, into: &effects)
+    handleElectionTimeout(now: now, into: &effects)
   }
 
-  /// Sends a step of comparing states, of which the protocol itself knows nothing.
-  package func compareStates(
+  /// Sends a divergence detection message, which Raft carries without interpreting.
+  package func sendStateCheck(
     _ check: StateCheck,
-    with recipient: NodeID,
+    to recipient: NodeID,
     into effects: inout Effects
   ) {
     send(.stateCheck(check), to: recipient, into: &effects)
   }
 
-  /// Whether a message is of the present term and counts: from the leader or, if this node leads, from a member.
+  /// Returns whether `message` has the current term and comes from the leader or, if this node is
+  /// the leader, from a member.
   package func isFromCurrentPeer(_ message: Message, from sender: NodeID) -> Bool {
     guard message.term == term else { return false }
     guard isLeader else { return sender == leader }
@@ -322,36 +339,36 @@ extension Consensus {
 }
 
 extension Message {
-  /// Answers something that a leader or candidate sent to its members.
+  /// Whether this message is a reply to a request from a leader or candidate.
   var isReply: Bool {
     switch body {
     case .preVoteReply, .voteReply, .accepted, .rejected, .newerTerm, .snapshotReceived: true
     case .stateCheck(let check): check.step == .answer
     case .preVoteRequest, .voteRequest, .append, .heartbeat, .timeoutNow, .snapshotChunk,
-      .readRequest, .readReply, .readRefused:
+      .readRequest, .readReply, .readRejected:
       false
     }
   }
 }
 
 extension Log {
-  /// The log as the disk has it.
+  /// Creates a log from the entries recovered from disk.
   ///
-  /// Entries before the snapshot's mark are kept for slow followers.
-  init(restoring restored: InitialState) {
-    let mark = restored.mark
-    guard let first = restored.entries.first else {
-      self.init(base: mark.position, time: mark.time)
+  /// Entries that the snapshot already covers are retained for slow followers.
+  init(restoring initialState: InitialState) {
+    let metadata = initialState.metadata
+    guard let first = initialState.entries.first else {
+      self.init(base: metadata.position, time: metadata.time)
       return
     }
-    precondition(first.index <= mark.index.next, "no gap between snapshot and log")
-    if first.index == mark.index.next {
-      self.init(base: mark.position, time: mark.time)
-      for entry in restored.entries { append(entry) }
+    precondition(first.index <= metadata.index.next, "gap between snapshot and first log entry")
+    if first.index == metadata.index.next {
+      self.init(base: metadata.position, time: metadata.time)
+      for entry in initialState.entries { append(entry) }
     } else {
       self.init(base: first.position, time: first.time)
-      for entry in restored.entries.dropFirst() { append(entry) }
-      precondition(contains(mark.position), "the log agrees with its snapshot")
+      for entry in initialState.entries.dropFirst() { append(entry) }
+      precondition(contains(metadata.position), "log does not contain the snapshot's last entry")
     }
   }
 }

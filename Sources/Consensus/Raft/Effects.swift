@@ -1,57 +1,63 @@
 package import RoostBase
 
-/// Names one write to the journal; later writes have greater tickets.
+/// A monotonically increasing identifier for a journal write.
 package struct WriteTicket: WireNumber {
   package let rawValue: UInt64
 
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 }
 
-/// Names a read, or several that wait together; given by the caller, each used once.
+/// A caller-assigned identifier for a read or batch of reads, which must not be reused.
 package struct ReadID: WireNumber {
   package let rawValue: UInt64
 
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 }
 
-/// What ``Consensus`` asks of the outside world.
+/// The work that ``Consensus`` needs its driver to perform.
 ///
-/// One value is used over and over: the shell lets any number of inputs add to it, performs it, and
-/// empties it with ``removeAll()``. Order matters in one place only: ``write`` is one append and one
-/// sync, in the order of its fields, and ``Consensus/didPersist(through:now:into:)`` is called when
-/// it is on the disk. Everything else may happen before, during or after it. What must wait for the
-/// disk (a vote, an acknowledgement) is not in here before the disk has answered.
+/// The driver reuses one value: it passes it to any number of inputs, performs the accumulated
+/// work, and calls ``removeAll()``.
+///
+/// Perform ``write`` as one append, in field order, followed by an fsync, and then call
+/// ``Consensus/didPersist(through:now:into:)``. All other effects may run before, during, or after
+/// the write. Messages that depend on durable state, such as votes and acknowledgments, are only
+/// emitted once that state is durable.
 package struct Effects: Hashable, Sendable {
-  /// To be sent, in this order for each recipient.
+  /// The messages to send, in order for each recipient.
   package internal(set) var messages: [Envelope] = []
-  /// To be stored and synced.
+  /// The changes to write and fsync.
   ///
-  /// Several may be under way; they must reach the disk in order.
+  /// Several writes may be in flight, but they must become durable in order.
   package internal(set) var write = Write()
-  /// The log is committed up to here, if that has changed.
+  /// The new commit index, or `nil` if it hasn't changed.
   package internal(set) var commitIndex: LogIndex?
-  /// Reads that may be answered from a state that has applied the index.
+  /// The reads that can be served once their read index has been applied.
   package internal(set) var readsReady: [ReadyRead] = []
-  /// Reads that were not confirmed, and never will be under these names.
+  /// The reads that couldn't be confirmed.
   ///
-  /// They may be asked again.
+  /// The caller can retry them with new IDs.
   package internal(set) var readsFailed: [ReadID] = []
-  /// Entries that a follower needs and memory does not hold; answered by ``Consensus/didReadEntries(_:found:now:into:)``.
+  /// The entries to read from disk for lagging followers.
+  ///
+  /// Pass each result to ``Consensus/didReadEntries(_:result:now:into:)``.
   package internal(set) var entryReads: [EntryRead] = []
-  /// Parts of this node's snapshot that a follower needs; answered by ``Consensus/didReadSnapshot``.
+  /// The snapshot chunks to read from disk for followers.
+  ///
+  /// Pass each result to ``Consensus/didReadSnapshot``.
   package internal(set) var snapshotReads: [SnapshotRead] = []
-  /// Parts of a snapshot that came from the leader, in order, each behind the one before.
+  /// Consecutive snapshot chunks received from the leader, to be written in order.
   package internal(set) var snapshotChunks: [SnapshotChunk] = []
-  /// All parts are there: to be checked and synced, then ``Consensus/didReceiveSnapshot``.
+  /// A fully received snapshot to verify and fsync before calling ``Consensus/didReceiveSnapshot``.
   package internal(set) var snapshotToCheck: SnapshotDescriptor?
-  /// The received snapshot is now this node's state: load it in place of what was applied.
+  /// A received snapshot that must replace the applied state.
   package internal(set) var snapshotToLoad: SnapshotDescriptor?
-  /// A follower needs entries that are in no snapshot, and that the disk does not have any more or can't read: a newer
-  /// snapshot would help it.
+  /// Whether a follower needs a newer snapshot, either to repair its state or because the entries
+  /// it lacks can't be read from disk.
   package internal(set) var needsSnapshot = false
-  /// The node's role, term or leader is not what it was.
+  /// Whether the node's role, term, or leader changed.
   package internal(set) var leaderChanged = false
-  /// Another membership is in force, or the one in force was committed.
+  /// Whether a different membership took effect or the current one was committed.
   package internal(set) var membershipChanged = false
 
   package init() {}
@@ -64,16 +70,16 @@ package struct Effects: Hashable, Sendable {
       && !needsSnapshot
   }
 
-  /// Forgets what was asked, and keeps the memory for the next turn.
+  /// Removes all effects, keeping the allocated capacity.
   package mutating func removeAll() {
-    removeAllButWrite()
+    removeAllExceptWrite()
     write.removeAll()
   }
 
-  /// Forgets everything but the write, to which later turns go on adding.
+  /// Removes all effects except the write, which continues to accumulate changes.
   ///
-  /// For a shell that holds a write back while another is under way.
-  package mutating func removeAllButWrite() {
+  /// This lets the driver defer a write while another is in flight.
+  package mutating func removeAllExceptWrite() {
     messages.removeAll(keepingCapacity: true)
     commitIndex = nil
     readsReady.removeAll(keepingCapacity: true)
@@ -89,26 +95,26 @@ package struct Effects: Hashable, Sendable {
   }
 }
 
-/// One change of what is on the disk, to be made in the order of the fields and then synced.
+/// A batch of journal changes to apply in field order and then fsync.
 package struct Write: Hashable, Sendable {
-  /// 0 while there is nothing to write.
+  /// The write's identifier, or 0 if the write is empty.
   package internal(set) var ticket: WriteTicket = .zero
-  /// The log begins anew behind this snapshot, which is on the disk already.
+  /// A snapshot, already on disk, that replaces the entire log.
   package internal(set) var restart: SnapshotDescriptor?
-  /// The entry at this index and all behind it are cut off.
+  /// The index of the first entry to truncate.
   package internal(set) var truncateFrom: LogIndex?
   package internal(set) var entries: [LogEntry] = []
   package internal(set) var hardState: HardState?
-  /// As far as the log is committed, with all that stands in this write.
-  package var committed: LogIndex = .zero
+  /// The commit index to record with this write.
+  package var commitIndex: LogIndex = .zero
 
   package init() {}
 
   package var isEmpty: Bool { ticket == .zero }
 
   #if INJECTED_BUGS
-  /// Leaves term and vote out, as a shell with a planted bug does.
-  package mutating func forgetHardState() { hardState = nil }
+  /// Drops the term and vote to simulate a bug in the driver.
+  package mutating func dropHardState() { hardState = nil }
   #endif
 
   package mutating func removeAll() {
@@ -117,29 +123,29 @@ package struct Write: Hashable, Sendable {
     truncateFrom = nil
     entries.removeAll(keepingCapacity: true)
     hardState = nil
-    committed = .zero
+    commitIndex = .zero
   }
 }
 
-/// A read that may be answered once `index` is applied.
+/// A read that can be served once `index` has been applied.
 package struct ReadyRead: Hashable, Sendable {
   package let id: ReadID
   package let index: LogIndex
 }
 
-/// Entries of this node's log to read from its disk for a follower.
+/// A request to read log entries from disk for a follower.
 ///
-/// All are committed, so none of them ever changes.
+/// The entries are committed, so they can't change during the read.
 package struct EntryRead: Hashable, Sendable {
   package let follower: NodeID
   package let first: LogIndex
   package let last: LogIndex
-  /// How many bytes of entries are enough; there is at least one entry.
+  /// A soft limit on the size of the result, which always includes at least one entry.
   package let byteLimit: Int
 }
 
-/// What the disk had of an ``EntryRead``: some entries from the first one on, and the place before them.
-package struct FoundEntries: Hashable, Sendable {
+/// A prefix of the entries requested by an ``EntryRead``, and the position of the preceding entry.
+package struct EntryReadResult: Hashable, Sendable {
   package let previous: LogPosition
   package let entries: [LogEntry]
 
@@ -149,7 +155,7 @@ package struct FoundEntries: Hashable, Sendable {
   }
 }
 
-/// A part of this node's snapshot to read for a follower.
+/// A request to read a chunk of this node's snapshot for a follower.
 package struct SnapshotRead: Hashable, Sendable {
   package let follower: NodeID
   package let snapshot: SnapshotDescriptor

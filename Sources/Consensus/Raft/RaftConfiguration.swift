@@ -1,43 +1,47 @@
-/// Times and limits of the protocol, the same on all members of a cluster.
+/// Raft timeouts and limits, which should be identical on all members.
 package struct RaftConfiguration: Hashable, Sendable {
-  /// How often a leader tells its followers that it lives.
+  /// The interval between heartbeats.
   package var heartbeatInterval: Duration = .milliseconds(50)
-  /// How long a follower waits for a leader; each wait is drawn from this range.
+  /// The range from which each election timeout is randomly chosen.
   package var electionTimeout: ClosedRange<Duration> = .milliseconds(300) ... .milliseconds(600)
-  /// How long a leader waits for new entries to carry the commit index before it sends it alone.
+  /// The time the leader waits to piggyback a new commit index on an append before sending it
+  /// separately.
   package var commitNoticeDelay: Duration = .milliseconds(1)
-  /// The most bytes of entries in one message; a single larger entry goes alone.
+  /// The maximum total size of the entries in a message, unless it has only one entry.
   package var messageByteLimit = 1 << 20
-  /// The most unanswered messages with entries to one follower.
+  /// The maximum number of unacknowledged appends per follower.
   package var inFlightMessageLimit = 64
-  /// The most unanswered bytes of entries to one follower.
+  /// The maximum total size of unacknowledged entries per follower.
   package var inFlightByteLimit = 6 << 20
-  /// The most bytes of entries that may wait for commitment; above it proposals are refused.
+  /// The maximum total size of uncommitted entries, above which proposals are rejected.
   package var uncommittedByteLimit = 64 << 20
-  /// The bytes of a snapshot that one message carries.
+  /// The maximum size of a snapshot chunk.
   package var snapshotChunkByteLimit = 512 << 10
-  /// The most bytes of a snapshot that are under way to one follower.
+  /// The maximum number of snapshot bytes in flight per follower.
   ///
-  /// With it, as with ``inFlightByteLimit``, a node stays below what it keeps for a connection: it drops what is above.
+  /// Like ``inFlightByteLimit``, this keeps traffic within the connection's send buffer limit,
+  /// above which messages are dropped.
   package var snapshotWindowByteLimit = 6 << 20
-  /// Above so many bytes of a snapshot that came and are not written, the leader has to wait.
+  /// The number of received but unwritten snapshot bytes above which a follower applies
+  /// backpressure.
   package var unwrittenByteLimit = 16 << 20
-  /// How many quorum rounds for reads may be unanswered before further reads share the next one.
+  /// The maximum number of heartbeat rounds in flight for reads, after which new reads share the
+  /// next round.
   package var readRoundLimit = 4
-  /// The most reads that wait for a quorum round, or for the leader's answer.
+  /// The maximum number of reads waiting for a quorum or for the leader's reply.
   package var maxPendingReads = 65_536
-  /// Whether a leader may answer reads within a lease.
+  /// Whether the leader can serve reads under a lease, without contacting a quorum.
   ///
-  /// Assumes ``clockErrorPermille``.
+  /// This is safe only if clock drift stays within ``clockErrorPermille``.
   package var leaseReads = false
-  /// How far the rates of two monotonic clocks may differ, in thousandths.
+  /// The maximum drift between two monotonic clocks, in parts per thousand.
   package var clockErrorPermille = 10
-  /// How long a preferred node must have been healthy before leadership is handed to it.
+  /// The time a higher-priority voter must stay healthy before leadership is transferred to it.
   package var priorityDelay: Duration = .seconds(5)
 
   package init() {}
 
-  /// Limits so small that a test meets each of them.
+  /// A configuration with limits small enough for tests to reach.
   package static var tiny: RaftConfiguration {
     var settings = RaftConfiguration()
     settings.messageByteLimit = 96
@@ -52,7 +56,7 @@ package struct RaftConfiguration: Hashable, Sendable {
     return settings
   }
 
-  /// Refuses settings under which a cluster would be unstable or could not move at all.
+  /// Throws if the configuration would make the cluster unstable or unable to make progress.
   package func validate() throws(RaftConfigurationError) {
     guard heartbeatInterval > .zero else { throw .notPositive("heartbeat interval") }
     guard electionTimeout.lowerBound >= heartbeatInterval * 3 else { throw .electionTooShort }
@@ -61,7 +65,7 @@ package struct RaftConfiguration: Hashable, Sendable {
     }
     guard electionTimeout.upperBound <= .seconds(3600) else { throw .electionTooLong }
     guard commitNoticeDelay >= .zero, commitNoticeDelay <= heartbeatInterval else {
-      throw .noticeTooLate
+      throw .invalidCommitNoticeDelay
     }
     for (name, limit) in [
       ("message byte limit", messageByteLimit),
@@ -72,7 +76,7 @@ package struct RaftConfiguration: Hashable, Sendable {
       ("snapshot window byte limit", snapshotWindowByteLimit),
       ("unwritten byte limit", unwrittenByteLimit),
       ("read round limit", readRoundLimit),
-      ("waiting read limit", maxPendingReads),
+      ("pending read limit", maxPendingReads),
     ] {
       guard limit > 0 else { throw .notPositive(name) }
     }
@@ -80,17 +84,18 @@ package struct RaftConfiguration: Hashable, Sendable {
     guard (0..<500).contains(clockErrorPermille) else { throw .clockErrorTooLarge }
   }
 
-  /// The shortest election timeout: how long a follower stands by a leader it has heard.
+  /// The minimum election timeout, which is also how long a follower ignores vote requests after
+  /// contact with the leader.
   var minElectionTimeout: Duration { electionTimeout.lowerBound }
 }
 
-/// Why a cluster should not run with some ``RaftConfiguration``.
+/// An error that describes an invalid ``RaftConfiguration``.
 package enum RaftConfigurationError: Error, Equatable {
   case notPositive(String)
   case electionTooShort
   case electionRangeTooNarrow
   case electionTooLong
-  case noticeTooLate
+  case invalidCommitNoticeDelay
   case chunkTooLarge
   case clockErrorTooLarge
 }
@@ -98,14 +103,15 @@ package enum RaftConfigurationError: Error, Equatable {
 extension RaftConfigurationError: CustomStringConvertible {
   package var description: String {
     switch self {
-    case .notPositive(let name): "the \(name) must be more than zero"
+    case .notPositive(let name): "the \(name) must be greater than zero"
     case .electionTooShort: "the election timeout must be at least three heartbeat intervals"
     case .electionRangeTooNarrow:
-      "the longest election timeout must be at least 1.25 times the shortest, or votes split"
+      "the maximum election timeout must be at least 1.25 times the minimum to avoid split votes"
     case .electionTooLong: "the election timeout must be at most an hour"
-    case .noticeTooLate: "the commit notice delay must be at most a heartbeat interval"
+    case .invalidCommitNoticeDelay:
+      "the commit notice delay must be between 0 and the heartbeat interval"
     case .chunkTooLarge: "the snapshot chunk limit must be at most \(SnapshotChunk.byteLimit) bytes"
-    case .clockErrorTooLarge: "the clock error must be below 500 thousandths"
+    case .clockErrorTooLarge: "the clock error must be between 0 and 499 parts per thousand"
     }
   }
 }

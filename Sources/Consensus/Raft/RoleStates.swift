@@ -1,35 +1,37 @@
 import RoostBase
 
-/// What a node has only while it leads.
+/// The state that exists only while a node is the leader.
 struct LeaderState: Hashable, Sendable {
-  /// Ordered by id, with the leader itself if it is a member.
+  /// The progress of each member, sorted by ID and including the leader if it is a member.
   var progress: [Progress] = []
-  /// The entry that opened the term; before it is committed nothing older is known to be (§5.4.2).
-  let openingIndex: LogIndex
+  /// The index of this term's no-op entry, which must commit before the commit index is known to be
+  /// current (Raft §5.4.2).
+  let noOpIndex: LogIndex
   var clock: ClusterClock
-  /// The newest quorum round: the instant when it was sent, made greater than the one before.
+  /// The latest heartbeat round, numbered by its start time in nanoseconds and strictly increasing.
   var round: UInt64 = 0
   var heartbeatDeadline: Instant
-  /// When the commit index is sent alone, if nothing else carried it before.
-  var noticeDeadline: Instant?
-  /// Silence of the quorum is counted from here on: the election, or the end of a pause.
+  /// The time at which to send the commit index if no other message has carried it.
+  var commitNoticeDeadline: Instant?
+  /// The start of the CheckQuorum grace period after an election, pause, or membership change.
   var quorumCheckStart: Instant
-  /// In the order in which they came, and so in the order of the rounds they need.
+  /// The pending reads in arrival order, which is also round order.
   var reads: [PendingRead] = []
-  /// Rounds that reads began, and that are not confirmed.
+  /// The unconfirmed heartbeat rounds that were started for reads.
   var readRounds: [UInt64] = []
   var transfer: LeadershipTransfer?
-  /// The entries of its own that the leader's disk has to answer for next; nil if it has all.
+  /// The local write being monitored for stalls, or `nil` if all entries are durable.
   var localWrite: LocalWrite?
-  /// Somebody was told to campaign, so that others refused to vote proves nothing for the rest of the term.
+  /// Whether lease reads are disabled for the rest of the term because `timeoutNow` was sent,
+  /// letting its recipient bypass leader stickiness.
   var hasForfeitedLease = false
-  /// The member whose turn it is to write a snapshot; 0: nobody's.
+  /// The member currently allowed to write a snapshot, or 0 if there is none.
   var snapshotWriter = NodeID.zero
-  /// Since when a preferred node could have taken over.
+  /// The higher-priority voter that could take over, and the time it became eligible.
   var preferred: PreferredNode?
 
-  init(openingIndex: LogIndex, clock: ClusterClock, heartbeatDeadline: Instant, now: Instant) {
-    self.openingIndex = openingIndex
+  init(noOpIndex: LogIndex, clock: ClusterClock, heartbeatDeadline: Instant, now: Instant) {
+    self.noOpIndex = noOpIndex
     self.clock = clock
     self.heartbeatDeadline = heartbeatDeadline
     quorumCheckStart = now
@@ -40,17 +42,19 @@ struct LeaderState: Hashable, Sendable {
     return nil
   }
 
-  /// The newest round that a majority of each voter set has answered.
+  /// The latest heartbeat round acknowledged by a majority of each voter set.
   var quorumRound: UInt64 { quorumValue { $0.confirmedRound } }
 
-  /// The greatest number that a majority of each voter set has reached.
+  /// Returns the highest value that a majority of each voter set has reached.
   func quorumValue(_ value: (Progress) -> UInt64) -> UInt64 {
-    let old = Self.majority(of: progress, among: { $0.votes }, value)
+    let old = Self.majority(of: progress, among: { $0.isCurrentVoter }, value)
     guard progress.contains(where: { $0.isIncomingVoter }) else { return old }
     return min(old, Self.majority(of: progress, among: { $0.isIncomingVoter }, value))
   }
 
-  /// Raft §5.3: a set is so small that comparing all with all beats sorting, and allocates nothing.
+  /// Returns the highest value that a majority of one voter set has reached (Raft §5.3).
+  ///
+  /// Voter sets are small, so a quadratic scan is faster than sorting and doesn't allocate.
   private static func majority(
     of progress: [Progress],
     among isVoter: (Progress) -> Bool,
@@ -61,18 +65,18 @@ struct LeaderState: Hashable, Sendable {
       let bound = value(candidate)
       guard bound > best else { continue }
       var tally = VoteTally()
-      for voter in progress where isVoter(voter) { tally.count(value(voter) >= bound) }
+      for voter in progress where isVoter(voter) { tally.record(value(voter) >= bound) }
       if tally.isMajority { best = bound }
     }
     return best
   }
 }
 
-/// A read that waits until a quorum has confirmed the leader after it came.
+/// A read that is waiting for a quorum to confirm this node's leadership.
 struct PendingRead: Hashable, Sendable {
   var source: Source
   let index: LogIndex
-  /// A round that began after the read came.
+  /// The lowest heartbeat round that can have started after the read arrived.
   let round: UInt64
 
   enum Source: Hashable, Sendable {
@@ -81,11 +85,11 @@ struct PendingRead: Hashable, Sendable {
   }
 }
 
-/// How long the leader's disk takes for some entries, and how long a majority took without it.
+/// The timing of a write on the leader, used to detect a stalled disk.
 struct LocalWrite: Hashable, Sendable {
   let last: LogIndex
   private(set) var startedAt: Instant
-  /// When the entries were seen to be committed, though this disk does not have them.
+  /// The time at which the entries were observed to be committed but not yet durable locally.
   var committedAt: Instant?
 
   init(last: LogIndex, startedAt: Instant) {
@@ -93,24 +97,25 @@ struct LocalWrite: Hashable, Sendable {
     self.startedAt = startedAt
   }
 
-  /// The node slept: what its disk answered may still wait to be read.
+  /// Restarts the measurement after a process pause, during which the write may have completed.
   mutating func restart(_ now: Instant) { self = LocalWrite(last: last, startedAt: now) }
 
-  /// Whether this disk takes longer than `shortest`, and five times as long as the others' took.
+  /// Returns whether the write has taken at least `minDuration` and five times as long as the
+  /// quorum took.
   ///
-  /// The comparison keeps leadership where it is when all disks are slow, or are one and the same: the
-  /// next leader would be no faster, and would soon hand over in its turn.
-  func isStalled(_ now: Instant, for shortest: Duration) -> Bool {
+  /// The relative check avoids repeated leadership transfers when all disks are slow or the nodes
+  /// share a disk.
+  func isStalled(_ now: Instant, for minDuration: Duration) -> Bool {
     guard let committedAt else { return false }
-    let others = committedAt.nanoseconds(since: startedAt)
-    return now.nanoseconds(since: startedAt) >= max(shortest.wholeNanoseconds, 5 * others)
+    let quorumLatency = committedAt.nanoseconds(since: startedAt)
+    return now.nanoseconds(since: startedAt) >= max(minDuration.wholeNanoseconds, 5 * quorumLatency)
   }
 }
 
 struct LeadershipTransfer: Hashable, Sendable {
   var target: NodeID
   var deadline: Instant
-  /// The target has the whole log and was asked to campaign.
+  /// Whether the target has caught up and been told to campaign.
   var sentTimeoutNow = false
 }
 
@@ -119,13 +124,13 @@ struct PreferredNode: Hashable, Sendable {
   var since: Instant
 }
 
-/// What a node has only while it asks for votes.
+/// The state that exists only while a node is a candidate or pre-candidate.
 struct CandidateState: Hashable, Sendable {
   let kind: Kind
-  /// Names this attempt, for answers to the pre-vote.
+  /// The start time of this attempt in nanoseconds, used to match pre-vote replies.
   let round: UInt64
-  /// Those who agreed; ordered by id.
-  private(set) var granted: [NodeID] = []
+  /// The nodes that granted their vote, sorted by ID.
+  private(set) var grantedVotes: [NodeID] = []
 
   enum Kind: Hashable, Sendable {
     case preVote
@@ -138,30 +143,30 @@ struct CandidateState: Hashable, Sendable {
   }
 
   mutating func grant(by voter: NodeID) {
-    guard !granted.contains(voter) else { return }
-    granted.append(voter)
-    granted.sort()
+    guard !grantedVotes.contains(voter) else { return }
+    grantedVotes.append(voter)
+    grantedVotes.sort()
   }
 }
 
-/// What a node has only while it knows the leader of its term, and is not it.
+/// The state that exists only while a node follows a known leader.
 struct FollowerState: Hashable, Sendable {
   var leader: NodeID
   var lastContact: Instant
-  /// The log agrees with this leader's up to here.
-  var verified: LogIndex
-  /// The last index that this leader was told is on the disk.
-  var acknowledged: LogIndex = .zero
-  /// The newest quorum round of this leader.
+  /// The last index known to match the leader's log.
+  var verifiedIndex: LogIndex
+  /// The last index acknowledged to the leader as durable.
+  var acknowledgedIndex: LogIndex = .zero
+  /// The latest heartbeat round received from the leader.
   var round: UInt64 = 0
-  /// Whose turn it is to write a snapshot, as this leader has told.
+  /// The member that the leader currently allows to write a snapshot.
   var snapshotWriter = NodeID.zero
-  /// Reads that wait for the leader's answer, in the order of their sequences.
+  /// The reads waiting for the leader's reply, in sequence order.
   var reads: [ForwardedRead] = []
-  /// When the oldest unanswered question is asked again.
+  /// The time at which to retry the outstanding read index request.
   var readRetryDeadline: Instant?
 
-  mutating func verify(through index: LogIndex) { verified = max(verified, index) }
+  mutating func verify(through index: LogIndex) { verifiedIndex = max(verifiedIndex, index) }
 }
 
 struct ForwardedRead: Hashable, Sendable {

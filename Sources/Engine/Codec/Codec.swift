@@ -1,14 +1,16 @@
 package import RoostBase
 package import RoostWire
 
-/// What a node knows of itself and its cluster, for protocols that tell it in every answer.
+/// Node and cluster metadata for protocols that include it in their responses.
 package struct NodeInfo: Equatable, Sendable {
   package var cluster = ClusterID.zero
   package var node = NodeID.zero
   package var term = Term.zero
   /// The newest revision that the node has applied.
   package var revision = Revision.zero
-  /// The newest revision that a client of this node knows of: a write is answered once the leader has applied it.
+  /// The highest revision reported to a client of this node.
+  ///
+  /// This can exceed ``revision``, because a write completes as soon as the leader applies it.
   package var reportedRevision = Revision.zero
   package var hasLeader = true
   /// Whether clients have to use TLS.
@@ -17,15 +19,15 @@ package struct NodeInfo: Equatable, Sendable {
   package init() {}
 }
 
-/// What a codec may know of the world.
+/// The clocks, randomness, and node state available to a codec.
 package struct CodecContext: Sendable {
   package var now: Instant
-  /// The cluster's time as this node knows it: requests that run at most once expire by it.
+  /// This node's estimate of the cluster time, used to set the expiry of one-shot requests.
   package var clusterTime: ClusterTime
-  /// For the identities of requests whose clients have none.
+  /// The generator of request identities for clients that don't supply their own.
   package var random: SplitMix64
   package var node = NodeInfo()
-  /// Milliseconds since 1970 by the machine's clock, for clients that name a time of day; nothing else may depend on it.
+  /// The local Unix time in milliseconds, to be used only for clients' absolute timestamps.
   package var wallTime: Int64 = 0
   package var shared = SharedCodecState()
 
@@ -36,18 +38,18 @@ package struct CodecContext: Sendable {
   }
 }
 
-/// A request that a codec has for the server.
+/// A request that a codec submits to the server.
 package struct CodecRequest: Equatable, Sendable {
-  /// Requests of all protocols are translated into the kinds of Roost's own frames.
+  /// The native frame kind, regardless of the client's protocol.
   package var kind: FrameKind
-  /// The codec's own number for it; the reply comes back under the same.
+  /// The ID that the codec uses to match the reply to this request.
   package var correlationID: UInt64
-  /// Where the body lies: in the bytes that were parsed, or in ``CodecOutput/requestBodies``.
+  /// The body's range in ``CodecOutput/requestBodies`` if translated, or in the input otherwise.
   package var body: Range<Int>
   package var isTranslated: Bool
   /// The timeout for server-side retries, or zero if the client handles retries.
   package var retryTimeout: Duration
-  /// For whom it is asked; nil: for whom the connection itself has shown.
+  /// The request's credential, or `nil` to use the connection's.
   package var credential: Credential?
   /// Whether a write skips permission checks, while rate limits and auditing still apply.
   package var runsAsOwner = false
@@ -67,30 +69,30 @@ package struct CodecRequest: Equatable, Sendable {
   }
 }
 
-/// What a codec wants after one input.
+/// The requests and connection state changes that a codec produces from one input.
 ///
-/// One value is used over and over.
+/// The server reuses this value to avoid allocations.
 package struct CodecOutput: Sendable {
-  /// What comes before the first request, where the protocol has that.
-  package enum Greeting: Equatable, Sendable {
+  /// A native protocol handshake message, which precedes the first request.
+  package enum Handshake: Equatable, Sendable {
     case hello(Hello)
     case helloReply(HelloReply)
   }
 
-  package var greeting: Greeting?
+  package var handshake: Handshake?
   package var requests: [CodecRequest] = []
-  /// Bodies of requests that were translated from another protocol, one behind the other.
+  /// The concatenated bodies of the translated requests.
   package var requestBodies: [UInt8] = []
-  /// Why nothing that follows on the connection can be trusted; the requests before it still count.
+  /// A fatal protocol error, which doesn't invalidate the requests parsed before it.
   package var failure: WireError?
-  /// For whom is asked what is asked from now on, if the protocol says so with each request; nil: the connection says it.
+  /// The credential for subsequently appended requests, or `nil` to use the connection's.
   package var credential: Credential?
-  /// No further request is read; the connection closes once everything that waits was sent.
+  /// Whether to stop reading and close the connection after flushing its output.
   package var shouldClose = false
 
   package init() {}
 
-  /// Adds a request whose body `encode` appends.
+  /// Appends a translated request, calling `encode` to write its body.
   package mutating func appendRequest(
     _ kind: FrameKind,
     correlationID: UInt64,
@@ -112,9 +114,9 @@ package struct CodecOutput: Sendable {
     requests.append(request)
   }
 
-  /// Forgets everything and keeps the memory.
+  /// Resets the output, keeping the allocated capacity.
   package mutating func removeAll() {
-    greeting = nil
+    handshake = nil
     requests.removeAll(keepingCapacity: true)
     requestBodies.removeAll(keepingCapacity: true)
     failure = nil
@@ -123,45 +125,46 @@ package struct CodecOutput: Sendable {
   }
 }
 
-/// Why a client is not served at all.
+/// The reason for rejecting a client connection.
 package enum RejectionReason: Sendable {
-  /// The node has no room; another one may.
+  /// The node is at its connection limit, though another node may have capacity.
   case tooManyConnections
-  /// The node takes encrypted connections alone.
+  /// The node accepts only TLS connections.
   case tlsRequired
 }
 
-/// One application protocol on one connection.
+/// The per-connection state machine for a frontend protocol.
 ///
-/// The server calls it for bytes that came, for replies, for events and for time that has passed. Whatever it answers to the
-/// client goes into the outbox; whatever it needs from the node goes into the output, and may be asked because of a
-/// reply too.
+/// The server calls the codec with input bytes, replies, events, and timer ticks. The codec writes
+/// client responses to the outbox and appends native requests to the output. Handling a reply may
+/// produce further requests.
 package protocol ConnectionCodec: Sendable {
   var nextDeadline: Instant { get }
 
-  /// Adds to the outbox what had no room there before; the server calls it when some has left.
+  /// Writes output that was deferred by backpressure, after the outbox has drained.
   mutating func refill(_ outbox: inout Outbox)
 
-  /// Tells the client, if the protocol can, to go elsewhere with what it has not asked yet: the node is stopping.
+  /// Notifies the client to send new requests to another node, if the protocol supports it.
   mutating func beginGracefulShutdown(_ outbox: inout Outbox)
 
-  /// The connection is gone: asks for what must end with it; nobody hears the replies.
+  /// Appends cleanup requests for a closed connection, whose replies are discarded.
   mutating func handleDisconnect(context: inout CodecContext, into output: inout CodecOutput)
 
-  /// What a client is told that is not served.
+  /// Returns the error response to send before closing a rejected connection.
   static func rejectionResponse(_ reason: RejectionReason) -> [UInt8]
 
-  /// What it holds in memory besides the outbox; the server counts it in its budget.
+  /// The number of bytes buffered outside the outbox, which count toward the server's memory limit.
   var heldByteCount: Int { get }
 
-  /// Whether it takes no further request before a reply has come.
+  /// Whether the codec is waiting for a reply before it parses more requests.
   ///
-  /// HTTP/1.1 and RESP promise that the requests of a connection take effect in their order.
+  /// HTTP/1.1 and RESP require a connection's requests to take effect in order.
   var isPaused: Bool { get }
 
-  /// Takes whole requests from the front of `input`, and answers how many bytes it used.
+  /// Parses the complete requests in `input` and returns the number of bytes consumed.
   ///
-  /// The next call gets the rest again with more behind it, so a codec need not keep unfinished input.
+  /// The server passes unconsumed bytes to the next call, so the codec needn't buffer partial
+  /// requests.
   mutating func parse(
     _ input: borrowing Span<UInt8>,
     context: inout CodecContext,
@@ -169,7 +172,7 @@ package protocol ConnectionCodec: Sendable {
     into output: inout CodecOutput
   ) -> Int
 
-  /// Takes the reply to a request; it is encoded as in a reply frame of Roost's own protocol.
+  /// Handles a reply, which is encoded as the body of a native reply frame.
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to correlationID: UInt64,
@@ -178,18 +181,19 @@ package protocol ConnectionCodec: Sendable {
     into output: inout CodecOutput
   )
 
-  /// Takes an event: of watches if `session` is 0, else about the locks of that session.
+  /// Handles a lock event for `session`, or a watch event if `session` is 0.
   ///
-  /// The codec marks it in the outbox (``Outbox/markEvent(_:)``), so that its sending makes room for more.
+  /// The codec must call ``Outbox/markEvent(_:)`` for watch events, so that sending them releases
+  /// flow control credit.
   mutating func handleEvent(
     _ event: borrowing Span<UInt8>,
-    about session: UInt64,
+    forSession session: UInt64,
     context: inout CodecContext,
     outbox: inout Outbox,
     into output: inout CodecOutput
   )
 
-  /// Takes note that time has passed, at ``nextDeadline`` or later.
+  /// Handles expired timers, at or after ``nextDeadline``.
   mutating func tick(
     context: inout CodecContext,
     outbox: inout Outbox,

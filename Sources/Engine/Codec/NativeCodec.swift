@@ -1,48 +1,49 @@
 import RoostBase
 import RoostWire
 
-/// Roost's own protocol: a greeting, then frames (Docs/reference/PROTOCOL.md).
+/// The parser for the native protocol, which consists of a handshake followed by frames.
 ///
-/// Frames are checked where they were received, and their bodies are handed on from there. Clients of this protocol
-/// repeat their requests themselves, and take replies in any order.
+/// Frames are validated and dispatched in place, without copying. Native clients handle their own
+/// retries and accept replies in any order. See Docs/reference/PROTOCOL.md.
 package struct NativeCodec: Sendable {
-  package enum Expected: Sendable {
-    /// The other side opened the connection and says who it is.
+  package enum ExpectedInput: Sendable {
+    /// The `Hello` that starts an inbound connection.
     case hello
-    /// The answer to this node's own hello.
+    /// The reply to the `Hello` sent on an outbound connection.
     case helloReply
     case frames
   }
 
-  package private(set) var expected: Expected
-  /// The longest body of a frame.
+  package private(set) var expectedInput: ExpectedInput
+  /// The maximum size of a frame body in bytes.
   package var bodyLimit: Int
 
   package init(
-    expecting expected: Expected = .hello,
+    expecting expectedInput: ExpectedInput = .hello,
     bodyLimit: Int = Request.byteLimit + 64
   ) {
-    self.expected = expected
+    self.expectedInput = expectedInput
     self.bodyLimit = bodyLimit
   }
 
-  /// Takes greeting and whole frames from the front of `input`, and answers how many bytes that were.
+  /// Parses a handshake or complete frames from `input` and returns the number of bytes consumed.
   package mutating func parse(
     _ input: borrowing Span<UInt8>,
     into output: inout CodecOutput
   ) -> Int {
-    var rest = input.extracting(...)
+    var remaining = input.extracting(...)
     do throws(WireError) {
-      guard case .frames = expected else {
-        guard let greeting = try greeting(in: &rest) else { return 0 }
-        output.greeting = greeting
-        expected = .frames
-        // Who greets decides what is accepted: the server looks at the greeting before anything else is parsed.
-        return input.count - rest.count
+      guard case .frames = expectedInput else {
+        guard let handshake = try parseHandshake(in: &remaining) else { return 0 }
+        output.handshake = handshake
+        expectedInput = .frames
+        // The frame size limit depends on the peer's role, so let the server process the handshake
+        // first.
+        return input.count - remaining.count
       }
-      while let header = try FrameHeader.next(in: &rest, bodyLimit: bodyLimit) {
-        let start = input.count - rest.count
-        rest = rest.extracting(droppingFirst: header.bodyByteCount)
+      while let header = try FrameHeader.next(in: &remaining, bodyLimit: bodyLimit) {
+        let start = input.count - remaining.count
+        remaining = remaining.extracting(droppingFirst: header.bodyByteCount)
         output.requests.append(
           CodecRequest(
             header.kind,
@@ -54,19 +55,19 @@ package struct NativeCodec: Sendable {
     } catch {
       output.failure = error
     }
-    return input.count - rest.count
+    return input.count - remaining.count
   }
 
-  /// Takes the greeting that is expected; nil while it is not complete.
-  private func greeting(
+  /// Parses the expected handshake message, or returns `nil` if it is incomplete.
+  private func parseHandshake(
     in input: inout Span<UInt8>
-  ) throws(WireError) -> CodecOutput.Greeting? {
-    // What does not begin like a greeting is refused at its first byte, not at its 44th.
-    for place in 0..<min(8, input.count)
-    where input[place] != UInt8(truncatingIfNeeded: Hello.magic >> (8 * place)) {
-      throw .invalid("greeting: this is not Roost's protocol")
+  ) throws(WireError) -> CodecOutput.Handshake? {
+    // Reject a bad magic number immediately instead of waiting for the full message.
+    for offset in 0..<min(8, input.count)
+    where input[offset] != UInt8(truncatingIfNeeded: Hello.magic >> (8 * offset)) {
+      throw .invalid("handshake: bad magic number for the Roost protocol")
     }
-    if case .helloReply = expected {
+    if case .helloReply = expectedInput {
       guard input.count >= HelloReply.byteCount else { return nil }
       return .helloReply(try HelloReply(decoding: &input))
     }

@@ -1,17 +1,17 @@
 import RoostBase
 package import RoostWire
 
-/// The bytes that wait to be sent on one connection, in order.
+/// The send buffer of a connection.
 ///
-/// The driver sends from the front of the buffer, so nothing is copied on the way to the kernel. The outbox also knows
-/// which of the bytes are watch events: when they have left, the watches of the connection may be told more.
+/// The driver writes directly from this buffer without copying. The outbox also tracks which bytes
+/// are watch events, so that sending them releases flow control credit.
 package struct Outbox: Sendable {
   private var bytes: [UInt8] = []
-  /// How many bytes at the front of ``bytes`` have left.
+  /// The number of bytes at the start of ``bytes`` that have been sent.
   private var sentByteCount = 0
-  /// The position in the stream of the first byte that has not left.
+  /// The stream offset of the first unsent byte.
   private var streamPosition: UInt64 = 0
-  /// Where each event ends in the stream, and how long it is.
+  /// The ending stream offset and size of each watch event.
   private var events: [(end: UInt64, byteCount: Int)] = []
   private var firstEvent = 0
 
@@ -19,11 +19,11 @@ package struct Outbox: Sendable {
 
   package var pendingByteCount: Int { bytes.count - sentByteCount }
 
-  /// Lets `body` append to what will be sent.
+  /// Calls `body` to append bytes to the buffer.
   @inline(__always)
   package mutating func append(_ body: (inout [UInt8]) -> Void) { body(&bytes) }
 
-  /// Appends a frame of Roost's own protocol.
+  /// Appends a native protocol frame.
   package mutating func appendFrame(
     _ kind: FrameKind,
     correlationID: UInt64,
@@ -34,14 +34,15 @@ package struct Outbox: Sendable {
     bytes.endFrame(startedAt: start)
   }
 
-  /// Marks what was appended last as events of watches of so many bytes.
+  /// Records that the most recently appended data accounts for `byteCount` bytes of watch events.
   package mutating func markEvent(_ byteCount: Int) {
     events.append((streamPosition + UInt64(pendingByteCount), byteCount))
   }
 
-  /// Lets `send` take from `offset` on; it answers how many bytes it took.
+  /// Flushes the buffer until it is empty or the socket stops accepting data.
   ///
-  /// - Returns: How many bytes of events have left with them.
+  /// - Parameter send: A closure that writes from `offset` and returns the number of bytes written.
+  /// - Returns: The total size of the watch events that were completely sent.
   package mutating func send(_ send: (_ bytes: [UInt8], _ offset: Int) -> Int) -> Int {
     while pendingByteCount > 0 {
       let count = send(bytes, sentByteCount)
@@ -50,7 +51,7 @@ package struct Outbox: Sendable {
       streamPosition += UInt64(count)
     }
     if pendingByteCount == 0 {
-      // A buffer that once was long is given back.
+      // Release the storage if the buffer has grown large.
       bytes.removeAll(keepingCapacity: bytes.capacity <= 1 << 18)
       sentByteCount = 0
     } else if sentByteCount > 1 << 20 {

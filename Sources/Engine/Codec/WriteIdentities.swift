@@ -1,22 +1,26 @@
 package import RoostBase
 package import RoostWire
 
-/// Under which identities the changes of a connection are sent, so that each takes effect at most once.
+/// Assigns request identities to a connection's writes so that each executes at most once.
 ///
-/// A few go without a session, each under random bits that the cluster remembers until no copy can come any more. That would be
-/// too much to remember of a client that writes all the time: it gets a session, whose replies are forgotten as soon as they have come.
+/// The first writes use random one-shot IDs, which the cluster retains until no retry can arrive.
+/// That is too expensive for frequent writers, so the connection then opens a session, which lets
+/// the cluster discard replies as soon as they are acknowledged.
 package struct WriteIdentities: Sendable {
-  /// Changes after which a session is worth its opening.
+  /// The number of writes after which a session is opened.
   private static let sessionThreshold = 64
   private static let timeToLive: UInt64 = 30_000
-  /// How long after its last sending a change without a session may still take effect, for clocks that differ.
+  /// The nanoseconds that a one-shot request stays valid after its last retry, to allow for clock
+  /// skew.
   private static let expiryMargin: UInt64 = 10_000_000_000
 
-  /// What the identities ask for themselves: their correlations are below 65 536, and no codec uses those.
-  private enum Step: UInt64 { case open = 1, renew, close }
+  /// The correlation IDs of session management requests.
+  ///
+  /// Codecs must not use IDs below 65,536.
+  private enum SessionOperation: UInt64 { case open = 1, renew, close }
 
-  /// Stands in for those of a connection while a call works with them; it is made once, since it needs memory.
-  package static let unused = WriteIdentities(label: "")
+  /// A placeholder to swap in while a call uses the real value, shared to avoid an allocation.
+  package static let placeholder = WriteIdentities(label: "")
 
   private enum Phase: Equatable, Sendable {
     case none
@@ -24,39 +28,45 @@ package struct WriteIdentities: Sendable {
     case open(SessionID)
   }
 
-  /// What the session is called where people look at sessions.
+  /// The label shown in session listings.
   private let label: StaticString
   private var phase = Phase.none
-  /// For whom the session was opened: a connection may bring calls of several users.
+  /// The credential that opened the session, since a connection may carry requests from several
+  /// users.
   private var credential: Credential?
-  private var count = 0
+  private var writeCount = 0
   private var window = SequenceWindow(from: 1)
-  /// The numbers of changes whose replies are to come.
-  private var numbers: [UInt64: SequenceNumber] = [:]
-  private var usedAt = Instant(nanoseconds: 0)
-  package private(set) var renewsAt = Instant.distantFuture
+  /// The sequence numbers of in-flight writes, keyed by correlation ID.
+  private var pendingSequences: [UInt64: SequenceNumber] = [:]
+  private var lastUsedAt = Instant(nanoseconds: 0)
+  package private(set) var nextRenewal = Instant.distantFuture
 
   package init(label: StaticString) { self.label = label }
 
-  /// The identity of a change that is sent as `correlation`.
+  /// Returns the identity for the next write, opening a session if the threshold has been reached.
   package mutating func next(
     for correlationID: UInt64,
     retryTimeout: Duration,
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) -> RequestIdentity {
-    count += 1
-    usedAt = context.now
+    writeCount += 1
+    lastUsedAt = context.now
     if case .open(let session) = phase, window.hasCapacity, output.credential == credential {
-      let number = window.allocate()
-      numbers[correlationID] = number
-      return .session(session, number, firstIncomplete: SequenceNumber(window.firstIncomplete))
+      let sequence = window.allocate()
+      pendingSequences[correlationID] = sequence
+      return .session(session, sequence, firstIncomplete: SequenceNumber(window.firstIncomplete))
     }
-    if phase == .none, count > Self.sessionThreshold {
+    if phase == .none, writeCount > Self.sessionThreshold {
       phase = .opening
       credential = output.credential
-      let open = OpenSession(ttl: Self.timeToLive, label: Array("\(label)".utf8))
-      submit(.open, makeOneShot(retryTimeout: retryTimeout, &context), .openSession(open), &output)
+      let command = OpenSession(ttl: Self.timeToLive, label: Array("\(label)".utf8))
+      submit(
+        .open,
+        makeOneShot(retryTimeout: retryTimeout, &context),
+        .openSession(command),
+        &output
+      )
     }
     return makeOneShot(retryTimeout: retryTimeout, &context)
   }
@@ -64,72 +74,74 @@ package struct WriteIdentities: Sendable {
   /// Creates a one-shot request identity that outlasts the retry timeout.
   package func makeOneShot(retryTimeout: Duration, _ context: inout CodecContext) -> RequestIdentity
   {
-    let time = retryTimeout.wholeNanoseconds + Self.expiryMargin
-    let expiry = ClusterTime(context.clusterTime.rawValue &+ time)
+    let lifetime = retryTimeout.wholeNanoseconds + Self.expiryMargin
+    let expiry = ClusterTime(context.clusterTime.rawValue &+ lifetime)
     return .oneShot(OneShotID(random: &context.random), expiry: expiry)
   }
 
   private func submit(
-    _ step: Step,
+    _ operation: SessionOperation,
     _ identity: RequestIdentity,
     _ command: Command,
     _ output: inout CodecOutput
   ) {
-    output.appendRequest(.request, correlationID: step.rawValue, retryTimeout: .seconds(10)) {
+    output.appendRequest(.request, correlationID: operation.rawValue, retryTimeout: .seconds(10)) {
       bytes in
       Request(identity, command).encode(into: &bytes)
     }
   }
 
-  /// Takes note that the reply to a change has come.
+  /// Acknowledges a write's sequence number after its reply arrives.
   package mutating func didReply(to correlationID: UInt64) {
-    if let number = numbers.removeValue(forKey: correlationID) { window.acknowledge(number) }
+    if let sequence = pendingSequences.removeValue(forKey: correlationID) {
+      window.acknowledge(sequence)
+    }
   }
 
-  /// Takes the reply to what it has asked itself.
+  /// Handles the reply to a session management request.
   package mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to correlationID: UInt64,
     now: Instant
   ) {
     let reply = try? Reply(decodingAll: reply)
-    switch (Step(rawValue: correlationID), reply) {
+    switch (SessionOperation(rawValue: correlationID), reply) {
     case (.open, .sessionOpened(let opened)?):
       phase = .open(opened.session)
       window = SequenceWindow(from: 1)
-      numbers = [:]
-      renewsAt = now.advanced(by: .milliseconds(Int64(Self.timeToLive / 3)))
+      pendingSequences = [:]
+      nextRenewal = now.advanced(by: .milliseconds(Int64(Self.timeToLive / 3)))
     case (.close, _), (.renew, .done?): break
     default:
-      // The session has ended, or there is none to be had: later changes try again.
+      // The session expired or couldn't be opened. Later writes will open a new one.
       phase = .none
-      count = 0
-      renewsAt = .distantFuture
+      writeCount = 0
+      nextRenewal = .distantFuture
     }
   }
 
-  /// Keeps the session alive while it is used; one that is not used ends by itself.
+  /// Renews the session when due, or closes it if it has been idle for its TTL.
   package mutating func renew(now: Instant, _ output: inout CodecOutput) {
-    guard now >= renewsAt, case .open(let session) = phase else { return }
-    let time = Duration.milliseconds(Int64(Self.timeToLive))
-    guard now < usedAt.advanced(by: time) || !numbers.isEmpty else {
+    guard now >= nextRenewal, case .open(let session) = phase else { return }
+    let ttl = Duration.milliseconds(Int64(Self.timeToLive))
+    guard now < lastUsedAt.advanced(by: ttl) || !pendingSequences.isEmpty else {
       return closeSession(&output)
     }
-    renewsAt = now.advanced(by: time / 3)
+    nextRenewal = now.advanced(by: ttl / 3)
     output.credential = credential
     let identity = RequestIdentity.session(session, .zero, firstIncomplete: .zero)
     submit(.renew, identity, .keepAlive, &output)
   }
 
-  /// Ends the session, if there is one.
+  /// Closes the session, if one is open.
   package mutating func closeSession(_ output: inout CodecOutput) {
     guard case .open(let session) = phase else { return }
     output.credential = credential
-    let number = SequenceNumber(window.next)
-    let identity = RequestIdentity.session(session, number, firstIncomplete: number)
+    let sequence = SequenceNumber(window.next)
+    let identity = RequestIdentity.session(session, sequence, firstIncomplete: sequence)
     submit(.close, identity, .closeSession, &output)
     phase = .none
-    count = 0
-    renewsAt = .distantFuture
+    writeCount = 0
+    nextRenewal = .distantFuture
   }
 }

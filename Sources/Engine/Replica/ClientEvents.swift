@@ -2,18 +2,18 @@ package import RoostWire
 import RoostBase
 package import RoostStore
 
-/// News for one request of a session, in ``ClientEvents/lockBytes``.
+/// The recipient of a lock event and the event's location in ``ClientEvents/lockBytes``.
 package struct SessionLockEvent: Equatable, Sendable {
   package let session: SessionID
   package let range: Range<Int>
 }
 
-/// What a node tells clients without being asked at that moment.
+/// Watch and lock events to push to clients.
 ///
-/// Every replica has the same news of locks; each tells those sessions that are connected to it.
+/// Every replica generates the same lock events, but delivers them only to its connected sessions.
 package struct ClientEvents: Sendable {
   package var watches = WatchOutput()
-  /// Events about locks, one behind the other.
+  /// The concatenated encodings of the lock events.
   package var lockBytes: [UInt8] = []
   package var locks: [SessionLockEvent] = []
 
@@ -21,7 +21,7 @@ package struct ClientEvents: Sendable {
 
   package var isEmpty: Bool { locks.isEmpty && watches.events.isEmpty }
 
-  /// Forgets what sessions were told, and keeps the memory.
+  /// Removes all lock events, keeping the allocated capacity.
   package mutating func removeLockEvents() {
     lockBytes.removeAll(keepingCapacity: true)
     locks.removeAll(keepingCapacity: true)

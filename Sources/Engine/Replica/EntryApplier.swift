@@ -4,7 +4,7 @@ import RoostStore
 
 /// Applies committed entries to a state and tracks the state's position in the log.
 struct EntryApplier: Sendable {
-  /// Keys that one turn removes of an entry that deletes very many.
+  /// The maximum number of keys that a large delete removes per turn.
   private static let deletionSteps = 512
 
   private(set) var applied: LogIndex
@@ -36,25 +36,37 @@ struct EntryApplier: Sendable {
   /// Starts applying an entry to a copy of `state`, so that reads never see it partly applied.
   mutating func beginLongEntry(_ entry: LogEntry, on state: ReplicatedState) {
     output.removeAll()
-    var next = state
-    let progress = next.begin(entry.requests, at: entry.index, time: entry.time, into: &output)
-    longEntry = LongEntry(entry: entry, progress: progress, state: next, output: output)
+    var workingState = state
+    let progress = workingState.begin(
+      entry.requests,
+      at: entry.index,
+      time: entry.time,
+      into: &output
+    )
+    longEntry = LongEntry(entry: entry, progress: progress, state: workingState, output: output)
   }
 
   /// Runs one step of the long entry.
   ///
   /// After the last step, replaces `state` and returns the entry.
   mutating func resumeLongEntry(on state: inout ReplicatedState) -> LogEntry? {
-    guard var long = longEntry.take() else { preconditionFailure("no long entry is in progress") }
-    guard long.state.resume(with: &long.progress, steps: Self.deletionSteps, into: &long.output)
+    guard var pendingEntry = longEntry.take() else {
+      preconditionFailure("no long entry is in progress")
+    }
+    guard
+      pendingEntry.state.resume(
+        with: &pendingEntry.progress,
+        steps: Self.deletionSteps,
+        into: &pendingEntry.output
+      )
     else {
-      longEntry = long
+      longEntry = pendingEntry
       return nil
     }
-    state = long.state
-    output = long.output
-    applied = long.entry.index
-    return long.entry
+    state = pendingEntry.state
+    output = pendingEntry.output
+    applied = pendingEntry.entry.index
+    return pendingEntry.entry
   }
 
   /// Suspends applying until `snapshot` is loaded.
@@ -63,19 +75,19 @@ struct EntryApplier: Sendable {
   /// Skips ahead to a loaded snapshot, or returns `false` if it isn't the pending one.
   mutating func advance(to snapshot: SnapshotDescriptor) -> Bool {
     guard pendingSnapshot == snapshot else { return false }
-    precondition(snapshot.mark.index > applied, "a snapshot never takes the state back")
+    precondition(snapshot.metadata.index > applied, "snapshot index must exceed the applied index")
     pendingSnapshot = nil
     longEntry = nil
-    applied = snapshot.mark.index
+    applied = snapshot.metadata.index
     return true
   }
 }
 
-/// An entry that deletes so much that it is applied over several turns.
+/// An entry with a large delete that is applied over several turns.
 private struct LongEntry: Sendable {
   let entry: LogEntry
   var progress: EntryInProgress
-  /// The state as it gets; nobody sees it before the entry is done.
+  /// A working copy of the state, which is published once the entry is fully applied.
   var state: ReplicatedState
   var output: AppliedOutput
 }

@@ -1,54 +1,61 @@
-// RoostReplica: one node without I/O.
+// RoostReplica: the sans-I/O replica.
 //
-// Owns how the parts meet: `Consensus` orders batches of requests, `ReplicatedState` says what they mean, and those
-// who asked get their answers. Requests of one turn become one log entry, reads of one turn one question for the read
-// index.
+// This module connects `Consensus`, which orders batches of requests, to `ReplicatedState`, which
+// executes them, and routes the replies. Each turn's writes are proposed as one batch, and its
+// reads share one ReadIndex request.
 //
-// Leaves bytes on connections to `Node`, files to `Journal`; the simulator performs the same effects with virtual ones.
+// `Node` performs network I/O and `Journal` manages files. The simulator performs the same effects
+// on a simulated network and disk.
 
 package import RoostBase
 package import RoostRaft
 package import RoostStore
 package import RoostWire
 
-/// How much a replica takes on for its clients.
+/// Limits on the resources that a replica's clients can use.
 package struct ReplicaLimits: Sendable {
-  /// Watches of all clients of this node.
+  /// The maximum number of watches across all clients of this node.
   package var maxWatches = 100_000
   package var maxWatchesPerConnection = 10_000
 
   package init() {}
 }
 
-/// One node without I/O: inputs in, ``ReplicaEffects`` out.
+/// A sans-I/O replica that consumes inputs and produces ``ReplicaEffects``.
 ///
-/// Inputs of a turn only gather; ``finishTurn(now:into:)`` lets them take effect: one proposal for all requests, one question
-/// for all reads. Then ``applyCommitted(now:into:)`` applies and answers what is committed.
+/// Inputs are buffered until ``finishTurn(now:into:)``, which proposes the writes as one batch and
+/// issues one ReadIndex request for the reads. ``applyCommitted(now:byteLimit:into:)`` then applies
+/// committed entries and produces the replies.
 package struct Replica: Sendable {
-  /// How many bytes of entries one turn applies; the last entry may go beyond.
+  /// The number of entry bytes to apply per turn, which the last entry may exceed.
   ///
-  /// Between two such steps the node looks at its sockets and its disk: followers acknowledge, replies leave and the
-  /// next requests come in while a long batch is applied.
+  /// The limit lets the node process acknowledgments, replies, and new requests while it applies a
+  /// large batch.
   package static let applyByteLimit = 64 << 10
-  /// How many bytes of entries are applied before the next snapshot is written, unless a node is told otherwise.
+  /// The default minimum number of log bytes between snapshots.
   ///
-  /// Above it the size of the newest snapshot decides. A restart goes through so much log in about a second.
+  /// The actual interval grows with the snapshot size. Replaying this much log takes about a
+  /// second.
   package static let defaultSnapshotByteCount = 256 << 20
-  /// How many bytes of applied entries stay in memory for followers that are a little behind.
+  /// The number of bytes of applied entries kept in memory for slightly lagging followers.
   static let retainedByteCount = 32 << 20
-  /// How many changes are looked at in one turn for watches that are behind.
+  /// The maximum number of changes scanned per turn for lagging watches.
   static let catchUpSteps = 1000
-  /// How many steps one turn tells those who keep up, about five an event for all watches of a connection that want the same: a
-  /// thousand connections are told in one turn.
+  /// The per-turn work budget for delivering events to up-to-date watches.
+  ///
+  /// An event costs about five steps for all identical watches on a connection, so one turn can
+  /// notify about 1,000 connections.
   static let watchDeliverySteps = 5000
-  /// The most bytes of committed entries that wait here to be applied, while a snapshot is loaded for example; the leader
-  /// sends on once half of them are.
+  /// The backlog of committed but unapplied bytes at which replication to this node pauses.
+  ///
+  /// A backlog can build up while a snapshot loads, for example. Replication resumes at half this
+  /// size.
   static let unappliedByteLimit = 256 << 20
 
   package internal(set) var consensus: Consensus
   package internal(set) var state: ReplicatedState
   var applier: EntryApplier
-  /// What the consensus has asked for since the last turn's end.
+  /// The Raft effects accumulated since the end of the last turn.
   var raftEffects = Effects()
 
   var proposals = ProposalPipeline()
@@ -58,18 +65,16 @@ package struct Replica: Sendable {
   var snapshotCoordinator = SnapshotCoordinator()
   var evictor: ValueEvictor
   var throttle: WriteThrottle
-  /// Whether the members hold the same state.
   var divergenceDetector = DivergenceDetector()
-  /// How snapshots that found no room are tried again.
+  /// The backoff for incoming snapshots after one is rejected.
   var snapshotBackoff = SnapshotBackoff()
-  /// Operators whose requests are not fulfilled yet.
   var pendingAdminRequests: [PendingAdminRequest] = []
-  /// The watches of this node's clients, beside ``state``.
+  /// The watches of this node's clients, which aren't replicated.
   var watches: WatchTable
-  /// When watches that are behind were last told something.
-  var caughtUpAt = Instant(nanoseconds: 0)
+  /// The time of the last turn that advanced the watches.
+  var watchesAdvancedAt = Instant(nanoseconds: 0)
   package var admission = AdmissionControl()
-  /// Queries whose answers need values from the disk.
+  /// The queries waiting for evicted values to be read from disk.
   var coldQueries = ColdQueries()
   var leaderTracker: LeaderTracker
   #if INJECTED_BUGS
@@ -79,27 +84,36 @@ package struct Replica: Sendable {
   package init(
     id: NodeID,
     settings: RaftConfiguration,
-    restored: InitialState,
+    initialState: InitialState,
     state: ReplicatedState,
     random: SplitMix64,
     now: Instant,
     snapshotByteCount: Int = Replica.defaultSnapshotByteCount
   ) {
-    precondition(state.appliedIndex <= restored.mark.index, "the state is that of the mark")
+    precondition(
+      state.appliedIndex <= initialState.metadata.index,
+      "state is ahead of the snapshot"
+    )
     var random = random
     forwards = ForwardTable(random: &random)
-    consensus = Consensus(id: id, settings: settings, restored: restored, random: random, now: now)
+    consensus = Consensus(
+      id: id,
+      settings: settings,
+      initialState: initialState,
+      random: random,
+      now: now
+    )
     self.state = state
-    watches = WatchTable(beside: state)
+    watches = WatchTable(state: state)
     snapshotScheduler = SnapshotScheduler(threshold: snapshotByteCount)
-    applier = EntryApplier(applied: restored.mark.index)
+    applier = EntryApplier(applied: initialState.metadata.index)
     throttle = WriteThrottle(baseline: state.memoryByteCount)
     leaderTracker = LeaderTracker(now: now)
     evictor = ValueEvictor(reloading: state.snapshotsInUse)
   }
 
   package var id: NodeID { consensus.id }
-  /// The last entry that ``state`` contains.
+  /// The index of the last entry applied to ``state``.
   package var applied: LogIndex { applier.applied }
   var committed: LogIndex { applier.committed }
   /// The log features that this binary supports.
@@ -107,41 +121,41 @@ package struct Replica: Sendable {
     get { state.features }
     set { state.features = newValue }
   }
-  /// The leader, or 0 while none is known.
+  /// The leader's ID, or 0 if no leader is known.
   package var leader: NodeID { consensus.leader }
-  /// Who leads, as this node knows it.
+  /// The current term, leader, and local role.
   package var leaderReport: LeaderReport {
     LeaderReport(term: consensus.term, leader: consensus.leader, role: consensus.role)
   }
 
-  /// The cluster's time as this node knows it.
+  /// Updates and returns this node's estimate of the cluster time.
   package mutating func clusterTime(now: Instant) -> ClusterTime {
-    state.presentTime = consensus.clusterTime(now: now)
-    return state.presentTime
+    state.estimatedTime = consensus.clusterTime(now: now)
+    return state.estimatedTime
   }
 
-  /// When ``tick(now:)`` and ``finishTurn(now:into:)`` are due at the latest.
+  /// The latest time at which to call ``tick(now:)`` and ``finishTurn(now:into:)``.
   package var nextDeadline: Instant {
-    // What is committed and not applied is work that waits for nothing, and so is what watches have missed.
-    let mayApply = applier.canApply && !coldQueries.holdsEntry
-    let hasWork = mayApply || watches.hasWork || isTimeDue || evictor.isDefragmenting
+    // Unapplied entries and undelivered watch events can be processed immediately.
+    let canApply = applier.canApply && !coldQueries.isEntryBlocked
+    let hasWork = canApply || watches.hasWork || needsTimeAdvance || evictor.isDefragmenting
     if hasWork, !isDiverged, !isOutdated { return Instant(nanoseconds: 0) }
     let next = min(consensus.nextDeadline, forwards.nextExpiry)
-    guard let end = throttle.pausedUntil, proposals.hasBatch, consensus.isLeader else {
+    guard let resumeTime = throttle.pausedUntil, proposals.hasBatch, consensus.isLeader else {
       return next
     }
-    return min(next, end)
+    return min(next, resumeTime)
   }
 
-  /// Lets time pass.
+  /// Fires any Raft timers that are due.
   package mutating func tick(now: Instant) {
     if now >= consensus.nextDeadline { consensus.tick(now: now, into: &raftEffects) }
   }
 
-  /// Takes in a message of the protocol.
+  /// Handles a Raft message from a member.
   package mutating func receive(_ message: Message, from member: NodeID, now: Instant) {
-    // A lost message is always possible, and the leader offers the snapshot again.
-    if case .snapshotChunk = message.body, now < snapshotBackoff.until { return }
+    // Dropping the chunk during backoff is safe because the leader will resend the snapshot.
+    if case .snapshotChunk = message.body, now < snapshotBackoff.retryAt { return }
     consensus.step(message, from: member, now: now, into: &raftEffects)
     if case .stateCheck(let check) = message.body,
       consensus.isFromCurrentPeer(message, from: member)
@@ -150,29 +164,29 @@ package struct Replica: Sendable {
     }
     guard member == consensus.leader else { return }
     leaderTracker.recordContact(now: now)
-    guard message.term == consensus.term, let index = message.committed else { return }
+    guard message.term == consensus.term, let index = message.leaderCommit else { return }
     leaderTracker.recordCommit(index, at: now, applied: applied)
   }
 
-  /// Lets everything that the turn brought take effect on the protocol: what is to be sent and written comes out.
+  /// Submits the turn's input to Raft and emits the resulting messages and writes.
   ///
-  /// ``applyCommitted(now:into:)`` is the turn's other half. The shell sends and begins to write before it calls that, so that disks and
-  /// other members work meanwhile.
+  /// The driver should send the messages and start the writes before calling
+  /// ``applyCommitted(now:byteLimit:into:)``, so that I/O overlaps with applying entries.
   package mutating func finishTurn(now: Instant, into effects: inout ReplicaEffects) {
     applyInjectedBug()
-    let kept = min(
+    let retainedBytes = min(
       snapshotScheduler.threshold,
       Self.retainedByteCount,
       max(memory.byteCount / 8, 1 << 20)
     )
-    consensus.trimLog(keeping: kept, through: applied, now: now)
-    discardUnapplied(keeping: kept * 8, now: now)
+    consensus.trimLog(keeping: retainedBytes, through: applied, now: now)
+    discardUnapplied(keeping: retainedBytes * 8, now: now)
     let report = PeerReport(
       hasDiskSpace: admitsRequests,
       minRepairIndex: divergenceDetector.minRepairIndex,
-      isBehind: isBehind || awaitsMemory,
+      isBacklogged: isBacklogged || isWaitingForMemory,
       snapshot: snapshotProgress,
-      level: features.level.rawValue
+      featureLevel: features.level.rawValue
     )
     consensus.updateReport(report, into: &raftEffects)
     if raftEffects.leaderChanged { leadershipChanged(into: &effects) }
@@ -183,7 +197,7 @@ package struct Replica: Sendable {
     updateFeatureLevel(now: now, into: &effects)
     effects.warnings += divergenceDetector.warnings
     divergenceDetector.warnings = []
-    proposeTime(now: now)
+    proposeTimeAdvance(now: now)
     proposeBatch(now: now, into: &effects)
     requestReadIndex(now: now)
     if raftEffects.leaderChanged { leadershipChanged(into: &effects) }
@@ -194,9 +208,9 @@ package struct Replica: Sendable {
     }
   }
 
-  /// Applies what is committed, as far as one turn may, and answers those who waited for it.
+  /// Applies committed entries up to `byteLimit` and replies to their waiters.
   ///
-  /// What is left is due at once (``nextDeadline``).
+  /// If entries remain, ``nextDeadline`` requests another turn immediately.
   package mutating func applyCommitted(
     now: Instant,
     byteLimit: Int = Replica.applyByteLimit,
@@ -206,23 +220,23 @@ package struct Replica: Sendable {
     reportStateHash(now: now)
     leaderTracker.didApply(through: applied)
     advanceEviction(into: &effects)
-    planSnapshot(now: now, into: &effects)
+    saveSnapshotIfNeeded(now: now, into: &effects)
     advanceWatches(now: now, into: &effects)
-    // Behind the events: a read may begin a watch that takes the place of another.
+    // Serve reads after emitting events, because a read may start a watch that replaces another.
     serveReads(now: now, into: &effects)
     completeAdminRequests(into: &effects)
   }
 
-  /// Whether so much waits to be applied that the leader should send no more.
+  /// Whether the apply backlog is large enough that the leader should pause replication.
   ///
-  /// A node whose state is wrong applies nothing: it drops entries instead.
-  private var isBehind: Bool {
+  /// This is never true on a diverged node, which discards entries instead of applying them.
+  private var isBacklogged: Bool {
     guard !isDiverged, committed > applied else { return false }
-    let limit = Self.unappliedByteLimit / (consensus.report.isBehind ? 2 : 1)
+    let limit = Self.unappliedByteLimit / (consensus.report.isBacklogged ? 2 : 1)
     return consensus.committedByteCount(after: applied) > limit
   }
 
-  /// Moves what the consensus asked for to where it is performed.
+  /// Converts the accumulated Raft effects into replica effects and local updates.
   private mutating func drainRaftEffects(into effects: inout ReplicaEffects) {
     guard !raftEffects.isEmpty else { return }
     for read in raftEffects.entryReads { effects.enqueue(.readEntries(read)) }
@@ -238,7 +252,7 @@ package struct Replica: Sendable {
     effects.messages += raftEffects.messages
     if !raftEffects.write.isEmpty {
       var write = raftEffects.write
-      write.committed = consensus.commitIndex
+      write.commitIndex = consensus.commitIndex
       effects.enqueue(.write(write))
     }
     reads.didConfirm(raftEffects.readsReady)
@@ -248,7 +262,7 @@ package struct Replica: Sendable {
 
   // MARK: Proposing
 
-  /// Proposes the requests that have gathered, unless enough of this node's own entries are under way already.
+  /// Proposes the batched requests, unless writes are throttled or too many are in flight.
   private mutating func proposeBatch(now: Instant, into effects: inout ReplicaEffects) {
     guard proposals.hasBatch else { return }
     guard consensus.isLeader else {
@@ -259,15 +273,15 @@ package struct Replica: Sendable {
     guard throttle.admit(now: now),
       proposals.canPropose(commitIndex: consensus.commitIndex, now: now)
     else { return }
-    let (pieces, hasAuthChange) = proposals.takeBatch()
+    let (chunks, hasAuthChange) = proposals.takeBatch()
     var byteCount = 0
-    for piece in pieces {
+    for chunk in chunks {
       do throws(ProposalError) {
-        let position = try consensus.propose(piece.bytes, now: now, into: &raftEffects)
-        proposals.didPropose(piece, at: position)
-        byteCount += piece.bytes.count
+        let position = try consensus.propose(chunk.bytes, now: now, into: &raftEffects)
+        proposals.didPropose(chunk, at: position)
+        byteCount += chunk.bytes.count
       } catch {
-        for waiter in piece.waiters { respond(waiter, Self.failure(for: error), into: &effects) }
+        for waiter in chunk.waiters { respond(waiter, Self.failure(for: error), into: &effects) }
       }
     }
     if hasAuthChange { proposals.markAuthChange(through: consensus.lastIndex) }
@@ -277,7 +291,7 @@ package struct Replica: Sendable {
       limits: memory,
       now: now
     )
-    // All pieces are one write.
+    // All chunks share one log write.
     guard !raftEffects.write.isEmpty else { return }
     proposals.didStartWrite(
       raftEffects.write.ticket,
@@ -288,13 +302,13 @@ package struct Replica: Sendable {
   }
 
   private mutating func failBatch(_ failure: Failure, into effects: inout ReplicaEffects) {
-    for piece in proposals.takeBatch().pieces {
-      for waiter in piece.waiters { respond(waiter, failure, into: &effects) }
+    for chunk in proposals.takeBatch().chunks {
+      for waiter in chunk.waiters { respond(waiter, failure, into: &effects) }
     }
   }
 
-  private static func failure(for refusal: ProposalError) -> Failure {
-    switch refusal {
+  private static func failure(for error: ProposalError) -> Failure {
+    switch error {
     case .notLeader(let hint): Failure(.notLeader, detail: hint.rawValue)
     case .transferring(let target): Failure(.notLeader, detail: target.rawValue)
     case .tooManyUncommittedBytes: Failure(.busy)
@@ -302,46 +316,48 @@ package struct Replica: Sendable {
     }
   }
 
-  /// Leases end by the log's time alone: when the next end is due, an entry must carry the time there.
-  private mutating func proposeTime(now: Instant) {
-    guard canProposeTime else { return }
+  /// Proposes an empty entry when an expiration is due or a snapshot needs a new entry.
+  ///
+  /// Leases expire only when an entry's timestamp advances the state's clock.
+  private mutating func proposeTimeAdvance(now: Instant) {
+    guard canProposeTimeAdvance else { return }
     let isDue = state.nextDeadline.map { consensus.clusterTime(now: now) >= $0 } ?? false
     guard isDue || consensus.needsEntryForSnapshot else { return }
     guard let position = try? consensus.propose([], now: now, into: &raftEffects) else { return }
-    proposals.didPropose(OpenBatch.Piece(), at: position)
+    proposals.didPropose(OpenBatch.Chunk(), at: position)
   }
 
-  private var canProposeTime: Bool {
+  private var canProposeTimeAdvance: Bool {
     consensus.isEstablished && !consensus.isTransferring && proposals.isEmpty && hasSpaceToCommit
   }
 
-  /// Whether the last entry left something that the next one works off, and no request will bring that one.
-  private var isTimeDue: Bool {
-    guard canProposeTime, let due = state.nextDeadline else { return false }
-    return due <= state.time
+  /// Whether overdue work remains in the state and no pending request will trigger it.
+  private var needsTimeAdvance: Bool {
+    guard canProposeTimeAdvance, let deadline = state.nextDeadline else { return false }
+    return deadline <= state.time
   }
 
   // MARK: Applying
 
   private mutating func applyEntries(byteLimit: Int, into effects: inout ReplicaEffects) {
     var byteCount = 0
-    defer { recordAwaitedStateHash() }
-    while applier.canApply, !coldQueries.holdsEntry, byteCount < byteLimit {
-      recordAwaitedStateHash()
+    defer { recordPendingStateHash() }
+    while applier.canApply, !coldQueries.isEntryBlocked, byteCount < byteLimit {
+      recordPendingStateHash()
       if applier.hasLongEntry {
         guard let entry = applier.resumeLongEntry(on: &state) else { return }
         didApply(entry, into: &effects)
-        if watchesComeFirst { return }
+        if shouldYieldToWatches { return }
         continue
       }
       let index = LogIndex(applied.rawValue + 1)
-      guard let held = consensus.entry(at: index) else {
-        preconditionFailure("a committed entry that is not applied is in the log")
+      guard let storedEntry = consensus.entry(at: index) else {
+        preconditionFailure("committed entry \(index) is missing from the log")
       }
-      let entry = applyInjectedBug(to: held)
+      let entry = applyInjectedBug(to: storedEntry)
       if entry.kind == .level, !adoptLevel(of: entry, into: &effects) { return }
       if let reason = incompatibility(with: entry) {
-        effects.outdated = reason
+        effects.outdatedReason = reason
         return
       }
       let payload = entry.requests
@@ -349,18 +365,18 @@ package struct Replica: Sendable {
         applier.beginLongEntry(entry, on: state)
         continue
       }
-      if coldQueries.heldEntry != index, let values = state.valuesToAwait(for: payload) {
-        return effects.enqueue(.readValues(coldQueries.hold(index, values)))
+      if coldQueries.lastBlockedIndex != index, let values = state.valuesToAwait(for: payload) {
+        return effects.enqueue(.readValues(coldQueries.blockEntry(index, values)))
       }
       applier.apply(entry, to: &state)
       byteCount += entry.byteCount
       didApply(entry, into: &effects)
-      if watchesComeFirst { return }
+      if shouldYieldToWatches { return }
     }
   }
 
-  /// Whether the next entry forgets changes: then whoever watches is told them before it.
-  private var watchesComeFirst: Bool { state.hasTooMuchHistory && watches.count > 0 }
+  /// Whether watches must be advanced before the next entry compacts the history.
+  private var shouldYieldToWatches: Bool { state.isHistoryOverLimit && watches.count > 0 }
 
   private mutating func didApply(_ entry: LogEntry, into effects: inout ReplicaEffects) {
     snapshotScheduler.didApply(byteCount: entry.byteCount)
@@ -368,30 +384,30 @@ package struct Replica: Sendable {
     if !applier.output.events.isEmpty { emitLockEvents(into: &effects) }
   }
 
-  /// Hands the replies to those who asked here, if the entry is the one that they were proposed in.
+  /// Replies to the waiters of an applied entry, or fails them if their proposal was overwritten.
   private mutating func routeReplies(to entry: LogEntry, into effects: inout ReplicaEffects) {
-    guard let first = proposals.takeProposal(through: entry.index) else { return }
-    guard first.position == entry.position else {
-      for waiter in first.waiters { respond(waiter, Failure(.leadershipLost), into: &effects) }
+    guard let proposal = proposals.takeProposal(through: entry.index) else { return }
+    guard proposal.position == entry.position else {
+      for waiter in proposal.waiters { respond(waiter, Failure(.leadershipLost), into: &effects) }
       return
     }
-    precondition(first.waiters.count <= applier.output.replyCount, "every request has a reply")
-    for (place, waiter) in first.waiters.enumerated() {
-      let bytes = applier.output.replyBytes.span.extracting(applier.output.replyRange(place))
+    precondition(proposal.waiters.count <= applier.output.replyCount, "fewer replies than waiters")
+    for (index, waiter) in proposal.waiters.enumerated() {
+      let bytes = applier.output.replyBytes.span.extracting(applier.output.replyRange(index))
       respond(waiter, bytes, into: &effects)
     }
   }
 
   // MARK: Leadership
 
-  /// Nobody here will hear any more what became of requests that this node proposed or handed on.
+  /// Fails the proposed and forwarded requests whose outcome is unknown after a leader change.
   ///
-  /// They may be committed all the same; whoever asks again under the same identity gets the one reply.
+  /// They may still commit. A retry with the same request identity receives the original reply.
   private mutating func leadershipChanged(into effects: inout ReplicaEffects) {
     let report = leaderReport
     guard leaderTracker.update(report) else { return }
     proposals.markAuthChange(through: consensus.lastIndex)
-    effects.changes.append(report)
+    effects.leaderChanges.append(report)
     if !consensus.isLeader {
       for waiter in proposals.abandonProposals() {
         respond(waiter, Failure(.leadershipLost), into: &effects)
@@ -402,14 +418,14 @@ package struct Replica: Sendable {
     }
   }
 
-  /// Whether nobody waits here for an answer that is still to come.
+  /// Whether no client reads or writes are in flight.
   package var isIdle: Bool {
     proposals.isEmpty && forwards.isEmpty && reads.isEmpty && coldQueries.isEmpty
   }
 
-  /// Hands leadership to whoever is best placed; false if this node leads and nobody can take over.
+  /// Starts a leadership transfer, returning `false` if this leader has no eligible target.
   ///
-  /// If the disk is full that is a member that has room.
+  /// If the local disk is full, the target must have free space unless this node is shutting down.
   package mutating func transferLeadership(now: Instant) -> Bool {
     if consensus.isLeader, !admitsRequests, !admission.isStopping,
       consensus.transferTargetWithDiskSpace(now) == nil
@@ -424,20 +440,23 @@ package struct Replica: Sendable {
     }
   }
 
-  /// Writes the first entry of a new cluster's log and stands for election.
+  /// Writes the first log entry of a new cluster and starts an election.
   package mutating func bootstrap(_ membership: Membership, now: Instant) {
     consensus.bootstrap(membership, now: now, into: &raftEffects)
   }
 
-  /// Begins to make `members` the whole cluster; only a leader can, and it may refuse.
-  package mutating func change(to members: [Member], now: Instant) throws(MembershipChangeError) {
+  /// Starts changing the membership to `members`, which only the leader can do.
+  package mutating func changeMembership(
+    to members: [Member],
+    now: Instant
+  ) throws(MembershipChangeError) {
     let version = consensus.membership.version
-    try consensus.change(to: members, ifVersion: version, now: now, into: &raftEffects)
+    try consensus.changeMembership(to: members, ifVersion: version, now: now, into: &raftEffects)
   }
 
   // MARK: Status
 
-  /// How this node is; addresses and what only the shell knows are left empty.
+  /// Returns the replica's status, leaving the server and driver fields empty.
   package func status(now: Instant) -> NodeStatus {
     var status = NodeStatus()
     status.node = id
@@ -455,17 +474,17 @@ package struct Replica: Sendable {
     status.applied = applied
     status.revision = state.revision
     status.clusterTime = state.time
-    if isNonMember { status.role = .outsider }
+    if isNonMember { status.role = .nonMember }
     status[.membershipVersion] = consensus.membership.version
     status[.membershipPhase] = UInt64(consensus.membership.phase.rawValue)
     status[.incarnation] = consensus.incarnation.rawValue
     status[.membershipCommitted] = consensus.isMembershipCommitted ? 1 : 0
     status[.hasDiverged] = isDiverged ? 1 : 0
     status[.supportedFeatureLevel] = UInt64(features.level.rawValue)
-    status[.logLevel] = UInt64(state.level.rawValue)
+    status[.featureLevel] = UInt64(state.level.rawValue)
     status[.isLevelHeld] = state.isLevelHeld ? 1 : 0
     status[.vote] = consensus.vote.rawValue
-    status[.fault] = UInt64(ownFault(now: now)?.rawValue ?? 0)
+    status[.fault] = UInt64(localFault(now: now)?.rawValue ?? 0)
     describeState(in: &status)
     status.nanosecondsSinceContact = nanosecondsSinceLeaderContact(now: now)
     let progress = consensus.memberStatus
@@ -473,10 +492,13 @@ package struct Replica: Sendable {
       var summary = MemberSummary(
         id: member.id,
         isVoter: consensus.membership.isVoter(member.id),
-        address: String(decoding: member.contact.prefix(MemberSummary.addressLimit), as: UTF8.self),
-        matched: progress.first { $0.id == member.id }?.match ?? .zero
+        address: String(
+          decoding: member.contact.prefix(MemberSummary.maxAddressLength),
+          as: UTF8.self
+        ),
+        matchIndex: progress.first { $0.id == member.id }?.match ?? .zero
       )
-      summary.goal = MemberGoal(member.goal)
+      summary.targetRole = MemberTargetRole(member.targetRole)
       summary.priority = member.priority
       summary.incarnation = member.incarnation.rawValue
       if consensus.isLeader { summary.fault = fault(of: member.id, now: now) }
@@ -488,7 +510,7 @@ package struct Replica: Sendable {
   /// The time a member may take to persist an entry before it is reported as lagging.
   private var maxLag: Duration { consensus.settings.electionTimeout.upperBound * 5 }
 
-  private func ownFault(now: Instant) -> MemberFault? {
+  private func localFault(now: Instant) -> MemberFault? {
     if !admitsRequests { return .diskFull }
     if !consensus.isLogComplete { return .incompleteLog }
     if let start = proposals.oldestUnsyncedWriteTime, now > start.advanced(by: maxLag) {
@@ -502,7 +524,7 @@ package struct Replica: Sendable {
   /// Only Raft responses from the member's current incarnation count. A node that lost its disk
   /// still responds to probes and status requests.
   private func fault(of member: NodeID, now: Instant) -> MemberFault? {
-    guard member != id else { return ownFault(now: now) }
+    guard member != id else { return localFault(now: now) }
     guard consensus.isAlive(member, now),
       let progress = consensus.memberStatus.first(where: { $0.id == member })
     else { return .notReplicating }
@@ -516,10 +538,10 @@ package struct Replica: Sendable {
       return .lagging
     }
     let deadline = oldest.time.rawValue + maxLag.wholeNanoseconds
-    return state.presentTime.rawValue > deadline ? .lagging : nil
+    return state.estimatedTime.rawValue > deadline ? .lagging : nil
   }
 
-  /// How long no leader was heard, or as leader no quorum.
+  /// Returns the nanoseconds since this node last heard from a leader or was the leader itself.
   package func nanosecondsSinceLeaderContact(now: Instant) -> UInt64 {
     now.nanoseconds(since: leaderTracker.lastContact)
   }
@@ -530,15 +552,17 @@ package struct Replica: Sendable {
     status[.keys] = sizes.keys
     status[.stateBytes] = sizes.keyBytes
     status[.stateMemoryBytes] = UInt64(state.memoryByteCount)
-    status[.storedValueBytes] = state.evictedByteCount
+    status[.evictedValueBytes] = state.evictedByteCount
     status[.sessions] = sizes.sessions
-    let acquires = state.acquires
+    let acquires = state.lockRequestCounts
     status[.heldLocks] = UInt64(acquires.holding)
     status[.waitingAcquires] = UInt64(acquires.waiting)
   }
 }
 
 extension LogEntry {
-  /// What a state executes of the entry: of what the protocol itself wrote, only the time means something to it.
+  /// The request batch to execute, which is empty for Raft's internal entries.
+  ///
+  /// Applying an internal entry still advances the state's clock.
   package var requests: [UInt8] { kind == .requests ? payload : [] }
 }

@@ -2,34 +2,34 @@ package import RoostBase
 package import RoostRaft
 package import RoostWire
 
-/// Who waits for a reply on a connection of this node.
+/// Identifies a local client's request so that its reply can be routed back.
 package struct ClientTicket: Hashable, Sendable {
   package let connection: UInt64
   package let correlationID: UInt64
-  /// When the request came, and what it is counted as; the replica passes both on.
+  /// The request's arrival time, which the replica passes through for latency metrics.
   package let arrivedAt: Instant
-  package let work: OperationKind
-  /// What was shown by who sent it.
+  package let operationKind: OperationKind
+  /// The credential that the request was sent with.
   package var credential: Credential
 
   package init(
     connection: UInt64,
     correlationID: UInt64,
     arrivedAt: Instant = Instant(nanoseconds: 0),
-    work: OperationKind = .read,
+    operationKind: OperationKind = .read,
     credential: Credential = .none
   ) {
     self.connection = connection
     self.correlationID = correlationID
     self.arrivedAt = arrivedAt
-    self.work = work
+    self.operationKind = operationKind
     self.credential = credential
   }
 }
 
-/// Something that was handed on from one member to another, named by the one that handed it on.
+/// Identifies a forwarded request by the correlation ID that the forwarding member assigned.
 package struct ForwardTicket: Hashable, Sendable {
-  /// The other side, as this node sees it.
+  /// The remote member.
   package let member: NodeID
   package let correlationID: UInt64
 
@@ -39,22 +39,22 @@ package struct ForwardTicket: Hashable, Sendable {
   }
 }
 
-/// Bytes for another member: something handed on to the leader, or the answer to it.
+/// A request forwarded to the leader, or the leader's reply.
 package struct Forward: Equatable, Sendable {
   package let ticket: ForwardTicket
   package let isReply: Bool
   package let bytes: [UInt8]
-  /// Whether it is an operator's request and not a client's.
+  /// Whether this is an admin request.
   package internal(set) var isAdmin = false
 }
 
-/// Where a reply lies in ``ReplicaEffects/replyBytes``, and for whom.
+/// The recipient of a reply and the reply's location in ``ReplicaEffects/replyBytes``.
 package struct ReplyLocation: Equatable, Sendable {
   package let ticket: ClientTicket
   package let range: Range<Int>
 }
 
-/// Who leads, as the operator's log tells it.
+/// A node's view of the current leadership, which is logged whenever it changes.
 package struct LeaderReport: Equatable, Sendable, CustomStringConvertible {
   package var term = Term.zero
   package var leader = NodeID.zero
@@ -68,60 +68,61 @@ package struct LeaderReport: Equatable, Sendable, CustomStringConvertible {
 
   package var description: String {
     switch role {
-    case .leader: "leads in term \(term)"
-    case .follower where leader == .zero: "knows no leader in term \(term)"
-    case .follower: "follows \(leader) in term \(term)"
-    case .candidate: "stands for election in term \(term)"
-    case .preCandidate: "asks whether it may stand for election after term \(term)"
+    case .leader: "became leader in term \(term)"
+    case .follower where leader == .zero: "no known leader in term \(term)"
+    case .follower: "following leader \(leader) in term \(term)"
+    case .candidate: "starting election in term \(term)"
+    case .preCandidate: "starting pre-vote in term \(term)"
     }
   }
 }
 
-/// What one or more turns of a ``Replica`` ask of its shell.
+/// The output of one or more ``Replica`` turns, for the driver to perform.
 ///
-/// The order between these is free but for two things:
+/// Effects can be performed in any order, with two exceptions:
 ///
 /// - ``storageRequests`` start in order. Their results go to ``Replica/handle(_:now:)``. Sending
 ///   ``messages`` first lets the followers write in parallel with this node.
-/// - ``events`` go into a connection before ``replies``, and both do before the replica gets another input. They are older than the replies
-///   beside them: so what a watch was told precedes the answer that ends it or puts another in its place, and nothing follows.
+/// - ``events`` must be queued on a connection before ``replies``, and both before the replica
+///   receives more input. This ensures that no event follows the reply that cancels or replaces its
+///   watch.
 package struct ReplicaEffects: Sendable {
   package var messages: [Envelope] = []
   /// Disk operations, in the order in which they must start.
   package var storageRequests: [StorageRequest] = []
   package var forwards: [Forward] = []
-  /// Replies, one behind the other, with their places.
+  /// The concatenated reply bodies, indexed by ``replies``.
   package var replyBytes: [UInt8] = []
   package var replies: [ReplyLocation] = []
-  package var changes: [LeaderReport] = []
-  /// Sentences for the operator's log, about what needs attention.
+  package var leaderChanges: [LeaderReport] = []
+  /// Warnings for the server log.
   package var warnings: [String] = []
-  /// Copies of the state for backups, for those who asked by ``Replica/requestCopy(for:into:)``.
+  /// State copies for backups, as requested through ``Replica/requestCopy(for:into:)``.
   package var copies: [(ticket: ClientTicket, copy: SnapshotToSave)] = []
-  /// Much memory was freed, and the system could have it back.
+  /// Whether eviction freed memory that should be returned to the operating system.
   package var hasFreedMemory = false
 
-  /// The log holds what this program does not know: the sentence for the operator, after which the process must end.
-  package var outdated: String?
+  /// The error to log before exiting if this binary can't apply the log, or `nil` if it can.
+  package var outdatedReason: String?
 
-  /// The membership in force is another, or was committed.
+  /// Whether the active membership changed or was committed.
   package var membershipChanged = false
-  /// What clients are told unasked.
+  /// Watch and lock events to push to clients.
   package var events = ClientEvents()
 
   package init() {}
 
-  /// Adds a failure that the shell has found.
+  /// Appends an error reply.
   package mutating func reply(_ failure: Failure, to ticket: ClientTicket) {
     let start = replyBytes.count
     failure.encode(into: &replyBytes)
     replies.append(ReplyLocation(ticket: ticket, range: start..<replyBytes.count))
   }
 
-  /// Whether nothing is left to be performed: a turn goes on until that is so.
+  /// Whether no effects remain, which allows the turn to end.
   package var isEmpty: Bool {
     messages.isEmpty && storageRequests.isEmpty && forwards.isEmpty && replies.isEmpty
-      && changes.isEmpty && warnings.isEmpty && events.isEmpty && copies.isEmpty
+      && leaderChanges.isEmpty && warnings.isEmpty && events.isEmpty && copies.isEmpty
   }
 
   /// Adds a storage request after all those of the same or a lower rank.

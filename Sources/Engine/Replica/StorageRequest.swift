@@ -8,23 +8,24 @@ package import RoostStore
 package enum StorageRequest: Sendable {
   indirect case write(Write)
   indirect case save(SnapshotToSave)
-  /// Entries of the log, for a follower.
+  /// Read log entries for a follower.
   indirect case readEntries(EntryRead)
-  /// Keep the log from this entry on, if there is room, also where a snapshot holds it; nil: no longer.
+  /// Keep the log from this index if space allows, even if a snapshot covers it. `nil` clears the
+  /// request.
   case retainLog(from: LogIndex?)
-  /// A part of this node's snapshot, for a follower.
+  /// Read a chunk of the local snapshot for a follower.
   indirect case read(SnapshotRead)
-  /// A part of a snapshot that came from the leader.
+  /// Write a snapshot chunk received from the leader.
   indirect case receive(SnapshotChunk)
-  /// The state of the newest snapshot.
+  /// Load the state from the latest snapshot.
   indirect case load(SnapshotDescriptor)
-  /// Look for more values in the file of a snapshot.
+  /// Scan the next batch of values in a snapshot file.
   case findValues(ValueScanRequest)
-  /// Values that answers need, and that are not at hand.
+  /// Read evicted values that a query or entry needs.
   indirect case readValues(ValueRead)
-  /// Free a state that is of no use any more.
+  /// Deallocate an obsolete state in the background.
   indirect case free(ReplicatedState)
-  /// Try again what a full disk has refused.
+  /// Retry operations that failed because the disk was full.
   case retry
 
   /// The order in which a turn's requests start.
@@ -46,23 +47,23 @@ package enum StorageRequest: Sendable {
 
 /// The result of a ``StorageRequest``, to be passed to ``Replica/handle(_:now:)``.
 package enum StorageCompletion: Sendable {
-  /// All writes up to this one are there for good.
+  /// All writes up to and including this one are durable.
   case persisted(WriteTicket)
-  /// If it is not whole it leans on earlier ones, and can't be sent to others.
-  case saved(SnapshotDescriptor, isWhole: Bool)
-  /// Nil: there are no more.
+  /// A snapshot was saved. It can be sent to followers only if it is self-contained.
+  case saved(SnapshotDescriptor, isSelfContained: Bool)
+  /// A value scan finished. The result is `nil` if no values remain.
   indirect case foundValues(ValueScanResult?, ValueScanRequest)
   indirect case readValues(ValueRead)
   case saveFailed(reason: String)
-  indirect case readEntries(EntryRead, found: FoundEntries?)
+  indirect case readEntries(EntryRead, found: EntryReadResult?)
   case read(SnapshotRead, bytes: [UInt8]?)
-  /// Some bytes of a snapshot that comes in are written.
+  /// A chunk of an incoming snapshot was written.
   case wrotePart(SnapshotDescriptor, byteCount: Int)
   case received(SnapshotDescriptor)
-  /// A snapshot that came in is not what it should be, or could not be stored.
+  /// An incoming snapshot was invalid or couldn't be stored.
   case rejected(SnapshotDescriptor, reason: String)
   indirect case loaded(SnapshotDescriptor, ReplicatedState)
-  /// Whether there is room for clients' writes.
+  /// Whether the disk has space for client writes.
   case diskSpace(Bool)
 }
 
@@ -77,16 +78,17 @@ extension Replica {
     case .persisted(let ticket):
       proposals.didPersist(through: ticket)
       consensus.didPersist(through: ticket, now: now, into: &raftEffects)
-    case .saved(let snapshot, let isWhole): didSaveSnapshot(snapshot, isSelfContained: isWhole)
+    case .saved(let snapshot, let isSelfContained):
+      didSaveSnapshot(snapshot, isSelfContained: isSelfContained)
     case .saveFailed: snapshotScheduler.didFailToSave()
-    case .foundValues(let found, let sought): evictor.didScan(found, for: sought, in: &state)
+    case .foundValues(let result, let request): evictor.didScan(result, for: request, in: &state)
     case .readValues(let read): coldQueries.didRead(read.query)
-    case .readEntries(let read, let found):
-      consensus.didReadEntries(read, found: found, now: now, into: &raftEffects)
+    case .readEntries(let read, let entries):
+      consensus.didReadEntries(read, result: entries, now: now, into: &raftEffects)
     case .read(let read, let bytes):
       consensus.didReadSnapshot(read, bytes: bytes, now: now, into: &raftEffects)
     case .wrotePart(let snapshot, let byteCount):
-      consensus.didWritePart(of: snapshot, byteCount: byteCount, into: &raftEffects)
+      consensus.didWriteChunk(of: snapshot, byteCount: byteCount, into: &raftEffects)
     case .received(let snapshot):
       consensus.didReceiveSnapshot(snapshot, isValid: true, now: now, into: &raftEffects)
       snapshotBackoff = SnapshotBackoff()
@@ -94,9 +96,9 @@ extension Replica {
       consensus.didReceiveSnapshot(snapshot, isValid: false, now: now, into: &raftEffects)
       snapshotBackoff.didFail(now: now)
     case .loaded(let snapshot, let state): return .free(didLoadSnapshot(snapshot, state))
-    case .diskSpace(let hasRoom):
+    case .diskSpace(let hasSpace):
       // Another member may still have disk space.
-      if admission.updateDisk(hasSpace: hasRoom), !hasRoom { _ = transferLeadership(now: now) }
+      if admission.updateDisk(hasSpace: hasSpace), !hasSpace { _ = transferLeadership(now: now) }
     }
     return nil
   }

@@ -7,60 +7,62 @@ import RoostStorage
 import RoostStore
 import RoostWire
 
-/// Backups that clients are taking: each a copy of the state, from which the client asks part after part of a snapshot's file.
+/// The backups in progress.
+///
+/// Each backup streams a copy of the state as a snapshot file, which the client fetches in chunks.
 struct Backups: Sendable {
-  /// How many may be under way at once: each keeps what was overwritten since.
-  static let limit = 2
-  /// After how long without a request a client is taken to be gone.
+  /// The maximum number of concurrent backups, each of which keeps overwritten data in memory.
+  static let maxConcurrentBackups = 2
+  /// The period of inactivity after which a backup is abandoned.
   static let idleTimeout = Duration.seconds(60)
 
   private struct ActiveBackup: Sendable {
     let id: UInt64
     var stream: SnapshotStream
-    /// The part that was given out last, for a client that did not get it.
-    var last: [UInt8] = []
+    /// The most recent chunk, cached in case the client retries.
+    var lastChunk: [UInt8] = []
     var lastOffset: UInt64 = 0
-    var usedAt: Instant
+    var lastUsedAt: Instant
   }
 
-  private var running: [ActiveBackup] = []
+  private var activeBackups: [ActiveBackup] = []
 
-  var hasCapacity: Bool { running.count < Self.limit }
+  var hasCapacity: Bool { activeBackups.count < Self.maxConcurrentBackups }
 
   mutating func begin(_ id: UInt64, _ stream: SnapshotStream, now: Instant) {
-    running.append(ActiveBackup(id: id, stream: stream, usedAt: now))
+    activeBackups.append(ActiveBackup(id: id, stream: stream, lastUsedAt: now))
   }
 
-  /// The part that begins at `offset`; nil if that backup is not under way.
+  /// Returns the chunk at `offset`, or `nil` if the backup is unknown or the offset is unexpected.
   mutating func part(of id: UInt64, from offset: UInt64, now: Instant) -> BackupReply? {
-    guard let place = running.firstIndex(where: { $0.id == id }) else { return nil }
-    running[place].usedAt = now
-    if offset != running[place].lastOffset || running[place].last.isEmpty {
-      guard offset == UInt64(running[place].stream.byteCount) else { return nil }
-      running[place].lastOffset = offset
-      running[place].last = running[place].stream.next()
-      if running[place].stream.failure != nil {
-        running.remove(at: place)
+    guard let index = activeBackups.firstIndex(where: { $0.id == id }) else { return nil }
+    activeBackups[index].lastUsedAt = now
+    if offset != activeBackups[index].lastOffset || activeBackups[index].lastChunk.isEmpty {
+      guard offset == UInt64(activeBackups[index].stream.byteCount) else { return nil }
+      activeBackups[index].lastOffset = offset
+      activeBackups[index].lastChunk = activeBackups[index].stream.next()
+      if activeBackups[index].stream.failure != nil {
+        activeBackups.remove(at: index)
         return .failure(Failure(.unsupported))
       }
     }
     return .part(
       from: offset,
-      isLast: running[place].stream.isFinished,
-      bytes: running[place].last
+      isLast: activeBackups[index].stream.isFinished,
+      bytes: activeBackups[index].lastChunk
     )
   }
 
-  mutating func end(_ id: UInt64) { running.removeAll { $0.id == id } }
+  mutating func end(_ id: UInt64) { activeBackups.removeAll { $0.id == id } }
 
-  /// Ends those whose clients have fallen silent.
+  /// Removes backups that have exceeded the idle timeout.
   mutating func expireIdle(now: Instant) {
-    running.removeAll { now >= $0.usedAt.advanced(by: Self.idleTimeout) }
+    activeBackups.removeAll { now >= $0.lastUsedAt.advanced(by: Self.idleTimeout) }
   }
 }
 
 extension Server {
-  /// Answers a client that takes a backup.
+  /// Handles a request to begin, continue, or end a backup.
   mutating func handleBackup(
     _ body: borrowing Span<UInt8>,
     from client: ClientTicket
@@ -70,7 +72,7 @@ extension Server {
       guard backups.hasCapacity else { return effects.reply(Failure(.busy), to: client) }
       replica.requestCopy(for: client, into: &effects)
     case .part(let id, let offset):
-      // It ended without a word, or this node has started anew.
+      // The backup may have expired or been lost in a restart.
       let reply = backups.part(of: id, from: offset, now: now)
       sendReply((reply ?? .failure(Failure(.alreadyAcknowledged))).encoded().span, to: client)
     case .end(let id):
@@ -79,7 +81,7 @@ extension Server {
     }
   }
 
-  /// Begins the backups whose copies of the state are there.
+  /// Starts a backup for each state copy that the replica has produced.
   mutating func beginBackups() {
     guard !effects.copies.isEmpty else { return }
     for (client, copy) in effects.copies {
@@ -89,9 +91,9 @@ extension Server {
       }
       let id = context.random.next()
       let stream = SnapshotStream(
-        SnapshotFileHeader(mark: copy.mark, stateHash: copy.state.stateHash),
+        SnapshotFileHeader(metadata: copy.mark, stateHash: copy.state.stateHash),
         of: settings.cluster,
-        from: StateSource(writer: StateEncoder(of: copy.state))
+        from: StateSource(encoder: StateEncoder(of: copy.state))
       )
       backups.begin(id, stream, now: now)
       let start = BackupStart(
@@ -99,10 +101,10 @@ extension Server {
         revision: copy.state.revision,
         contentByteCount: copy.state.status.keyBytes
       )
-      let audited = AuditedRequest(action: "backup", subjects: [])
-      finishAudit(audited, reply: Reply.done.encoded().span, to: client)
-      log(.info, "a backup of the state after entry \(copy.mark.index) begins")
-      sendReply(BackupReply.begun(start).encoded().span, to: client)
+      let auditedRequest = AuditedRequest(action: "backup", subjects: [])
+      finishAudit(auditedRequest, reply: Reply.done.encoded().span, to: client)
+      log(.info, "starting backup at index \(copy.mark.index)")
+      sendReply(BackupReply.started(start).encoded().span, to: client)
     }
     effects.copies.removeAll()
   }

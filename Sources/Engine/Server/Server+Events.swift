@@ -4,17 +4,19 @@ import RoostReplica
 import RoostStore
 import RoostWire
 
-/// What clients are told without having asked at that moment: watch events, and news of their locks.
+/// Delivery of watch and lock events to clients.
 extension Server {
-  /// Remembers on which connection a session sends; `body` is a request, or what claims to be one.
+  /// Routes a session's events to the connection that sent its latest request.
+  ///
+  /// `body` hasn't been validated yet.
   mutating func trackSession(
     of body: borrowing Span<UInt8>,
     by credential: Credential,
     on id: ConnectionID
   ) {
     var input = body.extracting(...)
-    guard let number = try? input.read(UInt64.self) else { return }
-    let session = SessionID(number)
+    guard let rawSessionID = try? input.read(UInt64.self) else { return }
+    let session = SessionID(rawSessionID)
     let isUnchanged =
       session == connections[id].lastSession
       && credential == connections[id].lastSessionCredential
@@ -24,40 +26,40 @@ extension Server {
     connections.route(session, to: id, credential: credential)
   }
 
-  /// Tells sessions what became of their locks.
+  /// Delivers lock events to the sessions connected to this node.
   mutating func routeLockEvents() {
     guard !effects.events.locks.isEmpty else { return }
-    var news = ClientEvents()
-    swap(&news, &effects.events)
-    for event in news.locks {
+    var events = ClientEvents()
+    swap(&events, &effects.events)
+    for event in events.locks {
       guard let (id, credential) = connections.route(for: event.session),
         replica.state.canReceiveEvents(of: event.session, with: credential) == true
       else { continue }
       if connections[id].codec.isTranslated {
-        let bytes = news.lockBytes.span.extracting(event.range)
+        let bytes = events.lockBytes.span.extracting(event.range)
         deliverEvent(bytes, forSession: event.session.rawValue, on: id)
         continue
       }
       connections[id].outbox.appendFrame(
         .event,
         correlationID: event.session.rawValue,
-        news.lockBytes.span.extracting(event.range)
+        events.lockBytes.span.extracting(event.range)
       )
       connections.scheduleFlush(id)
     }
-    news.removeLockEvents()
-    swap(&news, &effects.events)
+    events.removeLockEvents()
+    swap(&events, &effects.events)
   }
 
   mutating func routeWatchEvents() {
     guard !effects.events.watches.events.isEmpty else { return }
-    var news = ClientEvents()
-    swap(&news, &effects.events)
-    for (token, watchCount, range) in news.watches.events {
-      metrics.increment(\.events, by: UInt64(watchCount))
+    var events = ClientEvents()
+    swap(&events, &effects.events)
+    for (token, watchCount, range) in events.watches.events {
+      metrics.increment(\.watchEvents, by: UInt64(watchCount))
       let id = ConnectionID(token: token)
       guard hasConnection(id) else { continue }
-      let event = news.watches.bytes.span.extracting(range)
+      let event = events.watches.bytes.span.extracting(range)
       if connections[id].codec.isTranslated {
         deliverEvent(event, forSession: 0, on: id)
         continue
@@ -66,7 +68,7 @@ extension Server {
       connections[id].outbox.markEvent(range.count)
       connections.markEventsPending(id)
     }
-    news.watches.removeAll()
-    swap(&news, &effects.events)
+    events.watches.removeAll()
+    swap(&events, &effects.events)
   }
 }

@@ -2,7 +2,7 @@ import RoostBase
 import RoostReplica
 import RoostStorage
 
-/// What is due from time to time.
+/// Periodic maintenance.
 extension Server {
   mutating func runPeriodicTasks() {
     advanceBootstrap()
@@ -17,7 +17,7 @@ extension Server {
     if timers.fireAcceptRetry(now: now) { steps.append(.listen(true)) }
   }
 
-  /// Ends connections that have been silent where they may not be.
+  /// Closes timed-out connections, discards idle state, and retries stalled storage requests.
   private mutating func closeTimedOutConnections() {
     steps.append(.store(.retry))
     backups.expireIdle(now: now)
@@ -25,20 +25,20 @@ extension Server {
     if !rateLimiters.isEmpty { rateLimiters = rateLimiters.filter { !$0.value.isIdle(now: now) } }
     for id in connections.ids {
       switch connections[id].phase {
-      case .connecting(let until):
-        if now >= until { close(id, because: "no answer in time") }
-      case .handshaking(let until):
-        guard now >= until else { continue }
-        metrics.increment(\.silent)
-        close(id, because: "no greeting in time")
+      case .connecting(let deadline):
+        if now >= deadline { close(id, because: "connection timed out") }
+      case .handshaking(let deadline):
+        guard now >= deadline else { continue }
+        metrics.increment(\.timedOutConnections)
+        close(id, because: "handshake timed out")
       case .open:
-        // Other protocols have deadlines of their own.
+        // Frontend codecs enforce their own timeouts.
         guard !connections[id].inputBuffer.isEmpty, !connections[id].isReadPaused,
           connections[id].codec.isNative,
           now >= connections[id].inputBufferedAt.advanced(by: settings.frameTimeout)
         else { continue }
-        metrics.increment(\.silent)
-        close(id, because: "it stopped in the middle of a frame")
+        metrics.increment(\.timedOutConnections)
+        close(id, because: "timed out waiting for the rest of a frame")
       }
     }
   }

@@ -5,9 +5,11 @@ import RoostReplica
 import RoostStore
 import RoostWire
 
-/// Requests: handed to the replica; and what the replica says, put on its way.
+/// Dispatch of requests to the replica and routing of its effects.
 extension Server {
-  /// Hands on one request; `body` is gone after the call.
+  /// Dispatches a request from a client or member.
+  ///
+  /// `body` is valid only for the duration of the call.
   mutating func handle(
     _ request: CodecRequest,
     _ body: borrowing Span<UInt8>,
@@ -21,11 +23,11 @@ extension Server {
         connection: id.token,
         correlationID: request.correlationID,
         arrivedAt: arrivedAt ?? now,
-        work: OperationKind(of: request.kind, body),
+        operationKind: OperationKind(of: request.kind, body),
         credential: credential(of: request, on: id)
       )
       try handle(request, body, fromClient: id, ticket)
-    case .unknown: throw .invalid("frame before the greeting")
+    case .unknown: throw .invalid("frame before the handshake")
     }
   }
 
@@ -44,19 +46,21 @@ extension Server {
       trackSession(of: body, by: ticket.credential, on: id)
       var ticket = ticket
       if request.runsAsOwner { ticket.credential = .owner }
-      replica.request(body, from: ticket, now: now, into: &effects)
-    case .query: replica.query(body, from: ticket, now: now, into: &effects)
+      replica.handleRequest(body, from: ticket, now: now, into: &effects)
+    case .query: replica.handleQuery(body, from: ticket, now: now, into: &effects)
     case .watch:
       connections[id].hasWatches = true
-      replica.watch(body, from: ticket, into: &effects)
+      replica.handleWatchRequest(body, from: ticket, into: &effects)
     case .progress:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
       replica.sendWatchProgress(to: ticket, into: &effects)
     case .cancelWatch: replica.cancelWatch(body, from: ticket, into: &effects)
     case .admin:
-      if let failure = validationError(ofAdmin: body) { return effects.reply(failure, to: ticket) }
+      if let failure = validationError(forAdminRequest: body) {
+        return effects.reply(failure, to: ticket)
+      }
       audits.audit(admin: body, of: ticket)
-      replica.admin(body, from: ticket, now: now, into: &effects)
+      replica.handleAdminRequest(body, from: ticket, now: now, into: &effects)
     case .status:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
       sendStatus(to: ticket)
@@ -89,26 +93,26 @@ extension Server {
     case .forward: replica.receiveForward(body, from: ticket, now: now, into: &effects)
     case .forwardAdmin: replica.receiveForwardAdmin(body, from: ticket, now: now, into: &effects)
     case .forwardReply: replica.receiveForwardReply(body, for: ticket, into: &effects)
-    case .bootstrap: try handleBootstrapNotice(body, of: member, on: id)
+    case .bootstrap: try handleBootstrapNotice(body, from: member, on: id)
     case .probe: append(to: id) { $0.appendFrame(.probeReply, correlationID: 0) { _ in } }
-    case .probeReply: peers.didAnswerProbe(member, on: id)
-    case .memberStatus: handleStatusRequest(of: member)
-    case .memberStatusReply: try handleStatusReply(body, of: member)
+    case .probeReply: peers.didReceiveProbeReply(member, on: id)
+    case .memberStatus: handleStatusRequest(from: member)
+    case .memberStatusReply: try handleStatusReply(body, from: member)
     default: throw .invalid("frame kind on this connection")
     }
   }
 
-  // MARK: What the replica says
+  // MARK: Routing replica effects
 
-  /// Sends messages of the consensus protocol.
+  /// Queues outgoing Raft messages.
   ///
-  /// A member that does not read is not waited for: the protocol repeats what matters.
+  /// Messages to a disconnected or backlogged member are dropped, since Raft retransmits them.
   mutating func routeMessages() {
     let messages = effects.messages
     effects.messages = []
     for envelope in messages {
       var lane = Link.Lane.consensus
-      // A snapshot is long, and heartbeats must not wait behind it.
+      // Send snapshots on the bulk lane so that they don't delay heartbeats.
       if case .snapshotChunk = envelope.message.body { lane = .bulk }
       guard let id = peers.connection(to: envelope.recipient, lane),
         connections[id].outbox.pendingByteCount <= 2 * settings.outboxByteLimit
@@ -120,10 +124,10 @@ extension Server {
     }
   }
 
-  /// Sends what clients cause between members, on connections of its own.
+  /// Queues forwarded requests and their replies on the bulk lane.
   ///
-  /// Where too much waits already, a request is refused at once: it surely was not executed. A small one still finds room where
-  /// a large one does not, so that sessions are renewed however much else their clients send.
+  /// If the lane is backlogged, a request fails immediately and is known not to have executed.
+  /// Small requests get a higher limit so that heavy traffic can't starve session renewals.
   mutating func routeForwards() {
     guard !effects.forwards.isEmpty else { return }
     let forwards = effects.forwards
@@ -133,18 +137,19 @@ extension Server {
       let kind: FrameKind =
         forward.isReply ? .forwardReply : forward.isAdmin ? .forwardAdmin : .forward
       guard let id = peers.connection(to: member, .bulk) else {
-        if !forward.isReply { replica.didNotForward(forward.ticket, .noQuorum, into: &effects) }
+        if !forward.isReply { replica.didFailToForward(forward.ticket, .noQuorum, into: &effects) }
         continue
       }
-      let waiting = connections[id].outbox.pendingByteCount
+      let pendingBytes = connections[id].outbox.pendingByteCount
       if forward.isReply {
-        // The member asked for more than it reads. Its clients learn with the connection that the outcome is open.
-        if waiting > 4 * settings.outboxByteLimit {
-          close(id, because: "it does not read its answers")
+        // The member isn't keeping up with its replies. Close the connection, which leaves its
+        // clients with an unknown outcome.
+        if pendingBytes > 4 * settings.outboxByteLimit {
+          close(id, because: "send buffer limit exceeded; the peer isn't reading replies")
           continue
         }
-      } else if waiting > (forward.bytes.count > 1024 ? 4 : 8) * settings.outboxByteLimit {
-        replica.didNotForward(forward.ticket, .busy, into: &effects)
+      } else if pendingBytes > (forward.bytes.count > 1024 ? 4 : 8) * settings.outboxByteLimit {
+        replica.didFailToForward(forward.ticket, .busy, into: &effects)
         continue
       }
       peers.didUse(member, .bulk)
@@ -159,7 +164,7 @@ extension Server {
 
   mutating func routeReplies() {
     guard !effects.replies.isEmpty else { return }
-    // Taken out, so that connections can be changed meanwhile; the memory is put back.
+    // Move the buffers out while `self` is mutated, then restore them to reuse their capacity.
     var replies: [ReplyLocation] = []
     var bytes: [UInt8] = []
     swap(&replies, &effects.replies)
@@ -167,7 +172,7 @@ extension Server {
     for reply in replies {
       let id = ConnectionID(token: reply.ticket.connection)
       let content = bytes.span.extracting(reply.range)
-      measure(content, to: reply.ticket)
+      recordReply(content, to: reply.ticket)
       guard hasConnection(id) else { continue }
       if connections[id].codec.isTranslated {
         handleReply(content, to: reply.ticket.correlationID, on: id)
@@ -188,14 +193,15 @@ extension Server {
     }
   }
 
-  /// What is wrong with an operator's request that only this node's edge can see.
-  private func validationError(ofAdmin body: borrowing Span<UInt8>) -> Failure? {
+  /// Returns an error if an admin request contains an invalid address, which the replica can't
+  /// check.
+  private func validationError(forAdminRequest body: borrowing Span<UInt8>) -> Failure? {
     var input = body.extracting(...)
     guard case .change(let change)? = try? AdminRequest(decoding: &input) else { return nil }
-    for wish in change.updates where !wish.address.isEmpty {
-      let text = String(decoding: wish.address, as: UTF8.self)
-      guard settings.host(text) == nil else { continue }
-      return Failure(.invalidMembership, bytes: Array("'\(text)' is not an address".utf8))
+    for update in change.updates where !update.address.isEmpty {
+      let address = String(decoding: update.address, as: UTF8.self)
+      guard settings.host(address) == nil else { continue }
+      return Failure(.invalidMembership, bytes: Array("invalid address '\(address)'".utf8))
     }
     return nil
   }

@@ -3,18 +3,18 @@ import RoostCodec
 import RoostRaft
 import RoostReplica
 
-/// How far a node is that ends politely; each step has until the given moment.
+/// The current phase of a graceful shutdown and its deadline.
 enum ShutdownPhase: Sendable {
-  /// What was accepted is finished, and nothing new is.
+  /// Finishing in-flight requests while rejecting new ones.
   case draining(until: Instant)
-  /// Another member takes over what this one leads.
+  /// Waiting for another member to take over as leader.
   case transferringLeadership(until: Instant)
-  /// What was answered is read by those who asked.
+  /// Sending the remaining replies to clients.
   case flushing(until: Instant)
   case stopped
 }
 
-/// Ending: finish, hand over, flush.
+/// Graceful shutdown.
 extension Server {
   package mutating func beginShutdown() {
     replica.admission.beginShutdown()
@@ -26,25 +26,25 @@ extension Server {
     }
   }
 
-  /// Whether the node has ended and the driver may close everything.
+  /// Whether shutdown is complete and the driver can release its resources.
   package var isStopped: Bool { if case .stopped = shutdownPhase { true } else { false } }
 
-  /// Goes on with the end.
+  /// Moves to the next shutdown phase if the current one has finished or timed out.
   mutating func advanceShutdown() {
     timers.scheduleHousekeeping(noLaterThan: now.advanced(by: .milliseconds(2)))
-    if case .draining(let until) = shutdownPhase {
-      guard replica.isIdle || now >= until else { return }
-      // A leader hands over, so that the cluster is not without one for an election timeout.
-      let handsOver = peers.hasOpenLink && replica.transferLeadership(now: now)
+    if case .draining(let deadline) = shutdownPhase {
+      guard replica.isIdle || now >= deadline else { return }
+      // Transfer leadership so that the cluster doesn't have to wait for an election timeout.
+      let isTransferring = peers.hasOpenLink && replica.transferLeadership(now: now)
       shutdownPhase = .transferringLeadership(
-        until: handsOver ? now.advanced(by: settings.shutdownGracePeriod) : now
+        until: isTransferring ? now.advanced(by: settings.shutdownGracePeriod) : now
       )
     }
-    if case .transferringLeadership(let until) = shutdownPhase {
-      guard !replica.consensus.isLeader || now >= until else { return }
+    if case .transferringLeadership(let deadline) = shutdownPhase {
+      guard !replica.consensus.isLeader || now >= deadline else { return }
       shutdownPhase = .flushing(until: now.advanced(by: .seconds(1)))
     }
-    guard case .flushing(let until) = shutdownPhase else { return }
-    if !connections.hasPendingClientOutput || now >= until { shutdownPhase = .stopped }
+    guard case .flushing(let deadline) = shutdownPhase else { return }
+    if !connections.hasPendingClientOutput || now >= deadline { shutdownPhase = .stopped }
   }
 }

@@ -3,9 +3,9 @@ import RoostRaft
 package import RoostReplica
 import RoostWire
 
-/// The disk: what is asked for, and what it answers.
+/// Storage requests and completions.
 extension Server {
-  /// Asks for everything that the replica wants stored or read.
+  /// Queues the replica's storage requests for the driver.
   mutating func submitStorageRequests() {
     for request in effects.storageRequests {
       switch request {
@@ -27,12 +27,12 @@ extension Server {
     steps.append(.returnMemory)
   }
 
-  /// Tells the disk how much of the log is still needed by others.
+  /// Asks storage to retain the log entries that followers still need.
   mutating func updateLogRetention() {
     steps.retainLog(from: replica.logRetentionIndex(now: now))
   }
 
-  /// Takes in what the disk has done.
+  /// Passes completed storage operations to the replica.
   package mutating func handleStorageCompletions(_ results: [StorageCompletion]) {
     for result in results {
       observe(result)
@@ -43,25 +43,25 @@ extension Server {
   /// Updates logs and metrics for a completion that the replica hasn't handled yet.
   private mutating func observe(_ completion: StorageCompletion) {
     switch completion {
-    case .persisted(let ticket): measureSyncs(through: ticket.rawValue)
-    case .saved(let snapshot, let isWhole):
+    case .persisted(let ticket): recordSyncs(through: ticket.rawValue)
+    case .saved(let snapshot, let isSelfContained):
       log(
         .info,
-        "has a snapshot through \(snapshot.mark.index), \(snapshot.byteCount) bytes"
-          + (isWhole ? "" : ", which leans on earlier ones")
+        "saved a snapshot through index \(snapshot.metadata.index), \(snapshot.byteCount) bytes"
+          + (isSelfContained ? "" : " (incremental)")
       )
-      steps.append(.notify(.savedSnapshot(through: snapshot.mark.index)))
+      steps.append(.notify(.savedSnapshot(through: snapshot.metadata.index)))
       recordEvent(.snapshotWritten, number: UInt64(snapshot.byteCount))
-    case .saveFailed(let reason): log(.warning, "a snapshot was not written: \(reason)")
+    case .saveFailed(let reason): log(.warning, "failed to save snapshot: \(reason)")
     case .received(let snapshot):
-      log(.info, "received a snapshot through \(snapshot.mark.index)")
+      log(.info, "received a snapshot through index \(snapshot.metadata.index)")
       recordEvent(.snapshotReceived, number: UInt64(snapshot.byteCount))
     case .rejected(let snapshot, let reason) where !replica.wasLastSnapshotRejected:
-      log(.warning, "a snapshot through \(snapshot.mark.index) is not used: \(reason)")
+      log(.warning, "a snapshot through index \(snapshot.metadata.index) is not used: \(reason)")
     case .diskSpace(true) where !replica.admitsRequests:
-      log(.warning, "the disk has room again: writes go on")
+      log(.warning, "disk space is available again; resuming writes")
     case .diskSpace(false) where replica.admitsRequests:
-      log(.error, "the disk is full: writes are refused until there is room; reads go on")
+      log(.error, "the disk is full; rejecting writes until space is freed (reads are unaffected)")
     case .rejected, .diskSpace, .foundValues, .readValues, .readEntries, .wrotePart, .read, .loaded:
       break
     }

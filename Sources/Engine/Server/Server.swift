@@ -1,10 +1,10 @@
-// RoostServer: a node without sockets, files, clock or threads.
+// RoostServer: the sans-I/O server, with no sockets, files, clocks, or threads.
 //
-// Owns everything between a ready socket and the `Replica`: connections and who is at their other end, links to the other
-// members, the order of a turn, limits, the founding of a cluster, and a polite end. It is a value: `Node` drives it over
-// real sockets and files, `Simulation` over simulated ones, and both run this very code.
+// This module covers everything between a ready socket and the `Replica`: connections, peer links,
+// turn scheduling, limits, bootstrap, and graceful shutdown. `Node` drives it with real I/O, and
+// `Simulation` drives the same code with simulated I/O.
 //
-// Leaves the protocols' bytes to `Codec`, consensus and state to `Replica`, files to `Journal`, and performing to its driver.
+// Protocol parsing is in `Codec`, consensus and state are in `Replica`, and files are in `Journal`.
 
 package import RoostBase
 import RoostCodec
@@ -13,21 +13,22 @@ package import RoostReplica
 import RoostStore
 import RoostWire
 
-/// One node, from the bytes of its connections to the bytes of its answers.
+/// A state machine that turns a node's network input into replies and I/O requests.
 ///
-/// A driver calls ``beginTurn(now:)``, tells what became ready, and then performs each ``Step`` that ``next()`` returns until
-/// there is none. `next()` alone knows the order of a turn, so no driver can get it wrong:
+/// On each event loop iteration (a *turn*), the driver calls ``beginTurn(now:)``, reports ready
+/// connections, and performs each ``Step`` from ``next()`` until it returns `nil`. The server
+/// controls the order of the steps, so all drivers behave the same way:
 ///
-/// 1. Read members, all of them, then clients, as much as a turn may.
-/// 2. Let it take effect: send messages to members, begin writes, apply, reply; again until nothing more follows.
-/// 3. Housekeeping, then send what is left.
-/// 4. Send watch events over a few connections.
+/// 1. Read from all members, then from clients up to the turn's budget.
+/// 2. Send Raft messages, start log writes, apply entries, and reply, until no effects remain.
+/// 3. Run periodic tasks and flush the remaining output.
+/// 4. Send watch events on a limited number of connections.
 package struct Server: Sendable {
   private enum Stage: Sendable {
     case reading
     case settling(applyByteLimit: Int)
     case applying(byteLimit: Int, isSettled: Bool)
-    case finishing, notifying, over
+    case finishing, notifying, idle
   }
 
   package internal(set) var settings: ServerSettings
@@ -41,27 +42,27 @@ package struct Server: Sendable {
 
   // The current turn.
   var context: CodecContext
-  var spareOutput = CodecOutput()
-  private var stage = Stage.over
+  var scratchOutput = CodecOutput()
+  private var stage = Stage.idle
   var steps = StepQueue()
 
   // Client requests.
   var retries = RetryQueue()
   var statusCollector = ClusterStatusCollector()
-  /// How much users with limits have sent, by their numbers.
+  /// The rate limiters of recently active users, keyed by user ID.
   var rateLimiters: [UInt64: RateLimiter] = [:]
   var audits: AuditTracker
   var backups = Backups()
 
   // Lifecycle and monitoring.
-  /// The founding of the cluster, while that is under way.
+  /// The bootstrap state, or `nil` if the node isn't bootstrapping.
   var bootstrap: BootstrapState?
   var shutdownPhase: ShutdownPhase?
   var timers: ServerTimers
   var membershipReporter: MembershipReporter
   var metrics: ServerMetrics
 
-  /// Starts a node whose replica was made from what its disk holds.
+  /// Creates a server for a replica that was recovered from disk.
   package init(
     _ settings: ServerSettings,
     replica: Replica,
@@ -85,21 +86,22 @@ package struct Server: Sendable {
     reconcileLinks()
   }
 
-  /// The cluster's time, as this node knows it.
+  /// This node's estimate of the cluster time.
   package var clusterTime: ClusterTime { context.clusterTime }
 
-  /// The time of day in milliseconds since 1970, for clients that name one.
+  /// Sets the Unix time in milliseconds, which is used for requests with absolute timestamps.
   package mutating func setWallTime(_ milliseconds: Int64) { context.wallTime = milliseconds }
 
-  /// The moment of the turn.
+  /// The start time of the current turn.
   package var now: Instant { context.now }
 
-  // MARK: The turn
+  // MARK: Running a turn
 
-  /// Begins a turn.
+  /// Begins an event loop iteration.
   ///
-  /// A leader looks at the time first: what waits in its sockets may be older than its right to answer it. A
-  /// follower reads first: its leader's heartbeats may lie there.
+  /// A leader runs its timers before reading, because its leadership may have expired while
+  /// requests were queued. A follower reads first, because queued heartbeats may prevent an
+  /// unnecessary election.
   package mutating func beginTurn(now: Instant) {
     reads.beginTurn(now: now, previousTurn: context.now)
     context.now = max(context.now, now)
@@ -111,7 +113,7 @@ package struct Server: Sendable {
     stage = .reading
   }
 
-  /// When the next turn is due at the latest.
+  /// The latest time at which the driver must begin the next turn.
   package var nextDeadline: Instant {
     guard !connections.hasPendingEvents, !reads.hasPendingClients else {
       return Instant(nanoseconds: 0)
@@ -124,7 +126,7 @@ package struct Server: Sendable {
     )
   }
 
-  /// The next thing to do; nil: the turn is over.
+  /// Returns the next step for the driver, or `nil` if the turn is finished.
   package mutating func next() -> Step? {
     while true {
       if let step = steps.popFirst() { return step }
@@ -139,7 +141,8 @@ package struct Server: Sendable {
       case .settling(let applyByteLimit):
         stage = .applying(byteLimit: applyByteLimit, isSettled: settle())
       case .applying(let applyByteLimit, let isSettled):
-        // Messages were sent and writes begun: followers and disks work while this node applies.
+        // Messages and writes have already been issued, so replication and disk I/O overlap with
+        // applying.
         replica.applyCommitted(now: now, byteLimit: applyByteLimit, into: &effects)
         guard isSettled, effects.isEmpty else {
           stage = .settling(applyByteLimit: 0)
@@ -147,21 +150,21 @@ package struct Server: Sendable {
         }
         stage = .finishing
       case .finishing:
-        measureTurn()
+        recordTurn()
         if timers.fireHousekeeping(now: now) { runPeriodicTasks() }
         connections.sendDirty(into: &steps)
         stage = .notifying
       case .notifying:
         connections.sendEvents(into: &steps)
         if shutdownPhase != nil { advanceShutdown() }
-        stage = .over
-      case .over:
+        stage = .idle
+      case .idle:
         return nil
       }
     }
   }
 
-  /// Lets the turn take effect on the protocol and routes what comes out.
+  /// Submits the turn's input to Raft and routes the resulting effects.
   ///
   /// - Returns: Whether the replica had no effects left to route.
   private mutating func settle() -> Bool {
@@ -169,19 +172,19 @@ package struct Server: Sendable {
     let isSettled = effects.isEmpty
     routeMessages()
     routeForwards()
-    // What a watch was told before it ended precedes the answer that ends it.
+    // A watch's events must precede the reply that cancels it.
     routeWatchEvents()
     beginBackups()
     routeReplies()
     routeLockEvents()
-    for change in effects.changes {
+    for change in effects.leaderChanges {
       log(.info, "\(change)")
       steps.append(.notify(.leadership(change)))
     }
-    effects.changes.removeAll(keepingCapacity: true)
+    effects.leaderChanges.removeAll(keepingCapacity: true)
     for text in effects.warnings { log(.warning, text) }
     effects.warnings.removeAll()
-    if let reason = effects.outdated {
+    if let reason = effects.outdatedReason {
       log(.error, reason)
       steps.append(.exitOutdated(reason))
     }
@@ -192,36 +195,36 @@ package struct Server: Sendable {
   }
 }
 
-/// One thing that the driver has to do now.
+/// An action for the driver to perform.
 package enum Step: Sendable {
-  /// Read once, at most so many bytes, and hand them to ``Server/didReceive(_:on:)``.
+  /// Read up to `byteLimit` bytes and pass them to ``Server/didReceive(_:on:)``.
   case receive(ConnectionID, byteLimit: Int)
-  /// Send what waits, as far as it goes, by ``Server/send(on:_:)``.
+  /// Flush as much output as possible using ``Server/send(on:_:)``.
   case send(ConnectionID)
-  /// Open a connection; then ``Server/didConnect(_:)`` or ``Server/didDisconnect(_:because:)``.
+  /// Connect, then call ``Server/didConnect(_:)`` or ``Server/didDisconnect(_:because:)``.
   case connect(ConnectionID, address: String)
   case close(ConnectionID)
-  /// Say how much of what was sent is not acknowledged, by ``Server/didInspect(_:unacknowledgedByteCount:)``.
+  /// Report the socket's unacknowledged bytes to ``Server/didInspect(_:unacknowledgedByteCount:)``.
   case inspect(ConnectionID)
-  /// Take new connections from now on, or rest.
+  /// Start or stop accepting connections.
   case listen(Bool)
   case store(StorageRequest)
-  /// Hand what the disk has done to ``Server/handleStorageCompletions(_:)``.
+  /// Pass completed disk operations to ``Server/handleStorageCompletions(_:)``.
   case pollStorage
   case log(LogLine)
-  /// Add a line to the audit trail.
+  /// Append a line to the audit log.
   case audit(AuditLine)
-  /// Tell the application, if it wants to know.
+  /// Deliver an event to the embedding application.
   case notify(ServerNotice)
-  /// End the process: the log holds what this program is too old to know.
+  /// Exit because the log requires a newer binary.
   case exitOutdated(String)
-  /// Hand back to the system what memory was freed.
+  /// Return freed memory to the operating system.
   case returnMemory
-  /// Let other threads have the processor: some of them may take part in the next write.
+  /// Yield the CPU to other threads, which may be needed for the next write.
   case yield
 }
 
-/// What an application that runs the node may have to know.
+/// An event for the application that embeds the node.
 package enum ServerNotice: Equatable, Sendable {
   case leadership(LeaderReport)
   case members([NodeID])

@@ -1,9 +1,9 @@
 package import RoostCodec
 package import RoostBase
 
-/// What a server must be told.
+/// The configuration of a ``Server``.
 package struct ServerSettings: Sendable {
-  /// A member as the operator has named it.
+  /// A member's configured ID and address.
   package struct Peer: Equatable, Sendable {
     package let id: NodeID
     package let address: String
@@ -16,44 +16,46 @@ package struct ServerSettings: Sendable {
 
   package var id: NodeID
   package var cluster: ClusterID
-  /// The founding members with their addresses, ordered by id.
+  /// The initial members, sorted by ID.
   package var peers: [Peer] = []
-  /// Whether an empty log may be the first start of a new cluster.
+  /// Whether a node with an empty log may bootstrap a new cluster.
   package var allowsBootstrap = false
 
-  /// How long a connection to a member may take until both have greeted.
+  /// The timeout for connecting to a member and completing the handshake.
   package var dialTimeout = Duration.milliseconds(500)
-  /// How long a connection to a member may leave a probe unanswered before it is dialled again.
+  /// The time to wait for a probe reply before redialing a member.
   package var probeTimeout = Duration.milliseconds(600)
   package var handshakeTimeout = Duration.seconds(5)
   package var frameTimeout = Duration.seconds(30)
   package var progressInterval = Duration.seconds(5)
-  /// How long a stopping node waits for what is under way, and for another leader.
+  /// The timeout for each of the draining and leadership transfer phases of a shutdown.
   package var shutdownGracePeriod = Duration.milliseconds(600)
 
   package var connectionLimit = 20_000
-  /// Above it nothing more is read from a connection; at four times as much it is closed.
+  /// The send buffer size above which reads from a connection are paused.
+  ///
+  /// The connection is closed at four times this size.
   package var outboxByteLimit = 4 << 20
-  /// What may be held for all clients together; above it the one that holds most is closed.
+  /// The total buffer limit for all clients, above which the largest consumer is disconnected.
   package var heldByteLimit = 64 << 20
-  /// What one turn reads from all clients.
+  /// The maximum number of bytes read from all clients in one turn.
   package var maxClientBytesPerTurn = 1 << 20
-  /// How many bytes of replies a turn collects before it reads no further requests.
+  /// The number of buffered reply bytes at which a turn stops reading requests.
   package var maxReplyBytesPerTurn = 4 << 20
 
   /// The protocols served in addition to the native one.
   package var frontends: [Frontend] = []
 
-  /// Whether the audit trail tells of each write, and not only of what operators do.
+  /// Whether the audit log includes client writes in addition to administrative actions.
   package var auditsWrites = false
 
-  /// How the log gets onto the disk, for the status.
-  package var journalBackEnd = ""
-  /// Which connections have to be encrypted.
+  /// The name of the journal's I/O backend, as reported in the node status.
+  package var journalBackend = ""
+  /// The TLS policy for incoming connections.
   package var encryption = Encryption.off
-  /// The host of an address, as certificates name it; nil: the driver can't dial that.
+  /// Returns an address's host as it appears in certificates, or `nil` if the address is invalid.
   ///
-  /// It depends on the text alone.
+  /// This must be a pure function.
   package var host: @Sendable (_ address: String) -> String?
 
   package init(

@@ -4,7 +4,7 @@ import RoostBase
 ///
 /// Each `fire` method returns whether its task is due and, if so, rearms or clears the timer.
 struct ServerTimers: Sendable {
-  /// How often links are dialled anew and silent connections are looked for.
+  /// The interval between periodic tasks, such as redialing links and checking timeouts.
   static let housekeepingInterval = Duration.milliseconds(50)
 
   private let inspectionInterval: Duration
@@ -13,8 +13,8 @@ struct ServerTimers: Sendable {
   /// A lower bound on the deadlines of all frontend codecs.
   private(set) var nextCodecDeadline = Instant.distantFuture
   private var nextInspection: Instant
-  private var nextProgressNote: Instant
-  private var acceptsAgainAt = Instant.distantFuture
+  private var nextProgressNotification: Instant
+  private var nextAcceptRetry = Instant.distantFuture
 
   init(_ settings: ServerSettings, now: Instant) {
     inspectionInterval =
@@ -22,7 +22,7 @@ struct ServerTimers: Sendable {
     progressInterval = settings.progressInterval
     nextHousekeeping = now
     nextInspection = now
-    nextProgressNote = now.advanced(by: progressInterval)
+    nextProgressNotification = now.advanced(by: progressInterval)
   }
 
   mutating func scheduleHousekeeping(at deadline: Instant) { nextHousekeeping = deadline }
@@ -35,7 +35,7 @@ struct ServerTimers: Sendable {
     nextCodecDeadline = min(nextCodecDeadline, deadline)
   }
 
-  mutating func scheduleAcceptRetry(at deadline: Instant) { acceptsAgainAt = deadline }
+  mutating func scheduleAcceptRetry(at deadline: Instant) { nextAcceptRetry = deadline }
 
   mutating func fireHousekeeping(now: Instant) -> Bool {
     Self.fire(&nextHousekeeping, now: now, every: Self.housekeepingInterval)
@@ -46,12 +46,12 @@ struct ServerTimers: Sendable {
   }
 
   mutating func fireProgress(now: Instant) -> Bool {
-    Self.fire(&nextProgressNote, now: now, every: progressInterval)
+    Self.fire(&nextProgressNotification, now: now, every: progressInterval)
   }
 
   mutating func fireCodecs(now: Instant) -> Bool { Self.fire(&nextCodecDeadline, now: now) }
 
-  mutating func fireAcceptRetry(now: Instant) -> Bool { Self.fire(&acceptsAgainAt, now: now) }
+  mutating func fireAcceptRetry(now: Instant) -> Bool { Self.fire(&nextAcceptRetry, now: now) }
 
   private static func fire(
     _ deadline: inout Instant,

@@ -9,7 +9,7 @@ struct StepQueue: Sendable {
   private var steps = FIFOQueue<Step>()
   private var throttle = LogThrottle()
   /// The retention index that was last sent to storage.
-  private var neededLog: LogIndex?
+  private var lastRetentionIndex: LogIndex?
 
   mutating func append(_ step: consuming Step) { steps.append(step) }
 
@@ -27,8 +27,8 @@ struct StepQueue: Sendable {
 
   /// Asks storage to keep the Raft log from `index`, if that differs from the last request.
   mutating func retainLog(from index: LogIndex?) {
-    guard index != neededLog else { return }
-    neededLog = index
+    guard index != lastRetentionIndex else { return }
+    lastRetentionIndex = index
     append(.store(.retainLog(from: index)))
   }
 }

@@ -5,72 +5,75 @@ import RoostReplica
 package import RoostStore
 import RoostWire
 
-/// What a new cluster begins with that takes over the data of another: from a backup, or from a member that has survived.
+/// The initial state of a new cluster, restored from a backup or a surviving member.
 package struct ClusterSeed: Sendable {
-  /// Why a state can't be taken over.
+  /// An error that prevents a state from being restored.
   package enum SeedError: Error, Equatable, Sendable {
-    /// Its ids have room for so many restores and no more.
-    case restoredTooOften
-    /// The log holds what this program does not know.
-    case newerLevel(FeatureLevel)
+    /// The restore epoch that is embedded in IDs has reached its maximum.
+    case restoreLimitReached
+    /// The data requires a feature level that this binary doesn't support.
+    case unsupportedFeatureLevel(FeatureLevel)
     case journal(JournalError)
   }
 
-  /// The state as the new cluster has it: sessions and leases have ended, and all numbers are above those that were given before.
+  /// The restored state, in which sessions and leases have ended and new IDs exceed all earlier
+  /// ones.
   package let state: ReplicatedState
-  /// The last entry that is in it; the new log begins behind it.
+  /// The last entry included in the state, after which the new log starts.
   package let position: LogPosition
 
-  /// Makes a seed of a state as it was after an entry.
-  package init(_ old: ReplicatedState, at position: LogPosition) throws(SeedError) {
-    guard old.canBeRestored else { throw .restoredTooOften }
+  /// Creates a seed from the state as of `position`.
+  package init(_ oldState: ReplicatedState, at position: LogPosition) throws(SeedError) {
+    guard oldState.canBeRestored else { throw .restoreLimitReached }
     // An older version of the application's machine would drop the fields that it doesn't know.
-    let supported = old.features.level.with(machine: old.machine?.version ?? 0)
-    guard supported.covers(old.level) else { throw .newerLevel(old.level) }
-    state = old.restoredInNewEpoch()
+    let supportedLevel = oldState.features.level.with(machine: oldState.machine?.version ?? 0)
+    guard supportedLevel.covers(oldState.level) else {
+      throw .unsupportedFeatureLevel(oldState.level)
+    }
+    state = oldState.restoredInNewEpoch()
     self.position = position
   }
 
-  /// The journal of a member of the new cluster.
+  /// Creates the journal seed for a member of the new cluster.
   ///
   /// - Parameters:
-  ///   - identity: Whose it is.
-  ///   - incarnation: One that no journal had before.
-  ///   - members: Who belongs to the new cluster; without them its founders agree on that first.
-  /// - Returns: What the journal begins with.
+  ///   - identity: The cluster and node that will own the journal.
+  ///   - incarnation: An incarnation that no previous journal has used.
+  ///   - members: The initial members, or an empty array to agree on them during bootstrap.
+  /// - Returns: The journal's initial contents.
   package func journal(
     of identity: JournalIdentity,
     incarnation: Incarnation,
     members: [Member] = []
   ) -> JournalSeed {
-    let mark = SnapshotMetadata(
+    let metadata = SnapshotMetadata(
       index: position.index,
       term: position.term,
       time: state.time,
       membership: members.isEmpty ? .none : Membership(bootstrap: members)
     )
-    let label = SnapshotFileHeader(mark: mark, stateHash: state.stateHash)
-    let source = StateSource(writer: StateEncoder(of: state))
-    return JournalSeed(of: identity, incarnation: incarnation, label, from: source)
+    let header = SnapshotFileHeader(metadata: metadata, stateHash: state.stateHash)
+    let source = StateSource(encoder: StateEncoder(of: state))
+    return JournalSeed(of: identity, incarnation: incarnation, header, from: source)
   }
 }
 
-/// What a backup's file holds.
+/// The decoded contents of a backup file.
 package struct BackupContent: Sendable {
-  /// The cluster that it was taken of.
+  /// The cluster that was backed up.
   package let cluster: ClusterID
-  package let label: SnapshotFileHeader
+  package let header: SnapshotFileHeader
   package let state: ReplicatedState
   package let byteCount: Int
 
-  /// Reads a whole file, and makes its state as a restore would.
+  /// Reads and verifies a backup file, decoding its state as a restore would.
   ///
   /// - Parameters:
-  ///   - name: The file's name.
-  ///   - files: Where it lies.
+  ///   - name: The file name.
+  ///   - files: The directory that contains the file.
   ///   - machine: The state machine that receives the application's data.
-  ///   - progress: Is told again and again how many bytes were read.
-  /// - Throws: If anything in it is not as it was written.
+  ///   - progress: Called periodically with the number of bytes read so far.
+  /// - Throws: `JournalError` if the file is unreadable, corrupt, or incompatible.
   package init(
     of name: String,
     in files: any ReadableFiles,
@@ -79,19 +82,19 @@ package struct BackupContent: Sendable {
   ) throws(JournalError) {
     var reader = RoostJournal.SnapshotFileReader(name, on: files, of: nil)
     var sink = StateSink(machine: machine)
-    while let piece = try reader.nextPiece({ sink.begin($0) }) {
-      try Self.mapDecodingError(reader, name) { () throws(WireError) in try sink.add(piece) }
+    while let chunk = try reader.nextChunk({ sink.begin($0) }) {
+      try Self.mapDecodingError(reader, name) { () throws(WireError) in try sink.add(chunk) }
       progress(reader.byteCount)
     }
     try Self.mapDecodingError(reader, name) { () throws(WireError) in try sink.finish() }
-    guard let cluster = reader.owner, let label = reader.label, let state = sink.state,
-      state.stateHash == label.stateHash, state.appliedIndex <= label.index
+    guard let cluster = reader.owner, let header = reader.header, let state = sink.state,
+      state.stateHash == header.stateHash, state.appliedIndex <= header.index
     else {
-      let reason = "it holds another state than it says"
-      throw .snapshotDamaged(Corruption(file: name, offset: 0, reason: reason))
+      let reason = "decoded state does not match the snapshot header"
+      throw .corruptSnapshot(Corruption(file: name, offset: 0, reason: reason))
     }
     self.cluster = cluster
-    self.label = label
+    self.header = header
     self.state = state
     byteCount = reader.byteCount
   }
@@ -105,52 +108,52 @@ package struct BackupContent: Sendable {
       try body()
     } catch {
       if case .incompatible(let reason) = error { throw .unusableState(reason) }
-      throw .snapshotDamaged(Corruption(file: name, offset: reader.byteCount, reason: "\(error)"))
+      throw .corruptSnapshot(Corruption(file: name, offset: reader.byteCount, reason: "\(error)"))
     }
   }
 
-  /// What a new cluster begins with that takes this over.
+  /// Returns a seed for a new cluster with this backup's data.
   package func seed() throws(ClusterSeed.SeedError) -> ClusterSeed {
-    try ClusterSeed(state, at: label.mark.position)
+    try ClusterSeed(state, at: header.metadata.position)
   }
 }
 
-/// What a member's directory holds when the majority of its cluster is lost: everything in its log, committed or not.
+/// A member's state for quorum recovery, including any uncommitted entries in its log.
 package struct SurvivingMember: Sendable {
   package let identity: JournalIdentity
   package let state: ReplicatedState
-  /// The last entry of its log.
+  /// The position of the last applied entry.
   package let last: LogPosition
-  /// The members as the log knew them last.
+  /// The membership as of ``last``.
   package let membership: Membership
-  /// What is not as it was written.
-  package let findings: [Finding]
-  /// Whether something is missing behind ``last`` that was asked for.
+  /// The problems detected while reading the journal.
+  package let findings: [RecoveryFinding]
+  /// Whether requested entries after ``last`` were lost to corruption.
   package let isTruncated: Bool
 
-  /// Reads a journal without changing anything in it, and applies all of its log.
+  /// Reads a journal without modifying it and applies its log.
   ///
   /// - Parameters:
-  ///   - inspection: The journal.
+  ///   - inspection: The journal to read.
   ///   - machine: The application's state machine, or `nil` to carry its data as opaque bytes.
-  ///   - end: Later entries do not count; nil: all do.
-  ///   - progress: Is told the name of each file of the log before it is read.
-  /// - Throws: If the journal can't be read.
+  ///   - end: The time after which entries are ignored, or `nil` to apply all entries.
+  ///   - progress: Called with the name of each segment before it is read.
+  /// - Throws: `JournalError` if the journal can't be read or applied.
   package init(
     reading inspection: JournalInspection,
     machine: (any ReplicatedMachine)? = nil,
     until end: ClusterTime? = nil,
     progress: @escaping (String) -> Void = { _ in }
   ) throws(JournalError) {
-    let (recovered, _) = try inspection.check(forRescue: true, progress: progress)
+    let (recovered, _) = try inspection.check(forQuorumRecovery: true, progress: progress)
     var state = try Self.state(in: recovered, of: inspection, machine ?? OpaqueMachine())
-    var membership = recovered.snapshot?.label.mark.membership ?? .none
-    var last = recovered.snapshot?.label.mark.position ?? .start
+    var membership = recovered.snapshot?.header.metadata.membership ?? .none
+    var last = recovered.snapshot?.header.metadata.position ?? .start
     var output = AppliedOutput()
-    var reachesEnd = false
+    var reachedEndTime = false
     for entry in recovered.entries where entry.index > last.index {
       if let end, entry.time > end {
-        reachesEnd = true
+        reachedEndTime = true
         break
       }
       output.removeAll()
@@ -175,13 +178,13 @@ package struct SurvivingMember: Sendable {
     self.membership = membership
     self.last = last
     findings = recovered.findings
-    let isDamaged = recovered.findings.contains { finding in
+    let isCorrupt = recovered.findings.contains { finding in
       switch finding {
-      case .damage, .incomplete, .missingTail: true
-      case .tornTail, .snapshotDamaged, .harmless: false
+      case .corruptLog, .incompleteLog, .missingTail: true
+      case .tornTail, .corruptSnapshot, .harmlessCorruption: false
       }
     }
-    isTruncated = isDamaged && !reachesEnd
+    isTruncated = isCorrupt && !reachedEndTime
   }
 
   private static func state(
@@ -194,20 +197,20 @@ package struct SurvivingMember: Sendable {
     return try BackupContent(of: name, in: inspection.files, machine: machine).state
   }
 
-  /// What a new cluster begins with that takes this over.
+  /// Returns a seed for a new cluster with this member's data.
   package func seed() throws(ClusterSeed.SeedError) -> ClusterSeed {
     try ClusterSeed(state, at: last)
   }
 }
 
 extension ClusterSeed.SeedError: CustomStringConvertible {
-  /// The sentence for the operator.
+  /// An operator-facing error message.
   package var description: String {
     switch self {
-    case .restoredTooOften:
-      "the data was restored 255 times, and ids have no room for one more; write the keys into a new cluster instead"
-    case .newerLevel(let level):
-      "the data is of a newer program (log level \(level)); install that one here"
+    case .restoreLimitReached:
+      "the data has reached the limit of 255 restores; copy the keys into a new cluster instead"
+    case .unsupportedFeatureLevel(let level):
+      "the data requires feature level \(level); upgrade to a version that supports it"
     case .journal(let error): "\(error)"
     }
   }

@@ -2,38 +2,38 @@ import RoostJournal
 import RoostReplica
 import RoostStore
 
-/// Looks for the values in a snapshot's file, one piece at a time, beside everything else.
+/// A background job that locates the values in a snapshot file, one chunk per submission.
 struct ScanValuesJob: DiskWork {
   let request: ValueScanRequest
-  private var walk: SnapshotFileIterator
-  private var finder: ValueFinder
-  private var found: FoundValues?
+  private var iterator: SnapshotFileIterator
+  private var finder: ValueScanner
+  private var scannedValues: ScannedValues?
 
-  init(for request: ValueScanRequest, _ walk: SnapshotFileIterator, shortest: Int) {
+  init(for request: ValueScanRequest, _ iterator: SnapshotFileIterator, minValueSize: Int) {
     self.request = request
-    self.walk = walk
-    finder = ValueFinder(shortest: shortest, withValues: request.isReload)
+    self.iterator = iterator
+    finder = ValueScanner(minSize: minValueSize, withValues: request.isReload)
   }
 
-  var takesLong: Bool { true }
+  var isLongRunning: Bool { true }
 
-  /// Whether nothing more will be found.
+  /// Whether the scan has reached the last value or failed.
   private(set) var isFinished = false
 
-  /// The file, for whoever leaves values to it.
-  var content: SnapshotFilePayload? { walk.content }
+  /// The snapshot file from which evicted values can be read.
+  var payload: SnapshotFilePayload? { iterator.payload }
 
   mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
-    // Pieces that can't be read, or make no sense, only mean that values stay in memory.
-    guard let piece = walk.nextPiece(from: files), let values = try? finder.add(piece) else {
+    // Errors aren't fatal here, because the remaining values just stay in memory.
+    guard let chunk = iterator.nextChunk(from: files), let values = try? finder.add(chunk) else {
       isFinished = true
       return nil
     }
-    found = values
-    isFinished = finder.isOver
+    scannedValues = values
+    isFinished = finder.isFinished
     return nil
   }
 
-  /// What the last piece held; nil if there was none.
-  mutating func takeFound() -> FoundValues? { found.take() }
+  /// Removes and returns the values from the last chunk, or `nil` if no chunk was read.
+  mutating func takeValues() -> ScannedValues? { scannedValues.take() }
 }

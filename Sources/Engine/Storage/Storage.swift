@@ -4,57 +4,59 @@ package import RoostRaft
 package import RoostReplica
 package import RoostStore
 
-/// Why a node can't go on: nobody can say what is on its disk, or its state can't be read.
+/// A fatal error that leaves the node's on-disk state unknown or unreadable.
 package struct StorageFailure: Error, CustomStringConvertible {
   package let description: String
 }
 
-/// Performs the disk work of a ``Server`` on a journal, over real files or over a simulated disk.
+/// An adapter that performs a server's storage requests on a journal.
 ///
-/// It belongs to one thread and never waits: not for writes, and not for what has to be read.
+/// It must be used from a single thread and never blocks on reads or writes.
 package final class Storage {
   private let journal: Journal
   private let loader: StateLoader
-  /// The way through a snapshot's values, between two pieces.
-  private var search: ScanValuesJob?
+  /// The value scan that is suspended between chunks, if any.
+  private var valueScan: ScanValuesJob?
   private var valueReads: [UInt64: ValueRead] = [:]
-  /// A snapshot whose file was replaced by one that has the same values in other places.
-  private var replaced: LogIndex?
+  /// The index of a snapshot whose file was rewritten, which changed the offsets of its values.
+  private var rewrittenSnapshot: LogIndex?
   private var results: [StorageCompletion] = []
   private var hadDiskSpace = true
-  /// Parts of snapshots that are being read for other members, by their tags; and entries.
-  private var reads: [UInt64: SnapshotRead] = [:]
+  /// In-flight snapshot reads for other members, keyed by tag.
+  private var snapshotReads: [UInt64: SnapshotRead] = [:]
   private var entryReads: [UInt64: EntryRead] = [:]
   private var lastTag: UInt64 = 0
-  /// What is to be freed once the turn that brought it has let go of it.
-  private var outdated: [ReplicatedState] = []
+  /// States to deallocate in the background once the current turn has released them.
+  private var statesToFree: [ReplicatedState] = []
 
-  /// Goes on with a journal; the loader is that of the state which it was opened with.
+  /// Creates a storage adapter from a journal and the loader that opened it.
   package init(_ journal: Journal, _ loader: StateLoader) {
     self.journal = journal
     self.loader = loader
   }
 
-  /// Whether nothing of the log is under way.
+  /// Whether there are no outstanding log writes or undelivered results.
   package var isIdle: Bool { journal.isIdle && results.isEmpty }
 
-  /// What is wrong with a value that was read since the node started: it ends when it looks at the disk again, before anything leaves.
+  /// A description of any corrupt evicted value read since startup.
+  ///
+  /// If this is set, the node exits the next time it polls storage, before it sends any output.
   package var corruption: String? { loader.fault.reason }
 
-  /// Begins what a server asks for; the answer comes with ``takeResults()``.
-  package func perform(_ work: StorageRequest) {
-    switch work {
+  /// Starts a request, whose result is returned by a later call to ``takeResults()``.
+  package func perform(_ request: StorageRequest) {
+    switch request {
     case .write(let write):
       journal.append(
         ticket: write.ticket.rawValue,
         hardState: write.hardState,
-        restartAfter: write.restart?.mark.position,
+        restartAfter: write.restart?.metadata.position,
         truncateFrom: write.truncateFrom,
         entries: write.entries,
-        committed: write.committed
+        committed: write.commitIndex
       )
     case .save(let snapshot): save(snapshot)
-    case .findValues(let sought): find(sought)
+    case .findValues(let scanRequest): scanValues(scanRequest)
     case .readValues(let read):
       lastTag += 1
       valueReads[lastTag] = read
@@ -63,10 +65,10 @@ package final class Storage {
       lastTag += 1
       entryReads[lastTag] = read
       journal.startReadingLog(read.first...read.last, byteLimit: read.byteLimit, tag: lastTag)
-    case .retainLog(let first): journal.keepLog(from: first)
+    case .retainLog(let first): journal.retainLog(from: first)
     case .read(let read):
       lastTag += 1
-      reads[lastTag] = read
+      snapshotReads[lastTag] = read
       journal.startReading(
         read.snapshot,
         at: read.offset,
@@ -80,32 +82,33 @@ package final class Storage {
         results.append(.rejected(chunk.snapshot, reason: "\(error)"))
       }
     case .load: journal.startLoading(into: loader.makeSink())
-    case .free(let state): outdated.append(state)
+    case .free(let state): statesToFree.append(state)
     case .retry: journal.retry()
     }
   }
 
-  /// What the disk has done since the last call.
+  /// Removes and returns the completions since the last call.
   ///
-  /// - Throws: After a failed write or sync: the process must end, and what a restart reads is true.
+  /// Throws after a failed write, fsync, or load, or if a value is corrupt. The process must then
+  /// exit and recover from disk.
   package func takeResults() throws(StorageFailure) -> [StorageCompletion] {
-    while let state = outdated.popLast() { journal.free(state) }
+    while let state = statesToFree.popLast() { journal.free(state) }
     let report = journal.poll()
     if let failure = report.failure {
-      throw StorageFailure(description: "the log can't be written: \(failure)")
+      throw StorageFailure(description: "cannot write the log: \(failure)")
     }
     if let reason = corruption {
       journal.invalidateKeyIndex()
-      throw StorageFailure(description: "\(reason); the next start looks at all files")
+      throw StorageFailure(description: "\(reason); restart the node to verify all files")
     }
     if let failure = report.loadFailure {
-      throw StorageFailure(description: "the state can't be loaded: \(failure)")
+      throw StorageFailure(description: "cannot load the state: \(failure)")
     }
     if journal.admitsWrites != hadDiskSpace {
       hadDiskSpace = journal.admitsWrites
       results.append(.diskSpace(hadDiskSpace))
     }
-    if let ticket = report.durable { results.append(.persisted(WriteTicket(ticket))) }
+    if let ticket = report.durableTicket { results.append(.persisted(WriteTicket(ticket))) }
     handleSnapshots(from: report)
     if results.isEmpty { return [] }
     defer { results = [] }
@@ -113,59 +116,59 @@ package final class Storage {
   }
 
   private func handleSnapshots(from report: JournalReport) {
-    if let saved = report.savedSnapshot {
-      results.append(.saved(saved.descriptor, isWhole: saved.isSelfContained))
+    if let snapshot = report.savedSnapshot {
+      results.append(.saved(snapshot.descriptor, isSelfContained: snapshot.isSelfContained))
     }
-    for (tag, work) in report.finished { didFinish(work, tag) }
+    for (tag, work) in report.finishedJobs { didFinish(work, tag) }
     if let failure = report.snapshotFailure { results.append(.saveFailed(reason: "\(failure)")) }
-    if let failure = report.unsavedState { results.append(.saveFailed(reason: failure)) }
-    if let received = report.receivedSnapshot { results.append(.received(received.descriptor)) }
-    if let refused = report.rejectedSnapshot {
-      let reason = report.rejectionReason.map { "\($0)" } ?? "it came in damaged"
-      results.append(.rejected(refused, reason: reason))
+    if let failure = report.snapshotAbortReason { results.append(.saveFailed(reason: failure)) }
+    if let snapshot = report.receivedSnapshot { results.append(.received(snapshot.descriptor)) }
+    if let descriptor = report.rejectedSnapshot {
+      let reason = report.rejectionReason.map { "\($0)" } ?? "the received data is corrupt"
+      results.append(.rejected(descriptor, reason: reason))
     }
-    for part in report.logParts {
-      guard let read = entryReads.removeValue(forKey: part.tag) else { continue }
-      results.append(.readEntries(read, found: part.found))
+    for result in report.logReads {
+      guard let read = entryReads.removeValue(forKey: result.tag) else { continue }
+      results.append(.readEntries(read, found: result.found))
     }
-    for part in report.writtenParts {
-      results.append(.wrotePart(part.snapshot, byteCount: part.byteCount))
+    for result in report.writtenChunks {
+      results.append(.wrotePart(result.snapshot, byteCount: result.byteCount))
     }
-    for part in report.snapshotParts {
-      guard let read = reads.removeValue(forKey: part.tag) else { continue }
-      results.append(.read(read, bytes: part.bytes))
+    for result in report.snapshotReads {
+      guard let read = snapshotReads.removeValue(forKey: result.tag) else { continue }
+      results.append(.read(read, bytes: result.bytes))
     }
-    if let loaded = report.loaded, let state = (loaded.sink as? StateSink)?.state {
+    if let loaded = report.loadResult, let state = (loaded.sink as? StateSink)?.state {
       results.append(.loaded(loaded.snapshot, state))
     }
   }
 }
 
-/// Makes states of snapshots: of one when a node starts, and of those that come in later.
+/// A loader that decodes state from snapshots, both at startup and when the leader sends one.
 package struct StateLoader: Sendable {
-  /// The application's own state machine, as new.
+  /// The application's state machine in its initial state.
   private let machine: any ReplicatedMachine
-  /// When values are left to the files of snapshots.
-  fileprivate let memory: MemoryLimits
-  /// What was noticed while values were read from there.
+  /// The limits that determine when values are evicted to snapshot files.
+  fileprivate let memoryLimits: MemoryLimits
+  /// The shared record of errors from reading evicted values.
   fileprivate let fault = ValueFault()
 
-  package init(machine: (any ReplicatedMachine)? = nil, memory: MemoryLimits = MemoryLimits()) {
+  package init(machine: (any ReplicatedMachine)? = nil, memoryLimits: MemoryLimits = MemoryLimits())
+  {
     self.machine = machine ?? OpaqueMachine()
-    self.memory = memory
+    self.memoryLimits = memoryLimits
   }
 
-  /// The state of a node without a journal.
+  /// The initial state of a node that has no snapshot.
   package var emptyState: ReplicatedState {
     var state = ReplicatedState()
     state.machine = machine
     return state
   }
 
-  /// Opens a journal, and makes the state that its node had: of the newest snapshot, and of the log behind it as far as that was
-  /// committed.
+  /// Opens a journal and rebuilds the state from its newest snapshot and committed entries.
   ///
-  /// - Returns: The journal and what was in it, and the state; nil if there is no snapshot.
+  /// The returned state is `nil` if the journal has no snapshot.
   package func openJournal(
     on disk: any Disk,
     as identity: JournalIdentity,
@@ -183,8 +186,9 @@ package struct StateLoader: Sendable {
       wasMoved: wasMoved,
       load: { reader throws(JournalError) in state = try load(&reader) },
       apply: { entry in
-        // The rest of the log is applied by the node that runs: it knows which levels it speaks, and makes room in memory.
-        guard entry.kind != .level, (state?.memoryByteCount ?? .max) <= memory.byteCount,
+        // Leave the remaining entries to the running node, which can check feature levels and evict
+        // values to free memory.
+        guard entry.kind != .level, (state?.memoryByteCount ?? .max) <= memoryLimits.byteCount,
           state?.incompatibility(with: entry.requests, at: entry.index) == nil
         else {
           return false
@@ -198,103 +202,111 @@ package struct StateLoader: Sendable {
     return (journal, recovered, state)
   }
 
-  /// The state in a snapshot, read at once: for a start, before there is anything to wait for.
+  /// Loads the state from a snapshot synchronously, for use during startup.
   package func load(
     _ reader: inout RoostJournal.SnapshotFileReader
   ) throws(JournalError) -> ReplicatedState {
     var sink = makeSink()
-    while let piece = try reader.nextPiece({ sink.begin($0) }) {
-      try mapDecodingError { () throws(WireError) in try sink.add(piece) }
+    while let chunk = try reader.nextChunk({ sink.begin($0) }) {
+      try mapDecodingError { () throws(WireError) in try sink.add(chunk) }
     }
     try mapDecodingError { () throws(WireError) in try sink.finish() }
     guard let state = sink.state else {
-      preconditionFailure("a sink that has finished has a state")
+      preconditionFailure("finished sink has no state")
     }
     return state
   }
 
-  /// The bytes are as they were written: if they make no state, this program is not the right one for them.
+  /// Calls `body`, converting decoding errors to journal errors.
+  ///
+  /// The checksums have already been verified, so an error indicates an incompatible binary or a
+  /// bug.
   private func mapDecodingError(_ body: () throws(WireError) -> Void) throws(JournalError) {
     do throws(WireError) {
       try body()
     } catch {
       if case .incompatible(let reason) = error { throw .unusableState(reason) }
-      throw .contradiction(Corruption(file: "snapshot", offset: 0, reason: "\(error)"))
+      throw .inconsistentData(Corruption(file: "snapshot", offset: 0, reason: "\(error)"))
     }
   }
 
   fileprivate func makeSink() -> StateSink {
-    StateSink(machine: machine, fault: fault, memory: memory)
+    StateSink(machine: machine, fault: fault, memoryLimits: memoryLimits)
   }
 }
 
-/// Values that leave memory for the files of snapshots, and those that are read from there.
+/// Snapshot saving and value eviction.
 extension Storage {
-  /// Writes a state; values that lie in the files of earlier snapshots stay there, unless it has to be of use alone.
+  /// Starts saving a snapshot.
+  ///
+  /// Unless the snapshot must be self-contained, it refers to evicted values in earlier snapshots
+  /// instead of copying them.
   private func save(_ snapshot: SnapshotToSave) {
-    if journal.newestSnapshot?.label.index == snapshot.mark.index { replaced = snapshot.mark.index }
-    let used = snapshot.isSelfContained ? [] : snapshot.state.snapshotsInUse
-    let support = journal.availableBaseSnapshots.filter {
-      used.contains($0.index.rawValue) && $0.index != replaced
+    if journal.newestSnapshot?.header.index == snapshot.mark.index {
+      rewrittenSnapshot = snapshot.mark.index
     }
-    let label = SnapshotFileHeader(
-      mark: snapshot.mark,
+    let usedSnapshots = snapshot.isSelfContained ? [] : snapshot.state.snapshotsInUse
+    let baseSnapshots = journal.availableBaseSnapshots.filter {
+      usedSnapshots.contains($0.index.rawValue) && $0.index != rewrittenSnapshot
+    }
+    let header = SnapshotFileHeader(
+      metadata: snapshot.mark,
       stateHash: snapshot.state.stateHash,
-      baseSnapshots: support
+      baseSnapshots: baseSnapshots
     )
     let byteCount = snapshot.state.memoryByteCount + Int(snapshot.state.evictedByteCount)
     var source = StateSource(
-      writer: StateEncoder(of: snapshot.state, basedOn: Set(support.map(\.index)))
+      encoder: StateEncoder(of: snapshot.state, basedOn: Set(baseSnapshots.map(\.index)))
     )
     if byteCount >= journal.settings.keyIndexThreshold {
-      source.keys = SnapshotKeys(
+      source.keyIndex = KeyIndexEncoder(
         of: snapshot.mark.index,
-        shortestValue: loader.memory.shortestValue
+        minValueSize: loader.memoryLimits.minValueSize
       )
     }
-    journal.saveSnapshot(label, from: source)
+    journal.saveSnapshot(header, from: source)
   }
 
-  /// Goes on looking for values in a snapshot, or begins.
-  private func find(_ sought: ValueScanRequest) {
-    if search?.request != sought {
-      search = journal.walk(through: sought.snapshot).map {
-        ScanValuesJob(for: sought, $0, shortest: loader.memory.shortestValue)
+  /// Starts or resumes a scan for the values in a snapshot.
+  private func scanValues(_ scanRequest: ValueScanRequest) {
+    if valueScan?.request != scanRequest {
+      valueScan = journal.makeSnapshotIterator(at: scanRequest.snapshot).map {
+        ScanValuesJob(for: scanRequest, $0, minValueSize: loader.memoryLimits.minValueSize)
       }
     }
-    guard let search = search.take() else {
-      return results.append(.foundValues(nil, sought))
+    guard let job = valueScan.take() else {
+      return results.append(.foundValues(nil, scanRequest))
     }
     lastTag += 1
-    journal.start(search, tag: lastTag)
+    journal.start(job, tag: lastTag)
   }
 
   private func didFinish(_ work: any DiskWork, _ tag: UInt64) {
     if let read = valueReads.removeValue(forKey: tag) { return results.append(.readValues(read)) }
-    guard var next = work as? ScanValuesJob else { return }
-    var found: ValueScanResult?
-    if let values = next.takeFound(), let content = next.content {
-      found = ValueScanResult(
+    guard var job = work as? ScanValuesJob else { return }
+    var result: ValueScanResult?
+    if let values = job.takeValues(), let payload = job.payload {
+      result = ValueScanResult(
         values: values,
-        file: Self.valueFile(content, loader.fault),
-        isLast: next.isFinished
+        file: Self.valueFile(payload, loader.fault),
+        isLast: job.isFinished
       )
     }
-    results.append(.foundValues(found, next.request))
-    search = next.isFinished ? nil : next
+    results.append(.foundValues(result, job.request))
+    valueScan = job.isFinished ? nil : job
   }
 
   fileprivate static func valueFile(
-    _ content: SnapshotFilePayload,
+    _ payload: SnapshotFilePayload,
     _ fault: ValueFault
   ) -> ValueFile {
-    ValueFile(byteCount: content.byteCount, fault: fault) { offset, byteCount, waits in
-      content.read(at: offset, byteCount: byteCount, waits: waits)
+    ValueFile(byteCount: payload.byteCount, fault: fault) { offset, byteCount, blocking in
+      payload.read(at: offset, byteCount: byteCount, blocking: blocking)
     }
   }
 }
 
-/// Reads values, so that the system has them at hand when they are asked for again.
+/// A job that reads evicted values into the page cache so that the next read doesn't block.
 private struct FetchValuesJob: DiskWork {
   let values: MissingValues
 
@@ -304,69 +316,70 @@ private struct FetchValuesJob: DiskWork {
   }
 }
 
-/// Makes a state of the pieces of a snapshot.
+/// A sink that decodes snapshot chunks into a replicated state.
 struct StateSink: SnapshotSink {
   private let fault: ValueFault
-  private let memory: MemoryLimits
-  private var reader: RoostStore.StateDecoder
-  /// The state, once it is whole.
+  private let memoryLimits: MemoryLimits
+  private var decoder: RoostStore.StateDecoder
+  /// The decoded state, or `nil` until `finish()` succeeds.
   private(set) var state: ReplicatedState?
 
-  /// A sink that tells `fault` of damaged values in files.
+  /// Creates a sink whose state reports corrupt evicted values to `fault`.
   init(
     machine: any ReplicatedMachine,
     fault: ValueFault = ValueFault(),
-    memory: MemoryLimits = MemoryLimits()
+    memoryLimits: MemoryLimits = MemoryLimits()
   ) {
     self.fault = fault
-    self.memory = memory
-    reader = RoostStore.StateDecoder(machine: machine)
+    self.memoryLimits = memoryLimits
+    decoder = RoostStore.StateDecoder(machine: machine)
   }
 
-  mutating func begin(_ contents: SnapshotFileSet) {
-    // If the snapshot is longer than memory may be, values stay where they are. Beside its keys there are none.
-    let byteCount = contents.files.values.reduce(0) { $0 + $1.byteCount }
-    let leavesValues = contents.own == nil || byteCount > memory.byteCount
-    let shortestStored = leavesValues ? memory.shortestValue : nil
-    guard contents.files.count > 1 || shortestStored != nil else { return }
-    reader.values = SnapshotValues(
-      of: contents.own,
-      in: contents.files.mapValues { Storage.valueFile($0, fault) },
-      shortestStored: shortestStored
+  mutating func begin(_ fileSet: SnapshotFileSet) {
+    // Leave values on disk if the snapshot exceeds the memory limit, or when loading from a key
+    // index, which omits them.
+    let byteCount = fileSet.files.values.reduce(0) { $0 + $1.byteCount }
+    let keepsValuesOnDisk = fileSet.primaryIndex == nil || byteCount > memoryLimits.byteCount
+    let minEvictedSize = keepsValuesOnDisk ? memoryLimits.minValueSize : nil
+    guard fileSet.files.count > 1 || minEvictedSize != nil else { return }
+    decoder.values = SnapshotValues(
+      of: fileSet.primaryIndex,
+      in: fileSet.files.mapValues { Storage.valueFile($0, fault) },
+      minEvictedSize: minEvictedSize
     )
   }
 
-  mutating func add(_ piece: [UInt8]) throws(WireError) { try reader.add(piece) }
+  mutating func add(_ chunk: [UInt8]) throws(WireError) { try decoder.add(chunk) }
 
   mutating func finish() throws(WireError) {
-    let whole = reader
-    reader = RoostStore.StateDecoder()
-    state = try whole.finish()
+    let finishedDecoder = decoder
+    decoder = RoostStore.StateDecoder()
+    state = try finishedDecoder.finish()
   }
 }
 
-/// The pieces of a state, for whichever thread writes them.
+/// A snapshot source that encodes a replicated state.
 package struct StateSource: SnapshotSource {
-  package var writer: StateEncoder
-  /// What makes the file of the keys, if there is to be one.
-  var keys: SnapshotKeys?
+  package var encoder: StateEncoder
+  /// The key index builder, or `nil` if no index is needed.
+  var keyIndex: KeyIndexEncoder?
 
-  package init(writer: StateEncoder, keys: SnapshotKeys? = nil) {
-    self.writer = writer
-    self.keys = keys
+  package init(encoder: StateEncoder, keyIndex: KeyIndexEncoder? = nil) {
+    self.encoder = encoder
+    self.keyIndex = keyIndex
   }
 
-  package var failure: String? { writer.failure }
+  package var failure: String? { encoder.failure }
 
-  package var hasKeys: Bool { keys != nil }
+  package var hasKeyIndex: Bool { keyIndex != nil }
 
-  package mutating func nextPiece() -> [UInt8]? { writer.nextChunk() }
+  package mutating func nextChunk() -> [UInt8]? { encoder.nextChunk() }
 
-  package mutating func keys(of piece: [UInt8]) -> [UInt8] {
+  package mutating func keyIndexData(for chunk: [UInt8]) -> [UInt8] {
     do throws(WireError) {
-      return try keys?.add(piece) ?? []
+      return try keyIndex?.add(chunk) ?? []
     } catch {
-      preconditionFailure("a writer's chunk holds whole items")
+      preconditionFailure("state encoder produced a chunk with an incomplete item")
     }
   }
 }

@@ -1,21 +1,21 @@
 import RoostBase
 package import RoostWire
 
-/// What applying entries answers: a reply for each request, and news for whoever waits.
+/// The output of applying log entries: one reply per request, plus events for sessions.
 ///
-/// One buffer holds all replies and one all events; it is emptied and used again turn after turn, so a
-/// reply costs its bytes and no allocation.
+/// Replies share one buffer and events share another. Both are reused every turn, so a reply
+/// normally needs no allocation.
 package struct AppliedOutput: Sendable {
-  /// News for one request of one session, as an `Event` in ``eventBytes``.
+  /// An event for a session, encoded as an `Event` in ``eventBytes``.
   package struct PushedEvent: Hashable, Sendable {
     package let session: SessionID
-    /// The request that the news is about, by its sequence.
+    /// The sequence number of the request that the event refers to.
     package let sequence: SequenceNumber
     package let bytes: Range<Int>
   }
 
   package internal(set) var replyBytes: [UInt8] = []
-  /// Where each reply ends in ``replyBytes``; it starts where the one before ends.
+  /// The end offset of each reply in ``replyBytes``, which is also the start of the next reply.
   package internal(set) var replyEnds: [Int] = []
   package internal(set) var eventBytes: [UInt8] = []
   package internal(set) var events: [PushedEvent] = []
@@ -24,12 +24,12 @@ package struct AppliedOutput: Sendable {
 
   package var replyCount: Int { replyEnds.count }
 
-  /// Where the reply to the request of that number lies in ``replyBytes``.
+  /// Returns the range in ``replyBytes`` of the reply at `index`.
   package func replyRange(_ index: Int) -> Range<Int> {
     (index == 0 ? 0 : replyEnds[index - 1])..<replyEnds[index]
   }
 
-  /// Forgets everything and keeps the memory.
+  /// Removes all replies and events, keeping the allocated capacity.
   package mutating func removeAll() {
     replyBytes.removeAll(keepingCapacity: true)
     replyEnds.removeAll(keepingCapacity: true)
@@ -37,12 +37,12 @@ package struct AppliedOutput: Sendable {
     events.removeAll(keepingCapacity: true)
   }
 
-  /// Where the reply that is being written begins.
+  /// The start offset of the reply currently being written.
   var replyStart: Int { replyEnds.last ?? 0 }
 
   mutating func endReply() { replyEnds.append(replyBytes.count) }
 
-  mutating func push(_ event: Event, to session: SessionID, about sequence: SequenceNumber) {
+  mutating func push(_ event: Event, to session: SessionID, sequence: SequenceNumber) {
     let start = eventBytes.count
     event.encode(into: &eventBytes)
     events.append(

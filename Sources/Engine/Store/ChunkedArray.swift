@@ -1,10 +1,12 @@
-/// An array in pieces, and those in groups: a copy costs one reference, and the first write after it copies the list
-/// of groups, one group and one piece.
+/// A copy-on-write array that stores its elements in groups of fixed-size chunks.
 ///
-/// A plain array of millions of elements would be copied whole at the first write after a snapshot was
-/// taken, and the node would stand still meanwhile.
+/// Copying is O(1), and the first write afterward copies only the group list, one group, and one
+/// chunk. With a plain array, the first write after a snapshot could copy millions of elements and
+/// stall the node.
 struct ChunkedArray<Element: Sendable>: Sendable {
-  /// 64 elements a piece: the first writes after a copy go to pieces far apart, and copy each of them.
+  /// The base-2 logarithm of the chunk size.
+  ///
+  /// Chunks are small because writes after a copy tend to be scattered, and each copies a chunk.
   private static var chunkBits: Int { 6 }
   private static var chunkMask: Int { 63 }
   private static var groupBits: Int { 14 }
@@ -30,12 +32,12 @@ struct ChunkedArray<Element: Sendable>: Sendable {
     }
   }
 
-  /// Changes an element where it lies.
+  /// Mutates the element at `index` in place.
   mutating func update<Result>(_ index: Int, _ body: (inout Element) -> Result) -> Result {
     body(&groups[Self.group(index)][Self.chunk(index)][index & Self.chunkMask])
   }
 
-  /// Reads an element where it lies.
+  /// Calls `body` with the element at `index` without copying it.
   func withElement<Result>(_ index: Int, _ body: (borrowing Element) -> Result) -> Result {
     body(groups[Self.group(index)][Self.chunk(index)][index & Self.chunkMask])
   }
@@ -53,7 +55,7 @@ struct ChunkedArray<Element: Sendable>: Sendable {
   }
 
   mutating func removeLast() -> Element {
-    precondition(count > 0, "there is a last element")
+    precondition(count > 0, "cannot remove the last element of an empty array")
     count -= 1
     let group = Self.group(count)
     let element = groups[group][Self.chunk(count)].removeLast()

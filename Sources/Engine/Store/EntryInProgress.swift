@@ -1,7 +1,7 @@
 package import RoostBase
 import RoostWire
 
-/// An entry while it is applied.
+/// The progress of a partially applied log entry.
 package struct EntryInProgress: Sendable {
   let payload: [UInt8]
   var offset = 0
@@ -9,90 +9,94 @@ package struct EntryInProgress: Sendable {
   let replyStart: Int
   let eventStart: Int
   let firstChange: UInt64
-  let bytesBefore: UInt64
-  /// Keys that went with whole ranges.
+  let initialWrittenBytes: UInt64
+  /// The number of keys removed by incremental range deletions.
   var deletedCount = 0
 }
 
-/// A deletion of all keys of a range, however many: it takes as many steps as they are.
+/// An incremental deletion of every key in a range, which costs one step per key.
 struct RangeDeletion: Sendable {
-  /// What keeps the reply once there is one.
+  /// The cache that receives the reply when the deletion completes.
   enum ReplyDestination: Sendable {
     case session(slot: UInt32, sequence: UInt64)
-    case once(OneShotKey)
+    case oneShot(OneShotKey)
   }
 
   let range: KeyRange
-  /// The first key that may be left.
-  var next: [UInt8]
+  /// The key at which the deletion resumes.
+  var nextKey: [UInt8]
   var count = 0
   var replyDestination: ReplyDestination?
 }
 
-/// Applying an entry in one go, or in several.
+/// Incremental application of log entries.
 ///
-/// Whoever holds the state must not show it to anybody before the entry is done.
+/// The caller must not expose the state to readers while an entry is partially applied.
 extension ReplicatedState {
-  /// Keys that a deletion takes in one go.
+  /// The maximum number of keys to delete per batch.
   private static let deletionBatchSize = 256
 
-  /// Whether an entry deletes so much that to apply it in one go would hold up everything else.
+  /// Returns whether the entry deletes so many keys that applying it in one call would stall the
+  /// event loop.
   package func isLongRunning(_ payload: [UInt8]) -> Bool {
     var offset = 0
     while let request = Self.nextRequest(in: payload, at: &offset) {
-      guard let command = Self.deleteRangeOffset(in: payload, request) else { continue }
-      var input = payload.span.extracting((command + 1)..<request.upperBound)
+      guard let commandStart = Self.deleteRangeOffset(in: payload, request) else { continue }
+      var input = payload.span.extracting((commandStart + 1)..<request.upperBound)
       guard let delete = try? DeleteRange(decoding: &input), input.isEmpty, isUnbounded(delete)
       else {
         continue
       }
-      let count = keyspace.map.liveCount(from: delete.range.start.span, to: delete.range.end)
+      let count = keyspace.tree.liveCount(from: delete.range.start.span, to: delete.range.end)
       if count > limits.operations { return true }
     }
     return false
   }
 
-  /// Where the command begins, if the request seems to delete a range.
+  /// Returns the offset of the command if its tag identifies a range deletion, or `nil` otherwise.
   private static func deleteRangeOffset(in payload: [UInt8], _ request: Range<Int>) -> Int? {
-    guard let place = Request.commandOffset(in: payload.span.extracting(request)) else {
+    guard let relativeOffset = Request.commandOffset(in: payload.span.extracting(request)) else {
       return nil
     }
-    let command = request.lowerBound + place
-    return payload[command] == 3 ? command : nil
+    let commandStart = request.lowerBound + relativeOffset
+    return payload[commandStart] == 3 ? commandStart : nil
   }
 
-  /// Whether a deletion takes all keys of its range, whatever their number.
+  /// Returns whether a range deletion is exempt from the per-command key limit.
   ///
-  /// One that also wants to know what was there, or has to ask for each key whether it may, keeps the limit of other commands.
+  /// The limit still applies if the deletion returns previous values or needs per-key fencing
+  /// checks.
   func isUnbounded(_ delete: DeleteRange) -> Bool {
     delete.limit == nil && !delete.wantsPrevious && delete.fence == nil
       && locks.bindings.count == 0
   }
 
-  /// Begins to apply an entry; ``resume(with:steps:into:)`` has to follow until it is done.
+  /// Starts applying an entry.
+  ///
+  /// The caller must then call ``resume(with:steps:into:)`` until it returns `true`.
   package mutating func begin(
     _ payload: [UInt8],
     at index: LogIndex,
-    time stamp: ClusterTime,
+    time timestamp: ClusterTime,
     into output: inout AppliedOutput
   ) -> EntryInProgress {
-    precondition(index > appliedIndex, "entries are applied in order, once")
+    precondition(index > appliedIndex, "entry index must be greater than the applied index")
     appliedIndex = index
-    time = max(time, applyInjectedBugBeforeEntry(at: stamp))
+    time = max(time, applyInjectedBugBeforeEntry(at: timestamp))
     let entry = EntryInProgress(
       payload: payload,
       replyStart: output.replyBytes.count,
       eventStart: output.eventBytes.count,
-      firstChange: keyspace.changes.next,
-      bytesBefore: keyspace.totalWrittenBytes
+      firstChange: keyspace.changes.nextPosition,
+      initialWrittenBytes: keyspace.totalWrittenBytes
     )
     processTimers(into: &output)
     return entry
   }
 
-  /// Goes on with an entry; answers whether it is applied.
+  /// Continues applying an entry and returns whether it is fully applied.
   ///
-  /// It stops within a deletion of many keys alone, after about so many of them.
+  /// Only a large range deletion can pause the entry, after removing roughly `steps` keys.
   package mutating func resume(
     with entry: inout EntryInProgress,
     steps: Int,
@@ -100,7 +104,7 @@ extension ReplicatedState {
   ) -> Bool {
     var stepsLeft = steps
     while true {
-      guard finishDeletion(&entry, &stepsLeft, into: &output) else { return false }
+      guard resumeDeletion(&entry, &stepsLeft, into: &output) else { return false }
       guard entry.offset < entry.payload.count else { break }
       if entry.offset >= entry.nextPrefetchOffset {
         entry.nextPrefetchOffset = prefetch(in: entry.payload, from: entry.offset)
@@ -118,22 +122,23 @@ extension ReplicatedState {
   }
 
   private mutating func finish(_ entry: EntryInProgress, into output: AppliedOutput) {
-    // More than was made: history shrinks however large the entries are. What went with a range is forgotten in steps.
-    let made = Int(keyspace.changes.next - entry.firstChange)
-    let counted = made - max(entry.deletedCount - limits.operations, 0)
-    let madeBytes = Int(keyspace.totalWrittenBytes &- entry.bytesBefore)
+    // Compact more changes than the entry added, so that history can shrink regardless of entry
+    // size. Changes from large range deletions are left for later entries to compact.
+    let changeCount = Int(keyspace.changes.nextPosition - entry.firstChange)
+    let cappedCount = changeCount - max(entry.deletedCount - limits.operations, 0)
+    let writtenBytes = Int(keyspace.totalWrittenBytes &- entry.initialWrittenBytes)
     compactHistory(
       before: entry.firstChange,
-      steps: max(limits.cleanupSteps, counted + counted / 4 + 1),
-      byteCount: max(Self.minCompactionBytes, madeBytes + madeBytes / 4)
+      steps: max(limits.cleanupSteps, cappedCount + cappedCount / 4 + 1),
+      byteCount: max(Self.minCompactionBytes, writtenBytes + writtenBytes / 4)
     )
-    if madeBytes == 0 { keyspace.map.trimMemory() }
+    if writtenBytes == 0 { keyspace.tree.trimMemory() }
     pruneStaleTimers()
-    updateTranscript(output, repliesFrom: entry.replyStart, eventsFrom: entry.eventStart)
+    updateOutputHash(output, repliesFrom: entry.replyStart, eventsFrom: entry.eventStart)
   }
 
-  /// Removes more keys of a range whose deletion has begun; answers whether none is left.
-  private mutating func finishDeletion(
+  /// Continues the pending range deletion, if any, and returns whether it is complete.
+  private mutating func resumeDeletion(
     _ entry: inout EntryInProgress,
     _ stepsLeft: inout Int,
     into output: inout AppliedOutput
@@ -144,7 +149,8 @@ extension ReplicatedState {
         return false
       }
       var records: [KeyRecord] = []
-      keyspace.map.visit(from: current.next.span, to: current.range.end, liveOnly: true) { record in
+      keyspace.tree.visit(from: current.nextKey.span, to: current.range.end, liveOnly: true) {
+        record in
         guard records.count < Self.deletionBatchSize else { return false }
         if !record.isTombstone { records.append(record) }
         return true
@@ -155,17 +161,18 @@ extension ReplicatedState {
       }
       current.count += records.count
       stepsLeft -= max(records.count, 1)
-      guard records.count < Self.deletionBatchSize, let memory = current.replyDestination else {
-        current.next = (records.last?.key ?? current.next) + [0]
+      guard records.count < Self.deletionBatchSize, let destination = current.replyDestination
+      else {
+        current.nextKey = (records.last?.key ?? current.nextKey) + [0]
         deletion = current
         continue
       }
       entry.deletedCount += current.count
       let start = output.replyBytes.count
       let revision = Revision(visibleRevision)
-      output.reply(.deleted(Deleted(revision: revision, count: UInt64(current.count))))
+      output.reply(.deleted(DeleteReply(revision: revision, count: UInt64(current.count))))
       keyspace.commit()
-      cacheReply(output.replyBytes.span.extracting(droppingFirst: start), in: memory)
+      cacheReply(output.replyBytes.span.extracting(droppingFirst: start), in: destination)
       output.endReply()
     }
     return true

@@ -1,54 +1,55 @@
 import RoostBase
 package import RoostWire
 
-/// Queries that are answered together, in one piece of memory.
+/// A batch of encoded queries stored in one contiguous buffer.
 package struct QueryBatch: Sendable {
   fileprivate private(set) var bytes: [UInt8] = []
-  /// Where each query ends; the next one begins there.
-  private var ends: [Int] = []
+  /// The end offset of each query, which is also the start of the next one.
+  private var endOffsets: [Int] = []
 
   package init() {}
 
-  package var count: Int { ends.count }
+  package var count: Int { endOffsets.count }
 
-  /// Adds a query's bytes, and answers its place.
+  /// Appends an encoded query and returns its index.
   package mutating func add(_ query: borrowing Span<UInt8>) -> Int {
     bytes.append(contentsOf: query)
-    ends.append(bytes.count)
-    return ends.count - 1
+    endOffsets.append(bytes.count)
+    return endOffsets.count - 1
   }
 
-  /// The bytes of the query at a place.
-  package func query(at place: Int) -> [UInt8] { bytes.span.extracting(range(at: place)).copied() }
+  /// Returns a copy of the encoded query at `index`.
+  package func query(at index: Int) -> [UInt8] { bytes.span.extracting(range(at: index)).copied() }
 
-  fileprivate func range(at place: Int) -> Range<Int> {
-    (place > 0 ? ends[place - 1] : 0)..<ends[place]
+  fileprivate func range(at index: Int) -> Range<Int> {
+    (index > 0 ? endOffsets[index - 1] : 0)..<endOffsets[index]
   }
 }
 
 extension ReplicatedState {
-  /// Answers the query at a place of a batch by appending a reply; best in the order of the places.
+  /// Executes the query at `index` in the batch and appends its reply.
   ///
-  /// Now and then it looks ahead: what the next queries will touch is brought near all at once.
+  /// This periodically prefetches the records for upcoming queries, so it is fastest when called in
+  /// index order.
   package func read(
     _ batch: QueryBatch,
-    at place: Int,
+    at index: Int,
     by credential: Credential = .none,
     into output: inout [UInt8]
   ) {
-    if place % RecordTree.prefetchWidth == 0 { prefetch(in: batch, from: place) }
-    read(batch.bytes.span.extracting(batch.range(at: place)), by: credential, into: &output)
+    if index % RecordTree.prefetchWidth == 0 { prefetch(in: batch, from: index) }
+    read(batch.bytes.span.extracting(batch.range(at: index)), by: credential, into: &output)
   }
 
-  private func prefetch(in batch: QueryBatch, from place: Int) {
+  private func prefetch(in batch: QueryBatch, from index: Int) {
     var keys = InlineArray<16, Range<Int>>(repeating: 0..<0)
     var count = 0
-    for next in place..<min(place + RecordTree.prefetchWidth, batch.count) {
-      let query = batch.range(at: next)
-      guard let key = Self.keyOfGet(batch.bytes.span.extracting(query)) else { continue }
+    for queryIndex in index..<min(index + RecordTree.prefetchWidth, batch.count) {
+      let query = batch.range(at: queryIndex)
+      guard let key = Self.fastPathKeyRange(batch.bytes.span.extracting(query)) else { continue }
       keys[count] = query.lowerBound + key.lowerBound..<query.lowerBound + key.upperBound
       count += 1
     }
-    keyspace.map.prefetchVersions(keys, count: count, in: batch.bytes)
+    keyspace.tree.prefetchVersions(keys, count: count, in: batch.bytes)
   }
 }

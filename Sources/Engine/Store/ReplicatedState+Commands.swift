@@ -1,9 +1,9 @@
 import RoostBase
 import RoostWire
 
-/// The one place that says what each command does.
+/// Command decoding and dispatch.
 extension ReplicatedState {
-  /// Runs a command and writes its reply, or the reason why not.
+  /// Decodes, authorizes, and executes a command, then appends its reply or error.
   mutating func execute(
     _ bytes: Span<UInt8>,
     by caller: Caller,
@@ -15,7 +15,7 @@ extension ReplicatedState {
       if try putFastPath(&input, by: caller.principal, into: &output.replyBytes) { return }
       let command = try Command(decoding: &input)
       try input.expectEnd()
-      // An older program could not have decoded it: here it must be refused just so.
+      // Older binaries can't decode this command, so reject it with the same error that they would.
       guard supports(command, kind: bytes[0]) else { throw .invalid("command kind") }
       do throws(Failure) {
         try authorize(command, for: caller.principal)
@@ -29,18 +29,18 @@ extension ReplicatedState {
     }
   }
 
-  /// Whether the log's level has this command, and all that is in it.
+  /// Returns whether the current feature level supports the command and its nested operations.
   private func supports(_ command: Command, kind: UInt8) -> Bool {
     guard !features.additions.isEmpty else { return true }
-    let isNew = { [features, level] (kind: UInt8) in
+    let isUnsupported = { [features, level] (kind: UInt8) in
       features.level(ofKind: kind).map { !level.covers($0) } ?? true
     }
-    guard case .operation(let operation) = command else { return !isNew(kind) }
-    return !operation.contains(isNew)
+    guard case .operation(let operation) = command else { return !isUnsupported(kind) }
+    return !operation.contains(isUnsupported)
   }
 
-  /// Runs a command that carries no sequence, if repeating it does no harm.
-  mutating func executeRepeatable(
+  /// Executes a command that has no sequence number, rejecting it unless it is idempotent.
+  mutating func executeIdempotent(
     _ bytes: Span<UInt8>,
     by caller: Caller,
     into output: inout AppliedOutput
@@ -51,35 +51,35 @@ extension ReplicatedState {
     }
   }
 
-  /// Runs the most frequent command, a put without options, from the bytes as they lie.
+  /// Executes a put without options directly from its encoded bytes.
   ///
-  /// It does what ``run(_:_:into:)`` would, without arrays for key and value. Answers false, and takes
-  /// nothing, if the command is another or a rule asks for a closer look.
+  /// This is the most common command, so it avoids allocating arrays for the key and value. Returns
+  /// `false` without consuming any input if the command needs the general path.
   private mutating func putFastPath(
     _ input: inout Span<UInt8>,
-    by asker: Principal,
+    by principal: Principal,
     into output: inout [UInt8]
   ) throws(WireError) -> Bool {
     guard input.count >= 4, input[0] == 1, input[1] == 0, locks.bindings.count == 0 else {
       return false
     }
-    let keyCount = Int(input[2]) | Int(input[3]) << 8
-    guard (1...CommandLimits.keyByteCount).contains(keyCount), input.count >= keyCount + 8 else {
+    let keyLength = Int(input[2]) | Int(input[3]) << 8
+    guard (1...CommandLimits.keyByteCount).contains(keyLength), input.count >= keyLength + 8 else {
       return false
     }
-    if !asker.isUnrestricted {
-      guard let place = asker.userIndex else { return false }
-      guard users.canWrite(place, input.extracting(4..<(4 + keyCount))) else { return false }
+    if !principal.isUnrestricted {
+      guard let userIndex = principal.userIndex else { return false }
+      guard users.canWrite(userIndex, input.extracting(4..<(4 + keyLength))) else { return false }
     }
-    var rest = input.extracting(droppingFirst: 4 + keyCount)
-    let valueCount = Int(try rest.read(UInt32.self))
-    guard valueCount <= CommandLimits.valueByteCount, valueCount == rest.count else {
+    var value = input.extracting(droppingFirst: 4 + keyLength)
+    let valueLength = Int(try value.read(UInt32.self))
+    guard valueLength <= CommandLimits.valueByteCount, valueLength == value.count else {
       return false
     }
     keyspace.begin(at: time.rawValue)
-    let made = keyspace.put(input.extracting(4..<(4 + keyCount)), rest, lease: 0)
-    if made.previousLease == 0 { keyspace.commit() } else { commit() }
-    made.encode(from: keyspace.values, into: &output)
+    let result = keyspace.put(input.extracting(4..<(4 + keyLength)), value, lease: 0)
+    if result.previousLease == 0 { keyspace.commit() } else { commit() }
+    result.encode(from: keyspace.evictedValues, into: &output)
     return true
   }
 
@@ -92,14 +92,14 @@ extension ReplicatedState {
     switch command {
     case .operation(let operation):
       try execute(operation, by: caller, into: &output.replyBytes)
-    case .openSession(let open): try self.open(open, by: caller, into: &output)
+    case .openSession(let open): try self.openSession(open, by: caller, into: &output)
     case .keepAlive: try keepAlive(caller, into: &output)
-    case .closeSession: try close(caller, into: &output)
+    case .closeSession: try closeSession(caller, into: &output)
     case .outcome(let outcome): try reportOutcome(outcome, into: &output)
     case .grantLease(let ttl): try grantLease(ttl: ttl, by: caller, into: &output)
     case .renewLeases(let ids): renewLeases(ids, into: &output)
     case .grantNamedLease(let id, let ttl):
-      try grantLease(ttl: ttl, named: id, by: caller, into: &output)
+      try grantLease(ttl: ttl, customID: id, by: caller, into: &output)
     case .revokeLease(let id): try revokeLease(id, into: &output)
     case .acquire(let acquire): try self.acquire(acquire, by: caller, into: &output)
     case .release(let release): try self.release(release, by: caller, into: &output)
@@ -111,11 +111,11 @@ extension ReplicatedState {
     case .compact(let revision): try compact(to: revision, into: &output)
     case .machine(let command): try applyToMachine(command, into: &output)
     case .compactOnce(let revision): try compactOnce(to: revision, into: &output)
-    case .user(let change): try self.change(change, by: caller, into: &output)
+    case .user(let change): try self.applyUserChange(change, by: caller, into: &output)
     }
   }
 
-  /// Raises the lowest readable revision; what it frees is cleared away in steps.
+  /// Raises the oldest readable revision, leaving older history to be freed incrementally.
   private mutating func compact(
     to revision: Revision,
     into output: inout AppliedOutput
@@ -127,13 +127,13 @@ extension ReplicatedState {
     output.reply(.done)
   }
 
-  /// The same for clients that count on it: a revision that they have compacted to before is refused.
+  /// Compacts history, failing if a client has already compacted to this revision or a later one.
   private mutating func compactOnce(
     to revision: Revision,
     into output: inout AppliedOutput
   ) throws(Failure) {
-    guard revision.rawValue > keyspace.compacted else {
-      throw Failure(.compacted, detail: keyspace.compacted)
+    guard revision.rawValue > keyspace.compactedRevision else {
+      throw Failure(.compacted, detail: keyspace.compactedRevision)
     }
     guard revision.rawValue <= keyspace.revision else {
       throw Failure(.futureRevision, detail: keyspace.revision)

@@ -1,24 +1,24 @@
 import RoostBase
 import RoostWire
 
-/// Lists of what there is, for people and tools; each is bounded and goes on after the last id or name.
+/// Paginated listings of sessions, leases, and locks, using an ID or name as the cursor.
 extension ReplicatedState {
-  private var displayTime: UInt64 { max(time, presentTime).rawValue }
+  private var displayTime: UInt64 { max(time, estimatedTime).rawValue }
 
-  private func remaining(_ deadline: UInt64) -> UInt64 {
+  private func remainingMilliseconds(_ deadline: UInt64) -> UInt64 {
     (deadline - min(deadline, displayTime)) / 1_000_000
   }
 
-  private func age(_ since: UInt64) -> UInt64 {
-    (displayTime - min(since, displayTime)) / 1_000_000
+  private func age(_ startTime: UInt64) -> UInt64 {
+    (displayTime - min(startTime, displayTime)) / 1_000_000
   }
 
-  /// The first slot to list after the object `id`: slots are listed in their order.
+  /// Returns the slot at which a listing resumes after `id`, or the first slot if `id` is 0.
   private static func slot(after id: UInt64) -> Int { id == 0 ? 0 : Int(id >> 1 & 0xFF_FFFF) + 1 }
 
   func listSessions(after id: UInt64, _ limit: UInt32, into output: inout [UInt8]) {
     var list: [SessionInfo] = []
-    let limit = min(Int(limit), limits.listed)
+    let limit = min(Int(limit), limits.maxListItems)
     var next = Self.slot(after: id)
     while list.count < limit, let slot = sessions.firstUsed(from: next) {
       next = slot + 1
@@ -27,7 +27,7 @@ extension ReplicatedState {
         SessionInfo(
           id: SessionID(session.id),
           ttl: session.ttl / 1_000_000,
-          remaining: session.isEnding ? 0 : remaining(session.deadline),
+          remaining: session.isTerminating ? 0 : remainingMilliseconds(session.deadline),
           storedBytes: UInt64(session.replies.byteCount),
           attached: (keyCount(of: session.id), UInt64(session.lockRequestCount)),
           label: session.label
@@ -37,7 +37,7 @@ extension ReplicatedState {
     Reply.inspection(.sessions(list)).encode(into: &output)
   }
 
-  /// How many keys live as long as a lease or session.
+  /// Returns the number of keys attached to a lease or session.
   private func keyCount(of id: UInt64) -> UInt64 {
     let start = MVCCStore.attachmentKey(id)
     let end = KeyRange(prefix: start).end
@@ -45,16 +45,23 @@ extension ReplicatedState {
   }
 
   private func describe(_ lease: LeaseRecord) -> LeaseInfo {
-    let left = lease.isEnding ? 0 : remaining(lease.deadline)
-    return lifetime(lease.id, lease.ttl, left, owner: lease.owner)
+    let remainingTTL = lease.isTerminating ? 0 : remainingMilliseconds(lease.deadline)
+    return makeLeaseInfo(lease.id, lease.ttl, remainingTTL, owner: lease.owner)
   }
 
-  /// A lease, or a session, which owns itself, as what keys live as long as.
-  private func lifetime(_ id: UInt64, _ ttl: UInt64, _ left: UInt64, owner: UInt64) -> LeaseInfo {
+  /// Creates the `LeaseInfo` for a lease or session.
+  ///
+  /// A session is reported as its own owner.
+  private func makeLeaseInfo(
+    _ id: UInt64,
+    _ ttl: UInt64,
+    _ remainingTTL: UInt64,
+    owner: UInt64
+  ) -> LeaseInfo {
     LeaseInfo(
       id: id,
       ttl: ttl / 1_000_000,
-      remaining: left,
+      remaining: remainingTTL,
       owner: SessionID(owner),
       keyCount: keyCount(of: id)
     )
@@ -62,12 +69,12 @@ extension ReplicatedState {
 
   func listLeases(after id: UInt64, _ limit: UInt32, into output: inout [UInt8]) {
     var list: [LeaseInfo] = []
-    let limit = min(Int(limit), limits.listed)
-    var last = id
-    while list.count < limit, let slot = leases.firstUsed(after: last),
+    let limit = min(Int(limit), limits.maxListItems)
+    var lastID = id
+    while list.count < limit, let slot = leases.firstUsed(after: lastID),
       let lease = leases[UInt32(slot)]
     {
-      last = lease.id
+      lastID = lease.id
       list.append(describe(lease))
     }
     Reply.inspection(.leases(list)).encode(into: &output)
@@ -84,14 +91,14 @@ extension ReplicatedState {
     guard
       let info = lease
         ?? session.map({
-          lifetime($0.id, $0.ttl, remaining($0.deadline), owner: $0.id)
+          makeLeaseInfo($0.id, $0.ttl, remainingMilliseconds($0.deadline), owner: $0.id)
         })
     else {
       throw Failure(.leaseNotFound, detail: id)
     }
     var keys: [[UInt8]] = []
     var byteCount = 0
-    let limit = min(Int(limit), limits.listed)
+    let limit = min(Int(limit), limits.maxListItems)
     let end = KeyRange(prefix: MVCCStore.attachmentKey(id)).end
     let start = MVCCStore.attachmentKey(id, firstKey)
     keyspace.attachments.visit(from: start.span, to: end) { record in
@@ -105,7 +112,7 @@ extension ReplicatedState {
 
   func listLocks(from name: [UInt8], _ limit: UInt32, into output: inout [UInt8]) {
     var list: [LockSummary] = []
-    let limit = min(Int(limit), limits.listed)
+    let limit = min(Int(limit), limits.maxListItems)
     locks.names.visit(from: name.span, to: nil) { record in
       guard list.count < limit else { return false }
       guard let lock = locks.locks[UInt32(record.created)] else { return true }
@@ -123,33 +130,33 @@ extension ReplicatedState {
 
   func describe(lock name: [UInt8], _ limit: UInt32, into output: inout [UInt8]) {
     let slot = locks.lock(named: name)
-    let lock = slot.flatMap { locks.locks[$0] } ?? LockRecord(name: name, total: 0)
-    let limit = min(Int(limit), limits.listed)
+    let lock = slot.flatMap { locks.locks[$0] } ?? LockRecord(name: name, totalPermits: 0)
+    let limit = min(Int(limit), limits.maxListItems)
     let info = LockInfo(
       counts: (UInt64(lock.holders.count), UInt64(lock.waiters.count)),
-      remainingLockDelay: remaining(lock.lockDelayDeadline),
+      remainingLockDelay: remainingMilliseconds(lock.lockDelayDeadline),
       holders: describe(lock.holders, limit),
       waiters: describe(lock.waiters, limit)
     )
     Reply.inspection(.lock(info)).encode(into: &output)
   }
 
-  private func describe(_ list: LockEntryList, _ limit: Int) -> [ClaimInfo] {
-    var infos: [ClaimInfo] = []
-    var part = list.first
-    while infos.count < limit, let current = locks.entries[part, orNone: LockTable.none] {
-      part = current.next
-      guard let claim = locks.lockRequests[current.claim] else { continue }
-      let (mode, taken, _) = current.mode.fields
-      var info = ClaimInfo()
-      info.session = SessionID(claim.session)
-      info.sequence = SequenceNumber(claim.sequence)
-      info.owner = claim.owner
-      info.token = claim.token
-      info.age = age(claim.since)
-      info.depth = mode == 2 ? taken : current.depth
+  private func describe(_ list: LockEntryList, _ limit: Int) -> [LockRequestInfo] {
+    var infos: [LockRequestInfo] = []
+    var entrySlot = list.first
+    while infos.count < limit, let current = locks.entries[entrySlot, orNone: LockTable.none] {
+      entrySlot = current.next
+      guard let request = locks.lockRequests[current.requestSlot] else { continue }
+      let (mode, permits, _) = current.mode.fields
+      var info = LockRequestInfo()
+      info.session = SessionID(request.session)
+      info.sequence = SequenceNumber(request.sequence)
+      info.owner = request.owner
+      info.token = request.token
+      info.age = age(request.startTime)
+      info.depth = mode == 2 ? permits : current.depth
       info.mode = mode
-      info.label = sessions[claim.sessionSlot]?.label ?? []
+      info.label = sessions[request.sessionSlot]?.label ?? []
       infos.append(info)
     }
     return infos

@@ -1,17 +1,18 @@
 import RoostWire
 
-/// Looking ahead in a batch: what its next puts will touch is brought near while earlier ones run.
+/// Prefetching of the records that upcoming puts will access.
 extension ReplicatedState {
-  /// Looks at some requests from `offset` on, and answers where the next look is due.
+  /// Prefetches the keys of the next few puts, starting at `offset`, and returns the offset at
+  /// which to prefetch again.
   ///
-  /// It changes nothing, so it may guess: bytes that only look like a put to a session cost a moment.
+  /// Requests aren't fully parsed, because a false match only wastes a prefetch.
   func prefetch(in payload: [UInt8], from offset: Int) -> Int {
     var keys = InlineArray<16, Range<Int>>(repeating: 0..<0)
     var count = 0
     var next = offset
     while count < RecordTree.prefetchWidth {
       guard let request = Self.nextRequest(in: payload, at: &next) else { break }
-      if let key = Self.keyOfPut(in: payload, request) {
+      if let key = Self.putKeyRange(in: payload, request) {
         keys[count] = key
         count += 1
       }
@@ -20,7 +21,7 @@ extension ReplicatedState {
     return max(next, offset + 1)
   }
 
-  /// Looks at the first operations of a transaction.
+  /// Prefetches the keys of the puts among a transaction's first operations.
   func prefetch(in operations: ArraySlice<Operation>) {
     guard operations.count > 1 else { return }
     var bytes: [UInt8] = []
@@ -35,14 +36,16 @@ extension ReplicatedState {
     keyspace.prefetch(keys, count: count, in: bytes)
   }
 
-  /// Where the key lies if the request is a put under a session.
-  private static func keyOfPut(in payload: [UInt8], _ request: Range<Int>) -> Range<Int>? {
+  /// Returns the byte range of the key, or `nil` if the request doesn't look like a session's put.
+  private static func putKeyRange(in payload: [UInt8], _ request: Range<Int>) -> Range<Int>? {
     guard request.count > 28 else { return nil }
-    var command = request.lowerBound + 24
-    if payload[command] == Request.credentialMark { command += Request.credentialByteCount }
-    guard request.upperBound - command > 4, payload[command] == 1 else { return nil }
-    let byteCount = Int(payload[command + 2]) | Int(payload[command + 3]) << 8
-    guard byteCount > 0, command + 4 + byteCount <= request.upperBound else { return nil }
-    return (command + 4)..<(command + 4 + byteCount)
+    var commandStart = request.lowerBound + 24
+    if payload[commandStart] == Request.credentialTag {
+      commandStart += Request.credentialByteCount
+    }
+    guard request.upperBound - commandStart > 4, payload[commandStart] == 1 else { return nil }
+    let byteCount = Int(payload[commandStart + 2]) | Int(payload[commandStart + 3]) << 8
+    guard byteCount > 0, commandStart + 4 + byteCount <= request.upperBound else { return nil }
+    return (commandStart + 4)..<(commandStart + 4 + byteCount)
   }
 }

@@ -1,52 +1,58 @@
 package import RoostBase
 package import RoostWire
 
-/// What the log means: keys with their history, sessions, leases, locks.
+/// The replicated state machine, which holds keys and their history, sessions, leases, and locks.
 ///
-/// The state is a value that the log alone decides: ``apply(_:at:time:into:)`` with the same entries gives
-/// the same replies, events and hash on every replica. It knows no clock and no dice; time is what the
-/// entries say. A copy costs next to nothing and stays as it was, so that a snapshot can be written from
-/// it while the original goes on.
+/// The state is a deterministic function of the log: calling ``apply(_:at:time:into:)`` with the
+/// same entries produces the same replies, events, and hash on every replica. It uses no randomness
+/// and takes the time from log entries. Copies are cheap and independent, so a snapshot can be
+/// written from a copy while the original keeps applying entries.
 ///
-/// It leaves to others when entries are made, to whom replies go, and which node answers a read.
+/// The caller is responsible for proposing entries, routing replies, and deciding which node serves
+/// a read.
 package struct ReplicatedState: Sendable {
   var limits: StateLimits
-  /// Raised by every restore from a backup; ids of an earlier epoch name nothing.
+  /// A counter that increases with each restore from a backup, invalidating all earlier IDs.
   var epoch: UInt64
 
   var keyspace = MVCCStore()
   var sessions: SlotTable<Session>
   var leases: LeaseTable
   var locks: LockTable
-  /// Bytes of replies that all sessions store.
+  /// The total size in bytes of the cached replies across all sessions.
   var storedReplyBytes = 0
   var replyCache = ReplyCache()
   var timers = TimerHeap()
-  /// The cluster time of the newest entry.
+  /// The cluster time of the last applied entry.
   package internal(set) var time = ClusterTime.zero
-  /// Where cluster time stands by this node's clock, as its owner sets it.
+  /// This node's estimate of the current cluster time, set by the caller.
   ///
-  /// Lists tell ages and what is left by it, so that they don't stand still while nothing is written. Nothing is decided by it.
-  package var presentTime = ClusterTime.zero
-  /// The newest entry that was applied.
+  /// Listings use it to keep ages and remaining TTLs current while the log is idle. It must not
+  /// affect how entries are applied.
+  package var estimatedTime = ClusterTime.zero
+  /// The index of the last applied entry.
   package internal(set) var appliedIndex = LogIndex.zero
-  /// The log's level: commands of a later one are not known, whatever this program could do.
+  /// The cluster's feature level.
+  ///
+  /// Commands from a higher level are rejected even if this binary supports them.
   package internal(set) var level = FeatureLevel.first
-  /// Whether the level stays, so that members may go back to an older program.
+  /// Whether the feature level is pinned so that members can be downgraded.
   package internal(set) var isLevelHeld = false
-  /// What this program speaks; whoever restores a state sets it again.
+  /// The features that this binary supports, which the caller must set again after a restore.
   package var features = Features.current
-  /// Who may do what.
+  /// The users and their permissions.
   var users = UserTable()
-  /// The application's own state machine, if this program has one.
+  /// The application's state machine, if this binary has one.
   package var machine: (any ReplicatedMachine)?
-  /// A running hash over all that was ever answered.
-  var transcript: UInt64 = 0
-  /// What may still be cleared away or granted before the rest has to wait for another entry; it is set anew
-  /// for each command and for what is due.
+  /// A running hash of all replies, events, and user changes.
+  var outputHash: UInt64 = 0
+  /// The remaining budget for cleanup and lock grants, after which work is deferred to a later
+  /// entry.
+  ///
+  /// The budget is reset for each command and before timers are processed.
   var stepsLeft = 0
   private let addressOnlyMarker = AddressOnlyMarker()
-  /// A deletion of a whole range that has begun; nothing else happens before it is done.
+  /// The range deletion in progress, which must complete before any other request runs.
   var deletion: RangeDeletion?
   #if INJECTED_BUGS
   var injectedBug: StateBug?
@@ -60,56 +66,58 @@ package struct ReplicatedState: Sendable {
     locks = LockTable(epoch: epoch)
   }
 
-  /// The newest revision of the keyspace.
+  /// The latest revision of the keyspace.
   package var revision: Revision { Revision(keyspace.revision) }
 
-  /// The lowest revision that can still be read.
-  package var oldestRevision: Revision { Revision(keyspace.oldest) }
+  /// The oldest revision that can still be read.
+  package var oldestRevision: Revision { Revision(keyspace.oldestRevision) }
 
   /// A hash of the state, equal on all replicas that have applied the same entries.
   package var stateHash: UInt64 {
-    var hash = StateHash.mix(keyspace.hash ^ StateHash.mix(transcript))
-    for number in [keyspace.revision, keyspace.oldest, time.rawValue, appliedIndex.rawValue] {
-      hash = StateHash.mix(hash ^ number)
+    var hash = StateHash.mix(keyspace.hash ^ StateHash.mix(outputHash))
+    for field in [keyspace.revision, keyspace.oldestRevision, time.rawValue, appliedIndex.rawValue]
+    {
+      hash = StateHash.mix(hash ^ field)
     }
-    if keyspace.compacted > 0 { hash = StateHash.mix(hash ^ keyspace.compacted) }
+    if keyspace.compactedRevision > 0 { hash = StateHash.mix(hash ^ keyspace.compactedRevision) }
     guard level != .first || isLevelHeld else { return hash }
     return StateHash.mix(hash ^ UInt64(level.rawValue) << 1 ^ (isLevelHeld ? 1 : 0))
   }
 
-  /// Takes over the log's level from the entry that is applied next.
+  /// Adopts the feature level from the entry that is about to be applied.
   package mutating func applyLevelChange(_ change: LevelChange) {
     level = change.level
     isLevelHeld = change.isHeld
   }
 
-  /// When the next entry for time is due: something ends then, though no request comes.
+  /// The time at which the leader must append an entry to trigger expiration or cleanup, even if
+  /// there are no requests.
   package var nextDeadline: ClusterTime? {
     var earliest = timers.first?.time
     if let expiry = replyCache.nextDeadline { earliest = min(earliest ?? expiry, expiry) }
-    if hasTooMuchHistory { earliest = min(earliest ?? .max, time.rawValue) }
+    if isHistoryOverLimit { earliest = min(earliest ?? .max, time.rawValue) }
     return earliest.map { ClusterTime($0) }
   }
 
-  /// Applies a committed entry: a batch of requests, or nothing but its time.
+  /// Applies a committed entry, which contains a timestamp and zero or more requests.
   ///
-  /// Every request gets exactly one reply, in order. Bytes that follow no request's format get a reply
-  /// that says so, on every replica alike.
+  /// Every request gets exactly one reply, in order. A malformed request gets the same error on
+  /// every replica.
   ///
   /// - Parameters:
-  ///   - payload: Requests, each behind its length, as `RequestBatch` writes them.
-  ///   - index: The entry's place; greater than that of every entry before.
-  ///   - stamp: The entry's time; one that is older than the newest counts as the newest.
-  ///   - output: Where replies and events are appended.
+  ///   - payload: Length-prefixed requests, as encoded by `RequestBatch`.
+  ///   - index: The entry's log index, which must be greater than the applied index.
+  ///   - timestamp: The entry's time, which is clamped so that cluster time never decreases.
+  ///   - output: The buffers to append replies and events to.
   package mutating func apply(
     _ payload: [UInt8],
     at index: LogIndex,
-    time stamp: ClusterTime,
+    time timestamp: ClusterTime,
     into output: inout AppliedOutput
   ) {
-    var entry = begin(payload, at: index, time: stamp, into: &output)
+    var entry = begin(payload, at: index, time: timestamp, into: &output)
     let isDone = resume(with: &entry, steps: .max, into: &output)
-    precondition(isDone, "with enough steps an entry is applied in one go")
+    precondition(isDone, "entry did not finish applying despite an unlimited step budget")
   }
 
   static func nextRequest(in payload: [UInt8], at offset: inout Int) -> Range<Int>? {
@@ -121,7 +129,7 @@ package struct ReplicatedState: Sendable {
     return start..<offset
   }
 
-  mutating func updateTranscript(
+  mutating func updateOutputHash(
     _ output: AppliedOutput,
     repliesFrom replyStart: Int,
     eventsFrom eventStart: Int
@@ -131,41 +139,47 @@ package struct ReplicatedState: Sendable {
     }
     let replies = output.replyBytes.span.extracting(droppingFirst: replyStart)
     let events = output.eventBytes.span.extracting(droppingFirst: eventStart)
-    let sums = UInt64(CRC32C(of: replies).value) | UInt64(CRC32C(of: events).value) << 32
-    transcript = StateHash.mix(transcript ^ sums)
+    let checksums = UInt64(CRC32C(of: replies).value) | UInt64(CRC32C(of: events).value) << 32
+    outputHash = StateHash.mix(outputHash ^ checksums)
   }
 
-  /// Bytes of values that an entry which writes nothing gives back to the system: that takes time too.
+  /// The minimum number of value bytes that history compaction may free per entry.
+  ///
+  /// Compaction has a byte budget because returning memory to the system takes time.
   static let minCompactionBytes = 1 << 20
 
-  /// Forgets changes that nothing keeps any more, a bounded number at a time.
+  /// Discards changes that are outside the retention limits, up to the given step and byte budgets.
   ///
-  /// Those from `end` on are the entry's own, which watches have not been told yet: they stay.
+  /// Changes at or after `end` belong to the current entry. They are kept because watchers haven't
+  /// received them yet.
   mutating func compactHistory(before end: UInt64, steps: Int, byteCount: Int) {
     var bytesLeft = byteCount
     for _ in 0..<steps {
-      guard keyspace.changes.first < end, bytesLeft > 0 else { return }
-      let (revision, time) = keyspace.changes.revisionAndTime(of: keyspace.changes.first)
-      guard isCompactable(changeOf: revision, at: time) else { return }
+      guard keyspace.changes.firstPosition < end, bytesLeft > 0 else { return }
+      let (revision, time) = keyspace.changes.revisionAndTime(of: keyspace.changes.firstPosition)
+      guard isCompactable(revision: revision, at: time) else { return }
       bytesLeft -= keyspace.discardOldestChange()
     }
   }
 
-  private func isCompactable(changeOf revision: UInt64, at moment: UInt64) -> Bool {
-    guard revision > keyspace.oldest, keyspace.historyBytes <= historyByteLimit else { return true }
+  private func isCompactable(revision: UInt64, at changeTime: UInt64) -> Bool {
+    guard revision > keyspace.oldestRevision, keyspace.historyBytes <= historyByteLimit else {
+      return true
+    }
     guard keyspace.revision - revision >= limits.historyRevisions else { return false }
-    return time.rawValue - min(time.rawValue, moment) > limits.historyAge
+    return time.rawValue - min(time.rawValue, changeTime) > limits.historyAge
   }
 
-  /// What history may cost at most: whoever overwrites large values must not fill the node.
+  /// The maximum size of the history, which keeps overwrites of large values from exhausting
+  /// memory.
   private var historyByteLimit: UInt64 { max(limits.historyBytes, keyspace.liveBytes / 10) }
 
-  /// Whether history costs more than it may, so that every entry forgets some of it.
-  package var hasTooMuchHistory: Bool { keyspace.historyBytes > historyByteLimit }
+  /// Whether the history exceeds its size limit, in which case every entry compacts part of it.
+  package var isHistoryOverLimit: Bool { keyspace.historyBytes > historyByteLimit }
 }
 
 extension AppliedOutput {
-  /// Appends a failure as the reply, or as the part of it that is being written.
+  /// Appends an error to the current reply.
   mutating func fail(_ code: ErrorCode, detail: UInt64 = 0) {
     Failure(code, detail: detail).encode(into: &replyBytes)
   }
@@ -174,9 +188,9 @@ extension AppliedOutput {
 }
 
 extension ReplicatedState: Hashable {
-  /// Two states are taken for equal when their hashes are; a full comparison would walk all keys.
-  package static func == (left: ReplicatedState, right: ReplicatedState) -> Bool {
-    left.stateHash == right.stateHash
+  /// Compares two states by hash, because a full comparison would scan every key.
+  package static func == (lhs: ReplicatedState, rhs: ReplicatedState) -> Bool {
+    lhs.stateHash == rhs.stateHash
   }
 
   package func hash(into hasher: inout Hasher) { hasher.combine(stateHash) }

@@ -1,22 +1,22 @@
 import RoostBase
 
-/// What can lie in a ``SlotTable``.
+/// A type that can be stored in a ``SlotTable``.
 protocol SlotElement: Sendable {}
 
 extension SlotElement {
-  /// Lets `body` change this where it lies, also behind an optional.
-  mutating func change<Result>(_ body: (inout Self) -> Result) -> Result { body(&self) }
+  /// Mutates the value in place, which lets callers use optional chaining without a copy.
+  mutating func modify<Result>(_ body: (inout Self) -> Result) -> Result { body(&self) }
 }
 
-/// Objects under ids that are never used twice, found without a search.
+/// A generational slot map with O(1) lookup and IDs that are never reused.
 ///
-/// An id is an epoch, the generation of a slot, the slot and the kind of object. Every end of an object
-/// raises its slot's generation, so that an old id finds nothing; a slot whose generations are used up is
-/// left empty for ever. A restore from a backup raises the epoch, and with it leaves all old ids behind.
+/// Removing an element increments its slot's generation, so stale IDs no longer resolve. A slot
+/// that runs out of generations is retired permanently. Restoring from a backup increments the
+/// epoch, which invalidates all earlier IDs. An ID has this layout:
 ///
 ///     bits    field
 ///     63..56  epoch
-///     55..25  generation, from 1
+///     55..25  generation, starting at 1
 ///     24..1   slot
 ///     0       kind
 struct SlotTable<Element: SlotElement>: Sendable {
@@ -33,8 +33,8 @@ struct SlotTable<Element: SlotElement>: Sendable {
   private let kind: UInt64
   private let epoch: UInt64
   private var slots = ChunkedArray<Slot>()
-  /// A bit for each slot that is in use, 64 a word.
-  private var used = ChunkedArray<UInt64>()
+  /// A bitmap of the occupied slots.
+  private var usedBitmap = ChunkedArray<UInt64>()
   private var firstFree = SlotTable.none
   private(set) var count = 0
 
@@ -43,47 +43,46 @@ struct SlotTable<Element: SlotElement>: Sendable {
     self.epoch = epoch & 0xFF
   }
 
-  /// How many slots there are, used or not; ids of a list go through them in order.
+  /// The total number of slots, including free ones.
   var slotCount: Int { slots.count }
 
-  /// The first slot from `slot` on that is in use.
+  /// Returns the first occupied slot at or after `slot`, or `nil` if there is none.
   func firstUsed(from slot: Int) -> Int? {
     var word = slot >> 6
-    guard word < used.count else { return nil }
-    var bits = used[word] & (UInt64.max << UInt64(slot & 63))
+    guard word < usedBitmap.count else { return nil }
+    var bits = usedBitmap[word] & (UInt64.max << UInt64(slot & 63))
     while bits == 0 {
       word += 1
-      guard word < used.count else { return nil }
-      bits = used[word]
+      guard word < usedBitmap.count else { return nil }
+      bits = usedBitmap[word]
     }
     return word << 6 + bits.trailingZeroBitCount
   }
 
   private mutating func mark(_ slot: Int, isUsed: Bool) {
     let bit = UInt64(1) << UInt64(slot & 63)
-    used.update(slot >> 6) { word in
+    usedBitmap.update(slot >> 6) { word in
       if isUsed { word |= bit } else { word &= ~bit }
     }
   }
 
-  /// Adds a slot behind the last.
   private mutating func append(_ slot: Slot) {
-    if slots.count & 63 == 0 { used.append(0) }
+    if slots.count & 63 == 0 { usedBitmap.append(0) }
     slots.append(slot)
     if slot.element != nil { mark(slots.count - 1, isUsed: true) }
   }
 
-  /// Whether one more object has room.
+  /// Whether another element can be inserted.
   var hasCapacity: Bool { firstFree != Self.none || slots.count < Self.slotLimit }
 
-  /// The slot that `id` names, if its object still lives.
+  /// Returns the slot for `id`, or `nil` if the element doesn't exist.
   func slot(of id: UInt64) -> UInt32? {
     let slot = id >> 1 & 0xFF_FFFF
     guard slot < slots.count, id == self.id(ofSlot: UInt32(slot)) else { return nil }
     return slots.withElement(Int(slot)) { $0.element != nil } ? UInt32(slot) : nil
   }
 
-  /// The id of the object that is, or would be next, in `slot`.
+  /// Returns the ID of the element in `slot`, or the ID its next element will get if it is free.
   func id(ofSlot slot: UInt32) -> UInt64 {
     let generation = UInt64(slots.withElement(Int(slot)) { $0.generation })
     return epoch << 56 | generation << 25 | UInt64(slot) << 1 | kind
@@ -91,29 +90,29 @@ struct SlotTable<Element: SlotElement>: Sendable {
 
   subscript(slot: UInt32) -> Element? { slots[Int(slot)].element }
 
-  /// Reads the object in `slot` where it lies; there must be one.
+  /// Calls `body` with the element in `slot`, which must be occupied.
   func withElement<Result>(_ slot: UInt32, _ body: (borrowing Element) -> Result) -> Result {
     slots.withElement(Int(slot)) { slot in
-      guard let element = slot.element else { preconditionFailure("the slot is in use") }
+      guard let element = slot.element else { preconditionFailure("slot is empty") }
       return body(element)
     }
   }
 
-  /// Changes the object in `slot` where it lies.
+  /// Mutates the element in `slot` in place, or returns `nil` if the slot is free.
   mutating func update<Result>(_ slot: UInt32, _ body: (inout Element) -> Result) -> Result? {
-    slots.update(Int(slot)) { $0.element?.change(body) }
+    slots.update(Int(slot)) { $0.element?.modify(body) }
   }
 
-  /// Gives a new object a slot; `make` is told the id that it will have.
-  mutating func insert(_ make: (UInt64) -> Element) -> UInt32 {
-    precondition(hasCapacity, "there is room for one more")
+  /// Inserts the element that `makeElement` creates for a new ID, and returns its slot.
+  mutating func insert(_ makeElement: (UInt64) -> Element) -> UInt32 {
+    precondition(hasCapacity, "slot table is full")
     count += 1
     if firstFree == Self.none {
       append(Slot())
       firstFree = UInt32(slots.count - 1)
     }
     let slot = firstFree
-    let element = make(id(ofSlot: slot))
+    let element = makeElement(id(ofSlot: slot))
     firstFree = slots.update(Int(slot)) { slot in
       slot.element = element
       return slot.nextFree
@@ -122,27 +121,27 @@ struct SlotTable<Element: SlotElement>: Sendable {
     return slot
   }
 
-  /// Ends the object in `slot`.
+  /// Removes and returns the element in `slot`, invalidating its ID.
   @discardableResult
   mutating func remove(_ slot: UInt32) -> Element? {
-    let free = firstFree
-    let (element, isUsedUp) = slots.update(Int(slot)) { slot in
+    let freeListHead = firstFree
+    let (element, isRetired) = slots.update(Int(slot)) { slot in
       let element = slot.element.take()
       guard element != nil else { return (element, true) }
       slot.generation += 1
-      slot.nextFree = free
+      slot.nextFree = freeListHead
       return (element, slot.generation == Self.generationLimit)
     }
     guard element != nil else { return nil }
     count -= 1
     mark(Int(slot), isUsed: false)
-    if !isUsedUp { firstFree = slot }
+    if !isRetired { firstFree = slot }
     return element
   }
 }
 
 extension SlotTable where Element: SnapshotElement {
-  /// Appends a slot, or, for the index behind the last, where the free slots begin.
+  /// Encodes the slot at `index`, or the head of the free list if `index` is past the last slot.
   func encodeSlot(_ index: Int, into output: inout [UInt8]) {
     guard index < slots.count else {
       output.append(2)
@@ -156,12 +155,12 @@ extension SlotTable where Element: SnapshotElement {
     }
   }
 
-  /// Adds what ``encodeSlot(_:into:)`` wrote.
+  /// Restores one item written by ``encodeSlot(_:into:)``.
   mutating func restoreSlot(decoding input: inout Span<UInt8>) throws(WireError) {
     let kind = try input.read(UInt8.self)
     guard kind < 2 else {
       firstFree = try input.read()
-      return try checkFreeSlots()
+      return try validateFreeList()
     }
     var slot = Slot()
     slot.generation = try input.read()
@@ -170,19 +169,19 @@ extension SlotTable where Element: SnapshotElement {
       slot.element = try Element(decoding: &input)
       count += 1
     }
-    guard slots.count < Self.slotLimit else { throw .invalid("number of slots") }
+    guard slots.count < Self.slotLimit else { throw .invalid("slot count") }
     append(slot)
   }
 
-  /// Refuses a list of free slots that leads astray.
-  private func checkFreeSlots() throws(WireError) {
+  /// Throws if the free list contains a cycle, an occupied slot, or an out-of-range index.
+  private func validateFreeList() throws(WireError) {
     var slot = firstFree
-    var seen = 0
+    var visitedCount = 0
     while slot != Self.none {
-      guard slot < slots.count, slots[Int(slot)].element == nil, seen < slots.count else {
-        throw .invalid("free slots")
+      guard slot < slots.count, slots[Int(slot)].element == nil, visitedCount < slots.count else {
+        throw .invalid("slot free list")
       }
-      seen += 1
+      visitedCount += 1
       slot = slots[Int(slot)].nextFree
     }
   }

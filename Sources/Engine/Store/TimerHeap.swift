@@ -1,12 +1,12 @@
 import RoostBase
 
-/// When something has to happen, and to what.
+/// A scheduled action on a session, lease, lock, or lock request.
 struct Timer: Comparable, Sendable {
-  /// What a timer is for; the order decides among those due at one moment.
+  /// The action to perform, whose raw value orders timers that are due at the same time.
   enum Kind: UInt8, Sendable {
-    case sessionEnd = 0
-    case leaseEnd = 1
-    case claimDeadline = 2
+    case sessionExpiry = 0
+    case leaseExpiry = 1
+    case lockWaitTimeout = 2
     case lockDelay = 3
     case sessionReap = 4
     case leaseReap = 5
@@ -17,16 +17,15 @@ struct Timer: Comparable, Sendable {
   let kind: Kind
   let id: UInt64
 
-  static func < (left: Timer, right: Timer) -> Bool {
-    (left.time, left.kind.rawValue, left.id) < (right.time, right.kind.rawValue, right.id)
+  static func < (lhs: Timer, rhs: Timer) -> Bool {
+    (lhs.time, lhs.kind.rawValue, lhs.id) < (rhs.time, rhs.kind.rawValue, rhs.id)
   }
 }
 
-/// All that waits for its time, the earliest first.
+/// A binary min-heap of timers, backed by a chunked array so that copies are cheap.
 ///
-/// A deadline that is put off keeps its timer; when that comes up it is seen to be early and is put back
-/// with the right time. So a renewal costs a store, not a search, and each object has one timer.
-/// A binary heap in pieces, so that copies stay cheap.
+/// Extending a deadline doesn't touch the heap. Instead, the timer is rescheduled when it reaches
+/// the top. Renewals therefore need no heap search, and each object has only one timer.
 typealias TimerHeap = Heap<ChunkedArray<Timer>>
 
 extension ChunkedArray: HeapStorage {}

@@ -1,6 +1,6 @@
 #include "page.h"
 
-// Clang knows it in every C; only its name as a warning differs between versions.
+// Clang supports #embed in every C dialect, but the extension warning's name varies by version.
 #pragma clang diagnostic push
 #pragma clang diagnostic ignored "-Wunknown-warning-option"
 #pragma clang diagnostic ignored "-Wc23-extensions"

@@ -2,9 +2,10 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// Users, as far as etcd's clients deal with them: they show a name and a password, and send what they get with each call.
+/// Implements `Authenticate`, which exchanges a user name and password for an auth token.
 ///
-/// The password is a token of Roost, and what they get is the same token.
+/// The password is a Roost token. The response returns that same token, and the client attaches it
+/// to later calls.
 struct AuthenticateCall: EtcdCall {
   private var name: [UInt8] = []
   private var token: [UInt8] = []
@@ -13,19 +14,19 @@ struct AuthenticateCall: EtcdCall {
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    (name, token) = try EtcdError.reading(message) { (input) throws(WireError) in
-      var texts: (name: [UInt8], token: [UInt8]) = ([], [])
-      while let (number, wire) = try input.readField() {
-        switch number {
-        case 1: texts.name = try input.readFieldBytes(wire)
-        case 2: texts.token = try input.readFieldBytes(wire)
-        default: try input.skip(wire)
+    (name, token) = try EtcdError.decoding(message) { (input) throws(WireError) in
+      var fields: (name: [UInt8], token: [UInt8]) = ([], [])
+      while let (fieldNumber, wireType) = try input.readTag() {
+        switch fieldNumber {
+        case 1: fields.name = try input.readFieldBytes(wireType)
+        case 2: fields.token = try input.readFieldBytes(wireType)
+        default: try input.skip(wireType)
         }
       }
-      return texts
+      return fields
     }
     turn.output.credential = Credential(token: token.span)
-    turn.submit(.me)
+    turn.submit(.currentUser)
   }
 
   func handleReply(
@@ -33,11 +34,11 @@ struct AuthenticateCall: EtcdCall {
     to step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    guard case .inspection(.users(let areChecked, let users)) = try Reply(reply) else {
+    guard case .inspection(.users(let isAuthEnabled, let users)) = try Reply(reply) else {
       throw .unexpectedReply
     }
     guard let user = users.first else {
-      throw areChecked ? .authenticationFailed : .authenticationNotEnabled
+      throw isAuthEnabled ? .authenticationFailed : .authenticationNotEnabled
     }
     guard name.isEmpty || name == user.name else { throw .authenticationFailed }
     let header = turn.header()
@@ -49,17 +50,17 @@ struct AuthenticateCall: EtcdCall {
 }
 
 extension ClusterCalls {
-  /// Whether rights are checked.
-  static let authentication = UnaryCall { (_, turn) throws(EtcdError) in
-    turn.submit(.me)
-  } answer: { (reply, turn) throws(EtcdError) in
-    guard case .inspection(.users(let areChecked, _)) = try Reply(reply) else {
+  /// Implements `AuthStatus`, which reports whether authentication is enabled.
+  static let authStatus = UnaryCall { (_, turn) throws(EtcdError) in
+    turn.submit(.currentUser)
+  } onReply: { (reply, turn) throws(EtcdError) in
+    guard case .inspection(.users(let isAuthEnabled, _)) = try Reply(reply) else {
       throw .unexpectedReply
     }
     let header = turn.header()
     turn.respond { output in
       header.encode(into: &output)
-      output.append(field: 2, areChecked)
+      output.append(field: 2, isAuthEnabled)
     }
   }
 }

@@ -1,41 +1,42 @@
 import RoostBase
 
-/// One call of etcd's API, from its first message until its response is complete.
+/// The state machine for a single etcd RPC, from its first message to the end of its response.
 ///
-/// It asks the node what it must know and hears the replies; it may ask again because of a reply. What it throws ends the call.
+/// A call submits native requests and handles their replies, which may trigger further requests.
+/// Throwing an error fails the RPC.
 protocol EtcdCall: Sendable {
-  /// The client has said everything.
-  mutating func finish(_ turn: inout EtcdTurn)
+  /// Handles the end of the client's request stream.
+  mutating func handleEndOfStream(_ turn: inout EtcdTurn)
 
-  /// When the call wants to be woken though nothing has come.
-  var wakesAt: Instant { get }
+  /// The time at which the call's timer fires, or `distantFuture` if no timer is set.
+  var timerDeadline: Instant { get }
 
-  /// Takes note that ``wakesAt`` has come.
-  mutating func wake(_ turn: inout EtcdTurn)
+  /// Runs the call's scheduled work once ``timerDeadline`` has passed.
+  mutating func handleTimer(_ turn: inout EtcdTurn)
 
-  /// The client wants no answer any more: what was begun for it ends.
-  mutating func abandon(_ turn: inout EtcdTurn)
+  /// Releases the call's resources, such as watches, after it is canceled or fails.
+  mutating func cancel(_ turn: inout EtcdTurn)
 
-  /// What it holds in memory.
+  /// The number of bytes that the call is buffering.
   var heldByteCount: Int { get }
 
-  /// Takes a message of the client.
+  /// Handles a request message from the client.
   mutating func handle(
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError)
 
-  /// Takes the reply to what was asked as `step`.
+  /// Handles the reply to the native request that was submitted with `step`.
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError)
 
-  /// Takes news of one of its watches.
+  /// Handles an event from one of the call's watches.
   mutating func handleEvent(
-    _ news: EncodedWatchEvent,
-    of watch: UInt32,
+    _ event: EncodedWatchEvent,
+    for watch: UInt32,
     _ turn: inout EtcdTurn
   ) throws(EtcdError)
 }
@@ -48,14 +49,14 @@ extension EtcdCall {
   ) throws(EtcdError) {}
 
   mutating func handleEvent(
-    _ news: EncodedWatchEvent,
-    of watch: UInt32,
+    _ event: EncodedWatchEvent,
+    for watch: UInt32,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {}
 
-  mutating func finish(_ turn: inout EtcdTurn) {}
-  var wakesAt: Instant { .distantFuture }
-  mutating func wake(_ turn: inout EtcdTurn) {}
-  mutating func abandon(_ turn: inout EtcdTurn) {}
+  mutating func handleEndOfStream(_ turn: inout EtcdTurn) {}
+  var timerDeadline: Instant { .distantFuture }
+  mutating func handleTimer(_ turn: inout EtcdTurn) {}
+  mutating func cancel(_ turn: inout EtcdTurn) {}
   var heldByteCount: Int { 0 }
 }

@@ -2,43 +2,43 @@ package import RoostBase
 package import RoostCodec
 package import RoostWire
 
-/// What a call says to its client.
+/// Output from a call for the transport to send to the client.
 package enum EtcdResponse: Equatable, Sendable {
-  /// A message behind gRPC's prefix.
+  /// One message of a streaming response, including the gRPC length prefix.
   case message(call: UInt64, [UInt8])
-  /// The one message of a call that has ended well with it.
+  /// A unary response message, which also completes the call successfully.
   case response(call: UInt64, [UInt8])
-  /// Nothing more comes; without a failure all went well.
+  /// The end of the call, with a `nil` error on success.
   case end(call: UInt64, EtcdError?)
-  /// So many bytes of events of watches have been told by what stands before.
+  /// A flow-control marker for the number of watch event bytes that the preceding messages cover.
   case eventsSent(byteCount: Int)
 }
 
-/// The calls of one connection that are under way, whatever protocol they came by.
+/// The in-flight etcd calls of a gRPC connection or JSON gateway request.
 package struct EtcdCalls: Sendable {
-  /// How long a request without a deadline is repeated while there is no leader, and the longest that any is.
+  /// The retry timeout for calls that don't specify their own timeout.
   private static let retryTimeout = Duration.seconds(10)
   private static let maxRetryTimeout = Duration.seconds(30)
-  /// How long the cluster may be without a leader before calls end that want one: three election timeouts.
+  /// The time without a leader (three election timeouts) after which calls that require one fail.
   private static let leaderlessTimeout = Duration.milliseconds(1800)
-  /// How often calls that want a leader are looked at.
+  /// The interval between leader checks while any call requires a leader.
   private static let leaderCheckInterval = Duration.milliseconds(500)
 
   private struct ActiveCall: Sendable {
     var call: any EtcdCall
     let retryTimeout: Duration
     let needsLeader: Bool
-    /// For whom it asks; nil: for whom the connection itself has shown.
+    /// The per-call credential, or `nil` to use the connection's credential.
     let credential: Credential?
-    /// The client may send more than one message.
+    /// Whether the client may send more than one message.
     let isClientStreaming: Bool
     var hasMessage = false
     var heldByteCount = 0
 
-    var isComplete: Bool { hasMessage && !isClientStreaming }
+    var isRequestComplete: Bool { hasMessage && !isClientStreaming }
   }
 
-  private var running: [UInt64: ActiveCall] = [:]
+  private var activeCalls: [UInt64: ActiveCall] = [:]
   private var responses: [EtcdResponse] = []
   private var identities = WriteIdentities(label: "etcd client")
   private var leaderlessSince: Instant?
@@ -47,30 +47,30 @@ package struct EtcdCalls: Sendable {
 
   package init() {}
 
-  package var count: Int { running.count }
+  package var count: Int { activeCalls.count }
 
-  package func has(_ number: UInt64) -> Bool { running[number] != nil }
+  package func contains(_ callID: UInt64) -> Bool { activeCalls[callID] != nil }
 
-  /// Takes what is to be said, in its order.
+  /// Removes and returns the queued responses in the order they must be sent.
   package mutating func takeResponses() -> [EtcdResponse] {
     guard !responses.isEmpty else { return [] }
     defer { responses = [] }
     return responses
   }
 
-  // MARK: What clients do
+  // MARK: Client input
 
-  /// Begins a call.
+  /// Starts a call.
   ///
   /// - Parameters:
-  ///   - number: Names the call; no other of the connection had it.
-  ///   - method: What is called.
-  ///   - credential: What the call has shown, if the client did not leave that to the connection.
-  ///   - timeout: How long the client will wait, if it said so.
-  ///   - needsLeader: The call ends when the cluster has had no leader for a while.
-  ///   - now: The moment of the turn.
+  ///   - callID: An ID that no other call on this connection has used.
+  ///   - method: The RPC method.
+  ///   - credential: The per-call credential, or `nil` to use the connection's credential.
+  ///   - timeout: The client's timeout, if it specified one.
+  ///   - needsLeader: Whether to fail the call after `leaderlessTimeout` without a leader.
+  ///   - now: The current time.
   package mutating func begin(
-    _ number: UInt64,
+    _ callID: UInt64,
     _ method: EtcdMethod,
     for credential: Credential?,
     timeout: Duration? = nil,
@@ -78,7 +78,7 @@ package struct EtcdCalls: Sendable {
     now: Instant
   ) {
     let retryTimeout = min(timeout ?? Self.retryTimeout, Self.maxRetryTimeout)
-    running[number] = ActiveCall(
+    activeCalls[callID] = ActiveCall(
       call: method.call,
       retryTimeout: retryTimeout,
       needsLeader: needsLeader,
@@ -88,175 +88,179 @@ package struct EtcdCalls: Sendable {
     if needsLeader { nextDeadline = min(nextDeadline, now.advanced(by: Self.leaderCheckInterval)) }
   }
 
-  /// Takes a message of the client.
+  /// Delivers a request message to a call, ignoring extra messages unless it is client-streaming.
   package mutating func handle(
     message: borrowing Span<UInt8>,
-    of number: UInt64,
+    for callID: UInt64,
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    withCall(on: number, &context, &output) { (current, turn) throws(EtcdError) in
-      guard current.isClientStreaming || !current.hasMessage else { return }
-      current.hasMessage = true
-      try current.call.handle(message: message, &turn)
+    withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
+      guard activeCall.isClientStreaming || !activeCall.hasMessage else { return }
+      activeCall.hasMessage = true
+      try activeCall.call.handle(message: message, &turn)
     }
   }
 
-  /// The client has said everything.
+  /// Handles the end of a call's request stream.
   package mutating func finish(
-    _ number: UInt64,
+    _ callID: UInt64,
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    // Of a call of one message nothing more is expected.
-    guard running[number]?.isComplete == false,
-      var (current, turn) = beginTurn(number, context, &output)
+    // There is nothing to do if the call has already received its only message.
+    guard activeCalls[callID]?.isRequestComplete == false,
+      var (activeCall, turn) = beginTurn(callID, context, &output)
     else { return }
-    current.call.finish(&turn)
-    // A call that never says what it wants would be open for ever.
+    activeCall.call.handleEndOfStream(&turn)
+    // Fail a call that never received a message, or it would stay open forever.
     let failure =
-      current.hasMessage ? nil : EtcdError(.internalError, "grpc: the request has no message")
-    endTurn(number, &current, &turn, &context, &output, failure)
+      activeCall.hasMessage ? nil : EtcdError(.internalError, "grpc: missing request message")
+    endTurn(callID, &activeCall, &turn, &context, &output, failure)
   }
 
-  /// The client wants no answer any more.
+  /// Cancels a call without sending a final status.
   package mutating func cancel(
-    _ number: UInt64,
+    _ callID: UInt64,
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    guard var (current, turn) = beginTurn(number, context, &output) else { return }
+    guard var (activeCall, turn) = beginTurn(callID, context, &output) else { return }
     turn.end()
-    current.call.abandon(&turn)
-    endTurn(number, &current, &turn, &context, &output)
-    // Nobody is left to hear that it is over.
-    responses.removeAll { if case .end(number, _) = $0 { true } else { false } }
+    activeCall.call.cancel(&turn)
+    endTurn(callID, &activeCall, &turn, &context, &output)
+    // Drop the final status, because the client is no longer reading this call's response.
+    responses.removeAll { if case .end(callID, _) = $0 { true } else { false } }
   }
 
-  /// The client is gone, and no call has anybody to answer to.
+  /// Cancels all calls and closes the connection's session after the client disconnects.
   package mutating func cancelAll(_ context: inout CodecContext, _ output: inout CodecOutput) {
-    for number in running.keys.sorted() { cancel(number, &context, &output) }
+    for callID in activeCalls.keys.sorted() { cancel(callID, &context, &output) }
     identities.closeSession(&output)
   }
 
-  // MARK: What the node says
+  // MARK: Replies, events, and timers
 
-  /// Takes the reply to a request of one of the calls.
-  package mutating func reply(
+  /// Routes a native reply to the call that submitted the request.
+  package mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
-    to correlation: UInt64,
+    to correlationID: UInt64,
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    identities.didReply(to: correlation)
-    let number = correlation >> 16
-    guard number != 0 else {
-      identities.handleReply(reply, to: correlation, now: context.now)
-      return nextDeadline = min(nextDeadline, identities.renewsAt)
+    identities.didReply(to: correlationID)
+    let callID = correlationID >> 16
+    guard callID != 0 else {
+      identities.handleReply(reply, to: correlationID, now: context.now)
+      return nextDeadline = min(nextDeadline, identities.nextRenewal)
     }
-    withCall(on: number, &context, &output) { (current, turn) throws(EtcdError) in
-      try current.call.handleReply(reply, to: Int(correlation & 0xFFFF), &turn)
+    withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
+      try activeCall.call.handleReply(reply, to: Int(correlationID & 0xFFFF), &turn)
     }
   }
 
-  /// Takes news of watches, which may belong to several calls.
+  /// Delivers a watch event to each call that owns one of the event's watches.
   package mutating func handleEvent(
     _ event: borrowing Span<UInt8>,
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    if case .watch(let news)? = try? Event(decodingAll: event) {
-      let news = EncodedWatchEvent(news)
-      for watch in news.event.watches {
-        withCall(on: watch >> 32, &context, &output) { (current, turn) throws(EtcdError) in
-          try current.call.handleEvent(news, of: UInt32(truncatingIfNeeded: watch), &turn)
+    if case .watch(let watchEvent)? = try? Event(decodingAll: event) {
+      let encodedEvent = EncodedWatchEvent(watchEvent)
+      for watch in encodedEvent.event.watches {
+        withCall(watch >> 32, &context, &output) { (activeCall, turn) throws(EtcdError) in
+          try activeCall.call.handleEvent(
+            encodedEvent,
+            for: UInt32(truncatingIfNeeded: watch),
+            &turn
+          )
         }
       }
     }
     responses.append(.eventsSent(byteCount: event.count))
   }
 
-  /// Takes note that ``nextDeadline`` has come.
+  /// Fires expired timers, renews the session, and checks for leader loss.
   package mutating func tick(_ context: inout CodecContext, _ output: inout CodecOutput) {
     let now = context.now
     leaderlessSince = context.node.hasLeader ? nil : leaderlessSince ?? now
     let isLeaderless =
       leaderlessSince.map { now >= $0.advanced(by: Self.leaderlessTimeout) } ?? false
     identities.renew(now: now, &output)
-    nextDeadline = identities.renewsAt
-    for number in running.keys.sorted() {
-      guard let current = running[number] else { continue }
-      if current.needsLeader, isLeaderless {
-        guard var (current, turn) = beginTurn(number, context, &output) else { continue }
-        endTurn(number, &current, &turn, &context, &output, .noLeader)
-      } else if current.call.wakesAt <= now {
-        withCall(on: number, &context, &output) { (current, turn) throws(EtcdError) in
-          current.call.wake(&turn)
+    nextDeadline = identities.nextRenewal
+    for callID in activeCalls.keys.sorted() {
+      guard let activeCall = activeCalls[callID] else { continue }
+      if activeCall.needsLeader, isLeaderless {
+        guard var (activeCall, turn) = beginTurn(callID, context, &output) else { continue }
+        endTurn(callID, &activeCall, &turn, &context, &output, .noLeader)
+      } else if activeCall.call.timerDeadline <= now {
+        withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
+          activeCall.call.handleTimer(&turn)
         }
       } else {
-        nextDeadline = min(nextDeadline, current.call.wakesAt)
+        nextDeadline = min(nextDeadline, activeCall.call.timerDeadline)
       }
-      if current.needsLeader {
+      if activeCall.needsLeader {
         nextDeadline = min(nextDeadline, now.advanced(by: Self.leaderCheckInterval))
       }
     }
   }
 
-  // MARK: A call at work
+  // MARK: Running calls
 
-  /// Lets a call work; what it throws ends it.
+  /// Runs `body` on the given call and fails the call if `body` throws.
   private mutating func withCall(
-    on number: UInt64,
+    _ callID: UInt64,
     _ context: inout CodecContext,
     _ output: inout CodecOutput,
     _ body: (inout ActiveCall, inout EtcdTurn) throws(EtcdError) -> Void
   ) {
-    guard var (current, turn) = beginTurn(number, context, &output) else { return }
+    guard var (activeCall, turn) = beginTurn(callID, context, &output) else { return }
     do throws(EtcdError) {
-      try body(&current, &turn)
-      endTurn(number, &current, &turn, &context, &output)
+      try body(&activeCall, &turn)
+      endTurn(callID, &activeCall, &turn, &context, &output)
     } catch {
-      endTurn(number, &current, &turn, &context, &output, error)
+      endTurn(callID, &activeCall, &turn, &context, &output, error)
     }
   }
 
-  /// Takes out a call, with what it works with; nothing is copied.
+  /// Removes a call from the table and moves the shared buffers into a new turn to avoid copies.
   private mutating func beginTurn(
-    _ number: UInt64,
+    _ callID: UInt64,
     _ context: CodecContext,
     _ output: inout CodecOutput
   ) -> (ActiveCall, EtcdTurn)? {
-    guard let current = running.removeValue(forKey: number) else { return nil }
-    var turn = EtcdTurn(context, call: number, retryTimeout: current.retryTimeout)
+    guard let activeCall = activeCalls.removeValue(forKey: callID) else { return nil }
+    var turn = EtcdTurn(context, callID: callID, retryTimeout: activeCall.retryTimeout)
     swap(&turn.output, &output)
     swap(&turn.identities, &identities)
     swap(&turn.responses, &responses)
-    turn.output.credential = current.credential
-    return (current, turn)
+    turn.output.credential = activeCall.credential
+    return (activeCall, turn)
   }
 
   private mutating func endTurn(
-    _ number: UInt64,
-    _ current: inout ActiveCall,
+    _ callID: UInt64,
+    _ activeCall: inout ActiveCall,
     _ turn: inout EtcdTurn,
     _ context: inout CodecContext,
     _ output: inout CodecOutput,
     _ failure: EtcdError? = nil
   ) {
-    if failure != nil { current.call.abandon(&turn) }
+    if failure != nil { activeCall.call.cancel(&turn) }
     swap(&turn.output, &output)
     swap(&turn.identities, &identities)
     swap(&turn.responses, &responses)
     context = turn.context
-    let isOver = turn.isFinished || failure != nil
-    let held = isOver ? 0 : current.call.heldByteCount
-    heldByteCount += held - current.heldByteCount
-    current.heldByteCount = held
-    if isOver {
-      if !turn.hasResponded { responses.append(.end(call: number, failure)) }
+    let isFinished = turn.isFinished || failure != nil
+    let newByteCount = isFinished ? 0 : activeCall.call.heldByteCount
+    heldByteCount += newByteCount - activeCall.heldByteCount
+    activeCall.heldByteCount = newByteCount
+    if isFinished {
+      if !turn.hasResponded { responses.append(.end(call: callID, failure)) }
     } else {
-      nextDeadline = min(nextDeadline, current.call.wakesAt)
-      running[number] = current
+      nextDeadline = min(nextDeadline, activeCall.call.timerDeadline)
+      activeCalls[callID] = activeCall
     }
   }
 }

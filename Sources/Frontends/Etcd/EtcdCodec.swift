@@ -2,24 +2,24 @@ package import RoostBase
 package import RoostCodec
 import RoostWire
 
-/// etcd's API over gRPC, on one connection.
+/// A codec that serves the etcd v3 gRPC API on a single connection.
 package struct EtcdCodec: ConnectionCodec {
-  /// The longest message that is read, as in etcd.
-  private static let messageLimit = 2 << 20
-  /// What may wait for a client that does not read before it may ask no more.
+  /// The maximum request message size in bytes, which matches etcd's limit.
+  private static let maxMessageSize = 2 << 20
+  /// The number of unsent response bytes at which the codec starts rejecting new calls.
   private static let maxPendingBytes = 48 << 20
 
   private var connection: HTTP2Connection
   private var calls = EtcdCalls()
-  /// The header of the last call and what it says: most clients send the same with every call of a kind.
-  private var last: (fields: [HeaderField], head: GRPCHead, method: EtcdMethod?) = (
+  /// The most recently parsed request headers, cached because clients usually repeat them.
+  private var cachedHeaders: (fields: [HeaderField], head: GRPCHead, method: EtcdMethod?) = (
     [], GRPCHead([]), nil
   )
-  /// Messages of which a part has come.
+  /// Partially received messages, keyed by stream ID.
   private var buffers: [UInt32: MessageBuffer] = [:]
   private var bufferedByteCount = 0
-  /// Responses whose header block has left.
-  private var begun: Set<UInt32> = []
+  /// The streams whose response headers have been sent.
+  private var startedStreams: Set<UInt32> = []
 
   package init(_ limits: HTTP2Limits = HTTP2Limits()) { connection = HTTP2Connection(limits) }
 
@@ -30,13 +30,16 @@ package struct EtcdCodec: ConnectionCodec {
     connection.pendingByteCount + bufferedByteCount + calls.heldByteCount
   }
 
-  /// A client that finds no room here may try another node at once.
+  /// Returns the frames to send before closing a rejected connection.
+  ///
+  /// At the connection limit, the GOAWAY frame carries `NO_ERROR` so that the client can
+  /// immediately try another node.
   package static func rejectionResponse(_ reason: RejectionReason) -> [UInt8] {
     HTTP2Connection.goAway(reason == .tooManyConnections ? .none : .inadequateSecurity)
   }
 
   package mutating func refill(_ outbox: inout Outbox) {
-    if connection.hasWork { connection.flush(into: &outbox) }
+    if connection.hasSendableData { connection.flush(into: &outbox) }
   }
 
   package mutating func beginGracefulShutdown(_ outbox: inout Outbox) {
@@ -50,7 +53,7 @@ package struct EtcdCodec: ConnectionCodec {
     calls.cancelAll(&context, &output)
   }
 
-  // MARK: What the client does
+  // MARK: Client input
 
   package mutating func parse(
     _ input: borrowing Span<UInt8>,
@@ -58,42 +61,47 @@ package struct EtcdCodec: ConnectionCodec {
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) -> Int {
-    var place = 0
-    while let event = connection.next(in: input, from: &place, now: context.now, outbox: &outbox) {
+    var offset = 0
+    while let event = connection.nextEvent(
+      in: input,
+      from: &offset,
+      now: context.now,
+      outbox: &outbox
+    ) {
       switch event {
-      case .request(let stream, let fields, let isEnd):
-        begin(stream, fields, now: context.now, &outbox)
-        if isEnd { finish(stream, &context, &output) }
-      case .data(let stream, let range, let isEnd):
+      case .request(let stream, let fields, let endStream):
+        beginCall(stream, fields, now: context.now, &outbox)
+        if endStream { finish(stream, &context, &output) }
+      case .data(let stream, let range, let endStream):
         handleData(input.extracting(range), of: stream, &context, &outbox, &output)
-        if isEnd { finish(stream, &context, &output) }
+        if endStream { finish(stream, &context, &output) }
       case .cancelled(let stream):
         discardBuffer(stream)
-        begun.remove(stream)
+        startedStreams.remove(stream)
         calls.cancel(UInt64(stream), &context, &output)
       }
       flushResponses(&outbox)
     }
-    guard connection.failure != nil else { return place }
+    guard connection.failure != nil else { return offset }
     output.shouldClose = true
     return input.count
   }
 
-  private mutating func begin(
+  private mutating func beginCall(
     _ stream: UInt32,
     _ fields: [HeaderField],
     now: Instant,
     _ outbox: inout Outbox
   ) {
-    if fields != last.fields {
+    if fields != cachedHeaders.fields {
       let head = GRPCHead(fields)
-      last = (fields, head, EtcdMethod(rawValue: head.path))
+      cachedHeaders = (fields, head, EtcdMethod(rawValue: head.path))
     }
-    let head = last.head
-    guard head.isCall else {
+    let head = cachedHeaders.head
+    guard head.isGRPC else {
       return connection.end(stream, with: GRPCHead.unsupportedMediaType, into: &outbox)
     }
-    guard let method = last.method else {
+    guard let method = cachedHeaders.method else {
       return fail(stream, .unknownMethod(head.path), &outbox)
     }
     guard connection.pendingByteCount < Self.maxPendingBytes else {
@@ -107,8 +115,8 @@ package struct EtcdCodec: ConnectionCodec {
       needsLeader: head.needsLeader,
       now: now
     )
-    // Who waits for the first event of a watch must know that it has begun.
-    if method.isStream { open(stream, &outbox) }
+    // Send the headers now so that the client sees the stream open before the first message.
+    if method.isServerStreaming { sendResponseHeaders(stream, &outbox) }
   }
 
   private mutating func handleData(
@@ -118,18 +126,18 @@ package struct EtcdCodec: ConnectionCodec {
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
   ) {
-    guard calls.has(UInt64(stream)) else { return }
-    var buffer = takeBuffer(of: stream) ?? MessageBuffer(messageLimit: Self.messageLimit)
+    guard calls.contains(UInt64(stream)) else { return }
+    var buffer = takeBuffer(of: stream) ?? MessageBuffer(maxMessageSize: Self.maxMessageSize)
     do throws(MessageBuffer.FramingError) {
       try buffer.receive(data) { message in
-        calls.handle(message: message, of: UInt64(stream), &context, &output)
+        calls.handle(message: message, for: UInt64(stream), &context, &output)
       }
-      guard buffer.byteCount > 0, calls.has(UInt64(stream)) else { return }
+      guard buffer.byteCount > 0, calls.contains(UInt64(stream)) else { return }
       buffers[stream] = buffer
       bufferedByteCount += buffer.byteCount
     } catch {
       calls.cancel(UInt64(stream), &context, &output)
-      fail(stream, EtcdError(error, limit: Self.messageLimit), &outbox)
+      fail(stream, EtcdError(error, limit: Self.maxMessageSize), &outbox)
     }
   }
 
@@ -150,22 +158,22 @@ package struct EtcdCodec: ConnectionCodec {
     return buffer
   }
 
-  // MARK: What the node says
+  // MARK: Replies, events, and timers
 
   package mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
-    to correlation: UInt64,
+    to correlationID: UInt64,
     context: inout CodecContext,
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) {
-    calls.reply(reply, to: correlation, &context, &output)
+    calls.handleReply(reply, to: correlationID, &context, &output)
     flushResponses(&outbox)
   }
 
   package mutating func handleEvent(
     _ event: borrowing Span<UInt8>,
-    about session: UInt64,
+    forSession session: UInt64,
     context: inout CodecContext,
     outbox: inout Outbox,
     into output: inout CodecOutput
@@ -183,24 +191,24 @@ package struct EtcdCodec: ConnectionCodec {
     flushResponses(&outbox)
   }
 
-  /// Sends what the calls have to say.
+  /// Writes the calls' queued responses to their HTTP/2 streams.
   private mutating func flushResponses(_ outbox: inout Outbox) {
     var lastStream: UInt32 = 0
-    for answer in calls.takeResponses() {
-      switch answer {
+    for response in calls.takeResponses() {
+      switch response {
       case .message(let call, let message):
         let stream = UInt32(truncatingIfNeeded: call)
         lastStream = stream
-        if !begun.contains(stream) { open(stream, &outbox) }
+        if !startedStreams.contains(stream) { sendResponseHeaders(stream, &outbox) }
         connection.send(message, on: stream, into: &outbox)
       case .response(let call, let message):
         let stream = UInt32(truncatingIfNeeded: call)
         discardBuffer(stream)
-        if begun.contains(stream) {
+        if startedStreams.contains(stream) {
           connection.send(message, on: stream, into: &outbox)
           succeed(stream, &outbox)
         } else {
-          let (block, trailers) = (GRPCHead.response, GRPCHead.success)
+          let (block, trailers) = (GRPCHead.responseHeaders, GRPCHead.successTrailers)
           connection.respond(stream, with: block, message, trailers, into: &outbox)
         }
       case .end(let call, let failure):
@@ -213,30 +221,34 @@ package struct EtcdCodec: ConnectionCodec {
     }
   }
 
-  private mutating func open(_ stream: UInt32, _ outbox: inout Outbox) {
-    begun.insert(stream)
-    connection.begin(stream, with: GRPCHead.response, into: &outbox)
+  private mutating func sendResponseHeaders(_ stream: UInt32, _ outbox: inout Outbox) {
+    startedStreams.insert(stream)
+    connection.begin(stream, with: GRPCHead.responseHeaders, into: &outbox)
   }
 
   private mutating func succeed(_ stream: UInt32, _ outbox: inout Outbox) {
-    if begun.remove(stream) == nil {
-      connection.begin(stream, with: GRPCHead.response, into: &outbox)
+    if startedStreams.remove(stream) == nil {
+      connection.begin(stream, with: GRPCHead.responseHeaders, into: &outbox)
     }
-    connection.end(stream, with: GRPCHead.success, into: &outbox)
+    connection.end(stream, with: GRPCHead.successTrailers, into: &outbox)
   }
 
   private mutating func fail(_ stream: UInt32, _ failure: EtcdError, _ outbox: inout Outbox) {
-    let isBegun = begun.remove(stream) != nil
-    let block = GRPCHead.failure(failure.code.rawValue, failure.text, isBegun: isBegun)
+    let hasSentHeaders = startedStreams.remove(stream) != nil
+    let block = GRPCHead.failureTrailers(
+      failure.code.rawValue,
+      failure.message,
+      hasSentHeaders: hasSentHeaders
+    )
     connection.end(stream, with: block, into: &outbox)
   }
 }
 
 extension EtcdError {
-  fileprivate init(_ refusal: MessageBuffer.FramingError, limit: Int) {
-    switch refusal {
+  fileprivate init(_ error: MessageBuffer.FramingError, limit: Int) {
+    switch error {
     case .compressed:
-      self.init(.unimplemented, "grpc: this server reads no compressed messages")
+      self.init(.unimplemented, "grpc: compressed messages are not supported")
     case .tooLong(let byteCount):
       self.init(
         .resourceExhausted,

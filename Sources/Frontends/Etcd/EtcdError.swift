@@ -1,9 +1,11 @@
 import RoostBase
 import RoostWire
 
-/// Why a call fails: a status of gRPC, with the text that etcd has for it, since clients compare the text.
+/// A gRPC error status.
+///
+/// Messages match etcd's exactly where possible, because clients identify errors by their text.
 package struct EtcdError: Error, Hashable, Sendable {
-  /// The status codes of gRPC that are answered here.
+  /// The gRPC status codes that this server returns.
   package enum Code: UInt8, Sendable {
     case unknown = 2
     case invalidArgument = 3
@@ -19,18 +21,18 @@ package struct EtcdError: Error, Hashable, Sendable {
   }
 
   package let code: Code
-  package let text: String
+  package let message: String
 
-  init(_ code: Code, _ text: String) {
+  init(_ code: Code, _ message: String) {
     self.code = code
-    self.text = text
+    self.message = message
   }
 
-  private static func etcd(_ code: Code, _ text: String) -> EtcdError {
-    EtcdError(code, "etcdserver: " + text)
+  private static func etcd(_ code: Code, _ message: String) -> EtcdError {
+    EtcdError(code, "etcdserver: " + message)
   }
 
-  static let noKey = etcd(.invalidArgument, "key is not provided")
+  static let emptyKey = etcd(.invalidArgument, "key is not provided")
   static let keyNotFound = etcd(.invalidArgument, "key not found")
   static let valueProvided = etcd(.invalidArgument, "value is provided")
   static let leaseProvided = etcd(.invalidArgument, "lease is provided")
@@ -40,7 +42,7 @@ package struct EtcdError: Error, Hashable, Sendable {
   static let invalidSortOption = etcd(.invalidArgument, "invalid sort option")
   static let responseTooLarge = EtcdError(
     .resourceExhausted,
-    "roost: the answer is over the limit of 32 MiB; ask with a limit"
+    "roost: response exceeds the 32 MiB limit; set a limit on the range request"
   )
   static let leaseNotFound = etcd(.notFound, "requested lease not found")
   static let leaseExists = etcd(.failedPrecondition, "lease already exists")
@@ -59,11 +61,11 @@ package struct EtcdError: Error, Hashable, Sendable {
     .invalidArgument,
     "authentication failed, invalid user ID or password"
   )
-  /// After this text clients of etcd authenticate again.
+  /// The error that prompts etcd clients to reauthenticate.
   static let invalidToken = etcd(.unauthenticated, "invalid auth token")
   static let badTransferee = etcd(.failedPrecondition, "bad leader transferee")
 
-  /// What the cluster has answered, in etcd's words.
+  /// Creates the etcd error that corresponds to a native failure.
   init(_ failure: Failure) {
     self =
       switch failure.code {
@@ -91,14 +93,14 @@ package struct EtcdError: Error, Hashable, Sendable {
       }
   }
 
-  /// Bytes that are no message of the kind that was expected.
+  /// Creates an error for a malformed request message.
   init(_ error: WireError) {
     self.init(.internalError, "grpc: error unmarshalling request: \(error)")
   }
 }
 
 extension Reply {
-  /// Reads a reply; a failure is thrown as the client shall see it.
+  /// Decodes a native reply, throwing the corresponding etcd error if the reply is a failure.
   init(_ bytes: borrowing Span<UInt8>) throws(EtcdError) {
     guard let reply = try? Reply(decodingAll: bytes) else { throw .unexpectedReply }
     if case .failure(let failure) = reply { throw EtcdError(failure) }
@@ -107,8 +109,8 @@ extension Reply {
 }
 
 extension WireCodable {
-  /// Reads a status; who may not see it got a failure instead.
-  init(orFailureIn reply: borrowing Span<UInt8>) throws(EtcdError) {
+  /// Decodes a status reply, or throws if the server returned a failure such as permission denied.
+  init(decodingStatus reply: borrowing Span<UInt8>) throws(EtcdError) {
     guard let status = try? Self(decodingAll: reply) else {
       _ = try Reply(reply)
       throw .unexpectedReply
@@ -118,8 +120,8 @@ extension WireCodable {
 }
 
 extension EtcdError {
-  /// The node answered something else than was asked.
+  /// The error for a native reply that is malformed or doesn't match its request.
   static var unexpectedReply: EtcdError {
-    EtcdError(.internalError, "roost: the node answered something else than was asked")
+    EtcdError(.internalError, "roost: unexpected reply type for this request")
   }
 }

@@ -1,4 +1,4 @@
-/// What a client can call.
+/// A supported RPC method, identified by its gRPC path.
 package enum EtcdMethod: String, CaseIterable, Sendable {
   case range = "/etcdserverpb.KV/Range"
   case put = "/etcdserverpb.KV/Put"
@@ -16,7 +16,7 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
   case status = "/etcdserverpb.Maintenance/Status"
   case defragment = "/etcdserverpb.Maintenance/Defragment"
   case hash = "/etcdserverpb.Maintenance/Hash"
-  case hashOfKeys = "/etcdserverpb.Maintenance/HashKV"
+  case hashKV = "/etcdserverpb.Maintenance/HashKV"
   case snapshot = "/etcdserverpb.Maintenance/Snapshot"
   case moveLeader = "/etcdserverpb.Maintenance/MoveLeader"
   case authenticationStatus = "/etcdserverpb.Auth/AuthStatus"
@@ -31,24 +31,24 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
   case health = "/grpc.health.v1.Health/Check"
   case watchHealth = "/grpc.health.v1.Health/Watch"
 
-  /// The version of etcd that clients shall take this server for: they ask less of older ones.
+  /// The etcd version reported to clients, which use it to decide which features to enable.
   package static let serverVersion = "3.5.21"
 
-  /// Whether the response may have many messages, which come when there is something to tell.
-  package var isStream: Bool {
+  /// Whether the response is a stream of messages.
+  package var isServerStreaming: Bool {
     switch self {
     case .watch, .keepLeaseAlive, .observe, .snapshot, .watchHealth: true
     default: false
     }
   }
 
-  /// A method by its path for JSON.
+  /// Looks up a method by its JSON gateway path.
   package init?(jsonPath path: String) {
-    guard let method = Self.byPath[path] else { return nil }
+    guard let method = Self.methodsByJSONPath[path] else { return nil }
     self = method
   }
 
-  private static let byPath: [String: EtcdMethod] = Dictionary(
+  private static let methodsByJSONPath: [String: EtcdMethod] = Dictionary(
     uniqueKeysWithValues: allCases.flatMap { method in method.jsonPaths.map { ($0, method) } }
   )
 
@@ -70,7 +70,7 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
     case .status: ["/v3/maintenance/status"]
     case .defragment: ["/v3/maintenance/defragment"]
     case .hash: ["/v3/maintenance/hash"]
-    case .hashOfKeys: ["/v3/maintenance/hashkv"]
+    case .hashKV: ["/v3/maintenance/hashkv"]
     case .snapshot: ["/v3/maintenance/snapshot"]
     case .moveLeader: ["/v3/maintenance/transfer-leadership"]
     case .authenticationStatus: ["/v3/auth/status"]
@@ -86,8 +86,8 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
     }
   }
 
-  /// The names of its messages.
-  var messages: (request: String, response: String) {
+  /// The protobuf type names of the request and response messages.
+  var messageTypes: (request: String, response: String) {
     switch self {
     case .compact: return ("CompactionRequest", "CompactionResponse")
     case .observe: return ("LeaderRequest", "LeaderResponse")
@@ -97,7 +97,7 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
     }
   }
 
-  /// The machine of a new call.
+  /// A state machine for a new call to this method.
   var call: any EtcdCall {
     switch self {
     case .range: RangeCall()
@@ -116,26 +116,26 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
     case .defragment: ClusterCalls.noOp
     case .snapshot: SnapshotCall()
     case .status: ClusterCalls.status
-    case .hash: HashCall(isOfKeys: false)
-    case .hashOfKeys: HashCall(isOfKeys: true)
+    case .hash: HashCall(isHashKV: false)
+    case .hashKV: HashCall(isHashKV: true)
     case .moveLeader: ClusterCalls.moveLeader
-    case .authenticationStatus: ClusterCalls.authentication
+    case .authenticationStatus: ClusterCalls.authStatus
     case .authenticate: AuthenticateCall()
     case .lock: AcquireCall(isElection: false)
     case .unlock: LockCalls.unlock
     case .campaign: AcquireCall(isElection: true)
     case .proclaim: LockCalls.proclaim
-    case .leader: LeaderCall(isStream: false)
-    case .observe: LeaderCall(isStream: true)
+    case .leader: LeaderCall(isStreaming: false)
+    case .observe: LeaderCall(isStreaming: true)
     case .resign: LockCalls.resign
-    case .health: HealthCall(isStream: false)
-    case .watchHealth: HealthCall(isStream: true)
+    case .health: HealthCall(isStreaming: false)
+    case .watchHealth: HealthCall(isStreaming: true)
     }
   }
 }
 
 extension EtcdError {
-  /// What clients take for "an older server, which has no such method".
+  /// Returns the `UNIMPLEMENTED` error, which clients treat as a sign of an older server version.
   static func unknownMethod(_ path: String) -> EtcdError {
     // The message must fit in one HTTP/2 frame after percent-encoding.
     let parts = String(decoding: path.utf8.prefix(1024), as: UTF8.self).split(separator: "/")

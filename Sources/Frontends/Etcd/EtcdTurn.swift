@@ -2,41 +2,42 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// What a call can see and do while it is at work.
+/// The context through which a call submits native requests and sends responses.
 struct EtcdTurn: Sendable {
   var context: CodecContext
   var output: CodecOutput
-  /// Names the changes that are asked for.
-  var identities = WriteIdentities.unused
-  /// What the calls of the connection have to say; messages stand behind their prefix.
+  /// The source of request identities, which the cluster uses to deduplicate writes.
+  var identities = WriteIdentities.placeholder
+  /// The queued responses of all calls on the connection.
   var responses: [EtcdResponse] = []
-  /// Names the call among those of the connection.
-  let call: UInt64
-  /// How long the server repeats a request while no leader answers it.
+  /// The call's ID, which is unique within the connection.
+  let callID: UInt64
+  /// The maximum time that the server retries a request while no leader is available.
   let retryTimeout: Duration
 
   private(set) var isFinished = false
-  /// The call has said all in one message.
+  /// Whether the call has sent a unary response.
   private(set) var hasResponded = false
 
-  init(_ context: CodecContext, call: UInt64, retryTimeout: Duration) {
+  init(_ context: CodecContext, callID: UInt64, retryTimeout: Duration) {
     self.context = context
-    self.call = call
+    self.callID = callID
     self.retryTimeout = retryTimeout
     output = CodecOutput()
   }
 
-  // MARK: Questions
+  // MARK: Native requests
 
-  /// Whether a client may know of changes that this node has yet to apply.
+  /// Whether this node has reported a revision to a client that it hasn't applied yet.
   ///
-  /// A member of etcd applies a write before it answers, so its clients expect to find there what they have written.
-  var isBehind: Bool { context.node.reportedRevision > context.node.revision }
+  /// An etcd member applies a write before acknowledging it, so clients expect to read their own
+  /// writes from that member.
+  var isLagging: Bool { context.node.reportedRevision > context.node.revision }
 
-  /// How to read what this node has itself.
-  var localLevel: ReadLevel { isBehind ? .linearizable : .serializable }
+  /// The consistency level for local reads, upgraded to linearizable while this node is lagging.
+  var localReadLevel: ReadLevel { isLagging ? .linearizable : .serializable }
 
-  private func correlationID(_ step: Int) -> UInt64 { call << 16 | UInt64(step & 0xFFFF) }
+  private func correlationID(_ step: Int) -> UInt64 { callID << 16 | UInt64(step & 0xFFFF) }
 
   mutating func submit(_ query: Query, _ level: ReadLevel = .linearizable, step: Int = 0) {
     output.appendRequest(.query, correlationID: correlationID(step), retryTimeout: retryTimeout) {
@@ -46,11 +47,11 @@ struct EtcdTurn: Sendable {
     }
   }
 
-  /// Asks for a change, which takes effect at most once however often the server has to send it.
+  /// Submits a write that takes effect at most once, even if the server retries it.
   mutating func submit(_ command: Command, step: Int = 0) {
-    let correlation = correlationID(step)
-    let identity = identities.next(for: correlation, retryTimeout: retryTimeout, &context, &output)
-    output.appendRequest(.request, correlationID: correlation, retryTimeout: retryTimeout) {
+    let requestID = correlationID(step)
+    let identity = identities.next(for: requestID, retryTimeout: retryTimeout, &context, &output)
+    output.appendRequest(.request, correlationID: requestID, retryTimeout: retryTimeout) {
       bytes in
       Request(identity, command).encode(into: &bytes)
     }
@@ -60,49 +61,49 @@ struct EtcdTurn: Sendable {
     output.appendRequest(.admin, correlationID: correlationID(step)) { request.encode(into: &$0) }
   }
 
-  /// Asks what needs no words: for a status, or for progress.
+  /// Submits a request that has no body, such as a status or progress request.
   mutating func submit(_ kind: FrameKind, step: Int = 0) {
-    let isRepeated = kind == .progress
+    let isRetryable = kind == .progress
     output.appendRequest(
       kind,
       correlationID: correlationID(step),
-      retryTimeout: isRepeated ? retryTimeout : .zero
+      retryTimeout: isRetryable ? retryTimeout : .zero
     ) { _ in }
   }
 
-  /// Begins a watch, whose number is the call's own.
+  /// Starts a watch with an ID that is scoped to this call.
   mutating func watch(
-    _ number: UInt32,
+    _ watchID: UInt32,
     _ range: KeyRange,
     from start: Revision,
     step: Int,
-    _ change: (inout WatchRequest) -> Void = { _ in }
+    _ configure: (inout WatchRequest) -> Void = { _ in }
   ) {
-    var request = WatchRequest(watch: call << 32 | UInt64(number), range: range, start: start)
-    change(&request)
+    var request = WatchRequest(watch: callID << 32 | UInt64(watchID), range: range, start: start)
+    configure(&request)
     output.appendRequest(.watch, correlationID: correlationID(step), retryTimeout: retryTimeout) {
       bytes in
       request.encode(into: &bytes)
     }
   }
 
-  /// Ends a watch; the answer to it comes as that of `step`.
-  mutating func cancelWatch(_ number: UInt32, step: Int = 0) {
-    let watch = call << 32 | UInt64(number)
+  /// Cancels a watch, tagging the reply with `step`.
+  mutating func cancelWatch(_ watchID: UInt32, step: Int = 0) {
+    let watch = callID << 32 | UInt64(watchID)
     output.appendRequest(.cancelWatch, correlationID: correlationID(step)) {
       $0.append(littleEndian: watch)
     }
   }
 
-  // MARK: Answers
+  // MARK: Responses
 
-  /// Sends a message of several that may follow each other.
+  /// Sends one message of a streaming response.
   mutating func send(_ body: (inout [UInt8]) -> Void) {
-    responses.append(.message(call: call, Self.message(ofAbout: 64, body)))
+    responses.append(.message(call: callID, Self.makeMessage(sizeHint: 64, body)))
   }
 
-  private static func message(
-    ofAbout byteCount: Int,
+  private static func makeMessage(
+    sizeHint byteCount: Int,
     _ body: (inout [UInt8]) -> Void
   ) -> [UInt8] {
     var message: [UInt8] = []
@@ -111,38 +112,42 @@ struct EtcdTurn: Sendable {
     return message
   }
 
-  /// Sends the one message of a response, which ends with it; it is quicker if about so many bytes are enough.
-  mutating func respond(ofAbout byteCount: Int = 64, _ body: (inout [UInt8]) -> Void) {
-    responses.append(.response(call: call, Self.message(ofAbout: byteCount, body)))
+  /// Sends a unary response and completes the call, preallocating `byteCount` bytes for the
+  /// message.
+  mutating func respond(sizeHint byteCount: Int = 64, _ body: (inout [UInt8]) -> Void) {
+    responses.append(.response(call: callID, Self.makeMessage(sizeHint: byteCount, body)))
     isFinished = true
     hasResponded = true
   }
 
-  /// Ends the response.
+  /// Ends the response stream.
   mutating func end() { isFinished = true }
 
-  /// Answers with nothing but a header, as many methods do.
+  /// Sends a unary response that contains only a `ResponseHeader`.
   mutating func respondWithHeader(at revision: Revision? = nil) {
     let header = header(revision)
     respond { header.encode(into: &$0) }
   }
 
-  /// The header of an answer that shows the store at a revision; without one, of an answer that shows nothing of it.
+  /// Returns a response header for `revision` and records that revision as reported.
+  ///
+  /// Pass `nil` if the response doesn't reflect the store's contents. The header then carries the
+  /// node's current revision.
   mutating func header(_ revision: Revision? = nil) -> EtcdHeader {
     if let revision { context.node.reportedRevision = max(context.node.reportedRevision, revision) }
     return EtcdHeader(context.node, at: revision ?? context.node.revision)
   }
 }
 
-/// What stands at the front of every response.
+/// The `ResponseHeader` message that begins an etcd response.
 struct EtcdHeader: Sendable {
   let node: NodeInfo
-  /// As etcd counts.
+  /// The revision in etcd's numbering.
   var revision: UInt64
 
   init(_ node: NodeInfo, at revision: Revision) {
     self.node = node
-    self.revision = revision.inEtcd
+    self.revision = revision.etcdRevision
   }
 
   /// Appends the header as field 1.
@@ -157,22 +162,22 @@ struct EtcdHeader: Sendable {
 }
 
 extension Revision {
-  /// The revision as etcd counts.
-  var inEtcd: UInt64 { rawValue + 1 }
+  /// The revision in etcd's numbering, where an empty store is at revision 1 instead of 0.
+  var etcdRevision: UInt64 { rawValue + 1 }
 
-  /// The revision that etcd's clients call `number`.
+  /// Converts a revision from etcd's numbering.
   ///
-  /// What they leave open, or below 0, is `.zero`, which means the newest here too. Their first one, at which a store is empty,
-  /// becomes the first that there is.
-  init(inEtcd number: Int64) { self.init(number <= 0 ? 0 : UInt64(max(number - 1, 1))) }
+  /// Zero and negative values map to `.zero`, which means the latest revision in both systems.
+  /// Revision 1, etcd's empty store, maps to the first native revision.
+  init(etcdRevision value: Int64) { self.init(value <= 0 ? 0 : UInt64(max(value - 1, 1))) }
 }
 
 extension KeyValue {
-  /// Appends the key as etcd's `KeyValue`.
+  /// Appends the entry as an etcd `KeyValue` message.
   func encodeForEtcd(withValue: Bool = true, into output: inout [UInt8]) {
     output.append(field: 1, key)
-    output.append(field: 2, created.inEtcd)
-    output.append(field: 3, modified.inEtcd)
+    output.append(field: 2, created.etcdRevision)
+    output.append(field: 3, modified.etcdRevision)
     output.append(field: 4, version)
     if withValue { output.append(field: 5, value) }
     output.append(field: 6, lease)

@@ -11,7 +11,7 @@ extension HTTPRoute {
   public static let etcdGateway = HTTPRoute { call throws(HTTPError) in
     if call.target.path.starts(with: "/v3/".utf8) { return try EtcdGateway(call) }
     guard call.target.path.elementsEqual("/version".utf8) else { return nil }
-    try call.expect(.get)
+    try call.requireMethod(.get)
     return StaticResponse(response: EtcdGateway.version)
   }
 }

@@ -1,6 +1,6 @@
-/// A call of one question and its reply; most methods need no more.
+/// An RPC that maps to at most one native request and its reply.
 ///
-/// It never changes, so all calls of a method share one.
+/// Instances are immutable, so all calls to a method share one.
 final class UnaryCall: EtcdCall {
   typealias RequestHandler =
     @Sendable (
@@ -11,19 +11,19 @@ final class UnaryCall: EtcdCall {
       borrowing Span<UInt8>, inout EtcdTurn
     ) throws(EtcdError) -> Void
 
-  private let ask: RequestHandler
-  private let answer: ReplyHandler
+  private let onRequest: RequestHandler
+  private let onReply: ReplyHandler
 
   init(
-    ask: @escaping RequestHandler,
-    answer: @escaping ReplyHandler = { (_, _) throws(EtcdError) in }
+    onRequest: @escaping RequestHandler,
+    onReply: @escaping ReplyHandler = { (_, _) throws(EtcdError) in }
   ) {
-    self.ask = ask
-    self.answer = answer
+    self.onRequest = onRequest
+    self.onReply = onReply
   }
 
   func handle(message: borrowing Span<UInt8>, _ turn: inout EtcdTurn) throws(EtcdError) {
-    try ask(message, &turn)
+    try onRequest(message, &turn)
   }
 
   func handleReply(
@@ -31,6 +31,6 @@ final class UnaryCall: EtcdCall {
     to step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    try answer(reply, &turn)
+    try onReply(reply, &turn)
   }
 }

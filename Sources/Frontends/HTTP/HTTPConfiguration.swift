@@ -1,26 +1,25 @@
 import RoostWire
 
-/// What an operator may set about HTTP, and the limits that hold for every request.
+/// The settings and request limits of the HTTP frontend.
 package struct HTTPConfiguration: Sendable {
-  /// Names by which clients may call this node, besides numeric addresses and `localhost`.
+  /// The host names to accept in addition to IP addresses and `localhost`.
   ///
-  /// A page of another site can make a browser send requests to any address, but not under a name of our choice. So a
-  /// request for an unknown name is refused.
+  /// Requests for other hosts are rejected to prevent DNS rebinding attacks.
   package var hosts: [String]
   /// Routes registered by other modules.
   package var routes: [HTTPRoute]
 
-  /// The longest request line with all header fields.
+  /// The maximum combined size of the request line and headers.
   package var headByteLimit = 16 << 10
-  /// The longest body: as long as the longest request of Roost's own protocol.
+  /// The maximum body size, which matches the request size limit of the native protocol.
   package var bodyByteLimit = Request.byteLimit
-  /// How long a request may take to arrive, from its first byte on.
+  /// The time allowed to receive a complete request, measured from its first byte.
   package var requestReadTimeout = Duration.seconds(30)
-  /// How long a connection may stay without a request.
+  /// The time after which an idle connection is closed.
   package var idleTimeout = Duration.seconds(120)
-  /// How long the server repeats a request while the cluster has no leader.
+  /// The maximum time that the server retries a request while the cluster has no leader.
   package var retryTimeout = Duration.seconds(5)
-  /// How often a live page is told how the cluster is.
+  /// The interval between cluster status updates on `/v1/live`.
   package var liveUpdateInterval = Duration.milliseconds(250)
 
   package init(hosts: [String] = [], routes: [HTTPRoute] = []) {

@@ -2,17 +2,17 @@ import RoostBase
 import RoostReports
 import RoostWire
 
-/// Which path means what.
+/// The router that maps request paths to handlers.
 enum HTTPRouter {
-  /// The exchange that answers a request.
+  /// Returns the exchange that handles `request`.
   static func exchange(
     for request: HTTPRequest,
     routes: [HTTPRoute]
   ) throws(HTTPError) -> any HTTPExchange {
     var call = HTTPCall(request)
-    if request.head.method == .options { return StaticResponse(response: call.options) }
+    if request.head.method == .options { return StaticResponse(response: call.optionsResponse) }
     let exchange = try route(&call, routes)
-    try call.target.finish()
+    try call.target.rejectUnknownParameters()
     return exchange
   }
 
@@ -37,48 +37,48 @@ enum HTTPRouter {
     }
     switch String(decoding: call.target.path, as: UTF8.self) {
     case "/v1/txn":
-      try call.expect(.post)
+      try call.requireMethod(.post)
       return try TransactionEndpoint.exchange(for: call)
     case "/v1/leases":
-      try call.expect(.post)
+      try call.requireMethod(.post)
       return try LeaseEndpoint.grant(&call)
     case let path:
       // Resolve the path first, so that an unknown path gets a 404 with any method.
-      let exchange = try read(path, &call)
-      try call.expect(.get)
+      let exchange = try routeReadOnly(path, &call)
+      try call.requireMethod(.get)
       return exchange
     }
   }
 
-  /// Paths that only tell something.
-  private static func read(
+  /// Returns the exchange for a read-only endpoint.
+  private static func routeReadOnly(
     _ path: String,
     _ call: inout HTTPCall
   ) throws(HTTPError) -> any HTTPExchange {
     switch path {
     case "/": return StaticResponse(response: DashboardPage.response)
-    case "/livez": return HealthCheck(.isAlive)
-    case "/readyz": return HealthCheck(.isReady)
-    case "/health": return HealthCheck(.isReadyForEtcdProbes)
+    case "/livez": return HealthCheck(.liveness)
+    case "/readyz": return HealthCheck(.readiness)
+    case "/health": return HealthCheck(.etcdHealth)
     case "/metrics": return MetricsPage.exchange()
     case "/v1/status":
-      return StatusExchange(ofCluster: { HTTPResponse(json: ClusterReport($0).json) })
+      return StatusExchange(clusterStatus: { HTTPResponse(json: ClusterReport($0).json) })
     case "/v1/members":
-      return StatusExchange(ofCluster: { HTTPResponse(json: MemberList.json($0)) })
+      return StatusExchange(clusterStatus: { HTTPResponse(json: MemberList.json($0)) })
     case "/v1/live": return LiveStream()
     case "/v1/locks": return try LockList(&call)
     case "/v1/sessions": return try SessionList.exchange(&call)
     default:
       throw HTTPError(
         .notFound,
-        "there is nothing at \(path)",
-        hint: "Docs/reference/HTTP.md lists the paths"
+        "path not found: \(path)",
+        hint: "see Docs/reference/HTTP.md for the available endpoints"
       )
     }
   }
 }
 
-/// A request while its parts are taken by the endpoint that answers it.
+/// A request being routed, whose query parameters are removed as the endpoint parses them.
 package struct HTTPCall: Sendable {
   let head: HTTPHead
   package let body: [UInt8]
@@ -90,18 +90,18 @@ package struct HTTPCall: Sendable {
     target = request.head.target
   }
 
-  /// GET and HEAD are the same question; the response to HEAD has no body.
+  /// The method used for routing, which treats HEAD as GET.
   var method: HTTPMethod { head.method == .head ? .get : head.method }
 
-  var options: HTTPResponse {
+  var optionsResponse: HTTPResponse {
     var response = HTTPResponse(.noContent)
-    response.fields.append(.init("Allow", "GET, HEAD, POST, PUT, DELETE, OPTIONS"))
+    response.headers.append(.init("Allow", "GET, HEAD, POST, PUT, DELETE, OPTIONS"))
     return response
   }
 
-  package func expect(_ methods: HTTPMethod...) throws(HTTPError) {
+  package func requireMethod(_ methods: HTTPMethod...) throws(HTTPError) {
     guard !methods.contains(method) else { return }
     let names = methods.map(\.rawValue).joined(separator: " or ")
-    throw HTTPError(.methodNotAllowed, "this path takes \(names)")
+    throw HTTPError(.methodNotAllowed, "method not allowed: expected \(names)")
   }
 }

@@ -2,19 +2,19 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// Commands that run together, from their first attempt to their replies.
+/// The state of a group of pipelined commands that execute as one transaction.
 struct RedisBatch: Sendable {
-  /// What an attempt has come to.
+  /// The action to take after an attempt.
   enum NextStep {
-    case answer
+    case reply
     case submit([PendingRedisQuery])
     case commit(Command)
     case reject(RedisError)
   }
 
   let commands: [RedisCommand]
-  /// After this moment they fail.
-  let until: Instant
+  /// The time after which the commands fail instead of being retried.
+  let deadline: Instant
   var canDefer = true
   /// Whether the pending commit is a SCRIPT FLUSH.
   var flushesScripts = false
@@ -22,48 +22,52 @@ struct RedisBatch: Sendable {
   var pendingOperations: [Operation] = []
   private(set) var queryResults: [RedisQuery: RedisQueryResult] = [:]
   private(set) var failure: RedisError?
-  /// What the last attempt has answered, each with the version of RESP that was spoken then.
+  /// The replies from the last attempt, each with the RESP version in effect for its command.
   private(set) var replies: [(RedisReply, version: Int)] = []
-  /// The connection after the last attempt.
+  /// The session state after the last attempt.
   private(set) var session: RedisSession?
 
-  /// Questions that the node has, by their correlations, and those that have to wait.
+  /// The queries awaiting a reply from the node, keyed by correlation ID.
   private var inFlightQueries: [UInt64: PendingRedisQuery] = [:]
   private var queuedQueries: [PendingRedisQuery] = []
-  /// What was read is not so any more: the commands have to begin anew.
-  private(set) var isOutdated = false
+  /// Whether a query result is stale, which requires restarting the batch.
+  private(set) var isStale = false
   private var nextCorrelationID: UInt64 = 0
   private var retryTimeout = Duration.zero
   private var resultByteCount = 0
 
-  init(commands: [RedisCommand], until: Instant) {
+  init(commands: [RedisCommand], deadline: Instant) {
     self.commands = commands
-    self.until = until
+    self.deadline = deadline
   }
 
   var heldByteCount: Int { resultByteCount }
 
   /// The IDs of the channel watches that this batch started.
   var startedWatches: [UInt64] {
-    queryResults.compactMap { if case (.messages, .count(let watch)) = $0 { watch } else { nil } }
+    queryResults.compactMap {
+      if case (.subscribe, .count(let watchID)) = $0 { watchID } else { nil }
+    }
   }
 
-  /// Forgets what was read; with a failure, commands that need the node fail with it.
+  /// Discards the query results in preparation for another attempt.
+  ///
+  /// If `failure` isn't `nil`, commands that access the store fail with it in the next attempt.
   mutating func restart(_ failure: RedisError? = nil) {
-    // A watch that has begun goes on.
-    queryResults = queryResults.filter { if case .messages = $0.key { true } else { false } }
+    // Keep the watches that have already started.
+    queryResults = queryResults.filter { if case .subscribe = $0.key { true } else { false } }
     resultByteCount = 0
     self.failure = failure
   }
 
   /// Returns the retry timeout for a request submitted at `now`.
   func retryTimeout(at now: Instant) -> Duration {
-    .nanoseconds(Int64(max(until.nanoseconds(since: now), 1_000_000)))
+    .nanoseconds(Int64(max(deadline.nanoseconds(since: now), 1_000_000)))
   }
 
-  // MARK: An attempt
+  // MARK: Execution
 
-  /// Runs the commands, as far as they can go together.
+  /// Runs as many of the commands as can share one transaction.
   mutating func run(on turn: inout RedisTurn) {
     replies = []
     session = nil
@@ -75,7 +79,7 @@ struct RedisBatch: Sendable {
       } catch {
         switch error {
         case .failure(let failure): reply = .failure(failure)
-        // Those behind it say what they need too, so that all of it is asked at once.
+        // Run the remaining commands to collect their queries into the same round trip.
         case .needsQuery: reply = .null
         case .needsOwnBatch:
           guard replies.isEmpty else { return session = turn.session }
@@ -84,26 +88,26 @@ struct RedisBatch: Sendable {
       }
       replies.append((reply, turn.session.version))
       turn.commandCount += 1
-      if turn.isComplete || turn.session.hasQuit || turn.workspace.isFull { break }
+      if turn.isComplete || turn.session.hasQuit || turn.transaction.isFull { break }
       replyByteCount += reply.byteCount
-      guard replyByteCount < RedisLimits.readByteCount,
-        turn.scriptStepCount < RedisLimits.scriptSteps
+      guard replyByteCount < RedisLimits.maxReadBytes,
+        turn.scriptStepCount < RedisLimits.maxScriptSteps
       else { break }
     }
     session = turn.session
   }
 
-  /// What has to happen after an attempt.
-  func next(_ turn: RedisTurn) -> NextStep {
-    let workspace = turn.workspace
-    if !workspace.pendingQueries.isEmpty {
-      return .submit(workspace.pendingQueries.map { PendingRedisQuery($0) })
+  /// Returns the action to take after the attempt that produced `turn`.
+  func nextStep(_ turn: RedisTurn) -> NextStep {
+    let transaction = turn.transaction
+    if !transaction.pendingQueries.isEmpty {
+      return .submit(transaction.pendingQueries.map { PendingRedisQuery($0) })
     }
-    if workspace.exceedsTransactionLimit { return .reject(.tooManyKeys) }
-    if let command = workspace.commit { return .commit(command) }
-    guard let revision = workspace.revisionToReadAgain else { return .answer }
+    if transaction.exceedsTransactionLimit { return .reject(.tooManyKeys) }
+    if let command = transaction.commitCommand { return .commit(command) }
+    guard let revision = transaction.rereadRevision else { return .reply }
     return .submit(
-      workspace.readSet.filter { $0.revision < revision }
+      transaction.readSet.filter { $0.revision < revision }
         .map { PendingRedisQuery(.key($0.key), at: revision) }
     )
   }
@@ -121,54 +125,56 @@ struct RedisBatch: Sendable {
     }
   }
 
-  // MARK: Questions
+  // MARK: Queries
 
-  /// How many questions the node has at once: their answers may be long.
+  /// The maximum number of concurrent queries, which is low because replies can be large.
   private static let maxInFlightQueries = 32
 
   var isReading: Bool { !inFlightQueries.isEmpty }
 
   mutating func submit(
-    _ questions: [PendingRedisQuery],
-    as correlation: UInt64,
+    _ queries: [PendingRedisQuery],
+    as correlationID: UInt64,
     retryTimeout: Duration,
     _ output: inout CodecOutput
   ) {
-    queuedQueries = questions.reversed()
-    nextCorrelationID = correlation
+    queuedQueries = queries.reversed()
+    nextCorrelationID = correlationID
     self.retryTimeout = retryTimeout
-    isOutdated = false
+    isStale = false
     submitQueuedQueries(&output)
   }
 
   private mutating func submitQueuedQueries(_ output: inout CodecOutput) {
-    while inFlightQueries.count < Self.maxInFlightQueries, let question = queuedQueries.popLast() {
-      send(question, &output)
+    while inFlightQueries.count < Self.maxInFlightQueries, let pending = queuedQueries.popLast() {
+      send(pending, &output)
     }
   }
 
-  private mutating func send(_ question: PendingRedisQuery, _ output: inout CodecOutput) {
-    question.submit(as: nextCorrelationID, retryTimeout: retryTimeout, &output)
-    inFlightQueries[nextCorrelationID] = question
+  private mutating func send(_ pending: PendingRedisQuery, _ output: inout CodecOutput) {
+    pending.submit(as: nextCorrelationID, retryTimeout: retryTimeout, &output)
+    inFlightQueries[nextCorrelationID] = pending
     nextCorrelationID += 1
   }
 
-  /// Takes the reply to a question; the batch can run again once ``isReading`` is false.
+  /// Handles the reply to a query.
+  ///
+  /// The batch can run again once ``isReading`` is `false`.
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
-    to correlation: UInt64,
+    to correlationID: UInt64,
     _ output: inout CodecOutput
   ) {
-    guard var question = inFlightQueries.removeValue(forKey: correlation) else { return }
+    guard var pending = inFlightQueries.removeValue(forKey: correlationID) else { return }
     do throws(RedisError) {
-      switch try question.handleReply(reply, to: correlation) {
-      case .answered(let answer):
-        queryResults[question.question] = answer
-        resultByteCount += answer.byteCount
-        guard resultByteCount <= RedisLimits.readByteCount else { throw .readLimitExceeded }
-        checkExpiration(of: answer, &output)
-      case .unfinished: send(question, &output)
-      case .outdated: isOutdated = true
+      switch try pending.handleReply(reply, to: correlationID) {
+      case .completed(let result):
+        queryResults[pending.query] = result
+        resultByteCount += result.byteCount
+        guard resultByteCount <= RedisLimits.maxReadBytes else { throw .readLimitExceeded }
+        checkExpiration(of: result, &output)
+      case .needsNextPage: send(pending, &output)
+      case .stale: isStale = true
       }
     } catch {
       failure = error
@@ -177,15 +183,16 @@ struct RedisBatch: Sendable {
     submitQueuedQueries(&output)
   }
 
-  /// Sees to it that no key is shown whose time is over.
+  /// Checks the TTL of a fetched key so that clients never see an expired key.
   ///
-  /// The log removes such a key, which takes as long as a write. Until then it is read again.
-  private mutating func checkExpiration(of answer: RedisQueryResult, _ output: inout CodecOutput) {
-    switch answer {
+  /// Expired keys are deleted through the Raft log, which takes as long as a write. The batch
+  /// retries its reads until the deletion is applied.
+  private mutating func checkExpiration(of result: RedisQueryResult, _ output: inout CodecOutput) {
+    switch result {
     case .key(_, let entry?)
-    where entry.lease != 0 && queryResults[.remaining(lease: entry.lease)] == nil:
-      send(PendingRedisQuery(.remaining(lease: entry.lease)), &output)
-    case .milliseconds(0): isOutdated = true
+    where entry.lease != 0 && queryResults[.remainingTTL(lease: entry.lease)] == nil:
+      send(PendingRedisQuery(.remainingTTL(lease: entry.lease)), &output)
+    case .milliseconds(0): isStale = true
     default: break
     }
   }
@@ -194,8 +201,8 @@ struct RedisBatch: Sendable {
 extension RedisTurn {
   init(_ session: RedisSession, _ batch: RedisBatch, _ context: inout CodecContext) {
     self.session = session
-    workspace = TransactionBuffer(
-      answers: batch.queryResults,
+    transaction = TransactionBuffer(
+      queryResults: batch.queryResults,
       failure: batch.failure,
       canDefer: batch.canDefer
     )

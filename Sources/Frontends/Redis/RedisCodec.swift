@@ -2,19 +2,19 @@ package import RoostBase
 package import RoostCodec
 import RoostWire
 
-/// Redis' protocol on one connection.
+/// The Redis protocol codec for one connection.
 ///
-/// Commands that came together run together, and become one transaction. The next ones are taken when these are answered, so
-/// the commands of a connection take effect in their order.
+/// Pipelined commands run as a batch and commit as one transaction. The next batch starts only
+/// after the previous one completes, so a connection's commands take effect in order.
 package struct RedisCodec: ConnectionCodec {
-  /// How long commands are tried while there is no leader, or while others change the same keys.
+  /// The time limit for retrying a batch during a leader election or under write contention.
   private static let retryTimeout = Duration.seconds(10)
-  /// How long a batch rests that can't go on, before it is tried again.
+  /// The delay before retrying a batch that can't make progress.
   private static let retryDelay = Duration.milliseconds(10)
-  /// Commands that run together at most.
+  /// The maximum number of commands per batch.
   private static let maxBatchCommands = 128
   private static let maxBatchBytes = 1 << 20
-  /// No command begins while more than this waits to be read by the client.
+  /// The amount of unsent output above which no new batch starts.
   private static let maxUnreadBytes = 4 << 20
   /// The number of low correlation bits that identify a request within its round.
   private static let roundShift: UInt64 = 24
@@ -22,22 +22,22 @@ package struct RedisCodec: ConnectionCodec {
   private var parser = RedisParser()
   private var session = RedisSession(id: 0)
   private var identities = WriteIdentities(label: "redis client")
-  /// Commands that have not been answered.
+  /// The parsed commands that are awaiting a reply.
   private var pendingCommands: [RedisCommand] = []
   private var pendingByteCount = 0
-  /// What follows the waiting commands makes no sense.
+  /// A parse error to report after the pending commands complete.
   private var protocolError: RedisError?
   private var batch: RedisBatch?
-  /// Names what is asked for one attempt of a batch.
+  /// A counter that identifies the current attempt in correlation IDs.
   private var round: UInt64 = 0
-  /// So many of the waiting commands run one by one, since they failed together.
+  /// The number of pending commands to run individually because their batch failed.
   private var unbatchedCount = 0
-  /// When commands go on that wait until the client has read more.
-  private var resumesAt = Instant.distantFuture
+  /// The time to resume processing after backpressure or a stale read.
+  private var resumeDeadline = Instant.distantFuture
 
   package init() {}
 
-  package var nextDeadline: Instant { min(identities.renewsAt, resumesAt) }
+  package var nextDeadline: Instant { min(identities.nextRenewal, resumeDeadline) }
 
   package var isPaused: Bool {
     batch != nil || !pendingCommands.isEmpty || session.hasQuit || protocolError != nil
@@ -50,11 +50,11 @@ package struct RedisCodec: ConnectionCodec {
   package static func rejectionResponse(_ reason: RejectionReason) -> [UInt8] {
     switch reason {
     case .tooManyConnections: Array("-ERR max number of clients reached\r\n".utf8)
-    case .tlsRequired: Array("-ERR this node takes TLS alone: use rediss://\r\n".utf8)
+    case .tlsRequired: Array("-ERR TLS required: use rediss://\r\n".utf8)
     }
   }
 
-  // MARK: What the client does
+  // MARK: Client input
 
   package mutating func parse(
     _ input: borrowing Span<UInt8>,
@@ -65,21 +65,21 @@ package struct RedisCodec: ConnectionCodec {
     guard !isPaused else { return 0 }
     output.credential = session.credential
     if session.id == 0 { session.id = Int64(context.random.next() >> 16) + 1 }
-    var place = 0
+    var offset = 0
     do throws(RedisError) {
       while pendingCommands.count < Self.maxBatchCommands, pendingByteCount < Self.maxBatchBytes,
-        let command = try parser.next(in: input, from: &place)
+        let command = try parser.next(in: input, from: &offset)
       {
-        guard !command.words.isEmpty else { continue }
+        guard !command.arguments.isEmpty else { continue }
         pendingCommands.append(command)
         pendingByteCount += command.byteCount
       }
     } catch {
       protocolError = error
-      place = input.count
+      offset = input.count
     }
     processCommands(&context, &outbox, &output)
-    return place
+    return offset
   }
 
   package mutating func handleDisconnect(
@@ -91,7 +91,7 @@ package struct RedisCodec: ConnectionCodec {
 
   // MARK: Running commands
 
-  /// Runs what waits, up to where the node has to be asked.
+  /// Runs pending commands until a batch has to wait for the node.
   private mutating func processCommands(
     _ context: inout CodecContext,
     _ outbox: inout Outbox,
@@ -101,15 +101,15 @@ package struct RedisCodec: ConnectionCodec {
       if batch == nil {
         guard !pendingCommands.isEmpty else { break }
         guard outbox.pendingByteCount <= Self.maxUnreadBytes else {
-          return resumesAt = context.now.advanced(by: Self.retryDelay)
+          return resumeDeadline = context.now.advanced(by: Self.retryDelay)
         }
         let count = unbatchedCount > 0 ? 1 : pendingCommands.count
         batch = RedisBatch(
           commands: Array(pendingCommands.prefix(count)),
-          until: context.now.advanced(by: Self.retryTimeout)
+          deadline: context.now.advanced(by: Self.retryTimeout)
         )
       }
-      guard attempt(&context, &outbox, &output) else { return }
+      guard attemptBatch(&context, &outbox, &output) else { return }
     }
     if let protocolError, !session.hasQuit {
       outbox.append { RedisReply.failure(protocolError).encode(into: &$0, version: 2) }
@@ -119,7 +119,7 @@ package struct RedisCodec: ConnectionCodec {
   }
 
   /// Runs the batch once; returns `false` if it is waiting for the node.
-  private mutating func attempt(
+  private mutating func attemptBatch(
     _ context: inout CodecContext,
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
@@ -128,30 +128,30 @@ package struct RedisCodec: ConnectionCodec {
     var turn = RedisTurn(session, current, &context)
     current.run(on: &turn)
     // An incomplete attempt runs again and must not see scripts that its later commands loaded.
-    if turn.workspace.pendingQueries.isEmpty { context.shared[ScriptCache.self] = turn.scripts }
+    if turn.transaction.pendingQueries.isEmpty { context.shared[ScriptCache.self] = turn.scripts }
     current.flushesScripts = turn.flushesScripts
     round += 1
-    switch current.next(turn) {
-    case .answer: sendReplies(current, [], &outbox, &output)
-    case .submit(var questions):
+    switch current.nextStep(turn) {
+    case .reply: sendReplies(current, [], &outbox, &output)
+    case .submit(var queries):
       let retryTimeout = current.retryTimeout(at: context.now)
-      for index in questions.indices {
-        guard case .storeScript = questions[index].question else { continue }
-        questions[index].identity = identities.makeOneShot(retryTimeout: retryTimeout, &context)
+      for index in queries.indices {
+        guard case .storeScript = queries[index].query else { continue }
+        queries[index].identity = identities.makeOneShot(retryTimeout: retryTimeout, &context)
       }
-      current.submit(questions, as: round << Self.roundShift, retryTimeout: retryTimeout, &output)
+      current.submit(queries, as: round << Self.roundShift, retryTimeout: retryTimeout, &output)
       batch = current
     case .commit(let command):
-      current.pendingOperations = turn.workspace.operations
+      current.pendingOperations = turn.transaction.operations
       let retryTimeout = current.retryTimeout(at: context.now)
-      let correlation = round << Self.roundShift
+      let correlationID = round << Self.roundShift
       let identity = identities.next(
-        for: correlation,
+        for: correlationID,
         retryTimeout: retryTimeout,
         &context,
         &output
       )
-      output.appendRequest(.request, correlationID: correlation, retryTimeout: retryTimeout) {
+      output.appendRequest(.request, correlationID: correlationID, retryTimeout: retryTimeout) {
         bytes in
         Request(identity, command).encode(into: &bytes)
       }
@@ -174,14 +174,14 @@ package struct RedisCodec: ConnectionCodec {
     cancelWatches(of: batch, keeping: session, &output)
   }
 
-  /// Sends the replies of a batch, and forgets its commands.
+  /// Sends a batch's replies and removes the completed commands from the queue.
   private mutating func sendReplies(
     _ batch: RedisBatch,
     _ results: [Reply],
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
   ) {
-    let after = batch.session ?? session
+    let newSession = batch.session ?? session
     outbox.append { bytes in
       for (reply, version) in batch.replies {
         reply.resolved(by: results).encode(into: &bytes, version: version)
@@ -191,78 +191,79 @@ package struct RedisCodec: ConnectionCodec {
     pendingByteCount -= pendingCommands.prefix(count).reduce(0) { $0 + $1.byteCount }
     pendingCommands.removeFirst(count)
     unbatchedCount = max(unbatchedCount - count, 0)
-    cancelWatches(of: batch, keeping: after, &output)
-    session = after
+    cancelWatches(of: batch, keeping: newSession, &output)
+    session = newSession
     output.credential = session.credential
   }
 
-  /// Ends the watches of channels that the client does not listen to any more.
+  /// Cancels the watches for channels that the client is no longer subscribed to.
   private func cancelWatches(
     of batch: RedisBatch,
-    keeping after: RedisSession,
+    keeping newSession: RedisSession,
     _ output: inout CodecOutput
   ) {
-    let active = batch.startedWatches + session.subscriptions.values
-    guard !active.isEmpty else { return }
-    for watch in Set(active).subtracting(after.subscriptions.values).sorted() {
+    let activeWatches = batch.startedWatches + session.subscriptions.values
+    guard !activeWatches.isEmpty else { return }
+    for watchID in Set(activeWatches).subtracting(newSession.subscriptions.values).sorted() {
       output.appendRequest(.cancelWatch, correlationID: ((round + 1) << Self.roundShift) - 1) {
-        $0.append(littleEndian: watch)
+        $0.append(littleEndian: watchID)
       }
     }
   }
 
-  // MARK: What the node says
+  // MARK: Node replies and events
 
   package mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
-    to correlation: UInt64,
+    to correlationID: UInt64,
     context: inout CodecContext,
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) {
-    identities.didReply(to: correlation)
-    guard correlation >> Self.roundShift != 0 else {
-      return identities.handleReply(reply, to: correlation, now: context.now)
+    identities.didReply(to: correlationID)
+    guard correlationID >> Self.roundShift != 0 else {
+      return identities.handleReply(reply, to: correlationID, now: context.now)
     }
-    guard correlation >> Self.roundShift == round, var current = batch.take() else { return }
+    guard correlationID >> Self.roundShift == round, var current = batch.take() else { return }
     output.credential = session.credential
     if current.isReading {
-      current.handleReply(reply, to: correlation, &output)
+      current.handleReply(reply, to: correlationID, &output)
       if current.isReading { return batch = current }
       if current.failure?.isCommandSpecific == true, current.commands.count > 1 {
         split(current, &output)
       } else {
-        let isOutdated = current.isOutdated && current.failure == nil
-        if isOutdated { current.restart(context.now < current.until ? nil : .contended) }
+        let isStale = current.isStale && current.failure == nil
+        if isStale { current.restart(context.now < current.deadline ? nil : .contentionTimeout) }
         batch = current
-        // The log has yet to remove a key whose time is over. A node that is asked again at once would do nothing else.
-        if isOutdated, current.failure == nil {
-          return resumesAt = context.now.advanced(by: Self.retryDelay)
+        // An expired key hasn't been deleted through the log yet. Back off, because retrying
+        // immediately would starve the event loop.
+        if isStale, current.failure == nil {
+          return resumeDeadline = context.now.advanced(by: Self.retryDelay)
         }
       }
     } else {
-      handleCommitReply(reply, toCommitOf: current, &context, &outbox, &output)
+      handleCommitReply(reply, for: current, &context, &outbox, &output)
     }
     processCommands(&context, &outbox, &output)
   }
 
   private mutating func handleCommitReply(
     _ reply: borrowing Span<UInt8>,
-    toCommitOf committed: RedisBatch,
+    for submittedBatch: RedisBatch,
     _ context: inout CodecContext,
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
   ) {
-    var current = committed
+    var current = submittedBatch
     switch try? Reply(decodingAll: reply) {
     case .transaction(let result)? where result.succeeded && current.matches(result.results):
       return sendReplies(current, result.results, &outbox, &output)
     case .transaction(let result)? where !result.succeeded:
-      // Another client was faster. The commands run again on what is there now.
-      current.restart(context.now < current.until ? nil : .contended)
+      // Another client modified a key in the read set. Rerun the commands on the current values.
+      current.restart(context.now < current.deadline ? nil : .contentionTimeout)
     case .failure(let failure)?:
       if current.canDefer, [.notANumber, .numberOverflow].contains(failure.code) {
-        // Which command it was shows when the numbers are read first.
+        // Retry without blind increments to find out which command failed.
         current.canDefer = false
         current.restart()
       } else if current.commands.count > 1, failure.code.execution == .notExecuted,
@@ -282,23 +283,24 @@ package struct RedisCodec: ConnectionCodec {
 
   package mutating func handleEvent(
     _ event: borrowing Span<UInt8>,
-    about session: UInt64,
+    forSession session: UInt64,
     context: inout CodecContext,
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) {
     defer { outbox.markEvent(event.count) }
-    guard case .watch(let news)? = try? Event(decodingAll: event) else { return }
-    let listening = self.session.subscriptions.filter { news.watches.contains($0.value) }
+    guard case .watch(let watchEvent)? = try? Event(decodingAll: event) else { return }
+    let channels = self.session.subscriptions.filter { watchEvent.watches.contains($0.value) }
       .sorted { $0.value < $1.value }.map(\.key)
-    guard news.compactedBelow == nil || listening.isEmpty else {
-      // It has missed messages. A closed connection says so.
+    guard watchEvent.compactedBelow == nil || channels.isEmpty else {
+      // The subscriber missed messages because of compaction. Close the connection to signal the
+      // gap.
       self.session.hasQuit = true
       output.shouldClose = true
       return
     }
-    for change in news.changes where !change.isRemoval {
-      for channel in listening {
+    for change in watchEvent.changes where !change.isRemoval {
+      for channel in channels {
         guard let message = channel.message(at: change.entry.key, change.entry.value) else {
           continue
         }
@@ -313,15 +315,15 @@ package struct RedisCodec: ConnectionCodec {
     into output: inout CodecOutput
   ) {
     identities.renew(now: context.now, &output)
-    guard context.now >= resumesAt else { return }
-    resumesAt = .distantFuture
+    guard context.now >= resumeDeadline else { return }
+    resumeDeadline = .distantFuture
     output.credential = session.credential
     processCommands(&context, &outbox, &output)
   }
 }
 
 extension ErrorCode {
-  /// Whether it says how the cluster is, and nothing about the commands.
+  /// Whether the error is caused by the cluster's state rather than by a particular command.
   fileprivate var isClusterError: Bool {
     switch self {
     case .notLeader, .noQuorum, .shuttingDown, .diskFull, .busy, .overloaded, .notMember,

@@ -1,12 +1,14 @@
 import RoostWire
 
-/// An error as Redis words it: clients compare the first word, and some the whole text.
+/// A Redis error reply.
+///
+/// Clients match on the first word of the message, and some match on the entire message.
 struct RedisError: Error, Hashable, Sendable {
-  let text: String
+  let message: String
   /// The store error that caused this failure, if any.
   private var code: ErrorCode?
 
-  init(_ text: String) { self.text = text }
+  init(_ message: String) { self.message = message }
 
   static let syntax = RedisError("ERR syntax error")
   static let notAnInteger = RedisError("ERR value is not an integer or out of range")
@@ -14,18 +16,19 @@ struct RedisError: Error, Hashable, Sendable {
   static let overflow = RedisError("ERR increment or decrement would overflow")
   static let noScript = RedisError("NOSCRIPT No matching script. Please use EVAL.")
   static let unknownOutcome = RedisError(
-    "ERR the leader was lost, and the command may have taken effect or not: read the keys before you repeat it"
+    "ERR outcome unknown: the command may have been applied, so check the keys before retrying"
   )
-  static let contended = RedisError(
-    "ERR other clients kept changing the same keys for 10 seconds: nothing was changed, try again"
+  static let contentionTimeout = RedisError(
+    "ERR timed out after 10 seconds of write conflicts: no changes were made, try again"
   )
   static let readLimitExceeded = RedisError(
-    "ERR the answer would be over 8 MiB: ask for fewer keys at once"
+    "ERR reply exceeds 8 MiB: request fewer keys"
   )
   static let tooManyKeys = RedisError("ERR transaction exceeds 512 reads and writes: split it")
   static let unexpectedReply = RedisError("ERR unexpected reply from the node")
   static let tooLarge = RedisError(
-    "ERR a key may have \(RedisLimits.nameByteCount) bytes, a value 1.5 MiB, and a transaction not much more in all"
+    "ERR request too large: limits are \(RedisLimits.maxNameBytes) bytes per key, "
+      + "1.5 MiB per value, and slightly more per transaction"
   )
 
   static func wrongNumberOfArguments(_ name: String) -> RedisError {
@@ -38,11 +41,12 @@ struct RedisError: Error, Hashable, Sendable {
 
   static func expireTimeTooLarge(_ name: String) -> RedisError {
     RedisError(
-      "ERR invalid expire time in '\(name.lowercased())' command: 366 days are the most; without a time the key stays"
+      "ERR invalid expire time in '\(name.lowercased())' command: "
+        + "the maximum is 366 days (omit the TTL to keep the key indefinitely)"
     )
   }
 
-  /// What the cluster has answered, in words that tell a client of Redis what to do.
+  /// Creates the Redis error that corresponds to a store failure.
   init(_ failure: Failure) {
     self =
       switch failure.code {
@@ -51,15 +55,15 @@ struct RedisError: Error, Hashable, Sendable {
       case .leadershipLost, .timedOut, .oneShotExpired, .alreadyAcknowledged, .sessionExpired:
         .unknownOutcome
       case .notLeader, .noQuorum, .notMember, .diverged:
-        RedisError("CLUSTERDOWN no majority of the nodes can be reached: nothing was changed")
-      case .shuttingDown: RedisError("CLUSTERDOWN this node is stopping: connect to another")
+        RedisError("CLUSTERDOWN cannot reach a quorum of nodes: no changes were made")
+      case .shuttingDown: RedisError("CLUSTERDOWN node is shutting down: connect to another node")
       case .tooLarge, .replyTooLarge: .tooLarge
       case .tooManyOperations: .tooManyKeys
-      case .diskFull: RedisError("OOM the cluster's disks are full: reads go on")
+      case .diskFull: RedisError("OOM cluster is out of disk space: only reads are available")
       case .notAuthenticated:
         RedisError(
           failure.bytes.isEmpty
-            ? "NOAUTH Authentication required: the password is a token of one of the cluster's users"
+            ? "NOAUTH Authentication required: use a Roost user token as the password"
             : "NOAUTH \(String(decoding: failure.bytes, as: UTF8.self))"
         )
       case .permissionDenied, .fenced, .fencingTokenRequired:
@@ -80,13 +84,13 @@ struct RedisError: Error, Hashable, Sendable {
   }
 }
 
-/// What keeps a command from giving its answer at once.
+/// The reason that a command stopped without producing a reply.
 enum CommandInterruption: Error, Hashable, Sendable {
   case failure(RedisError)
-  /// The node has to be asked first; then the command runs again from its beginning.
+  /// The command needs data from the node and reruns from the start once it arrives.
   case needsQuery
-  /// What other commands have changed has to be committed first.
+  /// The command can't run until the writes of earlier commands are committed.
   case needsOwnBatch
 
-  static func failure(_ text: String) -> CommandInterruption { .failure(RedisError(text)) }
+  static func failure(_ message: String) -> CommandInterruption { .failure(RedisError(message)) }
 }

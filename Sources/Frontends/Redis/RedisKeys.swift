@@ -1,17 +1,18 @@
-/// Where Redis' keys lie among those of the cluster.
+/// The prefixes that map Redis data into the cluster's keyspace.
 ///
-/// They have prefixes of their own, so that clients of other protocols do not meet them by accident, and `FLUSHALL` takes nothing
-/// that belongs to others. `kvctl get redis/0/NAME` shows a key of database 0.
+/// Dedicated prefixes prevent accidental collisions with clients of other protocols and keep
+/// `FLUSHALL` from deleting their keys. For example, `kvctl get redis/0/NAME` reads a key in
+/// database 0.
 enum RedisKeys {
   static let databaseCount = 16
-  /// Texts of scripts under their sums.
-  static let scripts = Array("redis/scripts/".utf8)
-  /// Where scans go on.
-  static let cursors = Array("redis/cursors/".utf8)
-  /// The newest message of each channel, for a few seconds.
-  static let channels = Array("redis/channels/".utf8)
+  /// The prefix for script sources, which are keyed by SHA-1 digest.
+  static let scriptPrefix = Array("redis/scripts/".utf8)
+  /// The prefix for SCAN cursors.
+  static let cursorPrefix = Array("redis/cursors/".utf8)
+  /// The prefix for pub/sub messages, which expire after a few seconds.
+  static let channelPrefix = Array("redis/channels/".utf8)
 
-  private static let prefixes = (0..<databaseCount).map { Array("redis/\($0)/".utf8) }
+  private static let databasePrefixes = (0..<databaseCount).map { Array("redis/\($0)/".utf8) }
 
-  static func prefix(ofDatabase number: Int) -> [UInt8] { prefixes[number] }
+  static func prefix(forDatabase index: Int) -> [UInt8] { databasePrefixes[index] }
 }

@@ -2,34 +2,34 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// What commands must know from the node before they can answer.
+/// A request to the node whose result a command needs before it can reply.
 enum RedisQuery: Hashable, Sendable {
   case key([UInt8])
-  /// What is left of a key's time to live.
-  case remaining(lease: UInt64)
+  /// The remaining TTL of a key's lease.
+  case remainingTTL(lease: UInt64)
   case count(KeyRange)
   case names(KeyListing)
-  /// To be told of messages from now on.
-  case messages(RedisChannel)
-  /// How many members vote.
-  case voters
+  /// A request to start watching a channel for messages.
+  case subscribe(RedisChannel)
+  /// The number of voting members.
+  case voterCount
   /// The user that a credential belongs to; `nil` stands for the connection's own credential.
   case user(Credential?)
   /// The stored script with this SHA-1 digest.
-  case script(name: [UInt8])
+  case script(digest: [UInt8])
   /// An idempotent write that stores a script outside the client's transaction.
-  case storeScript(name: [UInt8], text: [UInt8])
+  case storeScript(digest: [UInt8], source: [UInt8])
 }
 
-/// What the node has said.
+/// The node's response to a `RedisQuery`.
 enum RedisQueryResult: Sendable {
   case key(Revision, KeyValue?)
   case milliseconds(UInt64)
   case count(UInt64)
-  /// The names without the prefix of the database, and the key with which the rest begins.
+  /// The matching names without the database prefix, and the key at which to resume, if any.
   case names([[UInt8]], next: [UInt8]?)
   /// Whether auth is enabled, and the credential's user, if any.
-  case user(areChecked: Bool, UserInfo?)
+  case user(isAuthEnabled: Bool, UserInfo?)
   /// The script's text, or `nil` if it is missing or doesn't match its digest.
   case script([UInt8]?)
 
@@ -43,18 +43,18 @@ enum RedisQueryResult: Sendable {
   }
 }
 
-/// A search for names, which may take several pages.
+/// The parameters of a KEYS or SCAN listing, which may span several pages.
 struct KeyListing: Hashable, Sendable {
   var range: KeyRange
-  /// How long the prefix is that the names go without.
+  /// The length of the database prefix to strip from each key.
   let prefixByteCount: Int
   let pattern: Glob
-  /// How many keys are looked at; nil: all.
+  /// The maximum number of keys to examine, or `nil` for no limit.
   let limit: Int?
-  /// Keys of another type are left out.
+  /// The value type to filter by, or `nil` for all types.
   var type: String?
 
-  /// The next page to ask for, after so many keys were looked at.
+  /// Returns the query for the next page, given that `count` keys have been examined.
   func query(from start: [UInt8], after count: Int) -> RangeQuery {
     var query = RangeQuery(KeyRange(from: start, to: range.end))
     query.keysOnly = type == nil
@@ -63,111 +63,114 @@ struct KeyListing: Hashable, Sendable {
   }
 }
 
-/// A question while it is being answered.
+/// The state of a queued or in-flight query.
 struct PendingRedisQuery: Sendable {
   enum Progress: Sendable {
-    case answered(RedisQueryResult)
-    /// There is more to ask.
-    case unfinished
-    /// What was read before is not so any more.
-    case outdated
+    case completed(RedisQueryResult)
+    /// The query must be resubmitted to fetch the next page.
+    case needsNextPage
+    /// An earlier read is stale, so the batch must restart.
+    case stale
   }
 
-  let question: RedisQuery
-  /// The revision at which a key is read; 0: the newest.
+  let query: RedisQuery
+  /// The revision at which to read the key, or 0 for the latest.
   var revision = Revision.zero
   /// The request identity, which only `storeScript` needs.
   var identity: RequestIdentity?
-  // Of a search for names:
+  // Pagination state for key listings.
   private var names: [[UInt8]] = []
   private var byteCount = 0
   private var scannedCount = 0
   private var start: [UInt8] = []
 
-  init(_ question: RedisQuery, at revision: Revision = .zero) {
-    self.question = question
+  init(_ query: RedisQuery, at revision: Revision = .zero) {
+    self.query = query
     self.revision = revision
-    if case .names(let listing) = question { start = listing.range.start }
+    if case .names(let listing) = query { start = listing.range.start }
   }
 
-  func submit(as correlation: UInt64, retryTimeout: Duration, _ output: inout CodecOutput) {
+  func submit(as correlationID: UInt64, retryTimeout: Duration, _ output: inout CodecOutput) {
     let clientCredential = output.credential
     defer { output.credential = clientCredential }
-    let query: Query
-    switch question {
-    case .key(let key): query = .get(Get(key: key, revision: revision))
-    case .remaining(let lease): query = .lease(lease, limit: 0)
+    let storeQuery: Query
+    switch query {
+    case .key(let key): storeQuery = .get(Get(key: key, revision: revision))
+    case .remainingTTL(let lease): storeQuery = .lease(lease, limit: 0)
     case .count(let range):
-      var count = RangeQuery(range)
-      count.countOnly = true
-      query = .range(count)
-    case .names(let listing): query = .range(listing.query(from: start, after: scannedCount))
+      var countQuery = RangeQuery(range)
+      countQuery.countOnly = true
+      storeQuery = .range(countQuery)
+    case .names(let listing): storeQuery = .range(listing.query(from: start, after: scannedCount))
     case .user(let credential):
       output.credential = credential
-      query = .me
-    case .script(let name):
+      storeQuery = .currentUser
+    case .script(let digest):
       output.credential = .owner
-      query = .get(Get(key: RedisKeys.scripts + name))
-    case .storeScript(let name, let text):
+      storeQuery = .get(Get(key: RedisKeys.scriptPrefix + digest))
+    case .storeScript(let digest, let text):
       guard let identity else { preconditionFailure("storeScript has no request identity") }
-      let put = Put(key: RedisKeys.scripts + name, value: text)
+      let put = Put(key: RedisKeys.scriptPrefix + digest, value: text)
       return output.appendRequest(
         .request,
-        correlationID: correlation,
+        correlationID: correlationID,
         retryTimeout: retryTimeout,
         runsAsOwner: true
       ) {
         Request(identity, .operation(.put(put))).encode(into: &$0)
       }
-    case .voters: return output.appendRequest(.clusterStatus, correlationID: correlation) { _ in }
-    case .messages(let channel):
-      var watch = WatchRequest(watch: correlation, range: channel.range)
-      watch.withoutRemovals = true
-      return output.appendRequest(.watch, correlationID: correlation, retryTimeout: retryTimeout) {
+    case .voterCount:
+      return output.appendRequest(.clusterStatus, correlationID: correlationID) { _ in }
+    case .subscribe(let channel):
+      var watch = WatchRequest(watch: correlationID, range: channel.range)
+      watch.excludesDeletes = true
+      return output.appendRequest(.watch, correlationID: correlationID, retryTimeout: retryTimeout)
+      {
         watch.encode(into: &$0)
       }
     }
-    // A lease is that of a key which this node has shown, so its own state is new enough.
+    // This node already returned the lease's key, so its local state is recent enough.
     var level = ReadLevel.linearizable
-    if case .remaining = question { level = .serializable }
-    output.appendRequest(.query, correlationID: correlation, retryTimeout: retryTimeout) { bytes in
+    if case .remainingTTL = query { level = .serializable }
+    output.appendRequest(.query, correlationID: correlationID, retryTimeout: retryTimeout) {
+      bytes in
       bytes.append(level.rawValue)
-      query.encode(into: &bytes)
+      storeQuery.encode(into: &bytes)
     }
   }
 
-  /// Takes a reply.
+  /// Decodes the node's reply and returns the query's progress.
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
-    to correlation: UInt64
+    to correlationID: UInt64
   ) throws(RedisError) -> Progress {
-    if case .voters = question {
+    if case .voterCount = query {
       let members = (try? ClusterStatus(decodingAll: reply))?.members ?? []
-      return .answered(.count(UInt64(members.count { $0.isVoter })))
+      return .completed(.count(UInt64(members.count { $0.isVoter })))
     }
-    switch (question, try? Reply(decodingAll: reply)) {
-    case (.remaining, .failure(let failure)?) where failure.code == .permissionDenied:
+    switch (query, try? Reply(decodingAll: reply)) {
+    case (.remainingTTL, .failure(let failure)?) where failure.code == .permissionDenied:
       // The key that made the lease's TTL readable was detached after it was read.
-      return .outdated
+      return .stale
     case (_, .failure(let failure)?):
-      // A lease that has ended was that of a key which is gone, or has another by now.
-      let isOutdated = [.leaseNotFound, .compacted, .futureRevision].contains(failure.code)
-      guard isOutdated else { throw RedisError(failure) }
-      return .outdated
-    case (.key, .value(let revision, let entry)?): return .answered(.key(revision, entry))
-    case (.remaining, .inspection(.lease(let lease, _))?):
-      return .answered(.milliseconds(lease.remaining))
-    case (.script(let name), .value(_, let entry)?):
+      // A missing lease means that the key was deleted or attached to another lease after the read.
+      let isStale = [.leaseNotFound, .compacted, .futureRevision].contains(failure.code)
+      guard isStale else { throw RedisError(failure) }
+      return .stale
+    case (.key, .value(let revision, let entry)?): return .completed(.key(revision, entry))
+    case (.remainingTTL, .inspection(.lease(let lease, _))?):
+      return .completed(.milliseconds(lease.remaining))
+    case (.script(let digest), .value(_, let entry)?):
       // Other protocols can write this key, so verify its content.
-      guard let text = entry?.value, text.count <= RedisLimits.scriptByteCount,
-        SHA1.hexDigest(of: text) == name
-      else { return .answered(.script(nil)) }
-      return .answered(.script(text))
-    case (.storeScript(_, let text), .written?): return .answered(.script(text))
-    case (.messages, .watching?): return .answered(.count(correlation))
-    case (.user, .inspection(.users(let areChecked, let users))?):
-      return .answered(.user(areChecked: areChecked, users.first))
-    case (.count, .page(let page)?): return .answered(.count(page.count))
+      guard let text = entry?.value, text.count <= RedisLimits.maxScriptBytes,
+        SHA1.hexDigest(of: text) == digest
+      else { return .completed(.script(nil)) }
+      return .completed(.script(text))
+    case (.storeScript(_, let text), .written?): return .completed(.script(text))
+    case (.subscribe, .watching?): return .completed(.count(correlationID))
+    case (.user, .inspection(.users(let isAuthEnabled, let users))?):
+      return .completed(.user(isAuthEnabled: isAuthEnabled, users.first))
+    case (.count, .page(let page)?): return .completed(.count(page.count))
     case (.names(let listing), .page(let page)?): return try handlePage(page, listing)
     default: throw .unexpectedReply
     }
@@ -185,12 +188,12 @@ struct PendingRedisQuery: Sendable {
       names.append(Array(name))
       byteCount += name.count + 32
     }
-    guard byteCount <= RedisLimits.readByteCount else { throw .readLimitExceeded }
+    guard byteCount <= RedisLimits.maxReadBytes else { throw .readLimitExceeded }
     scannedCount += Int(page.count)
     guard let next = page.next, scannedCount < listing.limit ?? .max else {
-      return .answered(.names(names, next: page.next))
+      return .completed(.names(names, next: page.next))
     }
     start = next
-    return .unfinished
+    return .needsNextPage
   }
 }

@@ -2,45 +2,45 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// What a connection remembers from one command to the next.
+/// The per-connection state that persists between commands.
 struct RedisSession: Sendable {
-  /// Names the connection for CLIENT ID.
+  /// The connection ID reported by CLIENT ID.
   var id: Int64 = 0
-  /// Of RESP: 2 or 3.
+  /// The RESP version, either 2 or 3.
   var version = 2
   var database = 0
   var name: [UInt8] = []
-  /// What the client has shown by AUTH; nil: the connection says for whom it asks.
+  /// The credential set by AUTH, or `nil` to use the connection's own credential.
   var credential: Credential?
-  /// The commands since MULTI.
+  /// The commands queued since MULTI, or `nil` outside a transaction.
   private(set) var queue: [RedisCommand]?
   private(set) var queuedByteCount = 0
-  /// A command was refused when it was to join the queue.
+  /// Whether a command was rejected while being queued, which makes EXEC fail.
   var hasQueueError = false
-  /// The keys of WATCH, and the revision that each had.
+  /// The watched keys and their modification revisions at the time of WATCH.
   var watches: [(key: [UInt8], modified: Revision)] = []
-  /// The channels that the client listens to, each with the number of its watch.
+  /// The watch ID for each subscribed channel or pattern.
   var subscriptions: [RedisChannel: UInt64] = [:]
-  /// The client has taken leave.
+  /// Whether the connection is closing because of QUIT or a fatal error.
   var hasQuit = false
 
   init(id: Int64) { self.id = id }
 
-  /// Whether messages may come at any time, so that RESP2 could not tell them from answers.
+  /// Whether commands are restricted because RESP2 can't distinguish messages from replies.
   var isInSubscriberMode: Bool { version == 2 && !subscriptions.isEmpty }
 
   mutating func beginTransaction() { queue = [] }
 
   mutating func enqueue(_ command: RedisCommand) throws(CommandInterruption) {
-    guard queuedByteCount + command.byteCount <= RedisLimits.queueByteCount else {
+    guard queuedByteCount + command.byteCount <= RedisLimits.maxQueuedBytes else {
       hasQueueError = true
-      throw .failure("ERR a transaction may have 4 MiB of commands")
+      throw .failure("ERR queued commands exceed \(RedisLimits.maxQueuedBytes >> 20) MiB")
     }
     queue?.append(command)
     queuedByteCount += command.byteCount
   }
 
-  /// Ends MULTI and WATCH.
+  /// Discards the MULTI queue and unwatches all keys.
   mutating func endTransaction() {
     queue = nil
     queuedByteCount = 0
@@ -49,74 +49,74 @@ struct RedisSession: Sendable {
   }
 }
 
-/// All that a command can see and do.
+/// The execution context for one attempt at running a batch of commands.
 struct RedisTurn: Sendable {
   var session: RedisSession
-  var workspace: TransactionBuffer
+  var transaction: TransactionBuffer
   var scripts: ScriptCache
   var random: SplitMix64
   let node: NodeInfo
-  /// Milliseconds since 1970 by this node's clock: for times of day alone, which clients name.
+  /// The node's Unix time in milliseconds, used only for TIME and absolute expiration times.
   let wallTime: Int64
   /// The total steps executed by all scripts in this turn.
   var scriptStepCount = 0
-  /// How many commands have run before the one that runs.
+  /// The number of commands that ran before the current one.
   var commandCount = 0
-  /// No other command may follow.
+  /// Whether the batch must end after the current command.
   var isComplete = false
-  /// A script calls, so answers must be known and some commands make no sense.
+  /// Whether a script is running, which disallows deferred replies and control commands.
   var isInScript = false
   var isInReadOnlyScript = false
   /// Whether to clear the script cache if the commit succeeds.
   var flushesScripts = false
 
-  /// Runs one command.
+  /// Validates a command and runs it, or queues it if a transaction is open.
   mutating func run(_ command: RedisCommand) throws(CommandInterruption) -> RedisReply {
     let name = command.name
-    guard let rule = CommandSpec.all[name] else {
+    guard let spec = CommandSpec.all[name] else {
       if session.queue != nil { session.hasQueueError = true }
-      throw .failure(CommandSpec.unknown(command))
+      throw .failure(CommandSpec.unknownCommandError(command))
     }
-    let fits = rule.arity < 0 ? command.count >= -rule.arity : command.count == rule.arity
-    guard fits else {
+    let hasValidArity = spec.arity < 0 ? command.count >= -spec.arity : command.count == spec.arity
+    guard hasValidArity else {
       if session.queue != nil { session.hasQueueError = true }
       throw .failure(.wrongNumberOfArguments(name))
     }
-    guard !session.isInSubscriberMode || rule.isAllowedWhileSubscribed else {
+    guard !session.isInSubscriberMode || spec.isAllowedWhileSubscribed else {
       throw .failure(
         "ERR Can't execute '\(name.lowercased())': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
       )
     }
-    if session.queue != nil, !rule.runsImmediately {
+    if session.queue != nil, !spec.runsImmediately {
       try session.enqueue(command)
       return .status("QUEUED")
     }
-    guard !isInScript || rule.isAllowedInScripts else {
+    guard !isInScript || spec.isAllowedInScripts else {
       throw .failure("ERR This Redis command is not allowed from script")
     }
-    guard !isInReadOnlyScript || rule.isReadOnly else {
+    guard !isInReadOnlyScript || spec.isReadOnly else {
       throw .failure("ERR Write commands are not allowed from read-only scripts.")
     }
-    if rule.requiresOwnBatch {
+    if spec.requiresOwnBatch {
       guard commandCount == 0 else { throw .needsOwnBatch }
       isComplete = true
     }
-    let mark = workspace.savepoint
+    let savepoint = transaction.savepoint
     do throws(CommandInterruption) {
-      return try rule.body(command, &self)
+      return try spec.body(command, &self)
     } catch {
       // Roll back commands that failed or will run again in the next batch.
-      if error != .needsQuery { workspace.restore(to: mark) }
+      if error != .needsQuery { transaction.rollBack(to: savepoint) }
       throw error
     }
   }
 
   // MARK: Keys
 
-  /// Where the cluster has the key that the client calls `name`.
+  /// Returns the store key for `name` in the selected database.
   func key(_ name: [UInt8]) throws(CommandInterruption) -> [UInt8] {
-    guard name.count <= RedisLimits.nameByteCount else { throw .failure(.tooLarge) }
-    return RedisKeys.prefix(ofDatabase: session.database) + name
+    guard name.count <= RedisLimits.maxNameBytes else { throw .failure(.tooLarge) }
+    return RedisKeys.prefix(forDatabase: session.database) + name
   }
 
   func keys(_ names: some Sequence<[UInt8]>) throws(CommandInterruption) -> [[UInt8]] {
@@ -125,22 +125,22 @@ struct RedisTurn: Sendable {
     return keys
   }
 
-  /// All keys of the database.
-  var databaseRange: KeyRange { KeyRange(prefix: RedisKeys.prefix(ofDatabase: session.database)) }
+  /// The key range of the selected database.
+  var databaseRange: KeyRange { KeyRange(prefix: RedisKeys.prefix(forDatabase: session.database)) }
 
-  /// The text at a key; nil if there is none.
+  /// Returns the string stored at `key`, or `nil` if the key doesn't exist.
   mutating func string(at key: [UInt8]) throws(CommandInterruption) -> [UInt8]? {
-    guard let entry = try workspace.entry(at: key) else { return nil }
+    guard let entry = try transaction.entry(at: key) else { return nil }
     guard case .string(let text) = StoredValue(entry.value) else { throw .failure(.wrongType) }
     return text
   }
 
-  /// Gives a key a text; without a lifetime it keeps the one that it has.
+  /// Stores a string at `key`, keeping the current TTL if `lifetime` is `nil`.
   mutating func put(
     _ text: [UInt8],
     at key: [UInt8],
     _ lifetime: RedisEntry.Lifetime? = .unbounded
   ) throws(CommandInterruption) {
-    try workspace.put(StoredValue.string(text).encoded, at: key, lifetime)
+    try transaction.put(StoredValue.string(text).encoded, at: key, lifetime)
   }
 }

@@ -1,15 +1,15 @@
 import RoostBase
 import RoostWire
 
-/// The value of a key by its type.
+/// A Redis string or hash and its encoding in the store.
 ///
-/// Texts are stored as they are, so that every client can read them. What begins with the bytes 0 and `R` says its type
-/// in the third one.
+/// Strings are normally stored verbatim so that clients of other protocols can read them. Hashes,
+/// and strings that happen to start with the magic bytes, use this layout:
 ///
 ///     size  field
-///     2     0, 52
-///     1     type     53: text, which itself begins with 0, 52; 48: hash
-///     ...   text, or for each field of a hash its name and its value, each 4+n
+///     2     magic    0x00 0x52
+///     1     type     0x53 for a string, 0x48 for a hash
+///     ...   payload  the string, or each field's name and value with 4-byte length prefixes
 enum StoredValue: Hashable, Sendable {
   case string([UInt8])
   case hash([HashField])
@@ -19,10 +19,10 @@ enum StoredValue: Hashable, Sendable {
     var value: [UInt8]
   }
 
-  private static let mark: [UInt8] = [0, UInt8(ascii: "R")]
+  private static let magic: [UInt8] = [0, UInt8(ascii: "R")]
 
   init(_ bytes: [UInt8]) {
-    guard bytes.starts(with: Self.mark), bytes.count > 2 else {
+    guard bytes.starts(with: Self.magic), bytes.count > 2 else {
       self = .string(bytes)
       return
     }
@@ -30,13 +30,13 @@ enum StoredValue: Hashable, Sendable {
     case UInt8(ascii: "S"): self = .string(Array(bytes.dropFirst(3)))
     case UInt8(ascii: "H"):
       var input = bytes.span.extracting(droppingFirst: 3)
-      // Another client may have written what only looks like a hash.
-      self = (try? Self.fields(&input)).map { .hash($0) } ?? .string(bytes)
+      // Another protocol may have written a value that has the hash header but doesn't decode.
+      self = (try? Self.decodeFields(&input)).map { .hash($0) } ?? .string(bytes)
     default: self = .string(bytes)
     }
   }
 
-  private static func fields(_ input: inout Span<UInt8>) throws(WireError) -> [HashField] {
+  private static func decodeFields(_ input: inout Span<UInt8>) throws(WireError) -> [HashField] {
     var fields: [HashField] = []
     while !input.isEmpty {
       let name = try input.readPrefixedBytes("field", limit: CommandLimits.valueByteCount)
@@ -49,9 +49,9 @@ enum StoredValue: Hashable, Sendable {
   var encoded: [UInt8] {
     switch self {
     case .string(let text):
-      return text.starts(with: Self.mark) ? Self.mark + [UInt8(ascii: "S")] + text : text
+      return text.starts(with: Self.magic) ? Self.magic + [UInt8(ascii: "S")] + text : text
     case .hash(let fields):
-      var bytes = Self.mark + [UInt8(ascii: "H")]
+      var bytes = Self.magic + [UInt8(ascii: "H")]
       for field in fields {
         bytes.append(prefixed: field.name)
         bytes.append(prefixed: field.value)

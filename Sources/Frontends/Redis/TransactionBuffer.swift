@@ -1,67 +1,68 @@
 import RoostBase
 import RoostWire
 
-/// A key as commands see it.
+/// The value and lifetime of a key, including any buffered writes.
 struct RedisEntry: Sendable {
-  /// How long a key lives.
+  /// A key's expiration policy.
   enum Lifetime: Hashable, Sendable {
     case unbounded
-    /// Until a lease ends, which the cluster knows.
+    /// The key expires with an existing lease.
     case lease(UInt64)
-    /// So many milliseconds from the commit on.
+    /// The key expires this many milliseconds after the commit.
     case milliseconds(UInt64)
   }
 
-  /// As it is stored, see ``StoredValue``.
+  /// The value in its ``StoredValue`` encoding.
   var value: [UInt8]
   var lifetime: Lifetime
 }
 
-/// What commands have read, and what they want to change.
+/// The read set and buffered writes of an optimistic transaction.
 ///
-/// Commands run on it as if nobody else were there. What they have read goes with what they change: the cluster refuses
-/// the change if another client was faster.
+/// Commands run against the buffer in isolation. The commit includes the read set, so the cluster
+/// rejects it if another client has modified any of those keys.
 struct TransactionBuffer: Sendable {
   private enum BufferedWrite: Sendable {
     case absent
     case present(RedisEntry)
-    /// It is there, but what its value is only the cluster knows.
-    case changed
+    /// The key exists, but its value is unknown because it was incremented without being read.
+    case incremented
   }
 
-  private let answers: [RedisQuery: RedisQueryResult]
-  /// Why the node can't be asked or told anything.
+  private let queryResults: [RedisQuery: RedisQueryResult]
+  /// The error that every store access throws, if an earlier attempt failed.
   private let failure: RedisError?
-  /// Whether a number may be changed without being read.
+  /// Whether increments and deletes can skip reading the key and defer their reply to the commit.
   ///
-  /// That saves time, and clients who count the same thing don't get into each other's way. Scripts may compare what they get.
+  /// Deferring saves a round trip and avoids conflicts between clients that share a counter.
+  /// Scripts can't defer, because they may inspect the reply.
   var canDefer: Bool
   private(set) var pendingQueries: [RedisQuery] = []
   private var pendingQuerySet: Set<RedisQuery> = []
-  /// The keys that were read, in their order, as they were.
+  /// The committed state of each key that was read, in order of first access.
   private(set) var readSet: [(key: [UInt8], revision: Revision, entry: KeyValue?)] = []
   private(set) var operations: [Operation] = []
-  private var known: Set<[UInt8]> = []
+  private var readKeys: Set<[UInt8]> = []
   private var bufferedWrites: [[UInt8]: BufferedWrite] = [:]
-  /// What each change of a draft has replaced.
-  private var undoLog: [(key: [UInt8], draft: BufferedWrite?)] = []
-  /// A change was made that no other can go together with.
+  /// The previous `bufferedWrites` entry for each write, used to roll back to a savepoint.
+  private var undoLog: [(key: [UInt8], previous: BufferedWrite?)] = []
+  /// Whether the buffer holds a range deletion, which can't be combined with other operations.
   private var isSealed = false
   /// The total size of the values in `operations`.
   private var writtenByteCount = 0
 
-  init(answers: [RedisQuery: RedisQueryResult], failure: RedisError?, canDefer: Bool) {
-    self.answers = answers
+  init(queryResults: [RedisQuery: RedisQueryResult], failure: RedisError?, canDefer: Bool) {
+    self.queryResults = queryResults
     self.failure = failure
     self.canDefer = canDefer
   }
 
-  // MARK: Commands that fail
+  // MARK: Savepoints
 
-  /// How far the changes have got.
+  /// A position in the buffered writes to roll back to if a command fails.
   struct Savepoint: Sendable {
     fileprivate let operationCount: Int
-    fileprivate let changeCount: Int
+    fileprivate let undoLogCount: Int
     fileprivate let writtenByteCount: Int
     fileprivate let isSealed: Bool
   }
@@ -69,70 +70,69 @@ struct TransactionBuffer: Sendable {
   var savepoint: Savepoint {
     Savepoint(
       operationCount: operations.count,
-      changeCount: undoLog.count,
+      undoLogCount: undoLog.count,
       writtenByteCount: writtenByteCount,
       isSealed: isSealed
     )
   }
 
-  /// Takes back what was changed since then; what was read still counts.
-  mutating func restore(to mark: Savepoint) {
-    operations.removeLast(operations.count - mark.operationCount)
-    writtenByteCount = mark.writtenByteCount
-    isSealed = mark.isSealed
-    while undoLog.count > mark.changeCount, let (key, draft) = undoLog.popLast() {
-      bufferedWrites[key] = draft
+  /// Discards the writes made since `savepoint`, but keeps the read set.
+  mutating func rollBack(to savepoint: Savepoint) {
+    operations.removeLast(operations.count - savepoint.operationCount)
+    writtenByteCount = savepoint.writtenByteCount
+    isSealed = savepoint.isSealed
+    while undoLog.count > savepoint.undoLogCount, let (key, previous) = undoLog.popLast() {
+      bufferedWrites[key] = previous
     }
   }
 
-  private mutating func change(_ key: [UInt8], to draft: BufferedWrite) {
-    undoLog.append((key, bufferedWrites.updateValue(draft, forKey: key)))
+  private mutating func bufferWrite(_ key: [UInt8], as write: BufferedWrite) {
+    undoLog.append((key, bufferedWrites.updateValue(write, forKey: key)))
   }
 
-  // MARK: Questions
+  // MARK: Queries
 
-  /// Fails at once if the node can't be asked.
-  func check() throws(CommandInterruption) { if let failure { throw .failure(failure) } }
+  func throwIfFailed() throws(CommandInterruption) { if let failure { throw .failure(failure) } }
 
-  mutating func result(of question: RedisQuery) throws(CommandInterruption) -> RedisQueryResult {
-    try check()
+  mutating func result(of query: RedisQuery) throws(CommandInterruption) -> RedisQueryResult {
+    try throwIfFailed()
     guard !isSealed else { throw .needsOwnBatch }
-    if let answer = answers[question] { return answer }
-    enqueue(question)
+    if let cachedResult = queryResults[query] { return cachedResult }
+    enqueue(query)
     throw .needsQuery
   }
 
-  private mutating func enqueue(_ question: RedisQuery) {
-    if pendingQuerySet.insert(question).inserted { pendingQueries.append(question) }
+  private mutating func enqueue(_ query: RedisQuery) {
+    if pendingQuerySet.insert(query).inserted { pendingQueries.append(query) }
   }
 
-  /// Adds a question to the next round trip without interrupting the command.
-  mutating func prefetch(_ question: RedisQuery) {
-    if failure == nil, answers[question] == nil { enqueue(question) }
+  /// Adds a query to the next round trip without interrupting the command.
+  mutating func prefetch(_ query: RedisQuery) {
+    if failure == nil, queryResults[query] == nil { enqueue(query) }
   }
 
-  /// Asks for all keys at once that will be read one after another.
-  mutating func prepare(_ keys: some Sequence<[UInt8]>) throws(CommandInterruption) {
-    try check()
+  /// Requests all unfetched keys in one round trip, interrupting the command if it adds a query.
+  mutating func fetch(_ keys: some Sequence<[UInt8]>) throws(CommandInterruption) {
+    try throwIfFailed()
     let count = pendingQueries.count
-    for key in keys where bufferedWrites[key] == nil && answers[.key(key)] == nil {
+    for key in keys where bufferedWrites[key] == nil && queryResults[.key(key)] == nil {
       enqueue(.key(key))
     }
     if pendingQueries.count > count { throw .needsQuery }
   }
 
-  /// Answers about many keys show what is committed, so they can't follow changes that are not.
-  func requireNoChanges() throws(CommandInterruption) {
+  /// Throws `needsOwnBatch` if there are buffered writes, which range queries wouldn't see.
+  func requireNoWrites() throws(CommandInterruption) {
     guard operations.isEmpty else { throw .needsOwnBatch }
   }
 
-  // MARK: Keys
+  // MARK: Reads
 
   mutating func entry(at key: [UInt8]) throws(CommandInterruption) -> RedisEntry? {
     switch bufferedWrites[key] {
     case .absent?: return nil
     case .present(let entry)?: return entry
-    case .changed?:
+    case .incremented?:
       enqueue(.key(key))
       throw .needsQuery
     case nil:
@@ -145,132 +145,136 @@ struct TransactionBuffer: Sendable {
     }
   }
 
-  /// The key as the cluster has it, whatever was changed here.
+  /// Returns the committed entry for `key`, ignoring buffered writes, and adds it to the read set.
   mutating func committedValue(of key: [UInt8]) throws(CommandInterruption) -> KeyValue? {
     guard case .key(let revision, let entry) = try result(of: .key(key)) else { return nil }
-    if known.insert(key).inserted { readSet.append((key, revision, entry)) }
+    if readKeys.insert(key).inserted { readSet.append((key, revision, entry)) }
     return entry
   }
 
   mutating func exists(_ key: [UInt8]) throws(CommandInterruption) -> Bool {
-    if case .changed? = bufferedWrites[key] { return true }
+    if case .incremented? = bufferedWrites[key] { return true }
     return try entry(at: key) != nil
   }
 
-  /// What is left of a key's life, in milliseconds; nil if it has no end.
-  mutating func remaining(of entry: RedisEntry) throws(CommandInterruption) -> UInt64? {
+  /// Returns the remaining TTL in milliseconds, or `nil` if the key doesn't expire.
+  mutating func remainingTTL(of entry: RedisEntry) throws(CommandInterruption) -> UInt64? {
     switch entry.lifetime {
     case .unbounded: return nil
-    case .milliseconds(let time): return time
+    case .milliseconds(let ttl): return ttl
     case .lease(let id):
-      guard case .milliseconds(let time) = try result(of: .remaining(lease: id)) else { return nil }
-      return time
+      guard case .milliseconds(let ttl) = try result(of: .remainingTTL(lease: id)) else {
+        return nil
+      }
+      return ttl
     }
   }
 
-  // MARK: Changes
+  // MARK: Writes
 
   private mutating func add(_ operation: Operation) throws(CommandInterruption) {
-    try check()
+    try throwIfFailed()
     guard !isSealed else { throw .needsOwnBatch }
     guard stepCount < CommandLimits.maxStepsPerTransaction / 2 else { throw .failure(.tooManyKeys) }
     operations.append(operation)
   }
 
-  /// Gives a key a value; without a lifetime it keeps the one that it has.
+  /// Stores a value at `key`, keeping the current TTL if `lifetime` is `nil`.
   mutating func put(
     _ value: [UInt8],
     at key: [UInt8],
     _ lifetime: RedisEntry.Lifetime?
   ) throws(CommandInterruption) {
     guard value.count <= CommandLimits.valueByteCount,
-      writtenByteCount + value.count <= RedisLimits.commandByteCount
+      writtenByteCount + value.count <= RedisLimits.maxCommandBytes
     else { throw .failure(.tooLarge) }
-    let present = lifetime == nil ? try entry(at: key)?.lifetime : nil
+    let currentLifetime = lifetime == nil ? try entry(at: key)?.lifetime : nil
     let options = WriteOptions(lifetime: KeyLifetime(lifetime))
     try add(.put(Put(key: key, value: value, options: options)))
     writtenByteCount += value.count
-    let entry = RedisEntry(value: value, lifetime: lifetime ?? present ?? .unbounded)
-    change(key, to: .present(entry))
+    let entry = RedisEntry(value: value, lifetime: lifetime ?? currentLifetime ?? .unbounded)
+    bufferWrite(key, as: .present(entry))
   }
 
-  /// Gives a key that is there another lifetime.
+  /// Changes the lifetime of an existing key.
   mutating func setLifetime(
     of key: [UInt8],
     _ lifetime: RedisEntry.Lifetime
   ) throws(CommandInterruption) {
     let options = WriteOptions(lifetime: KeyLifetime(lifetime))
-    // A value to which nothing is appended stays, and need not be sent.
+    // An empty append changes the lifetime without resending the value.
     try add(.update(Update(key: key, .append([]), options: options)))
-    guard case .changed? = bufferedWrites[key] else {
+    guard case .incremented? = bufferedWrites[key] else {
       guard var entry = try entry(at: key) else { return }
       entry.lifetime = lifetime
-      return change(key, to: .present(entry))
+      return bufferWrite(key, as: .present(entry))
     }
   }
 
-  /// Removes keys; answers how many were there.
+  /// Deletes the keys and returns a reply with the number that existed.
   mutating func remove(_ keys: some Sequence<[UInt8]>) throws(CommandInterruption) -> RedisReply {
     var count: Int64 = 0
-    var deferred: [Int] = []
+    var deferredIndices: [Int] = []
     for key in keys {
-      let isDeferred = canDefer && bufferedWrites[key] == nil && answers[.key(key)] == nil
+      let isDeferred = canDefer && bufferedWrites[key] == nil && queryResults[.key(key)] == nil
       if isDeferred {
-        deferred.append(operations.count)
+        deferredIndices.append(operations.count)
       } else {
         guard try exists(key) else { continue }
         count += 1
       }
       try add(.delete(Delete(key: key)))
-      change(key, to: .absent)
+      bufferWrite(key, as: .absent)
     }
-    return deferred.isEmpty ? .integer(count) : .outcome(of: deferred, and: count)
+    return deferredIndices.isEmpty
+      ? .integer(count) : .deferredInteger(operations: deferredIndices, base: count)
   }
 
-  /// Adds to a number that was not read, if that may be done; answers the operation's place.
+  /// Buffers a blind increment and returns its operation index, or `nil` if it can't be deferred.
   mutating func addWithoutReading(
-    _ summand: Int64,
+    _ delta: Int64,
     to key: [UInt8]
   ) throws(CommandInterruption) -> Int? {
     switch bufferedWrites[key] {
     case .absent?, .present?: return nil
-    case .changed?, nil: guard canDefer, answers[.key(key)] == nil else { return nil }
+    case .incremented?, nil: guard canDefer, queryResults[.key(key)] == nil else { return nil }
     }
-    try add(.update(Update(key: key, .add(summand), options: WriteOptions(lifetime: .kept))))
-    change(key, to: .changed)
+    try add(.update(Update(key: key, .add(delta), options: WriteOptions(lifetime: .keepExisting))))
+    bufferWrite(key, as: .incremented)
     return operations.count - 1
   }
 
-  /// Removes all keys of a range, however many, which can't be part of a transaction.
+  /// Deletes every key in `range`, which must be the only operation in the commit.
   mutating func removeAll(in range: KeyRange) throws(CommandInterruption) {
     guard operations.isEmpty, readSet.isEmpty, pendingQueries.isEmpty else { throw .needsOwnBatch }
     try add(.deleteRange(DeleteRange(range)))
     isSealed = true
   }
 
-  // MARK: The commit
+  // MARK: Commit
 
-  /// The highest revision that was read, if some of the keys were read at a lower one.
+  /// The highest revision in the read set, or `nil` if all keys were read at the same revision.
   ///
-  /// Commands that change nothing must have seen all their keys at one moment.
-  var revisionToReadAgain: Revision? {
+  /// A read-only batch rereads its older keys at this revision to get a consistent snapshot.
+  var rereadRevision: Revision? {
     guard let newest = readSet.map(\.revision).max() else { return nil }
     return readSet.contains { $0.revision < newest } ? newest : nil
   }
 
-  /// All changes, under the condition that what was read is still so; nil without changes.
-  var commit: Command? {
+  /// The command that applies the writes if the read set is unchanged, or `nil` if there are no
+  /// writes.
+  var commitCommand: Command? {
     guard let first = operations.first else { return nil }
     if operations.count == 1, readSet.isEmpty { return .operation(first) }
-    let compares = readSet.map { reading in
-      Compare(.modified(key: reading.key, reading.entry?.modified.rawValue ?? 0))
+    let compares = readSet.map { read in
+      Compare(.modified(key: read.key, read.entry?.modified.rawValue ?? 0))
     }
     return .operation(.transaction(TransactionOperation(compares: compares, then: operations)))
   }
 
   private var stepCount: Int { readSet.count + operations.count }
 
-  /// Whether the next command shall begin another transaction: there are limits to what one may do.
+  /// Whether the next command should start a new transaction to stay within the size limits.
   var isFull: Bool { stepCount >= 256 || writtenByteCount > CommandLimits.valueByteCount }
 
   /// Whether the commit would have more compares and operations than the wire format allows.
@@ -283,9 +287,9 @@ extension KeyLifetime {
   fileprivate init(_ lifetime: RedisEntry.Lifetime?) {
     self =
       switch lifetime {
-      case nil, .lease?: .kept
+      case nil, .lease?: .keepExisting
       case .unbounded?: .unbounded
-      case .milliseconds(let time)?: .milliseconds(time)
+      case .milliseconds(let ttl)?: .milliseconds(ttl)
       }
   }
 }

@@ -5,32 +5,32 @@ package import RoostStorage
 import RoostStore
 import RoostWire
 
-/// The file of a backup: for looking at, and for starting a cluster from.
+/// A backup file that can be inspected or used to bootstrap a cluster.
 public struct BackupFile: Sendable {
-  /// What a file holds that is sound.
+  /// A summary of a valid backup.
   public struct Content: Equatable, Sendable {
-    /// The number of the cluster that it was taken of.
+    /// The ID of the cluster that was backed up.
     public let cluster: UInt64
-    /// How many keys there are.
+    /// The number of keys in the backup.
     public let keys: Int
-    /// The revision of the store.
+    /// The store revision at the time of the backup.
     public let revision: UInt64
-    /// The length of the file.
+    /// The file size in bytes.
     public let bytes: Int
   }
 
-  /// Why a file can't be restored.
+  /// An error that prevents a backup from being restored.
   public enum ReadError: Error, Equatable, Sendable, CustomStringConvertible {
-    /// From that byte on something else stands there than was written, or nothing.
+    /// The file is corrupt or truncated at the given byte offset.
     case damaged(path: String, byte: Int)
-    /// It can't be read; the sentence says why.
+    /// The file can't be read or isn't a backup, as explained by the associated message.
     case unreadable(String)
 
-    /// The sentence for the operator.
+    /// A human-readable description of the error.
     public var description: String {
       switch self {
       case .damaged(let path, let byte):
-        "\(path) is damaged at byte \(byte) and can't be restored"
+        "\(path) is corrupt at byte \(byte) and cannot be restored"
       case .unreadable(let reason): reason
       }
     }
@@ -38,16 +38,16 @@ public struct BackupFile: Sendable {
 
   private let path: String
 
-  /// The file at a path.
+  /// Creates a handle to the backup at `path` without opening the file.
   public init(at path: String) { self.path = path }
 
-  /// Reads all of it as a restore would.
+  /// Validates the backup by loading it into memory, as a restore would.
   ///
-  /// - Parameter progress: Is told again and again how much was read, and how much there is.
-  /// - Returns: What it holds.
-  /// - Throws: If anything in it is not as it was written.
+  /// - Parameter progress: Called periodically with the number of bytes read and the file size.
+  /// - Returns: A summary of the backup.
+  /// - Throws: ``ReadError`` if the file is corrupt or unreadable.
   public func check(
-    progress: (_ done: Int, _ all: Int) -> Void = { _, _ in }
+    progress: (_ bytesRead: Int, _ totalBytes: Int) -> Void = { _, _ in }
   ) throws(ReadError)
     -> Content
   {
@@ -61,20 +61,22 @@ public struct BackupFile: Sendable {
     )
   }
 
-  /// Reads all of it from the medium and compares it with its checksums, which takes no memory.
+  /// Verifies the backup's checksums by streaming it from disk, without loading its state.
+  ///
+  /// - Throws: ``ReadError`` if the file is corrupt or unreadable.
   public func verify() throws(ReadError) {
     let files = try open()
     do throws(JournalError) {
       var reader = RoostJournal.SnapshotFileReader(path, on: files, of: nil)
-      while try reader.nextPiece() != nil {}
+      while try reader.nextChunk() != nil {}
     } catch {
       throw readError(for: error)
     }
   }
 
-  /// The state in the file, and where it stood in its cluster's log.
+  /// Loads the backed-up state and its position in the source cluster's log.
   package func read(
-    progress: (_ done: Int, _ all: Int) -> Void = { _, _ in }
+    progress: (_ bytesRead: Int, _ totalBytes: Int) -> Void = { _, _ in }
   ) throws(ReadError) -> BackupContent {
     let files = try open()
     do throws(JournalError) {
@@ -90,46 +92,49 @@ public struct BackupFile: Sendable {
     do throws(SystemError) {
       file = try StandaloneFile(at: path)
     } catch {
-      throw .unreadable("\(path) can't be read: \(error.reason)")
+      throw .unreadable("cannot read \(path): \(error.reason)")
     }
     let magic = Array("ROOSTSNP".utf8)
-    if let start = file.read(at: 0, byteCount: min(magic.count, file.byteCount), waits: true),
-      start != magic
+    if let header = file.read(at: 0, byteCount: min(magic.count, file.byteCount), blocking: true),
+      header != magic
     {
       throw .unreadable("\(path) is not a Roost backup: expected a file written by kvctl backup")
     }
     var reader = RoostJournal.SnapshotFileReader(path, on: file, of: nil)
-    _ = try? reader.nextPiece()
-    guard reader.label?.baseSnapshots.isEmpty ?? true else {
+    _ = try? reader.nextChunk()
+    guard reader.header?.baseSnapshots.isEmpty ?? true else {
       throw .unreadable(
-        "\(path) is no backup: it needs the files beside it in its node's directory. Make one with kvctl backup"
+        """
+        \(path) is not a backup: it is a snapshot that depends on other files in its data \
+        directory. Create a backup with 'kvctl backup'
+        """
       )
     }
     return file
   }
 
   private func readError(for error: JournalError) -> ReadError {
-    guard case .snapshotDamaged(let damage) = error else { return .unreadable("\(error)") }
-    return .damaged(path: path, byte: damage.offset)
+    guard case .corruptSnapshot(let corruption) = error else { return .unreadable("\(error)") }
+    return .damaged(path: path, byte: corruption.offset)
   }
 }
 
-/// One file, whatever name is asked for.
+/// A `ReadableFiles` adapter that resolves every name to the same file.
 private final class StandaloneFile: ReadableFiles, OpenFile {
   private let file: File
   let byteCount: Int
 
   init(at path: String) throws(SystemError) {
-    let (folder, name) = Directory.split(path)
-    file = try Directory(at: folder).open(name, for: .reading)
+    let (directory, name) = Directory.split(path)
+    file = try Directory(at: directory).open(name, for: .reading)
     byteCount = try file.byteCount()
     file.dropCache()
   }
 
   func open(_ name: String) throws(DiskError) -> any OpenFile { self }
 
-  func read(at offset: Int, byteCount: Int, waits: Bool) -> [UInt8]? {
-    file.read(at: offset, byteCount: byteCount, waits: waits)
+  func read(at offset: Int, byteCount: Int, blocking: Bool) -> [UInt8]? {
+    file.read(at: offset, byteCount: byteCount, blocking: blocking)
   }
 
   func read(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8] {

@@ -2,31 +2,32 @@ import RoostJournal
 import RoostPlatform
 import RoostRaft
 
-/// A node's data directory while no node runs in it: for looking at, never for changing.
+/// A read-only view of a stopped node's data directory.
 public struct DataDirectory {
-  /// What a directory comes to.
+  /// The result of inspecting a data directory.
   public enum Verdict: Equatable, Sendable {
-    /// Everything is as it was written.
+    /// No problems were found.
     case valid
-    /// The last write was cut by a crash; a start cuts it off, and nobody was promised it.
+    /// A crash interrupted the last write, which was never acknowledged and is truncated at
+    /// startup.
     case tornTail
-    /// Something is not as it was written; the lines say what a start would do about it.
+    /// The directory contains corrupt data, and the report explains how startup would handle it.
     case damaged
-    /// It can't be read as a data directory, or a node must not start with it.
+    /// The directory is unreadable, or a node can't safely start from it.
     case refused
   }
 
   private let path: String
 
-  /// The directory at a path.
+  /// Creates a handle to the data directory at `path` without opening it.
   public init(at path: String) { self.path = path }
 
-  /// Reads everything as a start would, and reports in sentences.
+  /// Checks the directory by running startup recovery without modifying any files.
   ///
   /// - Parameters:
-  ///   - line: Takes the report, line by line.
-  ///   - progress: Takes the name of each file of the log before it is read.
-  /// - Returns: What it comes to.
+  ///   - line: Called with each line of the human-readable report.
+  ///   - progress: Called with the name of each log file before it is read.
+  /// - Returns: The overall result of the check.
   public func check(
     line: (String) -> Void,
     progress: @escaping (String) -> Void = { _ in }
@@ -35,34 +36,37 @@ public struct DataDirectory {
       let (recovered, verdict) = try inspection.check(progress: progress)
       let identity = inspection.identity
       line("node \(identity.node) of cluster \(identity.cluster)")
-      if inspection.isCopy { line("a copy: a node does not start with it unless it was moved") }
+      if inspection.isCopy { line("directory is a copy; starting requires --allow-moved-data") }
       line("term \(recovered.hardState.term), vote \(recovered.hardState.vote)")
       if let snapshot = recovered.snapshot {
-        line("snapshot after entry \(snapshot.label.index), \(snapshot.byteCount) bytes")
+        line("snapshot at index \(snapshot.header.index), \(snapshot.byteCount) bytes")
       }
-      if let part = recovered.incoming {
-        let whole = part.snapshot
+      if let partial = recovered.incomingSnapshot {
+        let snapshot = partial.snapshot
         line(
-          "\(part.byteCount) of \(whole.byteCount) bytes of a snapshot after entry \(whole.mark.index) from another node"
+          """
+          partially received snapshot at index \(snapshot.metadata.index), \
+          \(partial.byteCount) of \(snapshot.byteCount) bytes
+          """
         )
       }
       let last = recovered.entries.last?.position ?? recovered.base
-      line("\(recovered.entries.count) entries, the last is \(last.index) of term \(last.term)")
+      line("\(recovered.entries.count) entries, last index \(last.index) in term \(last.term)")
       for finding in recovered.findings { line("\(finding)") }
       switch verdict {
-      case .sound: return .valid
+      case .intact: return .valid
       case .tornTail: return .tornTail
-      case .damaged: return .damaged
+      case .corrupt: return .damaged
       }
     }
   }
 
-  /// Hands out what stands in the files, whether it counts or not.
+  /// Dumps the contents of the journal files, including records that recovery would ignore.
   ///
   /// - Parameters:
-  ///   - line: Takes the lines, in the order of the files.
-  ///   - progress: Takes the name of each file of the log before it is read.
-  /// - Returns: Whether the files could be read; `sound` says nothing about what is in them.
+  ///   - line: Called with each line of output, in file order.
+  ///   - progress: Called with the name of each log file before it is read.
+  /// - Returns: `.valid` if the files could be read, even if they contain corrupt data.
   public func dump(
     line: (String) -> Void,
     progress: (String) -> Void = { _ in }
@@ -78,7 +82,7 @@ public struct DataDirectory {
     _ body: (JournalInspection) throws(JournalError) -> Verdict
   ) -> Verdict {
     do throws(DiskError) {
-      let disk = try InspectedDisk(at: path)
+      let disk = try ReadOnlyFileDisk(at: path)
       do throws(JournalError) {
         return try body(try JournalInspection(of: disk))
       } catch {
@@ -91,8 +95,8 @@ public struct DataDirectory {
   }
 }
 
-/// The files of a directory for reading alone.
-private final class InspectedDisk: Disk {
+/// A read-only `Disk` backed by a data directory.
+private final class ReadOnlyFileDisk: Disk {
   private let files: DataFiles
 
   init(at path: String) throws(DiskError) {
@@ -137,12 +141,12 @@ private final class InspectedDisk: Disk {
     throw DiskError(operation: "change", file: files.path, reason: .readOnly, code: 0)
   }
 
-  func submit(_ work: any DiskWork, number: UInt64) {
-    preconditionFailure("a directory that is looked at is not changed")
+  func submit(_ work: any DiskWork, id: UInt64) {
+    preconditionFailure("cannot write to a directory opened for inspection")
   }
 
-  func write(_ buffer: DiskBuffer, to name: String, at offset: Int, number: UInt64) {
-    preconditionFailure("a directory that is looked at is not changed")
+  func write(_ buffer: DiskBuffer, to name: String, at offset: Int, id: UInt64) {
+    preconditionFailure("cannot write to a directory opened for inspection")
   }
 
   func takeCompletions() -> [DiskCompletion] { [] }

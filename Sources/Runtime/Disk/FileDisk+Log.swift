@@ -1,58 +1,59 @@
 import RoostJournal
 import RoostPlatform
 
-/// How the writes of the log get onto the disk.
+/// A backend that writes to the log durably and asynchronously.
 protocol LogWriter: AnyObject {
   func write(_ buffer: DiskBuffer, to name: String, at offset: Int, number: UInt64)
-  /// What this writer itself has completed.
+  /// Removes and returns the completions that aren't delivered through the shared queue.
   func takeCompletions() -> [DiskCompletion]
-  /// Lets go what was kept for a write that is complete.
+  /// Releases the buffer retained for a completed write.
   func releaseBuffer(_ number: UInt64)
 }
 
-/// A file that stays open while the log is in it.
+/// An open log segment, shared by its in-flight writes.
 private final class OpenLogFile: Sendable {
   let file: File
 
   init(_ file: consuming File) { self.file = file }
 }
 
-/// The file of the log that was written to last, opened past the page cache.
+/// A cache of the most recently written log segment, opened for direct I/O.
 private struct OpenFiles {
   private static let limit = 1
-  private var open: [(name: String, file: OpenLogFile)] = []
-  /// Whether files are for the ring.
+  private var entries: [(name: String, file: OpenLogFile)] = []
+  /// Whether the files are written through io_uring.
   ///
-  /// Then the kernel may write to them when this process has ended, and a shared lock tells the next one:
-  /// ``DataFiles/waitForEarlierWrites(to:)``. Else they may be opened through the page cache where the file system knows
-  /// no other way, and this process does not end before its threads have.
-  let areForRing: Bool
+  /// The kernel can complete io_uring writes after this process exits, so each file gets a shared
+  /// lock that the next process waits for in ``DataFiles/waitForEarlierWrites(to:)``. Writes from a
+  /// thread can't outlive the process and need no lock. They also fall back to buffered I/O if the
+  /// file system doesn't support direct I/O.
+  let usesIOUring: Bool
 
-  init(forRing areForRing: Bool) { self.areForRing = areForRing }
+  init(forRing usesIOUring: Bool) { self.usesIOUring = usesIOUring }
 
   mutating func file(_ name: String, in files: DataFiles) throws(SystemError) -> OpenLogFile {
-    if let known = open.last(where: { $0.name == name }) { return known.file }
+    if let cached = entries.last(where: { $0.name == name }) { return cached.file }
     let file = OpenLogFile(try openFile(name, in: files))
-    if open.count == Self.limit { open.removeFirst() }
-    open.append((name, file))
+    if entries.count == Self.limit { entries.removeFirst() }
+    entries.append((name, file))
     return file
   }
 
   private func openFile(_ name: String, in files: DataFiles) throws(SystemError) -> File {
     do throws(SystemError) {
       let file = try files.open(name, for: .direct)
-      if areForRing { try file.lock(.shared) }
+      if usesIOUring { try file.lock(.shared) }
       return file
     } catch {
-      guard !areForRing, error.isNotSupported else { throw error }
+      guard !usesIOUring, error.isNotSupported else { throw error }
       return try files.open(name, for: .writing)
     }
   }
 }
 
-/// Writes past the page cache through io_uring: no thread, and several may be under way.
+/// A log writer that submits concurrent direct writes through io_uring, without a worker thread.
 final class RingWriter: LogWriter {
-  /// One write that the kernel has.
+  /// A write that has been submitted to the kernel.
   private struct InFlightWrite {
     let buffer: DiskBuffer
     let file: OpenLogFile
@@ -62,34 +63,34 @@ final class RingWriter: LogWriter {
 
   private let files: DataFiles
   private let ring: IOUring
-  private var open = OpenFiles(forRing: true)
+  private var openFiles = OpenFiles(forRing: true)
   private var inFlight: [UInt64: InFlightWrite] = [:]
-  private var failed: [DiskCompletion] = []
-  private let completions: Completions
+  private var failedWrites: [DiskCompletion] = []
+  private let completions: DiskCompletionQueue
 
-  init(files: DataFiles, completions: Completions) throws(SystemError) {
+  init(files: DataFiles, completions: DiskCompletionQueue) throws(SystemError) {
     self.files = files
     self.completions = completions
     ring = try IOUring(signaling: completions.signal)
   }
 
-  /// The kernel may still read from the buffers: none is freed before it has finished.
+  /// Waits for in-flight writes, because the kernel may still be reading their buffers.
   ///
-  /// Only the thread that started the writes is told when that is. On another one the buffers are never freed, which costs
-  /// a little memory; a freed one could put anything into the log.
+  /// Only the submitting thread can reap completions. On any other thread, the buffers are
+  /// deliberately leaked: freeing them could write arbitrary data to the log.
   deinit {
-    while !inFlight.isEmpty, let (number, _) = ring.reap(waiting: true) {
+    while !inFlight.isEmpty, let (number, _) = ring.reap(blocking: true) {
       inFlight[number] = nil
     }
     for write in inFlight.values {
-      // SAFETY: nobody releases it.
+      // SAFETY: The retain is deliberately unbalanced, so the buffer is never freed.
       _ = unsafe Unmanaged.passRetained(write.buffer)
     }
   }
 
   func write(_ buffer: DiskBuffer, to name: String, at offset: Int, number: UInt64) {
     do throws(SystemError) {
-      let file = try open.file(name, in: files)
+      let file = try openFiles.file(name, in: files)
       let progress = WriteProgress(byteCount: buffer.byteCount)
       inFlight[number] = InFlightWrite(
         buffer: buffer,
@@ -105,23 +106,23 @@ final class RingWriter: LogWriter {
 
   private func start(_ number: UInt64) throws(SystemError) {
     guard let write = inFlight[number] else { return }
-    // SAFETY: `underWay` holds the buffer until the kernel has completed the write.
+    // SAFETY: `inFlight` retains the buffer until the kernel completes the write.
     try unsafe ring.write(
-      UnsafeRawBufferPointer(rebasing: write.buffer.unsafeBytes[write.progress.done...]),
+      UnsafeRawBufferPointer(rebasing: write.buffer.unsafeBytes[write.progress.bytesWritten...]),
       to: write.file.file,
-      at: write.offset + write.progress.done,
-      number: number
+      at: write.offset + write.progress.bytesWritten,
+      id: number
     )
   }
 
   private func fail(_ number: UInt64, _ error: SystemError) {
     let name = inFlight.removeValue(forKey: number)?.file.file.name ?? "the log"
-    failed.append(DiskCompletion(number: number, error: DiskError("write", name, error)))
+    failedWrites.append(DiskCompletion(id: number, error: DiskError("write", name, error)))
     completions.signal.raise()
   }
 
   func takeCompletions() -> [DiskCompletion] {
-    var taken: [DiskCompletion] = []
+    var completed: [DiskCompletion] = []
     while let (number, result) = ring.reap() {
       guard var write = inFlight[number] else { continue }
       do throws(SystemError) {
@@ -131,41 +132,41 @@ final class RingWriter: LogWriter {
           try start(number)
         } else {
           inFlight[number] = nil
-          taken.append(DiskCompletion(number: number, error: nil))
+          completed.append(DiskCompletion(id: number, error: nil))
         }
       } catch {
         fail(number, error)
       }
     }
-    defer { failed.removeAll() }
-    return taken + failed
+    defer { failedWrites.removeAll() }
+    return completed + failedWrites
   }
 
   func releaseBuffer(_ number: UInt64) {}
 }
 
 extension RingWriter {
-  private static let probe = "probe.new"
+  private static let probeFileName = "probe.new"
 
-  /// Why the ring can't be used here; nil if a write through it worked.
+  /// Returns the reason io_uring is unavailable, or `nil` if a test write succeeds.
   static func unavailabilityReason(in files: DataFiles) -> String? {
-    defer { try? files.perform(.remove(probe)) }
+    defer { try? files.perform(.remove(probeFileName)) }
     do throws(DiskError) {
-      try files.perform(.fill(probe, byteCount: DiskBuffer.alignment))
+      try files.perform(.fill(probeFileName, byteCount: DiskBuffer.alignment))
     } catch {
       return "\(error)"
     }
     do throws(SystemError) {
       let ring = try IOUring(signaling: try Signal())
-      var open = OpenFiles(forRing: true)
-      let file = try open.file(probe, in: files)
+      var openFiles = OpenFiles(forRing: true)
+      let file = try openFiles.file(probeFileName, in: files)
       let buffer = DiskBuffer(capacity: DiskBuffer.alignment)
       buffer.reset(byteCount: DiskBuffer.alignment)
-      // SAFETY: the buffer lives until the completion was taken.
-      try unsafe ring.write(buffer.unsafeBytes, to: file.file, at: 0, number: 1)
-      let result = ring.reap(waiting: true)?.result ?? 0
+      // SAFETY: The buffer stays alive until the completion is reaped below.
+      try unsafe ring.write(buffer.unsafeBytes, to: file.file, at: 0, id: 1)
+      let result = ring.reap(blocking: true)?.result ?? 0
       guard Int(result) == buffer.byteCount else {
-        throw SystemError("io_uring write", errno: result < 0 ? -result : SystemError.inputOutput)
+        throw SystemError("io_uring write", errno: result < 0 ? -result : SystemError.ioErrorCode)
       }
       return nil
     } catch {
@@ -174,16 +175,16 @@ extension RingWriter {
   }
 }
 
-/// Writes and syncs on a thread of its own.
+/// A log writer that writes and syncs on a dedicated thread.
 final class ThreadWriter: LogWriter {
   private let files: DataFiles
-  private let completions: Completions
+  private let completions: DiskCompletionQueue
   private let worker: Worker
-  private var open = OpenFiles(forRing: false)
-  /// The buffers of the writes that the thread has.
+  private var openFiles = OpenFiles(forRing: false)
+  /// The buffers of the writes submitted to the worker thread.
   private var inFlight: [UInt64: DiskBuffer] = [:]
 
-  init(files: DataFiles, completions: Completions) throws(SystemError) {
+  init(files: DataFiles, completions: DiskCompletionQueue) throws(SystemError) {
     self.files = files
     self.completions = completions
     worker = try Worker(named: "journal-log")
@@ -192,31 +193,32 @@ final class ThreadWriter: LogWriter {
   func write(_ buffer: DiskBuffer, to name: String, at offset: Int, number: UInt64) {
     let completions = completions
     do throws(SystemError) {
-      let file = try open.file(name, in: files)
+      let file = try openFiles.file(name, in: files)
       inFlight[number] = buffer
-      // SAFETY: `underWay` holds the buffer, and its owner leaves it alone, until the completion is taken.
+      // SAFETY: `inFlight` retains the buffer, and its owner doesn't modify it until the completion
+      // is delivered.
       let shared = unsafe SharedBytes(buffer.unsafeBytes)
       worker.queue.perform {
         let error = ThreadWriter.write(shared, to: file, at: offset)
-        completions.add(DiskCompletion(number: number, error: error))
+        completions.add(DiskCompletion(id: number, error: error))
       }
     } catch {
-      completions.add(DiskCompletion(number: number, error: DiskError("open", name, error)))
+      completions.add(DiskCompletion(id: number, error: DiskError("open", name, error)))
     }
   }
 
   private static func write(
     _ shared: SharedBytes,
-    to open: OpenLogFile,
+    to logFile: OpenLogFile,
     at offset: Int
   ) -> DiskError? {
     do throws(SystemError) {
-      // SAFETY: whoever shares the bytes keeps them until this is done.
-      try unsafe open.file.write(shared.bytes, at: offset)
-      try open.file.sync()
+      // SAFETY: The caller keeps the bytes alive until this write completes.
+      try unsafe logFile.file.write(shared.bytes, at: offset)
+      try logFile.file.sync()
       return nil
     } catch {
-      return DiskError("write", open.file.name, error)
+      return DiskError("write", logFile.file.name, error)
     }
   }
 

@@ -3,14 +3,14 @@ package import RoostJournal
 package import RoostPlatform
 import Synchronization
 
-/// The files of one data directory, for whichever thread has work on them.
+/// Thread-safe access to the files in a data directory.
 package final class DataFiles: ReadableFiles, Sendable {
   private let directory: Directory
-  /// Held for as long as this lives, so that no other process opens the directory.
+  /// The lock file, held for this object's lifetime to keep other processes out of the directory.
   private let lock: File?
   private let lockPolicy: DirectoryLockPolicy
 
-  /// Opens a directory that exists, without making anything in it.
+  /// Opens an existing directory without creating any files.
   package init(inspecting path: String) throws(DiskError) {
     lockPolicy = DirectoryLockPolicy()
     do throws(SystemError) {
@@ -27,7 +27,7 @@ package final class DataFiles: ReadableFiles, Sendable {
       directory = try Directory(at: path, creating: true)
       lock = try directory.lock("lock", timeout: lockPolicy.limit) { holder in
         lockPolicy.report(
-          "waits up to \(lockPolicy.limit) for process \(holder), which has \(path)"
+          "waiting up to \(lockPolicy.limit) for process \(holder) to unlock \(path)"
         )
       }
     } catch {
@@ -43,10 +43,10 @@ package final class DataFiles: ReadableFiles, Sendable {
     try directory.open(name, for: access)
   }
 
-  /// Waits until the kernel has finished what earlier processes wrote to these files through io_uring.
+  /// Waits for the kernel to finish any io_uring writes to these files from a previous process.
   ///
-  /// A ``RingWriter`` has a shared lock on every file that it writes to. The kernel keeps the file open, and so locked, until
-  /// its last write is over, also when the process was killed.
+  /// A ``RingWriter`` holds a shared lock on every file it writes. The kernel keeps the file open,
+  /// and therefore locked, until the last write completes, even if the process was killed.
   func waitForEarlierWrites(to names: [String]) throws(DiskError) {
     for name in names {
       let file: File
@@ -58,13 +58,14 @@ package final class DataFiles: ReadableFiles, Sendable {
       do throws(SystemError) {
         try file.lock(.exclusive, timeout: lockPolicy.limit) {
           lockPolicy.report(
-            "waits up to \(lockPolicy.limit) for writes to \(name) that a process left behind when it ended"
+            "waiting up to \(lockPolicy.limit) for a previous process's writes to \(name)"
           )
         }
       } catch {
-        // A file system that knows no such locks has refused them to a `RingWriter` too, and with them io_uring.
+        // If the file system doesn't support locks, `RingWriter` couldn't have used it either, so
+        // there are no io_uring writes to wait for.
         guard error.isLocked else { continue }
-        throw DiskError(operation: "read", file: name, reason: .unsettled, code: error.errno)
+        throw DiskError(operation: "read", file: name, reason: .writesInFlight, code: error.errno)
       }
     }
   }
@@ -72,7 +73,7 @@ package final class DataFiles: ReadableFiles, Sendable {
   package func identity(of name: String) throws(DiskError) -> FileIdentity {
     do throws(SystemError) {
       let (inode, birth) = try open(name, for: .reading).identity()
-      return FileIdentity(inode: inode, birth: birth)
+      return FileIdentity(inode: inode, birthTime: birth)
     } catch {
       throw DiskError("read", name, error)
     }
@@ -103,7 +104,7 @@ package final class DataFiles: ReadableFiles, Sendable {
       switch operation {
       case .fill(let name, let byteCount):
         let fill = try beginFilling(name, byteCount: byteCount)
-        while try !fill.resume() {}
+        while try !fill.fillNextChunk() {}
       case .write(let name, let offset, let bytes):
         try directory.open(name, for: .creating).write(bytes, at: offset)
       case .sync(let name): try directory.open(name, for: .writing).sync()
@@ -121,37 +122,40 @@ package final class DataFiles: ReadableFiles, Sendable {
     }
   }
 
-  /// Begins to fill a file with zeros, past the page cache where that is possible: nobody reads them again.
+  /// Starts zero-filling a file, using direct I/O if possible to keep the zeros out of the page
+  /// cache.
   private func beginFilling(_ name: String, byteCount: Int) throws(SystemError) -> FillProgress {
     try directory.open(name, for: .creating).reserve(byteCount: byteCount)
     do throws(SystemError) {
       let fill = FillProgress(try directory.open(name, for: .direct), byteCount: byteCount)
-      _ = try fill.resume()
+      _ = try fill.fillNextChunk()
       return fill
     } catch  where error.isNotSupported {
       return FillProgress(try directory.open(name, for: .writing), byteCount: byteCount)
     }
   }
 
-  /// Fills the next piece of a file, or begins to, and rests, so that the log's writes come in between; nil once the file is full.
+  /// Zero-fills the next chunk of a file, then sleeps briefly so that log writes aren't starved.
+  ///
+  /// Returns the progress to pass to the next call, or `nil` once the file is filled.
   func fill(
     _ name: String,
     byteCount: Int,
-    after begun: FillProgress?
+    after progress: FillProgress?
   ) throws(DiskError) -> FillProgress? {
     do throws(SystemError) {
       defer { Thread.sleep(for: .milliseconds(4)) }
-      let fill = if let begun { begun } else { try beginFilling(name, byteCount: byteCount) }
-      return try fill.resume() ? nil : fill
+      let fill = if let progress { progress } else { try beginFilling(name, byteCount: byteCount) }
+      return try fill.fillNextChunk() ? nil : fill
     } catch {
       throw DiskError("fill", name, error)
     }
   }
 
-  /// The checksum of what is on the medium; of the whole file, or to its end.
+  /// Returns the checksum of a byte range as stored on disk, stopping early at the end of the file.
   ///
-  /// Past the page cache where that is possible: nothing that was only written there can be taken for the medium, and a long
-  /// snapshot does not push everything else out.
+  /// Uses direct I/O if possible, so that cached pages can't mask a bad write and a large snapshot
+  /// doesn't evict everything else from the page cache.
   private func checksum(
     of name: String,
     from offset: Int,
@@ -165,15 +169,15 @@ package final class DataFiles: ReadableFiles, Sendable {
       let buffer = DiskBuffer(capacity: 1 << 20)
       buffer.reset(byteCount: buffer.capacity)
       var checksum = CRC32C()
-      var done = 0
-      while done < byteCount {
-        // SAFETY: the buffer outlives the call.
-        let count = unsafe try file.read(into: buffer.unsafeMutableBytes, at: offset + done)
+      var bytesRead = 0
+      while bytesRead < byteCount {
+        // SAFETY: The buffer outlives the call.
+        let count = unsafe try file.read(into: buffer.unsafeMutableBytes, at: offset + bytesRead)
         if count == 0 { break }
         buffer.withSpan {
-          checksum.update(with: $0.extracting(first: min(count, byteCount - done)))
+          checksum.update(with: $0.extracting(first: min(count, byteCount - bytesRead)))
         }
-        done += count
+        bytesRead += count
       }
       return checksum.value
     } catch  where error.isNotSupported {
@@ -189,43 +193,46 @@ package final class DataFiles: ReadableFiles, Sendable {
     let file = try directory.open(name, for: .reading)
     file.dropCache()
     var checksum = CRC32C()
-    var done = 0
-    while done < byteCount {
-      let part = try file.read(at: offset + done, byteCount: min(1 << 20, byteCount - done))
-      if part.isEmpty { break }
-      checksum.update(with: part.span)
-      done += part.count
+    var bytesRead = 0
+    while bytesRead < byteCount {
+      let chunk = try file.read(
+        at: offset + bytesRead,
+        byteCount: min(1 << 20, byteCount - bytesRead)
+      )
+      if chunk.isEmpty { break }
+      checksum.update(with: chunk.span)
+      bytesRead += chunk.count
     }
     return checksum.value
   }
 }
 
-/// A file that is being filled with zeros, a piece at a time, by one thread.
+/// The state of an incremental zero-fill, which must be advanced by only one thread.
 final class FillProgress: Sendable {
   private let file: File
   private let byteCount: Int
-  private let done = Atomic(0)
+  private let bytesWritten = Atomic(0)
 
   fileprivate init(_ file: consuming File, byteCount: Int) {
     self.file = file
     self.byteCount = byteCount
   }
 
-  /// Fills the next piece; answers whether it was the last.
-  fileprivate func resume() throws(SystemError) -> Bool {
-    let start = done.load(ordering: .relaxed)
+  /// Fills the next chunk and returns whether the file is complete.
+  fileprivate func fillNextChunk() throws(SystemError) -> Bool {
+    let start = bytesWritten.load(ordering: .relaxed)
     guard start < byteCount else { return true }
-    // Nothing is put into the buffer, so it is zero as it came.
+    // New buffers are zero-initialized.
     let zeros = DiskBuffer(capacity: 1 << 20)
     zeros.reset(byteCount: min(zeros.capacity, byteCount - start))
-    // SAFETY: the buffer outlives the call.
+    // SAFETY: The buffer outlives the call.
     try unsafe file.write(zeros.unsafeBytes, at: start)
-    done.store(start + zeros.byteCount, ordering: .relaxed)
+    bytesWritten.store(start + zeros.byteCount, ordering: .relaxed)
     return start + zeros.byteCount == byteCount
   }
 }
 
-/// A file that is kept open.
+/// An open file in a data directory.
 package final class DataFile: OpenFile {
   private let file: File
   package let byteCount: Int
@@ -237,8 +244,8 @@ package final class DataFile: OpenFile {
 
   deinit { file.freeInBackground() }
 
-  package func read(at offset: Int, byteCount: Int, waits: Bool) -> [UInt8]? {
-    file.read(at: offset, byteCount: byteCount, waits: waits)
+  package func read(at offset: Int, byteCount: Int, blocking: Bool) -> [UInt8]? {
+    file.read(at: offset, byteCount: byteCount, blocking: blocking)
   }
 }
 
@@ -248,9 +255,10 @@ extension DiskError {
       error.isOutOfSpace
       ? .noSpace
       : error.isMissing
-        ? .missing
+        ? .notFound
         : error.isReadOnly
-          ? .readOnly : error.isPermissionDenied ? .forbidden : error.isLocked ? .locked : .failed
+          ? .readOnly
+          : error.isPermissionDenied ? .permissionDenied : error.isLocked ? .locked : .failed
     self.init(operation: operation, file: file, reason: reason, code: error.errno)
   }
 
@@ -267,7 +275,7 @@ extension DiskError {
       self = DiskError(
         operation: "verify",
         file: name,
-        reason: error.errno == 0 ? .mismatch : .failed,
+        reason: error.errno == 0 ? .checksumMismatch : .failed,
         code: error.errno
       )
     }

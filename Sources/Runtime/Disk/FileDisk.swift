@@ -2,37 +2,38 @@ package import RoostJournal
 import RoostPlatform
 import Synchronization
 
-/// A journal's disk over the files of a directory, which it keeps locked for as long as it lives.
+/// A `Disk` backed by a directory, which stays locked for the lifetime of this object.
 ///
-/// The log is written past the page cache through io_uring where the kernel and the file system permit
-/// it; else by write and fdatasync on a thread of its own. Everything else is done by two more threads,
-/// one operation of each piece of work in turn: what the log may have to wait for by the one, and whole snapshots by
-/// the other, which gives way to everybody else. None ever makes the caller wait.
+/// Log writes use direct I/O through io_uring if the kernel and file system support it, and
+/// otherwise `write` and `fdatasync` on a dedicated thread. Two more threads run all other jobs,
+/// interleaving them one operation at a time: one handles jobs that the log may be waiting for, and
+/// a low-priority one handles snapshots. Submitting a write or a job never blocks the caller.
 package final class FileDisk: Disk {
-  /// How the log gets onto the disk.
+  /// The mechanism used to write the log.
   package enum Backend: Equatable, Sendable {
     case ring
-    /// The reason says why not the ring.
+    /// A dedicated thread, with the reason io_uring isn't used.
     case thread(reason: String)
   }
 
   private let files: DataFiles
-  private let completions: Completions
-  private let background: Worker
+  private let completions: DiskCompletionQueue
+  private let backgroundWorker: Worker
   private let lowPriorityWorker: Worker
-  private let log: any LogWriter
-  /// How the log gets onto the disk.
+  private let logWriter: any LogWriter
   package let backend: Backend
 
-  /// Writes through the ring overlap on the disk; those of the thread follow each other, and had better wait together.
+  /// The maximum number of log writes in flight.
   ///
-  /// Four at once are faster than two through the ring, and one is faster than two on the thread.
+  /// io_uring writes overlap on the disk, and four are faster than two. The thread backend writes
+  /// serially, so it is faster to allow one write and batch the entries that arrive in the
+  /// meantime.
   package var maxConcurrentWrites: Int { backend == .ring ? 4 : 1 }
 
-  /// How much was started and is not taken yet.
-  private var startedCount = 0
+  /// The number of submitted writes and jobs whose completions haven't been collected.
+  private var inFlightCount = 0
 
-  /// Opens, and if need be makes, a data directory, and locks it.
+  /// Opens and locks a data directory, creating it if necessary.
   package init(
     at path: String,
     ring: Bool = true,
@@ -40,17 +41,17 @@ package final class FileDisk: Disk {
   ) throws(DiskError) {
     files = try DataFiles(at: path, lockPolicy: lockPolicy)
     do throws(SystemError) {
-      completions = try Completions()
-      background = try Worker(named: "journal-files")
-      lowPriorityWorker = try Worker(named: "snapshots", givingWay: true)
+      completions = try DiskCompletionQueue()
+      backgroundWorker = try Worker(named: "journal-files")
+      lowPriorityWorker = try Worker(named: "snapshots", lowPriority: true)
       if !ring {
-        backend = .thread(reason: "as configured")
-      } else if let refusal = RingWriter.unavailabilityReason(in: files) {
-        backend = .thread(reason: refusal)
+        backend = .thread(reason: "io_uring disabled by configuration")
+      } else if let reason = RingWriter.unavailabilityReason(in: files) {
+        backend = .thread(reason: reason)
       } else {
         backend = .ring
       }
-      log =
+      logWriter =
         backend == .ring
         ? try RingWriter(files: files, completions: completions)
         : try ThreadWriter(files: files, completions: completions)
@@ -59,7 +60,7 @@ package final class FileDisk: Disk {
     }
   }
 
-  /// Readable while ``takeCompletions()`` has something to tell.
+  /// A file descriptor that becomes readable when ``takeCompletions()`` has results.
   package var notificationDescriptor: Int32 { completions.descriptor }
 
   package func list() throws(DiskError) -> [String] {
@@ -96,7 +97,7 @@ package final class FileDisk: Disk {
     try files.waitForEarlierWrites(to: names)
   }
 
-  package func prefetch(of name: String) {
+  package func prefetch(_ name: String) {
     try? files.open(name, for: .reading).prefetch()
   }
 
@@ -104,34 +105,35 @@ package final class FileDisk: Disk {
     try files.perform(operation)
   }
 
-  package func submit(_ work: any DiskWork, number: UInt64) {
-    startedCount += 1
-    let queue = work.takesLong ? lowPriorityWorker.queue : background.queue
+  package func submit(_ work: any DiskWork, id: UInt64) {
+    inFlightCount += 1
+    let queue = work.isLongRunning ? lowPriorityWorker.queue : backgroundWorker.queue
     let work = InFlightWork(work)
-    FileDisk.advance(on: work, number: number, on: queue, files: files, into: completions)
+    FileDisk.advance(on: work, number: id, on: queue, files: files, into: completions)
   }
 
-  /// Performs one operation, or a piece of a long one, and lines up for the next behind whatever else waits.
+  /// Performs a job's next operation, or one chunk of a fill, then moves the job to the back of the
+  /// queue.
   private static func advance(
     on work: InFlightWork,
     filling: (operation: DiskOperation, fill: FillProgress)? = nil,
     number: UInt64,
     on queue: Worker.Queue,
     files: DataFiles,
-    into completions: Completions
+    into completions: DiskCompletionQueue
   ) {
     queue.perform {
       do throws(DiskError) {
         guard let operation = filling?.operation ?? work.next(reading: files) else {
-          return completions.add(DiskCompletion(number: number, work: work.take(), error: nil))
+          return completions.add(DiskCompletion(id: number, work: work.take(), error: nil))
         }
-        var rest: FillProgress?
+        var fillProgress: FillProgress?
         if case .fill(let name, let byteCount) = operation {
-          rest = try files.fill(name, byteCount: byteCount, after: filling?.fill)
+          fillProgress = try files.fill(name, byteCount: byteCount, after: filling?.fill)
         } else {
           try files.perform(operation)
         }
-        let filling = rest.map { (operation, $0) }
+        let filling = fillProgress.map { (operation, $0) }
         advance(
           on: work,
           filling: filling,
@@ -141,39 +143,41 @@ package final class FileDisk: Disk {
           into: completions
         )
       } catch {
-        completions.add(DiskCompletion(number: number, work: work.take(), error: error))
+        completions.add(DiskCompletion(id: number, work: work.take(), error: error))
       }
     }
   }
 
-  package func write(_ buffer: DiskBuffer, to name: String, at offset: Int, number: UInt64) {
-    startedCount += 1
-    log.write(buffer, to: name, at: offset, number: number)
+  package func write(_ buffer: DiskBuffer, to name: String, at offset: Int, id: UInt64) {
+    inFlightCount += 1
+    logWriter.write(buffer, to: name, at: offset, number: id)
   }
 
-  /// Ends the readiness of ``notificationDescriptor``; to be called when it is ready, before ``takeCompletions()``.
+  /// Resets ``notificationDescriptor``.
   ///
-  /// Completions are also looked for when nothing was signalled, which costs no system call, and the kernel may signal a write
-  /// after it was seen to be complete. So taking them does not end the readiness.
+  /// Call this when the descriptor is readable, before ``takeCompletions()``. The two are separate
+  /// because completions are also polled without a notification, which needs no system call, and
+  /// the kernel may signal a write whose completion has already been collected.
   package func clearNotification() { completions.clearSignal() }
 
   package func takeCompletions() -> [DiskCompletion] {
-    // Asked every turn of the loop: no system call while there is nothing to wait for.
-    guard startedCount > 0 else { return [] }
-    let others = completions.take()
-    for completion in others { log.releaseBuffer(completion.number) }
-    let taken = log.takeCompletions() + others
-    startedCount -= taken.count
-    return taken
+    // This runs on every event loop turn, so avoid system calls when nothing is in flight.
+    guard inFlightCount > 0 else { return [] }
+    let workerCompletions = completions.take()
+    for completion in workerCompletions { logWriter.releaseBuffer(completion.id) }
+    let completed = logWriter.takeCompletions() + workerCompletions
+    inFlightCount -= completed.count
+    return completed
   }
 }
 
-/// How long a start waits for the process that had the directory before, and who is told that it does.
+/// The timeout and logging callback used while waiting for a previous process to release the data
+/// directory.
 package struct DirectoryLockPolicy: Sendable {
   package var limit: Duration
   package var report: @Sendable (String) -> Void
 
-  /// By default only for what is over in a moment.
+  /// Creates a policy whose default timeout tolerates only brief contention.
   package init(
     limit: Duration = .milliseconds(500),
     report: @escaping @Sendable (String) -> Void = { _ in }
@@ -192,7 +196,8 @@ extension FileDisk.Backend: CustomStringConvertible {
   }
 }
 
-/// Work that the background thread goes on with in place: a copy for each operation would copy what it holds.
+/// A box that lets the worker thread mutate a job in place instead of copying its buffers for each
+/// operation.
 private final class InFlightWork: Sendable {
   private let work: Mutex<any DiskWork>
 
@@ -202,7 +207,7 @@ private final class InFlightWork: Sendable {
     work.withLock { $0.next(reading: files) }
   }
 
-  /// Gives away the work as it is after its last operation.
+  /// Releases the finished job's resources and moves the job out of the box.
   func take() -> any DiskWork {
     work.withLock { work in
       work.releaseResources()
@@ -212,8 +217,8 @@ private final class InFlightWork: Sendable {
   }
 }
 
-/// What threads have done, until the disk's owner takes it.
-final class Completions: Sendable {
+/// A thread-safe queue of completions from the worker threads.
+final class DiskCompletionQueue: Sendable {
   private let list = Mutex<[DiskCompletion]>([])
   let signal: Signal
 

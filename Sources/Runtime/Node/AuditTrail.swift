@@ -1,16 +1,17 @@
 import RoostPlatform
 import Synchronization
 
-/// Who did what, in a file of its own beside the data: one JSON object a line.
+/// The audit log, stored in the data directory as one JSON object per line.
 ///
-/// A thread of its own writes the file, so that a slow disk holds up no request. A node that stops writes all lines first.
+/// A dedicated thread writes the file so that a slow disk doesn't delay requests. Pending lines are
+/// flushed when the node shuts down.
 struct AuditTrail {
-  /// How much may wait for the disk; lines beyond that are missing in the file.
+  /// The maximum number of bytes queued for writing, above which new lines are dropped.
   private static let maxPendingBytes = 16 << 20
 
   private let file: AuditFile
   private let worker: Worker
-  /// Lines of this turn.
+  /// The lines buffered during the current event loop turn.
   private var lines: [UInt8] = []
 
   init(
@@ -18,44 +19,44 @@ struct AuditTrail {
     log: (@Sendable (LogLevel, String) -> Void)?
   ) throws(SystemError) {
     file = AuditFile(in: try Directory(at: dataDirectory), log: log)
-    worker = try Worker(named: "audit", finishing: true)
+    worker = try Worker(named: "audit", drainsOnShutdown: true)
   }
 
-  /// Adds a line.
+  /// Buffers an audit record with the current timestamp.
   ///
   /// - Parameters:
-  ///   - members: Members of a JSON object.
-  ///   - address: From where it was asked for, if that is known.
-  mutating func add(_ members: [UInt8], from address: String?) {
+  ///   - fields: The encoded fields of a JSON object, without the enclosing braces.
+  ///   - address: The client's address, if known.
+  mutating func add(_ fields: [UInt8], from address: String?) {
     let (seconds, milliseconds) = SystemClock.wallClock()
     let time = CalendarTime(second: UInt64(seconds)).description.dropLast()
     lines += "{\"time\":\"\(time).\(String(1000 + milliseconds).dropFirst())Z\",".utf8
     if let address { lines += "\"from\":\"\(address)\",".utf8 }
-    lines += members
+    lines += fields
     lines += "}\n".utf8
   }
 
-  /// Hands over the lines of this turn.
+  /// Submits the buffered lines to the writer thread.
   mutating func flush() {
     guard !lines.isEmpty else { return }
-    let (file, turn) = (file, lines)
+    let (file, batch) = (file, lines)
     lines = []
-    guard file.waitingByteCount.load(ordering: .relaxed) <= Self.maxPendingBytes else {
+    guard file.pendingByteCount.load(ordering: .relaxed) <= Self.maxPendingBytes else {
       return worker.queue.perform { file.recordDrop() }
     }
-    file.waitingByteCount.add(turn.count, ordering: .relaxed)
-    worker.queue.perform { file.append(turn) }
+    file.pendingByteCount.add(batch.count, ordering: .relaxed)
+    worker.queue.perform { file.append(batch) }
   }
 }
 
-/// The file of an audit trail.
+/// The audit log file, which is rotated when it exceeds its size limit.
 ///
-/// It is bounded: a full one takes the place of the one before it.
+/// Only the most recently rotated file is kept.
 private final class AuditFile: Sendable {
   private struct State: ~Copyable {
     var file: File?
     var byteCount = 0
-    /// What can't be written is told once.
+    /// Whether a failure has been logged since the last successful write.
     var hasFailed = false
   }
 
@@ -63,7 +64,7 @@ private final class AuditFile: Sendable {
   private static let name = "audit.jsonl"
   private static let rotatedName = "audit.1.jsonl"
 
-  let waitingByteCount = Atomic(0)
+  let pendingByteCount = Atomic(0)
   private let directory: Directory
   private let log: (@Sendable (LogLevel, String) -> Void)?
   private let state = Mutex(State())
@@ -89,20 +90,22 @@ private final class AuditFile: Sendable {
         state.byteCount += lines.count
         state.hasFailed = false
       } catch {
-        fail(&state, because: "\(error)")
+        reportFailure(&state, reason: "\(error)")
         state.file = nil
       }
     }
-    waitingByteCount.subtract(lines.count, ordering: .relaxed)
+    pendingByteCount.subtract(lines.count, ordering: .relaxed)
   }
 
-  /// Lines came faster than the disk took them.
+  /// Reports that lines were dropped because the disk couldn't keep up.
   func recordDrop() {
-    state.withLock { fail(&$0, because: "the disk is too slow, and lines are missing") }
+    state.withLock {
+      reportFailure(&$0, reason: "records were dropped because the disk is too slow")
+    }
   }
 
-  private func fail(_ state: inout State, because reason: String) {
-    if !state.hasFailed { log?(.error, "the audit trail can't be written: \(reason)") }
+  private func reportFailure(_ state: inout State, reason: String) {
+    if !state.hasFailed { log?(.error, "cannot write the audit log: \(reason)") }
     state.hasFailed = true
   }
 }

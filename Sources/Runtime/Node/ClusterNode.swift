@@ -2,28 +2,29 @@ import RoostBase
 public import RoostClient
 public import RoostValues
 
-/// One member of a cluster, running inside this process.
+/// A cluster member that runs inside the current process.
 ///
 ///     let node = try await ClusterNode(configuration)
 ///     let cluster = try node.client()
 ///     try await cluster.put("greeting", "hello")
 ///     try await node.run()
 ///
-/// A node owns a data directory, a listening socket and one thread. Keys and locks are used through a `Cluster`, since most
-/// requests have to travel to another member anyway. Nothing in a node ends the process: what it can't go on after is thrown by
-/// ``run()``.
+/// A node owns a data directory, a listening socket, and an event loop thread. Access keys and
+/// locks through a `Cluster` client, since most requests involve another member anyway. A node
+/// doesn't exit the process on an unrecoverable error; it throws the error from ``run()``.
 public final class ClusterNode: Sendable {
   private let engine: NodeEngine
-  /// Where the node listens; with the real port, if port 0 was asked for.
+  /// The address the node listens on, including the assigned port if port 0 was requested.
   public let address: String
 
-  /// The release of Roost that this program was built with.
+  /// The Roost version that this binary was built with.
   public static var version: String { Program.version }
 
-  /// Starts a node: reads what its directory holds, listens, and lets its thread run.
+  /// Starts a node by recovering its data directory and listening for connections.
   ///
-  /// - Throws: ``NodeError``, with a sentence for the operator. Then nothing runs, and nothing was changed but
-  ///   a missing data directory.
+  /// - Parameter configuration: The node's configuration.
+  /// - Throws: ``NodeError`` if the node can't start. Nothing is left running, although the data
+  ///   directory may have been created.
   public init(_ configuration: NodeConfiguration) async throws(NodeError) {
     engine = try NodeEngine(configuration)
     address = try await engine.open()
@@ -31,36 +32,43 @@ public final class ClusterNode: Sendable {
 
   deinit { engine.abandon() }
 
-  /// Waits until the node ends, and stops it when the waiting task is cancelled.
+  /// Waits until the node exits, and stops the node if the calling task is cancelled.
   ///
-  /// This is what a service of ServiceLifecycle does. The node works without it, too.
+  /// This method follows the conventions of a ServiceLifecycle service. Calling it is optional: the
+  /// node runs as soon as it is initialized.
   ///
-  /// - Throws: ``NodeError``, if the node ended by itself: its disk failed under the log, or the log holds what this program is too
-  ///   old to know. Then nobody knows what is on the disk. A new ``ClusterNode`` on the same directory reads what is really there, and
-  ///   goes on from it if the disk works.
+  /// - Throws: ``NodeError`` if the node failed, for example because of a disk error or a log entry
+  ///   that requires a newer version of Roost. After a disk error, the on-disk state is unknown.
+  ///   Once the disk works again, create a new ``ClusterNode`` with the same directory to recover.
   public func run() async throws(NodeError) {
-    let end = await withTaskCancellationHandler {
+    let failure = await withTaskCancellationHandler {
       await engine.waitForExit()
     } onCancel: {
       Task { await engine.stop() }
     }
-    if let end { throw end }
+    if let failure { throw failure }
   }
 
-  /// Ends the node: hands leadership over, flushes what was answered, closes every connection and ends the thread.
+  /// Shuts down the node gracefully.
   ///
-  /// Stopping twice is harmless. The cluster keeps its size.
+  /// The node transfers leadership, flushes pending responses, closes all connections, and stops
+  /// its thread. It remains a member of the cluster. It is safe to call this method more than once.
   public func stop() async { await engine.stop() }
 
-  /// Looks at once whether the files of ``NodeConfiguration/tls`` were exchanged, instead of within 10 seconds.
+  /// Reloads the ``NodeConfiguration/tls`` files immediately instead of waiting up to 10 seconds.
   ///
-  /// New connections get the new certificates, and old ones go on. What can't be used changes nothing but the log.
+  /// New connections use the new certificates, and existing connections are unaffected. If the new
+  /// files are invalid, the node logs an error and keeps the current certificates.
   public func refreshCertificates() async { await engine.refreshCertificates() }
 
-  /// A client that reaches the cluster through this node, without a socket.
+  /// Creates a client that connects to this node in memory, without a socket.
   ///
-  /// The node hands on what its leader must decide, and answers reads from its own memory once it has asked how new they must be. The
-  /// client ends with the node; its endpoints in `configuration` play no part.
+  /// The node forwards writes to the leader and serves reads from local state after obtaining a
+  /// read index. The client stops working when the node stops.
+  ///
+  /// - Parameter configuration: The client's configuration. Its endpoints are ignored.
+  /// - Returns: A new client.
+  /// - Throws: `ClientError` if the client can't be created.
   public func client(_ configuration: ClientConfiguration = ClientConfiguration()) throws -> Cluster
   {
     var configuration = configuration
@@ -68,16 +76,23 @@ public final class ClusterNode: Sendable {
     return try Cluster(configuration, inProcessNodes: engine.inProcessClients)
   }
 
-  /// What happens to this node from now on, behind who leads and who the members are now.
+  /// A stream of this node's events, starting with the current membership and leadership state.
   ///
-  /// No event is dropped, however late it is read. The sequence ends with the node.
+  /// The stream's buffer is unbounded, so events are never dropped. It finishes when the node
+  /// stops.
   public var events: AsyncStream<NodeEvent> { engine.events.stream() }
 
-  /// Looks at this member's own copy of a state machine where it lies, without a round trip.
+  /// Calls a closure with this member's local copy of the state machine, without a network round
+  /// trip.
   ///
-  /// The copy may be behind the cluster's; `Replicated.ask` sees the newest. The node does nothing else meanwhile.
+  /// The local copy may be stale. For an up-to-date result, query the machine through `Replicated`.
   ///
-  /// - Returns: What `body` returned; nil if the node runs another machine, or has ended.
+  /// - Parameters:
+  ///   - machine: The state machine's type.
+  ///   - body: A closure that reads the state. It blocks the node's event loop while it runs.
+  /// - Returns: The result of `body`, or `nil` if the node has stopped or doesn't run this state
+  ///   machine.
+  /// - Throws: Any error thrown by `body`.
   public func withLocalState<Machine: StateMachine, Result: Sendable>(
     of machine: Machine.Type,
     _ body: @Sendable (Machine) throws -> Result

@@ -2,15 +2,16 @@ import RoostPlatform
 import RoostServer
 import Synchronization
 
-/// Looks up names of members on threads of their own, since that can take many seconds.
+/// Resolves peer host names on background threads, since a lookup can block for many seconds.
 ///
-/// A name is looked up anew for each connection, but never twice at a time: a member that starts again may have another address.
+/// Results aren't cached, because a restarted member may have a new address. Concurrent requests
+/// for the same name share one lookup.
 final class DNSResolver: Sendable {
   typealias Resolution = Result<[SocketAddress], HostName.LookupError>
 
   private struct State {
-    /// Connections that wait, by the name that is being looked up for them.
-    var waiting: [HostName: [ConnectionID]] = [:]
+    /// The connections waiting for each in-flight lookup.
+    var waiters: [HostName: [ConnectionID]] = [:]
     var results: [(ConnectionID, Resolution)] = []
   }
 
@@ -19,28 +20,29 @@ final class DNSResolver: Sendable {
 
   init(_ loop: EventLoop) { self.loop = loop }
 
-  /// The answer comes with a later turn of the loop.
+  /// Starts resolving `name`, and wakes the event loop when the result is available from
+  /// `takeResults()`.
   func resolve(_ name: HostName, for id: ConnectionID) throws(SystemError) {
-    let isUnderWay = state.withLock { state in
-      defer { state.waiting[name, default: []].append(id) }
-      return state.waiting[name] != nil
+    let isInFlight = state.withLock { state in
+      defer { state.waiters[name, default: []].append(id) }
+      return state.waiters[name] != nil
     }
-    guard !isUnderWay else { return }
+    guard !isInFlight else { return }
     do throws(SystemError) {
       try Thread.start(named: "roost-lookup") {
-        let answer = Resolution { () throws(HostName.LookupError) in try name.addresses() }
-        self.complete(name, answer)
+        let result = Resolution { () throws(HostName.LookupError) in try name.addresses() }
+        self.complete(name, result)
       }
     } catch {
-      state.withLock { $0.waiting[name] = nil }
+      state.withLock { $0.waiters[name] = nil }
       throw error
     }
   }
 
-  private func complete(_ name: HostName, _ answer: Resolution) {
+  private func complete(_ name: HostName, _ result: Resolution) {
     state.withLock { state in
-      let waiting = state.waiting.removeValue(forKey: name) ?? []
-      state.results += waiting.map { ($0, answer) }
+      let waiters = state.waiters.removeValue(forKey: name) ?? []
+      state.results += waiters.map { ($0, result) }
     }
     loop.wakeUp()
   }

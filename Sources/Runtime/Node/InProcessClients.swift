@@ -1,17 +1,18 @@
 import RoostPlatform
 import Synchronization
 
-/// Clients of the node's own process, which reach it without a socket.
+/// Accepts in-memory connections from clients in the node's own process.
 ///
-/// They open connections from their threads; the node's thread takes them in with its next turn.
+/// Clients open connections from their own threads, and the node accepts them on its next event
+/// loop turn.
 final class InProcessClients: InProcessNodes {
   private struct AcceptQueue {
-    var opened: [MemoryPipe] = []
-    var isShut = false
+    var pending: [MemoryPipe] = []
+    var isClosed = false
   }
 
   private let acceptQueue = Mutex(AcceptQueue())
-  /// Whether somebody has opened, written or closed since the node last looked.
+  /// Whether a client has opened, written to, or closed a connection since the node last polled.
   private let hasEvents = Atomic(false)
   private let loop: EventLoop
 
@@ -19,11 +20,11 @@ final class InProcessClients: InProcessNodes {
 
   var now: UInt64 { SystemClock.monotonicNanoseconds() }
 
-  func open(_ endpoint: Int, wakingClientBy wake: @escaping @Sendable () -> Void) -> MemoryPipe? {
+  func open(_ endpoint: Int, wakeClient wake: @escaping @Sendable () -> Void) -> MemoryPipe? {
     let pipe = MemoryPipe(wakeClient: wake) { [weak self] in self?.wakeNode() }
     let isOpen = acceptQueue.withLock { acceptQueue in
-      if !acceptQueue.isShut { acceptQueue.opened.append(pipe) }
-      return !acceptQueue.isShut
+      if !acceptQueue.isClosed { acceptQueue.pending.append(pipe) }
+      return !acceptQueue.isClosed
     }
     guard isOpen else { return nil }
     wakeNode()
@@ -35,21 +36,22 @@ final class InProcessClients: InProcessNodes {
     loop.wakeUp()
   }
 
-  /// Connections that were opened since the last call; nil: nothing has happened on any.
+  /// Removes and returns the newly opened connections, or returns `nil` if there has been no
+  /// activity on any connection.
   func takeOpened() -> [MemoryPipe]? {
     guard hasEvents.exchange(false, ordering: .acquiringAndReleasing) else { return nil }
     return acceptQueue.withLock { acceptQueue in
-      defer { acceptQueue.opened = [] }
-      return acceptQueue.opened
+      defer { acceptQueue.pending = [] }
+      return acceptQueue.pending
     }
   }
 
-  /// The node has ended: nobody gets in any more.
+  /// Closes the connections that haven't been accepted and rejects new ones.
   func shutDown() {
-    let waiting = acceptQueue.withLock { acceptQueue in
-      defer { acceptQueue = AcceptQueue(isShut: true) }
-      return acceptQueue.opened
+    let unaccepted = acceptQueue.withLock { acceptQueue in
+      defer { acceptQueue = AcceptQueue(isClosed: true) }
+      return acceptQueue.pending
     }
-    for pipe in waiting { pipe.close(at: .node) }
+    for pipe in unaccepted { pipe.close(at: .node) }
   }
 }

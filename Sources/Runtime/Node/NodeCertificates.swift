@@ -1,28 +1,29 @@
 import RoostPlatform
 import RoostServer
 
-/// The certificates of a running node, and what its operator is told of them.
+/// Manages a node's TLS certificates, reloading them when they change and warning before they
+/// expire.
 struct NodeCertificates {
-  /// How often the files are looked at, and how often their end is mentioned, nanoseconds.
-  private static let interval: UInt64 = 10_000_000_000
+  /// The intervals between reload checks and between expiry warnings, in nanoseconds.
+  private static let pollInterval: UInt64 = 10_000_000_000
   private static let warningInterval: UInt64 = 86_400_000_000_000
-  /// From how long before its end a certificate is mentioned, seconds.
+  /// The remaining certificate lifetime below which warnings are logged.
   private static let expiryWarningSeconds: Int64 = 14 * 86_400
 
-  let acceptsPlain: Bool
+  let acceptsPlaintext: Bool
   private var certificates: TLSCertificates
   private let log: (@Sendable (LogLevel, String) -> Void)?
   private var nextPollAt: UInt64 = 0
   private var nextWarningAt: UInt64 = 0
-  /// Why the newest files can't be used; nil: they are in use.
-  private(set) var fault: String?
+  /// The error from the last reload, or `nil` if it succeeded.
+  private(set) var reloadError: String?
 
   init(
     _ tls: NodeTLS,
     for host: String?,
     log: (@Sendable (LogLevel, String) -> Void)?
   ) throws(NodeError) {
-    acceptsPlain = tls.acceptsPlain
+    acceptsPlaintext = tls.acceptsPlaintext
     self.log = log
     do throws(TLSError) {
       certificates = try TLSCertificates(
@@ -31,45 +32,49 @@ struct NodeCertificates {
           memberAuthority: tls.memberAuthority,
           identity: (tls.certificate, tls.key)
         ),
-        accepting: .accepting(clientsNeedCertificate: tls.clientsNeedCertificate)
+        accepting: .accepting(clientsNeedCertificate: tls.requiresClientCertificate)
       )
     } catch {
       throw .configuration("\(error)")
     }
-    guard let host, let own = certificates.accepting?.localCertificate else { return }
-    guard PeerCertificate(commonName: "", canBeMember: true, hosts: own.hosts).isValid(for: host)
+    guard let host, let certificate = certificates.serverContext?.localCertificate else { return }
+    guard
+      PeerCertificate(commonName: "", canBeMember: true, hosts: certificate.hosts).isValid(
+        for: host
+      )
     else {
       throw .configuration(
         """
-        other members would refuse \(tls.certificate): it is valid for \(own.hostsDescription), and this member's address is \(host)
+        peers would reject \(tls.certificate): it is valid for \(certificate.hostsDescription), \
+        but this member's address is \(host)
         """
       )
     }
   }
 
-  var dialing: TLSContext { certificates.dialing }
-  var accepting: TLSContext? { certificates.accepting }
-  /// When the first certificate ends, in seconds since 1970.
-  var expiry: Int64 { certificates.dialing.end ?? 0 }
+  var clientContext: TLSContext { certificates.clientContext }
+  var serverContext: TLSContext? { certificates.serverContext }
+  /// The earliest certificate expiry time, in seconds since the Unix epoch.
+  var expiry: Int64 { certificates.clientContext.expiresAt ?? 0 }
 
-  /// Looks at the files if that is due, or at once.
+  /// Reloads changed files and checks for upcoming expiry if a poll is due or `force` is set.
   mutating func poll(now: UInt64, force: Bool = false) {
     guard force || now >= nextPollAt else { return }
-    nextPollAt = now + Self.interval
+    nextPollAt = now + Self.pollInterval
     do throws(TLSError) {
       if try certificates.refresh() {
         log?(
           .info,
-          "new certificates are in use, until \(CalendarTime(second: UInt64(max(0, expiry))))"
+          "reloaded TLS certificates, valid until \(CalendarTime(second: UInt64(max(0, expiry))))"
         )
         nextWarningAt = 0
       }
-      fault = nil
+      reloadError = nil
     } catch {
-      if fault != "\(error)" {
-        log?(.error, "the new certificates can't be used, so the old ones stay: \(error)")
+      if reloadError != "\(error)" {
+        log?(.error, "cannot reload TLS certificates; keeping the current ones: \(error)")
       }
-      fault = "\(error)"
+      reloadError = "\(error)"
     }
     guard now >= nextWarningAt,
       expiry - Int64(SystemClock.wallClock().seconds) < Self.expiryWarningSeconds
@@ -79,7 +84,10 @@ struct NodeCertificates {
     nextWarningAt = now + Self.warningInterval
     log?(
       .warning,
-      "this node's certificate ends on \(CalendarTime(second: UInt64(max(0, expiry)))): replace the file, nothing has to be restarted"
+      """
+      this node's certificate expires on \(CalendarTime(second: UInt64(max(0, expiry)))); \
+      replace the file (no restart required)
+      """
     )
   }
 }

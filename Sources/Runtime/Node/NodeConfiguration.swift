@@ -4,84 +4,112 @@ import RoostStore
 public import RoostValues
 package import RoostWire
 
-/// What a node must be told to run.
+/// The configuration of a ``ClusterNode``.
 public struct NodeConfiguration: Sendable {
-  /// This member's number, from 1; no two members share one.
+  /// This member's ID, which must be nonzero and unique within the cluster.
   public var id: UInt64
-  /// The cluster's number, the same for all members and no other cluster; not 0.
+  /// The cluster's unique ID, which must be nonzero and the same on every member.
   public var cluster: UInt64
-  /// Every founding member with its address, this one included; the same for all of them.
+  /// The addresses of the initial members, including this one, keyed by member ID.
+  ///
+  /// This must be the same on every initial member.
   public var peers: [UInt64: String]
-  /// Where to listen; nil: at the own address in ``peers``.
+  /// The address to listen on, or `nil` to use this member's address in ``peers``.
   public var listen: String?
-  /// The folder that holds the node's log and votes: made if it is missing, never shared by two nodes.
+  /// The directory that stores the node's log, snapshots, and votes.
+  ///
+  /// The directory is created if it doesn't exist. Each node needs its own.
   public var dataDirectory: String
-  /// Whether an empty data directory is the first start of a new cluster.
+  /// Whether the node may bootstrap a new cluster if its data directory is empty.
   ///
-  /// Without this it is refused: a member that lost its
-  /// directory may have forgotten a vote, and must be replaced instead of starting over under its old number.
+  /// By default, an empty directory is an error. A member that has lost its data could vote twice
+  /// in one term, so it must be replaced instead of restarting with the same ID.
   public var allowsBootstrap = false
-  /// How long full log files and old snapshots are kept in the folder `archive` of the data directory, so that any moment can be
-  /// restored; nil: they are removed when the node needs them no more.
+  /// The retention period for old log segments and snapshots, which enables point-in-time restores.
+  ///
+  /// The files are kept in the `archive` subdirectory of the data directory. If this is `nil`, they
+  /// are discarded as soon as the node no longer needs them.
   public var logRetention: Duration?
-  /// The file of a backup that the new cluster begins with, or a folder with an archive; nil: with nothing.
+  /// The path of a backup file or archive directory to restore, or `nil` to start with an empty
+  /// store.
   ///
-  /// All founding members need the same file, and ``allowsBootstrap``. A node that has begun with it before goes on where it was.
+  /// Every initial member must use the same backup and set ``allowsBootstrap``. The backup is
+  /// ignored if the data directory is already initialized.
   public var backup: String?
-  /// The moment up to which an archive is restored, as `2026-12-17T13:59:00Z`; nil: to its end.
+  /// The time to restore an archive to, such as `2026-12-17T13:59:00Z`, or `nil` to restore all of
+  /// it.
   public var restoresUntil: String?
-  /// Whether an empty data directory belongs to a new member of a running cluster.
+  /// Whether the node may join a running cluster if its data directory is empty.
   ///
-  /// The node then listens and waits until the cluster's members are told of it. ``peers`` may be empty; ``listen`` is needed.
+  /// The node listens and waits until it is added as a member. ``peers`` may be empty, in which
+  /// case ``listen`` is required.
   public var allowsJoin = false
-  /// Whether the data directory was copied from another place, where the node was stopped before and has not run since.
+  /// Whether to accept a data directory that was copied from another location.
   ///
-  /// Without this a copy is refused: it has forgotten what the node has acknowledged and voted since it was made. For the first start
-  /// at the new place alone.
-  public var wasMoved = false
-  /// The files with which connections are encrypted, and members prove who they are; nil: everything is sent as it is.
+  /// By default, a copy is rejected because it lacks any writes the node acknowledged and votes it
+  /// cast after the copy was made. Set this only for the first start at the new location, and only
+  /// if the node was stopped before the copy and hasn't run since.
+  public var allowsMovedData = false
+  /// The TLS settings for encrypting connections and authenticating members, or `nil` to use
+  /// plaintext.
   public var tls: NodeTLS?
-  /// Permission to listen where other machines can reach it: without ``tls`` the protocol is not encrypted and asks for no
-  /// password, so that is for networks that are trusted alone.
+  /// Whether the node may listen on a non-loopback address without requiring client certificates.
+  ///
+  /// Without ``tls``, connections are unencrypted and peers aren't authenticated. Enable this only
+  /// on a trusted network.
   public var allowsRemote = false
   /// The protocols served in addition to the native one.
   ///
   /// The default is none. Add `.http()` from `RoostHTTP` to serve metrics and health checks. If a
   /// protocol appears more than once, the last entry is used.
   public var frontends: [Frontend] = []
-  /// Whether the audit trail, `audit.jsonl` in the data directory, tells of each write, and not only of what operators do.
+  /// Whether the audit log, `audit.jsonl` in the data directory, records writes in addition to
+  /// admin operations.
   public var auditsWrites = false
-  /// The socket in the data directory whose clients may do everything, whatever users there are.
+  /// The name of the Unix socket in the data directory whose clients bypass access control.
   package static let adminSocketName = "admin.socket"
-  /// The rhythm of the cluster; the same for all members.
+  /// The heartbeat and election timing, which must be the same on every member.
   public var timing = NodeTiming()
-  /// How much a node takes on at once.
+  /// The node's resource limits and timeouts.
   public var limits = NodeLimits()
-  /// Whether the log may be written through io_uring where the kernel and the file system permit it; else a thread
-  /// writes and syncs.
+  /// Whether to write the log through io_uring if the kernel and file system support it.
+  ///
+  /// Otherwise, a dedicated thread writes and syncs the log.
   public var usesIOUring = true
-  /// How long a start waits for another process to let go of the data directory, and for the writes that it left to the
-  /// kernel: one that was killed may need a while to end.
+  /// The time to wait at startup for a previous process to unlock the data directory.
+  ///
+  /// This timeout also applies to that process's in-flight writes. A killed process can take a
+  /// while to exit.
   public var directoryLockTimeout: Duration = .seconds(60)
-  /// Where lines for the operator go; nil: nowhere.
+  /// The handler for log messages, or `nil` to discard them.
   public var log: (@Sendable (LogLevel, String) -> Void)?
-  /// The application's own state machine, as new.
+  /// The application's state machine in its initial state.
   var machine: (any ReplicatedMachine)?
 
-  /// Lets the cluster run a state machine of the application's own, beside its keys and locks.
+  /// Configures the node to run an application-defined state machine alongside keys and locks.
   ///
-  /// All members must run the same. A cluster that had none takes it up once every member has it.
+  /// Every member must run the same state machine. An existing cluster enables it once all members
+  /// have been configured with it.
+  ///
+  /// - Parameter machine: The state machine's type.
   public mutating func run<Machine: StateMachine>(_ machine: Machine.Type) {
     self.machine = TypedMachine<Machine>()
     features.level = features.level.with(machine: UInt8(Machine.version))
   }
 
-  /// What the node speaks of the log's features: tests run nodes of several releases in one cluster.
+  /// The log features this node supports, which tests override to simulate mixed-version clusters.
   package var features = Features.current
-  /// A file with planned faults, for tests; nil: none can be planned.
+  /// The path of a file that lists faults to inject for testing, or `nil` to disable fault
+  /// injection.
   package var faultFile: String?
 
-  /// A configuration with defaults for everything that has one.
+  /// Creates a configuration with default values for all optional settings.
+  ///
+  /// - Parameters:
+  ///   - id: This member's ID.
+  ///   - cluster: The cluster's ID.
+  ///   - peers: The addresses of the initial members, keyed by member ID.
+  ///   - dataDirectory: The directory in which the node stores its data.
   public init(id: UInt64, cluster: UInt64, peers: [UInt64: String], dataDirectory: String) {
     self.id = id
     self.cluster = cluster
@@ -89,96 +117,114 @@ public struct NodeConfiguration: Sendable {
     self.dataDirectory = dataDirectory
   }
 
-  /// Reads the written form of ``peers``: `1=127.0.0.1:7401,2=127.0.0.1:7402`.
+  /// Parses a list of peers.
+  ///
+  /// - Parameter text: A comma-separated list such as `1=127.0.0.1:7401,2=127.0.0.1:7402`.
+  /// - Returns: The addresses keyed by member ID, suitable for ``peers``.
+  /// - Throws: ``NodeError`` if an entry is malformed or an ID appears twice.
   public static func parsePeers(_ text: String) throws(NodeError) -> [UInt64: String] {
     var peers: [UInt64: String] = [:]
-    for piece in text.split(separator: ",") {
-      let halves = piece.split(separator: "=", maxSplits: 1)
-      guard halves.count == 2, let id = UInt64(halves[0]), id > 0 else {
-        throw .configuration("'\(piece)' is not a peer; write 1=127.0.0.1:7401,2=127.0.0.1:7402")
+    for entry in text.split(separator: ",") {
+      let parts = entry.split(separator: "=", maxSplits: 1)
+      guard parts.count == 2, let id = UInt64(parts[0]), id > 0 else {
+        throw .configuration("invalid peer '\(entry)': expected ID=HOST:PORT")
       }
-      guard peers.updateValue(String(halves[1]), forKey: id) == nil else {
-        throw .configuration("member \(id) is named twice")
+      guard peers.updateValue(String(parts[1]), forKey: id) == nil else {
+        throw .configuration("duplicate member ID \(id) in the peer list")
       }
     }
     return peers
   }
 }
 
-/// The rhythm of a cluster.
+/// The Raft timing parameters of a cluster.
 public struct NodeTiming: Sendable, Equatable {
-  /// How often a leader says that it is there.
+  /// The interval between leader heartbeats.
   public var heartbeat: Duration = .milliseconds(50)
-  /// How long a follower waits for a leader before it stands for election, at least; at most twice that.
+  /// The minimum time without leader contact before a follower starts an election.
+  ///
+  /// The actual timeout is randomized between this value and twice this value.
   public var election: Duration = .milliseconds(300)
 
-  /// The defaults, for a local network.
+  /// Creates the default timing, which is suitable for a local network.
   public init() {}
 }
 
-/// How much a node takes on at once; what is above a limit is refused, never queued without bound.
+/// The resource limits and timeouts of a node.
+///
+/// Work that exceeds a limit is rejected instead of being queued indefinitely.
 public struct NodeLimits: Sendable, Equatable {
-  /// Connections of clients and members together.
+  /// The maximum number of client and peer connections combined.
   public var connections = 20_000
-  /// How long an accepted connection may take to say hello.
+  /// The time limit for an accepted connection to complete its handshake.
   public var handshakeTimeout: Duration = .seconds(5)
-  /// How long a frame may take from its first byte to its last.
+  /// The time limit for receiving a complete frame after its first byte arrives.
   public var frameTimeout: Duration = .seconds(30)
-  /// Bytes that wait for one slow reader: above it the node stops reading from it, at four times that it hangs up.
+  /// The send buffer limit for each connection, in bytes.
+  ///
+  /// The node stops reading from a connection that exceeds this limit, and closes it at four times
+  /// the limit.
   public var outboxBytes = 4 << 20
 
-  /// How often a watch that wants notes gets one while nothing happens.
+  /// The interval between progress notifications for idle watches that request them.
   public var progressInterval: Duration = .seconds(5)
-  /// Watches of all clients of this node.
+  /// The maximum number of watches across all of this node's clients.
   public var watches = 100_000
-  /// Watches on one connection.
+  /// The maximum number of watches on one connection.
   public var maxWatchesPerConnection = 10_000
 
-  /// Length of the log's files, in whole megabytes from 16 to 4096; those that are there keep theirs.
+  /// The size of new log segments in bytes, which must be a multiple of 1 MiB from 16 MiB to 4 GiB.
+  ///
+  /// Existing segments keep their size.
   public var segmentBytes = 64 << 20
-  /// Bytes of the log that are applied before the next snapshot is written, at least; a large state waits for more.
+  /// The minimum number of log bytes applied between snapshots.
+  ///
+  /// The effective threshold is higher when the state is large.
   public var snapshotBytes = 256 << 20
 
-  /// Memory for keys, values and their history: above it, values of 128 bytes or more are left to the files of snapshots, and read from there.
+  /// The memory budget for keys, values, and history, in bytes.
   ///
-  /// Nil: about half of what the process may use, less where that is little.
+  /// Above this limit, values of 128 bytes or more are evicted and read from snapshot files on
+  /// demand. If `nil`, the budget is about half of the memory available to the process, or less on
+  /// small machines.
   public var memoryBytes: Int?
 
-  /// How long a busy node looks again for work before it sleeps; zero: not at all.
+  /// The time a busy node polls for more work before sleeping, or zero to disable busy polling.
   ///
-  /// It spares the time that waking takes, some 20 microseconds for each step of a write, where work comes faster than that.
-  public var spin: Duration = .microseconds(100)
+  /// When work arrives quickly, polling saves about 20 microseconds of wakeup latency at each step
+  /// of a write.
+  public var busyPollDuration: Duration = .microseconds(100)
 
-  /// The defaults.
+  /// Creates the default limits.
   public init() {}
 }
 
-/// How much an operator should care.
+/// The severity of a log message.
 public enum LogLevel: String, Sendable {
   case info, warning, error
 }
 
-/// Why a node does not run.
+/// An error that prevents a node from starting or continuing to run.
 @nonexhaustive
 public enum NodeError: Error, Sendable, Equatable {
-  /// The command line of a program that runs a node makes no sense.
+  /// The command-line arguments are invalid.
   case usage(String)
-  /// What it was told cannot be followed; the sentence says what and why.
+  /// The configuration is invalid.
   case configuration(String)
-  /// The address could not be had.
+  /// The node can't listen on its address.
   case listen(String)
-  /// The data directory cannot be used, or the disk failed.
+  /// The data directory or backup is unusable, or an I/O error occurred during startup.
   case storage(String)
-  /// The disk failed under the log while the node ran.
+  /// A disk operation failed while the node was running.
   case disk(String)
-  /// The log holds what this program is too old to know.
+  /// The log contains entries that require a newer version of Roost.
   case outdated(String)
-  /// The system refused something else.
+  /// A system call failed for another reason, such as running out of threads or file descriptors.
   case system(String)
 }
 
 extension NodeError: CustomStringConvertible {
-  /// The sentence for the operator.
+  /// A human-readable description of the error.
   public var description: String {
     switch self {
     case .usage(let text), .configuration(let text), .listen(let text), .storage(let text),
@@ -189,63 +235,68 @@ extension NodeError: CustomStringConvertible {
 }
 
 extension NodeConfiguration {
-  /// The addresses by member, in the order of ids, once everything that was told makes sense together.
-  func checked() throws(NodeError) -> CheckedConfiguration {
-    guard id > 0 else { throw .configuration("a member's id is 1 or more") }
-    guard cluster > 0 else { throw .configuration("the cluster's id is not 0") }
-    guard !dataDirectory.isEmpty else { throw .configuration("a node needs a data directory") }
+  /// Validates the configuration and returns the listen address and the members sorted by ID.
+  func validated() throws(NodeError) -> ValidatedConfiguration {
+    guard id > 0 else { throw .configuration("member ID must not be 0") }
+    guard cluster > 0 else { throw .configuration("cluster ID must not be 0") }
+    guard !dataDirectory.isEmpty else { throw .configuration("data directory path is empty") }
     guard !(allowsBootstrap && allowsJoin) else {
-      throw .configuration("a node founds a cluster or joins one, not both")
+      throw .configuration("--bootstrap and --join are mutually exclusive")
     }
     guard backup == nil || allowsBootstrap else {
       throw .configuration(
-        "a backup is restored into a new cluster: say --bootstrap too, on every founding member"
+        "--restore creates a new cluster and requires --bootstrap on every initial member"
       )
     }
     guard restoresUntil == nil || backup != nil else {
       throw .configuration(
-        "--restore-until is a moment of an archive: name the archive with --restore"
+        "--restore-until requires --restore with the path of an archive"
       )
     }
     guard peers[id] != nil || allowsJoin else {
       throw .configuration(
-        "this node is \(id), which is not among the peers \(peers.keys.sorted())"
+        "member ID \(id) is not among the peers \(peers.keys.sorted())"
       )
     }
     guard timing.heartbeat > .zero, timing.heartbeat * 3 <= timing.election else {
       throw .configuration(
-        "the election timeout (\(timing.election)) must be at least three heartbeats (\(timing.heartbeat))"
+        """
+        election timeout (\(timing.election)) must be at least three times the heartbeat \
+        interval (\(timing.heartbeat)), and both must be positive
+        """
       )
     }
     guard limits.segmentBytes % (1 << 20) == 0, (16 << 20...4 << 30).contains(limits.segmentBytes)
     else {
-      throw .configuration("a log file is 16 to 4096 whole megabytes long")
-    }
-    let members = try members()
-    guard let own = listen ?? peers[id] else {
-      throw .configuration("a node that joins must be told where to listen")
-    }
-    guard let address = SocketAddress(own) else {
-      guard HostName(own) != nil else { throw .invalidAddress(own) }
       throw .configuration(
-        "\(own) is a name; say which address of this machine to listen at, or 0.0.0.0 for all of them"
+        "invalid segment size \(limits.segmentBytes): expected a multiple of 1MiB, 16MiB to 4GiB"
       )
     }
-    if !address.isLoopback, !allowsRemote { try checkRemoteAccess(at: own) }
-    return CheckedConfiguration(listen: address, members: members)
+    let members = try members()
+    guard let listenAddress = listen ?? peers[id] else {
+      throw .configuration("--join requires --listen")
+    }
+    guard let address = SocketAddress(listenAddress) else {
+      guard HostName(listenAddress) != nil else { throw .invalidAddress(listenAddress) }
+      throw .configuration(
+        "cannot listen on host name \(listenAddress); set --listen to a local IP address or 0.0.0.0:PORT"
+      )
+    }
+    if !address.isLoopback, !allowsRemote { try checkRemoteAccess(at: listenAddress) }
+    return ValidatedConfiguration(listen: address, members: members)
   }
 
   private func members() throws(NodeError) -> [(id: UInt64, address: String)] {
     var members: [(id: UInt64, address: String)] = []
     for (id, text) in peers.sorted(by: { $0.key < $1.key }) {
-      guard Self.isAddress(text) else { throw .invalidAddress(text) }
+      guard Self.isValidAddress(text) else { throw .invalidAddress(text) }
       let address = SocketAddress(text)?.description ?? text
       guard !members.contains(where: { $0.address == address }) else {
-        throw .configuration("two members share the address \(text)")
+        throw .configuration("duplicate address \(text) in the peer list")
       }
-      guard tls == nil || SocketAddress(text)?.isPath != true else {
+      guard tls == nil || SocketAddress(text)?.isUnixSocket != true else {
         throw .configuration(
-          "\(text) is a path, which no certificate can name; members with TLS need network addresses"
+          "cannot use TLS with Unix socket address \(text); give each peer a network address"
         )
       }
       members.append((id, address))
@@ -253,46 +304,50 @@ extension NodeConfiguration {
     return members
   }
 
-  /// Refuses an address of the network, unless every client has to show a certificate.
+  /// Rejects a non-loopback address unless every client must present a certificate.
   private func checkRemoteAccess(at address: String) throws(NodeError) {
-    let isGuarded = tls.map { $0.clientsNeedCertificate && !$0.acceptsPlain } ?? false
-    guard !isGuarded else { return }
+    let requiresCertificates =
+      tls.map { $0.requiresClientCertificate && !$0.acceptsPlaintext } ?? false
+    guard !requiresCertificates else { return }
     throw .configuration(
       tls == nil
         ? """
-        \(address) can be reached from other machines, and the protocol is neither encrypted nor \
-        guarded by a password; allow it explicitly if the network is trusted
+        \(address) can be reached from other machines, but TLS is disabled; configure TLS, \
+        or pass --allow-remote if the network is trusted
         """
         : """
-        \(address) can be reached from other machines, and clients without a certificate are let in; \
-        ask for one (--tls-clients require), or allow it explicitly if the network is trusted
+        \(address) can be reached from other machines, but client certificates are optional; \
+        pass --tls-clients require and --tls require, or --allow-remote on a trusted network
         """
     )
   }
 
-  /// Whether other members can connect to it: a numeric address, or a name that can be looked up.
-  static func isAddress(_ text: String) -> Bool { host(of: text) != nil }
+  /// Returns whether `text` is a well-formed socket address or host name with a port.
+  static func isValidAddress(_ text: String) -> Bool { host(of: text) != nil }
 
-  /// The host of an address as certificates name it; nil: other members can't connect there.
+  /// Returns the host of `address` as it appears in certificates, or `nil` if the address is
+  /// invalid.
   static func host(of address: String) -> String? {
     SocketAddress(address)?.host ?? HostName(address)?.host
   }
 
-  /// Throws what ``ClusterNode`` would refuse, without touching the data directory or the network.
+  /// Validates the configuration without accessing the data directory or the network.
+  ///
+  /// - Throws: ``NodeError`` if a setting or TLS file is invalid.
   public func check() throws(NodeError) {
-    _ = try checked()
-    _ = try certificates()
+    _ = try validated()
+    _ = try loadCertificates()
   }
 
-  /// Reads the files of ``tls``.
-  func certificates() throws(NodeError) -> NodeCertificates? {
+  /// Loads the certificates specified by ``tls``, or returns `nil` if TLS is disabled.
+  func loadCertificates() throws(NodeError) -> NodeCertificates? {
     guard let tls else { return nil }
     return try NodeCertificates(tls, for: peers[id].flatMap { Self.host(of: $0) }, log: log)
   }
 }
 
-/// What ``NodeConfiguration`` comes down to.
-struct CheckedConfiguration {
+/// The parsed addresses of a valid ``NodeConfiguration``.
+struct ValidatedConfiguration {
   let listen: SocketAddress
   let members: [(id: UInt64, address: String)]
 }
@@ -300,7 +355,7 @@ struct CheckedConfiguration {
 extension NodeError {
   static func invalidAddress(_ text: String) -> NodeError {
     .configuration(
-      "'\(text)' is not an address; write 127.0.0.1:7401, [::1]:7401, a name with a port, or unix:/path"
+      "invalid address '\(text)': expected 127.0.0.1:7401, [::1]:7401, HOST:PORT, or unix:/path"
     )
   }
 }

@@ -7,9 +7,10 @@ import RoostStorage
 import RoostStore
 import RoostWire
 
-/// Drives a ``Server`` over real sockets and files: it performs steps and decides nothing.
+/// Performs the socket and file I/O that a `Server` requests, leaving all protocol logic to the
+/// server.
 ///
-/// The loop's thread alone touches any of it.
+/// This type must be accessed only from the event loop thread.
 final class NodeDriver {
   private enum Token {
     static let listener = UInt64.max - 1
@@ -17,20 +18,21 @@ final class NodeDriver {
     static let adminSocket = UInt64.max - 3
   }
 
-  /// A connection's socket.
   private final class SocketState {
     let id: ConnectionID
     let channel: SocketChannel
-    /// Where it leads, if this node has made the connection.
+    /// The remote address of an outbound connection, or `nil` for an inbound one.
     let address: SocketAddress?
-    /// The kernel has not decided on the connection.
+    /// Whether a nonblocking connect is in progress.
     var isConnecting: Bool
-    /// The member's address, if this node has made the connection.
+    /// The peer's configured address, or `nil` for an inbound connection.
     let peer: String?
-    /// Whether it comes from a host of a member, whose handshakes don't wait behind those of others.
+    /// Whether the connection comes from a member's host, which has a separate TLS handshake
+    /// budget.
     var isFromMemberHost = false
-    /// The other side has closed, or the connection broke: reading goes on until it says so.
-    var hasEnded = false
+    /// Whether a hangup or socket error was reported, in which case reading continues until EOF or
+    /// an error.
+    var sawHangup = false
 
     init(
       _ id: ConnectionID,
@@ -46,63 +48,66 @@ final class NodeDriver {
     }
   }
 
-  /// How many connections are taken in one turn.
+  /// The maximum number of connections accepted per turn.
   private static let acceptLimit = 64
-  /// How many handshakes of TLS may begin in one turn from hosts of members, and as many from others: each costs a millisecond,
-  /// and members must be heard in between.
+  /// The maximum number of TLS handshakes started per turn, counted separately for member hosts and
+  /// other hosts.
+  ///
+  /// Each handshake takes about a millisecond, so an unlimited burst would delay Raft messages.
   private static let handshakeLimit = 8
 
   private let configuration: NodeConfiguration
   private let loop: EventLoop
   private let listener: Socket
-  /// Where the listener really is: the port is known only now if 0 was asked for.
+  /// The listener's bound address, including the assigned port if port 0 was requested.
   let address: SocketAddress
   private let disk: FileDisk
   private let storage: Storage
   private var server: Server
-  /// By the connections' slots.
+  /// The open sockets, indexed by connection slot.
   private var sockets: [SocketState?] = []
   private let resolver: DNSResolver
-  /// Connections that wait for the address of a name, with the name.
+  /// The peer address of each connection that is waiting for a DNS lookup.
   private var awaitingDNS: [ConnectionID: String] = [:]
   private let archive: ArchiveManager?
-  /// nil: no connection is encrypted.
+  /// The TLS certificates, or `nil` if TLS is disabled.
   private var certificates: NodeCertificates?
-  private var handshakesLeft = (members: 0, others: 0)
-  /// Connections whose handshakes wait for the next turn.
-  private var waitingHandshakes: [ConnectionID] = []
-  /// Hosts that this node has dialled: members connect from there.
+  private var handshakeBudget = (members: 0, others: 0)
+  /// The connections whose TLS handshakes are deferred to the next turn.
+  private var deferredHandshakes: [ConnectionID] = []
+  /// The hosts this node has dialed, used to recognize inbound connections from members.
   private var memberHosts: Set<String> = []
-  /// The way in for who owns the data directory, whatever users there are; nil: its path is too long for a socket.
+  /// The Unix socket that gives the data directory's owner full access, or `nil` if its path is too
+  /// long.
   private let adminSocket: Socket?
   private var audit: AuditTrail
-  /// Connections of clients in this process, by their tokens.
+  /// The in-process client connections, keyed by connection token.
   private var pipes: [UInt64: MemoryPipe] = [:]
   private let inProcessClients: InProcessClients
-  private let events: NodeEvents
-  /// Why the node can't go on.
+  private let events: NodeEventBroadcaster
+  /// The fatal error that stopped the node, if any.
   private(set) var failure: NodeError?
-  /// When the use of the machine is measured again.
+  /// The time of the next resource usage sample.
   private var nextMeasurement: UInt64 = 0
-  /// nil as long as nobody plans any.
-  private var faults: PlannedFaults?
+  /// The fault injector, or `nil` if no fault file is configured.
+  private var faults: NodeFaultInjector?
   private var buffer = [UInt8](repeating: 0, count: Server.maxReadSize)
 
   init(
     _ configuration: NodeConfiguration,
     loop: EventLoop,
     _ inProcessClients: InProcessClients,
-    _ events: NodeEvents
+    _ events: NodeEventBroadcaster
   ) throws(NodeError) {
-    let checked = try configuration.checked()
-    certificates = try configuration.certificates()
+    let validated = try configuration.validated()
+    certificates = try configuration.loadCertificates()
     self.configuration = configuration
     self.loop = loop
     resolver = DNSResolver(loop)
     self.inProcessClients = inProcessClients
     self.events = events
-    faults = configuration.faultFile.map { PlannedFaults(in: $0) }
-    (server, storage, disk) = try NodeStart.recover(configuration, checked)
+    faults = configuration.faultFile.map { NodeFaultInjector(in: $0) }
+    (server, storage, disk) = try NodeStart.recover(configuration, validated)
     do throws(SystemError) {
       archive = try configuration.logRetention.map { (duration) throws(SystemError) in
         try ArchiveManager(
@@ -121,15 +126,15 @@ final class NodeDriver {
       throw .system("\(error)")
     }
     do throws(SystemError) {
-      listener = try Socket.listening(at: checked.listen)
+      listener = try Socket.listening(at: validated.listen)
       address =
-        checked.listen.port == 0
-        ? checked.listen.withPort(try listener.localPort()) : checked.listen
-      try loop.register(listener.descriptor.number, token: Token.listener)
+        validated.listen.port == 0
+        ? validated.listen.withPort(try listener.localPort()) : validated.listen
+      try loop.register(listener.descriptor.rawValue, token: Token.listener)
     } catch {
       throw .listen(
         error.isAddressInUse
-          ? "\(checked.listen) is in use by another program; end it, or listen elsewhere"
+          ? "address \(validated.listen) is already in use; stop the other process or change --listen"
           : "\(error)"
       )
     }
@@ -138,7 +143,7 @@ final class NodeDriver {
     } catch {
       throw .system("\(error)")
     }
-    measureOnce()
+    recordStaticMetrics()
   }
 
   private static func openAdminSocket(
@@ -147,16 +152,16 @@ final class NodeDriver {
   ) throws(SystemError) -> Socket? {
     let path = "unix:\(configuration.dataDirectory)/\(NodeConfiguration.adminSocketName)"
     guard let address = SocketAddress(path) else {
-      configuration.log?(.warning, "no socket for its owner: the path is too long: \(path)")
+      configuration.log?(.warning, "admin socket disabled because its path is too long: \(path)")
       return nil
     }
     let adminSocket = try Socket.listening(at: address, isPrivate: true)
-    try loop.register(adminSocket.descriptor.number, token: Token.adminSocket)
+    try loop.register(adminSocket.descriptor.rawValue, token: Token.adminSocket)
     return adminSocket
   }
 
   deinit {
-    // While the directory is still locked: a copy of it has only files.
+    // Remove the socket while the directory is still locked, leaving only files that can be copied.
     if adminSocket != nil {
       WholeFile.remove("\(configuration.dataDirectory)/\(NodeConfiguration.adminSocketName)")
     }
@@ -164,108 +169,113 @@ final class NodeDriver {
     for pipe in pipes.values { pipe.close(at: .node) }
   }
 
-  /// The application's own state machine as this node has it.
+  /// The local copy of the application's state machine.
   var machine: (any ReplicatedMachine)? { server.replica.state.machine }
 
-  /// What never changes while the process runs.
-  private func measureOnce() {
+  /// Records the metrics that are constant for the lifetime of the process.
+  private func recordStaticMetrics() {
     server.didMeasure(.openFileLimit, UInt64(Process.descriptorLimit))
     server.didMeasure(.startTime, UInt64(SystemClock.wallClock().seconds))
   }
 
-  func beginStop() { server.beginShutdown() }
+  func beginShutdown() { server.beginShutdown() }
 
-  /// Looks at once whether certificates were exchanged.
+  /// Reloads the certificates immediately if their files have changed.
   func refreshCertificates() {
     certificates?.poll(now: SystemClock.monotonicNanoseconds(), force: true)
     nextMeasurement = 0
   }
 
-  /// Takes one turn, and answers when the next one is due at the latest; nil ends the node.
+  /// Runs one event loop turn and returns the next deadline, or `nil` if the node should exit.
   func turn(ready: [Readiness]) -> UInt64? {
     let start = SystemClock.monotonicNanoseconds()
-    if start >= nextMeasurement { measure(now: start) }
+    if start >= nextMeasurement { sampleResourceUsage(now: start) }
     server.beginTurn(now: Instant(nanoseconds: start))
     let (seconds, milliseconds) = SystemClock.wallClock()
     server.setWallTime(Int64(seconds) * 1000 + Int64(milliseconds))
-    // Before a leader tells it, this node knows the cluster's time only as it was when the last entry came.
+    // Without a leader, this node's cluster time is only as recent as its last log entry.
     if let archive, server.replica.leader != .zero {
       archive.recordClockSample(server.clusterTime, at: seconds * 1000 + milliseconds, now: start)
     }
     if faults != nil { applyFaults(now: start) }
-    handshakesLeft = (Self.handshakeLimit, Self.handshakeLimit)
-    for id in waitingHandshakes { server.markReadable(id) }
-    waitingHandshakes.removeAll(keepingCapacity: true)
-    for place in ready { handleReadiness(place) }
+    handshakeBudget = (Self.handshakeLimit, Self.handshakeLimit)
+    for id in deferredHandshakes { server.markReadable(id) }
+    deferredHandshakes.removeAll(keepingCapacity: true)
+    for event in ready { handleReadiness(event) }
     if !awaitingDNS.isEmpty { connectResolvedPeers() }
     pollInProcessClients()
     while failure == nil, let step = server.next() { perform(step) }
     audit.flush()
     let next = server.endTurn(nanoseconds: SystemClock.monotonicNanoseconds() - start)
     guard let next, failure == nil else { return nil }
-    guard waitingHandshakes.isEmpty else { return start }
+    guard deferredHandshakes.isEmpty else { return start }
     return min(next.nanoseconds, faults?.nextDeadline ?? .max)
   }
 
-  /// Ends the connections to members that are cut off, and begins the writes that were late enough.
+  /// Disconnects partitioned peers and submits storage requests whose injected delay has elapsed.
   private func applyFaults(now: UInt64) {
     if faults?.poll(now: now) == true {
-      for line in sockets.compactMap(\.self) {
-        guard let peer = line.peer, faults?.cut.contains(peer) == true else { continue }
-        server.didDisconnect(line.id, because: "a planned fault cuts it off")
+      for connection in sockets.compactMap(\.self) {
+        guard let peer = connection.peer, faults?.blockedAddresses.contains(peer) == true else {
+          continue
+        }
+        server.didDisconnect(connection.id, because: "injected network partition")
       }
     }
     for work in faults?.takeDue(now: now) ?? [] { storage.perform(work) }
   }
 
-  /// Tells the server what it can't know of the machine; once a second, since that takes some system calls.
-  private func measure(now: UInt64) {
+  /// Reports resource usage to the server, which happens only once per second because it takes
+  /// several system calls.
+  private func sampleResourceUsage(now: UInt64) {
     nextMeasurement = now + 1_000_000_000
-    server.didMeasure(.processorNanoseconds, ResourceUsage.processorNanoseconds)
-    if certificates != nil { measureCertificates(now: now) }
-    let told: [(StatusField, UInt64?)] = [
+    server.didMeasure(.cpuNanoseconds, ResourceUsage.cpuNanoseconds)
+    if certificates != nil { pollCertificates(now: now) }
+    let samples: [(StatusField, UInt64?)] = [
       (.residentBytes, ResourceUsage.residentByteCount),
       (.openFiles, ResourceUsage.openFileCount),
       (.diskFreeBytes, ResourceUsage.freeByteCount(at: configuration.dataDirectory)),
     ]
-    for (field, value) in told { if let value { server.didMeasure(field, value) } }
+    for (field, value) in samples { if let value { server.didMeasure(field, value) } }
   }
 
-  private func measureCertificates(now: UInt64) {
+  private func pollCertificates(now: UInt64) {
     certificates?.poll(now: now)
     server.didMeasure(.certificateExpiry, UInt64(max(0, certificates?.expiry ?? 0)))
-    server.didMeasure(.certificateFault, certificates?.fault == nil ? 0 : 1)
+    server.didMeasure(.certificateFault, certificates?.reloadError == nil ? 0 : 1)
   }
 
-  private func handleReadiness(_ place: Readiness) {
-    switch place.token {
-    case Token.listener: acceptAll()
+  private func handleReadiness(_ event: Readiness) {
+    switch event.token {
+    case Token.listener: acceptConnections()
     case Token.adminSocket: acceptAdminConnections()
-    // What the disk has done is asked for when the server wants to know it.
+    // Completions are collected later, in the server's `pollStorage` step.
     case Token.disk: disk.clearNotification()
     default:
-      let id = ConnectionID(token: place.token)
-      guard let line = socketState(id) else { return }
-      if line.isConnecting, let address = line.address {
-        line.isConnecting = false
-        if let error = line.channel.connectionError(to: address) {
+      let id = ConnectionID(token: event.token)
+      guard let connection = socketState(id) else { return }
+      if connection.isConnecting, let address = connection.address {
+        connection.isConnecting = false
+        if let error = connection.channel.connectionError(to: address) {
           return server.didDisconnect(id, because: error.reason)
         }
-        begin(line)
+        handleConnected(connection)
       }
-      if place.isBroken { line.hasEnded = true }
-      if place.canRead || place.isBroken { server.markReadable(id) }
-      if place.canWrite { server.markWritable(id) }
+      if event.isBroken { connection.sawHangup = true }
+      if event.canRead || event.isBroken { server.markReadable(id) }
+      if event.canWrite { server.markWritable(id) }
     }
   }
 
-  /// A connection that this node has made is there; if it is to be encrypted, the server is told once that is agreed on.
-  private func begin(_ line: SocketState) {
-    guard line.channel.needsHandshake else { return server.didConnect(line.id) }
+  /// Handles an established outbound connection.
+  ///
+  /// With TLS, this starts the handshake, and the server isn't notified until it completes.
+  private func handleConnected(_ connection: SocketState) {
+    guard connection.channel.needsHandshake else { return server.didConnect(connection.id) }
     do throws(SystemError) {
-      _ = try line.channel.send([], from: 0)
+      _ = try connection.channel.send([], from: 0)
     } catch {
-      server.didDisconnect(line.id, because: error.reason)
+      server.didDisconnect(connection.id, because: error.reason)
     }
   }
 
@@ -273,7 +283,7 @@ final class NodeDriver {
     switch step {
     case .receive(let id, let byteLimit): receive(id, byteLimit)
     case .send(let id): send(id)
-    case .connect(let id, let text): connect(id, text)
+    case .connect(let id, let peer): connect(id, peer)
     case .close(let id):
       awaitingDNS[id] = nil
       if socketState(id) != nil { sockets[id.slot] = nil }
@@ -282,12 +292,12 @@ final class NodeDriver {
       let unread = pipes[id.token]?.unreadByteCount(from: .node)
       guard let count = socketState(id)?.channel.unacknowledgedByteCount ?? unread else { break }
       server.didInspect(id, unacknowledgedByteCount: count)
-    case .listen(let isListening): listen(isListening)
+    case .listen(let isListening): setListening(isListening)
     case .store(let work):
-      let isHeld = faults?.hold(work, now: SystemClock.monotonicNanoseconds()) ?? false
-      if !isHeld { storage.perform(work) }
+      let isDelayed = faults?.delayIfNeeded(work, now: SystemClock.monotonicNanoseconds()) ?? false
+      if !isDelayed { storage.perform(work) }
     case .pollStorage: pollStorage()
-    case .log(let line): configuration.log?(LogLevel(line.severity), line.text)
+    case .log(let message): configuration.log?(LogLevel(message.severity), message.text)
     case .audit(let entry):
       audit.add(entry.members, from: socketState(entry.connection)?.channel.peerHost)
     case .notify(let notice): events.send(NodeEvent(notice))
@@ -297,9 +307,10 @@ final class NodeDriver {
     }
   }
 
-  /// Ends the node if the disk has failed: nobody knows what is stored, so nothing more may leave.
+  /// Delivers storage completions to the server, or stops the node if the disk has failed.
   ///
-  /// A new start reads what is there.
+  /// After a failure the on-disk state is unknown, so the node must not send any more messages. A
+  /// restart recovers whatever was persisted.
   private func pollStorage() {
     do throws(StorageFailure) {
       server.handleStorageCompletions(try storage.takeResults())
@@ -313,7 +324,7 @@ final class NodeDriver {
     failure = error
   }
 
-  // MARK: Clients in this process
+  // MARK: In-process clients
 
   private func pollInProcessClients() {
     guard let opened = inProcessClients.takeOpened() else { return }
@@ -330,9 +341,9 @@ final class NodeDriver {
   }
 
   private func receive(_ id: ConnectionID, _ byteLimit: Int, from pipe: MemoryPipe) {
-    let (bytes, isEnded) = pipe.read(upTo: byteLimit, at: .node)
+    let (bytes, isClosed) = pipe.read(upTo: byteLimit, at: .node)
     if !bytes.isEmpty { server.didReceive(bytes.span, on: id) }
-    if isEnded {
+    if isClosed {
       server.didDisconnect(id, because: nil)
     } else if pipe.isReadable(at: .node) {
       server.markReadable(id)
@@ -342,36 +353,39 @@ final class NodeDriver {
   // MARK: Sockets
 
   private func socketState(_ id: ConnectionID) -> SocketState? {
-    guard id.slot < sockets.count, let line = sockets[id.slot], line.id == id else { return nil }
-    return line
+    guard id.slot < sockets.count, let connection = sockets[id.slot], connection.id == id else {
+      return nil
+    }
+    return connection
   }
 
-  private func add(_ line: SocketState) throws(SystemError) {
-    while sockets.count <= line.id.slot { sockets.append(nil) }
-    sockets[line.id.slot] = line
-    try loop.registerForChanges(line.channel.descriptor, token: line.id.token)
+  private func add(_ connection: SocketState) throws(SystemError) {
+    while sockets.count <= connection.id.slot { sockets.append(nil) }
+    sockets[connection.id.slot] = connection
+    try loop.registerEdgeTriggered(connection.channel.descriptor, token: connection.id.token)
   }
 
-  private func acceptAll() {
+  private func acceptConnections() {
     do throws(SystemError) {
       for _ in 0..<Self.acceptLimit {
         guard let socket = try listener.accept() else { return }
-        let host = address.isPath ? nil : socket.peerHost
-        // Whoever has gone already has no host, and must not pass for somebody near.
-        let isNear = host.map { SocketAddress.isLoopback(host: $0) } ?? false
+        let host = address.isUnixSocket ? nil : socket.peerHost
+        // The peer address is unavailable if the client has already disconnected. Treat it as
+        // remote so it doesn't get loopback privileges.
+        let isLoopback = host.map { SocketAddress.isLoopback(host: $0) } ?? false
         let source: ConnectionSource =
-          address.isPath ? .unixSocket : isNear ? .loopback : .network
+          address.isUnixSocket ? .unixSocket : isLoopback ? .loopback : .network
         guard let id = server.didAccept(from: source) else { continue }
-        guard let context = certificates?.accepting, !address.isPath else {
+        guard let context = certificates?.serverContext, !address.isUnixSocket else {
           try add(SocketState(id, SocketChannel(socket)))
           continue
         }
-        let line = SocketState(id, SocketChannel(socket, accepting: context))
-        line.isFromMemberHost = host.map { memberHosts.contains($0) } ?? false
-        try add(line)
+        let connection = SocketState(id, SocketChannel(socket, accepting: context))
+        connection.isFromMemberHost = host.map { memberHosts.contains($0) } ?? false
+        try add(connection)
       }
     } catch {
-      server.didNotAccept(because: "\(error)")
+      server.didFailToAccept(because: "\(error)")
     }
   }
 
@@ -382,14 +396,14 @@ final class NodeDriver {
         try add(SocketState(id, SocketChannel(socket)))
       }
     } catch {
-      server.didNotAccept(because: "\(error)")
+      server.didFailToAccept(because: "\(error)")
     }
   }
 
-  private func listen(_ isListening: Bool) {
+  private func setListening(_ isListening: Bool) {
     do throws(SystemError) {
       try loop.update(
-        listener.descriptor.number,
+        listener.descriptor.rawValue,
         token: Token.listener,
         reading: isListening,
         writing: false
@@ -399,32 +413,32 @@ final class NodeDriver {
     }
   }
 
-  private func connect(_ id: ConnectionID, _ text: String) {
-    guard faults?.cut.contains(text) != true else {
-      return server.didDisconnect(id, because: "a planned fault cuts it off")
+  private func connect(_ id: ConnectionID, _ peer: String) {
+    guard faults?.blockedAddresses.contains(peer) != true else {
+      return server.didDisconnect(id, because: "injected network partition")
     }
-    if let address = SocketAddress(text) { return connect(id, to: address, peer: text) }
-    guard let name = HostName(text) else {
-      return server.didDisconnect(id, because: "'\(text)' is not an address")
+    if let address = SocketAddress(peer) { return connect(id, to: address, peer: peer) }
+    guard let name = HostName(peer) else {
+      return server.didDisconnect(id, because: "invalid address '\(peer)'")
     }
     do throws(SystemError) {
       try resolver.resolve(name, for: id)
-      awaitingDNS[id] = text
+      awaitingDNS[id] = peer
     } catch {
       server.didDisconnect(id, because: error.reason)
     }
   }
 
   private func connectResolvedPeers() {
-    for (id, answer) in resolver.takeResults() {
+    for (id, result) in resolver.takeResults() {
       guard let name = awaitingDNS.removeValue(forKey: id) else { continue }
-      switch answer {
+      switch result {
       case .success(let addresses):
-        // One of them may lead nowhere; the next attempt tries again.
-        let place = Int(SystemRandom.next() % UInt64(addresses.count))
-        connect(id, to: addresses[place], peer: name)
+        // Pick at random so that retries don't get stuck on an unreachable address.
+        let index = Int(SystemRandom.next() % UInt64(addresses.count))
+        connect(id, to: addresses[index], peer: name)
       case .failure(let error):
-        server.didDisconnect(id, because: "its name can't be looked up: \(error.reason)")
+        server.didDisconnect(id, because: "DNS lookup failed: \(error.reason)")
       }
     }
   }
@@ -438,8 +452,8 @@ final class NodeDriver {
     do throws(SystemError) {
       let channel = try SocketChannel.connecting(
         to: address,
-        as: NodeConfiguration.host(of: peer),
-        provedBy: isEncrypted ? certificates?.dialing : nil
+        serverName: NodeConfiguration.host(of: peer),
+        tls: isEncrypted ? certificates?.clientContext : nil
       )
       try add(SocketState(id, channel, to: address, peer: peer))
       if certificates != nil { memberHosts.insert(address.host) }
@@ -449,44 +463,45 @@ final class NodeDriver {
   }
 
   private func receive(_ id: ConnectionID, _ byteLimit: Int) {
-    guard let line = socketState(id) else {
+    guard let connection = socketState(id) else {
       if let pipe = pipes[id.token] { receive(id, byteLimit, from: pipe) }
       return
     }
-    guard !line.channel.mayBeginHandshake || admitHandshake(line) else {
-      return waitingHandshakes.append(id)
+    guard !connection.channel.mayBeginHandshake || admitHandshake(connection) else {
+      return deferredHandshakes.append(id)
     }
     do throws(SystemError) {
-      let result = try line.channel.receive(into: &buffer, upTo: byteLimit)
-      if let peer = line.channel.takeTLSPeer() {
-        server.didSecure(id, PeerCertificate(peer))
-        if line.address != nil { server.didConnect(id) }
+      let result = try connection.channel.receive(into: &buffer, upTo: byteLimit)
+      if let peer = connection.channel.takeTLSPeer() {
+        server.didCompleteTLSHandshake(id, PeerCertificate(peer))
+        if connection.address != nil { server.didConnect(id) }
       }
-      // The loop tells of changes alone: where more may lie, it is looked at again.
+      // Readiness is edge-triggered, so schedule another read if more data may be available.
       switch result {
       case .bytes(let count):
         server.didReceive(buffer.span.extracting(first: count), on: id)
-        if line.channel.hasMore || line.hasEnded { server.markReadable(id) }
-      case .wouldBlock: if line.channel.hasMore { server.markReadable(id) }
-      case .end: server.didDisconnect(id, because: nil)
+        if connection.channel.shouldReadAgain || connection.sawHangup { server.markReadable(id) }
+      case .wouldBlock: if connection.channel.shouldReadAgain { server.markReadable(id) }
+      case .endOfStream: server.didDisconnect(id, because: nil)
       }
     } catch {
-      guard error.isWithoutTLS, certificates?.acceptsPlain == true, let address = line.address,
-        let peer = line.peer
+      guard error.isPlaintextPeer, certificates?.acceptsPlaintext == true,
+        let address = connection.address,
+        let peer = connection.peer
       else { return server.didDisconnect(id, because: error.reason) }
-      // The cluster changes over, and that member's turn has not come.
+      // The cluster is migrating to TLS and this peer hasn't enabled it yet, so retry in plaintext.
       connect(id, to: address, peer: peer, isEncrypted: false)
     }
   }
 
-  /// Takes a handshake from what this turn has left for such a connection; false if nothing is.
-  private func admitHandshake(_ line: SocketState) -> Bool {
-    if line.isFromMemberHost {
-      handshakesLeft.members -= 1
-      return handshakesLeft.members >= 0
+  /// Charges one handshake to this turn's budget, and returns `false` if the budget is exhausted.
+  private func admitHandshake(_ connection: SocketState) -> Bool {
+    if connection.isFromMemberHost {
+      handshakeBudget.members -= 1
+      return handshakeBudget.members >= 0
     }
-    handshakesLeft.others -= 1
-    return handshakesLeft.others >= 0
+    handshakeBudget.others -= 1
+    return handshakeBudget.others >= 0
   }
 
   private func send(_ id: ConnectionID) {
@@ -496,11 +511,11 @@ final class NodeDriver {
         return bytes.count - offset
       }
     }
-    guard let line = socketState(id), !line.isConnecting else { return }
+    guard let connection = socketState(id), !connection.isConnecting else { return }
     var failure: SystemError?
     server.send(on: id) { bytes, offset in
       do throws(SystemError) {
-        return try line.channel.send(bytes, from: offset)
+        return try connection.channel.send(bytes, from: offset)
       } catch {
         failure = error
         return 0
@@ -511,12 +526,12 @@ final class NodeDriver {
 }
 
 extension PeerCertificate {
-  /// What the server has to know; nil: the other side has shown no certificate.
+  /// Extracts the fields the server needs, or returns `nil` if the peer presented no certificate.
   init?(_ peer: TLSPeer) {
     guard let certificate = peer.certificate else { return nil }
     self.init(
       commonName: certificate.commonName,
-      canBeMember: peer.mayBeMember,
+      canBeMember: peer.hasMemberCertificate,
       hosts: certificate.hosts
     )
   }

@@ -2,28 +2,27 @@ import RoostPlatform
 import RoostStore
 import RoostValues
 
-/// The actor that lives on the loop's thread and lends its isolation to the ``NodeDriver``.
+/// An actor that isolates the ``NodeDriver`` to the event loop thread.
 actor NodeEngine: LoopDriver {
-  /// The loop's thread runs all code of this actor, between two waits for I/O.
+  /// The event loop, which runs this actor's jobs between I/O polls.
   nonisolated var unownedExecutor: UnownedSerialExecutor {
-    // SAFETY: the loop lives as long as this actor, which holds it.
+    // SAFETY: This actor retains the loop, so the executor stays valid for the actor's lifetime.
     unsafe loop.asUnownedSerialExecutor()
   }
 
   private nonisolated let loop: EventLoop
   private let configuration: NodeConfiguration
   private var driver: NodeDriver?
-  /// Clients of this process, which need no socket.
   nonisolated let inProcessClients: InProcessClients
-  nonisolated let events = NodeEvents()
-  private var waiting: [CheckedContinuation<Void, Never>] = []
-  /// Why the node has ended by itself.
+  nonisolated let events = NodeEventBroadcaster()
+  private var exitWaiters: [CheckedContinuation<Void, Never>] = []
+  /// The fatal error that stopped the node, if any.
   private var failure: NodeError?
 
   init(_ configuration: NodeConfiguration) throws(NodeError) {
     self.configuration = configuration
     do throws(SystemError) {
-      loop = try EventLoop(spinLimit: configuration.limits.spin)
+      loop = try EventLoop(spinLimit: configuration.limits.busyPollDuration)
       inProcessClients = InProcessClients(loop)
       try loop.start(named: "roost-node", driving: self)
     } catch {
@@ -31,12 +30,12 @@ actor NodeEngine: LoopDriver {
     }
   }
 
-  /// Opens the directory and the socket, and answers where the node listens.
+  /// Opens the data directory and the listening socket, and returns the bound address.
   func open() throws(NodeError) -> String {
     do throws(NodeError) {
       let driver = try NodeDriver(configuration, loop: loop, inProcessClients, events)
       self.driver = driver
-      configuration.log?(.info, "listens at \(driver.address)")
+      configuration.log?(.info, "listening on \(driver.address)")
       return "\(driver.address)"
     } catch {
       loop.stop()
@@ -50,16 +49,16 @@ actor NodeEngine: LoopDriver {
   }
 
   func stop() async {
-    // Nothing here may hold the driver: all that it has goes before anybody hears of the end.
+    // Don't bind the driver to a local: its resources must be released before any waiter resumes.
     guard driver != nil else { return }
-    driver?.beginStop()
+    driver?.beginShutdown()
     loop.wakeUp()
-    await withCheckedContinuation { waiting.append($0) }
+    await withCheckedContinuation { exitWaiters.append($0) }
   }
 
-  /// Waits for the node's end, and answers why it came, if nobody asked for it.
+  /// Waits for the node to exit and returns its fatal error, or `nil` after a graceful shutdown.
   func waitForExit() async -> NodeError? {
-    if driver != nil { await withCheckedContinuation { waiting.append($0) } }
+    if driver != nil { await withCheckedContinuation { exitWaiters.append($0) } }
     return failure
   }
 
@@ -67,28 +66,29 @@ actor NodeEngine: LoopDriver {
     of machine: Machine.Type,
     _ body: @Sendable (Machine) throws -> Result
   ) rethrows -> Result? {
-    guard let copy = driver?.machine as? TypedMachine<Machine> else { return nil }
-    return try body(copy.machine)
+    guard let typedMachine = driver?.machine as? TypedMachine<Machine> else { return nil }
+    return try body(typedMachine.machine)
   }
 
-  /// Ends the thread of a node that nobody holds any more.
+  /// Stops the event loop thread when the owning `ClusterNode` is deinitialized.
   nonisolated func abandon() { loop.stop() }
 
-  /// Called by the loop, on its own thread.
+  /// Runs one turn, and must be called on the event loop thread.
   nonisolated func turn(ready: [Readiness]) -> UInt64? {
     assumeIsolated { $0.runTurn(ready) }
   }
 
   private func runTurn(_ ready: [Readiness]) -> UInt64? {
-    // Between the thread's start and the first look at the directory there is nothing to drive.
+    // The thread starts before `open()` creates the driver.
     guard driver != nil else { return .max }
     if let deadline = driver?.turn(ready: ready) { return deadline }
     failure = driver?.failure
-    // With the driver go the sockets, the journal, the audit trail and the lock on the directory, before anybody hears of the end.
+    // Close the sockets, journal, and audit log and unlock the directory before resuming any
+    // waiter.
     driver = nil
-    events.end()
-    for continuation in waiting { continuation.resume() }
-    waiting = []
+    events.finish()
+    for continuation in exitWaiters { continuation.resume() }
+    exitWaiters = []
     return nil
   }
 }

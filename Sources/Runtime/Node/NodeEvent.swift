@@ -4,18 +4,18 @@ import RoostReplica
 import RoostServer
 import Synchronization
 
-/// What happens to a node that its application may have to know.
+/// A change in a node's state that the embedding application can observe.
 @nonexhaustive
 public enum NodeEvent: Sendable, Hashable {
-  /// This node leads the cluster.
+  /// This node is the leader in the given term.
   case leads(term: UInt64)
-  /// Another member leads.
+  /// The member with the given ID is the leader in the given term.
   case follows(UInt64, term: UInt64)
-  /// Nobody leads, as far as this node knows.
+  /// This node has no known leader in the given term.
   case hasNoLeader(term: UInt64)
-  /// These are the members now.
+  /// The cluster now consists of the members with the given IDs.
   case members([UInt64])
-  /// A snapshot was written: the node needs nothing of its log up to that place.
+  /// The node saved a snapshot and no longer needs the log up to `index`.
   case savedSnapshot(index: UInt64)
 }
 
@@ -36,7 +36,7 @@ extension NodeEvent {
     }
   }
 
-  fileprivate var isAboutLeadership: Bool {
+  fileprivate var isLeadershipEvent: Bool {
     switch self {
     case .leads, .follows, .hasNoLeader: true
     default: false
@@ -44,50 +44,51 @@ extension NodeEvent {
   }
 }
 
-/// Hands each event to everybody who listens; who comes later is told first how things stand.
-final class NodeEvents: Sendable {
+/// Broadcasts node events to listeners, replaying the current state to each new listener.
+final class NodeEventBroadcaster: Sendable {
   private struct State {
     var listeners: [Int: AsyncStream<NodeEvent>.Continuation] = [:]
-    var nextListener = 0
+    var lastListenerID = 0
     var leadership: NodeEvent?
     var members: NodeEvent?
-    var isOver = false
+    var isFinished = false
   }
 
   private let state = Mutex(State())
 
   func send(_ event: NodeEvent) {
     state.withLock { state in
-      if event.isAboutLeadership { state.leadership = event }
+      if event.isLeadershipEvent { state.leadership = event }
       if case .members = event { state.members = event }
       for listener in state.listeners.values { listener.yield(event) }
     }
   }
 
-  /// Every event from now on, behind the newest of each kind that says how things are.
+  /// Returns a stream that yields the latest membership and leadership events, followed by all new
+  /// events.
   func stream() -> AsyncStream<NodeEvent> {
     let (stream, continuation) = AsyncStream.makeStream(of: NodeEvent.self)
-    let number = state.withLock { state -> Int? in
+    let listenerID = state.withLock { state -> Int? in
       for event in [state.members, state.leadership] { if let event { continuation.yield(event) } }
-      guard !state.isOver else { return nil }
-      state.nextListener += 1
-      state.listeners[state.nextListener] = continuation
-      return state.nextListener
+      guard !state.isFinished else { return nil }
+      state.lastListenerID += 1
+      state.listeners[state.lastListenerID] = continuation
+      return state.lastListenerID
     }
-    guard let number else {
+    guard let listenerID else {
       continuation.finish()
       return stream
     }
     continuation.onTermination = { [weak self] _ in
-      _ = self?.state.withLock { $0.listeners.removeValue(forKey: number) }
+      _ = self?.state.withLock { $0.listeners.removeValue(forKey: listenerID) }
     }
     return stream
   }
 
-  func end() {
+  func finish() {
     let listeners = state.withLock { state in
       defer { state.listeners = [:] }
-      state.isOver = true
+      state.isFinished = true
       return state.listeners
     }
     for listener in listeners.values { listener.finish() }

@@ -1,15 +1,16 @@
-/// How a process that runs a node ends, as `sysexits` numbers it; part of the contract with service managers.
+/// The exit codes of a node process, which follow `sysexits.h` and are stable for use by service
+/// managers.
 public enum NodeExitCode {
-  /// The command line makes no sense.
+  /// The command-line arguments are invalid.
   public static let usage: Int32 = 64
-  /// The data directory is damaged, foreign or of a newer format.
+  /// The data directory is corrupt, belongs to another node, or uses a newer format.
   public static let data: Int32 = 65
-  /// The address is taken or can't be listened at.
+  /// The listen address is in use or otherwise unavailable.
   public static let unavailable: Int32 = 69
-  /// The system refused a thread or a descriptor.
+  /// A thread or file descriptor couldn't be created.
   public static let system: Int32 = 71
-  /// The disk failed under the log.
+  /// A disk operation failed while the node was running.
   public static let inputOutput: Int32 = 74
-  /// The configuration can't be followed, or the program is too old for the cluster.
+  /// The configuration is invalid, or the binary is too old for the cluster.
   public static let configuration: Int32 = 78
 }

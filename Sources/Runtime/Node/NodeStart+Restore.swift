@@ -7,9 +7,9 @@ import RoostStorage
 import RoostStore
 import RoostWire
 
-/// The first start of a founding member whose cluster begins with a backup.
+/// Bootstrapping a new cluster from a backup.
 extension NodeStart {
-  /// Makes a journal that begins with the state of a backup, unless there is one already.
+  /// Creates a journal from a backup, unless the data directory already contains a journal.
   static func restore(
     _ path: String,
     on disk: FileDisk,
@@ -25,12 +25,15 @@ extension NodeStart {
       guard try !Journal.exists(on: disk) else {
         configuration.log?(
           .warning,
-          "\(directory) is in use already and stays as it is: \(path) is not restored. To restore it, name an empty directory"
+          """
+          skipping restore of \(path): \(directory) is already initialized. \
+          To restore, use an empty data directory
+          """
         )
         return
       }
-    } catch .replacementUnfinished {
-      // Nothing of it counts yet: it begins anew.
+    } catch .replacementInterrupted {
+      // The interrupted restore never took effect, so start over.
     } catch {
       throw .storage("\(directory): \(error)")
     }
@@ -40,9 +43,9 @@ extension NodeStart {
         of: identity,
         incarnation: Incarnation(SystemRandom.next() | 1)
       )
-      try Journal.replace(on: disk, by: journal, settings: journalSettings(configuration))
+      try Journal.replace(on: disk, with: journal, settings: journalSettings(configuration))
     } catch {
-      throw .storage("\(path) was not restored into \(directory): \(error)")
+      throw .storage("failed to restore \(path) into \(directory): \(error)")
     }
     do throws(SystemError) {
       var audit = try AuditTrail(in: directory, log: configuration.log)
@@ -57,15 +60,15 @@ extension NodeStart {
     from path: String,
     _ configuration: NodeConfiguration
   ) throws(NodeError) -> ClusterSeed {
-    configuration.log?(.info, "restores \(path)")
+    configuration.log?(.info, "restoring from \(path)")
     if (try? Directory(at: path)) != nil { return try seed(fromArchive: path, configuration) }
     guard configuration.restoresUntil == nil else {
-      throw .configuration("\(path) is a backup of one moment; --restore-until is for an archive")
+      throw .configuration("--restore-until requires an archive, but \(path) is not a directory")
     }
-    var report = ProgressReport(of: "of \(path) read", to: configuration.log)
+    var progress = ProgressLogger(of: "read from \(path)", to: configuration.log)
     let content: BackupContent
     do throws(BackupFile.ReadError) {
-      content = try BackupFile(at: path).read { report.update($0, of: $1) }
+      content = try BackupFile(at: path).read { progress.update($0, of: $1) }
     } catch {
       throw .storage("\(error)")
     }
@@ -75,17 +78,18 @@ extension NodeStart {
     }
   }
 
-  /// Members and clients of the old cluster must never take the new one for theirs.
+  /// Throws if the cluster ID is reused, since the old cluster's members and clients could mistake
+  /// the new cluster for their own.
   private static func requireNewClusterID(
-    of old: ClusterID,
+    of sourceCluster: ClusterID,
     _ path: String,
     _ configuration: NodeConfiguration
   ) throws(NodeError) {
-    guard old.rawValue == configuration.cluster else { return }
+    guard sourceCluster.rawValue == configuration.cluster else { return }
     throw .configuration(
       """
-      \(path) is a backup of cluster \(old) itself. Give the new cluster another number (--cluster-id): members and clients of the old \
-      one must never take it for theirs
+      \(path) is a backup of cluster \(sourceCluster). Choose a different --cluster-id so that the old \
+      cluster's members and clients cannot mistake the new cluster for their own
       """
     )
   }
@@ -93,15 +97,15 @@ extension NodeStart {
   private static func seed(
     from path: String,
     _ configuration: NodeConfiguration,
-    _ make: () throws(ClusterSeed.SeedError) -> ClusterSeed
+    _ makeSeed: () throws(ClusterSeed.SeedError) -> ClusterSeed
   ) throws(NodeError) -> ClusterSeed {
     do throws(ClusterSeed.SeedError) {
-      let seed = try make()
+      let seed = try makeSeed()
       configuration.log?(
         .info,
         """
-        has \(seed.state.status.keys) keys, through entry \(seed.position.index). Revisions go on at \(seed.state.revision), above all \
-        that were given before
+        loaded \(seed.state.status.keys) keys up to index \(seed.position.index); revisions \
+        resume at \(seed.state.revision), above any issued by the old cluster
         """
       )
       return seed
@@ -111,9 +115,9 @@ extension NodeStart {
   }
 }
 
-/// Archives: every moment of the time that they keep.
+/// Point-in-time restore from an archive.
 extension NodeStart {
-  /// What an archive held at the moment that is asked for.
+  /// Rebuilds the state from an archive as of the requested restore time.
   private static func seed(
     fromArchive path: String,
     _ configuration: NodeConfiguration
@@ -122,18 +126,21 @@ extension NodeStart {
     let clock: ClockSamples
     do throws(DiskError) {
       disk = try ArchiveDisk(at: path)
-      clock = try disk.clock()
+      clock = try disk.readClockSamples()
     } catch {
-      throw .storage("\(path) is no archive: \(error)")
+      throw .storage("\(path) is not a valid archive: \(error)")
     }
-    let end = try end(of: path, clock, configuration.restoresUntil)
+    let endTime = try restoreTime(of: path, clock, configuration.restoresUntil)
     let content: SurvivingMember
     do throws(JournalError) {
-      let inspection = try JournalInspection(ofArchive: disk, at: end)
-      content = try SurvivingMember(reading: inspection, machine: configuration.machine, until: end)
-      {
+      let inspection = try JournalInspection(ofArchive: disk, at: endTime)
+      content = try SurvivingMember(
+        reading: inspection,
+        machine: configuration.machine,
+        until: endTime
+      ) {
         name in
-        configuration.log?(.info, "reads \(name)")
+        configuration.log?(.info, "reading \(name)")
       }
     } catch {
       throw .storage("\(path): \(error)")
@@ -141,7 +148,7 @@ extension NodeStart {
     guard !content.isTruncated, content.last.index > .zero else {
       let reasons = content.findings.map { "\($0)" }.joined(separator: "; ")
       throw .storage(
-        "\(path) has a gap behind entry \(content.last.index), before the moment that is asked for. \(reasons)"
+        "cannot restore \(path): entries after index \(content.last.index) are missing. \(reasons)"
       )
     }
     try requireNewClusterID(of: content.identity.cluster, path, configuration)
@@ -150,41 +157,43 @@ extension NodeStart {
     }
   }
 
-  /// The cluster time at the moment that is asked for.
-  private static func end(
+  /// Converts the `--restore-until` timestamp to cluster time, or returns the maximum time if
+  /// `text` is `nil`.
+  private static func restoreTime(
     of path: String,
     _ clock: ClockSamples,
     _ text: String?
   ) throws(NodeError) -> ClusterTime {
     guard let text else { return ClusterTime(.max) }
-    guard let moment = CalendarTime(text) else {
-      throw .usage("--restore-until takes a moment such as 2026-12-17T13:59:00Z, not '\(text)'")
+    guard let timestamp = CalendarTime(text) else {
+      throw .usage("invalid --restore-until '\(text)': expected a time like 2026-12-17T13:59:00Z")
     }
-    guard let time = clock.time(at: moment.second * 1000) else {
-      let first = clock.notes.first.map { "\(CalendarTime(second: $0.moment / 1000))" } ?? "never"
-      throw .storage("\(path) begins after \(text), at \(first)")
+    guard let time = clock.time(at: timestamp.second * 1000) else {
+      let earliest =
+        clock.samples.first.map { "\(CalendarTime(second: $0.timestamp / 1000))" } ?? "none"
+      throw .storage("archive \(path) begins after \(text) (earliest timestamp: \(earliest))")
     }
     return time
   }
 }
 
-/// A log line every few seconds about work that takes long.
-struct ProgressReport {
+/// Logs the progress of a long-running operation every few seconds.
+struct ProgressLogger {
   private static let interval: UInt64 = 5_000_000_000
 
-  private let what: String
+  private let label: String
   private let log: (@Sendable (LogLevel, String) -> Void)?
-  private var next = SystemClock.monotonicNanoseconds() + ProgressReport.interval
+  private var nextLogAt = SystemClock.monotonicNanoseconds() + ProgressLogger.interval
 
-  init(of what: String, to log: (@Sendable (LogLevel, String) -> Void)?) {
-    self.what = what
+  init(of label: String, to log: (@Sendable (LogLevel, String) -> Void)?) {
+    self.label = label
     self.log = log
   }
 
-  mutating func update(_ done: Int, of all: Int) {
+  mutating func update(_ completedBytes: Int, of totalBytes: Int) {
     let now = SystemClock.monotonicNanoseconds()
-    guard now >= next else { return }
-    next = now + Self.interval
-    log?(.info, "\(done >> 20) of \(all >> 20) MB \(what)")
+    guard now >= nextLogAt else { return }
+    nextLogAt = now + Self.interval
+    log?(.info, "\(completedBytes >> 20) of \(totalBytes >> 20) MiB \(label)")
   }
 }

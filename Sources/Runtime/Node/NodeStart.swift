@@ -8,16 +8,16 @@ import RoostServer
 import RoostStorage
 import RoostStore
 
-/// How a node finds itself again when it starts.
+/// The startup and recovery sequence of a node.
 enum NodeStart {
-  /// Reads everything that the data directory holds, and makes the server that goes on from there.
+  /// Recovers the state in the data directory and creates a server that resumes from it.
   static func recover(
     _ configuration: NodeConfiguration,
-    _ checked: CheckedConfiguration
+    _ validated: ValidatedConfiguration
   ) throws(NodeError) -> (Server, Storage, FileDisk) {
-    let consensus = try consensusSettings(for: configuration.timing)
+    let raftConfiguration = try consensusSettings(for: configuration.timing)
     let log = configuration.log
-    let patience = DirectoryLockPolicy(limit: configuration.directoryLockTimeout) {
+    let lockPolicy = DirectoryLockPolicy(limit: configuration.directoryLockTimeout) {
       log?(.warning, $0)
     }
     let disk: FileDisk
@@ -25,29 +25,29 @@ enum NodeStart {
       disk = try FileDisk(
         at: configuration.dataDirectory,
         ring: configuration.usesIOUring,
-        lockPolicy: patience
+        lockPolicy: lockPolicy
       )
     } catch {
       throw .storage("\(error)")
     }
     var memory = MemoryLimits()
-    memory.byteCount = configuration.limits.memoryBytes ?? Self.memoryByteCount
-    let loader = StateLoader(machine: configuration.machine, memory: memory)
-    let (journal, recovered, found) = try open(disk, configuration, loader)
-    // The log was read in long pieces.
+    memory.byteCount = configuration.limits.memoryBytes ?? Self.defaultMemoryBudget
+    let loader = StateLoader(machine: configuration.machine, memoryLimits: memory)
+    let (journal, recovered, snapshotState) = try open(disk, configuration, loader)
+    // Return the large buffers used during log replay to the OS.
     Memory.releaseFreeMemory()
     for finding in recovered.findings { configuration.log?(.warning, "\(finding)") }
-    var settings = serverSettings(configuration, checked)
-    settings.journalBackEnd = "\(disk.backend)"
-    let founders = settings.peers.map { Member($0.id, contact: Array($0.address.utf8)) }
-    let restored = InitialState(recovered, founders: founders)
-    logRecovery(restored, disk, configuration)
+    var settings = serverSettings(configuration, validated)
+    settings.journalBackend = "\(disk.backend)"
+    let initialMembers = settings.peers.map { Member($0.id, contact: Array($0.address.utf8)) }
+    let initialState = InitialState(recovered, bootstrapMembers: initialMembers)
+    logRecovery(initialState, disk, configuration)
     let now = Instant(nanoseconds: SystemClock.monotonicNanoseconds())
     var replica = Replica(
       id: settings.id,
-      settings: consensus,
-      restored: restored,
-      state: found ?? loader.emptyState,
+      settings: raftConfiguration,
+      initialState: initialState,
+      state: snapshotState ?? loader.emptyState,
       random: SplitMix64(seed: SystemRandom.next()),
       now: now,
       snapshotByteCount: configuration.limits.snapshotBytes
@@ -64,39 +64,45 @@ enum NodeStart {
     return (server, Storage(journal, loader), disk)
   }
 
-  /// Half of what the process may use, without what a node takes beside its keys and values; of little memory a quarter.
-  private static var memoryByteCount: Int {
+  /// The default memory budget: half of the process's limit minus 64 MiB of overhead, but at least
+  /// a quarter of the limit.
+  private static var defaultMemoryBudget: Int {
     let limit = Int(clamping: ResourceUsage.memoryByteLimit)
     return max(limit / 4, limit / 2 - 64 << 20)
   }
 
-  /// Opens the journal, and loads its snapshot; makes one if that is allowed and there is none.
+  /// Opens the journal and loads its snapshot, creating the journal if it is missing and the node
+  /// may bootstrap or join.
   private static func open(
     _ disk: FileDisk,
     _ configuration: NodeConfiguration,
     _ loader: StateLoader
   ) throws(NodeError) -> (Journal, RecoveryResult, ReplicatedState?) {
     let path = configuration.dataDirectory
-    let mayStart = configuration.allowsBootstrap || configuration.allowsJoin
+    let canCreateJournal = configuration.allowsBootstrap || configuration.allowsJoin
     if let backup = configuration.backup { try restore(backup, on: disk, configuration) }
     do throws(JournalError) {
       let exists = try Journal.exists(on: disk)
-      guard exists || mayStart else { throw JournalError.identityMissing }
+      guard exists || canCreateJournal else { throw JournalError.identityMissing }
       let (journal, recovered, state) = try loader.openJournal(
         on: disk,
         as: JournalIdentity(
           cluster: ClusterID(configuration.cluster),
           node: NodeID(configuration.id)
         ),
-        // No journal has the incarnation of another; 0 is that of journals from before founders asked each other.
+        // Each journal gets a unique, nonzero incarnation. Zero identifies journals that predate
+        // the bootstrap handshake.
         incarnation: Incarnation(SystemRandom.next() | 1),
         settings: journalSettings(configuration),
-        wasMoved: configuration.wasMoved
+        wasMoved: configuration.allowsMovedData
       )
-      if configuration.wasMoved, !recovered.wasCopied {
+      if configuration.allowsMovedData, !recovered.wasCopied {
         configuration.log?(
           .warning,
-          "\(path) was not moved since the last start: take --allow-moved-data away, or a copy that is put back later is not noticed"
+          """
+          \(path) has not moved since the last start; remove --allow-moved-data, because it \
+          disables detection of stale copies
+          """
         )
       }
       guard recovered.incarnation != .zero || configuration.peers[configuration.id] != nil else {
@@ -104,33 +110,33 @@ enum NodeStart {
       }
       return (journal, recovered, state)
     } catch {
-      throw startupError(of: path, because: error, mayStart: mayStart)
+      throw startupError(path: path, error: error, canCreateJournal: canCreateJournal)
     }
   }
 
   private static func startupError(
-    of path: String,
-    because error: JournalError,
-    mayStart: Bool
+    path: String,
+    error: JournalError,
+    canCreateJournal: Bool
   ) -> NodeError {
     switch error {
-    case .identityMissing where mayStart:
+    case .identityMissing where canCreateJournal:
       .configuration(
-        "\(path) belongs to a founding member: start it with --peers, as it was founded"
+        "\(path) belongs to an initial member; start it with the --peers list used at bootstrap"
       )
     case .identityMissing:
       .storage(
         """
-        \(path) holds no log. If this cluster is started for the first time, say so with --bootstrap. If this member has lost its disk \
-        it must not come back under its old number: it may have forgotten a vote. Replace it by a new member
+        \(path) contains no log. To create a new cluster, pass --bootstrap. If this member lost \
+        its data, replace it with a new member: with its old ID, it could vote twice in one term
         """
       )
-    case .copied:
+    case .copiedDirectory:
       .storage(
         """
-        \(path) is a copy. What this member has acknowledged or voted since it was copied is not in it, and would be lost for \
-        the whole cluster. If the member was stopped before the directory was copied, and has not run since, say so with \
-        --allow-moved-data. If not, or if you don't know, replace it by a new member
+        \(path) is a copy of a data directory. Starting from a stale copy can lose acknowledged \
+        writes and votes. If the member was stopped before the copy and has not run since, pass \
+        --allow-moved-data. Otherwise, or if you are unsure, replace it with a new member
         """
       )
     case .unusableState(let reason): .configuration("\(path): \(reason)")
@@ -139,22 +145,25 @@ enum NodeStart {
   }
 
   private static func logRecovery(
-    _ restored: InitialState,
+    _ initialState: InitialState,
     _ disk: FileDisk,
     _ configuration: NodeConfiguration
   ) {
     configuration.log?(
       .info,
       """
-      member \(configuration.id) starts in term \(restored.hardState.term) with a snapshot through \
-      \(restored.mark.index) and \(restored.entries.count) log entries, written through \(disk.backend)
+      starting member \(configuration.id) in term \(initialState.hardState.term) with snapshot index \
+      \(initialState.metadata.index) and \(initialState.entries.count) log entries, using \(disk.backend)
       """
     )
-    guard let part = restored.incoming else { return }
-    let whole = part.snapshot
+    guard let partial = initialState.incoming else { return }
+    let snapshot = partial.snapshot
     configuration.log?(
       .info,
-      "has \(part.byteCount) of \(whole.byteCount) bytes of a snapshot through \(whole.mark.index) from before"
+      """
+      recovered \(partial.byteCount) of \(snapshot.byteCount) bytes of a partially received snapshot \
+      at index \(snapshot.metadata.index)
+      """
     )
   }
 
@@ -170,24 +179,25 @@ enum NodeStart {
 
   private static func serverSettings(
     _ configuration: NodeConfiguration,
-    _ checked: CheckedConfiguration
+    _ validated: ValidatedConfiguration
   ) -> ServerSettings {
     var settings = ServerSettings(
       id: NodeID(configuration.id),
       cluster: ClusterID(configuration.cluster),
       host: { NodeConfiguration.host(of: $0) }
     )
-    settings.peers = checked.members.map {
+    settings.peers = validated.members.map {
       ServerSettings.Peer(id: NodeID($0.id), address: $0.address)
     }
     settings.allowsBootstrap = configuration.allowsBootstrap
     settings.frontends = configuration.frontends
-    settings.encryption = configuration.tls.map { $0.acceptsPlain ? .accepted : .required } ?? .off
+    settings.encryption =
+      configuration.tls.map { $0.acceptsPlaintext ? .accepted : .required } ?? .off
     settings.auditsWrites = configuration.auditsWrites
-    let longest = configuration.timing.election * 2
-    settings.probeTimeout = longest
-    settings.dialTimeout = max(settings.dialTimeout, longest)
-    settings.shutdownGracePeriod = longest
+    let maxElectionTimeout = configuration.timing.election * 2
+    settings.probeTimeout = maxElectionTimeout
+    settings.dialTimeout = max(settings.dialTimeout, maxElectionTimeout)
+    settings.shutdownGracePeriod = maxElectionTimeout
     let limits = configuration.limits
     settings.handshakeTimeout = limits.handshakeTimeout
     settings.frameTimeout = limits.frameTimeout
@@ -198,16 +208,20 @@ enum NodeStart {
     return settings
   }
 
-  /// Leaves descriptors for the log and its snapshots, and for a few connections that are only told that there is no room.
+  /// Returns the connection limit, reserving file descriptors for the log, snapshots, and rejecting
+  /// excess connections.
   private static func connectionLimit(of configuration: NodeConfiguration) -> Int {
-    let wanted = configuration.limits.connections
-    let room = max(16, Process.descriptorLimit - 64 - Server.rejectionHeadroom)
-    guard room < wanted else { return wanted }
+    let requested = configuration.limits.connections
+    let available = max(16, Process.descriptorLimit - 64 - Server.rejectionHeadroom)
+    guard available < requested else { return requested }
     configuration.log?(
       .info,
-      "takes \(room) connections at most instead of \(wanted), since the process may have \(Process.descriptorLimit) files open (ulimit -n)"
+      """
+      reducing the connection limit from \(requested) to \(available) because the open file limit is \
+      \(Process.descriptorLimit) (ulimit -n)
+      """
     )
-    return room
+    return available
   }
 
   private static func consensusSettings(

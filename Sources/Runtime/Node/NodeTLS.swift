@@ -1,23 +1,35 @@
-/// The files and rules with which a node encrypts its connections, and knows who is at their other ends.
+/// The TLS settings that a node uses to encrypt and authenticate connections.
 ///
-/// All files are PEM. They are looked at every 10 seconds: new connections get new certificates, without a restart.
+/// All files must be in PEM format. The node checks them for changes every 10 seconds and uses
+/// updated certificates for new connections without a restart.
 public struct NodeTLS: Sendable, Equatable {
-  /// The node's certificate, with those between it and the authority behind it.
+  /// The path of a file containing the node's certificate, followed by any intermediate
+  /// certificates.
   ///
-  /// It must be valid for the node's address among the members, and may serve as a server's and as a client's.
+  /// The certificate must be valid for the node's member address and allow both server and client
+  /// authentication.
   public var certificate: String
-  /// The certificate's key, which not every user of the machine may read.
+  /// The path of the certificate's private key, which must not be world-readable.
   public var key: String
-  /// Certificates of those who sign clients' certificates, and members' too unless they have an authority of their own.
+  /// The path of the CA certificates used to verify clients, and also members unless
+  /// ``memberAuthority`` is set.
   public var authority: String
-  /// Certificates of those who sign members' certificates; nil: ``authority``.
+  /// The path of the CA certificates used to verify members, or `nil` to use ``authority``.
   public var memberAuthority: String?
-  /// Whether clients must show a certificate; members always must.
-  public var clientsNeedCertificate = false
-  /// Whether connections without TLS are taken too, of members and clients: for as long as a running cluster changes over.
-  public var acceptsPlain = false
+  /// Whether clients must present a certificate.
+  ///
+  /// Members must always present one.
+  public var requiresClientCertificate = false
+  /// Whether to also accept plaintext connections from members and clients while migrating a
+  /// running cluster to TLS.
+  public var acceptsPlaintext = false
 
-  /// The three files that a node needs.
+  /// Creates TLS settings from the three required files.
+  ///
+  /// - Parameters:
+  ///   - certificate: The path of the node's certificate chain.
+  ///   - key: The path of the private key.
+  ///   - authority: The path of the trusted CA certificates.
   public init(certificate: String, key: String, authority: String) {
     self.certificate = certificate
     self.key = key

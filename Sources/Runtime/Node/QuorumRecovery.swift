@@ -8,43 +8,44 @@ import RoostStore
 public import RoostValues
 import RoostWire
 
-/// Makes a new cluster of one out of a member that has survived the loss of its cluster's majority.
+/// Turns a surviving member into a new single-node cluster after permanent loss of quorum.
 ///
-/// The cluster begins with everything in the member's log, committed or not. Its number is new, so lost members that come back can't
-/// meet it. The old files are moved into a folder and not changed.
+/// The new cluster starts with every entry in the member's log, including uncommitted ones. It has
+/// a new cluster ID, so old members can't connect to it if they return. The original files are
+/// moved to a subdirectory unmodified.
 public struct QuorumRecovery {
-  /// What a member's directory holds.
+  /// A summary of the surviving member's data directory.
   public struct Finding: Sendable, Equatable {
-    /// The member's number, which it keeps.
+    /// The member's ID, which stays the same in the new cluster.
     public let member: UInt64
-    /// The number of the cluster that is given up, in hexadecimal.
+    /// The ID of the old cluster, in hexadecimal.
     public let cluster: String
-    /// The last entry of the member's log.
-    public let lastEntry: UInt64
-    /// The term of that entry.
+    /// The index of the last log entry.
+    public let lastIndex: UInt64
+    /// The term of the last log entry.
     public let lastTerm: UInt64
-    /// The other members, which are given up.
-    public let others: [UInt64]
-    /// How many keys there are.
+    /// The IDs of the other members, which won't be part of the new cluster.
+    public let otherMembers: [UInt64]
+    /// The number of keys recovered.
     public let keys: Int
-    /// Sentences about what is not as it was written.
-    public let damages: [String]
+    /// Human-readable descriptions of any corruption found.
+    public let corruptions: [String]
   }
 
-  /// What was found.
+  /// A summary of the data that would be recovered.
   public let finding: Finding
   private let path: String
   private let disk: FileDisk
   private let survivor: SurvivingMember
 
-  /// Reads the directory of a member that does not run, and changes nothing in it.
+  /// Reads a stopped member's data directory without modifying it.
   ///
   /// - Parameters:
   ///   - path: The data directory.
   ///   - machine: The application's state machine. If `nil`, its data is preserved as opaque bytes,
   ///     and the application applies the remaining commands at its next start.
-  ///   - progress: Is told the name of each file of the log before it is read.
-  /// - Throws: If the directory can't be read, or holds nothing that could be saved.
+  ///   - progress: Called with the name of each log file before it is read.
+  /// - Throws: ``NodeError`` if the directory can't be read or contains no recoverable data.
   public init(
     of path: String,
     running machine: (any StateMachine.Type)? = nil,
@@ -61,62 +62,69 @@ public struct QuorumRecovery {
     } catch {
       throw .storage("\(path): \(error)")
     }
-    let own = survivor.identity.node
+    let nodeID = survivor.identity.node
     guard survivor.last.index > .zero else {
       let reasons = survivor.findings.map { "; \($0)" }.joined()
-      throw .storage("\(path) holds nothing that could be saved\(reasons)")
+      throw .storage("\(path) contains no recoverable data\(reasons)")
     }
-    guard survivor.membership[own] != nil else {
-      throw .storage("\(path) is of a node that was no member of its cluster: take another one")
+    guard survivor.membership[nodeID] != nil else {
+      throw .storage("\(path) does not belong to a cluster member; recover from another node")
     }
     finding = Finding(
-      member: own.rawValue,
+      member: nodeID.rawValue,
       cluster: "\(survivor.identity.cluster)",
-      lastEntry: survivor.last.index.rawValue,
+      lastIndex: survivor.last.index.rawValue,
       lastTerm: survivor.last.term.rawValue,
-      others: survivor.membership.members.map(\.id).filter { $0 != own }.map(\.rawValue),
+      otherMembers: survivor.membership.members.map(\.id).filter { $0 != nodeID }.map(\.rawValue),
       keys: Int(clamping: survivor.state.status.keys),
-      damages: survivor.findings.map { "\($0)" }
+      corruptions: survivor.findings.map { "\($0)" }
     )
   }
 
-  /// Makes the member a cluster of its own.
+  /// Converts the member into a single-node cluster.
   ///
-  /// - Parameter cluster: The number of the new cluster, which no other has.
-  /// - Returns: Where the old files are.
-  /// - Throws: If the disk fails. The old files are whole; the same call goes on where this one was.
+  /// - Parameter cluster: A unique, nonzero ID for the new cluster.
+  /// - Returns: The path of the directory that now contains the original files.
+  /// - Throws: ``NodeError`` if the ID is invalid or a disk operation fails. The original files
+  ///   stay intact, and ``resume(at:as:)`` completes an interrupted recovery.
   public func perform(as cluster: UInt64) throws(NodeError) -> String {
-    let new = ClusterID(cluster)
-    guard new != .zero, new != survivor.identity.cluster else {
+    let newClusterID = ClusterID(cluster)
+    guard newClusterID != .zero, newClusterID != survivor.identity.cluster else {
       throw .usage(
-        "the new cluster needs a number of its own, not \(new): the lost members must not take it for theirs"
+        "invalid cluster ID \(newClusterID): must be nonzero and differ from the old cluster ID"
       )
     }
-    let identity = JournalIdentity(cluster: new, node: survivor.identity.node)
+    let identity = JournalIdentity(cluster: newClusterID, node: survivor.identity.node)
     let incarnation = Incarnation(SystemRandom.next() | 1)
     let contact = survivor.membership[identity.node]?.contact ?? []
-    let alone = Member(identity.node, incarnation: incarnation, contact: contact)
+    let soleMember = Member(identity.node, incarnation: incarnation, contact: contact)
     do throws(ClusterSeed.SeedError) {
       let seed = try survivor.seed()
-      let journal = seed.journal(of: identity, incarnation: incarnation, members: [alone])
+      let journal = seed.journal(of: identity, incarnation: incarnation, members: [soleMember])
       do throws(JournalError) {
-        try Journal.replace(on: disk, by: journal)
+        try Journal.replace(on: disk, with: journal)
       } catch {
         throw ClusterSeed.SeedError.journal(error)
       }
     } catch {
       throw .storage("\(path): \(error)")
     }
-    return "\(path)/\(Journal.replacedFolder(for: new))"
+    return "\(path)/\(Journal.backupDirectory(for: newClusterID))"
   }
 
-  /// Finishes a rescue that was interrupted; answers whether there was one.
+  /// Completes an interrupted quorum recovery.
+  ///
+  /// - Parameters:
+  ///   - path: The data directory.
+  ///   - cluster: The new cluster ID that was passed to ``perform(as:)``.
+  /// - Returns: Whether an interrupted recovery was found and completed.
+  /// - Throws: ``NodeError`` if the directory can't be opened or the recovery can't be completed.
   public static func resume(at path: String, as cluster: UInt64) throws(NodeError) -> Bool {
     let disk = try open(path)
     do throws(JournalError) {
       guard let identity = try Journal.unfinishedReplacement(on: disk) else { return false }
-      let wanted = JournalIdentity(cluster: ClusterID(cluster), node: identity.node)
-      return try Journal.finishReplacement(on: disk, as: wanted)
+      let newIdentity = JournalIdentity(cluster: ClusterID(cluster), node: identity.node)
+      return try Journal.finishReplacement(on: disk, as: newIdentity)
     } catch {
       throw .storage("\(path): \(error)")
     }
@@ -124,10 +132,10 @@ public struct QuorumRecovery {
 
   private static func open(_ path: String) throws(NodeError) -> FileDisk {
     do throws(SystemError) {
-      // A disk makes the directory if it is missing.
+      // Check that the directory exists, because `FileDisk` would create it.
       _ = try Directory(at: path)
     } catch {
-      throw .storage("\(path) can't be opened: \(error.reason)")
+      throw .storage("cannot open \(path): \(error.reason)")
     }
     do throws(DiskError) {
       return try FileDisk(at: path, ring: false)

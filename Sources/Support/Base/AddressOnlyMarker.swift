@@ -1,13 +1,14 @@
-/// A member of a large value that lets its methods work where the value lies.
+/// A stored property that forces the compiler to pass the enclosing struct by address.
 ///
-/// Before the compiler calls a method that changes nothing, it copies a value of plain parts, byte by byte. A value with a part
-/// whose type is open is passed by its address instead. A node is several kilobytes of plain parts, and each turn calls dozens of
-/// such methods: without this member a fifth of a simulation's time went into copies.
+/// The compiler copies a loadable struct before calling a nonmutating method on it, but a struct
+/// that contains an existential is address-only and isn't copied. A node's state is several
+/// kilobytes and each turn calls dozens of such methods, so without this marker, copies took 20% of
+/// simulation time.
 ///
-/// The other members of such a value have to be `var`: the compiler takes a look at a `let` for one at the whole value, and refuses it
-/// while another member is being changed.
+/// Declare the struct's other properties with `var`. The compiler treats reading a `let` as an
+/// access to the entire struct, which violates exclusivity while another property is being mutated.
 package struct AddressOnlyMarker: Hashable, Sendable {
-  private let open: (any Sendable)? = nil
+  private let existential: (any Sendable)? = nil
 
   package init() {}
 

@@ -1,10 +1,10 @@
 import RoostCChecksum
 
-/// A hint to the processor that memory will be used soon, so that several waits for it run side by side.
+/// CPU prefetch hints, used to overlap the latency of multiple cache misses.
 package enum Prefetch {
-  /// Brings bytes near; does nothing else, and any address is allowed.
+  /// Prefetches a memory range, which doesn't have to be valid, into the CPU cache.
   package static func bytes(at start: UnsafeRawPointer?, count: Int) {
-    // SAFETY: a hint to the processor; nothing is read, and no address is wrong.
+    // SAFETY: a prefetch is only a hint and never faults, even on an invalid address.
     unsafe roost_prefetch(start, count)
   }
 }

@@ -1,5 +1,7 @@
-/// What kvd, kvctl and the others have in common.
+/// Build information shared by all Roost executables.
 package enum Program {
-  /// The release of Roost, counted as semantic versions are: Docs/operations/RELEASES.md says what stays compatible.
+  /// The semantic version of this release.
+  ///
+  /// See Docs/operations/RELEASES.md for the compatibility policy.
   package static let version = "0.1.0"
 }

@@ -1,13 +1,13 @@
-/// The only dice in the house: small, fast, and the same sequence from a seed in every release.
+/// A seeded pseudorandom number generator whose output is stable across releases.
 ///
-/// The standard library does not promise the sequences of its own helpers, so the draws that matter
-/// are made here. Not for secrets.
+/// The standard library's sampling algorithms can change between Swift versions, so this type
+/// provides its own. It isn't cryptographically secure.
 package struct SplitMix64: Hashable, Sendable {
   private var state: UInt64
 
   package init(seed: UInt64) { state = seed }
 
-  /// The next 64 bits.
+  /// Returns 64 random bits.
   package mutating func next() -> UInt64 {
     state &+= 0x9E37_79B9_7F4A_7C15
     var mixed = state
@@ -16,23 +16,24 @@ package struct SplitMix64: Hashable, Sendable {
     return mixed ^ mixed >> 31
   }
 
-  /// A number in `0..<bound`, each as likely as the others but for a bias below 2^-32 for small bounds.
+  /// Returns a uniformly distributed value in `0..<bound`, with a bias below 2^-32 for small
+  /// bounds.
   package mutating func below(_ bound: UInt64) -> UInt64 {
-    precondition(bound > 0, "a draw needs at least one outcome")
+    precondition(bound > 0, "bound must be greater than zero")
     return next().multipliedFullWidth(by: bound).high
   }
 
-  /// A number in `range`.
+  /// Returns a random value in `range`.
   package mutating func draw(from range: ClosedRange<UInt64>) -> UInt64 {
     let span = range.upperBound - range.lowerBound
     return span == .max ? next() : range.lowerBound + below(span + 1)
   }
 
-  /// True `numerator` times in `denominator`.
+  /// Returns `true` with probability `numerator / denominator`.
   package mutating func chance(_ numerator: UInt64, in denominator: UInt64) -> Bool {
     below(denominator) < numerator
   }
 
-  /// A generator of its own that goes another way, so that one part's draws don't shift another's.
+  /// Returns an independent generator, so that one component's draws don't affect another's.
   package mutating func split() -> SplitMix64 { SplitMix64(seed: next()) }
 }

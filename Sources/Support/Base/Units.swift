@@ -31,14 +31,14 @@ package struct Units: Sendable {
     let parts = number.split(separator: UInt8(ascii: "."), omittingEmptySubsequences: false)
     guard let multiple = units.first(where: { $0.key == name })?.value,
       parts.count <= 2, parts.contains(where: { !$0.isEmpty }),
-      let whole = Int128("0" + String(decoding: parts[0], as: UTF8.self)),
-      case let unit = multiple * scale, whole < .max / unit
+      let integerPart = Int128("0" + String(decoding: parts[0], as: UTF8.self)),
+      case let unit = multiple * scale, integerPart < .max / unit
     else { return nil }
     var fraction: Int128 = 0
     for digit in parts.dropFirst().joined().reversed() {
       fraction = (fraction + Int128(digit - 48) * unit) / 10
     }
-    return whole * unit + fraction
+    return integerPart * unit + fraction
   }
 
   /// Formats `amount` in the first unit that divides it, dropping any part of the smallest unit.

@@ -1,2 +1,2 @@
-// The header holds all of it; a C target wants one file to compile.
+// The implementation is header-only, but SwiftPM requires a source file in every C target.
 #include "RoostCChecksum.h"

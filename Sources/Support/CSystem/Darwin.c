@@ -1,4 +1,5 @@
-// How macOS does what the header declares: for clients, embedded nodes and development. Servers run on Linux.
+// The macOS implementation of RoostCSystem.h, for clients, embedded nodes, and development.
+// Production servers run on Linux.
 
 #ifdef __APPLE__
 
@@ -18,21 +19,21 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* What accept4 and the flags of socket() say on Linux; a peer that has gone is an error, not a signal. */
-static int prepare(int descriptor, int blocks) {
+// Emulates Linux's SOCK_CLOEXEC and SOCK_NONBLOCK flags, and suppresses SIGPIPE.
+static int configure_socket(int descriptor, int blocking) {
   if (descriptor < 0) return -1;
-  int one = 1;
+  int value = 1;
   fcntl(descriptor, F_SETFD, FD_CLOEXEC);
-  fcntl(descriptor, F_SETFL, blocks ? 0 : O_NONBLOCK);
-  setsockopt(descriptor, SOL_SOCKET, SO_NOSIGPIPE, &one, sizeof one);
+  fcntl(descriptor, F_SETFL, blocking ? 0 : O_NONBLOCK);
+  setsockopt(descriptor, SOL_SOCKET, SO_NOSIGPIPE, &value, sizeof value);
   return descriptor;
 }
 
-int roost_stream_socket(int family) { return prepare(socket(family, SOCK_STREAM, 0), 0); }
+int roost_stream_socket(int family) { return configure_socket(socket(family, SOCK_STREAM, 0), 0); }
 
-int roost_datagram_socket(int family) { return prepare(socket(family, SOCK_DGRAM, 0), 1); }
+int roost_datagram_socket(int family) { return configure_socket(socket(family, SOCK_DGRAM, 0), 1); }
 
-int roost_accept(int listener) { return prepare(accept(listener, NULL, NULL), 0); }
+int roost_accept(int listener) { return configure_socket(accept(listener, NULL, NULL), 0); }
 
 long roost_random(void *bytes, size_t count) {
   return getentropy(bytes, count) == 0 ? (long)count : -1;
@@ -40,29 +41,29 @@ long roost_random(void *bytes, size_t count) {
 
 void roost_name_thread(const char *name) { pthread_setname_np(name); }
 
-/* Priorities belong to processes here; threads have classes. */
-void roost_give_way(void) { pthread_set_qos_class_self_np(QOS_CLASS_UTILITY, 0); }
+// Nice values are per process on macOS, so use a QoS class instead.
+void roost_lower_thread_priority(void) { pthread_set_qos_class_self_np(QOS_CLASS_UTILITY, 0); }
 
-/* The allocator keeps what is freed by itself. */
-void roost_keep_memory(size_t byte_count) { (void)byte_count; }
+// The macOS allocator already retains freed memory.
+void roost_retain_freed_memory(size_t byte_count) { (void)byte_count; }
 
 void roost_free_file(int file) { (void)file; }
 
-int roost_open_nameless(int file) {
+int roost_reopen_unlinked(int file) {
   (void)file;
   return -1;
 }
 
-void roost_return_memory(void) { malloc_zone_pressure_relief(NULL, 0); }
+void roost_release_free_memory(void) { malloc_zone_pressure_relief(NULL, 0); }
 
-/* There are no subreapers. */
+// macOS doesn't support subreapers.
 int roost_adopt_orphans(void) { return 0; }
 
 int roost_program_path(char *path, uint32_t byte_count) {
   return _NSGetExecutablePath(path, &byte_count);
 }
 
-/* The kernel refuses more than OPEN_MAX, whatever it says that the user may have. */
+// The kernel rejects values above OPEN_MAX, regardless of the hard limit.
 int roost_raise_descriptor_limit(void) {
   struct rlimit limit;
   if (getrlimit(RLIMIT_NOFILE, &limit) != 0) return -1;
@@ -70,7 +71,7 @@ int roost_raise_descriptor_limit(void) {
   return setrlimit(RLIMIT_NOFILE, &limit);
 }
 
-/* A kqueue with one event, which its user triggers. */
+// Emulates eventfd with a kqueue that has a single user event.
 int roost_event_create(void) {
   int queue = roost_poller_create();
   struct kevent event;
@@ -106,31 +107,31 @@ static int change_filter(int poller, int descriptor, int16_t filter, uint16_t ac
   return kevent(poller, &event, 1, NULL, 0, NULL);
 }
 
-/* Filters that are there would keep some of their old flags, so both are deleted first. */
+// Delete both filters first, because existing filters keep some of their old flags.
 int roost_poller_watch(int poller, int operation, int descriptor, uint32_t flags, uint64_t token) {
   (void)operation;
   change_filter(poller, descriptor, EVFILT_READ, EV_DELETE, 0);
   change_filter(poller, descriptor, EVFILT_WRITE, EV_DELETE, 0);
-  uint16_t action = flags & ROOST_CHANGES ? EV_ADD | EV_CLEAR : EV_ADD;
+  uint16_t action = flags & ROOST_EDGE_TRIGGERED ? EV_ADD | EV_CLEAR : EV_ADD;
   int result = flags & ROOST_CAN_READ ? change_filter(poller, descriptor, EVFILT_READ, action, token) : 0;
   if (result != 0 || !(flags & ROOST_CAN_WRITE)) return result;
   return change_filter(poller, descriptor, EVFILT_WRITE, action, token);
 }
 
-/* Reading and writing are told apart by the kernel, and together by this function, as epoll does. */
+// kqueue reports read and write events separately. Merge them to match epoll.
 int roost_poller_wait(int poller, struct roost_ready *ready, int limit, int milliseconds) {
   struct kevent events[256];
   struct timespec time = {milliseconds / 1000, milliseconds % 1000 * 1000000L};
-  int seen = kevent(poller, NULL, 0, events, limit < 256 ? limit : 256, milliseconds < 0 ? NULL : &time);
-  if (seen < 0) return -1;
+  int event_count = kevent(poller, NULL, 0, events, limit < 256 ? limit : 256, milliseconds < 0 ? NULL : &time);
+  if (event_count < 0) return -1;
   int count = 0;
-  for (int number = 0; number < seen; number++) {
-    uint64_t token = (uint64_t)(uintptr_t)events[number].udata;
-    int place = 0;
-    while (place < count && ready[place].token != token) place++;
-    if (place == count) ready[count++] = (struct roost_ready){.token = token, .flags = 0};
-    ready[place].flags |= events[number].filter == EVFILT_READ ? ROOST_CAN_READ : ROOST_CAN_WRITE;
-    if (events[number].flags & EV_EOF) ready[place].flags |= ROOST_IS_BROKEN;
+  for (int i = 0; i < event_count; i++) {
+    uint64_t token = (uint64_t)(uintptr_t)events[i].udata;
+    int index = 0;
+    while (index < count && ready[index].token != token) index++;
+    if (index == count) ready[count++] = (struct roost_ready){.token = token, .flags = 0};
+    ready[index].flags |= events[i].filter == EVFILT_READ ? ROOST_CAN_READ : ROOST_CAN_WRITE;
+    if (events[i].flags & EV_EOF) ready[index].flags |= ROOST_IS_BROKEN;
   }
   return count;
 }
@@ -142,19 +143,19 @@ int roost_unacknowledged_bytes(int descriptor) {
 }
 
 int roost_wait_readable(int descriptor, uint64_t nanoseconds) {
-  struct pollfd place = {.fd = descriptor, .events = POLLIN};
+  struct pollfd poll_fd = {.fd = descriptor, .events = POLLIN};
   uint64_t milliseconds = (nanoseconds + 999999) / 1000000;
-  return poll(&place, 1, milliseconds < INT_MAX ? (int)milliseconds : INT_MAX);
+  return poll(&poll_fd, 1, milliseconds < INT_MAX ? (int)milliseconds : INT_MAX);
 }
 
-/* F_PREALLOCATE counts from the end of what is there, which is not what is asked for. */
+// F_PREALLOCATE is relative to the end of the allocated space, so it can't emulate fallocate.
 int roost_reserve_file(int descriptor, uint64_t byte_count) {
   (void)descriptor, (void)byte_count;
   errno = EOPNOTSUPP;
   return -1;
 }
 
-/* fsync leaves the bytes in the disk's own memory. Where the file system does not know more, it is what there is. */
+// fsync doesn't flush the drive's cache, so use it only if F_FULLFSYNC is unsupported.
 int roost_sync(int descriptor) {
   if (fcntl(descriptor, F_FULLFSYNC) == 0) return 0;
   return errno == ENOTSUP || errno == EINVAL || errno == ENOTTY ? fsync(descriptor) : -1;
@@ -178,7 +179,7 @@ int roost_file_identity(int descriptor, uint64_t *inode, uint64_t *birth) {
   return 0;
 }
 
-/* There is no io_uring: the log's own thread writes. */
+// macOS has no io_uring, so the journal falls back to a writer thread.
 int roost_ring_open(struct roost_ring *ring, uint32_t entries, int eventfd) {
   (void)ring, (void)entries, (void)eventfd;
   errno = ENOSYS;
@@ -188,13 +189,13 @@ int roost_ring_open(struct roost_ring *ring, uint32_t entries, int eventfd) {
 int roost_ring_enable(struct roost_ring *ring) { return roost_ring_open(ring, 0, -1); }
 
 int roost_ring_write(struct roost_ring *ring, int descriptor, const void *bytes, uint32_t count,
-                     uint64_t offset, uint64_t number) {
-  (void)descriptor, (void)bytes, (void)count, (void)offset, (void)number;
+                     uint64_t offset, uint64_t user_data) {
+  (void)descriptor, (void)bytes, (void)count, (void)offset, (void)user_data;
   return roost_ring_open(ring, 0, -1);
 }
 
-int roost_ring_reap(struct roost_ring *ring, int wait, uint64_t *number, int32_t *result) {
-  (void)ring, (void)wait, (void)number, (void)result;
+int roost_ring_reap(struct roost_ring *ring, int wait, uint64_t *user_data, int32_t *result) {
+  (void)ring, (void)wait, (void)user_data, (void)result;
   return 0;
 }
 

@@ -1,4 +1,4 @@
-// The part of io_uring that the log needs.
+// A minimal io_uring wrapper for journal writes.
 
 #ifdef __linux__
 
@@ -32,7 +32,7 @@ static void *ring_map(int ring, size_t byte_count, off_t offset) {
   return mmap(NULL, byte_count, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_POPULATE, ring, offset);
 }
 
-/// Maps the queues; the kernel that has the flags we ask for has one mapping for both.
+/// Maps the queues. Any kernel that supports the setup flags uses a single mapping for both rings.
 static int ring_map_queues(struct roost_ring *ring, const struct io_uring_params *parameters) {
   size_t submissions = parameters->sq_off.array + parameters->sq_entries * sizeof(uint32_t);
   size_t completions =
@@ -40,9 +40,9 @@ static int ring_map_queues(struct roost_ring *ring, const struct io_uring_params
   ring->queues_size = submissions > completions ? submissions : completions;
   ring->queues = ring_map(ring->descriptor, ring->queues_size, IORING_OFF_SQ_RING);
   if (ring->queues == MAP_FAILED) return -1;
-  ring->places_size = parameters->sq_entries * sizeof(struct io_uring_sqe);
-  ring->places = ring_map(ring->descriptor, ring->places_size, IORING_OFF_SQES);
-  if (ring->places == MAP_FAILED) return -1;
+  ring->sqes_size = parameters->sq_entries * sizeof(struct io_uring_sqe);
+  ring->sqes = ring_map(ring->descriptor, ring->sqes_size, IORING_OFF_SQES);
+  if (ring->sqes == MAP_FAILED) return -1;
   char *base = ring->queues;
   ring->submit_flags = (uint32_t *)(base + parameters->sq_off.flags);
   ring->submit_head = (uint32_t *)(base + parameters->sq_off.head);
@@ -62,7 +62,7 @@ int roost_ring_open(struct roost_ring *ring, uint32_t entries, int eventfd) {
                IORING_SETUP_R_DISABLED};
   memset(ring, 0, sizeof *ring);
   ring->queues = MAP_FAILED;
-  ring->places = MAP_FAILED;
+  ring->sqes = MAP_FAILED;
   ring->descriptor = ring_setup(entries, &parameters);
   if (ring->descriptor < 0) return -1;
   int failed = ring_map_queues(ring, &parameters);
@@ -83,10 +83,10 @@ int roost_ring_enable(struct roost_ring *ring) {
 }
 
 int roost_ring_write(struct roost_ring *ring, int descriptor, const void *bytes, uint32_t count,
-                     uint64_t offset, uint64_t number) {
+                     uint64_t offset, uint64_t user_data) {
   uint32_t tail = *ring->submit_tail;
-  uint32_t place = tail & ring->submit_mask;
-  struct io_uring_sqe *entry = (struct io_uring_sqe *)ring->places + place;
+  uint32_t index = tail & ring->submit_mask;
+  struct io_uring_sqe *entry = (struct io_uring_sqe *)ring->sqes + index;
   memset(entry, 0, sizeof *entry);
   entry->opcode = IORING_OP_WRITE;
   entry->fd = descriptor;
@@ -94,8 +94,8 @@ int roost_ring_write(struct roost_ring *ring, int descriptor, const void *bytes,
   entry->len = count;
   entry->off = offset;
   entry->rw_flags = RWF_DSYNC;
-  entry->user_data = number;
-  ring->submit_array[place] = place;
+  entry->user_data = user_data;
+  ring->submit_array[index] = index;
   __atomic_store_n(ring->submit_tail, tail + 1, __ATOMIC_RELEASE);
   int result;
   do {
@@ -103,14 +103,15 @@ int roost_ring_write(struct roost_ring *ring, int descriptor, const void *bytes,
   } while (result < 0 && (errno == EINTR || errno == EAGAIN || errno == EBUSY));
   if (result == 1) return 0;
   if (result == 0) errno = EIO;
-  /* What the kernel has not taken is taken back: the next call would submit it, and its bytes may be gone by then. */
+  // Roll back an unconsumed entry. Otherwise, the next call would submit it after its buffer may
+  // have been freed.
   if (__atomic_load_n(ring->submit_head, __ATOMIC_ACQUIRE) == tail) {
     __atomic_store_n(ring->submit_tail, tail, __ATOMIC_RELEASE);
   }
   return -1;
 }
 
-int roost_ring_reap(struct roost_ring *ring, int wait, uint64_t *number, int32_t *result) {
+int roost_ring_reap(struct roost_ring *ring, int wait, uint64_t *user_data, int32_t *result) {
   uint32_t head = *ring->complete_head;
   if (head == __atomic_load_n(ring->complete_tail, __ATOMIC_ACQUIRE)) {
     uint32_t flags = __atomic_load_n(ring->submit_flags, __ATOMIC_ACQUIRE);
@@ -123,14 +124,14 @@ int roost_ring_reap(struct roost_ring *ring, int wait, uint64_t *number, int32_t
   }
   const struct io_uring_cqe *entry =
       (const struct io_uring_cqe *)ring->completions + (head & ring->complete_mask);
-  *number = entry->user_data;
+  *user_data = entry->user_data;
   *result = entry->res;
   __atomic_store_n(ring->complete_head, head + 1, __ATOMIC_RELEASE);
   return 1;
 }
 
 void roost_ring_close(struct roost_ring *ring) {
-  if (ring->places != MAP_FAILED) munmap(ring->places, ring->places_size);
+  if (ring->sqes != MAP_FAILED) munmap(ring->sqes, ring->sqes_size);
   if (ring->queues != MAP_FAILED) munmap(ring->queues, ring->queues_size);
   close(ring->descriptor);
 }

@@ -1,4 +1,4 @@
-// How Linux does what the header declares.
+// The Linux implementation of RoostCSystem.h.
 
 #ifdef __linux__
 
@@ -40,65 +40,68 @@ long roost_random(void *bytes, size_t count) { return getrandom(bytes, count, 0)
 
 void roost_name_thread(const char *name) { prctl(PR_SET_NAME, name, 0, 0, 0); }
 
-/* Who is 0 for the calling thread alone: on Linux each has a priority of its own. */
-void roost_give_way(void) {
+// Nice values are per thread on Linux, and an ID of 0 refers to the calling thread.
+void roost_lower_thread_priority(void) {
   setpriority(PRIO_PROCESS, 0, getpriority(PRIO_PROCESS, 0) + 5);
 }
 
-static size_t large_byte_count;
+static size_t huge_page_byte_count;
 
-/* Large pages have to be asked for, and only for addresses that the heap has. So it grows once by all that it may need: this takes
-   addresses, and no memory before something is written there. What the system refuses is tried with half. */
+// MADV_HUGEPAGE applies only to mapped ranges, so grow the heap to its expected maximum up front.
+// This uses address space but no physical memory until the pages are written. If the allocation
+// fails, retry with half the size.
 static void grow_heap(void) {
-  /* A program that embeds a node keeps its allocator as it is. */
-  if (large_byte_count == 0) return;
-  for (size_t byte_count = large_byte_count; byte_count >= 8 << 20; byte_count /= 2) {
-    void *place = malloc(byte_count);
-    if (place == NULL) continue;
+  // Don't affect the allocator of an application that embeds a node.
+  if (huge_page_byte_count == 0) return;
+  for (size_t byte_count = huge_page_byte_count; byte_count >= 8 << 20; byte_count /= 2) {
+    void *block = malloc(byte_count);
+    if (block == NULL) continue;
     const uintptr_t page = 4095;
-    uintptr_t start = ((uintptr_t)place + page) & ~page;
-    madvise((void *)start, ((uintptr_t)place + byte_count - start) & ~page, MADV_HUGEPAGE);
-    free(place);
+    uintptr_t start = ((uintptr_t)block + page) & ~page;
+    madvise((void *)start, ((uintptr_t)block + byte_count - start) & ~page, MADV_HUGEPAGE);
+    free(block);
     break;
   }
 }
 
-void roost_keep_memory(size_t byte_count) {
-  /* Everything comes from the heap: what has a mapping of its own is cleared anew each time, and a start reads the log in pieces of
-     64 MiB. */
+void roost_retain_freed_memory(size_t byte_count) {
+  // Serve all allocations from the heap. The kernel zeroes every new mapping, which is costly at
+  // startup, when the log is read in 64 MiB chunks.
   mallopt(M_MMAP_MAX, 0);
   mallopt(M_TRIM_THRESHOLD, -1);
   mallopt(M_TOP_PAD, 1 << 20);
   mallopt(M_ARENA_MAX, 1);
-  /* Small pieces are merged as they are freed, not all of them at once by some later, large allocation. */
+  // Disable fastbins so that small chunks are coalesced when freed instead of stalling a later
+  // large allocation.
   mallopt(M_MXFAST, 0);
-  /* Threads and files need addresses too. */
+  // Leave address space for thread stacks and file mappings.
   struct rlimit limit;
   const int has_limit = getrlimit(RLIMIT_AS, &limit) == 0 && limit.rlim_cur != RLIM_INFINITY;
-  large_byte_count = has_limit && limit.rlim_cur / 4 < byte_count ? limit.rlim_cur / 4 : byte_count;
+  huge_page_byte_count = has_limit && limit.rlim_cur / 4 < byte_count ? limit.rlim_cur / 4 : byte_count;
   grow_heap();
 }
 
-void roost_return_memory(void) {
+void roost_release_free_memory(void) {
   malloc_trim(0);
   grow_heap();
 }
 
-/* File systems free the blocks of a file in one step, and writes that are synced meanwhile wait for it: seen to take 180 ms for a
-   snapshot of 256 MiB where freed blocks are discarded. */
+// File systems free all of a file's blocks in one operation, which stalls concurrent fsyncs. This
+// was measured at 180 ms for a 256 MiB snapshot with discard enabled.
 void roost_free_file(int file) {
   struct stat status;
   if (fstat(file, &status) != 0 || status.st_nlink > 0) return;
-  /* Only who has a file alone gets this lease, and without a name nobody new can open it. */
+  // A write lease is granted only if the file isn't open elsewhere. The file is unlinked, so it
+  // can't be opened by name afterward.
   if (fcntl(file, F_SETLEASE, F_WRLCK) != 0) return;
   fcntl(file, F_SETLEASE, F_UNLCK);
   const off_t step = 1 << 20;
-  for (off_t rest = status.st_size - step; rest > 0; rest -= step) {
-    if (ftruncate(file, rest) != 0) return;
+  for (off_t size = status.st_size - step; size > 0; size -= step) {
+    if (ftruncate(file, size) != 0) return;
   }
 }
 
-int roost_open_nameless(int file) {
+int roost_reopen_unlinked(int file) {
   struct stat status;
   char path[32];
   if (fstat(file, &status) != 0 || status.st_nlink > 0) return -1;
@@ -108,7 +111,7 @@ int roost_open_nameless(int file) {
 
 int roost_adopt_orphans(void) { return prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); }
 
-/* The link stays right also when another file has replaced the program. */
+// This link remains valid even if the executable is replaced on disk.
 int roost_program_path(char *path, uint32_t byte_count) {
   int length = snprintf(path, byte_count, "/proc/%d/exe", getpid());
   return length < (int)byte_count ? 0 : -1;
@@ -123,13 +126,13 @@ int roost_raise_descriptor_limit(void) {
 
 int roost_event_create(void) { return eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC); }
 
-/* A full counter (EAGAIN) is readable just as well. */
+// Ignore EAGAIN, because a saturated counter is already readable.
 void roost_event_raise(int event) {
-  uint64_t one = 1;
-  (void)!write(event, &one, sizeof one);
+  uint64_t value = 1;
+  (void)!write(event, &value, sizeof value);
 }
 
-/* A counter of zero (EAGAIN) is clear already. */
+// Ignore EAGAIN, which means the counter is already zero.
 void roost_event_clear(int event) {
   uint64_t count;
   (void)!read(event, &count, sizeof count);
@@ -141,7 +144,7 @@ int roost_poller_watch(int poller, int operation, int descriptor, uint32_t flags
   struct epoll_event event = {.events = 0, .data = {.u64 = token}};
   if (flags & ROOST_CAN_READ) event.events |= EPOLLIN | EPOLLRDHUP;
   if (flags & ROOST_CAN_WRITE) event.events |= EPOLLOUT;
-  if (flags & ROOST_CHANGES) event.events |= EPOLLET;
+  if (flags & ROOST_EDGE_TRIGGERED) event.events |= EPOLLET;
   return epoll_ctl(poller, operation == ROOST_WATCH_ADD ? EPOLL_CTL_ADD : EPOLL_CTL_MOD, descriptor,
                    &event);
 }
@@ -149,11 +152,11 @@ int roost_poller_watch(int poller, int operation, int descriptor, uint32_t flags
 int roost_poller_wait(int poller, struct roost_ready *ready, int limit, int milliseconds) {
   struct epoll_event events[256];
   int count = epoll_wait(poller, events, limit < 256 ? limit : 256, milliseconds);
-  for (int place = 0; place < count; place++) {
-    uint32_t seen = events[place].events;
-    ready[place].token = events[place].data.u64;
-    ready[place].flags = (seen & EPOLLIN ? ROOST_CAN_READ : 0) | (seen & EPOLLOUT ? ROOST_CAN_WRITE : 0) |
-                         (seen & (EPOLLERR | EPOLLHUP | EPOLLRDHUP) ? ROOST_IS_BROKEN : 0);
+  for (int index = 0; index < count; index++) {
+    uint32_t mask = events[index].events;
+    ready[index].token = events[index].data.u64;
+    ready[index].flags = (mask & EPOLLIN ? ROOST_CAN_READ : 0) | (mask & EPOLLOUT ? ROOST_CAN_WRITE : 0) |
+                         (mask & (EPOLLERR | EPOLLHUP | EPOLLRDHUP) ? ROOST_IS_BROKEN : 0);
   }
   return count;
 }
@@ -164,10 +167,10 @@ int roost_unacknowledged_bytes(int descriptor) {
 }
 
 int roost_wait_readable(int descriptor, uint64_t nanoseconds) {
-  struct pollfd place = {.fd = descriptor, .events = POLLIN};
+  struct pollfd poll_fd = {.fd = descriptor, .events = POLLIN};
   struct timespec time = {.tv_sec = (time_t)(nanoseconds / 1000000000),
                           .tv_nsec = (long)(nanoseconds % 1000000000)};
-  return ppoll(&place, 1, &time, NULL);
+  return ppoll(&poll_fd, 1, &time, NULL);
 }
 
 int roost_reserve_file(int descriptor, uint64_t byte_count) {
@@ -184,8 +187,8 @@ void roost_prefetch_file(int descriptor) {
 }
 
 long roost_read_cached(int descriptor, void *buffer, size_t size, uint64_t offset) {
-  struct iovec place = {buffer, size};
-  long count = preadv2(descriptor, &place, 1, (off_t)offset, RWF_NOWAIT);
+  struct iovec iov = {buffer, size};
+  long count = preadv2(descriptor, &iov, 1, (off_t)offset, RWF_NOWAIT);
   if (count >= 0 || errno == EAGAIN) return count;
   return pread(descriptor, buffer, size, (off_t)offset);
 }
@@ -193,15 +196,15 @@ long roost_read_cached(int descriptor, void *buffer, size_t size, uint64_t offse
 void roost_drop_cache(int descriptor) { posix_fadvise(descriptor, 0, 0, POSIX_FADV_DONTNEED); }
 
 int roost_file_identity(int descriptor, uint64_t *inode, uint64_t *birth) {
-  struct statx full;
-  if (statx(descriptor, "", AT_EMPTY_PATH, STATX_INO | STATX_BTIME, &full) == 0) {
-    *inode = full.stx_ino;
-    *birth = full.stx_mask & STATX_BTIME
-                 ? (uint64_t)full.stx_btime.tv_sec * 1000000000 + full.stx_btime.tv_nsec
+  struct statx extended_status;
+  if (statx(descriptor, "", AT_EMPTY_PATH, STATX_INO | STATX_BTIME, &extended_status) == 0) {
+    *inode = extended_status.stx_ino;
+    *birth = extended_status.stx_mask & STATX_BTIME
+                 ? (uint64_t)extended_status.stx_btime.tv_sec * 1000000000 + extended_status.stx_btime.tv_nsec
                  : 0;
     return 0;
   }
-  /* Older kernels, and filters that do not know the call. */
+  // Fall back to fstat on older kernels and under seccomp filters that block statx.
   struct stat status;
   if (fstat(descriptor, &status) != 0) return -1;
   *inode = status.st_ino;

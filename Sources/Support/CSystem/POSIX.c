@@ -1,4 +1,4 @@
-// What Linux and macOS do alike, and Swift sees with other types on each.
+// Wrappers for POSIX APIs that Swift imports with different types on Linux and macOS.
 
 #ifndef _GNU_SOURCE
 #define _GNU_SOURCE
@@ -27,37 +27,38 @@ uint64_t roost_descriptor_limit(void) {
   return getrlimit(RLIMIT_NOFILE, &limit) == 0 ? limit.rlim_cur : 1024;
 }
 
-/* What this process ignores or handles, the child must not; and the threads of the concurrency runtime block most signals. */
-static void leave_signals_alone(posix_spawnattr_t *attributes) {
-  static const int numbers[] = {SIGINT, SIGTERM, SIGHUP, SIGPIPE, SIGTTOU};
+// The child must not inherit this process's signal dispositions or mask. Swift concurrency threads
+// block most signals.
+static void reset_signals(posix_spawnattr_t *attributes) {
+  static const int signals[] = {SIGINT, SIGTERM, SIGHUP, SIGPIPE, SIGTTOU};
   sigset_t defaults, blocked;
   sigemptyset(&defaults);
   sigemptyset(&blocked);
-  for (size_t place = 0; place < sizeof numbers / sizeof *numbers; place++) {
-    sigaddset(&defaults, numbers[place]);
+  for (size_t index = 0; index < sizeof signals / sizeof *signals; index++) {
+    sigaddset(&defaults, signals[index]);
   }
   posix_spawnattr_setsigdefault(attributes, &defaults);
   posix_spawnattr_setsigmask(attributes, &blocked);
 }
 
-int roost_spawn(char *const *words, int own_group, int passed, int place, int *process) {
+int roost_spawn(char *const *argv, int new_group, int parent_fd, int child_fd, int *process) {
   posix_spawnattr_t attributes;
   posix_spawn_file_actions_t actions;
   posix_spawnattr_init(&attributes);
   posix_spawn_file_actions_init(&actions);
-  leave_signals_alone(&attributes);
-  int group = own_group ? POSIX_SPAWN_SETPGROUP : 0;
+  reset_signals(&attributes);
+  int group = new_group ? POSIX_SPAWN_SETPGROUP : 0;
   posix_spawnattr_setflags(&attributes, (short)(group | POSIX_SPAWN_SETSIGDEF | POSIX_SPAWN_SETSIGMASK));
-  if (passed >= 0) posix_spawn_file_actions_adddup2(&actions, passed, place);
+  if (parent_fd >= 0) posix_spawn_file_actions_adddup2(&actions, parent_fd, child_fd);
   pid_t id = 0;
-  int code = posix_spawnp(&id, words[0], &actions, &attributes, words, environ);
+  int code = posix_spawnp(&id, argv[0], &actions, &attributes, argv, environ);
   posix_spawn_file_actions_destroy(&actions);
   posix_spawnattr_destroy(&attributes);
   *process = id;
   return code;
 }
 
-/* The page cache is left out by a flag on Linux, and by a call on macOS. */
+// Direct I/O uses O_DIRECT on Linux and F_NOCACHE on macOS.
 int roost_open_file(int directory, const char *name, uint32_t flags) {
   int mode = flags & ROOST_FILE_WRITE ? flags & ROOST_FILE_READ ? O_RDWR : O_WRONLY : O_RDONLY;
   if (flags & ROOST_FILE_CREATE) mode |= O_CREAT;

@@ -1,7 +1,7 @@
-// RoostLibc: the system's C library under one name.
+// RoostLibc: re-exports the platform's C library.
 //
-// Owns the choice between Glibc and Darwin, which no other file makes an import for. It leaves to `Platform` what is
-// done with the library, and where the two differ.
+// This is the only file that imports Glibc or Darwin directly. `Platform` wraps the library and
+// handles the differences between the two.
 
 #if canImport(Darwin)
 @_exported public import Darwin

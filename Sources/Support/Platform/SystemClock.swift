@@ -9,24 +9,24 @@ package enum SystemClock {
   private static var steadyClock: clockid_t { CLOCK_BOOTTIME }
   #endif
 
-  /// Nanoseconds on a clock that never goes back and goes on while the machine is suspended.
+  /// Returns the monotonic time in nanoseconds, including time that the system spent suspended.
   ///
-  /// A clock that stood still in a suspend would let a node or a lock holder believe that its time has
-  /// not run out.
+  /// If the clock paused during a suspend, a node or lock holder could treat an expired lease as
+  /// valid.
   package static func monotonicNanoseconds() -> UInt64 {
     var time = timespec()
-    // SAFETY: the call fills the struct that it is given.
+    // SAFETY: `clock_gettime` writes only to `time`.
     let result = unsafe clock_gettime(steadyClock, &time)
-    precondition(result == 0, "the system has a clock that goes on in a suspend")
+    precondition(result == 0, "failed to read the monotonic clock")
     return UInt64(time.tv_sec) * 1_000_000_000 + UInt64(time.tv_nsec)
   }
 
-  /// Seconds and milliseconds of the wall clock: for logs, and for clients that name a time of day.
+  /// Returns the current Unix time, for logging and for requests that specify an absolute time.
   package static func wallClock() -> (seconds: Int, milliseconds: Int) {
     var time = timespec()
-    // SAFETY: the call fills the struct that it is given.
+    // SAFETY: `clock_gettime` writes only to `time`.
     let result = unsafe clock_gettime(CLOCK_REALTIME, &time)
-    precondition(result == 0, "the system has CLOCK_REALTIME")
+    precondition(result == 0, "failed to read CLOCK_REALTIME")
     return (time.tv_sec, time.tv_nsec / 1_000_000)
   }
 }

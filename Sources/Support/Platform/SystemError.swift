@@ -1,11 +1,11 @@
 import RoostLibc
 
-/// A system call that failed: which one, on what, and why.
+/// An error from a system call or system library.
 package struct SystemError: Error, Equatable, Sendable {
-  /// What was tried, as a reader would say it: `bind 127.0.0.1:7401`.
+  /// A description of the failed operation, such as `bind 127.0.0.1:7401`.
   package let operation: String
   package let errno: Int32
-  /// What a library says of the failure, where the system has no words for it.
+  /// A message that replaces the `strerror` text, used for TLS errors.
   private var message: String?
 
   package init(_ operation: String, errno: Int32) {
@@ -13,34 +13,33 @@ package struct SystemError: Error, Equatable, Sendable {
     self.errno = errno
   }
 
-  /// A failure that a library explains.
-  init(_ operation: String, because message: String, errno: Int32 = EPROTO) {
+  /// Creates an error with a custom message.
+  init(_ operation: String, message: String, errno: Int32 = EPROTO) {
     self.init(operation, errno: errno)
     self.message = message
   }
 
-  /// The error of the call that just returned -1.
+  /// Creates an error from the current value of `errno`.
   package init(_ operation: String) {
     self.init(operation, errno: RoostLibc.errno)
   }
 
-  /// Why it failed, for example "Connection refused".
+  /// The cause of the failure, such as "Connection refused".
   package var reason: String {
     if let message { return message }
-    // SAFETY: strerror answers a terminated string, which is copied at once.
+    // SAFETY: `strerror` returns a null-terminated string, which is copied immediately.
     return unsafe strerror(errno).map { unsafe String(cString: $0) } ?? "errno \(errno)"
   }
 
-  /// Whether a library explains it.
-  var isExplained: Bool { message != nil }
-  /// The other side does not speak TLS, and was asked to.
-  package var isWithoutTLS: Bool { errno == EPROTONOSUPPORT && isExplained }
+  var hasCustomMessage: Bool { message != nil }
+  /// Whether a handshake failed because the peer doesn't use TLS.
+  package var isPlaintextPeer: Bool { errno == EPROTONOSUPPORT && hasCustomMessage }
   package var isNotConnectedYet: Bool { errno == ENOTCONN || errno == EAGAIN }
   package var isConnectionRefused: Bool { errno == ECONNREFUSED }
   package var isAddressInUse: Bool { errno == EADDRINUSE }
-  /// There is no such file.
+  /// Whether the file doesn't exist.
   package var isAbsent: Bool { errno == ENOENT || errno == ENOTDIR }
-  /// Nobody reads what is written any more.
+  /// Whether the reading end of the pipe or socket was closed.
   package var isBrokenPipe: Bool { errno == EPIPE }
 }
 
@@ -48,8 +47,8 @@ extension SystemError: CustomStringConvertible {
   package var description: String { "\(operation): \(reason)" }
 }
 
-/// Runs a system call again for as long as a signal interrupts it.
-package func retryingInterrupted<Result: SignedInteger>(_ call: () -> Result) -> Result {
+/// Performs a system call, retrying while it fails with `EINTR`.
+package func retryOnInterrupt<Result: SignedInteger>(_ call: () -> Result) -> Result {
   while true {
     let result = call()
     if result != -1 || errno != EINTR { return result }

@@ -5,7 +5,7 @@ package enum SystemRandom {
   /// Returns 64 cryptographically secure random bits.
   package static func next() -> UInt64 {
     var bits: UInt64 = 0
-    // SAFETY: the call fills the eight bytes that it is given.
+    // SAFETY: the call writes at most `buffer.count` bytes.
     let count = unsafe withUnsafeMutableBytes(of: &bits) { buffer in
       unsafe roost_random(buffer.baseAddress, buffer.count)
     }

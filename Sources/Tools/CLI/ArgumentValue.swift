@@ -13,8 +13,8 @@ package struct ArgumentValue {
 
   /// Returns an error that names the value and the expected form.
   package func invalid(expected: String) -> UsageError {
-    let shown = Escaping.field(Array(text.utf8))
-    return UsageError("invalid value '\(shown)' for \(label): expected \(expected)")
+    let escaped = Escaping.field(Array(text.utf8))
+    return UsageError("invalid value '\(escaped)' for \(label): expected \(expected)")
   }
 
   package func choice(of choices: [String]) throws(UsageError) -> String {

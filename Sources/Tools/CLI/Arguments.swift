@@ -34,7 +34,7 @@ package struct Arguments {
   private var occurrences: [Occurrence] = []
   private var namesRead: Set<String> = []
   private var syntaxErrors: [String] = []
-  private var words: [[UInt8]] = []
+  private var positionals: [[UInt8]] = []
   /// The arguments after `--`.
   private var tail: [[UInt8]]?
   /// The option at the end of the command line, if its value is missing.
@@ -44,20 +44,22 @@ package struct Arguments {
   package init(bytes arguments: [[UInt8]], options: [Option], hint: String? = nil) {
     table = options
     self.hint = hint
-    var rest = arguments[...]
-    while let word = rest.popFirst() {
-      if word.elementsEqual("--".utf8) {
-        tail = Array(rest)
+    var remaining = arguments[...]
+    while let argument = remaining.popFirst() {
+      if argument.elementsEqual("--".utf8) {
+        tail = Array(remaining)
         return
       }
-      if word.starts(with: "--".utf8) {
-        let name = word.dropFirst(2).prefix { $0 != UInt8(ascii: "=") }
-        let value = name.endIndex < word.count ? Array(word[(name.endIndex + 1)...]) : nil
-        add(Escaping.field(Array(name)), value: value) { rest.popFirst() }
-      } else if word.count > 1, word[0] == UInt8(ascii: "-"), !(48...57).contains(word[1]) {
-        addShortOptions(word) { rest.popFirst() }
+      if argument.starts(with: "--".utf8) {
+        let name = argument.dropFirst(2).prefix { $0 != UInt8(ascii: "=") }
+        let value = name.endIndex < argument.count ? Array(argument[(name.endIndex + 1)...]) : nil
+        add(Escaping.field(Array(name)), value: value) { remaining.popFirst() }
+      } else if argument.count > 1, argument[0] == UInt8(ascii: "-"),
+        !(48...57).contains(argument[1])
+      {
+        addShortOptions(argument) { remaining.popFirst() }
       } else {
-        words.append(word)
+        positionals.append(argument)
       }
     }
   }
@@ -84,7 +86,7 @@ package struct Arguments {
     return String(text)
   }
 
-  private mutating func add(_ name: String, value: [UInt8]?, nextWord: () -> [UInt8]?) {
+  private mutating func add(_ name: String, value: [UInt8]?, nextArgument: () -> [UInt8]?) {
     let option = table.first { $0.name == name || $0.aliases.contains { $0.name == name } }
     var occurrence = Occurrence(name: option?.name ?? name, value: value, file: file)
     guard let option else {
@@ -96,26 +98,26 @@ package struct Arguments {
       return syntaxErrors.append("\(occurrence.label) does not take a value")
     }
     if option.requiresValue, value == nil {
-      guard let word = nextWord() else {
+      guard let argument = nextArgument() else {
         incompleteOption = option
         return syntaxErrors.append("missing value for \(occurrence.label)")
       }
-      occurrence.value = word
+      occurrence.value = argument
     }
     occurrences.append(occurrence)
   }
 
   /// Parses `-r`, `-n 5`, `-n5`, or `-ry`.
-  private mutating func addShortOptions(_ word: [UInt8], nextWord: () -> [UInt8]?) {
-    var letters = word.dropFirst()
+  private mutating func addShortOptions(_ argument: [UInt8], nextArgument: () -> [UInt8]?) {
+    var letters = argument.dropFirst()
     while let letter = letters.popFirst() {
       guard let option = table.first(where: { $0.short == Unicode.Scalar(letter) }) else {
         return syntaxErrors.append(
-          "unknown option \(Escaping.field(word)); put -- before arguments that start with -"
+          "unknown option \(Escaping.field(argument)); put -- before arguments that start with -"
         )
       }
       let value = option.requiresValue && !letters.isEmpty ? Array(letters) : nil
-      add(option.name, value: value, nextWord: nextWord)
+      add(option.name, value: value, nextArgument: nextArgument)
       if option.requiresValue { return }
     }
   }
@@ -147,9 +149,9 @@ package struct Arguments {
 
   /// Throws if any positional argument wasn't read.
   package func rejectExtraArguments() throws(UsageError) {
-    guard let word = words.first ?? tail?.first else { return }
+    guard let argument = positionals.first ?? tail?.first else { return }
     throw UsageError(
-      "unexpected argument '\(Escaping.field(word))'; quote values that contain spaces",
+      "unexpected argument '\(Escaping.field(argument))'; quote values that contain spaces",
       hint: hint
     )
   }
@@ -157,18 +159,20 @@ package struct Arguments {
   // MARK: Positional arguments
 
   /// Whether any positional arguments remain.
-  package var hasWord: Bool { !words.isEmpty || tail?.isEmpty == false }
+  package var hasPositional: Bool { !positionals.isEmpty || tail?.isEmpty == false }
 
   package mutating func nextIfAny() -> [UInt8]? {
-    if !words.isEmpty { return words.removeFirst() }
+    if !positionals.isEmpty { return positionals.removeFirst() }
     guard tail?.isEmpty == false else { return nil }
     return tail?.removeFirst()
   }
 
   /// Removes and returns the next positional argument, which errors refer to as `name`.
   package mutating func nextBytes(_ name: String) throws(UsageError) -> [UInt8] {
-    guard let word = nextIfAny() else { throw UsageError("missing argument: \(name)", hint: hint) }
-    return word
+    guard let argument = nextIfAny() else {
+      throw UsageError("missing argument: \(name)", hint: hint)
+    }
+    return argument
   }
 
   package mutating func next(_ name: String) throws(UsageError) -> String {
@@ -186,7 +190,7 @@ package struct Arguments {
   /// Removes and returns all remaining positional arguments.
   package mutating func takeRemaining() -> [String] {
     var remaining: [String] = []
-    while let word = nextIfAny() { remaining.append(String(decoding: word, as: UTF8.self)) }
+    while let argument = nextIfAny() { remaining.append(String(decoding: argument, as: UTF8.self)) }
     return remaining
   }
 
@@ -206,7 +210,7 @@ package struct Arguments {
   package func has(_ name: String) -> Bool { occurrences.contains { $0.name == name } }
 
   /// Returns the named options as arguments for another process.
-  package func given(_ names: [String]) -> [[UInt8]] {
+  package func forwardedOptions(_ names: [String]) -> [[UInt8]] {
     occurrences.filter { names.contains($0.name) }.map { occurrence in
       let value = occurrence.value.map { [UInt8(ascii: "=")] + $0 } ?? []
       return Array("--\(occurrence.alias?.name ?? occurrence.name)".utf8) + value

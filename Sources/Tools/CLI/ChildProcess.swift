@@ -3,68 +3,75 @@ import RoostCSystem
 import RoostLibc
 import Synchronization
 
-/// A program that this process has started, and waits for.
+/// A spawned child process, which is reaped on a background thread.
 package final class ChildProcess: Sendable {
-  /// The descriptor under which a child finds what it was passed.
+  /// The descriptor number at which the child inherits the passed file descriptor.
   package static let passedDescriptor: Int32 = 3
 
   private let id: Int32
   private let hasItsOwnGroup: Bool
   private let awaitsOrphans: Bool
-  /// Whether the program has ended, and others that it has started have not.
+  /// Whether the child has exited but some of its descendants are still running.
   private let hasOrphans = Atomic<Bool>(false)
-  private let ended: Signal
-  /// The wait status, and in the highest bit whether there is one.
+  private let exitEvent: Signal
+  /// The wait status, with the high bit set once the child has exited.
   private let status = Atomic<UInt64>(0)
 
-  /// Starts a program, which is looked for on the PATH.
+  /// Spawns an executable, searching for it in `PATH`.
   ///
   /// - Parameters:
-  ///   - words: Its name and its arguments.
-  ///   - inOwnGroup: Whether it begins a process group of its own, so that it can be signalled with all its children.
-  ///   - passed: A descriptor that it finds as ``passedDescriptor``.
-  ///   - awaitsOrphans: Whether it has ended only when all have that it has started, wherever they went. This process
-  ///     must have no other children then.
-  /// - Throws: What the system says when there is no such program, or no room for it.
+  ///   - command: The executable name, followed by its arguments.
+  ///   - inOwnGroup: Whether to create a process group, so that the child and its descendants can
+  ///     be signaled together.
+  ///   - inheritedDescriptor: A descriptor that the child inherits as ``passedDescriptor``.
+  ///   - awaitsOrphans: Whether to also wait for all descendants, including those that left the
+  ///     process group. If `true`, this process must have no other children.
+  /// - Throws: `SystemError` if the executable isn't found or the system is out of resources.
   package init(
-    _ words: [[UInt8]],
+    _ command: [[UInt8]],
     inOwnGroup: Bool,
-    passing passed: Int32? = nil,
+    passing inheritedDescriptor: Int32? = nil,
     awaitingOrphans awaitsOrphans: Bool = false
   ) throws(SystemError) {
-    precondition(!words.isEmpty, "a program has a name")
-    ended = try Signal()
+    precondition(!command.isEmpty, "command must not be empty")
+    exitEvent = try Signal()
     hasItsOwnGroup = inOwnGroup
     self.awaitsOrphans = awaitsOrphans
     if awaitsOrphans, roost_adopt_orphans() != 0 { throw SystemError("adopt orphans") }
-    id = try Self.spawn(words, inOwnGroup: inOwnGroup, passing: passed)
+    id = try Self.spawn(command, inOwnGroup: inOwnGroup, passing: inheritedDescriptor)
     try Thread.start(named: "roost-child") { self.reap() }
   }
 
-  /// Starts a program whose arguments are text.
-  package convenience init(_ words: [String], inOwnGroup: Bool) throws(SystemError) {
-    try self.init(words.map { Array($0.utf8) }, inOwnGroup: inOwnGroup)
+  /// Spawns an executable with string arguments.
+  package convenience init(_ command: [String], inOwnGroup: Bool) throws(SystemError) {
+    try self.init(command.map { Array($0.utf8) }, inOwnGroup: inOwnGroup)
   }
 
   private static func spawn(
-    _ words: [[UInt8]],
+    _ command: [[UInt8]],
     inOwnGroup: Bool,
-    passing passed: Int32?
+    passing inheritedDescriptor: Int32?
   ) throws(SystemError) -> Int32 {
     var id: Int32 = 0
-    // SAFETY: the strings live until the call has returned, and are freed once.
-    var arguments = unsafe words.map { word in
-      unsafe (word + [0]).withUnsafeBytes { bytes in
+    // SAFETY: The duplicated strings outlive the spawn call and are freed exactly once.
+    var arguments = unsafe command.map { argument in
+      unsafe (argument + [0]).withUnsafeBytes { bytes in
         unsafe bytes.assumingMemoryBound(to: CChar.self).baseAddress.flatMap { unsafe strdup($0) }
       }
     }
     unsafe arguments.append(nil)
-    defer { for place in words.indices { unsafe free(arguments[place]) } }
-    guard unsafe arguments[0] != nil else { throw SystemError("start a program") }
+    defer { for index in command.indices { unsafe free(arguments[index]) } }
+    guard unsafe arguments[0] != nil else { throw SystemError("spawn process") }
     let group: Int32 = inOwnGroup ? 1 : 0
-    let code = unsafe roost_spawn(&arguments, group, passed ?? -1, passedDescriptor, &id)
+    let code = unsafe roost_spawn(
+      &arguments,
+      group,
+      inheritedDescriptor ?? -1,
+      passedDescriptor,
+      &id
+    )
     guard code == 0 else {
-      throw SystemError("start \(String(decoding: words[0], as: UTF8.self))", errno: code)
+      throw SystemError("start \(String(decoding: command[0], as: UTF8.self))", errno: code)
     }
     return id
   }
@@ -72,16 +79,17 @@ package final class ChildProcess: Sendable {
   private func reap() {
     var status: Int32 = 0
     while true {
-      // SAFETY: the call fills one Int32.
+      // SAFETY: `waitpid` writes a single `Int32` to `status`.
       let result = unsafe waitpid(id, &status, WUNTRACED)
       if result < 0, errno == EINTR { continue }
       guard result == id, status & 0xFF == 0x7F else { break }
-      // A terminal's Ctrl-Z would leave it in front and asleep, and nobody could wake it.
+      // After Ctrl-Z, the stopped child would still own the terminal, leaving the user no way to
+      // resume it.
       if status >> 8 == SIGTSTP { signal(SIGCONT) }
     }
     if awaitsOrphans { waitForOrphans() }
     self.status.store(1 << 63 | UInt64(UInt32(bitPattern: status)), ordering: .releasing)
-    ended.raise()
+    exitEvent.raise()
   }
 
   private func waitForOrphans() {
@@ -89,30 +97,30 @@ package final class ChildProcess: Sendable {
     defer { hasOrphans.store(false, ordering: .relaxed) }
     var status: Int32 = 0
     while true {
-      // SAFETY: the call fills one Int32.
+      // SAFETY: `waitpid` writes a single `Int32` to `status`.
       let result = unsafe waitpid(-1, &status, 0)
       if result < 0, errno != EINTR { break }
     }
-    awaitStrangers()
+    waitForProcessGroup()
   }
 
   #if canImport(Darwin)
-  /// macOS gives orphans to its first process, so this asks from time to time whether the program's group is empty.
-  private func awaitStrangers() {
+  /// Polls until the process group is empty, because macOS reparents orphans to PID 1.
+  private func waitForProcessGroup() {
     while hasItsOwnGroup, RoostLibc.kill(-id, 0) == 0 { usleep(50_000) }
   }
   #else
-  /// Linux gives orphans to this process, which has waited for them.
-  private func awaitStrangers() {}
+  /// Does nothing, because Linux reparents orphans to this process, which has already reaped them.
+  private func waitForProcessGroup() {}
   #endif
 
-  /// Whether the program itself has ended, and something that it has started has not.
-  package var hasLeftOrphans: Bool { hasOrphans.load(ordering: .relaxed) }
+  /// Whether the child has exited but some of its descendants are still running.
+  package var hasRunningOrphans: Bool { hasOrphans.load(ordering: .relaxed) }
 
-  /// Readable once the child has ended.
-  package var descriptor: Int32 { ended.descriptor }
+  /// A descriptor that becomes readable when the child exits.
+  package var descriptor: Int32 { exitEvent.descriptor }
 
-  /// Its exit code, or 128 and the number of the signal that ended it; nil while it runs.
+  /// The exit code, 128 plus the number of the terminating signal, or `nil` if still running.
   package var exitCode: Int32? {
     let status = status.load(ordering: .acquiring)
     guard status >> 63 == 1 else { return nil }
@@ -120,39 +128,39 @@ package final class ChildProcess: Sendable {
     return signal == 0 ? Int32(status >> 8 & 0xFF) : 128 + signal
   }
 
-  /// Waits until it has ended, on a thread of its own, and answers its exit code.
+  /// Waits on a dedicated thread for the child to exit and returns its exit code.
   package func waitForExit() async -> Int32 {
     await withCheckedContinuation { continuation in
       do throws(SystemError) {
         try Thread.start(named: "roost-wait") {
-          while self.exitCode == nil { self.ended.wait() }
+          while self.exitCode == nil { self.exitEvent.wait() }
           continuation.resume(returning: self.exitCode ?? 0)
         }
       } catch {
-        preconditionFailure("a process can start one thread more: \(error)")
+        preconditionFailure("failed to start the child wait thread: \(error)")
       }
     }
   }
 
-  /// Sends a signal to the child, and to its group if it has one of its own.
-  package func signal(_ number: Int32) {
-    RoostLibc.kill(hasItsOwnGroup ? -id : id, number)
+  /// Sends a signal to the child, or to its entire process group if it has its own.
+  package func signal(_ signalNumber: Int32) {
+    RoostLibc.kill(hasItsOwnGroup ? -id : id, signalNumber)
   }
 
-  /// Asks it to end.
+  /// Sends SIGTERM, followed by SIGCONT in case the child is stopped.
   package func terminate() {
     signal(SIGTERM)
     signal(SIGCONT)
   }
 
-  /// Ends it at once, and with it what it has left behind.
+  /// Sends SIGKILL to the child and any adopted orphans.
   package func kill() {
     signal(SIGKILL)
     guard awaitsOrphans else { return }
     for child in Self.children() { RoostLibc.kill(child, SIGKILL) }
   }
 
-  /// This process's children, as far as the system tells.
+  /// Returns the PIDs of this process's children, or an empty array if `/proc` is unavailable.
   private static func children() -> [Int32] {
     guard let tasks = try? Directory(at: "/proc/self/task").names() else { return [] }
     return tasks.flatMap { task in
@@ -164,7 +172,9 @@ package final class ChildProcess: Sendable {
     }
   }
 
-  /// Gives it the terminal, if this process has one and stands in front; answers whether it did.
+  /// Makes the child the terminal's foreground process group and returns whether that succeeded.
+  ///
+  /// Does nothing unless this process is in the foreground.
   package func moveToForeground() -> Bool {
     guard hasItsOwnGroup, isatty(STDIN_FILENO) == 1, tcgetpgrp(STDIN_FILENO) == getpgrp() else {
       return false
@@ -173,6 +183,6 @@ package final class ChildProcess: Sendable {
     return tcsetpgrp(STDIN_FILENO, id) == 0
   }
 
-  /// Takes the terminal back.
+  /// Moves this process's group back to the foreground.
   package func reclaimTerminal() { tcsetpgrp(STDIN_FILENO, getpgrp()) }
 }

@@ -1,40 +1,40 @@
 import RoostPlatform
 import RoostLibc
 
-/// The terminal that standard input is, so that a program can see each key as it is pressed.
+/// Switches the terminal on standard input in and out of raw mode for line editing.
 package struct LineTerminal: Sendable {
   private let settings: termios
 
-  /// Remembers how the terminal is set; nil if standard input is none.
+  /// Saves the current terminal settings, or returns `nil` if standard input isn't a terminal.
   package init?() {
     var settings = termios()
-    // SAFETY: the call fills one struct.
+    // SAFETY: `tcgetattr` writes only to the local `termios`.
     guard unsafe tcgetattr(STDIN_FILENO, &settings) == 0 else { return nil }
     self.settings = settings
   }
 
-  /// Lets keys come one by one, and shows none of them.
+  /// Disables line buffering and echo, leaving output processing enabled.
   package func enableRawMode() {
     var raw = settings
-    // SAFETY: both calls read or change one struct.
+    // SAFETY: Both calls access only the local `termios`.
     unsafe cfmakeraw(&raw)
     raw.c_oflag |= tcflag_t(OPOST)
     _ = unsafe tcsetattr(STDIN_FILENO, TCSADRAIN, &raw)
   }
 
-  /// Sets the terminal as it was.
+  /// Restores the saved terminal settings.
   package func restore() {
     var settings = settings
-    // SAFETY: the call reads one struct.
+    // SAFETY: `tcsetattr` only reads the local `termios`.
     _ = unsafe tcsetattr(STDIN_FILENO, TCSADRAIN, &settings)
   }
 
-  /// Waits for keys, and answers their bytes; empty at the end of the input.
+  /// Blocks until input is available and returns it, or returns an empty array at EOF.
   package func readKeys() -> [UInt8] {
     var bytes = [UInt8](repeating: 0, count: 256)
-    // SAFETY: the call fills at most the buffer.
-    let count = unsafe bytes.withUnsafeMutableBytes { space in
-      retryingInterrupted { unsafe read(STDIN_FILENO, space.baseAddress, space.count) }
+    // SAFETY: `read` writes at most `buffer.count` bytes.
+    let count = unsafe bytes.withUnsafeMutableBytes { buffer in
+      retryOnInterrupt { unsafe read(STDIN_FILENO, buffer.baseAddress, buffer.count) }
     }
     return Array(bytes.prefix(max(0, count)))
   }

@@ -2,16 +2,16 @@ import RoostPlatform
 import RoostCSystem
 import RoostLibc
 
-/// The program that started this one and wants to know how it is: systemd, or what speaks like it.
+/// Sends status notifications to systemd or a compatible service manager.
 package enum ServiceManager {
-  /// Sends lines such as `READY=1` to the socket that `NOTIFY_SOCKET` names; does nothing if there is none.
+  /// Sends a message such as `READY=1` to `NOTIFY_SOCKET`, if that variable is set.
   ///
-  /// What must not wait while the other program is busy may be lost.
-  package static func notify(_ text: String, mayWait: Bool = true) {
+  /// If `blocking` is `false`, the message may be dropped when the service manager is busy.
+  package static func notify(_ text: String, blocking: Bool = true) {
     guard let name = Process.environment("NOTIFY_SOCKET") else { return }
     let path = Array(name.utf8)
-    // An address without a file begins with a zero, which is written as an @.
-    guard path.count < SocketAddress.pathSpace,
+    // A leading @ stands for the NUL byte of an abstract socket address.
+    guard path.count < SocketAddress.pathCapacity,
       path.first == UInt8(ascii: "/") || path.first == UInt8(ascii: "@")
     else { return }
     let descriptor = roost_datagram_socket(AF_UNIX)
@@ -19,14 +19,14 @@ package enum ServiceManager {
     defer { close(descriptor) }
     var address = sockaddr_un()
     address.sun_family = sa_family_t(AF_UNIX)
-    // SAFETY: the path is shorter than the space for it, which is zero.
-    unsafe withUnsafeMutableBytes(of: &address.sun_path) { space in
-      for (place, byte) in path.enumerated() { unsafe space[place] = byte }
-      if path.first == UInt8(ascii: "@") { unsafe space[0] = 0 }
+    // SAFETY: The path is shorter than `sun_path`, which is zero-initialized.
+    unsafe withUnsafeMutableBytes(of: &address.sun_path) { pathBuffer in
+      for (index, byte) in path.enumerated() { unsafe pathBuffer[index] = byte }
+      if path.first == UInt8(ascii: "@") { unsafe pathBuffer[0] = 0 }
     }
     let length = socklen_t(2 + path.count)
     let bytes = Array(text.utf8)
-    // SAFETY: a sockaddr_un may be seen as a sockaddr; the call reads the bytes of both and keeps none.
+    // SAFETY: A `sockaddr_un` can be rebound to `sockaddr`, and `sendto` retains neither pointer.
     unsafe withUnsafePointer(to: &address) { pointer in
       unsafe pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) { address in
         unsafe bytes.withUnsafeBytes { buffer in
@@ -34,7 +34,7 @@ package enum ServiceManager {
             descriptor,
             buffer.baseAddress,
             buffer.count,
-            Int32(MSG_NOSIGNAL) | (mayWait ? 0 : Int32(MSG_DONTWAIT)),
+            Int32(MSG_NOSIGNAL) | (blocking ? 0 : Int32(MSG_DONTWAIT)),
             address,
             length
           )

@@ -3,44 +3,50 @@ import RoostCSystem
 import RoostLibc
 import Synchronization
 
-/// Signals as a program meets them.
+/// Process-wide signal handling.
 ///
-/// A mask would be simpler than a handler, but the concurrency runtime unblocks every signal of the main thread.
+/// A signal mask would be simpler than handlers, but the concurrency runtime unblocks all signals
+/// on the main thread.
 package enum Signals {
-  /// The first signal that asked for a stop, or 0.
+  /// The termination signal that was received, or 0 if there was none.
   private static let receivedSignal = Atomic<Int32>(0)
-  /// What the handler makes readable.
-  private static let event = Atomic<Int32>(-1)
-  /// What a SIGHUP makes readable.
+  /// The event descriptor that the SIGTERM and SIGINT handler signals.
+  private static let terminationEvent = Atomic<Int32>(-1)
+  /// The event descriptor that the SIGHUP handler signals.
   private static let hangUpEvent = Atomic<Int32>(-1)
 
-  /// Makes a closed pipe or peer an error instead of the end of the process.
+  /// Ignores SIGPIPE, so that writes to a closed pipe or socket fail with `EPIPE`.
   package static func ignoreBrokenPipes() { signal(SIGPIPE, SIG_IGN) }
 
-  /// Leaves the signals that end a process to others of its group.
-  package static func ignoreStops() {
-    for number in [SIGINT, SIGTERM, SIGHUP] { signal(number, SIG_IGN) }
+  /// Ignores SIGINT, SIGTERM, and SIGHUP, leaving them to other processes in the group.
+  package static func ignoreTerminationSignals() {
+    for signalNumber in [SIGINT, SIGTERM, SIGHUP] { signal(signalNumber, SIG_IGN) }
   }
 
-  /// Leaves Ctrl-C to the programs that this one starts.
+  /// Ignores SIGINT, so that Ctrl-C affects only child processes.
   package static func ignoreInterrupts() { signal(SIGINT, SIG_IGN) }
 
-  /// Keeps SIGTERM and SIGINT for ``nextStop()``; a second one ends the process at once.
+  /// Installs the SIGTERM and SIGINT handlers for ``waitForTermination()``.
+  ///
+  /// A second signal terminates the process immediately.
   package static func installHandlers() throws(SystemError) {
     let descriptor = roost_event_create()
-    guard descriptor >= 0 else { throw SystemError("make a signal") }
-    event.store(descriptor, ordering: .sequentiallyConsistent)
-    for number in [SIGTERM, SIGINT] {
-      signal(number) { number in
-        guard Signals.receivedSignal.exchange(number, ordering: .sequentiallyConsistent) == 0 else {
-          _exit(128 + number)
+    guard descriptor >= 0 else { throw SystemError("create event descriptor") }
+    terminationEvent.store(descriptor, ordering: .sequentiallyConsistent)
+    for signalNumber in [SIGTERM, SIGINT] {
+      signal(signalNumber) { signalNumber in
+        guard Signals.receivedSignal.exchange(signalNumber, ordering: .sequentiallyConsistent) == 0
+        else {
+          _exit(128 + signalNumber)
         }
-        roost_event_raise(Signals.event.load(ordering: .sequentiallyConsistent))
+        roost_event_raise(Signals.terminationEvent.load(ordering: .sequentiallyConsistent))
       }
     }
   }
 
-  /// Tells each SIGHUP from now on, which ends the process no more; to be called once.
+  /// Installs a SIGHUP handler and returns a stream that yields when the signal arrives.
+  ///
+  /// Call this only once.
   package static func hangUps() -> AsyncStream<Void> {
     let (stream, continuation) = AsyncStream.makeStream(
       of: Void.self,
@@ -48,7 +54,7 @@ package enum Signals {
     )
     do throws(SystemError) {
       let descriptor = roost_event_create()
-      guard descriptor >= 0 else { throw SystemError("make a signal") }
+      guard descriptor >= 0 else { throw SystemError("create event descriptor") }
       hangUpEvent.store(descriptor, ordering: .sequentiallyConsistent)
       try Thread.start(named: "roost-hangups") {
         while true {
@@ -58,7 +64,7 @@ package enum Signals {
         }
       }
     } catch {
-      preconditionFailure("a process can start one thread more: \(error)")
+      preconditionFailure("failed to start the signal thread: \(error)")
     }
     signal(SIGHUP) { _ in
       roost_event_raise(Signals.hangUpEvent.load(ordering: .sequentiallyConsistent))
@@ -67,27 +73,27 @@ package enum Signals {
   }
 
   private static func waitUntilReadable(_ descriptor: Int32) {
-    var place = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
-    // SAFETY: one place is given and counted.
-    while unsafe poll(&place, 1, -1) < 1 {}
+    var pollDescriptor = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
+    // SAFETY: `poll` receives a single `pollfd` and a count of 1.
+    while unsafe poll(&pollDescriptor, 1, -1) < 1 {}
   }
 
-  /// Waits, on a thread of its own, until somebody asks the process to stop, and answers the signal's name.
-  package static func nextStop() async -> String {
+  /// Waits on a dedicated thread for SIGTERM or SIGINT and returns the signal's name.
+  package static func waitForTermination() async -> String {
     await withCheckedContinuation { continuation in
       do throws(SystemError) {
         try Thread.start(named: "roost-signals") {
-          continuation.resume(returning: waitForStop())
+          continuation.resume(returning: blockUntilTermination())
         }
       } catch {
-        preconditionFailure("a process can start one thread more: \(error)")
+        preconditionFailure("failed to start the signal thread: \(error)")
       }
     }
   }
 
-  private static func waitForStop() -> String {
-    let descriptor = event.load(ordering: .sequentiallyConsistent)
-    precondition(descriptor >= 0, "signals are taken over before one is waited for")
+  private static func blockUntilTermination() -> String {
+    let descriptor = terminationEvent.load(ordering: .sequentiallyConsistent)
+    precondition(descriptor >= 0, "installHandlers() must be called before waiting for a signal")
     waitUntilReadable(descriptor)
     return receivedSignal.load(ordering: .sequentiallyConsistent) == SIGINT ? "SIGINT" : "SIGTERM"
   }

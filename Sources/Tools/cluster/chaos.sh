@@ -1,13 +1,13 @@
 # The `chaos` command: random faults under a checked workload. Sourced by cluster.sh.
 
 chaos() {
-  need_bash
+  require_linux_and_bash5
   local end=${duration%s} fault n pid code count=0 line=''
-  case $end in *[!0-9]* | '') die "'$duration' is not a time" "$program chaos --for 60s" 2 ;; esac
+  case $end in *[!0-9]* | '') die "invalid duration '$duration'" "$program chaos --for 60s" 2 ;; esac
   [ -n "$seed" ] || seed=$RANDOM
-  open_show 1
+  start_workload 1
   end=$((SECONDS + end))
-  # The same seed brings the same faults in the same order.
+  # Seed the generator so that the fault sequence is reproducible.
   RANDOM=$seed
   while ((SECONDS < end)); do
     fault=$((RANDOM % 4))
@@ -15,34 +15,34 @@ chaos() {
     case $fault in
       0)
         signal_node KILL "$n" kill killed >/dev/null
-        say "node $n is killed"
+        narrate "killed node $n"
         ;;
       1)
         signal_node STOP "$n" pause paused >/dev/null
-        say "node $n freezes"
+        narrate "paused node $n"
         ;;
       2)
         partition "$n" >/dev/null
-        say "node $n is cut off"
+        narrate "partitioned node $n"
         ;;
       3)
         slow_disk "$n" 300 >/dev/null
-        say "node $n's disk takes 300 ms longer for each write"
+        narrate "delayed node $n's disk writes by 300 ms"
         ;;
     esac
     count=$((count + 1))
     sleep $((RANDOM % 3 + 2))
     heal >/dev/null
     pid_of "$n" >/dev/null || launch "$n"
-    wait_until_fine
+    wait_until_healthy
   done
-  say "$count faults are over; checking $(with_commas $(($(count_of 0) + $(count_of 3)))) answers"
+  narrate "injected $count faults; checking $(with_commas $(($(read_counter 0) + $(read_counter 3)))) responses"
   verify
   code=$?
-  close_show
+  clean_up_workload
   if ((code != 0)); then
-    printf 'hint: %s chaos --for %s --seed %s%s\n' "$program" "$duration" "$seed" "$(named)"
+    printf 'hint: %s chaos --for %s --seed %s%s\n' "$program" "$duration" "$seed" "$(cluster_flags)"
     return $code
   fi
-  rm -rf -- "$show"
+  rm -rf -- "$workload_dir"
 }

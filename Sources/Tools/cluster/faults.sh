@@ -1,55 +1,55 @@
 # Injects and clears faults: signals, partitions, and slow disks. Sourced by cluster.sh.
 
 signal_node() {
-  need_cluster
-  [ -n "${2:-}" ] || die "$3 needs a node" "$program $3 N, or $program $3 leader" 2
+  require_cluster
+  [ -n "${2:-}" ] || die "$3 requires a node ID" "$program $3 N, or $program $3 leader" 2
   local n pid
-  n=$(resolve "$2") || exit
+  n=$(resolve_node "$2") || exit
   pid=$(pid_of "$n") || die "node $n is not running" "$program restart $n"
   kill "-$1" "$pid" || die "can't signal process $pid"
   if [ "$1" = KILL ]; then
-    wait_end "$pid" 50
+    wait_for_exit "$pid" 50
     rm -f "$state/n$n/pid"
   fi
-  printf 'node %s is %s\n' "$n" "$4"
-  [ "$1" = STOP ] && printf 'hint: %s resume %s%s\n' "$program" "$n" "$(named)"
+  printf 'node %s %s\n' "$n" "$4"
+  [ "$1" = STOP ] && printf 'hint: %s resume %s%s\n' "$program" "$n" "$(cluster_flags)"
   return 0
 }
 
-# The nodes bring these about themselves: each looks at the file that its start was told of.
+# Nodes simulate the following faults themselves by polling the file passed to --fault-file.
 
 partition() {
-  need_cluster
-  [ -n "${1:-}" ] || die "partition needs a node" "$program partition leader$(named)" 2
+  require_cluster
+  [ -n "${1:-}" ] || die "partition requires a node ID" "$program partition leader$(cluster_flags)" 2
   local n other others=''
-  n=$(resolve "$1") || exit
+  n=$(resolve_node "$1") || exit
   for other in $(nodes); do
     [ "$other" = "$n" ] && continue
     others+=" $(address "$other")"
     printf 'cut %s\n' "$(address "$n")" >>"$state/n$other/faults"
   done
   printf 'cut%s\n' "$others" >>"$state/n$n/faults"
-  printf 'node %s is cut off from the others; clients still reach it\n' "$n"
-  printf 'hint: %s heal%s\n' "$program" "$(named)"
+  printf 'node %s is partitioned from its peers; clients can still reach it\n' "$n"
+  printf 'hint: %s heal%s\n' "$program" "$(cluster_flags)"
 }
 
 slow_disk() {
-  need_cluster
-  [ -n "${1:-}" ] || die "slow-disk needs a node" "$program slow-disk leader 200$(named)" 2
-  local n time=${2:-200}
-  case $time in *[!0-9]* | '') die "'$time' is not a number of milliseconds" "$program slow-disk $1 200$(named)" 2 ;; esac
-  n=$(resolve "$1") || exit
-  printf 'disk %s\n' "$time" >>"$state/n$n/faults"
-  printf "each write to node %s's disk takes %s ms longer\n" "$n" "$time"
-  printf 'hint: %s heal%s\n' "$program" "$(named)"
+  require_cluster
+  [ -n "${1:-}" ] || die "slow-disk requires a node ID" "$program slow-disk leader 200$(cluster_flags)" 2
+  local n delay_ms=${2:-200}
+  case $delay_ms in *[!0-9]* | '') die "invalid delay '$delay_ms': expected milliseconds" "$program slow-disk $1 200$(cluster_flags)" 2 ;; esac
+  n=$(resolve_node "$1") || exit
+  printf 'disk %s\n' "$delay_ms" >>"$state/n$n/faults"
+  printf "node %s's disk writes are delayed by %s ms\n" "$n" "$delay_ms"
+  printf 'hint: %s heal%s\n' "$program" "$(cluster_flags)"
 }
 
 heal() {
-  need_cluster
+  require_cluster
   local n pid
   for n in $(nodes); do
     : >"$state/n$n/faults"
     if pid=$(pid_of "$n") && is_paused "$pid"; then kill -CONT "$pid"; fi
   done
-  printf 'no partition, slow disk or frozen node is left\n'
+  printf 'cleared all partitions, disk delays, and pauses\n'
 }

@@ -37,19 +37,19 @@ enum BenchCommand {
     """
 
   /// Runs a subcommand and returns its exit code.
-  static func run(_ words: [String]) async throws -> Int32 {
-    let name = words.first ?? "help"
-    let rest = Array(words.dropFirst())
+  static func run(_ commandLine: [String]) async throws -> Int32 {
+    let name = commandLine.first ?? "help"
+    let remainingArguments = Array(commandLine.dropFirst())
     let verb = Verb(rawValue: name)
     let options = LoadOptions.optionTable(for: verb ?? .put)
-    if name == "help" || Arguments(words, options: options + [.help]).has("help") {
+    if name == "help" || Arguments(commandLine, options: options + [.help]).has("help") {
       print("\(usage)\n\n\(Help.section("Workload options", options: options))")
     } else if let verb {
-      return LoadCommand.run(verb, rest)
+      return LoadCommand.run(verb, remainingArguments)
     } else if name == "member" {
-      try await BenchMember.run(rest)
+      try await BenchMember.run(remainingArguments)
     } else if let command = Name(rawValue: name) {
-      try run(command, rest)
+      try run(command, remainingArguments)
     } else {
       let names = Verb.allCases.map(\.rawValue) + Name.allCases.map(\.rawValue)
       throw UsageError("unknown command '\(name)'\(Spelling.suggestion(for: name, among: names))")
@@ -57,20 +57,21 @@ enum BenchCommand {
     return 0
   }
 
-  private static func run(_ command: Name, _ words: [String]) throws {
-    var arguments = Arguments(words, options: [])
+  private static func run(_ command: Name, _ commandLine: [String]) throws {
+    var arguments = Arguments(commandLine, options: [])
     try arguments.validate()
     func count(_ name: String) throws -> Int? {
-      arguments.hasWord ? Int(try arguments.nextValue(name).integer(in: 1...1_000_000_000)) : nil
+      arguments.hasPositional
+        ? Int(try arguments.nextValue(name).integer(in: 1...1_000_000_000)) : nil
     }
-    func directory() throws -> String { arguments.hasWord ? try arguments.next("DIR") : "." }
+    func directory() throws -> String { arguments.hasPositional ? try arguments.next("DIR") : "." }
     switch command {
     case .state:
       Memory.retainFreedMemory()
       StateBenchmark(keys: try count("KEYS") ?? 1_000_000, parts: arguments.takeRemaining()).run()
     case .shapes:
       Memory.retainFreedMemory()
-      StateShapes(count: try count("COUNT") ?? 100_000).run()
+      PauseBenchmark(count: try count("COUNT") ?? 100_000).run()
     case .client: ClientBenchmark.run()
     case .journal:
       let path = try directory()

@@ -2,9 +2,9 @@ import RoostCLI
 import RoostNode
 import RoostValues
 
-/// A state machine that does what puts do: it keeps a value for each key.
+/// A state machine that stores one value per key, for comparison with native puts.
 struct Values: StateMachine {
-  /// A key of 16 bytes and its value, as they come.
+  /// A 16-byte key followed by its value.
   struct Command: Storable {
     let bytes: [UInt8]
 
@@ -14,7 +14,7 @@ struct Values: StateMachine {
 
   private var values: [Key: Command] = [:]
 
-  mutating func apply(_ command: Command, at moment: ApplyContext) -> Command {
+  mutating func apply(_ command: Command, at context: ApplyContext) -> Command {
     values[Key(bytes: Array(command.bytes.prefix(16)))] = command
     return Command(length: values.count)
   }
@@ -25,13 +25,13 @@ struct Values: StateMachine {
 }
 
 extension Values.Command {
-  /// A response of eight bytes.
+  /// Creates a response that encodes `length` in eight little-endian bytes.
   init(length: Int) {
     bytes = (0..<8).map { UInt8(truncatingIfNeeded: length >> (8 * $0)) }
   }
 }
 
-/// A member of the cluster that `kvbench apply` asks: `kvd` with a state machine.
+/// A cluster node for `kvbench apply`, equivalent to `kvd` with an application state machine.
 enum BenchMember {
   private static let optionTable = [
     Option("id", .integer(1...UInt64.max), help: nil),
@@ -41,9 +41,9 @@ enum BenchMember {
     Option("bootstrap", aliases: ["found"], help: nil),
   ]
 
-  static func run(_ words: [String]) async throws {
+  static func run(_ commandLine: [String]) async throws {
     // Not validated, because the arguments include kvd options that this member ignores.
-    var arguments = Arguments(words, options: optionTable)
+    var arguments = Arguments(commandLine, options: optionTable)
     var configuration = NodeConfiguration(
       id: try arguments.unsigned("id"),
       cluster: try arguments.parse("cluster-id", expected: "a hex ID") { UInt64($0, radix: 16) },

@@ -2,15 +2,16 @@ import RoostBase
 import RoostClientCore
 import RoostWire
 
-/// The client machine alone against a peer that answers everything: what one call costs, by how many are under way.
+/// Measures the client state machine's cost per call against a mock server at several concurrency
+/// levels.
 struct ClientBenchmark {
   private let calls: Int
   private var machine: ClientMachine
   private var effects = ClientEffects()
   private var link = LinkID(0)
   private var time: UInt64 = 1_000_000_000
-  private var answered = 0
-  private var spent: UInt64 = 0
+  private var completedCalls = 0
+  private var elapsed: UInt64 = 0
   private let value = [UInt8](repeating: 7, count: 256)
 
   private init(calls: Int, identity: ClientSettings.Identity) {
@@ -20,7 +21,7 @@ struct ClientBenchmark {
     machine = ClientMachine(endpoints: ["peer"], settings: settings, random: SplitMix64(seed: 1))
   }
 
-  /// Measures puts under both kinds of identity, and queries.
+  /// Measures one-shot puts, session puts, and queries.
   static func run() {
     let table = Table(["in flight", "one-shot ns", "session ns", "query ns"])
     for inFlight in [1, 64, 512, 4096] {
@@ -42,38 +43,38 @@ struct ClientBenchmark {
   ) -> UInt64 {
     var benchmark = ClientBenchmark(calls: count, identity: identity)
     benchmark.drive(inFlight, isQuery: isQuery)
-    return benchmark.spent / UInt64(max(benchmark.answered, 1))
+    return benchmark.elapsed / UInt64(max(benchmark.completedCalls, 1))
   }
 
-  /// Keeps so many calls under way; the peer's own work is not counted.
+  /// Keeps `inFlight` calls outstanding, excluding the mock server's time from the measurement.
   private mutating func drive(_ inFlight: Int, isQuery: Bool) {
-    var missing = inFlight
-    // Enough for the slowest machine: a run that takes longer is cut, and still says what a call cost.
-    while answered < calls, spent < 5_000_000_000 {
+    var callsToIssue = inFlight
+    // Stop after five seconds of CPU time on slow machines. The cost per call is still valid.
+    while completedCalls < calls, elapsed < 5_000_000_000 {
       time += 1_000_000
-      let before = answered
-      var watch = Stopwatch()
-      for number in 0..<missing { call(number, isQuery: isQuery) }
-      spent += watch.nanoseconds
-      let (link, replies) = answer()
-      watch = Stopwatch()
+      let previouslyCompleted = completedCalls
+      var stopwatch = Stopwatch()
+      for index in 0..<callsToIssue { call(index, isQuery: isQuery) }
+      elapsed += stopwatch.nanoseconds
+      let (link, replies) = mockResponses()
+      stopwatch = Stopwatch()
       if !replies.isEmpty {
         machine.didReceive(replies.span, on: link, now: Instant(nanoseconds: time), into: &effects)
       }
       if machine.nextDeadline <= Instant(nanoseconds: time) {
         machine.tick(now: Instant(nanoseconds: time), into: &effects)
       }
-      spent += watch.nanoseconds
-      answered += effects.results.count
+      elapsed += stopwatch.nanoseconds
+      completedCalls += effects.results.count
       effects.results.removeAll(keepingCapacity: true)
-      missing = answered - before
+      callsToIssue = completedCalls - previouslyCompleted
     }
   }
 
-  private mutating func call(_ number: Int, isQuery: Bool) {
+  private mutating func call(_ index: Int, isQuery: Bool) {
     var key = [UInt8](repeating: 107, count: 16)
-    key[0] = UInt8(truncatingIfNeeded: number)
-    key[1] = UInt8(truncatingIfNeeded: number >> 8)
+    key[0] = UInt8(truncatingIfNeeded: index)
+    key[1] = UInt8(truncatingIfNeeded: index >> 8)
     let kind: CallKind =
       isQuery
       ? .query(.linearizable, .get(Get(key: key)))
@@ -82,15 +83,15 @@ struct ClientBenchmark {
     _ = machine.call(kind, deadline: now.advanced(by: .seconds(5)), now: now, into: &effects)
   }
 
-  /// The bytes that the peer sends back for what has been sent to it.
-  private mutating func answer() -> (LinkID, [UInt8]) {
+  /// Returns the mock server's responses to everything that the client has sent.
+  private mutating func mockResponses() -> (LinkID, [UInt8]) {
     let now = Instant(nanoseconds: time)
     var replies: [UInt8] = []
     if let connect = effects.connects.last {
       link = connect.link
       machine.didConnect(link, now: now, into: &effects)
       HelloReply(
-        verdict: .accepted,
+        result: .accepted,
         cluster: ClusterID(1),
         node: NodeID(1),
         leader: NodeID(1),
@@ -113,13 +114,13 @@ struct ClientBenchmark {
 
   private static func reply(_ kind: FrameKind, _ body: borrowing Span<UInt8>) -> Reply {
     guard kind == .request else { return .value(revision: Revision(1), nil) }
-    // Identities have 24 bytes under a session and 32 without; the command's kind follows.
+    // The command kind follows the identity, which is 24 bytes for a session and 32 for a one-shot.
     let isOneShot = (0..<8).allSatisfy { body[$0] == 0 }
     switch body[isOneShot ? 32 : 24] {
     case 16:
-      return .sessionOpened(SessionOpened(session: SessionID(9), ttl: 3_600_000, time: .zero))
+      return .sessionOpened(OpenSessionReply(session: SessionID(9), ttl: 3_600_000, time: .zero))
     case 17: return .done
-    default: return .written(Written(revision: Revision(1), version: 1))
+    default: return .written(WriteReply(revision: Revision(1), version: 1))
     }
   }
 }

@@ -5,17 +5,17 @@ import RoostPlatform
 import RoostRaft
 import Glibc
 
-/// Records a second through the journal, beside a bare loop of write and fdatasync of the same bytes.
+/// Compares journal throughput with a raw `write` and `fdatasync` loop.
 ///
-/// The bare loop rewrites a file of zeros that was synced before, in whole blocks, one after the other:
-/// the best that write + fdatasync can do. Both write the same blocks, in slices that take turns, and
-/// the medians of the slices are compared: a disk that others use too changes from second to second.
+/// The baseline sequentially overwrites full blocks of a zero-filled, synced file, which is the
+/// best case for those calls. Both write the same number of blocks. Because a shared disk's
+/// performance fluctuates, the two run in alternating trials and their medians are compared.
 struct JournalBenchmark {
   private let directory: String
   private let shapes: [Shape]
   private let identity = JournalIdentity(cluster: ClusterID(1), node: NodeID(1))
 
-  /// How long records are, and how many are appended at once.
+  /// A record size and the number of records per batch.
   struct Shape: Equatable {
     var byteCount: Int
     var batch: Int
@@ -31,7 +31,7 @@ struct JournalBenchmark {
       self.batch = batch
     }
 
-    /// As in `1000x300`: a thousand records of 300 bytes.
+    /// Parses a string such as `1000x300`, meaning 1,000 records of 300 bytes each.
     init?(_ text: String) {
       let parts = text.split(separator: "x").compactMap { Int($0) }
       guard parts.count == 2, parts[0] > 0, parts[1] > 0 else { return nil }
@@ -39,7 +39,7 @@ struct JournalBenchmark {
     }
   }
 
-  /// Measures in a directory some shapes, or all if none are named.
+  /// Creates a benchmark that runs in `directory`, using the default shapes if `shapes` is empty.
   init(in directory: String, shapes: [Shape] = []) {
     self.directory = directory
     self.shapes = shapes.isEmpty ? Shape.all : shapes
@@ -47,13 +47,19 @@ struct JournalBenchmark {
 
   func run() throws {
     let table = Table([
-      "a batch", "record B", "back end", "ahead", "at once", "batches/s", "records/s", "us/batch",
-      "cpu us", "bare/s", "bare cpu us", "% of bare", "cpu us/record above",
+      "batch", "record B", "backend", "pipelined", "in flight", "batches/s", "records/s",
+      "us/batch",
+      "cpu us", "raw/s", "raw cpu us", "% of raw", "extra cpu us/record",
     ])
     for shape in shapes {
-      for ring in [true, false] {
-        for (ahead, inFlight) in [(0, nil), (3, 1), (3, 2), (3, 4)] as [(Int, Int?)] {
-          let load = Load(shape: shape, ahead: ahead, ring: ring, inFlight: inFlight)
+      for usesIOUring in [true, false] {
+        for (pipelineDepth, inFlight) in [(0, nil), (3, 1), (3, 2), (3, 4)] as [(Int, Int?)] {
+          let load = Load(
+            shape: shape,
+            pipelineDepth: pipelineDepth,
+            usesIOUring: usesIOUring,
+            inFlight: inFlight
+          )
           try measure(load, into: table)
         }
       }
@@ -61,18 +67,18 @@ struct JournalBenchmark {
   }
 
   private struct Load {
-    static let slices = 9
+    static let trialCount = 9
 
     var shape: Shape
-    /// How many more batches are appended while one is under way.
-    var ahead: Int
-    var ring: Bool
+    /// The number of additional batches appended while one is in flight.
+    var pipelineDepth: Int
+    var usesIOUring: Bool
     var inFlight: Int?
 
-    /// Batches of one slice.
+    /// The number of batches per trial.
     var rounds: Int { shape.batch * shape.byteCount > 100_000 ? 100 : 300 }
 
-    /// The blocks that a batch takes up in a segment.
+    /// The number of blocks that a batch occupies in a segment.
     var blocks: Int {
       let records = shape.batch * (shape.byteCount + LogEntry.overhead + 5)
       return (records + 600 + records / 63 + 4095) / 4096
@@ -83,51 +89,63 @@ struct JournalBenchmark {
     let path = directory + "/journal.bench"
     defer {
       try? Self.remove(path)
-      try? Directory(at: directory).remove(BareLoop.name)
+      try? Directory(at: directory).remove(BaselineLoop.name)
     }
-    let bare = try BareLoop(in: directory, blocks: load.blocks)
-    let own = try JournalLoop(at: path, as: identity, ring: load.ring, inFlight: load.inFlight)
-    var results: [(bare: Result, own: Result)] = []
-    for _ in 0..<Load.slices {
-      let first = try Result(of: load.rounds) { try bare.run(rounds: load.rounds) }
-      let batches = own.batches(load.shape, rounds: load.rounds)
-      let second = try Result(of: load.rounds) { try own.run(batches, ahead: load.ahead) }
-      results.append((first, second))
+    let baselineLoop = try BaselineLoop(in: directory, blocks: load.blocks)
+    let journalLoop = try JournalLoop(
+      at: path,
+      as: identity,
+      usesIOUring: load.usesIOUring,
+      inFlight: load.inFlight
+    )
+    var results: [(baseline: Result, journal: Result)] = []
+    for _ in 0..<Load.trialCount {
+      let baselineResult = try Result(of: load.rounds) { try baselineLoop.run(rounds: load.rounds) }
+      let batches = journalLoop.batches(load.shape, rounds: load.rounds)
+      let journalResult = try Result(of: load.rounds) {
+        try journalLoop.run(batches, pipelineDepth: load.pipelineDepth)
+      }
+      results.append((baselineResult, journalResult))
     }
-    let (limit, mine) = (Result.median(results.map(\.bare)), Result.median(results.map(\.own)))
-    let above = (mine.processor - limit.processor) * 1e6 / Double(load.shape.batch)
+    let (baseline, journal) = (
+      Result.median(results.map(\.baseline)), Result.median(results.map(\.journal))
+    )
+    let overhead = (journal.cpuSeconds - baseline.cpuSeconds) * 1e6 / Double(load.shape.batch)
     table.row([
-      "\(load.shape.batch)", "\(load.shape.byteCount)", load.ring ? "ring" : "thread",
-      "\(load.ahead)", "\(load.inFlight ?? own.writesAtOnce)", (1 / mine.wall).digits(0),
-      (Double(load.shape.batch) / mine.wall).digits(0), (mine.wall * 1e6).digits(1),
-      (mine.processor * 1e6).digits(1), (1 / limit.wall).digits(0),
-      (limit.processor * 1e6).digits(1), (limit.wall / mine.wall * 100).digits(0),
-      above.digits(3),
+      "\(load.shape.batch)", "\(load.shape.byteCount)", load.usesIOUring ? "ring" : "thread",
+      "\(load.pipelineDepth)", "\(load.inFlight ?? journalLoop.maxConcurrentWrites)",
+      (1 / journal.wallSeconds).digits(0),
+      (Double(load.shape.batch) / journal.wallSeconds).digits(0),
+      (journal.wallSeconds * 1e6).digits(1),
+      (journal.cpuSeconds * 1e6).digits(1), (1 / baseline.wallSeconds).digits(0),
+      (baseline.cpuSeconds * 1e6).digits(1),
+      (baseline.wallSeconds / journal.wallSeconds * 100).digits(0),
+      overhead.digits(3),
     ])
   }
 
   private struct Result {
-    /// Seconds a batch.
-    var wall: Double
-    var processor: Double
+    /// The wall-clock time per batch.
+    var wallSeconds: Double
+    var cpuSeconds: Double
 
-    init(wall: Double, processor: Double) {
-      self.wall = wall
-      self.processor = processor
+    init(wallSeconds: Double, cpuSeconds: Double) {
+      self.wallSeconds = wallSeconds
+      self.cpuSeconds = cpuSeconds
     }
 
     init(of rounds: Int, _ body: () throws -> Void) rethrows {
       let meter = Meter()
       try body()
-      wall = meter.wallSeconds / Double(rounds)
-      processor = meter.processorSeconds / Double(rounds)
+      wallSeconds = meter.wallSeconds / Double(rounds)
+      cpuSeconds = meter.cpuSeconds / Double(rounds)
     }
 
     static func median(_ results: [Result]) -> Result {
       let middle = results.count / 2
       return Result(
-        wall: results.map(\.wall).sorted()[middle],
-        processor: results.map(\.processor).sorted()[middle]
+        wallSeconds: results.map(\.wallSeconds).sorted()[middle],
+        cpuSeconds: results.map(\.cpuSeconds).sorted()[middle]
       )
     }
   }
@@ -142,15 +160,15 @@ struct JournalBenchmark {
     )
   }
 
-  /// Waits until the disk has something to tell, and answers what is durable now, if that changed.
-  static func next(_ journal: Journal, _ disk: FileDisk) throws -> UInt64? {
-    var place = pollfd(fd: disk.notificationDescriptor, events: Int16(POLLIN), revents: 0)
-    // SAFETY: one place is given and counted.
-    _ = unsafe poll(&place, 1, -1)
+  /// Waits for a disk completion and returns the new durable ticket, or `nil` if it didn't change.
+  static func waitForDisk(_ journal: Journal, _ disk: FileDisk) throws -> UInt64? {
+    var pollDescriptor = pollfd(fd: disk.notificationDescriptor, events: Int16(POLLIN), revents: 0)
+    // SAFETY: The pointer refers to a single `pollfd`, matching the count of 1.
+    _ = unsafe poll(&pollDescriptor, 1, -1)
     disk.clearNotification()
     let report = journal.poll()
     if let failure = report.failure { throw failure }
-    return report.durable
+    return report.durableTicket
   }
 
   /// Removes a directory and its files.
@@ -161,21 +179,21 @@ struct JournalBenchmark {
   }
 }
 
-/// Write and fdatasync of the same blocks, and nothing else.
-private final class BareLoop {
+/// A baseline that only calls `write` and `fdatasync`.
+private final class BaselineLoop {
   static let name = "bare.bench"
 
   private let file: File
   private let bytes: [UInt8]
-  private let space: Int
+  private let fileSize: Int
   private var offset = 0
 
   init(in directory: String, blocks: Int) throws {
     let byteCount = blocks * 4096
-    space = max(byteCount, 64 << 20) / byteCount * byteCount
+    fileSize = max(byteCount, 64 << 20) / byteCount * byteCount
     file = try Directory(at: directory).open(Self.name, for: .creating)
     let zeros = [UInt8](repeating: 0, count: byteCount)
-    for offset in stride(from: 0, to: space, by: byteCount) { try file.write(zeros, at: offset) }
+    for offset in stride(from: 0, to: fileSize, by: byteCount) { try file.write(zeros, at: offset) }
     try file.sync()
     bytes = [UInt8](repeating: 7, count: byteCount)
   }
@@ -184,29 +202,29 @@ private final class BareLoop {
     for _ in 0..<rounds {
       try file.write(bytes, at: offset)
       try file.sync()
-      offset = (offset + bytes.count) % space
+      offset = (offset + bytes.count) % fileSize
     }
   }
 }
 
-/// A journal that is given batch after batch.
+/// Appends batches to a journal in a loop.
 private final class JournalLoop {
   private let disk: FileDisk
-  var writesAtOnce: Int { disk.maxConcurrentWrites }
+  var maxConcurrentWrites: Int { disk.maxConcurrentWrites }
   private let journal: Journal
   private var index: UInt64 = 0
   private var ticket: UInt64 = 0
   private var durable: UInt64 = 0
 
-  init(at path: String, as identity: JournalIdentity, ring: Bool, inFlight: Int?) throws {
-    disk = try FileDisk(at: path, ring: ring)
+  init(at path: String, as identity: JournalIdentity, usesIOUring: Bool, inFlight: Int?) throws {
+    disk = try FileDisk(at: path, ring: usesIOUring)
     let settings = JournalSettings(inFlightLimit: inFlight)
     (journal, _) = try Journal.open(on: disk, as: identity, settings: settings)
-    // The first spare segment.
-    _ = try JournalBenchmark.next(journal, disk)
+    // Wait for the first spare segment to be allocated.
+    _ = try JournalBenchmark.waitForDisk(journal, disk)
   }
 
-  /// What will be appended: entries are made by whoever appends them, so that is not measured.
+  /// Builds the batches in advance so that creating entries isn't measured.
   func batches(_ shape: JournalBenchmark.Shape, rounds: Int) -> [[LogEntry]] {
     let payload = [UInt8](repeating: 7, count: shape.byteCount)
     return (0..<rounds).map { _ in
@@ -217,14 +235,14 @@ private final class JournalLoop {
     }
   }
 
-  func run(_ batches: [[LogEntry]], ahead: Int) throws {
+  func run(_ batches: [[LogEntry]], pipelineDepth: Int) throws {
     for entries in batches {
       ticket += 1
       journal.append(ticket: ticket, entries: entries)
-      while ticket - durable > UInt64(ahead) {
-        durable = try JournalBenchmark.next(journal, disk) ?? durable
+      while ticket - durable > UInt64(pipelineDepth) {
+        durable = try JournalBenchmark.waitForDisk(journal, disk) ?? durable
       }
     }
-    while durable < ticket { durable = try JournalBenchmark.next(journal, disk) ?? durable }
+    while durable < ticket { durable = try JournalBenchmark.waitForDisk(journal, disk) ?? durable }
   }
 }

@@ -1,33 +1,33 @@
 import Glibc
 
-/// Wall and processor time of a stretch of work.
+/// Measures elapsed wall-clock time and process CPU time.
 struct Meter {
-  private let wall: Double
-  private let processor: Double
+  private let wallStart: Double
+  private let cpuStart: Double
 
   init() {
-    wall = Self.seconds(CLOCK_MONOTONIC)
-    processor = Self.seconds(CLOCK_PROCESS_CPUTIME_ID)
+    wallStart = Self.seconds(CLOCK_MONOTONIC)
+    cpuStart = Self.seconds(CLOCK_PROCESS_CPUTIME_ID)
   }
 
-  var wallSeconds: Double { Self.seconds(CLOCK_MONOTONIC) - wall }
-  var processorSeconds: Double { Self.seconds(CLOCK_PROCESS_CPUTIME_ID) - processor }
+  var wallSeconds: Double { Self.seconds(CLOCK_MONOTONIC) - wallStart }
+  var cpuSeconds: Double { Self.seconds(CLOCK_PROCESS_CPUTIME_ID) - cpuStart }
 
   private static func seconds(_ clock: clockid_t) -> Double {
     var time = timespec()
-    // SAFETY: the call fills the struct that it is given.
+    // SAFETY: `clock_gettime` writes only to the local struct.
     guard unsafe clock_gettime(clock, &time) == 0 else { return 0 }
     return Double(time.tv_sec) + Double(time.tv_nsec) / 1e9
   }
 }
 
-/// A table of numbers with a head line.
+/// Prints a right-aligned table with a header row.
 struct Table {
   private let widths: [Int]
 
-  init(_ heads: [String]) {
-    widths = heads.map { max(10, $0.count) }
-    row(heads)
+  init(_ headers: [String]) {
+    widths = headers.map { max(10, $0.count) }
+    row(headers)
   }
 
   func row(_ cells: [String]) {
@@ -39,7 +39,7 @@ struct Table {
 }
 
 extension Double {
-  /// The number with so many digits behind the point.
+  /// Formats the number with `count` decimal places.
   func digits(_ count: Int) -> String {
     var scale = 1.0
     for _ in 0..<count { scale *= 10 }

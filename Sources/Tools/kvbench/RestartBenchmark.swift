@@ -3,7 +3,8 @@ import RoostDisk
 import RoostJournal
 import Glibc
 
-/// How long it takes to open a log of a million entries of 300 bytes, written in several ways.
+/// Measures the time to open a log of one million 300-byte entries, written with various batch
+/// sizes.
 struct RestartBenchmark {
   private let directory: String
   private let identity = JournalIdentity(cluster: ClusterID(1), node: NodeID(1))
@@ -12,30 +13,30 @@ struct RestartBenchmark {
   init(in directory: String) { self.directory = directory }
 
   func run() throws {
-    let table = Table(["entries", "a write", "unit", "log MB", "open s", "cpu s", "again s"])
+    let table = Table(["entries", "batch", "unit", "log MB", "open s", "cpu s", "reopen s"])
     for (batch, unit) in [(1000, 4096), (64, 4096), (8, 4096), (1, 4096)] {
       let path = directory + "/restart.bench"
       defer { try? JournalBenchmark.remove(path) }
       let byteCount = try write(batch, unit: unit, to: path)
       var times: [Double] = []
-      var processor = 0.0
+      var cpuSeconds = 0.0
       for _ in 0..<2 {
         try dropCaches(path)
         let meter = Meter()
         let disk = try FileDisk(at: path)
         let (_, recovered) = try Journal.open(on: disk, as: identity, settings: settings(unit))
         times.append(meter.wallSeconds)
-        processor = meter.processorSeconds
-        precondition(recovered.entries.count == Int(count), "all entries are there")
+        cpuSeconds = meter.cpuSeconds
+        precondition(recovered.entries.count == Int(count), "recovered entry count mismatch")
       }
       table.row([
         "\(count)", "\(batch)", "\(unit)", "\(byteCount >> 20)", times[0].digits(2),
-        processor.digits(2), times[1].digits(2),
+        cpuSeconds.digits(2), times[1].digits(2),
       ])
     }
   }
 
-  private func settings(_ unit: Int) -> JournalSettings { JournalSettings(unit: unit) }
+  private func settings(_ unit: Int) -> JournalSettings { JournalSettings(blockSize: unit) }
 
   private func write(_ batch: Int, unit: Int, to path: String) throws -> Int {
     let disk = try FileDisk(at: path)
@@ -51,9 +52,11 @@ struct RestartBenchmark {
       }
       ticket += 1
       journal.append(ticket: ticket, entries: entries)
-      while ticket - durable >= 32 { durable = try JournalBenchmark.next(journal, disk) ?? durable }
+      while ticket - durable >= 32 {
+        durable = try JournalBenchmark.waitForDisk(journal, disk) ?? durable
+      }
     }
-    while durable < ticket { durable = try JournalBenchmark.next(journal, disk) ?? durable }
+    while durable < ticket { durable = try JournalBenchmark.waitForDisk(journal, disk) ?? durable }
     var byteCount = 0
     for name in try disk.list() where name.hasSuffix(".log") {
       byteCount += try disk.byteCount(of: name)
@@ -61,11 +64,11 @@ struct RestartBenchmark {
     return byteCount
   }
 
-  /// Makes the next reads ask the disk.
+  /// Evicts the log segments from the page cache.
   private func dropCaches(_ path: String) throws {
     let disk = try FileDisk(at: path)
     for name in try disk.list() where name.hasSuffix(".log") {
-      // SAFETY: the name is terminated and lives through the call.
+      // SAFETY: The path is null-terminated and outlives the call.
       let descriptor = unsafe open(path + "/" + name, O_RDONLY)
       guard descriptor >= 0 else { continue }
       _ = posix_fadvise(descriptor, 0, 0, POSIX_FADV_DONTNEED)

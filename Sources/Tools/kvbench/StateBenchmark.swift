@@ -2,7 +2,7 @@ import RoostBase
 import RoostStore
 import RoostWire
 
-/// Drives a replicated state with keys of 32 bytes and values of 256.
+/// Benchmarks the store with 32-byte keys and 256-byte values.
 final class StateBenchmark {
   private let keys: Int
   private var state = ReplicatedState()
@@ -11,16 +11,16 @@ final class StateBenchmark {
   private var random = SplitMix64(seed: 1)
   private var sequence: UInt64 = 0
   private var session = SessionID.zero
-  /// For whom requests are sent.
+  /// The credential attached to requests.
   private var credential = Credential.none
-  private var spare: [UInt8] = []
+  private var scratchPayload: [UInt8] = []
 
-  /// Requests of one entry, as a busy leader makes them.
-  private static let batch = 64
+  /// The number of requests per entry, typical of a busy leader.
+  private static let batchSize = 64
 
   private let parts: [String]
 
-  /// Prepares to measure some parts, or all if none are named.
+  /// Creates a benchmark that runs the named parts, or all of them if `parts` is empty.
   init(keys: Int, parts: [String]) {
     self.keys = keys
     self.parts = parts
@@ -29,28 +29,28 @@ final class StateBenchmark {
   func run() {
     openSession()
     let value = [UInt8](repeating: 7, count: 256)
-    let before = Stopwatch.residentBytes()
-    measure("put, new keys in random order", keys) { number in
-      .operation(.put(Put(key: Self.key(UInt64(number)), value: value)))
+    let initialResidentBytes = Stopwatch.residentBytes()
+    measure("put, new keys in random order", keys) { index in
+      .operation(.put(Put(key: Self.key(UInt64(index)), value: value)))
     }
-    let bytes = Stopwatch.residentBytes() - before
-    print("memory a key: \(bytes / keys) B (raw \(32 + 256) B)")
-    part("get") { measureReads() }
-    part("put") {
+    let bytes = Stopwatch.residentBytes() - initialResidentBytes
+    print("memory per key: \(bytes / keys) B (raw \(32 + 256) B)")
+    runPart("get") { measureReads() }
+    runPart("put") {
       measure("put, existing keys, history kept", 500_000) { _ in
         .operation(.put(Put(key: randomKey(), value: value)))
       }
       measure("add", 300_000) { _ in .operation(.update(Update(key: [99], .add(1)))) }
     }
-    part("rights") { measurePermissions(value) }
-    part("lock") { measureLocks() }
-    part("lease") { measureLeases(1_000_000) }
-    part("watch") { measureWatches(value) }
-    part("copy") { measureCopy(value) }
-    part("snapshot") { measureSnapshot() }
+    runPart("rights") { measurePermissions(value) }
+    runPart("lock") { measureLocks() }
+    runPart("lease") { measureLeases(1_000_000) }
+    runPart("watch") { measureWatches(value) }
+    runPart("copy") { measureCopy(value) }
+    runPart("snapshot") { measureSnapshot() }
   }
 
-  private func part(_ name: String, _ body: () -> Void) {
+  private func runPart(_ name: String, _ body: () -> Void) {
     if parts.isEmpty || parts.contains(name) { body() }
   }
 
@@ -88,27 +88,27 @@ final class StateBenchmark {
     if case .sessionOpened(let opened) = reply { session = opened.session }
   }
 
-  /// The same puts and gets with and without rights to check, in turns.
+  /// Measures puts and gets with permission checks alternately disabled and enabled.
   private func measurePermissions(_ value: [UInt8]) {
     let user = Credential(token: "a user")
     func change(_ change: UserChange) {
-      append(.user(change), of: .owner, to: &spare)
-      apply(spare)
-      spare = []
+      append(.user(change), of: .owner, to: &scratchPayload)
+      apply(scratchPayload)
+      scratchPayload = []
     }
     let rules = ["read shared/", "write orders/", "write tenant/", "lock"].compactMap {
       UserRule($0)
     }
     change(.set([97], rules))
     change(.addToken(user: [97], label: [1], ttl: 0, user))
-    // The session has to be the user's.
+    // The session must belong to the user.
     openSession(of: user)
     sequence = 0
     for round in 1...5 {
-      for isChecked in [false, true] {
-        change(.setAuthEnabled(isChecked, first: Credential(token: "\(round)")))
-        credential = isChecked ? user : .none
-        let name = isChecked ? "with rights" : "without"
+      for isAuthEnabled in [false, true] {
+        change(.setAuthEnabled(isAuthEnabled, first: Credential(token: "\(round)")))
+        credential = isAuthEnabled ? user : .none
+        let name = isAuthEnabled ? "auth enabled" : "auth disabled"
         measure("put, \(name)", 200_000) { _ in
           .operation(.put(Put(key: randomKey(), value: value)))
         }
@@ -134,38 +134,38 @@ final class StateBenchmark {
     RequestBatch.append(Request(identity, command).encoded().span, of: credential, to: &payload)
   }
 
-  private static func key(_ number: UInt64) -> [UInt8] {
-    // Spread, as user ids are, behind a prefix that all share.
-    let mixed = String(number &* 0x9E37_79B9_7F4A_7C15 & 0x0FFF_FFFF_FFFF_FFFF, radix: 16)
+  private static func key(_ index: UInt64) -> [UInt8] {
+    // Scatter the keys under a common prefix to resemble user IDs.
+    let mixed = String(index &* 0x9E37_79B9_7F4A_7C15 & 0x0FFF_FFFF_FFFF_FFFF, radix: 16)
     let padding = String(repeating: "0", count: 16 - min(16, mixed.utf8.count))
     return Array(("tenant/objects/" + padding + mixed).utf8) + [UInt8(ascii: "/")]
   }
 
-  /// Applies `count` commands in batches that were made before the watch runs.
+  /// Applies `count` commands and returns the CPU time in nanoseconds, excluding encoding.
   private func applyAll(_ count: Int, _ command: (Int) -> Command) -> UInt64 {
-    var spent: UInt64 = 0
-    var done = 0
-    // Entries have stamps that lie close together, as under load.
-    while done < count {
+    var elapsed: UInt64 = 0
+    var encodedCount = 0
+    // Entry timestamps are closely spaced, as they are under load.
+    while encodedCount < count {
       var batches: [[UInt8]] = []
-      while batches.count < 1000, done < count {
+      while batches.count < 1000, encodedCount < count {
         var payload: [UInt8] = []
-        for _ in 0..<min(Self.batch, count - done) {
-          append(command(done), to: &payload)
-          done += 1
+        for _ in 0..<min(Self.batchSize, count - encodedCount) {
+          append(command(encodedCount), to: &payload)
+          encodedCount += 1
         }
         batches.append(payload)
       }
-      let watch = Stopwatch()
+      let stopwatch = Stopwatch()
       for payload in batches { apply(payload) }
-      spent += watch.nanoseconds
+      elapsed += stopwatch.nanoseconds
     }
-    return spent
+    return elapsed
   }
 
   private func randomKey() -> [UInt8] { Self.key(random.below(UInt64(keys))) }
 
-  // MARK: Loads
+  // MARK: Workloads
 
   private func measureReads() {
     measureRead("get", 500_000) { .get(Get(key: self.randomKey())) }
@@ -182,35 +182,36 @@ final class StateBenchmark {
   }
 
   private func measureRead(_ name: String, _ count: Int, _ query: () -> Query) {
-    // A copy of its own, so that calls need not guard the property of this object.
+    // Use a local copy to avoid exclusivity checks on the class property.
     let state = self.state
     var bytes: [UInt8] = []
-    var spent: UInt64 = 0
+    var elapsed: UInt64 = 0
     for _ in 0..<(count / 1000) {
-      // As if they had just been received: the queries are in the cache, the keys are not.
+      // Mimic newly received queries: they are in the CPU cache, but the stored keys aren't.
       let queries = (0..<1000).map { _ in query().encoded() }
-      let watch = Stopwatch()
+      let stopwatch = Stopwatch()
       for query in queries {
         bytes.removeAll(keepingCapacity: true)
         state.read(query.span, by: credential, into: &bytes)
       }
-      spent += watch.nanoseconds
+      elapsed += stopwatch.nanoseconds
     }
-    report(name, spent, count)
+    report(name, elapsed, count)
   }
 
-  /// Takes and gives back one lock after another; tokens count up, so that they are known beforehand.
+  /// Measures acquire and release pairs, relying on sequential fencing tokens to build releases in
+  /// advance.
   private func measureLocks() {
     let count = 300_000
     var token: UInt64 = 0
-    let nanoseconds = applyAll(2 * count) { number in
-      let name = Array("locks/\(number / 2 % 1000)".utf8)
-      guard number % 2 == 1 else { return .acquire(Acquire([Acquire.Target(name)])) }
+    let nanoseconds = applyAll(2 * count) { index in
+      let name = Array("locks/\(index / 2 % 1000)".utf8)
+      guard index % 2 == 1 else { return .acquire(Acquire([Acquire.Target(name)])) }
       token += 1
       return .release(Release(token: token, name: name))
     }
     report("lock acquire and release", nanoseconds, count)
-    print("locks left over: \(status().locks)")
+    print("locks remaining: \(status().locks)")
   }
 
   private func measureLeases(_ count: Int) {
@@ -223,100 +224,100 @@ final class StateBenchmark {
       else { break }
       ids += leases.map(\.id)
     }
-    measure("lease renewal, one a request", ids.count) { .renewLeases([ids[$0]]) }
+    measure("lease renewal, one per request", ids.count) { .renewLeases([ids[$0]]) }
     let chunk = 1000
-    let nanoseconds = applyAll(ids.count / chunk) { number in
-      .renewLeases(Array(ids[(number * chunk)..<((number + 1) * chunk)]))
+    let nanoseconds = applyAll(ids.count / chunk) { index in
+      .renewLeases(Array(ids[(index * chunk)..<((index + 1) * chunk)]))
     }
-    report("lease renewal, \(chunk) a request", nanoseconds, ids.count)
+    report("lease renewal, \(chunk) per request", nanoseconds, ids.count)
     measureExpiry(ids.count)
   }
 
-  /// Lets all leases end at one moment, and works them off entry by entry.
+  /// Expires all leases simultaneously and measures the entries needed to clean them up.
   private func measureExpiry(_ count: Int) {
     time += 120_000_000_000
     var longest: UInt64 = 0
-    let watch = Stopwatch()
+    let stopwatch = Stopwatch()
     var entries = 0
     repeat {
-      let entry = Stopwatch()
+      let entryStopwatch = Stopwatch()
       apply([])
-      longest = max(longest, entry.nanoseconds)
+      longest = max(longest, entryStopwatch.nanoseconds)
       entries += 1
     } while state.nextDeadline.map { $0 <= ClusterTime(time) } ?? false
-    report("lease end in a storm", watch.nanoseconds, count)
+    report("mass lease expiry, per lease", stopwatch.nanoseconds, count)
     print("entries: \(entries), longest: \(longest / 1000) us; leases left: \(status().leases)")
   }
 
-  /// Writes beside watches on other keys and on the same.
+  /// Measures watch processing after writes to unwatched and watched keys.
   private func measureWatches(_ value: [UInt8]) {
-    var table = WatchTable(beside: state, byteBudget: .max)
-    for number in 0..<100_000 {
-      let key = Self.key(UInt64(number))
-      let request = WatchRequest(watch: UInt64(number), range: KeyRange(from: key, to: key + [0]))
-      let id = WatcherID(connection: 1, watch: UInt64(number))
+    var table = WatchTable(state: state, byteBudget: .max)
+    for index in 0..<100_000 {
+      let key = Self.key(UInt64(index))
+      let request = WatchRequest(watch: UInt64(index), range: KeyRange(from: key, to: key + [0]))
+      let id = WatcherID(connection: 1, watch: UInt64(index))
       do { try table.start(request, as: id, by: .none, on: state) } catch { print(error) }
     }
     var output = WatchOutput()
-    for (name, first) in [("nobody watches", 500_000), ("one of 100 000 watches", 0)] {
-      var spent: UInt64 = 0
-      for number in 0..<20_000 {
-        let key = Self.key(UInt64(first + number))
+    for (name, first) in [("an unwatched key", 500_000), ("one of 100,000 watched keys", 0)] {
+      var elapsed: UInt64 = 0
+      for index in 0..<20_000 {
+        let key = Self.key(UInt64(first + index))
         var payload: [UInt8] = []
         append(.operation(.put(Put(key: key, value: value))), to: &payload)
         apply(payload)
-        let watch = Stopwatch()
+        let stopwatch = Stopwatch()
         output.removeAll()
         table.advance(on: state, into: &output)
-        spent += watch.nanoseconds
+        elapsed += stopwatch.nanoseconds
       }
-      report("watches after a put that \(name)", spent, 20_000)
+      report("watch processing after a put to \(name)", elapsed, 20_000)
     }
   }
 
-  /// Writes while a copy of the whole state is held.
+  /// Measures the copy-on-write cost of puts while a copy of the state is alive.
   private func measureCopy(_ value: [UInt8]) {
     let copy = state
     var longest: UInt64 = 0
     var total: UInt64 = 0
     for count in [1, 63, 1000, 10_000, 50_000] {
-      var spent: UInt64 = 0
+      var elapsed: UInt64 = 0
       for _ in 0..<count {
         var payload: [UInt8] = []
         append(.operation(.put(Put(key: randomKey(), value: value))), to: &payload)
-        let watch = Stopwatch()
+        let stopwatch = Stopwatch()
         apply(payload)
-        let nanoseconds = watch.nanoseconds
+        let nanoseconds = stopwatch.nanoseconds
         longest = max(longest, nanoseconds)
-        spent += nanoseconds
+        elapsed += nanoseconds
       }
-      total += spent
-      report("put while a copy is held, the next \(count)", spent, count)
+      total += elapsed
+      report("put while a copy is held, next \(count) puts", elapsed, count)
     }
     print("longest: \(longest / 1000) us; the copy is at revision \(copy.revision)")
   }
 
   private func measureSnapshot() {
-    var writer = StateEncoder(of: state)
-    var reader = StateDecoder()
+    var encoder = StateEncoder(of: state)
+    var decoder = StateDecoder()
     var byteCount = 0
-    var (writing, reading): (UInt64, UInt64) = (0, 0)
+    var (encodeTime, decodeTime): (UInt64, UInt64) = (0, 0)
     var longest: UInt64 = 0
     while true {
-      let watch = Stopwatch()
-      guard let chunk = writer.nextChunk() else { break }
-      writing += watch.nanoseconds
-      longest = max(longest, watch.nanoseconds)
+      let stopwatch = Stopwatch()
+      guard let chunk = encoder.nextChunk() else { break }
+      encodeTime += stopwatch.nanoseconds
+      longest = max(longest, stopwatch.nanoseconds)
       byteCount += chunk.count
-      let restoring = Stopwatch()
-      do { try reader.add(chunk) } catch { print("refused: \(error)") }
-      reading += restoring.nanoseconds
+      let decodeStopwatch = Stopwatch()
+      do { try decoder.add(chunk) } catch { print("failed to decode snapshot chunk: \(error)") }
+      decodeTime += decodeStopwatch.nanoseconds
     }
     print("snapshot: \(byteCount >> 20) MiB, longest chunk \(longest / 1000) us")
-    report("snapshot written, a MiB", writing, byteCount >> 20)
-    report("snapshot restored, a MiB", reading, byteCount >> 20)
-    guard let restored = try? reader.finish() else { return print("not restored") }
-    print("restored: \(restored.stateHash == state.stateHash)")
+    report("snapshot encoding, per MiB", encodeTime, byteCount >> 20)
+    report("snapshot decoding, per MiB", decodeTime, byteCount >> 20)
+    guard let restored = try? decoder.finish() else { return print("failed to restore snapshot") }
+    print("restored state hash matches: \(restored.stateHash == state.stateHash)")
   }
 
   private func status() -> StateStatus {

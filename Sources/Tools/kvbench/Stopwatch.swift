@@ -1,34 +1,35 @@
 import Glibc
 
-/// Time that this thread has used, which a busy machine disturbs least.
+/// Measures the current thread's CPU time, which is less sensitive to system load than wall-clock
+/// time.
 struct Stopwatch {
   private let start: UInt64
 
   init() { start = Self.threadNanoseconds() }
 
-  /// Nanoseconds of processor time since the start.
+  /// The CPU time since the stopwatch was created, in nanoseconds.
   var nanoseconds: UInt64 { Self.threadNanoseconds() - start }
 
-  /// How often this thread found a page of memory missing so far.
+  /// Returns the number of minor page faults on the current thread.
   static func pageFaults() -> Int {
     var usage = rusage()
-    // The number that <sys/resource.h> calls RUSAGE_THREAD, which Swift is not shown.
+    // The value of `RUSAGE_THREAD`, which Glibc doesn't expose to Swift.
     let thread: Int32 = 1
-    // SAFETY: the pointer is to a local that outlives the call.
+    // SAFETY: The pointer is to a local that outlives the call.
     unsafe getrusage(thread, &usage)
     return usage.ru_minflt
   }
 
   private static func threadNanoseconds() -> UInt64 {
     var time = timespec()
-    // SAFETY: the pointer is to a local that outlives the call.
+    // SAFETY: The pointer is to a local that outlives the call.
     unsafe clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time)
     return UInt64(time.tv_sec) * 1_000_000_000 + UInt64(time.tv_nsec)
   }
 
-  /// Memory of this process that is in use, in bytes.
+  /// Returns the resident set size of this process, in bytes.
   static func residentBytes() -> Int {
-    // SAFETY: the file is opened, read into a local buffer of known size, and closed here.
+    // SAFETY: The file is opened, read into a local buffer of known size, and closed here.
     guard let file = unsafe fopen("/proc/self/statm", "r") else { return 0 }
     defer { unsafe fclose(file) }
     var bytes = [UInt8](repeating: 0, count: 128)

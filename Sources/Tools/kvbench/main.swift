@@ -1,7 +1,7 @@
-// kvbench: what a cluster does under load, and what single parts cost without one.
+// kvbench: benchmarks for a running cluster and for individual modules.
 //
-// Owns the loads, on a cluster and on one module alone, the clock that reads what they took, and the protocols of other systems
-// as far as the same load needs them. It leaves to others what the figures mean: `Docs/reference/BENCHMARKS.md`.
+// This target contains the workloads, timing utilities, and minimal clients for the systems that
+// Roost is compared with. See `Docs/reference/BENCHMARKS.md` for results and analysis.
 
 import RoostCLI
 import RoostPlatform

@@ -1,23 +1,24 @@
 import RoostCLI
 
-/// One thing that kvctl can be asked to do.
+/// The definition of a kvctl subcommand.
 ///
-/// Parsing, `kvctl help`, shell completion, and Docs/reference/KVCTL.md are derived from this definition.
+/// Parsing, `kvctl help`, shell completion, and Docs/reference/KVCTL.md are derived from this
+/// definition.
 struct CLICommand: Sendable {
-  /// What a word of a command is, so that a shell can complete it.
+  /// The kind of a positional argument, used for shell completion.
   enum ArgumentKind: Sendable {
     case key, lock, lease, member, cluster, file, command
-    case one([String])
+    case oneOf([String])
     case other
   }
 
   let name: String
-  /// Further names that are understood and not listed.
+  /// Alternative names that are accepted but hidden from the help.
   var aliases: [String] = []
-  /// One line for the list of commands.
+  /// A one-line description for the command list, or an empty string to hide the command.
   let summary: String
-  /// Its words in order; the last one may be repeated.
-  var words: [ArgumentKind] = []
+  /// The kinds of the positional arguments, where the last also applies to any extra arguments.
+  var argumentKinds: [ArgumentKind] = []
   /// The usage lines and description, to which `helpPage` appends the options.
   let help: String
   var options: [Option] = []
@@ -26,7 +27,7 @@ struct CLICommand: Sendable {
   var ignoresUnknownOptions = false
   let run: @Sendable (inout Arguments) async throws(UsageError) -> Int32
 
-  /// Every command, by what it is for.
+  /// All commands, grouped by topic.
   static let groups: [(title: String, commands: [CLICommand])] = [
     (
       "Keys",
@@ -60,7 +61,7 @@ struct CLICommand: Sendable {
     (
       "Other",
       [
-        ShellCommand.command, CompletionCommand.command, CompletionCommand.candidates,
+        ShellCommand.command, CompletionCommand.command, CompletionCommand.completeCommand,
         HelpCommand.command, HelpCommand.version, WorkloadCommand.command,
       ]
     ),
@@ -68,12 +69,12 @@ struct CLICommand: Sendable {
 
   static var all: [CLICommand] { groups.flatMap(\.commands) }
 
-  /// The command of that name.
+  /// Returns the command with the given name or alias.
   static func named(_ name: String) -> CLICommand? {
     all.first { $0.name == name || $0.aliases.contains(name) }
   }
 
-  /// Commands that are shown: those without a summary are for programs.
+  /// The commands shown in help and completion, which excludes internal commands.
   static var listed: [CLICommand] { all.filter { !$0.summary.isEmpty } }
 
   /// The options of all commands, for finding the command's name among the arguments.

@@ -2,55 +2,58 @@ import RoostCLI
 import RoostClient
 import RoostPlatform
 
-/// The clusters that this user knows by name: a line each, `NAME ADDRESS,ADDRESS...`, the chosen one behind a `*`.
+/// The user's saved clusters.
 ///
-/// Behind the addresses may stand the files for TLS: `tls-authority=FILE tls-certificate=FILE tls-key=FILE`.
+/// Each line of the file has the form `NAME ADDRESS,ADDRESS...`, optionally followed by
+/// `tls-ca=FILE tls-certificate=FILE tls-key=FILE`. A leading `*` marks the current cluster.
 ///
-/// The file is `clusters` in `$ROOST_HOME`, else in `roost` in the user's folder for settings. `./cluster.sh start` adds its cluster.
+/// The file is named `clusters` and is stored in `$ROOST_HOME`, `$XDG_CONFIG_HOME/roost`, or
+/// `~/.config/roost`, in order of preference. `./cluster.sh start` adds its cluster to the list.
 struct ClusterList {
   struct Item {
     let name: String
     var endpoints: [String]
     var tls: ClientTLS?
-    var isChosen = false
+    var isCurrent = false
   }
 
   private(set) var items: [Item] = []
 
   subscript(name: String) -> Item? { items.first { $0.name == name } }
 
-  var chosen: Item? { items.first(where: \.isChosen) }
+  var current: Item? { items.first(where: \.isCurrent) }
 
-  static func endpoints(_ text: String) -> [String] {
+  static func parseEndpoints(_ text: String) -> [String] {
     text.split(separator: ",").map { String($0.drop { $0 == " " }) }.filter { !$0.isEmpty }
   }
 
-  // MARK: The file
+  // MARK: Persistence
 
-  /// Where this user's settings are; nil if there is no such place.
-  static var folder: String? {
-    func folder(_ name: String) -> String? {
+  /// The user's configuration directory, or `nil` if the environment doesn't specify one.
+  static var configDirectory: String? {
+    func nonEmptyVariable(_ name: String) -> String? {
       Process.environment(name).flatMap { $0.isEmpty ? nil : $0 }
     }
-    if let own = folder("ROOST_HOME") { return own }
-    return (folder("XDG_CONFIG_HOME") ?? folder("HOME").map { $0 + "/.config" }).map {
-      $0 + "/roost"
-    }
+    if let roostHome = nonEmptyVariable("ROOST_HOME") { return roostHome }
+    return (nonEmptyVariable("XDG_CONFIG_HOME") ?? nonEmptyVariable("HOME").map { $0 + "/.config" })
+      .map {
+        $0 + "/roost"
+      }
   }
 
-  /// Where the tokens for clusters are, each under the cluster's name.
-  static var tokenFolder: String? { folder.map { $0 + "/tokens" } }
+  /// The directory of access tokens, with one file named after each cluster.
+  static var tokenDirectory: String? { configDirectory.map { $0 + "/tokens" } }
 
-  /// The file with the token for a cluster, if there is one.
+  /// Returns the path of a cluster's token file, or `nil` if it doesn't exist.
   static func tokenFile(of name: String) -> String? {
-    guard let path = tokenFolder.map({ "\($0)/\(name)" }) else { return nil }
+    guard let path = tokenDirectory.map({ "\($0)/\(name)" }) else { return nil }
     return WholeFile.exists(path) ? path : nil
   }
 
   static func read() throws(UsageError) -> ClusterList {
     var list = ClusterList()
-    guard let folder else { return list }
-    let path = folder + "/clusters"
+    guard let configDirectory else { return list }
+    let path = configDirectory + "/clusters"
     let bytes: [UInt8]?
     do throws(SystemError) {
       bytes = try WholeFile.read(Array(path.utf8), limit: 1 << 20)
@@ -59,35 +62,40 @@ struct ClusterList {
       return list
     }
     let text = String(decoding: bytes ?? [], as: UTF8.self)
-    for (number, line) in text.split(separator: "\n", omittingEmptySubsequences: false).enumerated()
+    for (lineIndex, line) in text.split(separator: "\n", omittingEmptySubsequences: false)
+      .enumerated()
     {
-      var words = line.split(separator: " ")
-      guard !words.isEmpty, !line.hasPrefix("#") else { continue }
-      let isChosen = words[0] == "*"
-      if isChosen { words.removeFirst() }
-      guard words.count >= 2, let tls = files(words.dropFirst(2)) else {
-        throw UsageError("\(path):\(number + 1) is no line NAME ADDRESS,ADDRESS: \(line)")
+      var fields = line.split(separator: " ")
+      guard !fields.isEmpty, !line.hasPrefix("#") else { continue }
+      let isCurrent = fields[0] == "*"
+      if isCurrent { fields.removeFirst() }
+      guard fields.count >= 2, let tls = parseTLSFields(fields.dropFirst(2)) else {
+        throw UsageError(
+          "\(path):\(lineIndex + 1): expected NAME ADDRESS[,ADDRESS...], got '\(line)'"
+        )
       }
       list.items.append(
         Item(
-          name: String(words[0]),
-          endpoints: endpoints(String(words[1])),
+          name: String(fields[0]),
+          endpoints: parseEndpoints(String(fields[1])),
           tls: tls,
-          isChosen: isChosen
+          isCurrent: isCurrent
         )
       )
     }
     return list
   }
 
-  /// Reads the words behind the addresses; nil if they are none of those that ``words(for:)`` writes.
-  private static func files(_ words: ArraySlice<Substring>) -> ClientTLS?? {
+  /// Parses the TLS fields that follow the addresses.
+  ///
+  /// Returns `.some(nil)` if there are no fields, or `nil` if they are malformed.
+  private static func parseTLSFields(_ words: ArraySlice<Substring>) -> ClientTLS?? {
     var files: [Substring: String] = [:]
-    for word in words {
-      let halves = word.split(separator: "=", maxSplits: 1)
-      guard halves.count == 2, ["tls-ca", "tls-certificate", "tls-key"].contains(halves[0])
+    for field in words {
+      let pair = field.split(separator: "=", maxSplits: 1)
+      guard pair.count == 2, ["tls-ca", "tls-certificate", "tls-key"].contains(pair[0])
       else { return nil }
-      files[halves[0]] = String(halves[1])
+      files[pair[0]] = String(pair[1])
     }
     guard let authority = files["tls-ca"] else { return files.isEmpty ? .some(nil) : nil }
     return ClientTLS(
@@ -97,7 +105,7 @@ struct ClusterList {
     )
   }
 
-  private static func words(for tls: ClientTLS?) -> String {
+  private static func tlsFields(for tls: ClientTLS?) -> String {
     guard let tls else { return "" }
     return " tls-authority=\(tls.authority)"
       + (tls.certificate.map { " tls-certificate=\($0)" } ?? "")
@@ -105,23 +113,25 @@ struct ClusterList {
   }
 
   private func write() throws(UsageError) {
-    guard let folder = Self.folder else {
-      throw UsageError("there is no folder for the list: HOME is not set")
+    guard let directory = Self.configDirectory else {
+      throw UsageError("cannot save the cluster list: set HOME or ROOST_HOME")
     }
     let lines = items.map { item in
-      "\(item.isChosen ? "*" : " ") \(item.name) \(item.endpoints.joined(separator: ","))\(Self.words(for: item.tls))\n"
+      "\(item.isCurrent ? "*" : " ") \(item.name) \(item.endpoints.joined(separator: ","))\(Self.tlsFields(for: item.tls))\n"
     }
     do throws(SystemError) {
-      try WholeFile.makeDirectory(folder)
-      try WholeFile.write(Array(lines.joined().utf8), to: folder + "/clusters")
+      try WholeFile.makeDirectory(directory)
+      try WholeFile.write(Array(lines.joined().utf8), to: directory + "/clusters")
     } catch {
-      throw UsageError("\(error); the list is as it was")
+      throw UsageError("\(error); the cluster list was not changed")
     }
   }
 
-  // MARK: Changes
+  // MARK: Editing
 
-  /// Adds a cluster, or changes its addresses, and its files if some are named; the first one is chosen.
+  /// Adds or updates a cluster, keeping its existing TLS settings if `tls` is `nil`.
+  ///
+  /// A new cluster becomes the current one if none is selected.
   mutating func add(
     _ name: String,
     _ endpoints: [String],
@@ -129,20 +139,20 @@ struct ClusterList {
   ) throws(UsageError) {
     for file in [tls?.authority, tls?.certificate, tls?.key].compactMap(\.self) {
       guard file.hasPrefix("/"), !file.contains(where: \.isWhitespace) else {
-        throw UsageError("the list needs a whole path without spaces, from / on, not '\(file)'")
+        throw UsageError("invalid TLS file '\(file)': expected an absolute path without spaces")
       }
     }
-    if let place = items.firstIndex(where: { $0.name == name }) {
-      items[place].endpoints = endpoints
-      items[place].tls = tls ?? items[place].tls
+    if let index = items.firstIndex(where: { $0.name == name }) {
+      items[index].endpoints = endpoints
+      items[index].tls = tls ?? items[index].tls
     } else {
-      items.append(Item(name: name, endpoints: endpoints, tls: tls, isChosen: chosen == nil))
+      items.append(Item(name: name, endpoints: endpoints, tls: tls, isCurrent: current == nil))
     }
     try write()
   }
 
-  mutating func choose(_ name: String) throws(UsageError) {
-    for place in items.indices { items[place].isChosen = items[place].name == name }
+  mutating func select(_ name: String) throws(UsageError) {
+    for index in items.indices { items[index].isCurrent = items[index].name == name }
     try write()
   }
 

@@ -5,7 +5,7 @@ import RoostPlatform
 import RoostReports
 import RoostWire
 
-/// Which cluster is meant, how patient the user is, and what answers look like: the options that every command knows.
+/// The cluster, timeout, and output format selected by the common command-line options.
 struct Target {
   static let options = connectionOptions + tlsOptions + formatOptions
 
@@ -42,72 +42,76 @@ struct Target {
   ]
 
   let configuration: ClientConfiguration
-  /// How the cluster is called in the list; nil if its nodes were named.
+  /// The name of the saved cluster, or `nil` if the endpoints came from elsewhere.
   let name: String?
-  /// Nothing was chosen, so this machine is asked.
-  let isGuessed: Bool
+  /// Whether no cluster was specified, so the default local endpoints are used.
+  let usesDefaultEndpoints: Bool
   let format: Format
-  /// What a hint must add to mean the same cluster.
-  private let suffix: String
+  /// The options that suggested commands need in order to target the same cluster.
+  private let hintSuffix: String
 
   init(_ arguments: inout Arguments, sessionLifetime: Duration? = nil) throws(UsageError) {
     format = try Self.format(&arguments)
-    let named = try arguments.value(of: "cluster")
+    let clusterOption = try arguments.value(of: "cluster")
     let endpoints = try arguments.value(of: "endpoints")
     var configuration = ClientConfiguration()
     let tls = try Self.tls(&arguments)
-    if let endpoints = endpoints ?? (named == nil ? Process.environment("KVCTL_ENDPOINTS") : nil) {
-      guard named == nil else { throw UsageError("--cluster or --endpoints: one of them") }
-      configuration.endpoints = ClusterList.endpoints(endpoints)
+    if let endpoints = endpoints
+      ?? (clusterOption == nil ? Process.environment("KVCTL_ENDPOINTS") : nil)
+    {
+      guard clusterOption == nil else { throw UsageError("--cluster conflicts with --endpoints") }
+      configuration.endpoints = ClusterList.parseEndpoints(endpoints)
       guard !configuration.endpoints.isEmpty else {
-        throw UsageError("no endpoint is named", hint: "kvctl clusters")
+        throw UsageError("endpoint list is empty", hint: "kvctl clusters")
       }
       configuration.tls = tls ?? .fromEnvironment()
-      (name, isGuessed) = (nil, false)
-    } else if let wanted = named ?? Process.environment("KVCTL_CLUSTER") {
-      guard let found = try ClusterList.read()[wanted] else {
-        throw UsageError("there is no cluster \(wanted) in the list", hint: "kvctl clusters")
+      (name, usesDefaultEndpoints) = (nil, false)
+    } else if let clusterName = clusterOption ?? Process.environment("KVCTL_CLUSTER") {
+      guard let saved = try ClusterList.read()[clusterName] else {
+        throw UsageError("saved cluster not found: \(clusterName)", hint: "kvctl clusters")
       }
-      configuration.endpoints = found.endpoints
-      configuration.tls = tls ?? found.tls
-      (name, isGuessed) = (wanted, false)
-    } else if let chosen = try ClusterList.read().chosen {
-      configuration.endpoints = chosen.endpoints
-      configuration.tls = tls ?? chosen.tls
-      (name, isGuessed) = (chosen.name, false)
+      configuration.endpoints = saved.endpoints
+      configuration.tls = tls ?? saved.tls
+      (name, usesDefaultEndpoints) = (clusterName, false)
+    } else if let current = try ClusterList.read().current {
+      configuration.endpoints = current.endpoints
+      configuration.tls = tls ?? current.tls
+      (name, usesDefaultEndpoints) = (current.name, false)
     } else {
       configuration.tls = tls ?? .fromEnvironment()
-      (name, isGuessed) = (nil, true)
+      (name, usesDefaultEndpoints) = (nil, true)
     }
-    suffix = named.map { " -c \($0)" } ?? endpoints.map { " --endpoints \($0)" } ?? ""
+    hintSuffix = clusterOption.map { " -c \($0)" } ?? endpoints.map { " --endpoints \($0)" } ?? ""
     configuration.tokenFile =
       try arguments.value(of: "token-file") ?? Process.environment("ROOST_TOKEN_FILE")
       ?? name.flatMap { ClusterList.tokenFile(of: $0) }
     configuration.failsFast = true
     if let timeout = try arguments.time(of: "timeout") {
-      // Somebody who names a time wants to wait: the servers may just be starting.
+      // With an explicit timeout, keep retrying, since the servers may still be starting.
       configuration.timeout = timeout
       configuration.failsFast = false
     }
-    // A command makes few requests: a session would cost it a round trip and a sync.
+    // Most commands skip the session, which would cost an extra round trip and an fsync.
     configuration.sessionLifetime = sessionLifetime
-    configuration.label = "\(Process.host) \(Process.id) kvctl"
+    configuration.label = "\(Process.hostName) \(Process.id) kvctl"
     self.configuration = configuration
   }
 
   private init(_ other: Target, _ configuration: ClientConfiguration) {
     self.configuration = configuration
-    (name, isGuessed, format, suffix) = (other.name, other.isGuessed, other.format, other.suffix)
+    (name, usesDefaultEndpoints, format, hintSuffix) = (
+      other.name, other.usesDefaultEndpoints, other.format, other.hintSuffix
+    )
   }
 
-  /// The same with another configuration.
+  /// Returns a copy with a modified client configuration.
   func with(_ change: (inout ClientConfiguration) -> Void) -> Target {
     var configuration = configuration
     change(&configuration)
     return Target(self, configuration)
   }
 
-  /// The files that options name.
+  /// Parses the TLS options, or returns `nil` if none were given.
   static func tls(_ arguments: inout Arguments) throws(UsageError) -> ClientTLS? {
     let authority = try arguments.value(of: "tls-ca")
     let certificate = try arguments.value(of: "tls-certificate")
@@ -127,33 +131,35 @@ struct Target {
     return format ?? (Process.outputIsTerminal ? .table : .tsv)
   }
 
-  /// Keeps a token where later commands find it; answers where, or nil if the cluster has no name.
+  /// Saves a token for later commands and returns its path, or `nil` if this isn't a saved cluster.
   func saveToken(_ token: String) throws -> String? {
-    guard let name, let folder = ClusterList.tokenFolder else { return nil }
-    try WholeFile.makeDirectory(folder)
-    try WholeFile.write(Array("\(token)\n".utf8), to: "\(folder)/\(name)")
-    return "\(folder)/\(name)"
+    guard let name, let directory = ClusterList.tokenDirectory else { return nil }
+    try WholeFile.makeDirectory(directory)
+    try WholeFile.write(Array("\(token)\n".utf8), to: "\(directory)/\(name)")
+    return "\(directory)/\(name)"
   }
 
-  /// What the cluster is called in a question: it must be clear which one is meant.
-  var title: String { name ?? configuration.endpoints.joined(separator: ",") }
+  /// The name or endpoints that identify the cluster in confirmation prompts.
+  var displayName: String { name ?? configuration.endpoints.joined(separator: ",") }
 
-  /// A command that asks the same cluster.
-  func hint(_ command: String) -> String { "kvctl \(command)\(suffix)" }
+  /// Returns a kvctl command line that targets the same cluster.
+  func hint(_ command: String) -> String { "kvctl \(command)\(hintSuffix)" }
 
-  // MARK: Asking
+  // MARK: Running commands
 
-  /// Runs `body` against the cluster; what fails is told, and becomes the exit code.
+  /// Runs `body` against the cluster, printing any error and mapping it to an exit code.
   ///
   /// - Parameters:
-  ///   - isShort: Whether it should be over at once: then somebody who waits at a terminal is told why it is not.
-  ///   - body: What is asked.
+  ///   - reportsDelay: Whether to explain delays on the terminal. Pass `false` for long-running
+  ///     commands.
+  ///   - body: The operation to run.
   /// - Returns: The exit code.
-  func run(isShort: Bool = true, _ body: (Cluster) async throws -> Int32) async -> Int32 {
+  func run(reportsDelay: Bool = true, _ body: (Cluster) async throws -> Int32) async -> Int32 {
     do {
       let cluster = try Cluster(configuration)
-      let telling = isShort && Process.errorIsTerminal ? Task { await reportDelay(cluster) } : nil
-      defer { telling?.cancel() }
+      let progressTask =
+        reportsDelay && Process.errorIsTerminal ? Task { await reportDelay(cluster) } : nil
+      defer { progressTask?.cancel() }
       return try await body(cluster)
     } catch let error as ClientError {
       return report(error)
@@ -175,7 +181,7 @@ struct Target {
       let status = await cluster.status(within: .milliseconds(300)).status
       let reason =
         status.map { ClusterVerdict($0) }
-        .map { $0.level == .fine ? "no answer yet" : $0.finding } ?? "no node answers"
+        .map { $0.level == .healthy ? "no response yet" : $0.finding } ?? "cluster unreachable"
       if Task.isCancelled { return }
       line.show(
         "waiting for \(HumanFormat.time((ContinuousClock.now - start).wholeNanoseconds)): \(reason)"
@@ -184,28 +190,30 @@ struct Target {
     }
   }
 
-  // MARK: Failures
+  // MARK: Error reporting
 
   func report(_ error: ClientError) -> Int32 {
-    var complaint = Diagnostic(error.description)
-    complaint.code = error.number.flatMap { ErrorCode(rawValue: $0)?.name }
-    complaint.isOutcomeUnknown = error.mayHaveHappened
+    var diagnostic = Diagnostic(error.description)
+    diagnostic.code = error.number.flatMap { ErrorCode(rawValue: $0)?.name }
+    diagnostic.isOutcomeUnknown = error.mayHaveHappened
     var code = ExitCode.failed
-    let isUnheard =
+    let isUnreachable =
       error.code == .timedOut && error.number == nil && Self.isClusterUnreachable(error)
-    switch isUnheard ? .unreachable : error.code {
+    switch isUnreachable ? .unreachable : error.code {
     case .unreachable:
       code = ExitCode.unreachable
-      complaint.details = Self.endpoints(error)
-      if isGuessed {
-        complaint.details.append("No cluster is chosen, so this machine was asked.")
+      diagnostic.details = Self.describeEndpoints(error)
+      if usesDefaultEndpoints {
+        diagnostic.details.append(
+          "No cluster is selected, so the default local endpoints were used."
+        )
       }
-      complaint.hint = isLocal ? "./cluster.sh start" : hint("status")
+      diagnostic.hint = isLocal ? "./cluster.sh start" : hint("status")
     case .noQuorum where error.number == nil:
       code = ExitCode.noQuorum
-      complaint.details = Self.endpoints(error)
-      complaint.hint = hint("doctor")
-    case .timedOut where error.number == nil: complaint.details = Self.endpoints(error)
+      diagnostic.details = Self.describeEndpoints(error)
+      diagnostic.hint = hint("doctor")
+    case .timedOut where error.number == nil: diagnostic.details = Self.describeEndpoints(error)
     case .invalid where error.number == nil, .tooLarge where error.number == nil:
       code = ExitCode.usage
     case .permissionDenied: code = ExitCode.permissionDenied
@@ -213,13 +221,13 @@ struct Target {
     default: break
     }
     if code != ExitCode.usage, code != ExitCode.compacted {
-      complaint.details.append(
+      diagnostic.details.append(
         error.mayHaveHappened
-          ? "nobody knows whether it was done, or still will be: look before you ask again"
+          ? "the request may have been applied, or may be applied later; check before retrying"
           : "nothing was changed"
       )
     }
-    complaint.emit(asJSON: format.isJSON)
+    diagnostic.emit(asJSON: format.isJSON)
     return error.mayHaveHappened ? ExitCode.unknownOutcome : code
   }
 
@@ -231,11 +239,11 @@ struct Target {
     error.endpoints.allSatisfy { $0.failure != nil }
   }
 
-  private static func endpoints(_ error: ClientError) -> [String] {
+  private static func describeEndpoints(_ error: ClientError) -> [String] {
     let width = error.endpoints.map(\.address.count).max() ?? 0
-    return error.endpoints.map { tried in
-      let padding = String(repeating: " ", count: width - tried.address.count)
-      return "  \(tried.address)\(padding)  \(tried.failure ?? "connected, but gave no answer")"
+    return error.endpoints.map { endpoint in
+      let padding = String(repeating: " ", count: width - endpoint.address.count)
+      return "  \(endpoint.address)\(padding)  \(endpoint.failure ?? "connected, but no response")"
     }
   }
 }
@@ -245,6 +253,6 @@ extension Duration {
     components.seconds * 1000 + components.attoseconds / 1_000_000_000_000_000
   }
 
-  /// As a person says it: `0.4 ms`, `41 s`, `6 h`.
+  /// The duration in human-readable form, such as `0.4 ms`, `41 s`, or `6 h`.
   var displayText: String { HumanFormat.time(wholeNanoseconds) }
 }

@@ -1,14 +1,16 @@
-// kvctl: the cluster from a terminal.
+// kvctl, the command-line client.
 //
-// Owns the command line: what can be said, how answers are printed, and what the exit code means. Results go to standard output,
-// talk to standard error. It leaves the cluster to `Client`.
+// This module handles argument parsing, output formatting, and exit codes, and uses `RoostClient`
+// to talk to the cluster. Results go to standard output and diagnostics to standard error.
 
 import RoostCLI
 import RoostClient
 import RoostPlatform
 
 Signals.ignoreBrokenPipes()
-let words = Process.arguments
-if words.first == LockWatchdog.word { Process.exit(LockWatchdog.run(Array(words.dropFirst()))) }
-let code = await CommandLine.run(words)
+let processArguments = Process.arguments
+if processArguments.first == LockWatchdog.flag {
+  Process.exit(LockWatchdog.run(Array(processArguments.dropFirst())))
+}
+let code = await CommandLine.run(processArguments)
 Process.exit(code)

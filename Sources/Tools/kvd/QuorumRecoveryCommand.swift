@@ -2,9 +2,10 @@ import RoostCLI
 import RoostNode
 import RoostPlatform
 
-/// `kvd --force-new-cluster`: makes a cluster of one out of a member that has survived, and ends.
+/// The `kvd --force-new-cluster` command, which turns a surviving member into a single-node cluster
+/// and exits.
 enum QuorumRecoveryCommand {
-  /// Does what the words say, and answers the exit code.
+  /// Runs the command and returns its exit code.
   static func run(_ arguments: Arguments) -> Int32 {
     do throws(NodeError) {
       return try recover(arguments)
@@ -15,60 +16,61 @@ enum QuorumRecoveryCommand {
   }
 
   private static func recover(_ arguments: Arguments) throws(NodeError) -> Int32 {
-    let (path, cluster, isAgreed) = try ServerArguments.parseRecovery(arguments)
+    let (path, cluster, isConfirmed) = try ServerArguments.parseRecovery(arguments)
     if try QuorumRecovery.resume(at: path, as: cluster) {
-      printMessage("The rescue that was interrupted is finished.")
+      printMessage("Completed the interrupted quorum recovery.")
       printNextSteps(path, cluster)
       return 0
     }
-    let rescue = try QuorumRecovery(of: path) { printMessage("reading \($0)") }
-    printFinding(rescue.finding)
-    if !isAgreed, !confirm(cluster) {
+    let recovery = try QuorumRecovery(of: path) { printMessage("reading \($0)") }
+    printSummary(recovery.finding)
+    if !isConfirmed, !confirm(cluster) {
       printMessage("Nothing was changed.")
       return NodeExitCode.usage
     }
-    let old = try rescue.perform(as: cluster)
+    let oldFilesPath = try recovery.perform(as: cluster)
     printMessage(
-      "Member \(rescue.finding.member) is cluster \(hex(cluster)) now. Its old files are in \(old)."
+      "Member \(recovery.finding.member) now forms cluster \(hex(cluster)). Old files: \(oldFilesPath)"
     )
     printNextSteps(path, cluster)
     return 0
   }
 
-  private static func printFinding(_ finding: QuorumRecovery.Finding) {
-    for damage in finding.damages { printMessage(damage) }
+  private static func printSummary(_ finding: QuorumRecovery.Finding) {
+    for corruption in finding.corruptions { printMessage(corruption) }
     printMessage(
       """
-      Member \(finding.member) of cluster \(finding.cluster) has everything up to entry \(finding.lastEntry) of term \
-      \(finding.lastTerm): \(finding.keys) keys.
+      Member \(finding.member) of cluster \(finding.cluster) has \(finding.keys) keys. Its log \
+      ends at index \(finding.lastIndex) in term \(finding.lastTerm).
       """
     )
-    guard !finding.others.isEmpty else { return }
-    let others = finding.others.map { "\($0)" }.joined(separator: " and ")
-    let isOne = finding.others.count == 1
+    guard !finding.otherMembers.isEmpty else { return }
+    let others = finding.otherMembers.map { "\($0)" }.joined(separator: " and ")
+    let isSingular = finding.otherMembers.count == 1
     printMessage(
       """
-      \(isOne ? "Member \(others) is" : "Members \(others) are") given up: what only they had is lost, and they can't
-      come back. If another member has survived, compare the last entries first, and
-      take the highest term, then the highest number: kvctl journal check DIRECTORY
+      \(isSingular ? "Member" : "Members") \(others) will be removed permanently, and any writes
+      missing from this log will be lost. If another member survived, compare the logs
+      with 'kvctl journal check DIRECTORY' and recover the member with the highest
+      last term, breaking ties by last index.
       """
     )
   }
 
   private static func confirm(_ cluster: UInt64) -> Bool {
     guard Process.isInteractive else {
-      printMessage("error: nobody is there to agree; say --yes")
+      printMessage("error: cannot ask for confirmation without a terminal; pass --yes")
       return false
     }
-    Process.prompt("Go on alone as cluster \(hex(cluster))? [y/N] ")
+    Process.prompt("Create single-node cluster \(hex(cluster))? [y/N] ")
     return ["y", "yes"].contains(readLine()?.lowercased())
   }
 
   private static func printNextSteps(_ path: String, _ cluster: UInt64) {
     printMessage(
       """
-      Start it as before, with --cluster-id \(hex(cluster)). It is alone: if it fails, everything
-      stops. Add two more, with new ids and empty directories:
+      Restart the node with --cluster-id \(hex(cluster)). A single-node cluster has no fault
+      tolerance, so add two members with new IDs and empty data directories:
         kvd --id ID --cluster-id \(hex(cluster)) --join --listen ADDRESS --data-dir DIRECTORY
         kvctl member add ADDRESS
       """

@@ -7,7 +7,7 @@ import RoostNode
 import RoostPlatform
 import Synchronization
 
-/// The command line of `kvd`.
+/// Parses the command line and config file of `kvd`.
 enum ServerArguments {
   /// Returns the node's configuration, or `nil` after handling `--check-config`.
   static func parse(_ commandLine: Arguments) throws(NodeError) -> NodeConfiguration? {
@@ -33,7 +33,7 @@ enum ServerArguments {
   /// Reads the options of `--force-new-cluster`, ignoring those that configure a running node.
   static func parseRecovery(
     _ commandLine: Arguments
-  ) throws(NodeError) -> (path: String, cluster: UInt64, isAgreed: Bool) {
+  ) throws(NodeError) -> (path: String, cluster: UInt64, isConfirmed: Bool) {
     var arguments = commandLine
     return try mapUsageError { () throws(UsageError) in
       try arguments.validate(allowingRepeats: false)
@@ -41,7 +41,7 @@ enum ServerArguments {
       guard !arguments.has("restore") else {
         throw UsageError("--force-new-cluster and --restore are mutually exclusive")
       }
-      let cluster = try clusterNumber(&arguments)
+      let cluster = try readClusterID(&arguments)
       return (try arguments.string("data-dir"), cluster, arguments.flag("yes"))
     }
   }
@@ -70,7 +70,7 @@ enum ServerArguments {
     ServerLog.isJSON.store(try arguments.string("log-format") == "json", ordering: .relaxed)
     var configuration = NodeConfiguration(
       id: try arguments.unsigned("id"),
-      cluster: try clusterNumber(&arguments),
+      cluster: try readClusterID(&arguments),
       peers: [:],
       dataDirectory: try arguments.string("data-dir")
     )
@@ -83,7 +83,7 @@ enum ServerArguments {
     configuration.usesIOUring = !arguments.flag("no-io-uring")
     configuration.allowsJoin = arguments.flag("join")
     configuration.allowsBootstrap = arguments.flag("bootstrap")
-    configuration.wasMoved = arguments.flag("allow-moved-data")
+    configuration.allowsMovedData = arguments.flag("allow-moved-data")
     configuration.backup = try arguments.value(of: "restore")
     configuration.restoresUntil = try arguments.value(of: "restore-until")
     configuration.logRetention = try arguments.time(of: "log-retention")
@@ -120,14 +120,14 @@ enum ServerArguments {
       authority: try arguments.string("tls-ca")
     )
     tls.memberAuthority = try arguments.value(of: "tls-peer-ca")
-    tls.clientsNeedCertificate = try arguments.value(of: "tls-clients") != nil
-    tls.acceptsPlain = try arguments.string("tls") == "accept"
+    tls.requiresClientCertificate = try arguments.value(of: "tls-clients") != nil
+    tls.acceptsPlaintext = try arguments.string("tls") == "accept"
     return tls
   }
 
   private static func readLimits(_ arguments: inout Arguments) throws(UsageError) -> NodeLimits {
     var limits = NodeLimits()
-    if arguments.flag("no-busy-poll") { limits.spin = .zero }
+    if arguments.flag("no-busy-poll") { limits.busyPollDuration = .zero }
     if arguments.has("max-memory") { limits.memoryBytes = try arguments.size("max-memory") }
     limits.snapshotBytes = try arguments.size("snapshot-threshold")
     limits.segmentBytes = try arguments.size("segment-size")
@@ -143,7 +143,7 @@ enum ServerArguments {
     return limits
   }
 
-  private static func clusterNumber(_ arguments: inout Arguments) throws(UsageError) -> UInt64 {
+  private static func readClusterID(_ arguments: inout Arguments) throws(UsageError) -> UInt64 {
     try arguments.parse("cluster-id", expected: "a nonzero ID of up to 16 hexadecimal digits") {
       UInt64($0, radix: 16).flatMap { $0 > 0 ? $0 : nil }
     }

@@ -4,27 +4,27 @@ import RoostNode
 import RoostPlatform
 import Synchronization
 
-/// Lines for the operator on standard error: date, time, level and a sentence.
+/// Writes log messages to standard error with a timestamp and level.
 enum ServerLog {
-  /// One JSON object a line, for programs that collect logs.
+  /// Whether to write one JSON object per line, for log collectors.
   static let isJSON = Atomic(false)
 
   static func write(_ level: LogLevel, _ text: String) {
-    // `systemctl status` shows the newest line.
-    ServiceManager.notify("STATUS=\(text.prefix { $0 != "\n" })", mayWait: false)
+    // Show the latest message in `systemctl status`.
+    ServiceManager.notify("STATUS=\(text.prefix { $0 != "\n" })", blocking: false)
     let time = timestamp()
     guard isJSON.load(ordering: .relaxed) else {
       return Process.printError("\(time) \(level.rawValue) \(text)")
     }
     let line = JSON.members(
-      ("time", .text(time)),
-      ("level", .text(level.rawValue)),
-      ("text", .text(text))
+      ("time", .string(time)),
+      ("level", .string(level.rawValue)),
+      ("text", .string(text))
     )
     Process.printError(String(decoding: line.encoded(), as: UTF8.self))
   }
 
-  /// The wall clock as RFC 3339 has it, to the millisecond.
+  /// Returns the current time in RFC 3339 format with millisecond precision.
   private static func timestamp() -> String {
     let (seconds, milliseconds) = SystemClock.wallClock()
     let fraction = String(1000 + milliseconds).dropFirst()

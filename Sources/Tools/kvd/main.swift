@@ -1,7 +1,7 @@
-// kvd: one node of a cluster as a process.
+// kvd: the Roost server daemon.
 //
-// Owns its command line, its log lines on standard error, its signals and its exit code. It leaves everything that a node does
-// to `Node`.
+// Owns argument parsing, logging to standard error, signal handling, and the exit code. The node
+// itself is implemented in `RoostNode`.
 
 import RoostCLI
 import RoostNode
@@ -15,7 +15,7 @@ if commandLine.has("help") || commandLine.has("version") {
   print(commandLine.has("help") ? ServerOptions.help : "kvd \(ClusterNode.version)")
   Process.exit(0)
 }
-// Before signals are taken over: somebody may want to end it instead of an answer.
+// Run this before installing signal handlers so that Ctrl-C works at the confirmation prompt.
 if commandLine.has("force-new-cluster") { Process.exit(QuorumRecoveryCommand.run(commandLine)) }
 do throws(SystemError) {
   try Signals.installHandlers()
@@ -28,11 +28,12 @@ var hasStarted = false
 do throws(NodeError) {
   guard let configuration = try ServerArguments.parse(commandLine)
   else { Process.exit(0) }
-  // A start may wait a minute for the data directory; a stop does not.
+  // Startup can block for a minute on the directory lock, so exit immediately if signaled before it
+  // finishes.
   Task {
-    let signal = await Signals.nextStop()
+    let signal = await Signals.waitForTermination()
     guard !hasStarted else { return }
-    ServerLog.write(.info, "\(signal): ends before it has started")
+    ServerLog.write(.info, "received \(signal) during startup; exiting")
     Process.exit(0)
   }
   let node = try await ClusterNode(configuration)
@@ -42,13 +43,13 @@ do throws(NodeError) {
   }
   ServiceManager.notify("READY=1")
   Task {
-    let signal = await Signals.nextStop()
-    ServerLog.write(.info, "\(signal): stops")
+    let signal = await Signals.waitForTermination()
+    ServerLog.write(.info, "received \(signal); shutting down")
     ServiceManager.notify("STOPPING=1")
     await node.stop()
   }
   try await node.run()
-  ServerLog.write(.info, "has stopped")
+  ServerLog.write(.info, "shutdown complete")
   Process.exit(0)
 } catch {
   ServerLog.write(.error, "\(error)")

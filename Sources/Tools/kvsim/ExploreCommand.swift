@@ -2,7 +2,7 @@ import RoostCLI
 import RoostModelChecker
 import RoostRaft
 
-/// The exhaustive search.
+/// Runs the model checker.
 enum ExploreCommand: Subcommand {
   static let name = "explore"
   static let summary = "Check every reachable state of small clusters"
@@ -42,35 +42,35 @@ enum ExploreCommand: Subcommand {
     var models = ExplorationModel.catalog
     if let name = try options.value(of: "model") {
       models.removeAll { $0.name != name }
-      guard !models.isEmpty else { throw UsageError("there is no model '\(name)'") }
+      guard !models.isEmpty else { throw UsageError("unknown model '\(name)'; see --list") }
     }
     if let bug = try injectedBug(&options) {
-      for place in models.indices { models[place].bug = bug }
+      for index in models.indices { models[index].bug = bug }
     }
     if options.has("outcomes") {
-      for place in models.indices { models[place].checksDurability = false }
+      for index in models.indices { models[index].checksDurability = false }
     }
-    let end = HostEnvironment.seconds + Double(minutes) * 60
+    let deadline = HostEnvironment.elapsedSeconds + Double(minutes) * 60
     var total = 0
-    for (place, model) in models.enumerated() {
-      let share = (end - HostEnvironment.seconds) / Double(models.count - place)
-      var run = ExploreRun(model, seconds: share, byteLimit: byteLimit)
-      total += run.stateCountAtEnd()
+    for (index, model) in models.enumerated() {
+      let timeBudget = (deadline - HostEnvironment.elapsedSeconds) / Double(models.count - index)
+      var run = ExploreRun(model, seconds: timeBudget, byteLimit: byteLimit)
+      total += run.explore()
       guard !run.foundViolation else { return 1 }
     }
-    print("\(total) distinct states, and no rule was broken")
+    print("\(total) distinct states, no invariant violations")
     return 0
   }
 
   private static func injectedBug(_ options: inout Arguments) throws(UsageError) -> ConsensusBug? {
     guard let name = try options.value(of: "bug") else { return nil }
     guard let bug = ConsensusBug(rawValue: name) else {
-      throw UsageError("there is no bug '\(name)'")
+      throw UsageError("unknown bug '\(name)'; see --list")
     }
     #if INJECTED_BUGS
     return bug
     #else
-    throw UsageError("this build has no bugs; build with --traits InjectedBugs to plant \(bug)")
+    throw UsageError("can't inject \(bug) in this build; rebuild with --traits InjectedBugs")
     #endif
   }
 
@@ -80,7 +80,7 @@ enum ExploreCommand: Subcommand {
   }
 }
 
-/// One model's search, until it is through, time or memory are used up, or a rule is broken.
+/// A search of one model that stops on completion, a violation, or a time or memory limit.
 struct ExploreRun {
   private var explorer: Explorer
   private let seconds: Double
@@ -95,38 +95,38 @@ struct ExploreRun {
 
   var foundViolation: Bool { explorer.violation != nil }
 
-  mutating func stateCountAtEnd() -> Int {
+  mutating func explore() -> Int {
     print("\(explorer.model.name): \(explorer.model.summary)")
-    let begin = HostEnvironment.seconds
-    var ending: String?
+    let startTime = HostEnvironment.elapsedSeconds
+    var stopReason: String?
     while explorer.explore(atMost: Self.statesPerBatch) {
-      if HostEnvironment.seconds - begin > seconds {
-        ending = "time is up"
+      if HostEnvironment.elapsedSeconds - startTime > seconds {
+        stopReason = "time limit reached"
       } else if explorer.byteCount > byteLimit {
-        ending = "memory is used up"
+        stopReason = "memory limit reached"
       } else {
         continue
       }
       break
     }
-    let regular = foundViolation ? "a rule is broken" : "all states visited"
-    report(seconds: HostEnvironment.seconds - begin, ending ?? regular)
+    let outcome = foundViolation ? "invariant violated" : "all states visited"
+    report(seconds: HostEnvironment.elapsedSeconds - startTime, stopReason ?? outcome)
     return explorer.stateCount
   }
 
-  private func report(seconds: Double, _ ending: String) {
+  private func report(seconds: Double, _ stopReason: String) {
     let rate = Int(Double(explorer.stateCount) / max(seconds, 0.001))
     print(
       """
-        \(explorer.stateCount) distinct states, depth \(explorer.depth), \(explorer.eventCount) events, \
-      \(explorer.nodeStateCount) node states, \(explorer.messageCount) messages, \
-      \(explorer.stepCount) steps of the core
+        \(explorer.stateCount) distinct states, depth \(explorer.depth), \
+      \(explorer.eventCount) events, \(explorer.nodeStateCount) node states, \
+      \(explorer.messageCount) messages, \(explorer.stepCount) Raft steps
         \(Int(seconds * 10) / 10) s, \(rate) states/s, \(explorer.byteCount >> 20) MiB, \
-      \(explorer.prunedCount) states too crowded, \(explorer.frontierCount) waiting: \(ending)
+      \(explorer.prunedCount) states pruned, \(explorer.frontierCount) queued: \(stopReason)
       """
     )
     guard let violation = explorer.violation else { return }
-    print("  BROKEN: \(violation.message)")
+    print("  VIOLATION: \(violation.message)")
     for line in violation.trace { print("  \(line)") }
   }
 }

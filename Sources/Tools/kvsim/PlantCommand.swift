@@ -1,7 +1,7 @@
 import RoostCLI
 import RoostSimulation
 
-/// The test of the tests: every bug that can be planted must be found.
+/// Tests the simulator by verifying that it detects every injectable bug.
 enum PlantCommand: Subcommand {
   static let name = "plant"
   static let summary = "Inject each known bug and verify that a swarm finds it"
@@ -31,53 +31,59 @@ enum PlantCommand: Subcommand {
   static func run(_ options: inout Arguments) throws(UsageError) -> Int32 {
     let bug = try options.value(of: "bug")
     let module = try options.value(of: "module")
-    let wanted = InjectedBug.catalog.map(\.name).filter { name in
+    let selectedBugs = InjectedBug.catalog.map(\.name).filter { name in
       (bug ?? name) == name
         && (module.map { name.hasPrefix($0 + ".") } ?? true)
     }
     if options.has("list") {
-      for name in wanted { print(name) }
+      for name in selectedBugs { print(name) }
       return 0
     }
     guard InjectedBug.canInject else {
-      throw UsageError("this build can't plant bugs; build it with --traits InjectedBugs")
+      throw UsageError("bug injection is disabled; rebuild with --traits InjectedBugs")
     }
     let minutes = try options.integer("minutes")
     let jobs = try options.integer("jobs")
     let seconds = try options.integer("seconds")
-    var missed: [String] = []
-    for name in wanted {
-      let work = Self.work(name, minutes: minutes, seconds: seconds)
-      let start = HostEnvironment.seconds
-      let swarm = SwarmParent(work, jobs: jobs).quietly()
-      let took = Int((HostEnvironment.seconds - start).rounded())
+    var missedBugs: [String] = []
+    for name in selectedBugs {
+      let job = Self.makeJob(name, minutes: minutes, seconds: seconds)
+      let start = HostEnvironment.elapsedSeconds
+      let swarm = SwarmCoordinator(job, jobs: jobs).runQuietly()
+      let elapsed = Int((HostEnvironment.elapsedSeconds - start).rounded())
       let padding = String(repeating: " ", count: max(1, 34 - name.count))
-      let end = swarm.finding.map { String($0.prefix(150)) } ?? miss(work, swarm, jobs: jobs)
-      print("\(name)\(padding)\(took) s  \(end)")
+      let outcome =
+        swarm.firstFailure.map { String($0.prefix(150)) }
+        ?? describeMissedBug(job, swarm, jobs: jobs)
+      print("\(name)\(padding)\(elapsed) s  \(outcome)")
       HostEnvironment.flush()
-      if swarm.finding == nil { missed.append(name) }
+      if swarm.firstFailure == nil { missedBugs.append(name) }
     }
-    print("\(wanted.count - missed.count) of \(wanted.count) bugs found")
-    return missed.isEmpty ? 0 : 1
+    print("\(selectedBugs.count - missedBugs.count) of \(selectedBugs.count) bugs found")
+    return missedBugs.isEmpty ? 0 : 1
   }
 
-  private static func work(_ bug: String, minutes: Int, seconds: Int) -> SwarmWork {
-    var work = SwarmWork(first: 1, step: 1, seconds: UInt64(seconds))
-    work.bug = bug
-    work.end = HostEnvironment.seconds + Double(minutes) * 60
-    return work
+  private static func makeJob(_ bug: String, minutes: Int, seconds: Int) -> SwarmJob {
+    var job = SwarmJob(firstSeed: 1, seedStride: 1, seconds: UInt64(seconds))
+    job.bug = bug
+    job.deadline = HostEnvironment.elapsedSeconds + Double(minutes) * 60
+    return job
   }
 
-  /// Whether what was not found ever mattered.
-  private static func miss(_ work: SwarmWork, _ swarm: SwarmParent, jobs: Int) -> String {
-    var work = work
-    work.compares = true
-    work.goesOn = true
-    work.seedLimit = 100
-    work.end = HostEnvironment.seconds + 60
-    let compared = SwarmParent(work, jobs: jobs).quietly()
-    let stop = swarm.stop.map { "; the process ended itself at \($0)" } ?? ""
-    return "NOT FOUND in \(swarm.seedCount) runs; changed \(compared.changedCount) of "
-      + "\(compared.seedCount)" + stop
+  /// Returns a summary of an undetected bug, including how many runs it affected.
+  private static func describeMissedBug(
+    _ job: SwarmJob,
+    _ swarm: SwarmCoordinator,
+    jobs: Int
+  ) -> String {
+    var job = job
+    job.comparesWithBaseline = true
+    job.continuesAfterFailure = true
+    job.seedLimit = 100
+    job.deadline = HostEnvironment.elapsedSeconds + 60
+    let comparison = SwarmCoordinator(job, jobs: jobs).runQuietly()
+    let crashNote = swarm.firstCrash.map { "; worker crashed on \($0)" } ?? ""
+    return "NOT FOUND in \(swarm.seedCount) runs; affected \(comparison.changedCount) of "
+      + "\(comparison.seedCount)" + crashNote
   }
 }

@@ -1,7 +1,7 @@
 import RoostCLI
 import RoostSimulation
 
-/// One run.
+/// Runs a single simulation.
 enum RunCommand: Subcommand {
   static let name = "run"
   static let summary = "Simulate one cluster with faults generated from a seed"
@@ -27,34 +27,34 @@ enum RunCommand: Subcommand {
     return try run(recipe, &options)
   }
 
-  /// Runs a recipe and tells of it as the options want.
+  /// Runs a recipe, prints the report and any requested trace, and returns the exit code.
   static func run(
     _ recipe: SimulationRecipe,
     _ options: inout Arguments
   ) throws(UsageError) -> Int32 {
-    let isRecorded = try options.value(of: "trace") != nil
+    let isJSONTrace = try options.value(of: "trace") != nil
     let cluster = SimulatedCluster(
       recipe.plan,
       frontends: allFrontends,
-      narrator: options.has("trace") && !isRecorded ? { print($0) } : nil,
-      recorder: isRecorded ? { print($0) } : nil
+      traceHandler: options.has("trace") && !isJSONTrace ? { print($0) } : nil,
+      protocolTraceHandler: isJSONTrace ? { print($0) } : nil
     )
     let report = cluster.run()
-    if isRecorded { HostEnvironment.printError("\(report)") } else { print(report) }
+    if isJSONTrace { HostEnvironment.printError("\(report)") } else { print(report) }
     return report.passed ? 0 : 1
   }
 }
 
 extension Arguments {
-  /// The name of a bug that is to be planted.
+  /// The validated value of `--bug`, if present.
   var bug: String? {
     mutating get throws(UsageError) {
       guard let name = try value(of: "bug") else { return nil }
       guard InjectedBug.canInject else {
-        throw UsageError("this build can't plant bugs; build it with --traits InjectedBugs")
+        throw UsageError("bug injection is disabled; rebuild with --traits InjectedBugs")
       }
       guard InjectedBug(name) != nil else {
-        throw UsageError("there is no bug '\(name)'; 'kvsim plant --list' names them")
+        throw UsageError("unknown bug '\(name)'; see 'kvsim plant --list'")
       }
       return name
     }

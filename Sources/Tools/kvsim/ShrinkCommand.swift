@@ -1,7 +1,7 @@
 import RoostCLI
 import RoostSimulation
 
-/// A failing run made smaller.
+/// Minimizes a failing run and saves it as a recipe file.
 enum ShrinkCommand: Subcommand {
   static let name = "shrink"
   static let summary = "Minimize a failing run"
@@ -27,31 +27,33 @@ enum ShrinkCommand: Subcommand {
     var recipe = SimulationRecipe(seed: UInt64(seed), seconds: UInt64(seconds))
     recipe.bug = try options.bug
     guard var shrinker = PlanShrinker(recipe, frontends: allFrontends) else {
-      print("seed \(seed) finds nothing")
+      print("seed \(seed) passed; nothing to shrink")
       return 1
     }
     print("\(recipe.faultCount) faults: \(shrinker.violation.kind)")
-    let end = HostEnvironment.seconds + Double(minutes) * 60
+    let deadline = HostEnvironment.elapsedSeconds + Double(minutes) * 60
     shrinker.shrink(
-      isOver: { HostEnvironment.seconds > end },
-      tell: { step in
+      shouldStop: { HostEnvironment.elapsedSeconds > deadline },
+      onProgress: { step in
         HostEnvironment.printError("run \(step.runCount): \(step.recipe.faultCount) faults")
       }
     )
     let file = try options.value(of: "out") ?? "run-\(seed).txt"
-    let small = shrinker.recipe
-    let comment = "# \(shrinker.violation.kind): \(shrinker.violation.text)\n"
-    guard HostEnvironment.write(comment + small.text, to: file) else {
-      throw UsageError("'\(file)' can't be written")
+    let minimizedRecipe = shrinker.recipe
+    let comment = "# \(shrinker.violation.kind): \(shrinker.violation.message)\n"
+    guard HostEnvironment.write(comment + minimizedRecipe.text, to: file) else {
+      throw UsageError("failed to write '\(file)'")
     }
-    for fault in small.plan.faults { print("\(fault.time / 1_000_000) ms: \(fault.action)") }
-    print("\(small.faultCount) faults: \(shrinker.violation.text)")
-    print("'kvsim replay \(file) --trace' tells its story")
+    for fault in minimizedRecipe.plan.faults {
+      print("\(fault.time / 1_000_000) ms: \(fault.action)")
+    }
+    print("\(minimizedRecipe.faultCount) faults: \(shrinker.violation.message)")
+    print("Run 'kvsim replay \(file) --trace' to see the trace.")
     return 0
   }
 }
 
-/// A run from a file.
+/// Replays a run from a recipe file.
 enum ReplayCommand: Subcommand {
   static let name = "replay"
   static let summary = "Replay a run saved by 'shrink'"
@@ -75,9 +77,11 @@ enum ReplayCommand: Subcommand {
   static func run(_ options: inout Arguments) throws(UsageError) -> Int32 {
     let file = try options.next("FILE")
     try options.rejectExtraArguments()
-    guard let text = HostEnvironment.read(file) else { throw UsageError("'\(file)' can't be read") }
+    guard let text = HostEnvironment.read(file) else {
+      throw UsageError("failed to read '\(file)'")
+    }
     guard let recipe = SimulationRecipe(text) else {
-      throw UsageError("'\(file)' does not describe a run")
+      throw UsageError("invalid replay file '\(file)'; see 'kvsim replay --help' for the format")
     }
     return try RunCommand.run(recipe, &options)
   }

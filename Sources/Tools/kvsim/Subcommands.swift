@@ -1,6 +1,6 @@
 import RoostCLI
 
-/// What `kvsim` can do; one line here for each.
+/// The subcommand table and dispatcher.
 enum Subcommands {
   static var all: [any Subcommand.Type] {
     [
@@ -20,8 +20,8 @@ enum Subcommands {
     """
   }
 
-  static func run(_ words: [String]) -> Int32 {
-    guard let name = words.first else { return reportUsageError(UsageError("missing command")) }
+  static func run(_ arguments: [String]) -> Int32 {
+    guard let name = arguments.first else { return reportUsageError(UsageError("missing command")) }
     if name == "--help" || name == "-h" || name == "help" {
       print(usage)
       return 0
@@ -30,7 +30,7 @@ enum Subcommands {
       let suggestion = Spelling.suggestion(for: name, among: all.map { $0.name })
       return reportUsageError(UsageError("unknown command '\(name)'\(suggestion)"))
     }
-    var options = Arguments(Array(words.dropFirst()), options: command.optionTable + [.help])
+    var options = Arguments(Array(arguments.dropFirst()), options: command.optionTable + [.help])
     if options.has("help") {
       print(Help.page(command.usage, options: command.optionTable))
       return 0
@@ -50,17 +50,17 @@ enum Subcommands {
   }
 }
 
-/// One thing that `kvsim` can do.
+/// A `kvsim` subcommand.
 protocol Subcommand {
   static var name: String { get }
   static var summary: String { get }
   static var usage: String { get }
   static var optionTable: [Option] { get }
 
-  /// Whether one word that is no option names a file.
+  /// Whether the command takes a file as a positional argument.
   static var takesFile: Bool { get }
 
-  /// Does it, and answers the exit code.
+  /// Runs the command and returns the exit code.
   static func run(_ options: inout Arguments) throws(UsageError) -> Int32
 }
 

@@ -2,7 +2,7 @@ import RoostCLI
 import RoostSimulation
 import RoostLibc
 
-/// Many runs, on several cores.
+/// Runs many seeds in parallel worker processes.
 enum SwarmCommand: Subcommand {
   static let name = "swarm"
   static let summary = "Simulate many seeds until a time limit"
@@ -36,86 +36,89 @@ enum SwarmCommand: Subcommand {
   static func run(_ options: inout Arguments) throws(UsageError) -> Int32 {
     let minutes = try options.integer("minutes")
     let jobs = try options.integer("jobs")
-    let clock = UInt64(bitPattern: Int64(RoostLibc.time(nil)))
-    let first = try options.number(of: "from") ?? (clock % 1_000_000) * 100_000
-    var work = SwarmWork(
-      first: first,
-      step: 1,
+    let unixTime = UInt64(bitPattern: Int64(RoostLibc.time(nil)))
+    let firstSeed = try options.number(of: "from") ?? (unixTime % 1_000_000) * 100_000
+    var job = SwarmJob(
+      firstSeed: firstSeed,
+      seedStride: 1,
       seconds: UInt64(try options.integer("seconds"))
     )
-    if options.has("seeds") { work.seedLimit = try options.integer("seeds") }
-    work.goesOn = options.has("keep-going")
-    work.compares = options.has("compare")
-    work.bug = try options.value(of: "bug")
-    work.needsMachine = options.has("machine")
-    work.end = HostEnvironment.seconds + Double(minutes) * 60
-    guard let part = try options.number(of: "part") else {
-      return SwarmParent(work, jobs: jobs).run()
+    if options.has("seeds") { job.seedLimit = try options.integer("seeds") }
+    job.continuesAfterFailure = options.has("keep-going")
+    job.comparesWithBaseline = options.has("compare")
+    job.bug = try options.value(of: "bug")
+    job.requiresStateMachine = options.has("machine")
+    job.deadline = HostEnvironment.elapsedSeconds + Double(minutes) * 60
+    guard let workerIndex = try options.number(of: "part") else {
+      return SwarmCoordinator(job, jobs: jobs).run()
     }
-    // A child: every so many seeds are its own, and it prints lines for its parent to read.
-    work.step = UInt64(jobs)
-    work.first += part
-    return work.run()
+    // This process is a worker. It runs its share of the seeds and prints results for the parent.
+    job.seedStride = UInt64(jobs)
+    job.firstSeed += workerIndex
+    return job.run()
   }
 }
 
-/// The seeds that one process goes through.
-struct SwarmWork {
-  var first: UInt64
-  var step: UInt64
+/// The seeds and options for one worker process.
+struct SwarmJob {
+  var firstSeed: UInt64
+  var seedStride: UInt64
   var seconds: UInt64
   var seedLimit = Int.max
-  var goesOn = false
-  /// Whether each seed runs without the bug too, to see whether that changes anything.
-  var compares = false
+  var continuesAfterFailure = false
+  /// Whether to also run each seed without the bug, to see if the bug affects the run.
+  var comparesWithBaseline = false
   var bug: String?
-  /// Whether seeds are passed over whose clients use no state machine of the application.
-  var needsMachine = false
-  var end = 0.0
+  /// Whether to skip seeds that don't use an application state machine.
+  var requiresStateMachine = false
+  var deadline = 0.0
 
   func plan(_ seed: UInt64) -> SimulationPlan {
-    var plan = SimulationPlan(seed: seed, length: seconds * 1_000_000_000)
+    var plan = SimulationPlan(seed: seed, duration: seconds * 1_000_000_000)
     plan.bug = bug.flatMap { InjectedBug($0) }
     return plan
   }
 
-  /// Prints one line a seed, in words with tabs between them.
+  /// Runs the seeds, prints the results as tab-separated lines, and returns the exit code.
   func run() -> Int32 {
-    var seed = first
+    var seed = firstSeed
     var count = 0
-    var result: Int32 = 0
-    while HostEnvironment.seconds < end, count < seedLimit {
-      guard !needsMachine || plan(seed).workload.machine > 0 else {
-        seed += step
+    var exitCode: Int32 = 0
+    while HostEnvironment.elapsedSeconds < deadline, count < seedLimit {
+      guard !requiresStateMachine || plan(seed).workload.applicationCalls > 0 else {
+        seed += seedStride
         continue
       }
       print("seed\t\(seed)")
       fflush(nil)
       let report = SimulatedCluster(plan(seed), frontends: allFrontends).run()
-      print(line(report))
-      if compares {
-        var plain = plan(seed)
-        plain.bug = nil
+      print(resultLine(report))
+      if comparesWithBaseline {
+        var baseline = plan(seed)
+        baseline.bug = nil
         let isChanged =
-          SimulatedCluster(plain, frontends: allFrontends).run().fingerprint != report.fingerprint
+          SimulatedCluster(baseline, frontends: allFrontends).run().fingerprint
+          != report.fingerprint
         print(isChanged ? "changed" : "same")
       }
-      for violation in report.violations { print("found\t\(violation.kind)\t\(violation.text)") }
+      for violation in report.violations { print("found\t\(violation.kind)\t\(violation.message)") }
       fflush(nil)
       if !report.passed {
-        result = 1
-        guard goesOn else { break }
+        exitCode = 1
+        guard continuesAfterFailure else { break }
       }
-      seed += step
+      seed += seedStride
       count += 1
     }
-    return result
+    return exitCode
   }
 
-  private func line(_ report: SimulationReport) -> String {
-    var words = ["done", "\(report.virtualTime)", "\(report.callCount)", "\(report.undecidedKeys)"]
-    words += report.faults.sorted { $0.key < $1.key }.map { "fault=\($0.key)=\($0.value)" }
-    words += report.marks.sorted { $0.key < $1.key }.map { "mark=\($0.key)=\($0.value)" }
-    return words.joined(separator: "\t")
+  private func resultLine(_ report: SimulationReport) -> String {
+    var fields = [
+      "done", "\(report.virtualTime)", "\(report.callCount)", "\(report.undecidedKeys)",
+    ]
+    fields += report.faults.sorted { $0.key < $1.key }.map { "fault=\($0.key)=\($0.value)" }
+    fields += report.marks.sorted { $0.key < $1.key }.map { "mark=\($0.key)=\($0.value)" }
+    return fields.joined(separator: "\t")
   }
 }

@@ -1,7 +1,7 @@
-// kvsim: the simulator and the exhaustive search, from the command line.
+// kvsim: the command-line interface to the simulator and the model checker.
 //
-// Owns its subcommands' arguments, the clock that ends a run, what is printed and the exit code: 0 if nothing was
-// found, 1 if something was, 2 for wrong usage. It leaves what is simulated and checked to `RoostSimulation`.
+// Owns argument parsing, time limits, output, and the exit code: 0 for no violations, 1 for a
+// violation, and 2 for a usage error. The simulation and its checkers are in `RoostSimulation`.
 
 import RoostLibc
 

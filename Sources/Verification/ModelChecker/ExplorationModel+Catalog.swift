@@ -1,7 +1,7 @@
-/// The clusters that `kvsim explore` goes through.
+/// The models that `kvsim explore` checks.
 ///
-/// Each is about one part of the protocol, and as large as can be gone through to the end in a minute or
-/// so; the last is not meant to end.
+/// Each targets one part of the protocol and is sized to finish in about a minute, except `deep`,
+/// which isn't expected to finish.
 extension ExplorationModel {
   package static var catalog: [ExplorationModel] {
     [
@@ -11,30 +11,30 @@ extension ExplorationModel {
     ]
   }
 
-  /// Who leads: votes, their writes, crashes and late messages.
+  /// Leader election with delayed writes, crashes, and duplicate messages.
   package static var elections: ExplorationModel {
     var model = ExplorationModel("elections")
-    model.summary = "three voters, two terms, slow disks that tear, a crash, a repeated message"
+    model.summary = "three voters, two terms, torn writes, a crash, a duplicate message"
     model.entryLimit = 1
     model.duplicateLimit = 1
-    model.tearsWrites = true
+    model.allowsTornWrites = true
     return model
   }
 
-  /// The same, with the question before the vote.
+  /// Leader election with pre-vote.
   package static var preVotes: ExplorationModel {
     var model = ExplorationModel("pre-votes")
-    model.summary = "three voters, two terms, pre-votes, prompt disks, a crash"
+    model.summary = "three voters, two terms, pre-votes, instant writes, a crash"
     model.entryLimit = 0
     model.hasSlowDisks = false
     model.usesPreVote = true
     return model
   }
 
-  /// What is in the log: requests under changing leaders.
+  /// Log replication across leader changes.
   package static var replication: ExplorationModel {
     var model = ExplorationModel("replication")
-    model.summary = "three voters, two terms, three entries, prompt disks, heartbeats, a crash"
+    model.summary = "three voters, two terms, three entries, instant writes, heartbeats, a crash"
     model.hasSlowDisks = false
     model.entryLimit = 3
     model.heartbeatLimit = 1
@@ -42,10 +42,10 @@ extension ExplorationModel {
     return model
   }
 
-  /// Raft Figure 8: what an older term left behind.
+  /// Uncommitted entries from earlier terms (Raft Figure 8).
   package static var oldTerms: ExplorationModel {
     var model = ExplorationModel("old-terms")
-    model.summary = "three voters, three terms, prompt disks, leaders that give up, a crash"
+    model.summary = "three voters, three terms, instant writes, leader step-downs, a crash"
     model.hasSlowDisks = false
     model.termLimit = 3
     model.entryLimit = 1
@@ -53,23 +53,23 @@ extension ExplorationModel {
     return model
   }
 
-  /// Two voters: any crash may lose what only one of them has.
+  /// Two voters with unlimited crashes, each of which may lose unreplicated entries.
   package static var pair: ExplorationModel {
     var model = ExplorationModel("pair")
-    model.summary = "two voters, three terms, two entries, slow disks that tear, any crash"
+    model.summary = "two voters, three terms, two entries, torn writes, unlimited crashes"
     model.voterCount = 2
     model.termLimit = 3
     model.entryLimit = 2
     model.crashLimit = .max
-    model.tearsWrites = true
+    model.allowsTornWrites = true
     model.heartbeatLimit = 1
     return model
   }
 
-  /// Reads that no log carries, while leaders change.
+  /// ReadIndex reads across leader changes.
   package static var reads: ExplorationModel {
     var model = ExplorationModel("reads")
-    model.summary = "three voters, two terms, a read, prompt disks, a crash, a repeated message"
+    model.summary = "three voters, two terms, a read, instant writes, a crash, a duplicate message"
     model.hasSlowDisks = false
     model.readLimit = 1
     model.duplicateLimit = 1
@@ -77,10 +77,10 @@ extension ExplorationModel {
     return model
   }
 
-  /// Two reads that share rounds, and are asked for again.
+  /// Two reads that can share heartbeat rounds and be retried.
   package static var followerReads: ExplorationModel {
     var model = ExplorationModel("follower-reads")
-    model.summary = "two voters, two terms, two reads, prompt disks, a crash, repeated messages"
+    model.summary = "two voters, two terms, two reads, instant writes, a crash, duplicate messages"
     model.voterCount = 2
     model.hasSlowDisks = false
     model.readLimit = 2
@@ -89,10 +89,10 @@ extension ExplorationModel {
     return model
   }
 
-  /// Leadership that is handed over.
+  /// Leadership transfer.
   package static var transfers: ExplorationModel {
     var model = ExplorationModel("transfers")
-    model.summary = "three voters, three terms, two hand-overs, prompt disks, a crash"
+    model.summary = "three voters, three terms, two leadership transfers, instant writes, a crash"
     model.termLimit = 3
     model.hasSlowDisks = false
     model.transferLimit = 2
@@ -100,19 +100,19 @@ extension ExplorationModel {
     return model
   }
 
-  /// Logs that are cut short from the front.
+  /// Log compaction and snapshot transfer.
   package static var snapshots: ExplorationModel {
     var model = ExplorationModel("snapshots")
-    model.summary = "three voters, two terms, two snapshots, slow disks that tear, crashes"
+    model.summary = "three voters, two terms, two snapshots, torn writes, crashes"
     model.entryLimit = 3
     model.snapshotLimit = 2
     model.crashLimit = 2
-    model.tearsWrites = true
-    model.prologue = [.elect(1), .deaf([3]), .propose(1), .heartbeat(1)]
+    model.allowsTornWrites = true
+    model.prologue = [.elect(1), .isolate([3]), .propose(1), .heartbeat(1)]
     return model
   }
 
-  /// A copy that must not count.
+  /// Replication to a learner, which must not count toward a quorum.
   package static var learner: ExplorationModel {
     var model = ExplorationModel("learner")
     model.summary = "two voters and a learner, two terms, two entries, slow disks, crashes"
@@ -122,10 +122,10 @@ extension ExplorationModel {
     return model
   }
 
-  /// A learner that becomes a voter.
+  /// Promotion of a learner to voter.
   package static var promotion: ExplorationModel {
     var model = ExplorationModel("promotion")
-    model.summary = "two voters, and a learner becomes the third, slow disks, a crash"
+    model.summary = "two voters, a learner promoted to voter, slow disks, a crash"
     model.voterCount = 2
     model.learnerCount = 1
     model.changes = [Change(voters: [1, 2, 3])]
@@ -133,10 +133,10 @@ extension ExplorationModel {
     return model
   }
 
-  /// One of two voters is replaced, by way of a joint membership.
+  /// Replacement of one of two voters through joint consensus.
   package static var pairReplacement: ExplorationModel {
     var model = ExplorationModel("pair-replacement")
-    model.summary = "two voters, a stranger takes the place of one, slow disks, a crash"
+    model.summary = "two voters, one replaced by a new node, slow disks, a crash"
     model.voterCount = 2
     model.joiningNodeCount = 1
     model.changes = [Change(voters: [1, 3]), Change(voters: [2, 3])]
@@ -144,10 +144,11 @@ extension ExplorationModel {
     return model
   }
 
-  /// One of three voters is replaced: two majorities that need not meet, were it not joint.
+  /// Replacement of one of three voters, where the old and new majorities could be disjoint without
+  /// joint consensus.
   package static var replacement: ExplorationModel {
     var model = ExplorationModel("replacement")
-    model.summary = "three voters, a stranger takes the place of one, prompt disks"
+    model.summary = "three voters, one replaced by a new node, instant writes"
     model.joiningNodeCount = 1
     model.hasSlowDisks = false
     model.crashLimit = 0
@@ -157,45 +158,45 @@ extension ExplorationModel {
     return model
   }
 
-  /// A change that is under way when the leader changes.
+  /// A leader change during a membership change.
   package static var replacementMidway: ExplorationModel {
     var model = replacement
     model.name = "replacement-midway"
-    model.summary = "the same from the joint membership on, with a crash"
+    model.summary = "three voters, a replacement starting in joint consensus, a crash"
     model.crashLimit = 1
     model.prologue = [
-      .elect(1), .heartbeat(1), .slow([4]), .change(1, 0), .slow([2, 3, 4]), .propose(1),
-      .slow([2, 3]),
+      .elect(1), .heartbeat(1), .delay([4]), .change(1, 0), .delay([2, 3, 4]), .propose(1),
+      .delay([2, 3]),
     ]
     return model
   }
 
-  /// A node that has forgotten what it promised.
+  /// A node that loses its journal, including its votes and acknowledged entries.
   package static var amnesia: ExplorationModel {
     var model = ExplorationModel("amnesia")
     model.summary = "three voters, two terms, one loses its journal, slow disks"
     model.crashLimit = 0
     model.entryLimit = 1
-    model.amnesiaLimit = 1
+    model.journalLossLimit = 1
     return model
   }
 
-  /// A node that has forgotten what it promised, and is taken in again.
+  /// A node that loses its journal and rejoins as a new incarnation.
   package static var rebirth: ExplorationModel {
     var model = ExplorationModel("rebirth")
-    model.summary = "three voters, one lost its journal, left, and comes back as another"
+    model.summary = "three voters, one loses its journal and rejoins as a new incarnation"
     model.hasSlowDisks = false
     model.entryLimit = 0
     model.crashLimit = 1
-    model.changes = [Change(voters: [1, 2]), Change(voters: [1, 2, 3], reborn: [3])]
+    model.changes = [Change(voters: [1, 2]), Change(voters: [1, 2, 3], rejoining: [3])]
     model.prologue = [.elect(1), .heartbeat(1), .loseJournal(3), .heartbeat(1), .change(1, 0)]
     return model
   }
 
-  /// A log that has lost its end after it was acknowledged.
+  /// A node that loses acknowledged entries to log corruption.
   package static var damage: ExplorationModel {
     var model = ExplorationModel("damage")
-    model.summary = "three voters, three terms, a log is cut by damage, prompt disks"
+    model.summary = "three voters, three terms, a log truncated by corruption, instant writes"
     model.hasSlowDisks = false
     model.termLimit = 3
     model.crashLimit = 0
@@ -203,10 +204,10 @@ extension ExplorationModel {
     return model
   }
 
-  /// As far as time and memory go.
+  /// A large model that runs until it reaches the time or memory limit.
   package static var deep: ExplorationModel {
     var model = ExplorationModel("deep")
-    model.summary = "three voters, three terms, three entries, slow disks, crashes, repetitions"
+    model.summary = "three voters, three terms, three entries, slow disks, crashes, duplicates"
     model.termLimit = 3
     model.entryLimit = 3
     model.crashLimit = 2

@@ -1,84 +1,85 @@
 import RoostBase
 package import RoostRaft
 
-/// A small cluster and what may befall it: what one exhaustive search goes through.
+/// The cluster configuration and permitted faults for one model checker run.
 ///
-/// Whatever has a limit here makes the search finite; whatever has none may happen at any time and any
-/// number of times. What the limits mean is said in `Docs/internals/TESTING.md`.
+/// The limits keep the state space finite. Events without a limit can occur at any time and any
+/// number of times. See `Docs/internals/TESTING.md` for details.
 package struct ExplorationModel: Sendable {
   package var name: String
-  /// What the model is for, in one line.
+  /// A one-line description of the model.
   package var summary = ""
 
-  // Who is there. Nodes are numbered from 1: voters, then learners, then strangers.
+  // Nodes are numbered from 1: voters first, then learners, then joining nodes.
   package var voterCount = 3
   package var learnerCount = 0
-  /// Nodes that are started empty and know nobody, to be invited.
+  /// The number of nodes that start with no membership and wait to be added.
   package var joiningNodeCount = 0
 
-  // How far it goes.
+  // Search bounds.
   package var termLimit: UInt64 = 2
-  /// A leader is given requests while its log is shorter.
+  /// The log length at which the leader stops receiving proposals.
   package var entryLimit: UInt64 = 2
-  /// States with more messages under way are looked at, and not gone on from.
+  /// The number of in-flight messages above which a state is checked but not expanded.
   package var messageLimit = 24
 
-  // What may happen.
+  // Fault and event budgets.
   package var crashLimit = 1
-  /// How often a message may arrive a second time, or later again.
+  /// The maximum number of duplicate deliveries.
   package var duplicateLimit = 0
-  /// How often a leader may lose heart by itself, as when its quorum is silent.
+  /// The maximum number of spontaneous step-downs, which model CheckQuorum failures.
   package var stepDownLimit = 0
-  /// How many quorum rounds a leader begins by itself in one reign.
+  /// The maximum number of timer-driven heartbeat rounds per term.
   package var heartbeatLimit = 0
   package var readLimit = 0
   package var transferLimit = 0
   package var snapshotLimit = 0
-  /// How often a node comes back with an empty disk, as another incarnation.
-  package var amnesiaLimit = 0
-  /// How often a node comes back with a log that damage has cut, and knows where it once ended.
+  /// The maximum number of restarts with an empty disk and a new incarnation.
+  package var journalLossLimit = 0
+  /// The maximum number of restarts with a log truncated by corruption.
   package var corruptionLimit = 0
-  /// Otherwise it takes what it has for all that there ever was.
+  /// Whether a node with a corrupted log knows where the log originally ended.
   package var detectsCorruption = true
-  /// The memberships that a leader may be asked for, each by its voters and its learners.
+  /// The membership changes that can be requested.
   package var changes: [Change] = []
   package var changeLimit = 1
-  /// Writes reach the disk at any later moment, and a crash loses those that have not.
+  /// Whether writes can be delayed arbitrarily and lost in a crash.
   ///
-  /// Otherwise each is on the disk before anything else happens.
+  /// If `false`, each write becomes durable before the next event.
   package var hasSlowDisks = true
-  /// A crash may leave a part of a write.
-  package var tearsWrites = false
-  /// Pre-votes are asked and answered; otherwise each attempt to campaign succeeds.
+  /// Whether a crash can leave a partial write on disk.
+  package var allowsTornWrites = false
+  /// Whether pre-vote messages are exchanged, rather than assumed to be granted.
   package var usesPreVote = false
 
-  /// What has happened before the search begins.
+  /// The setup steps to run before the search starts.
   package var prologue: [PrologueStep] = []
 
-  /// Promises of single nodes are checked too: no word before its sync.
+  /// Whether to check per-node invariants, including that votes and entries are durable before they
+  /// are acknowledged.
   package var checksDurability = true
-  /// A planted bug; without effect in a build that has none.
+  /// The bug to inject, which is ignored in builds without `INJECTED_BUGS`.
   package var bug: ConsensusBug?
 
-  /// Spent messages are dropped, and mirror images count once.
+  /// Whether to drop obsolete messages and merge symmetric states.
   ///
-  /// Without, the search is much longer and should find the same situations.
+  /// Disabling this makes the search much slower but should reach the same abstract states.
   package var usesStateReduction = true
-  /// Keeps count of ``Explorer/situationCount``.
-  package var countsSituations = false
+  /// Whether to compute ``Explorer/abstractStateCount``.
+  package var countsAbstractStates = false
 
   package init(_ name: String) { self.name = name }
 
   package struct Change: Sendable {
     package var voters: [UInt64]
     package var learners: [UInt64]
-    /// Those that come in their second life, after they have lost their journal.
-    package var reborn: Set<UInt64>
+    /// The nodes that rejoin with a new incarnation after losing their journals.
+    package var rejoining: Set<UInt64>
 
-    package init(voters: [UInt64], learners: [UInt64] = [], reborn: Set<UInt64> = []) {
+    package init(voters: [UInt64], learners: [UInt64] = [], rejoining: Set<UInt64> = []) {
       self.voters = voters
       self.learners = learners
-      self.reborn = reborn
+      self.rejoining = rejoining
     }
 
     var members: [Member] {
@@ -86,14 +87,18 @@ package struct ExplorationModel: Sendable {
       return all.sorted { $0.id < $1.id }
     }
 
-    private func member(_ id: UInt64, _ goal: TargetRole) -> Member {
-      Member(NodeID(id), goal: goal, incarnation: Incarnation(reborn.contains(id) ? 1 : 0))
+    private func member(_ id: UInt64, _ targetRole: TargetRole) -> Member {
+      Member(
+        NodeID(id),
+        targetRole: targetRole,
+        incarnation: Incarnation(rejoining.contains(id) ? 1 : 0)
+      )
     }
   }
 
-  /// A part of a prologue.
+  /// A setup step that runs before the search.
   ///
-  /// After each that is something to do, everything under way arrives and is written.
+  /// After each step, all pending writes complete and all deliverable messages arrive.
   package enum PrologueStep: Sendable {
     case elect(UInt64)
     case heartbeat(UInt64)
@@ -101,12 +106,12 @@ package struct ExplorationModel: Sendable {
     case snapshot(UInt64)
     case crash(UInt64)
     case loseJournal(UInt64)
-    /// Asks for one of the model's changes.
+    /// Requests the membership change at the given index in `changes`.
     case change(UInt64, Int)
-    /// From here on messages from and to these nodes are lost.
-    case deaf([UInt64])
-    /// From here on messages from and to these nodes stay under way.
-    case slow([UInt64])
+    /// Starts dropping messages to and from these nodes.
+    case isolate([UInt64])
+    /// Starts holding messages to and from these nodes in flight.
+    case delay([UInt64])
   }
 }
 
@@ -116,17 +121,17 @@ extension ExplorationModel {
   var bootstrapMembership: Membership {
     Membership(
       bootstrap: (1...UInt64(voterCount + learnerCount)).map {
-        Member(NodeID($0), goal: $0 <= UInt64(voterCount) ? .voter : .learner)
+        Member(NodeID($0), targetRole: $0 <= UInt64(voterCount) ? .voter : .learner)
       }
     )
   }
 
-  /// Whether disks may lose what they were told to keep.
-  var trustsDisks: Bool { amnesiaLimit == 0 && corruptionLimit == 0 }
+  /// Whether disks never lose synced data.
+  var hasReliableDisks: Bool { journalLossLimit == 0 && corruptionLimit == 0 }
 
   func isBootstrapMember(_ id: NodeID) -> Bool { id.rawValue <= UInt64(voterCount + learnerCount) }
 
-  /// One entry a message, and a window of few.
+  /// A Raft configuration with one entry per message and a small in-flight window.
   var settings: RaftConfiguration {
     var settings = RaftConfiguration()
     settings.electionTimeout = .seconds(10) ... .seconds(10)
@@ -136,33 +141,35 @@ extension ExplorationModel {
     return settings
   }
 
-  /// The moment at which everything happens.
+  /// The fixed time at which events occur.
   static let baseTime = Instant(nanoseconds: 1_000_000_000)
-  /// A moment at which nobody refuses a vote for the sake of a leader that it has heard.
+  /// A time late enough that leader stickiness no longer blocks votes.
   static let leaderExpiryTime = baseTime.advanced(by: .seconds(60))
-  /// A moment at which an unanswered question is asked again, and no leader is given up.
+  /// A time late enough to retry read index requests but before the election timeout.
   static let retryTime = baseTime.advanced(by: .seconds(1))
 
-  /// The ways to rename the nodes that leave every membership as it is; the first changes nothing.
+  /// The node ID permutations that preserve every membership, starting with the identity.
   ///
-  /// Each gives the new number of node 1, 2 and so on.
-  var renamings: [[UInt64]] {
+  /// Element `i` of a permutation is the new ID of node `i + 1`.
+  var symmetries: [[UInt64]] {
     let ids = (1...UInt64(nodeCount)).map { $0 }
     var groups: [Set<UInt64>] = [
       Set(1...UInt64(voterCount)), Set(ids.filter { isBootstrapMember(NodeID($0)) }),
     ]
-    for change in changes { groups += [Set(change.voters), Set(change.learners), change.reborn] }
-    return Self.permutations(of: ids).filter { names in
-      groups.allSatisfy { group in Set(group.map { names[Int($0) - 1] }) == group }
+    for change in changes {
+      groups += [Set(change.voters), Set(change.learners), change.rejoining]
+    }
+    return Self.permutations(of: ids).filter { permutation in
+      groups.allSatisfy { group in Set(group.map { permutation[Int($0) - 1] }) == group }
     }
   }
 
   private static func permutations(of items: [UInt64]) -> [[UInt64]] {
     guard items.count > 1 else { return [items] }
     return items.indices.flatMap { index in
-      var rest = items
-      let first = rest.remove(at: index)
-      return permutations(of: rest).map { [first] + $0 }
+      var remaining = items
+      let first = remaining.remove(at: index)
+      return permutations(of: remaining).map { [first] + $0 }
     }
   }
 }

@@ -1,10 +1,10 @@
-/// One state of the search: the cluster, by the numbers of its nodes and messages.
+/// A global state, represented by the IDs of its interned node states and messages.
 struct ExploredCluster {
-  /// The number that the state got when it was first seen.
+  /// The ID assigned to this state when it was first visited.
   var state: UInt32 = 0
   var history: UInt32 = 0
   var nodes: [UInt32] = []
-  /// The messages under way, none twice.
+  /// The in-flight messages, without duplicates.
   var packets: [UInt32] = []
 
   func write(to record: inout [UInt32]) {
@@ -34,19 +34,19 @@ struct ExploredCluster {
   }
 }
 
-/// One thing that can happen in a state.
+/// An event that can occur in a state.
 struct ExploredEvent {
   let slot: Int
   let transition: UInt32
-  /// The place of the delivered message among those under way, if it is one that arrives.
-  var delivered: Int?
-  /// The message may arrive again.
-  var isKept = false
-  var cost = ExploredHistory.Cost.nothing
+  /// The index of the delivered message in the in-flight list, or `nil` if this isn't a delivery.
+  var packetIndex: Int?
+  /// Whether the message stays in flight so that it can be delivered again.
+  var keepsPacket = false
+  var cost = ExploredHistory.Cost.free
   let action: ExploredAction
 }
 
-/// Names an event within one search, in 32 bits.
+/// A 32-bit encoding of an event, valid within one search.
 struct ExploredAction {
   let rawValue: UInt32
 
@@ -63,18 +63,18 @@ struct ExploredAction {
   init(_ kind: Kind) {
     rawValue =
       switch kind {
-      case .move(let place): UInt32(place)
+      case .move(let index): UInt32(index)
       case .delivery(let packet): packet | 1 << Self.kindShift
       case .duplicate(let packet): packet | 2 << Self.kindShift
       }
   }
 
   var kind: Kind {
-    let detail = rawValue & (1 << Self.kindShift - 1)
+    let payload = rawValue & (1 << Self.kindShift - 1)
     switch rawValue >> Self.kindShift {
-    case 0: return .move(Int(detail))
-    case 1: return .delivery(detail)
-    default: return .duplicate(detail)
+    case 0: return .move(Int(payload))
+    case 1: return .delivery(payload)
+    default: return .duplicate(payload)
     }
   }
 }

@@ -1,16 +1,18 @@
 import RoostRaft
 
-/// What nobody inside the cluster knows: what was promised to the world so far, and how much has befallen
-/// the cluster of what may.
+/// History variables that record the cluster's observable results and the event budgets used so
+/// far.
+///
+/// Only the checker can see this state.
 struct ExploredHistory: Hashable {
-  /// The longest log that any node took to be committed.
-  var committed: ExploredLogs.Number = 0
-  /// The term in which each entry of it was committed.
+  /// The longest log that any node has considered committed.
+  var committed: ExploredLogs.ID = 0
+  /// The term in which each entry of `committed` was committed.
   var commitTerms: [UInt8] = []
-  /// One bit a term that had a leader.
+  /// A bit set of the terms that have had a leader.
   var termsWithLeader: UInt64 = 0
-  /// What was committed when each read was asked; nil once it was answered.
-  var readFloors: [UInt8?] = []
+  /// The global commit index at the start of each read, or `nil` once the read completes.
+  var minReadIndexes: [UInt8?] = []
 
   var crashes: UInt8 = 0
   var duplicates: UInt8 = 0
@@ -18,36 +20,36 @@ struct ExploredHistory: Hashable {
   var changes: UInt8 = 0
   var transfers: UInt8 = 0
   var snapshots: UInt8 = 0
-  var amnesias: UInt8 = 0
-  var damages: UInt8 = 0
+  var journalLosses: UInt8 = 0
+  var corruptions: UInt8 = 0
 
-  /// What an event takes from what may happen.
+  /// The budget that an event consumes.
   enum Cost: Hashable {
-    case nothing, crash, duplicate, stepDown, change, transfer, snapshot, amnesia, damage
+    case free, crash, duplicate, stepDown, change, transfer, snapshot, journalLoss, corruption
     case read(Int)
   }
 
-  /// Counts the event; false if it may not happen any more.
+  /// Charges an event to its budget, or returns `false` if the budget is exhausted.
   mutating func charge(_ cost: Cost, in model: ExplorationModel) -> Bool {
     switch cost {
-    case .nothing: return true
-    case .crash: return Self.count(&crashes, upTo: model.crashLimit)
-    case .duplicate: return Self.count(&duplicates, upTo: model.duplicateLimit)
-    case .stepDown: return Self.count(&stepDowns, upTo: model.stepDownLimit)
-    case .change: return Self.count(&changes, upTo: model.changeLimit)
-    case .transfer: return Self.count(&transfers, upTo: model.transferLimit)
-    case .snapshot: return Self.count(&snapshots, upTo: model.snapshotLimit)
-    case .amnesia: return Self.count(&amnesias, upTo: model.amnesiaLimit)
-    case .damage: return Self.count(&damages, upTo: model.corruptionLimit)
-    case .read(let number):
-      guard readFloors.count + 1 == number else { return false }
-      readFloors.append(UInt8(commitTerms.count))
+    case .free: return true
+    case .crash: return Self.increment(&crashes, upTo: model.crashLimit)
+    case .duplicate: return Self.increment(&duplicates, upTo: model.duplicateLimit)
+    case .stepDown: return Self.increment(&stepDowns, upTo: model.stepDownLimit)
+    case .change: return Self.increment(&changes, upTo: model.changeLimit)
+    case .transfer: return Self.increment(&transfers, upTo: model.transferLimit)
+    case .snapshot: return Self.increment(&snapshots, upTo: model.snapshotLimit)
+    case .journalLoss: return Self.increment(&journalLosses, upTo: model.journalLossLimit)
+    case .corruption: return Self.increment(&corruptions, upTo: model.corruptionLimit)
+    case .read(let readID):
+      guard minReadIndexes.count + 1 == readID else { return false }
+      minReadIndexes.append(UInt8(commitTerms.count))
       return true
     }
   }
 
-  private static func count(_ counter: inout UInt8, upTo limit: Int) -> Bool {
-    // What has no limit is not counted, so that states that differ by the count alone are one.
+  private static func increment(_ counter: inout UInt8, upTo limit: Int) -> Bool {
+    // Don't count unlimited events, since the counter would distinguish otherwise equal states.
     guard limit < .max else { return true }
     guard Int(counter) < limit else { return false }
     counter += 1
@@ -63,10 +65,10 @@ extension ExploredMove {
     case .change: .change
     case .transfer: .transfer
     case .snapshot: .snapshot
-    case .loseJournal: .amnesia
-    case .damage: .damage
+    case .loseJournal: .journalLoss
+    case .corruptLog: .corruption
     case .read(let id): .read(Int(id.rawValue))
-    case .sync, .timeout, .heartbeat, .propose, .retryReads, .snapshotChecked: .nothing
+    case .sync, .timeout, .heartbeat, .propose, .retryReads, .snapshotChecked: .free
     }
   }
 }

@@ -1,75 +1,76 @@
 import RoostBase
 import RoostRaft
 
-/// Every log that was seen, each with a number; log 0 is empty.
+/// An interning table that assigns an ID to every distinct log, with 0 for the empty log.
 ///
-/// A log is another one and an entry behind it, so that two logs with the same number are the same from
-/// the first entry on, whatever has been compacted away.
+/// Each log is stored as a parent log plus one entry. Logs with the same ID are therefore identical
+/// from the first entry, regardless of compaction.
 struct ExploredLogs {
-  typealias Number = UInt32
+  typealias ID = UInt32
 
   private struct Row: Hashable {
-    let before: Number
+    let parent: ID
     let entry: LogEntry
   }
 
   private var rows: [Row?] = [nil]
   private var lengths: [UInt64] = [0]
   private var terms: [UInt64] = [0]
-  private var numbers: [Row: Number] = [:]
+  private var ids: [Row: ID] = [:]
 
-  func length(of log: Number) -> UInt64 { lengths[Int(log)] }
-  /// The term of the last entry.
-  func lastTerm(of log: Number) -> UInt64 { terms[Int(log)] }
-  func lastEntry(of log: Number) -> LogEntry? { rows[Int(log)]?.entry }
+  func length(of log: ID) -> UInt64 { lengths[Int(log)] }
+  func lastTerm(of log: ID) -> UInt64 { terms[Int(log)] }
+  func lastEntry(of log: ID) -> LogEntry? { rows[Int(log)]?.entry }
 
-  mutating func appending(_ entry: LogEntry, to log: Number) -> Number {
-    let row = Row(before: log, entry: entry)
-    if let known = numbers[row] { return known }
-    let number = Number(rows.count)
+  mutating func appending(_ entry: LogEntry, to log: ID) -> ID {
+    let row = Row(parent: log, entry: entry)
+    if let existing = ids[row] { return existing }
+    let id = ID(rows.count)
     rows.append(row)
     lengths.append(lengths[Int(log)] + 1)
     terms.append(entry.term.rawValue)
-    numbers[row] = number
-    return number
+    ids[row] = id
+    return id
   }
 
-  /// The first `length` entries of a log, or all of a shorter one.
-  func prefix(of log: Number, length: UInt64) -> Number {
+  /// Returns the log consisting of at most the first `length` entries of `log`.
+  func prefix(of log: ID, length: UInt64) -> ID {
     var log = log
-    while lengths[Int(log)] > length, let row = rows[Int(log)] { log = row.before }
+    while lengths[Int(log)] > length, let row = rows[Int(log)] { log = row.parent }
     return log
   }
 
-  /// Whether one log continues the other.
-  func agree(_ one: Number, _ other: Number) -> Bool {
-    let length = min(lengths[Int(one)], lengths[Int(other)])
-    return prefix(of: one, length: length) == prefix(of: other, length: length)
+  /// Returns whether either log is a prefix of the other.
+  func areConsistent(_ lhs: ID, _ rhs: ID) -> Bool {
+    let length = min(lengths[Int(lhs)], lengths[Int(rhs)])
+    return prefix(of: lhs, length: length) == prefix(of: rhs, length: length)
   }
 
-  /// Log matching: from the last place where both have an entry of the same term they are the same.
-  func match(_ one: Number, _ other: Number) -> Bool {
-    let length = min(lengths[Int(one)], lengths[Int(other)])
-    var one = prefix(of: one, length: length)
-    var other = prefix(of: other, length: length)
-    while one != other {
-      if terms[Int(one)] == terms[Int(other)] { return false }
-      guard let first = rows[Int(one)], let second = rows[Int(other)] else { return true }
-      one = first.before
-      other = second.before
+  /// Returns whether the logs are identical up to the last index at which their terms match (Log
+  /// Matching).
+  func satisfyLogMatching(_ lhs: ID, _ rhs: ID) -> Bool {
+    let length = min(lengths[Int(lhs)], lengths[Int(rhs)])
+    var lhs = prefix(of: lhs, length: length)
+    var rhs = prefix(of: rhs, length: length)
+    while lhs != rhs {
+      if terms[Int(lhs)] == terms[Int(rhs)] { return false }
+      guard let first = rows[Int(lhs)], let second = rows[Int(rhs)] else { return true }
+      lhs = first.parent
+      rhs = second.parent
     }
     return true
   }
 
-  /// Raft §5.4.1: whether a candidate with `one` could get the vote of a node with `other`.
-  func isAtLeastAsNew(_ one: Number, as other: Number) -> Bool {
-    let (term, otherTerm) = (lastTerm(of: one), lastTerm(of: other))
-    return term != otherTerm ? term > otherTerm : length(of: one) >= length(of: other)
+  /// Returns whether a candidate with log `lhs` could win the vote of a node with log `rhs` (Raft
+  /// §5.4.1).
+  func isAtLeastAsUpToDate(_ lhs: ID, as rhs: ID) -> Bool {
+    let (term, otherTerm) = (lastTerm(of: lhs), lastTerm(of: rhs))
+    return term != otherTerm ? term > otherTerm : length(of: lhs) >= length(of: rhs)
   }
 
-  mutating func memory(of node: ExploredNode) -> Number {
+  mutating func memoryLog(of node: ExploredNode) -> ID {
     let core = node.core
-    var log = core.firstIndex > LogIndex(1) ? Number(core.snapshot?.checksum ?? 0) : 0
+    var log = core.firstIndex > LogIndex(1) ? ID(core.snapshot?.checksum ?? 0) : 0
     var index = core.firstIndex
     while let entry = core.entry(at: index) {
       log = appending(entry, to: log)
@@ -78,8 +79,8 @@ struct ExploredLogs {
     return log
   }
 
-  mutating func disk(of node: ExploredNode) -> Number {
-    var log = Number(node.disk.snapshot?.checksum ?? 0)
+  mutating func diskLog(of node: ExploredNode) -> ID {
+    var log = ID(node.disk.snapshot?.checksum ?? 0)
     for entry in node.disk.entries { log = appending(entry, to: log) }
     return log
   }

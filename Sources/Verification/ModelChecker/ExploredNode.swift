@@ -1,32 +1,31 @@
 import RoostBase
 import RoostRaft
 
-/// A message under way.
+/// An in-flight message.
 struct ExploredPacket: Hashable {
   let sender: NodeID
   let recipient: NodeID
   let message: Message
 }
 
-/// What survives a crash.
+/// The node state that survives a crash.
 struct ExploredDisk: Hashable {
   var incarnation = Incarnation.zero
   var hardState = HardState()
-  var mark: SnapshotMetadata
+  var metadata: SnapshotMetadata
   var entries: [LogEntry] = []
-  /// Where the log ended before it was damaged.
   var lastPositionBeforeCorruption = LogPosition.start
   var snapshot: SnapshotDescriptor?
 
-  /// The last index that is on the disk.
-  var lastIndex: LogIndex { entries.last?.index ?? mark.index }
+  var lastIndex: LogIndex { entries.last?.index ?? metadata.index }
 
-  /// One entry at a time, if there are any before which one is known.
-  func find(_ read: EntryRead) -> FoundEntries? {
-    guard let place = entries.firstIndex(where: { $0.index == read.first }) else { return nil }
-    let previous = place > 0 ? entries[place - 1].position : mark.position
+  /// Returns only the first requested entry, or `nil` if it or its predecessor's position isn't on
+  /// disk.
+  func readEntries(_ read: EntryRead) -> EntryReadResult? {
+    guard let offset = entries.firstIndex(where: { $0.index == read.first }) else { return nil }
+    let previous = offset > 0 ? entries[offset - 1].position : metadata.position
     guard previous.index.rawValue + 1 == read.first.rawValue else { return nil }
-    return FoundEntries(after: previous, [entries[place]])
+    return EntryReadResult(after: previous, [entries[offset]])
   }
 
   mutating func perform(_ write: PendingWrite) {
@@ -34,10 +33,10 @@ struct ExploredDisk: Hashable {
     if let hardState = write.hardState { self.hardState = hardState }
   }
 
-  /// As much of a write as a crash left: some of its entries, and nothing that comes behind them.
+  /// Applies a torn write that stops after `entryCount` entries and omits the hard state.
   mutating func perform(_ write: PendingWrite, entryCount: Int) {
     if let restart = write.restart {
-      mark = restart.mark
+      metadata = restart.metadata
       snapshot = restart
       entries = []
     }
@@ -46,7 +45,7 @@ struct ExploredDisk: Hashable {
   }
 }
 
-/// A write that was handed to the disk.
+/// A write that has been issued but isn't durable yet.
 struct PendingWrite: Hashable {
   let ticket: Ticket
   let restart: SnapshotDescriptor?
@@ -62,7 +61,7 @@ struct PendingWrite: Hashable {
     hardState = write.hardState
   }
 
-  /// A ticket is a name: which one it is makes no difference.
+  /// A wrapper that excludes a write ticket from equality and hashing.
   struct Ticket: Hashable {
     let value: WriteTicket
 
@@ -72,14 +71,15 @@ struct PendingWrite: Hashable {
   }
 }
 
-/// Something that can happen to one node by itself.
+/// A local event on a node, as opposed to a message delivery.
 enum ExploredMove: Hashable {
   case sync
-  /// The node stops and starts again: some writes have reached the disk, and of the next one a part.
-  case crash(writes: Int, entriesOfNext: Int?)
-  /// The node starts again with the entries up to an index, and knows that there were more.
-  case damage(after: LogIndex)
-  /// The node starts again with an empty disk.
+  /// The node crashes and restarts after persisting `writes` pending writes and optionally part of
+  /// the next.
+  case crash(writes: Int, tornEntryCount: Int?)
+  /// The node restarts after losing the entries past the given index to corruption.
+  case corruptLog(after: LogIndex)
+  /// The node restarts with an empty disk.
   case loseJournal
   case timeout
   case heartbeat
@@ -93,21 +93,21 @@ enum ExploredMove: Hashable {
   case snapshotChecked
 }
 
-/// A node of the search with its disk: the shipped core, and a shell around it that performs effects.
+/// A modeled node, consisting of the production Raft core, a disk, and pending I/O.
 struct ExploredNode: Hashable {
   var core: Consensus
   var disk: ExploredDisk
   var writes: [PendingWrite] = []
-  /// A snapshot of which all parts have come.
-  var checking: SnapshotDescriptor?
-  /// Rounds that it began as a leader without being asked.
+  /// A fully received snapshot that is awaiting verification.
+  var unverifiedSnapshot: SnapshotDescriptor?
+  /// The number of timer-driven heartbeat rounds since this node became leader.
   var heartbeatCount = 0
-  /// How often it was started, where that makes a difference.
+  /// The number of restarts, tracked only in models with reads, where the boot ID matters.
   var startCount: UInt64 = 0
 
   init(_ id: NodeID, in model: ExplorationModel) {
     let membership = model.isBootstrapMember(id) ? model.bootstrapMembership : .none
-    disk = ExploredDisk(mark: SnapshotMetadata(bootstrap: membership))
+    disk = ExploredDisk(metadata: SnapshotMetadata(bootstrap: membership))
     core = Self.start(id, from: disk, startCount: 0, in: model)
   }
 
@@ -119,10 +119,10 @@ struct ExploredNode: Hashable {
     startCount: UInt64,
     in model: ExplorationModel
   ) -> Consensus {
-    let restored = InitialState(
+    let initialState = InitialState(
       incarnation: disk.incarnation,
       hardState: disk.hardState,
-      mark: disk.mark,
+      metadata: disk.metadata,
       entries: disk.entries,
       snapshot: disk.snapshot,
       lastPositionBeforeCorruption: disk.lastPositionBeforeCorruption
@@ -130,7 +130,7 @@ struct ExploredNode: Hashable {
     var core = Consensus(
       id: id,
       settings: model.settings,
-      restored: restored,
+      initialState: initialState,
       random: SplitMix64(seed: startCount),
       now: ExplorationModel.baseTime
     )
@@ -141,29 +141,29 @@ struct ExploredNode: Hashable {
     return core
   }
 
-  func renamed(_ name: (NodeID) -> NodeID) -> ExploredNode {
+  func renamed(_ mapID: (NodeID) -> NodeID) -> ExploredNode {
     var copy = self
-    copy.core = core.renamed(name)
-    copy.disk.hardState.vote = name(disk.hardState.vote)
+    copy.core = core.renamed(mapID)
+    copy.disk.hardState.vote = mapID(disk.hardState.vote)
     for index in writes.indices {
       guard let vote = writes[index].hardState?.vote else { continue }
-      copy.writes[index].hardState?.vote = name(vote)
+      copy.writes[index].hardState?.vote = mapID(vote)
     }
     return copy
   }
 
-  /// What can happen to the node by itself, whatever the others do.
+  /// Returns the local events that are enabled in this node state.
   func moves(in model: ExplorationModel) -> [ExploredMove] {
     var moves: [ExploredMove] = writes.isEmpty ? [] : [.sync]
-    if checking != nil { moves.append(.snapshotChecked) }
+    if unverifiedSnapshot != nil { moves.append(.snapshotChecked) }
     moves += core.isLeader ? leaderMoves(in: model) : followerMoves(in: model)
     for read in 0..<model.readLimit { moves.append(.read(ReadID(UInt64(read) + 1))) }
     if model.snapshotLimit > 0, canSaveSnapshot { moves.append(.snapshot) }
     if model.crashLimit > 0 { moves += crashes(in: model) }
     if model.corruptionLimit > 0 {
-      moves += disk.entries.map { .damage(after: LogIndex($0.index.rawValue - 1)) }
+      moves += disk.entries.map { .corruptLog(after: LogIndex($0.index.rawValue - 1)) }
     }
-    if model.amnesiaLimit > 0 { moves.append(.loseJournal) }
+    if model.journalLossLimit > 0 { moves.append(.loseJournal) }
     return moves
   }
 
@@ -187,21 +187,21 @@ struct ExploredNode: Hashable {
 
   private var canSaveSnapshot: Bool {
     writes.isEmpty && core.durableIndex >= core.commitIndex
-      && core.commitIndex > core.snapshot?.mark.index ?? .zero
+      && core.commitIndex > core.snapshot?.metadata.index ?? .zero
   }
 
   private func crashes(in model: ExplorationModel) -> [ExploredMove] {
     var moves: [ExploredMove] = []
     for count in 0...writes.count {
-      moves.append(.crash(writes: count, entriesOfNext: nil))
-      guard model.tearsWrites, count < writes.count else { continue }
+      moves.append(.crash(writes: count, tornEntryCount: nil))
+      guard model.allowsTornWrites, count < writes.count else { continue }
       let write = writes[count]
-      let isLonger = write.truncateFrom != nil || write.restart != nil
-      let isFollowed = write.hardState != nil
-      for part in 0...write.entries.count {
-        if part == 0, !isLonger { continue }
-        if part == write.entries.count, !isFollowed { continue }
-        moves.append(.crash(writes: count, entriesOfNext: part))
+      let truncatesLog = write.truncateFrom != nil || write.restart != nil
+      let hasHardState = write.hardState != nil
+      for entryCount in 0...write.entries.count {
+        if entryCount == 0, !truncatesLog { continue }
+        if entryCount == write.entries.count, !hasHardState { continue }
+        moves.append(.crash(writes: count, tornEntryCount: entryCount))
       }
     }
     return moves

@@ -1,6 +1,6 @@
-/// Numbers for 64-bit keys, in the order in which they came: a hash table without deletion.
+/// An insert-only hash table from 64-bit keys to IDs, using linear probing.
 ///
-/// Keys are hashes already, so their low bits choose the place.
+/// Keys are already hashes, so their low bits select the bucket.
 struct ExploredTable {
   private var keys: [UInt64]
   private var values: [UInt32]
@@ -15,33 +15,33 @@ struct ExploredTable {
 
   subscript(key: UInt64) -> UInt32? {
     let key = key == 0 ? 1 : key
-    var place = Int(truncatingIfNeeded: key) & mask
-    while keys[place] != 0 {
-      if keys[place] == key { return values[place] }
-      place = (place + 1) & mask
+    var bucket = Int(truncatingIfNeeded: key) & mask
+    while keys[bucket] != 0 {
+      if keys[bucket] == key { return values[bucket] }
+      bucket = (bucket + 1) & mask
     }
     return nil
   }
 
-  /// Adds a key that is not there.
+  /// Inserts a key, which must not already be present.
   mutating func add(_ key: UInt64, _ value: UInt32) {
     if count * 4 >= keys.count * 3 { grow() }
     let key = key == 0 ? 1 : key
-    var place = Int(truncatingIfNeeded: key) & mask
-    while keys[place] != 0 { place = (place + 1) & mask }
-    keys[place] = key
-    values[place] = value
+    var bucket = Int(truncatingIfNeeded: key) & mask
+    while keys[bucket] != 0 { bucket = (bucket + 1) & mask }
+    keys[bucket] = key
+    values[bucket] = value
     count += 1
   }
 
   private mutating func grow() {
     var larger = ExploredTable(capacity: keys.count * 2)
-    for place in keys.indices where keys[place] != 0 { larger.add(keys[place], values[place]) }
+    for bucket in keys.indices where keys[bucket] != 0 { larger.add(keys[bucket], values[bucket]) }
     self = larger
   }
 }
 
-/// The states that were seen: of each its hash, the state before it and what led from there to here.
+/// The set of visited state hashes, with each state's parent and the action that produced it.
 struct ExploredStates {
   private var keys: [UInt64]
   private var mask: Int
@@ -55,26 +55,26 @@ struct ExploredStates {
 
   var count: Int { parents.count }
 
-  /// The bytes that are held, about.
+  /// The approximate memory usage, in bytes.
   var byteCount: Int { keys.count * 8 + (parents.capacity + actions.capacity) * 4 }
 
-  /// Adds a state and answers its number; nil if it was seen before.
+  /// Inserts a state and returns its ID, or `nil` if it was already visited.
   mutating func insert(_ hash: UInt64, parent: UInt32, action: UInt32) -> UInt32? {
     if count * 4 >= keys.count * 3 { grow() }
     let key = hash == 0 ? 1 : hash
-    var place = Int(truncatingIfNeeded: key) & mask
-    while keys[place] != 0 {
-      if keys[place] == key { return nil }
-      place = (place + 1) & mask
+    var bucket = Int(truncatingIfNeeded: key) & mask
+    while keys[bucket] != 0 {
+      if keys[bucket] == key { return nil }
+      bucket = (bucket + 1) & mask
     }
-    keys[place] = key
-    let number = UInt32(truncatingIfNeeded: parents.count)
+    keys[bucket] = key
+    let id = UInt32(truncatingIfNeeded: parents.count)
     parents.append(parent)
     actions.append(action)
-    return number
+    return id
   }
 
-  /// What led from the first state to this one.
+  /// Returns the actions that lead from the initial state to `state`.
   func path(to state: UInt32) -> [UInt32] {
     var path: [UInt32] = []
     var state = Int(state)
@@ -90,25 +90,25 @@ struct ExploredStates {
     keys = Array(repeating: 0, count: old.count * 2)
     mask = keys.count - 1
     for key in old where key != 0 {
-      var place = Int(truncatingIfNeeded: key) & mask
-      while keys[place] != 0 { place = (place + 1) & mask }
-      keys[place] = key
+      var bucket = Int(truncatingIfNeeded: key) & mask
+      while keys[bucket] != 0 { bucket = (bucket + 1) & mask }
+      keys[bucket] = key
     }
   }
 }
 
-/// States that wait to be gone on from, first in, first out; memory is given back as they leave.
+/// A FIFO queue of states to expand, which frees memory as it drains.
 struct ExploredQueue {
   private static let chunkCapacity = 1 << 18
 
   private var chunks: [[UInt32]] = []
   private var firstChunk = 0
-  private var place = 0
+  private var readOffset = 0
   private(set) var count = 0
 
   var byteCount: Int { (chunks.count - firstChunk) * Self.chunkCapacity * 4 }
 
-  /// A record's length, then its words.
+  /// Appends a length-prefixed record.
   mutating func append(_ record: [UInt32]) {
     if chunks.isEmpty || chunks[chunks.count - 1].count + record.count >= Self.chunkCapacity {
       var chunk: [UInt32] = []
@@ -121,18 +121,18 @@ struct ExploredQueue {
     count += 1
   }
 
-  /// Puts the oldest record in place of `record`; false if there is none.
+  /// Moves the oldest record into `record`, or returns `false` if the queue is empty.
   mutating func removeFirst(into record: inout [UInt32]) -> Bool {
     guard count > 0 else { return false }
-    if place == chunks[firstChunk].count {
+    if readOffset == chunks[firstChunk].count {
       chunks[firstChunk] = []
       firstChunk += 1
-      place = 0
+      readOffset = 0
     }
-    let length = Int(chunks[firstChunk][place])
+    let length = Int(chunks[firstChunk][readOffset])
     record.removeAll(keepingCapacity: true)
-    record.append(contentsOf: chunks[firstChunk][(place + 1)...(place + length)])
-    place += length + 1
+    record.append(contentsOf: chunks[firstChunk][(readOffset + 1)...(readOffset + length)])
+    readOffset += length + 1
     count -= 1
     return true
   }

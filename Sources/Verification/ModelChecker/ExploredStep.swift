@@ -1,14 +1,14 @@
 import RoostBase
 import RoostRaft
 
-/// What one thing that happened to one node led to.
+/// The result of applying one event to one node.
 struct ExploredStep {
   var node: ExploredNode
   var packets: [ExploredPacket] = []
-  /// What the node, as a leader, took to be committed, and who had to agree.
+  /// The commits that the node made as leader, each with the membership that defined its quorum.
   var commits: [Commit] = []
   var readsReady: [ReadyRead] = []
-  /// A rule that the node broke, as can be seen from it alone.
+  /// The first per-node invariant violation, if any.
   var violation: String?
 
   private let model: ExplorationModel
@@ -23,7 +23,7 @@ struct ExploredStep {
     self.model = model
   }
 
-  // MARK: What can happen
+  // MARK: Events
 
   mutating func deliver(_ packet: ExploredPacket) {
     let now =
@@ -31,59 +31,61 @@ struct ExploredStep {
       case .preVoteRequest, .voteRequest: ExplorationModel.leaderExpiryTime
       default: ExplorationModel.baseTime
       }
-    act { $0.step(packet.message, from: packet.sender, now: now, into: &$1) }
-    syncIfPrompt()
+    runInput { $0.step(packet.message, from: packet.sender, now: now, into: &$1) }
+    syncIfInstant()
   }
 
-  mutating func make(_ move: ExploredMove, logs: inout ExploredLogs) {
+  mutating func perform(_ move: ExploredMove, logs: inout ExploredLogs) {
     let now = ExplorationModel.baseTime
     switch move {
     case .sync: sync()
-    case .crash(let writes, let part): crash(writes, part)
-    case .damage(let last): damage(after: last)
+    case .crash(let writes, let tornEntryCount): crash(writes, tornEntryCount)
+    case .corruptLog(let last): corruptLog(after: last)
     case .loseJournal: loseJournal()
     case .timeout: timeOut()
     case .heartbeat:
       node.heartbeatCount += 1
-      act { $0.expireTimer(now: now, into: &$1) }
-    case .propose: act { _ = try? $0.propose([1], now: now, into: &$1) }
-    case .stepDown: act { $0.stepDown(now: now, into: &$1) }
-    case .read(let id): act { $0.read(id, now: now, into: &$1) }
-    case .retryReads: act { $0.tick(now: ExplorationModel.retryTime, into: &$1) }
-    case .change(let number): change(to: model.changes[number])
+      runInput { $0.expireTimer(now: now, into: &$1) }
+    case .propose: runInput { _ = try? $0.propose([1], now: now, into: &$1) }
+    case .stepDown: runInput { $0.stepDown(now: now, into: &$1) }
+    case .read(let id): runInput { $0.read(id, now: now, into: &$1) }
+    case .retryReads: runInput { $0.tick(now: ExplorationModel.retryTime, into: &$1) }
+    case .change(let index): change(to: model.changes[index])
     case .transfer(let transferee):
-      act { try? $0.transferLeadership(to: transferee, now: now, into: &$1) }
+      runInput { try? $0.transferLeadership(to: transferee, now: now, into: &$1) }
     case .snapshot: saveSnapshot(&logs)
     case .snapshotChecked:
-      guard let whole = node.checking.take() else { return }
-      act { $0.didReceiveSnapshot(whole, isValid: true, now: now, into: &$1) }
+      guard let snapshot = node.unverifiedSnapshot.take() else { return }
+      runInput { $0.didReceiveSnapshot(snapshot, isValid: true, now: now, into: &$1) }
     }
-    syncIfPrompt()
+    syncIfInstant()
   }
 
   private mutating func sync() {
     guard !node.writes.isEmpty else { return }
     let write = node.writes.removeFirst()
-    let before = node.disk.hardState
+    let previous = node.disk.hardState
     node.disk.perform(write)
-    checkDisk(before)
-    act { $0.didPersist(through: write.ticket.value, now: ExplorationModel.baseTime, into: &$1) }
+    checkDisk(previous)
+    runInput {
+      $0.didPersist(through: write.ticket.value, now: ExplorationModel.baseTime, into: &$1)
+    }
   }
 
-  private mutating func syncIfPrompt() {
+  private mutating func syncIfInstant() {
     guard !model.hasSlowDisks else { return }
     while !node.writes.isEmpty { sync() }
   }
 
-  private mutating func crash(_ count: Int, _ part: Int?) {
-    let before = node.disk.hardState
+  private mutating func crash(_ count: Int, _ tornEntryCount: Int?) {
+    let previous = node.disk.hardState
     for write in node.writes.prefix(count) { node.disk.perform(write) }
-    if let part { node.disk.perform(node.writes[count], entryCount: part) }
-    checkDisk(before)
+    if let tornEntryCount { node.disk.perform(node.writes[count], entryCount: tornEntryCount) }
+    checkDisk(previous)
     start()
   }
 
-  private mutating func damage(after last: LogIndex) {
+  private mutating func corruptLog(after last: LogIndex) {
     if model.detectsCorruption, let end = node.disk.entries.last?.position {
       node.disk.lastPositionBeforeCorruption = end
     }
@@ -93,13 +95,13 @@ struct ExploredStep {
 
   private mutating func loseJournal() {
     let incarnation = Incarnation(node.disk.incarnation.rawValue + 1)
-    node.disk = ExploredDisk(incarnation: incarnation, mark: SnapshotMetadata(bootstrap: .none))
+    node.disk = ExploredDisk(incarnation: incarnation, metadata: SnapshotMetadata(bootstrap: .none))
     start()
   }
 
   private mutating func start() {
     node.writes = []
-    node.checking = nil
+    node.unverifiedSnapshot = nil
     node.heartbeatCount = 0
     if model.readLimit > 0 { node.startCount += 1 }
     node.core = ExploredNode.start(
@@ -110,46 +112,49 @@ struct ExploredStep {
     )
   }
 
-  /// The term in the moment names the attempt, as the clock does outside.
+  /// Fires the election timer, offsetting the frozen clock by the term so that each term's pre-vote
+  /// has a distinct round.
   private mutating func timeOut() {
     let now = ExplorationModel.baseTime.advanced(byNanoseconds: node.core.term.rawValue)
-    act { $0.expireTimer(now: now, into: &$1) }
+    runInput { $0.expireTimer(now: now, into: &$1) }
     guard !model.usesPreVote else { return }
     packets.removeAll { $0.message.isPreVoteRequest }
     for member in node.core.membership.members where node.core.role == .preCandidate {
-      let agreed = Message.Body.preVoteReply(round: now.nanoseconds, granted: true)
-      let reply = Message(term: node.core.term, incarnation: .zero, body: agreed)
-      act { $0.step(reply, from: member.id, now: ExplorationModel.baseTime, into: &$1) }
+      let body = Message.Body.preVoteReply(round: now.nanoseconds, granted: true)
+      let reply = Message(term: node.core.term, incarnation: .zero, body: body)
+      runInput { $0.step(reply, from: member.id, now: ExplorationModel.baseTime, into: &$1) }
     }
   }
 
   private mutating func change(to change: ExplorationModel.Change) {
     let version = node.core.membership.version
     let now = ExplorationModel.baseTime
-    act { _ = try? $0.change(to: change.members, ifVersion: version, now: now, into: &$1) }
+    runInput {
+      _ = try? $0.changeMembership(to: change.members, ifVersion: version, now: now, into: &$1)
+    }
   }
 
-  /// The snapshot's checksum is the history that it holds.
+  /// Saves a snapshot, using the ID of the log prefix that it covers as its checksum.
   private mutating func saveSnapshot(_ logs: inout ExploredLogs) {
-    guard let mark = node.core.mark(at: node.core.commitIndex) else { return }
-    let history = logs.prefix(of: logs.memory(of: node), length: mark.index.rawValue)
-    let saved = SnapshotDescriptor(mark: mark, byteCount: 1, checksum: UInt64(history))
-    node.disk.mark = mark
-    node.disk.snapshot = saved
-    node.disk.entries.removeAll { $0.index <= mark.index }
-    node.core.didSaveSnapshot(saved)
-    node.core.trimLog(keeping: 0, through: mark.index, now: ExplorationModel.baseTime)
+    guard let metadata = node.core.snapshotMetadata(at: node.core.commitIndex) else { return }
+    let history = logs.prefix(of: logs.memoryLog(of: node), length: metadata.index.rawValue)
+    let descriptor = SnapshotDescriptor(metadata: metadata, byteCount: 1, checksum: UInt64(history))
+    node.disk.metadata = metadata
+    node.disk.snapshot = descriptor
+    node.disk.entries.removeAll { $0.index <= metadata.index }
+    node.core.didSaveSnapshot(descriptor)
+    node.core.trimLog(keeping: 0, through: metadata.index, now: ExplorationModel.baseTime)
   }
 
   // MARK: Effects
 
-  private mutating func act(_ input: (inout Consensus, inout Effects) -> Void) {
+  private mutating func runInput(_ input: (inout Consensus, inout Effects) -> Void) {
     var effects = Effects()
-    let before = node.core
+    let previous = node.core
     input(&node.core, &effects)
     if !node.core.isLeader { node.heartbeatCount = 0 }
     node.core.freezeTime(at: ExplorationModel.baseTime)
-    check(before, effects)
+    check(previous, effects)
     for envelope in effects.messages {
       packets.append(
         ExploredPacket(sender: node.id, recipient: envelope.recipient, message: envelope.message)
@@ -157,67 +162,69 @@ struct ExploredStep {
     }
     if !effects.write.isEmpty { node.writes.append(PendingWrite(effects.write)) }
     readsReady += effects.readsReady
-    if let whole = effects.snapshotToCheck { node.checking = whole }
+    if let snapshot = effects.snapshotToCheck { node.unverifiedSnapshot = snapshot }
     for read in effects.entryReads {
       let now = ExplorationModel.baseTime
-      let found = node.disk.find(read)
-      act { $0.didReadEntries(read, found: found, now: now, into: &$1) }
+      let result = node.disk.readEntries(read)
+      runInput { $0.didReadEntries(read, result: result, now: now, into: &$1) }
     }
     for read in effects.snapshotReads {
       let bytes: [UInt8]? = node.disk.snapshot == read.snapshot ? [0] : nil
       let now = ExplorationModel.baseTime
-      act { $0.didReadSnapshot(read, bytes: bytes, now: now, into: &$1) }
+      runInput { $0.didReadSnapshot(read, bytes: bytes, now: now, into: &$1) }
     }
   }
 
-  // MARK: Rules that one node alone can break
+  // MARK: Per-node invariants
 
-  private mutating func check(_ before: Consensus, _ effects: Effects) {
-    if node.core.commitIndex > before.commitIndex, before.isLeader {
-      commits.append(Commit(index: node.core.commitIndex, membership: before.membership))
+  private mutating func check(_ previous: Consensus, _ effects: Effects) {
+    if node.core.commitIndex > previous.commitIndex, previous.isLeader {
+      commits.append(Commit(index: node.core.commitIndex, membership: previous.membership))
     }
-    if before.isLeader, node.core.isLeader, before.term == node.core.term {
-      checkAppendOnly(before)
+    if previous.isLeader, node.core.isLeader, previous.term == node.core.term {
+      checkAppendOnly(previous)
     }
     guard model.checksDurability else { return }
-    if let broken = node.core.brokenInvariant { violation = violation ?? "not true: \(broken)" }
+    if let message = node.core.invariantViolation {
+      violation = violation ?? "invariant violated: \(message)"
+    }
     for envelope in effects.messages { checkDurability(envelope) }
   }
 
-  private mutating func checkAppendOnly(_ before: Consensus) {
-    var index = max(before.firstIndex, node.core.firstIndex)
-    while index <= before.lastIndex {
-      if node.core.entry(at: index) != before.entry(at: index) {
-        violation = violation ?? "leader append-only: \(node.id) changed its entry \(index)"
+  private mutating func checkAppendOnly(_ previous: Consensus) {
+    var index = max(previous.firstIndex, node.core.firstIndex)
+    while index <= previous.lastIndex {
+      if node.core.entry(at: index) != previous.entry(at: index) {
+        violation = violation ?? "leader append-only: node \(node.id) modified entry \(index)"
       }
       index = LogIndex(index.rawValue + 1)
     }
   }
 
-  /// Nothing is said before the disk has what makes it true.
+  /// Checks that the state a message depends on is durable before the message is sent.
   private mutating func checkDurability(_ envelope: Envelope) {
     let message = envelope.message
     let disk = node.disk
     switch message.body {
     case .voteReply(granted: true):
-      let promised = HardState(term: message.term, vote: envelope.recipient)
-      if disk.hardState != promised {
-        violation = violation ?? "\(node.id) told a vote that is not on its disk"
+      let expected = HardState(term: message.term, vote: envelope.recipient)
+      if disk.hardState != expected {
+        violation = violation ?? "node \(node.id) granted a vote before it was durable"
       }
     case .voteRequest:
       if disk.hardState != HardState(term: message.term, vote: node.id) {
-        violation = violation ?? "\(node.id) asked for votes before its own was on its disk"
+        violation = violation ?? "node \(node.id) requested votes before its own vote was durable"
       }
     case .accepted(let acceptance):
-      if !holds(through: acceptance.match) {
-        violation = violation ?? "\(node.id) acknowledged entries that are not on its disk"
+      if !isDurable(through: acceptance.match) {
+        violation = violation ?? "node \(node.id) acknowledged entries that are not durable"
       }
     default: break
     }
   }
 
-  /// Whether the disk has what the memory has, up to the index.
-  private func holds(through index: LogIndex) -> Bool {
+  /// Returns whether the log on disk matches the log in memory through `index`.
+  private func isDurable(through index: LogIndex) -> Bool {
     guard node.disk.lastIndex >= index else { return false }
     return node.disk.entries.allSatisfy { entry in
       entry.index > index || entry.index < node.core.firstIndex
@@ -225,14 +232,14 @@ struct ExploredStep {
     }
   }
 
-  /// A vote that is on the disk stays for its term.
-  private mutating func checkDisk(_ before: HardState) {
+  /// Checks that the persisted term never decreases and that a vote never changes within a term.
+  private mutating func checkDisk(_ previous: HardState) {
     guard model.checksDurability else { return }
     let after = node.disk.hardState
-    if after.term < before.term { violation = violation ?? "\(node.id) wrote an older term" }
-    if after.term == before.term, before.vote > .zero, after.vote != before.vote {
-      let votes = "\(before.vote) and \(after.vote)"
-      violation = violation ?? "\(node.id) voted for \(votes) in term \(after.term)"
+    if after.term < previous.term { violation = violation ?? "node \(node.id) wrote an older term" }
+    if after.term == previous.term, previous.vote > .zero, after.vote != previous.vote {
+      let votes = "\(previous.vote) and \(after.vote)"
+      violation = violation ?? "node \(node.id) voted for \(votes) in term \(after.term)"
     }
   }
 }

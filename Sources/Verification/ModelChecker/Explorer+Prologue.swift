@@ -1,74 +1,74 @@
-// What has happened before a search begins.
+// Runs a model's setup steps to build the initial state.
 
 extension Explorer {
-  mutating func play(_ scenes: [ExplorationModel.PrologueStep]) {
-    var deaf: Set<Int> = []
-    var slow: Set<Int> = []
-    for scene in scenes {
-      switch scene {
-      case .elect(let id): make(.timeout, at: id)
-      case .heartbeat(let id): make(.heartbeat, at: id)
-      case .propose(let id): make(.propose, at: id)
-      case .snapshot(let id): make(.snapshot, at: id)
-      case .crash(let id): make(.crash(writes: 0, entriesOfNext: nil), at: id)
-      case .loseJournal(let id): make(.loseJournal, at: id)
-      case .change(let id, let number): make(.change(number), at: id)
-      case .deaf(let ids): deaf = Set(ids.map { Int($0) - 1 })
-      case .slow(let ids): slow = Set(ids.map { Int($0) - 1 })
+  mutating func runPrologue(_ steps: [ExplorationModel.PrologueStep]) {
+    var isolated: Set<Int> = []
+    var delayed: Set<Int> = []
+    for step in steps {
+      switch step {
+      case .elect(let id): perform(.timeout, at: id)
+      case .heartbeat(let id): perform(.heartbeat, at: id)
+      case .propose(let id): perform(.propose, at: id)
+      case .snapshot(let id): perform(.snapshot, at: id)
+      case .crash(let id): perform(.crash(writes: 0, tornEntryCount: nil), at: id)
+      case .loseJournal(let id): perform(.loseJournal, at: id)
+      case .change(let id, let index): perform(.change(index), at: id)
+      case .isolate(let ids): isolated = Set(ids.map { Int($0) - 1 })
+      case .delay(let ids): delayed = Set(ids.map { Int($0) - 1 })
       }
-      settle(deaf, slow)
+      runUntilIdle(isolated, delayed)
     }
-    current.history = number(of: histories[Int(current.history)].withBudgetsReset)
+    current.history = intern(histories[Int(current.history)].withBudgetsReset)
     for slot in current.nodes.indices {
       var node = cache.nodes[Int(current.nodes[slot])]
       node.heartbeatCount = 0
-      current.nodes[slot] = cache.number(of: node)
+      current.nodes[slot] = cache.intern(node)
     }
   }
 
-  private mutating func make(_ move: ExploredMove, at id: UInt64) {
+  private mutating func perform(_ move: ExploredMove, at id: UInt64) {
     let slot = Int(id) - 1
     let transition = cache.outcome(of: move, at: current.nodes[slot])
-    pass(ExploredEvent(slot: slot, transition: transition, action: ExploredAction(.move(0))))
+    advance(ExploredEvent(slot: slot, transition: transition, action: ExploredAction(.move(0))))
   }
 
-  /// Delivers and syncs until nothing is under way.
-  private mutating func settle(_ deaf: Set<Int>, _ slow: Set<Int>) {
-    lose(deaf, but: slow)
+  /// Completes writes and delivers messages until only delayed messages remain.
+  private mutating func runUntilIdle(_ isolated: Set<Int>, _ delayed: Set<Int>) {
+    dropPackets(isolated, except: delayed)
     while true {
       if let slot = current.nodes.firstIndex(where: { !cache.nodes[Int($0)].writes.isEmpty }) {
-        make(.sync, at: UInt64(slot) + 1)
-      } else if let place = current.packets.firstIndex(where: { !touches($0, slow) }) {
-        pass(delivery(of: place))
+        perform(.sync, at: UInt64(slot) + 1)
+      } else if let index = current.packets.firstIndex(where: { !involves($0, delayed) }) {
+        advance(delivery(of: index))
       } else {
         return
       }
-      lose(deaf, but: slow)
+      dropPackets(isolated, except: delayed)
     }
   }
 
-  private mutating func lose(_ deaf: Set<Int>, but slow: Set<Int>) {
-    current.packets = current.packets.filter { !touches($0, deaf) || touches($0, slow) }
+  private mutating func dropPackets(_ isolated: Set<Int>, except delayed: Set<Int>) {
+    current.packets = current.packets.filter { !involves($0, isolated) || involves($0, delayed) }
   }
 
-  private func touches(_ packet: UInt32, _ slots: Set<Int>) -> Bool {
-    let facts = cache.packetFacts[Int(packet)]
-    return slots.contains(facts.sender) || slots.contains(facts.recipient)
+  private func involves(_ packet: UInt32, _ slots: Set<Int>) -> Bool {
+    let packetSummary = cache.packetSummaries[Int(packet)]
+    return slots.contains(packetSummary.sender) || slots.contains(packetSummary.recipient)
   }
 
-  private mutating func pass(_ event: ExploredEvent) {
-    var breach: String?
-    if apply(event, &breach) {
-      precondition(breach == nil, "nothing is broken before a search begins")
+  private mutating func advance(_ event: ExploredEvent) {
+    var failure: String?
+    if apply(event, &failure) {
+      precondition(failure == nil, "invariant violated in prologue: \(failure ?? "")")
       current.copy(next)
-    } else if let delivered = event.delivered {
-      current.packets.remove(at: delivered)
+    } else if let packetIndex = event.packetIndex {
+      current.packets.remove(at: packetIndex)
     }
   }
 }
 
 extension ExploredHistory {
-  /// What happened stays; what it took from what may happen is given back.
+  /// A copy that keeps the commit and election history but resets all event budgets.
   fileprivate var withBudgetsReset: ExploredHistory {
     var history = ExploredHistory()
     history.committed = committed

@@ -1,21 +1,21 @@
 import RoostBase
 import RoostRaft
 
-// How a state came about, for people.
+// Human-readable counterexample traces.
 
 extension Explorer {
-  /// One line an event, and what it changed in the node that it happened to.
+  /// Replays `path` and returns lines describing each event and its effects.
   mutating func trace(_ path: [UInt32]) -> [String] {
-    let kept = (current, next)
-    defer { (current, next) = kept }
-    current.copy(start)
-    var lines = model.prologue.isEmpty ? [] : ["before: \(summary(of: current))"]
-    for (number, action) in path.enumerated() {
+    let savedStates = (current, next)
+    defer { (current, next) = savedStates }
+    current.copy(initialState)
+    var lines = model.prologue.isEmpty ? [] : ["initial state: \(summary(of: current))"]
+    for (index, action) in path.enumerated() {
       let event = event(ExploredAction(rawValue: action))
-      lines.append("\(number + 1). \(text(event))")
-      var breach: String?
+      lines.append("\(index + 1). \(describe(event))")
+      var failure: String?
       let node = current.nodes[event.slot]
-      _ = apply(event, &breach)
+      _ = apply(event, &failure)
       lines += changes(from: node, event)
       current.copy(next)
     }
@@ -24,9 +24,9 @@ extension Explorer {
 
   private mutating func event(_ action: ExploredAction) -> ExploredEvent {
     switch action.kind {
-    case .move(let place):
-      let (move, transition) = cache.moves[place]
-      let id = cache.facts[Int(cache.transitions[Int(transition)].node)].id
+    case .move(let index):
+      let (move, transition) = cache.moves[index]
+      let id = cache.nodeSummaries[Int(cache.transitions[Int(transition)].node)].id
       return ExploredEvent(
         slot: Int(id.rawValue) - 1,
         transition: transition,
@@ -36,81 +36,83 @@ extension Explorer {
     case .delivery(let packet):
       return delivery(of: current.packets.firstIndex(of: packet) ?? 0)
     case .duplicate(let packet):
-      return delivery(of: current.packets.firstIndex(of: packet) ?? 0, again: true)
+      return delivery(of: current.packets.firstIndex(of: packet) ?? 0, isDuplicate: true)
     }
   }
 
-  private func text(_ event: ExploredEvent) -> String {
+  private func describe(_ event: ExploredEvent) -> String {
     switch event.action.kind {
-    case .move(let place):
-      return TraceFormatter.text(cache.moves[place].move, of: event.slot + 1, in: model)
+    case .move(let index):
+      return TraceFormatter.describe(cache.moves[index].move, of: event.slot + 1, in: model)
     case .delivery(let packet):
       let packet = cache.packets[Int(packet)]
-      return "\(packet.sender) -> \(packet.recipient): \(TraceFormatter.text(packet.message))"
+      return "\(packet.sender) -> \(packet.recipient): \(TraceFormatter.describe(packet.message))"
     case .duplicate(let packet):
       let packet = cache.packets[Int(packet)]
-      let text = TraceFormatter.text(packet.message)
-      return "\(packet.sender) -> \(packet.recipient), and maybe again: \(text)"
+      let description = TraceFormatter.describe(packet.message)
+      return "\(packet.sender) -> \(packet.recipient) (duplicated): \(description)"
     }
   }
 
-  private func changes(from before: UInt32, _ event: ExploredEvent) -> [String] {
+  private func changes(from previousNode: UInt32, _ event: ExploredEvent) -> [String] {
     let transition = cache.transitions[Int(event.transition)]
     var lines: [String] = []
-    if transition.node != before {
-      lines.append("     \(TraceFormatter.text(cache.nodes[Int(transition.node)]))")
+    if transition.node != previousNode {
+      lines.append("     \(TraceFormatter.describe(cache.nodes[Int(transition.node)]))")
     }
     let first = Int(transition.firstPacket)
-    for place in first..<(first + Int(transition.packetCount)) {
-      let packet = cache.packets[Int(cache.sent[place])]
-      lines.append("     sends \(packet.recipient): \(TraceFormatter.text(packet.message))")
+    for index in first..<(first + Int(transition.packetCount)) {
+      let packet = cache.packets[Int(cache.sentPackets[index])]
+      lines.append("     sends to \(packet.recipient): \(TraceFormatter.describe(packet.message))")
     }
     return lines
   }
 
   private func summary(of cluster: ExploredCluster) -> String {
-    cluster.nodes.map { TraceFormatter.text(cache.nodes[Int($0)]) }.joined(separator: "; ")
+    cluster.nodes.map { TraceFormatter.describe(cache.nodes[Int($0)]) }.joined(separator: "; ")
   }
 }
 
-/// Words for what a search meets.
+/// Formats events, nodes, and messages for counterexample traces.
 enum TraceFormatter {
-  static func text(_ move: ExploredMove, of id: Int, in model: ExplorationModel) -> String {
+  static func describe(_ move: ExploredMove, of id: Int, in model: ExplorationModel) -> String {
     switch move {
-    case .sync: "\(id)'s oldest write is on its disk"
-    case .crash(let writes, let part):
-      "\(id) crashes and starts again; "
-        + (part.map { "its disk got \(writes) more writes and \($0) entries of the next" }
-          ?? "its disk got \(writes) more writes")
-    case .damage(let last): "\(id) starts again; its log is damaged behind \(last)"
-    case .loseJournal: "\(id) starts again with an empty disk"
-    case .timeout: "\(id)'s election timer runs out"
-    case .heartbeat: "\(id) asks whether it still leads"
-    case .propose: "\(id) is given a request"
-    case .stepDown: "\(id) gives up"
-    case .read(let read): "\(id) is asked for read \(read)"
-    case .retryReads: "\(id) asks its leader again"
-    case .change(let number):
-      "\(id) is asked for voters \(model.changes[number].voters), "
-        + "learners \(model.changes[number].learners)"
-    case .transfer(let transferee): "\(id) is asked to hand over to \(transferee)"
-    case .snapshot: "\(id) saves a snapshot"
-    case .snapshotChecked: "\(id) has checked the snapshot that came"
+    case .sync: "node \(id) syncs its oldest pending write"
+    case .crash(let writes, let tornEntryCount):
+      "node \(id) crashes and restarts; "
+        + (tornEntryCount.map { "persisted \(writes) pending writes and \($0) entries of the next" }
+          ?? "persisted \(writes) pending writes")
+    case .corruptLog(let last): "node \(id) restarts with its log corrupted after index \(last)"
+    case .loseJournal: "node \(id) restarts with an empty disk"
+    case .timeout: "node \(id)'s election timer expires"
+    case .heartbeat: "node \(id) sends heartbeats"
+    case .propose: "node \(id) receives a proposal"
+    case .stepDown: "node \(id) steps down"
+    case .read(let read): "node \(id) receives read \(read)"
+    case .retryReads: "node \(id) retries its read index request"
+    case .change(let index):
+      "node \(id) starts a membership change to voters \(model.changes[index].voters), "
+        + "learners \(model.changes[index].learners)"
+    case .transfer(let transferee): "node \(id) starts a leadership transfer to \(transferee)"
+    case .snapshot: "node \(id) saves a snapshot"
+    case .snapshotChecked: "node \(id) verifies the received snapshot"
     }
   }
 
-  static func text(_ node: ExploredNode) -> String {
+  static func describe(_ node: ExploredNode) -> String {
     let core = node.core
-    var parts = ["\(core.id) is \(core.role.rawValue) in term \(core.term)"]
+    var parts = ["node \(core.id) is \(core.role.rawValue) in term \(core.term)"]
     if core.vote > .zero { parts.append("vote \(core.vote)") }
-    parts.append("log \(text(core)), committed \(core.commitIndex)")
+    parts.append("log \(describe(core)), committed \(core.commitIndex)")
     if !node.writes.isEmpty {
-      parts.append("to be written: " + node.writes.map { text($0) }.joined(separator: ", then "))
+      parts.append(
+        "pending writes: " + node.writes.map { describe($0) }.joined(separator: ", then ")
+      )
     }
     return parts.joined(separator: ", ")
   }
 
-  private static func text(_ core: Consensus) -> String {
+  private static func describe(_ core: Consensus) -> String {
     var entries: [LogEntry] = []
     var index = core.firstIndex
     while let entry = core.entry(at: index) {
@@ -118,84 +120,87 @@ enum TraceFormatter {
       index = LogIndex(index.rawValue + 1)
     }
     let start = core.firstIndex > LogIndex(1) ? "snapshot \(core.firstIndex.rawValue - 1) " : ""
-    return "[\(start)\(text(entries))]"
+    return "[\(start)\(describe(entries))]"
   }
 
-  /// An entry is its index and term, and a sign for its kind.
-  static func text(_ entries: [LogEntry]) -> String {
+  /// Formats each entry as `index/term` followed by a suffix for its kind.
+  static func describe(_ entries: [LogEntry]) -> String {
     entries.map { entry in
-      let sign =
+      let suffix =
         switch entry.kind {
         case .opening: ""
         case .requests: "r"
         case .level: "l"
-        case .membership: "m" + (entry.membership.map { text($0) } ?? "")
+        case .membership: "m" + (entry.membership.map { describe($0) } ?? "")
         }
-      return "\(entry.index)/\(entry.term)\(sign)"
+      return "\(entry.index)/\(entry.term)\(suffix)"
     }.joined(separator: " ")
   }
 
-  /// Voters and goals, as `{1 2 3-}`: 3 leaves.
-  private static func text(_ membership: Membership) -> String {
+  /// Formats a membership as, for example, `{1 2+ 3- 4l}`, marking incoming voters, outgoing
+  /// voters, and learners.
+  private static func describe(_ membership: Membership) -> String {
     let members = membership.members.map { member in
-      let sign =
-        switch (member.votes, member.goal) {
+      let suffix =
+        switch (member.isCurrentVoter, member.targetRole) {
         case (true, .voter): ""
         case (false, .voter): "+"
         case (true, _): "-"
         case (false, _): "l"
         }
-      return "\(member.id)\(sign)"
+      return "\(member.id)\(suffix)"
     }
     let phase = membership.phase == .joint ? " joint" : ""
     return "{\(members.joined(separator: " "))\(phase)}"
   }
 
-  private static func text(_ write: PendingWrite) -> String {
+  private static func describe(_ write: PendingWrite) -> String {
     var parts: [String] = []
-    if let restart = write.restart { parts.append("restart behind \(restart.mark.index)") }
-    if let first = write.truncateFrom { parts.append("cut from \(first)") }
-    if !write.entries.isEmpty { parts.append(text(write.entries)) }
+    if let restart = write.restart { parts.append("reset log after \(restart.metadata.index)") }
+    if let first = write.truncateFrom { parts.append("truncate from \(first)") }
+    if !write.entries.isEmpty { parts.append(describe(write.entries)) }
     if let state = write.hardState { parts.append("term \(state.term) vote \(state.vote)") }
     return parts.joined(separator: " ")
   }
 
-  static func text(_ message: Message) -> String {
-    "\(text(message.body)) (term \(message.term))"
+  static func describe(_ message: Message) -> String {
+    "\(describe(message.body)) (term \(message.term))"
   }
 
-  private static func text(_ position: LogPosition) -> String {
+  private static func describe(_ position: LogPosition) -> String {
     "\(position.index)/\(position.term)"
   }
 
-  private static func text(_ body: Message.Body) -> String {
+  private static func describe(_ body: Message.Body) -> String {
     switch body {
-    case .preVoteRequest(let request): "pre-vote, last \(text(request.last))?"
-    case .preVoteReply(_, let granted): "pre-vote \(granted ? "yes" : "no")"
+    case .preVoteRequest(let request): "pre-vote request, last \(describe(request.last))"
+    case .preVoteReply(_, let granted): "pre-vote \(granted ? "granted" : "rejected")"
     case .voteRequest(let request):
-      "vote, last \(text(request.last))\(request.isTransfer ? ", by transfer" : "")?"
-    case .voteReply(let granted): "vote \(granted ? "yes" : "no")"
+      "vote request, last \(describe(request.last))\(request.isTransfer ? ", transfer" : "")"
+    case .voteReply(let granted): "vote \(granted ? "granted" : "rejected")"
     case .append(let request):
-      "append [\(text(request.entries))] after \(text(request.previous)), commit \(request.commit)"
-    case .heartbeat(let beat): "heartbeat, commit \(beat.commit), round \(shortened(beat.round))"
-    case .accepted(let acceptance):
-      "has \(acceptance.match), received \(acceptance.received), "
-        + "round \(shortened(acceptance.round))"
-    case .rejected(let rejection): "lacks \(rejection.previous), try \(text(rejection.hint))"
-    case .newerTerm: "my term is newer"
-    case .readRequest(let ticket): "read \(ticket.sequence)?"
+      "append [\(describe(request.entries))] after \(describe(request.previous)), commit \(request.commit)"
+    case .heartbeat(let heartbeat):
+      "heartbeat, commit \(heartbeat.commit), round \(relativeRound(heartbeat.round))"
+    case .accepted(let ack):
+      "accepted, match \(ack.match), received \(ack.received), "
+        + "round \(relativeRound(ack.round))"
+    case .rejected(let rejection):
+      "rejected at \(rejection.previous), hint \(describe(rejection.hint))"
+    case .newerTerm: "rejected, stale term"
+    case .readRequest(let ticket): "read request \(ticket.sequence)"
     case .readReply(let ticket, let index): "read \(ticket.sequence) at \(index)"
-    case .readRefused(let ticket): "read \(ticket.sequence) refused"
-    case .timeoutNow: "campaign now"
+    case .readRejected(let ticket): "read \(ticket.sequence) rejected"
+    case .timeoutNow: "timeout now"
     case .snapshotChunk(let chunk):
-      "snapshot \(text(chunk.snapshot.mark.position)), \(chunk.bytes.count) bytes"
-    case .snapshotReceived(let receipt): "has \(receipt.byteCount) of the snapshot"
-    case .stateCheck(let check): "\(check.step) about the state at \(check.index)"
+      "snapshot \(describe(chunk.snapshot.metadata.position)), \(chunk.bytes.count) bytes"
+    case .snapshotReceived(let receipt): "received \(receipt.byteCount) snapshot bytes"
+    case .stateCheck(let check): "state check (\(check.step)) at index \(check.index)"
     }
   }
 
-  /// Rounds begin at the one moment of the search.
-  private static func shortened(_ round: UInt64) -> UInt64 {
+  /// Returns the round relative to the model's base time, starting at 1.
+  private static func relativeRound(_ round: UInt64) -> UInt64 {
     let origin = ExplorationModel.baseTime.nanoseconds
     return round >= origin ? round - origin + 1 : round
   }

@@ -1,43 +1,43 @@
 import RoostBase
 
-/// Goes through every state that a small cluster can get into, breadth first, and checks each.
+/// A model checker that visits every reachable state of a small cluster in breadth-first order.
 ///
-/// It runs the shipped `Consensus`: a message, a write that reaches the disk, a crash, a timer or a
-/// request is given to a node, and what the node asks for becomes new messages and writes. States that
-/// are equal, or would be if the nodes changed names, are gone on from once. What it found first took the
-/// fewest events, and is told as a story.
+/// It feeds messages, write completions, crashes, timeouts, and requests to the production
+/// `Consensus` type, and turns the effects into new messages and writes. States that are equal up
+/// to a permutation of node IDs are expanded once. The first violation found has a shortest
+/// possible trace.
 ///
-/// It has no clock and no threads: ``explore(atMost:)`` goes a part of the way, and the caller decides
-/// about time and memory.
+/// The explorer uses no clock or threads. The caller runs ``explore(atMost:)`` repeatedly and
+/// enforces its own time and memory limits.
 package struct Explorer {
   package let model: ExplorationModel
   var cache: TransitionCache
   var histories: [ExploredHistory] = []
-  private var historyNumbers: [ExploredHistory: UInt32] = [:]
+  private var historyIDs: [ExploredHistory: UInt32] = [:]
   private(set) var states = ExploredStates()
   private var queue = ExploredQueue()
   private var record: [UInt32] = []
 
-  /// The state that is gone on from, and the one after an event.
+  /// The state being expanded, whose successor is built in `next`.
   var current = ExploredCluster()
   var next = ExploredCluster()
-  /// What the event's messages add to those under way.
-  private var added: [UInt32] = []
-  /// Where the search begins: after the prologue.
-  private(set) var start = ExploredCluster()
+  /// The messages sent by the current event that aren't already in flight.
+  private var newPackets: [UInt32] = []
+  /// The state after the prologue, where the search starts.
+  private(set) var initialState = ExploredCluster()
 
   package private(set) var eventCount = 0
-  /// States that were not gone on from because too much was under way.
+  /// The number of states that weren't expanded because they exceeded the message limit.
   package private(set) var prunedCount = 0
   package private(set) var depth = 0
-  private var leftInLevel = 0
-  private var situations = ExploredTable()
+  private var remainingAtDepth = 0
+  private var abstractStates = ExploredTable()
   package private(set) var violation: Violation?
 
-  /// A rule that was broken, and how it came to that.
+  /// A violated property and its counterexample.
   package struct Violation: Sendable {
     package let message: String
-    /// One line an event, from the first state on.
+    /// The events that lead from the initial state to the violation.
     package let trace: [String]
   }
 
@@ -45,37 +45,38 @@ package struct Explorer {
     self.model = model
     cache = TransitionCache(model)
     current.nodes = (1...UInt64(model.nodeCount)).map {
-      cache.number(of: ExploredNode(NodeID($0), in: model))
+      cache.intern(ExploredNode(NodeID($0), in: model))
     }
-    current.history = number(of: ExploredHistory())
-    play(model.prologue)
-    start = current
+    current.history = intern(ExploredHistory())
+    runPrologue(model.prologue)
+    initialState = current
     _ = states.insert(hash(of: current), parent: 0, action: 0)
     push(current)
-    leftInLevel = 1
+    remainingAtDepth = 1
   }
 
   package var stateCount: Int { states.count }
-  /// How many states differ in more than the messages under way and the nodes' names.
-  package var situationCount: Int { situations.count }
+  /// The number of distinct states, ignoring in-flight messages and node ID permutations.
+  package var abstractStateCount: Int { abstractStates.count }
   package var frontierCount: Int { queue.count }
   package var isExhausted: Bool { queue.count == 0 }
   package var nodeStateCount: Int { cache.nodes.count }
   package var messageCount: Int { cache.packets.count }
-  /// How often the shipped code was run.
+  /// The number of transitions computed by running the Raft core.
   package var stepCount: Int { cache.transitions.count }
-  /// The memory that is held for states, about; nodes, messages and their steps come on top.
+  /// The approximate memory usage of the visited set, queue, and transition cache, in bytes.
   package var byteCount: Int { states.byteCount + queue.byteCount + cache.byteCount }
 
-  /// Goes on from up to `count` states; false if nothing is left, or a rule is broken.
+  /// Expands up to `count` states, and returns `false` if the search is complete or found a
+  /// violation.
   package mutating func explore(atMost count: Int) -> Bool {
     for _ in 0..<count {
       guard violation == nil, queue.removeFirst(into: &record) else { return false }
-      if leftInLevel == 0 {
-        leftInLevel = queue.count + 1
+      if remainingAtDepth == 0 {
+        remainingAtDepth = queue.count + 1
         depth += 1
       }
-      leftInLevel -= 1
+      remainingAtDepth -= 1
       current.read(record, nodeCount: model.nodeCount)
       expand()
     }
@@ -84,57 +85,61 @@ package struct Explorer {
 
   private mutating func expand() {
     for slot in 0..<model.nodeCount {
-      for place in cache.moves(of: current.nodes[slot]) {
-        let (move, transition) = cache.moves[place]
-        let action = ExploredAction(.move(place))
-        follow(
+      for index in cache.moves(of: current.nodes[slot]) {
+        let (move, transition) = cache.moves[index]
+        let action = ExploredAction(.move(index))
+        visit(
           ExploredEvent(slot: slot, transition: transition, cost: move.cost, action: action)
         )
       }
     }
-    for place in 0..<current.packets.count {
-      follow(delivery(of: place))
-      if model.duplicateLimit > 0 { follow(delivery(of: place, again: true)) }
+    for index in 0..<current.packets.count {
+      visit(delivery(of: index))
+      if model.duplicateLimit > 0 { visit(delivery(of: index, isDuplicate: true)) }
     }
   }
 
-  mutating func delivery(of place: Int, again: Bool = false) -> ExploredEvent {
-    let packet = current.packets[place]
-    let slot = cache.packetFacts[Int(packet)].recipient
+  mutating func delivery(of index: Int, isDuplicate: Bool = false) -> ExploredEvent {
+    let packet = current.packets[index]
+    let slot = cache.packetSummaries[Int(packet)].recipient
     return ExploredEvent(
       slot: slot,
       transition: cache.delivery(of: packet, to: current.nodes[slot]),
-      delivered: place,
-      isKept: again,
-      cost: again ? .duplicate : .nothing,
-      action: ExploredAction(again ? .duplicate(packet) : .delivery(packet))
+      packetIndex: index,
+      keepsPacket: isDuplicate,
+      cost: isDuplicate ? .duplicate : .free,
+      action: ExploredAction(isDuplicate ? .duplicate(packet) : .delivery(packet))
     )
   }
 
-  private mutating func follow(_ event: ExploredEvent) {
+  private mutating func visit(_ event: ExploredEvent) {
     guard violation == nil else { return }
     eventCount += 1
-    var breach: String?
-    guard apply(event, &breach) else { return }
-    let found = states.insert(hash(of: next), parent: current.state, action: event.action.rawValue)
-    guard found != nil || breach != nil else { return }
-    breach = breach ?? self.findViolation(after: event.slot)
-    if let breach {
+    var failure: String?
+    guard apply(event, &failure) else { return }
+    let stateID = states.insert(
+      hash(of: next),
+      parent: current.state,
+      action: event.action.rawValue
+    )
+    guard stateID != nil || failure != nil else { return }
+    failure = failure ?? self.findViolation(after: event.slot)
+    if let failure {
       let path = states.path(to: current.state) + [event.action.rawValue]
-      violation = Violation(message: breach, trace: trace(path))
-    } else if let found {
-      next.state = found
+      violation = Violation(message: failure, trace: trace(path))
+    } else if let stateID {
+      next.state = stateID
       push(next)
     }
   }
 
-  private mutating func countSituation(_ cluster: ExploredCluster) {
-    guard model.countsSituations else { return }
-    var bare = ExploredCluster()
-    bare.history = cluster.history
-    bare.nodes = cluster.nodes
-    let key = hash(of: bare, renamings: cache.renamings.count)
-    if situations[key] == nil { situations.add(key, 0) }
+  private mutating func recordAbstractState(_ cluster: ExploredCluster) {
+    guard model.countsAbstractStates else { return }
+    var abstractState = ExploredCluster()
+    abstractState.history = cluster.history
+    abstractState.nodes = cluster.nodes
+    let key = hash(of: abstractState, symmetryCount: cache.symmetries.count)
+    if abstractStates[key] == nil { abstractStates.add(key, 0) }
   }
 
   private mutating func push(_ cluster: ExploredCluster) {
@@ -142,62 +147,70 @@ package struct Explorer {
       prunedCount += 1
       return
     }
-    countSituation(cluster)
+    recordAbstractState(cluster)
     cluster.write(to: &record)
     queue.append(record)
   }
 
-  // MARK: One event
+  // MARK: Applying events
 
-  /// Makes ``next`` of ``current``; false if the event may not happen, or changes nothing.
+  /// Computes ``next`` from ``current``, or returns `false` if the event is over budget or has no
+  /// effect.
   ///
-  /// That a message is used up is not a change: whatever can happen without it can happen with it.
-  mutating func apply(_ event: ExploredEvent, _ breach: inout String?) -> Bool {
+  /// Merely consuming a message doesn't count as an effect, because anything reachable without the
+  /// message is also reachable with it in flight.
+  mutating func apply(_ event: ExploredEvent, _ failure: inout String?) -> Bool {
     let transition = cache.transitions[Int(event.transition)]
-    let before = current.nodes[event.slot]
-    collect(transition)
-    if transition.node == before, added.isEmpty, transition.finding == 0 { return false }
+    let previousNode = current.nodes[event.slot]
+    collectNewPackets(transition)
+    if transition.node == previousNode, newPackets.isEmpty, transition.observation == 0 {
+      return false
+    }
 
     next.copy(current)
     next.nodes[event.slot] = transition.node
-    guard updateHistory(event, transition, &breach) else { return false }
-    if let delivered = event.delivered, !event.isKept { next.packets.remove(at: delivered) }
-    for packet in added where !isObsolete(packet) { next.packets.append(packet) }
-    if transition.node != before { dropObsoletePackets(event.slot, before) }
+    guard updateHistory(event, transition, &failure) else { return false }
+    if let packetIndex = event.packetIndex, !event.keepsPacket {
+      next.packets.remove(at: packetIndex)
+    }
+    for packet in newPackets where !isObsolete(packet) { next.packets.append(packet) }
+    if transition.node != previousNode { dropObsoletePackets(event.slot, previousNode) }
     return true
   }
 
-  private mutating func collect(_ transition: ExploredTransition) {
-    added.removeAll(keepingCapacity: true)
+  private mutating func collectNewPackets(_ transition: ExploredTransition) {
+    newPackets.removeAll(keepingCapacity: true)
     let first = Int(transition.firstPacket)
-    for place in first..<(first + Int(transition.packetCount)) {
-      let packet = cache.sent[place]
-      if !current.packets.contains(packet), !added.contains(packet) { added.append(packet) }
+    for index in first..<(first + Int(transition.packetCount)) {
+      let packet = cache.sentPackets[index]
+      if !current.packets.contains(packet), !newPackets.contains(packet) {
+        newPackets.append(packet)
+      }
     }
   }
 
   private func isObsolete(_ packet: UInt32) -> Bool {
     guard model.usesStateReduction else { return false }
-    let facts = cache.packetFacts[Int(packet)]
-    return facts.isObsolete(
-      cache.facts[Int(next.nodes[facts.sender])],
-      cache.facts[Int(next.nodes[facts.recipient])]
+    let packetSummary = cache.packetSummaries[Int(packet)]
+    return packetSummary.isObsolete(
+      cache.nodeSummaries[Int(next.nodes[packetSummary.sender])],
+      cache.nodeSummaries[Int(next.nodes[packetSummary.recipient])]
     )
   }
 
-  private mutating func dropObsoletePackets(_ slot: Int, _ before: UInt32) {
-    let old = cache.facts[Int(before)]
-    let new = cache.facts[Int(next.nodes[slot])]
+  private mutating func dropObsoletePackets(_ slot: Int, _ previousNode: UInt32) {
+    let old = cache.nodeSummaries[Int(previousNode)]
+    let new = cache.nodeSummaries[Int(next.nodes[slot])]
     guard
       old.term != new.term || old.durableTerm != new.durableTerm || old.isLeader != new.isLeader
         || old.isCandidate != new.isCandidate
     else { return }
-    var place = 0
-    while place < next.packets.count {
-      if isObsolete(next.packets[place]) {
-        next.packets.remove(at: place)
+    var index = 0
+    while index < next.packets.count {
+      if isObsolete(next.packets[index]) {
+        next.packets.remove(at: index)
       } else {
-        place += 1
+        index += 1
       }
     }
   }
@@ -205,58 +218,59 @@ package struct Explorer {
   private mutating func updateHistory(
     _ event: ExploredEvent,
     _ transition: ExploredTransition,
-    _ breach: inout String?
+    _ failure: inout String?
   ) -> Bool {
-    let old = cache.facts[Int(current.nodes[event.slot])]
-    let new = cache.facts[Int(transition.node)]
+    let old = cache.nodeSummaries[Int(current.nodes[event.slot])]
+    let new = cache.nodeSummaries[Int(transition.node)]
     let isElected = new.isLeader && !(old.isLeader && old.term == new.term)
     guard
-      event.cost != .nothing || transition.finding != 0 || isElected
-        || new.committed != old.committed
+      event.cost != .free || transition.observation != 0 || isElected
+        || new.committedLog != old.committedLog
     else { return true }
 
     var history = histories[Int(current.history)]
     guard history.charge(event.cost, in: model) else { return false }
     if isElected, !history.recordLeader(new.term) {
-      breach = "election safety: a second leader in term \(new.term)"
+      failure = "election safety: a second leader in term \(new.term)"
     }
-    if new.committed != old.committed, !history.commit(new, cache.logs) {
-      breach = "state machine safety: \(new.id) committed what nobody else did"
+    if new.committedLog != old.committedLog, !history.recordCommit(new, cache.logs) {
+      failure = "state machine safety: node \(new.id) committed conflicting entries"
     }
-    let finding = cache.findings[Int(transition.finding)]
-    breach = breach ?? finding.violation
-    for commit in finding.commits where model.trustsDisks && !isDurable(commit, new) {
-      breach = breach ?? "\(new.id) committed \(commit.index) without a quorum of disks"
+    let observation = cache.observations[Int(transition.observation)]
+    failure = failure ?? observation.violation
+    for commit in observation.commits where model.hasReliableDisks && !isDurable(commit, new) {
+      failure = failure ?? "node \(new.id) committed index \(commit.index) without a durable quorum"
     }
-    for read in finding.readsReady where !history.recordRead(read) {
-      breach = breach ?? "\(new.id) answered a read with less than was committed when it was asked"
+    for read in observation.readsReady where !history.recordRead(read) {
+      failure = failure ?? "node \(new.id) served a stale or duplicate read"
     }
-    next.history = number(of: history)
+    next.history = intern(history)
     return true
   }
 
-  mutating func number(of history: ExploredHistory) -> UInt32 {
-    if let known = historyNumbers[history] { return known }
-    let number = UInt32(histories.count)
+  mutating func intern(_ history: ExploredHistory) -> UInt32 {
+    if let existing = historyIDs[history] { return existing }
+    let id = UInt32(histories.count)
     histories.append(history)
-    historyNumbers[history] = number
-    return number
+    historyIDs[history] = id
+    return id
   }
 
-  /// The same for all states that are equal but for the nodes' names.
+  /// Returns a state hash that is invariant under node ID permutations if state reduction is
+  /// enabled.
   private func hash(of cluster: ExploredCluster) -> UInt64 {
-    hash(of: cluster, renamings: model.usesStateReduction ? cache.renamings.count : 1)
+    hash(of: cluster, symmetryCount: model.usesStateReduction ? cache.symmetries.count : 1)
   }
 
-  private func hash(of cluster: ExploredCluster, renamings: Int) -> UInt64 {
-    let width = cache.renamings.count
-    var least = UInt64.max
-    for renaming in 0..<renamings {
+  private func hash(of cluster: ExploredCluster, symmetryCount: Int) -> UInt64 {
+    let width = cache.symmetries.count
+    var minHash = UInt64.max
+    for symmetry in 0..<symmetryCount {
       var sum: UInt64 = 0
-      for node in cluster.nodes { sum &+= cache.nodeHashes[Int(node) * width + renaming] }
-      for packet in cluster.packets { sum &+= cache.packetHashes[Int(packet) * width + renaming] }
-      least = min(least, sum)
+      for node in cluster.nodes { sum &+= cache.nodeHashes[Int(node) * width + symmetry] }
+      for packet in cluster.packets { sum &+= cache.packetHashes[Int(packet) * width + symmetry] }
+      minHash = min(minHash, sum)
     }
-    return TransitionCache.mix(least ^ TransitionCache.mix(UInt64(cluster.history)))
+    return TransitionCache.mix(minHash ^ TransitionCache.mix(UInt64(cluster.history)))
   }
 }

@@ -1,17 +1,17 @@
 import RoostBase
 import RoostRaft
 
-/// What the search looks at in a node, so that it rarely has to look at the node itself.
+/// The node properties that the search needs most often, precomputed for speed.
 struct NodeSummary {
   let id: NodeID
   let term: UInt64
   let durableTerm: UInt64
   let isLeader: Bool
   let isCandidate: Bool
-  let memory: ExploredLogs.Number
-  let disk: ExploredLogs.Number
-  let committed: ExploredLogs.Number
-  let votes: Bool
+  let memoryLog: ExploredLogs.ID
+  let diskLog: ExploredLogs.ID
+  let committedLog: ExploredLogs.ID
+  let isVoter: Bool
 
   init(_ node: ExploredNode, _ logs: inout ExploredLogs) {
     let core = node.core
@@ -20,20 +20,20 @@ struct NodeSummary {
     durableTerm = node.disk.hardState.term.rawValue
     isLeader = core.isLeader
     isCandidate = core.role == .candidate
-    memory = logs.memory(of: node)
-    disk = logs.disk(of: node)
-    committed = logs.prefix(of: memory, length: core.commitIndex.rawValue)
-    votes = core.membership.isVoter(core.id)
+    memoryLog = logs.memoryLog(of: node)
+    diskLog = logs.diskLog(of: node)
+    committedLog = logs.prefix(of: memoryLog, length: core.commitIndex.rawValue)
+    isVoter = core.membership.isVoter(core.id)
   }
 }
 
-/// What the search looks at in a message.
+/// The message properties that the search needs most often.
 struct PacketSummary {
   enum Kind {
-    /// An answer that only a candidate or leader of the message's term can use.
+    /// A reply that only a candidate or leader in the message's term can use.
     case response
-    /// An answer that changes nothing but, perhaps, the receiver's term.
-    case hint
+    /// A reply whose only possible effect is to advance the recipient's term.
+    case termUpdate
     case preVoteResponse(attempt: UInt64)
     case preVoteRequest(attempt: UInt64)
     case request
@@ -50,24 +50,27 @@ struct PacketSummary {
     term = packet.message.term.rawValue
     let origin = ExplorationModel.baseTime.nanoseconds
     switch packet.message.body {
-    case .voteReply(granted: false), .newerTerm, .preVoteReply(_, granted: false): kind = .hint
+    case .voteReply(granted: false), .newerTerm, .preVoteReply(_, granted: false):
+      kind = .termUpdate
     case .voteReply, .accepted, .rejected, .snapshotReceived: kind = .response
     case .preVoteReply(let round, _): kind = .preVoteResponse(attempt: round - origin)
     case .preVoteRequest(let request): kind = .preVoteRequest(attempt: request.round - origin)
     case .voteRequest, .append, .heartbeat, .timeoutNow, .snapshotChunk, .readRequest, .readReply,
-      .readRefused, .stateCheck:
+      .readRejected, .stateCheck:
       kind = .request
     }
   }
 
-  /// Whether the message will never make a difference again, or only by telling of a newer term in a
-  /// term that both ends have left for good.
+  /// Returns whether the message can no longer affect the search.
+  ///
+  /// This includes a request from a term that both nodes have durably left, which could only
+  /// trigger a `newerTerm` reply.
   func isObsolete(_ sender: NodeSummary, _ recipient: NodeSummary) -> Bool {
     switch kind {
     case .response:
       guard recipient.durableTerm >= term else { return false }
       return recipient.term > term || !(recipient.isLeader || recipient.isCandidate)
-    case .hint: return recipient.durableTerm >= term
+    case .termUpdate: return recipient.durableTerm >= term
     case .preVoteResponse(let attempt):
       return recipient.durableTerm >= term && recipient.durableTerm > attempt
     case .preVoteRequest(let attempt): return sender.durableTerm > attempt
@@ -76,98 +79,100 @@ struct PacketSummary {
   }
 }
 
-/// What a step leads to, with nodes and messages by their numbers.
+/// The result of a step, expressed as interned node and message IDs.
 struct ExploredTransition {
   let node: UInt32
   let firstPacket: UInt32
   let packetCount: UInt32
-  /// Where more is said about it; 0 if there is nothing to say.
-  let finding: UInt32
+  /// An index into the cache's `observations`, or 0 if the step has none.
+  let observation: UInt32
 }
 
-/// What a step does beside changing a node and sending messages.
-struct ExploredFinding {
+/// The commits, completed reads, and violation that a step produced.
+struct StepObservation {
   var commits: [ExploredStep.Commit]
   var readsReady: [ReadyRead]
   var violation: String?
 }
 
-/// Every node, message and step that the search has met, each with a number.
+/// A cache of the node states, messages, and transitions encountered during a search.
 ///
-/// The core is a value: the same node and the same input give the same answer. So the shipped code runs
-/// once for each pair of them, and its answers are remembered. The search itself moves numbers.
+/// The Raft core is deterministic, so it runs only once for each pair of node state and input. The
+/// search itself operates on integer IDs.
 struct TransitionCache {
   let model: ExplorationModel
-  let renamings: [[UInt64]]
+  let symmetries: [[UInt64]]
   var logs = ExploredLogs()
 
   private(set) var nodes: [ExploredNode] = []
-  private(set) var facts: [NodeSummary] = []
-  /// For each node its hash under each renaming.
+  private(set) var nodeSummaries: [NodeSummary] = []
+  /// The hash of each node state under each symmetry.
   private(set) var nodeHashes: [UInt64] = []
-  private var nodeNumbers = ExploredTable()
+  private var nodeIDs = ExploredTable()
 
   private(set) var packets: [ExploredPacket] = []
-  private(set) var packetFacts: [PacketSummary] = []
+  private(set) var packetSummaries: [PacketSummary] = []
   private(set) var packetHashes: [UInt64] = []
-  private var packetNumbers = ExploredTable()
+  private var packetIDs = ExploredTable()
 
   private(set) var transitions: [ExploredTransition] = []
-  private(set) var sent: [UInt32] = []
-  private(set) var findings: [ExploredFinding] = [
-    ExploredFinding(commits: [], readsReady: [], violation: nil)
+  private(set) var sentPackets: [UInt32] = []
+  private(set) var observations: [StepObservation] = [
+    StepObservation(commits: [], readsReady: [], violation: nil)
   ]
   private var deliveries = ExploredTable(capacity: 1 << 16)
-  /// For each node its moves once they were asked for: where the first is among `moves`.
+  /// The offset of each node state's first move in `moves`, or `nil` if not yet computed.
   private var firstMoves: [UInt32?] = []
   private var moveCounts: [Int] = []
   private(set) var moves: [(move: ExploredMove, transition: UInt32)] = []
 
   init(_ model: ExplorationModel) {
     self.model = model
-    renamings = model.renamings
+    symmetries = model.symmetries
   }
 
-  // MARK: Numbers
+  // MARK: Interning
 
-  mutating func number(of node: ExploredNode) -> UInt32 {
+  mutating func intern(_ node: ExploredNode) -> UInt32 {
     let hash = Self.hash(node)
-    if let known = nodeNumbers[hash] { return known }
-    let number = UInt32(nodes.count)
-    nodeNumbers.add(hash, number)
+    if let existing = nodeIDs[hash] { return existing }
+    let id = UInt32(nodes.count)
+    nodeIDs.add(hash, id)
     nodes.append(node)
-    facts.append(NodeSummary(node, &logs))
+    nodeSummaries.append(NodeSummary(node, &logs))
     firstMoves.append(nil)
     moveCounts.append(0)
-    for names in renamings {
-      nodeHashes.append(Self.hash(node.renamed { $0 == .zero ? $0 : Self.name($0, names) }))
+    for permutation in symmetries {
+      nodeHashes.append(
+        Self.hash(node.renamed { $0 == .zero ? $0 : Self.permute($0, permutation) })
+      )
     }
-    return number
+    return id
   }
 
-  mutating func number(of packet: ExploredPacket) -> UInt32 {
+  mutating func intern(_ packet: ExploredPacket) -> UInt32 {
     let hash = Self.hash(packet)
-    if let known = packetNumbers[hash] { return known }
-    let number = UInt32(packets.count)
-    packetNumbers.add(hash, number)
+    if let existing = packetIDs[hash] { return existing }
+    let id = UInt32(packets.count)
+    packetIDs.add(hash, id)
     packets.append(packet)
-    packetFacts.append(PacketSummary(packet))
-    for names in renamings {
+    packetSummaries.append(PacketSummary(packet))
+    for permutation in symmetries {
       let renamed = ExploredPacket(
-        sender: Self.name(packet.sender, names),
-        recipient: Self.name(packet.recipient, names),
+        sender: Self.permute(packet.sender, permutation),
+        recipient: Self.permute(packet.recipient, permutation),
         message: packet.message
       )
       packetHashes.append(Self.hash(renamed))
     }
-    return number
+    return id
   }
 
-  private static func name(_ id: NodeID, _ names: [UInt64]) -> NodeID {
-    NodeID(names[Int(id.rawValue) - 1])
+  private static func permute(_ id: NodeID, _ permutation: [UInt64]) -> NodeID {
+    NodeID(permutation[Int(id.rawValue) - 1])
   }
 
-  /// What is held for nodes, messages and steps, about.
+  /// The approximate memory usage, in bytes.
   var byteCount: Int {
     nodes.count * (MemoryLayout<ExploredNode>.stride + 1500) + packets.count * 400
       + transitions.count * 40 + moves.count * 40
@@ -179,46 +184,46 @@ struct TransitionCache {
     return UInt64(bitPattern: Int64(hasher.finalize()))
   }
 
-  // MARK: Steps
+  // MARK: Transitions
 
   mutating func delivery(of packet: UInt32, to node: UInt32) -> UInt32 {
     let key = Self.mix(UInt64(node) << 32 | UInt64(packet))
-    if let known = deliveries[key] { return known }
+    if let existing = deliveries[key] { return existing }
     var step = ExploredStep(from: nodes[Int(node)], in: model)
     step.deliver(packets[Int(packet)])
-    let number = add(step)
-    deliveries.add(key, number)
-    return number
+    let id = add(step)
+    deliveries.add(key, id)
+    return id
   }
 
-  /// Where the node's moves are in ``moves``.
+  /// Returns the range of the node's moves in ``moves``, computing them on first use.
   mutating func moves(of node: UInt32) -> Range<Int> {
-    let place = Int(node)
-    if let first = firstMoves[place] { return Int(first)..<(Int(first) + moveCounts[place]) }
-    let possible = nodes[place].moves(in: model)
+    let index = Int(node)
+    if let first = firstMoves[index] { return Int(first)..<(Int(first) + moveCounts[index]) }
+    let enabledMoves = nodes[index].moves(in: model)
     let first = moves.count
-    for move in possible { moves.append((move, outcome(of: move, at: node))) }
-    firstMoves[place] = UInt32(first)
-    moveCounts[place] = possible.count
+    for move in enabledMoves { moves.append((move, outcome(of: move, at: node))) }
+    firstMoves[index] = UInt32(first)
+    moveCounts[index] = enabledMoves.count
     return first..<moves.count
   }
 
-  /// What the move leads to, whether or not the model lets it happen.
+  /// Returns the ID of the transition that `move` produces, ignoring the model's budgets.
   mutating func outcome(of move: ExploredMove, at node: UInt32) -> UInt32 {
     var step = ExploredStep(from: nodes[Int(node)], in: model)
-    step.make(move, logs: &logs)
+    step.perform(move, logs: &logs)
     return add(step)
   }
 
   private mutating func add(_ step: ExploredStep) -> UInt32 {
-    let node = number(of: step.node)
-    let first = UInt32(sent.count)
-    for packet in step.packets { sent.append(number(of: packet)) }
-    var finding: UInt32 = 0
+    let node = intern(step.node)
+    let first = UInt32(sentPackets.count)
+    for packet in step.packets { sentPackets.append(intern(packet)) }
+    var observation: UInt32 = 0
     if !step.commits.isEmpty || !step.readsReady.isEmpty || step.violation != nil {
-      finding = UInt32(findings.count)
-      findings.append(
-        ExploredFinding(
+      observation = UInt32(observations.count)
+      observations.append(
+        StepObservation(
           commits: step.commits,
           readsReady: step.readsReady,
           violation: step.violation
@@ -230,15 +235,15 @@ struct TransitionCache {
         node: node,
         firstPacket: first,
         packetCount: UInt32(step.packets.count),
-        finding: finding
+        observation: observation
       )
     )
     return UInt32(transitions.count - 1)
   }
 
-  /// Spreads a number over 64 bits; different numbers stay different.
-  static func mix(_ number: UInt64) -> UInt64 {
-    var mixed = number &+ 0x9E37_79B9_7F4A_7C15
+  /// Mixes the bits of `value` using the SplitMix64 finalizer, which is a bijection.
+  static func mix(_ value: UInt64) -> UInt64 {
+    var mixed = value &+ 0x9E37_79B9_7F4A_7C15
     mixed = (mixed ^ mixed >> 30) &* 0xBF58_476D_1CE4_E5B9
     mixed = (mixed ^ mixed >> 27) &* 0x94D0_49BB_1331_11EB
     return mixed ^ mixed >> 31

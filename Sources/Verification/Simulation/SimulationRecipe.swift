@@ -1,27 +1,27 @@
 package import RoostCodec
 
-/// A run that can be told in a few lines: a seed, and what of its plan is left out.
+/// A compact description of a run: a seed and the parts of its plan to omit.
 ///
-/// As text it has one thing a line, in any order; `#` begins a comment:
+/// The text format has one setting per line, in any order. `#` starts a comment.
 ///
-///     seed 7              which plan
-///     seconds 60          for how long it was drawn
-///     end 8500000000      when it is over, in nanoseconds; default: then
-///     clients 2           how many of its clients work; default: all
-///     without network     what is as usual: network, clocks, limits, disks or turns
-///     faults 0 4 17       which of its faults strike, counted from 0; default: all
-///     bug raft.voteTwice which bug is planted; default: none
+///     seed 7              # the seed that generates the plan
+///     seconds 60          # the duration of the generated plan
+///     end 8500000000      # when faults stop, in nanoseconds (default: the full duration)
+///     clients 2           # the number of clients to keep (default: all)
+///     without conditions  # settings to reset: conditions, clocks, limits, disks, or turns
+///     faults 0 4 17       # the zero-based indexes of the faults to keep (default: all)
+///     bug raft.voteTwice  # the bug to inject (default: none)
 package struct SimulationRecipe: Equatable, Sendable {
-  /// What of a plan can be as usual.
-  package enum Extra: String, CaseIterable, Sendable {
+  /// A group of randomized settings that can be reset to their defaults.
+  package enum SettingGroup: String, CaseIterable, Sendable {
     case conditions, clocks, limits, disks, turns
   }
 
   package var seed: UInt64
   package var seconds: UInt64
-  package var end: UInt64?
-  package var clients: Int?
-  package var without: [Extra] = []
+  package var endTime: UInt64?
+  package var clientCount: Int?
+  package var omittedSettings: [SettingGroup] = []
   package var faults: [Int]?
   package var bug: String?
 
@@ -30,30 +30,30 @@ package struct SimulationRecipe: Equatable, Sendable {
     self.seconds = seconds
   }
 
-  /// Reads a recipe; nil if it is none.
+  /// Parses a recipe, or returns `nil` if the text is invalid.
   package init?(_ text: String) {
     self.init(seed: 0)
     var hasSeed = false
     for line in text.split(separator: "\n") {
-      let words = line.prefix { $0 != "#" }.split(separator: " ").map(String.init)
-      guard let name = words.first else { continue }
-      let number = words.count == 2 ? UInt64(words[1]) : nil
+      let tokens = line.prefix { $0 != "#" }.split(separator: " ").map(String.init)
+      guard let name = tokens.first else { continue }
+      let number = tokens.count == 2 ? UInt64(tokens[1]) : nil
       switch (name, number) {
       case ("seed", let number?):
         seed = number
         hasSeed = true
       case ("seconds", let number?) where (1...100_000).contains(number): seconds = number
-      case ("end", let number?): end = number
-      case ("clients", let number?) where number < 1000: clients = Int(number)
+      case ("end", let number?): endTime = number
+      case ("clients", let number?) where number < 1000: clientCount = Int(number)
       case ("faults", _):
-        let numbers = words.dropFirst().compactMap { Int($0) }
-        guard numbers.count == words.count - 1 else { return nil }
+        let numbers = tokens.dropFirst().compactMap { Int($0) }
+        guard numbers.count == tokens.count - 1 else { return nil }
         faults = numbers
       case ("without", _):
-        let extras = words.dropFirst().compactMap { Extra(rawValue: $0) }
-        guard extras.count == words.count - 1 else { return nil }
-        without += extras
-      case ("bug", _) where words.count == 2 && InjectedBug(words[1]) != nil: bug = words[1]
+        let groups = tokens.dropFirst().compactMap { SettingGroup(rawValue: $0) }
+        guard groups.count == tokens.count - 1 else { return nil }
+        omittedSettings += groups
+      case ("bug", _) where tokens.count == 2 && InjectedBug(tokens[1]) != nil: bug = tokens[1]
       default: return nil
       }
     }
@@ -62,30 +62,32 @@ package struct SimulationRecipe: Equatable, Sendable {
 
   package var text: String {
     var lines = ["seed \(seed)", "seconds \(seconds)"]
-    if let end { lines.append("end \(end)") }
-    if let clients { lines.append("clients \(clients)") }
-    if !without.isEmpty { lines.append("without " + words(without.map(\.rawValue))) }
-    if let faults { lines.append("faults " + words(faults.map { "\($0)" })) }
+    if let endTime { lines.append("end \(endTime)") }
+    if let clientCount { lines.append("clients \(clientCount)") }
+    if !omittedSettings.isEmpty {
+      lines.append("without " + spaceSeparated(omittedSettings.map(\.rawValue)))
+    }
+    if let faults { lines.append("faults " + spaceSeparated(faults.map { "\($0)" })) }
     if let bug { lines.append("bug \(bug)") }
     return lines.map { $0 + "\n" }.joined()
   }
 
-  private func words(_ words: [String]) -> String { words.joined(separator: " ") }
+  private func spaceSeparated(_ tokens: [String]) -> String { tokens.joined(separator: " ") }
 
   package var plan: SimulationPlan {
-    var plan = SimulationPlan(seed: seed, length: seconds * SimulationPlan.second)
+    var plan = SimulationPlan(seed: seed, duration: seconds * SimulationPlan.second)
     if let faults {
       plan.faults = faults.filter { plan.faults.indices.contains($0) }.map { plan.faults[$0] }
     }
-    plan.length = min(end ?? plan.length, plan.length)
-    plan.faults.removeAll { $0.time > plan.length }
-    if let clients { plan.keepClients(clients) }
-    for extra in without { plan.omit(extra) }
+    plan.duration = min(endTime ?? plan.duration, plan.duration)
+    plan.faults.removeAll { $0.time > plan.duration }
+    if let clientCount { plan.keepClients(clientCount) }
+    for group in omittedSettings { plan.omit(group) }
     plan.bug = bug.flatMap { InjectedBug($0) }
     return plan
   }
 
-  /// How many faults strike.
+  /// The number of faults in the resulting plan.
   package var faultCount: Int { plan.faults.count }
 }
 
@@ -93,34 +95,34 @@ extension SimulationPlan {
   fileprivate mutating func keepClients(_ count: Int) {
     clients = Array(clients.prefix(max(1, count)))
     faults.removeAll { fault in
-      if case .clientDeath(let client) = fault.action { client >= clients.count } else { false }
+      if case .clientCrash(let client) = fault.action { client >= clients.count } else { false }
     }
   }
 
-  fileprivate mutating func omit(_ extra: SimulationRecipe.Extra) {
-    let usual = SimulationPlan(calm: seed, nodeCount: nodeCount)
-    switch extra {
-    case .conditions: conditions = usual.conditions
-    case .clocks: clocks = usual.clocks
+  fileprivate mutating func omit(_ group: SimulationRecipe.SettingGroup) {
+    let defaults = SimulationPlan(faultFreeSeed: seed, nodeCount: nodeCount)
+    switch group {
+    case .conditions: conditions = defaults.conditions
+    case .clocks: clockDrifts = defaults.clockDrifts
     case .limits:
-      settings = usual.settings
-      stateLimits = usual.stateLimits
-    case .disks: diskLatency = usual.diskLatency
-    case .turns: turnDelay = usual.turnDelay
+      settings = defaults.settings
+      stateLimits = defaults.stateLimits
+    case .disks: diskLatency = defaults.diskLatency
+    case .turns: turnDelay = defaults.turnDelay
     }
   }
 }
 
-/// Makes a run that fails smaller: leaves out what it fails without.
+/// Minimizes a failing run by removing everything that isn't needed to reproduce the failure.
 package struct PlanShrinker {
-  /// The smallest that fails so far.
+  /// The smallest failing recipe found so far.
   package private(set) var recipe: SimulationRecipe
-  /// What it found: the kind of thing that must be found again.
+  /// The current recipe's violation, whose kind a smaller recipe must reproduce.
   package private(set) var violation: Violation
   package private(set) var runCount = 0
   private let frontends: [Frontend]
 
-  /// Answers nil if nothing is found.
+  /// Runs `recipe`, and returns `nil` if it doesn't fail.
   package init?(_ recipe: SimulationRecipe, frontends: [Frontend]) {
     self.frontends = frontends
     guard let violation = SimulatedCluster(recipe.plan, frontends: frontends).run().violations.first
@@ -129,56 +131,59 @@ package struct PlanShrinker {
     self.violation = violation
   }
 
-  /// Leaves out what can be left out; `isOver` ends it early, `tell` hears of each step.
-  package mutating func shrink(isOver: () -> Bool, tell: (PlanShrinker) -> Void) {
+  /// Shrinks the recipe until it stops getting smaller or `shouldStop` returns `true`.
+  ///
+  /// Calls `onProgress` after each successful reduction.
+  package mutating func shrink(shouldStop: () -> Bool, onProgress: (PlanShrinker) -> Void) {
     if recipe.faults == nil { recipe.faults = Array(recipe.plan.faults.indices) }
-    var known = 0
+    var previousSize = 0
     repeat {
-      known = size
-      let end = violation.time + SimulationPlan.millisecond
-      if end < recipe.plan.length { attempt(tell) { $0.end = end } }
-      shrinkFaults(isOver, tell)
-      for count in 1..<max(2, recipe.plan.clients.count) where !isOver() {
-        if attempt(tell, { $0.clients = count }) { break }
+      previousSize = size
+      let endTime = violation.time + SimulationPlan.millisecond
+      if endTime < recipe.plan.duration { attempt(onProgress) { $0.endTime = endTime } }
+      shrinkFaults(shouldStop, onProgress)
+      for count in 1..<max(2, recipe.plan.clients.count) where !shouldStop() {
+        if attempt(onProgress, { $0.clientCount = count }) { break }
       }
-      for extra in SimulationRecipe.Extra.allCases
-      where !recipe.without.contains(extra) && !isOver() {
-        attempt(tell) { $0.without.append(extra) }
+      for group in SimulationRecipe.SettingGroup.allCases
+      where !recipe.omittedSettings.contains(group) && !shouldStop() {
+        attempt(onProgress) { $0.omittedSettings.append(group) }
       }
-    } while size < known && !isOver()
+    } while size < previousSize && !shouldStop()
   }
 
   private var size: Int {
-    recipe.faultCount * 100 + (recipe.clients ?? 99) * 10 - recipe.without.count
+    recipe.faultCount * 100 + (recipe.clientCount ?? 99) * 10 - recipe.omittedSettings.count
   }
 
-  /// First whole halves, at last one by one.
-  private mutating func shrinkFaults(_ isOver: () -> Bool, _ tell: (PlanShrinker) -> Void) {
-    var length = max(1, (recipe.faults?.count ?? 0) / 2)
+  /// Tries removing faults in batches, halving the batch size down to one.
+  private mutating func shrinkFaults(_ shouldStop: () -> Bool, _ onProgress: (PlanShrinker) -> Void)
+  {
+    var batchSize = max(1, (recipe.faults?.count ?? 0) / 2)
     while true {
       var start = 0
-      while start < recipe.faults?.count ?? 0, !isOver() {
-        let range = start..<min(start + length, recipe.faults?.count ?? 0)
-        if !attempt(tell, { $0.faults?.removeSubrange(range) }) { start += length }
+      while start < recipe.faults?.count ?? 0, !shouldStop() {
+        let range = start..<min(start + batchSize, recipe.faults?.count ?? 0)
+        if !attempt(onProgress, { $0.faults?.removeSubrange(range) }) { start += batchSize }
       }
-      if length == 1 || isOver() { return }
-      length /= 2
+      if batchSize == 1 || shouldStop() { return }
+      batchSize /= 2
     }
   }
 
   @discardableResult
   private mutating func attempt(
-    _ tell: (PlanShrinker) -> Void,
+    _ onProgress: (PlanShrinker) -> Void,
     _ change: (inout SimulationRecipe) -> Void
   ) -> Bool {
-    var smaller = recipe
-    change(&smaller)
+    var candidate = recipe
+    change(&candidate)
     runCount += 1
-    let found = SimulatedCluster(smaller.plan, frontends: frontends).run().violations.first
-    guard let found, found.kind == violation.kind else { return false }
-    recipe = smaller
-    violation = found
-    tell(self)
+    let newViolation = SimulatedCluster(candidate.plan, frontends: frontends).run().violations.first
+    guard let newViolation, newViolation.kind == violation.kind else { return false }
+    recipe = candidate
+    violation = newViolation
+    onProgress(self)
     return true
   }
 }

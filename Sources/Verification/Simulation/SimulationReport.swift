@@ -1,14 +1,14 @@
-/// Something that must never be.
+/// An invariant violation reported by a checker.
 package struct Violation: Equatable, Sendable {
   package let kind: String
-  package let text: String
+  package let message: String
   package let time: UInt64
 }
 
-/// What a run was like, and what the checkers found.
+/// The statistics and checker results of a simulation run.
 package struct SimulationReport: Equatable, Sendable {
   package var violations: [Violation] = []
-  /// Folded over everything that happened: equal runs have equal ones.
+  /// A rolling hash of the run's events, used to verify determinism.
   package var fingerprint: UInt64 = 0
   package var virtualTime: UInt64 = 0
   package var eventCount: UInt64 = 0
@@ -16,15 +16,15 @@ package struct SimulationReport: Equatable, Sendable {
   package var packetCount: UInt64 = 0
   package var startCount: UInt64 = 0
   package var callCount = 0
-  package var answeredCount = 0
-  package var unknownCount = 0
+  package var completedCount = 0
+  package var unknownOutcomeCount = 0
   package var committedCount = 0
   package var highestTerm: UInt64 = 0
-  /// Keys whose history had too many open calls to be checked.
+  /// The number of keys with too many concurrent calls to check for linearizability.
   package var undecidedKeys = 0
-  /// How often faults of each kind struck.
+  /// The number of injected faults, by kind.
   package var faults: [String: Int] = [:]
-  /// How often rare situations were met, by the names of ``CoverageMark``.
+  /// The number of hits for each ``CoverageMark``, by name.
   package var marks: [String: Int] = [:]
 
   package init() {}
@@ -35,14 +35,16 @@ package struct SimulationReport: Equatable, Sendable {
 extension SimulationReport: CustomStringConvertible {
   package var description: String {
     let faults = faults.sorted { $0.key < $1.key }.map { "\($0.key) \($0.value)" }
-    let found = violations.map { "\nFOUND \($0.kind) at \(timeText($0.time)): \($0.text)" }
+    let violationLines = violations.map {
+      "\nFOUND \($0.kind) at \(formatTimestamp($0.time)): \($0.message)"
+    }
     return """
-      virtual time \(timeText(virtualTime)), events \(eventCount), turns \(turnCount), \
+      virtual time \(formatTimestamp(virtualTime)), events \(eventCount), turns \(turnCount), \
       packets \(packetCount), starts \(startCount), terms \(highestTerm)
-      calls \(callCount), answered \(answeredCount), unknown \(unknownCount), \
+      calls \(callCount), completed \(completedCount), unknown outcomes \(unknownOutcomeCount), \
       entries \(committedCount), undecided keys \(undecidedKeys)
       faults: \(faults.joined(separator: ", "))
       fingerprint \(String(fingerprint, radix: 16))
-      """ + found.joined()
+      """ + violationLines.joined()
   }
 }

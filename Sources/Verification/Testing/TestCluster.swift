@@ -4,9 +4,10 @@ import RoostStore
 public import RoostValues
 import Synchronization
 
-/// A cluster in memory: its members run the code that ships, on a network, disks and a clock that the test controls.
+/// An in-memory cluster that runs the production server code with a simulated network, disks, and
+/// clock.
 ///
-///     @Test func theSchedulerSurvivesItsLeader() async throws {
+///     @Test func schedulerSurvivesLeaderCrash() async throws {
 ///       try await TestCluster.with { test in
 ///         let scheduler = Scheduler(test.cluster)
 ///         try await scheduler.add("report")
@@ -15,38 +16,40 @@ import Synchronization
 ///       }
 ///     }
 ///
-/// It needs no port and no folder, and starts in some milliseconds. Its time runs as the machine's does, until
-/// ``advance(by:)`` lets some pass at once. `Task.sleep` knows nothing of that.
+/// A test cluster uses no ports or files and starts in a few milliseconds. Its clock runs in real
+/// time, and you can skip ahead with ``advance(by:)``. Skipping ahead doesn't affect `Task.sleep`.
 public final class TestCluster: Sendable {
-  /// What can go wrong with a member.
+  /// A failure that can be injected into a member.
   public enum Fault: Sendable, Hashable, CaseIterable {
-    /// The process ends at once, and starts again.
+    /// The process is killed and later restarted.
     case crash
-    /// The power goes, and with it what was not synced.
+    /// The machine loses power, along with any unsynced writes.
     case powerLoss
-    /// The process stands still, and goes on as if nothing had been.
+    /// The process is suspended and later resumed with its state intact.
     case freeze
-    /// The others don't reach the member, nor it them. Clients still do.
+    /// The member is partitioned from the other members but remains reachable by clients.
     case isolation
-    /// The disk does nothing.
+    /// The disk stops completing operations.
     case diskStall
   }
 
-  /// Whom a fault strikes.
+  /// The target of an injected fault.
   public enum Member: Sendable, Hashable {
-    /// Whoever leads.
+    /// The current leader.
     case leader
-    /// The member with that number, from 1.
+    /// The member with the given ID, starting at 1.
     case number(Int)
   }
 
-  /// The cluster broke a promise of its own; please report it.
+  /// An error indicating that the cluster violated one of its own invariants.
+  ///
+  /// This is a bug in Roost. Please report it.
   public struct InvariantViolation: Error, CustomStringConvertible {
-    /// What was seen.
+    /// A description of the violation.
     public let description: String
   }
 
-  /// A client of the cluster, as an application has one.
+  /// A client connected to the test cluster.
   public let cluster: Cluster
   private let driver: TestClusterDriver
   private let clients: Mutex<[Cluster]>
@@ -57,24 +60,36 @@ public final class TestCluster: Sendable {
     clients = Mutex([cluster])
   }
 
-  /// Runs `body` with a cluster that has a leader.
+  /// Starts a test cluster, waits for it to elect a leader, runs `body`, and shuts the cluster
+  /// down.
   ///
   /// - Parameters:
-  ///   - members: How many members it has.
-  ///   - seed: Decides the delays of network and disks.
-  ///   - body: The test.
-  /// - Returns: What `body` returned.
-  /// - Throws: What `body` threw, or ``InvariantViolation``.
+  ///   - members: The number of members, from 1 to 9.
+  ///   - seed: The random seed for simulated network and disk latency.
+  ///   - body: The test to run.
+  /// - Returns: The result of `body`.
+  /// - Throws: Any error thrown by `body`, or ``InvariantViolation``.
   @discardableResult
   public static func with<Result: Sendable>(
     members: Int = 3,
     seed: UInt64 = 1,
     _ body: (TestCluster) async throws -> Result
   ) async throws -> Result {
-    try await with(SimulationPlan(calm: seed, nodeCount: members, length: .max / 4), body)
+    try await with(
+      SimulationPlan(faultFreeSeed: seed, nodeCount: members, duration: .max / 4),
+      body
+    )
   }
 
-  /// The same with members that run a state machine.
+  /// Runs `body` with a test cluster whose members host an application-defined state machine.
+  ///
+  /// - Parameters:
+  ///   - members: The number of members, from 1 to 9.
+  ///   - machine: The state machine's type.
+  ///   - seed: The random seed for simulated network and disk latency.
+  ///   - body: The test to run.
+  /// - Returns: The result of `body`.
+  /// - Throws: Any error thrown by `body`, or ``InvariantViolation``.
   @discardableResult
   public static func with<Machine: StateMachine, Result: Sendable>(
     members: Int = 3,
@@ -82,7 +97,7 @@ public final class TestCluster: Sendable {
     seed: UInt64 = 1,
     _ body: (TestCluster) async throws -> Result
   ) async throws -> Result {
-    var plan = SimulationPlan(calm: seed, nodeCount: members, length: .max / 4)
+    var plan = SimulationPlan(faultFreeSeed: seed, nodeCount: members, duration: .max / 4)
     plan.application = (TypedMachine<Machine>(), UInt8(Machine.version))
     return try await with(plan, body)
   }
@@ -91,8 +106,8 @@ public final class TestCluster: Sendable {
     _ plan: SimulationPlan,
     _ body: (TestCluster) async throws -> Result
   ) async throws -> Result {
-    precondition((1...9).contains(plan.nodeCount), "a test's cluster has 1 to 9 members")
-    let test = try TestCluster(try await TestClusterDriver.started(plan))
+    precondition((1...9).contains(plan.nodeCount), "expected 1 to 9 members, got \(plan.nodeCount)")
+    let test = try TestCluster(try await TestClusterDriver.start(plan))
     do {
       let result = try await body(test)
       try await test.shutDown()
@@ -105,10 +120,14 @@ public final class TestCluster: Sendable {
 
   private func shutDown() async throws {
     for client in clients.withLock({ $0 }) { await client.close() }
-    if let problem = await driver.end() { throw InvariantViolation(description: problem) }
+    if let violation = await driver.stop() { throw InvariantViolation(description: violation) }
   }
 
-  /// Another client, with a session of its own.
+  /// Creates an additional client with its own session.
+  ///
+  /// - Parameter configuration: The client's configuration. Its endpoints are ignored.
+  /// - Returns: A client that is closed automatically when the test cluster shuts down.
+  /// - Throws: `ClientError` if the client can't be created.
   public func client(_ configuration: ClientConfiguration = ClientConfiguration()) throws -> Cluster
   {
     let client = try driver.makeClient(configuration)
@@ -116,24 +135,31 @@ public final class TestCluster: Sendable {
     return client
   }
 
-  /// The number of the member that leads; nil if none does.
+  /// Returns the leader's member ID, or `nil` if there is no leader.
   public func leader() async -> Int? { await driver.leader }
 
-  /// Lets a fault strike a member for so long.
+  /// Injects a fault into a member.
   ///
-  /// Nothing happens if the leader is meant and there is none.
+  /// - Parameters:
+  ///   - fault: The fault to inject.
+  ///   - member: The target. If this is `.leader` and there is no leader, the call has no effect.
+  ///   - duration: The duration of the fault.
   public func inject(_ fault: Fault, into member: Member, for duration: Duration) async {
     await driver.inject(fault, member, duration)
   }
 
-  /// Lets time pass at once, for members and clients alike: sessions are renewed, and what is due happens.
+  /// Advances the clock of all members and clients without waiting in real time.
+  ///
+  /// Timers fire and sessions are renewed as they would be if the time had really elapsed.
+  ///
+  /// - Parameter duration: The amount of time to skip.
   public func advance(by duration: Duration) async {
-    var left = duration
-    while left > .zero {
-      let step = min(left, .milliseconds(50))
+    var remaining = duration
+    while remaining > .zero {
+      let step = min(remaining, .milliseconds(50))
       await driver.advanceTime(step)
       for client in clients.withLock({ $0 }) { await client.catchUp() }
-      left -= step
+      remaining -= step
     }
   }
 }

@@ -3,102 +3,104 @@ import RoostPlatform
 import RoostSimulation
 import Synchronization
 
-/// The thread on which the members of a ``TestCluster`` live.
+/// Runs the simulated members of a ``TestCluster`` on a dedicated thread.
 ///
-/// Their time is the machine's, and what a test has let pass on top.
+/// Simulated time is the real elapsed time plus any time that the test has skipped.
 actor TestClusterDriver: LoopDriver {
   nonisolated var unownedExecutor: UnownedSerialExecutor {
-    // SAFETY: the loop lives as long as this actor, which holds it.
+    // SAFETY: This actor retains the loop, so the executor stays valid for the actor's lifetime.
     unsafe loop.asUnownedSerialExecutor()
   }
 
   private nonisolated let loop: EventLoop
   private nonisolated let listener: InProcessListener
-  private nonisolated let names: [String]
-  private let members: SimulatedCluster
+  private nonisolated let endpoints: [String]
+  private let simulation: SimulatedCluster
   private var clients: [PipeClient] = []
   private var isStopped = false
 
   private init(_ plan: SimulationPlan) throws(SystemError) {
     var plan = plan
-    // Real clients are at its place; it asks for nothing itself.
+    // This placeholder sends no requests. Real clients use its position in the simulated network.
     var client = ClientPlan(hasSession: false)
-    client.lanes = 0
+    client.concurrency = 0
     plan.clients = [client]
     loop = try EventLoop()
     listener = InProcessListener(loop)
-    names = (1...plan.nodeCount).map { "member \($0)" }
-    members = SimulatedCluster(plan, frontends: [])
+    endpoints = (1...plan.nodeCount).map { "member \($0)" }
+    simulation = SimulatedCluster(plan, frontends: [])
   }
 
-  /// A cluster that has a leader: the time until then passes at once.
-  static func started(_ plan: SimulationPlan) async throws -> TestClusterDriver {
-    let world: TestClusterDriver
+  /// Starts a cluster and fast-forwards until it has elected a leader.
+  static func start(_ plan: SimulationPlan) async throws -> TestClusterDriver {
+    let driver: TestClusterDriver
     do throws(SystemError) {
-      world = try TestClusterDriver(plan)
-      try world.loop.start(named: "roost-test", driving: world)
+      driver = try TestClusterDriver(plan)
+      try driver.loop.start(named: "roost-test", driving: driver)
     } catch {
       throw ClientError(.system, "\(error)")
     }
-    await world.waitForLeader()
-    return world
+    await driver.waitForLeader()
+    return driver
   }
 
   private func waitForLeader() {
-    members.run(until: members.now + 60_000_000_000) { members.leader != nil }
-    listener.time.advance(to: members.now)
+    simulation.run(until: simulation.now + 60_000_000_000) { simulation.leader != nil }
+    listener.clock.advance(to: simulation.now)
   }
 
   nonisolated func makeClient(_ configuration: ClientConfiguration) throws -> Cluster {
     var configuration = configuration
-    configuration.endpoints = names
+    configuration.endpoints = endpoints
     return try Cluster(configuration, inProcessNodes: listener)
   }
 
-  /// Ends the members; answers what promise of theirs was broken.
-  func end() -> String? {
+  /// Stops the simulation and returns the first invariant violation, if any.
+  func stop() -> String? {
     isStopped = true
-    for visitor in clients { visitor.pipe.close(at: .node) }
+    for client in clients { client.pipe.close(at: .node) }
     clients = []
     loop.stop()
-    return members.report.violations.first.map { "\($0.kind): \($0.text)" }
+    return simulation.report.violations.first.map { "\($0.kind): \($0.message)" }
   }
 
-  var leader: Int? { members.leader.map { $0 + 1 } }
+  var leader: Int? { simulation.leader.map { $0 + 1 } }
 
   func advanceTime(_ duration: Duration) {
-    listener.time.advance(by: duration)
+    listener.clock.advance(by: duration)
     runSimulation()
   }
 
   func inject(_ fault: TestCluster.Fault, _ member: TestCluster.Member, _ duration: Duration) {
     let node: Int
     switch member {
-    case .number(let number):
+    case .number(let memberID):
       precondition(
-        (1...names.count).contains(number),
-        "the cluster has members 1 to \(names.count)"
+        (1...endpoints.count).contains(memberID),
+        "invalid member ID \(memberID): expected 1 to \(endpoints.count)"
       )
-      node = number - 1
+      node = memberID - 1
     case .leader:
-      guard let leader = members.leader else { return }
+      guard let leader = simulation.leader else { return }
       node = leader
     }
-    let length = listener.time.nanoseconds(duration)
+    let nanoseconds = listener.clock.nanoseconds(duration)
     let actions: [FaultAction] =
       switch fault {
-      case .crash: [.kill(node: node, down: length)]
-      case .powerLoss: [.powerLoss(node: node, down: length)]
-      case .freeze: [.pause(node: node, length: length)]
-      case .diskStall: [.diskStall(node: node, length: length)]
+      case .crash: [.kill(node: node, downtime: nanoseconds)]
+      case .powerLoss: [.powerLoss(node: node, downtime: nanoseconds)]
+      case .freeze: [.pause(node: node, duration: nanoseconds)]
+      case .diskStall: [.diskStall(node: node, duration: nanoseconds)]
       case .isolation:
-        names.indices.filter { $0 != node }.map { .partial(node: node, other: $0, length: length) }
+        endpoints.indices.filter { $0 != node }.map {
+          .partialPartition(node: node, other: $0, duration: nanoseconds)
+        }
       }
-    for action in actions { members.injectNow(action) }
+    for action in actions { simulation.injectNow(action) }
     runSimulation()
   }
 
-  // MARK: The loop's side
+  // MARK: Event loop
 
   nonisolated func turn(ready: [Readiness]) -> UInt64? {
     assumeIsolated { $0.runTurn() }
@@ -107,35 +109,38 @@ actor TestClusterDriver: LoopDriver {
   private func runTurn() -> UInt64? {
     guard !isStopped else { return nil }
     runSimulation()
-    guard members.report.violations.isEmpty, let next = members.nextTime else { return .max }
-    return listener.time.systemTime(at: next)
+    guard simulation.report.violations.isEmpty, let next = simulation.nextEventTime else {
+      return .max
+    }
+    return listener.clock.systemTime(at: next)
   }
 
-  /// Lets happen what is due.
+  /// Accepts new connections, runs the simulation up to the current time, and forwards client
+  /// input.
   private func runSimulation() {
     for (pipe, endpoint) in listener.takeOpened() {
-      let visitor = PipeClient(pipe)
-      visitor.link = members.connect(visitor, to: endpoint)
-      clients.append(visitor)
+      let client = PipeClient(pipe)
+      client.connection = simulation.connect(client, to: endpoint)
+      clients.append(client)
     }
-    members.run(until: listener.time.now)
-    clients.removeAll { visitor in
-      guard !visitor.isGone, let link = visitor.link else { return true }
-      guard visitor.isConnected else { return false }
-      let (bytes, isEnded) = visitor.pipe.read(at: .node)
-      if !bytes.isEmpty { members.send(bytes, on: link) }
-      if isEnded { members.close(link) }
-      return isEnded
+    simulation.run(until: listener.clock.now)
+    clients.removeAll { client in
+      guard !client.isClosed, let connection = client.connection else { return true }
+      guard client.isConnected else { return false }
+      let (bytes, isClosed) = client.pipe.read(at: .node)
+      if !bytes.isEmpty { simulation.send(bytes, on: connection) }
+      if isClosed { simulation.close(connection) }
+      return isClosed
     }
   }
 }
 
-/// A client's connection, as the members see it.
+/// Bridges a real client's in-memory pipe to a simulated connection.
 private final class PipeClient: ExternalClient {
   let pipe: MemoryPipe
-  var link: ExternalConnection?
+  var connection: ExternalConnection?
   private(set) var isConnected = false
-  private(set) var isGone = false
+  private(set) var isClosed = false
 
   init(_ pipe: MemoryPipe) { self.pipe = pipe }
 
@@ -143,23 +148,23 @@ private final class PipeClient: ExternalClient {
 
   func didReceive(_ bytes: [UInt8]) { pipe.write(bytes, from: .node) }
 
-  func didEnd() {
-    isGone = true
+  func didDisconnect() {
+    isClosed = true
     pipe.close(at: .node)
   }
 }
 
-/// Where clients knock, from their own threads.
+/// Accepts in-memory connections from client threads.
 private final class InProcessListener: InProcessNodes {
-  let time = TestClusterClock()
+  let clock = TestClusterClock()
   private let opened = Mutex<[(MemoryPipe, Int)]>([])
   private let loop: EventLoop
 
   init(_ loop: EventLoop) { self.loop = loop }
 
-  var now: UInt64 { time.now }
+  var now: UInt64 { clock.now }
 
-  func open(_ endpoint: Int, wakingClientBy wake: @escaping @Sendable () -> Void) -> MemoryPipe? {
+  func open(_ endpoint: Int, wakeClient wake: @escaping @Sendable () -> Void) -> MemoryPipe? {
     let pipe = MemoryPipe(wakeClient: wake) { [loop] in loop.wakeUp() }
     opened.withLock { $0.append((pipe, endpoint)) }
     loop.wakeUp()
@@ -174,25 +179,25 @@ private final class InProcessListener: InProcessNodes {
   }
 }
 
-/// The clock of members and clients: the machine's, and what was skipped.
+/// The clock shared by members and clients, which adds skipped time to the real elapsed time.
 private final class TestClusterClock: Sendable {
-  /// What the clock is ahead of the machine's; it may be behind, and then this wraps around.
-  private let lead: Atomic<UInt64>
+  /// The offset from the system's monotonic clock, which wraps around if negative.
+  private let offset: Atomic<UInt64>
 
-  init() { lead = Atomic(0 &- SystemClock.monotonicNanoseconds()) }
+  init() { offset = Atomic(0 &- SystemClock.monotonicNanoseconds()) }
 
-  var now: UInt64 { SystemClock.monotonicNanoseconds() &+ lead.load(ordering: .acquiring) }
+  var now: UInt64 { SystemClock.monotonicNanoseconds() &+ offset.load(ordering: .acquiring) }
 
   func advance(to time: UInt64) {
-    let missing = time > now ? time - now : 0
-    lead.wrappingAdd(missing, ordering: .acquiringAndReleasing)
+    let delta = time > now ? time - now : 0
+    offset.wrappingAdd(delta, ordering: .acquiringAndReleasing)
   }
 
   func advance(by duration: Duration) {
-    lead.wrappingAdd(nanoseconds(duration), ordering: .acquiringAndReleasing)
+    offset.wrappingAdd(nanoseconds(duration), ordering: .acquiringAndReleasing)
   }
 
-  func systemTime(at time: UInt64) -> UInt64 { time &- lead.load(ordering: .acquiring) }
+  func systemTime(at time: UInt64) -> UInt64 { time &- offset.load(ordering: .acquiring) }
 
   func nanoseconds(_ duration: Duration) -> UInt64 {
     let (seconds, attoseconds) = duration.components

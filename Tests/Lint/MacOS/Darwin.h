@@ -1,4 +1,4 @@
-// The headers of Apple's that the sources use: on a Mac the module Darwin has them all.
+// The system headers that Roost uses. On macOS, the Darwin module provides them.
 
 #include <arpa/inet.h>
 #include <dirent.h>

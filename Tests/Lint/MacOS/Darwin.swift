@@ -1,6 +1,6 @@
 // swift-format-ignore-file: AllPublicDeclarationsHaveDocumentation
-// What Apple's module Darwin adds to its C headers, as far as the sources use it: declarations to compile against, which
-// never run. macos.sh says what for.
+// Stubs for the parts of Apple's Darwin overlay that Roost uses. `macos.sh` compiles against them
+// but never runs them.
 
 @_exported public import Darwin
 

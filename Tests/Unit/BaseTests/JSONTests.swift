@@ -1,19 +1,19 @@
 import RoostBase
 import Testing
 
-/// JSON as the HTTP API and stored values have it.
+/// Tests the JSON parser and encoder used for the HTTP API and stored values.
 @Suite struct JSONTests {
   private static let example = """
     {"a":[1,-0,18446744073709551615,-9223372036854775808,1.50e+3],"b":{"c":null,"d":true},"é":"\\"\\\\\\n\\u0001😀"}
     """
 
-  @Test func whatIsReadIsWrittenAsItWas() throws {
+  @Test func roundTripsByteForByte() throws {
     let value = try JSON(decoding: Array(Self.example.utf8))
     #expect(String(decoding: value.encoded(), as: UTF8.self) == Self.example)
     #expect(value["a"] != nil && value["z"] == nil)
   }
 
-  @Test func noDigitOfANumberIsLost() throws {
+  @Test func preserves64BitIntegerPrecision() throws {
     #expect(try JSON(decoding: Array("18446744073709551615".utf8)).unsigned == .max)
     #expect(try JSON(decoding: Array("18446744073709551616".utf8)).unsigned == nil)
     #expect(try JSON(decoding: Array("-9223372036854775808".utf8)).signed == .min)
@@ -28,37 +28,37 @@ import Testing
     "1 2",
     "NaN", "'a'", "[1 2]", "\"\\u12\"",
   ])
-  func whatIsNoJSONIsRefused(text: String) {
+  func rejectsInvalidJSON(text: String) {
     #expect(throws: JSONError.self) { try JSON(decoding: Array(text.utf8)) }
   }
 
-  @Test func textIsValidUnicode() throws {
+  @Test func validatesUnicodeInStrings() throws {
     #expect(throws: JSONError.self) { try JSON(decoding: [34, 0xC3, 34]) }
-    #expect(try JSON(decoding: Array(#""\ud83d\ude00\/""#.utf8)) == .text("😀/"))
+    #expect(try JSON(decoding: Array(#""\ud83d\ude00\/""#.utf8)) == .string("😀/"))
   }
 
   // Invariants: I8.
-  @Test func depthIsLimited() {
+  @Test func rejectsExcessiveNesting() {
     let deep = String(repeating: "[", count: 129) + String(repeating: "]", count: 129)
     #expect(throws: Never.self) { try JSON(decoding: Array(deep.utf8)) }
     #expect(throws: JSONError.self) { try JSON(decoding: Array("[\(deep)]".utf8)) }
-    let endless = [UInt8](repeating: UInt8(ascii: "["), count: 1_000_000)
-    #expect(throws: JSONError.self) { try JSON(decoding: endless) }
+    let unterminated = [UInt8](repeating: UInt8(ascii: "["), count: 1_000_000)
+    #expect(throws: JSONError.self) { try JSON(decoding: unterminated) }
   }
 
-  @Test func bytesThatAreNoTextComeBack() {
+  @Test func binaryDataRoundTripsAsBase64() {
     for count in 0..<9 {
       let bytes = (0..<count).map { UInt8(0xFF - $0 * 3) }
       #expect(JSON(bytes: bytes).bytes == bytes)
     }
     #expect(JSON(bytes: [0xFF, 0xFE]).encoded() == Array(#"{"base64":"//4="}"#.utf8))
-    #expect(JSON(bytes: Array("text".utf8)) == .text("text"))
+    #expect(JSON(bytes: Array("text".utf8)) == .string("text"))
     for text in ["//4", "//5=", "/=4=", "//4=\n"] {
-      #expect(JSON.object([.init("base64", .text(text))]).bytes == nil, "\(text)")
+      #expect(JSON.object([.init("base64", .string(text))]).bytes == nil, "\(text)")
     }
   }
 
-  @Test func whatNoiseLeavesReadableIsWrittenAndReadAgain() {
+  @Test func fuzzedInputRoundTripsIfAccepted() {
     var random = SplitMix64(seed: 3)
     for round in 0..<20_000 {
       var bytes = Array(Self.example.utf8)

@@ -3,17 +3,17 @@ import RoostClientCore
 import RoostWire
 import Testing
 
-/// A client with a stand-in for the world: time moves when told, nodes answer what the test says.
-struct Conversation {
+/// Drives a `ClientMachine` with a manual clock and scripted server replies.
+struct ClientMachineHarness {
   var machine: ClientMachine
   var effects = ClientEffects()
   var now = Instant(nanoseconds: 1_000_000_000)
-  /// Every request that was looked at.
+  /// The requests collected by `takeFrames()` so far.
   var sentRequests: [(correlation: UInt64, body: [UInt8])] = []
 
-  init(endpoints: Int = 3, _ change: (inout ClientSettings) -> Void = { _ in }) {
+  init(endpoints: Int = 3, _ configure: (inout ClientSettings) -> Void = { _ in }) {
     var settings = ClientSettings()
-    change(&settings)
+    configure(&settings)
     machine = ClientMachine(
       endpoints: (1...endpoints).map { "n\($0)" },
       settings: settings,
@@ -29,14 +29,14 @@ struct Conversation {
     call(.command(.operation(.put(Put(key: Array(key.utf8), value: [1])))))
   }
 
-  /// Lets time pass until the machine wants to be called, at most `limit`.
-  mutating func wait(_ duration: Duration) {
+  /// Advances the clock by `duration`, ticking the client at each of its deadlines.
+  mutating func advanceTime(_ duration: Duration) {
     let end = now.advanced(by: duration)
-    var turns = 0
+    var iterations = 0
     while machine.nextDeadline <= end {
-      turns += 1
-      guard turns < 10_000 else {
-        Issue.record("the machine is due again and again and does nothing: it would spin")
+      iterations += 1
+      guard iterations < 10_000 else {
+        Issue.record("busy loop: the client's deadline keeps firing without progress")
         return
       }
       now = max(machine.nextDeadline, now.advanced(byNanoseconds: 1))
@@ -45,19 +45,19 @@ struct Conversation {
     now = max(now, end)
   }
 
-  /// The endpoint and the link of the connection that was asked for last.
+  /// Returns the most recent connection attempt and clears all pending attempts.
   mutating func takeConnect() -> (link: LinkID, endpoint: Int)? {
     defer { effects.connects = [] }
     return effects.connects.last
   }
 
-  /// Makes the connection that was asked for last, and greets.
+  /// Accepts the most recent connection attempt and completes the handshake.
   mutating func accept(leader: UInt64 = 1) throws -> LinkID {
     let (link, endpoint) = try #require(takeConnect())
     machine.didConnect(link, now: now, into: &effects)
     effects.sends = effects.sends.filter { $0.bytes.count != Hello.byteCount }
     let reply = HelloReply(
-      verdict: .accepted,
+      result: .accepted,
       cluster: ClusterID(1),
       node: NodeID(UInt64(endpoint + 1)),
       leader: NodeID(leader),
@@ -67,7 +67,7 @@ struct Conversation {
     return link
   }
 
-  mutating func refuse() throws {
+  mutating func refuseConnection() throws {
     let (link, _) = try #require(takeConnect())
     machine.didDisconnect(link, because: "connection refused", now: now, into: &effects)
   }
@@ -76,20 +76,20 @@ struct Conversation {
     machine.didReceive(bytes.span, on: link, now: now, into: &effects)
   }
 
-  mutating func answer(_ id: CallID, _ reply: Reply, on link: LinkID) {
+  mutating func deliverReply(_ id: CallID, _ reply: Reply, on link: LinkID) {
     var bytes: [UInt8] = []
     bytes.appendFrame(.reply, correlationID: id.rawValue) { reply.encode(into: &$0) }
     receive(bytes, on: link)
   }
 
-  /// An event comes; `session` is the correlation of news of locks.
-  mutating func tell(_ event: Event, of session: UInt64 = 0, on link: LinkID) {
+  /// Delivers an event to the client, using `session` as the correlation ID for lock events.
+  mutating func deliverEvent(_ event: Event, forSession session: UInt64 = 0, on link: LinkID) {
     var bytes: [UInt8] = []
     bytes.appendFrame(.event, correlationID: session) { event.encode(into: &$0) }
     receive(bytes, on: link)
   }
 
-  /// The frames that were sent since the last look.
+  /// Removes and returns the frames sent since the last call.
   mutating func takeFrames() throws -> [(kind: FrameKind, correlation: UInt64, body: [UInt8])] {
     var frames: [(FrameKind, UInt64, [UInt8])] = []
     for send in effects.sends {
@@ -115,284 +115,310 @@ struct Conversation {
 }
 
 @Suite struct ClientMachineTests {
-  private static let written = Reply.written(Written(revision: Revision(1), version: 1))
+  private static let writeReply = Reply.written(WriteReply(revision: Revision(1), version: 1))
 
   // Invariants: E9.
-  @Test func aRetryIsTheSameRequest() throws {
-    var world = Conversation()
-    let id = world.put()
-    let first = try world.accept()
-    let sent = try world.takeFrames()
+  @Test func resendsIdenticalRequestAfterDisconnect() throws {
+    var harness = ClientMachineHarness()
+    let id = harness.put()
+    let firstLink = try harness.accept()
+    let sent = try harness.takeFrames()
     #expect(sent.count == 1 && sent.first?.kind == .request)
-    world.machine.didDisconnect(first, because: "reset", now: world.now, into: &world.effects)
-    let second = try world.accept()
-    let again = try world.takeFrames()
-    #expect(again.first?.body == sent.first?.body)
-    world.answer(id, Self.written, on: second)
-    #expect(world.result(of: id) == .answered(Self.written.encoded()))
-    #expect(world.effects.results.count == 1)
+    harness.machine.didDisconnect(
+      firstLink,
+      because: "reset",
+      now: harness.now,
+      into: &harness.effects
+    )
+    let secondLink = try harness.accept()
+    let retries = try harness.takeFrames()
+    #expect(retries.first?.body == sent.first?.body)
+    harness.deliverReply(id, Self.writeReply, on: secondLink)
+    #expect(harness.result(of: id) == .answered(Self.writeReply.encoded()))
+    #expect(harness.effects.results.count == 1)
   }
 
   // Invariants: C8.
-  @Test func aClientNeverGoesBackInTime() throws {
-    var world = Conversation(endpoints: 2)
-    let put = world.put()
-    let first = try world.accept()
-    _ = try world.takeFrames()
-    world.answer(put, .written(Written(revision: Revision(9), version: 1)), on: first)
+  @Test func readsAreMonotonicAcrossNodes() throws {
+    var harness = ClientMachineHarness(endpoints: 2)
+    let put = harness.put()
+    let firstLink = try harness.accept()
+    _ = try harness.takeFrames()
+    harness.deliverReply(
+      put,
+      .written(WriteReply(revision: Revision(9), version: 1)),
+      on: firstLink
+    )
     let query = Query.get(Get(key: [1]))
-    let read = world.call(.query(.serializable, query))
-    #expect(try world.takeFrames().last?.body == Self.bounded(9, query))
-    // A node that lags refuses, and another one is asked for the same.
-    world.answer(read, .failure(Failure(.replicaTooStale, detail: 8)), on: first)
-    world.wait(.milliseconds(50))
-    let second = try world.accept()
-    #expect(try world.takeFrames().last?.body == Self.bounded(9, query))
-    let seen = Reply.observed(age: 5, .value(revision: Revision(12), nil))
-    world.answer(read, seen, on: second)
-    #expect(world.result(of: read) == .answered(seen.encoded()))
-    let recent = world.call(.recent(query, age: 77))
-    #expect(try world.takeFrames().last?.body == Self.bounded(12, query, age: 77))
-    // Whoever finds nobody that is new enough is told so before its time is over.
-    for _ in 0..<400 where world.result(of: recent) == nil {
-      world.answer(recent, .failure(Failure(.replicaTooStale, detail: 12)), on: second)
-      world.wait(.milliseconds(25))
+    let read = harness.call(.query(.serializable, query))
+    #expect(try harness.takeFrames().last?.body == Self.encodeBoundedRead(9, query))
+    // A lagging node rejects the read, so the client retries on another node with the same bound.
+    harness.deliverReply(read, .failure(Failure(.replicaTooStale, detail: 8)), on: firstLink)
+    harness.advanceTime(.milliseconds(50))
+    let secondLink = try harness.accept()
+    #expect(try harness.takeFrames().last?.body == Self.encodeBoundedRead(9, query))
+    let reply = Reply.boundedRead(age: 5, .value(revision: Revision(12), nil))
+    harness.deliverReply(read, reply, on: secondLink)
+    #expect(harness.result(of: read) == .answered(reply.encoded()))
+    let recent = harness.call(.recent(query, age: 77))
+    #expect(try harness.takeFrames().last?.body == Self.encodeBoundedRead(12, query, age: 77))
+    // If every replica is too stale, the call fails before its deadline.
+    for _ in 0..<400 where harness.result(of: recent) == nil {
+      harness.deliverReply(recent, .failure(Failure(.replicaTooStale, detail: 12)), on: secondLink)
+      harness.advanceTime(.milliseconds(25))
     }
-    #expect(world.failure(of: recent)?.reason == .noQuorum)
+    #expect(harness.failure(of: recent)?.reason == .noQuorum)
   }
 
-  private static func bounded(_ revision: UInt64, _ query: Query, age: UInt64 = 0) -> [UInt8] {
+  private static func encodeBoundedRead(
+    _ revision: UInt64,
+    _ query: Query,
+    age: UInt64 = 0
+  ) -> [UInt8] {
     var bytes = [ReadLevel.bounded.rawValue]
     ReadBound(revision: Revision(revision), age: age).encode(into: &bytes)
     query.encode(into: &bytes)
     return bytes
   }
 
-  /// The refusal speaks of the copy that it answers; the first one was in the log all the time.
+  /// The rejection applies only to the retry, and the first attempt may already be in the log.
   // Invariants: E1.
   @Test(arguments: [ErrorCode.diskFull, .overloaded, .windowExceeded])
-  func aFullDiskThatRefusesARetryLeavesItOpen(code: ErrorCode) throws {
-    var world = Conversation()
-    let id = world.put()
-    let first = try world.accept()
-    _ = try world.takeFrames()
-    world.machine.didDisconnect(first, because: "reset", now: world.now, into: &world.effects)
-    let second = try world.accept(leader: 2)
-    #expect(try world.takeFrames().contains { $0.kind == .request })
-    world.answer(id, .failure(Failure(code)), on: second)
-    #expect(world.result(of: id) == nil)
-    world.wait(.milliseconds(50))
-    #expect(try world.takeFrames().contains { $0.kind == .request })
-    world.answer(id, Self.written, on: second)
-    #expect(world.result(of: id) == .answered(Self.written.encoded()))
+  func rejectedRetryKeepsCallPending(code: ErrorCode) throws {
+    var harness = ClientMachineHarness()
+    let id = harness.put()
+    let firstLink = try harness.accept()
+    _ = try harness.takeFrames()
+    harness.machine.didDisconnect(
+      firstLink,
+      because: "reset",
+      now: harness.now,
+      into: &harness.effects
+    )
+    let secondLink = try harness.accept(leader: 2)
+    #expect(try harness.takeFrames().contains { $0.kind == .request })
+    harness.deliverReply(id, .failure(Failure(code)), on: secondLink)
+    #expect(harness.result(of: id) == nil)
+    harness.advanceTime(.milliseconds(50))
+    #expect(try harness.takeFrames().contains { $0.kind == .request })
+    harness.deliverReply(id, Self.writeReply, on: secondLink)
+    #expect(harness.result(of: id) == .answered(Self.writeReply.encoded()))
   }
 
-  @Test func leadershipThatIsLostIsARetryToo() throws {
-    var world = Conversation()
-    let id = world.put()
-    let link = try world.accept()
-    let sent = try world.takeFrames()
-    world.answer(id, .failure(Failure(.leadershipLost)), on: link)
-    world.wait(.milliseconds(50))
-    _ = try world.accept()
-    world.wait(.milliseconds(50))
-    let again = try world.takeFrames()
-    #expect(again.first?.body == sent.first?.body && world.result(of: id) == nil)
+  @Test func retriesAfterLeadershipLoss() throws {
+    var harness = ClientMachineHarness()
+    let id = harness.put()
+    let link = try harness.accept()
+    let sent = try harness.takeFrames()
+    harness.deliverReply(id, .failure(Failure(.leadershipLost)), on: link)
+    harness.advanceTime(.milliseconds(50))
+    _ = try harness.accept()
+    harness.advanceTime(.milliseconds(50))
+    let retries = try harness.takeFrames()
+    #expect(retries.first?.body == sent.first?.body && harness.result(of: id) == nil)
   }
 
-  @Test func endpointsThatAllRefuseTwiceEndACallAtOnce() throws {
-    var world = Conversation()
-    let started = world.now
-    let id = world.put()
+  @Test func failsFastWhenAllEndpointsRefuseTwice() throws {
+    var harness = ClientMachineHarness()
+    let startTime = harness.now
+    let id = harness.put()
     for _ in 0..<6 {
-      if world.effects.connects.isEmpty { world.wait(.milliseconds(100)) }
-      try world.refuse()
+      if harness.effects.connects.isEmpty { harness.advanceTime(.milliseconds(100)) }
+      try harness.refuseConnection()
     }
-    let failure = try #require(world.failure(of: id))
+    let failure = try #require(harness.failure(of: id))
     #expect(failure.reason == .unreachable && !failure.mayHaveExecuted)
     #expect(failure.endpoints.map(\.failure) == Array(repeating: "connection refused", count: 3))
-    #expect(world.now.nanoseconds(since: started) < 500_000_000)
+    #expect(harness.now.nanoseconds(since: startTime) < 500_000_000)
   }
 
   // Invariants: E12.
-  @Test func aPatientClientGoesOnUntilTheDeadline() throws {
-    var world = Conversation { $0.unreachableRounds = nil }
-    let id = world.call(.query(.linearizable, .status), within: .seconds(2))
+  @Test func reconnectsUntilDeadlineWithoutRetryLimit() throws {
+    var harness = ClientMachineHarness { $0.unreachableRounds = nil }
+    let id = harness.call(.query(.linearizable, .status), within: .seconds(2))
     for _ in 0..<12 {
-      if world.effects.connects.isEmpty { world.wait(.milliseconds(100)) }
-      try world.refuse()
+      if harness.effects.connects.isEmpty { harness.advanceTime(.milliseconds(100)) }
+      try harness.refuseConnection()
     }
-    #expect(world.result(of: id) == nil)
-    world.effects.connects = []
-    world.wait(.seconds(2))
-    #expect(world.failure(of: id)?.reason == .timedOut)
+    #expect(harness.result(of: id) == nil)
+    harness.effects.connects = []
+    harness.advanceTime(.seconds(2))
+    #expect(harness.failure(of: id)?.reason == .timedOut)
   }
 
-  @Test func aRefusalByEveryNodeLeavesNoDoubt() throws {
-    var world = Conversation(endpoints: 1)
-    let id = world.put()
-    let link = try world.accept()
-    for _ in 0..<400 where world.result(of: id) == nil {
-      for frame in try world.takeFrames() where frame.kind == .request {
-        world.answer(CallID(frame.correlation), .failure(Failure(.noQuorum)), on: link)
+  @Test func reportsNotExecutedWhenAllAttemptsAreRejected() throws {
+    var harness = ClientMachineHarness(endpoints: 1)
+    let id = harness.put()
+    let link = try harness.accept()
+    for _ in 0..<400 where harness.result(of: id) == nil {
+      for frame in try harness.takeFrames() where frame.kind == .request {
+        harness.deliverReply(CallID(frame.correlation), .failure(Failure(.noQuorum)), on: link)
       }
-      world.wait(.milliseconds(10))
+      harness.advanceTime(.milliseconds(10))
     }
-    let failure = try #require(world.failure(of: id))
+    let failure = try #require(harness.failure(of: id))
     #expect(failure.reason == .noQuorum && !failure.mayHaveExecuted)
   }
 
   // Invariants: E1.
-  @Test func anUnansweredRequestMayHaveHappened() throws {
-    var world = Conversation(endpoints: 1)
-    let id = world.put()
-    _ = try world.accept()
-    world.wait(.seconds(6))
-    #expect(world.failure(of: id)?.mayHaveExecuted == true)
+  @Test func reportsUnknownOutcomeWithoutReply() throws {
+    var harness = ClientMachineHarness(endpoints: 1)
+    let id = harness.put()
+    _ = try harness.accept()
+    harness.advanceTime(.seconds(6))
+    #expect(harness.failure(of: id)?.mayHaveExecuted == true)
   }
 
-  /// As a leader says whose disk became full after it had taken the request in.
+  /// A leader returns this error if its disk fills up after it has accepted the request.
   // Invariants: E1.
-  @Test func aNodeThatCantTellLeavesItOpen() throws {
-    var world = Conversation(endpoints: 1)
-    let id = world.put()
-    let link = try world.accept()
-    _ = try world.takeFrames()
-    world.answer(id, .failure(Failure(.timedOut)), on: link)
-    let failure = try #require(world.failure(of: id))
+  @Test func reportsUnknownOutcomeOnServerTimeout() throws {
+    var harness = ClientMachineHarness(endpoints: 1)
+    let id = harness.put()
+    let link = try harness.accept()
+    _ = try harness.takeFrames()
+    harness.deliverReply(id, .failure(Failure(.timedOut)), on: link)
+    let failure = try #require(harness.failure(of: id))
     #expect(failure.reason == .timedOut && failure.mayHaveExecuted)
   }
 
   // Invariants: E12.
-  @Test func aSilentNodeIsAskedForASignAndThenLeft() throws {
-    var world = Conversation()
-    let id = world.call(.query(.linearizable, .status), within: .seconds(10))
-    let link = try world.accept()
-    _ = try world.takeFrames()
-    world.wait(.milliseconds(800))
-    let ping = try world.takeFrames()
+  @Test func pingsUnresponsiveNodeThenFailsOver() throws {
+    var harness = ClientMachineHarness()
+    let id = harness.call(.query(.linearizable, .status), within: .seconds(10))
+    let link = try harness.accept()
+    _ = try harness.takeFrames()
+    harness.advanceTime(.milliseconds(800))
+    let ping = try harness.takeFrames()
     #expect(ping.map(\.kind) == [.status] && ping.first?.correlation == 0)
-    world.wait(.milliseconds(800))
-    #expect(world.effects.closes == [link] && world.result(of: id) == nil)
-    #expect(world.takeConnect()?.endpoint == 1)
+    harness.advanceTime(.milliseconds(800))
+    #expect(harness.effects.closes == [link] && harness.result(of: id) == nil)
+    #expect(harness.takeConnect()?.endpoint == 1)
   }
 
-  @Test func theNamedLeaderIsAskedNext() throws {
-    var world = Conversation()
-    let status = world.call(.status(endpoint: 2))
-    let third = try world.accept()
-    world.answer(status, .done, on: third)
-    let id = world.put()
-    let first = try world.accept()
-    _ = try world.takeFrames()
-    world.answer(id, .failure(Failure(.notLeader, detail: 3)), on: first)
-    world.wait(.milliseconds(50))
-    #expect(world.effects.sends.map(\.link) == [third])
+  @Test func followsLeaderHint() throws {
+    var harness = ClientMachineHarness()
+    let status = harness.call(.status(endpoint: 2))
+    let leaderLink = try harness.accept()
+    harness.deliverReply(status, .done, on: leaderLink)
+    let id = harness.put()
+    let firstLink = try harness.accept()
+    _ = try harness.takeFrames()
+    harness.deliverReply(id, .failure(Failure(.notLeader, detail: 3)), on: firstLink)
+    harness.advanceTime(.milliseconds(50))
+    #expect(harness.effects.sends.map(\.link) == [leaderLink])
   }
 
   // Invariants: E11.
-  @Test func aLateAnswerOverAnOldLinkIsNotForAnotherCall() throws {
-    var world = Conversation(endpoints: 1)
-    let old = world.call(.query(.linearizable, .status), within: .milliseconds(100))
-    let link = try world.accept()
-    world.wait(.milliseconds(200))
-    #expect(world.failure(of: old)?.reason == .timedOut)
-    let new = world.put()
-    world.answer(old, .done, on: link)
-    #expect(world.result(of: new) == nil)
+  @Test func ignoresLateReplyToExpiredCall() throws {
+    var harness = ClientMachineHarness(endpoints: 1)
+    let expiredCall = harness.call(.query(.linearizable, .status), within: .milliseconds(100))
+    let link = try harness.accept()
+    harness.advanceTime(.milliseconds(200))
+    #expect(harness.failure(of: expiredCall)?.reason == .timedOut)
+    let newCall = harness.put()
+    harness.deliverReply(expiredCall, .done, on: link)
+    #expect(harness.result(of: newCall) == nil)
   }
 
-  @Test func brokenBytesEndTheLinkAndNotTheCall() throws {
-    var world = Conversation()
-    let id = world.put()
-    let link = try world.accept()
-    world.receive([UInt8](repeating: 7, count: 64), on: link)
-    #expect(world.effects.closes == [link] && world.result(of: id) == nil)
-    #expect(world.takeConnect()?.endpoint == 1)
+  @Test func malformedFrameClosesConnectionWithoutFailingCall() throws {
+    var harness = ClientMachineHarness()
+    let id = harness.put()
+    let link = try harness.accept()
+    harness.receive([UInt8](repeating: 7, count: 64), on: link)
+    #expect(harness.effects.closes == [link] && harness.result(of: id) == nil)
+    #expect(harness.takeConnect()?.endpoint == 1)
   }
 
-  @Test func aOneShotThatCameTooLateForTheFirstTimeTakesAnotherName() throws {
-    var world = Conversation(endpoints: 1)
-    let id = world.put()
-    let link = try world.accept()
-    let sent = try world.takeFrames()
+  @Test func reissuesOneShotThatExpiredOnFirstAttempt() throws {
+    var harness = ClientMachineHarness(endpoints: 1)
+    let id = harness.put()
+    let link = try harness.accept()
+    let sent = try harness.takeFrames()
     let time: UInt64 = 3_600_000_000_000
-    world.answer(id, .failure(Failure(.oneShotExpired, detail: time)), on: link)
-    let expiry = try Self.expiryOfAnother(sent.first?.body, in: &world)
+    harness.deliverReply(id, .failure(Failure(.oneShotExpired, detail: time)), on: link)
+    let expiry = try Self.reissuedRequestExpiry(sent.first?.body, in: &harness)
     #expect(expiry.rawValue > time && expiry.rawValue < time + 60_000_000_000)
   }
 
-  /// The expiry of the request that takes the place of a refused one, under another name.
-  private static func expiryOfAnother(
-    _ refused: [UInt8]?,
-    in world: inout Conversation
+  /// Checks that a rejected one-shot request is reissued with a new identity, and returns its
+  /// expiry.
+  private static func reissuedRequestExpiry(
+    _ rejectedBody: [UInt8]?,
+    in harness: inout ClientMachineHarness
   ) throws -> ClusterTime {
-    world.wait(.milliseconds(50))
-    let again = try world.takeFrames()
-    #expect(again.count == 1 && again.first?.body != refused)
-    let request = try Request(decodingAll: try #require(again.first?.body))
+    harness.advanceTime(.milliseconds(50))
+    let retries = try harness.takeFrames()
+    #expect(retries.count == 1 && retries.first?.body != rejectedBody)
+    let request = try Request(decodingAll: try #require(retries.first?.body))
     guard case .oneShot(_, let expiry) = request.identity else {
-      Issue.record("it stays a one-shot")
+      Issue.record("expected the retry to be a one-shot request")
       return .zero
     }
     return expiry
   }
 
-  /// The cluster was without a leader for a minute, and its time stood still; the client's idea of it went on, and all that it
-  /// asked for on that connection was refused, for ever.
-  @Test func aOneShotFromAheadOfTheClustersTimeTakesAnotherName() throws {
-    var world = Conversation(endpoints: 1)
-    let id = world.put()
-    let link = try world.accept()
-    let sent = try world.takeFrames()
-    let refusal = Reply.failure(Failure(.oneShotTooFarAhead, detail: 5))
-    world.answer(id, refusal, on: link)
-    #expect(world.result(of: id) == nil)
-    let expiry = try Self.expiryOfAnother(sent.first?.body, in: &world)
+  /// Regression test for a client whose estimate of cluster time is too far ahead.
+  ///
+  /// Cluster time stopped during a minute without a leader, but the estimate kept advancing. Every
+  /// later request on that connection was rejected.
+  @Test func reissuesOneShotTooFarAheadOfClusterTime() throws {
+    var harness = ClientMachineHarness(endpoints: 1)
+    let id = harness.put()
+    let link = try harness.accept()
+    let sent = try harness.takeFrames()
+    let rejection = Reply.failure(Failure(.oneShotTooFarAhead, detail: 5))
+    harness.deliverReply(id, rejection, on: link)
+    #expect(harness.result(of: id) == nil)
+    let expiry = try Self.reissuedRequestExpiry(sent.first?.body, in: &harness)
     #expect(expiry.rawValue < 60_000_000_000)
   }
 
   // Invariants: E11.
-  @Test func thousandsOfCallsKeepTheirOrderWhenALinkBreaks() throws {
-    var world = Conversation()
-    var ids = (0..<3000).map { world.put("\($0)") }
-    let first = try world.accept()
-    #expect(try world.takeFrames().map(\.correlation) == ids.map(\.rawValue))
-    for id in ids[..<1000] { world.answer(id, Self.written, on: first) }
-    world.machine.didDisconnect(first, because: "reset", now: world.now, into: &world.effects)
-    ids.append(world.put("later"))
-    _ = try world.accept()
-    #expect(try world.takeFrames().map(\.correlation) == ids[1000...].map(\.rawValue))
-    #expect(world.effects.results.map(\.call) == Array(ids[..<1000]))
+  @Test func preservesCallOrderAcrossReconnect() throws {
+    var harness = ClientMachineHarness()
+    var ids = (0..<3000).map { harness.put("\($0)") }
+    let firstLink = try harness.accept()
+    #expect(try harness.takeFrames().map(\.correlation) == ids.map(\.rawValue))
+    for id in ids[..<1000] { harness.deliverReply(id, Self.writeReply, on: firstLink) }
+    harness.machine.didDisconnect(
+      firstLink,
+      because: "reset",
+      now: harness.now,
+      into: &harness.effects
+    )
+    ids.append(harness.put("later"))
+    _ = try harness.accept()
+    #expect(try harness.takeFrames().map(\.correlation) == ids[1000...].map(\.rawValue))
+    #expect(harness.effects.results.map(\.call) == Array(ids[..<1000]))
   }
 
-  @Test func theFramesOfATurnAreOneWrite() throws {
-    var world = Conversation()
-    _ = world.put()
-    _ = try world.accept()
-    _ = try world.takeFrames()
-    for _ in 0..<100 { _ = world.put() }
-    #expect(world.effects.sends.count == 1)
-    #expect(try world.takeFrames().count == 100)
+  @Test func coalescesFramesIntoSingleWrite() throws {
+    var harness = ClientMachineHarness()
+    _ = harness.put()
+    _ = try harness.accept()
+    _ = try harness.takeFrames()
+    for _ in 0..<100 { _ = harness.put() }
+    #expect(harness.effects.sends.count == 1)
+    #expect(try harness.takeFrames().count == 100)
   }
 
   // Invariants: E12.
-  @Test func deadlinesEndTheirCallsAndNoOthers() throws {
-    var world = Conversation()
+  @Test func timesOutOnlyExpiredCalls() throws {
+    var harness = ClientMachineHarness()
     let link: LinkID
-    let long = world.call(.query(.linearizable, .status), within: .seconds(60))
-    link = try world.accept()
-    let many = (1...300).map { number in
-      world.call(
+    let longCall = harness.call(.query(.linearizable, .status), within: .seconds(60))
+    link = try harness.accept()
+    let shortCalls = (1...300).map { index in
+      harness.call(
         .query(.linearizable, .status),
-        within: .milliseconds(10 + Int64(number * 7 % 300))
+        within: .milliseconds(10 + Int64(index * 7 % 300))
       )
     }
-    for id in many where id.rawValue % 3 == 0 { world.answer(id, .done, on: link) }
-    world.wait(.milliseconds(400))
-    for id in many {
-      #expect(id.rawValue % 3 == 0 || world.failure(of: id)?.reason == .timedOut)
+    for id in shortCalls where id.rawValue % 3 == 0 { harness.deliverReply(id, .done, on: link) }
+    harness.advanceTime(.milliseconds(400))
+    for id in shortCalls {
+      #expect(id.rawValue % 3 == 0 || harness.failure(of: id)?.reason == .timedOut)
     }
-    #expect(world.effects.results.count == 300 && world.result(of: long) == nil)
+    #expect(harness.effects.results.count == 300 && harness.result(of: longCall) == nil)
   }
 }

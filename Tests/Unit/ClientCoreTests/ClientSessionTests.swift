@@ -3,22 +3,22 @@ import RoostClientCore
 import RoostWire
 import Testing
 
-/// A client that numbers its requests within a session.
+/// Tests session management and request sequence numbers in the client.
 @Suite struct ClientSessionTests {
   private static let ttl = Duration.seconds(30)
-  private static let written = Reply.written(Written(revision: Revision(1), version: 1))
+  private static let writeReply = Reply.written(WriteReply(revision: Revision(1), version: 1))
 
-  /// A conversation with a session open, and the link that it is open on.
-  static func opened() throws -> (Conversation, LinkID, CallID) {
-    var world = Conversation(endpoints: 1) { $0.identity = .session(ttl: ttl) }
-    let id = world.put()
-    let link = try world.accept()
-    let frames = try world.takeFrames()
-    #expect(frames.count == 1, "the session is opened before anything is asked under it")
-    let open = try #require(frames.first)
-    let reply = SessionOpened(session: SessionID(9), ttl: 30_000, time: .zero)
-    world.answer(CallID(open.correlation), .sessionOpened(reply), on: link)
-    return (world, link, id)
+  /// Returns a harness with an open session, its connection, and the pending call that opened it.
+  static func makeSession() throws -> (ClientMachineHarness, LinkID, CallID) {
+    var harness = ClientMachineHarness(endpoints: 1) { $0.identity = .session(ttl: ttl) }
+    let id = harness.put()
+    let link = try harness.accept()
+    let frames = try harness.takeFrames()
+    #expect(frames.count == 1, "the session must be opened before any request is sent")
+    let openRequest = try #require(frames.first)
+    let reply = OpenSessionReply(session: SessionID(9), ttl: 30_000, time: .zero)
+    harness.deliverReply(CallID(openRequest.correlation), .sessionOpened(reply), on: link)
+    return (harness, link, id)
   }
 
   static func identities(
@@ -27,20 +27,20 @@ import Testing
     try frames.map { try Request(decodingAll: $0.body).identity }
   }
 
-  @Test func requestsAreNumberedAndRepliesAcknowledged() throws {
-    var (world, link, first) = try Self.opened()
-    let second = world.put("second")
-    let sent = try world.takeFrames()
+  @Test func assignsSequenceNumbersAndAcknowledgesReplies() throws {
+    var (harness, link, firstCall) = try Self.makeSession()
+    let second = harness.put("second")
+    let sent = try harness.takeFrames()
     #expect(
       try Self.identities(in: sent) == [
         .session(SessionID(9), SequenceNumber(1), firstIncomplete: SequenceNumber(1)),
         .session(SessionID(9), SequenceNumber(2), firstIncomplete: SequenceNumber(1)),
       ]
     )
-    world.answer(second, Self.written, on: link)
-    world.answer(first, Self.written, on: link)
-    _ = world.put("third")
-    let third = try world.takeFrames()
+    harness.deliverReply(second, Self.writeReply, on: link)
+    harness.deliverReply(firstCall, Self.writeReply, on: link)
+    _ = harness.put("third")
+    let third = try harness.takeFrames()
     #expect(
       try Self.identities(in: third) == [
         .session(SessionID(9), SequenceNumber(3), firstIncomplete: SequenceNumber(3))
@@ -48,136 +48,141 @@ import Testing
     )
   }
 
-  @Test func theSessionIsKeptAlive() throws {
-    var (world, link, first) = try Self.opened()
-    world.answer(first, Self.written, on: link)
-    _ = try world.takeFrames()
-    world.wait(Self.ttl / 3)
-    let renewal = try world.takeFrames()
+  @Test func sendsSessionKeepAlive() throws {
+    var (harness, link, firstCall) = try Self.makeSession()
+    harness.deliverReply(firstCall, Self.writeReply, on: link)
+    _ = try harness.takeFrames()
+    harness.advanceTime(Self.ttl / 3)
+    let renewal = try harness.takeFrames()
     #expect(
       try Self.identities(in: renewal) == [
         .session(SessionID(9), .zero, firstIncomplete: SequenceNumber(2))
       ]
     )
-    world.answer(CallID(try #require(renewal.first).correlation), .done, on: link)
-    #expect(world.effects.results.count == 1, "the session's own calls are nobody's")
+    harness.deliverReply(CallID(try #require(renewal.first).correlation), .done, on: link)
+    #expect(harness.effects.results.count == 1, "internal session calls must not produce results")
   }
 
   // Invariants: E9, L8.
-  @Test func noRequestIsMovedToAnotherSession() throws {
-    var (world, link, first) = try Self.opened()
-    _ = try world.takeFrames()
-    world.answer(first, .failure(Failure(.sessionExpired)), on: link)
-    #expect(world.failure(of: first)?.reason == .sessionEnded)
-    let next = world.put("next")
-    let frames = try world.takeFrames()
-    let open = try Request(decodingAll: try #require(frames.first).body)
-    guard case .openSession = open.command else {
-      Issue.record("a new session is opened for what comes after")
+  @Test func doesNotRetryRequestInNewSession() throws {
+    var (harness, link, firstCall) = try Self.makeSession()
+    _ = try harness.takeFrames()
+    harness.deliverReply(firstCall, .failure(Failure(.sessionExpired)), on: link)
+    #expect(harness.failure(of: firstCall)?.reason == .sessionEnded)
+    let next = harness.put("next")
+    let frames = try harness.takeFrames()
+    let openRequest = try Request(decodingAll: try #require(frames.first).body)
+    guard case .openSession = openRequest.command else {
+      Issue.record("expected the next request to open a new session")
       return
     }
-    #expect(frames.count == 1 && world.result(of: next) == nil)
+    #expect(frames.count == 1 && harness.result(of: next) == nil)
   }
 
-  @Test func aFullWindowWaits() throws {
-    var (world, link, first) = try Self.opened()
-    for number in 0..<600 { _ = world.put("\(number)") }
-    #expect(try world.takeFrames().count == 512)
-    world.answer(first, Self.written, on: link)
-    #expect(try world.takeFrames().count == 1)
+  @Test func queuesRequestsWhenWindowIsFull() throws {
+    var (harness, link, firstCall) = try Self.makeSession()
+    for index in 0..<600 { _ = harness.put("\(index)") }
+    #expect(try harness.takeFrames().count == 512)
+    harness.deliverReply(firstCall, Self.writeReply, on: link)
+    #expect(try harness.takeFrames().count == 1)
   }
 
-  /// The numbers and first incomplete numbers of requests.
-  private static func numbers(
+  /// Returns each request's sequence number and first incomplete sequence number.
+  private static func sequenceNumbers(
     in frames: [(kind: FrameKind, correlation: UInt64, body: [UInt8])]
   ) throws -> [(number: UInt64, first: UInt64)] {
     try identities(in: frames).map { identity in
-      guard case .session(_, let number, let first) = identity else { return (0, 0) }
-      return (number.rawValue, first.rawValue)
+      guard case .session(_, let sequence, let firstIncomplete) = identity else { return (0, 0) }
+      return (sequence.rawValue, firstIncomplete.rawValue)
     }
   }
 
-  @Test func aRequestThatWasGivenUpDoesNotHoldUpTheRest() throws {
-    var (world, link, first) = try Self.opened()
-    _ = try world.takeFrames()
-    let patient = world.put("patient")
-    world.wait(.milliseconds(500))
-    _ = try world.takeFrames()
-    world.machine.cancel(patient, now: world.now, into: &world.effects)
-    #expect(world.failure(of: patient)?.reason == .cancelled)
-    #expect(world.failure(of: patient)?.mayHaveExecuted == true)
-    let name = Outcome(session: SessionID(9), sequence: SequenceNumber(2))
-    #expect(world.failure(of: patient)?.request == name)
+  @Test func cancelledRequestDoesNotBlockWindow() throws {
+    var (harness, link, firstCall) = try Self.makeSession()
+    _ = try harness.takeFrames()
+    let cancelledCall = harness.put("patient")
+    harness.advanceTime(.milliseconds(500))
+    _ = try harness.takeFrames()
+    harness.machine.cancel(cancelledCall, now: harness.now, into: &harness.effects)
+    #expect(harness.failure(of: cancelledCall)?.reason == .cancelled)
+    #expect(harness.failure(of: cancelledCall)?.mayHaveExecuted == true)
+    let requestID = Outcome(session: SessionID(9), sequence: SequenceNumber(2))
+    #expect(harness.failure(of: cancelledCall)?.request == requestID)
     var highest = (number: UInt64(0), first: UInt64(0))
     for _ in 0..<510 {
-      let id = world.put()
-      highest = try #require(try Self.numbers(in: world.takeFrames()).last)
-      #expect(highest.number - highest.first < 512, "the cluster would refuse it")
-      world.answer(id, Self.written, on: link)
+      let id = harness.put()
+      highest = try #require(try Self.sequenceNumbers(in: harness.takeFrames()).last)
+      #expect(highest.number - highest.first < 512, "sequence number exceeds the window")
+      harness.deliverReply(id, Self.writeReply, on: link)
     }
-    // The first call, which nobody answered, is not given up: its number is as far as the window may go.
+    // The first call is still pending, so the window can't advance past it.
     #expect(highest.number == 512 && highest.first == 1)
-    _ = world.put()
-    #expect(try world.takeFrames().isEmpty)
-    world.answer(first, Self.written, on: link)
-    let next = try #require(try Self.numbers(in: world.takeFrames()).last)
+    _ = harness.put()
+    #expect(try harness.takeFrames().isEmpty)
+    harness.deliverReply(firstCall, Self.writeReply, on: link)
+    let next = try #require(try Self.sequenceNumbers(in: harness.takeFrames()).last)
     #expect(next.number == 513 && next.first == 513)
   }
 
   // Invariants: E16.
-  @Test func theOutcomeOfAGivenUpRequestCanBeAskedForUntilRoomIsNeeded() throws {
-    var (world, link, first) = try Self.opened()
-    _ = try world.takeFrames()
-    world.machine.cancel(first, now: world.now, into: &world.effects)
-    var firsts: [UInt64] = []
+  @Test func retainsCancelledOutcomeUntilWindowIsHalfFull() throws {
+    var (harness, link, firstCall) = try Self.makeSession()
+    _ = try harness.takeFrames()
+    harness.machine.cancel(firstCall, now: harness.now, into: &harness.effects)
+    var windowStarts: [UInt64] = []
     for _ in 0..<600 {
-      let id = world.put()
-      firsts.append(try #require(try Self.numbers(in: world.takeFrames()).last).first)
-      world.answer(id, Self.written, on: link)
+      let id = harness.put()
+      windowStarts.append(
+        try #require(try Self.sequenceNumbers(in: harness.takeFrames()).last).first
+      )
+      harness.deliverReply(id, Self.writeReply, on: link)
     }
-    #expect(firsts[254] == 1, "the number stays open while half of the window is free")
-    #expect(firsts[256] > 200, "then all that is done with is passed over")
-    #expect(firsts.last == 601)
+    #expect(windowStarts[254] == 1, "must not acknowledge while half the window is free")
+    #expect(windowStarts[256] > 200, "must acknowledge once the window is half full")
+    #expect(windowStarts.last == 601)
   }
 
   // Invariants: E15.
-  @Test func repliesThatTheClusterCannotStoreMakeRoom() throws {
-    var (world, link, first) = try Self.opened()
-    _ = try world.takeFrames()
-    world.machine.cancel(first, now: world.now, into: &world.effects)
-    let id = world.put("big")
-    _ = try world.takeFrames()
-    world.answer(id, .failure(Failure(.storedReplyLimit)), on: link)
-    world.wait(.milliseconds(50))
-    let again = try Self.numbers(in: world.takeFrames())
-    #expect(again.count == 1 && again.first?.number == 2 && again.first?.first == 2)
-    world.answer(id, Self.written, on: link)
-    #expect(world.result(of: id) == .answered(Self.written.encoded()))
+  @Test func acknowledgesCancelledRequestsAtStoredReplyLimit() throws {
+    var (harness, link, firstCall) = try Self.makeSession()
+    _ = try harness.takeFrames()
+    harness.machine.cancel(firstCall, now: harness.now, into: &harness.effects)
+    let id = harness.put("big")
+    _ = try harness.takeFrames()
+    harness.deliverReply(id, .failure(Failure(.storedReplyLimit)), on: link)
+    harness.advanceTime(.milliseconds(50))
+    let retries = try Self.sequenceNumbers(in: harness.takeFrames())
+    #expect(retries.count == 1 && retries.first?.number == 2 && retries.first?.first == 2)
+    harness.deliverReply(id, Self.writeReply, on: link)
+    #expect(harness.result(of: id) == .answered(Self.writeReply.encoded()))
   }
 
-  @Test func aClusterThatTakesNoSessionIsTheAnswer() throws {
-    var world = Conversation(endpoints: 1) { $0.identity = .session(ttl: Self.ttl) }
-    let id = world.put()
-    let link = try world.accept()
-    let open = try #require(try world.takeFrames().first)
-    let refusal = Reply.failure(Failure(.tooManySessions, detail: 100_000))
-    world.answer(CallID(open.correlation), refusal, on: link)
-    #expect(world.result(of: id) == .answered(refusal.encoded()))
-    #expect(try world.takeFrames().isEmpty)
+  @Test func propagatesSessionOpenFailureToCaller() throws {
+    var harness = ClientMachineHarness(endpoints: 1) { $0.identity = .session(ttl: Self.ttl) }
+    let id = harness.put()
+    let link = try harness.accept()
+    let openRequest = try #require(try harness.takeFrames().first)
+    let rejection = Reply.failure(Failure(.tooManySessions, detail: 100_000))
+    harness.deliverReply(CallID(openRequest.correlation), rejection, on: link)
+    #expect(harness.result(of: id) == .answered(rejection.encoded()))
+    #expect(try harness.takeFrames().isEmpty)
   }
 
   // Invariants: E10.
-  @Test func theNextSessionGoesOnCounting() throws {
-    var (world, link, first) = try Self.opened()
-    _ = try world.takeFrames()
-    world.answer(first, .failure(Failure(.sessionExpired)), on: link)
-    #expect(world.failure(of: first)?.mayHaveExecuted == false, "no other copy was ever sent")
-    _ = world.put("next")
-    let open = try #require(try world.takeFrames().first)
-    let reply = SessionOpened(session: SessionID(11), ttl: 30_000, time: .zero)
-    world.answer(CallID(open.correlation), .sessionOpened(reply), on: link)
+  @Test func sequenceNumbersContinueInNewSession() throws {
+    var (harness, link, firstCall) = try Self.makeSession()
+    _ = try harness.takeFrames()
+    harness.deliverReply(firstCall, .failure(Failure(.sessionExpired)), on: link)
     #expect(
-      try Self.identities(in: world.takeFrames()) == [
+      harness.failure(of: firstCall)?.mayHaveExecuted == false,
+      "the request was sent only once"
+    )
+    _ = harness.put("next")
+    let openRequest = try #require(try harness.takeFrames().first)
+    let reply = OpenSessionReply(session: SessionID(11), ttl: 30_000, time: .zero)
+    harness.deliverReply(CallID(openRequest.correlation), .sessionOpened(reply), on: link)
+    #expect(
+      try Self.identities(in: harness.takeFrames()) == [
         .session(SessionID(11), SequenceNumber(2), firstIncomplete: SequenceNumber(2))
       ]
     )

@@ -3,7 +3,7 @@ import RoostCodec
 import RoostWire
 import Testing
 
-/// Roost's own protocol as a codec: bytes cut anywhere, damaged anywhere.
+/// Tests the native protocol codec with fragmented and corrupted input.
 @Suite struct NativeCodecTests {
   private static let hello = Hello(role: .client, cluster: ClusterID(7))
 
@@ -16,67 +16,73 @@ import Testing
     return bytes
   }()
 
-  /// What a codec finds in pieces of a stream: the greeting, and each request with its body.
-  private static func read(
-    _ pieces: [ArraySlice<UInt8>]
+  /// Feeds `chunks` to a new codec and returns the parsed handshake, the requests, and any error.
+  private static func parse(
+    _ chunks: [ArraySlice<UInt8>]
   ) -> (
-    greeting: CodecOutput.Greeting?, requests: [[UInt8]], failure: WireError?
+    handshake: CodecOutput.Handshake?, requests: [[UInt8]], failure: WireError?
   ) {
     var codec = NativeCodec()
-    var waiting: [UInt8] = []
-    var greeting: CodecOutput.Greeting?
+    var buffer: [UInt8] = []
+    var handshake: CodecOutput.Handshake?
     var requests: [[UInt8]] = []
-    for piece in pieces {
-      waiting += piece
+    for chunk in chunks {
+      buffer += chunk
       while true {
         var output = CodecOutput()
-        let used = codec.parse(waiting.span, into: &output)
-        greeting = greeting ?? output.greeting
+        let consumed = codec.parse(buffer.span, into: &output)
+        handshake = handshake ?? output.handshake
         requests += output.requests.map { request in
-          [request.kind.rawValue, UInt8(request.correlationID)] + waiting[request.body]
+          [request.kind.rawValue, UInt8(request.correlationID)] + buffer[request.body]
         }
-        if let failure = output.failure { return (greeting, requests, failure) }
-        waiting.removeFirst(used)
-        if used == 0 || waiting.isEmpty { break }
+        if let failure = output.failure { return (handshake, requests, failure) }
+        buffer.removeFirst(consumed)
+        if consumed == 0 || buffer.isEmpty { break }
       }
     }
-    return (greeting, requests, nil)
+    return (handshake, requests, nil)
   }
 
-  @Test func aStreamCutAnywhereSaysTheSame() {
-    let whole = Self.read([Self.stream[...]])
-    #expect(whole.greeting == .hello(Self.hello))
-    #expect(whole.requests.map { $0[1] } == [1, 2, 3])
-    #expect(whole.requests.map(\.count) == [2, 6, 302])
-    for cut in 1..<Self.stream.count {
-      let parts = Self.read([Self.stream[..<cut], Self.stream[cut...]])
-      #expect(parts.greeting == whole.greeting && parts.requests == whole.requests, "cut at \(cut)")
+  @Test func parsesStreamSplitAtAnyOffset() {
+    let expected = Self.parse([Self.stream[...]])
+    #expect(expected.handshake == .hello(Self.hello))
+    #expect(expected.requests.map { $0[1] } == [1, 2, 3])
+    #expect(expected.requests.map(\.count) == [2, 6, 302])
+    for splitOffset in 1..<Self.stream.count {
+      let result = Self.parse([Self.stream[..<splitOffset], Self.stream[splitOffset...]])
+      #expect(
+        result.handshake == expected.handshake && result.requests == expected.requests,
+        "split at \(splitOffset)"
+      )
     }
-    let single = Self.read(Self.stream.indices.map { Self.stream[$0...$0] })
-    #expect(single.requests == whole.requests)
+    let byteByByte = Self.parse(Self.stream.indices.map { Self.stream[$0...$0] })
+    #expect(byteByByte.requests == expected.requests)
   }
 
-  @Test func aFlippedBitIsNeverBelieved() {
-    let whole = Self.read([Self.stream[...]])
+  @Test func neverAcceptsFrameWithFlippedBit() {
+    let expected = Self.parse([Self.stream[...]])
     for bit in 0..<Self.stream.count * 8 {
       var bytes = Self.stream
       bytes[bit / 8] ^= 1 << UInt8(bit % 8)
-      let found = Self.read([bytes[...]])
-      // What stands before the damage counts; of what stands behind it nothing does.
-      #expect(found.requests.count < 3, "bit \(bit)")
-      #expect(found.requests == Array(whole.requests.prefix(found.requests.count)), "bit \(bit)")
+      let result = Self.parse([bytes[...]])
+      // Only the requests that precede the corruption may be parsed.
+      #expect(result.requests.count < 3, "bit \(bit)")
+      #expect(
+        result.requests == Array(expected.requests.prefix(result.requests.count)),
+        "bit \(bit)"
+      )
     }
   }
 
-  @Test func whatIsNoGreetingIsRefusedAtItsFirstByte() {
-    #expect(Self.read([[0x16]]).failure != nil)
-    #expect(Self.read([[0x89]]).failure == nil)
+  @Test func rejectsInvalidHandshakeAtFirstByte() {
+    #expect(Self.parse([[0x16]]).failure != nil)
+    #expect(Self.parse([[0x89]]).failure == nil)
   }
 
-  @Test func requestsBeforeAMalformedOneAreKept() {
+  @Test func keepsRequestsPrecedingMalformedFrame() {
     let bytes = Self.stream + [UInt8](repeating: 0xFF, count: 20)
-    let found = Self.read([bytes[...]])
-    #expect(found.requests.count == 3)
-    #expect(found.failure != nil)
+    let result = Self.parse([bytes[...]])
+    #expect(result.requests.count == 3)
+    #expect(result.failure != nil)
   }
 }

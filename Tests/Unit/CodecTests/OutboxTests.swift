@@ -1,20 +1,21 @@
 import RoostCodec
 import Testing
 
-/// The bytes that wait on a connection, and the events among them.
+/// Tests a connection's send buffer and its accounting of event bytes.
 @Suite struct OutboxTests {
-  /// Sends at most `limit` bytes, as a kernel with a full buffer does, and returns them with the events' bytes.
+  /// Simulates a partial socket write of at most `limit` bytes, and returns the bytes written and
+  /// the total size of the events that were completed.
   private func send(_ outbox: inout Outbox, _ limit: Int) -> (bytes: [UInt8], events: Int) {
-    var taken: [UInt8] = []
+    var written: [UInt8] = []
     let events = outbox.send { bytes, offset in
-      let part = bytes[offset...].prefix(limit - taken.count)
-      taken += part
-      return part.count
+      let chunk = bytes[offset...].prefix(limit - written.count)
+      written += chunk
+      return chunk.count
     }
-    return (taken, events)
+    return (written, events)
   }
 
-  @Test func bytesLeaveInOrderHoweverFewAtATime() {
+  @Test func preservesByteOrderAcrossPartialWrites() {
     var outbox = Outbox()
     var sent: [UInt8] = []
     for round in 0..<100 {
@@ -26,7 +27,7 @@ import Testing
     #expect(outbox.pendingByteCount == 0)
   }
 
-  @Test func anEventCountsOnceItsLastByteHasLeft() {
+  @Test func countsEventOnlyWhenFullySent() {
     var outbox = Outbox()
     outbox.append { $0 += [1, 2, 3] }
     outbox.append { $0 += [4, 5, 6, 7] }
@@ -39,15 +40,15 @@ import Testing
     #expect(send(&outbox, 9).events == 0)
   }
 
-  @Test func manyEventsAreCountedWhole() {
+  @Test func countsAllEventBytesWithLargeBacklog() {
     var outbox = Outbox()
-    var counted = 0
+    var eventByteCount = 0
     for _ in 0..<5000 {
       outbox.append { $0 += [1, 2, 3] }
       outbox.markEvent(3)
-      counted += send(&outbox, 2).events
+      eventByteCount += send(&outbox, 2).events
     }
-    counted += send(&outbox, .max).events
-    #expect(counted == 15_000)
+    eventByteCount += send(&outbox, .max).events
+    #expect(eventByteCount == 15_000)
   }
 }

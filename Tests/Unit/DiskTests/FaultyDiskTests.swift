@@ -5,13 +5,13 @@ import Foundation
 import RoostLibc
 import Testing
 
-/// Real files whose disk fails when it is told to.
+/// A `FileDisk` wrapper that injects log write failures.
 final class FaultyDisk: Disk {
   let files: FileDisk
-  /// The log's writes that still succeed, and how the one after them fails.
+  /// The number of log writes that succeed before writes start failing with `reason`.
   var writesBeforeFailure = Int.max
   var reason = DiskError.Reason.failed
-  private var failed: [DiskCompletion] = []
+  private var failedCompletions: [DiskCompletion] = []
 
   init(_ files: FileDisk) { self.files = files }
 
@@ -37,25 +37,25 @@ final class FaultyDisk: Disk {
 
   func perform(_ operation: DiskOperation) throws(DiskError) { try files.perform(operation) }
 
-  func submit(_ work: any DiskWork, number: UInt64) { files.submit(work, number: number) }
+  func submit(_ work: any DiskWork, id: UInt64) { files.submit(work, id: id) }
 
-  func write(_ buffer: DiskBuffer, to name: String, at offset: Int, number: UInt64) {
+  func write(_ buffer: DiskBuffer, to name: String, at offset: Int, id: UInt64) {
     guard writesBeforeFailure > 0 else {
       let error = DiskError(operation: "write", file: name, reason: reason, code: 5)
-      return failed.append(DiskCompletion(number: number, error: error))
+      return failedCompletions.append(DiskCompletion(id: id, error: error))
     }
     writesBeforeFailure -= 1
-    files.write(buffer, to: name, at: offset, number: number)
+    files.write(buffer, to: name, at: offset, id: id)
   }
 
   func takeCompletions() -> [DiskCompletion] {
-    defer { failed.removeAll() }
-    return files.takeCompletions() + failed
+    defer { failedCompletions.removeAll() }
+    return files.takeCompletions() + failedCompletions
   }
 }
 
-@Suite(.inTurn) struct FaultyDiskTests {
-  /// Appends until the disk fails; answers what was acknowledged.
+@Suite(.realTime) struct FaultyDiskTests {
+  /// Appends entries until a write fails, and returns the last acknowledged index.
   private static func run(_ disk: FaultyDisk, failingAfter writes: Int) throws -> UInt64 {
     let (journal, recovered) = try Journal.open(
       on: disk,
@@ -71,35 +71,35 @@ final class FaultyDisk: Disk {
       next += 1
       FileDiskTests.wait(for: disk.files, atMost: 20)
       let report = journal.poll()
-      acknowledged = report.durable ?? acknowledged
+      acknowledged = report.durableTicket ?? acknowledged
       if report.failure != nil { return acknowledged }
-      try #require(next - base < 10_000, "a failure is told")
+      try #require(next - base < 10_000, "write failure was not reported")
     }
   }
 
   // Invariants: D1.
   @Test(arguments: [true, false], [DiskError.Reason.failed, .noSpace])
-  func aFailedWriteEndsItAndWhatWasAcknowledgedIsThere(
+  func acknowledgedEntriesSurviveWriteFailure(
     ring: Bool,
     reason: DiskError.Reason
   ) throws {
-    let scratch = try Scratch()
+    let scratch = try ScratchDirectory()
     for round in 0..<scaled(4, full: 12) {
       let disk = FaultyDisk(try FileDisk(at: scratch.path, ring: ring))
       disk.reason = reason
       let acknowledged = try Self.run(disk, failingAfter: round * 3)
-      let (_, recovered) = try Self.reopened(scratch.path, releasing: disk)
+      let (_, recovered) = try Self.openCopy(scratch.path, releasing: disk)
       #expect(recovered.entries.count >= Int(acknowledged))
       #expect(recovered.findings.isEmpty)
     }
   }
 
-  /// Opens again once the disk before has let go of the directory.
-  private static func reopened(
+  /// Opens the journal from a copy of the directory, since `disk` may still hold the lock.
+  private static func openCopy(
     _ path: String,
     releasing disk: consuming FaultyDisk
   ) throws -> (Journal, RecoveryResult) {
-    let copy = try Scratch()
+    let copy = try ScratchDirectory()
     for name in try FileManager.default.contentsOfDirectory(atPath: path) where name != "lock" {
       try FileManager.default.copyItem(atPath: path + "/" + name, toPath: copy.path + "/" + name)
     }
@@ -111,13 +111,14 @@ final class FaultyDisk: Disk {
     )
   }
 
-  /// A file system of 4 MiB, where this process may make one: it fills up, refuses, and goes on when there is
-  /// space again.
+  /// Fills a 4 MiB tmpfs, frees some space, and checks that writes resume.
+  ///
+  /// Does nothing if the process isn't permitted to mount file systems.
   // Invariants: D14.
-  @Test func aSmallFileSystemFillsUpAndTheJournalGoesOn() throws {
-    let scratch = try Scratch()
-    guard Self.mountSmall(at: scratch.path) else {
-      print("no file system may be mounted here")
+  @Test func journalRecoversFromFullFileSystem() throws {
+    let scratch = try ScratchDirectory()
+    guard Self.mountSmallTmpfs(at: scratch.path) else {
+      print("skipped: mounting is not permitted")
       return
     }
     defer { _ = unsafe umount2(scratch.path, Int32(MNT_DETACH)) }
@@ -135,7 +136,7 @@ final class FaultyDisk: Disk {
       journal.append(ticket: ticket, entries: [FileDiskTests.entry(ticket, byteCount: 9000)])
       try Self.wait(for: ticket, journal, disk)
     }
-    // The write during which the disk is found to be full may have no room left: then it waits for space, and is not lost.
+    // The write that hits the full disk may not fit, in which case it stays pending.
     while journal.admitsWrites {
       ticket += 1
       journal.append(ticket: ticket, entries: [FileDiskTests.entry(ticket, byteCount: 9000)])
@@ -144,12 +145,12 @@ final class FaultyDisk: Disk {
         FileDiskTests.wait(for: disk)
         let report = journal.poll()
         try #require(report.failure == nil)
-        isDurable = report.durable == ticket
+        isDurable = report.durableTicket == ticket
       }
-      try #require(ticket < 400, "a full disk is noticed")
+      try #require(ticket < 400, "full disk was not detected")
     }
     try FileManager.default.removeItem(atPath: ballast)
-    // As a node does: what was under way when the space came back may still be refused, so it is tried again and again.
+    // Operations that were in flight when space was freed can still fail, so keep retrying.
     while !journal.admitsWrites {
       journal.retry()
       FileDiskTests.wait(for: disk)
@@ -163,22 +164,22 @@ final class FaultyDisk: Disk {
       FileDiskTests.wait(for: disk)
       let report = journal.poll()
       try #require(report.failure == nil)
-      if report.durable == ticket { return }
+      if report.durableTicket == ticket { return }
     }
   }
 
-  private static func mountSmall(at path: String) -> Bool {
-    // SAFETY: all strings are terminated and live through the call.
+  private static func mountSmallTmpfs(at path: String) -> Bool {
+    // SAFETY: All strings are null-terminated and outlive the call.
     unsafe "size=4m".withCString { options in
       unsafe mount("tmpfs", path, "tmpfs", 0, options) == 0
     }
   }
 }
 
-/// Directories as a program for operators sees them.
+/// Tests offline inspection of data directories.
 @Suite struct DataDirectoryTests {
-  @Test func aSoundATornAndADamagedDirectoryAreToldApart() throws {
-    let scratch = try Scratch()
+  @Test func distinguishesIntactTornAndCorruptDirectories() throws {
+    let scratch = try ScratchDirectory()
     do {
       let disk = try FileDisk(at: scratch.path, ring: false)
       let (journal, _) = try Journal.open(
@@ -188,33 +189,33 @@ final class FaultyDisk: Disk {
       )
       for ticket in UInt64(1)...3 {
         journal.append(ticket: ticket, entries: [FileDiskTests.entry(ticket, byteCount: 5000)])
-        while journal.poll().durable != ticket { FileDiskTests.wait(for: disk) }
+        while journal.poll().durableTicket != ticket { FileDiskTests.wait(for: disk) }
       }
       var lines: [String] = []
       #expect(DataDirectory(at: scratch.path).check { lines.append($0) } == .refused)
       #expect(lines.first?.contains("another process") == true)
-      // The spare segment is complete before the directory is let go.
+      // Wait for the spare segment to be preallocated before closing the directory.
       while journal.poll().failure == nil, try !disk.list().contains("0000000000000002.log") {
         FileDiskTests.wait(for: disk, atMost: 100)
       }
     }
     var lines: [String] = []
     #expect(DataDirectory(at: scratch.path).check { lines.append($0) } == .valid)
-    #expect(lines.contains("3 entries, the last is 3 of term 1"))
+    #expect(lines.contains("3 entries, last index 3 in term 1"))
     let log = scratch.path + "/0000000000000001.log"
-    let sound = try Data(contentsOf: URL(filePath: log))
-    // A sector of the last group that never reached the disk.
-    var torn = sound
-    torn.replaceSubrange(4096 + 16384 + 1024..<4096 + 16384 + 1536, with: Data(count: 512))
-    try torn.write(to: URL(filePath: log))
+    let intactBytes = try Data(contentsOf: URL(filePath: log))
+    // Simulate a torn write by zeroing a sector of the last group.
+    var tornBytes = intactBytes
+    tornBytes.replaceSubrange(4096 + 16384 + 1024..<4096 + 16384 + 1536, with: Data(count: 512))
+    try tornBytes.write(to: URL(filePath: log))
     #expect(DataDirectory(at: scratch.path).check { _ in } == .tornTail)
-    var damaged = sound
-    damaged[4096 + 700] ^= 4
-    try damaged.write(to: URL(filePath: log))
+    var corruptBytes = intactBytes
+    corruptBytes[4096 + 700] ^= 4
+    try corruptBytes.write(to: URL(filePath: log))
     #expect(DataDirectory(at: scratch.path).check { _ in } == .damaged)
-    var dumped = 0
-    #expect(DataDirectory(at: scratch.path).dump { _ in dumped += 1 } == .valid)
-    #expect(dumped > 4)
+    var lineCount = 0
+    #expect(DataDirectory(at: scratch.path).dump { _ in lineCount += 1 } == .valid)
+    #expect(lineCount > 4)
     #expect(DataDirectory(at: scratch.path + "/nowhere").check { _ in } == .refused)
   }
 }

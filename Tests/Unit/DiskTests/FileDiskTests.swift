@@ -9,8 +9,8 @@ import Synchronization
 import TestSupport
 import Testing
 
-/// A directory that goes when the test does.
-final class Scratch {
+/// A temporary directory that is deleted on deinitialization.
+final class ScratchDirectory {
   let path: String
 
   init(in parent: String = NSTemporaryDirectory()) throws {
@@ -40,28 +40,28 @@ final class Scratch {
     )
   }
 
-  /// Waits until the disk has something to tell.
+  /// Waits until the disk signals a completion or the timeout expires.
   static func wait(for disk: FileDisk, atMost milliseconds: Int32 = 10_000) {
-    var place = pollfd(fd: disk.notificationDescriptor, events: Int16(POLLIN), revents: 0)
-    // SAFETY: one place is given and counted.
-    _ = unsafe poll(&place, 1, milliseconds)
+    var pollDescriptor = pollfd(fd: disk.notificationDescriptor, events: Int16(POLLIN), revents: 0)
+    // SAFETY: The pointer refers to one `pollfd`, which matches the count.
+    _ = unsafe poll(&pollDescriptor, 1, milliseconds)
     disk.clearNotification()
   }
 
-  /// ramfs writes nothing past the page cache, so io_uring as the log uses it is refused there.
+  /// The io_uring backend requires direct I/O, which ramfs doesn't support.
   // Invariants: H8.
-  @Test func whereTheRingIsRefusedAThreadWrites() throws {
-    let scratch = try Scratch()
-    // SAFETY: the strings live until the call has returned.
+  @Test func fallsBackToThreadWithoutDirectIO() throws {
+    let scratch = try ScratchDirectory()
+    // SAFETY: The strings outlive the call.
     guard unsafe mount("ramfs", scratch.path, "ramfs", 0, nil) == 0 else {
-      print("not permitted to mount here")
+      print("skipped: mounting is not permitted")
       return
     }
-    // SAFETY: as above.
+    // SAFETY: The path outlives the call.
     defer { _ = unsafe umount2(scratch.path, Int32(MNT_DETACH)) }
     let disk = try FileDisk(at: scratch.path)
     guard case .thread(let reason) = disk.backend else {
-      Issue.record("\(disk.backend) on a file system that refuses it")
+      Issue.record("expected the thread backend on ramfs, got \(disk.backend)")
       return
     }
     #expect(!reason.isEmpty && disk.maxConcurrentWrites == 1)
@@ -79,19 +79,19 @@ final class Scratch {
     var durable: UInt64 = 0
     for _ in 0..<10 where durable == 0 {
       Self.wait(for: disk)
-      durable = journal.poll().durable ?? 0
+      durable = journal.poll().durableTicket ?? 0
     }
     #expect(durable == 1)
   }
 
   // Invariants: D22.
   @Test(arguments: [true, false])
-  func whatIsAcknowledgedIsInTheFiles(ring: Bool) throws {
-    let scratch = try Scratch()
+  func persistsAcknowledgedWrites(ring: Bool) throws {
+    let scratch = try ScratchDirectory()
     let entries = (1...3000).map { Self.entry(UInt64($0), byteCount: $0 % 1500) }
     do {
       let disk = try FileDisk(at: scratch.path, ring: ring)
-      if ring, case .thread(let reason) = disk.backend { print("no io_uring here: \(reason)") }
+      if ring, case .thread(let reason) = disk.backend { print("io_uring unavailable: \(reason)") }
       let (journal, _) = try Journal.open(
         on: disk,
         as: Self.identity,
@@ -111,7 +111,7 @@ final class Scratch {
         Self.wait(for: disk)
         let report = journal.poll()
         try #require(report.failure == nil)
-        durable = max(durable, report.durable ?? 0)
+        durable = max(durable, report.durableTicket ?? 0)
       }
     }
     let disk = try FileDisk(at: scratch.path, ring: ring)
@@ -127,16 +127,16 @@ final class Scratch {
     #expect(recovered.findings.isEmpty)
   }
 
-  /// As container run-times have it.
+  /// Container runtimes commonly block io_uring.
   // Invariants: H8.
-  @Test func whereTheKernelRefusesIOUringAThreadWrites() throws {
-    let scratch = try Scratch()
+  @Test func fallsBackToThreadWhenIOUringIsBlocked() throws {
+    let scratch = try ScratchDirectory()
     let path = scratch.path
     try withoutIOUring {
       do {
         let disk = try FileDisk(at: path)
         guard case .thread(let reason) = disk.backend else {
-          Issue.record("\(disk.backend) where io_uring is refused")
+          Issue.record("expected the thread backend, got \(disk.backend)")
           return
         }
         #expect(reason.contains("io_uring"), "\(reason)")
@@ -145,7 +145,7 @@ final class Scratch {
         var durable: UInt64?
         while durable == nil {
           Self.wait(for: disk)
-          durable = journal.poll().durable
+          durable = journal.poll().durableTicket
         }
       } catch {
         Issue.record("\(error)")
@@ -159,74 +159,74 @@ final class Scratch {
     #expect(recovered.entries == [Self.entry(1, byteCount: 100)])
   }
 
-  private struct Weak {
+  private struct WeakBuffer {
     weak var buffer: DiskBuffer?
   }
 
-  /// Only the thread that started a write through the ring learns when the kernel has finished it.
+  /// Only the thread that submitted an io_uring write can observe its completion.
   ///
-  /// A fast disk may complete a write before the call that starts it returns. So disks are dropped until one leaves a
-  /// buffer that the kernel still had.
+  /// A fast disk may complete a write during submission, so the test repeats until it releases a
+  /// disk with a write still in flight.
   // Invariants: D30.
-  @Test func aDiskThatIsDroppedElsewhereDoesNotFreeWhatTheKernelStillReads() throws {
-    let scratch = try Scratch()
+  @Test func deinitOnAnotherThreadKeepsInFlightBuffersAlive() throws {
+    let scratch = try ScratchDirectory()
     for _ in 0..<200 {
-      var written: [Weak] = []
-      guard let address = try Self.diskWithWrites(at: scratch.path, of: &written) else {
-        return print("no io_uring here")
+      var buffers: [WeakBuffer] = []
+      guard let address = try Self.diskWithWrites(at: scratch.path, of: &buffers) else {
+        return print("io_uring unavailable")
       }
       try onAnotherThread {
         guard let pointer = unsafe UnsafeRawPointer(bitPattern: address) else { return }
-        // SAFETY: this is the only reference.
+        // SAFETY: This balances `passRetained` and releases the only reference.
         unsafe Unmanaged<FileDisk>.fromOpaque(pointer).release()
       }
-      if written.contains(where: { $0.buffer != nil }) { return }
+      if buffers.contains(where: { $0.buffer != nil }) { return }
     }
-    Issue.record("each buffer was freed with its disk")
+    Issue.record("expected an in-flight buffer to outlive its disk")
   }
 
-  /// The address of a disk that nobody else holds, with writes under way; nil without io_uring.
+  /// Returns the address of a retained disk with writes in flight, or `nil` without io_uring.
   private static func diskWithWrites(
     at path: String,
-    of written: inout [Weak]
+    of buffers: inout [WeakBuffer]
   ) throws -> UInt? {
     let disk = try FileDisk(at: path)
     guard disk.backend == .ring else { return nil }
     let (count, byteCount) = (4, 64 * DiskBuffer.alignment)
     try disk.perform(.fill("file", byteCount: count * byteCount))
-    for place in 0..<count {
+    for index in 0..<count {
       let buffer = DiskBuffer(capacity: byteCount)
       buffer.reset(byteCount: byteCount)
-      disk.write(buffer, to: "file", at: place * byteCount, number: UInt64(2 * place))
-      written.append(Weak(buffer: buffer))
+      disk.write(buffer, to: "file", at: index * byteCount, id: UInt64(2 * index))
+      buffers.append(WeakBuffer(buffer: buffer))
     }
     return unsafe UInt(bitPattern: Unmanaged.passRetained(disk).toOpaque())
   }
 
   // Invariants: D19.
-  @Test(.inTurn) func aSecondProcessIsRefused() throws {
-    let scratch = try Scratch()
+  @Test(.realTime) func rejectsLockedDirectory() throws {
+    let scratch = try ScratchDirectory()
     let disk = try FileDisk(at: scratch.path)
     let error = #expect(throws: DiskError.self) { try FileDisk(at: scratch.path) }
     #expect(error?.reason == .locked)
     withExtendedLifetime(disk) {}
   }
 
-  /// What a start said while it waited.
-  private final class Lines: Sendable {
+  /// Collects the messages logged while waiting for a lock.
+  private final class LogCollector: Sendable {
     private let lines = Mutex<[String]>([])
 
     var all: [String] { lines.withLock { $0 } }
 
-    func patience(of limit: Duration) -> DirectoryLockPolicy {
+    func lockPolicy(timeout limit: Duration) -> DirectoryLockPolicy {
       DirectoryLockPolicy(limit: limit) { line in self.lines.withLock { $0.append(line) } }
     }
   }
 
-  /// The kernel keeps a file open, with its lock, until the last write of a killed process has landed.
+  /// The kernel keeps a killed process's file open and locked until its last write completes.
   // Invariants: D29.
-  @Test(.inTurn) func aStartWaitsForWritesThatAKilledProcessLeftBehind() throws {
-    let scratch = try Scratch()
+  @Test(.realTime) func startupWaitsForWritesFromKilledProcess() throws {
+    let scratch = try ScratchDirectory()
     let path = scratch.path
     do {
       _ = try Journal.open(
@@ -235,34 +235,34 @@ final class Scratch {
         settings: Self.settings
       )
     }
-    let lines = Lines()
+    let lines = LogCollector()
     func open(within limit: Duration) throws {
-      let disk = try FileDisk(at: path, lockPolicy: lines.patience(of: limit))
+      let disk = try FileDisk(at: path, lockPolicy: lines.lockPolicy(timeout: limit))
       _ = try Journal.open(on: disk, as: Self.identity, settings: Self.settings)
     }
     do {
-      let writing = try Directory(at: path).open("0000000000000001.log", for: .writing)
-      try writing.lock(.shared)
+      let lockedFile = try Directory(at: path).open("0000000000000001.log", for: .writing)
+      try lockedFile.lock(.shared)
       let error = #expect(throws: JournalError.self) { try open(within: .milliseconds(600)) }
-      guard case .disk(let reason)? = error, reason.reason == .unsettled else {
+      guard case .disk(let reason)? = error, reason.reason == .writesInFlight else {
         Issue.record("\(error as Any)")
         return
       }
       #expect(lines.all.count == 1 && lines.all[0].contains("0000000000000001.log"))
-      _ = writing.number
+      _ = lockedFile.fd
     }
     try open(within: .milliseconds(600))
   }
 
-  /// The ring's files carry that lock while the log is written.
+  /// The io_uring backend holds the file lock that a later startup waits for.
   // Invariants: D29.
-  @Test func aWriterThroughTheRingLocksItsFile() throws {
-    let scratch = try Scratch()
+  @Test func ioUringWriterLocksSegmentFile() throws {
+    let scratch = try ScratchDirectory()
     let disk = try FileDisk(at: scratch.path)
-    guard disk.backend == .ring else { return print("no io_uring here: \(disk.backend)") }
+    guard disk.backend == .ring else { return print("io_uring unavailable: \(disk.backend)") }
     let (journal, _) = try Journal.open(on: disk, as: Self.identity, settings: Self.settings)
     journal.append(ticket: 1, entries: [Self.entry(1, byteCount: 100)])
-    while journal.poll().durable == nil { Self.wait(for: disk) }
+    while journal.poll().durableTicket == nil { Self.wait(for: disk) }
     let file = try Directory(at: scratch.path).open("0000000000000001.log", for: .reading)
     let error = #expect(throws: SystemError.self) { try file.lock(.exclusive) }
     #expect(error?.isLocked == true)
@@ -270,24 +270,24 @@ final class Scratch {
   }
 
   // Invariants: D19.
-  @Test(.inTurn) func whoWaitsForADirectorySaysForWhichProcess() throws {
-    let scratch = try Scratch()
+  @Test(.realTime) func logsLockHolderPIDWhileWaiting() throws {
+    let scratch = try ScratchDirectory()
     let disk = try FileDisk(at: scratch.path)
-    let lines = Lines()
-    let patience = lines.patience(of: .milliseconds(600))
+    let lines = LogCollector()
+    let policy = lines.lockPolicy(timeout: .milliseconds(600))
     let error = #expect(throws: DiskError.self) {
-      try FileDisk(at: scratch.path, lockPolicy: patience)
+      try FileDisk(at: scratch.path, lockPolicy: policy)
     }
     #expect(error?.reason == .locked)
     #expect(lines.all.count == 1)
-    #expect(lines.all.first?.contains("for process \(getpid()), which has") == true)
+    #expect(lines.all.first?.contains("for process \(getpid()) to unlock") == true)
     withExtendedLifetime(disk) {}
   }
 
-  /// What `cp` makes is another file, also when the original is gone and its inode is given out again.
+  /// A copy must be detected even if the original was deleted and its inode number reused.
   // Invariants: D23.
-  @Test func aCopiedDirectoryIsRefusedAndARenamedOneIsNot() throws {
-    let scratch = try Scratch()
+  @Test func rejectsCopiedDirectoryButAllowsRename() throws {
+    let scratch = try ScratchDirectory()
     let (original, other) = (scratch.path + "/original", scratch.path + "/other")
     func open(_ path: String) throws {
       let disk = try FileDisk(at: path)
@@ -297,35 +297,35 @@ final class Scratch {
     try FileManager.default.moveItem(atPath: original, toPath: other)
     try open(other)
     try FileManager.default.copyItem(atPath: other, toPath: original)
-    #expect(throws: JournalError.copied) { try open(original) }
+    #expect(throws: JournalError.copiedDirectory) { try open(original) }
     try FileManager.default.removeItem(atPath: other)
     try FileManager.default.copyItem(atPath: original, toPath: other)
-    #expect(throws: JournalError.copied) { try open(other) }
+    #expect(throws: JournalError.copiedDirectory) { try open(other) }
   }
 
-  @Test func aReadOnlyFileSystemIsRefusedWithTheSentenceThatHelps() throws {
-    let scratch = try Scratch()
-    // SAFETY: the strings live until the call has returned.
+  @Test func rejectsReadOnlyFileSystemWithHint() throws {
+    let scratch = try ScratchDirectory()
+    // SAFETY: The strings outlive the call.
     guard unsafe mount("tmpfs", scratch.path, "tmpfs", 0, nil) == 0 else {
-      print("not permitted to mount here")
+      print("skipped: mounting is not permitted")
       return
     }
-    // SAFETY: as above.
+    // SAFETY: The path outlives the call.
     defer { _ = unsafe umount2(scratch.path, Int32(MNT_DETACH)) }
     do {
       let disk = try FileDisk(at: scratch.path)
       _ = try Journal.open(on: disk, as: Self.identity, settings: Self.settings)
     }
-    // SAFETY: as above. Mounted again (32), read-only (1).
-    let remounted = unsafe mount("tmpfs", scratch.path, "tmpfs", 33, nil)
-    try #require(remounted == 0)
+    // SAFETY: The strings outlive the call. The flags are `MS_REMOUNT | MS_RDONLY`.
+    let remountResult = unsafe mount("tmpfs", scratch.path, "tmpfs", 33, nil)
+    try #require(remountResult == 0)
     let error = #expect(throws: DiskError.self) { try FileDisk(at: scratch.path) }
     #expect(error?.reason == .readOnly)
-    #expect(error.map { "\($0)" }?.contains("mount it for writing") == true)
+    #expect(error.map { "\($0)" }?.contains("remount it read-write") == true)
   }
 
-  @Test func aDirectoryThatCannotBeMadeIsSaidSo() throws {
+  @Test func reportsDirectoryCreationFailure() throws {
     let error = #expect(throws: DiskError.self) { try FileDisk(at: "/proc/nowhere/data") }
-    #expect(error?.reason == .missing)
+    #expect(error?.reason == .notFound)
   }
 }

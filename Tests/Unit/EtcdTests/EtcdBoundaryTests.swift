@@ -13,33 +13,45 @@ import Testing
     var path: [Int] = []
     /// Valid fields that precede the field under test.
     var base: [UInt8] = []
-    var numbers: [Int] = []
-    var strings: [Int] = []
+    var integerFields: [Int] = []
+    var bytesFields: [Int] = []
 
     func request(adding field: [UInt8] = []) -> [UInt8] {
       path.reversed().reduce(base + field) { EtcdBoundaryTests.field($1, $0) }
     }
   }
 
-  private static let numbers: [UInt64] = [
+  private static let boundaryValues: [UInt64] = [
     0, 1, 2, 1 << 16, 1 << 31, 1 << 32, 9_000_000_000, 1 << 63 - 1, 1 << 63, .max,
   ]
   private static let key = field(1, [97])
 
   private static let messages: [Message] = {
     var messages = [
-      Message(method: .compact, base: [8, 2], numbers: [1, 2]),
-      Message(method: .watch, path: [1], base: key, numbers: Array(3...8), strings: [1, 2, 5]),
-      Message(method: .watch, path: [2], numbers: [1]),
-      Message(method: .authenticate, strings: [1, 2]),
-      Message(method: .proclaim, base: field(1, field(2, [97])), strings: [2]),
+      Message(method: .compact, base: [8, 2], integerFields: [1, 2]),
+      Message(
+        method: .watch,
+        path: [1],
+        base: key,
+        integerFields: Array(3...8),
+        bytesFields: [1, 2, 5]
+      ),
+      Message(method: .watch, path: [2], integerFields: [1]),
+      Message(method: .authenticate, bytesFields: [1, 2]),
+      Message(method: .proclaim, base: field(1, field(2, [97])), bytesFields: [2]),
     ]
     for base in [key, key + field(2, [0])] {
-      for (number, method) in [(1, EtcdMethod.range), (2, .put), (3, .deleteRange)] {
-        let numbers = Array(3...[13, 6, 3][number - 1])
-        for (method, path) in [(method, []), (.transaction, [2, 4, 2, number])] {
+      for (fieldNumber, method) in [(1, EtcdMethod.range), (2, .put), (3, .deleteRange)] {
+        let integerFields = Array(3...[13, 6, 3][fieldNumber - 1])
+        for (method, path) in [(method, []), (.transaction, [2, 4, 2, fieldNumber])] {
           messages.append(
-            Message(method: method, path: path, base: base, numbers: numbers, strings: [1, 2])
+            Message(
+              method: method,
+              path: path,
+              base: base,
+              integerFields: integerFields,
+              bytesFields: [1, 2]
+            )
           )
         }
       }
@@ -51,45 +63,51 @@ import Testing
           method: .transaction,
           path: [1],
           base: base,
-          numbers: [1, 2, 4, 5, 6, 8],
-          strings: [3, 7, 64]
+          integerFields: [1, 2, 4, 5, 6, 8],
+          bytesFields: [3, 7, 64]
         )
       )
     }
     messages += [0, 1, 2].map {
-      Message(method: .alarm, base: [8, $0, 24, 1], numbers: [1, 2, 3])
+      Message(method: .alarm, base: [8, $0, 24, 1], integerFields: [1, 2, 3])
     }
     messages += [
-      EtcdMethod.grantLease, .revokeLease, .keepLeaseAlive, .leaseTimeToLive, .leases, .hashOfKeys,
+      EtcdMethod.grantLease, .revokeLease, .keepLeaseAlive, .leaseTimeToLive, .leases, .hashKV,
       .moveLeader, .members,
-    ].map { Message(method: $0, numbers: [1, 2]) }
+    ].map { Message(method: $0, integerFields: [1, 2]) }
     messages += [EtcdMethod.lock, .unlock, .campaign, .leader, .observe].map {
-      Message(method: $0, base: field(1, [98]), numbers: [2], strings: [1, 3])
+      Message(method: $0, base: field(1, [98]), integerFields: [2], bytesFields: [1, 3])
     }
     messages += [EtcdMethod.proclaim, .resign].map {
-      Message(method: $0, path: [1], base: field(2, [97]), numbers: [3, 4], strings: [1, 2])
+      Message(
+        method: $0,
+        path: [1],
+        base: field(2, [97]),
+        integerFields: [3, 4],
+        bytesFields: [1, 2]
+      )
     }
     return messages
   }()
 
-  private static func field(_ number: Int, _ value: [UInt8]) -> [UInt8] {
+  private static func field(_ fieldNumber: Int, _ value: [UInt8]) -> [UInt8] {
     var bytes: [UInt8] = []
-    bytes.append(element: number, value)
+    bytes.append(element: fieldNumber, value)
     return bytes
   }
 
   private static func frames(_ kind: UInt8, lastFlags: UInt8, _ payload: [UInt8]) -> [UInt8] {
     stride(from: 0, to: payload.count, by: 16_384).flatMap { start -> [UInt8] in
-      let part = payload[start...].prefix(16_384)
-      let flags = part.endIndex == payload.count ? lastFlags : 0
-      return [0, UInt8(part.count >> 8), UInt8(part.count & 255), kind, flags, 0, 0, 0, 1] + part
+      let chunk = payload[start...].prefix(16_384)
+      let flags = chunk.endIndex == payload.count ? lastFlags : 0
+      return [0, UInt8(chunk.count >> 8), UInt8(chunk.count & 255), kind, flags, 0, 0, 0, 1] + chunk
     }
   }
 
   /// Makes a gRPC call on a copy of `server` and returns the raw response.
-  private func call(_ path: String, _ message: [UInt8], _ server: LoneServer) -> String {
+  private func call(_ path: String, _ message: [UInt8], _ server: CodecTestServer) -> String {
     var server = server
-    server.reconnect(speaking: EtcdCodec())
+    server.reconnect(codec: EtcdCodec())
     var headers: [UInt8] = []
     headers.append(header: ":method", "POST".utf8)
     headers.append(header: ":path", path.utf8)
@@ -107,24 +125,24 @@ import Testing
   }
 
   @Test(arguments: [false, true]) func handlesBoundaryValuesInEveryField(isRestored: Bool) {
-    let server = LoneServer.withExtremeValues(isRestored: isRestored, routes: [.etcdGateway])
+    let server = CodecTestServer.withExtremeValues(isRestored: isRestored, routes: [.etcdGateway])
     for message in Self.messages {
       var fields: [[UInt8]] = []
-      for number in message.numbers {
-        for value in Self.numbers {
-          var field = [UInt8(number << 3)]
+      for fieldNumber in message.integerFields {
+        for value in Self.boundaryValues {
+          var field = [UInt8(fieldNumber << 3)]
           field.append(varint: value)
           fields.append(field)
         }
       }
-      for number in message.strings where !isRestored {
+      for fieldNumber in message.bytesFields where !isRestored {
         for length in [0, 8175, 8192, 8193, 65_536] {
-          fields.append(Self.field(number, [UInt8](repeating: 255, count: length)))
+          fields.append(Self.field(fieldNumber, [UInt8](repeating: 255, count: length)))
         }
       }
       for field in fields {
         let response = call(message.method.rawValue, message.request(adding: field), server)
-        let expected = message.method.isStream ? "application/grpc" : "grpc-status"
+        let expected = message.method.isServerStreaming ? "application/grpc" : "grpc-status"
         #expect(response.contains(expected), "\(message): \(field.prefix(11))")
       }
     }
@@ -141,9 +159,9 @@ import Testing
     var context = CodecContext(now: now, clusterTime: .zero, random: SplitMix64(seed: 1))
     var (calls, output) = (EtcdCalls(), CodecOutput())
     calls.begin(1, method, for: nil, now: now)
-    calls.handle(message: request.span, of: 1, &context, &output)
-    let correlation = try #require(output.requests.first).correlationID
-    calls.reply(Reply.released(depth: 0).encoded().span, to: correlation, &context, &output)
+    calls.handle(message: request.span, for: 1, &context, &output)
+    let correlationID = try #require(output.requests.first).correlationID
+    calls.handleReply(Reply.released(depth: 0).encoded().span, to: correlationID, &context, &output)
     guard case .end(_, let failure)? = calls.takeResponses().first else {
       return #expect(Bool(false), "expected the call to fail")
     }
@@ -151,7 +169,7 @@ import Testing
   }
 
   @Test func rejectsOversizedTransactions() {
-    var server = LoneServer(routes: [.etcdGateway])
+    var server = CodecTestServer(routes: [.etcdGateway])
     let path = EtcdMethod.transaction.rawValue
     let range = Self.field(2, Self.field(1, Self.key + Self.field(2, [0])))
     let nested = Message(method: .transaction, path: (0..<1000).flatMap { _ in [2, 4] })
@@ -159,14 +177,14 @@ import Testing
     #expect(call(path, (0..<129).flatMap { _ in range }, server).contains("too many operations"))
     server.put("a", "1")
     server.put("b", String(repeating: "v", count: CommandLimits.valueByteCount))
-    #expect(call(path, (0..<22).flatMap { _ in range }, server).contains("over the limit"))
+    #expect(call(path, (0..<22).flatMap { _ in range }, server).contains("32 MiB limit"))
   }
 
   @Test func unknownMethodErrorFitsInOneFrame() {
     let response = call(
       String(repeating: "%", count: 16_000),
       [],
-      LoneServer(routes: [.etcdGateway])
+      CodecTestServer(routes: [.etcdGateway])
     )
     #expect(response.contains("unknown method") && response.utf8.count < 16_384)
   }
@@ -179,15 +197,15 @@ import Testing
     ("maintenance/transfer-leadership", #"{"targetID":-1}"#),
   ])
   func gatewayRejectsOutOfRangeNumbers(path: String, body: String) {
-    var server = LoneServer(routes: [.etcdGateway])
-    #expect(server.ask("POST /v3/\(path)", body: body).status == "400 Bad Request")
+    var server = CodecTestServer(routes: [.etcdGateway])
+    #expect(server.sendRequest("POST /v3/\(path)", body: body).status == "400 Bad Request")
   }
 
   @Test(arguments: ["EQUAL", "NOT_EQUAL"]) func comparesNegativeLeaseID(result: String) {
-    var server = LoneServer.withExtremeValues(isRestored: false, routes: [.etcdGateway])
+    var server = CodecTestServer.withExtremeValues(isRestored: false, routes: [.etcdGateway])
     let body =
       #"{"compare":[{"key":"bGVhc2Vk","target":"LEASE","result":"\#(result)","lease":-1}]}"#
-    let response = server.ask("POST /v3/kv/txn", body: body).body
+    let response = server.sendRequest("POST /v3/kv/txn", body: body).body
     #expect(response.contains("\"succeeded\":true") == (result == "EQUAL"))
   }
 }

@@ -4,18 +4,18 @@ import RoostWire
 import TestSupport
 import Testing
 
-/// etcd's API over gRPC, as a client that knows nothing of Roost sees it on its connection.
+/// Tests the etcd gRPC API at the wire level.
 @Suite struct EtcdCodecTests {
-  /// What came back on one stream: header fields, messages, and how it ended.
-  private struct Answer: Equatable {
+  /// The headers and messages received on one stream.
+  private struct StreamResponse: Equatable {
     var fields: [String] = []
     var messages: [[UInt8]] = []
-    var isOver = false
+    var isFinished = false
   }
 
-  private var server = LoneServer(speaking: EtcdCodec())
-  private var decoder = HeaderDecoder(listLimit: 1 << 16)
-  private var answers: [UInt32: Answer] = [:]
+  private var server = CodecTestServer(codec: EtcdCodec())
+  private var decoder = HeaderDecoder(maxListSize: 1 << 16)
+  private var responses: [UInt32: StreamResponse] = [:]
 
   init() {
     server.cluster = .example
@@ -33,35 +33,36 @@ import Testing
       + [UInt8(stream >> 8), UInt8(stream & 255)] + payload
   }
 
-  private mutating func exchange(_ bytes: [UInt8]) { read(server.exchange(bytes)) }
+  private mutating func exchange(_ bytes: [UInt8]) { parseFrames(server.exchange(bytes)) }
 
-  private mutating func read(_ bytes: [UInt8]) {
-    var place = 0
-    while place < bytes.count {
-      let length = Int(bytes[place]) << 16 | Int(bytes[place + 1]) << 8 | Int(bytes[place + 2])
-      let stream = UInt32(bytes[place + 7]) << 8 | UInt32(bytes[place + 8])
-      let payload = Array(bytes[(place + 9)..<(place + 9 + length)])
-      switch bytes[place + 3] {
-      case 0: answers[stream, default: Answer()].messages.append(Array(payload.dropFirst(5)))
+  private mutating func parseFrames(_ bytes: [UInt8]) {
+    var offset = 0
+    while offset < bytes.count {
+      let length = Int(bytes[offset]) << 16 | Int(bytes[offset + 1]) << 8 | Int(bytes[offset + 2])
+      let stream = UInt32(bytes[offset + 7]) << 8 | UInt32(bytes[offset + 8])
+      let payload = Array(bytes[(offset + 9)..<(offset + 9 + length)])
+      switch bytes[offset + 3] {
+      case 0:
+        responses[stream, default: StreamResponse()].messages.append(Array(payload.dropFirst(5)))
       case 1:
         let fields = (try? decoder.decode(payload.span)) ?? []
-        answers[stream, default: Answer()].fields += fields.map {
+        responses[stream, default: StreamResponse()].fields += fields.map {
           String(decoding: $0.name + [58] + $0.value, as: UTF8.self)
         }
       default: break
       }
-      if bytes[place + 3] < 2, bytes[place + 4] & 1 == 1 { answers[stream]?.isOver = true }
-      place += 9 + length
+      if bytes[offset + 3] < 2, bytes[offset + 4] & 1 == 1 { responses[stream]?.isFinished = true }
+      offset += 9 + length
     }
   }
 
-  /// Begins a call, and sends its one message.
+  /// Starts a call with a single message and returns the response received so far.
   private mutating func call(
     _ path: String,
     on stream: UInt32,
-    isLast: Bool = true,
+    endStream: Bool = true,
     _ message: (inout [UInt8]) -> Void
-  ) -> Answer? {
+  ) -> StreamResponse? {
     var block: [UInt8] = []
     for (name, value) in [
       (":method", "POST"), (":path", path), ("content-type", "application/grpc"),
@@ -71,90 +72,90 @@ import Testing
     }
     var body: [UInt8] = []
     body.appendMessage(message)
-    exchange(Self.frame(1, 4, stream, block) + Self.frame(0, isLast ? 1 : 0, stream, body))
-    return answers[stream]
+    exchange(Self.frame(1, 4, stream, block) + Self.frame(0, endStream ? 1 : 0, stream, body))
+    return responses[stream]
   }
 
   // Invariants: I10.
-  @Test mutating func aPutIsAnsweredAsEtcdDoes() {
-    let answer = call("/etcdserverpb.KV/Put", on: 1) { output in
+  @Test mutating func putResponseMatchesEtcd() {
+    let response = call("/etcdserverpb.KV/Put", on: 1) { output in
       output.append(field: 1, "a")
       output.append(field: 2, "1")
     }
-    // The header holds the revision and nothing else that is not 0 here.
-    #expect(answer?.messages == [[0x0A, 0x02, 0x18, 0x02]])
+    // The revision is the only nonzero header field in this setup.
+    #expect(response?.messages == [[0x0A, 0x02, 0x18, 0x02]])
     #expect(
-      answer?.fields == [
+      response?.fields == [
         ":status:200", "content-type:application/grpc", "grpc-status:0", "grpc-message:",
       ]
     )
-    #expect(answer?.isOver == true)
+    #expect(response?.isFinished == true)
   }
 
   // Invariants: I10.
-  @Test mutating func aFailureIsOneHeaderBlock() {
-    let answer = call("/etcdserverpb.Lease/LeaseRevoke", on: 1) {
+  @Test mutating func failureSendsTrailersOnlyResponse() {
+    let response = call("/etcdserverpb.Lease/LeaseRevoke", on: 1) {
       $0.append(field: 1, 77 as UInt64)
     }
     #expect(
-      answer?.fields == [
+      response?.fields == [
         ":status:200", "content-type:application/grpc", "grpc-status:5",
         "grpc-message:etcdserver: requested lease not found",
       ]
     )
-    #expect(answer?.messages == [] && answer?.isOver == true)
+    #expect(response?.messages == [] && response?.isFinished == true)
   }
 
-  @Test mutating func anUnknownMethodIsThatOfAnOlderServer() {
-    let answer = call("/etcdserverpb.KV/Nothing", on: 1) { _ in }
-    #expect(answer?.fields.contains("grpc-status:12") == true)
+  @Test mutating func unknownMethodReturnsUnimplemented() {
+    let response = call("/etcdserverpb.KV/Nothing", on: 1) { _ in }
+    #expect(response?.fields.contains("grpc-status:12") == true)
     #expect(
-      answer?.fields.last == "grpc-message:unknown method Nothing for service etcdserverpb.KV"
+      response?.fields.last == "grpc-message:unknown method Nothing for service etcdserverpb.KV"
     )
   }
 
-  @Test mutating func aWatchIsOpenBeforeAnythingHappens() {
-    let answer = call("/etcdserverpb.Watch/Watch", on: 1, isLast: false) { output in
+  @Test mutating func watchSendsHeadersBeforeFirstEvent() {
+    let response = call("/etcdserverpb.Watch/Watch", on: 1, endStream: false) { output in
       output.append(message: 1) { $0.append(field: 1, "a") }
     }
-    #expect(answer?.fields == [":status:200", "content-type:application/grpc"])
-    #expect(answer?.messages.count == 1 && answer?.isOver == false)
+    #expect(response?.fields == [":status:200", "content-type:application/grpc"])
+    #expect(response?.messages.count == 1 && response?.isFinished == false)
     server.put("b", "1")
     server.put("a", "1")
-    server.pass(.milliseconds(1))
+    server.advanceTime(.milliseconds(1))
     exchange([])
-    #expect(answers[1]?.messages.count == 2)
-    // The next one on the same connection is not held up by it.
-    let get = call("/etcdserverpb.KV/Range", on: 3) { $0.append(field: 1, "a") }
-    #expect(get?.messages.first?.suffix(2) == [0x20, 0x01])
+    #expect(responses[1]?.messages.count == 2)
+    // The open watch must not block another call on the same connection.
+    let rangeResponse = call("/etcdserverpb.KV/Range", on: 3) { $0.append(field: 1, "a") }
+    #expect(rangeResponse?.messages.first?.suffix(2) == [0x20, 0x01])
   }
 
-  @Test mutating func aClientThatWritesMuchGetsASession() {
-    for number in 0..<200 {
-      let answer = call("/etcdserverpb.KV/Put", on: UInt32(2 * number + 1)) { output in
-        output.append(field: 1, "k\(number)")
+  @Test mutating func opensSessionAfterManyWrites() {
+    for index in 0..<200 {
+      let response = call("/etcdserverpb.KV/Put", on: UInt32(2 * index + 1)) { output in
+        output.append(field: 1, "k\(index)")
       }
-      #expect(answer?.fields.contains("grpc-status:0") == true)
+      #expect(response?.fields.contains("grpc-status:0") == true)
     }
     #expect(server.state.status.sessions == 1)
     #expect(server.state.status.oneShots < 70)
     #expect(server.state.status.keys == 200)
   }
 
-  /// Such a limit once overflowed where one more key was asked for than the client wants.
-  @Test mutating func theLargestLimitIsNone() {
+  /// Regression test for an overflow when the reader requested `limit + 1` keys.
+  @Test mutating func maxRangeLimitDoesNotOverflow() {
     server.put("a", "1")
-    let answer = call("/etcdserverpb.KV/Range", on: 1) { output in
+    let response = call("/etcdserverpb.KV/Range", on: 1) { output in
       output.append(field: 1, "a")
       output.append(field: 2, "b")
       output.append(field: 3, UInt64(Int64.max))
     }
-    #expect(answer?.fields.contains("grpc-status:0") == true)
-    #expect(answer?.messages.first?.suffix(2) == [0x20, 0x01])
+    #expect(response?.fields.contains("grpc-status:0") == true)
+    #expect(response?.messages.first?.suffix(2) == [0x20, 0x01])
   }
 
-  /// A second message once took the place of the first while that was at work.
-  @Test mutating func aCallOfOneMessageTakesOne() {
+  /// Regression test for a second message overwriting the state of an in-flight unary call.
+  @Test mutating func unaryCallIgnoresExtraMessages() {
     var messages: [UInt8] = []
     messages.appendMessage { output in
       output.append(field: 1, 1 as UInt64)
@@ -170,13 +171,13 @@ import Testing
       block.append(header: name, value.utf8)
     }
     exchange(Self.frame(1, 4, 3, block) + Self.frame(0, 1, 3, messages))
-    server.pass(.milliseconds(1))
+    server.advanceTime(.milliseconds(1))
     exchange([])
-    #expect(answers[3]?.messages.count == 1)
-    #expect(answers[3]?.fields.filter { $0 == "grpc-status:0" }.count == 1)
+    #expect(responses[3]?.messages.count == 1)
+    #expect(responses[3]?.fields.filter { $0 == "grpc-status:0" }.count == 1)
   }
 
-  @Test mutating func aLongMessageIsRefused() {
+  @Test mutating func rejectsOversizedMessage() {
     var block: [UInt8] = []
     for (name, value) in [
       (":method", "POST"), (":path", "/etcdserverpb.KV/Put"), ("content-type", "application/grpc"),
@@ -184,6 +185,6 @@ import Testing
       block.append(header: name, value.utf8)
     }
     exchange(Self.frame(1, 4, 1, block) + Self.frame(0, 0, 1, [0, 0, 0x30, 0, 0]))
-    #expect(answers[1]?.fields.contains("grpc-status:8") == true)
+    #expect(responses[1]?.fields.contains("grpc-status:8") == true)
   }
 }

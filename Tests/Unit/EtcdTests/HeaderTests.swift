@@ -2,9 +2,9 @@ import RoostEtcd
 import TestSupport
 import Testing
 
-/// Compressed headers, by the examples of RFC 7541.
+/// Tests HPACK header compression against the examples in RFC 7541.
 @Suite struct HeaderTests {
-  /// Appendix C.3: three requests on one connection; C.4: the same in Huffman's code.
+  /// Three consecutive requests, both plain (appendix C.3) and Huffman-encoded (appendix C.4).
   private static let requests = [
     (
       "82 86 84 41 0f 77 77 77 2e 65 78 61 6d 70 6c 65 2e 63 6f 6d",
@@ -28,7 +28,7 @@ import Testing
     ),
   ]
 
-  /// Appendix C.5: responses through a table of 256 bytes, out of which older fields fall; C.6 in Huffman's code.
+  /// Responses that overflow a 256-byte table, both plain (appendix C.5) and Huffman-encoded (C.6).
   private static let responses = [
     (
       "48 03 33 30 32 58 07 70 72 69 76 61 74 65 61 1d 4d 6f 6e 2c 20 32 31 20 4f 63 74 20 32 30 31 33"
@@ -41,57 +41,57 @@ import Testing
     ("48 03 33 30 37 c1 c0 bf", "48 83 64 0e ff c1 c0 bf", "307"),
   ]
 
-  private static func bytes(_ text: String) -> [UInt8] {
-    let digits = text.filter { $0 != " " }.utf8.map { UInt8($0 > 57 ? $0 - 87 : $0 - 48) }
+  private static func bytes(_ hex: String) -> [UInt8] {
+    let digits = hex.filter { $0 != " " }.utf8.map { UInt8($0 > 57 ? $0 - 87 : $0 - 48) }
     return stride(from: 0, to: digits.count, by: 2).map { digits[$0] << 4 | digits[$0 + 1] }
   }
 
-  private static func text(_ fields: [HeaderField]?) -> [String]? {
+  private static func describe(_ fields: [HeaderField]?) -> [String]? {
     fields?.map {
       String(decoding: $0.name, as: UTF8.self) + ": " + String(decoding: $0.value, as: UTF8.self)
     }
   }
 
-  @Test func requestsOfTheStandardAreRead() throws {
-    var plain = HeaderDecoder(listLimit: 4096)
-    var coded = HeaderDecoder(listLimit: 4096)
-    for (bytes, code, fields) in Self.requests {
-      #expect(try Self.text(plain.decode(Self.bytes(bytes).span)) == fields)
-      #expect(try Self.text(coded.decode(Self.bytes(code).span)) == fields)
+  @Test func decodesRFCRequestExamples() throws {
+    var plainDecoder = HeaderDecoder(maxListSize: 4096)
+    var huffmanDecoder = HeaderDecoder(maxListSize: 4096)
+    for (plainHex, huffmanHex, fields) in Self.requests {
+      #expect(try Self.describe(plainDecoder.decode(Self.bytes(plainHex).span)) == fields)
+      #expect(try Self.describe(huffmanDecoder.decode(Self.bytes(huffmanHex).span)) == fields)
     }
   }
 
-  @Test func oldFieldsFallOutOfASmallTable() throws {
-    for isCoded in [false, true] {
-      var decoder = HeaderDecoder(listLimit: 4096)
-      // The table shrinks to 256 bytes, as the examples have it.
+  @Test func evictsOldestEntriesFromFullDynamicTable() throws {
+    for usesHuffman in [false, true] {
+      var decoder = HeaderDecoder(maxListSize: 4096)
+      // Shrink the dynamic table to the 256 bytes that the examples assume.
       var prefix = Self.bytes("3f e1 01")
-      for (bytes, code, status) in Self.responses {
-        let block = prefix + Self.bytes(isCoded ? code : bytes)
+      for (plainHex, huffmanHex, status) in Self.responses {
+        let block = prefix + Self.bytes(usesHuffman ? huffmanHex : plainHex)
         #expect(
-          try Self.text(decoder.decode(block.span)) == [
+          try Self.describe(decoder.decode(block.span)) == [
             ":status: \(status)", "cache-control: private", "date: Mon, 21 Oct 2013 20:13:21 GMT",
             "location: https://www.example.com",
           ]
         )
         prefix = []
       }
-      // The first status had to leave for the second.
+      // Inserting the second `:status` entry evicted the first.
       #expect(throws: HeaderDecoder.CompressionError()) { try decoder.decode([0xC2].span) }
     }
   }
 
-  @Test func aListOverItsLimitIsDroppedAndTheNextOneIsRead() throws {
-    var decoder = HeaderDecoder(listLimit: 170)
+  @Test func decodesNextBlockAfterOversizedHeaderList() throws {
+    var decoder = HeaderDecoder(maxListSize: 170)
     #expect(try decoder.decode(Self.bytes(Self.requests[0].0).span) == nil)
     #expect(try decoder.decode([0x82, 0xBE].span)?.count == 2)
   }
 
-  @Test func noFlippedBitTraps() {
-    for (bytes, code, fields) in Self.requests {
-      for block in [bytes, code] {
-        Laws.flipEveryBit(of: Self.bytes(block)) { flipped, bit in
-          var decoder = HeaderDecoder(listLimit: 4096)
+  @Test func bitFlipsDoNotCrashDecoder() {
+    for (plainHex, huffmanHex, fields) in Self.requests {
+      for block in [plainHex, huffmanHex] {
+        EncodingChecks.flipEveryBit(of: Self.bytes(block)) { flipped, bit in
+          var decoder = HeaderDecoder(maxListSize: 4096)
           let count = (try? decoder.decode(flipped.span))??.count ?? 0
           #expect(count <= 4 * fields.count, "bit \(bit)")
         }
@@ -99,14 +99,16 @@ import Testing
     }
   }
 
-  @Test func whatIsWrittenIsRead() throws {
-    let long = String(repeating: "x", count: 300)
+  @Test func literalHeadersRoundTrip() throws {
+    let longValue = String(repeating: "x", count: 300)
     var block: [UInt8] = []
     block.append(header: "grpc-status", "0".utf8)
-    block.append(header: "grpc-message", long.utf8)
-    var decoder = HeaderDecoder(listLimit: 4096)
+    block.append(header: "grpc-message", longValue.utf8)
+    var decoder = HeaderDecoder(maxListSize: 4096)
     #expect(
-      try Self.text(decoder.decode(block.span)) == ["grpc-status: 0", "grpc-message: \(long)"]
+      try Self.describe(decoder.decode(block.span)) == [
+        "grpc-status: 0", "grpc-message: \(longValue)",
+      ]
     )
   }
 }

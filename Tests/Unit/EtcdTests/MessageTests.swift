@@ -1,7 +1,7 @@
 import RoostEtcd
 import Testing
 
-/// gRPC's messages, and the protocol buffers in them.
+/// Tests gRPC message framing and protobuf encoding.
 @Suite struct MessageTests {
   private static func message(_ byteCount: Int) -> [UInt8] {
     var bytes: [UInt8] = []
@@ -9,22 +9,22 @@ import Testing
     return bytes
   }
 
-  @Test func messagesAreFoundWhereverTheyAreCut() throws {
+  @Test func reassemblesMessagesSplitAcrossChunks() throws {
     let bytes = Self.message(3) + Self.message(0) + Self.message(700)
     for size in [1, 2, 5, 6, 13, 600, bytes.count] {
-      var buffer = MessageBuffer(messageLimit: 1000)
+      var buffer = MessageBuffer(maxMessageSize: 1000)
       var counts: [Int] = []
       for start in stride(from: 0, to: bytes.count, by: size) {
-        let piece = Array(bytes[start..<min(start + size, bytes.count)])
-        try buffer.receive(piece.span) { counts.append($0.count) }
+        let chunk = Array(bytes[start..<min(start + size, bytes.count)])
+        try buffer.receive(chunk.span) { counts.append($0.count) }
       }
-      #expect(counts == [3, 0, 700], "pieces of \(size)")
+      #expect(counts == [3, 0, 700], "chunk size \(size)")
       #expect(buffer.byteCount == 0)
     }
   }
 
-  @Test func aMessageOverItsLimitIsRefusedByItsPrefix() {
-    var buffer = MessageBuffer(messageLimit: 10)
+  @Test func rejectsOversizedAndCompressedMessages() {
+    var buffer = MessageBuffer(maxMessageSize: 10)
     #expect(throws: MessageBuffer.FramingError.tooLong(byteCount: 11)) {
       try buffer.receive([0, 0, 0, 0, 11].span) { _ in }
     }
@@ -33,8 +33,8 @@ import Testing
     }
   }
 
-  /// The examples of the encoding's own page.
-  @Test func fieldsAreWrittenAsTheFormatSays() {
+  /// The expected bytes come from the examples in the protobuf encoding guide.
+  @Test func fieldEncodingMatchesProtobufSpec() {
     var bytes: [UInt8] = []
     bytes.append(field: 1, 150 as UInt64)
     #expect(bytes == [0x08, 0x96, 0x01])
@@ -47,29 +47,29 @@ import Testing
   }
 
   @Test(arguments: [0, 1, 127, 128, 16_383, 16_384, 300_000])
-  func aMessageWithinAnotherHasItsLength(byteCount: Int) throws {
+  func nestedMessageHasCorrectLengthPrefix(byteCount: Int) throws {
     var bytes: [UInt8] = []
     bytes.append(message: 7) { $0 += [UInt8](repeating: 1, count: byteCount) }
     bytes.append(field: 1, UInt64.max)
     var input = bytes.span
-    let field = try #require(try input.readField())
+    let field = try #require(try input.readTag())
     #expect(field == (7, .bytes))
     #expect(try input.readFieldBytes(field.wire).count == byteCount)
-    let last = try #require(try input.readField())
-    #expect(try input.readNumber(last.wire) == .max)
-    #expect(try input.readField() == nil)
+    let last = try #require(try input.readTag())
+    #expect(try input.readUnsigned(last.wire) == .max)
+    #expect(try input.readTag() == nil)
   }
 
-  @Test func noPieceOfAMessageTraps() {
+  @Test func truncatedMessagesDoNotCrashDecoder() {
     var bytes: [UInt8] = [0x09, 1, 2, 3, 4, 5, 6, 7, 8, 0x15, 1, 2, 3, 4]
     bytes.append(field: 5, "text")
     bytes.append(field: 6, UInt64(1) << 40)
     for count in 0...bytes.count {
       for byte in [UInt8(0), 0x7F, 0x80, 0xFF] {
-        let piece = Array(bytes.prefix(count)) + [byte]
-        var input = piece.span
-        while let field = try? input.readField(), (try? input.skip(field.wire)) != nil {}
-        #expect(input.count <= piece.count)
+        let chunk = Array(bytes.prefix(count)) + [byte]
+        var input = chunk.span
+        while let field = try? input.readTag(), (try? input.skip(field.wire)) != nil {}
+        #expect(input.count <= chunk.count)
       }
     }
   }

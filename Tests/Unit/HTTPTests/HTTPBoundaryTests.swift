@@ -4,9 +4,9 @@ import RoostWire
 import TestSupport
 import Testing
 
-extension LoneServer {
+extension CodecTestServer {
   /// Applies a native request with a chosen identity.
-  mutating func plant(_ command: Command, as identity: RequestIdentity) {
+  mutating func applyNativeRequest(_ command: Command, as identity: RequestIdentity) {
     var payload: [UInt8] = []
     RequestBatch.append(Request(identity, command), to: &payload)
     var output = AppliedOutput()
@@ -43,26 +43,27 @@ extension LoneServer {
   ]
 
   /// Sends a request, or a transaction with one step, to a copy of `server`; returns the status.
-  private func status(_ template: String, _ value: String, _ server: LoneServer) -> Int {
+  private func status(_ template: String, _ value: String, _ server: CodecTestServer) -> Int {
     var server = server
     let request = template.split(separator: "$", omittingEmptySubsequences: false)
       .joined(separator: value)
     let status: String
     if request.first?.isLowercase == true {
       let parts = request.split(separator: " ", maxSplits: 1)
-      status = server.ask("POST /v1/txn", body: "{\"\(parts[0])\":[\"\(parts[1])\"]}").status
+      status =
+        server.sendRequest("POST /v1/txn", body: "{\"\(parts[0])\":[\"\(parts[1])\"]}").status
     } else {
       let parts = request.split(separator: "|").map(String.init)
-      status = server.ask(parts[0], Array(parts.dropFirst())).status
+      status = server.sendRequest(parts[0], Array(parts.dropFirst())).status
     }
     // Exercise any watch or timer that the request created.
     server.put("a", "1")
-    server.pass(.seconds(1))
+    server.advanceTime(.seconds(1))
     return Int(status.prefix(3)) ?? 0
   }
 
   @Test(arguments: [false, true]) func handlesBoundaryNumbers(isRestored: Bool) {
-    let server = LoneServer.withExtremeValues(isRestored: isRestored)
+    let server = CodecTestServer.withExtremeValues(isRestored: isRestored)
     for request in Self.numericRequests {
       for number in Self.numbers {
         let expected = Self.invalidNumbers.contains(number) ? 400..<500 : 200..<500
@@ -76,8 +77,8 @@ extension LoneServer {
     "POST /v1/locks/held?wait=$", "POST /v1/locks/retried?ttl=$|\(key)",
   ])
   func rejectsOutOfRangeDurations(request: String) {
-    var server = LoneServer.withExtremeValues(isRestored: true)
-    #expect(server.ask("POST /v1/locks/retried?ttl=30s", Self.key).status == "200 OK")
+    var server = CodecTestServer.withExtremeValues(isRestored: true)
+    #expect(server.sendRequest("POST /v1/locks/retried?ttl=30s", Self.key).status == "200 OK")
     let large = Self.validNumbers[5...] + Self.invalidNumbers + ["18446744073709551.999", "-1"]
     let durations = large.flatMap { number in ["", "ms", "m", "h", "d"].map { number + $0 } }
     for duration in durations + ["367d", "999999d"] {
@@ -96,7 +97,7 @@ extension LoneServer {
     "if value a = $", "then put $ 1", "then delprefix $", "then list $", "then append a $",
   ])
   func handlesBoundaryLengths(request: String) {
-    let server = LoneServer.withExtremeValues(isRestored: false)
+    let server = CodecTestServer.withExtremeValues(isRestored: false)
     for length in [0, 257, 1024, 1025, 8192, 8194, 65_536] {
       let value = String(repeating: "z", count: length)
       #expect((200..<500).contains(status(request, value, server)), "\(length)")
@@ -109,33 +110,36 @@ extension LoneServer {
       "PUT /v1/leases/\(UInt64.max)",
     ]
     for first in requests {
-      var server = LoneServer.withExtremeValues(isRestored: false)
-      #expect(server.ask(first, Self.key, body: "{}").status == "200 OK")
+      var server = CodecTestServer.withExtremeValues(isRestored: false)
+      #expect(server.sendRequest(first, Self.key, body: "{}").status == "200 OK")
       for second in requests + ["DELETE /v1/leases/1"] {
-        let status = server.ask(second, Self.key, body: "{}").status
+        let status = server.sendRequest(second, Self.key, body: "{}").status
         #expect(status.hasPrefix(first == second ? "200" : "500"), "\(first), \(second)")
       }
       // Lock requests have their own scopes, so they run.
-      #expect(server.ask("DELETE /v1/locks/held?force", Self.key).status == "200 OK")
-      #expect(server.ask("POST /v1/locks/a", Self.key).status == "200 OK")
+      #expect(server.sendRequest("DELETE /v1/locks/held?force", Self.key).status == "200 OK")
+      #expect(server.sendRequest("POST /v1/locks/a", Self.key).status == "200 OK")
     }
   }
 
   @Test func rejectsReleaseOfNativeLockWithMaximumSequence() {
-    var server = LoneServer()
+    var server = CodecTestServer()
     server.run(.openSession(OpenSession(ttl: 10_000)))
     let last = SequenceNumber(.max)
     let acquire = Acquire([Acquire.Target([97], .exclusive)], owner: 0x4854_5450, wait: 0)
-    server.plant(.acquire(acquire), as: .session(SessionID(1 << 25), last, firstIncomplete: last))
-    #expect(server.ask("DELETE /v1/locks/a?token=1").status == "409 Conflict")
-    #expect(server.ask("GET /v1/locks/a").body.contains("\"held\":1"))
+    server.applyNativeRequest(
+      .acquire(acquire),
+      as: .session(SessionID(1 << 25), last, firstIncomplete: last)
+    )
+    #expect(server.sendRequest("DELETE /v1/locks/a?token=1").status == "409 Conflict")
+    #expect(server.sendRequest("GET /v1/locks/a").body.contains("\"held\":1"))
   }
 
   @Test func statusReportsCertificateExpiringInYear9999() {
-    var server = LoneServer()
+    var server = CodecTestServer()
     var nodes = server.cluster.nodes
     nodes[0][.certificateExpiry] = 253_402_300_799
-    server.cluster = ClusterStatus(asked: NodeID(1), nodes: nodes)
-    #expect(server.ask("GET /v1/status").body.contains("expires in 2932896 d"))
+    server.cluster = ClusterStatus(responder: NodeID(1), nodes: nodes)
+    #expect(server.sendRequest("GET /v1/status").body.contains("expires in 2932896 d"))
   }
 }

@@ -4,9 +4,9 @@ import RoostWire
 import TestSupport
 import Testing
 
-/// Bytes become requests in one way only, however they arrive.
+/// Tests that HTTP parsing is unambiguous and independent of how the input is fragmented.
 @Suite struct HTTPParserTests {
-  private static let conversation = """
+  private static let pipelinedRequests = """
     PUT /v1/keys/orders/17 HTTP/1.1
     Host: localhost:7401
     Content-Length: 4
@@ -33,67 +33,67 @@ import Testing
 
   private static var bytes: [UInt8] {
     Array(
-      conversation.split(separator: "\n", omittingEmptySubsequences: false).joined(
+      pipelinedRequests.split(separator: "\n", omittingEmptySubsequences: false).joined(
         separator: "\r\n"
       ).utf8
     )
   }
 
-  @Test func severalRequestsAreAnsweredInTheirOrder() {
-    var server = LoneServer()
-    let answer = server.send(Self.bytes)
-    #expect(answer.contains("\r\n\r\npaid"))
-    #expect(answer.hasSuffix("\r\n\r\nabc0123456789"))
-    #expect(answer.split(separator: "HTTP/1.1 200 OK\r\n").count == 4)
+  @Test func respondsToPipelinedRequestsInOrder() {
+    var server = CodecTestServer()
+    let response = server.send(Self.bytes)
+    #expect(response.contains("\r\n\r\npaid"))
+    #expect(response.hasSuffix("\r\n\r\nabc0123456789"))
+    #expect(response.split(separator: "HTTP/1.1 200 OK\r\n").count == 4)
     #expect(server.isClosed)
   }
 
-  @Test func whereBytesAreCutDoesNotMatter() {
-    var whole = LoneServer()
-    let expected = whole.send(Self.bytes)
-    for cut in 1..<Self.bytes.count {
-      var server = LoneServer()
-      let first = server.send(Array(Self.bytes[..<cut]))
-      let second = server.send(Array(Self.bytes[cut...]))
-      #expect(first + second == expected, "cut at \(cut)")
+  @Test func parsesRequestsSplitAtAnyOffset() {
+    var referenceServer = CodecTestServer()
+    let expected = referenceServer.send(Self.bytes)
+    for splitOffset in 1..<Self.bytes.count {
+      var server = CodecTestServer()
+      let first = server.send(Array(Self.bytes[..<splitOffset]))
+      let second = server.send(Array(Self.bytes[splitOffset...]))
+      #expect(first + second == expected, "split at \(splitOffset)")
     }
-    var server = LoneServer()
-    var answer = ""
-    for byte in Self.bytes { answer += server.send([byte]) }
-    #expect(answer == expected)
+    var server = CodecTestServer()
+    var response = ""
+    for byte in Self.bytes { response += server.send([byte]) }
+    #expect(response == expected)
   }
 
   // Invariants: I7.
-  @Test func noFlippedBitTrapsOrIsTakenForTheSame() {
-    Laws.flipEveryBit(of: Self.bytes) { bytes, position in
+  @Test func bitFlipsDoNotCrashParser() {
+    EncodingChecks.flipEveryBit(of: Self.bytes) { bytes, position in
       // A stride of 9 visits every bit position and nearly every byte.
       guard isFullTestRun || position % 9 == 0 else { return }
-      var server = LoneServer()
-      let answer = server.send(bytes)
-      #expect(answer.isEmpty || answer.hasPrefix("HTTP/1.1 "), "bit \(position)")
+      var server = CodecTestServer()
+      let response = server.send(bytes)
+      #expect(response.isEmpty || response.hasPrefix("HTTP/1.1 "), "bit \(position)")
     }
   }
 
   // Invariants: I7.
-  @Test func noiseInRequestsTrapsNothing() {
+  @Test func randomMutationsDoNotCrashParser() {
     var random = SplitMix64(seed: 14)
     for round in 0..<scaled(400, full: 4000) {
       var bytes = Self.bytes
       for _ in 0...random.below(6) {
-        let place = Int(random.below(UInt64(bytes.count)))
+        let offset = Int(random.below(UInt64(bytes.count)))
         switch random.below(4) {
-        case 0: bytes[place] = UInt8(truncatingIfNeeded: random.next())
-        case 1: bytes.insert(UInt8(truncatingIfNeeded: random.next()), at: place)
-        case 2: bytes.removeSubrange(place..<min(bytes.count, place + Int(random.below(9)) + 1))
+        case 0: bytes[offset] = UInt8(truncatingIfNeeded: random.next())
+        case 1: bytes.insert(UInt8(truncatingIfNeeded: random.next()), at: offset)
+        case 2: bytes.removeSubrange(offset..<min(bytes.count, offset + Int(random.below(9)) + 1))
         default:
-          let end = min(bytes.count, place + 40)
-          bytes.insert(contentsOf: bytes[place..<end], at: Int(random.below(UInt64(bytes.count))))
+          let end = min(bytes.count, offset + 40)
+          bytes.insert(contentsOf: bytes[offset..<end], at: Int(random.below(UInt64(bytes.count))))
         }
         if bytes.isEmpty { bytes = [13] }
       }
-      var server = LoneServer()
-      let answer = server.send(bytes)
-      #expect(answer.isEmpty || answer.hasPrefix("HTTP/1.1 "), "seed 14, round \(round)")
+      var server = CodecTestServer()
+      let response = server.send(bytes)
+      #expect(response.isEmpty || response.hasPrefix("HTTP/1.1 "), "seed 14, round \(round)")
     }
   }
 
@@ -116,73 +116,73 @@ import Testing
     "PUT /v1/keys/a HTTP/1.1\nHost: localhost\nTransfer-Encoding: chunked\n\n1\nab\n0\n\n",
     "PUT /v1/keys/a HTTP/1.1\nHost: localhost\nTransfer-Encoding: chunked\n\n0\nTrailer: x\n\n",
   ])
-  func whatCouldBeReadInTwoWaysEndsTheConnection(request: String) {
-    var server = LoneServer()
-    let answer = server.send(request)
-    #expect(answer.hasPrefix("HTTP/1.1 400 Bad Request\r\n"), "\(answer)")
-    #expect(answer.contains("Connection: close\r\n"))
+  func rejectsAmbiguousRequestAndClosesConnection(request: String) {
+    var server = CodecTestServer()
+    let response = server.send(request)
+    #expect(response.hasPrefix("HTTP/1.1 400 Bad Request\r\n"), "\(response)")
+    #expect(response.contains("Connection: close\r\n"))
     #expect(server.send("GET /livez HTTP/1.1\nHost: localhost\n\n") == "")
     #expect(server.wait(.seconds(1)) == "" && server.isClosed)
     #expect(server.requestCount == 0)
   }
 
-  @Test func aLineThatEndsWithLineFeedAloneIsRefused() {
-    var server = LoneServer()
-    let answer = server.send(Array("GET /livez HTTP/1.1\nHost: localhost\r\n\r\n".utf8))
-    #expect(answer.hasPrefix("HTTP/1.1 400 "))
+  @Test func rejectsBareLineFeed() {
+    var server = CodecTestServer()
+    let response = server.send(Array("GET /livez HTTP/1.1\nHost: localhost\r\n\r\n".utf8))
+    #expect(response.hasPrefix("HTTP/1.1 400 "))
   }
 
   // Invariants: I8.
-  @Test func whatIsTooLongIsRefusedBeforeItHasCome() {
-    var server = LoneServer()
+  @Test func rejectsOversizedRequestBeforeItIsComplete() {
+    var server = CodecTestServer()
     let field = "X: " + String(repeating: "a", count: 16 << 10)
     #expect(server.send("GET / HTTP/1.1\n" + field).hasPrefix("HTTP/1.1 431 "))
     #expect(server.wait(.seconds(1)) == "" && server.isClosed)
 
-    server = LoneServer()
+    server = CodecTestServer()
     let head = "PUT /v1/keys/a HTTP/1.1\nHost: localhost\n"
     #expect(
       server.send(head + "Content-Length: \(Request.byteLimit + 1)\n\n").hasPrefix("HTTP/1.1 413 ")
     )
 
-    server = LoneServer()
+    server = CodecTestServer()
     let length = String(Request.byteLimit + 1, radix: 16)
     let chunk = head + "Transfer-Encoding: chunked\n\n\(length)\n"
     #expect(server.send(chunk).hasPrefix("HTTP/1.1 413 "))
   }
 
-  @Test func aClientThatAsksFirstIsToldToGoOn() {
-    var server = LoneServer()
+  @Test func respondsToExpect100Continue() {
+    var server = CodecTestServer()
     let head =
       "PUT /v1/keys/a HTTP/1.1\nHost: localhost\nExpect: 100-continue\nContent-Length: 2\n\n"
     #expect(server.send(head) == "HTTP/1.1 100 Continue\r\n\r\n")
     #expect(server.send("ab").hasPrefix("HTTP/1.1 200 OK\r\n"))
-    // Who does not wait for the word is not told.
+    // The server omits 100 Continue if the body has already arrived.
     #expect(server.send(head + "cd").hasPrefix("HTTP/1.1 200 OK\r\n"))
   }
 
   // Invariants: I8.
-  @Test func aRequestThatDoesNotCompleteEndsItsConnection() {
-    var server = LoneServer()
+  @Test func closesConnectionAfterRequestOrIdleTimeout() {
+    var server = CodecTestServer()
     #expect(server.send("GET /livez HTTP/1.1\n") == "")
     #expect(server.wait(.seconds(29)) == "")
     #expect(server.wait(.seconds(2)).hasPrefix("HTTP/1.1 408 "))
     #expect(server.wait(.seconds(1)) == "" && server.isClosed)
 
-    server = LoneServer()
-    #expect(server.ask("GET /livez").status == "200 OK")
+    server = CodecTestServer()
+    #expect(server.sendRequest("GET /livez").status == "200 OK")
     #expect(server.wait(.seconds(119)) == "" && !server.isClosed)
     #expect(server.wait(.seconds(2)) == "" && server.isClosed)
   }
 
-  @Test func aHeadRequestGetsTheHeadAlone() {
-    var server = LoneServer()
-    let answer = server.send("HEAD /livez HTTP/1.1\nHost: localhost\n\n")
-    #expect(answer.contains("Content-Length: ") && answer.hasSuffix("\r\n\r\n"))
+  @Test func headResponseOmitsBody() {
+    var server = CodecTestServer()
+    let response = server.send("HEAD /livez HTTP/1.1\nHost: localhost\n\n")
+    #expect(response.contains("Content-Length: ") && response.hasSuffix("\r\n\r\n"))
   }
 
-  @Test func anOldClientIsAnsweredAndLeft() {
-    var server = LoneServer()
+  @Test func closesHTTP10ConnectionAfterResponse() {
+    var server = CodecTestServer()
     #expect(server.send("GET /livez HTTP/1.0\n\n").hasPrefix("HTTP/1.1 200 OK\r\n"))
     #expect(server.isClosed)
   }
@@ -194,21 +194,21 @@ import Testing
     ("127.0.0.1.evil.example", "403 Forbidden"), ("256.0.0.1", "403 Forbidden"),
     ("localhost:x", "400 Bad Request"), ("", "400 Bad Request"),
   ])
-  func onlyKnownNamesAreAnswered(host: String, status: String) {
+  func validatesHostHeader(host: String, status: String) {
     var settings = HTTPConfiguration()
     settings.hosts = ["store.example"]
-    var server = LoneServer(settings)
-    let answer = server.send("GET /livez HTTP/1.1\nHost: \(host)\n\n")
-    #expect(answer.hasPrefix("HTTP/1.1 \(status)\r\n"), "\(answer)")
+    var server = CodecTestServer(settings)
+    let response = server.send("GET /livez HTTP/1.1\nHost: \(host)\n\n")
+    #expect(response.hasPrefix("HTTP/1.1 \(status)\r\n"), "\(response)")
   }
 
   // Invariants: I11.
-  @Test func aPageOfAnotherSiteMayAskNothing() {
+  @Test func rejectsCrossOriginRequests() {
     for origin in ["http://evil.example", "null", "http://localhost:1"] {
-      var server = LoneServer()
-      #expect(server.ask("GET /livez", "Origin: \(origin)").status == "403 Forbidden")
+      var server = CodecTestServer()
+      #expect(server.sendRequest("GET /livez", "Origin: \(origin)").status == "403 Forbidden")
     }
-    var server = LoneServer()
-    #expect(server.ask("GET /livez", "Origin: http://localhost").status == "200 OK")
+    var server = CodecTestServer()
+    #expect(server.sendRequest("GET /livez", "Origin: http://localhost").status == "200 OK")
   }
 }

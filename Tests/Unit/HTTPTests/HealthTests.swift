@@ -4,7 +4,7 @@ import Foundation
 import TestSupport
 import Testing
 
-/// What operators ask: is it alive, can it serve, what does it count.
+/// Tests the liveness, readiness, and metrics endpoints.
 @Suite struct HealthTests {
   private static func leaderless() -> ClusterStatus {
     var node = ClusterStatus.example.nodes[0]
@@ -13,42 +13,46 @@ import Testing
     node.nanosecondsSinceContact = 4_200_000_000
     node.members[1].nanosecondsSinceContact = 4_300_000_000
     node.members[2].nanosecondsSinceContact = .max
-    return ClusterStatus(asked: NodeID(1), nodes: [node])
+    return ClusterStatus(responder: NodeID(1), nodes: [node])
   }
 
-  @Test func aNodeThatCanReadIsReady() {
-    var server = LoneServer()
-    let ready = server.ask("GET /readyz")
-    #expect(ready.status == "200 OK")
-    #expect(ready.body == "ok leader: node 2, heard 40 ms ago\nok read: answered in 0.0 ms\n")
-    #expect(server.ask("GET /health") == ("200 OK", "{\"health\":\"true\"}\n"))
+  @Test func nodeIsReadyWhenReadSucceeds() {
+    var server = CodecTestServer()
+    let readiness = server.sendRequest("GET /readyz")
+    #expect(readiness.status == "200 OK")
+    #expect(
+      readiness.body == "ok leader: node 2, last contact 40 ms ago\nok read: completed in 0.0 ms\n"
+    )
+    #expect(server.sendRequest("GET /health") == ("200 OK", "{\"health\":\"true\"}\n"))
   }
 
   // Invariants: K1.
-  @Test func aNodeWithoutLeaderIsAliveAndNotReady() {
-    var server = LoneServer()
+  @Test func leaderlessNodeIsLiveButNotReady() {
+    var server = CodecTestServer()
     server.cluster = Self.leaderless()
     server.failure = .noQuorum
-    let ready = server.ask("GET /readyz")
-    #expect(ready.status == "503 Service Unavailable")
-    #expect(ready.body.hasPrefix("failed leader: none heard for 4.2 s; no answer from 2 and 3\n"))
-    #expect(server.ask("GET /livez").status == "200 OK")
-    let health = server.ask("GET /health")
+    let readiness = server.sendRequest("GET /readyz")
+    #expect(readiness.status == "503 Service Unavailable")
+    #expect(
+      readiness.body.hasPrefix("failed leader: no contact for 4.2 s; no response from 2 and 3\n")
+    )
+    #expect(server.sendRequest("GET /livez").status == "200 OK")
+    let health = server.sendRequest("GET /health")
     #expect(health.status.hasPrefix("503") && health.body.hasPrefix("{\"health\":\"false\""))
   }
 
   // Invariants: K1.
-  @Test func aProbeIsAnsweredBeforeItGivesUp() {
-    var server = LoneServer()
-    server.isSilent = true
-    #expect(server.ask("GET /readyz").status == "")
+  @Test func readinessCheckReturns503WhenReadTimesOut() {
+    var server = CodecTestServer()
+    server.dropsRequests = true
+    #expect(server.sendRequest("GET /readyz").status == "")
     #expect(server.wait(.milliseconds(801)).hasPrefix("HTTP/1.1 503 "))
   }
 
-  @Test func everyFamilyOfMetricsIsTold() {
-    var server = LoneServer()
-    server.cluster = ClusterStatus(asked: NodeID(2), nodes: [ClusterStatus.example.nodes[1]])
-    let text = server.ask("GET /metrics").body
+  @Test func exportsAllMetricFamilies() {
+    var server = CodecTestServer()
+    server.cluster = ClusterStatus(responder: NodeID(2), nodes: [ClusterStatus.example.nodes[1]])
+    let text = server.sendRequest("GET /metrics").body
     #expect(text.split(separator: "\n").count { $0.hasPrefix("# TYPE") } == 35)
     #expect(text.contains("\nroost_disk_sync_seconds_bucket{le=\"0.00025\"} 25\n"))
     #expect(text.contains("\nroost_disk_sync_seconds_bucket{le=\"+Inf\"} 50\n"))
@@ -59,12 +63,14 @@ import Testing
   @Test func metricsAndReadinessExcludeVoterThatRespondsButCannotReplicate() {
     var leader = ClusterStatus.example.nodes[1]
     leader.members[2].fault = .notReplicating
-    var server = LoneServer()
-    server.cluster = ClusterStatus(asked: NodeID(2), nodes: [leader])
-    let metrics = server.ask("GET /metrics").body
+    var server = CodecTestServer()
+    server.cluster = ClusterStatus(responder: NodeID(2), nodes: [leader])
+    let metrics = server.sendRequest("GET /metrics").body
     #expect(metrics.contains("\nroost_voters_heard 2\n"))
     #expect(metrics.contains("\nroost_member_available{member=\"3\"} 0\n"))
-    #expect(server.ask("GET /readyz").body.contains("2 of 3 voters available; unavailable: 3"))
+    #expect(
+      server.sendRequest("GET /readyz").body.contains("2 of 3 voters available; unavailable: 3")
+    )
   }
 
   private static let promtool = ["/usr/bin/promtool", "/usr/local/bin/promtool"].first {
@@ -76,39 +82,40 @@ import Testing
     return url
   }
 
-  /// Runs Prometheus' own checker and answers what it complains about.
-  private static func complaint(_ arguments: String..., input text: String = "") throws -> String {
-    let said = try Program.run(
+  /// Runs `promtool` and returns its diagnostics, or an empty string if it finds no problems.
+  private static func runPromtool(_ arguments: String..., input text: String = "") throws -> String
+  {
+    let result = try TestProcess.run(
       try #require(promtool),
       arguments,
-      folder: root.path,
+      directory: root.path,
       input: text
     )
-    return said.code == 0 && arguments[1] == "rules" ? "" : said.output + said.complaint
+    return result.code == 0 && arguments[1] == "rules" ? "" : result.output + result.standardError
   }
 
   // Invariants: K2.
   @Test(.enabled(if: promtool != nil, "promtool is not installed"))
   func prometheusAcceptsMetricsAndAlerts() throws {
-    var server = LoneServer()
-    let metrics = server.ask("GET /metrics").body
-    #expect(try Self.complaint("check", "metrics", input: metrics) == "")
-    #expect(try Self.complaint("check", "rules", "Docs/deploy/alerts.yml") == "")
-    #expect(try Self.complaint("test", "rules", "Docs/deploy/alerts-test.yml") == "")
+    var server = CodecTestServer()
+    let metrics = server.sendRequest("GET /metrics").body
+    #expect(try Self.runPromtool("check", "metrics", input: metrics) == "")
+    #expect(try Self.runPromtool("check", "rules", "Docs/deploy/alerts.yml") == "")
+    #expect(try Self.runPromtool("test", "rules", "Docs/deploy/alerts-test.yml") == "")
   }
 
   // Invariants: K2.
-  @Test func alertsAndDashboardNameMetricsThatExist() throws {
-    var server = LoneServer()
-    server.cluster = ClusterStatus(asked: NodeID(2), nodes: [ClusterStatus.example.nodes[1]])
-    let metrics = server.ask("GET /metrics").body
+  @Test func alertsAndDashboardReferenceExistingMetrics() throws {
+    var server = CodecTestServer()
+    server.cluster = ClusterStatus(responder: NodeID(2), nodes: [ClusterStatus.example.nodes[1]])
+    let metrics = server.sendRequest("GET /metrics").body
     for file in ["alerts.yml", "grafana.json"] {
       let url = Self.root.appendingPathComponent("Docs/deploy/" + file)
       let text = try String(contentsOf: url, encoding: .utf8)
       let names = Set(text.matches(of: /\b(roost|process)_[a-z_]+/).map { String($0.output.0) })
       #expect(names.count > 8)
       for name in names {
-        #expect(metrics.contains("\n\(name)"), "\(file) names \(name)")
+        #expect(metrics.contains("\n\(name)"), "\(file) references unknown metric \(name)")
       }
     }
   }

@@ -3,18 +3,18 @@ import Testing
 
 @Suite struct LockRetryTests {
   @Test func reusedIdempotencyKeyForceReleasesEachLock() {
-    var server = LoneServer()
+    var server = CodecTestServer()
     let header = "Idempotency-Key: " + String(repeating: "a", count: 32)
     for lock in ["first", "second"] {
-      #expect(server.ask("POST /v1/locks/\(lock)").status == "200 OK")
+      #expect(server.sendRequest("POST /v1/locks/\(lock)").status == "200 OK")
       _ = server.send("DELETE /v1/locks/\(lock)?force HTTP/1.1\nHost: localhost\n\(header)\n\n")
-      #expect(server.ask("GET /v1/locks/\(lock)").body.contains("\"held\":0"))
+      #expect(server.sendRequest("GET /v1/locks/\(lock)").body.contains("\"held\":0"))
     }
   }
 
   @Test(arguments: ["other", "mine"])
   func reusedIdempotencyKeyDoesNotGrantAnotherLockOrMode(lock: String) {
-    var server = LoneServer()
+    var server = CodecTestServer()
     func acquire(_ target: String, key: Character) -> Substring {
       let header = "Idempotency-Key: " + String(repeating: key, count: 32)
       return server.send("POST /v1/locks/\(target) HTTP/1.1\nHost: localhost\n\(header)\n\n")

@@ -3,23 +3,23 @@ import RoostWire
 import TestSupport
 import Testing
 
-/// Responses that go on: watches, and how the cluster is.
+/// Tests the server-sent event streams for watches and live cluster status.
 @Suite struct StreamTests {
-  private static func watch(_ path: String, _ fields: String = "") -> String {
-    "GET /v1/watch/\(path) HTTP/1.1\nHost: localhost\n\(fields)\n"
+  private static func watchRequest(_ path: String, _ headers: String = "") -> String {
+    "GET /v1/watch/\(path) HTTP/1.1\nHost: localhost\n\(headers)\n"
   }
 
-  @Test func aWatchTellsEveryChangeWithItsRevision() {
-    var server = LoneServer()
+  @Test func watchStreamsChangesWithRevisions() {
+    var server = CodecTestServer()
     server.put("orders/1", "old")
-    let head = server.send(Self.watch("orders/"))
+    let head = server.send(Self.watchRequest("orders/"))
     #expect(head.contains("Content-Type: text/event-stream\r\n"))
     #expect(head.hasSuffix("\r\n\r\nid: 1\n\n"))
     server.put("orders/1", "paid")
     server.put("other", "x")
-    let news = server.wait(.milliseconds(1))
+    let events = server.wait(.milliseconds(1))
     #expect(
-      news.contains(
+      events.contains(
         """
         data: {"change":"put","key":"orders/1","value":"paid","revision":2,"version":2}
         id: 2
@@ -28,108 +28,114 @@ import Testing
         """
       )
     )
-    #expect(!news.contains("other"))
+    #expect(!events.contains("other"))
   }
 
-  @Test func whoComesBackGoesOnWhereItStopped() {
-    var server = LoneServer()
+  @Test func watchResumesFromLastEventID() {
+    var server = CodecTestServer()
     for value in ["a", "b", "c"] { server.put("k", value) }
-    var again = server
-    let all = server.send(Self.watch("?from=1")) + server.wait(.milliseconds(1))
-    #expect(all.contains("\"value\":\"a\"") && all.contains("\"value\":\"c\""))
-    let rest = again.send(Self.watch("", "Last-Event-ID: 2\n")) + again.wait(.milliseconds(1))
-    #expect(!rest.contains("\"value\":\"b\"") && rest.contains("\"value\":\"c\""))
+    var serverCopy = server
+    let allEvents = server.send(Self.watchRequest("?from=1")) + server.wait(.milliseconds(1))
+    #expect(allEvents.contains("\"value\":\"a\"") && allEvents.contains("\"value\":\"c\""))
+    let resumedEvents =
+      serverCopy.send(Self.watchRequest("", "Last-Event-ID: 2\n"))
+      + serverCopy.wait(.milliseconds(1))
+    #expect(!resumedEvents.contains("\"value\":\"b\"") && resumedEvents.contains("\"value\":\"c\""))
   }
 
-  @Test func aWatchWhoseHistoryIsGoneIsRefused() {
-    var server = LoneServer()
+  @Test func watchFromCompactedRevisionReturns410() {
+    var server = CodecTestServer()
     server.failure = .compacted
-    #expect(server.send(Self.watch("?from=1")).hasPrefix("HTTP/1.1 410 Gone\r\n"))
+    #expect(server.send(Self.watchRequest("?from=1")).hasPrefix("HTTP/1.1 410 Gone\r\n"))
   }
 
-  @Test func theLivePageIsToldFourTimesASecond() throws {
-    var server = LoneServer()
+  @Test func liveStreamSendsFourUpdatesPerSecond() throws {
+    var server = CodecTestServer()
     let first = server.send("GET /v1/live HTTP/1.1\nHost: localhost\n\n")
-    #expect(first.contains("data: {\"state\":\"ok\",\"verdict\":\"All three nodes agree. Any one"))
+    #expect(
+      first.contains(
+        "data: {\"state\":\"ok\",\"verdict\":\"All three nodes agree. The cluster can lose one"
+      )
+    )
     let lines = server.wait(.milliseconds(1001)).split(separator: "\n\n")
     #expect(lines.count == 4)
     let line = try JSON(decoding: Array(try #require(lines.first).dropFirst(6).utf8))
     #expect(line["pace"]?["writes"]?.unsigned == 0)
-    // A client that does not read is told no more than it can take.
+    // The stream stays open between updates.
     #expect(!server.isClosed)
   }
 
-  @Test func aReplyThatNeverComesIsAskedForAgain() {
-    var server = LoneServer()
-    server.isSilent = true
+  @Test func liveStreamRetriesStatusRequestAfterLostReply() {
+    var server = CodecTestServer()
+    server.dropsRequests = true
     _ = server.send("GET /v1/live HTTP/1.1\nHost: localhost\n\n")
     #expect(server.wait(.seconds(1)) == "")
-    server.isSilent = false
+    server.dropsRequests = false
     #expect(server.wait(.seconds(2)).contains("\r\n\r\nevent: past\ndata: [{"))
   }
 }
 
-/// `/v1/locks`, with sessions that the codec opens and renews.
+/// Tests `/v1/locks`, where the codec opens and renews sessions on the client's behalf.
 @Suite struct LockEndpointTests {
   private static func token(_ body: String) throws -> UInt64 {
     try #require(try JSON(decoding: Array(body.utf8))["token"]?.unsigned, "\(body)")
   }
 
-  @Test func aLockIsTakenRenewedAndGivenBack() throws {
-    var server = LoneServer()
-    let grant = server.ask("POST /v1/locks/deploy?ttl=10s&label=ci")
+  @Test func acquiresRenewsAndReleasesLock() throws {
+    var server = CodecTestServer()
+    let grant = server.sendRequest("POST /v1/locks/deploy?ttl=10s&label=ci")
     #expect(grant.status == "200 OK")
     let token = try Self.token(grant.body)
-    let busy = server.ask("POST /v1/locks/deploy")
+    let busy = server.sendRequest("POST /v1/locks/deploy")
     #expect(busy.status == "409 Conflict")
     #expect(
       busy.body.contains("\"code\":\"lockBusy\"") && busy.body.contains("\"holders\":[\"ci\"]")
     )
     _ = server.wait(.seconds(8))
-    #expect(server.ask("PUT /v1/locks/deploy?token=\(token)").status == "200 OK")
+    #expect(server.sendRequest("PUT /v1/locks/deploy?token=\(token)").status == "200 OK")
     _ = server.wait(.seconds(8))
-    let guarded = "PUT /v1/keys/a?lock=deploy&token=\(token)"
-    #expect(server.ask(guarded, body: "x").status == "200 OK")
-    #expect(server.ask("DELETE /v1/locks/deploy?token=\(token)").status == "200 OK")
-    #expect(server.ask(guarded, body: "y").status == "409 Conflict")
-    #expect(server.ask("DELETE /v1/locks/deploy?token=\(token)").status == "409 Conflict")
-    #expect(server.ask("GET /v1/locks").body == "{\"locks\":[]}\n")
-    #expect(server.ask("GET /v1/sessions").body == "{\"sessions\":[]}\n")
+    let fencedPut = "PUT /v1/keys/a?lock=deploy&token=\(token)"
+    #expect(server.sendRequest(fencedPut, body: "x").status == "200 OK")
+    #expect(server.sendRequest("DELETE /v1/locks/deploy?token=\(token)").status == "200 OK")
+    #expect(server.sendRequest(fencedPut, body: "y").status == "409 Conflict")
+    #expect(server.sendRequest("DELETE /v1/locks/deploy?token=\(token)").status == "409 Conflict")
+    #expect(server.sendRequest("GET /v1/locks").body == "{\"locks\":[]}\n")
+    #expect(server.sendRequest("GET /v1/sessions").body == "{\"sessions\":[]}\n")
   }
 
-  @Test func whoDoesNotRenewLosesTheLock() throws {
-    var server = LoneServer()
-    let token = try Self.token(server.ask("POST /v1/locks/deploy?ttl=1s").body)
+  @Test func lockExpiresWithoutRenewal() throws {
+    var server = CodecTestServer()
+    let token = try Self.token(server.sendRequest("POST /v1/locks/deploy?ttl=1s").body)
     _ = server.wait(.milliseconds(1100))
-    #expect(server.ask("PUT /v1/locks/deploy?token=\(token)").status == "409 Conflict")
-    #expect(server.ask("POST /v1/locks/deploy").status == "200 OK")
+    #expect(server.sendRequest("PUT /v1/locks/deploy?token=\(token)").status == "409 Conflict")
+    #expect(server.sendRequest("POST /v1/locks/deploy").status == "200 OK")
   }
 
-  @Test func whoWaitsGetsTheLockWhenItIsFree() throws {
-    var server = LoneServer()
-    _ = server.ask("POST /v1/locks/deploy?ttl=3s")
-    // It waits longer than its own session lives without renewal.
-    #expect(server.ask("POST /v1/locks/deploy?ttl=1s&wait=10s").status == "")
+  @Test func waiterAcquiresLockAfterHolderExpires() throws {
+    var server = CodecTestServer()
+    _ = server.sendRequest("POST /v1/locks/deploy?ttl=3s")
+    // The wait exceeds the waiter's TTL, so the codec must renew its session.
+    #expect(server.sendRequest("POST /v1/locks/deploy?ttl=1s&wait=10s").status == "")
     #expect(server.wait(.milliseconds(2900)) == "")
     #expect(server.wait(.milliseconds(200)).contains("\"token\":"))
   }
 
-  @Test func whoWaitsInVainIsToldWhoHasIt() {
-    var server = LoneServer()
-    _ = server.ask("POST /v1/locks/deploy?ttl=1m&label=nightly")
-    #expect(server.ask("POST /v1/locks/deploy?wait=2s").status == "")
-    let answer = server.wait(.milliseconds(2100))
-    #expect(answer.hasPrefix("HTTP/1.1 409 ") && answer.contains("\"holders\":[\"nightly\"]"))
-    #expect(server.ask("DELETE /v1/locks/deploy?force").status == "200 OK")
-    #expect(server.ask("POST /v1/locks/deploy").status == "200 OK")
+  @Test func waitTimeoutReportsCurrentHolder() {
+    var server = CodecTestServer()
+    _ = server.sendRequest("POST /v1/locks/deploy?ttl=1m&label=nightly")
+    #expect(server.sendRequest("POST /v1/locks/deploy?wait=2s").status == "")
+    let response = server.wait(.milliseconds(2100))
+    #expect(response.hasPrefix("HTTP/1.1 409 ") && response.contains("\"holders\":[\"nightly\"]"))
+    #expect(server.sendRequest("DELETE /v1/locks/deploy?force").status == "200 OK")
+    #expect(server.sendRequest("POST /v1/locks/deploy").status == "200 OK")
   }
 
-  @Test func aRepeatedRequestGetsTheSameGrant() throws {
-    var server = LoneServer()
+  @Test func retriedAcquireReturnsSameGrant() throws {
+    var server = CodecTestServer()
     let key = "Idempotency-Key: 6ba7b8109dad11d180b400c04fd430c8"
-    let grant = server.ask("POST /v1/locks/deploy", key)
-    #expect(server.ask("POST /v1/locks/deploy", key) == grant)
-    let list = server.ask("GET /v1/locks").body
+    let grant = server.sendRequest("POST /v1/locks/deploy", key)
+    #expect(server.sendRequest("POST /v1/locks/deploy", key) == grant)
+    let list = server.sendRequest("GET /v1/locks").body
     #expect(list.contains("\"held\":1,\"waiting\":0"))
   }
 }

@@ -5,148 +5,151 @@ import RoostSimulation
 import TestSupport
 import Testing
 
-/// The part of the log that a start applies while it reads it.
+/// Tests that recovery applies committed entries while it reads the log.
 @Suite struct AppliedLogTests {
-  /// What a start did with a directory.
-  private struct Start {
-    /// The snapshot that was loaded last, and what was applied behind it.
+  private struct StartupResult {
+    /// The index of the most recently loaded snapshot.
     var snapshot = LogIndex.zero
     var applied: [LogEntry] = []
     var loadCount = 0
     var recovered: RecoveryResult?
   }
 
-  private static func start(
+  private static func recover(
     _ disk: SimulatedDisk,
     _ settings: JournalSettings = .tiny,
-    takes limit: Int = .max
-  ) throws -> Start {
-    var start = Start()
-    (_, start.recovered) = try Journal.open(
+    applyingAtMost limit: Int = .max
+  ) throws -> StartupResult {
+    var startup = StartupResult()
+    (_, startup.recovered) = try Journal.open(
       on: disk,
-      as: JournalBench.identity,
+      as: JournalHarness.identity,
       settings: settings,
       load: { reader throws(JournalError) in
-        while try reader.nextPiece() != nil {}
-        start.snapshot = reader.label?.index ?? .zero
-        start.applied = []
-        start.loadCount += 1
+        while try reader.nextChunk() != nil {}
+        startup.snapshot = reader.header?.index ?? .zero
+        startup.applied = []
+        startup.loadCount += 1
       },
       apply: { entry in
-        guard start.applied.count < limit else { return false }
-        start.applied.append(entry)
+        guard startup.applied.count < limit else { return false }
+        startup.applied.append(entry)
         return true
       }
     )
-    return start
+    return startup
   }
 
-  /// A journal with a snapshot after entry 2, and 6 entries of which 4 are committed.
-  private static func bench() throws -> JournalBench {
-    let bench = try JournalBench()
-    bench.append([10, 10, 10])
-    bench.finish()
-    bench.journal.saveSnapshot(SnapshotTests.label(2), from: SnapshotTests.Pieces([[1]]))
-    bench.finish()
-    bench.append([10, 10], committed: LogIndex(3))
-    bench.append([10], committed: LogIndex(4))
-    bench.finish()
-    return bench
+  /// Returns a journal with 6 entries, 4 of them committed, and a snapshot through entry 2.
+  private static func makeHarness() throws -> JournalHarness {
+    let harness = try JournalHarness()
+    harness.append([10, 10, 10])
+    harness.runUntilIdle()
+    harness.journal.saveSnapshot(
+      SnapshotTests.makeHeader(2),
+      from: SnapshotTests.ChunkSource([[1]])
+    )
+    harness.runUntilIdle()
+    harness.append([10, 10], committed: LogIndex(3))
+    harness.append([10], committed: LogIndex(4))
+    harness.runUntilIdle()
+    return harness
   }
 
-  @Test func aStartAppliesWhatWasCommitted() throws {
-    let bench = try Self.bench()
-    let start = try Self.start(bench.disk)
-    #expect(start.applied == Array(bench.latest.entries[2..<4]))
-    let recovered = try #require(start.recovered)
-    #expect(recovered.applied?.mark.index == LogIndex(4))
-    #expect(recovered.applied?.byteCount == start.applied.reduce(0) { $0 + $1.byteCount })
-    #expect(recovered.entries == Array(bench.latest.entries[2...]))
+  @Test func recoveryAppliesCommittedEntries() throws {
+    let harness = try Self.makeHarness()
+    let startup = try Self.recover(harness.disk)
+    #expect(startup.applied == Array(harness.latest.entries[2..<4]))
+    let recovered = try #require(startup.recovered)
+    #expect(recovered.appliedLog?.metadata.index == LogIndex(4))
+    #expect(recovered.appliedLog?.byteCount == startup.applied.reduce(0) { $0 + $1.byteCount })
+    #expect(recovered.entries == Array(harness.latest.entries[2...]))
   }
 
-  @Test func whoeverTakesNoMoreGetsTheRest() throws {
-    let bench = try Self.bench()
-    let start = try Self.start(bench.disk, takes: 1)
-    #expect(start.applied == [bench.latest.entries[2]])
-    #expect(start.recovered?.applied?.mark.index == LogIndex(3))
-    #expect(start.recovered?.entries == Array(bench.latest.entries[2...]))
+  @Test func recoveryReturnsRemainingEntriesWhenReplayStops() throws {
+    let harness = try Self.makeHarness()
+    let startup = try Self.recover(harness.disk, applyingAtMost: 1)
+    #expect(startup.applied == [harness.latest.entries[2]])
+    #expect(startup.recovered?.appliedLog?.metadata.index == LogIndex(3))
+    #expect(startup.recovered?.entries == Array(harness.latest.entries[2...]))
   }
 
-  @Test func withoutASnapshotNothingIsApplied() throws {
-    let bench = try JournalBench()
-    bench.append([10, 10, 10], committed: LogIndex(2))
-    bench.finish()
-    let start = try Self.start(bench.disk)
-    #expect(start.applied.isEmpty && start.recovered?.applied == nil)
-    #expect(start.recovered?.entries == bench.latest.entries)
+  @Test func recoveryAppliesNothingWithoutSnapshot() throws {
+    let harness = try JournalHarness()
+    harness.append([10, 10, 10], committed: LogIndex(2))
+    harness.runUntilIdle()
+    let startup = try Self.recover(harness.disk)
+    #expect(startup.applied.isEmpty && startup.recovered?.appliedLog == nil)
+    #expect(startup.recovered?.entries == harness.latest.entries)
   }
 
-  /// A snapshot from another node is lost, and the log that began behind it is of no use without.
-  @Test func whatWasAppliedDoesNotCountIfTheLogBeginsAnew() throws {
-    let bench = try Self.bench()
-    bench.journal.append(
+  /// If the log restarts after a received snapshot that is now missing, its entries are unusable.
+  @Test func discardsAppliedEntriesWhenLogRestarts() throws {
+    let harness = try Self.makeHarness()
+    harness.journal.append(
       ticket: 100,
       restartAfter: LogPosition(term: Term(1), index: LogIndex(50)),
-      entries: [JournalBench.entry(51, byteCount: 10)],
+      entries: [JournalHarness.entry(51, byteCount: 10)],
       committed: LogIndex(51)
     )
-    bench.finish()
-    let start = try Self.start(bench.disk)
-    let recovered = try #require(start.recovered)
-    #expect(start.loadCount == 2 && start.applied.isEmpty)
-    #expect(recovered.applied == nil && recovered.entries.isEmpty)
+    harness.runUntilIdle()
+    let startup = try Self.recover(harness.disk)
+    let recovered = try #require(startup.recovered)
+    #expect(startup.loadCount == 2 && startup.applied.isEmpty)
+    #expect(recovered.appliedLog == nil && recovered.entries.isEmpty)
     #expect(
       recovered.lastPositionBeforeCorruption == LogPosition(term: Term(1), index: LogIndex(51))
     )
   }
 
-  /// Whatever is written, and wherever power fails: what a start applies was committed, and the log goes on behind it.
+  /// After random writes and a power loss, recovery must apply only committed entries and return
+  /// the rest of the log.
   // Invariants: D2.
   @Test(arguments: UInt64(0)...scaled(5, full: 30))
-  func whatIsAppliedWasCommitted(seed: UInt64) throws {
+  func appliesOnlyCommittedEntriesAfterCrash(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)
-    let bench = try JournalBench(settings: CrashLawTests.variants[Int(seed % 3)])
+    let harness = try JournalHarness(settings: CrashConsistencyTests.variants[Int(seed % 3)])
     var committed: UInt64 = 0
-    var saved: UInt64 = 0
+    var snapshotIndex: UInt64 = 0
     var appliedCount = 0
     for _ in 0..<60 {
-      let last = UInt64(bench.latest.entries.count)
-      let cut = random.chance(1, in: 6) && last > committed
-      let from = cut ? committed + 1 + random.below(last - committed) : nil
-      let term = Term((bench.latest.hardState.term.rawValue) + (cut ? 1 : 0))
-      bench.append(
+      let last = UInt64(harness.latest.entries.count)
+      let shouldTruncate = random.chance(1, in: 6) && last > committed
+      let truncationIndex = shouldTruncate ? committed + 1 + random.below(last - committed) : nil
+      let term = Term((harness.latest.hardState.term.rawValue) + (shouldTruncate ? 1 : 0))
+      harness.append(
         (0..<random.below(4)).map { _ in Int(random.below(300)) },
-        truncateFrom: from,
-        hardState: cut ? HardState(term: max(term, Term(2))) : nil,
+        truncateFrom: truncationIndex,
+        hardState: shouldTruncate ? HardState(term: max(term, Term(2))) : nil,
         committed: LogIndex(committed)
       )
-      committed += random.below(UInt64(bench.latest.entries.count) - committed + 1)
-      if random.chance(3, in: 4) { bench.finish() }
-      if random.chance(1, in: 10), committed > saved {
-        bench.finish()
-        saved = committed
-        bench.journal.saveSnapshot(
-          SnapshotTests.label(
-            saved,
-            term: bench.latest.entries[Int(saved) - 1].term.rawValue
+      committed += random.below(UInt64(harness.latest.entries.count) - committed + 1)
+      if random.chance(3, in: 4) { harness.runUntilIdle() }
+      if random.chance(1, in: 10), committed > snapshotIndex {
+        harness.runUntilIdle()
+        snapshotIndex = committed
+        harness.journal.saveSnapshot(
+          SnapshotTests.makeHeader(
+            snapshotIndex,
+            term: harness.latest.entries[Int(snapshotIndex) - 1].term.rawValue
           ),
-          from: SnapshotTests.Pieces([[1]])
+          from: SnapshotTests.ChunkSource([[1]])
         )
-        bench.finish()
+        harness.runUntilIdle()
       }
-      let copy = bench.disk.copy()
+      let copy = harness.disk.copy()
       copy.crash { random.chance(1, in: 2) }
-      let start = try Self.start(copy, bench.settings)
-      let recovered = try #require(start.recovered)
-      let end = Int(start.snapshot.rawValue) + start.applied.count
-      #expect(end <= committed || start.applied.isEmpty)
+      let startup = try Self.recover(copy, harness.settings)
+      let recovered = try #require(startup.recovered)
+      let end = Int(startup.snapshot.rawValue) + startup.applied.count
+      #expect(end <= committed || startup.applied.isEmpty)
       #expect(
-        start.applied == Array(bench.latest.entries[Int(start.snapshot.rawValue)..<end])
+        startup.applied == Array(harness.latest.entries[Int(startup.snapshot.rawValue)..<end])
       )
-      #expect(recovered.applied.map { Int($0.mark.index.rawValue) } ?? end == end)
-      if let objection = bench.objection(to: recovered) { Issue.record("\(objection)") }
-      appliedCount += start.applied.count
+      #expect(recovered.appliedLog.map { Int($0.metadata.index.rawValue) } ?? end == end)
+      if let violation = harness.findViolation(in: recovered) { Issue.record("\(violation)") }
+      appliedCount += startup.applied.count
     }
-    #expect(appliedCount > 0 || saved == 0)
+    #expect(appliedCount > 0 || snapshotIndex == 0)
   }
 }

@@ -4,36 +4,36 @@ import RoostRaft
 import RoostSimulation
 import Testing
 
-/// What a journal does not need any more stays in its archive, from which any moment can be read.
+/// Tests point-in-time reads from archived segments and snapshots.
 @Suite struct ArchiveTests {
-  private static func label(_ index: UInt64) -> SnapshotFileHeader {
-    let mark = SnapshotMetadata(
+  private static func makeHeader(_ index: UInt64) -> SnapshotFileHeader {
+    let metadata = SnapshotMetadata(
       index: LogIndex(index),
       term: Term(1),
       time: ClusterTime(index * 1000),
       membership: .none
     )
-    return SnapshotFileHeader(mark: mark, stateHash: index)
+    return SnapshotFileHeader(metadata: metadata, stateHash: index)
   }
 
-  /// A journal of ninety entries, one every microsecond, with a snapshot after every twentieth.
-  private static func bench() throws -> JournalBench {
+  /// Returns a journal with 90 entries, one microsecond apart, and a snapshot every 20 entries.
+  private static func makeHarness() throws -> JournalHarness {
     var settings = JournalSettings.tiny
     settings.archivesLog = true
-    let bench = try JournalBench(settings: settings)
-    for number in UInt64(1)...90 {
-      bench.append([700])
-      bench.finish()
-      guard number % 20 == 0 else { continue }
-      let pieces = SnapshotTests.Pieces([[UInt8(number)]])
-      bench.journal.saveSnapshot(label(number), from: pieces)
-      bench.finish()
-      if number == 40 { try bench.reopen() }
+    let harness = try JournalHarness(settings: settings)
+    for index in UInt64(1)...90 {
+      harness.append([700])
+      harness.runUntilIdle()
+      guard index % 20 == 0 else { continue }
+      let chunks = SnapshotTests.ChunkSource([[UInt8(index)]])
+      harness.journal.saveSnapshot(makeHeader(index), from: chunks)
+      harness.runUntilIdle()
+      if index == 40 { try harness.reopen() }
     }
-    return bench
+    return harness
   }
 
-  /// The files of the archive and of the journal, as somebody would have copied them into one folder.
+  /// Copies the archived and live files into a single directory.
   private static func copy(of disk: SimulatedDisk) throws -> SimulatedDisk {
     let copy = SimulatedDisk()
     for name in try disk.list() where name != "identity" {
@@ -45,62 +45,70 @@ import Testing
   }
 
   @Test func pointInTimeReadDetectsMissingLastSegments() throws {
-    let disk = try Self.copy(of: try Self.bench().disk)
+    let disk = try Self.copy(of: try Self.makeHarness().disk)
     for name in try disk.list().filter({ $0.hasSuffix(".log") }).dropFirst() {
       try disk.perform(.remove(name))
     }
     let inspection = try JournalInspection(ofArchive: disk, at: ClusterTime(19_000))
-    #expect(try inspection.check(forRescue: true).verdict == .damaged)
+    #expect(try inspection.check(forQuorumRecovery: true).verdict == .corrupt)
   }
 
   // Invariants: K10.
-  @Test func everyMomentCanBeRead() throws {
-    let bench = try Self.bench()
-    let archived = try bench.disk.list().filter { $0.hasPrefix("archive/") }
+  @Test func readsArchiveAtAnyPointInTime() throws {
+    let harness = try Self.makeHarness()
+    let archived = try harness.disk.list().filter { $0.hasPrefix("archive/") }
     #expect(archived.contains { $0.hasSuffix(".log") }, "\(archived)")
     #expect(archived.contains { $0.hasSuffix(".snapshot") }, "\(archived)")
-    let disk = try Self.copy(of: bench.disk)
-    for moment in stride(from: UInt64(500), through: 91_000, by: 700) {
-      let end = ClusterTime(moment)
+    let disk = try Self.copy(of: harness.disk)
+    for timestamp in stride(from: UInt64(500), through: 91_000, by: 700) {
+      let end = ClusterTime(timestamp)
       let inspection = try JournalInspection(ofArchive: disk, at: end)
-      let (recovered, _) = try inspection.check(forRescue: true)
-      let wanted = bench.latest.entries.filter { $0.time <= end }
-      let base = wanted.count / 20 * 20
-      #expect(recovered.base.index == LogIndex(UInt64(base)), "at \(moment)")
-      #expect(recovered.entries.filter { $0.time <= end } == Array(wanted[base...]), "at \(moment)")
-      #expect(recovered.entries.count < 60, "only what is needed is read")
+      let (recovered, _) = try inspection.check(forQuorumRecovery: true)
+      let expected = harness.latest.entries.filter { $0.time <= end }
+      let base = expected.count / 20 * 20
+      #expect(recovered.base.index == LogIndex(UInt64(base)), "at \(timestamp)")
+      #expect(
+        recovered.entries.filter { $0.time <= end } == Array(expected[base...]),
+        "at \(timestamp)"
+      )
+      #expect(recovered.entries.count < 60, "should read only the required segments")
     }
   }
 
   // Invariants: K10.
-  @Test func whatNoMomentNeedsMayBeRemoved() throws {
-    let disk = try Self.copy(of: try Self.bench().disk)
+  @Test func removingExpiredFilesKeepsRetentionWindowReadable() throws {
+    let disk = try Self.copy(of: try Self.makeHarness().disk)
     let names = try disk.list()
-    let old = Archive.expiredFiles(among: names, in: disk) { name in
+    let expiredFiles = Archive.expiredFiles(among: names, in: disk) { name in
       name.hasSuffix(".log") || name < "0000000000000030"
     }
-    #expect(old.contains { $0.hasSuffix(".log") } && old.contains { $0.hasSuffix(".snapshot") })
-    for name in old { try disk.perform(.remove(name)) }
-    #expect(throws: JournalError.archiveBeginsLater) {
+    #expect(
+      expiredFiles.contains { $0.hasSuffix(".log") }
+        && expiredFiles.contains { $0.hasSuffix(".snapshot") }
+    )
+    for name in expiredFiles { try disk.perform(.remove(name)) }
+    #expect(throws: JournalError.timeBeforeArchiveStart) {
       _ = try JournalInspection(ofArchive: disk, at: ClusterTime(39_000))
     }
-    for moment in stride(from: UInt64(40_000), through: 91_000, by: 700) {
-      let end = ClusterTime(moment)
-      let (recovered, _) = try JournalInspection(ofArchive: disk, at: end).check(forRescue: true)
+    for timestamp in stride(from: UInt64(40_000), through: 91_000, by: 700) {
+      let end = ClusterTime(timestamp)
+      let (recovered, _) = try JournalInspection(ofArchive: disk, at: end).check(
+        forQuorumRecovery: true
+      )
       let last = recovered.entries.last { $0.time <= end }?.index ?? recovered.base.index
-      #expect(last == LogIndex(min(90, moment / 1000)), "at \(moment)")
+      #expect(last == LogIndex(min(90, timestamp / 1000)), "at \(timestamp)")
     }
   }
 
-  @Test func theCalendarLeadsToClusterTime() {
-    var bytes = ClockSamples.line(moment: 1_000, ClusterTime(5_000_000_000))
-    bytes += ClockSamples.line(moment: 61_000, ClusterTime(35_000_000_000))
-    bytes += ClockSamples.line(moment: 121_000, ClusterTime(95_000_000_000)).dropLast(4)
-    let notes = ClockSamples(bytes)
-    #expect(notes.time(at: 999) == nil)
-    #expect(notes.time(at: 3_000) == ClusterTime(7_000_000_000))
-    // There was no leader for half a minute.
-    #expect(notes.time(at: 60_000) == ClusterTime(35_000_000_000))
-    #expect(notes.time(at: 62_500) == ClusterTime(36_500_000_000))
+  @Test func mapsWallClockTimeToClusterTime() {
+    var bytes = ClockSamples.line(timestamp: 1_000, ClusterTime(5_000_000_000))
+    bytes += ClockSamples.line(timestamp: 61_000, ClusterTime(35_000_000_000))
+    bytes += ClockSamples.line(timestamp: 121_000, ClusterTime(95_000_000_000)).dropLast(4)
+    let samples = ClockSamples(bytes)
+    #expect(samples.time(at: 999) == nil)
+    #expect(samples.time(at: 3_000) == ClusterTime(7_000_000_000))
+    // Cluster time paused for 30 seconds while there was no leader.
+    #expect(samples.time(at: 60_000) == ClusterTime(35_000_000_000))
+    #expect(samples.time(at: 62_500) == ClusterTime(36_500_000_000))
   }
 }

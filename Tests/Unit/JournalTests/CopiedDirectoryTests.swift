@@ -2,76 +2,78 @@ import RoostJournal
 import RoostSimulation
 import Testing
 
-/// The file `identity` knows whose directory it is, and that it is no copy.
+/// Tests that the `identity` file detects a copied data directory.
 @Suite struct CopiedDirectoryTests {
-  /// A member was stopped and copied, ran on, and was put back from the copy: it had forgotten what it had acknowledged, and
-  /// with its vote a leader was elected that had never had it.
+  /// A member restored from an old copy has lost entries that it acknowledged, so its vote could
+  /// elect a leader that lacks them.
   // Invariants: D23.
-  @Test func aCopyThatIsPutBackIsRefused() throws {
-    let bench = try JournalBench()
-    bench.append([10])
-    bench.finish()
-    let backup = try bench.disk.backUp()
-    try bench.reopen()
-    bench.append([20])
-    bench.finish()
-    try bench.disk.restore(backup)
-    #expect(throws: JournalError.copied) { try bench.reopen() }
-    #expect(try JournalInspection(of: bench.disk).isCopy)
-    // Nothing was changed: it is refused again.
-    #expect(throws: JournalError.copied) { try bench.reopen() }
+  @Test func rejectsDirectoryRestoredFromCopy() throws {
+    let harness = try JournalHarness()
+    harness.append([10])
+    harness.runUntilIdle()
+    let backup = try harness.disk.backUp()
+    try harness.reopen()
+    harness.append([20])
+    harness.runUntilIdle()
+    try harness.disk.restore(backup)
+    #expect(throws: JournalError.copiedDirectory) { try harness.reopen() }
+    #expect(try JournalInspection(of: harness.disk).isCopy)
+    // The failed attempt didn't modify the directory, so a second one fails too.
+    #expect(throws: JournalError.copiedDirectory) { try harness.reopen() }
   }
 
   // Invariants: D23.
-  @Test func aDirectoryThatWasMovedIsAtHomeAfterItsFirstStart() throws {
-    let bench = try JournalBench()
-    bench.append([10])
-    bench.finish()
-    try bench.disk.restore(try bench.disk.backUp())
+  @Test func movedDirectoryOpensNormallyAfterFirstStart() throws {
+    let harness = try JournalHarness()
+    harness.append([10])
+    harness.runUntilIdle()
+    try harness.disk.restore(try harness.disk.backUp())
     let (_, recovered) = try Journal.open(
-      on: bench.disk,
-      as: JournalBench.identity,
-      settings: bench.settings,
+      on: harness.disk,
+      as: JournalHarness.identity,
+      settings: harness.settings,
       wasMoved: true
     )
-    #expect(recovered.wasCopied && recovered.entries == bench.latest.entries)
-    try bench.reopen()
-    #expect(!bench.recovered.wasCopied && bench.opened == bench.latest)
+    #expect(recovered.wasCopied && recovered.entries == harness.latest.entries)
+    try harness.reopen()
+    #expect(!harness.recovered.wasCopied && harness.recoveredState == harness.latest)
   }
 
-  /// The file of an older release does not name itself, until the first start.
-  @Test func aDirectoryOfAnOlderReleaseIsNamedByTheFirstStart() throws {
-    let bench = try JournalBench()
-    bench.append([10])
-    bench.finish()
-    let old = try bench.disk.read("identity", at: 0, byteCount: 44)
-    try bench.disk.tamper(.remove("identity"))
-    let bytes = old + [UInt8](repeating: 0, count: 468) + old
-    try bench.disk.tamper(.write("identity", offset: 0, bytes: bytes))
-    try bench.reopen()
-    #expect(bench.recovered.findings.isEmpty && bench.opened == bench.latest)
-    try bench.disk.restore(try bench.disk.backUp())
-    #expect(throws: JournalError.copied) { try bench.reopen() }
+  /// Older releases didn't record the file's own identity, so the first startup adds it.
+  @Test func upgradesLegacyIdentityFileOnFirstStart() throws {
+    let harness = try JournalHarness()
+    harness.append([10])
+    harness.runUntilIdle()
+    let legacyBytes = try harness.disk.read("identity", at: 0, byteCount: 44)
+    try harness.disk.tamper(.remove("identity"))
+    let bytes = legacyBytes + [UInt8](repeating: 0, count: 468) + legacyBytes
+    try harness.disk.tamper(.write("identity", offset: 0, bytes: bytes))
+    try harness.reopen()
+    #expect(harness.recovered.findings.isEmpty && harness.recoveredState == harness.latest)
+    try harness.disk.restore(try harness.disk.backUp())
+    #expect(throws: JournalError.copiedDirectory) { try harness.reopen() }
   }
 
   // Invariants: D31.
   @Test(arguments: [20, 532])
-  func oneDamagedCopyOfTheIdentityIsReportedAndMended(byte: Int) throws {
-    let bench = try JournalBench()
-    bench.append([10])
-    bench.finish()
-    try bench.disk.flipBit(8 * byte, of: "identity")
-    try bench.reopen()
-    guard case .harmless(let damage)? = bench.recovered.findings.first else {
-      Issue.record("nothing is said of it: \(bench.recovered.findings)")
+  func reportsAndRepairsOneCorruptIdentityCopy(byte: Int) throws {
+    let harness = try JournalHarness()
+    harness.append([10])
+    harness.runUntilIdle()
+    try harness.disk.flipBit(8 * byte, of: "identity")
+    try harness.reopen()
+    guard case .harmlessCorruption(let corruption)? = harness.recovered.findings.first else {
+      Issue.record("corruption was not reported: \(harness.recovered.findings)")
       return
     }
-    #expect(damage.file == "identity" && damage.offset == byte / 512 * 512)
-    try bench.reopen()
-    #expect(bench.recovered.findings.isEmpty)
-    // The other one may go now.
-    try bench.disk.damage("identity", (512 - byte / 512 * 512)..<(1024 - byte / 512 * 512)) { ~$0 }
-    try bench.reopen()
-    #expect(bench.opened == bench.latest)
+    #expect(corruption.file == "identity" && corruption.offset == byte / 512 * 512)
+    try harness.reopen()
+    #expect(harness.recovered.findings.isEmpty)
+    // Now that this copy is repaired, the journal must survive corruption of the other.
+    try harness.disk.corrupt("identity", (512 - byte / 512 * 512)..<(1024 - byte / 512 * 512)) {
+      ~$0
+    }
+    try harness.reopen()
+    #expect(harness.recoveredState == harness.latest)
   }
 }

@@ -4,199 +4,212 @@ import RoostRaft
 import RoostSimulation
 import Testing
 
-/// What happens when the disk says no.
+/// Tests how the journal handles I/O errors and full disks.
 @Suite struct FailureTests {
   // Invariants: D1.
   @Test(arguments: [DiskError.Reason.failed, .noSpace, .readOnly])
-  func afterAFailedWriteNothingIsAcknowledgedAnyMore(reason: DiskError.Reason) throws {
-    let bench = try JournalBench()
-    bench.append([10])
-    bench.finish()
-    bench.disk.nextWriteFailure = reason
-    bench.append([20])
-    bench.append([30])
-    bench.disk.finish()
-    let report = bench.journal.poll()
+  func stopsAcknowledgingAfterWriteFailure(reason: DiskError.Reason) throws {
+    let harness = try JournalHarness()
+    harness.append([10])
+    harness.runUntilIdle()
+    harness.disk.nextWriteFailure = reason
+    harness.append([20])
+    harness.append([30])
+    harness.disk.finish()
+    let report = harness.journal.poll()
     #expect(report.failure?.reason == reason)
-    #expect(report.durable == nil)
-    bench.append([40])
-    bench.disk.finish()
-    #expect(bench.journal.poll().durable == nil)
-    #expect(bench.journal.poll().failure?.reason == reason)
-    #expect(!bench.journal.admitsWrites)
-    bench.disk.crash { false }
-    try bench.reopen()
-    #expect(bench.opened.entries == bench.state(after: 1).entries)
+    #expect(report.durableTicket == nil)
+    harness.append([40])
+    harness.disk.finish()
+    #expect(harness.journal.poll().durableTicket == nil)
+    #expect(harness.journal.poll().failure?.reason == reason)
+    #expect(!harness.journal.admitsWrites)
+    harness.disk.crash { false }
+    try harness.reopen()
+    #expect(harness.recoveredState.entries == harness.state(after: 1).entries)
   }
 
-  @Test func aLaterWriteIsNotAcknowledgedBeforeAnEarlierOne() throws {
+  @Test func acknowledgesWritesInOrder() throws {
     var settings = JournalSettings.tiny
     settings.inFlightLimit = 3
-    let bench = try JournalBench(settings: settings)
-    bench.finish()
-    for size in [10, 20, 30] { bench.append([size]) }
-    let jobs = bench.disk.pending
+    let harness = try JournalHarness(settings: settings)
+    harness.runUntilIdle()
+    for size in [10, 20, 30] { harness.append([size]) }
+    let jobs = harness.disk.pendingJobIDs
     #expect(jobs.count == 3)
-    bench.disk.step(jobs[2])
-    bench.disk.step(jobs[1])
-    bench.poll()
-    #expect(bench.acknowledged == 0)
-    bench.disk.step(jobs[0])
-    bench.poll()
-    #expect(bench.acknowledged == 3)
+    harness.disk.step(jobs[2])
+    harness.disk.step(jobs[1])
+    harness.poll()
+    #expect(harness.acknowledged == 0)
+    harness.disk.step(jobs[0])
+    harness.poll()
+    #expect(harness.acknowledged == 3)
   }
 
   // Invariants: D14.
-  @Test func aFullDiskRefusesAndRecoversByItself() throws {
-    let bench = try JournalBench()
-    bench.finish()
-    bench.disk.capacity = 16384 * 2 + 1000
-    var written = 0
-    while bench.journal.admitsWrites {
-      bench.append([1000])
-      bench.finish()
-      written += 1
-      try #require(written < 100, "a full disk is noticed")
+  @Test func fullDiskBlocksWritesUntilSpaceIsFreed() throws {
+    let harness = try JournalHarness()
+    harness.runUntilIdle()
+    harness.disk.capacity = 16384 * 2 + 1000
+    var writeCount = 0
+    while harness.journal.admitsWrites {
+      harness.append([1000])
+      harness.runUntilIdle()
+      writeCount += 1
+      try #require(writeCount < 100, "full disk was not detected")
     }
-    #expect(bench.journal.failure == nil)
-    // Votes and the hand-over of leadership still find room.
-    bench.append([100], hardState: HardState(term: Term(9), vote: NodeID(1)))
-    bench.finish()
-    #expect(bench.acknowledged == UInt64(written) + 1)
-    bench.journal.retry()
-    #expect(!bench.journal.admitsWrites, "nor while it is tried again")
-    bench.finish()
-    #expect(!bench.journal.admitsWrites)
-    bench.disk.capacity = nil
-    bench.journal.retry()
-    bench.finish()
-    #expect(bench.journal.admitsWrites)
-    bench.append([1000])
-    bench.finish()
-    bench.disk.crash { false }
-    try bench.reopen()
-    #expect(bench.opened == bench.latest)
+    #expect(harness.journal.failure == nil)
+    // There is still space for votes and leadership transfers.
+    harness.append([100], hardState: HardState(term: Term(9), vote: NodeID(1)))
+    harness.runUntilIdle()
+    #expect(harness.acknowledged == UInt64(writeCount) + 1)
+    harness.journal.retry()
+    #expect(!harness.journal.admitsWrites, "writes should stay blocked during a retry")
+    harness.runUntilIdle()
+    #expect(!harness.journal.admitsWrites)
+    harness.disk.capacity = nil
+    harness.journal.retry()
+    harness.runUntilIdle()
+    #expect(harness.journal.admitsWrites)
+    harness.append([1000])
+    harness.runUntilIdle()
+    harness.disk.crash { false }
+    try harness.reopen()
+    #expect(harness.recoveredState == harness.latest)
   }
 
-  /// With every try to make the next segment the disk seemed to have room again, for some milliseconds.
+  /// Regression test: each attempt to preallocate a segment briefly cleared the disk-full state.
   // Invariants: D14.
-  @Test func aFullDiskHasRoomOnlyWhenTheNextSegmentIsThere() throws {
-    let bench = try JournalBench()
-    bench.finish()
-    bench.disk.capacity = 16384 * 2 + 1000
-    while bench.journal.admitsWrites {
-      bench.append([1000])
-      bench.finish()
+  @Test func fullDiskBlocksWritesUntilNextSegmentIsAllocated() throws {
+    let harness = try JournalHarness()
+    harness.runUntilIdle()
+    harness.disk.capacity = 16384 * 2 + 1000
+    while harness.journal.admitsWrites {
+      harness.append([1000])
+      harness.runUntilIdle()
     }
     for _ in 0..<3 {
-      bench.journal.retry()
-      #expect(!bench.journal.admitsWrites)
-      while let job = bench.disk.pending.first {
-        bench.disk.step(job)
-        bench.poll()
-        #expect(!bench.journal.admitsWrites)
+      harness.journal.retry()
+      #expect(!harness.journal.admitsWrites)
+      while let job = harness.disk.pendingJobIDs.first {
+        harness.disk.step(job)
+        harness.poll()
+        #expect(!harness.journal.admitsWrites)
       }
     }
-    bench.disk.capacity = nil
-    bench.journal.retry()
-    #expect(!bench.journal.admitsWrites)
-    bench.finish()
-    #expect(bench.journal.admitsWrites)
+    harness.disk.capacity = nil
+    harness.journal.retry()
+    #expect(!harness.journal.admitsWrites)
+    harness.runUntilIdle()
+    #expect(harness.journal.admitsWrites)
   }
 
-  /// What there was of the segment had taken the last space, which the snapshot needs that makes room.
+  /// Regression test: a partially allocated segment used up the space needed to save a snapshot and
+  /// compact the log.
   // Invariants: D14.
-  @Test func aSegmentThatFoundNoSpaceLeavesNothingBehind() throws {
-    let bench = try JournalBench()
-    bench.finish()
-    bench.disk.capacity = 16384 * 3 - 2000
-    while bench.journal.admitsWrites {
-      bench.append([1000])
-      bench.finish()
+  @Test func removesPartialSegmentWhenDiskIsFull() throws {
+    let harness = try JournalHarness()
+    harness.runUntilIdle()
+    harness.disk.capacity = 16384 * 3 - 2000
+    while harness.journal.admitsWrites {
+      harness.append([1000])
+      harness.runUntilIdle()
     }
-    #expect(try bench.disk.list().allSatisfy { !$0.hasSuffix(".new") })
-    bench.journal.saveSnapshot(SnapshotTests.label(9), from: SnapshotTests.Pieces([[1]]))
-    bench.finish()
-    #expect(bench.journal.newestSnapshot != nil)
+    #expect(try harness.disk.list().allSatisfy { !$0.hasSuffix(".new") })
+    harness.journal.saveSnapshot(
+      SnapshotTests.makeHeader(9),
+      from: SnapshotTests.ChunkSource([[1]])
+    )
+    harness.runUntilIdle()
+    #expect(harness.journal.newestSnapshot != nil)
   }
 
-  @Test func aSnapshotMakesRoomOnAFullDisk() throws {
-    let bench = try JournalBench()
+  @Test func snapshotFreesSpaceOnFullDisk() throws {
+    let harness = try JournalHarness()
     for _ in 0..<20 {
-      bench.append([1000])
-      bench.finish()
+      harness.append([1000])
+      harness.runUntilIdle()
     }
-    let used = try bench.disk.list().reduce(0) { try $0 + bench.disk.byteCount(of: $1) }
-    bench.disk.capacity = used + 2000
-    while bench.journal.admitsWrites {
-      bench.append([1000])
-      bench.finish()
+    let usedBytes = try harness.disk.list().reduce(0) { try $0 + harness.disk.byteCount(of: $1) }
+    harness.disk.capacity = usedBytes + 2000
+    while harness.journal.admitsWrites {
+      harness.append([1000])
+      harness.runUntilIdle()
     }
-    bench.journal.saveSnapshot(SnapshotTests.label(20), from: SnapshotTests.Pieces([[1]]))
-    bench.finish()
-    bench.journal.retry()
-    bench.finish()
-    #expect(bench.journal.admitsWrites)
-    try bench.reopen()
-    #expect(bench.recovered.entries == Array(bench.latest.entries[20...]))
+    harness.journal.saveSnapshot(
+      SnapshotTests.makeHeader(20),
+      from: SnapshotTests.ChunkSource([[1]])
+    )
+    harness.runUntilIdle()
+    harness.journal.retry()
+    harness.runUntilIdle()
+    #expect(harness.journal.admitsWrites)
+    try harness.reopen()
+    #expect(harness.recovered.entries == Array(harness.latest.entries[20...]))
   }
 
-  @Test func aSnapshotThatFindsNoSpaceCostsOnlyItself() throws {
-    let bench = try JournalBench()
-    bench.append([10, 10])
-    bench.finish()
-    bench.disk.nextOperationFailure = .noSpace
-    bench.journal.saveSnapshot(SnapshotTests.label(1), from: SnapshotTests.Pieces([[1]]))
-    bench.disk.finish()
-    #expect(bench.journal.poll().snapshotFailure?.reason == .noSpace)
-    bench.append([10])
-    bench.finish()
-    #expect(bench.acknowledged == 2)
-    #expect(try bench.disk.list().allSatisfy { !$0.hasSuffix(".new") })
-    bench.journal.saveSnapshot(SnapshotTests.label(2), from: SnapshotTests.Pieces([[1]]))
-    bench.finish()
-    #expect(bench.journal.newestSnapshot?.label == SnapshotTests.label(2))
+  @Test func logStaysWritableWhenSnapshotRunsOutOfSpace() throws {
+    let harness = try JournalHarness()
+    harness.append([10, 10])
+    harness.runUntilIdle()
+    harness.disk.nextOperationFailure = .noSpace
+    harness.journal.saveSnapshot(
+      SnapshotTests.makeHeader(1),
+      from: SnapshotTests.ChunkSource([[1]])
+    )
+    harness.disk.finish()
+    #expect(harness.journal.poll().snapshotFailure?.reason == .noSpace)
+    harness.append([10])
+    harness.runUntilIdle()
+    #expect(harness.acknowledged == 2)
+    #expect(try harness.disk.list().allSatisfy { !$0.hasSuffix(".new") })
+    harness.journal.saveSnapshot(
+      SnapshotTests.makeHeader(2),
+      from: SnapshotTests.ChunkSource([[1]])
+    )
+    harness.runUntilIdle()
+    #expect(harness.journal.newestSnapshot?.header == SnapshotTests.makeHeader(2))
   }
 
-  @Test func whatNobodyCouldWriteDoesNotOpen() throws {
+  @Test func openFailsOnReadOnlyDisk() throws {
     let disk = SimulatedDisk()
     disk.nextOperationFailure = .readOnly
     let error = #expect(throws: JournalError.self) {
-      try Journal.open(on: disk, as: JournalBench.identity, settings: .tiny)
+      try Journal.open(on: disk, as: JournalHarness.identity, settings: .tiny)
     }
     #expect("\(error as Any)".contains("read-only"))
   }
 
-  @Test func entriesLongerThanAGroupAreWrittenWhole() throws {
+  @Test func writesEntriesLargerThanGroupLimit() throws {
     var settings = JournalSettings.tiny
     settings.groupByteLimit = 100
-    let bench = try JournalBench(settings: settings)
-    bench.append([1500, 1, 1500, 2])
-    bench.finish()
-    try bench.reopen()
-    #expect(bench.opened == bench.latest)
+    let harness = try JournalHarness(settings: settings)
+    harness.append([1500, 1, 1500, 2])
+    harness.runUntilIdle()
+    try harness.reopen()
+    #expect(harness.recoveredState == harness.latest)
   }
 
-  @Test func aChangedSegmentLengthStartsANewSegment() throws {
-    let bench = try JournalBench()
-    bench.append([500])
-    bench.finish()
+  @Test func preservesLogWhenSegmentSizeChanges() throws {
+    let harness = try JournalHarness()
+    harness.append([500])
+    harness.runUntilIdle()
     for byteCount in [32768, 8192 + 4096, 16384] {
       var settings = JournalSettings.tiny
       settings.segmentByteCount = byteCount
       let (journal, recovered) = try Journal.open(
-        on: bench.disk,
-        as: JournalBench.identity,
+        on: harness.disk,
+        as: JournalHarness.identity,
         settings: settings
       )
-      #expect(recovered.entries == bench.latest.entries)
+      #expect(recovered.entries == harness.latest.entries)
       #expect(recovered.findings.isEmpty)
-      bench.journal = journal
-      bench.append([700])
-      bench.finish()
+      harness.journal = journal
+      harness.append([700])
+      harness.runUntilIdle()
     }
-    try bench.reopen()
-    #expect(bench.opened == bench.latest)
-    #expect(bench.recovered.findings.isEmpty)
+    try harness.reopen()
+    #expect(harness.recoveredState == harness.latest)
+    #expect(harness.recovered.findings.isEmpty)
   }
 }

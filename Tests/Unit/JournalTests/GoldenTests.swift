@@ -5,52 +5,56 @@ import RoostSimulation
 import Foundation
 import Testing
 
-/// Directories of every format that was ever released stay readable.
+/// Tests that every released on-disk format remains readable.
 ///
-/// After an intended change of the format, which needs a new version and a new directory beside the old one, run
-/// `ROOST_WRITE_FIXTURES=1 swift test --filter GoldenTests`: what is recorded already stays as it is.
+/// A format change needs a new version and a new fixture directory. To record it, run
+/// `ROOST_WRITE_FIXTURES=1 swift test --filter GoldenTests`. Existing fixtures are never
+/// overwritten.
 @Suite struct GoldenTests {
   private static let fixtures = URL(filePath: #filePath).deletingLastPathComponent()
     .appending(path: "Fixtures")
 
-  /// A life that leaves a snapshot, a full segment, a truncation, a cut tail and a vote.
-  private static func makeJournal() throws -> JournalBench {
-    let bench = try JournalBench()
-    bench.append([100, 200], hardState: HardState(term: Term(1), vote: NodeID(3)))
-    bench.finish()
-    bench.append([1500, 1500, 1500])
-    bench.finish()
-    bench.append([1400, 1400], truncateFrom: 5, hardState: HardState(term: Term(2)))
-    bench.finish()
-    bench.journal.saveSnapshot(SnapshotTests.label(2), from: SnapshotTests.Pieces([[1, 2, 3]]))
-    bench.finish()
-    bench.append([700])
-    bench.disk.step(bench.disk.pending[0])
-    bench.disk.crash { true }
-    try bench.reopen()
-    bench.adopt()
-    bench.append([1300, 1300])
+  /// Returns a journal with a snapshot, a full segment, a truncation, a torn tail, and a vote.
+  private static func makeJournal() throws -> JournalHarness {
+    let harness = try JournalHarness()
+    harness.append([100, 200], hardState: HardState(term: Term(1), vote: NodeID(3)))
+    harness.runUntilIdle()
+    harness.append([1500, 1500, 1500])
+    harness.runUntilIdle()
+    harness.append([1400, 1400], truncateFrom: 5, hardState: HardState(term: Term(2)))
+    harness.runUntilIdle()
+    harness.journal.saveSnapshot(
+      SnapshotTests.makeHeader(2),
+      from: SnapshotTests.ChunkSource([[1, 2, 3]])
+    )
+    harness.runUntilIdle()
+    harness.append([700])
+    harness.disk.step(harness.disk.pendingJobIDs[0])
+    harness.disk.crash { true }
+    try harness.reopen()
+    harness.adoptRecoveredState()
+    harness.append([1300, 1300])
     var sector = 0
-    bench.disk.crash {
+    harness.disk.crash {
       sector += 1
       return sector == 2
     }
-    try bench.reopen()
-    bench.adopt()
-    bench.append(
+    try harness.reopen()
+    harness.adoptRecoveredState()
+    harness.append(
       [1000, 1000, 1000, 1000, 1000],
       hardState: HardState(term: Term(4), vote: NodeID(8))
     )
-    bench.finish()
-    return bench
+    harness.runUntilIdle()
+    return harness
   }
 
   // Invariants: H9.
   @Test func format1StaysReadable() throws {
-    let disk = try Self.golden("v1", from: Self.makeJournal)
+    let disk = try Self.loadFixture("v1", from: Self.makeJournal)
     let (journal, recovered) = try Journal.open(
       on: disk,
-      as: JournalBench.identity,
+      as: JournalHarness.identity,
       settings: .tiny
     )
     #expect(recovered.hardState == HardState(term: Term(4), vote: NodeID(8)))
@@ -60,19 +64,21 @@ import Testing
   }
 
   @Test func packedSegmentsStayReadable() throws {
-    let disk = try Self.golden("packed") { try DamageLawTests.packedJournal() }
-    let (_, recovered) = try Journal.open(on: disk, as: JournalBench.identity, settings: .tiny)
+    let disk = try Self.loadFixture("packed") { try CorruptionTests.makePackedJournal() }
+    let (_, recovered) = try Journal.open(on: disk, as: JournalHarness.identity, settings: .tiny)
     #expect(recovered.hardState == HardState(term: Term(5), vote: NodeID(2)))
     #expect(recovered.entries.count == 36)
     Self.checkEntries(of: recovered)
   }
 
-  @Test func segmentsInFilesOfEarlierOnesStayReadable() throws {
-    let disk = try Self.golden("reused") { try SegmentSwitchTests.reusingJournal() }
+  @Test func recycledSegmentsStayReadable() throws {
+    let disk = try Self.loadFixture("reused") {
+      try SegmentRolloverTests.makeJournalWithRecycledSegments()
+    }
     let (_, recovered) = try Journal.open(
       on: disk,
-      as: JournalBench.identity,
-      settings: SegmentSwitchTests.settings,
+      as: JournalHarness.identity,
+      settings: SegmentRolloverTests.settings,
       wasMoved: true
     )
     #expect(recovered.findings.isEmpty)
@@ -80,38 +86,38 @@ import Testing
     Self.checkEntries(of: recovered)
   }
 
-  @Test func theKeysOfSnapshotsStayReadable() throws {
-    let disk = try Self.golden("keys") { try SnapshotKeysTests.bench() }
-    let (_, content, recovered) = try SnapshotKeysTests.start(disk)
+  @Test func snapshotKeyIndexStaysReadable() throws {
+    let disk = try Self.loadFixture("keys") { try SnapshotKeyIndexTests.makeHarness() }
+    let (_, content, recovered) = try SnapshotKeyIndexTests.recover(disk)
     #expect(recovered.findings.isEmpty)
     #expect(content == [UInt8](1...9))
   }
 
   private static func checkEntries(of recovered: RecoveryResult) {
     for entry in recovered.entries {
-      let again = JournalBench.entry(
+      let expected = JournalHarness.entry(
         entry.index.rawValue,
         term: entry.term,
         byteCount: entry.payload.count
       )
-      #expect(entry == again)
+      #expect(entry == expected)
     }
   }
 
-  /// The recorded directory of a name, after a look at it said what it said when it was recorded.
-  private static func golden(
+  /// Loads the named fixture and checks that its dump matches the recorded one.
+  private static func loadFixture(
     _ name: String,
-    from make: () throws -> JournalBench
+    from make: () throws -> JournalHarness
   ) throws -> SimulatedDisk {
     let directory = fixtures.appending(path: name)
-    let text = fixtures.appending(path: name + ".txt")
+    let dumpURL = fixtures.appending(path: name + ".txt")
     if ProcessInfo.processInfo.environment["ROOST_WRITE_FIXTURES"] != nil,
       !FileManager.default.fileExists(atPath: directory.path)
     {
       let disk = try make().disk
       try write(disk, to: directory)
       try (try inspect(disk).1.joined(separator: "\n") + "\n")
-        .write(to: text, atomically: true, encoding: .utf8)
+        .write(to: dumpURL, atomically: true, encoding: .utf8)
     }
     let disk = SimulatedDisk()
     for name in try FileManager.default.contentsOfDirectory(atPath: directory.path) {
@@ -119,8 +125,10 @@ import Testing
       try disk.tamper(.write(name, offset: 0, bytes: bytes))
     }
     let (verdict, lines) = try inspect(disk)
-    #expect(verdict == .sound)
-    #expect(lines.joined(separator: "\n") + "\n" == (try String(contentsOf: text, encoding: .utf8)))
+    #expect(verdict == .intact)
+    #expect(
+      lines.joined(separator: "\n") + "\n" == (try String(contentsOf: dumpURL, encoding: .utf8))
+    )
     return disk
   }
 

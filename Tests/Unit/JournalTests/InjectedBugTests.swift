@@ -3,48 +3,50 @@ import RoostSimulation
 import Testing
 
 #if INJECTED_BUGS
-/// The laws are worth something: they find every mistake that is planted.
+/// Verifies that the crash and corruption tests detect every injected journal bug.
 @Suite struct InjectedBugTests {
   @Test(arguments: JournalBug.allCases)
-  func theLawsFindIt(bug: JournalBug) throws {
+  func detectsInjectedBug(bug: JournalBug) throws {
     switch bug {
     case .acknowledgeBeforeSync, .acknowledgeOutOfOrder, .forgetCut, .removeBeforeSnapshot,
       .ignoreEarlierWrites:
-      #expect(try Self.isFoundByCrashes(bug))
+      #expect(try Self.isDetectedByCrashTest(bug))
     case .cutDamage, .forgetLaterGroups, .ignoreDurableThrough:
-      #expect(try Self.isFoundByDamage(bug))
+      #expect(try Self.isDetectedByCorruptionTest(bug))
     case .packWithoutProof:
-      #expect(try Self.isFoundByCrashes(bug, entries: 0..<60))
+      #expect(try Self.isDetectedByCrashTest(bug, entries: 0..<60))
     }
   }
 
-  private static func isFoundByCrashes(
+  private static func isDetectedByCrashTest(
     _ bug: JournalBug,
     entries: Range<UInt64> = 0..<1500
   ) throws -> Bool {
     for seed in UInt64(1)...200 {
-      var life = try JournalLife(seed: seed, entries: entries, bug: bug)
+      var workload = try JournalWorkload(seed: seed, entries: entries, bug: bug)
       do {
-        try life.run(rounds: 60)
-        if !life.objections.isEmpty { return true }
+        try workload.run(rounds: 60)
+        if !workload.violations.isEmpty { return true }
       } catch is JournalError {
-        // What was written can't be read: found as well.
+        // An unreadable journal also counts as detection.
         return true
       }
     }
     return false
   }
 
-  private static func isFoundByDamage(_ bug: JournalBug) throws -> Bool {
-    let bench = try DamageLawTests.journal()
-    let planted = bench.settings.injecting(bug)
-    for name in try bench.disk.list() where name.hasSuffix(".log") {
+  private static func isDetectedByCorruptionTest(_ bug: JournalBug) throws -> Bool {
+    let harness = try CorruptionTests.makeJournal()
+    let buggySettings = harness.settings.injecting(bug)
+    for name in try harness.disk.list() where name.hasSuffix(".log") {
       for start in stride(from: 4096, to: 16384, by: 512) {
-        for isLost in [true, false] {
-          let disk = bench.disk.copy()
-          try disk.damage(name, start..<start + 512) { isLost ? 0 : $0 ^ 1 }
-          // What no journal can notice does not count: a last write that was lost without a trace.
-          if isSound(disk.copy(), bench, bench.settings), !isSound(disk, bench, planted) {
+        for isZeroed in [true, false] {
+          let disk = harness.disk.copy()
+          try disk.corrupt(name, start..<start + 512) { isZeroed ? 0 : $0 ^ 1 }
+          // Skip faults that a correct journal can't detect either, such as a lost final write.
+          if recoversSafely(disk.copy(), harness, harness.settings),
+            !recoversSafely(disk, harness, buggySettings)
+          {
             return true
           }
         }
@@ -53,12 +55,13 @@ import Testing
     return false
   }
 
-  private static func isSound(
+  private static func recoversSafely(
     _ disk: SimulatedDisk,
-    _ bench: JournalBench,
+    _ harness: JournalHarness,
     _ settings: JournalSettings
   ) -> Bool {
-    DamageLawTests.objection(to: disk, bench, settings: settings, mayRefuse: false) == nil
+    CorruptionTests.findViolation(in: disk, harness, settings: settings, mayFailToOpen: false)
+      == nil
   }
 }
 #endif

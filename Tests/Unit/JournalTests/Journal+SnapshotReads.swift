@@ -6,18 +6,18 @@ import Testing
 private struct ByteSink: SnapshotSink {
   var bytes: [UInt8] = []
 
-  mutating func add(_ piece: [UInt8]) { bytes += piece }
+  mutating func add(_ chunk: [UInt8]) { bytes += chunk }
   func finish() {}
 }
 
 extension Journal {
-  /// Loads the newest snapshot and returns its concatenated pieces.
+  /// Loads the newest snapshot and returns its concatenated chunks.
   func loadSnapshot(on disk: SimulatedDisk) throws -> [UInt8] {
     try #require(newestSnapshot != nil)
     startLoading(into: ByteSink())
     let report = try completeLastJob(on: disk)
     if let failure = report.loadFailure { throw failure }
-    return try #require(report.loaded?.1 as? ByteSink).bytes
+    return try #require(report.loadResult?.1 as? ByteSink).bytes
   }
 
   /// Returns a range of a snapshot file, or `nil` if the file can't be read.
@@ -28,18 +28,18 @@ extension Journal {
     on disk: SimulatedDisk
   ) throws -> [UInt8]? {
     startReading(snapshot, at: offset, byteCount: byteCount, tag: 0)
-    return try completeLastJob(on: disk).snapshotParts.first?.1
+    return try completeLastJob(on: disk).snapshotReads.first?.1
   }
 
   /// Runs the most recently submitted job to completion and leaves all other jobs pending.
   private func completeLastJob(on disk: SimulatedDisk) throws -> JournalReport {
-    let job = try #require(disk.pending.last)
-    while disk.pending.contains(job) { disk.step(job) }
+    let job = try #require(disk.pendingJobIDs.last)
+    while disk.pendingJobIDs.contains(job) { disk.step(job) }
     return poll()
   }
 }
 
-extension JournalBench {
+extension JournalHarness {
   func loadSnapshot() throws -> [UInt8] { try journal.loadSnapshot(on: disk) }
 
   func readChunk(

@@ -3,122 +3,124 @@ import RoostJournal
 import RoostSimulation
 import Testing
 
-/// Writes that are under way when nobody expects them any more.
+/// Tests writes that complete late, such as after their process was killed.
 @Suite struct LateWriteTests {
-  /// A process is killed with writes under way; the next one writes; what the kernel still had lands; the directory is read.
-  ///
-  /// Answers whether all is there that the second process acknowledged.
-  private static func keepsWhatASuccessorAcknowledged(
+  /// Returns whether writes acknowledged after a restart survive the killed process's late writes.
+  private static func survivesLateWrites(
     seed: UInt64,
     _ settings: JournalSettings
   ) throws -> Bool {
-    let bench = try JournalBench(
+    let harness = try JournalHarness(
       settings: settings,
       disk: SimulatedDisk(random: SplitMix64(seed: seed))
     )
-    bench.append([100])
-    bench.finish()
-    for _ in 0..<3 { bench.append([700, 700]) }
-    bench.disk.kill()
-    try bench.reopen()
-    bench.adopt()
+    harness.append([100])
+    harness.runUntilIdle()
+    for _ in 0..<3 { harness.append([700, 700]) }
+    harness.disk.kill()
+    try harness.reopen()
+    harness.adoptRecoveredState()
     for _ in 0..<4 {
-      bench.append([300])
-      bench.finish()
+      harness.append([300])
+      harness.runUntilIdle()
     }
-    bench.disk.landLateWrites()
-    bench.disk.crash { false }
+    harness.disk.completeLateWrites()
+    harness.disk.crash { false }
     do throws(JournalError) {
       let (_, recovered) = try Journal.open(
-        on: bench.disk,
-        as: JournalBench.identity,
+        on: harness.disk,
+        as: JournalHarness.identity,
         settings: settings
       )
-      return bench.objection(to: recovered) == nil
+      return harness.findViolation(in: recovered) == nil
     } catch {
       return false
     }
   }
 
-  /// They landed where the next process had already written, and took with them what it had acknowledged.
+  /// Regression test: late writes overwrote entries that the next process had acknowledged.
   // Invariants: D29.
-  @Test func writesOfAKilledProcessDoNotLandInTheLogOfTheNext() throws {
-    let settings = CrashLawTests.variants[1]
+  @Test func lateWritesFromKilledProcessDoNotCorruptLog() throws {
+    let settings = CrashConsistencyTests.variants[1]
     for seed in UInt64(1)...50 {
-      #expect(try Self.keepsWhatASuccessorAcknowledged(seed: seed, settings), "seed \(seed)")
+      #expect(try Self.survivesLateWrites(seed: seed, settings), "seed \(seed)")
     }
     #if INJECTED_BUGS
-    let hasty = settings.injecting(.ignoreEarlierWrites)
-    let lost = try (UInt64(1)...50).filter {
-      try !Self.keepsWhatASuccessorAcknowledged(seed: $0, hasty)
+    let buggySettings = settings.injecting(.ignoreEarlierWrites)
+    let failingSeeds = try (UInt64(1)...50).filter {
+      try !Self.survivesLateWrites(seed: $0, buggySettings)
     }
-    #expect(lost.count > 10, "who does not wait for them loses something")
+    #expect(failingSeeds.count > 10, "ignoring late writes should lose data")
     #endif
   }
 
-  /// The cluster had committed, and this node saved as a snapshot, what its own disk was slow to write.
+  /// Regression test: a slow write completed after its file was recycled as a new segment.
   ///
-  /// The file of that write was made into a new segment, and the write landed in it.
+  /// The cluster had already committed the entry, so a snapshot made the segment obsolete while the
+  /// local write was still in flight.
   // Invariants: D30.
-  @Test func aSegmentIsNotUsedAgainWhileAWriteToItIsUnderWay() throws {
-    let bench = try JournalBench(
+  @Test func doesNotRecycleSegmentWithWriteInFlight() throws {
+    let harness = try JournalHarness(
       settings: JournalSettings(
         segmentByteCount: 16384,
-        unit: 512,
+        blockSize: 512,
         inFlightLimit: 3,
         groupByteLimit: 11_000,
         payloadLimit: 1500
       )
     )
     let nearlyFull = [Int](repeating: 1400, count: 7)
-    bench.append(nearlyFull)
-    bench.finish()
-    bench.append([300])
-    let slow = try #require(bench.disk.pending.first)
-    /// Lets everything go on but the slow write, the last one of the first segment.
-    func goOn() {
-      while let job = bench.disk.pending.first(where: { $0 != slow }) {
-        bench.disk.step(job)
-        bench.poll()
+    harness.append(nearlyFull)
+    harness.runUntilIdle()
+    harness.append([300])
+    let slowWrite = try #require(harness.disk.pendingJobIDs.first)
+    /// Runs every job except the slow write, which is the last one in the first segment.
+    func runOtherJobs() {
+      while let job = harness.disk.pendingJobIDs.first(where: { $0 != slowWrite }) {
+        harness.disk.step(job)
+        harness.poll()
       }
     }
-    bench.append(nearlyFull)
-    goOn()
-    bench.journal.saveSnapshot(SnapshotTests.label(15), from: SnapshotTests.Pieces([[1]]))
-    goOn()
-    #expect(bench.journal.newestSnapshot?.label.index == LogIndex(15))
-    // The third segment is begun, and a fourth is made: of the first one, if that is no longer in use.
-    bench.append([1400])
-    goOn()
-    #expect(try bench.disk.list().filter { $0.hasSuffix(".log") }.count == 4)
-    bench.disk.step(slow)
-    bench.poll()
-    try #require(bench.journal.failure == nil, "the write found its file")
-    bench.finish()
-    #expect(bench.acknowledged == 4)
-    bench.disk.crash { false }
-    try bench.reopen()
-    #expect(bench.recovered.entries == Array(bench.latest.entries[15...]))
-    #expect(bench.recovered.findings.isEmpty)
+    harness.append(nearlyFull)
+    runOtherJobs()
+    harness.journal.saveSnapshot(
+      SnapshotTests.makeHeader(15),
+      from: SnapshotTests.ChunkSource([[1]])
+    )
+    runOtherJobs()
+    #expect(harness.journal.newestSnapshot?.header.index == LogIndex(15))
+    // Starting the third segment preallocates a fourth, which recycles the first if it's unused.
+    harness.append([1400])
+    runOtherJobs()
+    #expect(try harness.disk.list().filter { $0.hasSuffix(".log") }.count == 4)
+    harness.disk.step(slowWrite)
+    harness.poll()
+    try #require(harness.journal.failure == nil, "the slow write's file should still exist")
+    harness.runUntilIdle()
+    #expect(harness.acknowledged == 4)
+    harness.disk.crash { false }
+    try harness.reopen()
+    #expect(harness.recovered.entries == Array(harness.latest.entries[15...]))
+    #expect(harness.recovered.findings.isEmpty)
   }
 
-  @Test func aDiskThatStallsCompletesNothingUntilItGoesOn() throws {
-    let bench = try JournalBench()
-    bench.finish()
-    func second(_ number: UInt64) -> Instant { Instant(nanoseconds: number * 1_000_000_000) }
+  @Test func stalledDiskDelaysCompletions() throws {
+    let harness = try JournalHarness()
+    harness.runUntilIdle()
+    func second(_ seconds: UInt64) -> Instant { Instant(nanoseconds: seconds * 1_000_000_000) }
     func durable(at time: Instant) -> UInt64? {
-      bench.disk.advance(to: time)
-      return bench.journal.poll().durable
+      harness.disk.advance(to: time)
+      return harness.journal.poll().durableTicket
     }
-    bench.append([10])
-    bench.disk.stall(until: second(5))
+    harness.append([10])
+    harness.disk.stall(until: second(5))
     #expect(durable(at: second(4)) == nil)
-    #expect(bench.disk.isStalled && bench.disk.nextDeadline == second(5))
+    #expect(harness.disk.isStalled && harness.disk.nextDeadline == second(5))
     #expect(durable(at: second(5)) == 1)
-    bench.disk.stall()
-    bench.append([10])
-    #expect(durable(at: second(900)) == nil && bench.disk.nextDeadline == .distantFuture)
-    bench.disk.release()
+    harness.disk.stall()
+    harness.append([10])
+    #expect(durable(at: second(900)) == nil && harness.disk.nextDeadline == .distantFuture)
+    harness.disk.resume()
     #expect(durable(at: second(900)) == 2)
   }
 }

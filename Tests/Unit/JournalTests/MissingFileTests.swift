@@ -4,7 +4,7 @@ import RoostRaft
 import RoostSimulation
 import Testing
 
-/// Starting with a missing or unreadable file must not destroy data that the file makes usable.
+/// Tests that starting with a missing or corrupt file preserves the data that depends on it.
 @Suite struct MissingFileTests {
   enum Fault: CaseIterable {
     case missingSnapshot, corruptSnapshot, missingSegment, corruptSegment
@@ -13,20 +13,23 @@ import Testing
   private static let vote = HardState(term: Term(9), vote: NodeID(2))
 
   /// A journal with 60 entries in several segments and a snapshot through entry 25.
-  private let bench: JournalBench
+  private let harness: JournalHarness
   private let snapshot: String
   private let segment: String
 
   init() throws {
-    bench = try JournalBench()
+    harness = try JournalHarness()
     for index in 1...60 as ClosedRange<UInt64> {
-      bench.append([1000], committed: LogIndex(index - 1))
+      harness.append([1000], committed: LogIndex(index - 1))
       if index == 30 {
-        bench.journal.saveSnapshot(SnapshotTests.label(25), from: SnapshotTests.Pieces([[1]]))
+        harness.journal.saveSnapshot(
+          SnapshotTests.makeHeader(25),
+          from: SnapshotTests.ChunkSource([[1]])
+        )
       }
-      bench.finish()
+      harness.runUntilIdle()
     }
-    let names = try bench.disk.list()
+    let names = try harness.disk.list()
     snapshot = try #require(names.first { $0.hasSuffix(".snapshot") })
     segment = try #require(names.filter { $0.hasSuffix(".log") }.dropLast(3).last)
   }
@@ -34,24 +37,24 @@ import Testing
   /// Injects the fault, or reverts it if it is already present.
   private func toggle(_ fault: Fault) throws {
     switch fault {
-    case .corruptSnapshot: try bench.disk.flipBit(8 * 40, of: snapshot)
-    case .corruptSegment: try bench.disk.flipBit(8 * 4700, of: segment)
+    case .corruptSnapshot: try harness.disk.flipBit(8 * 40, of: snapshot)
+    case .corruptSegment: try harness.disk.flipBit(8 * 4700, of: segment)
     case .missingSnapshot, .missingSegment:
       let name = fault == .missingSnapshot ? snapshot : segment
-      let isMissing = try bench.disk.list().contains("moved")
-      try bench.disk.perform(isMissing ? .rename("moved", to: name) : .rename(name, to: "moved"))
-      try bench.disk.perform(.syncDirectory)
+      let isMissing = try harness.disk.list().contains("moved")
+      try harness.disk.perform(isMissing ? .rename("moved", to: name) : .rename(name, to: "moved"))
+      try harness.disk.perform(.syncDirectory)
     }
   }
 
   private func restartAndVote() throws {
-    try bench.reopen()
-    bench.journal.append(ticket: 1, hardState: Self.vote)
-    bench.finish()
+    try harness.reopen()
+    harness.journal.append(ticket: 1, hardState: Self.vote)
+    harness.runUntilIdle()
   }
 
   private func expectCompleteLog(_ recovered: RecoveryResult) {
-    let hasAllEntries = recovered.entries == Array(bench.latest.entries[25...])
+    let hasAllEntries = recovered.entries == Array(harness.latest.entries[25...])
     #expect(hasAllEntries, "recovered \(recovered.entries.count) entries after \(recovered.base)")
     #expect(recovered.lastPositionBeforeCorruption == nil)
     #expect(recovered.hardState == Self.vote)
@@ -63,19 +66,21 @@ import Testing
       try toggle(fault)
       for _ in 0..<restartCount {
         try restartAndVote()
-        #expect(bench.recovered.lastPositionBeforeCorruption == bench.latest.last)
+        #expect(harness.recovered.lastPositionBeforeCorruption == harness.latest.last)
       }
       try toggle(fault)
-      expectCompleteLog(try JournalInspection(of: bench.disk).check(forRescue: true).recovered)
-      try bench.reopen()
-      expectCompleteLog(bench.recovered)
-      bench.append([10])
-      bench.finish()
-      bench.disk.crash { false }
-      try bench.reopen()
-      bench.finish()
-      expectCompleteLog(bench.recovered)
-      #expect(bench.recovered.findings.isEmpty)
+      expectCompleteLog(
+        try JournalInspection(of: harness.disk).check(forQuorumRecovery: true).recovered
+      )
+      try harness.reopen()
+      expectCompleteLog(harness.recovered)
+      harness.append([10])
+      harness.runUntilIdle()
+      harness.disk.crash { false }
+      try harness.reopen()
+      harness.runUntilIdle()
+      expectCompleteLog(harness.recovered)
+      #expect(harness.recovered.findings.isEmpty)
     }
   }
 
@@ -87,13 +92,13 @@ import Testing
     var hasOpened = false
     for operationCount in 0... {
       guard !hasOpened else { return #expect(operationCount > 3) }
-      let disk = bench.disk.copy()
+      let disk = harness.disk.copy()
       disk.nextOperationFailure = .failed
       disk.operationsBeforeFailure = operationCount
-      hasOpened = (try? Journal.open(on: disk, as: JournalBench.identity, settings: .tiny)) != nil
+      hasOpened = (try? Journal.open(on: disk, as: JournalHarness.identity, settings: .tiny)) != nil
       disk.nextOperationFailure = nil
       disk.crash()
-      expectCompleteLog(try Journal.open(on: disk, as: JournalBench.identity, settings: .tiny).1)
+      expectCompleteLog(try Journal.open(on: disk, as: JournalHarness.identity, settings: .tiny).1)
     }
   }
 
@@ -104,95 +109,103 @@ import Testing
     try restartAndVote()
     for _ in 0..<3 {
       try toggle(fault)
-      try bench.reopen()
-      bench.finish()
-      #expect(bench.recovered.hardState == Self.vote)
+      try harness.reopen()
+      harness.runUntilIdle()
+      #expect(harness.recovered.hardState == Self.vote)
     }
-    expectCompleteLog(bench.recovered)
+    expectCompleteLog(harness.recovered)
   }
 
   @Test func snapshotOfTruncatedLogKeepsLaterSegments() throws {
     try toggle(.missingSegment)
     try restartAndVote()
-    let last = try #require(bench.recovered.entries.last).index.rawValue
-    bench.journal.saveSnapshot(SnapshotTests.label(last), from: SnapshotTests.Pieces([[2]]))
-    bench.finish()
+    let last = try #require(harness.recovered.entries.last).index.rawValue
+    harness.journal.saveSnapshot(
+      SnapshotTests.makeHeader(last),
+      from: SnapshotTests.ChunkSource([[2]])
+    )
+    harness.runUntilIdle()
     try restartAndVote()
     try toggle(.missingSegment)
-    try bench.reopen()
-    #expect(bench.recovered.entries.last?.position == bench.latest.last)
-    #expect(bench.recovered.lastPositionBeforeCorruption == nil)
+    try harness.reopen()
+    #expect(harness.recovered.entries.last?.position == harness.latest.last)
+    #expect(harness.recovered.lastPositionBeforeCorruption == nil)
   }
 
   @Test func keepsEntriesFromNewLeaderWhenFileReturns() throws {
     try toggle(.missingSegment)
     try restartAndVote()
-    let last = try #require(bench.recovered.entries.last).index.rawValue
-    let replacement = JournalBench.entry(last + 1, term: Self.vote.term, byteCount: 7)
-    bench.journal.append(ticket: 2, entries: [replacement])
-    bench.finish()
+    let last = try #require(harness.recovered.entries.last).index.rawValue
+    let replacement = JournalHarness.entry(last + 1, term: Self.vote.term, byteCount: 7)
+    harness.journal.append(ticket: 2, entries: [replacement])
+    harness.runUntilIdle()
     try toggle(.missingSegment)
-    try bench.reopen()
-    #expect(bench.recovered.entries.last == replacement)
+    try harness.reopen()
+    #expect(harness.recovered.entries.last == replacement)
   }
 
   @Test(arguments: [false, true])
   func refusesToStartWithoutLastSegments(isZeroFilled: Bool) throws {
-    for name in try bench.disk.list().filter({ $0.hasSuffix(".log") }).suffix(2) {
-      let size = bench.settings.segmentByteCount
-      try bench.disk.tamper(isZeroFilled ? .fill(name, byteCount: size) : .remove(name))
+    for name in try harness.disk.list().filter({ $0.hasSuffix(".log") }).suffix(2) {
+      let size = harness.settings.segmentByteCount
+      try harness.disk.tamper(isZeroFilled ? .fill(name, byteCount: size) : .remove(name))
     }
-    let names = try bench.disk.list()
-    let error = #expect(throws: JournalError.self) { try bench.reopen() }
+    let names = try harness.disk.list()
+    let error = #expect(throws: JournalError.self) { try harness.reopen() }
     #expect(error?.description.contains("the last log segment is missing") == true)
-    #expect(try bench.disk.list() == names)
-    #expect(try JournalInspection(of: bench.disk).check(forRescue: true).verdict == .damaged)
+    #expect(try harness.disk.list() == names)
+    #expect(
+      try JournalInspection(of: harness.disk).check(forQuorumRecovery: true).verdict == .corrupt
+    )
   }
 
   @Test func retriesLastSegmentMarkerAfterFullDisk() throws {
     // Start a new segment, so that the writes below do not cause a rollover.
-    bench.append([1000])
-    bench.finish()
-    let marker = try #require(try bench.disk.list().first { $0.hasPrefix("last-segment-") })
-    try bench.disk.tamper(.remove(marker))
-    try bench.reopen()
-    bench.finish()
+    harness.append([1000])
+    harness.runUntilIdle()
+    let marker = try #require(try harness.disk.list().first { $0.hasPrefix("last-segment-") })
+    try harness.disk.tamper(.remove(marker))
+    try harness.reopen()
+    harness.runUntilIdle()
     for isDiskFull in [true, false] {
-      bench.disk.nextOperationFailure = isDiskFull ? .noSpace : nil
-      bench.append([10])
-      bench.finish()
-      #expect(try bench.disk.list().contains(marker) == !isDiskFull)
+      harness.disk.nextOperationFailure = isDiskFull ? .noSpace : nil
+      harness.append([10])
+      harness.runUntilIdle()
+      #expect(try harness.disk.list().contains(marker) == !isDiskFull)
     }
   }
 
   @Test func releasesOldFilesWhenDiskFillsUpDuringRepair() throws {
     try toggle(.missingSnapshot)
     try restartAndVote()
-    bench.disk.capacity = bench.disk.usedByteCount
-    for entry in bench.latest.entries.prefix(30) {
-      bench.journal.append(ticket: entry.index.rawValue + 100, entries: [entry])
+    harness.disk.capacity = harness.disk.usedByteCount
+    for entry in harness.latest.entries.prefix(30) {
+      harness.journal.append(ticket: entry.index.rawValue + 100, entries: [entry])
       for _ in 0..<5 {
-        bench.journal.retry()
-        bench.disk.finish()
-        bench.poll()
+        harness.journal.retry()
+        harness.disk.finish()
+        harness.poll()
       }
     }
-    #expect(bench.acknowledged == 130)
+    #expect(harness.acknowledged == 130)
   }
 
   @Test func deletesOldFilesOnceRepairIsDurable() throws {
-    let leader = try JournalBench()
+    let leader = try JournalHarness()
     leader.append([Int](repeating: 20, count: 55))
-    leader.journal.saveSnapshot(SnapshotTests.label(55), from: SnapshotTests.Pieces([[2]]))
-    leader.finish()
+    leader.journal.saveSnapshot(
+      SnapshotTests.makeHeader(55),
+      from: SnapshotTests.ChunkSource([[2]])
+    )
+    leader.runUntilIdle()
     try toggle(.corruptSnapshot)
     for _ in 0..<2 { try restartAndVote() }
-    try SnapshotTests.transfer(from: leader, to: bench.journal, finish: bench.finish)
-    bench.journal.append(ticket: 2, restartAfter: SnapshotTests.label(55).mark.position)
-    bench.finish()
-    #expect(Set(try bench.disk.list()).isSuperset(of: [snapshot, segment]))
-    bench.journal.append(ticket: 3, entries: Array(bench.latest.entries[55...]))
-    bench.finish()
-    #expect(Set(try bench.disk.list()).isDisjoint(with: [snapshot, segment]))
+    try SnapshotTests.transfer(from: leader, to: harness.journal, finish: harness.runUntilIdle)
+    harness.journal.append(ticket: 2, restartAfter: SnapshotTests.makeHeader(55).metadata.position)
+    harness.runUntilIdle()
+    #expect(Set(try harness.disk.list()).isSuperset(of: [snapshot, segment]))
+    harness.journal.append(ticket: 3, entries: Array(harness.latest.entries[55...]))
+    harness.runUntilIdle()
+    #expect(Set(try harness.disk.list()).isDisjoint(with: [snapshot, segment]))
   }
 }

@@ -4,22 +4,22 @@ import RoostRaft
 import RoostSimulation
 import Testing
 
-/// A journal that begins with the data of another cluster, in the place of the one that the directory held.
+/// Tests replacing a directory's journal with one seeded for a different cluster.
 @Suite struct ReplacementTests {
   private static let identity = JournalIdentity(cluster: ClusterID(0xBEEF), node: NodeID(3))
 
-  private struct Pieces: SnapshotSource {
-    var left = 3
+  private struct ChunkSource: SnapshotSource {
+    var remainingCount = 3
 
-    mutating func nextPiece() -> [UInt8]? {
-      guard left > 0 else { return nil }
-      left -= 1
-      return [UInt8](repeating: UInt8(left), count: 9000)
+    mutating func nextChunk() -> [UInt8]? {
+      guard remainingCount > 0 else { return nil }
+      remainingCount -= 1
+      return [UInt8](repeating: UInt8(remainingCount), count: 9000)
     }
   }
 
   private static func seed() -> JournalSeed {
-    let mark = SnapshotMetadata(
+    let metadata = SnapshotMetadata(
       index: LogIndex(40),
       term: Term(6),
       time: ClusterTime(7),
@@ -28,102 +28,109 @@ import Testing
     return JournalSeed(
       of: identity,
       incarnation: Incarnation(5),
-      SnapshotFileHeader(mark: mark, stateHash: 1),
-      from: Pieces()
+      SnapshotFileHeader(metadata: metadata, stateHash: 1),
+      from: ChunkSource()
     )
   }
 
-  private static func bench() throws -> JournalBench {
-    let bench = try JournalBench()
-    for _ in 0..<8 { bench.append([900, 300]) }
-    bench.finish()
-    return bench
+  private static func makeHarness() throws -> JournalHarness {
+    let harness = try JournalHarness()
+    for _ in 0..<8 { harness.append([900, 300]) }
+    harness.runUntilIdle()
+    return harness
   }
 
-  /// The files that tell whose the old journal was, and what was in its log.
-  private static func oldFiles(of disk: SimulatedDisk, in folder: String = "") throws -> [[UInt8]] {
+  /// Returns the contents of the identity file and log segments in `directory`.
+  private static func oldFiles(
+    of disk: SimulatedDisk,
+    in directory: String = ""
+  ) throws -> [[UInt8]] {
     try disk.list().filter { name in
-      let rest = name.hasPrefix(folder) ? name.dropFirst(folder.count) : "/"
-      return !rest.contains("/") && (rest == "identity" || rest.hasSuffix(".log"))
+      let relativeName = name.hasPrefix(directory) ? name.dropFirst(directory.count) : "/"
+      return !relativeName.contains("/")
+        && (relativeName == "identity" || relativeName.hasSuffix(".log"))
     }.map { try disk.read($0, at: 0, byteCount: 1 << 20) }
   }
 
-  private static func checkNew(_ disk: SimulatedDisk) throws {
+  private static func verifyNewJournal(_ disk: SimulatedDisk) throws {
     let (journal, recovered) = try Journal.open(on: disk, as: identity, settings: .tiny)
-    #expect(recovered.snapshot?.label == seed().label && recovered.findings.isEmpty)
+    #expect(recovered.snapshot?.header == seed().header && recovered.findings.isEmpty)
     #expect(recovered.entries.isEmpty && recovered.incarnation == Incarnation(5))
     #expect(recovered.base == LogPosition(term: Term(6), index: LogIndex(40)))
     #expect(recovered.hardState == HardState(term: Term(6), vote: .zero))
-    // The log goes on behind the snapshot, and comes back.
-    let entry = JournalBench.entry(41, term: Term(7), byteCount: 100)
+    // An entry appended after the snapshot must survive reopening.
+    let entry = JournalHarness.entry(41, term: Term(7), byteCount: 100)
     journal.append(ticket: 1, entries: [entry])
     disk.finish()
-    #expect(journal.poll().durable == 1)
-    let (_, again) = try Journal.open(on: disk, as: identity, settings: .tiny)
-    #expect(again.entries == [entry])
+    #expect(journal.poll().durableTicket == 1)
+    let (_, reopened) = try Journal.open(on: disk, as: identity, settings: .tiny)
+    #expect(reopened.entries == [entry])
   }
 
-  @Test func aNewJournalTakesThePlaceOfTheOldOneWhichIsKept() throws {
-    let bench = try Self.bench()
-    let old = try Self.oldFiles(of: bench.disk)
-    try Journal.replace(on: bench.disk, by: Self.seed(), settings: .tiny)
-    #expect(try Self.oldFiles(of: bench.disk, in: "before-beef/") == old)
-    try Self.checkNew(bench.disk)
+  @Test func replacesJournalAndBacksUpOldFiles() throws {
+    let harness = try Self.makeHarness()
+    let originalFiles = try Self.oldFiles(of: harness.disk)
+    try Journal.replace(on: harness.disk, with: Self.seed(), settings: .tiny)
+    #expect(try Self.oldFiles(of: harness.disk, in: "before-beef/") == originalFiles)
+    try Self.verifyNewJournal(harness.disk)
   }
 
-  /// At every moment the old journal is what it was, or the same call goes on until the new one is there.
+  /// After a crash, either the old journal is intact or repeating the call completes the
+  /// replacement.
   // Invariants: K11.
-  @Test func noCrashWhileAJournalIsReplacedLosesTheOldOneOrTheNew() throws {
+  @Test func survivesCrashDuringJournalReplacement() throws {
     var random = SplitMix64(seed: 3)
-    let bench = try Self.bench()
-    let old = try Self.oldFiles(of: bench.disk)
-    var (untouched, underWay) = (0, 0)
+    let harness = try Self.makeHarness()
+    let originalFiles = try Self.oldFiles(of: harness.disk)
+    var (untouchedCount, interruptedCount) = (0, 0)
     for operation in 0..<100 {
-      let disk = bench.disk.copy()
+      let disk = harness.disk.copy()
       disk.nextOperationFailure = .failed
       disk.operationsBeforeFailure = operation
-      guard (try? Journal.replace(on: disk, by: Self.seed(), settings: .tiny)) == nil else { break }
-      try CrashLawTests.everyCrash(of: disk, random: &random) { disk in
+      guard (try? Journal.replace(on: disk, with: Self.seed(), settings: .tiny)) == nil else {
+        break
+      }
+      try CrashConsistencyTests.forEachCrashOutcome(of: disk, random: &random) { disk in
         let owner = try? JournalInspection(of: disk).identity
-        if owner == JournalBench.identity {
-          untouched += 1
-          try checkOld(disk.copy(), bench)
+        if owner == JournalHarness.identity {
+          untouchedCount += 1
+          try verifyOldJournal(disk.copy(), harness)
         } else {
-          underWay += 1
+          interruptedCount += 1
         }
         if owner != Self.identity {
-          try Journal.replace(on: disk, by: Self.seed(), settings: .tiny)
+          try Journal.replace(on: disk, with: Self.seed(), settings: .tiny)
         }
         #expect(
-          try Self.oldFiles(of: disk, in: "before-beef/") == old,
+          try Self.oldFiles(of: disk, in: "before-beef/") == originalFiles,
           "after operation \(operation)"
         )
-        try Self.checkNew(disk)
+        try Self.verifyNewJournal(disk)
       }
     }
-    #expect(untouched > 10 && underWay > 10, "\(untouched), \(underWay)")
+    #expect(untouchedCount > 10 && interruptedCount > 10, "\(untouchedCount), \(interruptedCount)")
   }
 
-  /// The old journal goes on, and the replacement is forgotten.
-  private func checkOld(_ disk: SimulatedDisk, _ bench: JournalBench) throws {
+  /// Checks that the old journal opens and discards the staged replacement files.
+  private func verifyOldJournal(_ disk: SimulatedDisk, _ harness: JournalHarness) throws {
     let (_, recovered) = try Journal.open(
       on: disk,
-      as: JournalBench.identity,
+      as: JournalHarness.identity,
       settings: .tiny
     )
-    #expect(recovered.entries == bench.latest.entries)
+    #expect(recovered.entries == harness.latest.entries)
     #expect(try disk.list().allSatisfy { !$0.contains(".restored") })
   }
 
-  @Test func aFullDiskLeavesTheOldJournalAsItWas() throws {
-    let bench = try Self.bench()
-    let names = try bench.disk.list()
-    bench.disk.capacity = bench.disk.usedByteCount + 20_000
+  @Test func fullDiskLeavesOldJournalIntact() throws {
+    let harness = try Self.makeHarness()
+    let names = try harness.disk.list()
+    harness.disk.capacity = harness.disk.usedByteCount + 20_000
     #expect(throws: JournalError.self) {
-      try Journal.replace(on: bench.disk, by: Self.seed(), settings: .tiny)
+      try Journal.replace(on: harness.disk, with: Self.seed(), settings: .tiny)
     }
-    #expect(try bench.disk.list() == names)
-    try bench.reopen()
-    #expect(bench.opened == bench.latest)
+    #expect(try harness.disk.list() == names)
+    try harness.reopen()
+    #expect(harness.recoveredState == harness.latest)
   }
 }

@@ -4,168 +4,174 @@ import RoostRaft
 import RoostSimulation
 import Testing
 
-/// Snapshots that are read while the node runs: by the disk, beside everything else.
+/// Tests reading and loading snapshots in the background.
 @Suite struct SnapshotReadingTests {
-  /// Keeps the pieces, and refuses one after so many.
+  /// A sink that collects up to `maxChunkCount` chunks and then throws.
   private struct Collector: SnapshotSink {
-    var pieces: [[UInt8]] = []
+    var chunks: [[UInt8]] = []
     var isFinished = false
-    var refusesAfter = Int.max
+    var maxChunkCount = Int.max
 
-    mutating func add(_ piece: [UInt8]) throws(WireError) {
-      guard pieces.count < refusesAfter else { throw .invalid("piece") }
-      pieces.append(piece)
+    mutating func add(_ chunk: [UInt8]) throws(WireError) {
+      guard chunks.count < maxChunkCount else { throw .invalid("piece") }
+      chunks.append(chunk)
     }
 
     mutating func finish() throws(WireError) { isFinished = true }
   }
 
-  /// Ten chunks.
+  /// A payload that spans ten chunks.
   private static let content = (0..<200_000).map { UInt8(truncatingIfNeeded: $0 * 7 >> 3) }
 
-  private static func bench() throws -> JournalBench {
-    let bench = try JournalBench()
-    bench.append([10, 10, 10, 10, 10])
-    bench.finish()
-    save(1, on: bench)
-    return bench
+  private static func makeHarness() throws -> JournalHarness {
+    let harness = try JournalHarness()
+    harness.append([10, 10, 10, 10, 10])
+    harness.runUntilIdle()
+    save(1, on: harness)
+    return harness
   }
 
-  private static func save(_ index: UInt64, on bench: JournalBench) {
-    bench.journal.saveSnapshot(
-      SnapshotTests.label(index),
-      from: SnapshotTests.Pieces([content])
+  private static func save(_ index: UInt64, on harness: JournalHarness) {
+    harness.journal.saveSnapshot(
+      SnapshotTests.makeHeader(index),
+      from: SnapshotTests.ChunkSource([content])
     )
-    bench.finish()
+    harness.runUntilIdle()
   }
 
-  /// Takes steps of the disk, the oldest work first, until something is reported.
+  /// Steps disk jobs, oldest first, until a report satisfies `predicate`.
   private static func wait(
-    for bench: JournalBench,
-    until isThere: (JournalReport) -> Bool
+    for harness: JournalHarness,
+    until predicate: (JournalReport) -> Bool
   ) throws -> JournalReport {
-    while let job = bench.disk.pending.first {
-      bench.disk.step(job)
-      let report = bench.journal.poll()
-      if isThere(report) { return report }
+    while let job = harness.disk.pendingJobIDs.first {
+      harness.disk.step(job)
+      let report = harness.journal.poll()
+      if predicate(report) { return report }
     }
-    Issue.record("nothing was reported")
+    Issue.record("disk went idle without the expected report")
     return JournalReport()
   }
 
   // Invariants: D25.
-  @Test func aPartIsReadByTheDiskAndNotByTheCaller() throws {
-    let bench = try Self.bench()
-    let snapshot = try #require(bench.journal.newestSnapshot).descriptor
-    let whole = try bench.readChunk(of: snapshot, at: 0, byteCount: .max / 2)
-    bench.journal.startReading(snapshot, at: 70_000, byteCount: 300, tag: 7)
-    bench.journal.startReading(snapshot, at: snapshot.byteCount - 5, byteCount: 5, tag: 8)
-    #expect(bench.journal.poll().snapshotParts.isEmpty)
-    bench.disk.finish()
-    let parts = bench.journal.poll().snapshotParts
-    #expect(parts.map(\.tag) == [7, 8])
-    #expect(parts.first?.bytes == whole.map { Array($0[70_000..<70_300]) })
-    #expect(parts.last?.bytes == whole.map { Array($0.suffix(5)) })
+  @Test func readsSnapshotChunksAsynchronously() throws {
+    let harness = try Self.makeHarness()
+    let snapshot = try #require(harness.journal.newestSnapshot).descriptor
+    let fileBytes = try harness.readChunk(of: snapshot, at: 0, byteCount: .max / 2)
+    harness.journal.startReading(snapshot, at: 70_000, byteCount: 300, tag: 7)
+    harness.journal.startReading(snapshot, at: snapshot.byteCount - 5, byteCount: 5, tag: 8)
+    #expect(harness.journal.poll().snapshotReads.isEmpty)
+    harness.disk.finish()
+    let reads = harness.journal.poll().snapshotReads
+    #expect(reads.map(\.tag) == [7, 8])
+    #expect(reads.first?.bytes == fileBytes.map { Array($0[70_000..<70_300]) })
+    #expect(reads.last?.bytes == fileBytes.map { Array($0.suffix(5)) })
   }
 
-  @Test func aPartOfASnapshotThatIsGoneIsAnsweredWithoutBytes() throws {
-    let bench = try Self.bench()
-    let first = try #require(bench.journal.newestSnapshot).descriptor
-    bench.journal.startReading(first, at: 0, byteCount: 10, tag: 1)
-    // It survives one newer snapshot, and not a second.
-    for (index, isThere) in [(2, true), (3, false)] as [(UInt64, Bool)] {
-      Self.save(index, on: bench)
-      if index == 3 { Self.save(4, on: bench) }
-      bench.journal.startReading(first, at: 0, byteCount: 10, tag: index)
-      bench.disk.finish()
-      let parts = bench.journal.poll().snapshotParts
-      #expect(parts.map(\.tag) == [index])
-      #expect((parts.first?.bytes != nil) == isThere)
+  @Test func readOfDeletedSnapshotReturnsNil() throws {
+    let harness = try Self.makeHarness()
+    let first = try #require(harness.journal.newestSnapshot).descriptor
+    harness.journal.startReading(first, at: 0, byteCount: 10, tag: 1)
+    // A snapshot that is being sent outlives the next snapshot, but is deleted after later ones.
+    for (index, isAvailable) in [(2, true), (3, false)] as [(UInt64, Bool)] {
+      Self.save(index, on: harness)
+      if index == 3 { Self.save(4, on: harness) }
+      harness.journal.startReading(first, at: 0, byteCount: 10, tag: index)
+      harness.disk.finish()
+      let reads = harness.journal.poll().snapshotReads
+      #expect(reads.map(\.tag) == [index])
+      #expect((reads.first?.bytes != nil) == isAvailable)
     }
   }
 
   // Invariants: D25.
-  @Test func aSnapshotIsLoadedPieceByPieceWhileTheLogGoesOn() throws {
-    let bench = try Self.bench()
-    bench.journal.startLoading(into: Collector())
+  @Test func snapshotLoadDoesNotBlockLogWrites() throws {
+    let harness = try Self.makeHarness()
+    harness.journal.startLoading(into: Collector())
     var acknowledged = 0
     var loaded: (snapshot: SnapshotDescriptor, sink: any SnapshotSink)?
     while loaded == nil {
-      let before = bench.acknowledged
-      bench.append([20])
-      for job in bench.disk.pending { bench.disk.step(job) }
-      let report = bench.journal.poll()
-      loaded = report.loaded
-      if report.durable ?? before > before { acknowledged += 1 }
+      let previousTicket = harness.acknowledged
+      harness.append([20])
+      for job in harness.disk.pendingJobIDs { harness.disk.step(job) }
+      let report = harness.journal.poll()
+      loaded = report.loadResult
+      if report.durableTicket ?? previousTicket > previousTicket { acknowledged += 1 }
     }
-    #expect(acknowledged > 8, "writes were acknowledged between the pieces")
+    #expect(acknowledged > 8, "writes should be acknowledged between chunks")
     let sink = try #require(loaded?.sink as? Collector)
-    #expect(loaded?.snapshot == bench.journal.newestSnapshot?.descriptor)
-    #expect(sink.isFinished && sink.pieces.count > 8)
-    #expect(sink.pieces.flatMap { $0 } == Self.content)
+    #expect(loaded?.snapshot == harness.journal.newestSnapshot?.descriptor)
+    #expect(sink.isFinished && sink.chunks.count > 8)
+    #expect(sink.chunks.flatMap { $0 } == Self.content)
   }
 
   // Invariants: D25.
-  @Test func aFileStaysForAsLongAsItIsLoaded() throws {
-    let bench = try Self.bench()
-    bench.journal.startLoading(into: Collector())
-    let loading = try #require(bench.disk.pending.last)
-    for _ in 0..<3 { bench.disk.step(loading) }
+  @Test func retainsSnapshotFileWhileLoading() throws {
+    let harness = try Self.makeHarness()
+    harness.journal.startLoading(into: Collector())
+    let loadJob = try #require(harness.disk.pendingJobIDs.last)
+    for _ in 0..<3 { harness.disk.step(loadJob) }
     for index in UInt64(2)...4 {
-      bench.journal.saveSnapshot(SnapshotTests.label(index), from: SnapshotTests.Pieces([[1]]))
-      while bench.journal.isSavingSnapshot || bench.disk.pending.count > 1 {
-        guard let job = bench.disk.pending.first(where: { $0 != loading }) else { break }
-        bench.disk.step(job)
-        bench.poll()
+      harness.journal.saveSnapshot(
+        SnapshotTests.makeHeader(index),
+        from: SnapshotTests.ChunkSource([[1]])
+      )
+      while harness.journal.isSavingSnapshot || harness.disk.pendingJobIDs.count > 1 {
+        guard let job = harness.disk.pendingJobIDs.first(where: { $0 != loadJob }) else { break }
+        harness.disk.step(job)
+        harness.poll()
       }
     }
-    #expect(bench.journal.newestSnapshot?.label.index == LogIndex(4))
-    let report = try Self.wait(for: bench) { $0.loaded != nil }
-    #expect(report.loaded?.snapshot.mark.index == LogIndex(1))
-    #expect((report.loaded?.sink as? Collector)?.pieces.flatMap { $0 } == Self.content)
-    bench.finish()
-    #expect(try bench.disk.list().filter { $0.hasSuffix(".snapshot") }.count == 1)
+    #expect(harness.journal.newestSnapshot?.header.index == LogIndex(4))
+    let report = try Self.wait(for: harness) { $0.loadResult != nil }
+    #expect(report.loadResult?.snapshot.metadata.index == LogIndex(1))
+    #expect((report.loadResult?.sink as? Collector)?.chunks.flatMap { $0 } == Self.content)
+    harness.runUntilIdle()
+    #expect(try harness.disk.list().filter { $0.hasSuffix(".snapshot") }.count == 1)
   }
 
-  /// The leader sent another snapshot before the state of the first was whole.
+  /// Simulates the leader sending a second snapshot before the first has finished loading.
   // Invariants: D25.
-  @Test func aNewerSnapshotIsLoadedInsteadOfTheOneThatWasBegun() throws {
-    let bench = try Self.bench()
-    bench.journal.startLoading(into: Collector())
-    let first = try #require(bench.disk.pending.last)
-    for _ in 0..<3 { bench.disk.step(first) }
-    bench.journal.saveSnapshot(SnapshotTests.label(2), from: SnapshotTests.Pieces([[5, 6]]))
-    while bench.journal.isSavingSnapshot, let job = bench.disk.pending.last {
-      bench.disk.step(job)
-      bench.poll()
+  @Test func newerSnapshotSupersedesLoadInProgress() throws {
+    let harness = try Self.makeHarness()
+    harness.journal.startLoading(into: Collector())
+    let first = try #require(harness.disk.pendingJobIDs.last)
+    for _ in 0..<3 { harness.disk.step(first) }
+    harness.journal.saveSnapshot(
+      SnapshotTests.makeHeader(2),
+      from: SnapshotTests.ChunkSource([[5, 6]])
+    )
+    while harness.journal.isSavingSnapshot, let job = harness.disk.pendingJobIDs.last {
+      harness.disk.step(job)
+      harness.poll()
     }
-    bench.journal.startLoading(into: Collector())
-    let report = try Self.wait(for: bench) { $0.loaded != nil || $0.loadFailure != nil }
+    harness.journal.startLoading(into: Collector())
+    let report = try Self.wait(for: harness) { $0.loadResult != nil || $0.loadFailure != nil }
     #expect(report.loadFailure == nil)
-    #expect(report.loaded?.snapshot.mark.index == LogIndex(2))
-    #expect((report.loaded?.sink as? Collector)?.pieces == [[5, 6]])
-    while !bench.disk.pending.isEmpty {
-      bench.disk.finish()
-      let report = bench.journal.poll()
-      #expect(report.loaded == nil && report.loadFailure == nil && report.failure == nil)
+    #expect(report.loadResult?.snapshot.metadata.index == LogIndex(2))
+    #expect((report.loadResult?.sink as? Collector)?.chunks == [[5, 6]])
+    while !harness.disk.pendingJobIDs.isEmpty {
+      harness.disk.finish()
+      let report = harness.journal.poll()
+      #expect(report.loadResult == nil && report.loadFailure == nil && report.failure == nil)
     }
-    #expect(try bench.disk.list().filter { $0.hasSuffix(".snapshot") }.count == 1)
+    #expect(try harness.disk.list().filter { $0.hasSuffix(".snapshot") }.count == 1)
   }
 
   // Invariants: D25.
-  @Test func whatCannotBeLoadedIsSaidSo() throws {
-    let bench = try Self.bench()
-    bench.journal.startLoading(into: Collector(refusesAfter: 3))
-    let refused = try Self.wait(for: bench) { $0.loadFailure != nil }
-    guard case .snapshotDamaged? = refused.loadFailure else {
-      Issue.record("\(refused)")
+  @Test func reportsSnapshotLoadFailures() throws {
+    let harness = try Self.makeHarness()
+    harness.journal.startLoading(into: Collector(maxChunkCount: 3))
+    let sinkFailureReport = try Self.wait(for: harness) { $0.loadFailure != nil }
+    guard case .corruptSnapshot? = sinkFailureReport.loadFailure else {
+      Issue.record("\(sinkFailureReport)")
       return
     }
-    let name = try #require(try bench.disk.list().first { $0.hasSuffix(".snapshot") })
-    try bench.disk.flipBit(8 * 150_000, of: name)
-    bench.journal.startLoading(into: Collector())
-    let damaged = try Self.wait(for: bench) { $0.loadFailure != nil }
-    #expect("\(damaged.loadFailure as Any)".contains(name))
-    #expect(damaged.loaded == nil && damaged.failure == nil)
+    let name = try #require(try harness.disk.list().first { $0.hasSuffix(".snapshot") })
+    try harness.disk.flipBit(8 * 150_000, of: name)
+    harness.journal.startLoading(into: Collector())
+    let corruptionReport = try Self.wait(for: harness) { $0.loadFailure != nil }
+    #expect("\(corruptionReport.loadFailure as Any)".contains(name))
+    #expect(corruptionReport.loadResult == nil && corruptionReport.failure == nil)
   }
 }

@@ -5,66 +5,66 @@ import RoostRaft
 import TestSupport
 import Testing
 
-/// What is planted into the core is found by the search, each mistake in a small world of its own.
+/// Verifies that the model checker detects injected Raft bugs, using a small model for each.
 @Suite struct ExplorerBugTests {
-  /// A mistake and a world that shows it.
-  struct Plan: Sendable, CustomTestStringConvertible {
+  /// An injected bug and a model that exposes it.
+  struct BugCase: Sendable, CustomTestStringConvertible {
     let bug: ConsensusBug
     var model: ExplorationModel
 
-    init(_ bug: ConsensusBug, _ adjust: (inout ExplorationModel) -> Void) {
+    init(_ bug: ConsensusBug, _ configure: (inout ExplorationModel) -> Void) {
       self.bug = bug
       model = ExplorationModel("\(bug)")
       model.bug = bug
-      adjust(&model)
+      configure(&model)
     }
 
     var testDescription: String { "\(bug)" }
   }
 
-  /// Found by what a single node promises: no word before its sync, and its own invariants.
-  static let promises: [Plan] = [
-    Plan(.voteBeforeSync) { _ in },
-    Plan(.campaignBeforeSync) { _ in },
-    Plan(.acknowledgeBeforeSync) { _ in },
-    Plan(.forgetTruncationInLedger) {
+  /// Bugs detected by per-node checks: internal invariants, and syncing before sending.
+  static let nodeCases: [BugCase] = [
+    BugCase(.voteBeforeSync) { _ in },
+    BugCase(.campaignBeforeSync) { _ in },
+    BugCase(.acknowledgeBeforeSync) { _ in },
+    BugCase(.forgetTruncationInLedger) {
       $0.entryLimit = 1
       $0.crashLimit = 0
     },
-    Plan(.commitUnverified) {
+    BugCase(.commitUnverified) {
       $0.hasSlowDisks = false
       $0.termLimit = 1
       $0.heartbeatLimit = 1
       $0.entryLimit = 0
-      $0.prologue = [.slow([3]), .elect(1), .propose(1)]
+      $0.prologue = [.delay([3]), .elect(1), .propose(1)]
     },
   ]
 
-  /// Found by what the cluster does, with no eye on a single node's promises.
-  static let outcomes: [Plan] = [
-    Plan(.voteBeforeSync) { $0.termLimit = 1 },
-    Plan(.campaignBeforeSync) { $0.termLimit = 1 },
-    Plan(.acknowledgeBeforeSync) { $0.termLimit = 1 },
-    Plan(.countOwnBeforeSync) { $0.termLimit = 1 },
-    Plan(.voteTwice) {
+  /// Bugs detected by cluster-wide safety properties, with durability checks disabled.
+  static let clusterCases: [BugCase] = [
+    BugCase(.voteBeforeSync) { $0.termLimit = 1 },
+    BugCase(.campaignBeforeSync) { $0.termLimit = 1 },
+    BugCase(.acknowledgeBeforeSync) { $0.termLimit = 1 },
+    BugCase(.countOwnBeforeSync) { $0.termLimit = 1 },
+    BugCase(.voteTwice) {
       $0.termLimit = 1
       $0.hasSlowDisks = false
     },
-    Plan(.voteWithoutLogCheck) { $0.hasSlowDisks = false },
-    Plan(.commitOlderTerm) {
+    BugCase(.voteWithoutLogCheck) { $0.hasSlowDisks = false },
+    BugCase(.commitOlderTerm) {
       $0.hasSlowDisks = false
       $0.termLimit = 3
       $0.entryLimit = 0
       $0.crashLimit = 1
-      $0.prologue = [.elect(1), .deaf([2, 3]), .propose(1)]
+      $0.prologue = [.elect(1), .isolate([2, 3]), .propose(1)]
     },
-    Plan(.countLearner) {
+    BugCase(.countLearner) {
       $0.voterCount = 2
       $0.learnerCount = 1
       $0.termLimit = 1
       $0.crashLimit = 0
     },
-    Plan(.ignoreOldVoters) {
+    BugCase(.ignoreOldVoters) {
       $0.joiningNodeCount = 1
       $0.hasSlowDisks = false
       $0.crashLimit = 0
@@ -73,25 +73,25 @@ import Testing
       $0.changes = [.init(voters: [1, 2, 4])]
       $0.prologue = [.elect(1), .heartbeat(1)]
     },
-    Plan(.leaveJointEarly) {
+    BugCase(.leaveJointEarly) {
       $0.joiningNodeCount = 1
       $0.hasSlowDisks = false
       $0.crashLimit = 0
       $0.entryLimit = 0
       $0.changes = [.init(voters: [1, 2, 4])]
       $0.prologue = [
-        .elect(1), .heartbeat(1), .slow([4]), .change(1, 0), .slow([2, 3, 4]), .propose(1),
-        .slow([2, 3]),
+        .elect(1), .heartbeat(1), .delay([4]), .change(1, 0), .delay([2, 3, 4]), .propose(1),
+        .delay([2, 3]),
       ]
     },
-    Plan(.skipPreviousCheck) {
+    BugCase(.skipPreviousCheck) {
       $0.hasSlowDisks = false
       $0.crashLimit = 0
       $0.entryLimit = 3
       $0.heartbeatLimit = 1
-      $0.prologue = [.elect(1), .deaf([2, 3]), .propose(1)]
+      $0.prologue = [.elect(1), .isolate([2, 3]), .propose(1)]
     },
-    Plan(.truncateWithoutConflict) {
+    BugCase(.truncateWithoutConflict) {
       $0.hasSlowDisks = false
       $0.crashLimit = 0
       $0.duplicateLimit = 1
@@ -99,74 +99,75 @@ import Testing
       $0.entryLimit = 3
       $0.prologue = [.elect(1)]
     },
-    Plan(.forgetTruncationInLedger) {
+    BugCase(.forgetTruncationInLedger) {
       $0.entryLimit = 0
       $0.crashLimit = 0
     },
-    Plan(.reuseReadRound) {
+    BugCase(.reuseReadRound) {
       $0.hasSlowDisks = false
       $0.readLimit = 1
       $0.heartbeatLimit = 1
       $0.crashLimit = 0
       $0.prologue = [.elect(1)]
     },
-    Plan(.readBeforeOpening) {
+    BugCase(.readBeforeOpening) {
       $0.hasSlowDisks = false
       $0.readLimit = 1
       $0.crashLimit = 0
       $0.prologue = [.elect(1)]
     },
-    Plan(.readWithoutQuorum) {
+    BugCase(.readWithoutQuorum) {
       $0.hasSlowDisks = false
       $0.readLimit = 1
       $0.crashLimit = 0
       $0.prologue = [.elect(1)]
     },
-    Plan(.ignoreIncarnation) {
+    BugCase(.ignoreIncarnation) {
       $0.hasSlowDisks = false
       $0.crashLimit = 0
-      $0.amnesiaLimit = 1
+      $0.journalLossLimit = 1
     },
   ]
 
-  /// Mistakes that break no rule in the search, and why they don't.
-  static let unseen: [ConsensusBug: String] = [
-    .ignoreTermOfReplies: "an old leader goes on, but has no quorum: it costs progress, not safety",
-    .changeBeforeCommit: "joint memberships overlap; the rule is needed for changes without them",
-    .overstayLease: "time stands still in the search: the random lives look for it",
+  /// Bugs that the model checker can't detect, with the reason for each.
+  static let undetectableBugs: [ConsensusBug: String] = [
+    .ignoreTermOfReplies: "a stale leader has no quorum, so only liveness is affected",
+    .changeBeforeCommit: "joint quorums overlap; only single-server changes need this rule",
+    .overstayLease: "the model has no clock; the Raft scenario tests cover this bug",
   ]
 
-  /// The bugs in `outcomes` that need the longest searches, which only a full test run performs.
+  /// The bugs in `clusterCases` that take longest to find, which only a full test run covers.
   static let slowToFind: Set<ConsensusBug> = [
     .commitOlderTerm, .forgetTruncationInLedger, .reuseReadRound,
   ]
 
-  @Test func everyMistakeIsLookedFor() {
-    let planned = Set((Self.promises + Self.outcomes).map(\.bug))
-    for bug in ConsensusBug.allCases where !planned.contains(bug) && Self.unseen[bug] == nil {
-      Issue.record("no search looks for \(bug)")
+  @Test func coversEveryInjectedBug() {
+    let coveredBugs = Set((Self.nodeCases + Self.clusterCases).map(\.bug))
+    for bug in ConsensusBug.allCases
+    where !coveredBugs.contains(bug) && Self.undetectableBugs[bug] == nil {
+      Issue.record("no model covers \(bug)")
     }
   }
 
-  @Test(arguments: promises)
-  func aBrokenPromiseIsSeen(plan: Plan) {
-    expectFound(plan.model)
+  @Test(arguments: nodeCases)
+  func detectsNodeInvariantViolation(bugCase: BugCase) {
+    expectViolation(bugCase.model)
   }
 
-  @Test(arguments: outcomes.filter { isFullTestRun || !slowToFind.contains($0.bug) })
-  func aInjectedBugIsFound(plan: Plan) {
-    var model = plan.model
+  @Test(arguments: clusterCases.filter { isFullTestRun || !slowToFind.contains($0.bug) })
+  func detectsClusterSafetyViolation(bugCase: BugCase) {
+    var model = bugCase.model
     model.checksDurability = false
-    expectFound(model)
+    expectViolation(model)
   }
 
-  private func expectFound(_ model: ExplorationModel) {
+  private func expectViolation(_ model: ExplorationModel) {
     var explorer = Explorer(model)
     while explorer.stateCount < 100_000, explorer.explore(atMost: 500) {}
-    let found = explorer.violation
+    let violation = explorer.violation
     let (states, depth) = (explorer.stateCount, explorer.depth)
-    #expect(found != nil, "nothing in \(states) states, to depth \(depth)")
-    #expect(found.map { $0.trace.count > depth } ?? true)
+    #expect(violation != nil, "no violation in \(states) states, to depth \(depth)")
+    #expect(violation.map { $0.trace.count > depth } ?? true)
   }
 }
 

@@ -6,15 +6,15 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Restores, quorum recovery, and schema changes with an application state machine.
-@Suite(.inTurn) final class MachineRecoveryTests {
+/// Tests restores, quorum recovery, and schema changes with an application state machine.
+@Suite(.realTime) final class MachineRecoveryTests {
   /// Records every command with its log position, so a lost or reordered command is visible.
   struct Notes: StateMachine, Codable, Storable {
     struct Command: Codable, Storable { var text: String }
     var lines: [String] = []
 
-    mutating func apply(_ command: Command, at moment: ApplyContext) -> Int {
-      lines.append("\(command.text) \(moment.index) \(moment.time) \(moment.version)")
+    mutating func apply(_ command: Command, at context: ApplyContext) -> Int {
+      lines.append("\(command.text) \(context.index) \(context.time) \(context.version)")
       return lines.count
     }
 
@@ -27,7 +27,7 @@ import Testing
     static let version = 2
     var lines: [String] = []
 
-    mutating func apply(_ command: Command, at moment: ApplyContext) -> Int {
+    mutating func apply(_ command: Command, at context: ApplyContext) -> Int {
       lines.append(command.title)
       return lines.count
     }
@@ -37,7 +37,7 @@ import Testing
   struct ChangedState: StateMachine, Codable, Storable {
     var count = 0
 
-    mutating func apply(_ command: Notes.Command, at moment: ApplyContext) -> Int { count }
+    mutating func apply(_ command: Notes.Command, at context: ApplyContext) -> Int { count }
   }
 
   private let root = "/tmp/roost-\(UUID().uuidString.prefix(8))"
@@ -157,8 +157,8 @@ import Testing
       try await Replicated<Notes>(on: cluster).apply(.init(text: "invalid"))
     }
     await node.stop()
-    let rescue = try QuorumRecovery(of: root + "/original", running: Notes.self)
-    let error = #expect(throws: NodeError.self) { try rescue.perform(as: 2) }
+    let recovery = try QuorumRecovery(of: root + "/original", running: Notes.self)
+    let error = #expect(throws: NodeError.self) { try recovery.perform(as: 2) }
     #expect(error?.description.contains("version 2") == true)
   }
 

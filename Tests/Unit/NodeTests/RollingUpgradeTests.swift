@@ -6,34 +6,34 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Members change to another release one after the other, and back, while clients work.
-@Suite(.inTurn) struct RollingUpgradeTests {
-  /// A release in which `compact` is new.
-  private static let later = Features(
+/// Tests rolling upgrades and rollbacks under client load.
+@Suite(.realTime) struct RollingUpgradeTests {
+  /// A release that introduces the `compact` command.
+  private static let newRelease = Features(
     level: FeatureLevel(rawValue: 2),
     additions: [.init(kind: 64, level: FeatureLevel(rawValue: 2))]
   )
-  /// The release before: it can't even decode that kind.
-  private static let earlier = Features(level: .first, additions: later.additions)
+  /// The previous release, which can't decode `compact`.
+  private static let oldRelease = Features(level: .first, additions: newRelease.additions)
 
-  /// Three nodes in this process, each of a release of its own.
+  /// Three in-process nodes that can each run a different release.
   private final class Members {
-    let folder = "/tmp/roost-\(UUID().uuidString.prefix(8))"
+    let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
     private var nodes: [Int: ClusterNode] = [:]
 
-    var endpoints: [String] { (1...3).map { "unix:\(folder)/n\($0)" } }
+    var endpoints: [String] { (1...3).map { "unix:\(directory)/n\($0)" } }
 
     init() async throws {
-      try FileManager.default.createDirectory(atPath: folder, withIntermediateDirectories: true)
-      for node in 1...3 { try await start(node, speaking: earlier) }
+      try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
+      for node in 1...3 { try await start(node, features: oldRelease) }
     }
 
-    private func start(_ node: Int, speaking features: Features) async throws {
+    private func start(_ node: Int, features: Features) async throws {
       var configuration = NodeConfiguration(
         id: UInt64(node),
         cluster: 0xC1,
         peers: Dictionary(uniqueKeysWithValues: zip(1..., endpoints)),
-        dataDirectory: "\(folder)/d\(node)"
+        dataDirectory: "\(directory)/d\(node)"
       )
       configuration.allowsBootstrap = true
       configuration.limits.segmentBytes = 16 << 20
@@ -41,12 +41,12 @@ import Testing
       nodes[node] = try await ClusterNode(configuration)
     }
 
-    /// Gives one member after the other another release; each serves again before the next one stops.
-    func change(to features: Features, _ cluster: Cluster) async throws {
+    /// Restarts each member with `features`, waiting for it to rejoin before stopping the next.
+    func rollingRestart(with features: Features, _ cluster: Cluster) async throws {
       for node in 1...3 {
         await nodes[node]?.stop()
         nodes[node] = nil
-        try await start(node, speaking: features)
+        try await start(node, features: features)
         try await RollingUpgradeTests.wait(cluster) { states in
           states.count == 3 && states.allSatisfy { $0.leader != nil }
             && states.contains {
@@ -56,21 +56,28 @@ import Testing
       }
     }
 
-    func end() async {
+    func shutDown() async {
       for node in nodes.values { await node.stop() }
-      try? FileManager.default.removeItem(atPath: folder)
+      try? FileManager.default.removeItem(atPath: directory)
     }
   }
 
-  private static func wait(_ cluster: Cluster, until isSo: ([MemberState]) -> Bool) async throws {
-    try await eventually({ await cluster.admin.status().compactMap(\.status) }, satisfies: isSo)
+  private static func wait(
+    _ cluster: Cluster,
+    until condition: ([MemberState]) -> Bool
+  ) async throws {
+    try await eventually(
+      { await cluster.admin.status().compactMap(\.status) },
+      satisfies: condition
+    )
   }
 
-  /// Counts up until its task is cancelled; answers how often that was acknowledged, and what was wrong.
-  private static func count(
+  /// Increments a counter until the task is cancelled, and returns the number of acknowledged
+  /// increments and the first failure, if any.
+  private static func runCounter(
     _ key: String,
     on endpoints: [String]
-  ) async -> (count: Int, wrong: String?) {
+  ) async -> (count: Int, failure: String?) {
     do {
       var configuration = ClientConfiguration(endpoints: endpoints)
       configuration.timeout = .seconds(30)
@@ -79,7 +86,7 @@ import Testing
         var count: Int = 0
         while !Task.isCancelled || count <= 20 {
           try? await Task.sleep(for: loadPacing)
-          // It is not cancelled in the middle of an addition.
+          // Use an unstructured task so that cancellation can't interrupt an increment.
           let sum = try await Task { try await cluster.add(1, to: "\(key)") }.value
           count += 1
           guard sum == count else { return (count, "\(key) is \(sum) after \(count) additions") }
@@ -92,43 +99,46 @@ import Testing
   }
 
   private static func compact(at endpoint: String) throws -> Reply {
-    try WireClient(to: endpoint).once(.compact(.zero))
+    try WireClient(to: endpoint).runOneShot(.compact(.zero))
   }
 
   // Invariants: K12.
   @Test(.timeLimit(.minutes(3)))
-  func releasesAreChangedThereAndBackUnderLoad() async throws {
+  func upgradesAndRollsBackUnderLoad() async throws {
     let members = try await Members()
     let endpoints = members.endpoints
     let cluster = try Cluster(ClientConfiguration(endpoints: endpoints))
-    let counters = (1...scaled(2, full: 4)).map { number in
-      Task { await Self.count("counter \(number)", on: endpoints) }
+    let counters = (1...scaled(2, full: 4)).map { index in
+      Task { await Self.runCounter("counter \(index)", on: endpoints) }
     }
     try await cluster.admin.holdLevel(true)
-    try await members.change(to: Self.later, cluster)
+    try await members.rollingRestart(with: Self.newRelease, cluster)
     try await Self.wait(cluster) { states in
       states.allSatisfy { $0.isLevelHeld && $0.logLevel == 1 && $0.supportedFeatureLevel == 2 }
     }
     // The leader learns of the last upgrade only from that member's next heartbeat response.
-    let held = Failure(.memberUpgradeRequired, bytes: Array("the log's level is held".utf8))
+    let levelHeldFailure = Failure(
+      .memberUpgradeRequired,
+      bytes: Array("the feature level is held".utf8)
+    )
     try await eventually {
       let reply = try Self.compact(at: endpoints[0])
       try #require(reply != .done)
-      return reply == .failure(held)
+      return reply == .failure(levelHeldFailure)
     }
-    // The way back is open.
-    try await members.change(to: Self.earlier, cluster)
-    try await members.change(to: Self.later, cluster)
+    // Rollback is still possible while the feature level is held.
+    try await members.rollingRestart(with: Self.oldRelease, cluster)
+    try await members.rollingRestart(with: Self.newRelease, cluster)
     try await cluster.admin.holdLevel(false)
     try await Self.wait(cluster) { $0.count == 3 && $0.allSatisfy { $0.logLevel == 2 } }
     #expect(try Self.compact(at: endpoints[0]) == .done)
     for counter in counters {
       counter.cancel()
-      let (count, wrong) = await counter.value
-      #expect(wrong == nil && count > 20, "\(count) \(wrong ?? "")")
+      let (count, failure) = await counter.value
+      #expect(failure == nil && count > 20, "\(count) \(failure ?? "")")
     }
     #expect(await cluster.admin.status().compactMap(\.status).divergent.isEmpty)
     await cluster.close()
-    await members.end()
+    await members.shutDown()
   }
 }

@@ -8,34 +8,40 @@ import Synchronization
 import TestSupport
 import Testing
 
-/// A node that encrypts, and what it says to those who do something else.
-@Suite(.inTurn, .enabled(if: Authority.absence == nil, "\(Authority.absence ?? "")"))
+/// Tests TLS connections to a node and the errors reported for misconfigured clients.
+@Suite(
+  .realTime,
+  .enabled(
+    if: TestCertificateAuthority.skipReason == nil,
+    "\(TestCertificateAuthority.skipReason ?? "")"
+  )
+)
 struct TLSNodeTests {
-  private let authority: Authority
+  private let authority: TestCertificateAuthority
 
-  init() throws { authority = try Authority() }
+  init() throws { authority = try TestCertificateAuthority() }
 
-  /// A node with a certificate, on a free port.
+  /// Runs `body` with a TLS-enabled node that listens on a free port.
   private func withNode(
-    _ change: (inout NodeConfiguration) -> Void = { _ in },
+    _ configure: (inout NodeConfiguration) -> Void = { _ in },
     _ body: (ClusterNode) async throws -> Void
   ) async throws {
-    let folder = "/tmp/roost-\(UUID().uuidString.prefix(8))"
-    defer { try? FileManager.default.removeItem(atPath: folder) }
-    let identity = try authority.identity("node 1", file: "node")
-    var configuration = NodeConfiguration.singleNode(in: folder)
+    let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
+    defer { try? FileManager.default.removeItem(atPath: directory) }
+    let identity = try authority.issueCertificate("node 1", file: "node")
+    var configuration = NodeConfiguration.singleNode(in: directory)
     configuration.tls = NodeTLS(
       certificate: identity.certificate,
       key: identity.key,
       authority: authority.certificate
     )
-    change(&configuration)
+    configure(&configuration)
     let node = try await ClusterNode(configuration)
     do {
       try await node.client().put("begun", "yes")
       try await body(node)
-      // Whatever was done to it, it still serves.
-      try await put(client(of: node, identity))
+      // The node must still serve requests after the test.
+      try await put(clientConfiguration(for: node, identity))
     } catch {
       await node.stop()
       throw error
@@ -43,9 +49,9 @@ struct TLSNodeTests {
     await node.stop()
   }
 
-  private func client(
-    of node: ClusterNode,
-    _ identity: Authority.Identity? = nil
+  private func clientConfiguration(
+    for node: ClusterNode,
+    _ identity: TestCertificateAuthority.Identity? = nil
   ) -> ClientConfiguration {
     var configuration = ClientConfiguration(endpoints: [node.address])
     configuration.failsFast = true
@@ -61,8 +67,8 @@ struct TLSNodeTests {
     _ = try await Cluster.with(configuration) { try await $0.put("greeting", "hello") }
   }
 
-  /// Why a client does not get through.
-  private func complaint(_ configuration: ClientConfiguration) async -> String {
+  /// Attempts a write and returns the error message, or "none" if it succeeds.
+  private func connectionError(_ configuration: ClientConfiguration) async -> String {
     do {
       try await put(configuration)
       return "none"
@@ -71,17 +77,17 @@ struct TLSNodeTests {
     }
   }
 
-  /// Says hello over TLS, and answers what the node thinks of it.
-  private func greet(
+  /// Sends `hello` over TLS and returns the node's verdict.
+  private func handshake(
     _ hello: Hello,
     at node: ClusterNode,
-    as identity: Authority.Identity?
-  ) throws -> HelloVerdict {
-    let tls = client(of: node, identity).tls
+    as identity: TestCertificateAuthority.Identity?
+  ) throws -> HandshakeResult {
+    let tls = clientConfiguration(for: node, identity).tls
     let address = try #require(SocketAddress(node.address))
     let channel = try SocketChannel.connecting(
       to: address,
-      provedBy: try tls?.certificates().dialing
+      tls: try tls?.certificates().clientContext
     )
     let bytes = hello.encoded()
     var (sent, received, buffer) = (0, [UInt8](), [UInt8](repeating: 0, count: 1 << 16))
@@ -97,18 +103,18 @@ struct TLSNodeTests {
         guard error.isNotConnectedYet else { throw error }
       }
     }
-    return try HelloReply(decodingAll: received).verdict
+    return try HelloReply(decodingAll: received).result
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func clientsAreServedAndLongValuesPass() async throws {
+  func servesLargeValuesAndLocksOverTLS() async throws {
     try await withNode { node in
-      let cluster = try Cluster(client(of: node))
-      // Many records, and more than a read takes.
-      let long = repeatElement([UInt8](0..<250), count: 4800).flatMap { $0 }
-      try await cluster.put("long", long)
-      let found = try await cluster.get("long", as: [UInt8].self)
-      #expect(found?.value == long)
+      let cluster = try Cluster(clientConfiguration(for: node))
+      // This value spans many TLS records and is too large for a single read.
+      let largeValue = repeatElement([UInt8](0..<250), count: 4800).flatMap { $0 }
+      try await cluster.put("long", largeValue)
+      let entry = try await cluster.get("long", as: [UInt8].self)
+      #expect(entry?.value == largeValue)
       try await cluster.withLock("one") { grant in
         try await cluster.put("greeting", "bye", under: grant)
       }
@@ -117,7 +123,7 @@ struct TLSNodeTests {
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func onlyAMembersCertificateGreetsAsAMember() async throws {
+  func memberHandshakeRequiresMemberCertificate() async throws {
     try await withNode { node in
       let member = Hello(
         role: .member,
@@ -125,139 +131,143 @@ struct TLSNodeTests {
         sender: NodeID(2),
         receiver: NodeID(1)
       )
-      let user = try authority.identity("billing", uses: "clientAuth")
-      #expect(try greet(member, at: node, as: user) == .wrongCertificate)
-      #expect(try greet(member, at: node, as: nil) == .wrongCertificate)
-      // This one may be a member's, and no such member is known.
-      let other = try authority.identity("node 2")
-      #expect(try greet(member, at: node, as: other) == .unknownMember)
-      #expect(try greet(Hello(role: .client, cluster: .zero), at: node, as: user) == .accepted)
+      let user = try authority.issueCertificate("billing", extendedKeyUsage: "clientAuth")
+      #expect(try handshake(member, at: node, as: user) == .wrongCertificate)
+      #expect(try handshake(member, at: node, as: nil) == .wrongCertificate)
+      // This certificate is valid for a member, but node 2 isn't in the cluster.
+      let memberIdentity = try authority.issueCertificate("node 2")
+      #expect(try handshake(member, at: node, as: memberIdentity) == .unknownMember)
+      #expect(try handshake(Hello(role: .client, cluster: .zero), at: node, as: user) == .accepted)
     }
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func eachMistakeIsTold() async throws {
+  func reportsSpecificErrorForEachTLSMisconfiguration() async throws {
     try await withNode {
-      $0.tls?.clientsNeedCertificate = true
+      $0.tls?.requiresClientCertificate = true
     } _: { node in
-      let user = try authority.identity("billing")
-      #expect(await complaint(client(of: node, user)) == "none")
+      let user = try authority.issueCertificate("billing")
+      #expect(await connectionError(clientConfiguration(for: node, user)) == "none")
       #expect(
-        await complaint(client(of: node))
-          == "it wants a certificate: say --tls-certificate and --tls-key"
+        await connectionError(clientConfiguration(for: node))
+          == "peer requires a client certificate; pass --tls-certificate and --tls-key"
       )
-      var plain = client(of: node)
-      plain.tls = nil
+      var plaintext = clientConfiguration(for: node)
+      plaintext.tls = nil
       #expect(
-        await complaint(plain)
-          == "it takes TLS alone: name the authority of its certificate (--tls-ca)"
+        await connectionError(plaintext)
+          == "server requires TLS; specify its CA certificate (--tls-ca)"
       )
-      var stranger = client(of: node, user)
-      // Its folder goes with it.
-      let other = try Authority(named: "stranger")
-      stranger.tls?.authority = other.certificate
+      var wrongCA = clientConfiguration(for: node, user)
+      // Keep a reference to the CA, because it deletes its directory when deinitialized.
+      let otherCA = try TestCertificateAuthority(named: "stranger")
+      wrongCA.tls?.authority = otherCA.certificate
       #expect(
-        await complaint(stranger)
-          == "its certificate is signed by somebody whom this side does not know ('test authority')"
+        await connectionError(wrongCA)
+          == "certificate signed by unknown authority ('test authority')"
       )
-      var elsewhere = client(of: node, user)
-      elsewhere.endpoints = [node.address.replacing("127.0.0.1", with: "localhost")]
+      var wrongHost = clientConfiguration(for: node, user)
+      wrongHost.endpoints = [node.address.replacing("127.0.0.1", with: "localhost")]
       #expect(
-        await complaint(elsewhere) == "its certificate is valid for 127.0.0.1, not for localhost"
-      )
-    }
-  }
-
-  @Test(.timeLimit(.minutes(5)))
-  func aNodeWithoutTLSIsKnownForIt() async throws {
-    try await withLoneNode { node in
-      let complaint = await complaint(client(of: node))
-      #expect(
-        complaint
-          == "it ended the connection instead of speaking TLS: give it a certificate, or leave the --tls options out on this side"
+        await connectionError(wrongHost) == "certificate is valid for 127.0.0.1, not for localhost"
       )
     }
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func plainClientsAreServedWhileAClusterChangesOver() async throws {
+  func tlsClientDetectsPlaintextNode() async throws {
+    try await withSingleNode { node in
+      let message = await connectionError(clientConfiguration(for: node))
+      #expect(
+        message
+          == "peer closed the connection and may not be using TLS; enable TLS on the peer, or remove the local --tls options"
+      )
+    }
+  }
+
+  @Test(.timeLimit(.minutes(5)))
+  func servesPlaintextClientsDuringTLSMigration() async throws {
     try await withNode {
-      $0.tls?.acceptsPlain = true
+      $0.tls?.acceptsPlaintext = true
     } _: { node in
-      #expect(await complaint(ClientConfiguration(endpoints: [node.address])) == "none")
-      #expect(await complaint(client(of: node)) == "none")
+      #expect(await connectionError(ClientConfiguration(endpoints: [node.address])) == "none")
+      #expect(await connectionError(clientConfiguration(for: node)) == "none")
     }
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func whoStopsInTheHandshakeIsLeftAlone() async throws {
+  func stalledTLSHandshakeTimesOut() async throws {
     try await withNode {
       $0.limits.handshakeTimeout = .seconds(1)
     } _: { node in
       let address = try #require(SocketAddress(node.address))
       let socket = try Socket.connecting(to: address)
-      // The head of a record that never comes.
+      // Send only the start of a TLS record.
       try await eventually { (try? socket.send([22, 3, 1, 2, 0, 1, 0], from: 0)) == 7 }
       var buffer = [UInt8](repeating: 0, count: 100)
-      try await eventually({ try socket.receive(into: &buffer) }) { $0 == .end }
+      try await eventually({ try socket.receive(into: &buffer) }) { $0 == .endOfStream }
     }
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func aFloodOfHandshakesKeepsNobodyWaiting() async throws {
+  func handshakeFloodDoesNotStallExistingClients() async throws {
     try await withNode { node in
-      let known = try Cluster(client(of: node))
-      try await known.put("count", 0)
+      let connectedClient = try Cluster(clientConfiguration(for: node))
+      try await connectedClient.put("count", 0)
       let address = try #require(SocketAddress(node.address))
-      let context = try #require(try client(of: node).tls?.certificates().dialing)
+      let context = try #require(
+        try clientConfiguration(for: node).tls?.certificates().clientContext
+      )
       let flood = try (0..<scaled(100, full: 400)).map { _ in
-        try SocketChannel.connecting(to: address, provedBy: context)
+        try SocketChannel.connecting(to: address, tls: context)
       }
       usleep(100_000)
       for channel in flood { _ = try? channel.send([], from: 0) }
-      var longest = Duration.zero
-      for number in 1...20 {
+      var maxLatency = Duration.zero
+      for value in 1...20 {
         let start = ContinuousClock.now
-        try await known.put("count", number)
-        longest = max(longest, ContinuousClock.now - start)
+        try await connectedClient.put("count", value)
+        maxLatency = max(maxLatency, ContinuousClock.now - start)
       }
-      // 400 handshakes at once would be half a second, and much more on a busy machine.
-      #expect(longest < .seconds(2))
+      // Processing 400 handshakes in one turn would take half a second, and much longer on a busy
+      // machine.
+      #expect(maxLatency < .seconds(2))
       withExtendedLifetime(flood) {}
-      await known.close()
+      await connectedClient.close()
     }
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func newCertificatesNeedNoRestart() async throws {
-    let lines = Lines()
+  func reloadsCertificatesWithoutRestart() async throws {
+    let lines = LogRecorder()
     try await withNode {
       $0.log = { lines.add("\($0): \($1)") }
     } _: { node in
-      let old = try Cluster(client(of: node))
-      try await old.put("greeting", "hello")
-      // Half of the new ones are there: the old ones stay, and a line says why.
-      let kept = try Data(contentsOf: URL(filePath: authority.folder + "/node.key"))
-      _ = try authority.identity("node 1", days: 5, file: "node")
-      let new = try Data(contentsOf: URL(filePath: authority.folder + "/node.key"))
-      try kept.write(to: URL(filePath: authority.folder + "/node.key"))
+      let existingClient = try Cluster(clientConfiguration(for: node))
+      try await existingClient.put("greeting", "hello")
+      // Simulate a partial rotation, with the new certificate and the old key. The node keeps its
+      // current certificates and logs the reason.
+      let oldKey = try Data(contentsOf: URL(filePath: authority.directory + "/node.key"))
+      _ = try authority.issueCertificate("node 1", days: 5, file: "node")
+      let newKey = try Data(contentsOf: URL(filePath: authority.directory + "/node.key"))
+      try oldKey.write(to: URL(filePath: authority.directory + "/node.key"))
       await node.refreshCertificates()
       #expect(
-        lines.contains("the new certificates can't be used, so the old ones stay: the key in")
+        lines.contains("cannot reload TLS certificates; keeping the current ones: private key")
       )
-      #expect(await complaint(client(of: node)) == "none")
-      try new.write(to: URL(filePath: authority.folder + "/node.key"))
+      #expect(await connectionError(clientConfiguration(for: node)) == "none")
+      try newKey.write(to: URL(filePath: authority.directory + "/node.key"))
       await node.refreshCertificates()
-      #expect(lines.contains("info: new certificates are in use, until 20"))
-      #expect(lines.contains("warning: this node's certificate ends on 20"))
-      #expect(await complaint(client(of: node)) == "none")
-      try await old.put("greeting", "still here")
-      await old.close()
+      #expect(lines.contains("info: reloaded TLS certificates, valid until 20"))
+      #expect(lines.contains("warning: this node's certificate expires on 20"))
+      #expect(await connectionError(clientConfiguration(for: node)) == "none")
+      try await existingClient.put("greeting", "still here")
+      await existingClient.close()
     }
   }
 
-  @Test func certificatesThatOthersWouldRefuseAreRefusedAtTheStart() async throws {
-    let elsewhere = try authority.identity("node", hosts: ["IP:10.0.4.12"])
+  @Test func rejectsCertificateForWrongAddressAtStartup() async throws {
+    let wrongHost = try authority.issueCertificate("node", hosts: ["IP:10.0.4.12"])
     var configuration = NodeConfiguration(
       id: 1,
       cluster: 0xC1,
@@ -265,22 +275,24 @@ struct TLSNodeTests {
       dataDirectory: "/tmp/roost-never-made"
     )
     configuration.tls = NodeTLS(
-      certificate: elsewhere.certificate,
-      key: elsewhere.key,
+      certificate: wrongHost.certificate,
+      key: wrongHost.key,
       authority: authority.certificate
     )
     let error = #expect(throws: NodeError.self) { try configuration.check() }
     #expect(
       error?.description
-        == "other members would refuse \(elsewhere.certificate): it is valid for 10.0.4.12, and this member's address is 127.0.0.1"
+        == "peers would reject \(wrongHost.certificate): it is valid for 10.0.4.12, but this member's address is 127.0.0.1"
     )
   }
 }
 
-/// What a node has logged.
-private final class Lines: Sendable {
+/// A thread-safe collector of log lines.
+private final class LogRecorder: Sendable {
   private let lines = Mutex<[String]>([])
 
   func add(_ line: String) { lines.withLock { $0.append(line) } }
-  func contains(_ words: String) -> Bool { lines.withLock { $0.contains { $0.contains(words) } } }
+  func contains(_ substring: String) -> Bool {
+    lines.withLock { $0.contains { $0.contains(substring) } }
+  }
 }

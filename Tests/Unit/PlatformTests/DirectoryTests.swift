@@ -3,7 +3,7 @@ import RoostPlatform
 import Foundation
 import Testing
 
-/// The lock of a directory: one process has it, and lets it go with the file.
+/// Tests directory locking and file removal.
 @Suite struct DirectoryTests {
   private static func withDirectory(_ body: (borrowing Directory) throws -> Void) throws {
     let path = NSTemporaryDirectory() + "/roost-" + UUID().uuidString
@@ -11,41 +11,42 @@ import Testing
     try body(try Directory(at: path, creating: true))
   }
 
-  @Test func aLockThatIsHeldIsRefused() throws {
+  @Test func lockFailsWhenAlreadyHeld() throws {
     try Self.withDirectory { directory in
-      let held = try directory.lock("lock")
-      let error = #expect(throws: SystemError.self) { _ = try directory.lock("lock").number }
+      let lockFile = try directory.lock("lock")
+      let error = #expect(throws: SystemError.self) { _ = try directory.lock("lock").fd }
       #expect(error?.isLocked == true)
-      _ = held.number
+      _ = lockFile.fd
     }
   }
 
-  /// A child has copies of all descriptors from its start until it becomes another program, those of locks too.
-  @Test func childrenThatStartDoNotKeepALockThatWasLetGo() async throws {
-    let children = Task {
+  /// Between fork and exec, a child holds copies of all file descriptors, including those of lock
+  /// files.
+  @Test func spawnedChildrenDoNotRetainReleasedLock() async throws {
+    let spawnTask = Task {
       while !Task.isCancelled {
         _ = try await ChildProcess(["true"], inOwnGroup: false).waitForExit()
       }
     }
     try Self.withDirectory { directory in
-      for _ in 0..<500 { _ = try directory.lock("lock").number }
+      for _ in 0..<500 { _ = try directory.lock("lock").fd }
     }
-    children.cancel()
-    _ = try await children.value
+    spawnTask.cancel()
+    _ = try await spawnTask.value
   }
 
-  /// A file is freed in steps once nobody has it open, and not before.
-  @Test func whoReadsAFileThatIsRemovedCanGoOn() throws {
+  /// A removed file is freed incrementally, but only after its last reader closes it.
+  @Test func removedFileStaysReadableWhileOpen() throws {
     try Self.withDirectory { directory in
       let bytes = (0..<3000).flatMap { [UInt8](repeating: UInt8($0 % 251), count: 1000) }
       try directory.open("large", for: .creating).write(bytes, at: 0)
       let reader = try directory.open("large", for: .reading)
-      let other = try directory.open("large", for: .reading)
+      let secondReader = try directory.open("large", for: .reading)
       try directory.remove("large")
       #expect(try directory.names() == [])
       #expect(try reader.read(at: 0, byteCount: bytes.count) == bytes)
-      // Another one still has it.
-      other.freeInBackground()
+      // This must not truncate the file, because `reader` still has it open.
+      secondReader.freeInBackground()
       usleep(100_000)
       #expect(try reader.read(at: 0, byteCount: bytes.count) == bytes)
       try directory.open("alone", for: .creating).write(bytes, at: 0)

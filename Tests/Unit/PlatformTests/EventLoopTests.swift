@@ -1,11 +1,11 @@
 import RoostPlatform
 import Testing
 
-/// An actor on a loop, which counts its turns.
+/// A counter that uses an event loop as its actor executor.
 private actor Counter: LoopDriver {
   private nonisolated let loop: EventLoop
-  private var turns = 0
-  private var isEnding = false
+  private var total = 0
+  private var isStopping = false
 
   nonisolated var unownedExecutor: UnownedSerialExecutor {
     unsafe loop.asUnownedSerialExecutor()
@@ -16,38 +16,38 @@ private actor Counter: LoopDriver {
     try loop.start(named: "test", driving: self)
   }
 
-  func add(_ number: Int) -> Int {
-    turns += number
-    return turns
+  func add(_ amount: Int) -> Int {
+    total += amount
+    return total
   }
 
-  func end() { isEnding = true }
+  func stop() { isStopping = true }
 
   nonisolated func turn(ready: [Readiness]) -> UInt64? {
-    assumeIsolated { $0.isEnding ? nil : .max }
+    assumeIsolated { $0.isStopping ? nil : .max }
   }
 }
 
 @Suite struct EventLoopTests {
   // Invariants: H5.
   @Test(.timeLimit(.minutes(5)))
-  func jobsOfManyTasksRunOneAfterAnother() async throws {
+  func serializesJobsFromConcurrentTasks() async throws {
     let counter = try Counter()
     await withTaskGroup(of: Void.self) { group in
       for _ in 0..<100 { group.addTask { for _ in 0..<100 { _ = await counter.add(1) } } }
     }
     let sum = await counter.add(0)
     #expect(sum == 10_000)
-    await counter.end()
+    await counter.stop()
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func aCallToALoopThatHasEndedIsStillAnswered() async throws {
+  func runsJobsEnqueuedAfterShutdown() async throws {
     let counter = try Counter()
-    await counter.end()
-    for number in 1...200 {
+    await counter.stop()
+    for expected in 1...200 {
       let sum = await counter.add(1)
-      #expect(sum == number)
+      #expect(sum == expected)
     }
   }
 }

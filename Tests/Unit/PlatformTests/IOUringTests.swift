@@ -3,11 +3,12 @@ import Foundation
 import TestSupport
 import Testing
 
-/// The kernel's queue where it is refused, and where it does not take what it is given.
+/// Tests io_uring setup and submission failures.
 @Suite struct IOUringTests {
-  /// The failed ring was freed twice: a node in a container ended with SIGABRT.
+  /// Regression test: a failed setup freed the ring twice, which aborted nodes running in
+  /// containers.
   // Invariants: H8.
-  @Test func aRefusedRingIsAnErrorAndNothingMore() throws {
+  @Test func setupThrowsWhenIOUringIsBlocked() throws {
     try withoutIOUring {
       for _ in 0..<100 {
         #expect(throws: SystemError.self) { _ = try IOUring(signaling: try Signal()) }
@@ -15,10 +16,10 @@ import Testing
     }
   }
 
-  /// What the kernel had not taken stayed in the queue, and went to it with the next write, whose own bytes stayed
-  /// instead: by then nobody kept the first ones.
+  /// Regression test: a rejected write stayed in the submission queue and was submitted in place of
+  /// the next write, after its buffer had been released.
   // Invariants: D30.
-  @Test func aWriteThatWasRefusedIsNotSubmittedWithTheNext() throws {
+  @Test func rejectedWriteIsRemovedFromSubmissionQueue() throws {
     let path = NSTemporaryDirectory() + "/roost-" + UUID().uuidString
     defer { try? FileManager.default.removeItem(atPath: path) }
     let directory = try Directory(at: path, creating: true)
@@ -27,31 +28,31 @@ import Testing
     do throws(SystemError) {
       unsafe ring = try IOUring(signaling: try Signal())
     } catch {
-      return print("no io_uring here: \(error)")
+      return print("skipping test; io_uring is unavailable: \(error)")
     }
     let bytes = UnsafeMutableRawBufferPointer.allocate(byteCount: 4096, alignment: 4096)
     defer { unsafe bytes.deallocate() }
     unsafe bytes.initializeMemory(as: UInt8.self, repeating: 7)
-    // SAFETY: the bytes live until the last completion was taken.
-    try unsafe ring.write(UnsafeRawBufferPointer(bytes), to: file, at: 0, number: 1)
-    #expect(unsafe ring.reap(waiting: true)?.number == 1)
-    // The kernel takes writes from the thread of the first one alone.
+    // SAFETY: the buffer stays allocated until the last completion is reaped.
+    try unsafe ring.write(UnsafeRawBufferPointer(bytes), to: file, at: 0, id: 1)
+    #expect(unsafe ring.reap(blocking: true)?.id == 1)
+    // The kernel accepts submissions only from the thread that submitted first.
     let address = UInt(bitPattern: bytes.baseAddress)
     try onAnotherThread {
       #expect(throws: SystemError.self) {
         let file = try Directory(at: path).open("file", for: .writing)
-        // SAFETY: as above.
+        // SAFETY: the buffer stays allocated until this thread finishes.
         let bytes = unsafe UnsafeRawBufferPointer(
           start: UnsafeRawPointer(bitPattern: address),
           count: 4096
         )
-        try unsafe ring.write(bytes, to: file, at: 4096, number: 2)
+        try unsafe ring.write(bytes, to: file, at: 4096, id: 2)
       }
     }
-    // SAFETY: as above.
-    try unsafe ring.write(UnsafeRawBufferPointer(bytes), to: file, at: 8192, number: 3)
-    let completion = unsafe ring.reap(waiting: true)
-    #expect(completion?.number == 3 && completion?.result == 4096)
+    // SAFETY: the buffer stays allocated until this write's completion is reaped.
+    try unsafe ring.write(UnsafeRawBufferPointer(bytes), to: file, at: 8192, id: 3)
+    let completion = unsafe ring.reap(blocking: true)
+    #expect(completion?.id == 3 && completion?.result == 4096)
     #expect(try file.byteCount() == 12288)
   }
 }

@@ -2,44 +2,46 @@ import RoostPlatform
 import Foundation
 import Testing
 
-/// Where a unix socket is to be made something may lie already.
+/// Tests listening on a Unix socket path that already exists.
 @Suite struct SocketTests {
   private static func withPath(_ body: (String, SocketAddress) throws -> Void) throws {
-    // Short, since the path of a unix socket is.
+    // Keep the path short enough to fit in `sun_path`.
     let path = "/tmp/roost-\(UUID().uuidString.prefix(8))"
     defer { try? FileManager.default.removeItem(atPath: path) }
     try body(path, try #require(SocketAddress("unix:" + path)))
   }
 
-  /// `--listen unix:PATH` removed whatever lay there.
+  /// Regression test: `--listen unix:PATH` deleted any existing file at that path.
   // Invariants: K15.
-  @Test func aFileThatIsNoSocketStays() throws {
+  @Test func listenDoesNotDeleteRegularFile() throws {
     try Self.withPath { path, address in
       try Data("precious".utf8).write(to: URL(filePath: path))
-      #expect(throws: SystemError.self) { _ = try Socket.listening(at: address).descriptor.number }
+      #expect(throws: SystemError.self) {
+        _ = try Socket.listening(at: address).descriptor.rawValue
+      }
       #expect(try String(contentsOfFile: path, encoding: .utf8) == "precious")
     }
   }
 
   // Invariants: K15.
-  @Test func aSocketThatSomebodyListensAtStays() throws {
+  @Test func listenDoesNotReplaceActiveSocket() throws {
     try Self.withPath { _, address in
-      let first = try Socket.listening(at: address)
+      let listener = try Socket.listening(at: address)
       let error = #expect(throws: SystemError.self) {
-        _ = try Socket.listening(at: address).descriptor.number
+        _ = try Socket.listening(at: address).descriptor.rawValue
       }
       #expect(error?.isAddressInUse == true)
-      _ = try Socket.connecting(to: address).descriptor.number
+      _ = try Socket.connecting(to: address).descriptor.rawValue
       var accepted = 0
-      while try first.accept() != nil { accepted += 1 }
-      #expect(accepted > 0, "the first one still listens there")
+      while try listener.accept() != nil { accepted += 1 }
+      #expect(accepted > 0, "the original listener must still accept connections")
     }
   }
 
   // Invariants: K15.
-  @Test func aSocketThatADeadProcessLeftBehindIsReplaced() throws {
+  @Test func listenReplacesStaleSocket() throws {
     try Self.withPath { path, address in
-      for _ in 0..<2 { _ = try Socket.listening(at: address).descriptor.number }
+      for _ in 0..<2 { _ = try Socket.listening(at: address).descriptor.rawValue }
       #expect(FileManager.default.fileExists(atPath: path))
     }
   }

@@ -3,180 +3,196 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Two sides of TLS that talk in memory: what they agree on, and what each says if they don't.
-@Suite(.enabled(if: Authority.absence == nil, "\(Authority.absence ?? "")"))
+/// Tests TLS handshakes, data transfer, and error messages over an in-memory transport.
+@Suite(
+  .enabled(
+    if: TestCertificateAuthority.skipReason == nil,
+    "\(TestCertificateAuthority.skipReason ?? "")"
+  )
+)
 struct TLSSessionTests {
-  /// What one side knows and shows.
+  /// Creates a TLS context that trusts `authority` and presents `identity`.
   private static func context(
     _ side: TLSContext.Side,
-    believes authority: Authority,
-    members: Authority? = nil,
-    shows identity: Authority.Identity?
+    trusting authority: TestCertificateAuthority,
+    peerCA: TestCertificateAuthority? = nil,
+    presenting identity: TestCertificateAuthority.Identity?
   ) throws -> TLSContext {
     let paths = TLSFiles.Paths(
       authority: authority.certificate,
-      memberAuthority: members?.certificate,
+      memberAuthority: peerCA?.certificate,
       identity: identity.map { ($0.certificate, $0.key) }
     )
     return try TLSContext(try TLSFiles(paths), for: side)
   }
 
-  /// A client and a server whose bytes pass through the test.
-  private struct Pair {
+  /// A client session and a server session connected in memory.
+  private struct SessionPair {
     let client: TLSSession
     let server: TLSSession
-    /// What is on its way to the server, and to the client.
-    private var up: [UInt8] = []
-    private var down: [UInt8] = []
-    private var buffer = [UInt8](repeating: 0, count: 4 * TLSSession.slack)
+    /// Ciphertext in transit in each direction.
+    private var toServer: [UInt8] = []
+    private var toClient: [UInt8] = []
+    private var buffer = [UInt8](repeating: 0, count: 4 * TLSSession.headroom)
     private(set) var clientFailure: String?
     private(set) var serverFailure: String?
-    private(set) var clientText: [UInt8] = []
-    var serverText: [UInt8] = []
+    private(set) var clientPlaintext: [UInt8] = []
+    var serverPlaintext: [UInt8] = []
 
     init(_ client: TLSContext, _ server: TLSContext, host: String = "127.0.0.1") throws {
       self.client = try TLSSession(client, to: host)
       self.server = try TLSSession(server)
     }
 
-    mutating func sayAsClient(_ text: [UInt8]) throws {
-      try client.seal(text, from: 0, count: text.count, into: &up)
+    mutating func sendFromClient(_ plaintext: [UInt8]) throws {
+      try client.encrypt(plaintext, from: 0, count: plaintext.count, into: &toServer)
     }
 
-    mutating func sayAsServer(_ text: [UInt8]) throws {
-      try server.seal(text, from: 0, count: text.count, into: &down)
+    mutating func sendFromServer(_ plaintext: [UInt8]) throws {
+      try server.encrypt(plaintext, from: 0, count: plaintext.count, into: &toClient)
     }
 
-    private mutating func hand(
+    private mutating func deliver(
       _ bytes: ArraySlice<UInt8>,
       to side: TLSSession
     ) -> ([UInt8], String?) {
-      let start = TLSSession.slack
+      let start = TLSSession.headroom
       buffer.replaceSubrange(start..<(start + bytes.count), with: bytes)
-      let (count, failure) = side.open(&buffer, from: start, count: bytes.count)
+      let (count, failure) = side.decrypt(&buffer, from: start, count: bytes.count)
       return ([UInt8](buffer[..<count]), failure?.reason)
     }
 
-    /// Carries all that either side has to say, in pieces of so many bytes, the first of which is `first` long.
-    mutating func talk(pieces: Int = 30_000, first: Int? = nil) throws {
-      if !client.isOpen { try client.performHandshake() }
+    /// Delivers pending bytes in both directions, in chunks, until neither side has more output.
+    mutating func pump(chunkSize: Int = 30_000, firstChunkSize: Int? = nil) throws {
+      if !client.isEstablished { try client.performHandshake() }
       while true {
-        client.drainOutput(into: &up)
-        server.drainOutput(into: &down)
-        if up.isEmpty, down.isEmpty { return }
-        defer { (up, down) = ([], []) }
-        for piece in Self.cut(up, pieces, first) where serverFailure == nil {
-          let (text, failure) = hand(piece, to: server)
-          serverText += text
+        client.drainOutput(into: &toServer)
+        server.drainOutput(into: &toClient)
+        if toServer.isEmpty, toClient.isEmpty { return }
+        defer { (toServer, toClient) = ([], []) }
+        for chunk in Self.split(toServer, chunkSize, firstChunkSize) where serverFailure == nil {
+          let (plaintext, failure) = deliver(chunk, to: server)
+          serverPlaintext += plaintext
           serverFailure = failure
         }
-        for piece in Self.cut(down, pieces, first) where clientFailure == nil {
-          let (text, failure) = hand(piece, to: client)
-          clientText += text
+        for chunk in Self.split(toClient, chunkSize, firstChunkSize) where clientFailure == nil {
+          let (plaintext, failure) = deliver(chunk, to: client)
+          clientPlaintext += plaintext
           clientFailure = failure
         }
       }
     }
 
-    private static func cut(_ bytes: [UInt8], _ pieces: Int, _ first: Int?) -> [ArraySlice<UInt8>] {
-      var rest = bytes[...]
-      var found: [ArraySlice<UInt8>] = []
-      if let first {
-        found.append(rest.prefix(first))
-        rest = rest.dropFirst(first)
+    private static func split(
+      _ bytes: [UInt8],
+      _ chunkSize: Int,
+      _ firstChunkSize: Int?
+    ) -> [ArraySlice<UInt8>] {
+      var remaining = bytes[...]
+      var chunks: [ArraySlice<UInt8>] = []
+      if let firstChunkSize {
+        chunks.append(remaining.prefix(firstChunkSize))
+        remaining = remaining.dropFirst(firstChunkSize)
       }
-      while !rest.isEmpty {
-        found.append(rest.prefix(pieces))
-        rest = rest.dropFirst(pieces)
+      while !remaining.isEmpty {
+        chunks.append(remaining.prefix(chunkSize))
+        remaining = remaining.dropFirst(chunkSize)
       }
-      return found.filter { !$0.isEmpty }
+      return chunks.filter { !$0.isEmpty }
     }
   }
 
-  private static let anyClient = TLSContext.Side.accepting(clientsNeedCertificate: false)
+  private static let optionalClientAuth = TLSContext.Side.accepting(clientsNeedCertificate: false)
 
-  @Test func recordsMayBeCutAtEveryByte() throws {
-    let authority = try Authority()
-    let node = try authority.identity("node")
-    let server = try Self.context(Self.anyClient, believes: authority, shows: node)
-    let client = try Self.context(.dialing, believes: authority, shows: node)
-    // Three records, the last one short.
-    let text = (0..<40_000).map { UInt8(truncatingIfNeeded: $0 &* 31) }
-    var bytewise = try Pair(client, server)
-    try bytewise.talk(pieces: 1)
-    #expect(bytewise.client.isOpen && bytewise.server.isOpen)
-    try bytewise.sayAsClient(text)
-    try bytewise.sayAsServer(text)
-    try bytewise.talk(pieces: 1)
-    #expect(bytewise.serverText == text && bytewise.clientText == text)
-    var pair = try Pair(client, server)
-    try pair.talk()
-    for first in 1...60 {
-      // Two records of 25 bytes.
-      try pair.sayAsClient([1, 2, 3])
-      try pair.sayAsClient([4, 5, 6])
-      try pair.talk(first: first)
-      #expect(pair.serverText == [1, 2, 3, 4, 5, 6], "cut behind \(first)")
-      pair.serverText = []
+  @Test func reassemblesRecordsSplitAtAnyOffset() throws {
+    let authority = try TestCertificateAuthority()
+    let node = try authority.issueCertificate("node")
+    let server = try Self.context(Self.optionalClientAuth, trusting: authority, presenting: node)
+    let client = try Self.context(.dialing, trusting: authority, presenting: node)
+    // This spans two full TLS records and a partial one.
+    let plaintext = (0..<40_000).map { UInt8(truncatingIfNeeded: $0 &* 31) }
+    var bytewise = try SessionPair(client, server)
+    try bytewise.pump(chunkSize: 1)
+    #expect(bytewise.client.isEstablished && bytewise.server.isEstablished)
+    try bytewise.sendFromClient(plaintext)
+    try bytewise.sendFromServer(plaintext)
+    try bytewise.pump(chunkSize: 1)
+    #expect(bytewise.serverPlaintext == plaintext && bytewise.clientPlaintext == plaintext)
+    var pair = try SessionPair(client, server)
+    try pair.pump()
+    for firstChunkSize in 1...60 {
+      // Each write produces a 25-byte record.
+      try pair.sendFromClient([1, 2, 3])
+      try pair.sendFromClient([4, 5, 6])
+      try pair.pump(firstChunkSize: firstChunkSize)
+      #expect(pair.serverPlaintext == [1, 2, 3, 4, 5, 6], "split at byte \(firstChunkSize)")
+      pair.serverPlaintext = []
     }
   }
 
-  @Test func eachSideLearnsWhoTheOtherIs() throws {
-    let (authority, members) = (try Authority(), try Authority(named: "members"))
-    let node = try members.identity(
+  @Test func handshakeExposesPeerIdentity() throws {
+    let (authority, peerCA) = (
+      try TestCertificateAuthority(), try TestCertificateAuthority(named: "members")
+    )
+    let node = try peerCA.issueCertificate(
       "node 1",
       hosts: ["IP:127.0.0.1", "DNS:KV.example.org", "IP:::1"]
     )
-    let user = try authority.identity("billing", hosts: ["IP:127.0.0.1"])
+    let user = try authority.issueCertificate("billing", hosts: ["IP:127.0.0.1"])
     let server = try Self.context(
-      Self.anyClient,
-      believes: authority,
-      members: members,
-      shows: node
+      Self.optionalClientAuth,
+      trusting: authority,
+      peerCA: peerCA,
+      presenting: node
     )
-    let trusting = { try Self.context(.dialing, believes: members, shows: $0) }
-    var pair = try Pair(trusting(user), server)
-    try pair.talk()
-    let seen = pair.server.peer()
-    #expect(seen.certificate?.commonName == "billing")
-    #expect(!seen.mayBeMember, "another authority signs members'")
+    let makeClient = { try Self.context(.dialing, trusting: peerCA, presenting: $0) }
+    var pair = try SessionPair(makeClient(user), server)
+    try pair.pump()
+    let peer = pair.server.peer()
+    #expect(peer.certificate?.commonName == "billing")
+    #expect(!peer.hasMemberCertificate, "member certificates must be signed by the peer CA")
     #expect(pair.client.peer().certificate?.hosts == ["127.0.0.1", "kv.example.org", "::1"])
-    pair = try Pair(trusting(node), server)
-    try pair.talk()
-    #expect(pair.server.peer().mayBeMember)
-    pair = try Pair(trusting(nil), server)
-    try pair.talk()
-    #expect(pair.server.isOpen && pair.server.peer().certificate == nil)
+    pair = try SessionPair(makeClient(node), server)
+    try pair.pump()
+    #expect(pair.server.peer().hasMemberCertificate)
+    pair = try SessionPair(makeClient(nil), server)
+    try pair.pump()
+    #expect(pair.server.isEstablished && pair.server.peer().certificate == nil)
   }
 
-  @Test func aClientsUseMakesNoMember() throws {
-    let authority = try Authority()
-    let node = try authority.identity("node")
-    let user = try authority.identity("billing", uses: "clientAuth")
-    let server = try Self.context(Self.anyClient, believes: authority, shows: node)
-    var pair = try Pair(try Self.context(.dialing, believes: authority, shows: user), server)
-    try pair.talk()
+  @Test func clientOnlyCertificateCannotAuthenticateMember() throws {
+    let authority = try TestCertificateAuthority()
+    let node = try authority.issueCertificate("node")
+    let user = try authority.issueCertificate("billing", extendedKeyUsage: "clientAuth")
+    let server = try Self.context(Self.optionalClientAuth, trusting: authority, presenting: node)
+    var pair = try SessionPair(
+      try Self.context(.dialing, trusting: authority, presenting: user),
+      server
+    )
+    try pair.pump()
     #expect(pair.server.peer().certificate?.commonName == "billing")
-    #expect(!pair.server.peer().mayBeMember)
+    #expect(!pair.server.peer().hasMemberCertificate)
   }
 
-  /// What the client and the server say of a connection that does not come about.
+  /// Attempts a handshake and returns each side's error message, if any.
   private static func failures(
     of client: TLSContext,
     with server: TLSContext,
     at host: String = "127.0.0.1"
   ) throws -> (client: String?, server: String?) {
-    var pair = try Pair(client, server, host: host)
-    try pair.talk()
+    var pair = try SessionPair(client, server, host: host)
+    try pair.pump()
     return (pair.clientFailure, pair.serverFailure)
   }
 
   // Invariants: I12.
-  @Test func whoDialsChecksTheServer() throws {
-    let (authority, stranger) = (try Authority(), try Authority(named: "stranger"))
-    let node = try authority.identity("node", hosts: ["IP:10.0.4.12", "DNS:*.example.org"])
-    let server = try Self.context(Self.anyClient, believes: authority, shows: node)
-    let client = try Self.context(.dialing, believes: authority, shows: nil)
+  @Test func clientVerifiesServerCertificate() throws {
+    let (authority, otherCA) = (
+      try TestCertificateAuthority(), try TestCertificateAuthority(named: "stranger")
+    )
+    let node = try authority.issueCertificate("node", hosts: ["IP:10.0.4.12", "DNS:*.example.org"])
+    let server = try Self.context(Self.optionalClientAuth, trusting: authority, presenting: node)
+    let client = try Self.context(.dialing, trusting: authority, presenting: nil)
     for host in ["10.0.4.12", "db.example.org"] {
       let failures = try Self.failures(of: client, with: server, at: host)
       #expect(failures.client == nil && failures.server == nil, "\(host)")
@@ -184,78 +200,94 @@ struct TLSSessionTests {
     for host in ["10.0.4.13", "example.org", "a.b.example.org", "node"] {
       let failures = try Self.failures(of: client, with: server, at: host)
       #expect(
-        failures.client == "its certificate is valid for 10.0.4.12, *.example.org, not for \(host)"
+        failures.client == "certificate is valid for 10.0.4.12, *.example.org, not for \(host)"
       )
-      #expect(failures.server == "it refuses this side's certificate, and its log says why")
+      #expect(
+        failures.server == "peer rejected the local certificate; see the peer's log for details"
+      )
     }
-    let mistaken = try Self.context(.dialing, believes: stranger, shows: nil)
-    let failures = try Self.failures(of: mistaken, with: server, at: "10.0.4.12")
+    let misconfiguredClient = try Self.context(.dialing, trusting: otherCA, presenting: nil)
+    let failures = try Self.failures(of: misconfiguredClient, with: server, at: "10.0.4.12")
     #expect(
       failures.client
-        == "its certificate is signed by somebody whom this side does not know ('test authority')"
+        == "certificate signed by unknown authority ('test authority')"
     )
-    #expect(failures.server == "it does not know who has signed this side's certificate")
+    #expect(failures.server == "peer does not trust the CA that signed the local certificate")
   }
 
   // Invariants: I13.
-  @Test func aServerChecksWhoDials() throws {
-    let (authority, stranger) = (try Authority(), try Authority(named: "stranger"))
-    let node = try authority.identity("node")
+  @Test func serverVerifiesClientCertificate() throws {
+    let (authority, otherCA) = (
+      try TestCertificateAuthority(), try TestCertificateAuthority(named: "stranger")
+    )
+    let node = try authority.issueCertificate("node")
     let server = try Self.context(
       .accepting(clientsNeedCertificate: true),
-      believes: authority,
-      shows: node
+      trusting: authority,
+      presenting: node
     )
-    func failures(_ identity: Authority.Identity?) throws -> (client: String?, server: String?) {
+    func failures(
+      _ identity: TestCertificateAuthority.Identity?
+    ) throws -> (client: String?, server: String?) {
       try Self.failures(
-        of: try Self.context(.dialing, believes: authority, shows: identity),
+        of: try Self.context(.dialing, trusting: authority, presenting: identity),
         with: server
       )
     }
-    var found = try failures(nil)
-    #expect(found.client == "it wants a certificate: say --tls-certificate and --tls-key")
-    #expect(found.server == "it has shown no certificate, and --tls-clients require asks for one")
-    found = try failures(try authority.identity("old", days: -1))
-    #expect(found.client == "it says that this side's certificate has expired")
-    #expect(found.server?.hasPrefix("its certificate has expired on 20") == true)
-    found = try failures(try stranger.identity("billing"))
-    #expect(found.client == "it does not know who has signed this side's certificate")
-    #expect(found.server?.hasSuffix("whom this side does not know ('stranger')") == true)
-    found = try failures(try authority.identity("web", uses: "serverAuth"))
+    var errors = try failures(nil)
     #expect(
-      found.server == "its certificate may not serve as a client's (extended key usage)"
+      errors.client == "peer requires a client certificate; pass --tls-certificate and --tls-key"
+    )
+    #expect(errors.server == "peer sent no certificate, but --tls-clients is set to require")
+    errors = try failures(try authority.issueCertificate("old", days: -1))
+    #expect(errors.client == "peer rejected the local certificate as expired")
+    #expect(errors.server?.hasPrefix("certificate expired on 20") == true)
+    errors = try failures(try otherCA.issueCertificate("billing"))
+    #expect(errors.client == "peer does not trust the CA that signed the local certificate")
+    #expect(errors.server?.hasSuffix("by unknown authority ('stranger')") == true)
+    errors = try failures(try authority.issueCertificate("web", extendedKeyUsage: "serverAuth"))
+    #expect(
+      errors.server == "certificate is not valid for client authentication (extended key usage)"
     )
   }
 
-  /// One refused certificate once made the next reads of healthy connections fail.
-  @Test func aRefusedConnectionHarmsNoOther() throws {
-    let (authority, stranger) = (try Authority(), try Authority(named: "stranger"))
-    let node = try authority.identity("node")
-    let server = try Self.context(Self.anyClient, believes: authority, shows: node)
-    var healthy = try Pair(try Self.context(.dialing, believes: authority, shows: nil), server)
-    try healthy.talk()
-    let mistaken = try Self.context(.dialing, believes: stranger, shows: nil)
-    #expect(try Self.failures(of: mistaken, with: server).client != nil)
-    try healthy.sayAsClient([1])
-    try healthy.talk()
-    #expect(healthy.serverText == [1] && healthy.serverFailure == nil)
+  /// Regression test: one rejected certificate caused later reads on healthy connections to fail.
+  @Test func failedHandshakeDoesNotAffectOtherSessions() throws {
+    let (authority, otherCA) = (
+      try TestCertificateAuthority(), try TestCertificateAuthority(named: "stranger")
+    )
+    let node = try authority.issueCertificate("node")
+    let server = try Self.context(Self.optionalClientAuth, trusting: authority, presenting: node)
+    var healthy = try SessionPair(
+      try Self.context(.dialing, trusting: authority, presenting: nil),
+      server
+    )
+    try healthy.pump()
+    let misconfiguredClient = try Self.context(.dialing, trusting: otherCA, presenting: nil)
+    #expect(try Self.failures(of: misconfiguredClient, with: server).client != nil)
+    try healthy.sendFromClient([1])
+    try healthy.pump()
+    #expect(healthy.serverPlaintext == [1] && healthy.serverFailure == nil)
   }
 
-  @Test func whoSpeaksNoTLSIsKnownForIt() throws {
-    let authority = try Authority()
-    let client = try Self.context(.dialing, believes: authority, shows: nil)
+  @Test func detectsPlaintextPeer() throws {
+    let authority = try TestCertificateAuthority()
+    let client = try Self.context(.dialing, trusting: authority, presenting: nil)
     let session = try TLSSession(client, to: "127.0.0.1")
     try session.performHandshake()
-    var buffer = [UInt8](repeating: 0, count: 2 * TLSSession.slack)
-    buffer.replaceSubrange(TLSSession.slack..<(TLSSession.slack + 4), with: Array("HTTP".utf8))
-    let failure = session.open(&buffer, from: TLSSession.slack, count: 4).failure
-    #expect(failure?.isWithoutTLS == true)
-    #expect(failure?.reason.contains("leave the --tls options out") == true)
+    var buffer = [UInt8](repeating: 0, count: 2 * TLSSession.headroom)
+    buffer.replaceSubrange(
+      TLSSession.headroom..<(TLSSession.headroom + 4),
+      with: Array("HTTP".utf8)
+    )
+    let failure = session.decrypt(&buffer, from: TLSSession.headroom, count: 4).failure
+    #expect(failure?.isPlaintextPeer == true)
+    #expect(failure?.reason.contains("remove the local --tls options") == true)
   }
 
-  // MARK: Files
+  // MARK: Certificate and key files
 
-  private static func complaint(_ body: () throws -> TLSContext) -> String {
+  private static func loadError(_ body: () throws -> TLSContext) -> String {
     do {
       _ = try body()
       return "none"
@@ -264,54 +296,64 @@ struct TLSSessionTests {
     }
   }
 
-  @Test func filesThatCantBeUsedAreNamed() throws {
-    let authority = try Authority()
-    let (one, other) = (try authority.identity("one"), try authority.identity("other"))
-    func complaint(
+  @Test func reportsInvalidCertificateAndKeyFiles() throws {
+    let authority = try TestCertificateAuthority()
+    let (identityA, identityB) = (
+      try authority.issueCertificate("one"), try authority.issueCertificate("other")
+    )
+    func loadError(
       _ certificate: String,
       _ key: String,
-      side: TLSContext.Side = Self.anyClient
+      side: TLSContext.Side = Self.optionalClientAuth
     ) -> String {
-      let identity = Authority.Identity(certificate: certificate, key: key)
-      return Self.complaint { try Self.context(side, believes: authority, shows: identity) }
+      let identity = TestCertificateAuthority.Identity(certificate: certificate, key: key)
+      return Self.loadError { try Self.context(side, trusting: authority, presenting: identity) }
     }
-    #expect(complaint(one.certificate, one.key) == "none")
+    #expect(loadError(identityA.certificate, identityA.key) == "none")
     #expect(
-      complaint(one.certificate, other.key)
-        == "the key in \(other.key) belongs to another certificate than the one in \(one.certificate)"
+      loadError(identityA.certificate, identityB.key)
+        == "private key \(identityB.key) does not match certificate \(identityA.certificate)"
     )
-    #expect(complaint(one.key, one.key).hasPrefix("\(one.key) holds no certificate"))
-    try setMode(0o600, of: one.certificate)
     #expect(
-      complaint(one.certificate, one.certificate).hasPrefix("\(one.certificate) holds no key")
+      loadError(identityA.key, identityA.key).hasPrefix("no certificate found in \(identityA.key)")
     )
-    #expect(complaint("/tmp/no-such", one.key) == "/tmp/no-such: No such file or directory")
-    let old = try authority.identity("old", days: -1)
-    #expect(complaint(old.certificate, old.key).contains("its certificate has expired on 20"))
-    let web = try authority.identity("web", uses: "serverAuth")
-    #expect(complaint(web.certificate, web.key).contains("may not serve as a client's"))
+    try setMode(0o600, of: identityA.certificate)
+    #expect(
+      loadError(identityA.certificate, identityA.certificate).hasPrefix(
+        "no private key found in \(identityA.certificate)"
+      )
+    )
+    #expect(loadError("/tmp/no-such", identityA.key) == "/tmp/no-such: No such file or directory")
+    let expired = try authority.issueCertificate("old", days: -1)
+    #expect(loadError(expired.certificate, expired.key).contains("certificate expired on 20"))
+    let serverOnly = try authority.issueCertificate("web", extendedKeyUsage: "serverAuth")
+    #expect(
+      loadError(serverOnly.certificate, serverOnly.key).contains(
+        "is not valid for client authentication"
+      )
+    )
   }
 
-  @Test func aKeyThatIsNoSecretOrHasAPassphraseIsRefused() throws {
-    let authority = try Authority()
-    let node = try authority.identity("node")
-    func complaint(_ key: String) -> String {
-      let identity = Authority.Identity(certificate: node.certificate, key: key)
-      return Self.complaint {
-        try Self.context(Self.anyClient, believes: authority, shows: identity)
+  @Test func rejectsWorldReadableOrEncryptedKey() throws {
+    let authority = try TestCertificateAuthority()
+    let node = try authority.issueCertificate("node")
+    func loadError(_ key: String) -> String {
+      let identity = TestCertificateAuthority.Identity(certificate: node.certificate, key: key)
+      return Self.loadError {
+        try Self.context(Self.optionalClientAuth, trusting: authority, presenting: identity)
       }
     }
     try authority.run([
       "pkey", "-in", "node.key", "-aes256", "-passout", "pass:x", "-out", "safe.key",
     ])
-    let safe = authority.folder + "/safe.key"
-    #expect(complaint(safe).hasPrefix("the key in \(safe) has a passphrase"))
+    let encryptedKey = authority.directory + "/safe.key"
+    #expect(loadError(encryptedKey).hasPrefix("private key \(encryptedKey) has a passphrase"))
     try setMode(0o640, of: node.key)
-    #expect(complaint(node.key) == "none")
+    #expect(loadError(node.key) == "none")
     try setMode(0o644, of: node.key)
     #expect(
-      complaint(node.key)
-        == "every user may read the key in \(node.key); say: chmod o-rwx \(node.key)"
+      loadError(node.key)
+        == "private key \(node.key) is world-readable; run: chmod o-rwx \(node.key)"
     )
   }
 
@@ -320,12 +362,16 @@ struct TLSSessionTests {
   }
 }
 
-/// Where there is no library the reason must be told, and what helps.
+/// Tests that a missing OpenSSL library produces an error with installation instructions.
 @Suite struct TLSLibraryTests {
-  @Test func aMissingLibraryIsNamed() {
+  @Test func reportsMissingOpenSSLLibrary() {
     let error = #expect(throws: TLSError.self) { _ = try TLSLibrary("libssl.so.of-nobody") }
-    let text = error?.description ?? ""
-    #expect(text.contains("this system has no OpenSSL 3 (libssl.so.of-nobody: cannot open"))
-    #expect(text.contains("apt-get install libssl3"))
+    let message = error?.description ?? ""
+    #expect(
+      message.contains(
+        "TLS requires OpenSSL 3, which failed to load (libssl.so.of-nobody: cannot open"
+      )
+    )
+    #expect(message.contains("apt-get install libssl3"))
   }
 }

@@ -2,10 +2,12 @@ import RoostPlatform
 import RoostLibc
 import Testing
 
-/// A system call may write less than it was given, and be interrupted: nothing is left out, written twice, or said to be there.
+/// Tests that short or interrupted writes never skip bytes, duplicate them, or report false
+/// success.
 @Suite struct WriteProgressTests {
-  /// Writes as `File` and the ring do, with a system that does `most` bytes at once and is interrupted every third time.
-  private static func write(_ bytes: [UInt8], most: Int) throws(SystemError) -> [UInt8] {
+  /// Simulates a write loop in which each system call writes at most `maxBytes` and every third
+  /// call is interrupted.
+  private static func write(_ bytes: [UInt8], maxBytes: Int) throws(SystemError) -> [UInt8] {
     var written: [UInt8] = []
     var calls = 0
     var progress = WriteProgress(byteCount: bytes.count)
@@ -15,64 +17,65 @@ import Testing
         try progress.record(-Int(calls % 2 == 0 ? EINTR : EAGAIN))
         continue
       }
-      let part = bytes[progress.done...].prefix(most)
-      written += part
-      try progress.record(part.count)
+      let chunk = bytes[progress.bytesWritten...].prefix(maxBytes)
+      written += chunk
+      try progress.record(chunk.count)
     }
     return written
   }
 
   // Invariants: D16.
   @Test(arguments: [1, 7, 512, 4096, 100_000])
-  func shortAndInterruptedWritesAreContinued(most: Int) throws {
+  func resumesShortAndInterruptedWrites(maxBytes: Int) throws {
     let bytes = (0..<20_000).map { UInt8(truncatingIfNeeded: $0 * 31 >> 2) }
-    #expect(try Self.write(bytes, most: most) == bytes)
-    #expect(try Self.write([], most: most) == [])
+    #expect(try Self.write(bytes, maxBytes: maxBytes) == bytes)
+    #expect(try Self.write([], maxBytes: maxBytes) == [])
   }
 
-  @Test func aWriteThatDoesNothingIsAnError() {
+  @Test func throwsWhenWriteMakesNoProgress() {
     var progress = WriteProgress(byteCount: 10)
     #expect(throws: SystemError("write", errno: EIO)) { try progress.record(0) }
     #expect(throws: SystemError("write", errno: ENOSPC)) { try progress.record(-Int(ENOSPC)) }
-    #expect(progress.done == 0)
+    #expect(progress.bytesWritten == 0)
   }
 
-  /// The kernel writes the first page, which is all that it can read; the rest is tried, and why it can't be written is told.
+  /// Only the first page is readable, so the kernel performs a short write and the retry fails with
+  /// EFAULT.
   // Invariants: D16.
-  @Test func aWriteThatTheKernelCutsShortIsNotTakenForWhole() throws {
+  @Test func reportsErrorAfterPartialWrite() throws {
     let path = "/tmp/roost-short-\(getpid())"
     let directory = try Directory(at: path, creating: true)
     defer {
       try? directory.remove("file")
       _ = unsafe rmdir(path)
     }
-    let page = 4096
-    // SAFETY: the two pages are ours until they are given back, and the second is never read from here.
+    let pageSize = 4096
+    // SAFETY: both pages stay mapped until the test returns, and Swift never reads the second.
     let mapped = unsafe mmap(
       nil,
-      2 * page,
+      2 * pageSize,
       PROT_READ | PROT_WRITE,
       MAP_PRIVATE | MAP_ANONYMOUS,
       -1,
       0
     )
     guard let memory = unsafe mapped else {
-      Issue.record("there is no memory")
+      Issue.record("mmap failed")
       return
     }
-    defer { unsafe munmap(memory, 2 * page) }
-    unsafe memory.initializeMemory(as: UInt8.self, repeating: 7, count: page)
-    let protection = unsafe mprotect(memory + page, page, PROT_NONE)
+    defer { unsafe munmap(memory, 2 * pageSize) }
+    unsafe memory.initializeMemory(as: UInt8.self, repeating: 7, count: pageSize)
+    let protection = unsafe mprotect(memory + pageSize, pageSize, PROT_NONE)
     try #require(protection == 0)
     let file = try directory.open("file", for: .creating)
     var failure: SystemError?
     do throws(SystemError) {
-      try unsafe file.write(UnsafeRawBufferPointer(start: memory, count: 2 * page), at: 0)
+      try unsafe file.write(UnsafeRawBufferPointer(start: memory, count: 2 * pageSize), at: 0)
     } catch {
       failure = error
     }
     #expect(failure?.errno == EFAULT)
-    let written = try directory.open("file", for: .reading).read(at: 0, byteCount: 2 * page)
-    #expect(written == [UInt8](repeating: 7, count: page))
+    let written = try directory.open("file", for: .reading).read(at: 0, byteCount: 2 * pageSize)
+    #expect(written == [UInt8](repeating: 7, count: pageSize))
   }
 }

@@ -1,33 +1,34 @@
 import RoostRaft
 
-/// How often something happened in a ``World``.
+/// Counts the events that occur in a ``RaftCluster``.
 struct Coverage {
   private(set) var counts: [Event: Int] = [:]
 
   enum Event: String, CaseIterable {
     case election, commit, truncation, rejection, newerTerm, localRead, failedRead
-    case remoteRead, snapshotPart, snapshotInstall, resumedSnapshot, joint, settledAgain, transfer
+    case remoteRead, snapshotChunk, snapshotInstall, resumedSnapshot, joint, membershipSettled,
+      transfer
   }
 
-  mutating func see(_ core: Consensus, _ effects: Effects) {
-    if effects.leaderChanged, core.isLeader { count(.election) }
-    if effects.commitIndex != nil { count(.commit) }
-    if effects.write.truncateFrom != nil { count(.truncation) }
-    count(.failedRead, effects.readsFailed.count)
-    count(core.isLeader ? .localRead : .remoteRead, effects.readsReady.count)
-    count(.snapshotPart, effects.snapshotChunks.count)
-    if effects.snapshotToLoad != nil { count(.snapshotInstall) }
+  mutating func record(_ core: Consensus, _ effects: Effects) {
+    if effects.leaderChanged, core.isLeader { increment(.election) }
+    if effects.commitIndex != nil { increment(.commit) }
+    if effects.write.truncateFrom != nil { increment(.truncation) }
+    increment(.failedRead, effects.readsFailed.count)
+    increment(core.isLeader ? .localRead : .remoteRead, effects.readsReady.count)
+    increment(.snapshotChunk, effects.snapshotChunks.count)
+    if effects.snapshotToLoad != nil { increment(.snapshotInstall) }
     if effects.membershipChanged, core.isMembershipCommitted {
-      count(core.membership.phase == .settled ? .settledAgain : .joint)
+      increment(core.membership.phase == .settled ? .membershipSettled : .joint)
     }
     for envelope in effects.messages {
       switch envelope.message.body {
-      case .rejected: count(.rejection)
-      case .newerTerm: count(.newerTerm)
-      case .timeoutNow: count(.transfer)
+      case .rejected: increment(.rejection)
+      case .newerTerm: increment(.newerTerm)
+      case .timeoutNow: increment(.transfer)
       case .snapshotChunk(let chunk):
-        if chunk.bytes.isEmpty, chunk.snapshot.mark.index == core.snapshot?.mark.index {
-          count(.resumedSnapshot)
+        if chunk.bytes.isEmpty, chunk.snapshot.metadata.index == core.snapshot?.metadata.index {
+          increment(.resumedSnapshot)
         }
       default: break
       }
@@ -35,10 +36,10 @@ struct Coverage {
   }
 
   mutating func add(_ other: Coverage) {
-    for event in Event.allCases { count(event, other.counts[event] ?? 0) }
+    for event in Event.allCases { increment(event, other.counts[event] ?? 0) }
   }
 
-  private mutating func count(_ event: Event, _ times: Int = 1) {
+  private mutating func increment(_ event: Event, _ times: Int = 1) {
     if times > 0 { counts[event, default: 0] += times }
   }
 }

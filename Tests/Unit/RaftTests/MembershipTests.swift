@@ -3,9 +3,9 @@ import RoostRaft
 import TestSupport
 import Testing
 
-/// Who decides, and that no two majorities ever decide apart.
+/// Tests quorum intersection and membership validation.
 @Suite struct MembershipTests {
-  /// A membership as it may stand in a log: who votes now, and who shall.
+  /// Decodes a membership with the given old and new voters, or returns `nil` if it's invalid.
   private static func membership(
     _ phase: MembershipPhase,
     old: [Bool],
@@ -16,11 +16,11 @@ import Testing
     bytes.append(phase.rawValue)
     let present = old.indices.filter { old[$0] || new[$0] }
     bytes.append(littleEndian: UInt16(present.count))
-    for place in present {
-      NodeID(UInt64(place) + 1).encode(into: &bytes)
+    for index in present {
+      NodeID(UInt64(index) + 1).encode(into: &bytes)
       Incarnation.zero.encode(into: &bytes)
       bytes += [
-        1, old[place] ? 1 : 0, new[place] ? TargetRole.voter.rawValue : TargetRole.gone.rawValue,
+        1, old[index] ? 1 : 0, new[index] ? TargetRole.voter.rawValue : TargetRole.removed.rawValue,
       ]
       bytes.append(prefixed: [])
     }
@@ -29,11 +29,11 @@ import Testing
 
   private static func flags(_ bits: Int) -> [Bool] { (0..<4).map { bits >> $0 & 1 == 1 } }
 
-  private static func decides(_ membership: Membership, _ bits: Int) -> Bool {
+  private static func isQuorum(_ membership: Membership, _ bits: Int) -> Bool {
     membership.hasQuorum { bits >> Int($0.rawValue - 1) & 1 == 1 }
   }
 
-  @Test func majoritiesOfOneMembershipAndTheNextMeet() throws {
+  @Test func quorumsOfConsecutiveMembershipsIntersect() throws {
     for old in 1..<16 {
       for new in 1..<16 {
         let before = try #require(
@@ -45,11 +45,20 @@ import Testing
         let after = try #require(
           Self.membership(.settled, old: Self.flags(new), new: Self.flags(new))
         )
-        for one in 0..<16 where Self.decides(joint, one) {
-          for other in 0..<16 where one & other == 0 {
-            #expect(!Self.decides(before, other), "\(old) to \(new): \(one) and \(other)")
-            #expect(!Self.decides(after, other), "\(old) to \(new): \(one) and \(other)")
-            #expect(!Self.decides(joint, other), "\(old) to \(new): \(one) and \(other)")
+        for quorum in 0..<16 where Self.isQuorum(joint, quorum) {
+          for disjointSet in 0..<16 where quorum & disjointSet == 0 {
+            #expect(
+              !Self.isQuorum(before, disjointSet),
+              "\(old) to \(new): \(quorum) and \(disjointSet)"
+            )
+            #expect(
+              !Self.isQuorum(after, disjointSet),
+              "\(old) to \(new): \(quorum) and \(disjointSet)"
+            )
+            #expect(
+              !Self.isQuorum(joint, disjointSet),
+              "\(old) to \(new): \(quorum) and \(disjointSet)"
+            )
           }
         }
       }
@@ -57,71 +66,73 @@ import Testing
   }
 
   // Invariants: B10.
-  @Test func whoCatchesUpDecidesNothing() throws {
+  @Test func pendingVotersDoNotCountTowardQuorum() throws {
     let membership = try #require(
       Self.membership(.catchingUp, old: Self.flags(0b0011), new: Self.flags(0b1100))
     )
-    #expect(Self.decides(membership, 0b0011))
-    #expect(!Self.decides(membership, 0b1101))
+    #expect(Self.isQuorum(membership, 0b0011))
+    #expect(!Self.isQuorum(membership, 0b1101))
     #expect(!membership.isVoter(NodeID(3)))
   }
 
-  @Test func nobodyDecidesWithoutVoters() {
+  @Test func emptyMembershipHasNoQuorum() {
     #expect(!Membership.none.hasQuorum { _ in true })
   }
 
   // Invariants: D11.
-  @Test func aMembershipComesBackFromItsBytes() {
-    let founders = [
+  @Test func membershipEncodingRoundTrips() {
+    let initialMembers = [
       Member(NodeID(3), incarnation: Incarnation(5), priority: 0, contact: [1, 2]),
-      Member(NodeID(1), goal: .learner), Member(NodeID(9), priority: 255),
+      Member(NodeID(1), targetRole: .learner), Member(NodeID(9), priority: 255),
     ]
-    let membership = Membership(bootstrap: founders)
+    let membership = Membership(bootstrap: initialMembers)
     #expect(membership.members.map(\.id.rawValue) == [1, 3, 9])
-    Laws.roundTrip(membership)
-    Laws.everyBitCounts(membership)
-    Laws.roundTrip(Membership.none)
+    EncodingChecks.expectRoundTrip(membership)
+    EncodingChecks.expectBitFlipsChangeValue(membership)
+    EncodingChecks.expectRoundTrip(Membership.none)
   }
 
-  @Test func anUnsoundMembershipIsRefused() {
+  @Test func decodingRejectsInvalidMembership() {
     #expect(Self.membership(.settled, old: Self.flags(0b0011), new: Self.flags(0b0111)) == nil)
     #expect(Self.membership(.joint, old: Self.flags(0), new: Self.flags(0b0111)) == nil)
     #expect(Self.membership(.joint, old: Self.flags(0b0111), new: Self.flags(0)) == nil)
-    var twice = Membership(voters: [NodeID(1), NodeID(2)]).encoded()
-    twice.overwrite(at: twice.count - 23, littleEndian: UInt64(1))
-    #expect(throws: WireError.invalid("member order")) { try Membership(decodingAll: twice) }
+    var duplicateIDBytes = Membership(voters: [NodeID(1), NodeID(2)]).encoded()
+    duplicateIDBytes.overwrite(at: duplicateIDBytes.count - 23, littleEndian: UInt64(1))
+    #expect(throws: WireError.invalid("member order")) {
+      try Membership(decodingAll: duplicateIDBytes)
+    }
   }
 
-  @Test func foundersMustBeSound() async {
+  @Test func trapsOnInvalidBootstrapMembers() async {
     await #expect(processExitsWith: .failure) {
-      _ = Membership(bootstrap: [Member(NodeID(1), goal: .learner)])
+      _ = Membership(bootstrap: [Member(NodeID(1), targetRole: .learner)])
     }
     await #expect(processExitsWith: .failure) { _ = Membership(voters: [NodeID(1), NodeID(1)]) }
     await #expect(processExitsWith: .failure) { _ = Member(.zero) }
   }
 
-  /// Damage may leave nothing of a log, but a node that had one does not found a cluster again.
-  @Test func aNodeWhoseLogIsGoneIsNotNew() {
-    for promised in [LogPosition.start, LogPosition(term: Term(5), index: LogIndex(251))] {
+  /// A node that lost its entire log to corruption must not bootstrap again.
+  @Test func nodeWithLostLogIsNotNewCluster() {
+    for previousEnd in [LogPosition.start, LogPosition(term: Term(5), index: LogIndex(251))] {
       let core = Consensus(
         id: NodeID(1),
         settings: RaftConfiguration(),
-        restored: InitialState(
-          mark: SnapshotMetadata(bootstrap: .none),
+        initialState: InitialState(
+          metadata: SnapshotMetadata(bootstrap: .none),
           entries: [],
-          lastPositionBeforeCorruption: promised
+          lastPositionBeforeCorruption: previousEnd
         ),
         random: SplitMix64(seed: 1),
         now: Instant(nanoseconds: 1)
       )
-      #expect(core.isNewCluster == (promised == .start))
+      #expect(core.isNewCluster == (previousEnd == .start))
     }
   }
 
-  @Test func aNodeStopsWhenItsShellBreaksTheirContract() async {
+  @Test func trapsWhenDriverViolatesContract() async {
     await #expect(processExitsWith: .failure) {
-      // A write that was never asked for.
-      var node = Bench()
+      // Completing a write that was never requested.
+      var node = NodeHarness()
       node.core.didPersist(through: WriteTicket(1), now: node.now, into: &node.effects)
     }
     await #expect(processExitsWith: .failure) {
@@ -129,47 +140,49 @@ import Testing
       _ = Consensus(
         id: NodeID(1),
         settings: RaftConfiguration(),
-        restored: InitialState(
-          mark: SnapshotMetadata(bootstrap: Membership(voters: [NodeID(1)])),
-          entries: Bench.entries([1], after: 4)
+        initialState: InitialState(
+          metadata: SnapshotMetadata(bootstrap: Membership(voters: [NodeID(1)])),
+          entries: NodeHarness.entries([1], after: 4)
         ),
         random: SplitMix64(seed: 1),
         now: Instant(nanoseconds: 1)
       )
     }
     await #expect(processExitsWith: .failure) {
-      // The write of an earlier turn was neither performed nor kept apart.
-      var node = Bench(voters: 1)
+      // Reusing effects that still hold a write from an earlier turn.
+      var node = NodeHarness(voters: 1)
       node.core.expireTimer(now: node.now, into: &node.effects)
-      let kept = node.effects
+      let staleEffects = node.effects
       node.sync()
-      node.effects = kept
+      node.effects = staleEffects
       _ = try? node.core.propose([1], now: node.now, into: &node.effects)
     }
   }
 }
 
-@Suite struct SettingsTests {
-  @Test func theDefaultsAreSound() throws {
+@Suite struct RaftConfigurationTests {
+  @Test func defaultConfigurationsAreValid() throws {
     try RaftConfiguration().validate()
     try RaftConfiguration.tiny.validate()
   }
 
-  @Test func unstableTimesAreRefused() {
-    refuse(.electionTooShort) { $0.heartbeatInterval = .milliseconds(101) }
-    refuse(.electionRangeTooNarrow) {
+  @Test func rejectsInvalidTimeoutsAndLimits() {
+    expectError(.electionTooShort) { $0.heartbeatInterval = .milliseconds(101) }
+    expectError(.electionRangeTooNarrow) {
       $0.electionTimeout = .milliseconds(300) ... .milliseconds(310)
     }
-    refuse(.electionTooLong) { $0.electionTimeout = .seconds(300) ... .seconds(4000) }
-    refuse(.noticeTooLate) { $0.commitNoticeDelay = .seconds(1) }
-    refuse(.notPositive("heartbeat interval")) { $0.heartbeatInterval = .zero }
-    refuse(.notPositive("read round limit")) { $0.readRoundLimit = 0 }
-    refuse(.chunkTooLarge) { $0.snapshotChunkByteLimit = 5 << 20 }
-    refuse(.clockErrorTooLarge) { $0.clockErrorPermille = 500 }
+    expectError(.electionTooLong) { $0.electionTimeout = .seconds(300) ... .seconds(4000) }
+    expectError(.invalidCommitNoticeDelay) { $0.commitNoticeDelay = .seconds(1) }
+    expectError(.notPositive("heartbeat interval")) { $0.heartbeatInterval = .zero }
+    expectError(.notPositive("read round limit")) { $0.readRoundLimit = 0 }
+    expectError(.chunkTooLarge) { $0.snapshotChunkByteLimit = 5 << 20 }
+    expectError(.clockErrorTooLarge) { $0.clockErrorPermille = 500 }
   }
 
-  private func refuse(_ error: RaftConfigurationError, _ change: (inout RaftConfiguration) -> Void)
-  {
+  private func expectError(
+    _ error: RaftConfigurationError,
+    _ change: (inout RaftConfiguration) -> Void
+  ) {
     var settings = RaftConfiguration()
     change(&settings)
     #expect(throws: error) { try settings.validate() }

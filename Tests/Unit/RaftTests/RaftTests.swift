@@ -2,61 +2,61 @@ import RoostBase
 import RoostRaft
 import Testing
 
-/// The way of a write, from nothing to an applied entry, and what faults do to it.
+/// Tests election, replication, and fault recovery in an in-memory cluster.
 @Suite struct ClusterTests {
-  @Test func aClusterElectsOneLeader() {
-    var world = World(voters: 3)
-    world.run(for: .seconds(2))
-    #expect(world.leaders.count == 1)
-    #expect(world.violation == nil)
-    #expect(world.nodes.allSatisfy { $0.core?.leader == world.leader })
+  @Test func electsExactlyOneLeader() {
+    var cluster = RaftCluster(voters: 3)
+    cluster.run(for: .seconds(2))
+    #expect(cluster.leaders.count == 1)
+    #expect(cluster.violation == nil)
+    #expect(cluster.nodes.allSatisfy { $0.core?.leader == cluster.leader })
   }
 
-  @Test func aSingleNodeLeadsAndCommitsAlone() throws {
-    var world = World(voters: 1)
-    world.run(for: .seconds(1))
-    let proposed = world.propose(NodeID(1), "a")
-    let place = try #require(proposed)
-    #expect(world[1].commitIndex < place.index, "nothing is committed before the disk has it")
-    world.settle()
-    #expect(world[1].commitIndex == place.index)
+  @Test func singleNodeElectsItselfAndCommits() throws {
+    var cluster = RaftCluster(voters: 1)
+    cluster.run(for: .seconds(1))
+    let proposed = cluster.propose(NodeID(1), "a")
+    let position = try #require(proposed)
+    #expect(cluster[1].commitIndex < position.index, "entry must be durable before it commits")
+    cluster.settle()
+    #expect(cluster[1].commitIndex == position.index)
   }
 
-  @Test func aProposalReachesEveryNode() throws {
-    var world = World(voters: 5)
-    world.run(for: .seconds(2))
-    let leader = try #require(world.leader)
-    let proposed = world.propose(leader, "a")
-    let place = try #require(proposed)
-    world.run(for: .milliseconds(10))
-    #expect(world.nodes.allSatisfy { $0.core?.commitIndex == place.index })
-    #expect(world.violation == nil)
+  @Test func replicatesProposalToEveryNode() throws {
+    var cluster = RaftCluster(voters: 5)
+    cluster.run(for: .seconds(2))
+    let leader = try #require(cluster.leader)
+    let proposed = cluster.propose(leader, "a")
+    let position = try #require(proposed)
+    cluster.run(for: .milliseconds(10))
+    #expect(cluster.nodes.allSatisfy { $0.core?.commitIndex == position.index })
+    #expect(cluster.violation == nil)
   }
 
-  /// A late part of an older snapshot took the place of the newer one, which the disk was about to name.
+  /// Regression test: a late chunk of an older snapshot replaced one that was being verified.
   ///
-  /// The disk then had a
-  /// snapshot that the core knew nothing of: it refused all further ones, or another state was loaded than was meant.
+  /// The disk then held a snapshot unknown to the Raft core, so the node either rejected all later
+  /// snapshots or loaded the wrong state.
   // Invariants: D9.
-  @Test func aSnapshotThatIsBeingCheckedIsNotGivenUpForAnother() {
+  @Test func ignoresOlderSnapshotDuringVerification() {
     let ids = (1...3).map { NodeID(UInt64($0)) }
     let membership = Membership(voters: ids)
     let now = Instant(nanoseconds: 1)
     var node = Consensus(
       id: NodeID(3),
       settings: .tiny,
-      restored: InitialState(mark: SnapshotMetadata(bootstrap: membership)),
+      initialState: InitialState(metadata: SnapshotMetadata(bootstrap: membership)),
       random: SplitMix64(seed: 1),
       now: now
     )
     func snapshot(at index: UInt64) -> SnapshotDescriptor {
-      let mark = SnapshotMetadata(
+      let metadata = SnapshotMetadata(
         index: LogIndex(index),
         term: Term(1),
         time: .zero,
         membership: membership
       )
-      return SnapshotDescriptor(mark: mark, byteCount: 4, checksum: index)
+      return SnapshotDescriptor(metadata: metadata, byteCount: 4, checksum: index)
     }
     func receive(_ snapshot: SnapshotDescriptor) -> Effects {
       var effects = Effects()
@@ -67,78 +67,78 @@ import Testing
     }
     let (older, newer) = (snapshot(at: 5), snapshot(at: 6))
     #expect(receive(newer).snapshotToCheck == newer)
-    let late = receive(older)
-    #expect(late.snapshotChunks.isEmpty)
-    #expect(late.snapshotToCheck == nil)
+    let lateEffects = receive(older)
+    #expect(lateEffects.snapshotChunks.isEmpty)
+    #expect(lateEffects.snapshotToCheck == nil)
     var effects = Effects()
     node.didReceiveSnapshot(newer, isValid: true, now: now, into: &effects)
     #expect(effects.snapshotToLoad == newer)
     #expect(node.commitIndex == LogIndex(6))
   }
 
-  @Test func lostMessagesAreMadeUpFor() throws {
-    var world = World(voters: 3)
-    world.run(for: .seconds(2))
-    let leader = try #require(world.leader)
-    var dice = SplitMix64(seed: 7)
+  @Test func convergesDespiteMessageLoss() throws {
+    var cluster = RaftCluster(voters: 3)
+    cluster.run(for: .seconds(2))
+    let leader = try #require(cluster.leader)
+    var random = SplitMix64(seed: 7)
     for round in 0..<50 {
-      world.propose(world.leader ?? leader, "\(round)")
-      world.run(for: .milliseconds(20)) { _ in dice.chance(1, in: 3) }
+      cluster.propose(cluster.leader ?? leader, "\(round)")
+      cluster.run(for: .milliseconds(20)) { _ in random.chance(1, in: 3) }
     }
-    world.run(for: .seconds(3))
-    let last = try #require(world.leader)
-    #expect(world[last.rawValue].commitIndex == world[last.rawValue].lastIndex)
-    #expect(world.nodes.allSatisfy { $0.core?.commitIndex == world.checker.commitIndex })
-    #expect(world.checker.commitIndex.rawValue >= 40)
-    #expect(world.violation == nil)
+    cluster.run(for: .seconds(3))
+    let finalLeader = try #require(cluster.leader)
+    #expect(cluster[finalLeader.rawValue].commitIndex == cluster[finalLeader.rawValue].lastIndex)
+    #expect(cluster.nodes.allSatisfy { $0.core?.commitIndex == cluster.checker.commitIndex })
+    #expect(cluster.checker.commitIndex.rawValue >= 40)
+    #expect(cluster.violation == nil)
   }
 
-  @Test func aClusterSurvivesTheCrashOfAnyNode() throws {
+  @Test func survivesCrashOfAnyNode() throws {
     for victim in 1...3 as ClosedRange<UInt64> {
-      var world = World(voters: 3, seed: victim)
-      world.run(for: .seconds(2))
-      world.propose(try #require(world.leader), "before")
-      world.settle()
-      world.crash(NodeID(victim))
-      world.run(for: .seconds(3))
-      let leader = try #require(world.leader)
-      world.propose(leader, "while it was down")
-      world.settle()
-      world.restart(NodeID(victim))
-      world.run(for: .seconds(3))
-      #expect(world.nodes.allSatisfy { $0.core?.commitIndex == world.checker.commitIndex })
-      let payloads = world.checker.committed.map { String(decoding: $0.payload, as: UTF8.self) }
+      var cluster = RaftCluster(voters: 3, seed: victim)
+      cluster.run(for: .seconds(2))
+      cluster.propose(try #require(cluster.leader), "before")
+      cluster.settle()
+      cluster.crash(NodeID(victim))
+      cluster.run(for: .seconds(3))
+      let leader = try #require(cluster.leader)
+      cluster.propose(leader, "while it was down")
+      cluster.settle()
+      cluster.restart(NodeID(victim))
+      cluster.run(for: .seconds(3))
+      #expect(cluster.nodes.allSatisfy { $0.core?.commitIndex == cluster.checker.commitIndex })
+      let payloads = cluster.checker.committed.map { String(decoding: $0.payload, as: UTF8.self) }
       #expect(payloads.filter { !$0.isEmpty } == ["before", "while it was down"])
-      #expect(world.violation == nil)
+      #expect(cluster.violation == nil)
     }
   }
 
   // Invariants: B9.
-  @Test func aLeaderWithoutQuorumStepsDown() throws {
-    var world = World(voters: 3)
-    world.run(for: .seconds(2))
-    let old = try #require(world.leader)
-    world.run(for: .seconds(3)) { $0.sender == old || $0.recipient == old }
-    #expect(world.leaders.count == 1)
-    #expect(world.leader != old)
-    world.run(for: .seconds(1))
-    #expect(world[old.rawValue].leader == world.leader)
-    #expect(world.violation == nil)
+  @Test func leaderStepsDownWithoutQuorum() throws {
+    var cluster = RaftCluster(voters: 3)
+    cluster.run(for: .seconds(2))
+    let oldLeader = try #require(cluster.leader)
+    cluster.run(for: .seconds(3)) { $0.sender == oldLeader || $0.recipient == oldLeader }
+    #expect(cluster.leaders.count == 1)
+    #expect(cluster.leader != oldLeader)
+    cluster.run(for: .seconds(1))
+    #expect(cluster[oldLeader.rawValue].leader == cluster.leader)
+    #expect(cluster.violation == nil)
   }
 
   // Invariants: C4.
-  @Test func readsAreAnsweredOnEveryNode() throws {
-    var world = World(voters: 3)
-    world.run(for: .seconds(2))
-    world.propose(try #require(world.leader), "a")
-    world.settle()
-    let now = world.now
+  @Test func servesReadsOnEveryNode() throws {
+    var cluster = RaftCluster(voters: 3)
+    cluster.run(for: .seconds(2))
+    cluster.propose(try #require(cluster.leader), "a")
+    cluster.settle()
+    let now = cluster.now
     for id in 1...3 as ClosedRange<UInt64> {
-      world.checker.didBeginRead(ReadID(id), at: NodeID(id))
-      world.act(NodeID(id)) { $0.read(ReadID(id), now: now, into: &$1) }
+      cluster.checker.didBeginRead(ReadID(id), at: NodeID(id))
+      cluster.withNode(NodeID(id)) { $0.read(ReadID(id), now: now, into: &$1) }
     }
-    world.settle()
-    #expect(world.checker.readCount == 3)
-    #expect(world.violation == nil)
+    cluster.settle()
+    #expect(cluster.checker.readCount == 3)
+    #expect(cluster.violation == nil)
   }
 }

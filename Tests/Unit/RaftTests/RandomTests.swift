@@ -3,34 +3,34 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Thousands of random lives: safety while they last, and recovery when they end.
+/// Runs random fault schedules, checking safety throughout and liveness once the faults stop.
 @Suite struct RandomTests {
   static let blockCount: UInt64 = scaled(1, full: 4)
 
-  /// In blocks of seeds, so that all cores work.
+  /// Runs the seeds in blocks so that they execute in parallel.
   ///
-  /// `ROOST_LIVES=20000 swift test --filter RandomTests` makes each block longer.
+  /// To run more seeds, use `ROOST_LIVES=20000 swift test --filter RandomTests`.
   // Invariants: B6, D21.
   @Test(arguments: 0..<blockCount)
-  func randomLivesBreakNoPromise(block: UInt64) {
-    let asked = ProcessInfo.processInfo.environment["ROOST_LIVES"].flatMap { UInt64($0) }
-    let count = asked.map { $0 / Self.blockCount } ?? 100
+  func randomSchedulesPreserveInvariants(block: UInt64) {
+    let requestedCount = ProcessInfo.processInfo.environment["ROOST_LIVES"].flatMap { UInt64($0) }
+    let count = requestedCount.map { $0 / Self.blockCount } ?? 100
     var coverage = Coverage()
     for seed in block * count..<(block + 1) * count {
-      var schedule = Schedule(seed: seed)
+      var schedule = RandomSchedule(seed: seed)
       if let violation = schedule.run(steps: 250) {
         Issue.record("seed \(seed): \(violation)")
         return
       }
-      coverage.add(schedule.world.coverage)
+      coverage.add(schedule.cluster.coverage)
     }
     for event in Coverage.Event.allCases {
-      #expect(coverage.counts[event] ?? 0 >= 5, "\(event) hardly ever happened")
+      #expect(coverage.counts[event] ?? 0 >= 5, "\(event) occurred fewer than 5 times")
     }
   }
 
   #if INJECTED_BUGS
-  /// Those mistakes that a few dozen lives show; the exhaustive search is there for the others.
+  /// Covers the bugs that random schedules find quickly, leaving the others to the model checker.
   @Test(
     arguments: [
       .voteBeforeSync, .campaignBeforeSync, .countOwnBeforeSync, .acknowledgeBeforeSync,
@@ -38,18 +38,18 @@ import Testing
       .readBeforeOpening, .ignoreIncarnation,
     ] as [ConsensusBug]
   )
-  func randomLivesFind(_ bug: ConsensusBug) {
+  func randomSchedulesDetectInjectedBug(_ bug: ConsensusBug) {
     // Start at a seed known to find the bug. The search continues if the schedules change.
     let knownSeeds: [ConsensusBug: UInt64] = [
       .ignoreTermOfReplies: 90, .skipPreviousCheck: 115, .readBeforeOpening: 76,
       .ignoreIncarnation: 27,
     ]
     for seed in knownSeeds[bug, default: 0]..<400 {
-      var schedule = Schedule(seed: seed)
-      schedule.world.plant(bug)
+      var schedule = RandomSchedule(seed: seed)
+      schedule.cluster.inject(bug)
       if schedule.run(steps: 400) != nil { return }
     }
-    Issue.record("\(bug) is not found")
+    Issue.record("\(bug) was not detected")
   }
   #endif
 }

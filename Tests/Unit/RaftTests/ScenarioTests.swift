@@ -2,30 +2,30 @@ import RoostRaft
 import TestSupport
 import Testing
 
-/// Runs the scripts in `Scenarios` and compares the answers.
+/// Runs the scripts in `Scenarios` and compares their output with the recorded output.
 ///
-/// After an intended change of behaviour run `ROOST_REWRITE=1 swift test --filter ScenarioTests`, and
-/// read the difference of the scripts as carefully as that of the code.
+/// After an intentional behavior change, run `ROOST_REWRITE=1 swift test --filter ScenarioTests`
+/// and review the resulting diff as carefully as the code.
 @Suite struct ScenarioTests {
   @Test(arguments: Scenario.files(in: "Scenarios"))
-  func scenario(_ path: String) throws {
-    var director = Director()
-    let (expected, actual) = try Scenario(path: path).run { director.perform($0) }
+  func scenarioMatchesRecordedOutput(_ path: String) throws {
+    var runner = ScenarioRunner()
+    let (expected, actual) = try Scenario(path: path).run { runner.perform($0) }
     #expect(actual == expected, "\(path): \(Scenario.firstDifference(expected, actual))")
     #expect(!actual.contains("unknown directive"))
   }
 
   #if INJECTED_BUGS
-  /// No mistake goes unseen by all of the scripts.
+  /// Every injected bug must change the output of at least one scenario.
   @Test(arguments: ConsensusBug.allCases)
-  func someScriptShows(_ bug: ConsensusBug) throws {
+  func scenariosDetectInjectedBug(_ bug: ConsensusBug) throws {
     for path in Scenario.files(in: "Scenarios") {
-      var director = Director()
-      director.bug = bug
-      let (expected, actual) = try Scenario(path: path).compare { director.perform($0) }
+      var runner = ScenarioRunner()
+      runner.bug = bug
+      let (expected, actual) = try Scenario(path: path).compare { runner.perform($0) }
       if actual != expected { return }
     }
-    Issue.record("no script shows \(bug)")
+    Issue.record("no scenario detects \(bug)")
   }
   #endif
 }

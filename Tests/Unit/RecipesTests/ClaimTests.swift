@@ -3,10 +3,10 @@ import RoostClient
 import RoostRecipes
 import Testing
 
-@Suite(.inTurn) struct ClaimTests {
+@Suite(.realTime) struct ClaimTests {
   // Invariants: R8.
   @Test(.timeLimit(.minutes(5)))
-  func theFirstClaimantOwnsTheNameForGood() async throws {
+  func firstClaimantWinsUntilClaimIsWithdrawn() async throws {
     try await withCluster { cluster in
       let claim = Claim("migration", in: cluster)
       var owners = [try await claim.owner()]

@@ -5,32 +5,34 @@ import RoostWire
 import TestSupport
 import Testing
 
-/// Three clusters of which one may be lost, and some who want one lock on them: with clocks that differ, messages that get lost or
-/// come late, and processes that stand still.
-private struct QuorumWorld {
-  enum Happening {
+/// Simulates clients competing for a lock that spans three clusters.
+///
+/// The faults are an outage of one cluster, clock drift, lost and delayed messages, and process
+/// pauses.
+private struct QuorumLockSimulation {
+  enum ScheduledEvent {
     case tick(Int)
-    case question(Int, cluster: Int, generation: Int, QuorumLock.Request)
-    case answer(Int, cluster: Int, generation: Int, question: UInt64, TransactionReply?)
+    case request(Int, cluster: Int, generation: Int, QuorumLock.Request)
+    case response(Int, cluster: Int, generation: Int, request: UInt64, TransactionReply?)
     case release(Int, generation: Int)
   }
 
   struct Contender {
     var lock: QuorumLock
-    /// Its clock's rate, in millionths more than the world's.
+    /// The clock drift relative to simulation time, in parts per million.
     let drift: Int64
     var generation = 0
     var pausedUntil: UInt64 = 0
-    /// When it looks at its clock next: one look is planned at a time.
+    /// The time of the next tick, or `UInt64.max` if none is scheduled.
     var nextTick = UInt64.max
 
-    func local(_ time: UInt64) -> Instant {
+    func localTime(_ time: UInt64) -> Instant {
       Instant(nanoseconds: UInt64(Int64(time) + Int64(time / 1_000_000) * drift))
     }
   }
 
   static let second: UInt64 = 1_000_000_000
-  static let life = Duration.seconds(1)
+  static let ttl = Duration.seconds(1)
   static let clusterCount = 3
 
   var random: SplitMix64
@@ -38,125 +40,131 @@ private struct QuorumWorld {
   var now = second
   var states = (0..<clusterCount).map { _ in ReplicatedState() }
   var contenders: [Contender] = []
-  /// The next one last.
-  var queue: [(time: UInt64, Happening)] = []
+  /// Pending events in descending time order, so the next event is last.
+  var queue: [(time: UInt64, ScheduledEvent)] = []
   var requestCount: UInt64 = 0
-  var lostCluster: (number: Int, from: UInt64, to: UInt64)
+  var outage: (index: Int, from: UInt64, to: UInt64)
   var grants = 0
-  /// Tokens of those who believed to hold the lock.
-  var greatestToken: UInt64 = 0
-  var problem: String?
+  /// The highest fencing token that any contender has held.
+  var highestToken: UInt64 = 0
+  var violation: String?
 
   init(seed: UInt64, bug: QuorumBug? = nil) {
     random = SplitMix64(seed: seed)
     self.bug = bug
     let start = random.below(10 * Self.second)
-    lostCluster = (Int(random.below(3)), start, start + random.below(20 * Self.second))
+    outage = (Int(random.below(3)), start, start + random.below(20 * Self.second))
     for _ in 0..<random.draw(from: 2...4) {
       let drift = Int64(random.below(9000)) - 4500
       let lock = QuorumLock(
         [],
         clusterCount: 1,
-        ttl: Self.life,
+        ttl: Self.ttl,
         random: random,
         now: Instant(nanoseconds: 0)
       )
       contenders.append(Contender(lock: lock, drift: drift))
-      begin(contenders.count - 1, after: random.below(Self.second))
+      restart(contenders.count - 1, after: random.below(Self.second))
     }
   }
 
-  private mutating func add(_ happening: Happening, after delay: UInt64) {
+  private mutating func schedule(_ scheduled: ScheduledEvent, after delay: UInt64) {
     let time = now + max(delay, 1)
-    var place = queue.count
-    while place > 0, queue[place - 1].time <= time { place -= 1 }
-    queue.insert((time, happening), at: place)
+    var index = queue.count
+    while index > 0, queue[index - 1].time <= time { index -= 1 }
+    queue.insert((time, scheduled), at: index)
   }
 
-  private mutating func tick(_ number: Int, after delay: UInt64) {
+  private mutating func scheduleTick(_ contender: Int, after delay: UInt64) {
     let time = now + max(delay, 1)
-    guard time < contenders[number].nextTick else { return }
-    contenders[number].nextTick = time
-    add(.tick(number), after: delay)
+    guard time < contenders[contender].nextTick else { return }
+    contenders[contender].nextTick = time
+    schedule(.tick(contender), after: delay)
   }
 
-  /// Another process wants the lock.
-  private mutating func begin(_ number: Int, after delay: UInt64) {
-    contenders[number].generation += 1
-    contenders[number].lock = QuorumLock(
+  /// Restarts a contender as a new process that tries to acquire the lock after `delay`.
+  private mutating func restart(_ contender: Int, after delay: UInt64) {
+    contenders[contender].generation += 1
+    contenders[contender].lock = QuorumLock(
       Array("lock".utf8),
       clusterCount: Self.clusterCount,
-      ttl: Self.life,
+      ttl: Self.ttl,
       random: random.split(),
-      now: contenders[number].local(now + delay)
+      now: contenders[contender].localTime(now + delay)
     )
     #if INJECTED_BUGS
-    if let bug { contenders[number].lock.inject(bug) }
+    if let bug { contenders[contender].lock.inject(bug) }
     #endif
-    contenders[number].nextTick = .max
-    tick(number, after: delay)
+    contenders[contender].nextTick = .max
+    scheduleTick(contender, after: delay)
   }
 
   mutating func run() {
-    while now < 40 * Self.second, problem == nil, let (time, happening) = queue.popLast() {
+    while now < 40 * Self.second, violation == nil, let (time, scheduled) = queue.popLast() {
       now = time
-      happen(happening)
+      handle(scheduled)
       check()
     }
   }
 
-  private mutating func happen(_ happening: Happening) {
-    switch happening {
-    case .question(let number, let cluster, let generation, let question):
-      let reply = apply(question.transaction, to: cluster)
-      // The answer may be lost where the question was not.
-      let answer = random.chance(1, in: 20) ? nil : reply
-      add(
-        .answer(
-          number,
+  private mutating func handle(_ scheduled: ScheduledEvent) {
+    switch scheduled {
+    case .request(let contender, let cluster, let generation, let request):
+      let reply = apply(request.transaction, to: cluster)
+      // The reply can be lost even though the request was applied.
+      let response = random.chance(1, in: 20) ? nil : reply
+      schedule(
+        .response(
+          contender,
           cluster: cluster,
           generation: generation,
-          question: question.number,
-          answer
+          request: request.id,
+          response
         ),
-        after: delay()
+        after: randomDelay()
       )
-    case .tick(let number), .answer(let number, _, _, _, _), .release(let number, _):
-      if case .tick = happening {
-        // An earlier look has taken the place of this one.
-        guard now >= contenders[number].nextTick else { return }
-        contenders[number].nextTick = .max
-        guard now >= contenders[number].pausedUntil else {
-          return tick(number, after: contenders[number].pausedUntil - now)
+    case .tick(let contender), .response(let contender, _, _, _, _), .release(let contender, _):
+      if case .tick = scheduled {
+        // Skip ticks that were superseded by an earlier one.
+        guard now >= contenders[contender].nextTick else { return }
+        contenders[contender].nextTick = .max
+        guard now >= contenders[contender].pausedUntil else {
+          return scheduleTick(contender, after: contenders[contender].pausedUntil - now)
         }
       }
-      guard now >= contenders[number].pausedUntil else {
-        return add(happening, after: contenders[number].pausedUntil - now)
+      guard now >= contenders[contender].pausedUntil else {
+        return schedule(scheduled, after: contenders[contender].pausedUntil - now)
       }
       if random.chance(1, in: 300) {
-        contenders[number].pausedUntil = now + random.below(2 * Self.second)
+        contenders[contender].pausedUntil = now + random.below(2 * Self.second)
       }
-      step(number, happening)
+      step(contender, scheduled)
     }
   }
 
-  private mutating func step(_ number: Int, _ happening: Happening) {
+  private mutating func step(_ contender: Int, _ scheduled: ScheduledEvent) {
     var effects = QuorumLock.Effects()
-    let local = contenders[number].local(now)
-    switch happening {
-    case .answer(_, let cluster, contenders[number].generation, let question, let reply):
-      contenders[number].lock.didAnswer(cluster, to: question, reply, now: local, into: &effects)
-    case .release(_, contenders[number].generation):
-      contenders[number].lock.release(now: local, into: &effects)
-    case .tick: contenders[number].lock.tick(now: local, into: &effects)
+    let localNow = contenders[contender].localTime(now)
+    switch scheduled {
+    case .response(_, let cluster, contenders[contender].generation, let requestID, let reply):
+      contenders[contender].lock.handleReply(
+        cluster,
+        to: requestID,
+        reply,
+        now: localNow,
+        into: &effects
+      )
+    case .release(_, contenders[contender].generation):
+      contenders[contender].lock.release(now: localNow, into: &effects)
+    case .tick: contenders[contender].lock.tick(now: localNow, into: &effects)
     default: return
     }
-    let generation = contenders[number].generation
-    for question in effects.requests {
-      for cluster in 0..<Self.clusterCount where !isLost(cluster) {
-        add(
-          .question(number, cluster: cluster, generation: generation, question),
-          after: delay()
+    let generation = contenders[contender].generation
+    for request in effects.requests {
+      for cluster in 0..<Self.clusterCount where !shouldDropRequest(cluster) {
+        schedule(
+          .request(contender, cluster: cluster, generation: generation, request),
+          after: randomDelay()
         )
       }
     }
@@ -164,23 +172,25 @@ private struct QuorumWorld {
       switch event {
       case .granted:
         grants += 1
-        add(.release(number, generation: generation), after: random.below(3 * Self.second))
+        schedule(.release(contender, generation: generation), after: random.below(3 * Self.second))
       case .lost: break
-      case .finished: return begin(number, after: random.below(Self.second))
+      case .finished: return restart(contender, after: random.below(Self.second))
       }
     }
-    let next = contenders[number].lock.nextDeadline
-    if next != .distantFuture { tick(number, after: next.nanoseconds(since: local) + 1000) }
+    let next = contenders[contender].lock.nextDeadline
+    if next != .distantFuture {
+      scheduleTick(contender, after: next.nanoseconds(since: localNow) + 1000)
+    }
   }
 
-  /// Now and then a message takes longer than the lock lives.
-  private mutating func delay() -> UInt64 {
+  /// Returns a random message delay in nanoseconds, which occasionally exceeds the lock's TTL.
+  private mutating func randomDelay() -> UInt64 {
     let milliseconds = random.chance(1, in: 10) ? random.below(2500) : random.draw(from: 1...30)
     return milliseconds * 1_000_000
   }
 
-  private mutating func isLost(_ cluster: Int) -> Bool {
-    if cluster == lostCluster.number, (lostCluster.from..<lostCluster.to).contains(now) {
+  private mutating func shouldDropRequest(_ cluster: Int) -> Bool {
+    if cluster == outage.index, (outage.from..<outage.to).contains(now) {
       return true
     }
     return random.chance(1, in: 12)
@@ -200,45 +210,45 @@ private struct QuorumWorld {
     let index = LogIndex(requestCount)
     states[cluster].apply(payload, at: index, time: ClusterTime(now), into: &output)
     let reply = try? Reply(decodingAll: [UInt8](output.replyBytes[output.replyRange(0)]))
-    guard case .transaction(let answer) = reply else { return nil }
-    return answer
+    guard case .transaction(let response) = reply else { return nil }
+    return response
   }
 
   private mutating func check() {
-    let tokens = contenders.compactMap { $0.lock.holds(at: $0.local(now)) }
-    if tokens.count > 1 { problem = "at \(now) tokens \(tokens) are held at the same time" }
-    guard let token = tokens.first, token != greatestToken else { return }
-    if token < greatestToken { problem = "token \(token) is held after \(greatestToken)" }
-    greatestToken = token
+    let tokens = contenders.compactMap { $0.lock.validToken(at: $0.localTime(now)) }
+    if tokens.count > 1 { violation = "tokens \(tokens) are held concurrently at \(now)" }
+    guard let token = tokens.first, token != highestToken else { return }
+    if token < highestToken { violation = "token \(token) is held after \(highestToken)" }
+    highestToken = token
   }
 }
 
 @Suite struct QuorumLockTests {
   // Invariants: R2.
-  @Test func neverDoTwoHoldALockOnSeveralClusters() {
+  @Test func maintainsMutualExclusionUnderFaults() {
     var grants = 0
     let seedCount = scaled(3, full: 15)
     for seed in 1...UInt64(seedCount) {
-      var world = QuorumWorld(seed: seed)
-      world.run()
-      #expect(world.problem == nil, "seed \(seed)")
-      grants += world.grants
+      var simulation = QuorumLockSimulation(seed: seed)
+      simulation.run()
+      #expect(simulation.violation == nil, "seed \(seed)")
+      grants += simulation.grants
     }
-    #expect(grants > 10 * seedCount, "the lock is given although a cluster is lost")
+    #expect(grants > 10 * seedCount, "the lock must stay available during a cluster outage")
   }
 
   #if INJECTED_BUGS
   // Invariants: R2.
   @Test(arguments: QuorumBug.allCases)
-  func eachMistakeIsFound(bug: QuorumBug) {
+  func detectsInjectedBug(bug: QuorumBug) {
     // Seed 191 is known to find the rarest bug.
-    let first: UInt64 = bug == .comparesVersions ? 191 : 1
-    for seed in first...(first + 5000) {
-      var world = QuorumWorld(seed: seed, bug: bug)
-      world.run()
-      if world.problem != nil { return }
+    let firstSeed: UInt64 = bug == .comparesVersions ? 191 : 1
+    for seed in firstSeed...(firstSeed + 5000) {
+      var simulation = QuorumLockSimulation(seed: seed, bug: bug)
+      simulation.run()
+      if simulation.violation != nil { return }
     }
-    Issue.record("nothing is found of \(bug)")
+    Issue.record("injected bug \(bug) was not detected")
   }
   #endif
 }

@@ -13,7 +13,7 @@ import Testing
   /// Returns an update that appends the writer's number to the register.
   private func append(_ writer: UInt8) -> QuorumChange {
     let id = UInt64(writer)
-    return QuorumChange(of: [1], clusterCount: 3, proposer: id, mark: id << 32) {
+    return QuorumChange(of: [1], clusterCount: 3, proposer: id, baseProposalID: id << 32) {
       $0.value + [writer]
     }
   }
@@ -40,9 +40,9 @@ import Testing
     _ transaction: RoostWire.TransactionOperation,
     of change: inout QuorumChange,
     to targets: [Int]
-  ) -> QuorumChange.Next {
+  ) -> QuorumChange.Action {
     for target in targets {
-      let next = change.didAnswer(target, round: change.round, execute(transaction, on: target))
+      let next = change.handleReply(target, round: change.round, execute(transaction, on: target))
       guard case .wait = next else { return next }
     }
     return .wait
@@ -65,7 +65,7 @@ import Testing
     }
   }
 
-  @Test(arguments: [0, 1, QuorumState.markLimit - 1, QuorumState.markLimit, 200])
+  @Test(arguments: [0, 1, QuorumState.maxProposalIDs - 1, QuorumState.maxProposalIDs, 200])
   mutating func appliesInterruptedUpdateOnce(laterUpdateCount: Int) throws {
     var interrupted = append(1)
     guard case .send(let accept) = send(interrupted.begin(), of: &interrupted, to: [0, 1]) else {
@@ -74,7 +74,7 @@ import Testing
     _ = send(accept, of: &interrupted, to: [0])
     let others = (0..<laterUpdateCount).map { UInt8($0 + 2) }
     for writer in others { _ = finish(append(writer)) }
-    #expect(finish(interrupted) == (laterUpdateCount < QuorumState.markLimit ? [1] : nil))
+    #expect(finish(interrupted) == (laterUpdateCount < QuorumState.maxProposalIDs ? [1] : nil))
     #expect(finish(append(255)) == [1] + others + [255])
   }
 
@@ -94,7 +94,7 @@ import Testing
       let (writer, cluster, round, transaction) = inFlight.remove(
         at: Int(random.below(UInt64(inFlight.count)))
       )
-      switch changes[writer].didAnswer(cluster, round: round, execute(transaction, on: cluster)) {
+      switch changes[writer].handleReply(cluster, round: round, execute(transaction, on: cluster)) {
       case .send(let next): broadcast(next, from: writer)
       case .retry: broadcast(changes[writer].begin(), from: writer)
       case .done(let state): results.append(state.value)

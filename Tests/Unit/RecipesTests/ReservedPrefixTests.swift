@@ -3,7 +3,7 @@ import RoostRecipes
 import TestSupport
 import Testing
 
-@Suite(.inTurn, .timeLimit(.minutes(2))) struct ReservedPrefixTests {
+@Suite(.realTime, .timeLimit(.minutes(2))) struct ReservedPrefixTests {
   private struct ServiceError: Error {}
 
   /// Opens a circuit breaker and closes it again with a successful trial call.
@@ -54,7 +54,7 @@ import Testing
   }
 
   @Test(arguments: [(9000, 1), (1, 1_572_750)])
-  func registerRejectsOversizedNameOrValueDefinitely(nameSize: Int, valueSize: Int) async throws {
+  func registerRejectsOversizedNameOrValue(nameSize: Int, valueSize: Int) async throws {
     try await withCluster { cluster in
       let name = Key(String(repeating: "n", count: nameSize))
       let register = MajorityRegister<[UInt8]>(name, on: [cluster])
@@ -68,7 +68,7 @@ import Testing
   @Test func recipesWithNestedNamesAreIndependent() async throws {
     try await withCluster { cluster in
       let maps = ["a", "a/b", "a%2Fb"].map { SharedMap<Int>($0, in: cluster.namespace("app")) }
-      for (number, map) in maps.enumerated() { try await map.set("\(number)", to: number) }
+      for (index, map) in maps.enumerated() { try await map.set("\(index)", to: index) }
       for map in maps { #expect(try await map.count() == 1) }
       #expect(try await cluster.count(.prefix("app/_roost/")) == 3)
     }

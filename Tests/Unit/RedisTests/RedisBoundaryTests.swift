@@ -29,7 +29,7 @@ import Testing
     "", "0", "-1", "\(Int64.min)", "\(Int64.max)", "\(UInt64.max)", "\(Int64.max / 1000)",
     "\(Int64.min / 1000)", "4294967296", "1e\(Int64.min)", "1e\(Int64.max)", "170e36", "-1e-36",
     "nan", "inf", "[^\\", "\0R", "\0RH\u{7f}\u{7f}\u{7f}\u{7f}", "\0RH",
-    repeated("k", RedisLimits.nameByteCount), repeated("k", 1 << 16),
+    repeated("k", RedisLimits.maxNameBytes), repeated("k", 1 << 16),
   ]
 
   private static let luaValues = scaled(
@@ -46,12 +46,12 @@ import Testing
     String(repeating: text, count: count)
   }
 
-  private func expectReply(to words: [String], storing value: String = "1") {
-    var client = RedisDialogue()
+  private func expectReply(to arguments: [String], storing value: String = "1") {
+    var client = RedisTestClient()
     client.server.put("redis/0/k", value)
     _ = client.call("HSET", "h", "f", value)
-    let reply = client.server.exchange(RedisDialogue.array(words))
-    #expect(reply.suffix(2) == [13, 10], "\(words.map { $0.prefix(30) })")
+    let reply = client.server.exchange(RedisTestClient.encode(arguments))
+    #expect(reply.suffix(2) == [13, 10], "\(arguments.map { $0.prefix(30) })")
   }
 
   @Test func sweepCoversEveryCommand() {
@@ -62,9 +62,9 @@ import Testing
     for index in call.indices.dropFirst() {
       expectReply(to: Array(call[..<index]))
       for value in Self.values {
-        var words = call
-        words[index] = value
-        expectReply(to: words)
+        var arguments = call
+        arguments[index] = value
+        expectReply(to: arguments)
       }
     }
     for value in Self.values { expectReply(to: call, storing: value) }
@@ -84,7 +84,7 @@ import Testing
 
   @Test(arguments: luaBodies)
   func luaHandlesBoundaryValues(body: String) {
-    var client = RedisDialogue()
+    var client = RedisTestClient()
     let script = """
       local values, results = {\(Self.luaValues.joined(separator: ","))}, {}
       local function f(a, b) \(body) end
@@ -104,7 +104,7 @@ import Testing
     ("{unpack({1, 2, 3}, 2)}", "*2 :2 :3"),
   ])
   func luaEvaluatesExtremeNumbers(expression: String, reply: String) {
-    var client = RedisDialogue()
+    var client = RedisTestClient()
     #expect(client.call("EVAL", "return " + expression, "0").contains(reply))
   }
 
@@ -118,7 +118,7 @@ import Testing
         "local function f() return \(repeated("f(", 110))\(repeated(")", 110)) end f()",
         "return pcall(" + repeated("pcall,", 10_000) + "1)",
       ]
-    var client = RedisDialogue()
+    var client = RedisTestClient()
     for script in scripts {
       #expect(
         client.call("EVAL", script, "0").contains("nested too deeply"),
@@ -130,13 +130,13 @@ import Testing
   @Test(arguments: [
     ("local e = {ok = s} for i = 1, 99 do t[i] = e end return t", "too long"),
     ("for i = 1, 99 do t[i] = s end redis.call('hset', 'h', 'f', unpack(t))", "command exceeds"),
-    ("for i = 1, 999 do redis.call('set', i, s) end", "a value 1.5 MiB"),
+    ("for i = 1, 999 do redis.call('set', i, s) end", "1.5 MiB per value"),
     ("for i = 1, 999 do t[i] = redis.call('echo', s) end", "memory limit"),
     ("for i = 1, 999 do t[i] = {pcall(error, s)} end", "memory limit"),
     ("(function(...) while 1 do t = {...} end end)(unpack(t, 1, 16000))", "memory limit"),
   ])
   func rejectsHugeAllocations(script: String, error: String) {
-    var client = RedisDialogue()
+    var client = RedisTestClient()
     let reply = client.call(
       "EVAL",
       "local s, t = ARGV[1], {}; " + script,
@@ -147,31 +147,33 @@ import Testing
   }
 
   @Test func limitsRepliesThatRepeatOneValue() {
-    var client = RedisDialogue()
+    var client = RedisTestClient()
     _ = client.call("SET", "k", Self.repeated("x", 1 << 20))
     _ = client.call("HSET", "h", "k", Self.repeated("x", 1 << 20))
     let keys = Self.repeated(" k", 9)
     for line in ["MGET" + keys, "HMGET h" + keys, "MULTI\n\(Self.repeated("GET k\n", 9))EXEC"] {
-      #expect(client.say(line).hasSuffix(RedisError.readLimitExceeded.text))
+      #expect(client.send(line).hasSuffix(RedisError.readLimitExceeded.message))
     }
   }
 
   @Test func rejectsTransactionWhoseReadsOverflowWireFormat() {
-    var client = RedisDialogue()
-    _ = client.say("MULTI\nSET k 1")
+    var client = RedisTestClient()
+    _ = client.send("MULTI\nSET k 1")
     // One group exceeds the transaction limit. Eight also overflow the 16-bit count on the wire.
     for group in 0..<scaled(1, full: 8) {
-      _ = client.server.send(RedisDialogue.array(["EXISTS"] + (0...8192).map { "\(group):\($0)" }))
+      _ = client.server.send(
+        RedisTestClient.encode(["EXISTS"] + (0...8192).map { "\(group):\($0)" })
+      )
     }
-    #expect(client.say("EXEC\nGET k") == "-\(RedisError.tooManyKeys.text) $-1")
+    #expect(client.send("EXEC\nGET k") == "-\(RedisError.tooManyKeys.message) $-1")
   }
 
   @Test func rejectsInvalidArgumentsAndForgedRecords() {
-    var client = RedisDialogue()
-    let long = Self.repeated("c", 70_000)
-    #expect(client.call("SUBSCRIBE", "c", long) == "-ERR channel name exceeds 8160 bytes")
-    client.server.put("redis/cursors/1", "redis/0/" + long)
-    client.hold(
+    var client = RedisTestClient()
+    let longName = Self.repeated("c", 70_000)
+    #expect(client.call("SUBSCRIBE", "c", longName) == "-ERR channel name exceeds 8160 bytes")
+    client.server.put("redis/cursors/1", "redis/0/" + longName)
+    client.expectTranscript(
       """
       SCAN 1 -> -ERR invalid cursor
       SET x 1 -> +OK

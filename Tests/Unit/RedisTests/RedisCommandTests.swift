@@ -5,12 +5,12 @@ import RoostWire
 import TestSupport
 import Testing
 
-/// Redis' commands, answered as Redis 7.0 answers them.
+/// Tests that command replies match those of Redis 7.0.
 @Suite struct RedisCommandTests {
-  private var client = RedisDialogue()
+  private var client = RedisTestClient()
 
-  @Test mutating func texts() {
-    client.hold(
+  @Test mutating func stringCommandsMatchRedis() {
+    client.expectTranscript(
       """
       SET a 1 -> +OK
       GET a -> $1 1
@@ -43,14 +43,14 @@ import Testing
     )
   }
 
-  @Test mutating func aRangeBehindTheEndIsEmpty() {
-    client.hold("SET a abc -> +OK")
-    #expect(client.say("GETRANGE a 3 9") == "$0 ")
-    #expect(client.say("GETRANGE none 0 -1") == "$0 ")
+  @Test mutating func getRangePastEndReturnsEmptyString() {
+    client.expectTranscript("SET a abc -> +OK")
+    #expect(client.send("GETRANGE a 3 9") == "$0 ")
+    #expect(client.send("GETRANGE none 0 -1") == "$0 ")
   }
 
-  @Test mutating func numbers() {
-    client.hold(
+  @Test mutating func counterCommandsMatchRedis() {
+    client.expectTranscript(
       """
       INCR n -> :1
       INCRBY n 41 -> :42
@@ -70,16 +70,16 @@ import Testing
     )
   }
 
-  /// A counter that many clients raise must not be read first, or they would get into each other's way.
-  @Test mutating func aCounterTakesOneWriteAndNoReading() {
-    let before = client.server.requestCount
-    client.server.interference = ("redis/0/n", "7")
-    #expect(client.say("INCR n") == ":8")
-    #expect(client.server.requestCount == before + 1)
+  /// Reading the counter first would cause conflicts between clients that increment it.
+  @Test mutating func incrementUsesSingleWriteWithoutRead() {
+    let initialRequestCount = client.server.requestCount
+    client.server.concurrentWrite = ("redis/0/n", "7")
+    #expect(client.send("INCR n") == ":8")
+    #expect(client.server.requestCount == initialRequestCount + 1)
   }
 
-  @Test mutating func timesToLive() {
-    client.hold(
+  @Test mutating func expirationCommandsMatchRedis() {
+    client.expectTranscript(
       """
       SET a 1 PX 1500 -> +OK
       PTTL a -> :1500
@@ -118,17 +118,17 @@ import Testing
     )
   }
 
-  @Test mutating func aKeyIsGoneWhenItsTimeIsOver() {
-    client.hold("SET lock me NX PX 1000 -> +OK")
-    client.server.pass(.milliseconds(999))
-    client.hold(
+  @Test mutating func keyExpiresAfterTTL() {
+    client.expectTranscript("SET lock me NX PX 1000 -> +OK")
+    client.server.advanceTime(.milliseconds(999))
+    client.expectTranscript(
       """
       GET lock -> $2 me
       SET lock you NX PX 1000 -> $-1
       """
     )
-    client.server.pass(.milliseconds(1))
-    client.hold(
+    client.server.advanceTime(.milliseconds(1))
+    client.expectTranscript(
       """
       GET lock -> $-1
       SET lock you NX PX 1000 -> +OK
@@ -136,24 +136,24 @@ import Testing
     )
   }
 
-  /// The log removes it a moment later, and a client that asks in between must not see it.
-  @Test mutating func aKeyWhoseTimeIsOverIsNeverShown() {
-    client.hold(
+  /// Covers the window between a key's expiration and its deletion through the Raft log.
+  @Test mutating func expiredKeyIsHiddenBeforeDeletionCommits() {
+    client.expectTranscript(
       """
       SET lock me PX 1000 -> +OK
       SET other x -> +OK
       """
     )
     client.server.now = client.server.now.advanced(by: .milliseconds(1000))
-    // A node that asked itself again at once would never end.
-    #expect(client.say("MGET lock other") == "")
-    let answer = client.server.wait(.milliseconds(10))
-    #expect(RedisDialogue.shown(answer) == "*2 $-1 $1 x")
-    client.hold("SET lock you NX -> +OK")
+    // The reply is delayed because the codec backs off. Retrying immediately would loop forever.
+    #expect(client.send("MGET lock other") == "")
+    let reply = client.server.wait(.milliseconds(10))
+    #expect(RedisTestClient.flatten(reply) == "*2 $-1 $1 x")
+    client.expectTranscript("SET lock you NX -> +OK")
   }
 
-  @Test mutating func hashes() {
-    client.hold(
+  @Test mutating func hashCommandsMatchRedis() {
+    client.expectTranscript(
       """
       HSET h f 1 g 2 -> :2
       HSET h f 3 -> :0
@@ -179,18 +179,18 @@ import Testing
     )
   }
 
-  /// Texts are stored as they are, so that other clients can read them: also one that looks like a hash.
-  @Test mutating func everyTextComesBackAsItWas() {
+  /// Strings must round-trip even if they look like an encoded hash.
+  @Test mutating func binaryStringsRoundTrip() {
     for text in ["", "\0", "\0R", "\0RH", "\0RS\0RH", "\0RHabc", "\r\n"] {
       #expect(client.call("SET", "k", text) == "+OK")
-      let answer = client.server.send(RedisDialogue.array(["GET", "k"]))
-      #expect(answer == "$\(text.utf8.count)\r\n\(text)\r\n")
+      let reply = client.server.send(RedisTestClient.encode(["GET", "k"]))
+      #expect(reply == "$\(text.utf8.count)\r\n\(text)\r\n")
       #expect(client.call("TYPE", "k") == "+string")
     }
   }
 
-  @Test mutating func databasesAreApart() {
-    client.hold(
+  @Test mutating func databasesAreIsolated() {
+    client.expectTranscript(
       """
       SET a 1 -> +OK
       SELECT 3 -> +OK
@@ -204,15 +204,15 @@ import Testing
       """
     )
     client.server.put("other", "1")
-    client.hold("FLUSHALL -> +OK")
-    client.hold("DBSIZE -> :0")
-    #expect(client.server.state.status.keys == 1, "what belongs to others stays")
+    client.expectTranscript("FLUSHALL -> +OK")
+    client.expectTranscript("DBSIZE -> :0")
+    #expect(client.server.state.status.keys == 1, "FLUSHALL must keep non-Redis keys")
   }
 
-  // MARK: Many keys
+  // MARK: Keyspace commands
 
-  @Test mutating func patternsFindKeys() {
-    client.hold(
+  @Test mutating func keysCommandMatchesGlobPatterns() {
+    client.expectTranscript(
       """
       MSET user:1 a user:2 b user:10 c u*r d -> +OK
       KEYS user:? -> *2 $6 user:1 $6 user:2
@@ -225,30 +225,30 @@ import Testing
     )
   }
 
-  @Test mutating func aScanFindsEveryKeyThatStays() {
-    for number in 0..<1500 { _ = client.say("SET key:\(number) x") }
-    var (cursor, found, steps) = ("0", Set<String>(), 0)
+  @Test mutating func scanReturnsEveryKeyExactlyOnce() {
+    for index in 0..<1500 { _ = client.send("SET key:\(index) x") }
+    var (cursor, seenKeys, pageCount) = ("0", Set<String>(), 0)
     repeat {
-      let answer = client.say("SCAN \(cursor) MATCH key:* COUNT 10").split(separator: " ")
-      cursor = String(answer[2])
-      for word in answer.dropFirst(4) where word.hasPrefix("key:") {
-        #expect(found.insert(String(word)).inserted, "\(word) is told once")
+      let reply = client.send("SCAN \(cursor) MATCH key:* COUNT 10").split(separator: " ")
+      cursor = String(reply[2])
+      for key in reply.dropFirst(4) where key.hasPrefix("key:") {
+        #expect(seenKeys.insert(String(key)).inserted, "\(key) was returned more than once")
       }
-      // What comes and goes meanwhile does no harm.
-      _ = client.say("DEL key:extra\(steps)")
-      steps += 1
-      // Any connection can go on.
-      client.server.reconnect(speaking: RedisCodec())
-    } while cursor != "0" && steps < 10
-    #expect(found.count == 1500)
-    #expect(steps == 3)
-    client.hold(
-      "SCAN 77 -> -ERR this scan has rested for more than 10 minutes: begin again at cursor 0"
+      // Writes between pages don't affect the scan.
+      _ = client.send("DEL key:extra\(pageCount)")
+      pageCount += 1
+      // The cursor is valid on any connection.
+      client.server.reconnect(codec: RedisCodec())
+    } while cursor != "0" && pageCount < 10
+    #expect(seenKeys.count == 1500)
+    #expect(pageCount == 3)
+    client.expectTranscript(
+      "SCAN 77 -> -ERR cursor not found or expired after 10 minutes: restart at cursor 0"
     )
   }
 
-  @Test mutating func keysAreRenamedWithTheirLife() {
-    client.hold(
+  @Test mutating func renamePreservesTTL() {
+    client.expectTranscript(
       """
       SET a 1 PX 5000 -> +OK
       RENAME a b -> +OK

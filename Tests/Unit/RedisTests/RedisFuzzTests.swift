@@ -3,9 +3,9 @@ import RoostRedis
 import TestSupport
 import Testing
 
-/// Bytes and scripts without sense: the same ones every time, as a first sieve before the fuzzer.
+/// Deterministic smoke tests with random scripts and corrupted commands, complementing the fuzzer.
 @Suite struct RedisFuzzTests {
-  private static let words = [
+  private static let luaTokens = [
     "and", "or", "not", "if", "then", "else", "end", "for", "in", "ipairs", "(", ")", "{", "}", "[",
     "]", "=", "==", "~=", "..", "...", "+", "-", "*", "/", "%", "^", "#", ",", ";", ":", "1", "2.5",
     "1e300", "0x7f", "'x'", "nil", "true", "t", "KEYS", "ARGV", "local", "function", "return",
@@ -14,20 +14,21 @@ import Testing
     "string.rep", "string.sub", "table.insert", "table.remove", "table.concat", "tonumber", "pcall",
   ]
 
-  @Test func scriptsWithoutSenseAreAnswered() {
+  @Test func randomScriptsAlwaysProduceReply() {
     var random = SplitMix64(seed: 11)
-    var server = LoneServer(speaking: RedisCodec())
+    var server = CodecTestServer(codec: RedisCodec())
     for _ in 0..<scaled(500, full: 4000) {
       let count = random.draw(from: 1...14)
-      let text = (0..<count).map { _ in Self.words[Int(random.below(UInt64(Self.words.count)))] }
-      let script = "local t = {}; " + text.joined(separator: " ")
-      let answer = server.send(RedisDialogue.array(["EVAL", script, "1", "k", "a"]))
-      #expect(answer.hasSuffix("\r\n") && !server.isClosed, "\(script)")
+      let tokens = (0..<count).map { _ in
+        Self.luaTokens[Int(random.below(UInt64(Self.luaTokens.count)))]
+      }
+      let script = "local t = {}; " + tokens.joined(separator: " ")
+      let reply = server.send(RedisTestClient.encode(["EVAL", script, "1", "k", "a"]))
+      #expect(reply.hasSuffix("\r\n") && !server.isClosed, "\(script)")
     }
   }
 
-  /// Commands with some bytes changed: each is answered, or the connection ends with an error.
-  @Test func damagedCommandsAreAnsweredOrEndTheConnection() {
+  @Test func corruptedCommandsProduceReplyOrCloseConnection() {
     var random = SplitMix64(seed: 12)
     let commands = [
       ["SET", "k", "1", "EX", "10", "NX"], ["GETRANGE", "k", "-9223372036854775808", "3"],
@@ -38,15 +39,15 @@ import Testing
     ]
     for _ in 0..<scaled(400, full: 3000) {
       var bytes = (0..<3).flatMap { _ in
-        RedisDialogue.array(commands[Int(random.below(UInt64(commands.count)))])
+        RedisTestClient.encode(commands[Int(random.below(UInt64(commands.count)))])
       }
       for _ in 0..<random.below(4) {
         bytes[Int(random.below(UInt64(bytes.count)))] = UInt8(random.below(256))
       }
-      var server = LoneServer(speaking: RedisCodec())
-      let answer = server.send(bytes) + server.send(Array("\r\n".utf8))
-      #expect(answer.isEmpty || answer.hasSuffix("\r\n"))
-      if server.isClosed { #expect(answer.contains("-ERR ") || answer.contains("+OK")) }
+      var server = CodecTestServer(codec: RedisCodec())
+      let reply = server.send(bytes) + server.send(Array("\r\n".utf8))
+      #expect(reply.isEmpty || reply.hasSuffix("\r\n"))
+      if server.isClosed { #expect(reply.contains("-ERR ") || reply.contains("+OK")) }
     }
   }
 }

@@ -6,8 +6,8 @@ import Testing
 
 /// Locks, scripts, and pipelines for a user who can write only keys that start with `app:`.
 @Suite struct RedisPermissionTests {
-  private var client = RedisDialogue()
-  private let denied = "-NOPERM \(ErrorCode.permissionDenied.message)"
+  private var client = RedisTestClient()
+  private let permissionError = "-NOPERM \(ErrorCode.permissionDenied.message)"
   /// The SHA-1 digest of `return 1`.
   private let digest = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
 
@@ -22,23 +22,23 @@ import Testing
       client.server.run(.user(.addToken(user: user, label: user, ttl: 0, Credential(token: name))))
     }
     client.server.run(.user(.setAuthEnabled(true, first: Credential(token: "admin"))))
-    client.hold("AUTH app -> +OK")
+    client.expectTranscript("AUTH app -> +OK")
   }
 
   /// Connects to a node with the same replicated state and an empty script cache.
   private mutating func switchNode() {
     let state = client.server.state
-    client = RedisDialogue()
+    client = RedisTestClient()
     client.server.state = state
     _ = client.server.wait(.milliseconds(1))
-    client.hold("AUTH app -> +OK")
+    client.expectTranscript("AUTH app -> +OK")
   }
 
   @Test mutating func userAcquiresExtendsAndReleasesLock() {
     let script = "return redis.call('get', KEYS[1]) == ARGV[1] and redis.call(unpack(ARGV, 2))"
     let digest = client.call("SCRIPT", "LOAD", script).suffix(40)
     switchNode()
-    client.hold(
+    client.expectTranscript(
       """
       SET app:lock me NX EX 30 -> +OK
       SCRIPT EXISTS \(digest) -> *1 :1
@@ -53,7 +53,7 @@ import Testing
   }
 
   @Test mutating func leaseTTLRequiresReadableKey() throws {
-    client.hold("SET app:lock me EX 30 -> +OK")
+    client.expectTranscript("SET app:lock me EX 30 -> +OK")
     func read(_ query: Query, as token: String) throws -> Reply {
       var bytes: [UInt8] = []
       client.server.state.read(query.encoded().span, by: Credential(token: token), into: &bytes)
@@ -71,25 +71,25 @@ import Testing
   }
 
   @Test mutating func scriptsRequireAuthentication() {
-    client.hold("EVAL 'return 1' 0 -> :1")
+    client.expectTranscript("EVAL 'return 1' 0 -> :1")
     for command in [
       "EVAL 'return 1' 0", "EVALSHA \(digest) 0", "SCRIPT LOAD 'return 1'", "SCRIPT FLUSH",
       "SCRIPT EXISTS \(digest)", "SET app:k 1",
     ] {
-      #expect(client.say("AUTH app\nRESET\n" + command).hasPrefix("+OK +RESET -NOAUTH"))
+      #expect(client.send("AUTH app\nRESET\n" + command).hasPrefix("+OK +RESET -NOAUTH"))
     }
     #expect(client.server.state.status.keys == 0)
   }
 
   @Test mutating func readOnlyUserLoadsScriptWithoutStoringIt() {
-    let reply = client.say("AUTH reader\nSCRIPT LOAD 'return 1'\nEVALSHA_RO \(digest) 0")
+    let reply = client.send("AUTH reader\nSCRIPT LOAD 'return 1'\nEVALSHA_RO \(digest) 0")
     #expect(reply == "+OK $40 \(digest) :1")
     #expect(client.server.state.status.keys == 0)
   }
 
   @Test(arguments: [600, 2100]) mutating func oversizedTransactionCommitsNothing(keyCount: Int) {
     let keys = (0..<keyCount).map { "app:\($0)" }.joined(separator: " ")
-    let reply = client.say("MULTI\nSET app:first 1\nDEL \(keys)\nEXEC")
+    let reply = client.send("MULTI\nSET app:first 1\nDEL \(keys)\nEXEC")
     #expect(reply.hasPrefix("+OK +QUEUED +QUEUED -ERR transaction exceeds"))
     #expect(client.server.state.status.keys == 0)
   }
@@ -97,73 +97,80 @@ import Testing
   @Test(arguments: [600, 2100], ["redis.call(", "redis.pcall(", "pcall(redis.call, "])
   mutating func oversizedScriptDiscardsTransaction(keyCount: Int, call: String) {
     let script = "for i = 1, \(keyCount) do \(call)'set', 'app:' .. i, 1) end"
-    let reply = client.say("MULTI\nSET app:first 1\nEVAL \"\(script)\" 0\nEXEC")
+    let reply = client.send("MULTI\nSET app:first 1\nEVAL \"\(script)\" 0\nEXEC")
     #expect(reply.hasPrefix("+OK +QUEUED +QUEUED -ERR transaction exceeds"))
     #expect(client.server.state.status.keys == 0)
   }
 
   @Test mutating func readOnlyScriptStoresNoScanCursor() {
-    for number in 0..<600 { client.server.put("redis/0/\(number)", "value") }
-    let reply = client.say("AUTH admin\nEVAL_RO \"return redis.call('scan', 0)\" 0")
+    for index in 0..<600 { client.server.put("redis/0/\(index)", "value") }
+    let reply = client.send("AUTH admin\nEVAL_RO \"return redis.call('scan', 0)\" 0")
     #expect(reply.contains("read-only scripts") && client.server.state.status.keys == 600)
   }
 
   @Test(arguments: ["INCR app:n", "SET app:n 1", "DEL app:a app:b"])
   mutating func rejectsCachedReplyOfAnotherRequest(command: String) {
     client.server.nextCommandOverride = .operation(.transaction(TransactionOperation(then: [])))
-    #expect(client.say(command) == "-ERR unexpected reply from the node")
+    #expect(client.send(command) == "-ERR unexpected reply from the node")
   }
 
-  @Test mutating func readSucceedsWhenKeyLeavesItsLeaseConcurrently() throws {
+  @Test mutating func readSucceedsWhenLeasedKeyIsDeletedConcurrently() throws {
     let key = Array("redis/0/app:k".utf8)
     client.server.run(.grantNamedLease(id: 77, ttl: 60_000))
     let options = WriteOptions(lifetime: .lease(77))
     client.server.run(.operation(.put(Put(key: key, value: [118], options: options))))
-    client.hold("GET app:k -> $1 v")
+    client.expectTranscript("GET app:k -> $1 v")
     client.server.commandAfterNextRead = .operation(.delete(Delete(key: key)))
-    #expect(client.say("GET app:k") + client.server.wait(.milliseconds(50)) == "$-1\r\n")
+    #expect(client.send("GET app:k") + client.server.wait(.milliseconds(50)) == "$-1\r\n")
   }
 
   @Test mutating func forgedScriptIsIgnoredAndReplacedByLoad() {
     client.server.put("redis/scripts/" + digest, "return 2")
-    #expect(client.say("EVALSHA \(digest) 0").hasPrefix("-NOSCRIPT"))
+    #expect(client.send("EVALSHA \(digest) 0").hasPrefix("-NOSCRIPT"))
     let exists = "SCRIPT EXISTS \(digest)"
     #expect(
-      client.say("\(exists)\nSCRIPT LOAD 'return 1'\n\(exists)") == "*1 :0 $40 \(digest) *1 :1"
+      client.send("\(exists)\nSCRIPT LOAD 'return 1'\n\(exists)") == "*1 :0 $40 \(digest) *1 :1"
     )
     switchNode()
-    client.hold("EVALSHA \(digest) 0 -> :1")
+    client.expectTranscript("EVALSHA \(digest) 0 -> :1")
   }
 
   @Test mutating func deniedFlushKeepsCachedScripts() {
-    #expect(client.say("EVAL 'return 1' 0\nSCRIPT FLUSH\nEVALSHA \(digest) 0") == ":1 \(denied) :1")
+    #expect(
+      client.send("EVAL 'return 1' 0\nSCRIPT FLUSH\nEVALSHA \(digest) 0")
+        == ":1 \(permissionError) :1"
+    )
   }
 
-  private static let forbidden = [
+  private static let forbiddenCommands = [
     "GET secret", "SET secret 1", "PUBLISH c 1",
     "EVAL \"redis.call('incr', 'app:n') return redis.pcall('get', 'secret')\" 0",
     "EVAL \"redis.call('incr', 'app:n') redis.call('set', 'secret', 1)\" 0",
   ]
 
-  @Test(arguments: forbidden + ["KEYS *", "FLUSHALL", "WATCH secret", "SUBSCRIBE app:c c"])
-  mutating func deniedCommandFailsAloneInPipeline(command: String) {
-    let reply = client.say("SCRIPT LOAD 'return 1'\nINCR app:n\n\(command)\nGET app:n")
-    #expect(reply == "$40 \(digest) :1 \(denied) $1 1")
+  @Test(arguments: forbiddenCommands + ["KEYS *", "FLUSHALL", "WATCH secret", "SUBSCRIBE app:c c"])
+  mutating func deniedCommandDoesNotAffectRestOfPipeline(command: String) {
+    let reply = client.send("SCRIPT LOAD 'return 1'\nINCR app:n\n\(command)\nGET app:n")
+    #expect(reply == "$40 \(digest) :1 \(permissionError) $1 1")
   }
 
-  @Test(arguments: forbidden) mutating func deniedCommandDiscardsTransaction(command: String) {
-    let reply = client.say("INCR app:n\nMULTI\nINCR app:n\n\(command)\nEXEC\nGET app:n")
-    #expect(reply == ":1 +OK +QUEUED +QUEUED \(denied) $1 1")
+  @Test(arguments: forbiddenCommands) mutating func deniedCommandDiscardsTransaction(
+    command: String
+  ) {
+    let reply = client.send("INCR app:n\nMULTI\nINCR app:n\n\(command)\nEXEC\nGET app:n")
+    #expect(reply == ":1 +OK +QUEUED +QUEUED \(permissionError) $1 1")
   }
 
   @Test mutating func loadsScriptInsideTransaction() {
-    let reply = client.say("MULTI\nINCR app:n\nSCRIPT LOAD 'return 1'\nEVALSHA \(digest) 0\nEXEC")
+    let reply = client.send("MULTI\nINCR app:n\nSCRIPT LOAD 'return 1'\nEVALSHA \(digest) 0\nEXEC")
     #expect(reply.hasSuffix("*3 :1 $40 \(digest) :1"))
   }
 
   @Test mutating func deniedSubscribeReleasesItsWatches() {
     let rules: [UserRule] = [.read(Array("redis/channels/a".utf8)), .limit(.watches, 1)]
     client.server.run(.user(.set(Array("app".utf8), rules)))
-    #expect(client.say("SUBSCRIBE a b\nSUBSCRIBE a") == "\(denied) *3 $9 subscribe $1 a :1")
+    #expect(
+      client.send("SUBSCRIBE a b\nSUBSCRIBE a") == "\(permissionError) *3 $9 subscribe $1 a :1"
+    )
   }
 }

@@ -1,12 +1,12 @@
 import TestSupport
 import Testing
 
-/// MULTI, WATCH and scripts: all or nothing, whatever other clients do meanwhile.
+/// Tests that MULTI, WATCH, and scripts are atomic under concurrent writes.
 @Suite struct RedisTransactionTests {
-  private var client = RedisDialogue()
+  private var client = RedisTestClient()
 
-  @Test mutating func aTransactionHappensAsAWhole() {
-    client.hold(
+  @Test mutating func execRunsQueuedCommandsAtomically() {
+    client.expectTranscript(
       """
       MULTI -> +OK
       SET a 1 -> +QUEUED
@@ -29,8 +29,8 @@ import Testing
     )
   }
 
-  @Test mutating func aRefusedCommandEndsTheTransaction() {
-    client.hold(
+  @Test mutating func execAbortsAfterQueueError() {
+    client.expectTranscript(
       """
       MULTI -> +OK
       SET a 1 -> +QUEUED
@@ -41,24 +41,24 @@ import Testing
     )
   }
 
-  /// The usual limiter: the counter is not read first, and yet gets its time to live.
-  @Test mutating func countingAndExpiringTogetherIsOneWrite() {
-    client.hold(
+  /// The common rate limiter pattern sets a TTL on the counter without reading it first.
+  @Test mutating func incrementAndExpireCommitAsSingleWrite() {
+    client.expectTranscript(
       """
       MULTI -> +OK
       INCR n -> +QUEUED
       EXPIRE n 60 -> +QUEUED
       """
     )
-    let before = client.server.requestCount
-    client.server.interference = ("redis/0/n", "4")
-    #expect(client.say("EXEC") == "*2 :5 :1")
-    #expect(client.server.requestCount == before + 1)
-    client.hold("TTL n -> :60")
+    let initialRequestCount = client.server.requestCount
+    client.server.concurrentWrite = ("redis/0/n", "4")
+    #expect(client.send("EXEC") == "*2 :5 :1")
+    #expect(client.server.requestCount == initialRequestCount + 1)
+    client.expectTranscript("TTL n -> :60")
   }
 
-  @Test mutating func aWatchedKeyThatChangedEndsTheTransaction() {
-    client.hold(
+  @Test mutating func execAbortsWhenWatchedKeyChanges() {
+    client.expectTranscript(
       """
       SET a 1 -> +OK
       WATCH a none -> +OK
@@ -67,7 +67,7 @@ import Testing
       """
     )
     client.server.put("redis/0/none", "x")
-    client.hold(
+    client.expectTranscript(
       """
       EXEC -> *-1
       GET a -> $1 1
@@ -81,16 +81,16 @@ import Testing
     )
   }
 
-  @Test mutating func aWatchedKeyMayNotChangeWhileTheTransactionIsCommitted() {
-    client.hold(
+  @Test mutating func execAbortsWhenWatchedKeyChangesDuringCommit() {
+    client.expectTranscript(
       """
       WATCH a -> +OK
       MULTI -> +OK
       SET b 2 -> +QUEUED
       """
     )
-    client.server.interference = ("redis/0/a", "x")
-    client.hold(
+    client.server.concurrentWrite = ("redis/0/a", "x")
+    client.expectTranscript(
       """
       EXEC -> *-1
       GET b -> $-1
@@ -98,57 +98,57 @@ import Testing
     )
   }
 
-  /// What a command has read must still be so when it is committed; else it runs again.
-  @Test mutating func aCommandRunsAgainWhenAnotherClientWasFaster() {
-    client.hold("SET a 1 -> +OK")
-    client.server.interference = ("redis/0/a", "2")
-    client.hold("APPEND a x -> :2")
-    client.hold("GET a -> $2 2x")
-    client.server.interference = ("redis/0/lock", "other")
-    client.hold("SET lock me NX PX 10000 -> $-1")
-    client.hold("GET lock -> $5 other")
+  @Test mutating func commandRetriesAfterWriteConflict() {
+    client.expectTranscript("SET a 1 -> +OK")
+    client.server.concurrentWrite = ("redis/0/a", "2")
+    client.expectTranscript("APPEND a x -> :2")
+    client.expectTranscript("GET a -> $2 2x")
+    client.server.concurrentWrite = ("redis/0/lock", "other")
+    client.expectTranscript("SET lock me NX PX 10000 -> $-1")
+    client.expectTranscript("GET lock -> $5 other")
   }
 
   // MARK: Scripts
 
-  private static let release =
+  private static let releaseScript =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end"
 
-  @Test mutating func aLockIsReleasedByItsOwnerAlone() {
-    client.hold("SET lock me NX PX 30000 -> +OK")
-    #expect(client.call("EVAL", Self.release, "1", "lock", "you") == ":0")
-    #expect(client.call("EVAL", Self.release, "1", "lock", "me") == ":1")
-    #expect(client.call("EVAL", Self.release, "1", "lock", "me") == ":0")
+  @Test mutating func onlyOwnerCanReleaseLock() {
+    client.expectTranscript("SET lock me NX PX 30000 -> +OK")
+    #expect(client.call("EVAL", Self.releaseScript, "1", "lock", "you") == ":0")
+    #expect(client.call("EVAL", Self.releaseScript, "1", "lock", "me") == ":1")
+    #expect(client.call("EVAL", Self.releaseScript, "1", "lock", "me") == ":0")
   }
 
-  /// The owner's time ends while its release is under way, and another client takes the lock: it keeps it.
-  @Test mutating func aLateReleaseLeavesTheNextOwnerAlone() {
-    client.hold("SET lock me NX PX 30000 -> +OK")
-    client.server.interference = ("redis/0/lock", "you")
-    #expect(client.call("EVAL", Self.release, "1", "lock", "me") == ":0")
-    client.hold("GET lock -> $3 you")
+  /// If the lock expires and another client acquires it while the release is in flight, the new
+  /// owner keeps the lock.
+  @Test mutating func lateReleaseDoesNotAffectNextOwner() {
+    client.expectTranscript("SET lock me NX PX 30000 -> +OK")
+    client.server.concurrentWrite = ("redis/0/lock", "you")
+    #expect(client.call("EVAL", Self.releaseScript, "1", "lock", "me") == ":0")
+    client.expectTranscript("GET lock -> $3 you")
   }
 
-  @Test mutating func scriptsAreCalledByTheirSums() {
-    let sum = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
-    #expect(client.call("EVALSHA", sum, "0") == "-NOSCRIPT No matching script. Please use EVAL.")
-    #expect(client.call("SCRIPT", "LOAD", "return 1") == "$40 \(sum)")
-    #expect(client.call("EVALSHA", sum, "0") == ":1")
-    #expect(client.call("EVALSHA", sum.uppercased(), "0") == ":1")
-    let none = String(repeating: "0", count: 40)
-    #expect(client.call("SCRIPT", "EXISTS", sum, none) == "*2 :1 :0")
-    // Another node has not read it, and finds it in the cluster.
+  @Test mutating func evalSHARunsLoadedScriptByDigest() {
+    let digest = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
+    #expect(client.call("EVALSHA", digest, "0") == "-NOSCRIPT No matching script. Please use EVAL.")
+    #expect(client.call("SCRIPT", "LOAD", "return 1") == "$40 \(digest)")
+    #expect(client.call("EVALSHA", digest, "0") == ":1")
+    #expect(client.call("EVALSHA", digest.uppercased(), "0") == ":1")
+    let unknownDigest = String(repeating: "0", count: 40)
+    #expect(client.call("SCRIPT", "EXISTS", digest, unknownDigest) == "*2 :1 :0")
+    // A node with an empty script cache loads the script from the cluster.
     let state = client.server.state
-    client = RedisDialogue()
+    client = RedisTestClient()
     client.server.state = state
-    #expect(client.call("EVALSHA", sum, "0") == ":1")
+    #expect(client.call("EVALSHA", digest, "0") == ":1")
     #expect(client.call("SCRIPT", "FLUSH") == "+OK")
-    #expect(client.call("EVALSHA", sum, "0") == "-NOSCRIPT No matching script. Please use EVAL.")
+    #expect(client.call("EVALSHA", digest, "0") == "-NOSCRIPT No matching script. Please use EVAL.")
   }
 
-  /// Scripts as lock libraries have them: over many keys, with functions, tables and status replies.
-  @Test mutating func scriptsOfLockLibrariesRun() {
-    let extend = """
+  /// Lock libraries use scripts with multiple keys, functions, tables, and status replies.
+  @Test mutating func runsLockLibraryScripts() {
+    let extendScript = """
       local left = redis.call('pttl', KEYS[1])
       if redis.call('get', KEYS[1]) ~= ARGV[1] or not left or left < 0 then return 0 end
       local new = ARGV[2]
@@ -156,10 +156,10 @@ import Testing
       redis.call('pexpire', KEYS[1], new)
       return 1
       """
-    client.hold("SET a me PX 1000 -> +OK")
-    #expect(client.call("EVAL", extend, "1", "a", "me", "500", "0") == ":1")
-    client.hold("PTTL a -> :1500")
-    let acquire = """
+    client.expectTranscript("SET a me PX 1000 -> +OK")
+    #expect(client.call("EVAL", extendScript, "1", "a", "me", "500", "0") == ":1")
+    client.expectTranscript("PTTL a -> :1500")
+    let acquireScript = """
       -- none may be held
       local function expire(time) for _, key in ipairs(KEYS) do redis.call("pexpire", key, time) end end
       local pairs_to_set = {}
@@ -178,10 +178,10 @@ import Testing
       expire(ARGV[3])
       return redis.status_reply("OK")
       """
-    #expect(client.call("EVAL", acquire, "2", "x", "y", "tok1", "3", "5000") == "+OK")
-    #expect(client.call("EVAL", acquire, "2", "y", "z", "other", "3", "5000") == "$-1")
-    #expect(client.call("EVAL", acquire, "2", "x", "y", "tok2", "3", "9000") == "+OK")
-    client.hold(
+    #expect(client.call("EVAL", acquireScript, "2", "x", "y", "tok1", "3", "5000") == "+OK")
+    #expect(client.call("EVAL", acquireScript, "2", "y", "z", "other", "3", "5000") == "$-1")
+    #expect(client.call("EVAL", acquireScript, "2", "x", "y", "tok2", "3", "9000") == "+OK")
+    client.expectTranscript(
       """
       PTTL y -> :9000
       EXISTS z -> :0
@@ -189,9 +189,9 @@ import Testing
     )
   }
 
-  /// Some libraries count how often an owner has a lock, and wake who waits by a message.
-  @Test mutating func aLockCountsItsOwnerAndWakesWhoWaits() {
-    let take = """
+  /// Some libraries keep a hold count per owner and notify waiters through pub/sub.
+  @Test mutating func reentrantLockNotifiesWaitersOnFinalRelease() {
+    let lockScript = """
       if redis.call('exists', KEYS[1]) == 0 or redis.call('hexists', KEYS[1], ARGV[2]) == 1 then
         redis.call('hincrby', KEYS[1], ARGV[2], 1);
         redis.call('pexpire', KEYS[1], ARGV[1]);
@@ -199,19 +199,19 @@ import Testing
       end;
       return redis.call('pttl', KEYS[1]);
       """
-    let giveBack = """
+    let unlockScript = """
       if redis.call('hincrby', KEYS[1], ARGV[1], -1) > 0 then return 0 end
       redis.call('del', KEYS[1]); redis.call('publish', KEYS[2], 'free'); return 1
       """
-    _ = client.say("HELLO 3")
-    _ = client.say("SUBSCRIBE wake")
-    for _ in 0..<2 { #expect(client.call("EVAL", take, "1", "lock", "30000", "me") == "_") }
-    #expect(client.call("EVAL", take, "1", "lock", "30000", "you") == ":30000")
-    #expect(client.call("EVAL", giveBack, "2", "lock", "wake", "me") == ":0")
-    #expect(client.call("EVAL", giveBack, "2", "lock", "wake", "me") == ":1")
-    let told = RedisDialogue.shown(client.server.wait(.milliseconds(5)))
-    #expect(told == ">3 $7 message $4 wake $4 free")
-    #expect(client.call("EVAL", take, "1", "lock", "30000", "you") == "_")
+    _ = client.send("HELLO 3")
+    _ = client.send("SUBSCRIBE wake")
+    for _ in 0..<2 { #expect(client.call("EVAL", lockScript, "1", "lock", "30000", "me") == "_") }
+    #expect(client.call("EVAL", lockScript, "1", "lock", "30000", "you") == ":30000")
+    #expect(client.call("EVAL", unlockScript, "2", "lock", "wake", "me") == ":0")
+    #expect(client.call("EVAL", unlockScript, "2", "lock", "wake", "me") == ":1")
+    let messages = RedisTestClient.flatten(client.server.wait(.milliseconds(5)))
+    #expect(messages == ">3 $7 message $4 wake $4 free")
+    #expect(client.call("EVAL", lockScript, "1", "lock", "30000", "you") == "_")
   }
 
   @Test(arguments: [
@@ -230,13 +230,13 @@ import Testing
     ("return redis.pcall('incr')['err']", "$48 ERR wrong number of arguments for 'incr' command"),
     ("return ('abc'):upper():sub(-2)", "$2 BC"),
     ("return string.format('%s=%d', 'a', 7)", "$3 a=7"),
-    // A chain that would need a step on the stack for each link when it is freed.
+    // These chains would overflow the stack if they were deallocated recursively.
     ("local t = {}; for i = 1, 9000 do t = {t} end; return 1", ":1"),
     ("local t = {}; local e = t; for i = 1, 5000 do e.n = {}; e = e.n end; return 1", ":1"),
   ])
-  func luaIsUnderstood(script: String, answer: String) {
-    var client = RedisDialogue()
-    #expect(client.call("EVAL", script, "0", "only").hasPrefix(answer))
+  func evaluatesSupportedLuaFeatures(script: String, expectedReply: String) {
+    var client = RedisTestClient()
+    #expect(client.call("EVAL", script, "0", "only").hasPrefix(expectedReply))
   }
 
   @Test(arguments: [
@@ -254,11 +254,11 @@ import Testing
     ("return redis.call('subscribe', 'x')", "not allowed from script"),
     ("return redis.call('incr', 'text')", "not an integer or out of range script: "),
   ])
-  func aScriptThatFailsSaysWhyAndChangesNothing(script: String, reason: String) {
-    var client = RedisDialogue()
-    client.hold("SET text x -> +OK")
-    let answer = client.call("EVAL", "redis.call('set', 'a', 1); " + script, "0")
-    #expect(answer.hasPrefix("-ERR ") && answer.contains(reason), "\(answer)")
-    client.hold("GET a -> $-1")
+  func failedScriptReportsErrorAndRollsBack(script: String, reason: String) {
+    var client = RedisTestClient()
+    client.expectTranscript("SET text x -> +OK")
+    let reply = client.call("EVAL", "redis.call('set', 'a', 1); " + script, "0")
+    #expect(reply.hasPrefix("-ERR ") && reply.contains(reason), "\(reply)")
+    client.expectTranscript("GET a -> $-1")
   }
 }

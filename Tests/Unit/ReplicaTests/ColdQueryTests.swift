@@ -5,13 +5,13 @@ import RoostStore
 import RoostWire
 import Testing
 
-/// Answers that need values which lie in files.
+/// Tests queries that read evicted values from snapshot files.
 @Suite struct ColdQueryTests {
   private static let key = Array("k".utf8)
   private static let value = [UInt8](repeating: 7, count: 200)
 
-  /// A state with one key, whose value the system never has at hand.
-  private static func state() throws -> ReplicatedState {
+  /// Returns a state with one evicted value that is never in the page cache.
+  private static func makeState() throws -> ReplicatedState {
     var payload: [UInt8] = []
     let identity = RequestIdentity.oneShot(
       OneShotID(high: 0, low: 1),
@@ -22,26 +22,26 @@ import Testing
     var state = ReplicatedState()
     var output = AppliedOutput()
     state.apply(payload, at: LogIndex(1), time: ClusterTime(1), into: &output)
-    var writer = StateEncoder(of: state)
+    var encoder = StateEncoder(of: state)
     var content: [UInt8] = []
-    while let chunk = writer.nextChunk() { content += chunk }
+    while let chunk = encoder.nextChunk() { content += chunk }
     let file = ValueFile(byteCount: content.count, fault: ValueFault()) {
-      [content] offset, byteCount, waits in
-      waits ? Array(content[Int(offset)..<Int(offset) + byteCount]) : nil
+      [content] offset, byteCount, mayBlock in
+      mayBlock ? Array(content[Int(offset)..<Int(offset) + byteCount]) : nil
     }
-    var reader = StateDecoder()
-    reader.values = SnapshotValues(
+    var decoder = StateDecoder()
+    decoder.values = SnapshotValues(
       of: LogIndex(1),
       in: [LogIndex(1): file],
-      shortestStored: 100
+      minEvictedSize: 100
     )
-    try reader.add(content)
-    return try reader.finish()
+    try decoder.add(content)
+    return try decoder.finish()
   }
 
-  @Test func anAnswerWaitsForTheDiskBesideTheLoopAndComesInTheEnd() throws {
+  @Test func queryRepliesAfterBackgroundReadsOfEvictedValue() throws {
     let now = Instant(nanoseconds: 1_000_000_000)
-    let mark = SnapshotMetadata(
+    let metadata = SnapshotMetadata(
       index: LogIndex(1),
       term: Term(1),
       time: ClusterTime(1),
@@ -50,32 +50,32 @@ import Testing
     var replica = Replica(
       id: NodeID(1),
       settings: RaftConfiguration(),
-      restored: InitialState(mark: mark),
-      state: try Self.state(),
+      initialState: InitialState(metadata: metadata),
+      state: try Self.makeState(),
       random: SplitMix64(seed: 1),
       now: now
     )
     var effects = ReplicaEffects()
     let ticket = ClientTicket(connection: 1, correlationID: 1)
     let query = [ReadLevel.serializable.rawValue] + Query.get(Get(key: Self.key)).encoded()
-    replica.query(query.span, from: ticket, now: now, into: &effects)
-    var reads = 0
+    replica.handleQuery(query.span, from: ticket, now: now, into: &effects)
+    var readCount = 0
     while case .readValues(let read) = effects.storageRequests.popLast() {
       #expect(effects.replies.isEmpty && effects.replyBytes.isEmpty)
       #expect(!replica.isIdle)
       read.values.fetch()
       replica.handle(.readValues(read), now: now)
       replica.applyCommitted(now: now, into: &effects)
-      reads += 1
+      readCount += 1
     }
-    #expect(reads == 3, "after that it waits for what the system forgets again and again")
-    let place = try #require(effects.replies.first)
-    #expect(place.ticket == ticket && replica.isIdle)
-    let reply = try Reply(decodingAll: Array(effects.replyBytes[place.range]))
-    guard case .value(_, let found?) = reply else {
-      Issue.record("no value: \(reply)")
+    #expect(readCount == 3, "expected a blocking read after three background attempts")
+    let queuedReply = try #require(effects.replies.first)
+    #expect(queuedReply.ticket == ticket && replica.isIdle)
+    let reply = try Reply(decodingAll: Array(effects.replyBytes[queuedReply.range]))
+    guard case .value(_, let entry?) = reply else {
+      Issue.record("expected a value, got \(reply)")
       return
     }
-    #expect(found.value == Self.value)
+    #expect(entry.value == Self.value)
   }
 }

@@ -9,12 +9,12 @@ extension Instant {
 
 extension SnapshotDescriptor {
   static func fixture(at index: UInt64) -> SnapshotDescriptor {
-    let mark = SnapshotMetadata(
+    let metadata = SnapshotMetadata(
       index: LogIndex(index),
       term: Term(1),
       time: .zero,
       membership: .none
     )
-    return SnapshotDescriptor(mark: mark, byteCount: 100, checksum: 0)
+    return SnapshotDescriptor(metadata: metadata, byteCount: 100, checksum: 0)
   }
 }

@@ -5,38 +5,38 @@ import RoostStore
 import RoostWire
 import Testing
 
-/// Two releases in one cluster: the later one knows a command that the earlier one does not.
+/// Tests mixed-version clusters in which only the newer release supports a command.
 @Suite struct FeatureLevelTests {
-  /// A release in which `compact` is new.
-  private static let later = Features(
+  /// A release that introduces the `compact` command.
+  private static let newRelease = Features(
     level: FeatureLevel(release: 2),
     additions: [.init(kind: 64, level: FeatureLevel(release: 2))]
   )
-  /// The release before: it can't even decode that kind.
-  private static let earlier = Features(level: .first, additions: later.additions)
+  /// The previous release, which can't decode `compact`.
+  private static let oldRelease = Features(level: .first, additions: newRelease.additions)
 
-  private static func compact(_ number: UInt64) -> [UInt8] {
-    let id = OneShotID(high: 2, low: number)
+  private static func compact(_ requestID: UInt64) -> [UInt8] {
+    let id = OneShotID(high: 2, low: requestID)
     return Request(.oneShot(id, expiry: ClusterTime(30_000_000_000)), .compact(.zero)).encoded()
   }
 
-  private static func trio(_ features: [Features]) -> Trio {
-    var trio = Trio()
-    for (index, one) in features.enumerated() {
-      trio.start(index, speaking: one)
+  private static func makeCluster(_ features: [Features]) -> ReplicaCluster {
+    var cluster = ReplicaCluster()
+    for (index, supported) in features.enumerated() {
+      cluster.setFeatures(index, to: supported)
     }
-    return trio
+    return cluster
   }
 
   // Invariants: M4, H10.
-  @Test func aCommandIsTakenInOnceEveryMemberKnowsIt() throws {
-    var trio = Self.trio([Self.later, Self.later, Self.earlier])
-    let leader = try trio.elect()
-    for asked in trio.replicas.indices {
-      let ticket = trio.request(Self.compact(UInt64(asked)), at: asked, UInt64(asked))
-      trio.run(for: .milliseconds(100))
-      guard case .failure(let failure) = trio.replies[ticket] else {
-        Issue.record("member 3 does not know it: \(String(describing: trio.replies[ticket]))")
+  @Test func acceptsNewCommandOnceAllMembersSupportIt() throws {
+    var cluster = Self.makeCluster([Self.newRelease, Self.newRelease, Self.oldRelease])
+    let leader = try cluster.elect()
+    for member in cluster.replicas.indices {
+      let ticket = cluster.request(Self.compact(UInt64(member)), at: member, UInt64(member))
+      cluster.run(for: .milliseconds(100))
+      guard case .failure(let failure) = cluster.replies[ticket] else {
+        Issue.record("expected a failure, got \(String(describing: cluster.replies[ticket]))")
         continue
       }
       if leader == 2 {
@@ -46,23 +46,24 @@ import Testing
         #expect(String(decoding: failure.bytes, as: UTF8.self) == "upgrade member 3 first")
       }
     }
-    #expect(trio.replicas.allSatisfy { $0.state.level == .first })
-    trio.start(2, speaking: Self.later)
-    trio.run(for: .milliseconds(500))
-    #expect(trio.replicas.allSatisfy { $0.state.level == Self.later.level })
-    let ticket = trio.request(Self.compact(9), at: leader, 9)
-    trio.run(for: .milliseconds(100))
-    #expect(trio.replies[ticket] == .done)
-    #expect(Set(trio.replicas.map(\.state.stateHash)).count == 1)
+    #expect(cluster.replicas.allSatisfy { $0.state.level == .first })
+    cluster.setFeatures(2, to: Self.newRelease)
+    cluster.run(for: .milliseconds(500))
+    #expect(cluster.replicas.allSatisfy { $0.state.level == Self.newRelease.level })
+    let ticket = cluster.request(Self.compact(9), at: leader, 9)
+    cluster.run(for: .milliseconds(100))
+    #expect(cluster.replies[ticket] == .done)
+    #expect(Set(cluster.replicas.map(\.state.stateHash)).count == 1)
   }
 
-  /// A later program in a log of the first level answers as the earlier one does, whatever got into an entry.
+  /// While the log is at the first feature level, a newer binary must produce the same result as an
+  /// older one, even if an entry contains a newer command.
   // Invariants: H10.
-  @Test func withinALevelEveryProgramAnswersAlike() {
+  @Test func releasesBehaveIdenticallyAtSameFeatureLevel() {
     var payload: [UInt8] = []
     RequestBatch.append(Self.compact(1).span, to: &payload)
     var hashes: Set<UInt64> = []
-    for features in [Self.earlier, Self.later] {
+    for features in [Self.oldRelease, Self.newRelease] {
       var state = ReplicatedState()
       state.features = features
       var output = AppliedOutput()
@@ -75,88 +76,94 @@ import Testing
   }
 
   // Invariants: H10.
-  @Test func anOlderProgramStopsWhereTheLogGoesBeyondIt() throws {
-    var trio = Self.trio([Self.later, Self.later, Self.later])
-    let leader = try trio.elect()
-    trio.run(for: .milliseconds(500))
-    let old = (leader + 1) % 3
-    let problem = trio.replicas[old].setSupportedFeatures(Self.earlier)
-    let sentence = try #require(problem)
-    #expect(sentence.contains("level 2") && sentence.contains("up to 1"))
-    // One that starts from nothing finds the level in the log, and applies nothing behind it.
-    _ = trio.request(Trio.put("k", "v", number: 1), at: leader, 1)
-    trio.settle()
-    trio.startAnew(old)
-    trio.start(old, speaking: Self.earlier)
-    trio.run(for: .seconds(1))
-    #expect(trio.outdated[old]?.contains("level 2") == true)
-    #expect(trio.replicas[old].state.revision == .zero, "nothing behind the entry was applied")
+  @Test func oldReleaseStopsApplyingAtUnsupportedFeatureLevel() throws {
+    var cluster = Self.makeCluster([Self.newRelease, Self.newRelease, Self.newRelease])
+    let leader = try cluster.elect()
+    cluster.run(for: .milliseconds(500))
+    let downgraded = (leader + 1) % 3
+    let incompatibility = cluster.replicas[downgraded].setSupportedFeatures(Self.oldRelease)
+    let message = try #require(incompatibility)
+    #expect(message.contains("level 2") && message.contains("up to 1"))
+    // A member that restarts with no data encounters the level change in the log and doesn't apply
+    // any later entries.
+    _ = cluster.request(ReplicaCluster.put("k", "v", requestID: 1), at: leader, 1)
+    cluster.settle()
+    cluster.wipeAndRestart(downgraded)
+    cluster.setFeatures(downgraded, to: Self.oldRelease)
+    cluster.run(for: .seconds(1))
+    #expect(cluster.exitReasons[downgraded]?.contains("level 2") == true)
+    #expect(
+      cluster.replicas[downgraded].state.revision == .zero,
+      "later entries must not be applied"
+    )
   }
 
   // Invariants: H10.
-  @Test func aNewMemberWithAnOldProgramIsRefused() throws {
-    var trio = Trio(3, joining: 1)
-    for index in 0..<3 { trio.start(index, speaking: Self.later) }
-    trio.start(3, speaking: Self.earlier)
-    let leader = try trio.elect()
-    trio.run(for: .milliseconds(500))
-    for goal in [MemberGoal.voter, .learner] {
-      let wish = MemberUpdate(
+  @Test func rejectsNewMemberRunningOldRelease() throws {
+    var cluster = ReplicaCluster(3, joining: 1)
+    for index in 0..<3 { cluster.setFeatures(index, to: Self.newRelease) }
+    cluster.setFeatures(3, to: Self.oldRelease)
+    let leader = try cluster.elect()
+    cluster.run(for: .milliseconds(500))
+    for goal in [MemberTargetRole.voter, .learner] {
+      let update = MemberUpdate(
         NodeID(4),
         goal,
-        incarnation: Trio.joined.rawValue,
+        incarnation: ReplicaCluster.joinerIncarnation.rawValue,
         address: Array("here".utf8)
       )
       let ticket = ClientTicket(connection: 1, correlationID: UInt64(goal.rawValue))
-      trio.replicas[leader].admin(
-        AdminRequest.change(MembershipChange([wish])).encoded().span,
+      cluster.replicas[leader].handleAdminRequest(
+        AdminRequest.change(MembershipChange([update])).encoded().span,
         from: ticket,
-        now: trio.now,
-        into: &trio.effects[leader]
+        now: cluster.now,
+        into: &cluster.effects[leader]
       )
-      trio.run(for: .seconds(2))
-      let text = Array("it speaks levels up to 1, and the log is at 2".utf8)
-      // A learner is a member at once, so its operator was answered before it could say anything.
+      cluster.run(for: .seconds(2))
+      let message = Array("the member supports feature levels up to 1, but the log is at 2".utf8)
+      // A learner is added immediately, so the request completes before the learner reports its
+      // feature level.
       if goal == .voter {
         #expect(
-          trio.replies[ticket] == .failure(Failure(.memberUpgradeRequired, detail: 4, bytes: text))
+          cluster.replies[ticket]
+            == .failure(Failure(.memberUpgradeRequired, detail: 4, bytes: message))
         )
       }
-      #expect(trio.replicas[leader].consensus.membership.members.count == 3)
-      #expect(trio.warnings[leader].contains { $0.contains("member 4 is not taken in") })
-      trio.warnings[leader] = []
+      #expect(cluster.replicas[leader].consensus.membership.members.count == 3)
+      #expect(cluster.warnings[leader].contains { $0.contains("cannot add member 4") })
+      cluster.warnings[leader] = []
     }
   }
 
   // Invariants: H10.
-  @Test func aHeldLevelStaysUntilItIsLetGo() throws {
-    var trio = Self.trio([Self.later, Self.later, Self.earlier])
-    let leader = try trio.elect()
+  @Test func heldFeatureLevelDoesNotAdvanceUntilReleased() throws {
+    var cluster = Self.makeCluster([Self.newRelease, Self.newRelease, Self.oldRelease])
+    let leader = try cluster.elect()
     try #require(leader != 2)
-    let isHeld = trio.replicas[leader].holdLevel(true, now: trio.now)
+    let isHeld = cluster.replicas[leader].holdLevel(true, now: cluster.now)
     #expect(isHeld)
-    trio.run(for: .milliseconds(200))
-    trio.start(2, speaking: Self.later)
-    trio.run(for: .seconds(1))
-    #expect(trio.replicas.allSatisfy { $0.state.level == .first && $0.state.isLevelHeld })
-    let ticket = trio.request(Self.compact(1), at: leader, 1)
-    trio.settle()
-    guard case .failure(let failure) = trio.replies[ticket] else {
-      Issue.record("\(String(describing: trio.replies[ticket]))")
+    cluster.run(for: .milliseconds(200))
+    cluster.setFeatures(2, to: Self.newRelease)
+    cluster.run(for: .seconds(1))
+    #expect(cluster.replicas.allSatisfy { $0.state.level == .first && $0.state.isLevelHeld })
+    let ticket = cluster.request(Self.compact(1), at: leader, 1)
+    cluster.settle()
+    guard case .failure(let failure) = cluster.replies[ticket] else {
+      Issue.record("expected a failure, got \(String(describing: cluster.replies[ticket]))")
       return
     }
-    #expect(String(decoding: failure.bytes, as: UTF8.self) == "the log's level is held")
-    let isReleased = trio.replicas[leader].holdLevel(false, now: trio.now)
+    #expect(String(decoding: failure.bytes, as: UTF8.self) == "the feature level is held")
+    let isReleased = cluster.replicas[leader].holdLevel(false, now: cluster.now)
     #expect(isReleased)
-    trio.run(for: .seconds(1))
-    #expect(trio.replicas.allSatisfy { $0.state.level == Self.later.level })
+    cluster.run(for: .seconds(1))
+    #expect(cluster.replicas.allSatisfy { $0.state.level == Self.newRelease.level })
   }
 }
 
-extension Trio {
-  /// Gives a member a program that can go on with its state.
-  fileprivate mutating func start(_ index: Int, speaking features: Features) {
-    let problem = replicas[index].setSupportedFeatures(features)
-    #expect(problem == nil)
+extension ReplicaCluster {
+  /// Sets a member's supported features, which must be compatible with its current state.
+  fileprivate mutating func setFeatures(_ index: Int, to features: Features) {
+    let incompatibility = replicas[index].setSupportedFeatures(features)
+    #expect(incompatibility == nil)
   }
 }

@@ -5,41 +5,44 @@ import RoostStore
 import RoostWire
 import Testing
 
-/// Memory that fills faster than values can leave it.
+/// Tests write throttling when memory fills faster than values can be evicted.
 @Suite struct FullMemoryTests {
-  /// Nodes with little memory were ended by the system, one after the other, while many keys came in.
-  @Test func writesSlowDownWhileMemoryIsFullAndNeverStop() throws {
-    var trio = Trio()
-    for index in trio.replicas.indices {
-      trio.replicas[index].memory.byteCount = 4 << 20
-      trio.replicas[index].memory.leastGrowth = 2 << 20
+  /// Regression test: during a bulk load, nodes with little memory were OOM-killed one by one.
+  @Test func throttlesWritesWithoutStallingWhenMemoryIsFull() throws {
+    var cluster = ReplicaCluster()
+    for index in cluster.replicas.indices {
+      cluster.replicas[index].memory.byteCount = 4 << 20
+      cluster.replicas[index].memory.minHeadroom = 2 << 20
     }
-    trio.run(for: .seconds(2))
-    let leader = try #require(trio.replicas.firstIndex { $0.consensus.isLeader })
-    var (number, answered): (UInt64, [Int]) = (0, [])
-    var waiting: Set<ClientTicket> = []
+    cluster.run(for: .seconds(2))
+    let leader = try #require(cluster.replicas.firstIndex { $0.consensus.isLeader })
+    var (requestID, writesPerSecond): (UInt64, [Int]) = (0, [])
+    var pending: Set<ClientTicket> = []
     for _ in 0..<12 {
       var count = 0
-      // 20 writers of 10 kB that wait for their answers: 20 MB a second, if nothing slows them down.
+      // Keep 20 writes of 10 kB in flight, which is 20 MB/s without throttling.
       for _ in 0..<100 {
-        while waiting.count < 20 {
-          number += 1
-          let put = Put(key: Array("\(number)".utf8), value: [UInt8](repeating: 7, count: 10_000))
-          let id = OneShotID(high: 1, low: number)
-          let expiry = ClusterTime(trio.now.nanoseconds + 20_000_000_000)
+        while pending.count < 20 {
+          requestID += 1
+          let put = Put(
+            key: Array("\(requestID)".utf8),
+            value: [UInt8](repeating: 7, count: 10_000)
+          )
+          let id = OneShotID(high: 1, low: requestID)
+          let expiry = ClusterTime(cluster.now.nanoseconds + 20_000_000_000)
           let request = Request(.oneShot(id, expiry: expiry), .operation(.put(put)))
-          waiting.insert(trio.request(request.encoded(), at: leader, number))
+          pending.insert(cluster.request(request.encoded(), at: leader, requestID))
         }
-        trio.run(for: .milliseconds(10))
-        let done = waiting.filter { trio.replies[$0] != nil }
-        count += done.count
-        waiting.subtract(done)
+        cluster.run(for: .milliseconds(10))
+        let completed = pending.filter { cluster.replies[$0] != nil }
+        count += completed.count
+        pending.subtract(completed)
       }
-      answered.append(count)
+      writesPerSecond.append(count)
     }
-    #expect(answered[0] > 600, "what fits is taken at full speed: \(answered)")
-    // A tenth of that is 1 MB.
-    #expect(answered.suffix(4).allSatisfy { (50...250).contains($0) }, "\(answered)")
-    #expect(trio.replicas[leader].consensus.isLeader)
+    #expect(writesPerSecond[0] > 600, "writes were throttled too early: \(writesPerSecond)")
+    // The throttled rate is about 100 writes, or 1 MB, per second.
+    #expect(writesPerSecond.suffix(4).allSatisfy { (50...250).contains($0) }, "\(writesPerSecond)")
+    #expect(cluster.replicas[leader].consensus.isLeader)
   }
 }

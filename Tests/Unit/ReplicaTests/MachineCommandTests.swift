@@ -19,12 +19,12 @@ import Testing
       return 1
     }
 
-    mutating func apply(_ command: [UInt8], at moment: MachineContext) -> MachineReply {
+    mutating func apply(_ command: [UInt8], at context: MachineContext) -> MachineReply {
       applied += command
-      return .answered(applied)
+      return .response(applied)
     }
 
-    func answer(_ question: [UInt8]) -> MachineReply { .answered(applied) }
+    func executeQuery(_ query: [UInt8]) -> MachineReply { .response(applied) }
     func makeParts() -> any MachineParts { OpaqueMachine().makeParts() }
     mutating func restore(_ part: [UInt8]) { applied = part }
   }
@@ -32,7 +32,7 @@ import Testing
   private static let unauthorizedCommand: [UInt8] = [99]
   private static let newerCommand: [UInt8] = [98]
 
-  private var trio: Trio
+  private var cluster: ReplicaCluster
   private let leader: Int
   private var follower: Int { (leader + 1) % 3 }
 
@@ -45,9 +45,9 @@ import Testing
       let commands = (0...3).filter { $0 != member }.map { [UInt8($0)] }
       states[member, default: ReplicatedState()].machine = Recorder(validCommands: Set(commands))
     }
-    trio = Trio(states: states)
-    for member in 0..<3 { trio.replicas[member].features.level = .first.with(machine: 1) }
-    leader = try trio.elect()
+    cluster = ReplicaCluster(states: states)
+    for member in 0..<3 { cluster.replicas[member].features.level = .first.with(machine: 1) }
+    leader = try cluster.elect()
   }
 
   private mutating func submit(
@@ -59,9 +59,14 @@ import Testing
     let bytes = Request(.oneShot(OneShotID(high: 1, low: id), expiry: expiry), command).encoded()
     let ticket = ClientTicket(connection: 1, correlationID: id, credential: credential)
     let member = follower
-    var effects = trio.effects[member]
-    trio.replicas[member].request(bytes.span, from: ticket, now: trio.now, into: &effects)
-    trio.effects[member] = effects
+    var effects = cluster.effects[member]
+    cluster.replicas[member].handleRequest(
+      bytes.span,
+      from: ticket,
+      now: cluster.now,
+      into: &effects
+    )
+    cluster.effects[member] = effects
     return ticket
   }
 
@@ -71,30 +76,30 @@ import Testing
     as credential: Credential = .none
   ) -> Reply? {
     let ticket = submit(.machine(MachineCommand(bytes)), id: id, as: credential)
-    trio.run(for: .milliseconds(200))
-    return trio.replies[ticket]
+    cluster.run(for: .milliseconds(200))
+    return cluster.replies[ticket]
   }
 
   private var appliedCommands: [[UInt8]?] {
-    trio.replicas.map { ($0.state.machine as? Recorder)?.applied }
+    cluster.replicas.map { ($0.state.machine as? Recorder)?.applied }
   }
 
   @Test mutating func allReplicasRejectCommandThatLeaderCannotDecode() {
-    #expect(apply([UInt8(leader)], id: 1) == .machine(.unreadable))
-    #expect(apply([3], id: 2) == .machine(.answered([3])))
+    #expect(apply([UInt8(leader)], id: 1) == .machine(.decodingFailed))
+    #expect(apply([3], id: 2) == .machine(.response([3])))
     #expect(appliedCommands == [[3], [3], [3]])
-    #expect(trio.outdated.isEmpty)
-    #expect(Set(trio.replicas.map(\.state.stateHash)).count == 1)
+    #expect(cluster.exitReasons.isEmpty)
+    #expect(Set(cluster.replicas.map(\.state.stateHash)).count == 1)
   }
 
   @Test mutating func rejectsNewerCommandDeclaredAsCurrentVersion() {
-    #expect(apply(Self.newerCommand, id: 1) == .machine(.unreadable))
+    #expect(apply(Self.newerCommand, id: 1) == .machine(.decodingFailed))
     #expect(appliedCommands == [[], [], []])
   }
 
   @Test mutating func retryGetsCachedReplyEvenIfLeaderCannotDecodeIt() {
-    #expect(apply([3], id: 1) == .machine(.answered([3])))
-    #expect(apply([UInt8(leader)], id: 1) == .machine(.answered([3])))
+    #expect(apply([3], id: 1) == .machine(.response([3])))
+    #expect(apply([UInt8(leader)], id: 1) == .machine(.response([3])))
   }
 
   @Test mutating func decodesCommandsOnlyForPermittedCallers() {
@@ -102,7 +107,7 @@ import Testing
     _ = submit(.user(.setAuthEnabled(true, first: admin)), id: 1)
     _ = submit(.user(.set([117], [.read([])])), id: 2, as: admin)
     _ = submit(.user(.addToken(user: [117], label: [116], ttl: 0, user)), id: 3, as: admin)
-    trio.run(for: .milliseconds(200))
+    cluster.run(for: .milliseconds(200))
     #expect(apply(Self.unauthorizedCommand, id: 4) == .failure(Failure(.notAuthenticated)))
     #expect(
       apply(Self.unauthorizedCommand, id: 5, as: user) == .failure(Failure(.permissionDenied))
@@ -111,14 +116,14 @@ import Testing
     // The leader returns a retryable error while the permission change is pending.
     _ = submit(.user(.set([117], [.write([])])), id: 6, as: admin)
     #expect(apply([3], id: 7, as: user) == .failure(Failure(.busy)))
-    #expect(apply([3], id: 7, as: user) == .machine(.answered([3])))
+    #expect(apply([3], id: 7, as: user) == .machine(.response([3])))
   }
 
   @Test mutating func followerStopsBeforeCommandThatItCannotDecode() throws {
     let other = (leader + 2) % 3
-    #expect(apply([UInt8(other)], id: 1) == .machine(.answered([UInt8(other)])))
-    let next = trio.replicas[other].applied.rawValue + 1
-    #expect(try #require(trio.outdated[other]).contains("log entry \(next):"))
+    #expect(apply([UInt8(other)], id: 1) == .machine(.response([UInt8(other)])))
+    let next = cluster.replicas[other].applied.rawValue + 1
+    #expect(try #require(cluster.exitReasons[other]).contains("log entry \(next):"))
     #expect(appliedCommands[other] == [])
   }
 }

@@ -10,8 +10,8 @@ import Testing
   private let waiter = Waiter.client(ClientTicket(connection: 1, correlationID: 1))
 
   private mutating func propose(at index: UInt64, byteCount: Int = 1) {
-    let piece = OpenBatch.Piece(bytes: Array(repeating: 0, count: byteCount), waiters: [waiter])
-    pipeline.didPropose(piece, at: LogPosition(term: Term(1), index: LogIndex(index)))
+    let chunk = OpenBatch.Chunk(bytes: Array(repeating: 0, count: byteCount), waiters: [waiter])
+    pipeline.didPropose(chunk, at: LogPosition(term: Term(1), index: LogIndex(index)))
     pipeline.didStartWrite(
       WriteTicket(index),
       through: LogIndex(index),
@@ -23,7 +23,7 @@ import Testing
   @Test mutating func splitsLargeBatchIntoEntries() {
     let request = [UInt8](repeating: 0, count: 30 << 10)
     for _ in 0..<3 { pipeline.add(request.span, of: .none, from: waiter) }
-    let counts = pipeline.takeBatch().pieces.map(\.waiters.count)
+    let counts = pipeline.takeBatch().chunks.map(\.waiters.count)
     #expect(counts == [2, 1])
     #expect(pipeline.isEmpty)
   }

@@ -7,299 +7,345 @@ import Testing
 
 @Suite struct ReplicaTests {
   private static func value(in reply: Reply?) -> String? {
-    guard case .value(_, let found?) = reply else { return nil }
-    return String(decoding: found.value, as: UTF8.self)
+    guard case .value(_, let entry?) = reply else { return nil }
+    return String(decoding: entry.value, as: UTF8.self)
   }
 
   // Invariants: E13, A10.
-  @Test func aRequestAtAnyNodeIsAnsweredOnceItIsCommitted() throws {
-    var trio = Trio()
-    let leader = try trio.elect()
+  @Test func anyNodeRepliesToRequestAfterCommit() throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
     for index in 0..<3 {
-      let ticket = trio.request(Trio.put("k\(index)", "v", number: UInt64(index)), at: index, 1)
-      #expect(trio.replies[ticket] == nil)
-      trio.settle()
-      guard case .written = trio.replies[ticket] else {
-        Issue.record("node \(index), leader \(leader): \(String(describing: trio.replies[ticket]))")
+      let ticket = cluster.request(
+        ReplicaCluster.put("k\(index)", "v", requestID: UInt64(index)),
+        at: index,
+        1
+      )
+      #expect(cluster.replies[ticket] == nil)
+      cluster.settle()
+      guard case .written = cluster.replies[ticket] else {
+        Issue.record(
+          "node \(index), leader \(leader): \(String(describing: cluster.replies[ticket]))"
+        )
         continue
       }
     }
-    trio.run(for: .milliseconds(200))
-    #expect(Set(trio.replicas.map(\.state.stateHash)).count == 1)
-    #expect(trio.replicas.allSatisfy { $0.state.revision == Revision(3) })
+    cluster.run(for: .milliseconds(200))
+    #expect(Set(cluster.replicas.map(\.state.stateHash)).count == 1)
+    #expect(cluster.replicas.allSatisfy { $0.state.revision == Revision(3) })
   }
 
-  /// Seen as a client that got the reply to another's request: the leader answered what an earlier start of the member
-  /// had handed on, and the present one had given the same number to something else.
-  @Test func aLaterStartNumbersWhatItHandsOnOtherwise() throws {
-    func number(_ start: UInt64) throws -> UInt64 {
-      var trio = Trio(start: start)
-      let follower = (try trio.elect() + 1) % 3
-      _ = trio.request(Trio.put("a", "1", number: 1), at: follower, 1)
-      return try #require(trio.effects[follower].forwards.first).ticket.correlationID
+  /// Regression test: a client received the reply to another client's request.
+  ///
+  /// The leader replied to a request that a follower had forwarded before restarting, and the
+  /// follower had since reused the correlation ID.
+  @Test func forwardedCorrelationIDsDifferAcrossRestarts() throws {
+    func firstForwardID(_ seed: UInt64) throws -> UInt64 {
+      var cluster = ReplicaCluster(seed: seed)
+      let follower = (try cluster.elect() + 1) % 3
+      _ = cluster.request(ReplicaCluster.put("a", "1", requestID: 1), at: follower, 1)
+      return try #require(cluster.effects[follower].forwards.first).ticket.correlationID
     }
-    #expect(try number(0) != number(100))
+    #expect(try firstForwardID(0) != firstForwardID(100))
   }
 
-  @Test func requestsOfOneTurnAreOneEntry() throws {
-    var trio = Trio()
-    let leader = try trio.elect()
-    let before = trio.replicas[leader].consensus.lastIndex
+  @Test func batchesConcurrentRequestsIntoOneEntry() throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
+    let initialLastIndex = cluster.replicas[leader].consensus.lastIndex
     let tickets = (0..<100).map {
-      trio.request(Trio.put("k\($0)", "v", number: UInt64($0)), at: leader, UInt64($0))
+      cluster.request(
+        ReplicaCluster.put("k\($0)", "v", requestID: UInt64($0)),
+        at: leader,
+        UInt64($0)
+      )
     }
-    trio.settle()
-    #expect(tickets.allSatisfy { trio.replies[$0] != nil })
-    #expect(trio.replicas[leader].consensus.lastIndex.rawValue == before.rawValue + 1)
+    cluster.settle()
+    #expect(tickets.allSatisfy { cluster.replies[$0] != nil })
+    #expect(cluster.replicas[leader].consensus.lastIndex.rawValue == initialLastIndex.rawValue + 1)
   }
 
   // Invariants: E2, E14.
-  @Test func aRetryAtAnotherNodeGetsTheFirstReply() throws {
-    var trio = Trio()
-    let leader = try trio.elect()
-    let request = Trio.put("k", "v", number: 7)
-    let first = trio.request(request, at: leader, 1)
-    trio.settle()
-    let second = trio.request(request, at: (leader + 1) % 3, 2)
-    trio.settle()
-    #expect(trio.replies[first] == trio.replies[second] && trio.replies[first] != nil)
-    #expect(trio.replicas[leader].state.revision == Revision(1))
+  @Test func retryOnAnotherNodeReturnsOriginalReply() throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
+    let request = ReplicaCluster.put("k", "v", requestID: 7)
+    let first = cluster.request(request, at: leader, 1)
+    cluster.settle()
+    let second = cluster.request(request, at: (leader + 1) % 3, 2)
+    cluster.settle()
+    #expect(cluster.replies[first] == cluster.replies[second] && cluster.replies[first] != nil)
+    #expect(cluster.replicas[leader].state.revision == Revision(1))
   }
 
   // Invariants: E1.
-  @Test func whoWaitsForADeposedLeaderHearsThatTheOutcomeIsOpen() throws {
-    var trio = Trio()
-    let leader = try trio.elect()
-    trio.isolated = [leader]
-    let request = Trio.put("k", "v", number: 7)
-    let ticket = trio.request(request, at: leader, 1)
-    let read = trio.query("k", .linearizable, at: leader, 2)
-    let next = try trio.elect()
-    #expect(next != leader)
-    #expect(trio.replies[ticket] == .failure(Failure(.leadershipLost)))
-    #expect(trio.replies[read] == .failure(Failure(.noQuorum)), "no old answer is given")
-    let retry = trio.request(request, at: next, 3)
-    trio.isolated = []
-    trio.run(for: .seconds(1))
-    guard case .written = trio.replies[retry] else {
-      Issue.record("the retry is answered")
+  @Test func deposedLeaderReportsUnknownOutcomeForPendingWrite() throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
+    cluster.isolated = [leader]
+    let request = ReplicaCluster.put("k", "v", requestID: 7)
+    let ticket = cluster.request(request, at: leader, 1)
+    let read = cluster.query("k", .linearizable, at: leader, 2)
+    let newLeader = try cluster.elect()
+    #expect(newLeader != leader)
+    #expect(cluster.replies[ticket] == .failure(Failure(.leadershipLost)))
+    #expect(cluster.replies[read] == .failure(Failure(.noQuorum)), "must not return stale data")
+    let retry = cluster.request(request, at: newLeader, 3)
+    cluster.isolated = []
+    cluster.run(for: .seconds(1))
+    guard case .written = cluster.replies[retry] else {
+      Issue.record("expected a successful retry")
       return
     }
-    #expect(Set(trio.replicas.map(\.state.stateHash)).count == 1)
-    #expect(trio.replicas.allSatisfy { $0.state.revision == Revision(1) })
+    #expect(Set(cluster.replicas.map(\.state.stateHash)).count == 1)
+    #expect(cluster.replicas.allSatisfy { $0.state.revision == Revision(1) })
   }
 
-  /// The leader answered over a connection that had just broken; the member's own stayed whole, and its client waited until
-  /// its deadline, for an answer that was nowhere any more.
+  /// Regression test: a client waited until its deadline for a reply that had been lost.
+  ///
+  /// The leader replied on a connection that had just broken. The follower's outbound connection
+  /// stayed open, so the follower didn't notice.
   // Invariants: E13.
-  @Test func whoeverWaitsForALostAnswerOfTheLeaderIsToldToAskAgain() throws {
-    var trio = Trio()
-    let follower = (try trio.elect() + 1) % 3
-    let request = Trio.put("k", "v", number: 7)
-    trio.losesForwardReplies = true
-    let ticket = trio.request(request, at: follower, 1)
-    trio.run(for: .milliseconds(2500))
-    #expect(trio.replies[ticket] == nil, "the leader may be slow")
-    #expect(!trio.replicas[follower].isIdle)
-    trio.run(for: .seconds(1))
-    #expect(trio.replies[ticket] == .failure(Failure(.leadershipLost)))
-    #expect(trio.replicas[follower].isIdle)
-    trio.losesForwardReplies = false
-    let retry = trio.request(request, at: follower, 2)
-    trio.settle()
-    guard case .written(let written) = trio.replies[retry] else {
-      Issue.record("the retry is answered: \(String(describing: trio.replies[retry]))")
+  @Test func forwardedRequestTimesOutWhenReplyIsLost() throws {
+    var cluster = ReplicaCluster()
+    let follower = (try cluster.elect() + 1) % 3
+    let request = ReplicaCluster.put("k", "v", requestID: 7)
+    cluster.dropsForwardReplies = true
+    let ticket = cluster.request(request, at: follower, 1)
+    cluster.run(for: .milliseconds(2500))
+    #expect(cluster.replies[ticket] == nil, "the request should not time out yet")
+    #expect(!cluster.replicas[follower].isIdle)
+    cluster.run(for: .seconds(1))
+    #expect(cluster.replies[ticket] == .failure(Failure(.leadershipLost)))
+    #expect(cluster.replicas[follower].isIdle)
+    cluster.dropsForwardReplies = false
+    let retry = cluster.request(request, at: follower, 2)
+    cluster.settle()
+    guard case .written(let result) = cluster.replies[retry] else {
+      Issue.record("expected a successful retry, got \(String(describing: cluster.replies[retry]))")
       return
     }
-    #expect(written.revision == Revision(1), "it was executed once")
+    #expect(result.revision == Revision(1), "the write must be applied exactly once")
   }
 
-  @Test func anOperatorsRequestWhoseAnswerIsLostHasAnEndToo() throws {
-    var trio = Trio()
-    let leader = try trio.elect()
+  @Test func forwardedAdminRequestTimesOutWhenReplyIsLost() throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
     let follower = (leader + 1) % 3
-    trio.losesForwardReplies = true
+    cluster.dropsForwardReplies = true
     let body = AdminRequest.transferLeadership(NodeID(UInt64(leader + 1))).encoded()
     let ticket = ClientTicket(connection: UInt64(follower), correlationID: 1)
-    trio.replicas[follower].admin(
+    cluster.replicas[follower].handleAdminRequest(
       body.span,
       from: ticket,
-      now: trio.now,
-      into: &trio.effects[follower]
+      now: cluster.now,
+      into: &cluster.effects[follower]
     )
-    trio.run(for: .seconds(60))
-    #expect(trio.replies[ticket] == nil, "a change of members may take long")
-    trio.run(for: .seconds(61))
-    #expect(trio.replies[ticket] == .failure(Failure(.leadershipLost)))
-    #expect(trio.replicas[follower].isIdle)
+    cluster.run(for: .seconds(60))
+    #expect(cluster.replies[ticket] == nil, "admin requests should have a longer timeout")
+    cluster.run(for: .seconds(61))
+    #expect(cluster.replies[ticket] == .failure(Failure(.leadershipLost)))
+    #expect(cluster.replicas[follower].isIdle)
   }
 
-  /// Two of three had dropped what the third lacked, and their disks were full when they tried to write a snapshot.
+  /// Regression test: a failed snapshot was never retried.
   ///
-  /// When there was room again nobody tried: nothing was applied any more, since the third was what was missing for that.
+  /// 1. Two members discarded entries that the third still needed.
+  /// 2. They failed to save a snapshot because their disks were full.
+  /// 3. Space was freed, but only applying an entry triggered a retry, and nothing could commit
+  ///    without the third member.
   // Invariants: D14.
-  @Test func aSnapshotThatAFollowerNeedsIsTriedUntilItIsSaved() throws {
-    var trio = Trio(snapshotByteCount: 500)
-    let leader = try trio.elect()
+  @Test func retriesFailedSnapshotWhileFollowerNeedsIt() throws {
+    var cluster = ReplicaCluster(snapshotByteCount: 500)
+    let leader = try cluster.elect()
     let follower = (leader + 1) % 3
-    trio.isolated = [follower]
-    for number in 1...60 as ClosedRange<UInt64> {
-      _ = trio.request(Trio.put("k", "0123456789", number: number), at: leader, number)
-      trio.run(for: .milliseconds(20))
+    cluster.isolated = [follower]
+    for requestID in 1...60 as ClosedRange<UInt64> {
+      _ = cluster.request(
+        ReplicaCluster.put("k", "0123456789", requestID: requestID),
+        at: leader,
+        requestID
+      )
+      cluster.run(for: .milliseconds(20))
     }
-    trio.run(for: .seconds(3))
-    let before = trio.failedSnapshots[leader]
-    #expect(before > 0)
-    trio.isolated = []
-    trio.run(for: .seconds(5))
-    let tries = trio.failedSnapshots[leader] - before
-    #expect((3...7).contains(tries), "\(tries) tries in five seconds, one a second")
+    cluster.run(for: .seconds(3))
+    let initialFailures = cluster.failedSnapshots[leader]
+    #expect(initialFailures > 0)
+    cluster.isolated = []
+    cluster.run(for: .seconds(5))
+    let attempts = cluster.failedSnapshots[leader] - initialFailures
+    #expect((3...7).contains(attempts), "expected about 5 attempts in 5 s, got \(attempts)")
   }
 
   // Invariants: A12, C4.
-  @Test func linearizableReadsSeeWhatWasAcknowledged() throws {
-    var trio = Trio()
-    let leader = try trio.elect()
-    for number in 0..<20 {
-      let value = "v\(number)"
-      _ = trio.request(Trio.put("k", value, number: UInt64(number)), at: leader, UInt64(number))
-      trio.settle()
-      let asked = (leader + number) % 3
-      let ticket = trio.query("k", .linearizable, at: asked, 1000 + UInt64(number))
-      trio.settle()
-      trio.run(for: .milliseconds(60))
-      #expect(Self.value(in: trio.replies[ticket]) == value, "asked \(asked)")
+  @Test func linearizableReadsSeeAcknowledgedWrites() throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
+    for requestID in 0..<20 {
+      let value = "v\(requestID)"
+      _ = cluster.request(
+        ReplicaCluster.put("k", value, requestID: UInt64(requestID)),
+        at: leader,
+        UInt64(requestID)
+      )
+      cluster.settle()
+      let member = (leader + requestID) % 3
+      let ticket = cluster.query("k", .linearizable, at: member, 1000 + UInt64(requestID))
+      cluster.settle()
+      cluster.run(for: .milliseconds(60))
+      #expect(Self.value(in: cluster.replies[ticket]) == value, "read from member \(member)")
     }
   }
 
   // Invariants: A11.
-  @Test func aCutOffNodeStillReadsItsOwnState() throws {
-    var trio = Trio()
-    let leader = try trio.elect()
-    _ = trio.request(Trio.put("k", "v", number: 1), at: leader, 1)
-    trio.run(for: .milliseconds(200))
-    let alone = (leader + 1) % 3
-    trio.isolated = [alone]
-    trio.run(for: .seconds(2))
-    let local = trio.query("k", .serializable, at: alone, 2)
-    let request = trio.request(Trio.put("k", "w", number: 2), at: alone, 3)
-    trio.settle()
-    #expect(Self.value(in: trio.replies[local]) == "v")
-    guard case .failure(let failure) = trio.replies[request] else {
-      Issue.record("a write needs a leader")
+  @Test func isolatedNodeServesSerializableReads() throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
+    _ = cluster.request(ReplicaCluster.put("k", "v", requestID: 1), at: leader, 1)
+    cluster.run(for: .milliseconds(200))
+    let follower = (leader + 1) % 3
+    cluster.isolated = [follower]
+    cluster.run(for: .seconds(2))
+    let localRead = cluster.query("k", .serializable, at: follower, 2)
+    let request = cluster.request(ReplicaCluster.put("k", "w", requestID: 2), at: follower, 3)
+    cluster.settle()
+    #expect(Self.value(in: cluster.replies[localRead]) == "v")
+    guard case .failure(let failure) = cluster.replies[request] else {
+      Issue.record("expected the write to fail without a leader")
       return
     }
-    #expect(failure.code == .noQuorum && failure.detail > 1_000_000_000, "and says since when")
+    #expect(
+      failure.code == .noQuorum && failure.detail > 1_000_000_000,
+      "expected the time since leader contact"
+    )
   }
 
   // Invariants: C8.
-  @Test func aNodesOwnStateAnswersIfItIsNewEnough() throws {
-    var trio = Trio()
-    let fresh = trio.observe("k", ReadBound(revision: .zero), at: 0, 1)
-    trio.settle()
-    #expect(trio.replies[fresh] == .observed(age: .max, .value(revision: .zero, nil)))
-    let leader = try trio.elect()
-    _ = trio.request(Trio.put("k", "v", number: 1), at: leader, 2)
-    trio.run(for: .milliseconds(200))
-    let alone = (leader + 1) % 3
-    trio.isolated = [alone]
-    _ = trio.request(Trio.put("k", "w", number: 2), at: leader, 3)
-    trio.run(for: .milliseconds(100))
+  @Test func boundedReadEnforcesRevisionAndAgeLimits() throws {
+    var cluster = ReplicaCluster()
+    let initialRead = cluster.boundedRead("k", ReadBound(revision: .zero), at: 0, 1)
+    cluster.settle()
+    #expect(cluster.replies[initialRead] == .boundedRead(age: .max, .value(revision: .zero, nil)))
+    let leader = try cluster.elect()
+    _ = cluster.request(ReplicaCluster.put("k", "v", requestID: 1), at: leader, 2)
+    cluster.run(for: .milliseconds(200))
+    let follower = (leader + 1) % 3
+    cluster.isolated = [follower]
+    _ = cluster.request(ReplicaCluster.put("k", "w", requestID: 2), at: leader, 3)
+    cluster.run(for: .milliseconds(100))
     let bounds = [
       ReadBound(revision: Revision(1)), ReadBound(revision: Revision(2)),
       ReadBound(revision: .zero, age: 1_000_000), ReadBound(revision: .zero, age: 1_000_000_000),
     ]
-    let asked = bounds.enumerated().map { trio.observe("k", $1, at: alone, 10 + UInt64($0)) }
-    let newest = trio.observe(
+    let tickets = bounds.enumerated().map {
+      cluster.boundedRead("k", $1, at: follower, 10 + UInt64($0))
+    }
+    let leaderRead = cluster.boundedRead(
       "k",
       ReadBound(revision: Revision(2), age: 200_000_000),
       at: leader,
       20
     )
-    trio.settle()
-    for place in [0, 3] {
-      guard case .observed(let age, let reply) = trio.replies[asked[place]] else {
-        Issue.record("\(bounds[place]): \(String(describing: trio.replies[asked[place]]))")
+    cluster.settle()
+    for index in [0, 3] {
+      guard case .boundedRead(let age, let reply) = cluster.replies[tickets[index]] else {
+        Issue.record("\(bounds[index]): \(String(describing: cluster.replies[tickets[index]]))")
         continue
       }
       #expect(Self.value(in: reply) == "v" && (90_000_000...200_000_000).contains(age))
     }
-    for place in [1, 2] {
-      #expect(trio.replies[asked[place]] == .failure(Failure(.replicaTooStale, detail: 1)))
+    for index in [1, 2] {
+      #expect(cluster.replies[tickets[index]] == .failure(Failure(.replicaTooStale, detail: 1)))
     }
-    guard case .observed(_, let reply) = trio.replies[newest] else {
+    guard case .boundedRead(_, let reply) = cluster.replies[leaderRead] else {
       Issue.record(
-        "the leader's own state is new enough: \(String(describing: trio.replies[newest]))"
+        "expected the leader to serve the read, got \(String(describing: cluster.replies[leaderRead]))"
       )
       return
     }
     #expect(Self.value(in: reply) == "w")
   }
 
-  /// Seen as "there is no value" for a key that had been written ten seconds before.
+  /// Regression test: a bounded-staleness read didn't find a key written ten seconds earlier.
   // Invariants: C8.
-  @Test func aNodeThatLacksWhatIsCommittedKnowsHowOldItIs() throws {
-    var trio = Trio()
-    let leader = try trio.elect()
-    let behind = (leader + 1) % 3
-    trio.run(for: .milliseconds(200))
-    trio.starved = [behind]
-    _ = trio.request(Trio.put("k", "v", number: 1), at: leader, 1)
-    trio.run(for: .seconds(10))
-    let bounded = trio.observe("k", ReadBound(revision: .zero, age: 1_000_000_000), at: behind, 2)
-    let free = trio.observe("k", ReadBound(revision: .zero), at: behind, 3)
-    trio.settle()
-    #expect(trio.replies[bounded] == .failure(Failure(.replicaTooStale, detail: 0)))
-    guard case .observed(let age, _) = trio.replies[free] else {
-      Issue.record("any age will do: \(String(describing: trio.replies[free]))")
+  @Test func laggingFollowerReportsStalenessDespiteHeartbeats() throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
+    let laggingFollower = (leader + 1) % 3
+    cluster.run(for: .milliseconds(200))
+    cluster.heartbeatOnlyMembers = [laggingFollower]
+    _ = cluster.request(ReplicaCluster.put("k", "v", requestID: 1), at: leader, 1)
+    cluster.run(for: .seconds(10))
+    let boundedRead = cluster.boundedRead(
+      "k",
+      ReadBound(revision: .zero, age: 1_000_000_000),
+      at: laggingFollower,
+      2
+    )
+    let unboundedRead = cluster.boundedRead("k", ReadBound(revision: .zero), at: laggingFollower, 3)
+    cluster.settle()
+    #expect(cluster.replies[boundedRead] == .failure(Failure(.replicaTooStale, detail: 0)))
+    guard case .boundedRead(let age, _) = cluster.replies[unboundedRead] else {
+      Issue.record(
+        "expected a stale read result, got \(String(describing: cluster.replies[unboundedRead]))"
+      )
       return
     }
     #expect((9_800_000_000...10_300_000_000).contains(age), "\(age)")
-    trio.starved = []
-    trio.run(for: .milliseconds(300))
-    let again = trio.observe("k", ReadBound(revision: .zero, age: 1_000_000_000), at: behind, 4)
-    trio.settle()
-    guard case .observed(_, let reply) = trio.replies[again] else {
-      Issue.record("it has caught up: \(String(describing: trio.replies[again]))")
+    cluster.heartbeatOnlyMembers = []
+    cluster.run(for: .milliseconds(300))
+    let retry = cluster.boundedRead(
+      "k",
+      ReadBound(revision: .zero, age: 1_000_000_000),
+      at: laggingFollower,
+      4
+    )
+    cluster.settle()
+    guard case .boundedRead(_, let reply) = cluster.replies[retry] else {
+      Issue.record("expected a successful read, got \(String(describing: cluster.replies[retry]))")
       return
     }
     #expect(Self.value(in: reply) == "v")
   }
 
   // Invariants: D14.
-  @Test func aFullDiskRefusesWritesAndHandsLeadershipOver() throws {
-    var trio = Trio()
-    let leader = try trio.elect()
-    _ = trio.request(Trio.put("k", "v", number: 1), at: leader, 1)
-    trio.settle()
-    trio.replicas[leader].admission.updateDisk(hasSpace: false)
-    let refused = trio.request(Trio.put("k", "w", number: 2), at: leader, 2)
-    trio.settle()
-    #expect(trio.replies[refused] == .failure(Failure(.diskFull)))
-    let read = trio.query("k", .linearizable, at: leader, 3)
-    trio.settle()
-    #expect(Self.value(in: trio.replies[read]) == "v")
-    let isHandedOver = trio.replicas[leader].transferLeadership(now: trio.now)
-    #expect(isHandedOver)
-    let next = try trio.elect()
-    #expect(next != leader)
-    let taken = trio.request(Trio.put("k", "w", number: 3), at: next, 4)
-    trio.settle()
-    guard case .written = trio.replies[taken] else {
-      Issue.record("the other leader has room")
+  @Test func leaderWithFullDiskRejectsWritesAndTransfersLeadership() throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
+    _ = cluster.request(ReplicaCluster.put("k", "v", requestID: 1), at: leader, 1)
+    cluster.settle()
+    cluster.replicas[leader].admission.updateDisk(hasSpace: false)
+    let rejectedWrite = cluster.request(ReplicaCluster.put("k", "w", requestID: 2), at: leader, 2)
+    cluster.settle()
+    #expect(cluster.replies[rejectedWrite] == .failure(Failure(.diskFull)))
+    let read = cluster.query("k", .linearizable, at: leader, 3)
+    cluster.settle()
+    #expect(Self.value(in: cluster.replies[read]) == "v")
+    let didStartTransfer = cluster.replicas[leader].transferLeadership(now: cluster.now)
+    #expect(didStartTransfer)
+    let newLeader = try cluster.elect()
+    #expect(newLeader != leader)
+    let acceptedWrite = cluster.request(
+      ReplicaCluster.put("k", "w", requestID: 3),
+      at: newLeader,
+      4
+    )
+    cluster.settle()
+    guard case .written = cluster.replies[acceptedWrite] else {
+      Issue.record("expected the new leader to accept the write")
       return
     }
   }
 
-  @Test func aRequestOverTheLimitIsRefusedBeforeItIsReplicated() throws {
-    var trio = Trio(1)
-    let leader = try trio.elect()
-    let before = trio.replicas[leader].consensus.lastIndex
-    let huge = [UInt8](repeating: 1, count: Request.byteLimit + 1)
-    let ticket = trio.request(huge, at: leader, 1)
-    trio.settle()
+  @Test func rejectsOversizedRequestBeforeReplication() throws {
+    var cluster = ReplicaCluster(1)
+    let leader = try cluster.elect()
+    let initialLastIndex = cluster.replicas[leader].consensus.lastIndex
+    let oversized = [UInt8](repeating: 1, count: Request.byteLimit + 1)
+    let ticket = cluster.request(oversized, at: leader, 1)
+    cluster.settle()
     let limit = UInt64(Request.byteLimit)
-    #expect(trio.replies[ticket] == .failure(Failure(.tooLarge, detail: limit)))
-    #expect(trio.replicas[leader].consensus.lastIndex == before)
+    #expect(cluster.replies[ticket] == .failure(Failure(.tooLarge, detail: limit)))
+    #expect(cluster.replicas[leader].consensus.lastIndex == initialLastIndex)
   }
 }

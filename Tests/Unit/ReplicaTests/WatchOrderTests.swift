@@ -5,18 +5,19 @@ import RoostStore
 import RoostWire
 import Testing
 
-/// A cluster of one whose effects are performed in the order in which a server performs them.
+/// A single-node cluster that performs effects in the same order as the server.
 ///
-/// That order is part of what a client sees: news leave before replies, and nothing is left for a later turn.
-private struct Lone {
+/// Clients can observe this order: events are sent before replies, and nothing is deferred to a
+/// later turn.
+private struct SingleReplica {
   private(set) var replica: Replica
   private var effects = ReplicaEffects()
   private(set) var now = Instant(nanoseconds: 1_000_000_000)
-  private var correlation: UInt64 = 0
-  /// The frames that connection 1 was sent, in order.
-  private(set) var sent: [Sent] = []
+  private var lastCorrelationID: UInt64 = 0
+  /// The frames sent on connection 1, in order.
+  private(set) var sentFrames: [SentFrame] = []
 
-  enum Sent {
+  enum SentFrame {
     case reply(UInt64, Reply)
     case event(WatchEvent)
   }
@@ -26,7 +27,7 @@ private struct Lone {
     replica = Replica(
       id: id,
       settings: RaftConfiguration(),
-      restored: InitialState(mark: SnapshotMetadata(bootstrap: Membership(voters: [id]))),
+      initialState: InitialState(metadata: SnapshotMetadata(bootstrap: Membership(voters: [id]))),
       state: ReplicatedState(),
       random: SplitMix64(seed: 1),
       now: now
@@ -35,35 +36,35 @@ private struct Lone {
     try #require(replica.consensus.isEstablished)
   }
 
-  /// One turn of the server: effects are performed until there are none.
-  mutating func turn(after pause: Duration = .microseconds(50)) throws {
-    now = now.advanced(by: pause)
+  /// Runs one event loop iteration, performing effects until none remain.
+  mutating func turn(after delay: Duration = .microseconds(50)) throws {
+    now = now.advanced(by: delay)
     replica.tick(now: now)
     var byteLimit = Replica.applyByteLimit
     var isDone = false
     while !isDone {
       replica.finishTurn(now: now, into: &effects)
       isDone = effects.isEmpty
-      try perform()
+      try performEffects()
       replica.applyCommitted(now: now, byteLimit: byteLimit, into: &effects)
       byteLimit = 0
       isDone = isDone && effects.isEmpty
     }
   }
 
-  private mutating func perform() throws {
+  private mutating func performEffects() throws {
     for (_, _, range) in effects.events.watches.events {
       guard
         case .watch(let event) = try Event(
           decodingAll: [UInt8](effects.events.watches.bytes[range])
         )
       else { continue }
-      sent.append(.event(event))
+      sentFrames.append(.event(event))
       replica.didSendEvents(range.count, on: 1)
     }
     for reply in effects.replies where reply.ticket.connection == 1 {
       let decoded = try Reply(decodingAll: [UInt8](effects.replyBytes[reply.range]))
-      sent.append(.reply(reply.ticket.correlationID, decoded))
+      sentFrames.append(.reply(reply.ticket.correlationID, decoded))
     }
     let ticket = effects.lastWriteTicket
     effects = ReplicaEffects()
@@ -71,8 +72,8 @@ private struct Lone {
   }
 
   private mutating func ticket(on connection: UInt64) -> ClientTicket {
-    correlation += 1
-    return ClientTicket(connection: connection, correlationID: correlation)
+    lastCorrelationID += 1
+    return ClientTicket(connection: connection, correlationID: lastCorrelationID)
   }
 
   mutating func put(_ key: String) {
@@ -83,14 +84,14 @@ private struct Lone {
       .oneShot(id, expiry: ClusterTime(50_000_000_000)),
       .operation(.put(put))
     )
-    replica.request(request.encoded().span, from: ticket, now: now, into: &effects)
+    replica.handleRequest(request.encoded().span, from: ticket, now: now, into: &effects)
   }
 
-  /// Watches everything as number 7, and answers the correlation of the question.
+  /// Watches all keys with watch ID 7 and returns the request's correlation ID.
   mutating func watch(from start: Revision) -> UInt64 {
     let ticket = ticket(on: 1)
-    let request = WatchRequest(watch: 7, range: .everything, start: start)
-    replica.watch(request.encoded().span, from: ticket, into: &effects)
+    let request = WatchRequest(watch: 7, range: .all, start: start)
+    replica.handleWatchRequest(request.encoded().span, from: ticket, into: &effects)
     return ticket.correlationID
   }
 
@@ -100,73 +101,75 @@ private struct Lone {
     return ticket.correlationID
   }
 
-  /// The answer to a question, and the changes that were told after it.
-  func answer(to correlation: UInt64) throws -> (reply: Reply, changes: [WatchEvent.Change]) {
-    let answer = try #require(
-      sent.firstIndex {
-        if case .reply(correlation, _) = $0 { true } else { false }
+  /// Returns the reply to a request and the changes delivered after that reply.
+  func response(to correlationID: UInt64) throws -> (reply: Reply, changes: [WatchEvent.Change]) {
+    let replyIndex = try #require(
+      sentFrames.firstIndex {
+        if case .reply(correlationID, _) = $0 { true } else { false }
       },
-      "the question \(correlation) was answered"
+      "no reply to request \(correlationID)"
     )
-    guard case .reply(_, let reply) = sent[answer] else { return (.done, []) }
-    let changes = sent[answer...].flatMap { frame in
+    guard case .reply(_, let reply) = sentFrames[replyIndex] else { return (.done, []) }
+    let changes = sentFrames[replyIndex...].flatMap { frame in
       if case .event(let event) = frame { event.changes } else { [WatchEvent.Change]() }
     }
     return (reply, changes)
   }
 }
 
-/// Docs/reference/PROTOCOL.md: once a watch that takes another's number is answered, nothing comes of the other one.
+/// Tests that a replaced or cancelled watch delivers no events after the reply, as specified in
+/// Docs/reference/PROTOCOL.md.
 @Suite struct WatchOrderTests {
-  /// Replaces a watch after each number of turns: in every phase of being told the past and the present.
+  /// Replaces the watch after a varying number of turns, to cover both history replay and live
+  /// delivery.
   // Invariants: G10.
   @Test(arguments: [false, true])
-  func nothingOfAReplacedWatchFollowsTheAnswer(fromNowOn: Bool) throws {
-    var lone = try Lone()
-    for number in 0..<3000 {
-      lone.put("r/\(number % 50)")
-      if number % 60 == 0 { try lone.turn() }
+  func replacedWatchSendsNoEventsAfterReply(skipsHistory: Bool) throws {
+    var node = try SingleReplica()
+    for index in 0..<3000 {
+      node.put("r/\(index % 50)")
+      if index % 60 == 0 { try node.turn() }
     }
-    try lone.turn()
+    try node.turn()
     for turns in 0..<12 {
-      _ = lone.watch(from: Revision(1))
+      _ = node.watch(from: Revision(1))
       for turn in 0..<turns {
-        if turn.isMultiple(of: 4) { lone.put("r/1") }
-        try lone.turn()
+        if turn.isMultiple(of: 4) { node.put("r/1") }
+        try node.turn()
       }
-      let newest = lone.replica.state.revision.rawValue
-      let start = Revision(fromNowOn ? 0 : newest - 5)
-      let asked = lone.watch(from: start)
+      let latestRevision = node.replica.state.revision.rawValue
+      let start = Revision(skipsHistory ? 0 : latestRevision - 5)
+      let correlationID = node.watch(from: start)
       for _ in 0..<8 {
-        try lone.turn()
-        lone.put("r/1")
+        try node.turn()
+        node.put("r/1")
       }
-      try lone.turn()
-      let (reply, changes) = try lone.answer(to: asked)
+      try node.turn()
+      let (reply, changes) = try node.response(to: correlationID)
       guard case .watching(let first) = reply else {
-        Issue.record("\(reply)")
+        Issue.record("unexpected reply: \(reply)")
         return
       }
-      #expect(fromNowOn ? first.rawValue > newest : first == start)
-      let expected = first.rawValue...lone.replica.state.revision.rawValue
+      #expect(skipsHistory ? first.rawValue > latestRevision : first == start)
+      let expected = first.rawValue...node.replica.state.revision.rawValue
       #expect(changes.map(\.entry.modified.rawValue) == Array(expected), "after \(turns) turns")
     }
   }
 
   // Invariants: G10.
-  @Test func nothingOfACancelledWatchFollowsTheAnswer() throws {
-    var lone = try Lone()
-    for _ in 0..<3000 { lone.put("r") }
-    try lone.turn()
+  @Test func cancelledWatchSendsNoEventsAfterReply() throws {
+    var node = try SingleReplica()
+    for _ in 0..<3000 { node.put("r") }
+    try node.turn()
     for turns in 0..<8 {
-      _ = lone.watch(from: Revision(1))
+      _ = node.watch(from: Revision(1))
       for turn in 0..<turns {
-        if turn.isMultiple(of: 4) { lone.put("r") }
-        try lone.turn()
+        if turn.isMultiple(of: 4) { node.put("r") }
+        try node.turn()
       }
-      let asked = lone.cancelWatch()
-      for _ in 0..<4 { try lone.turn() }
-      let (reply, changes) = try lone.answer(to: asked)
+      let correlationID = node.cancelWatch()
+      for _ in 0..<4 { try node.turn() }
+      let (reply, changes) = try node.response(to: correlationID)
       #expect(reply == .done && changes.isEmpty, "after \(turns) turns")
     }
   }

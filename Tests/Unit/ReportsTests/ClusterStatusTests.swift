@@ -4,16 +4,16 @@ import RoostWire
 import TestSupport
 import Testing
 
-/// What a cluster says of itself, and what people are told of it.
+/// Tests cluster status encoding and the health summary derived from it.
 @Suite struct ClusterStatusTests {
-  /// Three nodes of which some answer; the second leads.
+  /// Returns the status of a `count`-node cluster in which only the `reachable` nodes respond.
   private static func cluster(
-    _ answering: [UInt64],
+    _ reachable: [UInt64],
     of count: UInt64 = 3,
     leader: UInt64? = 2,
     matched: [UInt64: UInt64] = [:]
   ) -> ClusterStatus {
-    let nodes = answering.map { id in
+    let nodes = reachable.map { id in
       var status = NodeStatus()
       status.node = NodeID(id)
       status.term = Term(8)
@@ -26,55 +26,56 @@ import Testing
           id: NodeID(member),
           isVoter: true,
           address: "",
-          matched: LogIndex(matched[member] ?? 100_000)
+          matchIndex: LogIndex(matched[member] ?? 100_000)
         )
-        if answering.contains(member) { summary.nanosecondsSinceContact = 1 }
+        if reachable.contains(member) { summary.nanosecondsSinceContact = 1 }
         return summary
       }
       return status
     }
-    return ClusterStatus(asked: NodeID(answering[0]), nodes: nodes)
+    return ClusterStatus(responder: NodeID(reachable[0]), nodes: nodes)
   }
 
-  @Test func aClusterStatusComesBack() {
-    Laws.roundTrip(Self.cluster([1, 3]))
+  @Test func clusterStatusRoundTrips() {
+    EncodingChecks.expectRoundTrip(Self.cluster([1, 3]))
   }
 
-  @Test func theVerdictSaysWhatIsSoAndWhatTheNextFailureWouldDo() {
+  @Test func verdictReportsHealthAndFaultTolerance() {
     func verdict(_ cluster: ClusterStatus) -> String {
       let verdict = ClusterVerdict(cluster)
       return "\(verdict.level.rawValue): \(verdict.finding) \(verdict.outlook)"
     }
     #expect(
-      verdict(Self.cluster([1, 2, 3])) == "ok: All three nodes agree. Any one of them may fail."
+      verdict(Self.cluster([1, 2, 3]))
+        == "ok: All three nodes agree. The cluster can lose one of them."
     )
     #expect(
       verdict(Self.cluster([1, 2, 3, 4, 5], of: 5))
-        == "ok: All five nodes agree. Any two of them may fail."
+        == "ok: All five nodes agree. The cluster can lose two of them."
     )
     #expect(
       verdict(Self.cluster([2, 3]))
-        == "attention: Node 1 does not answer. If another one fails, writes stop."
+        == "attention: Node 1 is unreachable. If another node fails, writes stop."
     )
     #expect(
       verdict(Self.cluster([1, 2, 3, 4], of: 5))
-        == "attention: Node 5 does not answer. One more may fail."
+        == "attention: Node 5 is unreachable. The cluster can lose one more."
     )
     #expect(
       verdict(Self.cluster([1, 2, 3], matched: [3: 1]))
-        == "attention: Node 3 is 99,999 entries behind. If another one fails, writes wait for it."
+        == "attention: Node 3 is 99,999 entries behind. If another node fails, writes stall until it catches up."
     )
     #expect(
       verdict(Self.cluster([1, 3], leader: nil))
-        == "failed: No leader for 4.2 s. Node 2 does not answer. Writes resume once a leader is elected."
+        == "failed: No leader for 4.2 s. Node 2 is unreachable. Writes resume once a leader is elected."
     )
     #expect(
       verdict(Self.cluster([3], leader: nil))
-        == "failed: No leader for 4.2 s. Nodes 1 and 2 do not answer. Writes are rejected until 2 of 3 voters are available."
+        == "failed: No leader for 4.2 s. Nodes 1 and 2 are unreachable. Writes are rejected until 2 of 3 voters are available."
     )
     #expect(
       verdict(Self.cluster([1], of: 1, leader: 1))
-        == "ok: The only node serves. If it fails, everything stops."
+        == "ok: The only node is healthy. There is no fault tolerance."
     )
   }
 
@@ -83,41 +84,41 @@ import Testing
     var nodes = Self.cluster([1, 2, 3]).nodes
     nodes[1][.leaderNanoseconds] = 5_000_000_000
     nodes[1].members[2].fault = fault
-    let encoded = ClusterStatus(asked: NodeID(1), nodes: nodes).encoded()
+    let encoded = ClusterStatus(responder: NodeID(1), nodes: nodes).encoded()
     let verdict = ClusterVerdict(try ClusterStatus(decodingAll: encoded))
     #expect(verdict.level == .attention && verdict.finding == "Node 3 \(fault.summary).")
-    #expect(verdict.outlook == "If another one fails, writes stop.")
+    #expect(verdict.outlook == "If another node fails, writes stop.")
     nodes[0][.fault] = UInt64(fault.rawValue)
-    #expect(ClusterVerdict(ClusterStatus(asked: NodeID(1), nodes: nodes)).level == .failed)
+    #expect(ClusterVerdict(ClusterStatus(responder: NodeID(1), nodes: nodes)).level == .failed)
   }
 
   @Test func verdictNamesVoterThatLostItsDataWithoutLeader() {
     var nodes = Self.cluster([1, 3], leader: nil).nodes
     nodes[1][.incarnation] = 9
-    let outlook = ClusterVerdict(ClusterStatus(asked: NodeID(1), nodes: nodes)).outlook
-    #expect(outlook.hasPrefix("Node 2 does not answer. Node 3 lost its data and must be replaced."))
+    let outlook = ClusterVerdict(ClusterStatus(responder: NodeID(1), nodes: nodes)).outlook
+    #expect(outlook.hasPrefix("Node 2 is unreachable. Node 3 lost its data and must be replaced."))
   }
 
   @Test func verdictReportsFaultOfNodeWithoutMembership() {
     var node = NodeStatus()
     node.node = NodeID(3)
     node[.fault] = UInt64(MemberFault.incompleteLog.rawValue)
-    let verdict = ClusterVerdict(ClusterStatus(asked: node.node, nodes: [node]))
+    let verdict = ClusterVerdict(ClusterStatus(responder: node.node, nodes: [node]))
     #expect(verdict.finding == "Node 3 has an incomplete log.")
-    #expect(verdict.outlook.contains("put back its missing files"))
+    #expect(verdict.outlook.contains("restore its missing files"))
   }
 
-  @Test func nodesThatHoldDifferentStatesAreNamed() {
+  @Test func verdictListsDivergedNodes() {
     let nodes = Self.cluster([1, 2, 3]).nodes.map { node in
       var node = node
       node[.stateHash] = node.node == NodeID(3) ? 1 : 2
       return node
     }
-    let verdict = ClusterVerdict(ClusterStatus(asked: NodeID(1), nodes: nodes))
-    #expect(verdict.finding == "Nodes 1, 2 and 3 hold different states.")
+    let verdict = ClusterVerdict(ClusterStatus(responder: NodeID(1), nodes: nodes))
+    #expect(verdict.finding == "Nodes 1, 2 and 3 have diverged.")
   }
 
-  @Test func numbersAreWrittenAsPeopleReadThem() {
+  @Test func formatsCountsDurationsAndSizes() {
     #expect([0, 999, 84_120_331].map(HumanFormat.count) == ["0", "999", "84,120,331"])
     let times: [UInt64] = [407_000, 12_000_000, 4_200_000_000, 41_000_000_000, 86_400_000_000_000]
     #expect(times.map(HumanFormat.time) == ["0.4 ms", "12 ms", "4.2 s", "41 s", "24 h"])
@@ -128,5 +129,3 @@ import Testing
     )
   }
 }
-
-/// What a node counts while it works.

@@ -10,7 +10,7 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Backups as a server gives them, part by part, and as a new cluster begins with them.
+/// Tests streaming a backup from a server and restoring a new cluster from it.
 @Suite struct BackupTests {
   private final class MemoryFiles: ReadableFiles, OpenFile {
     let bytes: [UInt8]
@@ -21,7 +21,7 @@ import Testing
 
     func open(_ name: String) throws(DiskError) -> any OpenFile { self }
 
-    func read(at offset: Int, byteCount: Int, waits: Bool) -> [UInt8]? {
+    func read(at offset: Int, byteCount: Int, blocking: Bool) -> [UInt8]? {
       Array(bytes.dropFirst(offset).prefix(byteCount))
     }
 
@@ -30,38 +30,41 @@ import Testing
     }
   }
 
-  /// A server that leads, with some keys.
-  private static func server() throws -> (LoneServer, client: ConnectionID) {
-    var one = LoneServer()
-    for _ in 0..<40 { one.turn(after: .milliseconds(50)) }
-    let accepted = one.client()
+  /// Returns a leader that holds 300 keys, and a client connection to it.
+  private static func makeServer() throws -> (ServerDriver, client: ConnectionID) {
+    var node = ServerDriver()
+    for _ in 0..<40 { node.turn(after: .milliseconds(50)) }
+    let accepted = node.connectClient()
     let client = try #require(accepted)
-    for number in 0..<300 { put(number, on: client, of: &one) }
-    return (one, client)
+    for keyIndex in 0..<300 { put(keyIndex, on: client, of: &node) }
+    return (node, client)
   }
 
-  private static func put(_ number: Int, on client: ConnectionID, of one: inout LoneServer) {
+  private static func put(_ keyIndex: Int, on client: ConnectionID, of node: inout ServerDriver) {
     let identity = RequestIdentity.oneShot(
-      OneShotID(high: 1, low: UInt64(number)),
-      expiry: ClusterTime(one.server.replica.state.time.rawValue + 30_000_000_000)
+      OneShotID(high: 1, low: UInt64(keyIndex)),
+      expiry: ClusterTime(node.server.replica.state.time.rawValue + 30_000_000_000)
     )
-    let value = [UInt8](repeating: UInt8(truncatingIfNeeded: number), count: 3000)
-    let put = Put(key: Array("k\(number)".utf8), value: value)
-    one.receive(.frame(.request, 1, Request(identity, .operation(.put(put))).encoded()), on: client)
-    one.turn()
-    one.turn()
+    let value = [UInt8](repeating: UInt8(truncatingIfNeeded: keyIndex), count: 3000)
+    let put = Put(key: Array("k\(keyIndex)".utf8), value: value)
+    node.receive(
+      .frame(.request, 1, Request(identity, .operation(.put(put))).encoded()),
+      on: client
+    )
+    node.turn()
+    node.turn()
   }
 
-  /// What the server answers to a question about backups.
-  private static func ask(
+  /// Sends a backup request and returns the reply.
+  private static func send(
     _ request: BackupRequest,
     on client: ConnectionID,
-    of one: inout LoneServer
+    of node: inout ServerDriver
   ) throws -> BackupReply {
-    let start = one.sent[client, default: []].count
-    one.receive(.frame(.backup, 9, request.encoded()), on: client)
-    for _ in 0..<5 { one.turn() }
-    let bytes = Array(one.sent[client, default: []].dropFirst(start))
+    let start = node.sent[client, default: []].count
+    node.receive(.frame(.backup, 9, request.encoded()), on: client)
+    for _ in 0..<5 { node.turn() }
+    let bytes = Array(node.sent[client, default: []].dropFirst(start))
     var input = bytes.span
     let frame = try FrameHeader.next(in: &input, bodyLimit: FrameHeader.bodyLimit)
     let header = try #require(frame)
@@ -69,130 +72,148 @@ import Testing
     return try BackupReply(decodingAll: input)
   }
 
-  private static func check(
+  private static func expectReply(
     _ request: BackupRequest,
     _ expected: BackupReply,
     on client: ConnectionID,
-    of one: inout LoneServer
+    of node: inout ServerDriver
   ) throws {
-    let reply = try ask(request, on: client, of: &one)
+    let reply = try send(request, on: client, of: &node)
     #expect(reply == expected)
   }
 
-  private static func begin(on client: ConnectionID, of one: inout LoneServer) throws -> BackupStart
-  {
-    let reply = try ask(.begin, on: client, of: &one)
-    guard case .begun(let start) = reply else { throw Unexpected(reply: reply) }
+  private static func begin(
+    on client: ConnectionID,
+    of node: inout ServerDriver
+  ) throws -> BackupStart {
+    let reply = try send(.begin, on: client, of: &node)
+    guard case .started(let start) = reply else { throw UnexpectedReply(reply: reply) }
     return start
   }
 
-  private struct Unexpected: Error { let reply: BackupReply }
+  private struct UnexpectedReply: Error { let reply: BackupReply }
 
-  /// All bytes of a backup.
-  private static func take(
+  /// Downloads a complete backup, calling `betweenParts` after each part except the last.
+  private static func download(
     _ start: BackupStart,
     on client: ConnectionID,
-    of one: inout LoneServer,
-    between: (inout LoneServer) -> Void = { _ in }
+    of node: inout ServerDriver,
+    betweenParts: (inout ServerDriver) -> Void = { _ in }
   ) throws -> [UInt8] {
     var bytes: [UInt8] = []
     while true {
       let request = BackupRequest.part(of: start.id, from: UInt64(bytes.count))
-      let reply = try ask(request, on: client, of: &one)
+      let reply = try send(request, on: client, of: &node)
       guard case .part(let offset, let isLast, let part) = reply else {
-        throw Unexpected(reply: reply)
+        throw UnexpectedReply(reply: reply)
       }
       #expect(offset == UInt64(bytes.count))
-      // Its answer may have been lost.
-      let again = try ask(request, on: client, of: &one)
-      #expect(again == reply)
+      // A retry must return the same part, because the first reply could have been lost.
+      let retryReply = try send(request, on: client, of: &node)
+      #expect(retryReply == reply)
       bytes += part
       if isLast { return bytes }
-      between(&one)
+      betweenParts(&node)
     }
   }
 
   // Invariants: K7.
-  @Test func aBackupIsTheStateAsItWasWhenItBegan() throws {
-    let (server, client) = try Self.server()
-    var one = server
-    let state = one.server.replica.state
-    let start = try Self.begin(on: client, of: &one)
+  @Test func backupExcludesWritesMadeAfterItStarts() throws {
+    let (server, client) = try Self.makeServer()
+    var node = server
+    let state = node.server.replica.state
+    let start = try Self.begin(on: client, of: &node)
     #expect(start.revision == state.revision && start.contentByteCount > 900_000)
-    var number = 1000
-    let bytes = try Self.take(start, on: client, of: &one) { one in
-      Self.put(number, on: client, of: &one)
-      number += 1
+    var keyIndex = 1000
+    let bytes = try Self.download(start, on: client, of: &node) { node in
+      Self.put(keyIndex, on: client, of: &node)
+      keyIndex += 1
     }
-    #expect(number > 1002 && one.server.replica.state.revision > state.revision)
+    #expect(keyIndex > 1002 && node.server.replica.state.revision > state.revision)
     let content = try BackupContent(of: "backup", in: MemoryFiles(bytes: bytes))
     #expect(content.cluster == ClusterID(7) && content.state.revision == state.revision)
     #expect(content.state.status.keys == 300 && content.byteCount == bytes.count)
-    #expect(content.label.stateHash == content.state.stateHash)
+    #expect(content.header.stateHash == content.state.stateHash)
   }
 
-  @Test func backupsThatNobodyAsksForAnyMoreEnd() throws {
-    let (server, client) = try Self.server()
-    var one = server
-    let first = try Self.begin(on: client, of: &one)
-    let second = try Self.begin(on: client, of: &one)
+  @Test func limitsConcurrentBackupsAndExpiresIdleOnes() throws {
+    let (server, client) = try Self.makeServer()
+    var node = server
+    let first = try Self.begin(on: client, of: &node)
+    let second = try Self.begin(on: client, of: &node)
     #expect(first.id != second.id)
-    try Self.check(.begin, .failure(Failure(.busy)), on: client, of: &one)
-    try Self.check(.end(first.id), .ended, on: client, of: &one)
-    _ = try Self.begin(on: client, of: &one)
+    try Self.expectReply(.begin, .failure(Failure(.busy)), on: client, of: &node)
+    try Self.expectReply(.end(first.id), .ended, on: client, of: &node)
+    _ = try Self.begin(on: client, of: &node)
     let part = BackupRequest.part(of: first.id, from: 0)
-    try Self.check(part, .failure(Failure(.alreadyAcknowledged)), on: client, of: &one)
-    let beyond = BackupRequest.part(of: second.id, from: 77)
-    try Self.check(beyond, .failure(Failure(.alreadyAcknowledged)), on: client, of: &one)
-    for _ in 0..<130 { one.turn(after: .milliseconds(500)) }
-    let late = BackupRequest.part(of: second.id, from: 0)
-    try Self.check(late, .failure(Failure(.alreadyAcknowledged)), on: client, of: &one)
+    try Self.expectReply(part, .failure(Failure(.alreadyAcknowledged)), on: client, of: &node)
+    let invalidOffsetRequest = BackupRequest.part(of: second.id, from: 77)
+    try Self.expectReply(
+      invalidOffsetRequest,
+      .failure(Failure(.alreadyAcknowledged)),
+      on: client,
+      of: &node
+    )
+    for _ in 0..<130 { node.turn(after: .milliseconds(500)) }
+    let expiredRequest = BackupRequest.part(of: second.id, from: 0)
+    try Self.expectReply(
+      expiredRequest,
+      .failure(Failure(.alreadyAcknowledged)),
+      on: client,
+      of: &node
+    )
   }
 
-  @Test func requestsAndRepliesComeBackFromTheirBytes() {
-    for request in [BackupRequest.begin, .part(of: 3, from: 4), .end(5)] { Laws.roundTrip(request) }
+  @Test func backupMessagesRoundTrip() {
+    for request in [BackupRequest.begin, .part(of: 3, from: 4), .end(5)] {
+      EncodingChecks.expectRoundTrip(request)
+    }
     let start = BackupStart(id: 1, revision: Revision(2), contentByteCount: 3)
     let replies: [BackupReply] = [
-      .begun(start), .part(from: 7, isLast: true, bytes: [1, 2]), .ended, .failure(Failure(.busy)),
+      .started(start), .part(from: 7, isLast: true, bytes: [1, 2]), .ended,
+      .failure(Failure(.busy)),
     ]
-    for reply in replies { Laws.roundTrip(reply) }
+    for reply in replies { EncodingChecks.expectRoundTrip(reply) }
   }
 
-  /// `ROOST_PLACES=10000` tries so many places instead of a few hundred.
+  /// Set `ROOST_PLACES` to change the number of offsets tested, which defaults to 300.
   // Invariants: K8.
-  @Test func aFileThatWasCutOrChangedAnywhereIsRefused() throws {
-    let (server, client) = try Self.server()
-    var one = server
-    let bytes = try Self.take(try Self.begin(on: client, of: &one), on: client, of: &one)
-    let wanted = ProcessInfo.processInfo.environment["ROOST_PLACES"].flatMap { Int($0) } ?? 300
+  @Test func rejectsTruncatedOrCorruptedBackup() throws {
+    let (server, client) = try Self.makeServer()
+    var node = server
+    let bytes = try Self.download(try Self.begin(on: client, of: &node), on: client, of: &node)
+    let iterationCount =
+      ProcessInfo.processInfo.environment["ROOST_PLACES"].flatMap { Int($0) } ?? 300
     var random = SplitMix64(seed: 11)
-    for place in 0..<wanted {
-      // The first and the last bytes matter most, so each of them is tried.
+    for iteration in 0..<iterationCount {
+      // Test each of the first 100 and last 50 bytes, then random offsets.
       let offset =
-        place < 100
-        ? place : place < 150 ? bytes.count - place + 99 : Int(random.below(UInt64(bytes.count)))
-      var changed = bytes
-      changed[offset] ^= 1 << UInt8(place % 8)
-      for damaged in [changed, Array(bytes[..<offset]), bytes + [0]] {
+        iteration < 100
+        ? iteration
+        : iteration < 150 ? bytes.count - iteration + 99 : Int(random.below(UInt64(bytes.count)))
+      var flipped = bytes
+      flipped[offset] ^= 1 << UInt8(iteration % 8)
+      for corrupted in [flipped, Array(bytes[..<offset]), bytes + [0]] {
         #expect(throws: JournalError.self, "byte \(offset)") {
-          _ = try BackupContent(of: "backup", in: MemoryFiles(bytes: damaged))
+          _ = try BackupContent(of: "backup", in: MemoryFiles(bytes: corrupted))
         }
       }
     }
   }
 
-  /// Revisions, tokens, sessions and leases of the new cluster are none that the old one gave, and none that it gives later.
+  /// The restored cluster must not reuse any revision, fencing token, session ID, or lease ID that
+  /// the original cluster issued before or after the backup.
   // Invariants: K9.
-  @Test func noNumberGoesBackInAClusterThatBeginsWithABackup() throws {
-    let (server, client) = try Self.server()
-    var one = server
-    let bytes = try Self.take(try Self.begin(on: client, of: &one), on: client, of: &one)
+  @Test func restoreAdvancesRevisionAndClusterTime() throws {
+    let (server, client) = try Self.makeServer()
+    var node = server
+    let bytes = try Self.download(try Self.begin(on: client, of: &node), on: client, of: &node)
     let content = try BackupContent(of: "backup", in: MemoryFiles(bytes: bytes))
     let seed = try content.seed()
     #expect(seed.state.revision.rawValue >= content.state.revision.rawValue + 1 << 32)
     #expect(seed.state.time > content.state.time && seed.state.status.keys == 300)
-    #expect(seed.position == content.label.mark.position)
-    // All founders make the same of it.
+    #expect(seed.position == content.header.metadata.position)
+    // Every bootstrapping member must derive the same state from the backup.
     #expect(try content.seed().state == seed.state)
   }
 }

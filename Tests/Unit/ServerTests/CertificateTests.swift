@@ -3,66 +3,76 @@ import RoostServer
 import RoostWire
 import Testing
 
-/// What a node concludes from certificates that its driver has checked.
+/// Tests how the server authorizes peers after the driver has verified their certificates.
 @Suite struct CertificateTests {
   private static func certificate(
     _ hosts: [String],
-    mayBeMember: Bool = true
+    canBeMember: Bool = true
   ) -> PeerCertificate {
-    PeerCertificate(commonName: "it", canBeMember: mayBeMember, hosts: hosts)
+    PeerCertificate(commonName: "it", canBeMember: canBeMember, hosts: hosts)
   }
 
-  /// The verdict on a hello that comes on a connection with that certificate, and the last line of the log.
+  /// Performs a handshake on a new connection and returns the verdict and the server's log lines.
   private static func verdict(
     on hello: Hello,
     _ encryption: Encryption = .required,
     from source: ConnectionSource = .network,
     isEncrypted: Bool = true,
     with certificate: PeerCertificate? = nil
-  ) throws -> (HelloVerdict, [String]) {
-    var one = LoneServer(voters: [1, 2, 3]) { $0.encryption = encryption }
-    one.turn()
-    let accepted = one.server.didAccept(from: source)
+  ) throws -> (HandshakeResult, [String]) {
+    var node = ServerDriver(voters: [1, 2, 3]) { $0.encryption = encryption }
+    node.turn()
+    let accepted = node.server.didAccept(from: source)
     let id = try #require(accepted)
-    if isEncrypted { one.server.didSecure(id, certificate) }
-    one.receive(hello.encoded(), on: id)
-    one.turn()
-    let answer = try HelloReply(decodingAll: try #require(one.sent[id]))
-    return (answer.verdict, one.lines)
+    if isEncrypted { node.server.didCompleteTLSHandshake(id, certificate) }
+    node.receive(hello.encoded(), on: id)
+    node.turn()
+    let response = try HelloReply(decodingAll: try #require(node.sent[id]))
+    return (response.result, node.logLines)
   }
 
-  private static let member = Hello(
+  private static let memberHello = Hello(
     role: .member,
     cluster: ClusterID(7),
     sender: NodeID(2),
     receiver: NodeID(1)
   )
-  private static let client = Hello(role: .client, cluster: .zero)
+  private static let clientHello = Hello(role: .client, cluster: .zero)
 
   // Invariants: I12.
-  @Test func onlyTheCertificateOfItsAddressSpeaksAsAMember() throws {
-    #expect(try Self.verdict(on: Self.member, with: Self.certificate(["m9", "m2"])).0 == .accepted)
-    let (other, lines) = try Self.verdict(on: Self.member, with: Self.certificate(["m3", "m4"]))
-    #expect(other == .wrongCertificate)
+  @Test func memberCertificateMustMatchMemberAddress() throws {
+    #expect(
+      try Self.verdict(on: Self.memberHello, with: Self.certificate(["m9", "m2"])).0 == .accepted
+    )
+    let (mismatchVerdict, lines) = try Self.verdict(
+      on: Self.memberHello,
+      with: Self.certificate(["m3", "m4"])
+    )
+    #expect(mismatchVerdict == .wrongCertificate)
     #expect(
       lines.last
-        == "member 2 was refused: its certificate is valid for m3, m4, and not for that member's address, m2"
+        == "rejected member 2: certificate is valid for m3, m4, not for the member's address m2"
     )
   }
 
-  @Test func aClientsCertificateOrNoneNeverSpeaksAsAMember() throws {
+  @Test func rejectsMemberWithClientOrMissingCertificate() throws {
     for encryption in [Encryption.accepted, .required] {
-      let client = Self.certificate(["m2"], mayBeMember: false)
-      #expect(try Self.verdict(on: Self.member, encryption, with: client).0 == .wrongCertificate)
-      #expect(try Self.verdict(on: Self.member, encryption).0 == .wrongCertificate)
-      #expect(try Self.verdict(on: Self.client, encryption, with: client).0 == .accepted)
-      #expect(try Self.verdict(on: Self.client, encryption).0 == .accepted)
+      let clientCertificate = Self.certificate(["m2"], canBeMember: false)
+      #expect(
+        try Self.verdict(on: Self.memberHello, encryption, with: clientCertificate).0
+          == .wrongCertificate
+      )
+      #expect(try Self.verdict(on: Self.memberHello, encryption).0 == .wrongCertificate)
+      #expect(
+        try Self.verdict(on: Self.clientHello, encryption, with: clientCertificate).0 == .accepted
+      )
+      #expect(try Self.verdict(on: Self.clientHello, encryption).0 == .accepted)
     }
   }
 
-  @Test func withoutEncryptionAMemberIsBelievedOnlyWhileTheClusterChangesOver() throws {
-    func verdict(_ encryption: Encryption, _ source: ConnectionSource) throws -> HelloVerdict {
-      try Self.verdict(on: Self.member, encryption, from: source, isEncrypted: false).0
+  @Test func acceptsPlaintextMemberUnlessTLSIsRequired() throws {
+    func verdict(_ encryption: Encryption, _ source: ConnectionSource) throws -> HandshakeResult {
+      try Self.verdict(on: Self.memberHello, encryption, from: source, isEncrypted: false).0
     }
     #expect(try verdict(.off, .network) == .accepted)
     #expect(try verdict(.accepted, .network) == .accepted)
@@ -72,9 +82,9 @@ import Testing
     #expect(try verdict(.required, .thisProcess) == .wrongCertificate)
   }
 
-  @Test func aClientNeedsEncryptionWhereOthersCouldRead() throws {
-    func verdict(_ source: ConnectionSource) throws -> HelloVerdict {
-      try Self.verdict(on: Self.client, from: source, isEncrypted: false).0
+  @Test func requiresTLSOnlyForTCPClients() throws {
+    func verdict(_ source: ConnectionSource) throws -> HandshakeResult {
+      try Self.verdict(on: Self.clientHello, from: source, isEncrypted: false).0
     }
     #expect(try verdict(.network) == .notEncrypted)
     #expect(try verdict(.loopback) == .notEncrypted)
@@ -82,38 +92,42 @@ import Testing
     #expect(try verdict(.thisProcess) == .accepted)
   }
 
-  @Test func aClientOfHTTPIsToldToUseTLS() throws {
-    var one = LoneServer { $0.encryption = .required }
-    let accepted = one.server.didAccept()
+  @Test func rejectsPlaintextHTTPWhenTLSIsRequired() throws {
+    var node = ServerDriver { $0.encryption = .required }
+    let accepted = node.server.didAccept()
     let id = try #require(accepted)
-    one.receive(Array("GET /health HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n".utf8), on: id)
-    one.turn()
-    let answer = String(decoding: one.sent[id] ?? [], as: UTF8.self)
-    #expect(answer.hasPrefix("HTTP/1.1 400 Bad Request\r\n"))
-    #expect(answer.hasSuffix("\r\n\r\nthis node takes TLS alone: use https://\n"))
-    #expect(one.closed == [id])
+    node.receive(Array("GET /health HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n".utf8), on: id)
+    node.turn()
+    let response = String(decoding: node.sent[id] ?? [], as: UTF8.self)
+    #expect(response.hasPrefix("HTTP/1.1 400 Bad Request\r\n"))
+    #expect(response.hasSuffix("\r\n\r\nthis node requires TLS: use https://\n"))
+    #expect(node.closed == [id])
   }
 
-  @Test func aNodeWithoutACertificateSaysSoWhenTLSComes() throws {
-    var one = LoneServer()
-    let accepted = one.server.didAccept()
+  @Test func logsAndClosesTLSConnectionWhenNodeHasNoCertificate() throws {
+    var node = ServerDriver()
+    let accepted = node.server.didAccept()
     let id = try #require(accepted)
-    one.receive([22, 3, 1, 2, 0, 1], on: id)
-    one.turn()
-    #expect(one.closed == [id])
-    #expect(one.lines.last?.contains("it speaks TLS, and this node has no certificate") == true)
+    node.receive([22, 3, 1, 2, 0, 1], on: id)
+    node.turn()
+    #expect(node.closed == [id])
+    #expect(
+      node.logLines.last?.contains("the peer uses TLS, but this node has no certificate") == true
+    )
   }
 
-  @Test func namesAndNumbersAreComparedAsTheyShould() {
-    let it = Self.certificate(["10.0.4.12", "::1", "kv.example.org", "*.kv.local", "*.4.13"])
+  @Test func matchesHostnamesWildcardsAndIPAddresses() {
+    let peerCertificate = Self.certificate([
+      "10.0.4.12", "::1", "kv.example.org", "*.kv.local", "*.4.13",
+    ])
     for host in ["10.0.4.12", "::1", "kv.example.org", "KV.Example.ORG", "a.kv.local"] {
-      #expect(it.isValid(for: host), "\(host)")
+      #expect(peerCertificate.isValid(for: host), "\(host)")
     }
     for host in [
       "10.0.4.1", "kv.local", "a.b.kv.local", ".kv.local", "xkv.example.org", "example.org",
       "0.4.13", "10.4.13", "", ".",
     ] {
-      #expect(!it.isValid(for: host), "\(host)")
+      #expect(!peerCertificate.isValid(for: host), "\(host)")
     }
   }
 }

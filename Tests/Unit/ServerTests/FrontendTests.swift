@@ -5,17 +5,19 @@ import RoostServer
 import Testing
 
 @Suite struct FrontendTests {
-  private static let set = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n"
+  private static let setCommand = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n"
 
-  private func start(_ change: (inout ServerSettings) -> Void = { _ in }) -> LoneServer {
-    var node = LoneServer(change: change)
+  private func start(_ configure: (inout ServerSettings) -> Void = { _ in }) -> ServerDriver {
+    var node = ServerDriver(configure: configure)
     for _ in 0..<10 { node.turn(after: .milliseconds(100)) }
     return node
   }
 
   /// Opens a connection and delivers one chunk per turn.
-  private func connect(to node: inout LoneServer, sending chunks: String...) throws -> ConnectionID
-  {
+  private func connect(
+    to node: inout ServerDriver,
+    sending chunks: String...
+  ) throws -> ConnectionID {
     let accepted = node.server.didAccept(from: .loopback)
     let id = try #require(accepted)
     for chunk in chunks {
@@ -25,7 +27,7 @@ import Testing
     return id
   }
 
-  private func output(of node: inout LoneServer, on id: ConnectionID) -> String {
+  private func output(of node: inout ServerDriver, on id: ConnectionID) -> String {
     String(decoding: node.takeSent(on: id), as: UTF8.self)
   }
 
@@ -42,15 +44,16 @@ import Testing
       #expect(output(of: &node, on: id) == "")
     }
     let message = "the \(name) protocol is not enabled on this node"
-    #expect(node.lines.count { $0.contains(message) } == 1)
+    #expect(node.logLines.count { $0.contains(message) } == 1)
     node.turn(after: .seconds(31))
-    #expect(node.lines.count { $0.contains("\(message) (2 more times") } == 1)
+    #expect(node.logLines.count { $0.contains("\(message) (2 more times") } == 1)
   }
 
   /// Any web page can make a browser POST to localhost, so the body must never be parsed as RESP.
   @Test(arguments: 0...4) func redisOnlyNodeRejectsCommandsInHTTPBody(splitAt offset: Int) throws {
     var node = start { $0.frontends = [.redis] }
-    let post = "POST / HTTP/1.1\r\nContent-Length: \(Self.set.utf8.count)\r\n\r\n\(Self.set)"
+    let post =
+      "POST / HTTP/1.1\r\nContent-Length: \(Self.setCommand.utf8.count)\r\n\r\n\(Self.setCommand)"
     let browser = try connect(
       to: &node,
       sending: String(post.prefix(offset)),
@@ -58,9 +61,9 @@ import Testing
     )
     #expect(node.closed == [browser])
     #expect(output(of: &node, on: browser) == "")
-    #expect(node.lines.contains { $0.contains("the http protocol is not enabled") })
+    #expect(node.logLines.contains { $0.contains("the http protocol is not enabled") })
 
-    let client = try connect(to: &node, sending: "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", Self.set)
+    let client = try connect(to: &node, sending: "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", Self.setCommand)
     node.turn()
     #expect(output(of: &node, on: client) == "$-1\r\n+OK\r\n")
   }
@@ -74,7 +77,7 @@ import Testing
     for _ in 0..<4 {
       // One write every 50 ms, for one dashboard interval.
       for _ in 0..<5 {
-        node.receive(Array(Self.set.utf8), on: redis)
+        node.receive(Array(Self.setCommand.utf8), on: redis)
         for _ in 0..<2 { node.turn(after: .milliseconds(25)) }
         #expect(output(of: &node, on: redis) == "+OK\r\n")
       }

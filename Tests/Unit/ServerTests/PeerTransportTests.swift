@@ -51,7 +51,7 @@ import Testing
     #expect(peers.failedProbe(on: bulk, isAcknowledged: false, now: .ms(600)) == .ms(0))
     #expect(peers.failedProbe(on: bulk, isAcknowledged: true, now: .ms(4799)) == nil)
     #expect(peers.failedProbe(on: bulk, isAcknowledged: true, now: .ms(4800)) == .ms(0))
-    peers.didAnswerProbe(member, on: bulk)
+    peers.didReceiveProbeReply(member, on: bulk)
     #expect(peers.poll(now: .ms(4800)) == [])
   }
 

@@ -22,8 +22,8 @@ import Testing
   }
 
   @Test mutating func reportsCountersRepliesAndUptime() {
-    metrics.increment(\.events)
-    metrics.increment(\.events, by: 4)
+    metrics.increment(\.watchEvents)
+    metrics.increment(\.watchEvents, by: 4)
     metrics.recordReply(
       to: ClientTicket(connection: 0, correlationID: 0),
       error: .busy,

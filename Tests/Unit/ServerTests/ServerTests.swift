@@ -5,144 +5,147 @@ import RoostServer
 import RoostWire
 import Testing
 
-/// What a server decides about its connections, step by step.
+/// Tests the server's connection management.
 @Suite struct ServerTests {
-  // MARK: Links to members
+  // MARK: Peer connections
 
   // Invariants: I3.
-  @Test func aConnectionToAMemberThatIsDeadIsDialledAnew() throws {
-    var one = LoneServer(voters: [1, 2])
-    one.turn()
-    let first = try #require(one.dialled.first?.id)
-    one.greet(first, as: 2)
-    // The node stands for election, so there is something to send, and the probe follows.
-    for _ in 0..<20 { one.turn(after: .milliseconds(50)) }
-    #expect(one.kinds(on: first, after: Hello.byteCount).contains(.probe))
-    #expect(!one.closed.contains(first), "the member's system has acknowledged everything")
-    one.unacknowledged = 20
-    for _ in 0..<20 { one.turn(after: .milliseconds(50)) }
-    #expect(one.closed.contains(first))
-    #expect(one.dialled.filter { $0.address == "m2" }.count > 2)
+  @Test func redialsDeadPeerConnection() throws {
+    var node = ServerDriver(voters: [1, 2])
+    node.turn()
+    let connection = try #require(node.dialed.first?.id)
+    node.completeHandshake(connection, as: 2)
+    // The node starts an election, and that outbound traffic triggers a probe.
+    for _ in 0..<20 { node.turn(after: .milliseconds(50)) }
+    #expect(node.sentFrameKinds(on: connection, after: Hello.byteCount).contains(.probe))
+    #expect(!node.closed.contains(connection), "should stay open while all bytes are acknowledged")
+    node.unacknowledgedByteCount = 20
+    for _ in 0..<20 { node.turn(after: .milliseconds(50)) }
+    #expect(node.closed.contains(connection))
+    #expect(node.dialed.filter { $0.address == "m2" }.count > 2)
   }
 
-  @Test func aProbeThatIsAnsweredKeepsTheConnection() throws {
-    var one = LoneServer(voters: [1, 2])
-    one.turn()
-    let first = try #require(one.dialled.first?.id)
-    one.greet(first, as: 2)
-    one.unacknowledged = 20
+  @Test func probeReplyKeepsConnectionOpen() throws {
+    var node = ServerDriver(voters: [1, 2])
+    node.turn()
+    let connection = try #require(node.dialed.first?.id)
+    node.completeHandshake(connection, as: 2)
+    node.unacknowledgedByteCount = 20
     for _ in 0..<100 {
-      one.receive(.frame(.probeReply, 0), on: first)
-      one.turn(after: .milliseconds(50))
+      node.receive(.frame(.probeReply, 0), on: connection)
+      node.turn(after: .milliseconds(50))
     }
-    #expect(!one.closed.contains(first))
+    #expect(!node.closed.contains(connection))
   }
 
-  @Test func aConnectionThatNobodyUsesIsProbedNowAndThen() throws {
-    var one = LoneServer(voters: [1, 2])
-    one.turn()
-    one.greet(try #require(one.dialled.first?.id), as: 2)
-    one.turn()
-    let bulk = try #require(one.dialled.last?.id)
-    one.greet(bulk, as: 2)
-    for _ in 0..<100 { one.turn(after: .milliseconds(50)) }
-    #expect(one.kinds(on: bulk, after: Hello.byteCount).isEmpty)
-    one.turn(after: .seconds(5))
-    #expect(one.kinds(on: bulk, after: Hello.byteCount) == [.probe])
+  @Test func probesIdleConnectionPeriodically() throws {
+    var node = ServerDriver(voters: [1, 2])
+    node.turn()
+    node.completeHandshake(try #require(node.dialed.first?.id), as: 2)
+    node.turn()
+    let bulk = try #require(node.dialed.last?.id)
+    node.completeHandshake(bulk, as: 2)
+    for _ in 0..<100 { node.turn(after: .milliseconds(50)) }
+    #expect(node.sentFrameKinds(on: bulk, after: Hello.byteCount).isEmpty)
+    node.turn(after: .seconds(5))
+    #expect(node.sentFrameKinds(on: bulk, after: Hello.byteCount) == [.probe])
   }
 
   // Invariants: I3.
-  @Test func aDialHasADeadline() throws {
-    var one = LoneServer(voters: [1, 2])
-    one.turn()
-    let first = try #require(one.dialled.first?.id)
-    for _ in 0..<20 { one.turn(after: .milliseconds(50)) }
-    #expect(one.closed.contains(first))
+  @Test func peerConnectionAttemptTimesOut() throws {
+    var node = ServerDriver(voters: [1, 2])
+    node.turn()
+    let connection = try #require(node.dialed.first?.id)
+    for _ in 0..<20 { node.turn(after: .milliseconds(50)) }
+    #expect(node.closed.contains(connection))
   }
 
-  @Test func aProbeOfAnotherMemberIsAnsweredOnItsConnection() throws {
-    var one = LoneServer(voters: [1, 2])
-    let accepted = one.server.didAccept()
+  @Test func repliesToProbeOnSameConnection() throws {
+    var node = ServerDriver(voters: [1, 2])
+    let accepted = node.server.didAccept()
     let id = try #require(accepted)
     let hello = Hello(role: .member, cluster: ClusterID(7), sender: NodeID(2), receiver: NodeID(1))
-    one.receive(hello.encoded() + .frame(.probe, 0), on: id)
-    one.turn()
-    #expect(one.kinds(on: id, after: HelloReply.byteCount).contains(.probeReply))
+    node.receive(hello.encoded() + .frame(.probe, 0), on: id)
+    node.turn()
+    #expect(node.sentFrameKinds(on: id, after: HelloReply.byteCount).contains(.probeReply))
   }
 
   // Invariants: I4.
-  @Test func membersAreReadBeforeClients() throws {
-    var one = LoneServer(voters: [1, 2])
-    let clients = (0..<10).compactMap { _ in one.client() }
-    let accepted = one.server.didAccept()
+  @Test func readsFromMembersBeforeClients() throws {
+    var node = ServerDriver(voters: [1, 2])
+    let clients = (0..<10).compactMap { _ in node.connectClient() }
+    let accepted = node.server.didAccept()
     let member = try #require(accepted)
     let hello = Hello(role: .member, cluster: ClusterID(7), sender: NodeID(2), receiver: NodeID(1))
-    one.receive(hello.encoded(), on: member)
-    one.turn()
-    for id in clients + [member] { one.receive(.frame(.status, 1), on: id) }
-    let before = one.reads.count
-    one.turn()
-    #expect(one.reads[before] == member)
+    node.receive(hello.encoded(), on: member)
+    node.turn()
+    for id in clients + [member] { node.receive(.frame(.status, 1), on: id) }
+    let initialReadCount = node.reads.count
+    node.turn()
+    #expect(node.reads[initialReadCount] == member)
   }
 
   // MARK: Limits
 
-  /// Each reader is within its own limit, and all together are not.
+  /// Each client stays within its own buffer limit, but together they exceed the global limit.
   // Invariants: I5.
-  @Test func allClientsTogetherHaveOneBudget() {
-    var one = LoneServer { $0.heldByteLimit = 1 << 20 }
-    let clients = (0..<20).compactMap { _ in one.client() }
+  @Test func enforcesGlobalClientBufferLimit() {
+    var node = ServerDriver { $0.heldByteLimit = 1 << 20 }
+    let clients = (0..<20).compactMap { _ in node.connectClient() }
     #expect(clients.count == 20)
-    one.stuck = Set(clients)
-    var ask: [UInt8] = []
-    for number in 0..<100 { ask += .frame(.status, UInt64(number + 1)) }
+    node.blockedConnections = Set(clients)
+    var requests: [UInt8] = []
+    for requestIndex in 0..<100 { requests += .frame(.status, UInt64(requestIndex + 1)) }
     for round in 0..<20 {
-      for (place, id) in clients.enumerated() where place <= round { one.receive(ask, on: id) }
-      one.turn()
+      for (index, id) in clients.enumerated() where index <= round {
+        node.receive(requests, on: id)
+      }
+      node.turn()
     }
-    let held = clients.reduce(0) { $0 + one.server.pendingByteCount(on: $1) }
-    #expect(held <= 1 << 20 && held > 1 << 18, "\(held) bytes are held")
-    #expect(one.closed.first == clients.first, "the greediest goes first")
-    #expect(one.server.hasConnection(clients[19]), "the most modest stays")
+    let bufferedBytes = clients.reduce(0) { $0 + node.server.pendingByteCount(on: $1) }
+    #expect(bufferedBytes <= 1 << 20 && bufferedBytes > 1 << 18, "\(bufferedBytes) bytes buffered")
+    #expect(node.closed.first == clients.first, "the largest consumer should be closed first")
+    #expect(node.server.hasConnection(clients[19]), "the smallest consumer should stay connected")
   }
 
   // Invariants: I4.
-  @Test func aTurnReadsSoMuchOfClientsAndNoMore() {
-    var one = LoneServer { $0.maxClientBytesPerTurn = 1000 }
-    let clients = (0..<10).compactMap { _ in one.client() }
+  @Test func limitsClientBytesReadPerTurn() {
+    var node = ServerDriver { $0.maxClientBytesPerTurn = 1000 }
+    let clients = (0..<10).compactMap { _ in node.connectClient() }
     for id in clients {
-      for number in 0..<20 { one.receive(.frame(.status, UInt64(number + 1)), on: id) }
+      for requestIndex in 0..<20 { node.receive(.frame(.status, UInt64(requestIndex + 1)), on: id) }
     }
-    let before = one.reads.count
-    one.turn()
-    #expect(one.reads.count - before == 3, "400 bytes each")
-    #expect(one.server.nextDeadline == Instant(nanoseconds: 0), "the rest waits for nothing")
-    for _ in 0..<10 { one.turn() }
-    #expect(Set(one.reads[before...]) == Set(clients))
+    let initialReadCount = node.reads.count
+    node.turn()
+    #expect(node.reads.count - initialReadCount == 3, "expected three reads of 400 bytes")
+    #expect(node.server.nextDeadline == Instant(nanoseconds: 0), "expected an immediate wakeup")
+    for _ in 0..<10 { node.turn() }
+    #expect(Set(node.reads[initialReadCount...]) == Set(clients))
   }
 
-  /// A cluster of one has grown, and its founder lost its disk: with the same command line it would start the cluster over.
+  /// If the cluster grows and this node then loses its disk, restarting it with `--bootstrap` would
+  /// create a second cluster.
   // Invariants: B2.
-  @Test func aLoneFounderSaysWhatItsCommandLineMustNotKeep() {
-    var node = LoneServer(voters: [], incarnation: 5) { settings in
+  @Test func singleNodeBootstrapLogsReminderToRemoveFlag() {
+    var node = ServerDriver(voters: [], incarnation: 5) { settings in
       settings.allowsBootstrap = true
       settings.peers = [ServerSettings.Peer(id: NodeID(1), address: "m1")]
     }
     for _ in 0..<10 { node.turn(after: .milliseconds(100)) }
     #expect(node.server.replica.consensus.membership.members.count == 1)
-    #expect(node.lines.contains { $0.contains("without --bootstrap") }, "\(node.lines)")
+    #expect(node.logLines.contains { $0.contains("remove --bootstrap") }, "\(node.logLines)")
   }
 
   // Invariants: K17.
-  @Test func whatOthersCanRepeatIsLoggedOnceAndCounted() {
-    var one = LoneServer()
+  @Test func throttlesRepeatedConnectionErrorLogs() {
+    var node = ServerDriver()
     for _ in 0..<500 {
-      guard let id = one.server.didAccept() else { continue }
-      one.receive([1, 2, 3], on: id)
-      one.turn()
+      guard let id = node.server.didAccept() else { continue }
+      node.receive([1, 2, 3], on: id)
+      node.turn()
     }
-    #expect(one.lines.count { $0.contains("is closed") } == 1)
-    for _ in 0..<70 { one.turn(after: .milliseconds(500)) }
-    #expect(one.lines.contains { $0.contains("(499 more times in 30 s)") }, "\(one.lines)")
+    #expect(node.logLines.count { $0.contains("closing connection") } == 1)
+    for _ in 0..<70 { node.turn(after: .milliseconds(500)) }
+    #expect(node.logLines.contains { $0.contains("(499 more times in 30 s)") }, "\(node.logLines)")
   }
 }

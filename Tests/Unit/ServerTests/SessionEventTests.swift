@@ -7,7 +7,7 @@ import Testing
   /// The ID of the first session in a new cluster.
   private static let session = SessionID(1 << 25)
 
-  private var node = LoneServer()
+  private var node = ServerDriver()
   private var requestCount: UInt64 = 0
 
   /// Sends a request in the session, or a one-shot request if `sequence` is `nil`.
@@ -22,7 +22,7 @@ import Testing
 
   @Test mutating func otherClientCannotRedirectLockEvents() throws {
     for _ in 0..<100 { node.turn(after: .milliseconds(50)) }
-    let clients = (node.client(from: .loopback), node.client())
+    let clients = (node.connectClient(from: .loopback), node.connectClient())
     let (holder, attacker) = (try #require(clients.0), try #require(clients.1))
     send(.user(.setAuthEnabled(true, first: Credential(token: "secret"))), on: holder)
     node.receive(.frame(.authenticate, 100, Array("secret".utf8)), on: holder)
@@ -34,7 +34,7 @@ import Testing
     )
     send(.keepAlive, sequence: 0, on: attacker)
     send(.forceRelease([97]), on: holder)
-    #expect(node.kinds(on: holder, after: HelloReply.byteCount).contains(.event))
-    #expect(node.kinds(on: attacker, after: HelloReply.byteCount) == [.reply])
+    #expect(node.sentFrameKinds(on: holder, after: HelloReply.byteCount).contains(.event))
+    #expect(node.sentFrameKinds(on: attacker, after: HelloReply.byteCount) == [.reply])
   }
 }

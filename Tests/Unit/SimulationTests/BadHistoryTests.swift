@@ -6,11 +6,11 @@ import RoostStore
 import RoostWire
 import Testing
 
-/// The checkers of what clients are told refuse histories that must never be.
+/// Tests that the simulator's checkers reject invalid client histories.
 @Suite struct BadHistoryTests {
   private static let millisecond: UInt64 = 1_000_000
 
-  /// A log of puts without a session, an entry for each, followed by a checker.
+  /// A committed log that passes each appended entry to a `ClusterChecker`.
   private struct Log {
     var checker = ClusterChecker(ReplicatedState(), checksTime: false)
     var count: UInt64 = 0
@@ -33,22 +33,22 @@ import Testing
     }
   }
 
-  private static func name(_ number: UInt64) -> RequestIdentity {
-    .oneShot(OneShotID(high: 0, low: number), expiry: ClusterTime(1_000_000_000))
+  private static func oneShotIdentity(_ id: UInt64) -> RequestIdentity {
+    .oneShot(OneShotID(high: 0, low: id), expiry: ClusterTime(1_000_000_000))
   }
 
-  private static func put(_ key: String, _ number: UInt64) -> Operation {
-    .put(Put(key: Array(key.utf8), value: Array("\(number):".utf8)))
+  private static func put(_ key: String, _ id: UInt64) -> Operation {
+    .put(Put(key: Array(key.utf8), value: Array("\(id):".utf8)))
   }
 
-  private static func request(_ key: String, _ number: UInt64) -> Request {
-    Request(name(number), .operation(put(key, number)))
+  private static func request(_ key: String, _ id: UInt64) -> Request {
+    Request(oneShotIdentity(id), .operation(put(key, id)))
   }
 
-  /// Three puts of key a, then one of key b.
+  /// Returns a log with three puts to key `a` followed by one put to key `b`.
   private static func log() -> Log {
     var log = Log()
-    for number in 1...3 as ClosedRange<UInt64> { #expect(log.add(request("a", number)) == nil) }
+    for id in 1...3 as ClosedRange<UInt64> { #expect(log.add(request("a", id)) == nil) }
     #expect(log.add(request("b", 4)) == nil)
     return log
   }
@@ -69,82 +69,92 @@ import Testing
   // MARK: Watches
 
   private static func watch(from start: UInt64 = 1) -> (RecordedWatch, ChangeRecord) {
-    let request = WatchRequest(watch: 1, range: .everything, start: Revision(start))
-    let watch = RecordedWatch(client: 0, generation: 0, request: request, known: .zero)
+    let request = WatchRequest(watch: 1, range: .all, start: Revision(start))
+    let watch = RecordedWatch(client: 0, generation: 0, request: request, knownRevision: .zero)
     return (watch, log().checker.record)
   }
 
-  @Test func aWatchThatIsToldEverythingInOrderIsBelieved() {
+  @Test func acceptsCompleteOrderedWatchEvents() {
     var (watch, record) = Self.watch()
     #expect(watch.didStart(at: Revision(1), in: record) == nil)
     #expect(watch.didReceive([record.changes[0]], through: Revision(1), in: record) == nil)
-    let rest = Array(record.changes[1...])
-    #expect(watch.didReceive(rest, through: Revision(4), in: record) == nil)
+    let remaining = Array(record.changes[1...])
+    #expect(watch.didReceive(remaining, through: Revision(4), in: record) == nil)
   }
 
   @Test(arguments: [[1], [0, 2], [1, 0], [0, 0], [0, 1, 0]])
-  func aWatchThatSkipsRepeatsOrGoesBackIsRefused(places: [Int]) {
+  func detectsSkippedDuplicateOrReorderedWatchEvents(indices: [Int]) {
     var (watch, record) = Self.watch()
     #expect(watch.didStart(at: Revision(1), in: record) == nil)
-    let told = places.map { record.changes[$0] }
-    #expect(watch.didReceive(told, through: nil, in: record) != nil)
+    let delivered = indices.map { record.changes[$0] }
+    #expect(watch.didReceive(delivered, through: nil, in: record) != nil)
   }
 
-  @Test func aWatchThatSaysToHaveToldWhatItDidNotIsRefused() {
+  @Test func detectsWatchProgressPastUndeliveredEvents() {
     var (watch, record) = Self.watch()
     #expect(watch.didStart(at: Revision(1), in: record) == nil)
     #expect(watch.didReceive([record.changes[0]], through: Revision(2), in: record) != nil)
   }
 
-  @Test func aWatchThatTellsAnotherValueIsRefused() {
+  @Test func detectsWatchEventWithWrongValue() {
     var (watch, record) = Self.watch()
     #expect(watch.didStart(at: Revision(1), in: record) == nil)
     let entry = record.changes[0].entry
-    let other = KeyValue(
+    let wrongEntry = KeyValue(
       key: entry.key,
       value: [1],
       revisions: (entry.created, entry.modified),
       version: entry.version
     )
-    let change = WatchEvent.Change(isRemoval: false, entry: other)
+    let change = WatchEvent.Change(isRemoval: false, entry: wrongEntry)
     #expect(watch.didReceive([change], through: nil, in: record) != nil)
   }
 
-  @Test func aWatchThatBeginsElsewhereThanItWasWantedIsRefused() {
+  @Test func detectsWrongWatchStartRevision() {
     var (watch, record) = Self.watch(from: 2)
     #expect(watch.didStart(at: Revision(3), in: record) != nil)
     #expect(watch.didStart(at: Revision(2), in: record) == nil)
-    let now = WatchRequest(watch: 1, range: .everything)
-    var late = RecordedWatch(client: 0, generation: 0, request: now, known: Revision(3))
-    #expect(late.didStart(at: Revision(3), in: record) != nil, "its client knew that revision")
-    #expect(late.didStart(at: Revision(4), in: record) == nil)
+    let request = WatchRequest(watch: 1, range: .all)
+    var lateWatch = RecordedWatch(
+      client: 0,
+      generation: 0,
+      request: request,
+      knownRevision: Revision(3)
+    )
+    #expect(lateWatch.didStart(at: Revision(3), in: record) != nil, "revision 3 was already seen")
+    #expect(lateWatch.didStart(at: Revision(4), in: record) == nil)
   }
 
-  // MARK: Answers
+  // MARK: Replies
 
-  @Test func anAnswerThatTheLogDoesNotGiveIsRefused() throws {
+  @Test func detectsReplyThatContradictsLog() throws {
     let checker = Self.log().checker
     let kind = CallKind.command(.operation(Self.put("a", 2)))
-    let reply = try #require(checker.execution(of: Self.name(2))).reply
-    #expect(checker.check(Self.call(kind, .answered(reply), as: Self.name(2))) == nil)
-    let other = try #require(checker.execution(of: Self.name(3))).reply
+    let reply = try #require(checker.execution(of: Self.oneShotIdentity(2))).reply
+    #expect(checker.check(Self.call(kind, .answered(reply), as: Self.oneShotIdentity(2))) == nil)
+    let wrongReply = try #require(checker.execution(of: Self.oneShotIdentity(3))).reply
     #expect(
-      checker.check(Self.call(kind, .answered(other), as: Self.name(2)))?.kind == "other reply"
+      checker.check(Self.call(kind, .answered(wrongReply), as: Self.oneShotIdentity(2)))?.kind
+        == "reply mismatch"
     )
-    let lost = checker.check(Self.call(kind, .answered(reply), as: Self.name(9)))
-    #expect(lost?.kind == "acknowledged and lost")
-    let refused = Reply.failure(Failure(.busy)).encoded()
-    let denied = checker.check(Self.call(kind, .answered(refused), as: Self.name(2)))
-    #expect(denied?.kind == "other reply", "it is told that nothing happened")
+    let lost = checker.check(Self.call(kind, .answered(reply), as: Self.oneShotIdentity(9)))
+    #expect(lost?.kind == "acknowledged write lost")
+    let rejection = Reply.failure(Failure(.busy)).encoded()
+    let mismatch = checker.check(Self.call(kind, .answered(rejection), as: Self.oneShotIdentity(2)))
+    #expect(mismatch?.kind == "reply mismatch", "an executed request was reported as rejected")
   }
 
-  @Test func aReplyThatWasForgottenTooEarlyIsRefused() {
+  @Test func detectsReplyDiscardedBeforeAcknowledgment() {
     let stale = Reply.failure(Failure(.alreadyAcknowledged)).encoded()
-    let call = Self.call(.command(.operation(Self.put("a", 2))), .answered(stale), as: Self.name(2))
-    #expect(Self.log().checker.check(call)?.kind == "forgotten")
+    let call = Self.call(
+      .command(.operation(Self.put("a", 2))),
+      .answered(stale),
+      as: Self.oneShotIdentity(2)
+    )
+    #expect(Self.log().checker.check(call)?.kind == "reply discarded")
   }
 
-  @Test func whatIsSaidNotToHaveHappenedAndDidIsRefused() {
+  @Test func detectsExecutedRequestReportedAsRejected() {
     func failure(_ mayHaveExecuted: Bool) -> CallResult {
       .failed(
         CallFailure(
@@ -157,25 +167,25 @@ import Testing
     }
     let checker = Self.log().checker
     let kind = CallKind.command(.operation(Self.put("a", 2)))
-    let told = checker.check(Self.call(kind, failure(false), as: Self.name(2)))
-    #expect(told?.kind == "said not to have happened")
-    #expect(checker.check(Self.call(kind, failure(true), as: Self.name(2))) == nil)
-    #expect(checker.check(Self.call(kind, failure(false), as: Self.name(9))) == nil)
+    let violation = checker.check(Self.call(kind, failure(false), as: Self.oneShotIdentity(2)))
+    #expect(violation?.kind == "rejected but executed")
+    #expect(checker.check(Self.call(kind, failure(true), as: Self.oneShotIdentity(2))) == nil)
+    #expect(checker.check(Self.call(kind, failure(false), as: Self.oneShotIdentity(9))) == nil)
   }
 
   #if INJECTED_BUGS
-  @Test func aRequestThatRunsTwiceIsRefused() {
+  @Test func detectsDuplicateExecution() {
     var log = Log(
       checker: ClusterChecker(ReplicatedState().injecting(.oneShotRunsTwice), checksTime: false)
     )
     #expect(log.add(Self.request("a", 1)) == nil)
-    #expect(log.add(Self.request("a", 1)) != nil, "the second reply is another")
-    var sound = Self.log()
-    #expect(sound.add(Self.request("a", 1)) == nil, "the repeated request got the first reply")
+    #expect(log.add(Self.request("a", 1)) != nil, "the duplicate execution must be detected")
+    var correctLog = Self.log()
+    #expect(correctLog.add(Self.request("a", 1)) == nil, "a retry must return the original reply")
   }
   #endif
 
-  @Test func anAcquireIsExcusedOnlyWhileItWaits() {
+  @Test func allowsAcquireTimeoutOnlyWhileQueued() {
     let acquire = Acquire([Acquire.Target([1])], wait: .max)
     let kind = CallKind.command(.acquire(acquire))
     let failure = CallFailure(
@@ -185,72 +195,90 @@ import Testing
       request: nil
     )
     let checker = Self.log().checker
-    #expect(!checker.waited(Self.call(kind, .failed(failure), as: Self.name(9)), failure))
-    let late = 1000 + 3_000_000_000 as UInt64
-    let known = Self.call(kind, .failed(failure), as: Self.name(1), during: 0...late)
-    #expect(!checker.waited(known, failure), "it had its answer for three seconds")
+    #expect(
+      !checker.timedOutInQueue(
+        Self.call(kind, .failed(failure), as: Self.oneShotIdentity(9)),
+        failure
+      )
+    )
+    let endTime = 1000 + 3_000_000_000 as UInt64
+    let completedCall = Self.call(
+      kind,
+      .failed(failure),
+      as: Self.oneShotIdentity(1),
+      during: 0...endTime
+    )
+    #expect(
+      !checker.timedOutInQueue(completedCall, failure),
+      "the request completed three seconds earlier"
+    )
     let put = CallKind.command(.operation(Self.put("a", 1)))
-    #expect(!checker.waited(Self.call(put, .failed(failure), as: Self.name(1)), failure))
+    #expect(
+      !checker.timedOutInQueue(
+        Self.call(put, .failed(failure), as: Self.oneShotIdentity(1)),
+        failure
+      )
+    )
   }
 
   // MARK: Reads
 
-  @Test func aReadOfWhatNeverWasIsRefused() throws {
+  @Test func detectsReadInconsistentWithRevision() throws {
     let record = Self.log().checker.record
     let get = CallKind.query(.serializable, .get(Get(key: Array("a".utf8))))
-    func reads(_ entry: KeyValue?, at revision: UInt64) -> String? {
+    func checkRead(_ entry: KeyValue?, at revision: UInt64) -> String? {
       let reply = Reply.value(revision: Revision(revision), entry).encoded()
       return record.check(Self.call(get, .answered(reply)))
     }
     let (first, second) = (record.changes[0].entry, record.changes[1].entry)
-    #expect(reads(first, at: 1) == nil, "old, and true")
-    #expect(reads(second, at: 1) != nil)
-    #expect(reads(first, at: 2) != nil)
-    #expect(reads(nil, at: 1) != nil)
+    #expect(checkRead(first, at: 1) == nil, "a stale but consistent read is valid")
+    #expect(checkRead(second, at: 1) != nil)
+    #expect(checkRead(first, at: 2) != nil)
+    #expect(checkRead(nil, at: 1) != nil)
   }
 
-  @Test func aPageOrACountThatNeverWasIsRefused() {
+  @Test func detectsIncorrectRangeOrCount() {
     let record = Self.log().checker.record
-    var query = RangeQuery(.everything)
-    func reads(_ entries: [KeyValue], _ count: UInt64, at revision: UInt64) -> String? {
+    var query = RangeQuery(.all)
+    func checkRead(_ entries: [KeyValue], _ count: UInt64, at revision: UInt64) -> String? {
       let page = Page(revision: Revision(revision), count: count, next: nil, entries: entries)
       let kind = CallKind.query(.serializable, .range(query))
       return record.check(Self.call(kind, .answered(Reply.page(page).encoded())))
     }
     let (a, b) = (record.changes[2].entry, record.changes[3].entry)
-    #expect(reads([a, b], 2, at: 4) == nil)
-    #expect(reads([a], 1, at: 3) == nil)
-    #expect(reads([a], 1, at: 4) != nil)
-    #expect(reads([a, b], 2, at: 3) != nil)
+    #expect(checkRead([a, b], 2, at: 4) == nil)
+    #expect(checkRead([a], 1, at: 3) == nil)
+    #expect(checkRead([a], 1, at: 4) != nil)
+    #expect(checkRead([a, b], 2, at: 3) != nil)
     query.countOnly = true
-    #expect(reads([], 2, at: 4) == nil)
-    #expect(reads([], 1, at: 4) != nil)
+    #expect(checkRead([], 2, at: 4) == nil)
+    #expect(checkRead([], 1, at: 4) != nil)
   }
 
   // MARK: Nodes
 
-  @Test func aStateThatDiffersIsRefused() {
+  @Test func detectsStateHashMismatch() {
     let checker = Self.log().checker
     let hash = checker.oracle.stateHash
     #expect(checker.checkStateHash(hash, at: LogIndex(4)) == nil)
     #expect(checker.checkStateHash(hash ^ 1, at: LogIndex(4)) != nil)
     #expect(
       checker.checkStateHash(hash, at: LogIndex(3)) != nil,
-      "that is the state of another index"
+      "the hash belongs to a different index"
     )
   }
 
-  @Test func aLogThatDiffersOrHasAGapIsRefused() {
+  @Test func detectsLogDivergenceAndGaps() {
     var log = Self.log()
-    let same = log.entry([Self.request("a", 2)], at: 2)
-    #expect(log.checker.didApply(same, in: Term(1), at: 1) == nil)
-    let other = log.entry([Self.request("a", 7)], at: 2)
-    #expect(log.checker.didApply(other, in: Term(1), at: 1)?.kind == "logs differ")
-    let later = log.entry([Self.request("a", 7)], at: 9)
-    #expect(log.checker.didApply(later, in: Term(1), at: 1)?.kind == "gap")
+    let matching = log.entry([Self.request("a", 2)], at: 2)
+    #expect(log.checker.didApply(matching, in: Term(1), at: 1) == nil)
+    let conflicting = log.entry([Self.request("a", 7)], at: 2)
+    #expect(log.checker.didApply(conflicting, in: Term(1), at: 1)?.kind == "logs differ")
+    let afterGap = log.entry([Self.request("a", 7)], at: 9)
+    #expect(log.checker.didApply(afterGap, in: Term(1), at: 1)?.kind == "log gap")
   }
 
-  @Test func twoLeadersInATermAreRefused() {
+  @Test func detectsTwoLeadersInSameTerm() {
     var checker = Self.log().checker
     #expect(checker.recordLeader(NodeID(1), in: Term(3)) == nil)
     #expect(checker.recordLeader(NodeID(1), in: Term(3)) == nil)
@@ -258,15 +286,15 @@ import Testing
     #expect(checker.recordLeader(NodeID(2), in: Term(3)) != nil)
   }
 
-  @Test func memoryAboveItsBoundIsRefused() {
+  @Test func detectsMemoryUsageOverLimit() {
     let bounds = MemoryChecker.Bounds(uncommittedBytes: 100, watches: 2)
     #expect(
-      MemoryChecker.check(MemoryChecker.Load(uncommittedBytes: 100, watches: 2), bounds) == nil
+      MemoryChecker.check(MemoryChecker.Usage(uncommittedBytes: 100, watches: 2), bounds) == nil
     )
-    #expect(MemoryChecker.check(MemoryChecker.Load(uncommittedBytes: 101), bounds) != nil)
-    #expect(MemoryChecker.check(MemoryChecker.Load(watches: 3), bounds) != nil)
-    #expect(MemoryChecker.check(MemoryChecker.Load(unsentEventBytes: 6 << 20), bounds) != nil)
-    #expect(MemoryChecker.check(MemoryChecker.Load(unsentBytes: 17 << 20), bounds) != nil)
-    #expect(MemoryChecker.check(MemoryChecker.Load(pendingResponses: 2000), bounds) != nil)
+    #expect(MemoryChecker.check(MemoryChecker.Usage(uncommittedBytes: 101), bounds) != nil)
+    #expect(MemoryChecker.check(MemoryChecker.Usage(watches: 3), bounds) != nil)
+    #expect(MemoryChecker.check(MemoryChecker.Usage(unsentEventBytes: 6 << 20), bounds) != nil)
+    #expect(MemoryChecker.check(MemoryChecker.Usage(unsentBytes: 17 << 20), bounds) != nil)
+    #expect(MemoryChecker.check(MemoryChecker.Usage(pendingResponses: 2000), bounds) != nil)
   }
 }

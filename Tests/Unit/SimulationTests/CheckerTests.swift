@@ -5,29 +5,33 @@ import RoostStore
 import RoostWire
 import Testing
 
-/// The checkers of locks, sessions, leases and time refuse what must never be.
+/// Tests that the lock, session, lease, and time checkers detect invariant violations.
 @Suite struct CheckerTests {
   private static let lock = Array("lock".utf8)
   private static let millisecond: UInt64 = 1_000_000
 
-  private static func request(_ session: UInt64, _ number: UInt64, _ command: Command) -> Request {
-    let sequence = SequenceNumber(number)
+  private static func request(
+    _ session: UInt64,
+    _ sequenceNumber: UInt64,
+    _ command: Command
+  ) -> Request {
+    let sequence = SequenceNumber(sequenceNumber)
     return Request(
       .session(SessionID(session), sequence, firstIncomplete: sequence),
       command
     )
   }
 
-  /// Sessions 1 and 2, each for a second from time 0 on.
-  private static func model() -> LockModel {
+  /// Returns a model with sessions 1 and 2, both opened at time 0 with a one-second TTL.
+  private static func makeModel() -> LockModel {
     var model = LockModel()
     for session in 1...2 as ClosedRange<UInt64> {
-      let opened = SessionOpened(session: SessionID(session), ttl: 1000, time: .zero)
-      let open = Request(
+      let opened = OpenSessionReply(session: SessionID(session), ttl: 1000, time: .zero)
+      let openRequest = Request(
         .oneShot(OneShotID(high: 0, low: session), expiry: .zero),
         .openSession(OpenSession(ttl: 1000))
       )
-      #expect(model.follow(open, .sessionOpened(opened), at: .zero, isFirst: true) == nil)
+      #expect(model.observe(openRequest, .sessionOpened(opened), at: .zero, isFirst: true) == nil)
     }
     return model
   }
@@ -42,7 +46,7 @@ import Testing
   ) -> String? {
     model.beginEntry()
     let acquire = Acquire([Acquire.Target(lock, mode)], wait: 0, delay: delay)
-    return model.follow(
+    return model.observe(
       request(session, token, .acquire(acquire)),
       .lock(.granted(token: token)),
       at: ClusterTime(milliseconds * millisecond),
@@ -50,154 +54,159 @@ import Testing
     )
   }
 
-  @Test func aLockThatIsHeldIsNotGranted() {
-    var model = Self.model()
+  @Test func detectsGrantOfHeldLock() {
+    var model = Self.makeModel()
     #expect(Self.acquire(&model, 1, token: 1) == nil)
     #expect(Self.acquire(&model, 2, token: 2) != nil)
   }
 
-  @Test func aLockThatEndsByItselfHasOneHolderAtATime() {
+  @Test func detectsConcurrentHoldersOfExpiringLock() {
     var checker = ExpiringLockChecker()
     #expect(checker.acquire(1, by: 1, until: 100, at: 10) == nil)
-    #expect(checker.acquire(2, by: 2, until: 100, at: 20) == nil, "another lock")
-    #expect(checker.acquire(1, by: 2, until: 200, at: 99) != nil, "it is held")
-    #expect(checker.acquire(1, by: 2, until: 200, at: 100) == nil, "its time is over")
+    #expect(checker.acquire(2, by: 2, until: 100, at: 20) == nil, "locks are independent")
+    #expect(checker.acquire(1, by: 2, until: 200, at: 99) != nil, "the lock is still held")
+    #expect(checker.acquire(1, by: 2, until: 200, at: 100) == nil, "the lock has expired")
     checker.release(1, by: 1)
-    #expect(checker.acquire(1, by: 3, until: 300, at: 150) != nil, "only its holder gives it back")
+    #expect(checker.acquire(1, by: 3, until: 300, at: 150) != nil, "only the holder can release")
     checker.release(1, by: 2)
     #expect(checker.acquire(1, by: 3, until: 300, at: 150) == nil)
     #expect(
       checker.acquire(1, by: 1, until: 140, at: 160) == nil,
-      "who hears too late holds nothing"
+      "a grant that arrives after its expiry must not conflict"
     )
   }
 
-  @Test func readersShareAndWritersDoNot() {
-    var model = Self.model()
+  @Test func detectsExclusiveGrantWhileLockIsShared() {
+    var model = Self.makeModel()
     #expect(Self.acquire(&model, 1, token: 1, .shared) == nil)
     #expect(Self.acquire(&model, 2, token: 2, .shared) == nil)
     #expect(Self.acquire(&model, 2, token: 3) != nil)
   }
 
-  @Test func moreThanAllPermitsAreRefused() {
-    var model = Self.model()
+  @Test func detectsSemaphoreOverCapacity() {
+    var model = Self.makeModel()
     #expect(Self.acquire(&model, 1, token: 1, .permits(2, of: 3)) == nil)
     #expect(Self.acquire(&model, 2, token: 2, .permits(1, of: 3)) == nil)
     #expect(Self.acquire(&model, 2, token: 3, .permits(1, of: 3)) != nil)
   }
 
-  @Test func aTokenThatDoesNotGrowIsRefused() {
-    var model = Self.model()
+  @Test func detectsNonIncreasingFencingToken() {
+    var model = Self.makeModel()
     #expect(Self.acquire(&model, 1, token: 5) == nil)
     let release = Self.request(1, 9, .release(Release(token: 5, name: Self.lock)))
-    #expect(model.follow(release, .released(depth: 0), at: .zero, isFirst: true) == nil)
+    #expect(model.observe(release, .released(depth: 0), at: .zero, isFirst: true) == nil)
     #expect(Self.acquire(&model, 2, token: 5) != nil)
     #expect(Self.acquire(&model, 2, token: 4) != nil)
     #expect(Self.acquire(&model, 2, token: 6) == nil)
   }
 
-  @Test func aLockRestsAfterItsHolderDied() {
-    var early = Self.model()
-    #expect(Self.acquire(&early, 1, token: 1, delay: 300) == nil)
+  @Test func detectsGrantDuringLockDelay() {
+    var duringDelay = Self.makeModel()
+    #expect(Self.acquire(&duringDelay, 1, token: 1, delay: 300) == nil)
     let renewal = Self.request(2, 0, .keepAlive)
     #expect(
-      early.follow(renewal, .done, at: ClusterTime(900 * Self.millisecond), isFirst: true) == nil
+      duringDelay.observe(renewal, .done, at: ClusterTime(900 * Self.millisecond), isFirst: true)
+        == nil
     )
-    var late = early
-    #expect(Self.acquire(&early, 2, token: 2, at: 1200) != nil)
-    #expect(Self.acquire(&late, 2, token: 2, at: 1300) == nil)
+    var afterDelay = duringDelay
+    #expect(Self.acquire(&duringDelay, 2, token: 2, at: 1200) != nil)
+    #expect(Self.acquire(&afterDelay, 2, token: 2, at: 1300) == nil)
   }
 
-  /// What the dead holder had stays taken; what it did not have never was.
-  @Test func otherPermitsDoNotRest() {
-    var model = Self.model()
+  /// The expired holder's permits are blocked during the lock delay, but the others stay available.
+  @Test func lockDelayAppliesOnlyToExpiredPermits() {
+    var model = Self.makeModel()
     #expect(Self.acquire(&model, 1, token: 1, .permits(2, of: 3), delay: 300) == nil)
     let renewal = Self.request(2, 0, .keepAlive)
     let time = ClusterTime(900 * Self.millisecond)
-    #expect(model.follow(renewal, .done, at: time, isFirst: true) == nil)
-    var greedy = model
+    #expect(model.observe(renewal, .done, at: time, isFirst: true) == nil)
+    var overcommitted = model
     #expect(Self.acquire(&model, 2, token: 2, .permits(1, of: 3), at: 1200) == nil)
-    #expect(Self.acquire(&greedy, 2, token: 2, .permits(2, of: 3), at: 1200) != nil)
+    #expect(Self.acquire(&overcommitted, 2, token: 2, .permits(2, of: 3), at: 1200) != nil)
   }
 
-  @Test func aSessionEndsWhenItShould() {
+  @Test func detectsEarlyOrLateSessionExpiry() {
     for (milliseconds, code) in [(999, ErrorCode.sessionExpired), (1000, .conditionFailed)] {
-      var model = Self.model()
+      var model = Self.makeModel()
       let time = ClusterTime(UInt64(milliseconds) * Self.millisecond)
       let put = Self.request(1, 1, .operation(.put(Put(key: [1], value: []))))
-      #expect(model.follow(put, .failure(Failure(code)), at: time, isFirst: true) != nil)
+      #expect(model.observe(put, .failure(Failure(code)), at: time, isFirst: true) != nil)
     }
   }
 
-  @Test func aWriteUnderAnOldTokenIsRefused() {
-    var model = Self.model()
+  @Test func detectsWriteWithStaleFencingToken() {
+    var model = Self.makeModel()
     #expect(Self.acquire(&model, 1, token: 1) == nil)
     let release = Self.request(1, 9, .release(Release(token: 1, name: Self.lock)))
-    #expect(model.follow(release, .released(depth: 0), at: .zero, isFirst: true) == nil)
+    #expect(model.observe(release, .released(depth: 0), at: .zero, isFirst: true) == nil)
     let options = WriteOptions(fence: Fence(lock: Self.lock, token: 1))
     let put = Self.request(1, 10, .operation(.put(Put(key: [1], value: [], options: options))))
-    let written = Reply.written(Written(revision: Revision(1), version: 1))
-    #expect(model.follow(put, written, at: .zero, isFirst: true) != nil)
+    let written = Reply.written(WriteReply(revision: Revision(1), version: 1))
+    #expect(model.observe(put, written, at: .zero, isFirst: true) != nil)
   }
 
-  @Test func onlyTheOwnerReleases() {
-    var model = Self.model()
+  @Test func detectsReleaseByNonOwner() {
+    var model = Self.makeModel()
     #expect(Self.acquire(&model, 1, token: 1) == nil)
     let release = Self.request(2, 9, .release(Release(token: 1, name: Self.lock)))
-    #expect(model.follow(release, .released(depth: 0), at: .zero, isFirst: true) != nil)
+    #expect(model.observe(release, .released(depth: 0), at: .zero, isFirst: true) != nil)
   }
 
-  @Test func nobodyPassesThoseWhoWait() {
-    var model = Self.model()
-    let wait = Self.request(1, 1, .acquire(Acquire([Acquire.Target(Self.lock)])))
-    #expect(model.follow(wait, .lock(.waiting(ahead: 0)), at: .zero, isFirst: true) == nil)
-    #expect(Self.acquire(&model, 2, token: 1) == nil, "it is not through yet")
+  @Test func detectsAcquireThatBypassesQueue() {
+    var model = Self.makeModel()
+    let queuedAcquire = Self.request(1, 1, .acquire(Acquire([Acquire.Target(Self.lock)])))
+    #expect(
+      model.observe(queuedAcquire, .lock(.waiting(ahead: 0)), at: .zero, isFirst: true) == nil
+    )
+    #expect(Self.acquire(&model, 2, token: 1) == nil, "queue order is checked after the entry")
     #expect(model.endEntry() != nil)
   }
 
-  /// In one entry a lock came to a request that waited, and another request of the same session took it once more.
-  @Test func whatComesToAWaiterCanBeTakenOnceMore() {
-    var model = Self.model()
-    let wait = Self.request(1, 1, .acquire(Acquire([Acquire.Target(Self.lock)])))
-    #expect(model.follow(wait, .lock(.waiting(ahead: 0)), at: .zero, isFirst: true) == nil)
+  /// Within one entry, a queued request is granted the lock and the same session reacquires it.
+  @Test func allowsReentrantAcquireInSameEntryAsGrant() {
+    var model = Self.makeModel()
+    let queuedAcquire = Self.request(1, 1, .acquire(Acquire([Acquire.Target(Self.lock)])))
+    #expect(
+      model.observe(queuedAcquire, .lock(.waiting(ahead: 0)), at: .zero, isFirst: true) == nil
+    )
     model.beginEntry(grantingLater: [5])
-    let again = Acquire([Acquire.Target(Self.lock)], isReentrant: true)
+    let reentrant = Acquire([Acquire.Target(Self.lock)], isReentrant: true)
     let granted = Reply.lock(.granted(token: 5))
-    let request = Self.request(1, 2, .acquire(again))
-    #expect(model.follow(request, granted, at: .zero, isFirst: true) == nil)
-    #expect(model.follow(SessionID(1), SequenceNumber(1), granted, at: .zero) == nil)
+    let request = Self.request(1, 2, .acquire(reentrant))
+    #expect(model.observe(request, granted, at: .zero, isFirst: true) == nil)
+    #expect(model.observe(SessionID(1), SequenceNumber(1), granted, at: .zero) == nil)
     #expect(model.endEntry() == nil)
   }
 
-  @Test func whoWaitsIsPassedByNobodyWhoCameLater() {
-    var model = Self.model()
+  @Test func detectsGrantOutOfFIFOOrder() {
+    var model = Self.makeModel()
     for session in 1...2 as ClosedRange<UInt64> {
-      let wait = Self.request(session, 1, .acquire(Acquire([Acquire.Target(Self.lock)])))
+      let queuedAcquire = Self.request(session, 1, .acquire(Acquire([Acquire.Target(Self.lock)])))
       let reply = Reply.lock(.waiting(ahead: session - 1))
-      #expect(model.follow(wait, reply, at: .zero, isFirst: true) == nil)
+      #expect(model.observe(queuedAcquire, reply, at: .zero, isFirst: true) == nil)
     }
     var fair = model
     let (first, granted) = (SequenceNumber(1), Reply.lock(.granted(token: 1)))
     fair.beginEntry()
-    #expect(fair.follow(SessionID(1), first, granted, at: .zero) == nil)
+    #expect(fair.observe(SessionID(1), first, granted, at: .zero) == nil)
     #expect(fair.endEntry() == nil)
     model.beginEntry()
-    #expect(model.follow(SessionID(2), first, granted, at: .zero) == nil)
+    #expect(model.observe(SessionID(2), first, granted, at: .zero) == nil)
     #expect(model.endEntry() != nil)
   }
 
-  @Test func aGrantToNobodyIsRefused() {
-    var model = Self.model()
+  @Test func detectsGrantWithoutWaiter() {
+    var model = Self.makeModel()
     let granted = Reply.lock(.granted(token: 1))
-    #expect(model.follow(SessionID(1), SequenceNumber(1), granted, at: .zero) != nil)
+    #expect(model.observe(SessionID(1), SequenceNumber(1), granted, at: .zero) != nil)
   }
 
-  @Test func aLeaseThatEndsEarlyIsRefused() {
-    var model = Self.model()
+  @Test func detectsEarlyLeaseExpiry() {
+    var model = Self.makeModel()
     let grant = Self.request(1, 1, .grantLease(ttl: 500))
-    #expect(model.follow(grant, .leaseGranted(id: 7, ttl: 500), at: .zero, isFirst: true) == nil)
-    #expect(model.checkEnd(of: 7, at: ClusterTime(499 * Self.millisecond)) != nil)
-    #expect(model.checkEnd(of: 7, at: ClusterTime(500 * Self.millisecond)) == nil)
+    #expect(model.observe(grant, .leaseGranted(id: 7, ttl: 500), at: .zero, isFirst: true) == nil)
+    #expect(model.checkExpiration(of: 7, at: ClusterTime(499 * Self.millisecond)) != nil)
+    #expect(model.checkExpiration(of: 7, at: ClusterTime(500 * Self.millisecond)) == nil)
   }
 
   private static func change(
@@ -217,81 +226,84 @@ import Testing
     return WatchEvent.Change(isRemoval: isRemoval, entry: entry)
   }
 
-  /// Lease 7 for half a second from time 0 on, and a key that lives as long.
-  private static func leased() -> LockModel {
-    var model = Self.model()
+  /// Returns a model with a key attached to lease 7, which was granted at time 0 with a 500 ms TTL.
+  private static func makeModelWithLeasedKey() -> LockModel {
+    var model = Self.makeModel()
     let grant = Self.request(1, 1, .grantLease(ttl: 500))
-    #expect(model.follow(grant, .leaseGranted(id: 7, ttl: 500), at: .zero, isFirst: true) == nil)
-    #expect(model.follow(change("k", lease: 7), was: nil, at: .zero) == nil)
+    #expect(model.observe(grant, .leaseGranted(id: 7, ttl: 500), at: .zero, isFirst: true) == nil)
+    #expect(model.observe(change("k", lease: 7), previous: nil, at: .zero) == nil)
     return model
   }
 
-  @Test func aKeyThatGoesBeforeItsLeaseIsRefused() {
-    let before = Self.change("k", lease: 7).entry
-    for (milliseconds, isGood) in [(499, false), (500, true)] as [(UInt64, Bool)] {
-      var model = Self.leased()
+  @Test func detectsKeyRemovedBeforeLeaseExpires() {
+    let previous = Self.change("k", lease: 7).entry
+    for (milliseconds, isValid) in [(499, false), (500, true)] as [(UInt64, Bool)] {
+      var model = Self.makeModelWithLeasedKey()
       let removal = Self.change("k", lease: 0, isRemoval: true)
       let time = ClusterTime(milliseconds * Self.millisecond)
-      #expect((model.follow(removal, was: before, at: time) == nil) == isGood)
+      #expect((model.observe(removal, previous: previous, at: time) == nil) == isValid)
     }
   }
 
-  /// One entry attached a key to a lease, gave it a life of its own, and revoked the lease; the checker hears of requests before
-  /// changes, and took the lease for the key's own (seed 74002273).
-  @Test func aLeaseThatIsRevokedInTheEntryThatAttachesAKeyEndsNothingEarly() {
-    var model = Self.leased()
+  /// Regression test for a false positive in the checker (seed 74002273).
+  ///
+  /// One entry attached a key to a lease, gave the key its own TTL, and revoked the lease. The
+  /// checker processes requests before changes, so it mistook the revoked lease for the key's TTL
+  /// lease.
+  @Test func allowsLeaseAttachAndRevokeInSameEntry() {
+    var model = Self.makeModelWithLeasedKey()
     let options = WriteOptions(lifetime: .milliseconds(9000))
     let put = Put(key: Array("k".utf8), value: [], options: options)
-    let written = Reply.written(Written(revision: Revision(2), version: 2))
-    let own = Self.request(1, 2, .operation(.put(put)))
-    #expect(model.follow(own, written, at: .zero, isFirst: true) == nil)
+    let written = Reply.written(WriteReply(revision: Revision(2), version: 2))
+    let putWithTTL = Self.request(1, 2, .operation(.put(put)))
+    #expect(model.observe(putWithTTL, written, at: .zero, isFirst: true) == nil)
     #expect(
-      model.follow(Self.request(1, 3, .revokeLease(7)), .done, at: .zero, isFirst: true) == nil
+      model.observe(Self.request(1, 3, .revokeLease(7)), .done, at: .zero, isFirst: true) == nil
     )
     let attached = Self.change("k", lease: 7)
-    #expect(model.follow(attached, was: nil, at: .zero) == nil)
+    #expect(model.observe(attached, previous: nil, at: .zero) == nil)
     let removal = Self.change("k", lease: 0, isRemoval: true)
-    #expect(model.follow(removal, was: attached.entry, at: .zero) == nil)
+    #expect(model.observe(removal, previous: attached.entry, at: .zero) == nil)
   }
 
-  @Test func aKeyThatOutlivesItsLeaseIsRefused() {
-    var model = Self.leased()
+  @Test func detectsKeyThatOutlivesLease() {
+    var model = Self.makeModelWithLeasedKey()
     for time in 1...70 as ClosedRange<UInt64> {
       #expect(model.checkOrphans(at: ClusterTime((500 + time) * Self.millisecond)) == nil)
     }
     #expect(model.checkOrphans(at: ClusterTime(5000 * Self.millisecond)) != nil)
   }
 
-  @Test func aKeyThatGoesForNoReasonIsRefused() {
-    var model = Self.model()
-    let before = Self.change("k", lease: 0).entry
+  @Test func detectsUnexplainedKeyRemoval() {
+    var model = Self.makeModel()
+    let previous = Self.change("k", lease: 0).entry
     let removal = Self.change("k", lease: 0, isRemoval: true)
-    #expect(model.follow(removal, was: before, at: .zero) != nil)
+    #expect(model.observe(removal, previous: previous, at: .zero) != nil)
     model.beginEntry()
     let delete = Self.request(1, 1, .operation(.delete(Delete(key: Array("k".utf8)))))
-    let deleted = Reply.deleted(Deleted(revision: Revision(2), count: 1))
-    #expect(model.follow(delete, deleted, at: .zero, isFirst: true) == nil)
-    #expect(model.follow(removal, was: before, at: .zero) == nil)
+    let deleted = Reply.deleted(DeleteReply(revision: Revision(2), count: 1))
+    #expect(model.observe(delete, deleted, at: .zero, isFirst: true) == nil)
+    #expect(model.observe(removal, previous: previous, at: .zero) == nil)
   }
 
-  @Test func aKeysOwnTimeIsKept() {
-    var model = Self.model()
+  @Test func detectsKeyRemovedBeforeTTL() {
+    var model = Self.makeModel()
     model.beginEntry()
     let options = WriteOptions(lifetime: .milliseconds(200))
     let put = Put(key: Array("k".utf8), value: [], options: options)
-    let written = Reply.written(Written(revision: Revision(1), version: 1))
+    let written = Reply.written(WriteReply(revision: Revision(1), version: 1))
     let request = Self.request(1, 1, .operation(.put(put)))
-    #expect(model.follow(request, written, at: .zero, isFirst: true) == nil)
+    #expect(model.observe(request, written, at: .zero, isFirst: true) == nil)
     let change = Self.change("k", lease: 9)
-    #expect(model.follow(change, was: nil, at: .zero) == nil)
+    #expect(model.observe(change, previous: nil, at: .zero) == nil)
     let removal = Self.change("k", lease: 0, isRemoval: true)
     let early = ClusterTime(199 * Self.millisecond)
-    #expect(model.follow(removal, was: change.entry, at: early) != nil)
+    #expect(model.observe(removal, previous: change.entry, at: early) != nil)
   }
 
-  @Test func aBeliefInWhatIsOverIsRefused() {
+  @Test func detectsClientRelyingOnExpiredSession() {
     var checker = ClusterChecker(ReplicatedState(), checksTime: true)
-    let open = Request(
+    let openRequest = Request(
       .oneShot(OneShotID(high: 0, low: 1), expiry: ClusterTime(1_000_000_000)),
       .openSession(OpenSession(ttl: 100))
     )
@@ -307,7 +319,7 @@ import Testing
       )
       #expect(checker.didApply(entry, in: Term(1), at: milliseconds * Self.millisecond) == nil)
     }
-    add(open, 1, at: 1)
+    add(openRequest, 1, at: 1)
     let session = checker.locks.sessions.keys.first ?? 0
     let (now, later) = (Instant(nanoseconds: 5), Instant(nanoseconds: 6))
     #expect(checker.checkAssumedValidity(in: session, until: later, at: now) == nil)
@@ -317,18 +329,18 @@ import Testing
     #expect(checker.checkAssumedValidity(in: session, until: nil, at: now) == nil)
   }
 
-  @Test func timeThatRunsAheadIsRefused() {
-    func check(_ stamp: UInt64) -> String? {
+  @Test func detectsClusterTimeAdvancingTooFast() {
+    func check(_ timestamp: UInt64) -> String? {
       var checker = TimeChecker()
       for (index, time) in [(1, 1000), (2, 2000)] as [(UInt64, UInt64)] {
         checker.willWrite(LogIndex(index), term: 1, at: time * Self.millisecond)
       }
       let first = ClusterTime(500 * Self.millisecond)
-      _ = checker.didApply(LogIndex(1), term: 1, stamp: first, at: 1001 * Self.millisecond)
+      _ = checker.didApply(LogIndex(1), term: 1, timestamp: first, at: 1001 * Self.millisecond)
       return checker.didApply(
         LogIndex(2),
         term: 1,
-        stamp: ClusterTime(stamp * Self.millisecond),
+        timestamp: ClusterTime(timestamp * Self.millisecond),
         at: 2001 * Self.millisecond
       )
     }
@@ -336,8 +348,9 @@ import Testing
     #expect(check(1600) != nil)
   }
 
-  /// A leader of old woke up and wrote at the same index; when others copied the entry later, they seemed to be the first.
-  @Test func anEntryIsFirstWrittenOnceHoweverOftenItsPlaceIs() {
+  /// Regression test: after a stale leader wrote to the same index, the checker mistook a later
+  /// copy of the entry for its first write.
+  @Test func tracksFirstWriteTimePerIndexAndTerm() {
     var checker = TimeChecker()
     let second = 1000 * Self.millisecond
     checker.willWrite(LogIndex(1), term: 2, at: second)
@@ -346,7 +359,7 @@ import Testing
     checker.willWrite(LogIndex(2), term: 2, at: 4 * second)
     let first = ClusterTime(500 * Self.millisecond)
     let later = ClusterTime(3400 * Self.millisecond)
-    #expect(checker.didApply(LogIndex(1), term: 2, stamp: first, at: 4 * second) == nil)
-    #expect(checker.didApply(LogIndex(2), term: 2, stamp: later, at: 4 * second) == nil)
+    #expect(checker.didApply(LogIndex(1), term: 2, timestamp: first, at: 4 * second) == nil)
+    #expect(checker.didApply(LogIndex(2), term: 2, timestamp: later, at: 4 * second) == nil)
   }
 }

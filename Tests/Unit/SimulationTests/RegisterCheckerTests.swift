@@ -2,15 +2,15 @@ import RoostSimulation
 import TestSupport
 import Testing
 
-/// Histories of one key that can be explained, and those that must be refused.
+/// Tests the linearizability checker with valid and invalid single-key histories.
 @Suite struct RegisterCheckerTests {
   private static func check(_ calls: RegisterCall...) -> RegisterChecker.Verdict {
     RegisterChecker.check(calls)
   }
 
-  private static func isRefused(_ calls: RegisterCall..., at place: Int) -> Bool {
-    guard case .notLinearizable(let refusal) = RegisterChecker.check(calls) else { return false }
-    return refusal.call == place
+  private static func isRejected(_ calls: RegisterCall..., at index: Int) -> Bool {
+    guard case .notLinearizable(let violation) = RegisterChecker.check(calls) else { return false }
+    return violation.call == index
   }
 
   private static func put(
@@ -21,7 +21,8 @@ import Testing
     RegisterCall(.put(value), .written(version: version, number: nil), during: times)
   }
 
-  private static func lost(_ value: Int64, _ times: ClosedRange<UInt64>) -> RegisterCall {
+  private static func indeterminatePut(_ value: Int64, _ times: ClosedRange<UInt64>) -> RegisterCall
+  {
     RegisterCall(.put(value), .unknown, during: times)
   }
 
@@ -30,25 +31,25 @@ import Testing
     version: UInt64,
     _ times: ClosedRange<UInt64>
   ) -> RegisterCall {
-    RegisterCall(.read, .saw(RegisterState(value: value, version: version)), during: times)
+    RegisterCall(.read, .observed(RegisterState(value: value, version: version)), during: times)
   }
 
-  private static func readNothing(_ times: ClosedRange<UInt64>) -> RegisterCall {
-    RegisterCall(.read, .saw(.absent), during: times)
+  private static func readAbsent(_ times: ClosedRange<UInt64>) -> RegisterCall {
+    RegisterCall(.read, .observed(.absent), during: times)
   }
 
   private static func add(
-    _ change: Int64,
+    _ delta: Int64,
     _ times: ClosedRange<UInt64>,
     version: UInt64,
-    is number: Int64
+    is result: Int64
   ) -> RegisterCall {
-    RegisterCall(.add(change), .written(version: version, number: number), during: times)
+    RegisterCall(.add(delta), .written(version: version, number: result), during: times)
   }
 
-  // MARK: Explained
+  // MARK: Linearizable histories
 
-  @Test func oneAfterTheOther() {
+  @Test func acceptsSequentialHistory() {
     #expect(
       Self.check(
         Self.put(1, 1...2, version: 1),
@@ -59,21 +60,24 @@ import Testing
     )
   }
 
-  @Test func aReadDuringAWriteSeesEither() {
-    for seen in [Self.readNothing(2...3), Self.read(1, version: 1, 2...3)] {
-      #expect(Self.check(Self.put(1, 1...4, version: 1), seen) == .linearizable)
+  @Test func concurrentReadMaySeeOldOrNewValue() {
+    for readCall in [Self.readAbsent(2...3), Self.read(1, version: 1, 2...3)] {
+      #expect(Self.check(Self.put(1, 1...4, version: 1), readCall) == .linearizable)
     }
   }
 
-  @Test func aLostWriteMayHaveHappenedOrNot() {
-    #expect(Self.check(Self.lost(1, 1...9), Self.readNothing(10...11)) == .linearizable)
-    #expect(Self.check(Self.lost(1, 1...9), Self.read(1, version: 1, 10...11)) == .linearizable)
+  @Test func acceptsEitherOutcomeOfIndeterminateWrite() {
+    #expect(Self.check(Self.indeterminatePut(1, 1...9), Self.readAbsent(10...11)) == .linearizable)
+    #expect(
+      Self.check(Self.indeterminatePut(1, 1...9), Self.read(1, version: 1, 10...11))
+        == .linearizable
+    )
   }
 
-  @Test func aLostWriteMayHappenLate() {
+  @Test func acceptsDelayedIndeterminateWrite() {
     #expect(
       Self.check(
-        Self.lost(1, 1...20),
+        Self.indeterminatePut(1, 1...20),
         Self.put(2, 2...3, version: 1),
         Self.read(2, version: 1, 4...5),
         Self.read(1, version: 2, 6...7)
@@ -81,7 +85,7 @@ import Testing
     )
   }
 
-  @Test func aRefusedConditionLeavesNoTrace() {
+  @Test func failedConditionalWriteHasNoEffect() {
     #expect(
       Self.check(
         Self.put(1, 1...2, version: 1),
@@ -91,11 +95,11 @@ import Testing
     )
   }
 
-  // MARK: Refused
+  // MARK: Non-linearizable histories
 
-  @Test func aStaleReadIsRefused() {
+  @Test func detectsStaleRead() {
     #expect(
-      Self.isRefused(
+      Self.isRejected(
         Self.put(1, 1...2, version: 1),
         Self.put(2, 3...4, version: 2),
         Self.read(1, version: 1, 5...6),
@@ -104,13 +108,13 @@ import Testing
     )
   }
 
-  @Test func aLostAcknowledgedWriteIsRefused() {
-    #expect(Self.isRefused(Self.put(1, 1...2, version: 1), Self.readNothing(3...4), at: 1))
+  @Test func detectsLostAcknowledgedWrite() {
+    #expect(Self.isRejected(Self.put(1, 1...2, version: 1), Self.readAbsent(3...4), at: 1))
   }
 
-  @Test func aWriteThatHappensTwiceIsRefused() {
+  @Test func detectsWriteAppliedTwice() {
     #expect(
-      Self.isRefused(
+      Self.isRejected(
         Self.put(1, 1...2, version: 1),
         Self.put(2, 3...4, version: 2),
         Self.read(1, version: 3, 5...6),
@@ -118,7 +122,7 @@ import Testing
       )
     )
     #expect(
-      Self.isRefused(
+      Self.isRejected(
         Self.add(5, 1...2, version: 1, is: 5),
         Self.read(10, version: 2, 3...4),
         at: 1
@@ -126,10 +130,10 @@ import Testing
     )
   }
 
-  @Test func aLostWriteThatHappensTwiceIsRefused() {
+  @Test func detectsIndeterminateWriteAppliedTwice() {
     #expect(
-      Self.isRefused(
-        Self.lost(1, 1...20),
+      Self.isRejected(
+        Self.indeterminatePut(1, 1...20),
         Self.read(1, version: 1, 2...3),
         Self.put(2, 4...5, version: 2),
         Self.read(1, version: 3, 6...7),
@@ -138,58 +142,59 @@ import Testing
     )
   }
 
-  @Test func timeRunningBackwardsIsRefused() {
+  @Test func detectsNonMonotonicReads() {
     #expect(
-      Self.isRefused(
+      Self.isRejected(
         Self.put(1, 1...20, version: 1),
         Self.read(1, version: 1, 2...3),
-        Self.readNothing(4...5),
+        Self.readAbsent(4...5),
         at: 2
       )
     )
   }
 
-  @Test func aValueThatNobodyWroteIsRefused() {
-    #expect(Self.isRefused(Self.put(1, 1...2, version: 1), Self.read(9, version: 1, 3...4), at: 1))
+  @Test func detectsReadOfUnwrittenValue() {
+    #expect(Self.isRejected(Self.put(1, 1...2, version: 1), Self.read(9, version: 1, 3...4), at: 1))
   }
 
-  @Test func aReadBeforeTheWriteIsRefused() {
-    #expect(Self.isRefused(Self.read(1, version: 1, 1...2), Self.put(1, 3...4, version: 1), at: 0))
+  @Test func detectsReadOfFutureWrite() {
+    #expect(Self.isRejected(Self.read(1, version: 1, 1...2), Self.put(1, 3...4, version: 1), at: 0))
   }
 
-  @Test func anEffectAfterTheEndIsRefused() {
+  @Test func detectsWriteAppliedAfterCallEnds() {
     #expect(
-      Self.isRefused(
-        Self.lost(1, 1...4),
-        Self.readNothing(5...6),
+      Self.isRejected(
+        Self.indeterminatePut(1, 1...4),
+        Self.readAbsent(5...6),
         Self.read(1, version: 1, 7...8),
         at: 2
       )
     )
   }
 
-  @Test func aConditionThatDidNotHoldIsRefused() {
+  @Test func detectsWrongConditionalWriteResult() {
     let put = RegisterCall(
       .putIf(.absent, 2),
       .written(version: 2, number: nil),
       during: 3...4
     )
-    #expect(Self.isRefused(Self.put(1, 1...2, version: 1), put, at: 1))
-    let refused = RegisterCall(.putIf(.present, 2), .rejected, during: 3...4)
-    #expect(Self.isRefused(Self.put(1, 1...2, version: 1), refused, at: 1))
+    #expect(Self.isRejected(Self.put(1, 1...2, version: 1), put, at: 1))
+    let rejectedPut = RegisterCall(.putIf(.present, 2), .rejected, during: 3...4)
+    #expect(Self.isRejected(Self.put(1, 1...2, version: 1), rejectedPut, at: 1))
   }
 
-  @Test func aDeletionOfNothingIsRefused() {
+  @Test func detectsSuccessfulDeleteOfAbsentKey() {
     let delete = RegisterCall(.delete, .deleted(true), during: 1...2)
-    #expect(Self.isRefused(delete, at: 0))
+    #expect(Self.isRejected(delete, at: 0))
   }
 
-  /// Two orders that each explain one reader, and none that explains both.
-  @Test func readersThatDisagreeAreRefused() {
+  /// Each read is consistent with some order of the writes, but no single order satisfies all
+  /// reads.
+  @Test func detectsReadsWithConflictingWriteOrder() {
     #expect(
-      Self.isRefused(
-        Self.lost(1, 1...50),
-        Self.lost(2, 1...50),
+      Self.isRejected(
+        Self.indeterminatePut(1, 1...50),
+        Self.indeterminatePut(2, 1...50),
         Self.read(1, version: 1, 2...3),
         Self.read(2, version: 2, 4...5),
         Self.read(1, version: 1, 6...7),
@@ -198,31 +203,32 @@ import Testing
     )
   }
 
-  @Test func aLongHistoryIsCheckedSoon() {
+  @Test func acceptsLongConcurrentHistory() {
     var calls: [RegisterCall] = []
-    for number in 0..<5000 as Range<UInt64> {
-      calls.append(Self.put(Int64(number), 4 * number...4 * number + 9, version: number + 1))
-      let seen = Self.read(Int64(number), version: number + 1, 4 * number + 2...4 * number + 10)
-      calls.append(seen)
+    for index in 0..<5000 as Range<UInt64> {
+      calls.append(Self.put(Int64(index), 4 * index...4 * index + 9, version: index + 1))
+      let readCall = Self.read(Int64(index), version: index + 1, 4 * index + 2...4 * index + 10)
+      calls.append(readCall)
     }
     #expect(RegisterChecker.check(calls) == .linearizable)
   }
 
-  /// As long as any that a long run makes, with four calls open at any time.
-  @Test func aHistoryOfAHundredThousandCallsIsChecked() {
+  /// At full size, this history matches the longest that a simulation produces, with four
+  /// concurrent calls.
+  @Test func detectsStaleReadAtEndOfLongHistory() {
     var calls: [RegisterCall] = []
     let callCount = scaled(4000, full: 100_000)
-    for number in 0..<UInt64(callCount / 2) {
-      calls.append(Self.put(Int64(number), 4 * number...4 * number + 9, version: number + 1))
-      let seen = Self.read(Int64(number), version: number + 1, 4 * number + 2...4 * number + 10)
-      calls.append(seen)
+    for index in 0..<UInt64(callCount / 2) {
+      calls.append(Self.put(Int64(index), 4 * index...4 * index + 9, version: index + 1))
+      let readCall = Self.read(Int64(index), version: index + 1, 4 * index + 2...4 * index + 10)
+      calls.append(readCall)
     }
     #expect(RegisterChecker.check(calls) == .linearizable)
     calls.append(Self.read(1, version: 2, 300_000...300_001))
-    guard case .notLinearizable(let refusal) = RegisterChecker.check(calls) else {
-      Issue.record("a stale read at the end of a long history was explained")
+    guard case .notLinearizable(let violation) = RegisterChecker.check(calls) else {
+      Issue.record("failed to detect a stale read at the end of a long history")
       return
     }
-    #expect(refusal.call == callCount)
+    #expect(violation.call == callCount)
   }
 }

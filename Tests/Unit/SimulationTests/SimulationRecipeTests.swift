@@ -1,14 +1,14 @@
 import RoostSimulation
 import Testing
 
-/// Runs as a few lines of text, and what is told of them line by line.
+/// Tests simulation recipe files, shrinking, and protocol traces.
 @Suite struct SimulationRecipeTests {
-  @Test func aRecipeComesBackFromItsText() {
+  @Test func recipeRoundTripsThroughText() {
     var recipe = SimulationRecipe(seed: 7, seconds: 3)
     #expect(SimulationRecipe(recipe.text) == recipe)
-    recipe.end = 2_000_000_000
-    recipe.clients = 2
-    recipe.without = [.conditions, .turns]
+    recipe.endTime = 2_000_000_000
+    recipe.clientCount = 2
+    recipe.omittedSettings = [.conditions, .turns]
     recipe.faults = [0, 3]
     recipe.bug = "raft.voteTwice"
     #expect(SimulationRecipe(recipe.text) == recipe)
@@ -19,13 +19,13 @@ import Testing
   @Test(arguments: [
     "", "seconds 3", "seed x", "seed 1\nmistake none", "seed 1\nwithout rain", "# seed 1",
   ])
-  func whatIsNoRecipeIsRefused(text: String) {
+  func rejectsInvalidRecipe(text: String) {
     #expect(SimulationRecipe(text) == nil)
   }
 
-  @Test func aRecipeRunsAsItsSeedDoes() {
+  @Test func recipeReproducesRunWithSameSeed() {
     let recipe = SimulationRecipe(seed: 5, seconds: 1)
-    let plan = SimulationPlan(seed: 5, length: 1_000_000_000)
+    let plan = SimulationPlan(seed: 5, duration: 1_000_000_000)
     #expect(
       SimulatedCluster(recipe.plan.shortened(), frontends: allFrontends).run()
         == SimulatedCluster(plan.shortened(), frontends: allFrontends).run()
@@ -33,28 +33,32 @@ import Testing
   }
 
   #if INJECTED_BUGS
-  /// What is left fails in the same way, and nothing can be left out of it.
-  @Test func aFailingRunIsMadeSmaller() throws {
+  /// The shrunk recipe must reproduce the same kind of violation with fewer faults.
+  @Test func shrinksFailingRun() throws {
     var recipe = SimulationRecipe(seed: 1, seconds: 5)
     recipe.bug = "replica.entrySkipped"
     while SimulatedCluster(recipe.plan, frontends: allFrontends).run().passed { recipe.seed += 1 }
     var shrinker = try #require(PlanShrinker(recipe, frontends: allFrontends))
     let kind = shrinker.violation.kind
-    shrinker.shrink(isOver: { false }, tell: { _ in })
+    shrinker.shrink(shouldStop: { false }, onProgress: { _ in })
     #expect(shrinker.recipe.faultCount < recipe.faultCount)
-    let again = SimulatedCluster(
+    let replay = SimulatedCluster(
       try #require(SimulationRecipe(shrinker.recipe.text)).plan,
       frontends: allFrontends
     ).run()
-    #expect(again.violations.first?.kind == kind)
+    #expect(replay.violations.first?.kind == kind)
   }
   #endif
 
-  @Test func eachStepOfTheProtocolIsALineOfItsOwnAndTheSameEveryTime() {
+  @Test func protocolTraceIsDeterministicJSONLines() {
     func lines() -> [String] {
       var lines: [String] = []
-      let plan = SimulationPlan(seed: 7, length: 1_000_000_000).shortened()
-      _ = SimulatedCluster(plan, frontends: allFrontends, recorder: { lines.append($0) }).run()
+      let plan = SimulationPlan(seed: 7, duration: 1_000_000_000).shortened()
+      _ = SimulatedCluster(
+        plan,
+        frontends: allFrontends,
+        protocolTraceHandler: { lines.append($0) }
+      ).run()
       return lines
     }
     let first = lines()

@@ -3,22 +3,22 @@ import RoostSimulation
 import TestSupport
 import Testing
 
-/// What runs found, each as the smallest run that shows it.
+/// Minimal reproductions of bugs found by the simulator.
 @Suite struct SimulationRegressionTests {
   private static let second: UInt64 = 1_000_000_000
 
-  /// Lives through all that a seed draws, and expects that nothing is found.
+  /// Runs the simulation for `seed` and expects no invariant violations.
   @discardableResult
-  private static func survive(
+  private static func expectNoViolations(
     _ seed: UInt64,
     seconds: UInt64 = 12,
-    at place: SourceLocation = #_sourceLocation
+    at sourceLocation: SourceLocation = #_sourceLocation
   ) -> SimulationReport {
     let report = SimulatedCluster(
-      SimulationPlan(seed: seed, length: seconds * second).shortened(settlingSeconds: 3),
+      SimulationPlan(seed: seed, duration: seconds * second).shortened(settlingSeconds: 3),
       frontends: allFrontends
     ).run()
-    #expect(report.passed, "\(report)", sourceLocation: place)
+    #expect(report.passed, "\(report)", sourceLocation: sourceLocation)
     return report
   }
 
@@ -26,18 +26,18 @@ import Testing
     SimulatedCluster(plan.shortened().withLightLoad(), frontends: allFrontends).run()
   }
 
-  /// A calm cluster of three, to which these things happen one second after the other.
+  /// Runs an otherwise fault-free three-node cluster, injecting `actions` one second apart.
   private static func run(_ seed: UInt64, _ actions: FaultAction...) -> SimulationReport {
-    var plan = SimulationPlan(calm: seed, length: UInt64(actions.count + 2) * second)
-    plan.faults = actions.enumerated().map { number, action in
-      Fault(time: UInt64(number + 1) * second, action: action)
+    var plan = SimulationPlan(faultFreeSeed: seed, duration: UInt64(actions.count + 2) * second)
+    plan.faults = actions.enumerated().map { index, action in
+      Fault(time: UInt64(index + 1) * second, action: action)
     }
     return Self.run(plan)
   }
 
   /// Every client used to log in as the guest, so auth setup never finished and no workload ran.
   @Test func workloadRunsWithAuthEnabled() {
-    var plan = SimulationPlan(calm: 1, length: 3 * Self.second)
+    var plan = SimulationPlan(faultFreeSeed: 1, duration: 3 * Self.second)
     plan.hasUsers = true
     let report = Self.run(plan)
     #expect(report.passed, "\(report)")
@@ -47,76 +47,78 @@ import Testing
   /// A missing segment rewound the group numbers, and the next start replayed a stale group from a
   /// recycled segment.
   @Test func recycledSegmentIsNotReusedAfterCorruption() {
-    Self.survive(19_617_700_014, seconds: 60)
+    Self.expectNoViolations(19_617_700_014, seconds: 60)
   }
 
-  /// Its bytes were applied as if they were requests.
-  @Test func anEntryWithAMembershipMeansNothingToTheState() {
+  /// The payload of a membership entry used to be applied as a batch of client requests.
+  @Test func stateMachineIgnoresMembershipEntries() {
     let report = Self.run(
       1,
-      .members(voters: [0, 1], learners: [2]),
-      .members(voters: [0, 1, 2], learners: [])
+      .membershipChange(voters: [0, 1], learners: [2]),
+      .membershipChange(voters: [0, 1, 2], learners: [])
     )
     #expect(report.passed, "\(report)")
     #expect(report.marks["membership changed", default: 0] >= 2)
   }
 
-  /// The leader went back to what the node had acknowledged before, and no further, over and over.
-  @Test func aNodeThatComesBackDamagedWithinATermIsHealed() {
-    // Most draws hit what nobody misses.
-    for draw in scaled(11, full: 7)...30 as ClosedRange<UInt64> {
-      let report = Self.run(draw, .bitRot(node: Int(draw % 3), draw: draw, down: 300_000_000))
-      #expect(report.passed, "draw \(draw): \(report)")
-      if report.marks["damaged log healed by the others"] != nil { return }
+  /// The leader retried forever because it never probed below the follower's previous match index.
+  @Test func repairsCorruptFollowerWithinSameTerm() {
+    // Try several seeds, because most corrupt only data that is no longer needed.
+    for seed in scaled(11, full: 7)...30 as ClosedRange<UInt64> {
+      let report = Self.run(seed, .bitRot(node: Int(seed % 3), seed: seed, downtime: 300_000_000))
+      #expect(report.passed, "seed \(seed): \(report)")
+      if report.marks["corrupt log repaired from peers"] != nil { return }
     }
-    Issue.record("none of the draws hit what was acknowledged")
+    Issue.record("no seed corrupted an acknowledged entry")
   }
 
-  /// The node came back without its disk, as somebody else, and was asked in again.
+  /// A node that loses its disk restarts with a new incarnation and is added back to the cluster.
   // Invariants: B2.
-  @Test func aLostDiskIsReplaced() {
-    let report = Self.run(1, .diskLoss(node: 1, down: 300_000_000))
+  @Test func replacesMemberAfterDiskLoss() {
+    let report = Self.run(1, .diskLoss(node: 1, downtime: 300_000_000))
     #expect(report.passed, "\(report)")
     #expect(report.marks["disk lost", default: 0] == 1)
     #expect(report.marks["membership changed", default: 0] >= 2)
   }
 
-  /// It lacks what the node has promised since, so the node must not start on it.
+  /// A stale copy lacks the node's later votes and acknowledged entries, so startup must fail.
   // Invariants: D23.
-  @Test func anOldCopyOfADirectoryIsRefused() {
-    let copy = FaultAction.oldCopy(node: 1, down: 100_000_000)
+  @Test func rejectsStaleCopyOfDataDirectory() {
+    let copy = FaultAction.staleBackup(node: 1, downtime: 100_000_000)
     let report = Self.run(1, copy)
     #expect(report.passed, "\(report)")
-    #expect(report.marks["old copy of a directory refused", default: 0] == 1)
-    var plan = SimulationPlan(calm: 1, length: 3 * Self.second)
+    #expect(report.marks["stale data directory rejected", default: 0] == 1)
+    var plan = SimulationPlan(faultFreeSeed: 1, duration: 3 * Self.second)
     plan.faults = [Fault(time: Self.second, action: copy)]
-    plan.bug = .shell(.copyTakenForMoved)
+    plan.bug = .driver(.copyTakenForMoved)
     #expect(
       !Self.run(plan).passed,
-      "whoever takes the copy for the original is found"
+      "starting from a stale copy must cause a violation"
     )
   }
 
-  /// TCP waited about as long again as the network had been parted before it sent anything.
+  /// TCP retransmission backoff used to delay recovery by roughly the duration of the partition.
   // Invariants: I3.
-  @Test func aLongPartitionIsOverWithinTwoSeconds() {
-    let span = 30 * Self.second
-    var plan = SimulationPlan(calm: 3, length: span + 8 * Self.second)
-    let apart = FaultAction.partition(side: [0], length: span)
-    let others = FaultAction.partition(side: [1], length: span)
+  @Test func recoversFromLongPartitionWithinTwoSeconds() {
+    let duration = 30 * Self.second
+    var plan = SimulationPlan(faultFreeSeed: 3, duration: duration + 8 * Self.second)
+    let isolateFirst = FaultAction.partition(side: [0], duration: duration)
+    let isolateSecond = FaultAction.partition(side: [1], duration: duration)
     plan.faults = [
-      Fault(time: Self.second, action: apart), Fault(time: Self.second, action: others),
+      Fault(time: Self.second, action: isolateFirst),
+      Fault(time: Self.second, action: isolateSecond),
     ]
     let report = Self.run(plan)
     #expect(report.passed, "\(report)")
     let outages = report.marks["majority without a leader for up to a second", default: 0]
-    #expect(outages > 0, "there was something to recover from")
+    #expect(outages > 0, "the partition must cause an outage")
   }
 
-  /// All of them did when they had applied as much, and every write waited for three busy disks.
+  /// All members used to take a snapshot at the same point in the log, so writes stalled on three
+  /// busy disks.
   // Invariants: D28.
-  @Test func membersWriteTheirSnapshotsOneAfterTheOther() {
-    var plan = SimulationPlan(calm: 5, length: scaled(6, full: 12) * Self.second)
+  @Test func membersStaggerSnapshots() {
+    var plan = SimulationPlan(faultFreeSeed: 5, duration: scaled(6, full: 12) * Self.second)
     plan.snapshotByteCount = scaled(300, full: 12_000)
     if !isFullTestRun {
       // A small state makes snapshots frequent.
@@ -128,63 +130,68 @@ import Testing
     let report = Self.run(plan)
     #expect(report.passed, "\(report)")
     #expect(report.marks["snapshot saved", default: 0] >= 6, "\(report.marks)")
-    #expect(report.marks["two members write snapshots at once"] == nil)
+    #expect(report.marks["two members write snapshots concurrently"] == nil)
   }
 
-  /// What it lacked had left the leader's memory: it was sent snapshot after snapshot, each of which came too late.
+  /// Once the missing entries were evicted from the leader's memory, a lagging follower received an
+  /// endless series of snapshots, each already outdated on arrival.
   // Invariants: D26.
-  @Test func aMemberThatWasAwayIsServedFromTheDisk() {
-    var plan = SimulationPlan(calm: 6, length: 12 * Self.second)
+  @Test func laggingFollowerCatchesUpFromOnDiskLog() {
+    var plan = SimulationPlan(faultFreeSeed: 6, duration: 12 * Self.second)
     plan.snapshotByteCount = scaled(1000, full: 4000)
     plan.faults = [
-      Fault(time: 3 * Self.second, action: .partition(side: [2], length: 3 * Self.second)),
+      Fault(time: 3 * Self.second, action: .partition(side: [2], duration: 3 * Self.second)),
       Fault(time: 7 * Self.second, action: .badReads(node: 0, count: 1)),
       Fault(time: 7 * Self.second, action: .badReads(node: 1, count: 1)),
-      Fault(time: 7 * Self.second, action: .partition(side: [2], length: 3 * Self.second)),
+      Fault(time: 7 * Self.second, action: .partition(side: [2], duration: 3 * Self.second)),
     ]
     let report = Self.run(plan)
     #expect(report.passed, "\(report)")
-    #expect(report.marks["entries for a member read from the disk", default: 0] > 0)
+    #expect(report.marks["catch-up entries read from disk", default: 0] > 0)
   }
 
-  /// The checker took another key's put of the same value for the one whose answer was lost.
-  @Test func aPutIsFoundInTheLogByItsKeyToo() {
-    Self.survive(75, seconds: 60)
+  /// The checker confused a put whose reply was lost with a put of the same value to another key.
+  @Test func checkerMatchesPutsByKeyAndValue() {
+    Self.expectNoViolations(75, seconds: 60)
   }
 
-  /// A leader that had started from keys wrote no snapshot before its values were back.
+  /// A leader that started from its key index used to defer snapshots until its values were
+  /// reloaded.
   ///
-  /// These waited for an entry to be committed, and that for the member that needed the snapshot.
+  /// This deadlocked: reloading needed a committed entry, and committing needed the follower that
+  /// was waiting for the snapshot.
   @Test(.enabled(if: isFullTestRun))
-  func aLeaderWhoseValuesAreInFilesStillWritesASnapshotForAMember() {
-    Self.survive(1_500_005_304)
+  func leaderWithEvictedValuesWritesSnapshotForFollower() {
+    Self.expectNoViolations(1_500_005_304)
   }
 
-  /// Somebody had asked for its outcome before it arrived, and the checker missed the refusal for lack of rights.
-  @Test func aBarredRequestIsNotAskedForRights() {
-    Self.survive(1_500_004_325)
+  /// An outcome query aborted a request before it arrived, but the checker expected a permission
+  /// error.
+  @Test func abortedRequestSkipsPermissionCheck() {
+    Self.expectNoViolations(1_500_004_325)
   }
 
-  /// A member that was missing to commit anything needed a snapshot.
+  /// The cluster stalled when a follower required for quorum needed a snapshot.
   ///
-  /// The newest leaned on earlier ones, so it could not be sent, and the next was to come with the next entry.
+  /// The latest snapshot was incremental and couldn't be sent, and a new one was deferred until the
+  /// next entry committed.
   @Test(.enabled(if: isFullTestRun))
-  func aMemberThatIsMissingForTheNextEntryIsSentASnapshot() {
-    let report = Self.survive(990_000_178, seconds: 20)
-    #expect(report.marks["snapshot leans on earlier ones", default: 0] > 0)
+  func sendsSnapshotToFollowerRequiredForQuorum() {
+    let report = Self.expectNoViolations(990_000_178, seconds: 20)
+    #expect(report.marks["incremental snapshot saved", default: 0] > 0)
   }
 
-  /// Damage took all that a founder had, and it founded the cluster anew beside the others.
+  /// An initial member lost its entire log to corruption and then bootstrapped a second cluster.
   // Invariants: B2.
   @Test(.enabled(if: isFullTestRun))
-  func aFounderWhoseLogIsDamagedFoundsNothing() {
-    Self.survive(990_001_911, seconds: 20)
+  func doesNotBootstrapAfterLogCorruption() {
+    Self.expectNoViolations(990_001_911, seconds: 20)
   }
 
-  /// A founder loses its disk before the cluster is founded, or comes back while the others found it.
+  /// Covers an initial member that loses its disk before bootstrap, or restarts during it.
   ///
-  /// One that had heard only the earlier life of the first never believed the next, and a first mend let a node that came
-  /// back found a second cluster.
+  /// A peer that had seen only the member's old incarnation never accepted the new one. The first
+  /// attempt at a fix allowed the restarted node to bootstrap a second cluster.
   // Invariants: B2.
   @Test(
     arguments: scaled(
@@ -192,40 +199,45 @@ import Testing
       full: [(995_000_506, 15), (1_000_001_904, 12), (1_000_002_108, 12)]
     )
   )
-  func foundersThatComeBackAreBelievedAndFoundNothingTwice(seed: UInt64, seconds: UInt64) {
-    Self.survive(seed, seconds: seconds)
+  func bootstrapsOnceWhenInitialMembersRestart(seed: UInt64, seconds: UInt64) {
+    Self.expectNoViolations(seed, seconds: seconds)
   }
 
-  /// A full disk held a request that was in the log, and the client took the node's doubt for a refusal.
+  /// A full disk stalled a request that was already in the log, and the client mistook the unknown
+  /// outcome for a rejection.
   // Invariants: E1.
-  @Test func whatAFullDiskHoldsMayStillHappen() {
-    Self.survive(1_800_000_326)
+  @Test func requestStalledByFullDiskHasUnknownOutcome() {
+    Self.expectNoViolations(1_800_000_326)
   }
 
-  /// The one disk that knew of a new cluster was damaged before any other did: no protocol can help there.
-  @Test func theOnlyDiskThatKnowsTheClusterIsNotDamaged() {
-    Self.survive(1_700_000_538)
+  /// The simulator corrupted the only copy of a new cluster's state, which no protocol can survive.
+  @Test func simulatorDoesNotCorruptOnlyCopyOfClusterState() {
+    Self.expectNoViolations(1_700_000_538)
   }
 
-  /// Its newest snapshot was damaged, and its log began behind the one before: the next segment seemed to have a group already.
+  /// The latest snapshot was corrupt and the log started after the previous one, so the next
+  /// segment wrongly appeared to contain a write group.
   // Invariants: D2.
-  @Test func aNodeThatWentBackToAnOlderSnapshotStartsOnceMore() {
-    Self.survive(2_600_015_788)
+  @Test func restartsAfterFallbackToOlderSnapshot() {
+    Self.expectNoViolations(2_600_015_788)
   }
 
-  /// The cluster remembered as many requests as it might, and a call that may have run before could not be sent again in time.
-  @Test func aCallThatFindsNoRoomIsNoFailureOfTheCluster() {
-    Self.survive(2_600_015_767)
+  /// The deduplication table was full, so a call with an unknown outcome couldn't be retried before
+  /// its deadline.
+  @Test func allowsTimeoutWhenDeduplicationTableIsFull() {
+    Self.expectNoViolations(2_600_015_767)
   }
 
-  /// A leader had an entry replaced by one of an older term, and the process was killed before the next was written.
-  @Test func aLogThatALeaderCutMayEndInAnOlderTerm() {
-    Self.survive(2_700_005_209)
+  /// A leader replaced a follower's entry with one from an older term, and the follower was killed
+  /// before it wrote the next entry.
+  @Test func truncatedLogMayEndInOlderTerm() {
+    Self.expectNoViolations(2_700_005_209)
   }
 
-  /// A follower's connection to the leader had died while nobody used it, and the next write that it handed on was lost with it.
+  /// A follower's idle connection to the leader failed silently, and the next forwarded write was
+  /// lost.
   @Test(.enabled(if: isFullTestRun))
-  func aQuietConnectionThatIsDeadLosesNoWrite() {
-    Self.survive(2_800_012_831)
+  func forwardedWriteSurvivesDeadIdleConnection() {
+    Self.expectNoViolations(2_800_012_831)
   }
 }

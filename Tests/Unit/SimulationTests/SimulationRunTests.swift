@@ -2,7 +2,9 @@ import RoostSimulation
 import TestSupport
 import Testing
 
-/// Whole clusters under faults; `kvsim run --seed N --trace` tells the story of a seed that fails.
+/// Simulates complete clusters with fault injection.
+///
+/// To debug a failing seed, run `kvsim run --seed N --trace`.
 @Suite struct SimulationRunTests {
   private static let second: UInt64 = 1_000_000_000
 
@@ -10,41 +12,42 @@ import Testing
     SimulatedCluster(plan.shortened(), frontends: allFrontends).run()
   }
 
-  /// Nothing false is ever told, and once all is healed every call ends and all nodes know the same.
+  /// Checks that every response is correct, and that all calls complete and all nodes converge once
+  /// the faults stop.
   // Invariants: E13, M1, F16, A10, A15, B15, C7, C8, D21.
   @Test(arguments: scaled([1, 3], full: [1, 2, 3]))
   func staysSafeThenConverges(seed: UInt64) {
-    let report = Self.run(SimulationPlan(seed: seed, length: 3 * Self.second))
+    let report = Self.run(SimulationPlan(seed: seed, duration: 3 * Self.second))
     #expect(report.passed, "kvsim run --seed \(seed) --seconds 3: \(report)")
-    #expect(report.answeredCount > 0)
+    #expect(report.completedCount > 0)
   }
 
   @Test(arguments: [1, 2, 5])
-  func aCalmClusterAnswersEveryCall(nodeCount: Int) {
+  func completesEveryCallWithoutFaults(nodeCount: Int) {
     let report = Self.run(
-      SimulationPlan(calm: 7, nodeCount: nodeCount, length: Self.second).withLightLoad()
+      SimulationPlan(faultFreeSeed: 7, nodeCount: nodeCount, duration: Self.second).withLightLoad()
     )
     #expect(report.passed, "\(report)")
-    #expect(report.answeredCount == report.callCount)
-    // The founding takes a term.
-    #expect(report.highestTerm == 2, "nothing disturbs the first leader")
+    #expect(report.completedCount == report.callCount)
+    // Bootstrap uses the first term.
+    #expect(report.highestTerm == 2, "the leader must not change without faults")
   }
 
-  @Test func theSameSeedGivesTheSameStory() {
-    func story(_ seed: UInt64) -> [String] {
+  @Test func sameSeedProducesSameTrace() {
+    func trace(_ seed: UInt64) -> [String] {
       var lines: [String] = []
-      let plan = SimulationPlan(seed: seed, length: Self.second)
+      let plan = SimulationPlan(seed: seed, duration: Self.second)
       let report = SimulatedCluster(
         plan.shortened(),
         frontends: allFrontends,
-        narrator: { lines.append($0) }
+        traceHandler: { lines.append($0) }
       )
       .run()
       return lines + ["\(report)"]
     }
-    let first = story(7)
+    let first = trace(7)
     #expect(first.count > 100)
-    #expect(first == story(7))
-    #expect(first != story(8))
+    #expect(first == trace(7))
+    #expect(first != trace(8))
   }
 }

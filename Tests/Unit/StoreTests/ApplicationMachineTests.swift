@@ -4,7 +4,7 @@ import RoostValues
 import RoostWire
 import Testing
 
-/// Sums by name: the least that an application has to write.
+/// A minimal application state machine that tracks account balances.
 struct Accounts: StateMachine, Codable, Storable {
   enum Command: Codable, Storable {
     case deposit(Int, to: String)
@@ -13,12 +13,12 @@ struct Accounts: StateMachine, Codable, Storable {
 
   var balances: [String: Int] = [:]
 
-  mutating func apply(_ command: Command, at moment: ApplyContext) -> Bool {
+  mutating func apply(_ command: Command, at context: ApplyContext) -> Bool {
     switch command {
-    case .deposit(let sum, let name): balances[name, default: 0] += sum
-    case .withdraw(let sum, let name):
-      guard balances[name, default: 0] >= sum else { return false }
-      balances[name, default: 0] -= sum
+    case .deposit(let amount, let name): balances[name, default: 0] += amount
+    case .withdraw(let amount, let name):
+      guard balances[name, default: 0] >= amount else { return false }
+      balances[name, default: 0] -= amount
     }
     return true
   }
@@ -29,7 +29,7 @@ private struct TextLog: StateMachine {
   var text = ""
   var parts: [String] { [text] }
 
-  mutating func apply(_ command: String, at moment: ApplyContext) -> Bool {
+  mutating func apply(_ command: String, at context: ApplyContext) -> Bool {
     text += command
     return true
   }
@@ -37,10 +37,10 @@ private struct TextLog: StateMachine {
   mutating func restore(_ part: String) { text = part }
 }
 
-/// A machine in many parts, with questions and a second version.
-struct Stock: StateMachine {
+/// A versioned state machine that supports queries and multipart snapshots.
+struct Inventory: StateMachine {
   enum Command: Codable, Storable { case add(Int, String), clear }
-  struct Broken: Error {}
+  struct InventoryError: Error {}
 
   static let version = 2
   static func version(of command: Command) -> Int { if case .clear = command { 2 } else { 1 } }
@@ -48,21 +48,21 @@ struct Stock: StateMachine {
   var counts = SortedMap<String, Int>()
   var parts: SortedMap<String, Int> { counts }
 
-  mutating func apply(_ command: Command, at moment: ApplyContext) -> Int {
+  mutating func apply(_ command: Command, at context: ApplyContext) -> Int {
     switch command {
-    case .add(let number, let name): counts[name, default: 0] += number
+    case .add(let quantity, let name): counts[name, default: 0] += quantity
     case .clear: counts = SortedMap()
     }
     return counts.count
   }
 
-  func answer(_ question: String) -> Int { counts[question] ?? 0 }
+  func answer(_ query: String) -> Int { counts[query] ?? 0 }
   mutating func restore(_ part: SortedMap<String, Int>.Element) { counts[part.key] = part.value }
 }
 
 @Suite struct StateMachineTests {
-  /// A state that runs a machine, and what it answers.
-  struct Bench {
+  /// Applies commands and queries to a replicated state that hosts an application state machine.
+  struct Fixture {
     var state = ReplicatedState()
     var index: UInt64 = 0
 
@@ -71,9 +71,9 @@ struct Stock: StateMachine {
       state.applyLevelChange(LevelChange(FeatureLevel(release: 1, machine: version)))
     }
 
-    mutating func apply(_ command: Command, number: UInt64? = nil) -> Reply? {
+    mutating func apply(_ command: Command, requestID: UInt64? = nil) -> Reply? {
       index += 1
-      let id = OneShotID(high: 1, low: number ?? index)
+      let id = OneShotID(high: 1, low: requestID ?? index)
       let request = Request(.oneShot(id, expiry: ClusterTime(1_000_000_000)), command).encoded()
       var payload: [UInt8] = []
       RequestBatch.append(request.span, to: &payload)
@@ -86,125 +86,133 @@ struct Stock: StateMachine {
       apply(.machine(MachineCommand(version: version, try command.encoded())))
     }
 
-    func ask(_ question: some Storable) throws -> Reply? {
+    func read(_ query: some Storable) throws -> Reply? {
       var output: [UInt8] = []
-      state.read(Query.machine(try question.encoded()).encoded().span, into: &output)
+      state.read(Query.machine(try query.encoded()).encoded().span, into: &output)
       return try? Reply(decodingAll: output)
     }
 
-    /// The state as another node makes it from a snapshot.
+    /// Returns the state after a snapshot round trip.
     func restored(with machine: (any ReplicatedMachine)?) throws -> ReplicatedState {
-      var writer = StateEncoder(of: state)
-      var reader = StateDecoder(machine: machine)
-      while let chunk = writer.nextChunk() { try reader.add(chunk) }
-      if let failure = writer.failure { throw ValueDecodingError(failure) }
-      return try reader.finish()
+      var encoder = StateEncoder(of: state)
+      var decoder = StateDecoder(machine: machine)
+      while let chunk = encoder.nextChunk() { try decoder.add(chunk) }
+      if let failure = encoder.failure { throw ValueDecodingError(failure) }
+      return try decoder.finish()
     }
   }
 
-  private static func answered(_ value: some Storable) throws -> Reply {
-    .machine(.answered(try value.encoded()))
+  private static func machineReply(_ value: some Storable) throws -> Reply {
+    .machine(.response(try value.encoded()))
   }
 
   // Invariants: M1.
-  @Test func aCommandIsAppliedOnce() throws {
-    var bench = Bench(TypedMachine<Accounts>())
+  @Test func retriedCommandIsAppliedOnce() throws {
+    var fixture = Fixture(TypedMachine<Accounts>())
     let bytes = try Accounts.Command.deposit(5, to: "ann").encoded()
     for _ in 0..<3 {
-      #expect(try bench.apply(.machine(MachineCommand(bytes)), number: 7) == Self.answered(true))
+      #expect(
+        try fixture.apply(.machine(MachineCommand(bytes)), requestID: 7) == Self.machineReply(true)
+      )
     }
-    #expect(try bench.apply(Accounts.Command.withdraw(6, from: "ann")) == Self.answered(false))
-    #expect(try bench.apply(Accounts.Command.withdraw(5, from: "ann")) == Self.answered(true))
+    #expect(
+      try fixture.apply(Accounts.Command.withdraw(6, from: "ann")) == Self.machineReply(false)
+    )
+    #expect(try fixture.apply(Accounts.Command.withdraw(5, from: "ann")) == Self.machineReply(true))
   }
 
-  @Test func bytesThatAreNoCommandChangeNothing() throws {
-    var bench = Bench(TypedMachine<Accounts>())
-    #expect(bench.apply(.machine(MachineCommand([1, 2, 3]))) == .machine(.unreadable))
-    let machine = try #require(bench.state.machine as? TypedMachine<Accounts>)
+  @Test func undecodableCommandLeavesStateUnchanged() throws {
+    var fixture = Fixture(TypedMachine<Accounts>())
+    #expect(fixture.apply(.machine(MachineCommand([1, 2, 3]))) == .machine(.decodingFailed))
+    let machine = try #require(fixture.state.machine as? TypedMachine<Accounts>)
     #expect(machine.machine.balances.isEmpty)
   }
 
   // Invariants: M2.
-  @Test func aCommandUnderALostGrantIsRefused() throws {
-    var bench = Bench(TypedMachine<Accounts>())
-    let stale = Fence(lock: Array("ledger".utf8), token: 3)
+  @Test func rejectsCommandWithStaleFencingToken() throws {
+    var fixture = Fixture(TypedMachine<Accounts>())
+    let staleFence = Fence(lock: Array("ledger".utf8), token: 3)
     let bytes = try Accounts.Command.deposit(5, to: "ann").encoded()
-    let reply = bench.apply(.machine(MachineCommand(fence: stale, bytes)))
-    #expect(reply == .failure(Failure(.fenced, bytes: stale.lock)))
+    let reply = fixture.apply(.machine(MachineCommand(fence: staleFence, bytes)))
+    #expect(reply == .failure(Failure(.fenced, bytes: staleFence.lock)))
   }
 
   // Invariants: M4.
-  @Test func aNewCommandWaitsForTheNewVersion() throws {
-    var bench = Bench(TypedMachine<Stock>(), version: 1)
-    #expect(try bench.apply(Stock.Command.add(1, "a")) == Self.answered(1))
-    #expect(try bench.apply(Stock.Command.clear, version: 2) == .failure(Failure(.unsupported)))
-    bench.state.applyLevelChange(LevelChange(FeatureLevel(release: 1, machine: 2)))
-    #expect(try bench.apply(Stock.Command.clear, version: 2) == Self.answered(0))
+  @Test func rejectsNewCommandUntilFeatureLevelIsRaised() throws {
+    var fixture = Fixture(TypedMachine<Inventory>(), version: 1)
+    #expect(try fixture.apply(Inventory.Command.add(1, "a")) == Self.machineReply(1))
+    #expect(
+      try fixture.apply(Inventory.Command.clear, version: 2) == .failure(Failure(.unsupported))
+    )
+    fixture.state.applyLevelChange(LevelChange(FeatureLevel(release: 1, machine: 2)))
+    #expect(try fixture.apply(Inventory.Command.clear, version: 2) == Self.machineReply(0))
   }
 
   // Invariants: M3.
-  @Test func aSnapshotBringsTheMachineAlong() throws {
-    var bench = Bench(TypedMachine<Stock>())
-    for number in 0..<2000 { _ = try bench.apply(Stock.Command.add(number, "item \(number)")) }
-    #expect(try bench.ask("item 1999") == Self.answered(1999))
-    let copy = bench.state
-    _ = try bench.apply(Stock.Command.add(1, "item 1999"))
-    bench.state = copy
-    let restored = try bench.restored(with: TypedMachine<Stock>())
-    #expect(restored.stateHash == bench.state.stateHash)
-    let machine = try #require(restored.machine as? TypedMachine<Stock>)
-    let original = try #require(bench.state.machine as? TypedMachine<Stock>)
+  @Test func snapshotIncludesApplicationState() throws {
+    var fixture = Fixture(TypedMachine<Inventory>())
+    for index in 0..<2000 { _ = try fixture.apply(Inventory.Command.add(index, "item \(index)")) }
+    #expect(try fixture.read("item 1999") == Self.machineReply(1999))
+    let copy = fixture.state
+    _ = try fixture.apply(Inventory.Command.add(1, "item 1999"))
+    fixture.state = copy
+    let restored = try fixture.restored(with: TypedMachine<Inventory>())
+    #expect(restored.stateHash == fixture.state.stateHash)
+    let machine = try #require(restored.machine as? TypedMachine<Inventory>)
+    let original = try #require(fixture.state.machine as? TypedMachine<Inventory>)
     #expect(machine.machine.counts == original.machine.counts)
-    #expect(machine.machine.counts["item 1999"] == 1999, "a copy stays as it was")
-    #expect(throws: WireError.self) { try bench.restored(with: nil) }
+    #expect(machine.machine.counts["item 1999"] == 1999, "the copy must not see later writes")
+    #expect(throws: WireError.self) { try fixture.restored(with: nil) }
   }
 
-  /// A part may be longer than any item of a snapshot.
+  /// A part can exceed the maximum size of a snapshot item.
   // Invariants: M3.
-  @Test func aLongPartIsCutAndPutTogether() throws {
-    var bench = Bench(TypedMachine<TextLog>())
-    let name = String(repeating: "x", count: 900_000)
-    for number in 0..<12 {
-      _ = try bench.apply(name + "\(number)")
+  @Test func snapshotSplitsAndReassemblesLargePart() throws {
+    var fixture = Fixture(TypedMachine<TextLog>())
+    let padding = String(repeating: "x", count: 900_000)
+    for index in 0..<12 {
+      _ = try fixture.apply(padding + "\(index)")
     }
-    let restored = try bench.restored(with: TypedMachine<TextLog>())
+    let restored = try fixture.restored(with: TypedMachine<TextLog>())
     let machine = try #require(restored.machine as? TypedMachine<TextLog>)
-    let isIntact = machine.machine.text == (0..<12).map { "\(name)\($0)" }.joined()
+    let isIntact = machine.machine.text == (0..<12).map { "\(padding)\($0)" }.joined()
     #expect(isIntact)
   }
 
-  /// A number that may be too great for what it is written as.
-  struct Small: Storable {
+  /// An integer that fails to encode if it is greater than 9.
+  struct SingleDigit: Storable {
     var number: Int
 
     init(number: Int) { self.number = number }
 
     func encode(into bytes: inout [UInt8]) throws {
-      guard number < 10 else { throw ValueDecodingError("\(number) has two digits") }
+      guard number < 10 else { throw ValueDecodingError("\(number) must be less than 10") }
       bytes += "\(number)".utf8
     }
 
     init(decoding bytes: [UInt8]) throws { number = try Int(decoding: bytes) }
   }
 
-  struct Sum: StateMachine {
-    var sum = Small(number: 0)
-    var parts: [Small] { [sum] }
+  struct Accumulator: StateMachine {
+    var sum = SingleDigit(number: 0)
+    var parts: [SingleDigit] { [sum] }
 
-    mutating func apply(_ command: Int, at moment: ApplyContext) -> Small {
+    mutating func apply(_ command: Int, at context: ApplyContext) -> SingleDigit {
       sum.number += command
       return sum
     }
-    mutating func restore(_ part: Small) { sum = part }
+    mutating func restore(_ part: SingleDigit) { sum = part }
   }
 
-  /// What can't be encoded is said, and nothing traps.
+  /// Encoding failures must be reported instead of trapping.
   // Invariants: M3.
-  @Test func aPartThatCannotBeEncodedIsNoSnapshot() throws {
-    var bench = Bench(TypedMachine<Sum>())
-    _ = try bench.apply(9)
-    _ = try bench.restored(with: TypedMachine<Sum>())
-    #expect(try bench.apply(9) == .machine(.unsendable))
-    #expect(throws: ValueDecodingError.self) { try bench.restored(with: TypedMachine<Sum>()) }
+  @Test func snapshotFailsWhenPartCannotBeEncoded() throws {
+    var fixture = Fixture(TypedMachine<Accumulator>())
+    _ = try fixture.apply(9)
+    _ = try fixture.restored(with: TypedMachine<Accumulator>())
+    #expect(try fixture.apply(9) == .machine(.encodingFailed))
+    #expect(throws: ValueDecodingError.self) {
+      try fixture.restored(with: TypedMachine<Accumulator>())
+    }
   }
 }

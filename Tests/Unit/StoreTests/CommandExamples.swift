@@ -1,13 +1,13 @@
 import RoostBase
 import RoostWire
 
-/// One of everything that goes over the wire, under the name that Docs/reference/COMMANDS.md gives it.
+/// An example of every wire message, named as in Docs/reference/COMMANDS.md.
 enum CommandExamples {
   private static func bytes(_ text: String) -> [UInt8] { Array(text.utf8) }
 
   private static let token = Credential(token: "roost_0123456789abcdef")
   private static let range = KeyRange(prefix: bytes("jobs/"))
-  private static let grant = Fence(lock: bytes("deploy"), token: 41)
+  private static let fence = Fence(lock: bytes("deploy"), token: 41)
   private static let entry = KeyValue(
     key: bytes("a"),
     value: bytes("1"),
@@ -17,7 +17,7 @@ enum CommandExamples {
 
   private static let options: WriteOptions = {
     var options = WriteOptions(wantsPrevious: true, lifetime: .milliseconds(30_000))
-    options.fence = grant
+    options.fence = fence
     options.condition = .version(3)
     return options
   }()
@@ -37,7 +37,7 @@ enum CommandExamples {
       .operation(
         .transaction(
           TransactionOperation(
-            compares: [Compare(.version(key: bytes("a"), 2)), Compare(.lockHeld(grant))],
+            compares: [Compare(.version(key: bytes("a"), 2)), Compare(.lockHeld(fence))],
             then: [.put(Put(key: bytes("a"), value: bytes("2")))],
             otherwise: [.get(Get(key: bytes("a")))]
           )
@@ -76,7 +76,7 @@ enum CommandExamples {
     ("bind prefix", .bindPrefix(BindPrefix(prefix: bytes("jobs/"), lock: bytes("deploy")))),
     ("unbind prefix", .unbindPrefix(bytes("jobs/"))),
     ("compact", .compact(Revision(1000))),
-    ("machine", .machine(MachineCommand(version: 2, fence: grant, bytes("deposit")))),
+    ("machine", .machine(MachineCommand(version: 2, fence: fence, bytes("deposit")))),
     ("compact once", .compactOnce(Revision(1000))),
     (
       "set user",
@@ -116,7 +116,7 @@ enum CommandExamples {
     ("locks", .locks(from: bytes("d"), limit: 100)),
     ("lock", .lock(bytes("deploy"), limit: 10)),
     ("machine query", .machine(bytes("balance"))),
-    ("me", .me),
+    ("me", .currentUser),
     ("users", .users(after: [], limit: 100)),
     ("right", .permission(bytes("billing"), .write(bytes("orders/17")))),
   ]
@@ -126,11 +126,11 @@ enum CommandExamples {
     ("done", .done),
     (
       "written",
-      .written(Written(revision: Revision(8), version: 3, number: -2, previous: entry))
+      .written(WriteReply(revision: Revision(8), version: 3, number: -2, previous: entry))
     ),
     (
       "deleted",
-      .deleted(Deleted(revision: Revision(8), count: 1, more: true, previous: [entry]))
+      .deleted(DeleteReply(revision: Revision(8), count: 1, hasMore: true, previous: [entry]))
     ),
     ("value", .value(revision: Revision(8), entry)),
     (
@@ -143,14 +143,14 @@ enum CommandExamples {
         TransactionReply(
           revision: Revision(8),
           succeeded: true,
-          results: [.written(Written(revision: Revision(8), version: 3))]
+          results: [.written(WriteReply(revision: Revision(8), version: 3))]
         )
       )
     ),
     (
       "session opened",
       .sessionOpened(
-        SessionOpened(
+        OpenSessionReply(
           session: SessionID(0x0200_0002),
           ttl: 10_000,
           time: ClusterTime(15_000_000_000)
@@ -165,8 +165,8 @@ enum CommandExamples {
     ("outcome executed", .outcome(.executed(.done))),
     ("outcome aborted", .outcome(.aborted)),
     ("watching", .watching(from: Revision(8))),
-    ("observed", .observed(age: 40_000_000, .value(revision: Revision(9), nil))),
-    ("machine reply", .machine(.answered(bytes("5")))),
+    ("observed", .boundedRead(age: 40_000_000, .value(revision: Revision(9), nil))),
+    ("machine reply", .machine(.response(bytes("5")))),
     ("status", .inspection(.status(StateStatus()))),
     (
       "session list",
@@ -192,14 +192,14 @@ enum CommandExamples {
     (
       "lock detail",
       .inspection(
-        .lock(LockInfo(counts: (1, 0), remainingLockDelay: 0, holders: [claim], waiters: []))
+        .lock(LockInfo(counts: (1, 0), remainingLockDelay: 0, holders: [lockRequest], waiters: []))
       )
     ),
     (
       "user list",
       .inspection(
         .users(
-          areChecked: true,
+          isAuthEnabled: true,
           [
             UserInfo(
               name: bytes("billing"),
@@ -224,15 +224,15 @@ enum CommandExamples {
     keyCount: 1
   )
 
-  private static let claim: ClaimInfo = {
-    var claim = ClaimInfo()
-    claim.session = SessionID(0x0200_0002)
-    claim.sequence = SequenceNumber(9)
-    claim.token = 41
-    claim.age = 1500
-    claim.depth = 1
-    claim.label = bytes("worker 7")
-    return claim
+  private static let lockRequest: LockRequestInfo = {
+    var info = LockRequestInfo()
+    info.session = SessionID(0x0200_0002)
+    info.sequence = SequenceNumber(9)
+    info.token = 41
+    info.age = 1500
+    info.depth = 1
+    info.label = bytes("worker 7")
+    return info
   }()
 
   static let events: [(name: String, event: Event)] = [
@@ -262,7 +262,7 @@ enum CommandExamples {
     return request
   }()
 
-  /// All examples as bytes.
+  /// The encoded form of every example.
   static var all: [(name: String, bytes: [UInt8])] {
     commands.map { ($0.name, $0.command.encoded()) }
       + queries.map { ($0.name, $0.query.encoded()) }

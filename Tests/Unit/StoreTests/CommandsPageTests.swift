@@ -2,10 +2,10 @@ import TestSupport
 import Foundation
 import Testing
 
-/// Docs/reference/COMMANDS.md is true to the byte.
+/// Tests that the hex dumps in Docs/reference/COMMANDS.md match the encoder's output.
 ///
-/// After an intended change run `ROOST_REWRITE=1 swift test --filter CommandsPageTests`, and read the page's diff
-/// as carefully as the code's.
+/// After an intentional change, run `ROOST_REWRITE=1 swift test --filter CommandsPageTests` and
+/// review the diff.
 @Suite(.serialized) struct CommandsPageTests {
   private static let path =
     repositoryRoot
@@ -20,12 +20,12 @@ import Testing
       .joined(separator: "\n")
   }
 
-  /// The page with the examples as the code writes them.
+  /// Returns the page with its examples regenerated.
   private static func rewritten(_ page: String) throws -> String {
     var page = page
     for example in CommandExamples.all {
-      let mark = "<!-- example \(example.name) -->\n```\n"
-      let start = try #require(page.range(of: mark), "the page has the example '\(example.name)'")
+      let marker = "<!-- example \(example.name) -->\n```\n"
+      let start = try #require(page.range(of: marker), "missing example '\(example.name)'")
       let end = try #require(page.range(of: "```", range: start.upperBound..<page.endIndex))
       page.replaceSubrange(
         start.upperBound..<end.lowerBound,
@@ -35,7 +35,7 @@ import Testing
     return page
   }
 
-  @Test func everyExampleIsWhatTheCodeWrites() throws {
+  @Test func documentedExamplesMatchEncoder() throws {
     let page = try Self.page()
     let rewritten = try Self.rewritten(page)
     if Environment.isSet("ROOST_REWRITE") {

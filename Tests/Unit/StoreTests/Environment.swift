@@ -1,8 +1,8 @@
 import Foundation
 
-/// Settings of a test run, for runs by command.
+/// Reads the environment variables that configure manual test runs.
 enum Environment {
-  static func number(_ name: String) -> Int? {
+  static func integer(_ name: String) -> Int? {
     ProcessInfo.processInfo.environment[name].flatMap { Int($0) }
   }
 

@@ -4,32 +4,32 @@ import RoostWire
 import TestSupport
 import Testing
 
-/// The past of keys: found quickly however long it is, and given up in steps.
+/// Tests MVCC history lookups and incremental compaction.
 @Suite struct HistoryTests {
   // Invariants: S4.
-  @Test func anyOldVersionIsFoundInFewLooksHoweverOftenTheKeyChanged() {
+  @Test func versionLookupTakesLogarithmicSteps() {
     var keyspace = MVCCStore()
     let key: [UInt8] = [1]
-    for number in UInt64(1)...20_000 {
+    for revision in UInt64(1)...20_000 {
       keyspace.begin(at: 0)
-      keyspace.put(key.span, number.bigEndianBytes.span, lease: 0)
+      keyspace.put(key.span, revision.bigEndianBytes.span, lease: 0)
       keyspace.commit()
     }
     guard let newest = keyspace.find(key.span) else { return #expect(Bool(false)) }
-    var most = 0
+    var maxSteps = 0
     for revision in stride(from: UInt64(1), through: 20_000, by: 7) {
-      let (record, looks) = keyspace.version(of: newest, at: revision)
+      let (record, steps) = keyspace.version(of: newest, at: revision)
       #expect(record?.value == revision.bigEndianBytes)
-      most = max(most, looks)
+      maxSteps = max(maxSteps, steps)
     }
-    #expect(most <= 3 * 15, "\(most) looks among 20 000 versions")
+    #expect(maxSteps <= 3 * 15, "lookup took \(maxSteps) steps for 20,000 versions")
     #expect(keyspace.version(of: newest, at: 0).record == nil)
   }
 
-  /// Every version that any key had at any readable revision, against a list of all states.
+  /// Compares every key at every readable revision with a full list of past states.
   // Invariants: S4.
   @Test(arguments: UInt64(1)...scaled(1, full: 6))
-  func everyReadableRevisionIsReadAsItWas(seed: UInt64) throws {
+  func historicalReadsMatchPastStates(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)
     var keyspace = MVCCStore()
     var states: [[UInt8: UInt64]] = [[:]]
@@ -51,67 +51,67 @@ import Testing
       states.append(state)
       if random.chance(1, in: 3), revision > 300 {
         keyspace.compact(to: revision - 250)
-        while let first = keyspace.changes.count > 0 ? keyspace.changes.first : nil,
-          keyspace.changes[first].revision <= keyspace.oldest
+        while let first = keyspace.changes.count > 0 ? keyspace.changes.firstPosition : nil,
+          keyspace.changes[first].revision <= keyspace.oldestRevision
         {
           _ = keyspace.discardOldestChange()
         }
       }
       guard revision % 50 == 0 else { continue }
-      for past in max(keyspace.oldest, 1)...keyspace.revision {
+      for pastRevision in max(keyspace.oldestRevision, 1)...keyspace.revision {
         for key in UInt8(0)..<4 {
-          let record = keyspace.map.find([key].span).flatMap {
-            keyspace.version(of: $0, at: past).record
+          let record = keyspace.tree.find([key].span).flatMap {
+            keyspace.version(of: $0, at: pastRevision).record
           }
-          #expect(record?.value == states[Int(past)][key]?.bigEndianBytes)
+          #expect(record?.value == states[Int(pastRevision)][key]?.bigEndianBytes)
         }
       }
     }
   }
 
   // Invariants: S6.
-  @Test func aKeyBehindVeryManyRemovedOnesIsReadInOnePage() throws {
+  @Test func rangeReadSkipsManyTombstonesInOnePage() throws {
     var driver = Driver()
     let session = try driver.openSession()
     var sequence: UInt64 = 0
     func run(_ operation: Operation) throws -> Reply {
       sequence += 1
-      return try driver.apply(at(session, sequence, acked: sequence), .operation(operation))
+      return try driver.apply(requestID(session, sequence, acked: sequence), .operation(operation))
     }
-    for number in UInt64(0)..<6000 {
-      _ = try run(.put(Put(key: number.bigEndianBytes, value: [])))
+    for index in UInt64(0)..<6000 {
+      _ = try run(.put(Put(key: index.bigEndianBytes, value: [])))
     }
-    var commands = 0
-    while case .deleted(let deleted) = try run(.deleteRange(DeleteRange(.everything, limit: 600))) {
-      commands += 1
-      guard deleted.more, commands < 100 else { break }
+    var commandCount = 0
+    while case .deleted(let deleted) = try run(.deleteRange(DeleteRange(.all, limit: 600))) {
+      commandCount += 1
+      guard deleted.hasMore, commandCount < 100 else { break }
     }
-    #expect(commands < 20)
+    #expect(commandCount < 20)
     _ = try run(.put(Put(key: UInt64.max.bigEndianBytes, value: [])))
     for isReverse in [false, true] {
-      var query = RangeQuery(.everything)
+      var query = RangeQuery(.all)
       query.isReverse = isReverse
       guard case .page(let page) = try driver.read(.range(query)) else {
         return #expect(Bool(false))
       }
       #expect(page.count == 1 && page.next == nil)
     }
-    let removed = try run(.deleteRange(DeleteRange(.everything)))
-    guard case .deleted(let deleted) = removed else { return #expect(Bool(false), "\(removed)") }
-    #expect(deleted.count == 1 && !deleted.more)
+    let reply = try run(.deleteRange(DeleteRange(.all)))
+    guard case .deleted(let deleted) = reply else { return #expect(Bool(false), "\(reply)") }
+    #expect(deleted.count == 1 && !deleted.hasMore)
   }
 
   // Invariants: S6.
-  @Test func theRangesOfOneTransactionTogetherLookAtNoMoreThanACommandMay() throws {
+  @Test func transactionRangesShareScanBudget() throws {
     var limits = StateLimits()
     limits.operations = 10
     var driver = Driver(limits: limits)
     let session = try driver.openSession()
-    for number in UInt64(1)...8 {
-      _ = try driver.apply(at(session, number), put("\(number)", ""))
+    for sequence in UInt64(1)...8 {
+      _ = try driver.apply(requestID(session, sequence), put("\(sequence)", ""))
     }
-    func ranges(_ count: Int) throws -> Reply {
-      let range = Operation.range(RangeQuery(.everything))
+    func readRanges(_ count: Int) throws -> Reply {
+      let range = Operation.range(RangeQuery(.all))
       let transaction = TransactionOperation(
         compares: [],
         then: Array(repeating: range, count: count),
@@ -122,84 +122,87 @@ import Testing
         .operation(.transaction(transaction))
       )
     }
-    guard case .transaction(let two) = try ranges(2), case .page(let second)? = two.results.last
+    guard case .transaction(let result) = try readRanges(2),
+      case .page(let second)? = result.results.last
     else { return #expect(Bool(false)) }
-    // The first took eight looks of ten: the second says where to go on.
+    // The first range scanned 8 of the 10 allowed keys, so the second returns a continuation key.
     #expect(second.count == 2 && second.next == Array("3".utf8))
-    #expect(try ranges(3) == .failure(Failure(.tooManyOperations)))
+    #expect(try readRanges(3) == .failure(Failure(.tooManyOperations)))
   }
 
-  /// One key that was given a value of 1 MB 800 times, and removed, cost 840 MB eleven minutes later.
+  /// Regression test: a key that was overwritten with 1 MB values 800 times and then deleted still
+  /// used 840 MB 11 minutes later.
   // Invariants: S5.
-  @Test func whoOverwritesLargeValuesDoesNotFillANode() throws {
+  @Test func largeOverwritesRespectHistoryByteLimit() throws {
     var limits = StateLimits()
     limits.historyBytes = 200_000
     var driver = Driver(limits: limits)
     let session = try driver.openSession()
     let value = [UInt8](repeating: 1, count: 10_000)
-    for number in UInt64(1)...300 {
+    for sequence in UInt64(1)...300 {
       let put = Operation.put(Put(key: [1], value: value))
-      _ = try driver.apply(at(session, number, acked: number), .operation(put))
+      _ = try driver.apply(requestID(session, sequence, acked: sequence), .operation(put))
       try #require(driver.state.keyspace.historyBytes <= 200_000)
     }
-    #expect(driver.state.keyspace.historyBytes > 180_000, "as much is kept as may be")
+    #expect(driver.state.keyspace.historyBytes > 180_000, "too much history was discarded")
     let oldest = driver.state.oldestRevision.rawValue
-    #expect((270...285).contains(oldest), "and a read below names it: \(oldest)")
+    #expect((270...285).contains(oldest), "unexpected oldest revision: \(oldest)")
   }
 
   // Invariants: S5.
-  @Test func historyMayCostATenthOfWhatLives() throws {
+  @Test func historyLimitScalesWithLiveDataSize() throws {
     var limits = StateLimits()
     limits.historyBytes = 10_000
     var driver = Driver(limits: limits)
     let session = try driver.openSession()
     let value = [UInt8](repeating: 1, count: 10_000)
-    var number: UInt64 = 0
+    var sequence: UInt64 = 0
     func run(_ operation: Operation) throws {
-      number += 1
-      _ = try driver.apply(at(session, number, acked: number), .operation(operation))
+      sequence += 1
+      _ = try driver.apply(requestID(session, sequence, acked: sequence), .operation(operation))
     }
     for _ in 0..<2 {
       for key in UInt8(0)..<200 { try run(.put(Put(key: [key], value: value))) }
     }
     #expect((180_000...201_000).contains(driver.state.keyspace.historyBytes))
-    // Most of it goes at once, and with it the right to so much history: the rest of that goes in steps, without a request.
+    // Deleting most of the live data lowers the history limit. The excess history is then discarded
+    // incrementally, without further requests.
     try run(.deleteRange(DeleteRange(KeyRange(from: [1], to: nil))))
     #expect(driver.state.keyspace.historyBytes > 1_000_000)
-    var entries = 0
-    while let due = driver.state.nextDeadline, due.rawValue <= driver.time {
-      let before = driver.state.keyspace.historyBytes
+    var entryCount = 0
+    while let deadline = driver.state.nextDeadline, deadline.rawValue <= driver.time {
+      let previousBytes = driver.state.keyspace.historyBytes
       _ = try driver.apply([UInt8]())
-      #expect(before - driver.state.keyspace.historyBytes <= 1 << 21)
-      entries += 1
-      guard entries < 50 else { return #expect(Bool(false), "history does not go") }
+      #expect(previousBytes - driver.state.keyspace.historyBytes <= 1 << 21)
+      entryCount += 1
+      guard entryCount < 50 else { return #expect(Bool(false), "history compaction stalled") }
     }
     #expect(driver.state.keyspace.historyBytes <= 10_000)
   }
 
   // Invariants: S6.
-  @Test func largeValuesAreForgottenAFewAnEntry() throws {
+  @Test func compactionDiscardsLargeValuesIncrementally() throws {
     var driver = Driver()
     let session = try driver.openSession(ttl: 100_000)
     let value = [UInt8](repeating: 1, count: 1 << 20)
-    for number in UInt64(1)...12 {
-      let put = Put(key: [1], value: number == 12 ? [] : value)
-      _ = try driver.apply(at(session, number, acked: number), .operation(.put(put)))
+    for sequence in UInt64(1)...12 {
+      let put = Put(key: [1], value: sequence == 12 ? [] : value)
+      _ = try driver.apply(requestID(session, sequence, acked: sequence), .operation(.put(put)))
     }
-    _ = try driver.apply(at(session, 13, acked: 13), .compact(driver.state.revision))
-    var entries = 0
+    _ = try driver.apply(requestID(session, 13, acked: 13), .compact(driver.state.revision))
+    var entryCount = 0
     while driver.state.keyspace.changes.count > 0 {
-      let before = driver.state.keyspace.historyBytes
+      let previousBytes = driver.state.keyspace.historyBytes
       _ = try driver.apply([UInt8]())
-      #expect(before - driver.state.keyspace.historyBytes <= 3 << 20)
-      entries += 1
-      guard entries < 50 else { return #expect(Bool(false), "history does not go") }
+      #expect(previousBytes - driver.state.keyspace.historyBytes <= 3 << 20)
+      entryCount += 1
+      guard entryCount < 50 else { return #expect(Bool(false), "history compaction stalled") }
     }
-    #expect(entries > 4)
+    #expect(entryCount > 4)
   }
 
   // Invariants: S6, H4.
-  @Test func aTransactionWithTooManyStepsIsRefusedBeforeItIsTakenApart() throws {
+  @Test func rejectsOversizedTransactionDuringDecoding() throws {
     var driver = Driver()
     let session = try driver.openSession()
     let get = Operation.get(Get(key: [1]))
@@ -213,9 +216,9 @@ import Testing
       then: [],
       otherwise: Array(repeating: .transaction(inner), count: 6)
     )
-    let reply = try driver.apply(at(session, 1), .operation(.transaction(outer)))
+    let reply = try driver.apply(requestID(session, 1), .operation(.transaction(outer)))
     #expect(reply == .failure(Failure(.tooLarge)))
-    let gets = try driver.apply(at(session, 2), .operation(.transaction(inner)))
-    #expect(gets == .failure(Failure(.tooManyOperations)))
+    let innerReply = try driver.apply(requestID(session, 2), .operation(.transaction(inner)))
+    #expect(innerReply == .failure(Failure(.tooManyOperations)))
   }
 }

@@ -4,9 +4,10 @@ import RoostWire
 import TestSupport
 import Testing
 
-/// The state machine against the model, on everything that can be seen of them.
+/// Compares all observable behavior of the state machine with the reference model.
 @Suite struct ModelTests {
-  /// Small enough that every limit is met, but for those whose steps the model does not count.
+  /// Limits that are small enough for the workload to reach, except for step limits that the model
+  /// doesn't track.
   static var limits: StateLimits {
     var limits = StateLimits.tiny
     limits.cleanupSteps = 10_000
@@ -15,105 +16,109 @@ import Testing
     return limits
   }
 
-  /// How many entries a seed applies; by command far more: `ROOST_STEPS=100000`.
-  static let steps = Environment.number("ROOST_STEPS") ?? 250
-  static let seeds = UInt64(1)...UInt64(Environment.number("ROOST_SEEDS") ?? scaled(3, full: 10))
+  /// The number of entries per seed, which `ROOST_STEPS=100000` overrides for longer runs.
+  static let steps = Environment.integer("ROOST_STEPS") ?? 250
+  static let seeds = UInt64(1)...UInt64(Environment.integer("ROOST_SEEDS") ?? scaled(3, full: 10))
 
   // Invariants: E2, E3, E4, E8, S1, S5, F1, F9, F11, F22, C9.
   @Test(arguments: seeds)
-  func everyAnswerIsTheModels(seed: UInt64) throws {
+  func repliesMatchModel(seed: UInt64) throws {
     let limits = seed % 3 == 0 ? StateLimits() : Self.limits
     let state = ReplicatedState(limits: limits)
     let difference = try Self.firstDifference(seed: seed, steps: Self.steps, state)
     #expect(difference == nil)
   }
 
-  /// Lives in which the state once wanted an entry for time at another moment than the model.
+  /// Regression seeds for which `nextDeadline` differed from the model's.
   @Test(arguments: [3178, 3610, 4393, 6354, 7860, 8748, 11140, 11682] as [UInt64])
-  func theNextDeadlineIsTheModels(seed: UInt64) throws {
-    try everyAnswerIsTheModels(seed: seed)
+  func nextDeadlineMatchesModel(seed: UInt64) throws {
+    try repliesMatchModel(seed: seed)
   }
 
-  /// A state that has served for centuries answers as a young one.
+  /// Starts with very large counters, as if the cluster had run for centuries.
   ///
-  /// Every number that only grows stands near its end: revisions where etcd's clients have no more, ids in the last
-  /// epoch but one, the log's index and its time.
+  /// The revision is close to `Int64.max` (the limit for etcd clients), IDs are in the
+  /// second-to-last epoch, the log index is close to its maximum, and cluster time is 2^63 ns.
   // Invariants: H11.
   @Test(arguments: seeds)
-  func oldAgeChangesNoAnswer(seed: UInt64) throws {
+  func repliesMatchModelNearCounterLimits(seed: UInt64) throws {
     var state = ReplicatedState(limits: Self.limits, epoch: 254)
     let revision = UInt64(Int64.max) - 1_000_000
-    state.keyspace = MVCCStore(revision: revision, oldest: revision, firstChange: 1 << 40)
+    state.keyspace = MVCCStore(revision: revision, oldestRevision: revision, firstChange: 1 << 40)
     state.time = ClusterTime(1 << 63)
     state.appliedIndex = LogIndex(.max - 1_000_000)
     #expect(try Self.firstDifference(seed: seed, steps: Self.steps, state) == nil)
   }
 
   #if INJECTED_BUGS
-  /// The comparison is worth what it finds: each mistake shows within a few lives.
+  /// Validates the comparison itself, which must detect each injected bug within 20 seeds.
   // Invariants: S1.
   @Test(arguments: StateBug.allCases)
-  func aInjectedBugIsFound(bug: StateBug) throws {
+  func detectsInjectedBug(bug: StateBug) throws {
     let state = ReplicatedState(limits: Self.limits)
-    let found = try (UInt64(1)...20).contains { seed in
+    let isDetected = try (UInt64(1)...20).contains { seed in
       try Self.firstDifference(seed: seed, steps: 250, state) { $0.injecting(bug) } != nil
     }
-    #expect(found, "nobody noticed")
+    #expect(isDetected, "the injected bug was not detected")
   }
   #endif
 
-  /// Lives one life beside the model; answers where they part first.
+  /// Runs a workload against the state and the model, and returns the first mismatch, if any.
   private static func firstDifference(
     seed: UInt64,
     steps: Int,
-    _ start: ReplicatedState,
-    planted: (ReplicatedState) -> ReplicatedState = { $0 }
+    _ initialState: ReplicatedState,
+    injectBug: (ReplicatedState) -> ReplicatedState = { $0 }
   ) throws -> String? {
-    var workload = RandomWorkload(seed: seed, on: start)
-    var driver = Driver(limits: start.limits)
-    driver.state = planted(start)
-    var model = Model(like: start)
+    var workload = RandomWorkload(seed: seed, on: initialState)
+    var driver = Driver(limits: initialState.limits)
+    driver.state = injectBug(initialState)
+    var model = Model(matching: initialState)
     for step in 0..<steps {
       let batch = workload.batch()
       driver.time = workload.time
       let replies = try driver.apply(batch)
       let expected = model.apply(batch, time: workload.time, hints: replies)
       for (index, pair) in zip(replies, expected).enumerated() where pair.0 != pair.1 {
-        return "step \(step): \(batch[index])\n  is \(pair.0)\n  not \(pair.1)"
+        return "step \(step): \(batch[index])\n  got \(pair.0)\n  expected \(pair.1)"
       }
-      if let difference = try differenceBesides(driver, model) {
+      if let difference = try stateDifference(driver, model) {
         return "step \(step): \(difference)"
       }
-      for reply in replies { workload.learn(reply) }
+      for reply in replies { workload.observe(reply) }
       let query = workload.query()
-      guard try driver.read(query) == model.answer(query) else { return "step \(step): \(query)" }
+      guard try driver.read(query) == model.read(query) else { return "step \(step): \(query)" }
       if workload.random.chance(1, in: 60) {
-        driver.state = planted(try ReplicatedState(chunks: driver.state.snapshotChunks()))
+        driver.state = injectBug(try ReplicatedState(chunks: driver.state.snapshotChunks()))
       }
     }
     return nil
   }
 
-  private static func differenceBesides(_ driver: Driver, _ model: Model) throws -> String? {
+  private static func stateDifference(_ driver: Driver, _ model: Model) throws -> String? {
     let events = try driver.output.events.map { event in
       try Event(decodingAll: Array(driver.output.eventBytes[event.bytes]))
     }
-    let addressees = driver.output.events.map { [$0.session.rawValue, $0.sequence.rawValue] }
+    let recipients = driver.output.events.map { [$0.session.rawValue, $0.sequence.rawValue] }
     let state = driver.state
     if events != model.events.map({ $0.event }) { return "events \(events)" }
-    if addressees != model.events.map({ [$0.session, $0.sequence] }) { return "addressees" }
-    if state.revision.rawValue != model.revision { return "revision \(state.revision)" }
-    if state.oldestRevision.rawValue != model.oldest { return "oldest \(state.oldestRevision)" }
-    if state.nextDeadline?.rawValue != model.nextDeadline {
-      let (found, expected) = (state.nextDeadline?.rawValue ?? 0, model.nextDeadline ?? 0)
-      return "next deadline \(found) of \(String(describing: state.timers.first)), not \(expected)"
+    if recipients != model.events.map({ [$0.session, $0.sequence] }) {
+      return "event recipients differ"
     }
-    return state.stateHash == model.stateHash ? nil : "hash"
+    if state.revision.rawValue != model.revision { return "revision \(state.revision)" }
+    if state.oldestRevision.rawValue != model.oldestRevision {
+      return "oldest \(state.oldestRevision)"
+    }
+    if state.nextDeadline?.rawValue != model.nextDeadline {
+      let (actual, expected) = (state.nextDeadline?.rawValue ?? 0, model.nextDeadline ?? 0)
+      return "deadline \(actual) (\(String(describing: state.timers.first))), expected \(expected)"
+    }
+    return state.stateHash == model.stateHash ? nil : "state hashes differ"
   }
 
-  /// A workload that never meets a rule proves nothing about it.
+  /// The model comparison only verifies the paths that the workload exercises.
   // Invariants: S1.
-  @Test func theWorkloadMeetsNearlyEveryRule() throws {
+  @Test func workloadCoversErrorCodesAndReplyKinds() throws {
     var codes: [ErrorCode: Int] = [:]
     var kinds: [UInt8: Int] = [:]
     for seed in UInt64(1)...12 {
@@ -122,7 +127,7 @@ import Testing
       for _ in 0..<500 {
         driver.time = workload.time
         for reply in try driver.apply(workload.batch()) {
-          workload.learn(reply)
+          workload.observe(reply)
           if case .failure(let failure) = reply {
             codes[failure.code, default: 0] += 1
           } else {
@@ -132,13 +137,13 @@ import Testing
       }
     }
     let missed = ErrorCode.allCases.filter { $0.rawValue < 100 && codes[$0] == nil }
-    let elsewhere: [ErrorCode] = [
+    let coveredElsewhere: [ErrorCode] = [
       .malformed, .unsupported, .tooLarge, .requestAborted, .permissionDenied, .nestedTooDeep,
       .lockTimedOut, .lockCancelled, .lockRevoked, .tooManyOperations,
-      // Users have a model of their own.
+      // `PermissionModelTests` and `UserTests` cover the auth errors.
       .notAuthenticated, .invalidAuthConfiguration, .quotaExceeded,
     ]
-    #expect(missed.allSatisfy { elsewhere.contains($0) }, "\(missed)")
+    #expect(missed.allSatisfy { coveredElsewhere.contains($0) }, "\(missed)")
     #expect(Set(0...11).subtracting(kinds.keys).isEmpty, "\(kinds)")
   }
 }

@@ -2,25 +2,25 @@ import RoostBase
 import RoostStore
 import RoostWire
 
-/// Draws requests of every kind over few names, so that they meet.
+/// Generates random requests of every kind, using few keys and locks so that they often conflict.
 struct RandomWorkload {
   var random: SplitMix64
   var time: UInt64 = 1_000_000_000
-  /// Sessions that were opened, also those that have ended.
+  /// Recently opened sessions, including closed and expired ones.
   var sessions: [SessionID] = []
   private var sequences: [SessionID: UInt64] = [:]
   private var acknowledged: [SessionID: UInt64] = [:]
-  private var sent: [Request] = []
-  /// Numbers that replies named: tokens, leases, revisions.
+  private var sentRequests: [Request] = []
+  /// Fencing tokens seen in recent replies.
   var tokens: [UInt64] = [1]
   var leases: [UInt64] = [1]
   var revision: UInt64 = 0
-  /// Where the state stood at the beginning.
+  /// The state's revision when the workload started.
   private var firstRevision: UInt64 = 0
 
   init(seed: UInt64) { random = SplitMix64(seed: seed) }
 
-  /// Works on a state that has come a long way already.
+  /// Creates a workload that continues from the time and revision of `state`.
   init(seed: UInt64, on state: ReplicatedState) {
     self.init(seed: seed)
     time += state.time.rawValue
@@ -28,15 +28,15 @@ struct RandomWorkload {
     firstRevision = revision
   }
 
-  /// Learns ids from a reply, as a client would.
-  mutating func learn(_ reply: Reply) {
+  /// Records the IDs in a reply for use in later requests.
+  mutating func observe(_ reply: Reply) {
     switch reply {
-    case .sessionOpened(let opened): sessions.append(opened.session)
+    case .sessionOpened(let result): sessions.append(result.session)
     case .leaseGranted(let id, _): leases.append(id)
     case .lock(.granted(let token)): tokens.append(token)
-    case .written(let written):
-      revision = max(revision, written.revision.rawValue)
-      if let lease = written.previous?.lease, lease != 0 { leases.append(lease) }
+    case .written(let result):
+      revision = max(revision, result.revision.rawValue)
+      if let lease = result.previous?.lease, lease != 0 { leases.append(lease) }
     default: break
     }
     if tokens.count > 8 { tokens.removeFirst() }
@@ -46,18 +46,18 @@ struct RandomWorkload {
 
   mutating func batch() -> [Request] {
     if random.chance(1, in: 3) { time += random.below(300_000_000) }
-    // Now and then a crowd, so that limits are met.
-    let most: UInt64 = random.chance(1, in: 30) ? 30 : 4
-    return (0..<random.below(most)).map { _ in request() }
+    // Occasionally send a large batch to reach the limits.
+    let batchLimit: UInt64 = random.chance(1, in: 30) ? 30 : 4
+    return (0..<random.below(batchLimit)).map { _ in request() }
   }
 
   mutating func request() -> Request {
-    if !sent.isEmpty, random.chance(1, in: 12) {
-      return sent[Int(random.below(UInt64(sent.count)))]
+    if !sentRequests.isEmpty, random.chance(1, in: 12) {
+      return sentRequests[Int(random.below(UInt64(sentRequests.count)))]
     }
     let request = freshRequest()
-    sent.append(request)
-    if sent.count > 30 { sent.removeFirst() }
+    sentRequests.append(request)
+    if sentRequests.count > 30 { sentRequests.removeFirst() }
     return request
   }
 
@@ -86,13 +86,13 @@ struct RandomWorkload {
   private mutating func oneShot() -> Request {
     let expiry = time + random.below(1_600_000_000)
     var id = OneShotID(high: random.below(2), low: random.next())
-    // Some clients send a request again without knowing the expiry of its first copy.
+    // Some clients retry a request without knowing the expiry of the first attempt.
     if random.chance(1, in: 3) { id = OneShotID(high: 1, low: random.below(6)).standalone }
-    let opens = sessions.count < 2 || random.chance(1, in: 4)
+    let opensSession = sessions.count < 2 || random.chance(1, in: 4)
     let ttl = random.chance(1, in: 4) ? 50 + random.below(3000) : 5000 + random.below(60_000)
     return Request(
       .oneShot(id, expiry: ClusterTime(expiry)),
-      opens ? .openSession(OpenSession(ttl: ttl, label: [1, 2])) : command()
+      opensSession ? .openSession(OpenSession(ttl: ttl, label: [1, 2])) : command()
     )
   }
 
@@ -112,7 +112,7 @@ struct RandomWorkload {
 
   mutating func range() -> KeyRange {
     switch random.below(4) {
-    case 0: .everything
+    case 0: .all
     case 1: KeyRange(prefix: key())
     case 2: KeyRange(from: key(), to: nil)
     default: KeyRange(from: key(), to: key())
@@ -120,17 +120,17 @@ struct RandomWorkload {
   }
 
   private mutating func token() -> UInt64 {
-    let newest = min(tokens.count, random.chance(1, in: 3) ? 8 : 2)
-    return tokens[tokens.count - 1 - Int(random.below(UInt64(newest)))]
+    let windowSize = min(tokens.count, random.chance(1, in: 3) ? 8 : 2)
+    return tokens[tokens.count - 1 - Int(random.below(UInt64(windowSize)))]
   }
 
   private mutating func lease() -> UInt64 { leases[Int(random.below(UInt64(leases.count)))] }
   private mutating func lockName() -> [UInt8] { [UInt8(76 + random.below(3))] }
-  private mutating func aRevision() -> Revision {
+  private mutating func randomRevision() -> Revision {
     Revision(firstRevision + random.below(revision - firstRevision + 3))
   }
 
-  private mutating func lockGuard() -> Fence { Fence(lock: lockName(), token: token()) }
+  private mutating func fence() -> Fence { Fence(lock: lockName(), token: token()) }
 
   private mutating func options(forDelete: Bool = false) -> WriteOptions {
     var options = WriteOptions()
@@ -138,19 +138,19 @@ struct RandomWorkload {
     options.wantsPrevious = random.chance(1, in: 2)
     if !forDelete {
       switch random.below(6) {
-      case 0: options.lifetime = .kept
+      case 0: options.lifetime = .keepExisting
       case 1: options.lifetime = .lease(lease())
       case 2: options.lifetime = .milliseconds(90 + random.below(1000))
       case 3: options.lifetime = .lease(sessions.last?.rawValue ?? 9)
       default: break
       }
     }
-    if random.chance(1, in: 4) { options.fence = lockGuard() }
+    if random.chance(1, in: 4) { options.fence = fence() }
     switch random.below(14) {
     case 0: options.condition = .absent
     case 1: options.condition = .present
     case 2: options.condition = .version(random.below(4))
-    case 3: options.condition = .modified(aRevision())
+    case 3: options.condition = .modified(randomRevision())
     case 4: options.condition = .value(value())
     default: break
     }
@@ -167,7 +167,7 @@ struct RandomWorkload {
         DeleteRange(
           range(),
           wantsPrevious: random.chance(1, in: 2),
-          fence: random.chance(1, in: 5) ? lockGuard() : nil,
+          fence: random.chance(1, in: 5) ? fence() : nil,
           limit: limit
         )
       )
@@ -191,19 +191,19 @@ struct RandomWorkload {
   }
 
   mutating func get() -> Get {
-    Get(key: key(), revision: random.chance(1, in: 2) ? .zero : aRevision())
+    Get(key: key(), revision: random.chance(1, in: 2) ? .zero : randomRevision())
   }
 
   mutating func rangeQuery() -> RangeQuery {
     var query = RangeQuery(range())
-    if random.chance(1, in: 2) { query.revision = aRevision() }
+    if random.chance(1, in: 2) { query.revision = randomRevision() }
     if random.chance(1, in: 2) { query.limit = UInt32(random.below(5)) }
     if random.chance(1, in: 4) { query.byteLimit = UInt32(random.below(300)) }
     query.isReverse = random.chance(1, in: 3)
     query.keysOnly = random.chance(1, in: 3)
     query.countOnly = random.chance(1, in: 5)
     if random.chance(1, in: 4) {
-      let low = aRevision()
+      let low = randomRevision()
       query.filter = RangeQuery.Filter(
         modified: low...Revision(low.rawValue + random.below(30)),
         created: Revision(0)...Revision(random.below(revision + 10))
@@ -229,12 +229,12 @@ struct RandomWorkload {
     case 4: return Compare(.value(key: key(), value()), relation)
     case 5: return Compare(.exists(key: key(), random.chance(1, in: 2)), relation)
     case 6: return Compare(.count(range(), random.below(6)), relation)
-    case 7: return Compare(.every(range(), trait()), relation)
-    default: return Compare(.lockHeld(lockGuard()), relation)
+    case 7: return Compare(.allKeys(range(), attribute()), relation)
+    default: return Compare(.lockHeld(fence()), relation)
     }
   }
 
-  private mutating func trait() -> Compare.Trait {
+  private mutating func attribute() -> Compare.Attribute {
     switch random.below(5) {
     case 0: .created(random.below(revision + 2))
     case 1: .modified(random.below(revision + 2))
@@ -276,7 +276,7 @@ struct RandomWorkload {
 
   private mutating func acquire() -> Acquire {
     let count = random.chance(1, in: 4) ? 1 + random.below(3) : 1
-    let wants = (0..<count).map { _ in
+    let targets = (0..<count).map { _ in
       let mode: Acquire.Mode
       switch random.below(5) {
       case 0, 1: mode = .exclusive
@@ -285,11 +285,11 @@ struct RandomWorkload {
       }
       return Acquire.Target(lockName(), mode)
     }
-    let waits: [UInt64] = [0, 200, 1000, .max]
+    let timeouts: [UInt64] = [0, 200, 1000, .max]
     return Acquire(
-      wants,
+      targets,
       owner: random.below(2),
-      wait: waits[Int(random.below(4))],
+      wait: timeouts[Int(random.below(4))],
       delay: random.below(2) * 300,
       isReentrant: count == 1 && random.chance(1, in: 2)
     )

@@ -12,9 +12,9 @@ import Testing
   private let bert: Credential
 
   init() throws {
-    driver = try Driver.checking()
-    anna = try driver.set("anna", ["write"])
-    bert = try driver.set("bert", ["write"])
+    driver = try Driver.withAuthEnabled()
+    anna = try driver.setUser("anna", ["write"])
+    bert = try driver.setUser("bert", ["write"])
   }
 
   /// Sends one attempt; standalone IDs get a later expiry each time, as they do over HTTP.
@@ -29,18 +29,18 @@ import Testing
   }
 
   private mutating func change(_ change: UserChange) throws {
-    #expect(try driver.once(.user(change), as: .admin).code == nil)
+    #expect(try driver.applyOneShot(.user(change), as: .admin).code == nil)
   }
 
   @Test(
     arguments: ids,
     [
       increment, .openSession(OpenSession(ttl: 10_000)), .grantLease(ttl: 10_000),
-      .operation(.deleteRange(DeleteRange(.everything))),
+      .operation(.deleteRange(DeleteRange(.all))),
     ]
   )
   mutating func usersGetOwnRepliesAcrossSnapshot(id: OneShotID, command: Command) throws {
-    _ = try driver.once(Self.increment, as: anna)
+    _ = try driver.applyOneShot(Self.increment, as: anna)
     let first = try send(id, command, as: anna)
     let second = try send(id, command, as: bert)
     #expect(first.code == nil && second.code == nil && first != second)
@@ -62,8 +62,8 @@ import Testing
     let first = try send(id, as: old)
     try change(.addToken(user: name, label: [98], ttl: 0, new))
     try change(.removeToken(user: name, label: [97]))
-    for isOn in [false, true] {
-      try change(.setAuthEnabled(isOn, first: .admin))
+    for isEnabled in [false, true] {
+      try change(.setAuthEnabled(isEnabled, first: .admin))
       #expect(try send(id, as: new) == first)
     }
   }
@@ -71,7 +71,7 @@ import Testing
   @Test(arguments: ids) mutating func recreatedUserCannotReadOldReply(id: OneShotID) throws {
     _ = try send(id, as: anna)
     try change(.remove(Array("anna".utf8)))
-    _ = try driver.set("anna", [])
+    _ = try driver.setUser("anna", [])
     #expect(try send(id, as: anna).code == .permissionDenied)
   }
 
@@ -93,18 +93,18 @@ import Testing
     #expect(driver.state.revision == Revision(1))
   }
 
-  @Test mutating func otherUserCannotReadAcknowledgeOrBarSessionRequest() throws {
-    let reply = try driver.once(.openSession(OpenSession(ttl: 10_000)), as: anna)
+  @Test mutating func otherUserCannotReadAcknowledgeOrAbortSessionRequest() throws {
+    let reply = try driver.applyOneShot(.openSession(OpenSession(ttl: 10_000)), as: anna)
     guard case .sessionOpened(let opened) = reply else { return #expect(Bool(false), "\(reply)") }
     let session = opened.session
-    let first = try driver.apply(at(session, 1), Self.increment, as: anna)
+    let first = try driver.apply(requestID(session, 1), Self.increment, as: anna)
     for sequence in [SequenceNumber(1), SequenceNumber(2)] {
       let identity = RequestIdentity.session(session, sequence, firstIncomplete: sequence)
       #expect(try driver.apply(identity, Self.increment, as: bert).code == .permissionDenied)
       let outcome = Command.outcome(Outcome(session: session, sequence: sequence))
-      #expect(try driver.once(outcome, as: bert).code == .permissionDenied)
+      #expect(try driver.applyOneShot(outcome, as: bert).code == .permissionDenied)
     }
-    #expect(try driver.apply(at(session, 1), Self.increment, as: anna) == first)
-    #expect(try driver.apply(at(session, 2), Self.increment, as: anna).code == nil)
+    #expect(try driver.apply(requestID(session, 1), Self.increment, as: anna) == first)
+    #expect(try driver.apply(requestID(session, 2), Self.increment, as: anna).code == nil)
   }
 }

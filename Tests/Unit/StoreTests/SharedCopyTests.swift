@@ -3,12 +3,12 @@ import RoostStore
 import RoostWire
 import Testing
 
-/// A copy is read by another thread while the original is written.
+/// Tests reading a copy of the state on another thread while the original is mutated.
 ///
-/// Run with the thread sanitizer too.
+/// Also run this suite under Thread Sanitizer.
 @Suite struct SharedCopyTests {
   // Invariants: S7, D8.
-  @Test func aSnapshotIsWrittenWhileTheOriginalGoesOn() async throws {
+  @Test func snapshotIsUnaffectedByConcurrentWrites() async throws {
     var driver = Driver()
     let session = try driver.openSession(ttl: 1_000_000)
     var random = SplitMix64(seed: 3)
@@ -28,7 +28,7 @@ import Testing
           let command: Command =
             random.chance(1, in: 4)
             ? .operation(.delete(Delete(key: Array(key.utf8)))) : put(key, "\(sequence)")
-          requests.append(Request(at(session, sequence, acked: sequence), command))
+          requests.append(Request(requestID(session, sequence, acked: sequence), command))
         }
         _ = try driver.apply(requests)
       }

@@ -4,35 +4,35 @@ import TestSupport
 import Testing
 
 extension ReplicatedState {
-  /// All chunks of a snapshot.
+  /// Encodes the state as a snapshot and returns its chunks.
   func snapshotChunks() -> [[UInt8]] {
-    var writer = StateEncoder(of: self)
+    var encoder = StateEncoder(of: self)
     var chunks: [[UInt8]] = []
-    while let chunk = writer.nextChunk() { chunks.append(chunk) }
+    while let chunk = encoder.nextChunk() { chunks.append(chunk) }
     return chunks
   }
 
   init(chunks: [[UInt8]]) throws {
-    var reader = StateDecoder()
-    for chunk in chunks { try reader.add(chunk) }
-    self = try reader.finish()
+    var decoder = StateDecoder()
+    for chunk in chunks { try decoder.add(chunk) }
+    self = try decoder.finish()
   }
 }
 
 extension StateLimits {
-  /// So small that every limit is met.
+  /// Limits that are small enough for a random workload to reach all of them.
   static var tiny: StateLimits {
     var limits = StateLimits()
     limits.requestWindow = 16
     limits.storedReplyBytes = 600
     limits.sessions = 5
     limits.leases = 12
-    limits.claims = 20
+    limits.lockRequests = 20
     limits.bindings = 3
     limits.oneShots = 10
     limits.oneShotBytes = 500
-    limits.allStoredReplyBytes = 2000
-    limits.oneShotAhead = 1_500_000_000
+    limits.totalStoredReplyBytes = 2000
+    limits.maxOneShotTTL = 1_500_000_000
     limits.replyBytes = 700
     limits.operations = 12
     limits.cleanupSteps = 3
@@ -41,16 +41,16 @@ extension StateLimits {
     limits.historyBytes = 4000
     limits.pageKeys = 6
     limits.pageBytes = 400
-    limits.listed = 4
+    limits.maxListItems = 4
     return limits
   }
 }
 
 @Suite struct SnapshotTests {
-  /// Both go on alike, byte for byte, whatever comes.
+  /// Both states must produce identical replies, events, and snapshots for all later entries.
   // Invariants: E4, A13, D11.
   @Test(arguments: UInt64(1)...scaled(2, full: 12))
-  func aRestoredStateGoesOnLikeTheOriginal(seed: UInt64) throws {
+  func restoredStateBehavesLikeOriginal(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed)
     var original = Driver(limits: seed % 2 == 0 ? .tiny : StateLimits())
     var restored = original
@@ -68,10 +68,10 @@ extension StateLimits {
       #expect(restored.output.eventBytes == original.output.eventBytes)
       #expect(restored.state.stateHash == original.state.stateHash, "step \(step)")
       #expect(restored.state.nextDeadline == original.state.nextDeadline)
-      for reply in replies { workload.learn(reply) }
+      for reply in replies { workload.observe(reply) }
       let query = workload.query()
-      let answers = try (restored.read(query), original.read(query))
-      try #require(answers.0 == answers.1, "\(query) \(answers)")
+      let responses = try (restored.read(query), original.read(query))
+      try #require(responses.0 == responses.1, "\(query) \(responses)")
     }
     #expect(restored.state.snapshotChunks() == original.state.snapshotChunks())
   }

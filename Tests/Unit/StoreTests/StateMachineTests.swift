@@ -3,7 +3,7 @@ import RoostStore
 import RoostWire
 import Testing
 
-/// Drives a state as a log would, one request an entry.
+/// Applies requests to a replicated state, using one log entry per call.
 struct Driver {
   var state: ReplicatedState
   var time: UInt64 = 1_000_000_000
@@ -40,7 +40,7 @@ struct Driver {
       .openSession(OpenSession(ttl: ttl))
     )
     guard case .sessionOpened(let opened) = reply else {
-      Issue.record("no session: \(reply)")
+      Issue.record("failed to open session: \(reply)")
       return .zero
     }
     return opened.session
@@ -57,107 +57,107 @@ func put(_ key: String, _ value: String) -> Command {
   .operation(.put(Put(key: Array(key.utf8), value: Array(value.utf8))))
 }
 
-func at(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> RequestIdentity {
+func requestID(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> RequestIdentity {
   .session(session, SequenceNumber(sequence), firstIncomplete: SequenceNumber(acked))
 }
 
 @Suite struct SessionTests {
   // Invariants: E2.
-  @Test func aRepeatedRequestGetsTheFirstReply() throws {
+  @Test func retryReturnsOriginalReply() throws {
     var driver = Driver()
     let session = try driver.openSession()
-    let first = try driver.apply(at(session, 1), put("a", "1"))
-    let second = try driver.apply(at(session, 2), put("a", "2"))
-    #expect(try driver.apply(at(session, 1), put("a", "1")) == first)
-    #expect(first == .written(Written(revision: Revision(1), version: 1)))
-    #expect(second == .written(Written(revision: Revision(2), version: 2)))
+    let first = try driver.apply(requestID(session, 1), put("a", "1"))
+    let second = try driver.apply(requestID(session, 2), put("a", "2"))
+    #expect(try driver.apply(requestID(session, 1), put("a", "1")) == first)
+    #expect(first == .written(WriteReply(revision: Revision(1), version: 1)))
+    #expect(second == .written(WriteReply(revision: Revision(2), version: 2)))
     let value = try driver.read(.get(Get(key: Array("a".utf8))))
     guard case .value(_, let entry?) = value else { return #expect(Bool(false), "\(value)") }
     #expect(entry.value == Array("2".utf8))
   }
 
   // Invariants: E5.
-  @Test func anAcknowledgedRequestIsStaleAndDoesNotRun() throws {
+  @Test func rejectsRetryOfAcknowledgedRequest() throws {
     var driver = Driver()
     let session = try driver.openSession()
-    _ = try driver.apply(at(session, 1), put("a", "1"))
-    _ = try driver.apply(at(session, 2, acked: 2), put("a", "2"))
-    let reply = try driver.apply(at(session, 1), put("a", "1"))
+    _ = try driver.apply(requestID(session, 1), put("a", "1"))
+    _ = try driver.apply(requestID(session, 2, acked: 2), put("a", "2"))
+    let reply = try driver.apply(requestID(session, 1), put("a", "1"))
     #expect(reply == .failure(Failure(.alreadyAcknowledged)))
   }
 
   // Invariants: E6.
-  @Test func anUnknownOrEndedSessionRunsNothing() throws {
+  @Test func rejectsUnknownOrExpiredSession() throws {
     var driver = Driver()
-    let reply = try driver.apply(at(SessionID(12345), 1), put("a", "1"))
+    let reply = try driver.apply(requestID(SessionID(12345), 1), put("a", "1"))
     #expect(reply == .failure(Failure(.sessionExpired)))
     let session = try driver.openSession(ttl: 1000)
     driver.time += 1_000_000_000
-    let late = try driver.apply(at(session, 1), put("a", "1"))
-    #expect(late == .failure(Failure(.sessionExpired)))
+    let lateReply = try driver.apply(requestID(session, 1), put("a", "1"))
+    #expect(lateReply == .failure(Failure(.sessionExpired)))
     #expect(driver.state.revision == .zero)
   }
 
-  @Test func aSessionLivesAsLongAsItIsKeptAlive() throws {
+  @Test func keepAliveExtendsSession() throws {
     var driver = Driver()
     let session = try driver.openSession(ttl: 1000)
     for _ in 0..<5 {
       driver.time += 900_000_000
-      #expect(try driver.apply(at(session, 0, acked: 0), .keepAlive) == .done)
+      #expect(try driver.apply(requestID(session, 0, acked: 0), .keepAlive) == .done)
     }
     driver.time += 1_000_000_000
-    let late = try driver.apply(at(session, 0, acked: 0), .keepAlive)
-    #expect(late == .failure(Failure(.sessionExpired)))
+    let lateReply = try driver.apply(requestID(session, 0, acked: 0), .keepAlive)
+    #expect(lateReply == .failure(Failure(.sessionExpired)))
   }
 
   // Invariants: E8.
-  @Test func requestsBeyondTheWindowAreRefused() throws {
+  @Test func rejectsRequestsBeyondWindow() throws {
     var driver = Driver()
     let session = try driver.openSession()
-    let reply = try driver.apply(at(session, 513), put("a", "1"))
+    let reply = try driver.apply(requestID(session, 513), put("a", "1"))
     #expect(reply == .failure(Failure(.windowExceeded)))
-    let inside = try driver.apply(at(session, 512), put("a", "1"))
-    #expect(inside == .written(Written(revision: Revision(1), version: 1)))
-    // Sequences need not arrive in order.
-    let earlier = try driver.apply(at(session, 3), put("a", "2"))
-    #expect(earlier == .written(Written(revision: Revision(2), version: 2)))
+    let inWindowReply = try driver.apply(requestID(session, 512), put("a", "1"))
+    #expect(inWindowReply == .written(WriteReply(revision: Revision(1), version: 1)))
+    // Sequence numbers can arrive out of order.
+    let outOfOrderReply = try driver.apply(requestID(session, 3), put("a", "2"))
+    #expect(outOfOrderReply == .written(WriteReply(revision: Revision(2), version: 2)))
   }
 }
 
 @Suite struct OneShotTests {
-  private func once(_ id: UInt64, expiry: UInt64) -> RequestIdentity {
+  private func oneShot(_ id: UInt64, expiry: UInt64) -> RequestIdentity {
     .oneShot(OneShotID(high: 7, low: id), expiry: ClusterTime(expiry))
   }
 
   // Invariants: E5.
-  @Test func aDuplicateNeverRunsHoweverLateItComes() throws {
+  @Test func delayedDuplicateIsNeverExecuted() throws {
     var driver = Driver()
-    let request = once(1, expiry: driver.time + 30_000_000_000)
+    let request = oneShot(1, expiry: driver.time + 30_000_000_000)
     let first = try driver.apply(request, put("a", "1"))
-    #expect(first == .written(Written(revision: Revision(1), version: 1)))
-    // At every moment up to an hour later the answer is the first reply or a refusal.
+    #expect(first == .written(WriteReply(revision: Revision(1), version: 1)))
+    // For the next hour, every retry either gets the original reply or is rejected as expired.
     for _ in 0..<360 {
       driver.time += 10_000_000_000
-      let again = try driver.apply(request, put("a", "1"))
-      switch again {
+      let retryReply = try driver.apply(request, put("a", "1"))
+      switch retryReply {
       case first: #expect(driver.time <= 31_000_000_000)
       case .failure(let failure): #expect(failure.code == .oneShotExpired)
-      default: Issue.record("\(again)")
+      default: Issue.record("\(retryReply)")
       }
       #expect(driver.state.revision == Revision(1))
     }
   }
 
-  @Test func anExpiryTooFarAheadIsRefused() throws {
+  @Test func rejectsExpiryTooFarAhead() throws {
     var driver = Driver()
-    let reply = try driver.apply(once(1, expiry: driver.time + 60_000_000_001), put("a", "1"))
+    let reply = try driver.apply(oneShot(1, expiry: driver.time + 60_000_000_001), put("a", "1"))
     #expect(reply == .failure(Failure(.oneShotTooFarAhead, detail: driver.time)))
   }
 
   // Invariants: E15.
-  @Test func rememberedRequestsAreForgottenOnceTheyCannotRun() throws {
+  @Test func discardsCachedReplyAfterExpiry() throws {
     var driver = Driver()
-    _ = try driver.apply(once(1, expiry: driver.time + 1_000_000_000), put("a", "1"))
+    _ = try driver.apply(oneShot(1, expiry: driver.time + 1_000_000_000), put("a", "1"))
     #expect(driver.state.nextDeadline == ClusterTime(driver.time + 1_000_000_001))
     driver.time += 1_000_000_001
     _ = try driver.apply([UInt8]())
@@ -166,7 +166,7 @@ func at(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> RequestI
 }
 
 @Suite struct MalformedRequestTests {
-  @Test func bytesThatAreNoRequestGetAReplyEach() throws {
+  @Test func repliesToEachMalformedRequest() throws {
     var driver = Driver()
     var payload: [UInt8] = []
     RequestBatch.append(([UInt8](repeating: 0xFF, count: 5)).span, to: &payload)

@@ -3,7 +3,8 @@ import RoostBase
 import RoostWire
 import Testing
 
-/// Watches of which there are many, of changes that are long: told over several calls, and nothing lost or doubled.
+/// Tests that no events are lost or duplicated when delivery spans several calls because there are
+/// many watches or large changes.
 @Suite struct WatchRoundTests {
   private struct Fixture {
     var driver = Driver()
@@ -11,47 +12,47 @@ import Testing
     var session = SessionID.zero
     var sequence: UInt64 = 0
     var credential = Credential.none
-    var heard: [UInt64: [WatchEvent]] = [:]
+    var received: [UInt64: [WatchEvent]] = [:]
 
     init(fragmentByteCount: Int = 1 << 18) throws {
       table = WatchTable(
-        beside: driver.state,
+        state: driver.state,
         fragmentByteCount: fragmentByteCount,
-        pairLimit: 16
+        matchLimit: 16
       )
       session = try driver.openSession(ttl: 1_000_000)
     }
 
     mutating func run(_ operation: Operation) throws {
       sequence += 1
-      _ = try driver.apply(at(session, sequence, acked: sequence), .operation(operation))
+      _ = try driver.apply(requestID(session, sequence, acked: sequence), .operation(operation))
     }
 
-    mutating func watch(_ number: UInt64, start: UInt64 = 0, on connection: UInt64? = nil) throws {
+    mutating func watch(_ watchID: UInt64, start: UInt64 = 0, on connection: UInt64? = nil) throws {
       try table.start(
-        WatchRequest(watch: number, range: .everything, start: Revision(start)),
-        as: WatcherID(connection: connection ?? number % 2, watch: number),
+        WatchRequest(watch: watchID, range: .all, start: Revision(start)),
+        as: WatcherID(connection: connection ?? watchID % 2, watch: watchID),
         by: credential,
         on: driver.state
       )
     }
 
-    /// One call; answers how many watches were told something by it.
+    /// Advances the table once and returns the number of watch notifications that it produced.
     mutating func advance(steps: Int) throws -> Int {
       var output = WatchOutput()
-      table.advance(on: driver.state, steps: steps, tellingSteps: steps, into: &output)
+      table.advance(on: driver.state, steps: steps, syncedSteps: steps, into: &output)
       for (connection, _, bytes) in output.events {
         table.didSend(bytes.count, on: connection)
         guard case .watch(let event) = try Event(decodingAll: Array(output.bytes[bytes])) else {
           throw Failure(.malformed)
         }
-        for watch in event.watches { heard[watch, default: []].append(event) }
+        for watch in event.watches { received[watch, default: []].append(event) }
       }
       return output.events.reduce(0) { $0 + $1.watchCount }
     }
 
     func values(_ watch: UInt64) -> [[UInt8]] {
-      heard[watch, default: []].flatMap { $0.changes.map { $0.entry.value } }
+      received[watch, default: []].flatMap { $0.changes.map { $0.entry.value } }
     }
   }
 
@@ -60,9 +61,9 @@ import Testing
   }
 
   // Invariants: G5, G13.
-  @Test func veryManyWatchersOfOneKeyAreToldOverSeveralCalls() throws {
+  @Test func notifiesManyWatchersIncrementally() throws {
     var fixture = try Fixture()
-    for number in UInt64(0)..<1000 { try fixture.watch(number, on: number) }
+    for watchID in UInt64(0)..<1000 { try fixture.watch(watchID, on: watchID) }
     try fixture.run(put(1, [1]))
     try fixture.run(put(1, [2]))
     var calls = 0
@@ -70,7 +71,7 @@ import Testing
       #expect(try fixture.advance(steps: 100) <= 200)
       calls += 1
       if calls == 7 {
-        // Who comes and goes in the middle of it neither misses nor repeats anything.
+        // Adding and canceling watches mid-round must not cause gaps or duplicates.
         try fixture.watch(5000)
         try fixture.watch(5001, start: 2)
         fixture.table.cancel(WatcherID(connection: 999, watch: 999))
@@ -78,7 +79,7 @@ import Testing
       }
     } while fixture.table.hasWork
     #expect(calls > 20)
-    for number in UInt64(0)..<999 { #expect(fixture.values(number) == [[1], [2]]) }
+    for watchID in UInt64(0)..<999 { #expect(fixture.values(watchID) == [[1], [2]]) }
     #expect(fixture.values(5000) == [] && fixture.values(5001) == [[2]])
     #expect(fixture.values(5003) == [])
     try fixture.run(put(1, [3]))
@@ -86,57 +87,59 @@ import Testing
     #expect(fixture.values(5003) == [[3]] && fixture.values(0) == [[1], [2], [3]])
     #expect(
       fixture.values(5000) == [[3]],
-      "from now on begins behind what the others were still being told"
+      "a new watch must start after the revisions that are still being delivered"
     )
   }
 
-  @Test func watchersOfOneConnectionThatWantTheSameAreToldByOneEvent() throws {
+  @Test func identicalWatchesOnConnectionShareEvent() throws {
     var fixture = try Fixture()
-    for number in UInt64(1)...9 { try fixture.watch(number, on: number % 3) }
-    var request = WatchRequest(watch: 12, range: .everything)
+    for watchID in UInt64(1)...9 { try fixture.watch(watchID, on: watchID % 3) }
+    var request = WatchRequest(watch: 12, range: .all)
     request.wantsPrevious = true
     let id = WatcherID(connection: 0, watch: 12)
     try fixture.table.start(request, as: id, by: .none, on: fixture.driver.state)
     try fixture.run(put(1, [1]))
     #expect(try fixture.advance(steps: 1000) == 10)
-    for number in UInt64(1)...9 {
-      let together = (UInt64(1)...9).filter { $0 % 3 == number % 3 }
-      #expect(fixture.heard[number]?.map(\.watches) == [together])
+    for watchID in UInt64(1)...9 {
+      let group = (UInt64(1)...9).filter { $0 % 3 == watchID % 3 }
+      #expect(fixture.received[watchID]?.map(\.watches) == [group])
     }
-    #expect(fixture.heard[12]?.map(\.watches) == [[12]], "who wants other things is told alone")
+    #expect(fixture.received[12]?.map(\.watches) == [[12]], "expected a separate event")
     #expect((UInt64(1)...9).allSatisfy { fixture.values($0) == [[1]] })
   }
 
-  @Test func veryManyWatchersOfOneConnectionAreToldByEventsOfBoundedLength() throws {
+  @Test func limitsWatchesPerEvent() throws {
     var fixture = try Fixture()
-    for number in UInt64(0)..<1000 { try fixture.watch(number, on: 1) }
+    for watchID in UInt64(0)..<1000 { try fixture.watch(watchID, on: 1) }
     for value in UInt8(1)...3 {
       try fixture.run(put(1, [value]))
-      // Some leave the middle of each group, and others come.
-      for number in UInt64(0)..<1000 where number % 7 == UInt64(value) {
-        fixture.table.cancel(WatcherID(connection: 1, watch: number))
+      // Cancel some watches in the middle of each group, then add new ones.
+      for watchID in UInt64(0)..<1000 where watchID % 7 == UInt64(value) {
+        fixture.table.cancel(WatcherID(connection: 1, watch: watchID))
       }
-      for number in UInt64(1000)..<1050 {
-        try fixture.watch(number + 100 * UInt64(value), start: UInt64(value), on: 1)
+      for watchID in UInt64(1000)..<1050 {
+        try fixture.watch(watchID + 100 * UInt64(value), start: UInt64(value), on: 1)
       }
       repeat { _ = try fixture.advance(steps: 20) } while fixture.table.hasWork
     }
-    let longest = fixture.heard.values.flatMap { $0 }.map(\.watches.count).max()
-    #expect(longest == WatchTable.WatchGroup.memberLimit)
-    for number in UInt64(0)..<1000 {
-      let heard = [[0, 1, 2, 3], [], [0, 1], [0, 1, 2]] as [[UInt8]]
-      let count = number % 7 == 0 || number % 7 > 3 ? 0 : Int(number % 7)
-      #expect(fixture.values(number) == heard[count].filter { $0 > 0 }.map { [$0] })
+    let maxGroupSize = fixture.received.values.flatMap { $0 }.map(\.watches.count).max()
+    #expect(maxGroupSize == WatchTable.WatchGroup.memberLimit)
+    for watchID in UInt64(0)..<1000 {
+      let expected = [[0, 1, 2, 3], [], [0, 1], [0, 1, 2]] as [[UInt8]]
+      let caseIndex = watchID % 7 == 0 || watchID % 7 > 3 ? 0 : Int(watchID % 7)
+      #expect(fixture.values(watchID) == expected[caseIndex].filter { $0 > 0 }.map { [$0] })
     }
-    for first in UInt8(1)...3 {
-      for number in UInt64(1000)..<1050 {
-        #expect(fixture.values(number + 100 * UInt64(first)) == (first...3).map { [$0] })
+    for startRevision in UInt8(1)...3 {
+      for watchID in UInt64(1000)..<1050 {
+        #expect(
+          fixture.values(watchID + 100 * UInt64(startRevision)) == (startRevision...3).map { [$0] }
+        )
       }
     }
   }
 
   // Invariants: G5.
-  @Test func whoBeganInTheMiddleOfWhatIsToldHearsItsOwnPartAlone() throws {
+  @Test func groupedWatchSkipsChangesBeforeStartRevision() throws {
     var fixture = try Fixture()
     try fixture.watch(1, on: 1)
     try fixture.watch(2, start: 2, on: 1)
@@ -146,71 +149,71 @@ import Testing
     repeat { _ = try fixture.advance(steps: 1000) } while fixture.table.hasWork
     #expect(fixture.values(1) == [[1], [2], [3]] && fixture.values(4) == [[1], [2], [3]])
     #expect(fixture.values(2) == [[2], [3]] && fixture.values(3) == [])
-    #expect(fixture.heard[1]?.map(\.watches) == [[1, 4]])
+    #expect(fixture.received[1]?.map(\.watches) == [[1, 4]])
     try fixture.run(put(1, [4]))
     _ = try fixture.advance(steps: 1000)
-    #expect(fixture.heard[3]?.map(\.watches) == [[1, 2, 3, 4]])
+    #expect(fixture.received[3]?.map(\.watches) == [[1, 2, 3, 4]])
   }
 
   // Invariants: G10.
-  @Test func aWatchThatIsCancelledBetweenFindingAndTellingHearsNothing() throws {
+  @Test func watchCancelledMidRoundReceivesNoEvents() throws {
     var fixture = try Fixture()
-    for number in UInt64(0)..<40 { try fixture.watch(number, on: number / 4) }
+    for watchID in UInt64(0)..<40 { try fixture.watch(watchID, on: watchID / 4) }
     try fixture.run(put(1, [1]))
-    // So few steps find everybody and tell nobody, or not all.
-    var told = try fixture.advance(steps: 3)
-    #expect(told < 40 && fixture.table.hasWork)
-    let silent = (UInt64(0)..<40).filter { fixture.heard[$0] == nil }
-    let cancelled = silent.filter { $0 % 4 == 1 || $0 / 4 == silent[0] / 4 }
-    for number in cancelled {
-      fixture.table.cancel(WatcherID(connection: number / 4, watch: number))
+    // The step limit is too small to notify all matching watches.
+    var notifiedCount = try fixture.advance(steps: 3)
+    #expect(notifiedCount < 40 && fixture.table.hasWork)
+    let unnotified = (UInt64(0)..<40).filter { fixture.received[$0] == nil }
+    let cancelled = unnotified.filter { $0 % 4 == 1 || $0 / 4 == unnotified[0] / 4 }
+    for watchID in cancelled {
+      fixture.table.cancel(WatcherID(connection: watchID / 4, watch: watchID))
     }
-    // Another takes the place of one whose group is gone.
-    try fixture.watch(77, start: 2, on: silent[0] / 4)
-    repeat { told += try fixture.advance(steps: 3) } while fixture.table.hasWork
-    #expect(told == 40 - cancelled.count)
-    for number in UInt64(0)..<40 {
-      #expect(fixture.values(number) == (cancelled.contains(number) ? [] : [[1]]))
+    // A new watch reuses the slot of one whose group was removed.
+    try fixture.watch(77, start: 2, on: unnotified[0] / 4)
+    repeat { notifiedCount += try fixture.advance(steps: 3) } while fixture.table.hasWork
+    #expect(notifiedCount == 40 - cancelled.count)
+    for watchID in UInt64(0)..<40 {
+      #expect(fixture.values(watchID) == (cancelled.contains(watchID) ? [] : [[1]]))
     }
     #expect(fixture.values(77) == [])
   }
 
-  @Test func aRevisionOfManyKeysReachesManyWatchersWholeAndOnce() throws {
+  @Test func deliversMultiKeyRevisionAtomicallyToAllWatchers() throws {
     var fixture = try Fixture()
-    for number in UInt64(0)..<60 { try fixture.watch(number) }
+    for watchID in UInt64(0)..<60 { try fixture.watch(watchID) }
     let puts = (UInt8(0)..<40).map { put($0, [$0]) }
     try fixture.run(.transaction(TransactionOperation(compares: [], then: puts, otherwise: [])))
     try fixture.run(put(1, [99]))
     repeat { _ = try fixture.advance(steps: 37) } while fixture.table.hasWork
     let expected = (UInt8(0)..<40).map { [$0] } + [[99]]
-    for number in UInt64(0)..<60 {
-      #expect(fixture.values(number) == expected)
-      #expect(fixture.heard[number]?.allSatisfy { !$0.hasMore } == true)
+    for watchID in UInt64(0)..<60 {
+      #expect(fixture.values(watchID) == expected)
+      #expect(fixture.received[watchID]?.allSatisfy { !$0.hasMore } == true)
     }
   }
 
   // Invariants: G4.
-  @Test func whatIsForgottenBeforeAllWereToldEndsTheirWatchesWithTheLowestRevision() throws {
+  @Test func compactionMidRoundCancelsWatchesWithOldestRevision() throws {
     var fixture = try Fixture()
-    for number in UInt64(0)..<100 { try fixture.watch(number) }
+    for watchID in UInt64(0)..<100 { try fixture.watch(watchID) }
     try fixture.run(put(1, [1]))
     _ = try fixture.advance(steps: 40)
     try fixture.run(put(1, [2]))
     fixture.sequence += 1
     let compact = Command.compact(fixture.driver.state.revision)
-    _ = try fixture.driver.apply(at(fixture.session, fixture.sequence), compact)
+    _ = try fixture.driver.apply(requestID(fixture.session, fixture.sequence), compact)
     _ = try fixture.driver.apply([UInt8]())
     repeat { _ = try fixture.advance(steps: 50) } while fixture.table.hasWork
-    for number in UInt64(0)..<100 {
-      let events = fixture.heard[number, default: []]
+    for watchID in UInt64(0)..<100 {
+      let events = fixture.received[watchID, default: []]
       #expect(events.last?.compactedBelow == Revision(3))
-      #expect([[], [[1]]].contains(fixture.values(number)))
+      #expect([[], [[1]]].contains(fixture.values(watchID)))
     }
     #expect(fixture.table.count == 0)
   }
 
   // Invariants: G7.
-  @Test func aLongRevisionComesInMarkedFragmentsWhichOtherCallsMayContinue() throws {
+  @Test func fragmentsLargeRevisionAcrossCalls() throws {
     var fixture = try Fixture(fragmentByteCount: 300)
     try fixture.watch(1)
     let puts = (UInt8(0)..<20).map { put($0, [UInt8](repeating: $0, count: 100)) }
@@ -220,7 +223,7 @@ import Testing
       #expect(try fixture.advance(steps: 12) <= 4)
       calls += 1
     } while fixture.table.hasWork
-    let events = fixture.heard[1, default: []]
+    let events = fixture.received[1, default: []]
     #expect(calls > 4 && events.count > 4)
     #expect(events.dropLast().allSatisfy { $0.hasMore } && events.last?.hasMore == false)
     #expect(events.allSatisfy { $0.revision == Revision(1) })
@@ -228,7 +231,7 @@ import Testing
   }
 
   // Invariants: G7.
-  @Test func aFragmentThatAnnouncedMoreIsClosedThoughTheRestIsNotWanted() throws {
+  @Test func sendsFinalFragmentWhenRemainingChangesDoNotMatch() throws {
     var fixture = try Fixture(fragmentByteCount: 300)
     try fixture.table.start(
       WatchRequest(watch: 1, range: KeyRange(from: [0], to: [4])),
@@ -239,36 +242,36 @@ import Testing
     let puts = (UInt8(0)..<20).map { put($0, [UInt8](repeating: $0, count: 100)) }
     try fixture.run(.transaction(TransactionOperation(compares: [], then: puts, otherwise: [])))
     repeat { _ = try fixture.advance(steps: 12) } while fixture.table.hasWork
-    let events = fixture.heard[1, default: []]
+    let events = fixture.received[1, default: []]
     #expect(fixture.values(1).map { $0[0] } == Array(0..<4))
     #expect(events.last?.hasMore == false && events.last?.revision == Revision(1))
   }
 
   // Invariants: G10.
-  @Test func aClosedConnectionIsClearedAwayInSteps() throws {
+  @Test func cleansUpClosedConnectionIncrementally() throws {
     var fixture = try Fixture()
-    for number in UInt64(0)..<2000 { try fixture.watch(number) }
+    for watchID in UInt64(0)..<2000 { try fixture.watch(watchID) }
     fixture.table.cancelAll(of: 0)
     #expect(fixture.table.count > 1500 && fixture.table.hasWork)
     try fixture.run(put(1, [1]))
     repeat { _ = try fixture.advance(steps: 500) } while fixture.table.hasWork
     #expect(fixture.table.count == 1000)
-    for number in UInt64(0)..<1000 where number % 2 == 1 {
-      #expect(fixture.values(number) == [[1]])
+    for watchID in UInt64(0)..<1000 where watchID % 2 == 1 {
+      #expect(fixture.values(watchID) == [[1]])
     }
   }
 
   // Invariants: G3.
-  @Test func notesReachAllWhoWantThemOverSeveralCalls() throws {
+  @Test func sendsProgressNotificationsIncrementally() throws {
     var fixture = try Fixture()
-    for number in UInt64(0)..<3000 {
-      // Each another range, so that none is told together with another.
-      let suffix = number.bigEndianBytes[6...]
-      var request = WatchRequest(watch: number, range: KeyRange(prefix: [7] + suffix))
-      request.wantsProgress = number % 2 == 0
+    for watchID in UInt64(0)..<3000 {
+      // Use distinct ranges so that the watches aren't grouped.
+      let suffix = watchID.bigEndianBytes[6...]
+      var request = WatchRequest(watch: watchID, range: KeyRange(prefix: [7] + suffix))
+      request.wantsProgress = watchID % 2 == 0
       try fixture.table.start(
         request,
-        as: WatcherID(connection: 1, watch: number),
+        as: WatcherID(connection: 1, watch: watchID),
         by: .none,
         on: fixture.driver.state
       )
@@ -281,25 +284,25 @@ import Testing
     var count = output.events.count
     while fixture.table.hasWork { count += try fixture.advance(steps: 500) }
     #expect(count == 1500)
-    #expect(fixture.heard.values.allSatisfy { $0.map { $0.revision } == [Revision(1)] })
+    #expect(fixture.received.values.allSatisfy { $0.map { $0.revision } == [Revision(1)] })
   }
 
   // Invariants: G11, U3.
-  @Test func whoMayNotReadTheRangeAnyMoreIsToldSoAndNothingElse() throws {
+  @Test func revokingPermissionCancelsWatchWithoutLeakingChanges() throws {
     var fixture = try Fixture()
-    _ = try fixture.driver.once(.user(.setAuthEnabled(true, first: .admin)), as: .none)
-    fixture.credential = try fixture.driver.set("anna", ["read"])
-    let bert = try fixture.driver.set("bert", ["write"])
+    _ = try fixture.driver.applyOneShot(.user(.setAuthEnabled(true, first: .admin)), as: .none)
+    fixture.credential = try fixture.driver.setUser("anna", ["read"])
+    let bert = try fixture.driver.setUser("bert", ["write"])
     try fixture.watch(1)
     try fixture.watch(2, start: 1)
-    _ = try fixture.driver.once(.operation(put(1, [1])), as: bert)
+    _ = try fixture.driver.applyOneShot(.operation(put(1, [1])), as: bert)
     repeat { _ = try fixture.advance(steps: 100) } while fixture.table.hasWork
-    _ = try fixture.driver.set("anna", ["read other/"])
-    _ = try fixture.driver.once(.operation(put(1, [2])), as: bert)
+    _ = try fixture.driver.setUser("anna", ["read other/"])
+    _ = try fixture.driver.applyOneShot(.operation(put(1, [2])), as: bert)
     repeat { _ = try fixture.advance(steps: 100) } while fixture.table.hasWork
-    for number in UInt64(1)...2 {
-      #expect(fixture.values(number) == [[1]])
-      #expect(fixture.heard[number]?.last?.compactedBelow == .zero)
+    for watchID in UInt64(1)...2 {
+      #expect(fixture.values(watchID) == [[1]])
+      #expect(fixture.received[watchID]?.last?.compactedBelow == .zero)
     }
     #expect(fixture.table.count == 0)
   }

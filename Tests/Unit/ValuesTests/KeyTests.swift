@@ -2,20 +2,20 @@ import RoostValues
 import Testing
 
 @Suite struct KeyTests {
-  @Test func aKeyIsWrittenAsText() {
+  @Test func buildsKeysFromStrings() {
     let user = "ann"
     let key: Key = "users/\(user)/\(7)"
     #expect(key.bytes == Array("users/ann/7".utf8))
     #expect("a" / "b" == Key("a/b"))
   }
 
-  @Test func aKeyWithinAKeyStaysWhatItIs() {
-    let odd = Key(bytes: [0xFF, 0])
-    let key: Key = "a/\(odd)"
+  @Test func interpolationPreservesBinaryKey() {
+    let binaryKey = Key(bytes: [0xFF, 0])
+    let key: Key = "a/\(binaryKey)"
     #expect(key.bytes == [97, 47, 0xFF, 0])
   }
 
-  @Test func numbersSortAsNumbers() {
+  @Test func integerComponentsSortNumerically() {
     let keys = [0, 9, 10, 255, 256, Int.max].map { "queue" / $0 }
     #expect(keys == keys.sorted())
     #expect(keys.map(\.number) == [0, 9, 10, 255, 256, UInt64(Int.max)])
@@ -23,18 +23,18 @@ import Testing
     #expect(Key("queue/17").number == nil)
   }
 
-  @Test func keysAreOrderedByTheirBytes() {
+  @Test func keysSortLexicographically() {
     let keys: [Key] = ["b", "a/2", "a", "", "a/10"]
     #expect(keys.sorted() == ["", "a", "a/10", "a/2", "b"])
   }
 
-  @Test func aPrefixIsTakenOff() {
+  @Test func dropsMatchingPrefix() {
     let key: Key = "jobs/17"
     #expect(key.dropping("jobs/") == "17")
     #expect(key.dropping("users/") == nil)
   }
 
-  @Test func whatIsNoTextIsShownAsNumbers() {
+  @Test func descriptionEscapesNonprintableBytes() {
     #expect("\(Key(bytes: [97, 0, 0xFF]))" == "a\\x00\\xff")
     #expect("\(Key("grüß"))" == "grüß")
   }

@@ -32,9 +32,9 @@ import Testing
     bytes: [0, 255]
   )
 
-  /// What is stored today is read by every later version.
+  /// Pins the storage format, which all future versions must be able to read.
   // Invariants: L3.
-  @Test func aCodableValueIsJSONWithItsFieldsInOrder() throws {
+  @Test func encodesCodableAsJSONWithSortedKeys() throws {
     #expect(
       try Self.text(Self.job) == #"""
         {"bytes":[0,255],"id":18446744073709551615,"isDone":false,"mail":"a\"b\\c\n\u0001😀","shapes":[\#
@@ -43,12 +43,12 @@ import Testing
     )
   }
 
-  @Test func aCodableValueComesBackAsItWas() throws {
-    let back = try Job(decoding: try Self.job.encoded())
-    #expect(back == Self.job)
+  @Test func codableValueRoundTrips() throws {
+    let decoded = try Job(decoding: try Self.job.encoded())
+    #expect(decoded == Self.job)
   }
 
-  @Test func plainValuesAreStoredAsOneWouldTypeThem() throws {
+  @Test func storesPrimitivesAsPlainText() throws {
     #expect(try Self.text("hello") == "hello")
     #expect(try Self.text(-5) == "-5")
     #expect(try Self.text(true) == "true")
@@ -60,46 +60,49 @@ import Testing
     #expect(try Self.read(#"{"a":[1]}"#, as: [String: [Int]].self) == ["a": [1]])
   }
 
-  @Test func otherLanguagesMayWriteIt() throws {
+  @Test func decodesJSONFromOtherEncoders() throws {
     let text =
       #" { "later" : [ null, {} ], "id" : 7.0, "mail" : "\ud83d\ude00\/\u00e9", "tags":{}, "#
-    let more = #""shapes" : [ ] , "bytes": [], "isDone" : true }"#
-    let job = try Self.read(text + more, as: Job.self)
+    let suffix = #""shapes" : [ ] , "bytes": [], "isDone" : true }"#
+    let job = try Self.read(text + suffix, as: Job.self)
     #expect(job == Job(id: 7, mail: "😀/é", isDone: true))
   }
 
   @Test(arguments: [
-    (#"{"id":1}"#, "the field 'bytes' is missing"),
-    (#"{"id":"1"}"#, "id: UInt64 was expected, and there is a text"),
-    ("[1]", "an object was expected, and there is a list"),
-    ("{", "it is not JSON at byte 1: a member begins with its name"),
-    ("", "it is not JSON at byte 0: a value is missing"),
+    (#"{"id":1}"#, "missing field 'bytes'"),
+    (#"{"id":"1"}"#, "id: expected UInt64 but found a string"),
+    ("[1]", "expected an object but found an array"),
+    ("{", "invalid JSON at byte 1: expected a quoted object key"),
+    ("", "invalid JSON at byte 0: unexpected end of input"),
   ])
-  func whatCannotBeReadSaysWhy(text: String, reason: String) throws {
+  func decodingErrorDescribesCause(text: String, reason: String) throws {
     let error = #expect(throws: ValueDecodingError.self) { try Self.read(text, as: Job.self) }
-    let said = error?.description ?? ""
-    // Which of several missing fields is named first is the compiler's business.
-    #expect(reason.contains("is missing") ? said.hasSuffix("is missing") : said == reason)
+    let message = error?.description ?? ""
+    // The synthesized decoder determines which missing field is reported first.
+    #expect(
+      reason.hasPrefix("missing field") ? message.hasPrefix("missing field") : message == reason
+    )
   }
 
-  /// A law of every codec: no beginning of a value is a value, and whatever a changed bit makes of it is refused or a sound value.
+  /// Truncated input must be rejected, and a bit flip must yield either an error or a value that
+  /// round-trips.
   // Invariants: L3.
-  @Test func partsAndDamagedValuesAreRefusedOrSound() throws {
+  @Test func handlesTruncatedAndCorruptInput() throws {
     let bytes = try Self.job.encoded()
     for count in bytes.indices {
       #expect(throws: ValueDecodingError.self) { try Job(decoding: Array(bytes[..<count])) }
     }
-    for place in bytes.indices {
+    for offset in bytes.indices {
       for bit in 0..<8 {
-        var damaged = bytes
-        damaged[place] ^= 1 << bit
-        guard let other = try? Job(decoding: damaged) else { continue }
-        #expect(try Job(decoding: other.encoded()) == other)
+        var corrupted = bytes
+        corrupted[offset] ^= 1 << bit
+        guard let decoded = try? Job(decoding: corrupted) else { continue }
+        #expect(try Job(decoding: decoded.encoded()) == decoded)
       }
     }
   }
 
-  @Test func deepNestingIsRefusedAndNotFollowed() {
+  @Test func rejectsExcessiveNesting() {
     let text = String(repeating: "[", count: 100_000)
     #expect(throws: ValueDecodingError.self) { try Self.read(text, as: [[Int]].self) }
   }

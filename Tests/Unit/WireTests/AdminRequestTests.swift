@@ -13,23 +13,23 @@ import Testing
     return change
   }()
 
-  @Test func everyAdminRequestComesBack() {
+  @Test func adminRequestsRoundTrip() {
     for request in [
       AdminRequest.change(Self.change), .transferLeadership(NodeID(2)), .holdLevel(true),
     ] {
-      Laws.roundTrip(request)
-      Laws.everyBitCounts(request)
+      EncodingChecks.expectRoundTrip(request)
+      EncodingChecks.expectBitFlipsChangeValue(request)
     }
   }
 
-  @Test func aChangeThatNamesAMemberTwiceOrNobodyIsRefused() {
-    var twice = Self.change.encoded()
-    // The ids stand at the start of each wish; the first is 22 bytes long.
-    twice[11 + 20 + 0] = 1
-    #expect(throws: WireError.self) { try MembershipChange(decodingAll: twice) }
-    var nobody = [UInt8](Self.change.encoded().prefix(9))
-    nobody += [0, 0]
-    #expect(throws: WireError.self) { try MembershipChange(decodingAll: nobody) }
-    #expect(Self.change.updates.map(\.id) == [NodeID(1), NodeID(4)], "wishes are ordered")
+  @Test func rejectsDuplicateOrEmptyMemberUpdates() {
+    var duplicate = Self.change.encoded()
+    // Overwrite the second update's member ID, which is its first field, to duplicate the first.
+    duplicate[11 + 20 + 0] = 1
+    #expect(throws: WireError.self) { try MembershipChange(decodingAll: duplicate) }
+    var empty = [UInt8](Self.change.encoded().prefix(9))
+    empty += [0, 0]
+    #expect(throws: WireError.self) { try MembershipChange(decodingAll: empty) }
+    #expect(Self.change.updates.map(\.id) == [NodeID(1), NodeID(4)], "updates must be sorted")
   }
 }

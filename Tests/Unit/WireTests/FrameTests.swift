@@ -10,7 +10,7 @@ import Testing
     return bytes
   }
 
-  /// The frames that `bytes` holds, or nil where a decoder would close the connection.
+  /// Returns the bodies of the complete frames in `bytes`, or `nil` if a frame is invalid.
   private static func bodies(in bytes: [UInt8], limit: Int = 1 << 20) -> [[UInt8]]? {
     var bodies: [[UInt8]] = []
     var input = bytes.span
@@ -25,13 +25,13 @@ import Testing
   }
 
   // Invariants: I1.
-  @Test func framesComeBackInOrder() {
+  @Test func decodesFramesInOrder() {
     let bytes = Self.frame([]) + Self.frame([1, 2, 3]) + Self.frame([9])
     #expect(Self.bodies(in: bytes) == [[], [1, 2, 3], [9]])
   }
 
   // Invariants: I1.
-  @Test func aFrameSplitAnywhereWaitsForItsRest() {
+  @Test func waitsForRemainderOfPartialFrame() {
     let bytes = Self.frame([1, 2, 3, 4, 5])
     for byteCount in 0..<bytes.count {
       #expect(Self.bodies(in: [UInt8](bytes.prefix(byteCount))) == [])
@@ -39,23 +39,23 @@ import Testing
     #expect(Self.bodies(in: bytes) == [[1, 2, 3, 4, 5]])
   }
 
-  @Test func noFlippedBitIsBelieved() {
+  @Test func rejectsSingleBitErrors() {
     let body: [UInt8] = [1, 2, 3, 4, 5, 6, 7]
-    Laws.flipEveryBit(of: Self.frame(body)) { flipped, position in
-      // A longer length leaves the frame incomplete: the reader waits, and believes nothing.
+    EncodingChecks.flipEveryBit(of: Self.frame(body)) { flipped, bitIndex in
+      // A flip that increases the length makes the frame incomplete, so it yields no body or error.
       let bodies = Self.bodies(in: flipped) ?? []
-      #expect(bodies.isEmpty, "bit \(position)")
+      #expect(bodies.isEmpty, "bit \(bitIndex)")
     }
   }
 
   // Invariants: I1.
-  @Test func aLengthOverTheLimitIsRefusedBeforeItsBytesCome() {
+  @Test func rejectsOversizedFrameBeforeBodyArrives() {
     let bytes = Self.frame([UInt8](repeating: 7, count: 100))
     #expect(Self.bodies(in: [UInt8](bytes.prefix(FrameHeader.byteCount)), limit: 99) == nil)
     #expect(Self.bodies(in: bytes, limit: 100)?.count == 1)
   }
 
-  @Test func theLengthCanBeSeenEarly() {
+  @Test func readsFrameLengthFromPartialHeader() {
     let bytes = Self.frame([1, 2, 3])
     #expect(FrameHeader.totalByteCount(of: bytes.span.extracting(first: 7)) == nil)
     #expect(FrameHeader.totalByteCount(of: bytes.span.extracting(first: 8)) == bytes.count)
@@ -71,25 +71,25 @@ import Testing
     receiver: NodeID(3)
   )
   private static let reply = HelloReply(
-    verdict: .accepted,
+    result: .accepted,
     cluster: ClusterID(0xC1),
     node: NodeID(3),
     leader: NodeID(1),
     clusterTime: ClusterTime(77)
   )
 
-  @Test func hellosComeBack() {
-    Laws.roundTrip(Self.client)
-    Laws.roundTrip(Self.member)
-    Laws.roundTrip(Self.reply)
+  @Test func handshakeMessagesRoundTrip() {
+    EncodingChecks.expectRoundTrip(Self.client)
+    EncodingChecks.expectRoundTrip(Self.member)
+    EncodingChecks.expectRoundTrip(Self.reply)
   }
 
-  @Test func noFlippedBitIsBelieved() {
-    Laws.everyFlipIsRefused(Self.member)
-    Laws.everyFlipIsRefused(Self.reply)
+  @Test func rejectsSingleBitErrors() {
+    EncodingChecks.expectBitFlipsRejected(Self.member)
+    EncodingChecks.expectBitFlipsRejected(Self.reply)
   }
 
-  @Test func theSizesAreThoseOfThePage() {
+  @Test func handshakeHasDocumentedSizeAndMagic() {
     #expect(Self.client.encoded().count == Hello.byteCount)
     #expect(Self.reply.encoded().count == HelloReply.byteCount)
     #expect([UInt8](Self.client.encoded().prefix(8)) == [0x89] + Array("ROOST\r\n".utf8))
@@ -97,37 +97,37 @@ import Testing
 }
 
 @Suite struct NodeStatusTests {
-  @Test func aStatusComesBack() {
+  @Test func nodeStatusRoundTrips() {
     var status = NodeStatus()
     status.node = NodeID(1)
     status.role = .leader
     status.term = Term(4)
     status.journal = "fdatasync"
     status.members = [
-      MemberSummary(id: NodeID(1), isVoter: true, address: "127.0.0.1:1", matched: LogIndex(9)),
-      MemberSummary(id: NodeID(2), isVoter: false, address: "", matched: .zero),
+      MemberSummary(id: NodeID(1), isVoter: true, address: "127.0.0.1:1", matchIndex: LogIndex(9)),
+      MemberSummary(id: NodeID(2), isVoter: false, address: "", matchIndex: .zero),
     ]
-    status.members[1].goal = .voter
+    status.members[1].targetRole = .voter
     status.members[1].incarnation = 77
     status[.incarnation] = 5
-    status[.slow] = 1
+    status[.slowReaders] = 1
     status.members[1].nanosecondsSinceContact = 5
     status.members[1].fault = .lagging
     status.durations[.write, default: DurationHistogram()].add(400_000)
     status.samples = [NodeSample(), NodeSample()]
-    status.historyEvents = [NodeHistoryEvent(.elected, subject: NodeID(1), number: 4)]
-    Laws.roundTrip(status)
-    Laws.everyBitCounts(status)
+    status.historyEvents = [NodeHistoryEvent(.elected, subject: NodeID(1), value: 4)]
+    EncodingChecks.expectRoundTrip(status)
+    EncodingChecks.expectBitFlipsChangeValue(status)
   }
 
   // Invariants: H9.
-  @Test func sectionsAndFieldsOfLaterVersionsAreSkipped() throws {
+  @Test func toleratesUnknownSectionsAndFields() throws {
     var status = NodeStatus()
     status.fields[60_000] = 1
     var bytes = status.encoded()
-    let sections = bytes.count - 1 - (5 + 10) - 6 * 5
-    #expect(bytes[sections] == 7)
-    bytes[sections] = 8
+    let sectionCountOffset = bytes.count - 1 - (5 + 10) - 6 * 5
+    #expect(bytes[sectionCountOffset] == 7)
+    bytes[sectionCountOffset] = 8
     bytes += [200, 3, 0, 0, 0, 1, 2, 3]
     #expect(try NodeStatus(decodingAll: bytes) == status)
     bytes.removeLast()

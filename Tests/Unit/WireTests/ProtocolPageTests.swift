@@ -4,9 +4,9 @@ import RoostWire
 import Foundation
 import Testing
 
-/// The examples of Docs/reference/PROTOCOL.md are what this code writes, byte for byte.
+/// Checks that the examples in Docs/reference/PROTOCOL.md match the encoder's output byte for byte.
 @Suite struct ProtocolPageTests {
-  /// The bytes of the example that a line `<!-- example NAME -->` announces.
+  /// Returns the bytes of the hex dump that follows the `<!-- example NAME -->` marker.
   private static func example(_ name: String) throws -> [UInt8] {
     let root = repositoryRoot
     let page = try String(
@@ -14,18 +14,18 @@ import Testing
       encoding: .utf8
     )
     let parts = page.components(separatedBy: "<!-- example \(name) -->\n```\n")
-    let body = try #require(parts.count == 2 ? parts[1] : nil, "the page has the example \(name)")
+    let body = try #require(parts.count == 2 ? parts[1] : nil, "expected one '\(name)' example")
     let hex = body.prefix(while: { $0 != "`" })
     return hex.split(whereSeparator: \.isWhitespace).compactMap { UInt8($0, radix: 16) }
   }
 
   private static func frame(
     _ kind: FrameKind,
-    _ correlation: UInt64,
+    _ correlationID: UInt64,
     _ body: [UInt8]
   ) -> [UInt8] {
     var bytes: [UInt8] = []
-    bytes.appendFrame(kind, correlationID: correlation) { $0 += body }
+    bytes.appendFrame(kind, correlationID: correlationID) { $0 += body }
     return bytes
   }
 
@@ -37,12 +37,12 @@ import Testing
     .operation(.put(Put(key: Array("greeting".utf8), value: Array("hello".utf8))))
   )
 
-  private static var written: [UInt8] {
-    Reply.written(Written(revision: Revision(7), version: 1)).encoded()
+  private static var putReply: [UInt8] {
+    Reply.written(WriteReply(revision: Revision(7), version: 1)).encoded()
   }
 
   private static let helloReply = HelloReply(
-    verdict: .accepted,
+    result: .accepted,
     cluster: ClusterID(0x00C1_0000_0000_0001),
     node: NodeID(2),
     leader: NodeID(1),
@@ -98,7 +98,7 @@ import Testing
     ])
   )
 
-  private static var pushed: [String: [UInt8]] {
+  private static var eventAndAdminExamples: [String: [UInt8]] {
     let session: UInt64 = 0x0200_0002
     let granted = Event.lockResolved(SequenceNumber(9), .lock(.granted(token: 41)))
     return [
@@ -113,21 +113,21 @@ import Testing
   }
 
   private static var examples: [String: [UInt8]] {
-    answered.merging(pushed) { first, _ in first }
+    requestReplyExamples.merging(eventAndAdminExamples) { first, _ in first }
   }
 
-  private static var answered: [String: [UInt8]] {
+  private static var requestReplyExamples: [String: [UInt8]] {
     [
       "client hello": Hello(role: .client, cluster: .zero).encoded(),
       "hello reply": helloReply.encoded(),
       "put request": frame(.request, 1, put.encoded()),
-      "put reply": frame(.reply, 1, written),
+      "put reply": frame(.reply, 1, putReply),
       "get query": frame(.query, 2, query),
       "bounded query": frame(.query, 3, boundedQuery),
       "observation": frame(
         .reply,
         3,
-        Reply.observed(age: 40_000_000, .value(revision: Revision(9), nil)).encoded()
+        Reply.boundedRead(age: 40_000_000, .value(revision: Revision(9), nil)).encoded()
       ),
       "status": frame(.status, 3, []),
       "no leader": frame(.reply, 4, Failure(.noQuorum, detail: 1_500_000_000).encoded()),
@@ -135,13 +135,13 @@ import Testing
   }
 
   @Test(arguments: examples.keys.sorted())
-  func theExampleIsWhatIsSent(name: String) throws {
+  func documentedExampleMatchesEncoding(name: String) throws {
     let bytes = try #require(Self.examples[name])
-    let onPage = try Self.example(name)
+    let documented = try Self.example(name)
     let hex = bytes.map { String(format: "%02x", $0) }
     let rows = stride(from: 0, to: hex.count, by: 16).map {
       hex[$0..<min($0 + 16, hex.count)].joined(separator: " ")
     }
-    #expect(onPage == bytes, "\(name) should read:\n\(rows.joined(separator: "\n"))")
+    #expect(documented == bytes, "\(name) should read:\n\(rows.joined(separator: "\n"))")
   }
 }

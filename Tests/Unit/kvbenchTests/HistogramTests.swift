@@ -2,9 +2,9 @@ import Testing
 
 @testable import kvbench
 
-/// Percentiles of a table are those of the values themselves, but for the width of a step.
+/// Checks that histogram percentiles are accurate to within one bucket.
 @Suite struct HistogramTests {
-  @Test func smallValuesAreKeptExactly() {
+  @Test func recordsSmallValuesExactly() {
     var histogram = Histogram()
     for value in UInt64(1)...100 { histogram.add(value) }
     #expect(histogram.percentile(0.5) == 50)
@@ -15,28 +15,28 @@ import Testing
     #expect(histogram.mean == 50.5)
   }
 
-  @Test func anEmptyTableKnowsNothing() {
+  @Test func emptyHistogramReturnsZero() {
     #expect(Histogram().percentile(0.99) == 0)
     #expect(Histogram().mean == 0)
   }
 
-  @Test func noValueIsOffByMoreThanHalfAPercent() {
+  @Test func relativeErrorIsAtMostHalfPercent() {
     var value: UInt64 = 1
     while value < 1 << 62 {
       for offset in [0, value / 3, value - 1] {
         var histogram = Histogram()
         histogram.add(value + offset)
-        // A greater one, so that the answer is not the maximum.
+        // Add a larger value so that the result isn't capped at the maximum.
         histogram.add(.max)
-        let seen = Double(histogram.percentile(0.5))
-        let error = abs(seen - Double(value + offset)) / Double(value + offset)
-        #expect(error <= 0.005, "\(value + offset) became \(seen)")
+        let estimate = Double(histogram.percentile(0.5))
+        let error = abs(estimate - Double(value + offset)) / Double(value + offset)
+        #expect(error <= 0.005, "\(value + offset) was estimated as \(estimate)")
       }
       value *= 2
     }
   }
 
-  @Test func percentilesOfManyValuesAreThoseOfTheSortedList() {
+  @Test func percentilesMatchSortedSamples() {
     var state: UInt64 = 7
     var histogram = Histogram()
     var values: [UInt64] = []
@@ -47,28 +47,31 @@ import Testing
       histogram.add(value)
     }
     values.sort()
-    for part in [0.001, 0.5, 0.9, 0.99, 0.999, 1] {
-      let exact = Double(values[Int((part * 10_000).rounded(.up)) - 1])
-      let seen = Double(histogram.percentile(part))
-      #expect(abs(seen - exact) <= exact * 0.01 + 1, "at \(part): \(exact), seen \(seen)")
+    for quantile in [0.001, 0.5, 0.9, 0.99, 0.999, 1] {
+      let exact = Double(values[Int((quantile * 10_000).rounded(.up)) - 1])
+      let estimate = Double(histogram.percentile(quantile))
+      #expect(
+        abs(estimate - exact) <= exact * 0.01 + 1,
+        "quantile \(quantile): \(estimate) vs. \(exact)"
+      )
     }
   }
 
-  @Test func theGreatestValueIsExact() {
+  @Test func percentileIsCappedAtMaximum() {
     var histogram = Histogram()
     histogram.add(123_456_789)
     #expect(histogram.percentile(0.999) == 123_456_789)
   }
 
-  @Test func aPauseIsSeenInTheWorstSecond() {
-    var seconds = WorstSecond(start: 0)
+  @Test func worstSecondDetectsPause() {
+    var tracker = WorstSecond(start: 0)
     let second: UInt64 = 1_000_000_000
-    for number in 0..<100 as Range<UInt64> { seconds.add(1000, now: number * second / 50) }
-    // Nothing for two seconds; then what was asked meanwhile is answered.
-    for _ in 0..<100 { seconds.add(2 * second, now: 4 * second + 1) }
-    seconds.advance(to: 5 * second)
-    #expect(seconds.minResponses == 0)
-    #expect(seconds.maxP99 > 19 * second / 10)
-    #expect(WorstSecond(start: 0).minResponses == nil, "no second is over")
+    for index in 0..<100 as Range<UInt64> { tracker.add(1000, now: index * second / 50) }
+    // Simulate a two-second pause, after which the delayed requests complete.
+    for _ in 0..<100 { tracker.add(2 * second, now: 4 * second + 1) }
+    tracker.advance(to: 5 * second)
+    #expect(tracker.minResponses == 0)
+    #expect(tracker.maxP99 > 19 * second / 10)
+    #expect(WorstSecond(start: 0).minResponses == nil, "no interval has completed")
   }
 }

@@ -2,9 +2,9 @@ import Testing
 
 @testable import kvbench
 
-/// The words a load takes, the line it prints and the table that is made of lines.
+/// Tests option parsing, JSON output, and the comparison table.
 @Suite struct ReportTests {
-  @Test func outstandingTimesConnectionsAreTheClients() throws {
+  @Test func derivesClientAndConnectionCounts() throws {
     let options = try LoadOptions(.put, parsing: ["--connections", "8", "--outstanding=125"])
     #expect(options.clients == 1000 && options.connections == 8)
     let clients = try LoadOptions(.put, parsing: ["--clients", "1000"])
@@ -15,11 +15,11 @@ import Testing
     ["--clients", "none"], ["--clients"], ["clients"], ["--rate", "0"], ["--system", "other"],
     ["--connections", "1", "--outstanding", "513"], ["--system", "redis"], ["--fast"],
   ])
-  func whatMakesNoSenseIsRefusedWithASentence(words: [String]) {
-    #expect(throws: LoadError.self) { try LoadOptions(.put, parsing: words) }
+  func rejectsInvalidOptions(arguments: [String]) {
+    #expect(throws: LoadError.self) { try LoadOptions(.put, parsing: arguments) }
   }
 
-  @Test func aLineIsJSONThatTheTableReads() {
+  @Test func jsonLineRoundTripsThroughTableParser() {
     var line = JSONLine()
     line.add("tag", "a \"b\"\\")
     line.add("operations", UInt64(12))
@@ -29,7 +29,7 @@ import Testing
     #expect(fields == ["tag": "a \"b\"\\", "operations": "12", "seconds": "1.50"])
   }
 
-  @Test func theTableHoldsMediansAndHowManyTimesAsMuchTheFirstHas() {
+  @Test func tableShowsMediansAndBaselineRatios() {
     let lines: [Substring] = [
       #"{"tag":"roost put:64","per_second":900.0}"#, #"{"tag":"roost put:64","per_second":100.0}"#,
       #"{"tag":"roost put:64","per_second":800.0}"#, #"{"tag":"etcd put:64","per_second":200.0}"#,
@@ -38,24 +38,24 @@ import Testing
     ]
     #expect(
       ComparisonTable(lines: lines).markdown == """
-        | work | | roost | etcd |
+        | workload | | roost | etcd |
         | --- | --- | --: | --: |
-        | put:64 | a second | 800 | 200 (4.00 x) |
-        | lease grant | a second |  | 5.0 |
+        | put:64 | ops/s | 800 | 200 (4.00 x) |
+        | lease grant | ops/s |  | 5.0 |
 
         """
     )
   }
 
-  @Test func aStampedValueTellsItsMoment() throws {
-    let words = ["--endpoints", "127.0.0.1:1", "--value-bytes", "20"]
-    let load = try Load(try LoadOptions(.watch, parsing: words))
+  @Test func measuresWatchLatencyFromValueTimestamp() throws {
+    let arguments = ["--endpoints", "127.0.0.1:1", "--value-bytes", "20"]
+    let load = try Load(try LoadOptions(.watch, parsing: arguments))
     load.readClock()
     load.values.stamp(load.now - 5_000)
     load.statistics.beginMeasuring(now: load.now)
-    // SAFETY: the bytes are copied while they live.
+    // SAFETY: The value is copied before the closure returns.
     let value = unsafe load.values.withNext { unsafe [UInt8]($0) }
-    load.didSee(value.span)
+    load.recordWatchEvent(value.span)
     #expect(load.statistics.events.count == 1)
     #expect(load.statistics.events.maximum == 5_000)
   }

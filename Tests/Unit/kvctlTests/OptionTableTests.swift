@@ -5,9 +5,9 @@ import Testing
 @testable import kvctl
 
 @Suite struct OptionTableTests {
-  @Test func acceptsFormerSpellings() throws {
-    let words = ["--tls-authority", "ca.pem", "--keep-life"]
-    var put = Arguments(words, options: PutCommand.command.optionTable)
+  @Test func acceptsLegacyOptionNames() throws {
+    let argv = ["--tls-authority", "ca.pem", "--keep-life"]
+    var put = Arguments(argv, options: PutCommand.command.optionTable)
     try put.validate()
     #expect(try Target.tls(&put)?.authority == "ca.pem")
     #expect(put.has("keep-ttl"))
@@ -15,12 +15,15 @@ import Testing
     #expect(try backup.size("rate") == 1 << 30)
   }
 
-  /// The command's name is found before it is known which table applies.
+  /// The parser has to locate the command name before it knows which option table applies.
   @Test func commandsAgreeOnWhichOptionsTakeValues() {
     let all = CLICommand.allOptions
     for option in all {
-      let words = ["--\(option.name)", "x"]
-      #expect(Arguments(words, options: [option]).hasWord == Arguments(words, options: all).hasWord)
+      let argv = ["--\(option.name)", "x"]
+      #expect(
+        Arguments(argv, options: [option]).hasPositional
+          == Arguments(argv, options: all).hasPositional
+      )
     }
   }
 }

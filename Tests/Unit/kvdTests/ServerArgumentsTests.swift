@@ -12,11 +12,11 @@ import Testing
     let path = "/tmp/roost-\(UUID().uuidString).conf"
     try file.write(toFile: path, atomically: false, encoding: .utf8)
     defer { try? FileManager.default.removeItem(atPath: path) }
-    let given = Arguments((options + [file]).map { "--\($0)" }, options: ServerOptions.all)
+    let provided = Arguments((options + [file]).map { "--\($0)" }, options: ServerOptions.all)
     let required = ["id", "cluster-id", "data-dir", "tls-ca", "tls-certificate", "tls-key"]
-    let missing = required.filter { !given.has($0) }.map { "\($0)=1" }
-    let words = (options + missing + ["join", "config=\(path)"]).map { "--\($0)" }
-    return try #require(try ServerArguments.parse(Arguments(words, options: ServerOptions.all)))
+    let missing = required.filter { !provided.has($0) }.map { "\($0)=1" }
+    let argv = (options + missing + ["join", "config=\(path)"]).map { "--\($0)" }
+    return try #require(try ServerArguments.parse(Arguments(argv, options: ServerOptions.all)))
   }
 
   private func describe(_ options: String..., file: String = "") throws -> String {

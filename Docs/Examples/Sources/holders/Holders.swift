@@ -1,22 +1,23 @@
 import Foundation
 import RoostRecipes
 
-/// Ten tasks that take one lock again and again, and write under it; several such processes must never meet.
+/// A stress test in which ten tasks repeatedly acquire one lock and make fenced writes.
 ///
-/// For each body that held the lock to its end the program prints the token, and the moments of begin and end on this
-/// machine's clock. `Tests/Lint/examples.sh` checks that no two overlap and that no write of a lost grant got in.
+/// Prints the fencing token, start time, and end time of each completed critical section.
+/// `Tests/Lint/examples.sh` runs several instances and checks that critical sections never overlap
+/// and that no write with a stale token is applied.
 @main struct Holders {
   static func main() async throws {
     let seconds = CommandLine.arguments.dropFirst().first.flatMap { Double($0) } ?? 10
     var configuration = ClientConfiguration.fromEnvironment()
     configuration.timeout = .seconds(30)
     configuration.sessionLifetime = .seconds(2)
-    let end = uptime + seconds
+    let deadline = uptime + seconds
     try await Cluster.with(configuration) { cluster in
       try await withThrowingTaskGroup(of: Void.self) { group in
         for _ in 0..<10 {
           group.addTask {
-            while uptime < end { try await hold(cluster) }
+            while uptime < deadline { try await incrementUnderLock(cluster) }
           }
         }
         try await group.waitForAll()
@@ -24,25 +25,25 @@ import RoostRecipes
     }
   }
 
-  /// Seconds on a clock that all processes of this machine share.
+  /// The system uptime in seconds, which is comparable across processes on this machine.
   static var uptime: Double { ProcessInfo.processInfo.systemUptime }
 
-  static func hold(_ cluster: Cluster) async throws {
+  static func incrementUnderLock(_ cluster: Cluster) async throws {
     do {
-      let (token, begin, end) = try await cluster.withLock("one") { grant in
-        let begin = uptime
+      let (token, start, end) = try await cluster.withLock("one") { grant in
+        let start = uptime
         let count = try await cluster.get("count", as: Int.self)?.value ?? 0
         try await Task.sleep(for: .milliseconds(5))
-        // Both or none; and neither if the lock is not held any more.
-        var write = TransactionRequest()
-        write.put("count", count + 1, under: grant)
-        write.put("by" / grant.token, true)
-        try await cluster.perform(write)
-        return (grant.token, begin, uptime)
+        // The writes are atomic, so both are rejected if the lock has been lost.
+        var transaction = TransactionRequest()
+        transaction.put("count", count + 1, under: grant)
+        transaction.put("by" / grant.token, true)
+        try await cluster.perform(transaction)
+        return (grant.token, start, uptime)
       }
-      print(token, begin, end)
+      print(token, start, end)
     } catch let error as ClientError where error.code == .lockLost || error.code == .fenced {
-      // This process was frozen, or the cluster away, for longer than the lock lives.
+      // The lock expired while this process was paused or the cluster was unavailable.
       print("lost")
     }
   }

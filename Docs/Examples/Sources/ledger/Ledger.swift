@@ -2,7 +2,7 @@ import RoostHTTP
 import RoostNode
 import RoostRecipes
 
-/// What each of three people has; the same on every member.
+/// A replicated state machine that tracks account balances.
 struct Ledger: StateMachine, Codable, Storable {
   enum Command: Codable, Storable {
     case deposit(Int, to: String)
@@ -11,14 +11,14 @@ struct Ledger: StateMachine, Codable, Storable {
 
   var balances: [String: Int] = [:]
 
-  /// Answers whether it was done.
+  /// Applies a command, returning `false` if a transfer fails because of insufficient funds.
   mutating func apply(_ command: Command, at context: ApplyContext) -> Bool {
     switch command {
-    case .deposit(let sum, let name): balances[name, default: 0] += sum
-    case .transfer(let sum, let giver, let taker):
-      guard balances[giver, default: 0] >= sum else { return false }
-      balances[giver, default: 0] -= sum
-      balances[taker, default: 0] += sum
+    case .deposit(let amount, let name): balances[name, default: 0] += amount
+    case .transfer(let amount, let sender, let recipient):
+      guard balances[sender, default: 0] >= amount else { return false }
+      balances[sender, default: 0] -= amount
+      balances[recipient, default: 0] += amount
     }
     return true
   }
@@ -26,19 +26,21 @@ struct Ledger: StateMachine, Codable, Storable {
   func answer(_ name: String) -> Int { balances[name, default: 0] }
 }
 
-/// A replicated state machine in one program: three members, and customers who don't notice when members die.
+/// Runs a member of a three-node ledger cluster, or a client that tolerates member failures.
 ///
 ///     ledger member 1 &  ledger member 2 &  ledger member 3 &
-///     ledger pay 1000    # kill -9 any member meanwhile, and start it again
+///     ledger pay 1000    # kill and restart any member while this runs
 @main struct Program {
-  /// Sockets in this folder; members on several machines have addresses such as `10.0.0.1:7401`.
+  /// The members' addresses, which are Unix sockets in the working directory.
+  ///
+  /// To run on separate machines, use TCP addresses such as `10.0.0.1:7401`.
   static let members: [UInt64: String] = [
     1: "unix:member1.sock", 2: "unix:member2.sock", 3: "unix:member3.sock",
   ]
 
   static func main() async throws {
-    let words = Array(CommandLine.arguments.dropFirst())
-    switch (words.first, words.last.flatMap { UInt64($0) }) {
+    let arguments = Array(CommandLine.arguments.dropFirst())
+    switch (arguments.first, arguments.last.flatMap { UInt64($0) }) {
     case ("member", let id?): try await runMember(id)
     case ("pay", let count?): try await pay(count)
     default: print("usage: ledger member 1|2|3, ledger pay COUNT")
@@ -57,26 +59,26 @@ struct Ledger: StateMachine, Codable, Storable {
     configuration.frontends = [.http()]
     configuration.run(Ledger.self)
     let node = try await ClusterNode(configuration)
-    print("member \(id) runs")
+    print("member \(id) started")
     try await node.run()
   }
 
   static func pay(_ count: UInt64) async throws {
     var configuration = ClientConfiguration(endpoints: members.values.sorted())
-    // As long as the cluster may need to replace a leader.
+    // Allow enough time for leader elections.
     configuration.timeout = .seconds(30)
     try await Cluster.with(configuration) { cluster in
       let ledger = Replicated<Ledger>(on: cluster)
       let (ann, bob) = (try await ledger.query("ann"), try await ledger.query("bob"))
       for _ in 0..<count {
-        // Each takes effect once, whatever dies between the question and the answer.
+        // Each command is applied exactly once, even if a member crashes before replying.
         try await ledger.apply(.deposit(2, to: "ann"))
-        let isPaid = try await ledger.apply(.transfer(1, from: "ann", to: "bob"))
-        precondition(isPaid, "ann has what she was given")
+        let didTransfer = try await ledger.apply(.transfer(1, from: "ann", to: "bob"))
+        precondition(didTransfer, "transfer failed despite a sufficient deposit")
       }
-      let sums = (try await ledger.query("ann") - ann, try await ledger.query("bob") - bob)
-      precondition(sums == (Int(count), Int(count)), "\(sums) after \(count) payments")
-      print("\(count) payments, and not a cent is missing")
+      let deltas = (try await ledger.query("ann") - ann, try await ledger.query("bob") - bob)
+      precondition(deltas == (Int(count), Int(count)), "expected \(count) each, got \(deltas)")
+      print("\(count) payments completed; balances verified")
     }
   }
 }

@@ -6,14 +6,14 @@ struct Mail: Codable, Storable {
 
 @main struct Mailer {
   static func main() async throws {
-    let words = CommandLine.arguments.dropFirst()
+    let arguments = CommandLine.arguments.dropFirst()
     try await Cluster.with(.fromEnvironment()) { cluster in
-      let mails = WorkQueue<Mail>("mails", in: cluster)
-      switch words.first {
+      let queue = WorkQueue<Mail>("mails", in: cluster)
+      switch arguments.first {
       case "add":
-        for address in words.dropFirst() { try await mails.add(Mail(to: address)) }
+        for address in arguments.dropFirst() { try await queue.add(Mail(to: address)) }
       case "work":
-        try await mails.run(workers: 2) { delivery in
+        try await queue.run(workers: 2) { delivery in
           print("sending to \(delivery.job.to), attempt \(delivery.attempt)")
           try await Task.sleep(for: .seconds(1))
           try await cluster.add(1, to: "sent")

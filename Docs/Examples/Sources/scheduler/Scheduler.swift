@@ -2,7 +2,7 @@ import RoostRecipes
 
 /// Runs jobs at intervals.
 ///
-/// Start it on several machines: one of them is active, and another takes over if it dies.
+/// Run it on several machines. One instance is active, and a standby takes over if it fails.
 @main struct Scheduler {
   static let jobs: [Key: Duration] = ["report": .seconds(2), "cleanup": .seconds(3)]
 
@@ -11,25 +11,24 @@ import RoostRecipes
     try await Cluster.with(.fromEnvironment()) { cluster in
       let election = Election<String>("scheduler", in: cluster)
       try await election.lead(as: name) { grant in
-        print("\(name) leads")
-        try await run(in: cluster.namespace("rests"), as: name, under: grant)
+        print("\(name) is the leader")
+        try await run(in: cluster.namespace("cooldowns"), as: name, under: grant)
       }
     }
   }
 
-  /// A job rests after each run: its key is there until the cluster's clock ends it.
-  static func run(in rests: Namespace, as name: String, under grant: Grant) async throws {
-    let resting = try await rests.mirror(as: String.self)
+  /// Runs each job whenever its cooldown key, whose TTL is the job's interval, has expired.
+  static func run(in cooldowns: Namespace, as name: String, under grant: Grant) async throws {
+    let mirror = try await cooldowns.mirror(as: String.self)
     while true {
-      for (job, interval) in jobs where resting[job] == nil {
-        // Written first: if this process dies now, the job is left out once instead of run twice.
-        guard try await rests.create(job, name, expiration: .time(interval), under: grant) else {
-          continue
-        }
-        print("\(name) runs \(job)")
+      for (job, interval) in jobs where mirror[job] == nil {
+        // Create the key first, so that a crash skips one run instead of repeating it.
+        guard try await cooldowns.create(job, name, expiration: .time(interval), under: grant)
+        else { continue }
+        print("\(name) is running \(job)")
       }
-      // Woken when a rest ends.
-      try await resting.wait { resting in jobs.keys.contains { resting[$0] == nil } }
+      // Wait for a cooldown key to expire.
+      try await mirror.wait { mirror in jobs.keys.contains { mirror[$0] == nil } }
     }
   }
 }

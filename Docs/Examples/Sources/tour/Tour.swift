@@ -1,6 +1,8 @@
 import RoostRecipes
 
-/// Uses every recipe once, and checks what it promises; it must get through while the cluster's leaders are killed.
+/// Exercises the recipes and checks their results.
+///
+/// `Tests/Lint/examples.sh` runs this program while repeatedly killing the leader.
 @main struct Tour {
   struct Job: Codable, Storable, Equatable {
     var mail: String
@@ -14,106 +16,108 @@ import RoostRecipes
       var round = 0
       repeat {
         round += 1
-        let space = cluster.namespace("tour").namespace("\(UInt64.random(in: 0 ... .max))")
-        try await Keys(space: space).walk()
-        try await Locks(space: space).walk()
-        try await Queues(space: space).walk()
-        try await Meetings(space: space).walk()
-        try await Limits(space: space).walk()
+        let namespace = cluster.namespace("tour").namespace("\(UInt64.random(in: 0 ... .max))")
+        try await ValueChecks(namespace: namespace).run()
+        try await LockChecks(namespace: namespace).run()
+        try await QueueChecks(namespace: namespace).run()
+        try await BarrierChecks(namespace: namespace).run()
+        try await LimiterChecks(namespace: namespace).run()
       } while ContinuousClock.now - start < .seconds(20)
-      print("every recipe kept its promise, \(round) times")
+      print("all recipe checks passed in \(round) rounds")
     }
   }
 
-  static func check(_ isSo: Bool, _ promise: String, line: Int = #line) {
-    precondition(isSo, "broken: \(promise) (line \(line))")
+  static func check(_ condition: Bool, _ message: String, line: Int = #line) {
+    precondition(condition, "check failed: \(message) (line \(line))")
   }
 }
 
-struct Keys {
-  let space: Namespace
+struct ValueChecks {
+  let namespace: Namespace
 
-  func walk() async throws {
-    try await SharedCounter("n", in: space).add(2)
-    let sum = try await SharedCounter("n", in: space).add(3)
-    Tour.check(sum == 5, "a change counts once")
-    let stock = SharedMap<Tour.Job>("map", in: space)
-    try await stock.update("a") { $0 = Tour.Job(mail: "a") }
-    let found = try await stock.get("a")
-    Tour.check(found == Tour.Job(mail: "a"), "a map keeps its values")
-    let owner = try await Claim("name", in: space).make(for: "me")
-    Tour.check(owner == "me", "the first claimant owns the name")
-    let made = try await Once("once", in: space).value { _ in 7 }
-    let again = try await Once("once", in: space).value { _ in 8 }
-    Tour.check(made == 7 && again == 7, "a value is made once")
-    let flight = try await SingleFlight("flight", in: space).value { 9 }
-    Tour.check(flight == 9, "who flies alone gets its own value")
+  func run() async throws {
+    try await SharedCounter("n", in: namespace).add(2)
+    let sum = try await SharedCounter("n", in: namespace).add(3)
+    Tour.check(sum == 5, "each increment should be applied once")
+    let jobs = SharedMap<Tour.Job>("map", in: namespace)
+    try await jobs.update("a") { $0 = Tour.Job(mail: "a") }
+    let storedJob = try await jobs.get("a")
+    Tour.check(storedJob == Tour.Job(mail: "a"), "map should return the stored value")
+    let owner = try await Claim("name", in: namespace).make(for: "me")
+    Tour.check(owner == "me", "first claimant should own the name")
+    let initial = try await Once("once", in: namespace).value { _ in 7 }
+    let cached = try await Once("once", in: namespace).value { _ in 8 }
+    Tour.check(initial == 7 && cached == 7, "value should be computed once")
+    let flight = try await SingleFlight("flight", in: namespace).value { 9 }
+    Tour.check(flight == 9, "a single caller should get its own value")
     let newest = try await RetryPolicy().run {
-      try await space.getNewest(
+      try await namespace.getNewest(
         "n",
         as: Int.self,
         timeout: .seconds(20),
         orWithin: .seconds(60)
       )
     }
-    Tour.check(newest.entry?.value == 5, "the newest value is read")
+    Tour.check(newest.entry?.value == 5, "read should return the latest value")
   }
 }
 
-/// An actor, since a body runs on its caller's.
-actor Locks {
-  let space: Namespace
-  var bodies = 0
+/// Checks the lock recipes, whose closures inherit this actor's isolation.
+actor LockChecks {
+  let namespace: Namespace
+  var runCount = 0
 
-  init(space: Namespace) { self.space = space }
+  init(namespace: Namespace) { self.namespace = namespace }
 
-  func walk() async throws {
-    try await ReadWriteLock("rw", in: space).read { _ in self.bodies += 1 }
-    try await ReadWriteLock("rw", in: space).write { _ in self.bodies += 1 }
-    try await Semaphore("s", permits: 3, in: space).withPermits(2) { _ in self.bodies += 1 }
-    try await FairMutex("m", in: space).withLock { _ in self.bodies += 1 }
-    let load = try await FairMutex("m", in: space).load()
-    Tour.check(load.waiters == 0, "nobody waits")
-    let election = Election<String>("e", in: space)
+  func run() async throws {
+    try await ReadWriteLock("rw", in: namespace).read { _ in self.runCount += 1 }
+    try await ReadWriteLock("rw", in: namespace).write { _ in self.runCount += 1 }
+    try await Semaphore("s", permits: 3, in: namespace).withPermits(2) { _ in self.runCount += 1 }
+    try await FairMutex("m", in: namespace).withLock { _ in self.runCount += 1 }
+    let load = try await FairMutex("m", in: namespace).load()
+    Tour.check(load.waiters == 0, "mutex should have no waiters")
+    let election = Election<String>("e", in: namespace)
     try await election.lead(as: "me") { _ in
-      self.bodies += 1
+      self.runCount += 1
       let leader = try await election.leader()
-      Tour.check(leader == "me", "everybody is told who leads")
+      Tour.check(leader == "me", "election should report the leader")
     }
-    Tour.check(bodies >= 5, "each body ran")
-    // A loop that goes on after an expected error.
+    Tour.check(runCount >= 5, "every closure should have run")
+    // The second increment fails because the value is no longer numeric.
     for _ in 0..<2 {
       do {
-        _ = try await space.add(1, to: "text")
-        try await space.put("text", "no number")
+        _ = try await namespace.add(1, to: "text")
+        try await namespace.put("text", "no number")
       } catch let error as ClientError where error.code == .notANumber { continue }
     }
   }
 }
 
-struct Queues {
-  let space: Namespace
+struct QueueChecks {
+  let namespace: Namespace
 
-  func walk() async throws {
-    let queue = Queue<Int>("queue", in: space)
+  func run() async throws {
+    let queue = Queue<Int>("queue", in: namespace)
     for number in 1...3 { try await queue.add(number) }
     let first = try await queue.next()
     let second = try await queue.next()
-    Tour.check([first, second] == [1, 2], "first in, first out")
-    let urgent = PriorityQueue<String>("urgent", in: space)
+    Tour.check([first, second] == [1, 2], "queue should be FIFO")
+    let urgent = PriorityQueue<String>("urgent", in: namespace)
     try await urgent.add("later", priority: 2)
     try await urgent.add("now", priority: 1)
     let next = try await urgent.next()
-    Tour.check(next == "now", "the most urgent comes first")
-    let delayed = DelayQueue<Int>("delayed", in: space)
+    Tour.check(next == "now", "lowest priority number should be dequeued first")
+    let delayed = DelayQueue<Int>("delayed", in: namespace)
     let start = ContinuousClock.now
     try await delayed.add(1, after: .milliseconds(200))
     _ = try await delayed.next()
-    Tour.check(ContinuousClock.now - start >= .milliseconds(200), "nothing comes too early")
-    let work = WorkQueue<Tour.Job>("work", in: space)
+    Tour.check(ContinuousClock.now - start >= .milliseconds(200), "delivery should be delayed")
+    let work = WorkQueue<Tour.Job>("work", in: namespace)
     try await work.add(Tour.Job(mail: "b"))
     let worker = Task {
-      try await work.run(workers: 2) { delivery in Tour.check(delivery.job.mail == "b", "the job") }
+      try await work.run(workers: 2) { delivery in
+        Tour.check(delivery.job.mail == "b", "worker should receive the enqueued job")
+      }
     }
     try await work.waitUntilEmpty()
     worker.cancel()
@@ -121,51 +125,51 @@ struct Queues {
   }
 }
 
-struct Meetings {
-  let space: Namespace
+struct BarrierChecks {
+  let namespace: Namespace
 
-  func walk() async throws {
-    let members = try await Group<Int>("group", in: space).members()
-    let gate = Barrier("gate", in: space)
+  func run() async throws {
+    let members = try await Group<Int>("group", in: namespace).members()
+    let gate = Barrier("gate", in: namespace)
     try await gate.close(expiration: .client)
     try await withThrowingTaskGroup(of: Void.self) { group in
       for number in 0..<3 {
         group.addTask {
-          try await Group("group", in: space).join("m\(number)", as: number) {
-            try await CyclicBarrier("cyclic", parties: 3, in: space).arrive()
+          try await Group("group", in: namespace).join("m\(number)", as: number) {
+            try await CyclicBarrier("cyclic", parties: 3, in: namespace).arrive()
             try await members.wait { $0.count == 3 }
-            try await WaitGroup("all", in: space).run {
-              try await DoubleBarrier("double", parties: 3, in: space).run {}
+            try await WaitGroup("all", in: namespace).run {
+              try await DoubleBarrier("double", parties: 3, in: namespace).run {}
             }
-            try await CountDownLatch("latch", count: 3, in: space).countDown()
+            try await CountDownLatch("latch", count: 3, in: namespace).countDown()
             try await gate.pass()
           }
         }
       }
-      try await CountDownLatch("latch", count: 3, in: space).wait()
+      try await CountDownLatch("latch", count: 3, in: namespace).wait()
       try await gate.open()
       try await group.waitForAll()
     }
-    try await WaitGroup("all", in: space).wait()
+    try await WaitGroup("all", in: namespace).wait()
     try await members.wait { $0.count == 0 }
   }
 }
 
-struct Limits {
-  struct Broken: Error {}
-  let space: Namespace
+struct LimiterChecks {
+  struct ServiceError: Error {}
+  let namespace: Namespace
 
-  func walk() async throws {
-    let window = SlidingWindow("window", limit: 2, per: .seconds(60), in: space)
-    let passes = [try await window.take(), try await window.take(), try await window.take()]
-    Tour.check(passes == [true, true, false], "a window has a limit")
-    let bucket = TokenBucket("bucket", capacity: 2, interval: .milliseconds(200), in: space)
+  func run() async throws {
+    let window = SlidingWindow("window", limit: 2, per: .seconds(60), in: namespace)
+    let admitted = [try await window.take(), try await window.take(), try await window.take()]
+    Tour.check(admitted == [true, true, false], "window should enforce its limit")
+    let bucket = TokenBucket("bucket", capacity: 2, interval: .milliseconds(200), in: namespace)
     for _ in 0..<3 { try await bucket.wait() }
-    let breaker = try await CircuitBreaker("breaker", limit: 1, in: space)
-    do { try await breaker.run { throw Broken() } } catch is Broken {}
+    let breaker = try await CircuitBreaker("breaker", limit: 1, in: namespace)
+    do { try await breaker.run { throw ServiceError() } } catch is ServiceError {}
     while !breaker.isOpen { try await Task.sleep(for: .milliseconds(5)) }
     do {
-      try await breaker.run { Tour.check(false, "a broken service is spared") }
+      try await breaker.run { Tour.check(false, "open breaker should reject calls") }
     } catch is CircuitBreaker.Open {}
   }
 }

@@ -1,94 +1,102 @@
 package import RoostBase
 
-/// What an operator asks of the cluster itself: the body of an admin frame.
+/// A cluster administration request, sent as the body of an admin frame.
 ///
 ///     offset  size  field
-///     0       1     kind   1 change of members, 2 transfer of leadership, 3 hold of the feature level
+///     0       1     kind   1 membership change, 2 leadership transfer, 3 feature level hold
 ///     1       ...   body
 ///
-/// Each says what shall be and not what to do, so it does no harm when it is sent again.
+/// Each request describes a desired state, so it is idempotent and safe to retry.
 package enum AdminRequest: Hashable, Sendable {
-  /// Kind 1: members join, leave, or get or lose their vote.
+  /// Adds, removes, promotes, or demotes members (kind 1).
   case change(MembershipChange)
-  /// Kind 2: leadership goes to that member, 8 bytes; 0: to whoever is best placed.
+  /// Transfers leadership to another member (kind 2).
+  ///
+  /// The body is the 8-byte member ID, or 0 to let the leader choose the best candidate.
   case transferLeadership(NodeID)
-  /// Kind 3: the log's feature level stays as it is (1 byte: 1), so that members may go back to an older program; 0: it rises again.
+  /// Pins the log's feature level so that members can be downgraded (kind 3).
+  ///
+  /// The body is one byte: 1 to pin the level, or 0 to let it advance again.
   case holdLevel(Bool)
 }
 
-/// What a member shall be.
-package enum MemberGoal: UInt8, Hashable, Sendable {
-  /// Gets the log, and has no vote.
+/// The role that a member will have after a membership change.
+package enum MemberTargetRole: UInt8, Hashable, Sendable {
+  /// The member replicates the log but doesn't vote.
   case learner = 0
-  /// Votes; who is new learns the log first, and is promoted by itself.
+  /// The member votes. A new member joins as a learner and is promoted once it has caught up.
   case voter = 1
-  /// Is no member.
+  /// The member is removed from the cluster.
   case gone = 2
 }
 
-/// What one member shall be once a change is done.
+/// The desired state of one member after a membership change.
 ///
 ///     size  field
 ///     8     id
-///     1     goal         0 learner, 1 voter, 2 gone
-///     1     priority     who should lead: the greatest among healthy voters; 0: not unless it must;
-///                        255: as it is, and 1 for who is new
-///     8     incarnation  of a new member's data directory, as its status tells it; else 0
-///     2+n   address      where others reach a new member; empty: as it is
+///     1     target role  0 learner, 1 voter, 2 removed
+///     1     priority     the healthy voter with the highest priority is the preferred leader;
+///                        0 to lead only as a last resort; 255 for unchanged (1 for a new member)
+///     8     incarnation  a new member's data directory ID, from its status; otherwise 0
+///     2+n   address      the address that peers connect to, or empty for unchanged
 package struct MemberUpdate: Hashable, Sendable {
-  package static let addressLimit = 255
+  package static let maxAddressLength = 255
   package static let unchangedPriority: UInt8 = 255
 
   package let id: NodeID
-  package let goal: MemberGoal
+  package let targetRole: MemberTargetRole
   package var priority: UInt8
   package var incarnation: UInt64
   package var address: [UInt8]
 
   package init(
     _ id: NodeID,
-    _ goal: MemberGoal,
+    _ targetRole: MemberTargetRole,
     priority: UInt8 = MemberUpdate.unchangedPriority,
     incarnation: UInt64 = 0,
     address: [UInt8] = []
   ) {
-    precondition(id > .zero, "0 is nobody")
-    precondition(address.count <= Self.addressLimit, "an address keeps its limit")
+    precondition(id > .zero, "member ID must not be 0")
+    precondition(address.count <= Self.maxAddressLength, "member address is too long")
     self.id = id
-    self.goal = goal
+    self.targetRole = targetRole
     self.priority = priority
     self.incarnation = incarnation
     self.address = address
   }
 }
 
-/// Kind 1: what some members shall be; the others stay what they are.
+/// A set of member updates that take effect atomically (admin request kind 1).
 ///
-/// All wishes come true in one step: who is new votes from the moment on in which who leaves votes no more.
+/// New voters gain their votes in the same step in which outgoing voters lose theirs. Members that
+/// aren't listed are unaffected.
 ///
 ///     size  field
-///     1     flags    bit 0: answer as soon as it has begun, and not only when it is done
-///     8     version  of the membership that it is meant for, as a status tells it; 0: any
-///     2     count    of wishes, 1 to 64
-///     ...   wishes   ordered by id, none twice
+///     1     flags    bit 0: reply when the change starts instead of when it completes
+///     8     version  the expected membership version, or 0 to skip the check
+///     2     count    number of updates, 1 to 64
+///     ...   updates  sorted by member ID, without duplicates
 package struct MembershipChange: Hashable, Sendable {
   package static let maxUpdates = 64
 
   package let updates: [MemberUpdate]
   package var version: UInt64 = 0
-  /// The answer comes when the change has begun.
+  /// Whether the leader replies as soon as the change has started.
   ///
-  /// It goes on by itself, under later leaders too.
+  /// The change continues in the background, even across leader changes.
   package var repliesImmediately = false
 
   package init(_ updates: [MemberUpdate]) {
-    let ordered = updates.sorted { $0.id < $1.id }
-    precondition(!ordered.isEmpty && ordered.count <= Self.maxUpdates, "a change keeps its limit")
+    let sortedUpdates = updates.sorted { $0.id < $1.id }
     precondition(
-      zip(ordered, ordered.dropFirst()).allSatisfy { $0.id < $1.id },
-      "none is named twice"
+      !sortedUpdates.isEmpty && sortedUpdates.count <= Self.maxUpdates,
+      "update count out of range"
     )
-    self.updates = ordered
+    precondition(
+      zip(sortedUpdates, sortedUpdates.dropFirst()).allSatisfy { $0.id < $1.id },
+      "duplicate member ID in membership change"
+    )
+    self.updates = sortedUpdates
   }
 }
 
@@ -97,7 +105,7 @@ extension AdminRequest: WireCodable {
     switch try input.read(UInt8.self) {
     case 1: self = .change(try MembershipChange(decoding: &input))
     case 2: self = .transferLeadership(try NodeID(decoding: &input))
-    case 3: self = .holdLevel(try input.readFlag("held level"))
+    case 3: self = .holdLevel(try input.readFlag("feature level hold flag"))
     default: throw .invalid("admin request kind")
     }
   }
@@ -121,16 +129,18 @@ extension MemberUpdate: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     id = try NodeID(decoding: &input)
     guard id > .zero else { throw .invalid("member id") }
-    guard let goal = MemberGoal(rawValue: try input.read()) else { throw .invalid("member goal") }
-    self.goal = goal
+    guard let targetRole = MemberTargetRole(rawValue: try input.read()) else {
+      throw .invalid("member goal")
+    }
+    self.targetRole = targetRole
     priority = try input.read()
     incarnation = try input.read()
-    address = try input.readShortBytes("address", limit: Self.addressLimit)
+    address = try input.readShortBytes("address", limit: Self.maxAddressLength)
   }
 
   package func encode(into output: inout [UInt8]) {
     id.encode(into: &output)
-    output.append(goal.rawValue)
+    output.append(targetRole.rawValue)
     output.append(priority)
     output.append(littleEndian: incarnation)
     output.append(short: address)
@@ -147,9 +157,9 @@ extension MembershipChange: WireCodable {
     guard count > 0, count <= Self.maxUpdates else { throw .invalid("number of members") }
     var updates: [MemberUpdate] = []
     for _ in 0..<count {
-      let wish = try MemberUpdate(decoding: &input)
-      if let last = updates.last, last.id >= wish.id { throw .invalid("member order") }
-      updates.append(wish)
+      let update = try MemberUpdate(decoding: &input)
+      if let last = updates.last, last.id >= update.id { throw .invalid("member order") }
+      updates.append(update)
     }
     self.updates = updates
   }
@@ -158,6 +168,6 @@ extension MembershipChange: WireCodable {
     output.append(repliesImmediately ? 1 : 0)
     output.append(littleEndian: version)
     output.append(littleEndian: UInt16(updates.count))
-    for wish in updates { wish.encode(into: &output) }
+    for update in updates { update.encode(into: &output) }
   }
 }

@@ -1,38 +1,40 @@
 package import RoostBase
 
-/// What a client asks that takes a backup: the body of a backup frame.
+/// A request to start, continue, or finish a backup, sent as the body of a backup frame.
 ///
 ///     offset  size  field
 ///     0       1     kind     1 begin, 2 next part, 3 end
-///     1       8     backup   as the node has named it; not for kind 1
-///     9       8     offset   how many bytes the client has; for kind 2 alone
+///     1       8     backup   the ID assigned by the node (kinds 2 and 3)
+///     9       8     offset   number of bytes that the client has received (kind 2 only)
 ///
-/// A client asks for one part after another, so a slow one costs the node nothing. The same part may be asked for again.
+/// The client pulls one part at a time, so data doesn't queue up on the node when a client is slow.
+/// A request for a part can be retried.
 package enum BackupRequest: Hashable, Sendable {
   case begin
   case part(of: UInt64, from: UInt64)
   case end(UInt64)
 }
 
-/// The answer to it.
+/// The reply to a ``BackupRequest``.
 ///
 ///     offset  size  field
-///     0       2     code     0: as asked for; else a failure, as in `Failure`
-///     2       1     kind     of the request
-///     3       ...   body     of kind 1: `BackupStart`; of kind 2: offset 8, 1 if it is the last part, bytes 4+n
+///     0       2     code     0 on success; otherwise the reply is a `Failure`
+///     2       1     kind     same as in the request
+///     3       ...   body     kind 1: `BackupStart`
+///                            kind 2: offset (8), last-part flag (1), data (4+n)
 package enum BackupReply: Hashable, Sendable {
   case failure(Failure)
-  case begun(BackupStart)
+  case started(BackupStart)
   case part(from: UInt64, isLast: Bool, bytes: [UInt8])
   case ended
 }
 
-/// What a backup that has begun is of.
+/// Metadata about a newly started backup.
 ///
 ///     size  field
-///     8     backup      its name for as long as it is under way
-///     8     revision    of the store
-///     8     bytes       of keys and values; the file is a little longer
+///     8     backup      an ID that is valid until the backup ends
+///     8     revision    the store revision being backed up
+///     8     bytes       total size of keys and values; the backup file is slightly larger
 package struct BackupStart: Hashable, Sendable {
   package let id: UInt64
   package let revision: Revision
@@ -70,19 +72,19 @@ extension BackupRequest: WireCodable {
 }
 
 extension BackupReply: WireCodable {
-  /// The longest part of a backup's file.
-  package static let partLimit = 4 << 20
+  /// The maximum size of one backup part, in bytes.
+  package static let maxPartSize = 4 << 20
 
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    var code = input.extracting(...)
-    guard try code.read(UInt16.self) == 0 else {
+    var lookahead = input.extracting(...)
+    guard try lookahead.read(UInt16.self) == 0 else {
       self = .failure(try Failure(decoding: &input))
       return
     }
-    input = code
+    input = lookahead
     switch try input.read(UInt8.self) {
     case 1:
-      self = .begun(
+      self = .started(
         BackupStart(
           id: try input.read(),
           revision: try Revision(decoding: &input),
@@ -92,7 +94,7 @@ extension BackupReply: WireCodable {
     case 2:
       let offset = try input.read(UInt64.self)
       let isLast = try input.readFlag("last part")
-      let bytes = try input.readPrefixedBytes("part of a backup", limit: Self.partLimit)
+      let bytes = try input.readPrefixedBytes("backup part", limit: Self.maxPartSize)
       self = .part(from: offset, isLast: isLast, bytes: bytes)
     case 3: self = .ended
     default: throw .invalid("backup reply kind")
@@ -104,7 +106,7 @@ extension BackupReply: WireCodable {
     output.append(littleEndian: UInt16(0))
     switch self {
     case .failure: break
-    case .begun(let start):
+    case .started(let start):
       output.append(1)
       output.append(littleEndian: start.id)
       start.revision.encode(into: &output)

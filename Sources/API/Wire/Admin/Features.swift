@@ -1,10 +1,10 @@
 package import RoostBase
 
-/// What a program speaks of the log.
+/// The log features that a binary supports.
 ///
-/// A test gives nodes others than ``current``, to run two releases in one cluster.
+/// Tests substitute values other than ``current`` to simulate a mixed-version cluster.
 package struct Features: Hashable, Sendable {
-  /// A kind of command or operation that came after the first level.
+  /// A command or operation kind that was introduced after the first feature level.
   package struct Addition: Hashable, Sendable {
     package let kind: UInt8
     package let level: FeatureLevel
@@ -15,9 +15,9 @@ package struct Features: Hashable, Sendable {
     }
   }
 
-  /// The newest level that the program speaks.
+  /// The highest feature level that the binary supports.
   package var level: FeatureLevel
-  /// In a release: no level here is above its own.
+  /// The kinds added after the first level, none of which may exceed `level` in a real release.
   package var additions: [Addition]
 
   package init(level: FeatureLevel = .first, additions: [Addition] = []) {
@@ -25,24 +25,25 @@ package struct Features: Hashable, Sendable {
     self.additions = additions
   }
 
-  /// What this release speaks.
+  /// The features supported by this release.
   ///
-  /// Whoever adds a kind of command or operation raises the level and lists the kind here.
+  /// When you add a command or operation kind, raise the level and list the new kind here.
   package static let current = Features()
 
-  /// The level that a kind of command or operation came with; nil: this program does not know the kind.
+  /// Returns the feature level that introduced a command or operation kind, or `nil` if this binary
+  /// doesn't support the kind.
   package func level(ofKind kind: UInt8) -> FeatureLevel? {
-    guard Command.isKind(kind) else { return nil }
-    let added = additions.first { $0.kind == kind }?.level ?? .first
-    return level.covers(added) ? added : nil
+    guard Command.isKnownKind(kind) else { return nil }
+    let requiredLevel = additions.first { $0.kind == kind }?.level ?? .first
+    return level.covers(requiredLevel) ? requiredLevel : nil
   }
 }
 
-/// What an entry makes of the log's level.
+/// The payload of a log entry that changes the feature level.
 ///
 ///     size  field
 ///     2     level
-///     1     flags   bit 0: it is held, so that members may go back to an older program
+///     1     flags   bit 0: the level is pinned so that members can be downgraded
 package struct LevelChange: Hashable, Sendable {
   package let level: FeatureLevel
   package let isHeld: Bool
@@ -57,7 +58,7 @@ extension LevelChange: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     level = FeatureLevel(rawValue: try input.read())
     guard level.release > 0 else { throw .invalid("feature level") }
-    isHeld = try input.readFlag("held level")
+    isHeld = try input.readFlag("feature level hold flag")
   }
 
   package func encode(into output: inout [UInt8]) {
@@ -67,7 +68,8 @@ extension LevelChange: WireCodable {
 }
 
 extension Command {
-  /// Whether commands of that kind renew or end a session, renew leases, or release a lock.
+  /// Returns whether the command kind renews or closes a session, renews leases, or releases a
+  /// lock.
   package static func isExemptFromRateLimit(kind: UInt8) -> Bool {
     switch CommandKind(rawValue: kind) {
     case .keepAlive, .closeSession, .renewLeases, .release: true
@@ -75,15 +77,15 @@ extension Command {
     }
   }
 
-  /// Whether this program can decode commands of that kind.
-  package static func isKind(_ kind: UInt8) -> Bool { CommandKind(rawValue: kind) != nil }
+  /// Returns whether this binary can decode commands of the given kind.
+  package static func isKnownKind(_ kind: UInt8) -> Bool { CommandKind(rawValue: kind) != nil }
 }
 
 extension Operation {
-  /// Whether `isWanted` is true for the kind of this operation, or of one within it.
-  package func contains(_ isWanted: (UInt8) -> Bool) -> Bool {
-    guard case .transaction(let transaction) = self else { return isWanted(kind.rawValue) }
-    return isWanted(kind.rawValue) || transaction.then.contains { $0.contains(isWanted) }
-      || transaction.otherwise.contains { $0.contains(isWanted) }
+  /// Returns whether the kind of this operation, or of any nested operation, satisfies `predicate`.
+  package func contains(_ predicate: (UInt8) -> Bool) -> Bool {
+    guard case .transaction(let transaction) = self else { return predicate(kind.rawValue) }
+    return predicate(kind.rawValue) || transaction.then.contains { $0.contains(predicate) }
+      || transaction.otherwise.contains { $0.contains(predicate) }
   }
 }

@@ -1,18 +1,19 @@
 package import RoostBase
 
-/// What a connection has shown of its user: the first 16 bytes of a SHA-256.
+/// The identity presented by a connection, stored as the first 16 bytes of a SHA-256 hash.
 ///
-/// The state keeps the same bytes for each token, so neither it nor a backup holds anything that could be shown. They are
-/// found by comparison without a constant time: whoever measures it learns bytes of a hash, and no token that has them.
+/// The replicated state stores only these hashes, so neither it nor a backup contains a usable
+/// token. Lookups don't need to be constant-time, because a timing attack would reveal only the
+/// hash and not a token that produces it.
 ///
 ///     size  field
-///     16    hash of a token, behind a byte 0; or of a certificate's common name, behind a byte 1
-///           all 0: nothing was shown; all ones: the owner of the node's data directory
+///     16    hash of 0x00 + token, or of 0x01 + the certificate's common name;
+///           all zeros if unauthenticated; all ones for the owner of the data directory
 package struct Credential: Hashable, Sendable {
   package static let byteCount = 16
-  /// Nothing was shown.
+  /// The credential of an unauthenticated connection.
   package static let none = Credential(high: 0, low: 0)
-  /// Came over the socket in the node's data directory.
+  /// The credential of a connection to the admin socket in the node's data directory.
   package static let owner = Credential(high: .max, low: .max)
 
   package let high: UInt64
@@ -27,14 +28,14 @@ package struct Credential: Hashable, Sendable {
 
   package init(token: String) { self.init(token: Array(token.utf8).span) }
 
-  /// Whoever has a certificate with that common name, by an authority that the node trusts.
+  /// Creates a credential from the common name of a client certificate issued by a trusted CA.
   package init(commonName: borrowing Span<UInt8>) { self.init(1, commonName) }
 
-  private init(_ kind: UInt8, _ shown: borrowing Span<UInt8>) {
-    var sum = SHA256()
-    sum.update(with: [kind].span)
-    sum.update(with: shown)
-    let hash = sum.value
+  private init(_ kind: UInt8, _ identity: borrowing Span<UInt8>) {
+    var hasher = SHA256()
+    hasher.update(with: [kind].span)
+    hasher.update(with: identity)
+    let hash = hasher.value
     high = hash[..<8].reduce(0) { $0 << 8 | UInt64($1) }
     low = hash[8..<16].reduce(0) { $0 << 8 | UInt64($1) }
   }
@@ -59,39 +60,40 @@ extension Credential: WireCodable {
   }
 }
 
-/// One thing that a user may do, or how much of it.
+/// A permission or quota assigned to a user.
 ///
-/// What no rule allows is refused.
+/// Access is denied unless a rule allows it.
 ///
 ///     size  field
-///     1     kind     1 read, 2 write, 3 lock, 4 look, 5 admin, 6 like, 7 limit
-///     2+n   text     a prefix of keys (1, 2) or of locks (3), or a user's name (6); else empty
-///     9     limit    for 7 alone: 1 byte, 0 sessions, 1 watches, 2 requests, 3 bytes; and the number
+///     1     kind     1 read, 2 write, 3 lock, 4 monitor, 5 admin, 6 inherit, 7 limit
+///     2+n   text     key prefix (1, 2), lock prefix (3), or user name (6); otherwise empty
+///     9     limit    kind 7 only: resource (1 byte: 0 sessions, 1 watches, 2 requests, 3 bytes)
+///                    and maximum (8 bytes)
 package enum UserRule: Hashable, Sendable {
-  /// What a user may have or send no more of than a number.
+  /// A resource that can have a per-user quota.
   package enum Limit: UInt8, Hashable, Sendable, CaseIterable {
-    /// Sessions in the cluster.
+    /// Open sessions across the cluster.
     case sessions = 0
-    /// Watches on one node.
+    /// Active watches per node.
     case watches = 1
-    /// Requests a second to one node.
+    /// Requests per second, per node.
     case requests = 2
-    /// Bytes of requests a second to one node.
+    /// Request bytes per second, per node.
     case bytes = 3
   }
 
-  /// Reads and watches keys under a prefix; an empty one is that of all keys.
+  /// Allows reading and watching keys with the given prefix. An empty prefix matches all keys.
   case read([UInt8])
-  /// Changes them, and reads them too.
+  /// Allows reading and writing keys with the given prefix.
   case write([UInt8])
-  /// Takes locks whose names begin so.
+  /// Allows acquiring locks whose names have the given prefix.
   case lock([UInt8])
-  /// Sees how the cluster is, and lists of sessions, leases and locks.
-  case look
-  /// May do everything, with users and members too.
+  /// Allows viewing cluster status and listing sessions, leases, and locks (the `look` rule).
+  case monitor
+  /// Allows all operations, including user and membership management.
   case admin
-  /// May do what that user may.
-  case like([UInt8])
+  /// Inherits the permissions of the named user (the `like` rule).
+  case inherit([UInt8])
   case limit(Limit, UInt64)
 }
 
@@ -103,9 +105,9 @@ extension UserRule: WireCodable {
     case 1: self = .read(text)
     case 2: self = .write(text)
     case 3: self = .lock(text)
-    case 4 where text.isEmpty: self = .look
+    case 4 where text.isEmpty: self = .monitor
     case 5 where text.isEmpty: self = .admin
-    case 6 where !text.isEmpty: self = .like(text)
+    case 6 where !text.isEmpty: self = .inherit(text)
     case 7 where text.isEmpty:
       guard let limit = Limit(rawValue: try input.read()) else { throw .invalid("rule") }
       self = .limit(limit, try input.read())
@@ -119,73 +121,84 @@ extension UserRule: WireCodable {
       case .read(let prefix): (1, prefix)
       case .write(let prefix): (2, prefix)
       case .lock(let prefix): (3, prefix)
-      case .look: (4, [])
+      case .monitor: (4, [])
       case .admin: (5, [])
-      case .like(let name): (6, name)
+      case .inherit(let name): (6, name)
       case .limit: (7, [])
       }
     output.append(kind)
     output.append(short: text)
-    guard case .limit(let limit, let number) = self else { return }
+    guard case .limit(let limit, let maximum) = self else { return }
     output.append(limit.rawValue)
-    output.append(littleEndian: number)
+    output.append(littleEndian: maximum)
   }
 }
 
 extension UserRule: CustomStringConvertible {
-  /// The rule that people write so; nil: there is none.
+  /// Parses a rule such as `read app/` or `limit sessions 5`, or returns `nil` if it is invalid.
   package init?(_ text: String) {
-    let words = text.split(separator: " ", maxSplits: 1)
-    let rest = words.count > 1 ? Array(words[1].utf8) : []
-    guard let first = words.first, rest.count <= CommandLimits.ruleByteCount else { return nil }
-    switch first {
-    case "read": self = .read(rest)
-    case "write": self = .write(rest)
-    case "lock": self = .lock(rest)
-    case "look" where rest.isEmpty: self = .look
-    case "admin" where rest.isEmpty: self = .admin
-    case "like" where !rest.isEmpty: self = .like(rest)
+    let components = text.split(separator: " ", maxSplits: 1)
+    let argument = components.count > 1 ? Array(components[1].utf8) : []
+    guard let keyword = components.first, argument.count <= CommandLimits.ruleByteCount else {
+      return nil
+    }
+    switch keyword {
+    case "read": self = .read(argument)
+    case "write": self = .write(argument)
+    case "lock": self = .lock(argument)
+    case "look" where argument.isEmpty: self = .monitor
+    case "admin" where argument.isEmpty: self = .admin
+    case "like" where !argument.isEmpty: self = .inherit(argument)
     case "limit":
-      let pair = words.count > 1 ? words[1].split(separator: " ") : []
+      let pair = components.count > 1 ? components[1].split(separator: " ") : []
       guard pair.count == 2, let limit = Limit.allCases.first(where: { "\($0)" == pair[0] }),
-        let number = UInt64(pair[1])
+        let maximum = UInt64(pair[1])
       else { return nil }
-      self = .limit(limit, number)
+      self = .limit(limit, maximum)
     default: return nil
     }
   }
 
   package var description: String {
     switch self {
-    case .read(let prefix): Self.text("read", prefix)
-    case .write(let prefix): Self.text("write", prefix)
-    case .lock(let prefix): Self.text("lock", prefix)
-    case .look: "look"
+    case .read(let prefix): Self.format("read", prefix)
+    case .write(let prefix): Self.format("write", prefix)
+    case .lock(let prefix): Self.format("lock", prefix)
+    case .monitor: "look"
     case .admin: "admin"
-    case .like(let name): Self.text("like", name)
-    case .limit(let limit, let number): "limit \(limit) \(number)"
+    case .inherit(let name): Self.format("like", name)
+    case .limit(let limit, let maximum): "limit \(limit) \(maximum)"
     }
   }
 
-  private static func text(_ verb: String, _ rest: [UInt8]) -> String {
-    rest.isEmpty ? verb : "\(verb) \(String(decoding: rest, as: UTF8.self))"
+  private static func format(_ keyword: String, _ argument: [UInt8]) -> String {
+    argument.isEmpty ? keyword : "\(keyword) \(String(decoding: argument, as: UTF8.self))"
   }
 }
 
-/// Kinds 97 to 101: a change of who the users are and what they may.
+/// A change to users, tokens, or authentication settings (command kinds 97 to 101).
 package enum UserChange: Hashable, Sendable {
-  /// Kind 97: the user's name, 2+n bytes, and how many rules, 2 bytes, and these. It keeps its tokens.
-  case set([UInt8], [UserRule])
-  /// Kind 98: the user's name, 2+n bytes; its tokens go with it.
-  case remove([UInt8])
-  /// Kind 99: the user's name and the token's label, 2+n bytes each, its time to live in milliseconds, 8 bytes (0: without end),
-  /// and its ``Credential``.
-  case addToken(user: [UInt8], label: [UInt8], ttl: UInt64, Credential)
-  /// Kind 100: the user's name and the token's label, 2+n bytes each.
-  case removeToken(user: [UInt8], label: [UInt8])
-  /// Kind 101: whether rights are checked, 1 byte, and the ``Credential`` of a token for a user `admin`.
+  /// Creates a user or replaces its rules, keeping any existing tokens (kind 97).
   ///
-  /// That one is made if who turns checks on is no admin, so that nobody locks himself out.
+  /// The body is the user name (2+n bytes), the rule count (2), and the rules.
+  case set([UInt8], [UserRule])
+  /// Removes a user and all of its tokens (kind 98).
+  ///
+  /// The body is the user name (2+n bytes).
+  case remove([UInt8])
+  /// Adds a token to a user (kind 99).
+  ///
+  /// The body is the user name (2+n bytes), the token label (2+n), the TTL in milliseconds (8), and
+  /// the ``Credential``. A TTL of 0 means that the token never expires.
+  case addToken(user: [UInt8], label: [UInt8], ttl: UInt64, Credential)
+  /// Revokes a user's token (kind 100).
+  ///
+  /// The body is the user name and the token label (2+n bytes each).
+  case removeToken(user: [UInt8], label: [UInt8])
+  /// Enables or disables access control (kind 101).
+  ///
+  /// The body is a 1-byte flag and a ``Credential``. If the caller enabling access control isn't an
+  /// admin, an `admin` user is created with that credential to prevent a lockout.
   case setAuthEnabled(Bool, first: Credential)
 }
 
@@ -204,7 +217,7 @@ extension UserChange {
 
   init(kind: CommandKind, decoding input: inout Span<UInt8>) throws(WireError) {
     guard kind != .setAuthEnabled else {
-      self = .setAuthEnabled(try input.readFlag("checks"), first: try Credential(decoding: &input))
+      self = .setAuthEnabled(try input.readFlag("auth"), first: try Credential(decoding: &input))
       return
     }
     let name = try input.readUserName()
@@ -213,7 +226,7 @@ extension UserChange {
       let count = Int(try input.read(UInt16.self))
       guard count <= CommandLimits.maxRulesPerUser else {
         throw .tooLarge(
-          what: "user",
+          field: "user",
           byteCount: UInt64(count),
           limit: CommandLimits.maxRulesPerUser
         )
@@ -249,21 +262,22 @@ extension UserChange {
     case .removeToken(let name, let label):
       output.append(short: name)
       output.append(short: label)
-    case .setAuthEnabled(let isOn, let first):
-      output.append(isOn ? 1 : 0)
-      first.encode(into: &output)
+    case .setAuthEnabled(let isEnabled, let adminCredential):
+      output.append(isEnabled ? 1 : 0)
+      adminCredential.encode(into: &output)
     }
   }
 }
 
-/// A user, seen from outside.
+/// A user's name, rules, and token metadata, as reported to clients.
 ///
 ///     size  field
 ///     2+n   name
-///     2     rules, and as many
-///     2     tokens, and as many: a label, 2+n bytes, and the milliseconds that it has left, 8 bytes; all ones: no end
+///     2     rule count, followed by the rules
+///     2     token count, followed by each token's label (2+n) and remaining TTL in
+///           milliseconds (8; all ones if the token never expires)
 package struct UserInfo: Hashable, Sendable {
-  /// A token without what would be shown.
+  /// A token's metadata, which excludes the secret and its hash.
   package struct Token: Hashable, Sendable {
     package let label: [UInt8]
     package let remaining: UInt64
@@ -285,7 +299,9 @@ package struct UserInfo: Hashable, Sendable {
   }
 }
 
-/// By which rule a user may do something, and whose rule that is: the user's own, or that of one that it is like.
+/// The rule that grants a permission, and the user that defines the rule.
+///
+/// If the rule is inherited, `owner` differs from the user being checked.
 package struct UserPermission: Hashable, Sendable {
   package let rule: UserRule
   package let owner: [UInt8]
@@ -337,7 +353,7 @@ extension UserInfo.Token: WireCodable {
 }
 
 extension Span<UInt8> {
-  /// Takes the name of a user or the label of a token from the front: 1 to ``CommandLimits/labelByteCount`` bytes.
+  /// Reads a user name or token label of 1 to ``CommandLimits/labelByteCount`` bytes.
   package mutating func readUserName() throws(WireError) -> [UInt8] {
     let name = try readShortBytes("name", limit: CommandLimits.labelByteCount)
     guard !name.isEmpty else { throw .invalid("empty name") }

@@ -1,67 +1,72 @@
 package import RoostBase
 
-/// What a frame carries; a number is never used again for something else.
+/// The type of message in a frame.
+///
+/// Raw values are part of the wire protocol and must never be reused.
 @usableFromInline
 package enum FrameKind: UInt8, Sendable {
-  /// A client's mutating request; the body is a request as the log will hold it.
+  /// A mutating client request, encoded in the same format as in the log.
   case request = 1
-  /// A client's read; the body is a read level and a query.
+  /// A client read, consisting of a read level and a query.
   case query = 2
-  /// The answer to any other frame of a client; the body is a reply, to a status a node or cluster status.
+  /// The response to a client frame: a `Reply`, or the requested node or cluster status.
   case reply = 3
-  /// Asks a node how it is; the body is empty.
+  /// A request for the node's status, with an empty body.
   case status = 4
-  /// Begins a watch; the body is a `WatchRequest`.
+  /// A `WatchRequest` that starts a watch.
   case watch = 5
-  /// Ends a watch; the body is its number.
+  /// A request to cancel the watch whose ID is in the body.
   case cancelWatch = 6
-  /// What a node tells without being asked at that moment; the body is an `Event`.
+  /// An `Event` pushed from a node to a client.
   case event = 7
-  /// An operator's request about the cluster itself; the body is an `AdminRequest`.
+  /// An `AdminRequest` from an operator.
   case admin = 8
-  /// Takes a backup of a node's state, part by part; the body is a `BackupRequest`, and the answer a `BackupReply`.
+  /// A `BackupRequest`, to which the node responds with a `BackupReply`.
   case backup = 9
-  /// Asks a node how the whole cluster is; the body is empty, and the answer a `ClusterStatus`.
+  /// A request for the `ClusterStatus`, with an empty body.
   case clusterStatus = 10
-  /// Asks up to which revision the watches of the connection have been told everything; the body is empty.
+  /// A request for the revision that the connection's watches have reached, with an empty body.
   case progress = 11
-  /// Shows a token, the body, for all that comes after it on the connection. Who it belongs to `Query.me` tells.
+  /// A token that authenticates all subsequent frames on the connection.
+  ///
+  /// Use `Query.currentUser` to find out which user the token belongs to.
   case authenticate = 12
 
-  /// A message of the consensus protocol, between members.
+  /// A Raft message between members.
   case consensus = 16
-  /// A request or a query that a member hands on to the leader.
+  /// A request or query that a member forwards to the leader.
   case forward = 17
-  /// The leader's answer to it.
+  /// The leader's reply to a forwarded request or query.
   case forwardReply = 18
-  /// An operator's request that a member hands on to the leader; a forward reply answers it.
+  /// An admin request that a member forwards to the leader, which responds with `forwardReply`.
   case forwardAdmin = 19
-  /// What a founder of a cluster tells the others; the body is a `BootstrapNotice`.
+  /// A `BootstrapNotice` exchanged between the initial members of a cluster.
   case bootstrap = 20
-  /// Asks a member for an answer on the same connection, to see whether that lives; the body is empty.
+  /// An empty liveness probe, to which the peer replies on the same connection.
   case probe = 21
-  /// The answer; the body is empty.
+  /// The empty reply to a liveness probe.
   case probeReply = 22
-  /// Asks a member how it is, for a client that wants to see the whole cluster; the body is empty.
+  /// An empty request for a peer's status, sent while collecting the cluster status for a client.
   case memberStatus = 23
-  /// The answer to it, on a connection of its own; the body is a `NodeStatus`.
+  /// A peer's `NodeStatus`, sent on its own connection in response to `memberStatus`.
   case memberStatusReply = 24
 }
 
-/// The first 20 bytes of every frame; the body follows.
+/// The 20-byte header that precedes every frame body.
 ///
 ///     offset  size  field
-///     0       4     checksum     CRC-32C of everything behind it: bytes 4..<20 and the body
-///     4       4     length       of the body
+///     0       4     checksum     CRC-32C of bytes 4..<20 and the body
+///     4       4     length       body size in bytes
 ///     8       1     kind
 ///     9       1     flags        0
 ///     10      2     reserved     0
-///     12      8     correlation  the asker's number; its answer carries the same
+///     12      8     correlation  an ID chosen by the requester and echoed in the reply
 ///
-/// A frame that is too long or whose checksum fails ends its connection: nothing behind it can be trusted.
+/// The receiver closes the connection after an oversized frame or a checksum mismatch, because it
+/// can no longer trust the rest of the stream.
 package struct FrameHeader: Equatable, Sendable {
   package static let byteCount = 20
-  /// The longest body: a largest entry with room for the fields around it.
+  /// The maximum body size in bytes, enough for the largest log entry plus message overhead.
   package static let bodyLimit = 5 << 20
 
   package let checksum: UInt32
@@ -69,29 +74,29 @@ package struct FrameHeader: Equatable, Sendable {
   package let kind: FrameKind
   package let correlationID: UInt64
 
-  /// Takes the next frame's header from the front of `input`, which then starts with the whole body.
+  /// Validates the next frame and consumes its header, leaving `input` at the start of the body.
   ///
-  /// Answers nil and takes nothing while the frame is not complete.
+  /// Returns `nil` without consuming anything if the frame is incomplete.
   package static func next(
     in input: inout Span<UInt8>,
     bodyLimit: Int
   ) throws(WireError) -> FrameHeader? {
     guard input.count >= byteCount else { return nil }
-    var rest = input
-    let checksum = try rest.read(UInt32.self)
-    let length = try rest.read(UInt32.self)
+    var cursor = input
+    let checksum = try cursor.read(UInt32.self)
+    let length = try cursor.read(UInt32.self)
     guard Int(length) <= bodyLimit else {
-      throw .tooLarge(what: "frame", byteCount: UInt64(length), limit: bodyLimit)
+      throw .tooLarge(field: "frame", byteCount: UInt64(length), limit: bodyLimit)
     }
     guard input.count >= byteCount + Int(length) else { return nil }
-    let covered = input.extracting(4..<(byteCount + Int(length)))
-    guard CRC32C(of: covered).value == checksum else { throw .checksum }
-    guard let kind = FrameKind(rawValue: try rest.read()) else { throw .invalid("frame kind") }
-    guard try rest.read(UInt8.self) == 0, try rest.read(UInt16.self) == 0 else {
+    let checksummedBytes = input.extracting(4..<(byteCount + Int(length)))
+    guard CRC32C(of: checksummedBytes).value == checksum else { throw .checksum }
+    guard let kind = FrameKind(rawValue: try cursor.read()) else { throw .invalid("frame kind") }
+    guard try cursor.read(UInt8.self) == 0, try cursor.read(UInt16.self) == 0 else {
       throw .invalid("frame flags")
     }
-    let correlationID = try rest.read(UInt64.self)
-    input = rest
+    let correlationID = try cursor.read(UInt64.self)
+    input = cursor
     return FrameHeader(
       checksum: checksum,
       bodyByteCount: Int(length),
@@ -100,7 +105,8 @@ package struct FrameHeader: Equatable, Sendable {
     )
   }
 
-  /// How many bytes the frame at the front of `input` needs in all, once its length can be seen.
+  /// Returns the size of the next frame including its header, or `nil` if the length field hasn't
+  /// arrived yet.
   package static func totalByteCount(of input: borrowing Span<UInt8>) -> Int? {
     guard input.count >= 8 else { return nil }
     let length = (0..<4).reduce(0) { $0 | Int(input[4 + $1]) << (8 * $1) }
@@ -109,7 +115,7 @@ package struct FrameHeader: Equatable, Sendable {
 }
 
 extension [UInt8] {
-  /// Appends a frame whose body `body` appends.
+  /// Appends a frame, calling `body` to write its contents.
   @inlinable
   package mutating func appendFrame(
     _ kind: FrameKind,
@@ -121,7 +127,9 @@ extension [UInt8] {
     endFrame(startedAt: start)
   }
 
-  /// Appends a header whose checksum and length ``endFrame(startedAt:)`` fills in.
+  /// Appends a frame header and returns its offset.
+  ///
+  /// After appending the body, call ``endFrame(startedAt:)`` to fill in the length and checksum.
   @usableFromInline
   package mutating func beginFrame(_ kind: FrameKind, correlationID: UInt64) -> Int {
     let start = count
@@ -131,11 +139,12 @@ extension [UInt8] {
     return start
   }
 
-  /// Completes the frame that began at `start`: the body is everything that was appended since.
+  /// Fills in the length and checksum of the frame that extends from `start` to the end of the
+  /// buffer.
   @usableFromInline
   package mutating func endFrame(startedAt start: Int) {
     let byteCount = count - start - FrameHeader.byteCount
-    precondition(byteCount <= FrameHeader.bodyLimit, "a frame keeps its limit")
+    precondition(byteCount <= FrameHeader.bodyLimit, "frame body exceeds the maximum size")
     overwrite(at: start + 4, littleEndian: UInt32(byteCount))
     overwrite(at: start, littleEndian: CRC32C(of: span.extracting((start + 4)...)).value)
   }

@@ -1,9 +1,10 @@
 package import RoostBase
 
-/// Why a request has no success to report, as a stable number that every client can rely on.
+/// A stable numeric code that identifies why a request failed.
 ///
-/// Numbers below 100 come from the replicated state machine: every replica gives the same answer, and
-/// the request had no effect. Numbers from 100 on come from the node that was asked.
+/// Codes below 100 come from the replicated state machine, so every replica returns the same error
+/// and the failed attempt has no effect. Codes 100 and above come from the node that handled the
+/// request.
 package enum ErrorCode: UInt16, Hashable, Sendable, CaseIterable {
   case malformed = 1
   case unsupported = 2
@@ -68,15 +69,17 @@ package enum ErrorCode: UInt16, Hashable, Sendable, CaseIterable {
 }
 
 extension ErrorCode {
-  /// Whether the request that got this answer can have had an effect.
+  /// Whether a failed request may have taken effect.
   package enum Execution: Hashable, Sendable {
-    /// It had none and never will.
+    /// The request didn't take effect and never will.
     case notExecuted
-    /// It may have had one, or may still have it: ask with `outcome`, or retry the same request.
+    /// The request may have taken effect, or may do so later.
+    ///
+    /// To find out, send an `outcome` command or retry with the same request identity.
     case unknown
   }
 
-  /// What this answer says about the request's effect.
+  /// Whether a request that failed with this code may have taken effect.
   package var execution: Execution {
     switch self {
     case .timedOut, .leadershipLost, .alreadyAcknowledged: .unknown
@@ -84,82 +87,82 @@ extension ErrorCode {
     }
   }
 
-  /// What happened and what to do about it, in one sentence.
+  /// A human-readable description of the error, including the remedy if there is one.
   package var message: String {
     switch self {
-    case .malformed: "the request's bytes do not follow the protocol"
-    case .unsupported: "this version does not know that command"
-    case .tooLarge: "the key, value or request is over its size limit"
-    case .sessionExpired: "the session has ended or never was; open a new one"
+    case .malformed: "malformed request"
+    case .unsupported: "command is not supported by this server version"
+    case .tooLarge: "key, value, or request exceeds its size limit"
+    case .sessionExpired: "session expired or not found; open a new session"
     case .alreadyAcknowledged: "the request may have run, but its reply is no longer available"
-    case .windowExceeded: "too many requests of the session are unanswered; wait for replies"
-    case .sessionRequired: "this command needs a session"
-    case .tooManySessions: "the cluster has as many sessions as it may; close some"
-    case .oneShotExpired: "the request's expiry had passed when it was its turn"
-    case .oneShotTooFarAhead: "the request's expiry is too far in the future"
-    case .overloaded: "the cluster holds as much of this as it may; try again later"
-    case .replyTooLarge: "the reply would be over its limit; ask for less at once"
-    case .conditionFailed: "the key is not in the state that the request asked for"
-    case .fenced: "the lock grant that guards this write no longer holds"
+    case .windowExceeded: "too many in-flight requests in this session; wait for replies"
+    case .sessionRequired: "this command requires a session"
+    case .tooManySessions: "session limit reached; close unused sessions"
+    case .oneShotExpired: "request expired before it could be applied"
+    case .oneShotTooFarAhead: "request expiry is too far in the future"
+    case .overloaded: "cluster is overloaded; retry later"
+    case .replyTooLarge: "reply exceeds the size limit; request less data"
+    case .conditionFailed: "key does not match the write condition"
+    case .fenced: "stale fencing token: the lock is no longer held"
     case .fencingTokenRequired:
-      "keys under this prefix may be written with their lock's token alone"
-    case .leaseNotFound: "the lease has ended or never was"
-    case .invalidTTL: "a time to live must be between 100 ms and 366 days"
-    case .notANumber: "the value is not a decimal number"
-    case .numberOverflow: "the result does not fit 64 bits"
-    case .compacted: "history before the named revision is gone"
-    case .futureRevision: "the store has not reached that revision"
-    case .lockNotHeld: "the caller does not hold that lock with that token"
-    case .lockBusy: "others hold the lock"
-    case .lockTimedOut: "the lock did not become free in time"
-    case .lockCancelled: "the wait for the lock was cancelled"
-    case .deadlock: "waiting for this lock would close a circle of waiters"
-    case .lockAlreadyHeld: "the caller holds or awaits the lock already"
-    case .lockModeMismatch: "the lock is in use with another number of permits"
-    case .tooManyOperations: "the transaction touches too much at once; split it"
+      "writes under this prefix require a fencing token; acquire the lock first"
+    case .leaseNotFound: "lease expired or not found"
+    case .invalidTTL: "invalid TTL: must be between 100 ms and 366 days"
+    case .notANumber: "value is not a decimal integer"
+    case .numberOverflow: "result overflows a 64-bit integer"
+    case .compacted: "requested revision has been compacted"
+    case .futureRevision: "requested revision is newer than the current revision"
+    case .lockNotHeld: "lock is not held by the caller with this fencing token"
+    case .lockBusy: "lock is held by another owner"
+    case .lockTimedOut: "timed out waiting for the lock"
+    case .lockCancelled: "lock request was cancelled"
+    case .deadlock: "waiting for this lock would cause a deadlock"
+    case .lockAlreadyHeld: "caller already holds or is waiting for this lock"
+    case .lockModeMismatch: "lock is in use with a different number of permits"
+    case .tooManyOperations: "too many operations or keys in one transaction; split it"
     case .nestedTooDeep: "transactions are nested too deeply"
     case .requestAborted:
-      "the outcome of this request was asked for before it arrived, so it may not run"
-    case .permissionDenied: "the caller may not do this"
-    case .limitReached: "the cluster has as many of these as it may"
-    case .storedReplyLimit: "the session holds too many bytes of replies; acknowledge some"
-    case .leaseExists: "a lease or session has that id already; take another"
-    case .notAuthenticated: "this cluster checks rights: show a token or a certificate of a user"
-    case .invalidAuthConfiguration: "the users would not be sound like that"
-    case .quotaExceeded: "the user has as many of these as it may"
-    case .lockRevoked: "an operator took the lock away"
-    case .notLeader: "this node does not lead; ask the one that is named"
-    case .noQuorum: "no majority of the cluster can be reached"
-    case .timedOut: "no answer in time; the request may still take effect"
-    case .shuttingDown: "this node is stopping; ask another"
+      "request aborted because its outcome was queried before it arrived"
+    case .permissionDenied: "permission denied"
+    case .limitReached: "cluster resource limit reached"
+    case .storedReplyLimit: "session reply cache is full; acknowledge earlier replies"
+    case .leaseExists: "a lease or session with this ID already exists; use a different ID"
+    case .notAuthenticated: "authentication required; provide a valid token or client certificate"
+    case .invalidAuthConfiguration: "invalid auth configuration"
+    case .quotaExceeded: "user quota exceeded"
+    case .lockRevoked: "lock was revoked by an operator"
+    case .notLeader: "this node is not the leader; retry on the leader"
+    case .noQuorum: "no quorum: cannot reach a majority of the cluster"
+    case .timedOut: "timed out; the request may still take effect"
+    case .shuttingDown: "node is shutting down; retry on another node"
     case .leadershipLost: "the leader changed; the request may still take effect"
-    case .diskFull: "the cluster's disks are full; reads go on, writes wait for space"
-    case .replicaTooStale: "this node's state is older than the request allows"
-    case .diverged: "this node's state differs from the cluster's; ask another"
-    case .wrongCluster: "this node belongs to another cluster"
-    case .versionMismatch: "this node does not speak that version of the protocol"
-    case .busy: "this node has too much to do; try again later"
-    case .notMember: "this node is no member of the cluster, or not yet; ask another"
+    case .diskFull: "disk full; the cluster is read-only until space is freed"
+    case .replicaTooStale: "replica is too stale for this read; retry on another node"
+    case .diverged: "node state has diverged from the cluster; retry on another node"
+    case .wrongCluster: "node belongs to a different cluster"
+    case .versionMismatch: "unsupported protocol version"
+    case .busy: "node is busy; retry later"
+    case .notMember: "node is not a cluster member; retry on another node"
     case .membershipChangeInProgress:
-      "another change of the members is under way; wait until it is done"
-    case .membershipVersionMismatch: "the membership is not the one that the change was meant for"
-    case .wouldLoseQuorum: "too few of the members that would vote are alive"
-    case .memberInUse: "that id belongs to a member with another data directory; take a new id"
-    case .invalidMembership: "the cluster would not be sound with those members"
-    case .noTransferTarget: "no other member can take over now"
+      "another membership change is in progress; retry after it completes"
+    case .membershipVersionMismatch: "membership version mismatch; reload the member list and retry"
+    case .wouldLoseQuorum: "change would leave too few available voters for a quorum"
+    case .memberInUse: "member ID is in use with a different data directory; use a new ID"
+    case .invalidMembership: "invalid membership"
+    case .noTransferTarget: "no member is available for leadership transfer"
     case .memberUpgradeRequired:
-      "a member's program is too old for this; install a newer one there first"
-    case .rateLimited: "the user sends more than it may; slow down"
+      "a member's version is too old for this request; upgrade that member first"
+    case .rateLimited: "rate limit exceeded; retry later"
     }
   }
 }
 
-/// A failure as a reply carries it: the code, and what belongs to it.
+/// An error reply, consisting of a code and code-specific details.
 ///
 ///     offset  size  field
-///     0       2     code     as in `ErrorCode`
-///     2       8     detail   a number, by code: a revision, a limit, a node id; else 0
-///     10      4+n   bytes    by code: an address, a lock's name, a deadlock's circle; else empty
+///     0       2     code     see `ErrorCode`
+///     2       8     detail   a revision, limit, or node ID, depending on the code; otherwise 0
+///     10      4+n   bytes    an address, lock name, or deadlock cycle; otherwise empty
 package struct Failure: Hashable, Sendable {
   package let code: ErrorCode
   package let detail: UInt64
@@ -175,7 +178,7 @@ package struct Failure: Hashable, Sendable {
 extension Failure: Error {}
 
 extension Failure: WireCodable {
-  /// The longest text or list that belongs to a failure.
+  /// The maximum length of `bytes`.
   package static let byteLimit = 1 << 16
 
   package init(decoding input: inout Span<UInt8>) throws(WireError) {

@@ -1,37 +1,43 @@
 package import RoostBase
 
-/// What a node tells a client without being asked at that moment.
+/// An asynchronous notification from a node to a client.
 ///
 ///     offset  size  field
 ///     0       1     kind   1 lock resolved, 2 lock lost, 16 watch
 ///     1       ...   body
 package enum Event: Hashable, Sendable {
-  /// Kind 1: an `acquire` waits no longer; its sequence, 8 bytes, and its final reply.
+  /// A pending `acquire` has completed (kind 1).
+  ///
+  /// The body is the request's sequence number (8 bytes) and its final reply.
   case lockResolved(SequenceNumber, Reply)
-  /// Kind 2: an operator took away a grant; its token, 8 bytes, and the lock's name, 2+n bytes.
+  /// An operator has revoked a lock grant (kind 2).
+  ///
+  /// The body is the fencing token (8 bytes) and the lock name (2+n).
   case lockLost(token: UInt64, name: [UInt8])
-  /// Kind 16: what a watch saw, or several that saw the same.
+  /// Changes observed by one or more watches (kind 16).
   case watch(WatchEvent)
 }
 
-/// Kind 16: news of one watch, or of several on one connection that are told the same at the same moment.
+/// A batch of changes for one or more watches on the same connection (event kind 16).
+///
+/// Watches that would receive identical events at the same time share one message.
 ///
 ///     size  field
-///     4     watches    how many follow, at least one
-///     8n    watch      the client's number for each; none stands there twice
-///     8     revision   everything of these watches up to here has now been sent, unless more follows
-///     1     flags      bit 0: more of this revision follows; bit 1: these watches end here
-///     8     oldest     the lowest revision that a watch can start from, if it ends here; 0 if it ends because its user may not
-///                      read the range any more; else 0
-///     4     changes    how many follow; none: a progress note
+///     4     watch count   at least 1
+///     8n    watch IDs     assigned by the client, without duplicates
+///     8     revision      all changes through this revision have been sent, unless bit 0 is set
+///     1     flags         bit 0: more changes follow for this revision; bit 1: watches cancelled
+///     8     oldest        if cancelled, the oldest revision that can be watched, or 0 if the user
+///                         lost read permission; otherwise 0
+///     4     change count  0 for a progress notification
 ///     ...   changes
 package struct WatchEvent: Hashable, Sendable {
-  /// One key's change.
+  /// A change to a single key.
   ///
   ///     size  field
-  ///     1     flags     bit 0: removed; bit 1: previous follows
-  ///     ...   key and value; of a removed key, key and modification revision alone count
-  ///     ...   previous  a key and value
+  ///     1     flags     bit 0: key was deleted; bit 1: `previous` is present
+  ///     ...   entry     a `KeyValue`; for a deletion, only the key and modification revision apply
+  ///     ...   previous  a `KeyValue`
   package struct Change: Hashable, Sendable {
     package let isRemoval: Bool
     package let entry: KeyValue
@@ -44,11 +50,14 @@ package struct WatchEvent: Hashable, Sendable {
     }
   }
 
-  /// Whom it concerns; at least one.
+  /// The IDs of the watches that receive this event, which must not be empty.
   package let watches: [UInt64]
   package let revision: Revision
   package let hasMore: Bool
-  /// Set when the watch ends because history before this revision is gone; zero: its user may not read the range any more.
+  /// The oldest watchable revision, if the watch was cancelled because of compaction.
+  ///
+  /// This is zero if the watch was cancelled because the user lost read permission, and `nil` if
+  /// the watch is still active.
   package let compactedBelow: Revision?
   package let changes: [Change]
 
@@ -59,7 +68,7 @@ package struct WatchEvent: Hashable, Sendable {
     compactedBelow: Revision? = nil,
     changes: [Change] = []
   ) {
-    precondition(!watches.isEmpty, "news concerns somebody")
+    precondition(!watches.isEmpty, "watch event must have at least one watch ID")
     self.watches = watches
     self.revision = revision
     self.hasMore = hasMore

@@ -1,27 +1,31 @@
 package import RoostBase
 
-/// How things stand, for people and tools.
+/// The reply to a query that inspects the store, sessions, leases, locks, or users.
 package enum Inspection: Hashable, Sendable {
-  /// Kind 32.
+  /// Statistics about the replicated state (kind 32).
   case status(StateStatus)
-  /// Kind 33: how many, 4 bytes, and as many sessions.
+  /// A list of sessions, prefixed with a 4-byte count (kind 33).
   case sessions([SessionInfo])
-  /// Kind 34: how many, 4 bytes, and as many leases.
+  /// A list of leases, prefixed with a 4-byte count (kind 34).
   case leases([LeaseInfo])
-  /// Kind 35: a lease, how many of its keys follow, 4 bytes, and the keys, each 2+n bytes.
+  /// A lease, followed by a 4-byte key count and keys of 2+n bytes each (kind 35).
   case lease(LeaseInfo, keys: [[UInt8]])
-  /// Kind 36: how many, 4 bytes, and as many names, 2+n bytes each, with holders and waiters, 8 each.
+  /// A list of lock summaries, prefixed with a 4-byte count (kind 36).
   case locks([LockSummary])
-  /// Kind 37.
+  /// The holders and waiters of one lock (kind 37).
   case lock(LockInfo)
-  /// Kind 38: whether rights are checked, 1 byte, how many users, 4 bytes, and these.
-  case users(areChecked: Bool, [UserInfo])
-  /// Kind 39: whether a user may do something, 1 byte; if so, the rule that allows it, and the name of the user that has the rule,
-  /// 2+n bytes.
+  /// A 1-byte auth-enabled flag, followed by a 4-byte count and the users (kind 38).
+  case users(isAuthEnabled: Bool, [UserInfo])
+  /// The result of a permission check (kind 39).
+  ///
+  /// The body is a 1-byte flag. If access is allowed, the matching rule and the name of the user
+  /// that defines it (2+n bytes) follow.
   case permission(UserPermission?)
 }
 
-/// Kind 32: sizes and borders; every field 8 bytes, in this order.
+/// Sizes and revision bounds of the replicated state (reply kind 32).
+///
+/// The fields are encoded in declaration order as 8-byte integers.
 package struct StateStatus: Hashable, Sendable {
   package var revision: UInt64 = 0
   package var oldestRevision: UInt64 = 0
@@ -34,30 +38,32 @@ package struct StateStatus: Hashable, Sendable {
   package var storedReplyBytes: UInt64 = 0
   package var leases: UInt64 = 0
   package var locks: UInt64 = 0
-  package var claims: UInt64 = 0
+  package var lockRequests: UInt64 = 0
   package var oneShots: UInt64 = 0
   package var stateHash: UInt64 = 0
 
   package init() {}
 }
 
-/// A session, seen from outside.
+/// Information about a session, as reported to clients.
 ///
 ///     size  field
 ///     8     id
-///     8     time to live        milliseconds
-///     8     remaining           milliseconds of cluster time
+///     8     TTL                 milliseconds
+///     8     remaining TTL       milliseconds of cluster time
 ///     8     stored reply bytes
+///     8     key count
+///     8     lock request count
 ///     2+n   label
 package struct SessionInfo: Hashable, Sendable {
   package let id: SessionID
   package let ttl: UInt64
   package let remaining: UInt64
   package let storedBytes: UInt64
-  /// Keys that live as long as it does.
+  /// The number of keys attached to the session.
   package let keyCount: UInt64
-  /// Acquires that hold locks or wait for them.
-  package let claimCount: UInt64
+  /// The number of granted and pending lock requests.
+  package let lockRequestCount: UInt64
   package let label: [UInt8]
 
   package init(
@@ -73,12 +79,14 @@ package struct SessionInfo: Hashable, Sendable {
     self.remaining = remaining
     self.storedBytes = storedBytes
     keyCount = attached.keys
-    claimCount = attached.claims
+    lockRequestCount = attached.claims
     self.label = label
   }
 }
 
-/// A lease, seen from outside; every field 8 bytes, in this order.
+/// Information about a lease, as reported to clients.
+///
+/// The fields are encoded in declaration order as 8-byte integers.
 package struct LeaseInfo: Hashable, Sendable {
   package let id: UInt64
   package let ttl: UInt64
@@ -95,7 +103,7 @@ package struct LeaseInfo: Hashable, Sendable {
   }
 }
 
-/// A lock in a list.
+/// A lock's name (2+n bytes) with its holder and waiter counts (8 bytes each).
 package struct LockSummary: Hashable, Sendable {
   package let name: [UInt8]
   package let holders: UInt64
@@ -108,27 +116,27 @@ package struct LockSummary: Hashable, Sendable {
   }
 }
 
-/// Kind 37: a lock, seen from outside.
+/// Information about a lock, as reported to clients (reply kind 37).
 ///
 ///     size  field
-///     8     all holders
-///     8     all waiters
-///     8     milliseconds for which it rests after a holder's end; else 0
-///     4     holders that follow, first come first
-///     4     waiters that follow, in their order
-///     ...   claims
+///     8     total holder count
+///     8     total waiter count
+///     8     remaining lock delay in milliseconds, or 0
+///     4     number of holders listed
+///     4     number of waiters listed
+///     ...   holders, then waiters, each in arrival order
 package struct LockInfo: Hashable, Sendable {
   package let holderCount: UInt64
   package let waiterCount: UInt64
   package let remainingLockDelay: UInt64
-  package let holders: [ClaimInfo]
-  package let waiters: [ClaimInfo]
+  package let holders: [LockRequestInfo]
+  package let waiters: [LockRequestInfo]
 
   package init(
     counts: (holders: UInt64, waiters: UInt64),
     remainingLockDelay: UInt64,
-    holders: [ClaimInfo],
-    waiters: [ClaimInfo]
+    holders: [LockRequestInfo],
+    waiters: [LockRequestInfo]
   ) {
     holderCount = counts.holders
     waiterCount = counts.waiters
@@ -138,18 +146,18 @@ package struct LockInfo: Hashable, Sendable {
   }
 }
 
-/// A holder or a waiter of a lock.
+/// Information about a lock holder or waiter.
 ///
 ///     size  field
 ///     8     session
-///     8     sequence   of the request that asked
+///     8     sequence   sequence number of the acquire request
 ///     8     owner
-///     8     token      0: it waits
-///     8     age        milliseconds since it holds, or waits
-///     4     depth      how often the owner took it; for permits, how many it took
+///     8     token      fencing token, or 0 while waiting
+///     8     age        milliseconds spent holding or waiting
+///     4     depth      reentrant hold count, or the number of permits in permits mode
 ///     1     mode       0 exclusive, 1 shared, 2 permits
-///     2+n   label      of the session
-package struct ClaimInfo: Hashable, Sendable {
+///     2+n   label      the session's label
+package struct LockRequestInfo: Hashable, Sendable {
   package var session = SessionID.zero
   package var sequence = SequenceNumber.zero
   package var owner: UInt64 = 0
@@ -188,9 +196,9 @@ extension Inspection {
       self = .lease(lease, keys: keys)
     case 36: self = .locks(try input.readList())
     case 37: self = .lock(try LockInfo(decoding: &input))
-    case 38: self = .users(areChecked: try input.readFlag("checks"), try input.readList())
+    case 38: self = .users(isAuthEnabled: try input.readFlag("auth flag"), try input.readList())
     case 39:
-      self = .permission(try input.readFlag("right") ? try UserPermission(decoding: &input) : nil)
+      self = .permission(try input.readFlag("allowed") ? try UserPermission(decoding: &input) : nil)
     default: throw .invalid("reply kind")
     }
   }
@@ -206,8 +214,8 @@ extension Inspection {
       for key in keys { output.append(short: key) }
     case .locks(let locks): output.append(list: locks)
     case .lock(let lock): lock.encode(into: &output)
-    case .users(let areChecked, let users):
-      output.append(areChecked ? 1 : 0)
+    case .users(let isAuthEnabled, let users):
+      output.append(isAuthEnabled ? 1 : 0)
       output.append(list: users)
     case .permission(let permission):
       output.append(permission == nil ? 0 : 1)
@@ -249,7 +257,7 @@ extension StateStatus: WireCodable {
   private static var fields: [WritableKeyPath<StateStatus, UInt64>] {
     [
       \.revision, \.oldestRevision, \.time, \.keys, \.keyBytes, \.changes, \.historyBytes,
-      \.sessions, \.storedReplyBytes, \.leases, \.locks, \.claims, \.oneShots, \.stateHash,
+      \.sessions, \.storedReplyBytes, \.leases, \.locks, \.lockRequests, \.oneShots, \.stateHash,
     ]
   }
 }
@@ -261,7 +269,7 @@ extension SessionInfo: WireCodable {
     remaining = try input.read()
     storedBytes = try input.read()
     keyCount = try input.read()
-    claimCount = try input.read()
+    lockRequestCount = try input.read()
     label = try input.readShortBytes("label", limit: CommandLimits.labelByteCount)
   }
 
@@ -271,7 +279,7 @@ extension SessionInfo: WireCodable {
     output.append(littleEndian: remaining)
     output.append(littleEndian: storedBytes)
     output.append(littleEndian: keyCount)
-    output.append(littleEndian: claimCount)
+    output.append(littleEndian: lockRequestCount)
     output.append(short: label)
   }
 }
@@ -324,12 +332,12 @@ extension LockInfo: WireCodable {
     output.append(littleEndian: remainingLockDelay)
     output.append(littleEndian: UInt32(holders.count))
     output.append(littleEndian: UInt32(waiters.count))
-    for claim in holders { claim.encode(into: &output) }
-    for claim in waiters { claim.encode(into: &output) }
+    for holder in holders { holder.encode(into: &output) }
+    for waiter in waiters { waiter.encode(into: &output) }
   }
 }
 
-extension ClaimInfo: WireCodable {
+extension LockRequestInfo: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     session = try SessionID(decoding: &input)
     sequence = try SequenceNumber(decoding: &input)

@@ -1,56 +1,58 @@
 package import RoostBase
 
-/// The answer to a request or a query.
+/// The reply to a request or query.
 ///
 ///     offset  size  field
-///     0       2     code   0: it was done; else a failure, as in `Failure`
-///     2       1     kind   as below
+///     0       2     code   0 on success; otherwise the reply is a `Failure`
+///     2       1     kind   see the individual cases
 ///     3       ...   body
 package enum Reply: Hashable, Sendable {
   case failure(Failure)
-  /// Kind 0: done, and there is nothing to say about it.
+  /// A successful result with no payload (kind 0).
   case done
-  /// Kind 1: a key was given a value.
-  case written(Written)
-  /// Kind 2: keys were removed.
-  case deleted(Deleted)
-  /// Kind 3: one key, if it is there.
+  /// The result of a put or update (kind 1).
+  case written(WriteReply)
+  /// The result of deleting a key or range (kind 2).
+  case deleted(DeleteReply)
+  /// The requested entry, or `nil` if the key doesn't exist (kind 3).
   case value(revision: Revision, KeyValue?)
-  /// Kind 4: some keys of a range.
+  /// One page of range query results (kind 4).
   case page(Page)
-  /// Kind 5: what each operation of a transaction answered.
+  /// The results of a transaction's operations (kind 5).
   case transaction(TransactionReply)
-  /// Kind 6: a session is open.
-  case sessionOpened(SessionOpened)
-  /// Kind 7: a lease is granted.
+  /// A newly opened session (kind 6).
+  case sessionOpened(OpenSessionReply)
+  /// A newly granted lease (kind 7).
   case leaseGranted(id: UInt64, ttl: UInt64)
-  /// Kind 8: for each lease of a renewal, whether it still lives.
+  /// One flag per lease in a renewal request, indicating whether it is still active (kind 8).
   case renewed([Bool])
-  /// Kind 9: where an `acquire` stands.
+  /// The state of an `acquire` request (kind 9).
   case lock(LockState)
-  /// Kind 10: a lock was given back; how often the owner still holds it.
+  /// The owner's remaining hold count after releasing a lock (kind 10).
   case released(depth: UInt32)
-  /// Kind 11: what became of a request.
+  /// The outcome of an earlier request (kind 11).
   case outcome(OutcomeReply)
-  /// Kind 12: a watch has begun; the first revision that it will be told of.
+  /// Confirmation that a watch has started at the given revision (kind 12).
   case watching(from: Revision)
-  /// Kind 13: a node's own state answers, which had all that was committed so many nanoseconds ago.
-  indirect case observed(age: UInt64, Reply)
-  /// Kind 14: what the application's own state machine says.
+  /// The result of a bounded-staleness read from the node's local state (kind 13).
+  ///
+  /// `age` is the number of nanoseconds since that state was last known to be up to date.
+  indirect case boundedRead(age: UInt64, Reply)
+  /// A response from the application's state machine (kind 14).
   case machine(MachineReply)
-  /// Kinds 32 and up: how things stand.
+  /// The result of an inspection query (kinds 32 and above).
   case inspection(Inspection)
 }
 
-/// A key with its value and its history's numbers.
+/// A key-value pair with its revision metadata.
 ///
 ///     size  field
 ///     2+n   key
 ///     4+n   value
 ///     8     creation revision
 ///     8     modification revision
-///     8     version              1 for a key just created
-///     8     lease or session     0: none
+///     8     version              1 for a newly created key
+///     8     lease or session ID  0 if none
 package struct KeyValue: Hashable, Sendable {
   package let key: [UInt8]
   package let value: [UInt8]
@@ -75,15 +77,15 @@ package struct KeyValue: Hashable, Sendable {
   }
 }
 
-/// Kind 1.
+/// The result of a put or update (reply kind 1).
 ///
 ///     size  field
-///     1     flags     bit 0: previous follows; bit 1: number follows
+///     1     flags     bit 0: `previous` is present; bit 1: `number` is present
 ///     8     revision
-///     8     version   of the key
-///     8     number    the new value of an add, min or max, signed; of an append, its new length
-///     ...   previous  a key and value
-package struct Written: Hashable, Sendable {
+///     8     version   the key's new version
+///     8     number    the signed result of add, min, or max, or the new length after an append
+///     ...   previous  a `KeyValue`
+package struct WriteReply: Hashable, Sendable {
   package let revision: Revision
   package let version: UInt64
   package let number: Int64?
@@ -102,46 +104,46 @@ package struct Written: Hashable, Sendable {
   }
 }
 
-/// Kind 2.
+/// The result of deleting a key or range (reply kind 2).
 ///
 ///     size  field
-///     8     revision   of the store afterwards
-///     8     count      of removed keys
-///     1     more       1: a limit was reached, and keys are left
-///     4     previous   how many follow
-///     ...   keys and values
-package struct Deleted: Hashable, Sendable {
+///     8     revision   the store revision after the deletion
+///     8     count      number of keys deleted
+///     1     has more   1 if the limit was reached and keys remain
+///     4     previous   number of deleted entries that follow
+///     ...   entries
+package struct DeleteReply: Hashable, Sendable {
   package let revision: Revision
   package let count: UInt64
-  package let more: Bool
+  package let hasMore: Bool
   package let previous: [KeyValue]
 
   package init(
     revision: Revision,
     count: UInt64,
-    more: Bool = false,
+    hasMore: Bool = false,
     previous: [KeyValue] = []
   ) {
     self.revision = revision
     self.count = count
-    self.more = more
+    self.hasMore = hasMore
     self.previous = previous
   }
 }
 
-/// Kind 4.
+/// One page of range query results (reply kind 4).
 ///
 ///     size  field
-///     8     revision  that was read
-///     8     count     of keys seen on this page; for a query of the number alone, their number
-///     1     more      1: keys may be left; ask again at this revision, beyond `next`
-///     2+n   next      forward the first key to ask for, in reverse the end of what is left
-///     4     entries   how many follow
-///     ...   keys and values
+///     8     revision  the revision that was read
+///     8     count     number of keys in this page, or the result of a count-only query
+///     1     has more  1 if keys may remain; continue from `next` at the same revision
+///     2+n   next      the start of the remaining range, or its end for a reverse query
+///     4     number of entries that follow
+///     ...   entries
 package struct Page: Hashable, Sendable {
   package let revision: Revision
   package let count: UInt64
-  /// Where to go on, or nil at the end.
+  /// The cursor for the next page, or `nil` if this is the last page.
   package let next: [UInt8]?
   package let entries: [KeyValue]
 
@@ -153,13 +155,13 @@ package struct Page: Hashable, Sendable {
   }
 }
 
-/// Kind 5.
+/// The result of a transaction (reply kind 5).
 ///
 ///     size  field
-///     8     revision   of the store afterwards
-///     1     succeeded  1: all compares held and `then` ran; 0: `otherwise` ran
-///     2     results    how many follow
-///     ...   replies, each behind its length in 4 bytes
+///     8     revision   the store revision after the transaction
+///     1     succeeded  1 if all comparisons passed and `then` ran; 0 if `otherwise` ran
+///     2     count      number of replies
+///     ...   replies    each with a 4-byte length prefix
 package struct TransactionReply: Hashable, Sendable {
   package let revision: Revision
   package let succeeded: Bool
@@ -172,13 +174,13 @@ package struct TransactionReply: Hashable, Sendable {
   }
 }
 
-/// Kind 6.
+/// The result of opening a session (reply kind 6).
 ///
 ///     size  field
 ///     8     session
-///     8     time to live   milliseconds, as granted
-///     8     cluster time   when it was opened, nanoseconds
-package struct SessionOpened: Hashable, Sendable {
+///     8     TTL            the granted TTL in milliseconds
+///     8     cluster time   the session's creation time in nanoseconds
+package struct OpenSessionReply: Hashable, Sendable {
   package let session: SessionID
   package let ttl: UInt64
   package let time: ClusterTime
@@ -190,28 +192,29 @@ package struct SessionOpened: Hashable, Sendable {
   }
 }
 
-/// Kind 9.
+/// The state of an `acquire` request (reply kind 9).
 ///
 ///     size  field
-///     1     state      0 waiting, 1 granted
-///     8     number     waiting: claims ahead, at most; granted: the fencing token
+///     1     state   0 waiting, 1 granted
+///     8     value   the fencing token if granted; otherwise an upper bound on the number of
+///                   requests ahead in the queue
 package enum LockState: Hashable, Sendable {
   case waiting(ahead: UInt64)
   case granted(token: UInt64)
 }
 
-/// Kind 11.
+/// The outcome of an earlier request (reply kind 11).
 ///
 ///     size  field
-///     1     state   0 executed, 1 aborted, 2 forgotten, 3 waits for a lock
-///     4+n   reply   of the execution; for 0 alone
+///     1     state   0 executed, 1 aborted, 2 discarded, 3 waiting for a lock
+///     4+n   reply   the original reply (state 0 only)
 package enum OutcomeReply: Hashable, Sendable {
-  /// It was executed, and this was its reply.
+  /// The request was executed and produced the given reply.
   indirect case executed(Reply)
-  /// It was not executed and never will be.
+  /// The request wasn't executed and never will be.
   case aborted
-  /// The session is gone or has acknowledged the reply: nobody knows any more.
-  case forgotten
-  /// It was executed, and waits for a lock.
+  /// The outcome is no longer stored, because the session ended or acknowledged the reply.
+  case discarded
+  /// The request was executed and is waiting for a lock.
   case waiting
 }

@@ -7,17 +7,17 @@ extension Reply: WireCodable {
 
   init(decoding input: inout Span<UInt8>, depth: Int) throws(WireError) {
     guard depth >= 0 else { throw .invalid("nesting depth") }
-    var code = input.extracting(...)
-    guard try code.read(UInt16.self) == 0 else {
+    var lookahead = input.extracting(...)
+    guard try lookahead.read(UInt16.self) == 0 else {
       self = .failure(try Failure(decoding: &input))
       return
     }
-    input = code
+    input = lookahead
     let kind = try input.read(UInt8.self)
     switch kind {
     case 0: self = .done
-    case 1: self = .written(try Written(decoding: &input))
-    case 2: self = .deleted(try Deleted(decoding: &input))
+    case 1: self = .written(try WriteReply(decoding: &input))
+    case 2: self = .deleted(try DeleteReply(decoding: &input))
     case 3:
       let revision = try Revision(decoding: &input)
       let isPresent = try input.readFlag("presence")
@@ -37,18 +37,18 @@ extension Reply: WireCodable {
     depth: Int
   ) throws(WireError) {
     switch kind {
-    case 6: self = .sessionOpened(try SessionOpened(decoding: &input))
+    case 6: self = .sessionOpened(try OpenSessionReply(decoding: &input))
     case 7: self = .leaseGranted(id: try input.read(), ttl: try input.read())
     case 8:
-      var lives: [Bool] = []
-      for _ in 0..<(try input.read(UInt32.self)) { lives.append(try input.readFlag("renewal")) }
-      self = .renewed(lives)
+      var results: [Bool] = []
+      for _ in 0..<(try input.read(UInt32.self)) { results.append(try input.readFlag("renewal")) }
+      self = .renewed(results)
     case 9: self = .lock(try LockState(decoding: &input))
     case 10: self = .released(depth: try input.read())
     case 11: self = .outcome(try OutcomeReply(decoding: &input, depth: depth - 1))
     case 12: self = .watching(from: try Revision(decoding: &input))
     default:
-      self = .observed(age: try input.read(), try Reply(decoding: &input, depth: depth - 1))
+      self = .boundedRead(age: try input.read(), try Reply(decoding: &input, depth: depth - 1))
     }
   }
 
@@ -58,26 +58,26 @@ extension Reply: WireCodable {
     output.append(kind)
     switch self {
     case .failure, .done: break
-    case .written(let written): written.encode(into: &output)
-    case .deleted(let deleted): deleted.encode(into: &output)
+    case .written(let result): result.encode(into: &output)
+    case .deleted(let result): result.encode(into: &output)
     case .value(let revision, let value):
       revision.encode(into: &output)
       output.append(value == nil ? 0 : 1)
       value?.encode(into: &output)
     case .page(let page): page.encode(into: &output)
     case .transaction(let transaction): transaction.encode(into: &output)
-    case .sessionOpened(let opened): opened.encode(into: &output)
+    case .sessionOpened(let result): result.encode(into: &output)
     case .leaseGranted(let id, let ttl):
       output.append(littleEndian: id)
       output.append(littleEndian: ttl)
-    case .renewed(let lives):
-      output.append(littleEndian: UInt32(lives.count))
-      for lives in lives { output.append(lives ? 1 : 0) }
+    case .renewed(let results):
+      output.append(littleEndian: UInt32(results.count))
+      for isRenewed in results { output.append(isRenewed ? 1 : 0) }
     case .lock(let state): state.encode(into: &output)
     case .released(let depth): output.append(littleEndian: depth)
     case .outcome(let outcome): outcome.encode(into: &output)
     case .watching(let start): start.encode(into: &output)
-    case .observed(let age, let reply):
+    case .boundedRead(let age, let reply):
       output.append(littleEndian: age)
       reply.encode(into: &output)
     case .machine(let reply): reply.encode(into: &output)
@@ -100,7 +100,7 @@ extension Reply: WireCodable {
     case .released: 10
     case .outcome: 11
     case .watching: 12
-    case .observed: Self.observedKind
+    case .boundedRead: Self.boundedReadKind
     case .machine: 14
     case .inspection(let inspection): inspection.kind
     }
@@ -108,24 +108,25 @@ extension Reply: WireCodable {
 }
 
 extension Reply {
-  private static let observedKind: UInt8 = 13
-  private static let observedByteCount = 11
+  private static let boundedReadKind: UInt8 = 13
+  private static let boundedReadHeaderSize = 11
 
-  /// Begins an observation; the reply to the query follows.
-  package static func beginObservation(age: UInt64, in output: inout [UInt8]) {
+  /// Appends the header of a bounded read reply, which the caller follows with the query's reply.
+  package static func beginBoundedRead(age: UInt64, in output: inout [UInt8]) {
     output.append(littleEndian: UInt16(0))
-    output.append(observedKind)
+    output.append(boundedReadKind)
     output.append(littleEndian: age)
   }
 
-  /// Leaves of an observation that began at `start` the failure alone, if the query failed.
-  package static func endObservation(at start: Int, in output: inout [UInt8]) {
-    let inner = start + observedByteCount
-    guard output.count >= inner + 2, output[inner] != 0 || output[inner + 1] != 0 else { return }
-    output.removeSubrange(start..<inner)
+  /// Removes the bounded read header at `start` if the query failed, leaving only the failure.
+  package static func endBoundedRead(at start: Int, in output: inout [UInt8]) {
+    let replyOffset = start + boundedReadHeaderSize
+    guard output.count >= replyOffset + 2, output[replyOffset] != 0 || output[replyOffset + 1] != 0
+    else { return }
+    output.removeSubrange(start..<replyOffset)
   }
 
-  /// The store's revision that a reply shows its reader, found without decoding the rest.
+  /// Returns the store revision in an encoded reply, if any, without decoding the entire reply.
   package static func revision(in bytes: [UInt8]) -> Revision? {
     var input = bytes.span
     return try? revision(in: &input)
@@ -138,7 +139,7 @@ extension Reply {
       _ = try input.read(UInt8.self)
       return try Revision(decoding: &input)
     case 2...5: return try Revision(decoding: &input)
-    case observedKind:
+    case boundedReadKind:
       _ = try input.read(UInt64.self)
       return try revision(in: &input)
     default: return nil
@@ -166,7 +167,7 @@ extension KeyValue: WireCodable {
   }
 }
 
-extension Written: WireCodable {
+extension WriteReply: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     let flags = try input.read(UInt8.self)
     guard flags < 4 else { throw .invalid("written flags") }
@@ -186,7 +187,7 @@ extension Written: WireCodable {
 }
 
 extension Span<UInt8> {
-  /// Takes keys and values behind their number from the front.
+  /// Reads a list of key-value pairs prefixed with a 32-bit count.
   mutating func readKeyValues() throws(WireError) -> [KeyValue] {
     var entries: [KeyValue] = []
     for _ in 0..<(try read(UInt32.self)) { entries.append(try KeyValue(decoding: &self)) }
@@ -194,18 +195,18 @@ extension Span<UInt8> {
   }
 }
 
-extension Deleted: WireCodable {
+extension DeleteReply: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     revision = try Revision(decoding: &input)
     count = try input.read()
-    more = try input.readFlag("more")
+    hasMore = try input.readFlag("more")
     previous = try input.readKeyValues()
   }
 
   package func encode(into output: inout [UInt8]) {
     revision.encode(into: &output)
     output.append(littleEndian: count)
-    output.append(more ? 1 : 0)
+    output.append(hasMore ? 1 : 0)
     output.append(littleEndian: UInt32(previous.count))
     for entry in previous { entry.encode(into: &output) }
   }
@@ -215,11 +216,11 @@ extension Page: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     revision = try Revision(decoding: &input)
     count = try input.read()
-    let more = try input.readFlag("more")
-    // A key of the longest length has a successor that is one byte longer.
+    let hasMore = try input.readFlag("more")
+    // The successor of a maximum-length key exceeds the key size limit by one byte.
     let next = try input.readShortBytes("key", limit: CommandLimits.keyByteCount + 1)
-    guard more || next.isEmpty else { throw .invalid("next key") }
-    self.next = more ? next : nil
+    guard hasMore || next.isEmpty else { throw .invalid("next key") }
+    self.next = hasMore ? next : nil
     entries = try input.readKeyValues()
   }
 
@@ -264,7 +265,7 @@ extension TransactionReply: WireCodable {
 }
 
 extension Reply {
-  /// Appends the reply behind its length.
+  /// Appends the reply with a 32-bit length prefix.
   func encodePrefixed(into output: inout [UInt8]) {
     let start = output.count
     output.append(littleEndian: UInt32(0))
@@ -273,7 +274,7 @@ extension Reply {
   }
 }
 
-extension SessionOpened: WireCodable {
+extension OpenSessionReply: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     session = try SessionID(decoding: &input)
     ttl = try input.read()
@@ -290,15 +291,15 @@ extension SessionOpened: WireCodable {
 extension LockState: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     let isGranted = try input.readFlag("lock state")
-    let number = try input.read(UInt64.self)
-    self = isGranted ? .granted(token: number) : .waiting(ahead: number)
+    let value = try input.read(UInt64.self)
+    self = isGranted ? .granted(token: value) : .waiting(ahead: value)
   }
 
   package func encode(into output: inout [UInt8]) {
     switch self {
-    case .waiting(let ahead):
+    case .waiting(let queuePosition):
       output.append(0)
-      output.append(littleEndian: ahead)
+      output.append(littleEndian: queuePosition)
     case .granted(let token):
       output.append(1)
       output.append(littleEndian: token)
@@ -323,7 +324,7 @@ extension OutcomeReply: WireCodable {
       try reply.expectEnd()
       input = input.extracting(droppingFirst: byteCount)
     case 1: self = .aborted
-    case 2: self = .forgotten
+    case 2: self = .discarded
     case 3: self = .waiting
     default: throw .invalid("outcome")
     }
@@ -335,7 +336,7 @@ extension OutcomeReply: WireCodable {
       output.append(0)
       reply.encodePrefixed(into: &output)
     case .aborted: output.append(1)
-    case .forgotten: output.append(2)
+    case .discarded: output.append(2)
     case .waiting: output.append(3)
     }
   }

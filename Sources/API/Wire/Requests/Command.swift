@@ -1,61 +1,68 @@
 import RoostBase
 
-/// What a client wants done, by every replica alike.
+/// A client command that is replicated through the log and applied by every replica.
 ///
 ///     offset  size  field
-///     0       1     kind    1 to 7 operations; the rest as below
+///     0       1     kind    see `CommandKind`
 ///     1       ...   body
 ///
-/// A kind is never given another meaning; one that a replica does not know is answered with
-/// ``ErrorCode/malformed``.
+/// Kind values must never be reused. Replicas reject unknown kinds with ``ErrorCode/malformed``.
 package enum Command: Hashable, Sendable {
-  /// Kinds 1 to 7.
+  /// Runs a key-value operation (kinds 1 to 7).
   case operation(Operation)
-  /// Kind 16.
+  /// Opens a session (kind 16).
   case openSession(OpenSession)
-  /// Kind 17: the session lives another time to live from now on. Sequence 0 is allowed.
-  case keepAlive
-  /// Kind 18: ends the session, its locks and its keys, at once and without lock delays.
-  case closeSession
-  /// Kind 19.
-  case outcome(Outcome)
-  /// Kind 32: `ttl` in milliseconds, 8 bytes.
-  case grantLease(ttl: UInt64)
-  /// Kind 33: how many, 4 bytes, and the ids, 8 bytes each. Sequence 0 is allowed.
-  case renewLeases([UInt64])
-  /// Kind 34: the id, 8 bytes.
-  case revokeLease(UInt64)
-  /// Kind 35: the id that the client has chosen, 8 bytes, not 0, and `ttl` in milliseconds, 8 bytes.
-  case grantNamedLease(id: UInt64, ttl: UInt64)
-  /// Kind 48.
-  case acquire(Acquire)
-  /// Kind 49.
-  case release(Release)
-  /// Kind 50: the sequence of the `acquire` that shall wait no longer, 8 bytes.
-  case cancelAcquire(SequenceNumber)
-  /// Kind 51: the lock's name; takes it from whoever holds it.
-  case forceRelease([UInt8])
-  /// Kind 52.
-  case bindPrefix(BindPrefix)
-  /// Kind 53: the prefix, which any write may then touch.
-  case unbindPrefix([UInt8])
-  /// Kind 64: drops what is needed only for reads below the revision, 8 bytes.
-  case compact(Revision)
-  /// Kind 80.
-  case machine(MachineCommand)
-  /// Kind 65: the same for clients that compact history themselves, 8 bytes; what was asked for before is refused.
+  /// Restarts the session's TTL (kind 17).
   ///
-  /// What the store has forgotten by itself meanwhile makes no difference.
+  /// This command may use sequence number 0.
+  case keepAlive
+  /// Closes the session, deleting its keys and releasing its locks without a lock delay (kind 18).
+  case closeSession
+  /// Resolves the outcome of an earlier request (kind 19).
+  case outcome(Outcome)
+  /// Grants a lease with an 8-byte TTL in milliseconds (kind 32).
+  case grantLease(ttl: UInt64)
+  /// Renews a batch of leases (kind 33).
+  ///
+  /// The body is a 4-byte count followed by 8-byte lease IDs. This command may use sequence
+  /// number 0.
+  case renewLeases([UInt64])
+  /// Revokes the lease with the given 8-byte ID (kind 34).
+  case revokeLease(UInt64)
+  /// Grants a lease with a client-chosen ID (kind 35).
+  ///
+  /// The body is the nonzero ID and the TTL in milliseconds (8 bytes each).
+  case grantNamedLease(id: UInt64, ttl: UInt64)
+  /// Acquires one or more locks (kind 48).
+  case acquire(Acquire)
+  /// Releases one or all of a grant's locks (kind 49).
+  case release(Release)
+  /// Cancels the pending `acquire` with the given 8-byte sequence number (kind 50).
+  case cancelAcquire(SequenceNumber)
+  /// Revokes the named lock from its current holders (kind 51).
+  case forceRelease([UInt8])
+  /// Requires a lock's fencing token for writes under a prefix (kind 52).
+  case bindPrefix(BindPrefix)
+  /// Removes the fencing token requirement from a prefix (kind 53).
+  case unbindPrefix([UInt8])
+  /// Discards the history before the given 8-byte revision (kind 64).
+  case compact(Revision)
+  /// Runs a command on the application's state machine (kind 80).
+  case machine(MachineCommand)
+  /// Compacts like `compact`, but fails if a client has already compacted the revision (kind 65).
+  ///
+  /// This is for etcd clients, which manage compaction themselves. Automatic compaction by the
+  /// store doesn't affect the result.
   case compactOnce(Revision)
-  /// Kinds 97 to 101.
+  /// Changes users, tokens, or authentication settings (kinds 97 to 101).
   case user(UserChange)
 }
 
-/// Kind 16: opens a session, which lives while it is kept alive.
+/// A command that opens a session, which expires unless the client renews it (kind 16).
 ///
 ///     size  field
-///     8     time to live   milliseconds
-///     2+n   label          who it is, for people: host and program
+///     8     TTL     milliseconds
+///     2+n   label   a human-readable client description, such as its host and program name
 package struct OpenSession: Hashable, Sendable {
   package let ttl: UInt64
   package let label: [UInt8]
@@ -66,11 +73,11 @@ package struct OpenSession: Hashable, Sendable {
   }
 }
 
-/// Kind 19: asks what became of a request, and sees to it that nothing more can.
+/// A command that returns the outcome of a request, aborting it if it hasn't run yet (kind 19).
 ///
 ///     size  field
 ///     8     session
-///     8     sequence   not 0
+///     8     sequence   nonzero
 package struct Outcome: Hashable, Sendable {
   package let session: SessionID
   package let sequence: SequenceNumber
@@ -81,31 +88,31 @@ package struct Outcome: Hashable, Sendable {
   }
 }
 
-/// Kind 48: takes locks, all of them or none, now or when they become free.
+/// A command that atomically acquires a set of locks, optionally waiting for them (kind 48).
 ///
 ///     size  field
-///     1     flags     bit 0: may hold it already (one lock only)
-///     8     owner     tells the threads of a session apart
-///     8     wait      milliseconds; 0: don't; all ones: without end
-///     8     delay     milliseconds that the locks rest if the session ends without a release
-///     2     locks     from 1, and as many wants
+///     1     flags     bit 0: reentrant (requires a single lock)
+///     8     owner     distinguishes threads that share a session
+///     8     wait      timeout in milliseconds; 0 to fail immediately; all ones to wait forever
+///     8     delay     lock delay in milliseconds, applied if the session ends without releasing
+///     2     count     number of targets that follow, at least 1
 ///
-/// A want:
+/// Each target is encoded as:
 ///
 ///     size  field
 ///     1     mode      0 exclusive, 1 shared, 2 permits
-///     4     taken     permits; 0 but for mode 2
-///     4     total     permits that the lock has; 0 but for mode 2
+///     4     taken     number of permits to acquire in mode 2; otherwise 0
+///     4     total     the lock's total number of permits in mode 2; otherwise 0
 ///     2+n   name
 package struct Acquire: Hashable, Sendable {
-  /// How a lock is wanted.
+  /// The mode in which to acquire a lock.
   package enum Mode: Hashable, Sendable {
     case exclusive
     case shared
     case permits(UInt32, of: UInt32)
   }
 
-  /// One lock, and how it is wanted.
+  /// A lock name and the requested mode.
   package struct Target: Hashable, Sendable {
     package let name: [UInt8]
     package let mode: Mode
@@ -137,11 +144,11 @@ package struct Acquire: Hashable, Sendable {
   }
 }
 
-/// Kind 49: gives back what a grant gave.
+/// A command that releases locks held under a grant (kind 49).
 ///
 ///     size  field
-///     8     token
-///     2+n   name    empty: every lock of the grant
+///     8     token   the grant's fencing token
+///     2+n   name    the lock to release, or empty to release all of the grant's locks
 package struct Release: Hashable, Sendable {
   package let token: UInt64
   package let name: [UInt8]
@@ -152,11 +159,11 @@ package struct Release: Hashable, Sendable {
   }
 }
 
-/// Kind 52: from now on keys under the prefix may be written under a grant of the lock alone.
+/// A command that restricts writes under a key prefix to the holder of a lock (kind 52).
 ///
 ///     size  field
 ///     2+n   prefix
-///     2+n   lock
+///     2+n   lock name
 package struct BindPrefix: Hashable, Sendable {
   package let prefix: [UInt8]
   package let lock: [UInt8]

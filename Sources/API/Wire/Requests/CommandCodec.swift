@@ -5,8 +5,8 @@ extension Command: WireCodable {
     guard let kind = CommandKind(rawValue: try input.read()) else { throw .invalid("command kind") }
     switch kind {
     case .put, .delete, .deleteRange, .update, .get, .range, .transaction:
-      var room = TransactionDecodingBudget()
-      self = .operation(try Operation(kind: kind, decoding: &input, within: &room))
+      var budget = TransactionDecodingBudget()
+      self = .operation(try Operation(kind: kind, decoding: &input, within: &budget))
     case .openSession: self = .openSession(try OpenSession(decoding: &input))
     case .keepAlive: self = .keepAlive
     case .closeSession: self = .closeSession
@@ -36,7 +36,7 @@ extension Command: WireCodable {
     let count = try input.read(UInt32.self)
     let limit = CommandLimits.maxLeasesPerRenewal
     guard count <= limit else {
-      throw .tooLarge(what: "renewal", byteCount: UInt64(count), limit: limit)
+      throw .tooLarge(field: "renewal", byteCount: UInt64(count), limit: limit)
     }
     var ids: [UInt64] = []
     for _ in 0..<count { ids.append(try input.read()) }
@@ -48,9 +48,9 @@ extension Command: WireCodable {
     output.append(kind.rawValue)
     switch self {
     case .operation, .keepAlive, .closeSession: break
-    case .openSession(let open): open.encode(into: &output)
+    case .openSession(let command): command.encode(into: &output)
     case .outcome(let outcome): outcome.encode(into: &output)
-    case .grantLease(let number), .revokeLease(let number): output.append(littleEndian: number)
+    case .grantLease(let value), .revokeLease(let value): output.append(littleEndian: value)
     case .grantNamedLease(let id, let ttl):
       output.append(littleEndian: id)
       output.append(littleEndian: ttl)
@@ -61,7 +61,7 @@ extension Command: WireCodable {
     case .release(let release): release.encode(into: &output)
     case .cancelAcquire(let sequence): sequence.encode(into: &output)
     case .forceRelease(let bytes), .unbindPrefix(let bytes): output.append(short: bytes)
-    case .bindPrefix(let bind): bind.encode(into: &output)
+    case .bindPrefix(let command): command.encode(into: &output)
     case .compact(let revision), .compactOnce(let revision): revision.encode(into: &output)
     case .machine(let command): command.encode(into: &output)
     case .user(let change): change.encode(into: &output)
@@ -128,9 +128,9 @@ extension Acquire: WireCodable {
     guard count >= 1, count <= CommandLimits.maxLocksPerAcquire, count == 1 || !isReentrant else {
       throw .invalid("number of locks")
     }
-    var wants: [Target] = []
-    for _ in 0..<count { wants.append(try Target(decoding: &input)) }
-    self.targets = wants
+    var targets: [Target] = []
+    for _ in 0..<count { targets.append(try Target(decoding: &input)) }
+    self.targets = targets
   }
 
   package func encode(into output: inout [UInt8]) {
@@ -139,7 +139,7 @@ extension Acquire: WireCodable {
     output.append(littleEndian: wait)
     output.append(littleEndian: delay)
     output.append(littleEndian: UInt16(targets.count))
-    for want in targets { want.encode(into: &output) }
+    for target in targets { target.encode(into: &output) }
   }
 }
 
@@ -165,7 +165,7 @@ extension Acquire.Target: WireCodable {
 }
 
 extension Acquire.Mode {
-  /// The mode of these three fields, or nil if none is written so.
+  /// Creates a mode from its wire fields, or returns `nil` if the combination is invalid.
   package init?(kind: UInt8, taken: UInt32, total: UInt32) {
     switch (kind, taken, total) {
     case (0, 0, 0): self = .exclusive
@@ -175,7 +175,7 @@ extension Acquire.Mode {
     }
   }
 
-  /// The three fields that say the mode.
+  /// The wire representation of the mode.
   package var fields: (kind: UInt8, taken: UInt32, total: UInt32) {
     switch self {
     case .exclusive: (0, 0, 0)

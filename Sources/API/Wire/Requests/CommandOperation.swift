@@ -1,13 +1,13 @@
 import RoostBase
 
-/// The sizes that every key, value and request keeps.
+/// Size limits for keys, values, and requests.
 package enum CommandLimits {
   package static let keyByteCount = 8192
   package static let valueByteCount = 3 << 19
   package static let lockNameByteCount = 1024
   package static let labelByteCount = 256
   package static let nestingDepth = 8
-  /// Compares and operations of a transaction, in all its branches.
+  /// The maximum number of comparisons and operations across all branches of a transaction.
   package static let maxStepsPerTransaction = 4096
   package static let maxLeasesPerRenewal = 4096
   package static let maxLocksPerAcquire = 64
@@ -15,9 +15,9 @@ package enum CommandLimits {
   package static let ruleByteCount = 1024
 }
 
-/// What is done to keys or asked of them; alone, or as a step of a transaction.
+/// A key-value read or write, executed on its own or as part of a transaction.
 ///
-/// The number of each kind is its first byte on the wire.
+/// The first byte of the encoding is the operation's ``CommandKind``.
 package enum Operation: Hashable, Sendable {
   case put(Put)
   case delete(Delete)
@@ -28,14 +28,14 @@ package enum Operation: Hashable, Sendable {
   indirect case transaction(TransactionOperation)
 }
 
-/// Where reads and deletions of many keys begin and end, bytewise: `start` is in, `end` is out.
+/// A half-open range of keys in lexicographic byte order.
 ///
 ///     size  field
-///     2+n   start
-///     2+n   end    empty: there is no end
+///     2+n   start  inclusive
+///     2+n   end    exclusive, or empty if unbounded
 package struct KeyRange: Hashable, Sendable {
   package let start: [UInt8]
-  /// Nothing stands for the end of all keys.
+  /// The exclusive upper bound, or `nil` if the range is unbounded.
   package let end: [UInt8]?
 
   package init(from start: [UInt8], to end: [UInt8]?) {
@@ -43,7 +43,7 @@ package struct KeyRange: Hashable, Sendable {
     self.end = end
   }
 
-  /// All keys that begin with `prefix`.
+  /// Creates the range of all keys that start with `prefix`.
   package init(prefix: [UInt8]) {
     start = prefix
     var end = prefix
@@ -56,14 +56,14 @@ package struct KeyRange: Hashable, Sendable {
     }
   }
 
-  /// Every key there is.
-  package static var everything: KeyRange { KeyRange(from: [], to: nil) }
+  /// The range that covers the entire keyspace.
+  package static var all: KeyRange { KeyRange(from: [], to: nil) }
 }
 
-/// The grant that a write claims to be made under.
+/// A lock grant that must still be held for a write to succeed.
 ///
 ///     size  field
-///     2+n   lock's name
+///     2+n   lock name
 ///     8     fencing token
 package struct Fence: Hashable, Sendable {
   package let lock: [UInt8]
@@ -75,12 +75,12 @@ package struct Fence: Hashable, Sendable {
   }
 }
 
-/// The state that a key must be in for a write to happen.
+/// A precondition that a key must satisfy for a write to succeed.
 ///
 ///     size  field
 ///     1     kind     1 absent, 2 present, 3 version, 4 modification revision, 5 value
-///     8     number   for 3 and 4
-///     4+n   value    for 5
+///     8     number   kinds 3 and 4 only
+///     4+n   value    kind 5 only
 package enum Condition: Hashable, Sendable {
   case absent
   case present
@@ -89,27 +89,27 @@ package enum Condition: Hashable, Sendable {
   case value([UInt8])
 }
 
-/// How long a written key lives.
+/// The expiration policy for a written key.
 package enum KeyLifetime: Hashable, Sendable {
-  /// Until it is deleted.
+  /// The key never expires.
   case unbounded
-  /// As the key it replaces.
-  case kept
-  /// Until the lease or the session of that number ends.
+  /// The key keeps its existing lease or TTL.
+  case keepExisting
+  /// The key expires with the lease or session that has the given ID.
   case lease(UInt64)
-  /// So many milliseconds of cluster time.
+  /// The key expires after the given number of milliseconds of cluster time.
   case milliseconds(UInt64)
 }
 
-/// What goes with a write, in flags and the fields that they announce.
+/// Options for a write, encoded as a flags byte and optional fields in bit order.
 ///
-///     bit  field that follows, in this order
-///     0    (none)    the key as it was is wanted in the reply
-///     1    8         lease or session id
-///     2    8         time to live, milliseconds
-///     3    (none)    keep the lifetime of the key that is replaced
-///     4    ...       guard
-///     5    ...       condition
+///     bit  field size  meaning
+///     0    (none)      return the previous entry
+///     1    8           lease or session ID
+///     2    8           TTL in milliseconds
+///     3    (none)      keep the key's existing lifetime
+///     4    ...         fence
+///     5    ...         condition
 package struct WriteOptions: Hashable, Sendable {
   package var wantsPrevious: Bool
   package var lifetime: KeyLifetime
@@ -128,14 +128,14 @@ package struct WriteOptions: Hashable, Sendable {
     self.condition = condition
   }
 
-  /// The first byte of the encoding, which stands before the key.
+  /// The flags byte, which precedes the key in the encoding.
   package var flags: UInt8 {
     var flags: UInt8 = wantsPrevious ? 1 : 0
     switch lifetime {
     case .unbounded: break
     case .lease: flags |= 2
     case .milliseconds: flags |= 4
-    case .kept: flags |= 8
+    case .keepExisting: flags |= 8
     }
     if fence != nil { flags |= 16 }
     if condition != nil { flags |= 32 }
@@ -143,13 +143,13 @@ package struct WriteOptions: Hashable, Sendable {
   }
 }
 
-/// Kind 1: gives a key a value.
+/// An operation that sets the value of a key (kind 1).
 ///
 ///     size  field
-///     1     flags    as in `WriteOptions`
+///     1     flags    see `WriteOptions`
 ///     2+n   key
 ///     4+n   value
-///     ...   fields that the flags announce
+///     ...   optional fields selected by the flags
 package struct Put: Hashable, Sendable {
   package let key: [UInt8]
   package let value: [UInt8]
@@ -162,36 +162,40 @@ package struct Put: Hashable, Sendable {
   }
 }
 
-/// Kind 2: removes a key; bits 1 to 3 of the flags are 0.
+/// An operation that deletes a key (kind 2).
 ///
 ///     size  field
-///     1     flags    as in `WriteOptions`
+///     1     flags    see `WriteOptions`; bits 1 to 3 must be 0
 ///     2+n   key
-///     ...   fields that the flags announce
+///     ...   optional fields selected by the flags
 package struct Delete: Hashable, Sendable {
   package let key: [UInt8]
   package let options: WriteOptions
 
   package init(key: [UInt8], options: WriteOptions = WriteOptions()) {
-    precondition(options.lifetime == .unbounded, "a deleted key has no lifetime")
+    precondition(options.lifetime == .unbounded, "delete must not specify a lifetime")
     self.key = key
     self.options = options
   }
 }
 
-/// Kind 3: removes the keys of a range, or refuses if they are too many at once.
+/// An operation that deletes the keys in a range (kind 3).
+///
+/// Outside a transaction and with no flags set, it can delete any number of keys. Otherwise, it
+/// fails if it would delete too many keys in one step.
 ///
 ///     size  field
-///     1     flags    bits 0 and 4 as in `WriteOptions`; bit 6: remove no more than the limit
-///                    Alone and without any flag it removes as many keys as there are.
+///     1     flags    bits 0 and 4 as in `WriteOptions`; bit 6: delete at most `limit` keys
 ///     ...   range
-///     4     limit    0 without bit 6
-///     ...   guard, if announced
+///     4     limit    0 unless bit 6 is set
+///     ...   fence    present if bit 4 is set
 package struct DeleteRange: Hashable, Sendable {
   package let range: KeyRange
   package let wantsPrevious: Bool
   package let fence: Fence?
-  /// With a limit the first keys go and the reply says whether more are left.
+  /// The maximum number of keys to delete from the start of the range.
+  ///
+  /// The reply indicates whether any keys remain.
   package let limit: UInt32?
 
   package init(
@@ -207,19 +211,20 @@ package struct DeleteRange: Hashable, Sendable {
   }
 }
 
-/// Kind 4: changes a value where it is.
+/// An atomic read-modify-write operation on a value (kind 4).
 ///
 ///     size  field
-///     1     flags    as in `WriteOptions`
+///     1     flags    see `WriteOptions`
 ///     2+n   key
 ///     1     change   0 add, 1 min, 2 max, 3 append
-///     8     number   for add, min and max: signed
-///     4+n   bytes    for append
-///     ...   fields that the flags announce
+///     8     number   signed operand for add, min, and max
+///     4+n   bytes    operand for append
+///     ...   optional fields selected by the flags
 package struct Update: Hashable, Sendable {
-  /// What happens to the value.
+  /// The modification to apply to the value.
   ///
-  /// Numbers are decimal text; an absent key counts as 0 for add, as no number for min and max.
+  /// Numbers are stored as decimal text. If the key doesn't exist, `add` starts from 0, and `min`
+  /// and `max` store their operand.
   package enum Change: Hashable, Sendable {
     case add(Int64)
     case min(Int64)
@@ -238,11 +243,11 @@ package struct Update: Hashable, Sendable {
   }
 }
 
-/// Kind 5: asks for one key.
+/// An operation that reads a single key (kind 5).
 ///
 ///     size  field
 ///     2+n   key
-///     8     revision   0: the newest
+///     8     revision   0 for the latest
 package struct Get: Hashable, Sendable {
   package let key: [UInt8]
   package let revision: Revision
@@ -253,17 +258,17 @@ package struct Get: Hashable, Sendable {
   }
 }
 
-/// Kind 6: asks for the keys of a range, a page at a time.
+/// An operation that reads one page of keys from a range (kind 6).
 ///
 ///     size  field
-///     1     flags     bit 0 from the end, 1 without values, 2 only their number, 3 filter follows
+///     1     flags       bit 0: reverse; bit 1: keys only; bit 2: count only; bit 3: has filter
 ///     ...   range
-///     8     revision  0: the newest
-///     4     limit     of keys; 0: as many as a page holds
-///     4     bytes     of keys and values; 0: as many as a page holds
-///     32    filter    lowest and highest modification revision, then the same of creation
+///     8     revision    0 for the latest
+///     4     limit       maximum number of keys, or 0 for a full page
+///     4     byte limit  maximum size of keys and values, or 0 for a full page
+///     32    filter      min and max modification revision, then min and max creation revision
 package struct RangeQuery: Hashable, Sendable {
-  /// Revisions that a key must lie within to be in the answer, ends included.
+  /// Inclusive revision bounds that a key must satisfy to appear in the result.
   package struct Filter: Hashable, Sendable {
     package let modified: ClosedRange<Revision>
     package let created: ClosedRange<Revision>
@@ -286,15 +291,16 @@ package struct RangeQuery: Hashable, Sendable {
   package init(_ range: KeyRange) { self.range = range }
 }
 
-/// Kind 7: operations that happen together, in one revision, or not at all.
+/// A group of operations that are applied atomically in a single revision (kind 7).
 ///
-/// If all compares hold, `then` runs, else `otherwise`. Operations run in order, and later ones see
-/// what earlier ones did. One that fails takes everything back.
+/// If all comparisons pass, the `then` branch runs; if not, the `otherwise` branch runs. Operations
+/// run in order and see the effects of earlier ones. If any operation fails, the entire transaction
+/// is rolled back.
 ///
 ///     size  field
-///     2     compares, and as many compares
-///     2     operations of then, and as many operations
-///     2     operations of otherwise, and as many operations
+///     2     comparison count, followed by the comparisons
+///     2     `then` count, followed by the operations
+///     2     `otherwise` count, followed by the operations
 package struct TransactionOperation: Hashable, Sendable {
   package let compares: [Compare]
   package let then: [Operation]
@@ -303,7 +309,7 @@ package struct TransactionOperation: Hashable, Sendable {
   package init(compares: [Compare] = [], then: [Operation], otherwise: [Operation] = []) {
     precondition(
       compares.count < 1 << 16 && then.count < 1 << 16 && otherwise.count < 1 << 16,
-      "lists of a transaction are counted in 16 bits"
+      "transaction has too many comparisons or operations for a 16-bit count"
     )
     self.compares = compares
     self.then = then
@@ -311,18 +317,19 @@ package struct TransactionOperation: Hashable, Sendable {
   }
 }
 
-/// A question that decides which way a transaction goes.
+/// A comparison that determines which branch of a transaction runs.
 ///
 ///     size  field
 ///     1     subject    1 creation revision, 2 modification revision, 3 version, 4 lease, 5 value,
-///                      6 existence, 7 number of keys, 8 lock, 9 every key of a range
+///                      6 existence, 7 key count, 8 lock held, 9 all keys in a range
 ///     1     relation   0 =, 1 !=, 2 <, 3 <=, 4 >, 5 >=
-///     ...   key (1 to 6), range (7 and 9) or guard (8)
-///     1     number     for 9: what is compared of each key, 1 to 5; the rest as for that
-///     8     number     for 1 to 4 and 7; for 6: 1 there, 0 not there
-///     4+n   value      for 5
+///     ...   target     key (subjects 1 to 6), range (7 and 9), or fence (8)
+///     1     attribute  subject 9 only: the subject (1 to 5) to apply to each key, which also
+///                      determines the operand that follows
+///     8     number     operand for subjects 1 to 4 and 7; for subject 6, 1 present or 0 absent
+///     4+n   value      operand for subject 5
 package struct Compare: Hashable, Sendable {
-  /// How what is there must stand to what is named.
+  /// The comparison operator, with the stored value on the left and the operand on the right.
   package enum Relation: UInt8, Hashable, Sendable {
     case equal = 0
     case notEqual = 1
@@ -332,9 +339,9 @@ package struct Compare: Hashable, Sendable {
     case greaterOrEqual = 5
   }
 
-  /// What is compared.
+  /// The property to compare, together with the operand.
   ///
-  /// An absent key has revisions, version and lease 0 and an empty value.
+  /// A missing key has an empty value, and its revisions, version, and lease ID are 0.
   package enum Subject: Hashable, Sendable {
     case created(key: [UInt8], UInt64)
     case modified(key: [UInt8], UInt64)
@@ -344,12 +351,14 @@ package struct Compare: Hashable, Sendable {
     case exists(key: [UInt8], Bool)
     case count(KeyRange, UInt64)
     case lockHeld(Fence)
-    /// Holds if it does for every key of the range; without any, what is said of absent keys counts.
-    case every(KeyRange, Trait)
+    /// Compares every key in the range, treating an empty range as a single missing key.
+    case allKeys(KeyRange, Attribute)
   }
 
-  /// What is compared of each key of a range; of an absent one, the value differs from any other.
-  package enum Trait: Hashable, Sendable {
+  /// The attribute to compare for each key in a range.
+  ///
+  /// The value of a missing key is unequal to every operand.
+  package enum Attribute: Hashable, Sendable {
     case created(UInt64)
     case modified(UInt64)
     case version(UInt64)

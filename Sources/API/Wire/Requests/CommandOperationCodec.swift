@@ -6,7 +6,7 @@ extension Operation: WireCodable {
     try self.init(decoding: &input, within: &budget)
   }
 
-  /// Decodes an operation that belongs to a transaction, perhaps.
+  /// Decodes an operation, charging any nested transaction steps to `budget`.
   init(
     decoding input: inout Span<UInt8>,
     within budget: inout TransactionDecodingBudget
@@ -17,7 +17,7 @@ extension Operation: WireCodable {
     try self.init(kind: kind, decoding: &input, within: &budget)
   }
 
-  /// Decodes an operation whose kind was taken already.
+  /// Decodes an operation whose kind byte has already been consumed.
   init(
     kind: CommandKind,
     decoding input: inout Span<UInt8>,
@@ -133,15 +133,15 @@ extension Update: WireCodable {
     output.append(options.flags)
     output.append(short: key)
     switch change {
-    case .add(let number):
+    case .add(let operand):
       output.append(0)
-      output.append(littleEndian: number)
-    case .min(let number):
+      output.append(littleEndian: operand)
+    case .min(let operand):
       output.append(1)
-      output.append(littleEndian: number)
-    case .max(let number):
+      output.append(littleEndian: operand)
+    case .max(let operand):
       output.append(2)
-      output.append(littleEndian: number)
+      output.append(littleEndian: operand)
     case .append(let bytes):
       output.append(3)
       output.append(prefixed: bytes)
@@ -209,23 +209,24 @@ extension RangeQuery.Filter: WireCodable {
   }
 }
 
-/// What a transaction that is being decoded may still hold: without a bound on it, a small request could keep every
-/// node busy with taking it apart.
+/// The remaining nesting depth and step count allowed while decoding a transaction.
+///
+/// Without these limits, a small request could be expensive for every node to decode.
 struct TransactionDecodingBudget {
-  /// How deep transactions may still lie within each other.
+  /// The number of additional nesting levels allowed.
   var depth = CommandLimits.nestingDepth
-  private var steps = CommandLimits.maxStepsPerTransaction
+  private var remainingSteps = CommandLimits.maxStepsPerTransaction
 
-  /// Counts a compare or an operation, in whatever branch it stands.
+  /// Charges one comparison or operation to the budget, which all branches share.
   mutating func consumeStep() throws(WireError) {
-    guard steps > 0 else {
+    guard remainingSteps > 0 else {
       throw .tooLarge(
-        what: "transaction",
+        field: "transaction",
         byteCount: UInt64(CommandLimits.maxStepsPerTransaction) + 1,
         limit: CommandLimits.maxStepsPerTransaction
       )
     }
-    steps -= 1
+    remainingSteps -= 1
   }
 }
 
@@ -241,7 +242,8 @@ extension TransactionOperation: WireCodable {
   ) throws(WireError) {
     guard budget.depth > 0 else { throw .invalid("nesting depth") }
     budget.depth -= 1
-    // Lists grow as their elements are really there: a count alone allocates nothing.
+    // The count is untrusted, so grow the array as elements are decoded instead of reserving
+    // capacity.
     var compares: [Compare] = []
     for _ in 0..<(try input.read(UInt16.self)) {
       try budget.consumeStep()
@@ -297,7 +299,7 @@ extension Compare: WireCodable {
     case 8: self.subject = .lockHeld(try Fence(decoding: &input))
     case 9:
       let range = try KeyRange(decoding: &input)
-      self.subject = .every(range, try Trait(decoding: &input))
+      self.subject = .allKeys(range, try Attribute(decoding: &input))
     default: throw .invalid("compare subject")
     }
   }
@@ -306,28 +308,28 @@ extension Compare: WireCodable {
     output.append(subject.kind)
     output.append(relation.rawValue)
     switch subject {
-    case .created(let key, let number), .modified(let key, let number),
-      .version(let key, let number), .lease(let key, let number):
+    case .created(let key, let operand), .modified(let key, let operand),
+      .version(let key, let operand), .lease(let key, let operand):
       output.append(short: key)
-      output.append(littleEndian: number)
+      output.append(littleEndian: operand)
     case .value(let key, let value):
       output.append(short: key)
       output.append(prefixed: value)
     case .exists(let key, let exists):
       output.append(short: key)
       output.append(littleEndian: UInt64(exists ? 1 : 0))
-    case .count(let range, let number):
+    case .count(let range, let operand):
       range.encode(into: &output)
-      output.append(littleEndian: number)
-    case .lockHeld(let lockGuard): lockGuard.encode(into: &output)
-    case .every(let range, let trait):
+      output.append(littleEndian: operand)
+    case .lockHeld(let fence): fence.encode(into: &output)
+    case .allKeys(let range, let attribute):
       range.encode(into: &output)
-      trait.encode(into: &output)
+      attribute.encode(into: &output)
     }
   }
 }
 
-extension Compare.Trait: WireCodable {
+extension Compare.Attribute: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     switch try input.read(UInt8.self) {
     case 1: self = .created(try input.read())
@@ -341,10 +343,10 @@ extension Compare.Trait: WireCodable {
 
   package func encode(into output: inout [UInt8]) {
     switch self {
-    case .created(let number): output.append(1, littleEndian: number)
-    case .modified(let number): output.append(2, littleEndian: number)
-    case .version(let number): output.append(3, littleEndian: number)
-    case .lease(let number): output.append(4, littleEndian: number)
+    case .created(let operand): output.append(1, littleEndian: operand)
+    case .modified(let operand): output.append(2, littleEndian: operand)
+    case .version(let operand): output.append(3, littleEndian: operand)
+    case .lease(let operand): output.append(4, littleEndian: operand)
     case .value(let value):
       output.append(5)
       output.append(prefixed: value)
@@ -353,9 +355,9 @@ extension Compare.Trait: WireCodable {
 }
 
 extension [UInt8] {
-  fileprivate mutating func append(_ kind: UInt8, littleEndian number: UInt64) {
+  fileprivate mutating func append(_ kind: UInt8, littleEndian operand: UInt64) {
     append(kind)
-    append(littleEndian: number)
+    append(littleEndian: operand)
   }
 }
 
@@ -370,7 +372,7 @@ extension Compare.Subject {
     case .exists: 6
     case .count: 7
     case .lockHeld: 8
-    case .every: 9
+    case .allKeys: 9
     }
   }
 }

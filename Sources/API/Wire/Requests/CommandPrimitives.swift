@@ -1,28 +1,29 @@
 package import RoostBase
 
 extension Span<UInt8> {
-  /// Takes bytes behind a 16-bit length from the front; `what` names them in the error.
-  package mutating func readShortBytes(_ what: String, limit: Int) throws(WireError) -> [UInt8] {
+  /// Reads bytes with a 16-bit length prefix, using `fieldName` in error messages.
+  package mutating func readShortBytes(_ fieldName: String, limit: Int) throws(WireError) -> [UInt8]
+  {
     let byteCount = Int(try read(UInt16.self))
     guard byteCount <= limit else {
-      throw .tooLarge(what: what, byteCount: UInt64(byteCount), limit: limit)
+      throw .tooLarge(field: fieldName, byteCount: UInt64(byteCount), limit: limit)
     }
     return try readBytes(byteCount)
   }
 
-  /// Takes a key from the front: 1 to ``CommandLimits/keyByteCount`` bytes.
+  /// Reads a key of 1 to ``CommandLimits/keyByteCount`` bytes.
   package mutating func readKey() throws(WireError) -> [UInt8] {
     let key = try readShortBytes("key", limit: CommandLimits.keyByteCount)
     guard !key.isEmpty else { throw .invalid("empty key") }
     return key
   }
 
-  /// Takes a value from the front.
+  /// Reads a value with a 32-bit length prefix.
   package mutating func readValue() throws(WireError) -> [UInt8] {
     try readPrefixedBytes("value", limit: CommandLimits.valueByteCount)
   }
 
-  /// Takes a lock's name from the front.
+  /// Reads a nonempty lock name with a 16-bit length prefix.
   package mutating func readLockName() throws(WireError) -> [UInt8] {
     let name = try readShortBytes("lock name", limit: CommandLimits.lockNameByteCount)
     guard !name.isEmpty else { throw .invalid("empty lock name") }
@@ -31,7 +32,7 @@ extension Span<UInt8> {
 }
 
 extension [UInt8] {
-  /// Appends bytes behind their length as a 16-bit number.
+  /// Appends bytes with a 16-bit length prefix.
   package mutating func append(short bytes: [UInt8]) {
     append(littleEndian: UInt16(bytes.count))
     append(contentsOf: bytes)
@@ -40,7 +41,7 @@ extension [UInt8] {
 
 extension KeyRange: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    // The successor of a longest key is one byte longer.
+    // The successor of a maximum-length key exceeds the key size limit by one byte.
     start = try input.readShortBytes("key", limit: CommandLimits.keyByteCount + 1)
     let end = try input.readShortBytes("key", limit: CommandLimits.keyByteCount + 1)
     self.end = end.isEmpty ? nil : end
@@ -94,7 +95,7 @@ extension Condition: WireCodable {
 }
 
 extension WriteOptions {
-  /// Takes the fields that `flags` announces from the front of `input`.
+  /// Decodes the optional fields selected by `flags`.
   package init(flags: UInt8, decoding input: inout Span<UInt8>) throws(WireError) {
     guard flags & 0xC0 == 0 else { throw .invalid("write flags") }
     wantsPrevious = flags & 1 != 0
@@ -102,19 +103,19 @@ extension WriteOptions {
     case 0: lifetime = .unbounded
     case 2: lifetime = .lease(try input.read())
     case 4: lifetime = .milliseconds(try input.read())
-    case 8: lifetime = .kept
+    case 8: lifetime = .keepExisting
     default: throw .invalid("write flags")
     }
     fence = flags & 16 == 0 ? nil : try Fence(decoding: &input)
     condition = flags & 32 == 0 ? nil : try Condition(decoding: &input)
   }
 
-  /// Appends the fields that ``flags`` announces.
+  /// Appends the optional fields selected by ``flags``.
   package func encodeFields(into output: inout [UInt8]) {
     switch lifetime {
-    case .unbounded, .kept: break
+    case .unbounded, .keepExisting: break
     case .lease(let id): output.append(littleEndian: id)
-    case .milliseconds(let count): output.append(littleEndian: count)
+    case .milliseconds(let ttl): output.append(littleEndian: ttl)
     }
     fence?.encode(into: &output)
     condition?.encode(into: &output)

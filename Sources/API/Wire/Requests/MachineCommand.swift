@@ -1,12 +1,12 @@
 package import RoostBase
 
-/// Kind 80: a command to the state machine that the application's own program brings along.
+/// A command for an application-defined state machine (kind 80).
 ///
 ///     size  field
-///     1     version   of that state machine in which the command was new, from 1
-///     1     flags     bit 0: a lock guard follows; bit 1: rejected by the leader
-///     ...   guard     refused unless this grant still holds
-///     4+n   command   bytes that only the state machine can read
+///     1     version   the state machine version that introduced the command, at least 1
+///     1     flags     bit 0: has a fence; bit 1: rejected by the leader
+///     ...   fence     a lock grant that must still be held
+///     4+n   command   an opaque payload that the state machine decodes
 package struct MachineCommand: Hashable, Sendable {
   package static let kind = CommandKind.machine.rawValue
 
@@ -19,7 +19,7 @@ package struct MachineCommand: Hashable, Sendable {
   package var isRejected = false
 
   package init(version: UInt8 = 1, fence: Fence? = nil, _ bytes: [UInt8]) {
-    precondition(version > 0, "versions of state machines begin at 1")
+    precondition(version > 0, "state machine version must be at least 1")
     self.version = version
     self.fence = fence
     self.bytes = bytes
@@ -56,38 +56,39 @@ extension MachineCommand: WireCodable {
   }
 }
 
-/// Kind 14: what the application's state machine says to a command or a question.
+/// The application state machine's response to a command or query (reply kind 14).
 ///
 ///     size  field
-///     1     outcome   0 answered, 1 the bytes are no command or question and changed nothing,
+///     1     outcome   0 success
+///                     1 the command or query couldn't be decoded and had no effect
 ///                     2 the command took effect, but its response can't be sent
-///     4+n   bytes     of the response or answer; for 0 alone
+///     4+n   response  outcome 0 only
 package enum MachineReply: Hashable, Sendable {
-  case answered([UInt8])
-  case unreadable
-  case unsendable
+  case response([UInt8])
+  case decodingFailed
+  case encodingFailed
 }
 
 extension MachineReply: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     switch try input.read(UInt8.self) {
     case 0:
-      self = .answered(
+      self = .response(
         try input.readPrefixedBytes("response", limit: CommandLimits.valueByteCount)
       )
-    case 1: self = .unreadable
-    case 2: self = .unsendable
+    case 1: self = .decodingFailed
+    case 2: self = .encodingFailed
     default: throw .invalid("state machine outcome")
     }
   }
 
   package func encode(into output: inout [UInt8]) {
     switch self {
-    case .answered(let bytes):
+    case .response(let bytes):
       output.append(0)
       output.append(prefixed: bytes)
-    case .unreadable: output.append(1)
-    case .unsendable: output.append(2)
+    case .decodingFailed: output.append(1)
+    case .encodingFailed: output.append(2)
     }
   }
 }

@@ -1,36 +1,46 @@
 package import RoostBase
 
-/// What a client wants to know; answered from one replica's state, without the log.
+/// A read-only request that a replica serves from its state without appending to the log.
 ///
 ///     offset  size  field
-///     0       1     kind    5 get and 6 range, as the operations; the rest as below
+///     0       1     kind    see the individual cases
 ///     1       ...   body
 package enum Query: Hashable, Sendable {
-  /// Kind 5.
+  /// Reads a key, using the same encoding as the `get` operation (kind 5).
   case get(Get)
-  /// Kind 6.
+  /// Reads a key range, using the same encoding as the `range` operation (kind 6).
   case range(RangeQuery)
-  /// Kind 128: how big the state is and where its history begins; no body.
+  /// Returns the size and revision bounds of the state (kind 128, empty body).
   case status
-  /// Kind 129: sessions with ids above one, 8 bytes, at most a limit, 4 bytes.
+  /// Lists sessions after an 8-byte ID, up to a 4-byte limit (kind 129).
   case sessions(after: UInt64, limit: UInt32)
-  /// Kind 130: leases with ids above one, 8 bytes, at most a limit, 4 bytes.
+  /// Lists leases after an 8-byte ID, up to a 4-byte limit (kind 130).
   case leases(after: UInt64, limit: UInt32)
-  /// Kind 131: one lease, 8 bytes, and at most so many of its keys, 4 bytes.
+  /// Returns a lease and its keys (kind 131).
+  ///
+  /// The body is the lease ID (8 bytes) and the maximum number of keys (4).
   case lease(UInt64, limit: UInt32)
-  /// Kind 132: locks that are in use, from a name on, at most a limit, 4 bytes.
+  /// Lists active locks starting at the given name, up to a 4-byte limit (kind 132).
   case locks(from: [UInt8], limit: UInt32)
-  /// Kind 133: one lock by name, with its holders and at most so many waiters, 4 bytes.
+  /// Returns a lock with its holders and waiters (kind 133).
+  ///
+  /// The body is the lock name (2+n bytes) and the maximum number of waiters (4).
   case lock([UInt8], limit: UInt32)
-  /// Kind 160: a question to the application's own state machine, 4+n bytes.
+  /// Queries the application's state machine with a payload of 4+n bytes (kind 160).
   case machine([UInt8])
-  /// Kind 134: as 131, but the lease's keys from one on, 2+n bytes, which stands before the limit.
+  /// Returns a lease and its keys, starting at the given key (kind 134).
+  ///
+  /// The body is the lease ID (8 bytes), the start key (2+n), and the maximum number of keys (4).
   case leaseKeys(UInt64, from: [UInt8], limit: UInt32)
-  /// Kind 144: which user asks; no body.
-  case me
-  /// Kind 145: users whose names come after one, 2+n bytes, at most a limit, 4 bytes.
+  /// Returns the authenticated user (kind 144, empty body).
+  case currentUser
+  /// Lists users in name order (kind 145).
+  ///
+  /// The body is the name to continue after (2+n bytes) and the maximum number of users (4).
   case users(after: [UInt8], limit: UInt32)
-  /// Kind 146: whether a user, 2+n bytes, may do what a rule says.
+  /// Checks whether a user has a permission (kind 146).
+  ///
+  /// The body is the user name (2+n bytes) and a rule that describes the permission.
   case permission([UInt8], UserRule)
 }
 
@@ -49,11 +59,11 @@ extension Query: WireCodable {
     case 133: self = .lock(try input.readLockName(), limit: try input.read())
     case 160:
       self = .machine(
-        try input.readPrefixedBytes("question", limit: CommandLimits.valueByteCount)
+        try input.readPrefixedBytes("query", limit: CommandLimits.valueByteCount)
       )
     case 134:
       self = .leaseKeys(try input.read(), from: try input.readKey(), limit: try input.read())
-    case 144: self = .me
+    case 144: self = .currentUser
     case 145:
       let name = try input.readShortBytes("name", limit: CommandLimits.labelByteCount)
       self = .users(after: name, limit: try input.read())
@@ -67,17 +77,17 @@ extension Query: WireCodable {
     case .get(let get): Operation.get(get).encode(into: &output)
     case .range(let range): Operation.range(range).encode(into: &output)
     case .status: output.append(128)
-    case .sessions(let number, let limit):
+    case .sessions(let id, let limit):
       output.append(129)
-      output.append(littleEndian: number)
+      output.append(littleEndian: id)
       output.append(littleEndian: limit)
-    case .leases(let number, let limit):
+    case .leases(let id, let limit):
       output.append(130)
-      output.append(littleEndian: number)
+      output.append(littleEndian: id)
       output.append(littleEndian: limit)
-    case .lease(let number, let limit):
+    case .lease(let id, let limit):
       output.append(131)
-      output.append(littleEndian: number)
+      output.append(littleEndian: id)
       output.append(littleEndian: limit)
     case .locks(let name, let limit):
       output.append(132)
@@ -87,15 +97,15 @@ extension Query: WireCodable {
       output.append(133)
       output.append(short: name)
       output.append(littleEndian: limit)
-    case .machine(let question):
+    case .machine(let payload):
       output.append(160)
-      output.append(prefixed: question)
-    case .leaseKeys(let number, let key, let limit):
+      output.append(prefixed: payload)
+    case .leaseKeys(let id, let key, let limit):
       output.append(134)
-      output.append(littleEndian: number)
+      output.append(littleEndian: id)
       output.append(short: key)
       output.append(littleEndian: limit)
-    case .me: output.append(144)
+    case .currentUser: output.append(144)
     case .users(let name, let limit):
       output.append(145)
       output.append(short: name)

@@ -1,23 +1,26 @@
 package import RoostBase
 
-/// How new the state must be that answers a query.
+/// The consistency level of a read.
 package enum ReadLevel: UInt8, Sendable, CaseIterable {
-  /// The newest committed state, confirmed by a quorum round.
+  /// Reads the latest committed state, confirmed by a round trip to a quorum.
   case linearizable = 0
-  /// The same, confirmed by the leader's lease where the cluster allows it; else as `linearizable`.
+  /// Reads the latest committed state using the leader's lease, falling back to `linearizable` if
+  /// lease reads are disabled.
   case lease = 1
-  /// Whatever the asked node has applied; it may be old.
+  /// Reads the node's local state, which may be stale.
   case serializable = 2
-  /// The same, if it is new enough: a ``ReadBound`` stands before the query, and the answer says how old it may be.
+  /// Reads the node's local state if it satisfies a staleness bound.
+  ///
+  /// A ``ReadBound`` precedes the query, and the reply reports how stale the result may be.
   case bounded = 3
 }
 
-/// How old a node's own state may be that answers a query.
+/// The maximum staleness that a bounded read accepts.
 ///
 ///     size  field
-///     8     revision   that the state must have reached
-///     8     age        nanoseconds since the node had applied all that a leader said was committed, at most;
-///                      0: however long ago
+///     8     revision   the minimum revision that the node must have applied
+///     8     age        the maximum nanoseconds since the node last caught up with a leader's
+///                      commit index, or 0 for no limit
 package struct ReadBound: Hashable, Sendable {
   package let revision: Revision
   package let age: UInt64

@@ -1,19 +1,21 @@
 package import RoostBase
 
-/// What makes a request the same request when it is sent again.
+/// The identity used to deduplicate retries of a request.
 package enum RequestIdentity: Hashable, Sendable {
-  /// A place in a session; `firstIncomplete` says below which the client has every reply.
+  /// A sequence number within a session.
   ///
-  /// Sequence 0 belongs to no place: only commands that do no harm when repeated may carry it.
+  /// `firstIncomplete` acknowledges the replies to all lower sequence numbers. Sequence number 0
+  /// bypasses deduplication, so only idempotent commands may use it.
   case session(SessionID, SequenceNumber, firstIncomplete: SequenceNumber)
-  /// A request without a session: 128 random bits, void once cluster time is past `expiry`.
+  /// A random 128-bit ID for a sessionless request, valid until cluster time passes `expiry`.
   case oneShot(OneShotID, expiry: ClusterTime)
 }
 
-/// 128 random bits that name one request without a session, mostly together with its expiry.
+/// A random 128-bit ID for a request without a session.
 ///
-/// If the highest bit is set, the id names the request by itself: whoever does not know the expiry of the first copy sends
-/// another with a later one, and it is still the same request. That costs a second place in the state's memory.
+/// Normally, the ID and the expiry together identify the request. If the top bit is set, the ID is
+/// sufficient, so a client that doesn't know the original expiry can retry with a later one. This
+/// costs an extra entry in the deduplication state.
 package struct OneShotID: Hashable, Sendable {
   package let high: UInt64
   package let low: UInt64
@@ -23,12 +25,12 @@ package struct OneShotID: Hashable, Sendable {
     self.low = low
   }
 
-  /// An id for a request whose copies all have the same expiry.
+  /// Creates a random ID for a request whose retries all use the same expiry.
   package init(random: inout SplitMix64) {
     self.init(high: random.next() >> 1, low: random.next())
   }
 
-  /// The same bits, but as the whole name of a request.
+  /// A copy of this ID that identifies a request regardless of its expiry.
   package var standalone: OneShotID { OneShotID(high: high | 1 << 63, low: low) }
 
   package var isStandalone: Bool { high >> 63 == 1 }
@@ -67,32 +69,33 @@ extension RequestIdentity: WireCodable {
   }
 }
 
-/// One attempt to run `command` at most once, however often it has to be sent.
+/// A command with an identity that ensures it runs at most once, even if it is retried.
 ///
-/// Under a session:
+/// With a session:
 ///
 ///     offset  size  field
-///     0       8     session           not 0
-///     8       8     sequence          from 1; 0 for a command that may be repeated freely
-///     16      8     first incomplete  not above the sequence, unless that is 0
+///     0       8     session           nonzero
+///     8       8     sequence          starts at 1; 0 for an idempotent command
+///     16      8     first incomplete  at most `sequence`, unless `sequence` is 0
 ///     24      ...   command
 ///
-/// Without one:
+/// Without a session:
 ///
 ///     offset  size  field
 ///     0       8     0
 ///     8       16    id                random
-///     24      8     expiry            cluster time, nanoseconds
+///     24      8     expiry            cluster time in nanoseconds
 ///     32      ...   command
 ///
-/// In the log a request says who sent it, if its connection has shown that: before the command stand a byte 96 and a
-/// ``Credential``. The node that takes it from the client puts them there, and takes no request that has them already.
+/// If the connection is authenticated, the receiving node inserts the tag byte 96 and a
+/// ``Credential`` before the command, so that the log records the sender. Nodes reject client
+/// requests that already contain a credential.
 package struct Request: Hashable, Sendable {
-  /// The longest request: one largest value and room for what goes with it.
+  /// The maximum request size in bytes: the largest value plus 64 KiB for other fields.
   package static let byteLimit = CommandLimits.valueByteCount + 64 << 10
-  /// Stands before a ``Credential``, where else the kind of the command is.
-  package static let credentialMark: UInt8 = 96
-  /// What the mark and the credential add to a request.
+  /// The tag byte that appears in place of the command kind when a ``Credential`` follows.
+  package static let credentialTag: UInt8 = 96
+  /// The combined size of the tag byte and the credential.
   package static let credentialByteCount = 1 + Credential.byteCount
 
   package let identity: RequestIdentity
@@ -107,7 +110,7 @@ package struct Request: Hashable, Sendable {
 extension Request: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     guard input.count <= Self.byteLimit else {
-      throw .tooLarge(what: "request", byteCount: UInt64(input.count), limit: Self.byteLimit)
+      throw .tooLarge(field: "request", byteCount: UInt64(input.count), limit: Self.byteLimit)
     }
     identity = try RequestIdentity(decoding: &input)
     command = try Command(decoding: &input)
@@ -120,54 +123,55 @@ extension Request: WireCodable {
 }
 
 extension Request {
-  /// How long the identity at the front of a request is, if there is a command behind it.
+  /// Returns the size of an encoded request's identity, or `nil` if no bytes follow the identity.
   @inlinable
   package static func identityByteCount(in request: borrowing Span<UInt8>) -> Int? {
     guard request.count > 24 else { return nil }
-    for place in 0..<8 where request[place] != 0 { return 24 }
+    for offset in 0..<8 where request[offset] != 0 { return 24 }
     return request.count > 32 ? 32 : nil
   }
 
-  /// Appends a client's request with what its connection has shown, as members and the log get it.
+  /// Appends a client request with its credential inserted, ready to be forwarded or proposed.
   package static func append(
     _ request: borrowing Span<UInt8>,
     of credential: Credential,
     to output: inout [UInt8]
   ) {
-    guard credential != .none, let place = identityByteCount(in: request) else {
+    guard credential != .none, let offset = identityByteCount(in: request) else {
       return output.append(contentsOf: request)
     }
-    output.append(contentsOf: request.extracting(first: place))
-    output.append(credentialMark)
+    output.append(contentsOf: request.extracting(first: offset))
+    output.append(credentialTag)
     credential.encode(into: &output)
-    output.append(contentsOf: request.extracting(droppingFirst: place))
+    output.append(contentsOf: request.extracting(droppingFirst: offset))
   }
 
   /// Returns the credential that a forwarding node added to a request, if any.
   package static func credential(in request: borrowing Span<UInt8>) -> Credential? {
-    guard let offset = identityByteCount(in: request), request[offset] == credentialMark else {
+    guard let offset = identityByteCount(in: request), request[offset] == credentialTag else {
       return nil
     }
     var input = request.extracting(droppingFirst: offset + 1)
     return try? Credential(decoding: &input)
   }
 
-  /// Where the command begins, behind the credential; nil: there is none.
+  /// Returns the offset of the command after the identity and any credential, or `nil` if the
+  /// request is truncated.
   @inlinable
   package static func commandOffset(in request: borrowing Span<UInt8>) -> Int? {
-    guard let place = identityByteCount(in: request) else { return nil }
-    guard request[place] == credentialMark else { return place }
-    return request.count > place + credentialByteCount ? place + credentialByteCount : nil
+    guard let offset = identityByteCount(in: request) else { return nil }
+    guard request[offset] == credentialTag else { return offset }
+    return request.count > offset + credentialByteCount ? offset + credentialByteCount : nil
   }
 }
 
-/// The payload of a log entry: requests one after another, each behind its length.
+/// The payload of a log entry, consisting of a sequence of length-prefixed requests.
 ///
 ///     size  field
-///     4     length of the request
+///     4     request length
 ///     ...   request
 package enum RequestBatch {
-  /// Appends a client's request to a batch, with what its connection has shown.
+  /// Appends an encoded request to a batch, inserting the client's credential.
   package static func append(
     _ request: borrowing Span<UInt8>,
     of credential: Credential,
@@ -179,7 +183,7 @@ package enum RequestBatch {
     batch.overwrite(at: start, littleEndian: UInt32(batch.count - start - 4))
   }
 
-  /// Appends a request's bytes, unchanged, to a batch.
+  /// Appends an encoded request to a batch without modifying it.
   package static func append(_ request: borrowing Span<UInt8>, to batch: inout [UInt8]) {
     batch.append(littleEndian: UInt32(request.count))
     batch.append(contentsOf: request)

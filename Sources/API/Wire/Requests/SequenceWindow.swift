@@ -1,25 +1,25 @@
 import RoostBase
 
-/// The numbers of a session's requests: which are in use, and below which all are done with.
+/// A sliding window that allocates and tracks the sequence numbers of a session's requests.
 ///
-/// The cluster takes no number that is a window or more above the first incomplete one. A number whose request was given up,
-/// or waits for a lock, stays open as long as there is room, so that its outcome can be asked for; when half of
-/// the window is in use, such numbers at its beginning are passed over. That is safe: a request below the first incomplete
-/// number is never executed, however late it arrives.
+/// The cluster rejects sequence numbers that are `size` or more above `firstIncomplete`. Requests
+/// that were abandoned or are waiting for a lock stay in the window so that their outcome can be
+/// queried. Once the window is more than half full, it slides past them. This is safe because the
+/// cluster never executes a request below `firstIncomplete`, no matter how late it arrives.
 @usableFromInline
 package struct SequenceWindow: Sendable {
-  /// The most numbers from the first incomplete to the newest.
+  /// The maximum number of sequence numbers in the window.
   @inlinable
   package static var size: UInt64 { 512 }
 
   @usableFromInline package private(set) var firstIncomplete: UInt64
   @usableFromInline package private(set) var next: UInt64
-  /// A bit for each number of the window: its reply has come.
-  private var answered = Bits()
-  /// A bit for each number of the window: it need not hold up the rest.
-  private var yielding = Bits()
+  /// The sequence numbers whose replies have arrived.
+  private var acknowledged = Bitmap()
+  /// The sequence numbers that the window may slide past without a reply.
+  private var skippable = Bitmap()
 
-  /// A window that begins with that number.
+  /// Creates an empty window that starts at `first`.
   package init(from first: UInt64) {
     firstIncomplete = first
     next = first
@@ -28,58 +28,60 @@ package struct SequenceWindow: Sendable {
   @inlinable
   package var hasCapacity: Bool { next - firstIncomplete < Self.size }
 
-  /// Gives out the next number.
+  /// Allocates the next sequence number, which requires `hasCapacity` to be true.
   package mutating func allocate() -> SequenceNumber {
-    precondition(hasCapacity, "a number is taken while there is room")
-    let number = next
+    precondition(hasCapacity, "sequence window is full")
+    let sequence = next
     next += 1
-    if next - firstIncomplete > Self.size / 2 { slide(overYielding: true) }
-    return SequenceNumber(number)
+    if next - firstIncomplete > Self.size / 2 { slide(pastSkippable: true) }
+    return SequenceNumber(sequence)
   }
 
-  /// The reply to that number has come.
-  package mutating func acknowledge(_ number: SequenceNumber) {
-    guard (firstIncomplete..<next).contains(number.rawValue) else { return }
-    answered[number.rawValue] = true
-    slide(overYielding: next - firstIncomplete > Self.size / 2)
+  /// Records that the reply for `sequence` has arrived.
+  package mutating func acknowledge(_ sequence: SequenceNumber) {
+    guard (firstIncomplete..<next).contains(sequence.rawValue) else { return }
+    acknowledged[sequence.rawValue] = true
+    slide(pastSkippable: next - firstIncomplete > Self.size / 2)
   }
 
-  /// That number may be passed over when room is needed.
-  package mutating func yield(_ number: SequenceNumber) {
-    guard (firstIncomplete..<next).contains(number.rawValue) else { return }
-    yielding[number.rawValue] = true
-    slide(overYielding: next - firstIncomplete > Self.size / 2)
+  /// Allows the window to slide past `sequence` when it runs low on capacity.
+  package mutating func markSkippable(_ sequence: SequenceNumber) {
+    guard (firstIncomplete..<next).contains(sequence.rawValue) else { return }
+    skippable[sequence.rawValue] = true
+    slide(pastSkippable: next - firstIncomplete > Self.size / 2)
   }
 
-  /// Passes over every number at the beginning that may be.
-  package mutating func reclaimYielded() { slide(overYielding: true) }
+  /// Slides past all leading sequence numbers that are acknowledged or skippable.
+  package mutating func reclaimSkippable() { slide(pastSkippable: true) }
 
-  private mutating func slide(overYielding: Bool) {
-    // The newest number is about to be sent, and says itself that it is incomplete.
+  private mutating func slide(pastSkippable: Bool) {
+    // A newly allocated sequence number has neither bit set, so the window never slides past it.
     while firstIncomplete < next,
-      answered[firstIncomplete] || (overYielding && yielding[firstIncomplete])
+      acknowledged[firstIncomplete] || (pastSkippable && skippable[firstIncomplete])
     {
-      answered[firstIncomplete] = false
-      yielding[firstIncomplete] = false
+      acknowledged[firstIncomplete] = false
+      skippable[firstIncomplete] = false
       firstIncomplete += 1
     }
   }
 
-  private struct Bits: Sendable {
+  private struct Bitmap: Sendable {
     private var words = [UInt64](repeating: 0, count: Int(SequenceWindow.size / 64))
 
-    subscript(number: UInt64) -> Bool {
-      get { words[Self.word(number)] & Self.bit(number) != 0 }
+    subscript(sequence: UInt64) -> Bool {
+      get { words[Self.wordIndex(sequence)] & Self.mask(sequence) != 0 }
       set {
         if newValue {
-          words[Self.word(number)] |= Self.bit(number)
+          words[Self.wordIndex(sequence)] |= Self.mask(sequence)
         } else {
-          words[Self.word(number)] &= ~Self.bit(number)
+          words[Self.wordIndex(sequence)] &= ~Self.mask(sequence)
         }
       }
     }
 
-    private static func word(_ number: UInt64) -> Int { Int(number % SequenceWindow.size / 64) }
-    private static func bit(_ number: UInt64) -> UInt64 { 1 << (number % 64) }
+    private static func wordIndex(_ sequence: UInt64) -> Int {
+      Int(sequence % SequenceWindow.size / 64)
+    }
+    private static func mask(_ sequence: UInt64) -> UInt64 { 1 << (sequence % 64) }
   }
 }

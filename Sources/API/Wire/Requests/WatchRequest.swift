@@ -1,22 +1,23 @@
 package import RoostBase
 
-/// What a client wants to be told about as it happens.
+/// A request to watch a key range for changes.
 ///
 ///     size  field
-///     8     watch     the client's number for it, one at a time on a connection
-///     1     flags     bit 0 no puts, 1 no removals, 2 with previous values, 3 newest only, 4 notes
+///     8     watch     a client-assigned ID, unique among the connection's active watches
+///     1     flags     bit 0: exclude puts; bit 1: exclude deletes; bit 2: include previous values;
+///                     bit 3: newest change only; bit 4: send progress notifications
 ///     ...   range
-///     8     start     first revision that is wanted; 0: from now on
+///     8     start     the first revision to report, or 0 for future changes only
 package struct WatchRequest: Hashable, Sendable {
   package let watch: UInt64
   package let range: KeyRange
   package let start: Revision
-  package var withoutPuts = false
-  package var withoutRemovals = false
+  package var excludesPuts = false
+  package var excludesDeletes = false
   package var wantsPrevious = false
-  /// A key that changed again meanwhile is told once, as it is now.
+  /// Whether undelivered changes to the same key are coalesced into the latest one.
   package var newestOnly = false
-  /// Progress notes are wanted while nothing happens.
+  /// Whether to send progress notifications while the watch is idle.
   package var wantsProgress = false
 
   package init(watch: UInt64, range: KeyRange, start: Revision = .zero) {
@@ -33,8 +34,8 @@ extension WatchRequest: WireCodable {
     guard flags < 32 else { throw .invalid("watch flags") }
     range = try KeyRange(decoding: &input)
     start = try Revision(decoding: &input)
-    withoutPuts = flags & 1 != 0
-    withoutRemovals = flags & 2 != 0
+    excludesPuts = flags & 1 != 0
+    excludesDeletes = flags & 2 != 0
     wantsPrevious = flags & 4 != 0
     newestOnly = flags & 8 != 0
     wantsProgress = flags & 16 != 0
@@ -43,7 +44,7 @@ extension WatchRequest: WireCodable {
   package func encode(into output: inout [UInt8]) {
     output.append(littleEndian: watch)
     let flags: UInt8 =
-      (withoutPuts ? 1 : 0) | (withoutRemovals ? 2 : 0) | (wantsPrevious ? 4 : 0)
+      (excludesPuts ? 1 : 0) | (excludesDeletes ? 2 : 0) | (wantsPrevious ? 4 : 0)
       | (newestOnly ? 8 : 0) | (wantsProgress ? 16 : 0)
     output.append(flags)
     range.encode(into: &output)

@@ -1,27 +1,28 @@
 package import RoostBase
 
-/// How a cluster is, as one node could find out: the answer to a cluster status frame.
+/// The status of all reachable members, collected by one node in response to a cluster status
+/// frame.
 ///
 ///     size  field
-///     8     asked    the node that answers
-///     2     count    of members that told it how they are, the node itself included; at most 256
-///     ...   nodes    ordered by id, each: length 4, and a node status
+///     8     responder  the ID of the node that collected the statuses
+///     2     count      number of statuses including the responder's, at most 256
+///     ...   nodes      `NodeStatus` values sorted by ID, each with a 4-byte length prefix
 ///
-/// A member that is not there did not answer in time.
+/// Members that didn't respond in time are omitted.
 package struct ClusterStatus: Equatable, Sendable {
-  package var asked: NodeID
+  package var responder: NodeID
   package private(set) var nodes: [NodeStatus]
 
-  /// The nodes may come in any order, each once.
-  package init(asked: NodeID, nodes: [NodeStatus]) {
-    precondition(nodes.count <= NodeStatus.memberLimit, "a cluster keeps its limit")
-    self.asked = asked
+  /// Creates a cluster status from node statuses, which may be unsorted but must have unique IDs.
+  package init(responder: NodeID, nodes: [NodeStatus]) {
+    precondition(nodes.count <= NodeStatus.memberLimit, "node count exceeds the member limit")
+    self.responder = responder
     self.nodes = nodes.sorted { $0.node < $1.node }
   }
 
   package subscript(node: NodeID) -> NodeStatus? { nodes.first { $0.node == node } }
 
-  /// The members of the newest membership that any node knows.
+  /// The members in the latest membership reported by any node.
   package var members: [MemberSummary] { newestMembership?.members ?? [] }
 
   private var newestMembership: NodeStatus? {
@@ -29,64 +30,75 @@ package struct ClusterStatus: Equatable, Sendable {
       .max { ($0[.membershipVersion], $0.term) < ($1[.membershipVersion], $1.term) }
   }
 
-  /// The node that leads: the one of the newest term, unless it hears no quorum.
+  /// The leader of the highest term, or `nil` if there is none or it has lost contact with a
+  /// quorum.
   package var leader: NodeStatus? {
-    guard let newest = nodes.max(by: { $0.term < $1.term })?.term else { return nil }
+    guard let highestTerm = nodes.max(by: { $0.term < $1.term })?.term else { return nil }
     return nodes.first {
-      $0.role == .leader && $0.term == newest && $0.nanosecondsSinceContact < Self.silenceLimit
+      $0.role == .leader && $0.term == highestTerm
+        && $0.nanosecondsSinceContact < Self.quorumContactTimeout
     }
   }
 
-  /// How long a leader may hear no quorum and still lead, nanoseconds.
-  private static let silenceLimit: UInt64 = 1_000_000_000
-  /// Within which time the leader hears a member that is alive: several heartbeats, nanoseconds.
-  private static let contactLimit: UInt64 = 250_000_000
+  /// The time without quorum contact after which a leader is no longer reported, in nanoseconds.
+  private static let quorumContactTimeout: UInt64 = 1_000_000_000
+  /// The time without leader contact after which a member is considered unresponsive, in
+  /// nanoseconds.
+  ///
+  /// This spans several heartbeat intervals.
+  private static let memberContactTimeout: UInt64 = 250_000_000
 
-  /// Members that neither answered now nor are heard by the leader.
+  /// The members that neither reported a status nor recently contacted the leader.
   package var unresponsiveMembers: [MemberSummary] {
-    let heard = (leader?.members ?? []).filter { $0.nanosecondsSinceContact < Self.contactLimit }
+    let activeMembers = (leader?.members ?? []).filter {
+      $0.nanosecondsSinceContact < Self.memberContactTimeout
+    }
     return members.filter { member in
-      self[member.id] == nil && !heard.contains { $0.id == member.id }
+      self[member.id] == nil && !activeMembers.contains { $0.id == member.id }
     }
   }
 
-  /// Nodes that have applied the same entries and hold different states; empty as it should be.
+  /// The first group of nodes with the same applied index but conflicting state hashes.
+  ///
+  /// This is empty in a healthy cluster.
   package var divergentNodes: [NodeID] {
-    for (place, node) in nodes.enumerated() {
-      let equals = nodes[place...].filter { $0.applied == node.applied }
-      guard equals.contains(where: { $0[.stateHash] != node[.stateHash] }) else { continue }
-      return equals.map(\.node)
+    for (index, node) in nodes.enumerated() {
+      let nodesAtSameIndex = nodes[index...].filter { $0.applied == node.applied }
+      guard nodesAtSameIndex.contains(where: { $0[.stateHash] != node[.stateHash] }) else {
+        continue
+      }
+      return nodesAtSameIndex.map(\.node)
     }
     return []
   }
 
-  /// What happened lately, newest first; what several nodes have seen is told once.
+  /// Recent events from all nodes, newest first, with cluster-wide events deduplicated.
   package var historyEvents: [NodeHistoryEvent] {
-    var all: [NodeHistoryEvent] = []
-    // The leader's word comes first: it knows how long there was none.
+    var events: [NodeHistoryEvent] = []
+    // If several nodes report the same event, keep the report from the longest-running node.
     for node in nodes.sorted(by: { $0.uptimeNanoseconds > $1.uptimeNanoseconds }) {
-      for milestone in node.historyEvents {
-        let isKnown = all.contains {
-          $0.kind == milestone.kind && $0.subject == milestone.subject
-            && $0.number == milestone.number && milestone.kind.isShared
+      for event in node.historyEvents {
+        let isDuplicate = events.contains {
+          $0.kind == event.kind && $0.subject == event.subject
+            && $0.value == event.value && event.kind.isClusterWide
         }
-        if !isKnown { all.append(milestone) }
+        if !isDuplicate { events.append(event) }
       }
     }
-    return all.enumerated()
+    return events.enumerated()
       .sorted { ($0.element.ageNanoseconds, $0.offset) < ($1.element.ageNanoseconds, $1.offset) }
       .map(\.element)
   }
 }
 
 extension NodeHistoryEvent.Kind {
-  /// Whether every node sees it, and not only the one that it happened to.
-  fileprivate var isShared: Bool { self == .elected || self == .membersChanged }
+  /// Whether every node records events of this kind.
+  fileprivate var isClusterWide: Bool { self == .elected || self == .membershipChanged }
 }
 
 extension ClusterStatus: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    asked = try NodeID(decoding: &input)
+    responder = try NodeID(decoding: &input)
     let count = Int(try input.read(UInt16.self))
     guard count <= NodeStatus.memberLimit else { throw .invalid("number of nodes") }
     nodes = []
@@ -99,7 +111,7 @@ extension ClusterStatus: WireCodable {
   }
 
   package func encode(into output: inout [UInt8]) {
-    asked.encode(into: &output)
+    responder.encode(into: &output)
     output.append(littleEndian: UInt16(nodes.count))
     for node in nodes { output.append(prefixed: node.encoded()) }
   }

@@ -1,18 +1,21 @@
 package import RoostBase
 
-/// How long something took, counted in classes, so that many nodes can be added up and a share of requests be told.
+/// A latency histogram with fixed buckets.
+///
+/// Histograms from several nodes can be merged to estimate cluster-wide percentiles.
 ///
 ///     size  field
-///     112   counts   14 numbers: up to 100 us, 250 us, 500 us, 1 ms, 2.5, 5, 10, 25, 50, 100, 250 ms, 1 s, 5 s, longer
-///     8     sum      of all, nanoseconds
+///     112   counts   14 buckets with upper bounds of 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100,
+///                    and 250 ms, 1 s, 5 s, and infinity
+///     8     sum      total of all samples in nanoseconds
 package struct DurationHistogram: Equatable, Sendable {
-  /// The upper borders of the classes, in nanoseconds; what is longer is in a class of its own.
+  /// The inclusive upper bound of each bucket in nanoseconds, excluding the overflow bucket.
   package static let bucketBounds: [UInt64] = [
     100_000, 250_000, 500_000, 1_000_000, 2_500_000, 5_000_000, 10_000_000, 25_000_000,
     50_000_000, 100_000_000, 250_000_000, 1_000_000_000, 5_000_000_000,
   ]
 
-  /// How many were in each class alone.
+  /// The number of samples in each bucket (not cumulative).
   package private(set) var counts = [UInt64](repeating: 0, count: bucketBounds.count + 1)
   package private(set) var sumNanoseconds: UInt64 = 0
 
@@ -20,45 +23,48 @@ package struct DurationHistogram: Equatable, Sendable {
 
   package var count: UInt64 { counts.reduce(0, &+) }
 
-  /// Counts one that took so long; what happens often is short, so the search begins there.
+  /// Records a duration.
+  ///
+  /// Most durations are short, so the search starts at the smallest bucket.
   package mutating func add(_ nanoseconds: UInt64) {
-    var place = 0
-    while place < Self.bucketBounds.count, nanoseconds > Self.bucketBounds[place] { place += 1 }
-    counts[place] &+= 1
+    var bucket = 0
+    while bucket < Self.bucketBounds.count, nanoseconds > Self.bucketBounds[bucket] { bucket += 1 }
+    counts[bucket] &+= 1
     sumNanoseconds &+= nanoseconds
   }
 
-  /// What has been counted since `earlier`, which is an older state of the same histogram.
+  /// Returns the samples recorded since `earlier`, which must be an older copy of this histogram.
   package func since(_ earlier: DurationHistogram) -> DurationHistogram {
     var difference = self
-    for place in counts.indices { difference.counts[place] &-= earlier.counts[place] }
+    for bucket in counts.indices { difference.counts[bucket] &-= earlier.counts[bucket] }
     difference.sumNanoseconds &-= earlier.sumNanoseconds
     return difference
   }
 
-  /// Adds what another one has counted.
+  /// Merges the samples of `right` into `left`.
   package static func += (left: inout DurationHistogram, right: DurationHistogram) {
-    for place in left.counts.indices { left.counts[place] &+= right.counts[place] }
+    for bucket in left.counts.indices { left.counts[bucket] &+= right.counts[bucket] }
     left.sumNanoseconds &+= right.sumNanoseconds
   }
 
-  /// The time that `permille` of 1000 kept, at most; nil if nothing was counted.
+  /// Estimates a quantile in nanoseconds, or returns `nil` if the histogram is empty.
   ///
-  /// Within a class times are taken to be spread evenly, as Prometheus does it.
+  /// For example, a `permille` of 990 gives the 99th percentile. Like Prometheus, this interpolates
+  /// linearly within a bucket.
   package func quantile(permille: UInt64) -> UInt64? {
     let total = count
     guard total > 0 else { return nil }
     let rank = max(1, (total.multipliedFullWidth(by: permille).low + 999) / 1000)
-    var below: UInt64 = 0
-    for (place, count) in counts.enumerated() where count > 0 {
-      guard below + count >= rank else {
-        below += count
+    var cumulativeCount: UInt64 = 0
+    for (bucket, count) in counts.enumerated() where count > 0 {
+      guard cumulativeCount + count >= rank else {
+        cumulativeCount += count
         continue
       }
-      guard place < Self.bucketBounds.count else { return Self.bucketBounds[place - 1] }
-      let start = place == 0 ? 0 : Self.bucketBounds[place - 1]
-      let width = Self.bucketBounds[place] - start
-      return start + width.multipliedFullWidth(by: rank - below).low / count
+      guard bucket < Self.bucketBounds.count else { return Self.bucketBounds[bucket - 1] }
+      let start = bucket == 0 ? 0 : Self.bucketBounds[bucket - 1]
+      let width = Self.bucketBounds[bucket] - start
+      return start + width.multipliedFullWidth(by: rank - cumulativeCount).low / count
     }
     return Self.bucketBounds.last
   }
@@ -66,7 +72,7 @@ package struct DurationHistogram: Equatable, Sendable {
 
 extension DurationHistogram: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    for place in counts.indices { counts[place] = try input.read() }
+    for bucket in counts.indices { counts[bucket] = try input.read() }
     sumNanoseconds = try input.read()
   }
 
@@ -76,15 +82,15 @@ extension DurationHistogram: WireCodable {
   }
 }
 
-/// What a node measures the time of.
+/// An operation whose latency a node measures.
 package enum OperationKind: UInt8, CaseIterable, Sendable {
-  /// From a write of the log until it is on the disk.
+  /// A log write, measured until it is durable.
   case diskSync = 1
-  /// One turn of the loop: nothing else happens meanwhile.
+  /// One event loop iteration, during which other work has to wait.
   case turn = 2
-  /// A client's request that changes keys, from its arrival until its answer leaves.
+  /// A client write, measured from its arrival until the reply is sent.
   case write = 3
   case read = 4
-  /// A request for a lock, with the time that it waited.
+  /// A lock acquisition, including the time spent waiting.
   case lock = 5
 }

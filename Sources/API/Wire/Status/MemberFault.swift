@@ -19,7 +19,7 @@ package enum MemberFault: UInt8, CaseIterable, Sendable {
   /// A description that follows "Node 3".
   package var summary: String {
     switch self {
-    case .unreachable: "does not answer"
+    case .unreachable: "is unreachable"
     case .notReplicating: "is not replicating"
     case .lostData: "lost its data and must be replaced"
     case .incompleteLog: "has an incomplete log"
@@ -58,7 +58,7 @@ extension ClusterStatus {
       return unresponsiveMembers.contains { $0.id == member.id } ? .unreachable : observed
     }
     if node[.incarnation] != member.incarnation { return .lostData }
-    if let own = node.fault { return own }
+    if let selfReported = node.fault { return selfReported }
     return leader?[.leaderNanoseconds] ?? 0 < Self.newLeaderGracePeriod ? nil : observed
   }
 }

@@ -1,21 +1,22 @@
 package import RoostBase
 
-/// What a node did in about a quarter of a second, so that a page which is opened after a fault shows it.
+/// A node's activity during an interval of about 250 ms.
+///
+/// Nodes retain recent samples so that a dashboard opened after an incident can still show it.
 ///
 ///     size  field
-///     4     age      milliseconds ago that it ended, when the status was made
-///     1     leads    1: the node led
+///     4     age         milliseconds between the end of the interval and the status report
+///     1     is leader   1 if the node was the leader
 ///     8     term
-///     8     last     entry of the log
-///     4     writes   of clients
-///     4     reads
-///     4     median   time of a write, microseconds; 0 if there was none
-///     4     p99      the time that 99 of 100 writes kept
+///     8     last index  the last log index
+///     4     writes      number of client writes
+///     4     reads       number of client reads
+///     4     median      median write latency in microseconds, or 0 if there were no writes
+///     4     p99         99th percentile write latency in microseconds
 package struct NodeSample: Equatable, Sendable {
-  /// How long a sample lasts, nanoseconds.
-  package static let nanoseconds: UInt64 = 250_000_000
-  /// A minute of samples.
-  package static let limit = 240
+  package static let intervalNanoseconds: UInt64 = 250_000_000
+  /// The number of samples to retain, which covers one minute.
+  package static let maxCount = 240
 
   package var ageMilliseconds: UInt32 = 0
   package var isLeader = false

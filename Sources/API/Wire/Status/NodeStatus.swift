@@ -1,109 +1,118 @@
 package import RoostBase
 
-/// What a node is in the present term.
+/// A node's role in the current term.
 package enum NodeRole: UInt8, Sendable {
   case follower = 0
   case candidate = 1
   case leader = 2
   case learner = 3
-  /// No member: it waits to be added, or was removed.
-  case outsider = 4
+  /// The node is waiting to be added to the cluster, or has been removed.
+  case nonMember = 4
 }
 
-/// A number that a node tells of itself; the number of a kind is never used again for another.
+/// A numeric field in a node's status.
+///
+/// Raw values are part of the wire protocol and must never be reused.
 package enum StatusField: UInt16, CaseIterable, Sendable {
-  /// The version of the membership in force.
+  /// The version of the current membership.
   case membershipVersion = 1
-  /// 0: no change is under way; 1: new members learn the log; 2: old and new voters decide together.
+  /// The membership change phase: 0 for stable, 1 for learner catch-up, or 2 for joint consensus.
   case membershipPhase = 2
-  /// Of this node's data directory: what a change that makes it a member must name.
+  /// The ID of the node's data directory, which is required to add the node as a member.
   case incarnation = 3
-  /// 1 if the newest membership that this node knows was committed.
+  /// 1 if the node's latest membership is committed.
   case membershipCommitted = 4
-  /// Of the state as it is behind the last applied entry: equal on all nodes that have applied the same.
+  /// The state hash at the applied index, which must match on all nodes at that index.
   case stateHash = 5
-  /// 1 if that state is not what the majority has: the node serves nobody until a snapshot has replaced it.
+  /// 1 if the node's state differs from the majority's.
+  ///
+  /// The node rejects client requests until a snapshot replaces its state.
   case hasDiverged = 6
-  /// The newest feature level of the log that the node's program speaks.
+  /// The highest feature level that the node's binary supports.
   case supportedFeatureLevel = 7
-  /// The level that the log is at.
-  case logLevel = 8
-  /// 1 if that level is held, so that members may go back to an older program.
+  /// The current feature level of the log.
+  case featureLevel = 8
+  /// 1 if the feature level is pinned so that members can be downgraded.
   case isLevelHeld = 9
-  /// The member that has this node's vote in the present term; 0: none.
+  /// The member that the node voted for in the current term, or 0 if it hasn't voted.
   case vote = 10
-  /// Leaders that this node has seen since its start.
+  /// The number of leader changes observed since startup.
   case leaderChanges = 11
-  /// How long the present leader has led, as far as this node knows, nanoseconds.
+  /// The current leader's tenure as observed by this node, in nanoseconds.
   case leaderNanoseconds = 12
   /// The ``MemberFault`` that the node has detected in itself, or 0.
   case fault = 13
 
-  /// Connections now, of clients and members.
+  /// The number of open client and peer connections.
   case connections = 16
   case clientConnections = 17
-  /// Watches of its clients.
+  /// The number of active watches on this node.
   case watches = 18
-  /// Bytes that wait for readers.
-  case waitingBytes = 19
+  /// The number of bytes queued in send buffers.
+  case sendBufferBytes = 19
 
-  /// Connections that were accepted since the start.
-  case accepted = 32
-  /// Connections that were refused since there were too many.
-  case refusedBusy = 33
-  /// Hellos that were refused for another reason.
-  case refusedHellos = 34
-  /// Connections that ended since their bytes follow no protocol.
-  case malformed = 35
-  /// Connections that ended since a frame was over its limit.
-  case oversized = 36
-  /// Connections that ended without a hello, or that stopped in the middle of a frame.
-  case silent = 37
-  /// Connections that ended since they did not read.
-  case slow = 38
-  /// Times that a connection was not read for a while since it asked too much at once.
-  case flooding = 39
-  /// Times that the system had no descriptor for another connection.
+  /// Connections accepted since startup.
+  case acceptedConnections = 32
+  /// Connections rejected because of the connection limit.
+  case rejectedAtConnectionLimit = 33
+  /// Handshakes rejected for reasons other than the connection limit.
+  case rejectedHandshakes = 34
+  /// Connections closed because of a protocol error.
+  case protocolErrors = 35
+  /// Connections closed because a frame exceeded the size limit.
+  case oversizedFrames = 36
+  /// Connections closed because the handshake or a partial frame timed out.
+  case timedOutConnections = 37
+  /// Connections closed because the peer didn't read fast enough.
+  case slowReaders = 38
+  /// The number of times that reading was paused because a connection sent too many requests.
+  case readPauses = 39
+  /// The number of times that `accept` failed because no file descriptors were available.
   case acceptFailures = 40
-  /// Events that were handed to connections.
+  /// The number of events queued for delivery to clients.
   case events = 41
-  /// Bytes of snapshots that came from a leader.
+  /// The number of snapshot bytes received from leaders.
   case snapshotBytes = 42
 
-  /// Failures that were not the client's own: no leader, a leader that was lost, too much to do, a full disk.
+  /// Requests that failed because no leader or quorum was available.
   case failedNoQuorum = 48
   case failedLeadershipLost = 49
   case failedBusy = 50
   case failedNoSpace = 51
 
-  /// Keys in the store, and the bytes of keys and values.
+  /// The number of keys in the store, whose total size with values is `stateBytes`.
   case keys = 64
   case stateBytes = 65
   case sessions = 66
-  /// Locks that are held, and acquires that wait for one.
+  /// The number of locks currently held.
   case heldLocks = 67
   case waitingAcquires = 68
-  /// What keys, values and their history take in memory, and the bytes of values that lie in files alone.
+  /// The memory used by keys, values, and history.
+  ///
+  /// Values evicted to disk are counted in `evictedValueBytes` instead.
   case stateMemoryBytes = 69
-  case storedValueBytes = 70
+  case evictedValueBytes = 70
 
-  /// Of the file system on which the log lies.
+  /// The free space on the file system that contains the log.
   case diskFreeBytes = 80
   case logBytes = 81
   case snapshotFileBytes = 82
-  /// Seconds since 1970: when the newest snapshot was written, a backup taken, and the first certificate in use ends.
+  /// The time of the latest snapshot.
+  ///
+  /// This, `backupTime`, and `certificateExpiry` (the earliest among the certificates in use) are
+  /// in seconds since the Unix epoch.
   case snapshotTime = 83
   case backupTime = 84
   case certificateExpiry = 85
-  /// 1 if the newest files of certificates can't be used, and older ones still are.
+  /// 1 if reloading the certificates failed and the previous ones are still in use.
   case certificateFault = 86
 
-  /// The process: processor time in nanoseconds, memory, open files and how many it may have.
-  case processorNanoseconds = 96
+  /// The CPU time consumed by the process.
+  case cpuNanoseconds = 96
   case residentBytes = 97
   case openFiles = 98
   case openFileLimit = 99
-  /// Seconds since 1970: the start of the process.
+  /// The process start time in seconds since the Unix epoch.
   case startTime = 100
 
   package static let failures: [StatusField] = [
@@ -111,65 +120,70 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   ]
 }
 
-/// A member as one node sees it.
+/// One node's view of a cluster member.
 package struct MemberSummary: Equatable, Sendable {
-  package static let addressLimit = 255
+  package static let maxAddressLength = 255
 
   package let id: NodeID
   package let isVoter: Bool
   package let address: String
-  /// The last entry that the leader knows the member to hold; 0 where the answering node does not lead.
-  package let matched: LogIndex
-  /// What it shall be once the change under way is done.
-  package var goal: MemberGoal
+  /// The member's match index, or 0 if the reporting node isn't the leader.
+  package let matchIndex: LogIndex
+  /// The member's role once the pending membership change completes.
+  package var targetRole: MemberTargetRole
   package var priority: UInt8 = 1
-  /// Of its data directory.
+  /// The ID of the member's data directory.
   package var incarnation: UInt64 = 0
-  /// How long the answering node has heard nothing of it; all bits: it never did.
+  /// The time since the last message from the member, or `UInt64.max` if there has been none.
   ///
-  /// Followers have no reason to talk to each other: only what a leader says is a sign of silence.
+  /// Followers don't normally contact each other, so only the leader's value indicates liveness.
   package var nanosecondsSinceContact = UInt64.max
   /// The member's fault as observed by the leader.
   ///
   /// Always `nil` in a follower's status.
   package var fault: MemberFault?
 
-  package init(id: NodeID, isVoter: Bool, address: String, matched: LogIndex) {
-    precondition(address.utf8.count <= Self.addressLimit, "an address keeps its limit")
+  package init(id: NodeID, isVoter: Bool, address: String, matchIndex: LogIndex) {
+    precondition(address.utf8.count <= Self.maxAddressLength, "member address is too long")
     self.id = id
     self.isVoter = isVoter
     self.address = address
-    self.matched = matched
-    goal = isVoter ? .voter : .learner
+    self.matchIndex = matchIndex
+    targetRole = isVoter ? .voter : .learner
   }
 }
 
-/// How a node is: the answer to a status frame.
+/// A node's status, sent in response to a status frame.
 ///
 ///     offset  size  field
 ///     0       8     node
 ///     8       8     cluster
-///     16      1     role           0 follower, 1 candidate, 2 leader, 3 learner, 4 no member
+///     16      1     role           0 follower, 1 candidate, 2 leader, 3 learner, 4 non-member
 ///     17      8     term
-///     25      8     leader         0: none known
-///     33      8     first index    of the log in memory
+///     25      8     leader         0 if unknown
+///     33      8     first index    first entry of the in-memory log
 ///     41      8     last index
-///     49      8     committed
-///     57      8     applied
-///     65      8     revision       of the store
+///     49      8     commit index
+///     57      8     applied index
+///     65      8     store revision
 ///     73      8     cluster time   nanoseconds
-///     81      8     quiet for      nanoseconds since the leader, or as leader a quorum, was heard
-///     89      8     up for         nanoseconds since the start
-///     97      1+n   journal        back end in use: a length and that many bytes of UTF-8
-///     ...     2     members        how many follow, each: id 8, voter 1, matched 8, address 1+n
-///     ...     1     sections       how many follow, each: kind 1, length 4, and that many bytes
+///     81      8     last contact   nanoseconds since leader contact (quorum contact on a leader)
+///     89      8     uptime         nanoseconds
+///     97      1+n   journal        backend name as length-prefixed UTF-8
+///     ...     2     member count   then each ID (8), is voter (1), match index (8), address (1+n)
+///     ...     1     section count  then each kind (1), length (4), contents
 ///
-/// Section 1: fields, each: number 2 (as in `StatusField`), value 8; ordered by number. Section 2: for each member, in the
-/// order from above: goal 1, priority 1, incarnation 8. Section 3: for each member, how long nothing was heard of it, 8.
-/// Section 4: for each kind of `OperationKind`, its number 1 and a `DurationHistogram`; ordered by number. Section 5:
-/// `NodeHistoryEvent`s, 33 bytes each. Section 6: `NodeSample`s of the last minute, oldest first.
-/// Section 7: for each member, its `MemberFault` or 0, 1 byte.
-/// Later versions add fields and sections: skip what is unknown.
+/// The section kinds are:
+///
+/// 1. `StatusField` tags (2 bytes) and values (8), sorted by tag.
+/// 2. Each member's target role (1), priority (1), and incarnation (8), in member order.
+/// 3. Each member's time since last contact (8).
+/// 4. `OperationKind` tags (1), each followed by a `DurationHistogram`, sorted by tag.
+/// 5. `NodeHistoryEvent` values (33 each).
+/// 6. `NodeSample` values for the last minute, oldest first.
+/// 7. Each member's `MemberFault`, or 0 if healthy (1).
+///
+/// Decoders must skip unknown fields and sections, which later versions may add.
 package struct NodeStatus: Equatable, Sendable {
   package static let memberLimit = 256
 
@@ -188,13 +202,13 @@ package struct NodeStatus: Equatable, Sendable {
   package var uptimeNanoseconds: UInt64 = 0
   package var journal: String = ""
   package var members: [MemberSummary] = []
-  /// Further numbers, by ``StatusField`` where this version knows them.
+  /// Numeric fields keyed by ``StatusField`` raw value, including any unknown to this version.
   package var fields: [UInt16: UInt64] = [:]
-  /// What it has measured.
+  /// Latency histograms by operation kind.
   package var durations: [OperationKind: DurationHistogram] = [:]
-  /// What happened to it lately.
+  /// Recent events recorded by the node.
   package var historyEvents: [NodeHistoryEvent] = []
-  /// What it did in the last minute, oldest first.
+  /// Activity samples for the last minute, oldest first.
   package var samples: [NodeSample] = []
 
   package init() {}
@@ -222,21 +236,23 @@ extension NodeStatus: WireCodable {
     clusterTime = try ClusterTime(decoding: &input)
     nanosecondsSinceContact = try input.read()
     uptimeNanoseconds = try input.read()
-    journal = try input.readShortText("journal back end")
+    journal = try input.readShortText("journal backend")
     let count = Int(try input.read(UInt16.self))
     guard count <= Self.memberLimit else { throw .invalid("number of members") }
     for _ in 0..<count {
       let id = try NodeID(decoding: &input)
       let isVoter = try input.readFlag("voter flag")
-      let matched = try LogIndex(decoding: &input)
+      let matchIndex = try LogIndex(decoding: &input)
       let address = try input.readShortText("address")
-      members.append(MemberSummary(id: id, isVoter: isVoter, address: address, matched: matched))
+      members.append(
+        MemberSummary(id: id, isVoter: isVoter, address: address, matchIndex: matchIndex)
+      )
     }
     try decodeSections(&input)
   }
 
   package func encode(into output: inout [UInt8]) {
-    precondition(members.count <= Self.memberLimit, "a cluster keeps its limit")
+    precondition(members.count <= Self.memberLimit, "member count exceeds the limit")
     node.encode(into: &output)
     cluster.encode(into: &output)
     output.append(role.rawValue)
@@ -255,7 +271,7 @@ extension NodeStatus: WireCodable {
     for member in members {
       member.id.encode(into: &output)
       output.append(member.isVoter ? 1 : 0)
-      member.matched.encode(into: &output)
+      member.matchIndex.encode(into: &output)
       output.append(shortText: member.address)
     }
     encodeSections(into: &output)
@@ -274,12 +290,12 @@ extension NodeStatus: WireCodable {
       case 1: try decodeFields(&section)
       case 2: try decodeMemberDetails(&section)
       case 3:
-        for place in members.indices { members[place].nanosecondsSinceContact = try section.read() }
+        for index in members.indices { members[index].nanosecondsSinceContact = try section.read() }
       case 4: try decodeDurations(&section)
       case 5:
         while !section.isEmpty {
-          if let milestone = try NodeHistoryEvent.next(in: &section) {
-            historyEvents.append(milestone)
+          if let event = try NodeHistoryEvent.next(in: &section) {
+            historyEvents.append(event)
           }
         }
       case 6:
@@ -296,46 +312,48 @@ extension NodeStatus: WireCodable {
   }
 
   private mutating func decodeFields(_ input: inout Span<UInt8>) throws(WireError) {
-    var last: UInt16 = 0
+    var previousTag: UInt16 = 0
     while !input.isEmpty {
-      let number = try input.read(UInt16.self)
-      guard number > last else { throw .invalid("status field order") }
-      last = number
-      fields[number] = try input.read(UInt64.self)
+      let tag = try input.read(UInt16.self)
+      guard tag > previousTag else { throw .invalid("status field order") }
+      previousTag = tag
+      fields[tag] = try input.read(UInt64.self)
     }
   }
 
   private mutating func decodeDurations(_ input: inout Span<UInt8>) throws(WireError) {
-    var last: UInt8 = 0
+    var previousTag: UInt8 = 0
     while !input.isEmpty {
-      let number = try input.read(UInt8.self)
-      guard number > last else { throw .invalid("order of measured work") }
-      last = number
+      let tag = try input.read(UInt8.self)
+      guard tag > previousTag else { throw .invalid("histogram order") }
+      previousTag = tag
       let histogram = try DurationHistogram(decoding: &input)
-      if let work = OperationKind(rawValue: number) { durations[work] = histogram }
+      if let kind = OperationKind(rawValue: tag) { durations[kind] = histogram }
     }
   }
 
   private mutating func decodeMemberDetails(_ input: inout Span<UInt8>) throws(WireError) {
-    for place in members.indices {
-      guard let goal = MemberGoal(rawValue: try input.read()) else { throw .invalid("member goal") }
-      members[place].goal = goal
-      members[place].priority = try input.read()
-      members[place].incarnation = try input.read()
+    for index in members.indices {
+      guard let targetRole = MemberTargetRole(rawValue: try input.read()) else {
+        throw .invalid("member goal")
+      }
+      members[index].targetRole = targetRole
+      members[index].priority = try input.read()
+      members[index].incarnation = try input.read()
     }
   }
 
   private func encodeSections(into output: inout [UInt8]) {
     output.append(7)
     output.appendSection(1) { output in
-      for (number, value) in fields.sorted(by: { $0.key < $1.key }) {
-        output.append(littleEndian: number)
+      for (tag, value) in fields.sorted(by: { $0.key < $1.key }) {
+        output.append(littleEndian: tag)
         output.append(littleEndian: value)
       }
     }
     output.appendSection(2) { output in
       for member in members {
-        output.append(member.goal.rawValue)
+        output.append(member.targetRole.rawValue)
         output.append(member.priority)
         output.append(littleEndian: member.incarnation)
       }
@@ -344,14 +362,14 @@ extension NodeStatus: WireCodable {
       for member in members { output.append(littleEndian: member.nanosecondsSinceContact) }
     }
     output.appendSection(4) { output in
-      for work in OperationKind.allCases {
-        guard let histogram = durations[work] else { continue }
-        output.append(work.rawValue)
+      for kind in OperationKind.allCases {
+        guard let histogram = durations[kind] else { continue }
+        output.append(kind.rawValue)
         histogram.encode(into: &output)
       }
     }
     output.appendSection(5) { output in
-      for milestone in historyEvents { milestone.encode(into: &output) }
+      for event in historyEvents { event.encode(into: &output) }
     }
     output.appendSection(6) { output in
       for sample in samples { sample.encode(into: &output) }
@@ -361,18 +379,18 @@ extension NodeStatus: WireCodable {
 }
 
 extension Span<UInt8> {
-  /// Takes UTF-8 behind a length of one byte from the front.
-  package mutating func readShortText(_ what: String) throws(WireError) -> String {
+  /// Reads a UTF-8 string with a 1-byte length prefix.
+  package mutating func readShortText(_ fieldName: String) throws(WireError) -> String {
     let byteCount = Int(try read(UInt8.self))
     guard let text = String(validating: try readBytes(byteCount), as: UTF8.self) else {
-      throw .invalid("UTF-8 in \(what)")
+      throw .invalid("UTF-8 in \(fieldName)")
     }
     return text
   }
 }
 
 extension [UInt8] {
-  /// Appends a section: its kind, its length and what `body` appends.
+  /// Appends a section's kind and length, calling `body` to write its contents.
   fileprivate mutating func appendSection(_ kind: UInt8, _ body: (inout [UInt8]) -> Void) {
     append(kind)
     let start = count
@@ -381,10 +399,10 @@ extension [UInt8] {
     overwrite(at: start, littleEndian: UInt32(count - start - 4))
   }
 
-  /// Appends UTF-8 behind a length of one byte.
+  /// Appends a UTF-8 string with a 1-byte length prefix.
   package mutating func append(shortText text: String) {
     let bytes = text.utf8
-    precondition(bytes.count <= 255, "a short text keeps its limit")
+    precondition(bytes.count <= 255, "string exceeds 255 bytes")
     append(UInt8(bytes.count))
     append(contentsOf: bytes)
   }

@@ -1,11 +1,13 @@
-/// The cluster as its operators see it: members, sessions, locks and leases.
+/// The administrative API for a cluster's members, sessions, locks, and leases.
 ///
-///     for member in await cluster.admin.status() { print(member.address, member.status?.role ?? "down") }
+///     for member in await cluster.admin.status() {
+///       print(member.address, member.status?.role.rawValue ?? "down")
+///     }
 public struct Admin: Sendable {
   let cluster: Cluster
 }
 
 extension Cluster {
-  /// What operators ask and do.
+  /// The administrative API for this cluster.
   public var admin: Admin { Admin(cluster: self) }
 }

@@ -2,21 +2,21 @@ import RoostBase
 import RoostClientCore
 import RoostWire
 
-/// A backup that is being taken: the bytes of its file, part by part.
+/// A backup file that is downloaded from a node in chunks.
 ///
 ///     var backup = try await cluster.admin.beginBackup()
-///     while let part = try await backup.next() { write(part) }
+///     while let chunk = try await backup.next() { write(chunk) }
 ///
-/// It has everything that was acknowledged before it began, and is of one moment. The bytes are whole and sound once ``next()`` has
-/// answered nil.
+/// The backup is a point-in-time snapshot that includes every write acknowledged before it began.
+/// The file is complete and valid once ``next()`` returns `nil`.
 public struct BackupStream: Sendable {
-  /// The node whose state it is.
+  /// The address of the node that serves the backup.
   public let address: String
-  /// The revision of the store that it has.
+  /// The store revision that the backup captures.
   public let revision: UInt64
-  /// Bytes of keys and values in it; all bytes are a little more.
+  /// The total size of the keys and values in bytes, which is slightly less than the file size.
   public let contentBytes: Int
-  /// How many bytes have come.
+  /// The number of bytes received so far.
   public private(set) var byteCount = 0
   private let cluster: Cluster
   private let endpoint: Int
@@ -32,9 +32,10 @@ public struct BackupStream: Sendable {
     self.endpoint = endpoint
   }
 
-  /// The next bytes, or nil after the last.
+  /// Downloads the next chunk of the backup.
   ///
-  /// - Throws: If the node has stopped or does not answer; begin anew then, with another one.
+  /// - Returns: The chunk, or `nil` if the backup is complete.
+  /// - Throws: ``ClientError`` if the node stops or doesn't respond. Start a new backup to retry.
   public mutating func next() async throws -> [UInt8]? {
     guard !isFinished else { return nil }
     let request = BackupRequest.part(of: id, from: UInt64(byteCount))
@@ -52,53 +53,59 @@ public struct BackupStream: Sendable {
 }
 
 extension Admin {
-  /// Begins a backup of everything that is acknowledged by now, from a follower if one can give it.
+  /// Starts a backup that includes every write acknowledged so far.
+  ///
+  /// The backup is taken from a follower if possible.
+  ///
+  /// - Returns: A stream of the backup file's contents.
+  /// - Throws: ``ClientError`` if no member can serve a backup.
   public func beginBackup() async throws -> BackupStream {
-    var refusal: (any Error)?
+    var lastError: (any Error)?
     for endpoint in await backupEndpoints() {
       do {
-        guard case .begun(let start) = try await cluster.send(.begin, at: endpoint) else {
+        guard case .started(let start) = try await cluster.send(.begin, at: endpoint) else {
           throw ClientError.unexpectedReply
         }
         return BackupStream(start, of: cluster, at: endpoint)
       } catch {
-        refusal = error
+        lastError = error
       }
     }
-    if let refusal { throw refusal }
-    // Nobody has said how it is, so this says why.
+    if let lastError { throw lastError }
+    // No member reported its status. Send a regular query to surface the underlying error.
     _ = try await cluster.send(.query(.linearizable, .status))
-    throw ClientError(.unreachable, "no member of the cluster can give a backup now; try again")
+    throw ClientError(.unreachable, "no member is available to serve a backup; retry later")
   }
 
-  /// Followers first, those that have applied most before the others, and the leader last.
+  /// Returns the endpoints to try: followers by descending applied index, then the leader.
   private func backupEndpoints() async -> [Int] {
-    let states = await status().enumerated().compactMap { place, report in
-      report.status.map { (place: place, state: $0) }
+    let states = await status().enumerated().compactMap { index, report in
+      report.status.map { (index: index, state: $0) }
     }
     let members = states.filter { $0.state.role != .outsider }
     let ordered = members.sorted { left, right in
-      let (isLeft, isRight) = (left.state.role == .leader, right.state.role == .leader)
-      return isLeft == isRight ? left.state.applied > right.state.applied : isRight
+      let (isLeftLeader, isRightLeader) = (left.state.role == .leader, right.state.role == .leader)
+      return isLeftLeader == isRightLeader
+        ? left.state.applied > right.state.applied : isRightLeader
     }
-    return ordered.map(\.place)
+    return ordered.map(\.index)
   }
 }
 
 extension Cluster {
   fileprivate func send(_ request: BackupRequest, at endpoint: Int) async throws -> BackupReply {
-    let limit = max(configuration.timeout, .seconds(5))
-    let end = await engine.call(.backup(endpoint: endpoint, request), within: limit)
-    switch end.result {
+    let timeout = max(configuration.timeout, .seconds(5))
+    let completion = await engine.call(.backup(endpoint: endpoint, request), within: timeout)
+    switch completion.result {
     case .failed(let failure): throw ClientError.error(for: failure)
     case .answered(let bytes):
       guard let reply = try? BackupReply(decodingAll: bytes) else {
         throw ClientError.unexpectedReply
       }
       if case .failure(let failure) = reply {
-        // The node has forgotten the backup: it has started anew, or nobody asked for a minute.
+        // The node discarded the backup, either on restart or after a minute of inactivity.
         guard failure.code != .alreadyAcknowledged else {
-          throw ClientError(.unreachable, "the node has ended the backup; begin anew")
+          throw ClientError(.unreachable, "the backup expired on the node; start a new backup")
         }
         throw ClientError(failure)
       }

@@ -3,72 +3,75 @@ import RoostClientCore
 import RoostValues
 package import RoostWire
 
-// What `kvctl` asks beyond the public interface, in the protocol's own types.
+// Package-level queries for `kvctl` that expose wire protocol types.
 
-/// How a cluster is, and which endpoints did not say.
+/// The cluster's status, along with the endpoints that failed to report theirs.
 package struct ClusterStatusResult: Sendable {
-  /// What the nodes know together; nil if none answered.
+  /// The merged status of all nodes, or `nil` if none responded.
   package let status: ClusterStatus?
-  /// Endpoints that did not answer, with the reason.
+  /// The error for each endpoint that didn't return a status.
   package let failures: [ClientError.EndpointFailure]
 }
 
 extension Cluster {
-  /// Asks for a list or a report.
+  /// Runs a linearizable inspection query and returns its result.
   package func inspect(_ query: Query) async throws -> Inspection {
     let reply = try await send(.query(.linearizable, query))
     guard case .inspection(let inspection) = reply else { throw ClientError.unexpectedReply }
     return inspection
   }
 
-  /// Changes users; answers whether rights are checked and who got a token, where that was asked.
+  /// Applies a user change and returns the auth status or token report, if the reply has one.
   package func change(_ users: UserChange) async throws -> Inspection? {
     guard case .inspection(let inspection) = try await run(.user(users)) else { return nil }
     return inspection
   }
 
-  /// Asks every endpoint how it is and how the cluster is, and puts together what they say.
+  /// Queries every endpoint for its node and cluster status, and merges the responses.
   ///
-  /// A node that the others don't reach may answer here, and what a node says of itself is newer than what it told another one.
-  package func status(within limit: Duration = .seconds(2)) async -> ClusterStatusResult {
-    let answers = await withTaskGroup(of: (Int, CallResult, CallResult).self) { group in
+  /// The client may be able to reach a node that its peers can't. A node's own report takes
+  /// precedence because it is more recent than one relayed by a peer.
+  package func status(within timeout: Duration = .seconds(2)) async -> ClusterStatusResult {
+    let responses = await withTaskGroup(of: (Int, CallResult, CallResult).self) { group in
       for index in configuration.endpoints.indices {
         group.addTask {
-          async let own = self.engine.call(.status(endpoint: index), within: limit).result
-          async let all = self.engine.call(.cluster(endpoint: index), within: limit).result
-          return (index, await own, await all)
+          async let nodeResult = self.engine.call(.status(endpoint: index), within: timeout).result
+          async let clusterResult = self.engine.call(.cluster(endpoint: index), within: timeout)
+            .result
+          return (index, await nodeResult, await clusterResult)
         }
       }
-      var answers: [(Int, CallResult, CallResult)] = []
-      for await answer in group { answers.append(answer) }
-      return answers.sorted { $0.0 < $1.0 }
+      var responses: [(Int, CallResult, CallResult)] = []
+      for await response in group { responses.append(response) }
+      return responses.sorted { $0.0 < $1.0 }
     }
     var nodes: [NodeID: NodeStatus] = [:]
-    var asked: NodeID?
+    var firstResponder: NodeID?
     var failures: [ClientError.EndpointFailure] = []
-    for (index, own, all) in answers {
+    for (index, nodeResult, clusterResult) in responses {
       let address = configuration.endpoints[index]
-      if case .failed(let failure) = own {
+      if case .failed(let failure) = nodeResult {
         let reason = failure.endpoints.first { $0.address == address }?.failure
-        failures.append(.init(address: address, failure: reason ?? "no answer in time"))
+        failures.append(.init(address: address, failure: reason ?? "timed out"))
         continue
       }
-      guard case .answered(let bytes) = own, let node = try? NodeStatus(decodingAll: bytes) else {
-        failures.append(.init(address: address, failure: own.failureMessage))
+      guard case .answered(let bytes) = nodeResult, let node = try? NodeStatus(decodingAll: bytes)
+      else {
+        failures.append(.init(address: address, failure: nodeResult.failureMessage))
         continue
       }
       nodes[node.node] = node
-      asked = asked ?? node.node
-      guard case .answered(let bytes) = all,
+      firstResponder = firstResponder ?? node.node
+      guard case .answered(let bytes) = clusterResult,
         let cluster = try? ClusterStatus(decodingAll: bytes)
       else { continue }
-      for other in cluster.nodes where nodes[other.node] == nil { nodes[other.node] = other }
+      for peer in cluster.nodes where nodes[peer.node] == nil { nodes[peer.node] = peer }
     }
-    let status = asked.map { ClusterStatus(asked: $0, nodes: Array(nodes.values)) }
+    let status = firstResponder.map { ClusterStatus(responder: $0, nodes: Array(nodes.values)) }
     return ClusterStatusResult(status: status, failures: failures)
   }
 
-  /// Every change of some keys that the history still has, oldest first.
+  /// Returns all changes to `keys` that haven't been compacted, oldest first.
   package func history(of keys: Keys) async throws -> [Change<[UInt8]>] {
     guard case .status(let store) = try await inspect(.status) else {
       throw ClientError.unexpectedReply
@@ -91,17 +94,17 @@ extension Cluster {
     let handle = try await watch(request)
     var changes: [Change<[UInt8]>] = []
     while true {
-      guard case .changes(let told, let revision, let isWhole) = try await handle.next() else {
+      guard case .changes(let batch, let revision, let isComplete) = try await handle.next() else {
         continue
       }
-      for change in told where change.entry.modified.rawValue <= last {
+      for change in batch where change.entry.modified.rawValue <= last {
         changes.append(try Change(change, below: ""))
       }
-      if isWhole, revision.rawValue >= last { return changes }
+      if isComplete, revision.rawValue >= last { return changes }
     }
   }
 
-  /// Reads a range page after page, all as it was at the revision of the first one.
+  /// Calls `body` with each page of a range, reading all pages at the same revision.
   package func forEachPage(
     of keys: Keys,
     _ query: PageQuery,
@@ -113,7 +116,7 @@ extension Cluster {
 }
 
 extension Entry where Value == [UInt8] {
-  /// The same as the protocol has it.
+  /// The wire representation of the entry.
   package var wire: KeyValue {
     KeyValue(
       key: path.bytes,
@@ -126,11 +129,11 @@ extension Entry where Value == [UInt8] {
 }
 
 extension CallResult {
-  /// Why a node does not say how it is, though it has answered.
+  /// The error message for a response that couldn't be decoded as a node status.
   var failureMessage: String {
     guard case .answered(let bytes) = self, let reply = try? Reply(decodingAll: bytes),
       case .failure(let failure) = reply
-    else { return "its answer is not understood; is it of another version?" }
+    else { return "invalid response; check that the client and server versions match" }
     return failure.code.message
   }
 }

@@ -3,47 +3,53 @@ import RoostClientCore
 public import RoostValues
 import RoostWire
 
-/// A lock in a list.
+/// A summary of a lock that is in use.
 public struct LockSummaryReport: Sendable, Equatable {
   /// The lock's name.
   public let name: Key
-  /// How many hold it.
+  /// The number of holders.
   public let holders: Int
-  /// How many wait for it.
+  /// The number of waiters.
   public let waiters: Int
 }
 
-/// A lock with its holders and those who wait.
+/// The current status of a lock, including its holders and waiters.
 public struct LockReport: Sendable, Equatable {
-  /// A holder or a waiter.
+  /// A request that holds or is waiting for a lock.
   public struct Claim: Sendable, Equatable {
-    /// The session, and its request that asked.
+    /// The ID of the acquire request.
     public let request: RequestID
-    /// The token; nil while it waits.
+    /// The fencing token, or `nil` if the request is still waiting.
     public let token: UInt64?
-    /// How long it has held the lock, or waited.
+    /// The time spent holding or waiting for the lock.
     public let age: Duration
-    /// `exclusive`, `shared` or `permits`.
+    /// The lock mode: `exclusive`, `shared`, or `permits`.
     public let mode: String
-    /// How many permits it took, or how often its owner took it.
+    /// The number of permits, or the reentrancy count in the other modes.
     public let depth: Int
-    /// The session's label.
+    /// The label of the requesting session.
     public let label: String
   }
 
-  /// First come first.
+  /// The current holders, in acquisition order.
   public let holders: [Claim]
-  /// In their order; the first ones, if there are many.
+  /// The waiters in queue order, truncated to the requested limit.
   public let waiters: [Claim]
-  /// How many wait in all.
+  /// The total number of waiters, including any omitted from ``waiters``.
   public let waiterCount: Int
-  /// How long the lock rests after the end of its last holder.
+  /// The time until the lock delay ends and the lock can be granted again.
   public let remainingLockDelay: Duration
 }
 
-/// Locks as an operator sees them.
+/// Lock administration.
 extension Admin {
-  /// Locks that are in use, from a name on; 250 at most in one answer.
+  /// Returns a page of the locks that are in use, sorted by name.
+  ///
+  /// - Parameters:
+  ///   - name: The lock name to start from.
+  ///   - limit: The maximum number of locks to return, up to 250.
+  /// - Returns: A summary of each lock.
+  /// - Throws: ``ClientError`` if the request fails.
   public func locks(
     from name: Key = "",
     limit: Int = 250
@@ -60,7 +66,13 @@ extension Admin {
     }
   }
 
-  /// Who holds a lock and who waits for it.
+  /// Returns the holders and waiters of a lock.
+  ///
+  /// - Parameters:
+  ///   - name: The lock's name.
+  ///   - waiters: The maximum number of waiters to include.
+  /// - Returns: The lock's current status.
+  /// - Throws: ``ClientError`` if the request fails.
   public func lock(_ name: Key, waiters: Int = 100) async throws -> LockReport {
     let query = Query.lock(name.bytes, limit: UInt32(clamping: waiters))
     let reply = try await cluster.send(.query(.linearizable, query))
@@ -68,17 +80,28 @@ extension Admin {
     return LockReport(lock)
   }
 
-  /// Takes a lock away from whoever holds it: their tokens are void at once.
+  /// Revokes a lock from all holders, immediately invalidating their fencing tokens.
+  ///
+  /// - Parameter name: The name of the lock to release.
+  /// - Throws: ``ClientError`` if the request fails.
   public func forceRelease(_ name: Key) async throws {
     _ = try await cluster.run(.forceRelease(name.bytes))
   }
 
-  /// From now on, keys under a prefix can be written under a grant of that lock alone.
+  /// Requires all writes under a prefix to be fenced by the given lock.
+  ///
+  /// - Parameters:
+  ///   - prefix: The key prefix to protect.
+  ///   - lock: The name of the lock that writers must hold.
+  /// - Throws: ``ClientError`` if the request fails.
   public func bind(_ prefix: Key, to lock: Key) async throws {
     _ = try await cluster.run(.bindPrefix(BindPrefix(prefix: prefix.bytes, lock: lock.bytes)))
   }
 
-  /// Lets everybody write under a prefix again.
+  /// Removes the fencing requirement from a prefix.
+  ///
+  /// - Parameter prefix: A prefix previously passed to ``bind(_:to:)``.
+  /// - Throws: ``ClientError`` if the request fails.
   public func unbind(_ prefix: Key) async throws {
     _ = try await cluster.run(.unbindPrefix(prefix.bytes))
   }
@@ -94,7 +117,7 @@ extension LockReport {
 }
 
 extension LockReport.Claim {
-  init(_ claim: ClaimInfo) {
+  init(_ claim: LockRequestInfo) {
     request = RequestID(session: claim.session.rawValue, sequence: claim.sequence.rawValue)
     token = claim.token == 0 ? nil : claim.token
     age = .milliseconds(Int64(clamping: claim.age))

@@ -2,13 +2,13 @@ import RoostBase
 import RoostClientCore
 import RoostWire
 
-/// How one endpoint is, as far as it could be asked.
+/// The result of querying one endpoint for its status.
 public struct MemberReport: Sendable, Equatable {
-  /// The endpoint that was asked.
+  /// The address of the endpoint.
   public let address: String
-  /// What it answered; nil if it did not.
+  /// The node's status, or `nil` if the query failed.
   public let status: MemberState?
-  /// Why there is no answer.
+  /// The error message, or `nil` if the query succeeded.
   public let failure: String?
 
   init(address: String, _ result: CallResult) {
@@ -20,85 +20,90 @@ public struct MemberReport: Sendable, Equatable {
       failure = decoded == nil ? result.failureMessage : nil
     case .failed(let reason):
       status = nil
-      failure = reason.endpoints.first { $0.address == address }?.failure ?? "no answer in time"
+      failure = reason.endpoints.first { $0.address == address }?.failure ?? "timed out"
     }
   }
 }
 
 extension Sequence<MemberState> {
-  /// Members that have applied the same entries and hold different states: at least one of them is damaged.
+  /// The IDs of a group of members that have the same applied index but disagree on the state hash.
   ///
-  /// Members that have not applied equally much can't be compared; ask again when less is written.
+  /// If the array isn't empty, at least one of these members is corrupt. Members with different
+  /// applied indexes can't be compared, so check again when the write load is lower.
   public var divergent: [UInt64] {
-    for (_, equals) in Dictionary(grouping: self, by: \.applied) {
-      guard Set(equals.map(\.stateHash)).count > 1 else { continue }
-      return equals.map(\.id).sorted()
+    for (_, group) in Dictionary(grouping: self, by: \.applied) {
+      guard Set(group.map(\.stateHash)).count > 1 else { continue }
+      return group.map(\.id).sorted()
     }
     return []
   }
 }
 
-/// What a node says of itself.
+/// The status that a node reports about itself.
 public struct MemberState: Sendable, Equatable {
-  /// What a node is at the moment.
+  /// A node's role in the cluster.
   public enum Role: String, Sendable {
     case follower, candidate, leader, learner, outsider
   }
 
-  /// The member's number.
+  /// The member ID.
   public let id: UInt64
-  /// What it is at the moment.
+  /// The node's current role.
   public let role: Role
-  /// The term it is in.
+  /// The node's current Raft term.
   public let term: UInt64
-  /// The member that leads in that term, as far as this one knows.
+  /// The ID of the current term's leader, or `nil` if it is unknown.
   public let leader: UInt64?
-  /// The last entry of its log.
+  /// The index of the last entry in the node's log.
   public let lastIndex: UInt64
-  /// The last entry that it knows to be committed.
+  /// The node's commit index.
   public let committed: UInt64
-  /// The last entry that its store contains.
+  /// The index of the last entry applied to the store.
   public let applied: UInt64
-  /// The revision of its store.
+  /// The current revision of the node's store.
   public let revision: UInt64
-  /// A hash of that store: equal on all members that have applied the same entries.
+  /// A hash of the store, which should match on all members with the same applied index.
   public let stateHash: UInt64
-  /// Whether that store is not what the majority has: the node serves nobody until a snapshot has replaced it.
+  /// Whether the node's store differs from the majority's.
+  ///
+  /// A diverged node doesn't serve requests until a snapshot replaces its state.
   public let hasDiverged: Bool
-  /// The newest feature level of the log that its program speaks.
+  /// The highest feature level that the node's binary supports.
   public let supportedFeatureLevel: UInt64
-  /// The feature level that the log is at.
+  /// The log's active feature level.
   public let logLevel: UInt64
-  /// Whether that level is held, so that members may go back to an older program.
+  /// Whether the feature level is pinned so that members can be downgraded.
   public let isLevelHeld: Bool
-  /// How long it has heard no leader, or as a leader no quorum.
+  /// The time since the node last heard from the leader or, if it is the leader, from a quorum.
   public let timeSinceLeaderContact: Duration
-  /// How long it has been running.
+  /// The time since the node started.
   public let uptime: Duration
-  /// How its log gets onto the disk.
+  /// A description of the journal's I/O mode.
   public let journal: String
-  /// The version of the membership that it knows.
+  /// The version of the node's membership configuration.
   public let membershipVersion: UInt64
-  /// Whether a change of members is under way.
+  /// Whether a membership change is in progress.
   public let isChanging: Bool
-  /// Names its data directory: what a change that makes it a member must say.
+  /// The ID of the node's data directory, which is required to add the node to a cluster.
   public let incarnation: UInt64
-  /// The members that it knows.
+  /// The members in the node's membership configuration.
   public let members: [Member]
 
-  /// A member as one node sees it.
+  /// A cluster member, as seen by the reporting node.
   public struct Member: Sendable, Equatable {
-    /// Its number.
+    /// The member ID.
     public let id: UInt64
-    /// Where others reach it.
+    /// The member's advertised address.
     public let address: String
-    /// Whether it votes.
+    /// Whether the member is a voter.
     public let isVoter: Bool
-    /// What it shall be once the change that is under way is done: `learner`, `voter` or `gone`.
+    /// The member's role after any pending membership change: `learner`, `voter`, or `gone`.
     public let goal: String
-    /// Who should lead: the greatest among healthy voters.
+    /// The member's leadership priority.
+    ///
+    /// The healthy voter with the highest priority is preferred as leader.
     public let priority: Int
-    /// The last entry that the leader knows it to hold; 0 where the answering node does not lead.
+    /// The member's Raft match index, or 0 if the reporting node isn't the leader.
     public let matched: UInt64
   }
 
@@ -110,7 +115,7 @@ public struct MemberState: Sendable, Equatable {
       case .candidate: .candidate
       case .leader: .leader
       case .learner: .learner
-      case .outsider: .outsider
+      case .nonMember: .outsider
       }
     term = status.term.rawValue
     leader = status.leader == .zero ? nil : status.leader.rawValue
@@ -121,7 +126,7 @@ public struct MemberState: Sendable, Equatable {
     stateHash = status[.stateHash]
     hasDiverged = status[.hasDiverged] != 0
     supportedFeatureLevel = status[.supportedFeatureLevel]
-    logLevel = status[.logLevel]
+    logLevel = status[.featureLevel]
     isLevelHeld = status[.isLevelHeld] != 0
     timeSinceLeaderContact = .nanoseconds(Int64(clamping: status.nanosecondsSinceContact))
     uptime = .nanoseconds(Int64(clamping: status.uptimeNanoseconds))
@@ -134,9 +139,9 @@ public struct MemberState: Sendable, Equatable {
         id: $0.id.rawValue,
         address: $0.address,
         isVoter: $0.isVoter,
-        goal: ["learner", "voter", "gone"][Int($0.goal.rawValue)],
+        goal: ["learner", "voter", "gone"][Int($0.targetRole.rawValue)],
         priority: Int($0.priority),
-        matched: $0.matched.rawValue
+        matched: $0.matchIndex.rawValue
       )
     }
   }

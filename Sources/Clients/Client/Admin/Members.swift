@@ -2,21 +2,28 @@ import RoostBase
 import RoostClientCore
 import RoostWire
 
-/// What a member shall be.
+/// The target role of a member in a membership change.
 public enum MembershipGoal: Sendable, Hashable {
-  /// Gets the log, and has no vote.
+  /// The member replicates the log but doesn't vote.
   case learner
-  /// Votes; who is new learns the log first.
+  /// The member votes, after first catching up as a learner if it is new.
   case voter
-  /// Is no member.
+  /// The member is removed from the cluster.
   case gone
 }
 
-/// What one member shall be once a change is done.
+/// The desired configuration of one member in a membership change.
 public struct MembershipUpdate: Sendable, Hashable {
   let update: MemberUpdate
 
-  /// A wish for a member; one that is new needs its address and incarnation, as its status tells them.
+  /// Creates an update for one member.
+  ///
+  /// - Parameters:
+  ///   - id: The member ID.
+  ///   - goal: The target role.
+  ///   - priority: The leadership priority, or `nil` to leave it unchanged.
+  ///   - address: The member's address. Required for a new member.
+  ///   - incarnation: The node's ``MemberState/incarnation``. Required for a new member.
   public init(
     _ id: UInt64,
     _ goal: MembershipGoal,
@@ -24,27 +31,31 @@ public struct MembershipUpdate: Sendable, Hashable {
     address: String = "",
     incarnation: UInt64 = 0
   ) {
-    let goals: [MembershipGoal: MemberGoal] = [.learner: .learner, .voter: .voter, .gone: .gone]
+    let goals: [MembershipGoal: MemberTargetRole] = [
+      .learner: .learner, .voter: .voter, .gone: .gone,
+    ]
     update = MemberUpdate(
       NodeID(max(id, 1)),
       goals[goal] ?? .learner,
       priority: priority ?? MemberUpdate.unchangedPriority,
       incarnation: incarnation,
-      address: Array(address.utf8.prefix(MemberUpdate.addressLimit))
+      address: Array(address.utf8.prefix(MemberUpdate.maxAddressLength))
     )
   }
 }
 
 extension Admin {
-  /// How every endpoint is, in the order in which they were given; asked side by side.
+  /// Queries all endpoints concurrently for their status.
+  ///
+  /// - Returns: One report per endpoint, in configuration order.
   public func status() async -> [MemberReport] {
     let configuration = cluster.configuration
-    let limit = min(configuration.timeout, .seconds(2))
+    let timeout = min(configuration.timeout, .seconds(2))
     return await withTaskGroup(of: (Int, MemberReport).self) { group in
       for (index, address) in configuration.endpoints.enumerated() {
         group.addTask {
-          let end = await cluster.engine.call(.status(endpoint: index), within: limit)
-          return (index, MemberReport(address: address, end.result))
+          let completion = await cluster.engine.call(.status(endpoint: index), within: timeout)
+          return (index, MemberReport(address: address, completion.result))
         }
       }
       var reports: [(Int, MemberReport)] = []
@@ -53,23 +64,36 @@ extension Admin {
     }
   }
 
-  /// Makes all wishes come true in one step; members that are not named stay what they are.
+  /// Applies the given updates as a single membership change.
   ///
-  /// It may be repeated: what is so already is no change.
-  public func change(_ wishes: [MembershipUpdate], within limit: Duration? = nil) async throws {
-    guard !wishes.isEmpty, Set(wishes.map(\.update.id)).count == wishes.count,
-      wishes.count <= MembershipChange.maxUpdates
-    else { throw ClientError(.invalid, "a change names 1 to 64 members, none twice") }
-    let change = CallKind.admin(.change(MembershipChange(wishes.map(\.update))))
-    _ = try await cluster.send(change, within: limit ?? cluster.configuration.timeout)
+  /// Members that aren't listed are unaffected. The operation is idempotent.
+  ///
+  /// - Parameters:
+  ///   - updates: Between 1 and 64 updates, each for a different member.
+  ///   - timeout: The maximum time to wait, or `nil` to use ``ClientConfiguration/timeout``.
+  /// - Throws: ``ClientError`` if the request fails.
+  public func change(_ updates: [MembershipUpdate], within timeout: Duration? = nil) async throws {
+    guard !updates.isEmpty, Set(updates.map(\.update.id)).count == updates.count,
+      updates.count <= MembershipChange.maxUpdates
+    else { throw ClientError(.invalid, "membership change must list 1 to 64 distinct members") }
+    let change = CallKind.admin(.change(MembershipChange(updates.map(\.update))))
+    _ = try await cluster.send(change, within: timeout ?? cluster.configuration.timeout)
   }
 
-  /// Keeps the log's feature level as it is, so that members may go back to an older program; `false` lets it rise again.
+  /// Pins or unpins the log's feature level.
+  ///
+  /// Pin the level before an upgrade to keep the option of downgrading.
+  ///
+  /// - Parameter isHeld: `true` to pin the current level, or `false` to let it advance.
+  /// - Throws: ``ClientError`` if the request fails.
   public func holdLevel(_ isHeld: Bool) async throws {
     _ = try await cluster.send(.admin(.holdLevel(isHeld)))
   }
 
-  /// Hands leadership to a member; nil: to whoever is best placed.
+  /// Transfers leadership to another member.
+  ///
+  /// - Parameter member: The ID of the new leader, or `nil` to choose the best candidate.
+  /// - Throws: ``ClientError`` if the request fails.
   public func transferLeadership(to member: UInt64? = nil) async throws {
     _ = try await cluster.send(.admin(.transferLeadership(NodeID(member ?? 0))))
   }

@@ -2,79 +2,91 @@ import RoostBase
 import RoostClientCore
 import RoostWire
 
-/// The name under which the cluster knows a request: a session and a number in it.
+/// A request identifier, consisting of a session ID and a sequence number.
 public struct RequestID: Sendable, Hashable, CustomStringConvertible {
-  /// The session.
+  /// The ID of the session that sent the request.
   public let session: UInt64
-  /// The request's number in it.
+  /// The request's sequence number within the session.
   public let sequence: UInt64
 
-  /// Names a request.
+  /// Creates a request ID.
+  ///
+  /// - Parameters:
+  ///   - session: The session ID.
+  ///   - sequence: The request's sequence number within the session.
   public init(session: UInt64, sequence: UInt64) {
     self.session = session
     self.sequence = sequence
   }
 
-  /// As `kvctl outcome` takes it.
+  /// The ID in the format that `kvctl outcome` accepts.
   public var description: String { "\(session) \(sequence)" }
 }
 
-/// What became of a request.
+/// The outcome of an earlier request.
 public enum RequestOutcome: Sendable, Equatable {
-  /// It took effect.
+  /// The request took effect.
   case executed
-  /// It was refused, and had no effect.
+  /// The request was rejected and had no effect.
   case refused(ClientError)
-  /// It was not executed, and from now on never will be.
+  /// The request wasn't executed and never will be.
   case aborted
-  /// It waits for a lock.
+  /// The request is waiting for a lock.
   case waiting
-  /// Nobody knows any more: its session is gone, or has said that it needs the reply no longer.
+  /// The outcome is no longer stored because the session ended or acknowledged the reply.
   case forgotten
 }
 
-/// A session, seen from outside.
+/// The current status of a session.
 public struct SessionReport: Sendable, Equatable {
-  /// Its number; none is given twice.
+  /// The session ID, which is never reused.
   public let id: UInt64
-  /// How long it lives without a sign of life.
+  /// The session's time to live (TTL).
   public let lifetime: Duration
-  /// How long it will live if there is none.
+  /// The time until the session expires unless it is renewed.
   public let remaining: Duration
-  /// How many keys live as long as it does.
+  /// The number of keys attached to the session.
   public let keys: UInt64
-  /// How many acquires of it hold locks or wait for them.
+  /// The number of the session's acquire requests that hold or are waiting for locks.
   public let locks: UInt64
-  /// Who it is.
+  /// The human-readable label that identifies the client.
   public let label: String
 }
 
 extension Cluster {
-  /// Asks what became of a request, and sees to it that nothing more can.
+  /// Looks up the outcome of a request, aborting the request if it hasn't been executed.
   ///
-  /// A ``ClientError`` names the request if the cluster can know: ``ClientError/request``.
+  /// - Parameter request: The request ID, typically from ``ClientError/request``.
+  /// - Returns: The request's outcome.
+  /// - Throws: ``ClientError`` if the ID is invalid or the lookup fails.
   public func outcome(of request: RequestID) async throws -> RequestOutcome {
     guard request.session > 0, request.sequence > 0 else {
-      throw ClientError(.invalid, "sessions and their requests are numbered from 1")
+      throw ClientError(.invalid, "invalid request ID '\(request)': both numbers must be positive")
     }
-    let name = Outcome(
+    let lookup = Outcome(
       session: SessionID(request.session),
       sequence: SequenceNumber(request.sequence)
     )
-    let reply = try await run(.outcome(name))
+    let reply = try await run(.outcome(lookup))
     guard case .outcome(let outcome) = reply else { throw ClientError.unexpectedReply }
     switch outcome {
     case .executed(.failure(let failure)): return .refused(ClientError(failure))
     case .executed: return .executed
     case .aborted: return .aborted
     case .waiting: return .waiting
-    case .forgotten: return .forgotten
+    case .discarded: return .forgotten
     }
   }
 }
 
 extension Admin {
-  /// Sessions that live, by number, from behind one on; 250 at most in one answer, none behind the last.
+  /// Returns a page of active sessions, sorted by ID.
+  ///
+  /// - Parameters:
+  ///   - id: The last ID of the previous page, or 0 for the first page.
+  ///   - limit: The maximum number of sessions to return, up to 250.
+  /// - Returns: The sessions, or an empty array if there are no more.
+  /// - Throws: ``ClientError`` if the request fails.
   public func sessions(after id: UInt64 = 0, limit: Int = 250) async throws -> [SessionReport] {
     let query = Query.sessions(after: id, limit: UInt32(clamping: limit))
     let reply = try await cluster.send(.query(.linearizable, query))
@@ -87,7 +99,7 @@ extension Admin {
         lifetime: .milliseconds(Int64(clamping: $0.ttl)),
         remaining: .milliseconds(Int64(clamping: $0.remaining)),
         keys: $0.keyCount,
-        locks: $0.claimCount,
+        locks: $0.lockRequestCount,
         label: String(decoding: $0.label, as: UTF8.self)
       )
     }

@@ -1,21 +1,21 @@
 import RoostClientCore
 package import RoostPlatform
 
-/// Finds a name's addresses; it may take long, and is called on a thread of its own.
+/// A function that resolves a hostname, called on a dedicated thread because it may block.
 package typealias HostResolver =
   @Sendable (HostName) throws(HostName.LookupError) -> [SocketAddress]
 
 extension HostName {
-  /// Asks the system.
+  /// The system resolver.
   static let lookUp: HostResolver = { name throws(LookupError) in try name.addresses() }
 }
 
-/// Where the endpoints are: fixed addresses, and names that are looked up.
+/// A cache of the resolved addresses of each endpoint.
 ///
-/// A name is looked up when it is needed first, and again when each address that was found has failed once: behind one name may be
-/// several members, and a member that starts anew may get another address.
+/// A hostname is resolved on first use and again after each of its addresses has failed once. One
+/// hostname may cover several members, and a member's address may change when it restarts.
 struct AddressBook {
-  /// How an endpoint was written.
+  /// A configured endpoint, given as either an IP address or a hostname.
   enum Endpoint {
     case address(SocketAddress)
     case name(HostName)
@@ -31,20 +31,20 @@ struct AddressBook {
     }
   }
 
-  /// What to do for a link that wants an endpoint's address.
+  /// The next step for a connection that needs an endpoint's address.
   enum Resolution {
     case connect(SocketAddress)
     case lookUp(HostName)
-    /// A lookup is under way.
+    /// A lookup is already in progress.
     case wait
   }
 
   private struct EndpointState {
     let endpoint: Endpoint
-    /// What the newest lookup found, without those that have failed since.
+    /// The addresses from the latest lookup that haven't failed yet.
     var candidates: [SocketAddress] = []
     var isLookingUp = false
-    var waiting: [LinkID] = []
+    var waiters: [LinkID] = []
   }
 
   private var states: [EndpointState]
@@ -56,30 +56,30 @@ struct AddressBook {
     case .address(let address): return .connect(address)
     case .name(let name):
       if let first = states[endpoint].candidates.first { return .connect(first) }
-      states[endpoint].waiting.append(link)
+      states[endpoint].waiters.append(link)
       guard !states[endpoint].isLookingUp else { return .wait }
       states[endpoint].isLookingUp = true
       return .lookUp(name)
     }
   }
 
-  /// Takes in what was found, and answers who waits for it.
-  mutating func didLookUp(_ endpoint: Int, _ found: [SocketAddress]) -> [LinkID] {
-    defer { states[endpoint].waiting = [] }
+  /// Stores the result of a lookup and returns the connections that were waiting for it.
+  mutating func didLookUp(_ endpoint: Int, _ addresses: [SocketAddress]) -> [LinkID] {
+    defer { states[endpoint].waiters = [] }
     states[endpoint].isLookingUp = false
-    states[endpoint].candidates = found
-    return states[endpoint].waiting
+    states[endpoint].candidates = addresses
+    return states[endpoint].waiters
   }
 
-  /// A connection to that address could not be made, or broke.
+  /// Discards a cached address after a connection to it fails.
   mutating func didFail(_ address: SocketAddress, of endpoint: Int) {
     states[endpoint].candidates.removeAll { $0 == address }
   }
 
-  /// A link is wanted no more.
+  /// Removes a closed connection from all pending lookups.
   mutating func removeWaiter(_ link: LinkID) {
-    for index in states.indices where !states[index].waiting.isEmpty {
-      states[index].waiting.removeAll { $0 == link }
+    for index in states.indices where !states[index].waiters.isEmpty {
+      states[index].waiters.removeAll { $0 == link }
     }
   }
 }

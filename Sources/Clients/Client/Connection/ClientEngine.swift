@@ -3,7 +3,7 @@ import RoostClientCore
 import RoostPlatform
 import RoostWire
 
-/// The client's loop: performs what the ``ClientMachine`` asks, and wakes the callers that wait.
+/// The event loop driver that performs I/O for a `ClientMachine` and resumes waiting callers.
 actor ClientEngine: LoopDriver {
   private struct Link {
     let stream: ByteStream
@@ -12,7 +12,7 @@ actor ClientEngine: LoopDriver {
     var isConnecting = true
   }
 
-  /// How a call ended, and how often it was sent.
+  /// The result of a call and the number of times it was sent.
   struct CallCompletion {
     let result: CallResult
     let sendCount: Int
@@ -21,27 +21,27 @@ actor ClientEngine: LoopDriver {
   private nonisolated let loop: EventLoop
   private var machine: ClientMachine
   private var links: [LinkID: Link] = [:]
-  /// Nodes in this process, instead of sockets.
+  /// The nodes to reach through memory pipes, or `nil` to use sockets.
   private let inProcessNodes: (any InProcessNodes)?
   private var pipes: [LinkID: (pipe: MemoryPipe, endpoint: Int)] = [:]
-  private var waiting: [CallID: CheckedContinuation<CallCompletion, Never>] = [:]
-  /// What the machine has asked for in this turn; performed at its end, so that a turn makes one write a connection.
+  private var continuations: [CallID: CheckedContinuation<CallCompletion, Never>] = [:]
+  /// The effects of the current turn, deferred to its end to batch the writes to each connection.
   private var effects = ClientEffects()
-  private var scratch = [UInt8](repeating: 0, count: 1 << 16)
-  private var readers = NoticeDispatcher()
+  private var readBuffer = [UInt8](repeating: 0, count: 1 << 16)
+  private var dispatcher = NoticeDispatcher()
   private let names: [String]
   private var addressBook: AddressBook
   private let lookUp: HostResolver
-  /// nil: connections are not encrypted.
+  /// The TLS certificates, or `nil` for plaintext connections.
   private var certificates: TLSCertificates?
   private let onEvent: (@Sendable (ClientHooks.Event) -> Void)?
   private var tokenFile: TokenFile?
-  /// The session that the application was told of last.
+  /// The session most recently reported to `onEvent`.
   private var lastReportedSession: UInt64?
   private var isClosed = false
 
   nonisolated var unownedExecutor: UnownedSerialExecutor {
-    // SAFETY: the loop lives as long as this actor, which holds it.
+    // SAFETY: This actor retains the loop, so the executor stays valid for the actor's lifetime.
     unsafe loop.asUnownedSerialExecutor()
   }
 
@@ -74,10 +74,10 @@ actor ClientEngine: LoopDriver {
     try loop.start(named: "roost-client", driving: self)
   }
 
-  /// Ends the loop; for when nobody can call any more.
+  /// Stops the event loop once no more calls can be made.
   nonisolated func stop() { loop.stop() }
 
-  /// Makes one call and waits for its answer, so long at most; the end of the calling task ends it.
+  /// Submits a call and waits until it completes, times out, or is canceled.
   func call(_ kind: CallKind, within timeout: Duration?) async -> CallCompletion {
     guard !isClosed else { return CallCompletion(result: .failed(.closed), sendCount: 0) }
     let now = self.now
@@ -85,160 +85,167 @@ actor ClientEngine: LoopDriver {
     let deadline = timeout.map { now.advanced(by: $0) } ?? .distantFuture
     let id = machine.call(kind, deadline: deadline, now: now, into: &effects)
     return await withTaskCancellationHandler {
-      // The result comes at the end of this turn at the earliest.
-      await withCheckedContinuation { waiting[id] = $0 }
+      // Results are delivered at the end of a turn, so the continuation is registered in time.
+      await withCheckedContinuation { continuations[id] = $0 }
     } onCancel: {
       Task { await self.cancel(id) }
     }
   }
 
   private func refreshToken(now: Instant) {
-    if let token = tokenFile?.next(now: now) { machine.authenticate(token, into: &effects) }
+    if let token = tokenFile?.reloadIfDue(now: now) { machine.authenticate(token, into: &effects) }
   }
 
   private func cancel(_ id: CallID) { machine.cancel(id, now: self.now, into: &effects) }
 
-  /// Answers every call that still waits, and closes every connection.
+  /// Fails all pending calls and closes all connections.
   func close() {
     guard !isClosed else { return }
     isClosed = true
     machine.close(now: self.now, into: &effects)
-    perform()
-    readers.finishAll()
+    performEffects()
+    dispatcher.finishAll()
     loop.stop()
   }
 
-  /// Waits until the client is closed, or the waiting task is cancelled.
+  /// Waits until the client is closed or the task is canceled.
   func waitForClose() async {
     guard !isClosed, !Task.isCancelled else { return }
-    let place = readers.nextWaiterID()
+    let waiterID = dispatcher.nextWaiterID()
     await withTaskCancellationHandler {
-      await withCheckedContinuation { readers.waitForClose(at: place, $0) }
+      await withCheckedContinuation { dispatcher.waitForClose(at: waiterID, $0) }
     } onCancel: {
-      Task { await self.stopWaiting(at: place) }
+      Task { await self.stopWaiting(at: waiterID) }
     }
   }
 
-  // MARK: What is told without being asked
+  // MARK: Notifications
 
-  /// The machine's session.
+  /// The current session ID, or `nil` if no session is open.
   var session: UInt64? { machine.openSession?.rawValue }
 
-  /// Until when a grant is surely held, on this machine's monotonic clock.
+  /// Returns the monotonic time until which a grant is known to be valid, or `nil` if it isn't
+  /// held.
   func validityDeadline(_ token: UInt64) -> UInt64? {
     machine.holds(token) ? machine.validityDeadline?.nanoseconds : nil
   }
 
-  /// Waits until a grant is lost; nil if the waiting task or the client ends first.
-  func loss(of token: UInt64) async -> ClientNotice.Loss? {
+  /// Waits until a grant is lost and returns the reason.
+  ///
+  /// Returns `nil` if the grant was already released, the task is canceled, or the client is
+  /// closed.
+  func waitForLoss(of token: UInt64) async -> ClientNotice.Loss? {
     guard !isClosed, !Task.isCancelled else { return nil }
-    guard machine.holds(token) else { return readers.knownLoss(of: token) }
-    let place = readers.nextWaiterID()
+    guard machine.holds(token) else { return dispatcher.knownLoss(of: token) }
+    let waiterID = dispatcher.nextWaiterID()
     return await withTaskCancellationHandler {
-      await withCheckedContinuation { readers.waitForLoss(of: token, at: place, $0) }
+      await withCheckedContinuation { dispatcher.waitForLoss(of: token, at: waiterID, $0) }
     } onCancel: {
-      Task { await self.stopWaiting(at: place) }
+      Task { await self.stopWaiting(at: waiterID) }
     }
   }
 
   func keepAlive(_ lease: UInt64, ttl: Duration) {
     guard !isClosed else { return }
     machine.keepLeaseAlive(lease, ttl: ttl, now: self.now, into: &effects)
-    readers.trackLease(lease)
+    dispatcher.trackLease(lease)
   }
 
   func stopKeepAlive(_ lease: UInt64) {
     machine.stopLeaseKeepAlive(lease)
-    readers.untrackLease(lease)
+    dispatcher.untrackLease(lease)
   }
 
-  /// Waits for the end of a kept lease; false if it is not kept, or the waiting task or the client ends first.
+  /// Waits until a lease expires or is revoked, and returns `true`.
+  ///
+  /// Returns `false` if the lease isn't being kept alive, the task is canceled, or the client is
+  /// closed.
   func waitForExpiration(ofLease lease: UInt64) async -> Bool {
     guard !isClosed, !Task.isCancelled else { return false }
-    if let hasEnded = readers.hasEnded(lease) { return hasEnded }
-    let place = readers.nextWaiterID()
+    if let hasEnded = dispatcher.hasEnded(lease) { return hasEnded }
+    let waiterID = dispatcher.nextWaiterID()
     return await withTaskCancellationHandler {
-      await withCheckedContinuation { readers.waitForEnd(of: lease, at: place, $0) }
+      await withCheckedContinuation { dispatcher.waitForExpiration(of: lease, at: waiterID, $0) }
     } onCancel: {
-      Task { await self.stopWaiting(at: place) }
+      Task { await self.stopWaiting(at: waiterID) }
     }
   }
 
-  private func stopWaiting(at place: UInt64) { readers.stopWaiting(at: place) }
+  private func stopWaiting(at waiterID: UInt64) { dispatcher.stopWaiting(at: waiterID) }
 
-  func watch(_ wanted: WatchRequest) -> WatchID? {
+  func watch(_ request: WatchRequest) -> WatchID? {
     guard !isClosed else { return nil }
-    let id = machine.watch(wanted, now: self.now, into: &effects)
-    readers.open(id)
+    let id = machine.watch(request, now: self.now, into: &effects)
+    dispatcher.open(id)
     return id
   }
 
   func cancelWatch(_ id: WatchID) {
     guard !isClosed else { return }
-    readers.close(id)
+    dispatcher.close(id)
     machine.cancelWatch(id, now: self.now, into: &effects)
   }
 
-  /// The next news of a watch; nil if the reading task or the client ends first.
+  /// Returns a watch's next update, or `nil` if the task is canceled or the client is closed.
   func nextUpdate(of id: WatchID) async -> ClientWatchUpdate? {
     guard !Task.isCancelled else { return nil }
-    let news: ClientWatchUpdate?
-    if readers.hasUpdate(of: id) || isClosed {
-      news = readers.takeUpdate(of: id)
+    let update: ClientWatchUpdate?
+    if dispatcher.hasUpdate(of: id) || isClosed {
+      update = dispatcher.takeUpdate(of: id)
     } else {
-      news = await withTaskCancellationHandler {
-        await withCheckedContinuation { readers.wait(for: id, $0) }
+      update = await withTaskCancellationHandler {
+        await withCheckedContinuation { dispatcher.wait(for: id, $0) }
       } onCancel: {
         Task { await self.stopReading(id) }
       }
     }
-    if case .changes(let changes, _, _) = news {
+    if case .changes(let changes, _, _) = update {
       let byteCount = changes.reduce(0) { $0 + $1.byteCount }
       machine.didRead(byteCount, of: id, now: self.now, into: &effects)
     }
-    return news
+    return update
   }
 
-  private func stopReading(_ id: WatchID) { readers.stopReading(id) }
+  private func stopReading(_ id: WatchID) { dispatcher.stopReading(id) }
 
-  // MARK: The loop's side
+  // MARK: Event loop
 
   nonisolated func turn(ready: [Readiness]) -> UInt64? {
     assumeIsolated { $0.runTurn(ready) }
   }
 
-  /// The moment on the clock of whoever answers.
+  /// The current time, read from the in-process nodes' clock if there is one.
   private var now: Instant {
     Instant(nanoseconds: inProcessNodes?.now ?? SystemClock.monotonicNanoseconds())
   }
 
   private func runTurn(_ ready: [Readiness]) -> UInt64? {
-    for place in ready { handle(place) }
+    for readiness in ready { handle(readiness) }
     readPipes()
     let now = self.now
     refreshToken(now: now)
     if now >= machine.nextDeadline { machine.tick(now: now, into: &effects) }
-    perform()
+    performEffects()
     guard inProcessNodes != nil, machine.nextDeadline != .distantFuture else {
       return machine.nextDeadline.nanoseconds
     }
-    // The loop sleeps by this machine's clock.
+    // Convert the deadline from the nodes' clock to the system clock that the event loop uses.
     return SystemClock.monotonicNanoseconds() + machine.nextDeadline.nanoseconds(since: self.now)
   }
 
-  /// Takes a turn at once; for tests that move the clock.
+  /// Runs one turn immediately, for tests that advance the clock manually.
   func catchUp() { _ = runTurn([]) }
 
   private func readPipes() {
     for id in pipes.keys.sorted(by: { $0.rawValue < $1.rawValue }) {
-      guard let (bytes, isEnded) = pipes[id]?.pipe.read(at: .client) else { continue }
+      guard let (bytes, isAtEOF) = pipes[id]?.pipe.read(at: .client) else { continue }
       if !bytes.isEmpty { machine.didReceive(bytes.span, on: id, now: self.now, into: &effects) }
-      if isEnded { disconnect(id, because: "it closed the connection") }
+      if isAtEOF { disconnect(id, because: "connection closed by server") }
     }
   }
 
-  private func handle(_ place: Readiness) {
-    let id = LinkID(place.token)
+  private func handle(_ readiness: Readiness) {
+    let id = LinkID(readiness.token)
     guard let link = links[id] else { return }
     if link.isConnecting {
       if let error = link.stream.connectionError(to: link.address) {
@@ -248,19 +255,19 @@ actor ClientEngine: LoopDriver {
       onEvent?(.connected(names[link.endpoint]))
       machine.didConnect(id, now: self.now, into: &effects)
     } else {
-      if place.canWrite { flush(id) }
-      if place.canRead || place.isBroken { read(id, from: link.stream) }
+      if readiness.canWrite { flush(id) }
+      if readiness.canRead || readiness.isBroken { read(id, from: link.stream) }
     }
   }
 
   private func read(_ id: LinkID, from stream: ByteStream) {
     do throws(SystemError) {
-      switch try stream.receive(into: &scratch) {
-      // What waits for the end of a handshake can leave now.
+      switch try stream.receive(into: &readBuffer) {
+      // The read may have completed a TLS handshake, so flush any buffered output.
       case .wouldBlock: if stream.pendingByteCount > 0 { flush(id) }
-      case .end: disconnect(id, because: "it closed the connection")
+      case .endOfStream: disconnect(id, because: "connection closed by server")
       case .bytes(let count):
-        let bytes = scratch
+        let bytes = readBuffer
         machine.didReceive(
           bytes.span.extracting(first: count),
           on: id,
@@ -283,24 +290,24 @@ actor ClientEngine: LoopDriver {
     machine.didDisconnect(id, because: reason, now: self.now, into: &effects)
   }
 
-  /// The machine waits for that link no longer.
+  /// Closes a connection at the state machine's request.
   private func close(_ id: LinkID) {
     pipes.removeValue(forKey: id)?.pipe.close(at: .client)
     addressBook.removeWaiter(id)
     guard let link = links.removeValue(forKey: id) else { return }
     addressBook.didFail(link.address, of: link.endpoint)
     let failure = isClosed ? "the client is closed" : machine.reports[link.endpoint].failure
-    onEvent?(.disconnected(names[link.endpoint], reason: failure ?? "it is not needed any more"))
+    onEvent?(.disconnected(names[link.endpoint], reason: failure ?? "closed by client"))
   }
 
-  /// Does what the machine asks, until it asks for nothing more.
-  private func perform() {
+  /// Performs pending effects, including any that they produce in turn.
+  private func performEffects() {
     while !effects.isEmpty {
-      let asked = effects
+      let batch = effects
       effects = ClientEffects()
-      for link in asked.closes { close(link) }
-      for connect in asked.connects { self.connect(connect.link, connect.endpoint) }
-      for send in asked.sends {
+      for link in batch.closes { close(link) }
+      for connect in batch.connects { self.connect(connect.link, connect.endpoint) }
+      for send in batch.sends {
         if let (pipe, _) = pipes[send.link] {
           pipe.write(send.bytes, from: .client)
           continue
@@ -308,11 +315,14 @@ actor ClientEngine: LoopDriver {
         links[send.link]?.stream.append { $0 += send.bytes }
         flush(send.link)
       }
-      for answer in asked.results {
-        let end = CallCompletion(result: answer.result, sendCount: answer.sendCount)
-        waiting.removeValue(forKey: answer.call)?.resume(returning: end)
+      for completedCall in batch.results {
+        let completion = CallCompletion(
+          result: completedCall.result,
+          sendCount: completedCall.sendCount
+        )
+        continuations.removeValue(forKey: completedCall.call)?.resume(returning: completion)
       }
-      for notice in asked.notices { handleNotice(notice) }
+      for notice in batch.notices { handleNotice(notice) }
     }
     guard let onEvent, let session = machine.openSession?.rawValue, session != lastReportedSession
     else {
@@ -323,7 +333,7 @@ actor ClientEngine: LoopDriver {
   }
 
   private func handleNotice(_ notice: ClientNotice) {
-    readers.dispatch(notice)
+    dispatcher.dispatch(notice)
     switch notice {
     case .lockLost(let token, let loss): onEvent?(.lockLost(token: token, LockLoss(loss)))
     case .sessionEnded(let session): onEvent?(.sessionEnded(session.rawValue))
@@ -333,9 +343,9 @@ actor ClientEngine: LoopDriver {
 
   private func connect(_ id: LinkID, _ endpoint: Int) {
     if let inProcessNodes {
-      guard let pipe = inProcessNodes.open(endpoint, wakingClientBy: { [loop] in loop.wakeUp() })
+      guard let pipe = inProcessNodes.open(endpoint, wakeClient: { [loop] in loop.wakeUp() })
       else {
-        return fail(id, endpoint, because: "it does not run")
+        return fail(id, endpoint, because: "node is not running")
       }
       pipes[id] = (pipe, endpoint)
       onEvent?(.connected(names[endpoint]))
@@ -350,12 +360,12 @@ actor ClientEngine: LoopDriver {
 
   private func open(_ id: LinkID, _ endpoint: Int, _ address: SocketAddress) {
     do throws(SystemError) {
-      // Its owner may have exchanged the files since the last one; what can't be used leaves the old ones in force.
+      // Pick up rotated certificates. If the new files are invalid, keep using the old ones.
       _ = try? certificates?.refresh()
       let channel = try SocketChannel.connecting(
         to: address,
-        as: HostName(names[endpoint])?.host,
-        provedBy: certificates?.dialing
+        serverName: HostName(names[endpoint])?.host,
+        tls: certificates?.clientContext
       )
       let stream = try ByteStream(
         adopting: channel,
@@ -370,7 +380,7 @@ actor ClientEngine: LoopDriver {
     }
   }
 
-  /// A link came to nothing before there was a connection.
+  /// Reports a connection failure to the event hook and the state machine.
   private func fail(_ id: LinkID, _ endpoint: Int, because reason: String) {
     onEvent?(.disconnected(names[endpoint], reason: reason))
     machine.didDisconnect(id, because: reason, now: self.now, into: &effects)
@@ -380,8 +390,8 @@ actor ClientEngine: LoopDriver {
     let lookUp = lookUp
     do throws(SystemError) {
       try Thread.start(named: "roost-lookup") {
-        let found = Result { () throws(HostName.LookupError) in try lookUp(name) }
-        Task { await self.didLookUp(endpoint, found) }
+        let result = Result { () throws(HostName.LookupError) in try lookUp(name) }
+        Task { await self.didLookUp(endpoint, result) }
       }
     } catch {
       didLookUp(endpoint, .failure(HostName.LookupError(reason: "\(error)")))
@@ -390,16 +400,16 @@ actor ClientEngine: LoopDriver {
 
   private func didLookUp(
     _ endpoint: Int,
-    _ found: Result<[SocketAddress], HostName.LookupError>
+    _ result: Result<[SocketAddress], HostName.LookupError>
   ) {
-    let addresses = (try? found.get()) ?? []
+    let addresses = (try? result.get()) ?? []
     let links = addressBook.didLookUp(endpoint, addresses)
     guard !isClosed else { return }
     for link in links {
       if let address = addresses.first {
         open(link, endpoint, address)
-      } else if case .failure(let error) = found {
-        fail(link, endpoint, because: "its name can't be looked up: \(error.reason)")
+      } else if case .failure(let error) = result {
+        fail(link, endpoint, because: "DNS lookup failed: \(error.reason)")
       }
     }
   }
@@ -415,6 +425,6 @@ actor ClientEngine: LoopDriver {
 }
 
 extension String {
-  /// The system's sentence as it reads inside another one.
+  /// The string with its first letter lowercased, for embedding system errors in other messages.
   fileprivate var lowercasedFirst: String { prefix(1).lowercased() + dropFirst() }
 }

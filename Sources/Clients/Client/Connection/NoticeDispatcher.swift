@@ -1,8 +1,8 @@
 import RoostClientCore
 
-/// Tasks that wait for what the machine tells by itself, and what nobody has read yet.
+/// A dispatcher that delivers client notices to waiting tasks and buffers unread watch updates.
 ///
-/// How much a watch leaves unread is bounded by the machine.
+/// `ClientMachine` limits the amount of unread data per watch.
 struct NoticeDispatcher {
   private struct Mailbox {
     var updates: [ClientWatchUpdate] = []
@@ -14,7 +14,7 @@ struct NoticeDispatcher {
     let continuation: CheckedContinuation<ClientNotice.Loss?, Never>
   }
 
-  private struct EndWaiter {
+  private struct LeaseWaiter {
     let lease: UInt64
     let continuation: CheckedContinuation<Bool, Never>
   }
@@ -22,14 +22,13 @@ struct NoticeDispatcher {
   private var mailboxes: [WatchID: Mailbox] = [:]
   private var closeWaiters: [UInt64: CheckedContinuation<Void, Never>] = [:]
   private var lossWaiters: [UInt64: LossWaiter] = [:]
-  private var endWaiters: [UInt64: EndWaiter] = [:]
-  /// Grants that were lost lately, for those who ask a moment later.
-  private var losses: [(token: UInt64, loss: ClientNotice.Loss)] = []
-  /// Kept leases, and whether they have ended.
+  private var leaseWaiters: [UInt64: LeaseWaiter] = [:]
+  /// Recently lost grants, retained for callers that start waiting just after the loss.
+  private var recentLosses: [(token: UInt64, loss: ClientNotice.Loss)] = []
+  /// The leases being kept alive, each mapped to whether it has expired.
   private var leases: [UInt64: Bool] = [:]
   private var lastWaiterID: UInt64 = 0
 
-  /// A name for one who waits.
   mutating func nextWaiterID() -> UInt64 {
     lastWaiterID += 1
     return lastWaiterID
@@ -37,39 +36,39 @@ struct NoticeDispatcher {
 
   mutating func dispatch(_ notice: ClientNotice) {
     switch notice {
-    case .watch(let id, let news): deliver(news, of: id)
+    case .watch(let id, let update): deliver(update, of: id)
     case .lockLost(let token, let loss):
-      if losses.count == 1000 { losses.removeFirst(500) }
-      losses.append((token, loss))
+      if recentLosses.count == 1000 { recentLosses.removeFirst(500) }
+      recentLosses.append((token, loss))
       for (waiterID, waiter) in lossWaiters where waiter.token == token {
         lossWaiters[waiterID] = nil
         waiter.continuation.resume(returning: loss)
       }
     case .leaseEnded(let lease):
       if leases[lease] != nil { leases[lease] = true }
-      for (waiterID, waiter) in endWaiters where waiter.lease == lease {
-        endWaiters[waiterID] = nil
+      for (waiterID, waiter) in leaseWaiters where waiter.lease == lease {
+        leaseWaiters[waiterID] = nil
         waiter.continuation.resume(returning: true)
       }
     case .sessionEnded: break
     }
   }
 
-  /// The client is closed: nobody will be told anything more.
+  /// Resumes all waiters when the client closes.
   mutating func finishAll() {
     for waiter in lossWaiters.values { waiter.continuation.resume(returning: nil) }
-    for waiter in endWaiters.values { waiter.continuation.resume(returning: false) }
+    for waiter in leaseWaiters.values { waiter.continuation.resume(returning: false) }
     for mailbox in mailboxes.values { mailbox.reader?.resume(returning: nil) }
     for waiter in closeWaiters.values { waiter.resume() }
     closeWaiters = [:]
     lossWaiters = [:]
-    endWaiters = [:]
+    leaseWaiters = [:]
     mailboxes = [:]
   }
 
   mutating func stopWaiting(at waiterID: UInt64) {
     lossWaiters.removeValue(forKey: waiterID)?.continuation.resume(returning: nil)
-    endWaiters.removeValue(forKey: waiterID)?.continuation.resume(returning: false)
+    leaseWaiters.removeValue(forKey: waiterID)?.continuation.resume(returning: false)
     closeWaiters.removeValue(forKey: waiterID)?.resume()
   }
 
@@ -82,9 +81,9 @@ struct NoticeDispatcher {
 
   // MARK: Locks and leases
 
-  /// Why a grant that is not held was lost; nil if it was given back.
+  /// Returns the reason a grant was recently lost, or `nil` if no loss is recorded.
   func knownLoss(of token: UInt64) -> ClientNotice.Loss? {
-    losses.last { $0.token == token }?.loss
+    recentLosses.last { $0.token == token }?.loss
   }
 
   mutating func waitForLoss(
@@ -98,7 +97,7 @@ struct NoticeDispatcher {
   mutating func trackLease(_ lease: UInt64) { leases[lease] = false }
   mutating func untrackLease(_ lease: UInt64) { leases[lease] = nil }
 
-  /// Whether a lease has ended; nil while it is kept and lives.
+  /// Returns `true` if a lease has expired, `false` if it isn't tracked, or `nil` if it is active.
   func hasEnded(_ lease: UInt64) -> Bool? {
     switch leases[lease] {
     case .some(true): true
@@ -107,12 +106,12 @@ struct NoticeDispatcher {
     }
   }
 
-  mutating func waitForEnd(
+  mutating func waitForExpiration(
     of lease: UInt64,
     at waiterID: UInt64,
     _ continuation: CheckedContinuation<Bool, Never>
   ) {
-    endWaiters[waiterID] = EndWaiter(lease: lease, continuation: continuation)
+    leaseWaiters[waiterID] = LeaseWaiter(lease: lease, continuation: continuation)
   }
 
   // MARK: Watches
@@ -123,18 +122,18 @@ struct NoticeDispatcher {
     mailboxes.removeValue(forKey: id)?.reader?.resume(returning: nil)
   }
 
-  private mutating func deliver(_ news: ClientWatchUpdate, of id: WatchID) {
+  private mutating func deliver(_ update: ClientWatchUpdate, of id: WatchID) {
     guard let reader = mailboxes[id]?.reader else {
-      mailboxes[id]?.updates.append(news)
+      mailboxes[id]?.updates.append(update)
       return
     }
     mailboxes[id]?.reader = nil
-    reader.resume(returning: news)
+    reader.resume(returning: update)
   }
 
   func hasUpdate(of id: WatchID) -> Bool { mailboxes[id]?.updates.isEmpty != true }
 
-  /// What came first and was not read.
+  /// Removes and returns the oldest unread update, if any.
   mutating func takeUpdate(of id: WatchID) -> ClientWatchUpdate? {
     guard mailboxes[id]?.updates.isEmpty == false else { return nil }
     return mailboxes[id]?.updates.removeFirst()
@@ -144,7 +143,7 @@ struct NoticeDispatcher {
     for id: WatchID,
     _ continuation: CheckedContinuation<ClientWatchUpdate?, Never>
   ) {
-    precondition(mailboxes[id]?.reader == nil, "one task at a time reads a watch")
+    precondition(mailboxes[id]?.reader == nil, "a watch must not be read by concurrent tasks")
     mailboxes[id]?.reader = continuation
   }
 

@@ -2,36 +2,36 @@ import RoostBase
 import RoostPlatform
 import RoostWire
 
-/// A file with the token that a client shows, read again now and then: so a token can be exchanged while the client works.
+/// An auth token file that is reloaded periodically to support token rotation.
 struct TokenFile {
-  /// How long a token is taken for the newest, nanoseconds.
+  /// The interval between reloads, in nanoseconds.
   private static let refreshInterval: UInt64 = 5_000_000_000
 
   private let path: String
-  private var readAt: Instant?
+  private var lastReadAt: Instant?
 
   init(_ path: String) { self.path = path }
 
-  /// The token, if it is time to look again; a file that can't be read then changes nothing.
-  mutating func next(now: Instant) -> [UInt8]? {
-    if let readAt, now.nanoseconds(since: readAt) < Self.refreshInterval { return nil }
-    readAt = now
+  /// Reloads the token, or returns `nil` if no reload is due or the file can't be read.
+  mutating func reloadIfDue(now: Instant) -> [UInt8]? {
+    if let lastReadAt, now.nanoseconds(since: lastReadAt) < Self.refreshInterval { return nil }
+    lastReadAt = now
     return try? Self.read(path)
   }
 
-  /// Reads a file with one token, and perhaps spaces around it.
+  /// Reads a file that contains a single token, ignoring surrounding whitespace.
   static func read(_ path: String) throws -> [UInt8] {
     let limit = CommandLimits.labelByteCount
     let bytes: [UInt8]
     do throws(SystemError) {
       bytes = try WholeFile.read(Array(path.utf8), limit: limit + 16) ?? []
     } catch {
-      throw ClientError(.invalid, "the token can't be read: \(error)")
+      throw ClientError(.invalid, "cannot read token file: \(error)")
     }
-    let words = bytes.split { $0 <= 32 }
-    guard words.count == 1, words[0].count <= limit else {
-      throw ClientError(.invalid, "\(path) does not hold one token")
+    let tokens = bytes.split { $0 <= 32 }
+    guard tokens.count == 1, tokens[0].count <= limit else {
+      throw ClientError(.invalid, "\(path) must contain one token of at most \(limit) bytes")
     }
-    return Array(words[0])
+    return Array(tokens[0])
   }
 }

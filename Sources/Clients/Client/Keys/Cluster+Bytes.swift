@@ -3,15 +3,15 @@ import RoostClientCore
 public import RoostValues
 import RoostWire
 
-// What the protocol can say of keys, in bytes and with every option: `kvctl` speaks it, and ``Keyspace`` is built on it.
+// Byte-level key operations that expose every protocol option, used by `kvctl` and `Keyspace`.
 
-/// The state that a key must be in for a write to happen.
+/// A condition that a key must satisfy for a write to succeed.
 package enum WriteCondition: Sendable, Hashable {
   case absent
   case present
-  /// It has been written so often since its creation.
+  /// The key has the given version, which counts the writes since its creation.
   case version(UInt64)
-  /// That revision of the store was the last to change it.
+  /// The key was last modified at the given revision.
   case modified(UInt64)
   case value([UInt8])
 
@@ -26,14 +26,14 @@ package enum WriteCondition: Sendable, Hashable {
   }
 }
 
-/// What goes with a write.
+/// Options for writing or deleting a key.
 package struct PutOptions: Sendable, Hashable {
-  /// Refused unless the key is so.
+  /// The condition that the key must satisfy, or `nil` to write unconditionally.
   package var condition: WriteCondition?
   package var expiration = Expiration.unbounded
-  /// Refused unless this grant still holds when the write is executed.
+  /// A grant that must still be held when the write is applied.
   package var guardedBy: Grant?
-  /// Whether the value that is replaced is wanted.
+  /// Whether to return the previous value.
   package var wantsPrevious = false
 
   package init(
@@ -49,18 +49,18 @@ package struct PutOptions: Sendable, Hashable {
   }
 }
 
-/// What a write did.
+/// The result of a write.
 public struct WriteResult: Sendable, Equatable {
-  /// The store's revision that it made.
+  /// The store revision that the write produced.
   public let revision: UInt64
-  /// How often the key has been written since its creation.
+  /// The number of times the key has been written since it was created.
   public let version: UInt64
-  /// The new number of an add, min or max; the new length of an append.
+  /// The new value after an add, min, or max operation, or the new length after an append.
   public let number: Int64?
-  /// What was there before, if it was wanted and there.
+  /// The previous entry, or `nil` if it wasn't requested or the key didn't exist.
   public let previous: Entry<[UInt8]>?
 
-  init(_ written: Written) {
+  init(_ written: WriteReply) {
     revision = written.revision.rawValue
     version = written.version
     number = written.number
@@ -68,34 +68,37 @@ public struct WriteResult: Sendable, Equatable {
   }
 }
 
-/// What a removal did.
+/// The result of removing one or more keys.
 public struct RemovalResult: Sendable, Equatable {
-  /// The store's revision afterwards.
+  /// The store revision after the removal.
   public let revision: UInt64
-  /// How many keys went.
+  /// The number of keys removed.
   public let count: Int
-  /// Whether the limit was reached and keys are left.
+  /// Whether keys remain in the range because the limit was reached.
   public let hasMore: Bool
-  /// What was there before, if it was wanted.
+  /// The removed entries, if they were requested.
   public let previous: [Entry<[UInt8]>]
 
-  init(_ deleted: Deleted) {
+  init(_ deleted: DeleteReply) {
     revision = deleted.revision.rawValue
     count = Int(clamping: deleted.count)
-    hasMore = deleted.more
+    hasMore = deleted.hasMore
     previous = deleted.previous.map { Entry($0) }
   }
 }
 
-/// Some keys of a range, in order.
+/// One page of results from a range read.
 public struct KeyPage: Sendable, Equatable {
-  /// The store's revision that was read.
+  /// The store revision at which the page was read.
   public let revision: UInt64
-  /// The keys with their values.
+  /// The entries in the page.
   public let values: [Entry<[UInt8]>]
-  /// How many keys the page has, or the range if only that was asked for.
+  /// The number of keys in the page, or in the entire range for a count-only query.
   public let count: Int
-  /// Where to go on, at the same revision: from this key, or in reverse up to it; nil at the end.
+  /// The cursor for the next page, or `nil` if this is the last page.
+  ///
+  /// To continue, read at the same revision with this key as the start of the range, or as its end
+  /// when reading in reverse.
   public let next: Key?
 
   init(_ page: Page) {
@@ -113,15 +116,15 @@ public struct KeyPage: Sendable, Equatable {
   }
 }
 
-/// How a range is read.
+/// Options for a range read.
 package struct PageQuery: Sendable, Hashable {
-  /// The most keys that are wanted; 0: as many as there are.
+  /// The maximum number of keys to return, or 0 for no limit.
   package var limit = 0
-  /// The revision to read; 0: the newest.
+  /// The revision to read at, or 0 for the latest.
   package var revision: UInt64 = 0
-  /// Whether the last key comes first.
+  /// Whether to return keys in descending order.
   package var isReverse = false
-  /// Whether values are left out.
+  /// Whether to omit values.
   package var keysOnly = false
   package var consistency = ReadConsistency.linearizable
 
@@ -141,31 +144,31 @@ extension ReadConsistency {
 // MARK: Writes
 
 extension Cluster {
-  /// Gives a key a value, and answers the store's new revision.
+  /// Sets the value of a key and returns the new store revision.
   @discardableResult
   package func put(_ key: [UInt8], _ value: [UInt8]) async throws -> UInt64 {
     try await put(key, value, PutOptions()).revision
   }
 
-  /// Gives a key a value under conditions, for a time, or guarded by a lock.
+  /// Sets the value of a key with an optional condition, expiration, and fencing token.
   @discardableResult
   package func put(
     _ key: [UInt8],
     _ value: [UInt8],
     _ options: PutOptions
   ) async throws -> WriteResult {
-    try check(key: key)
-    try check(value: value)
+    try validate(key: key)
+    try validate(value: value)
     return try await write(key, options) { .put(Put(key: key, value: value, options: $0)) }
   }
 
-  /// Changes a value where it is.
+  /// Atomically modifies a value on the server.
   func update(
     _ key: [UInt8],
     _ change: Update.Change,
     _ options: PutOptions
   ) async throws -> WriteResult {
-    try check(key: key)
+    try validate(key: key)
     return try await write(key, options) { .update(Update(key: key, change, options: $0)) }
   }
 
@@ -187,51 +190,53 @@ extension Cluster {
       } catch let error as ClientError
         where error.code == .leaseNotFound && options.expiration == .client
       {
-        // The session ended after it was looked up: nothing was written, and there will be another.
+        // The session expired after its ID was read. Nothing was written, so retry with a new
+        // session.
         continue
       }
     }
   }
 
-  /// A write's options as the protocol has them.
+  /// Converts write options to their wire representation, opening a session if necessary.
   func wireOptions(_ options: PutOptions) async throws -> WriteOptions {
     var session: UInt64 = 0
     if options.expiration == .client { session = try await openSession() }
     return try options.wire(session: session)
   }
 
-  func check(key: [UInt8]) throws(ClientError) {
-    guard !key.isEmpty else { throw ClientError(.invalid, "a key has at least one byte") }
+  func validate(key: [UInt8]) throws(ClientError) {
+    guard !key.isEmpty else { throw ClientError(.invalid, "key must not be empty") }
     guard key.count <= CommandLimits.keyByteCount else {
-      let text = "a key of \(key.count) bytes is over the limit of 8 KiB"
-      throw ClientError(.tooLarge, text)
+      let message = "key size of \(key.count) bytes exceeds the limit of 8 KiB"
+      throw ClientError(.tooLarge, message)
     }
   }
 
-  func check(value: [UInt8]) throws(ClientError) {
+  func validate(value: [UInt8]) throws(ClientError) {
     guard value.count <= CommandLimits.valueByteCount else {
-      let text = "a value of \(value.count) bytes is over the limit of 1.5 MiB"
-      throw ClientError(.tooLarge, text)
+      let message = "value size of \(value.count) bytes exceeds the limit of 1.5 MiB"
+      throw ClientError(.tooLarge, message)
     }
   }
 
   // MARK: Removals
 
-  /// Removes a key under conditions, or guarded by a lock; the options' life plays no part.
+  /// Deletes a key with an optional condition and fencing token, ignoring `options.expiration`.
   @discardableResult
   package func delete(
     _ key: [UInt8],
     _ options: PutOptions = PutOptions()
   ) async throws -> RemovalResult {
-    try check(key: key)
+    try validate(key: key)
     var options = options
     options.expiration = .unbounded
     return try await remove(.delete(Delete(key: key, options: try options.wire(session: 0))))
   }
 
-  /// Removes the keys of a range in one step; with a limit the first so many.
+  /// Atomically deletes the keys in a range, up to an optional limit.
   ///
-  /// Without one it removes all, however many. Under a grant, or if the previous values are wanted, it removes up to 512 or none.
+  /// Without a limit, the range can be any size. The exception is a request that is fenced or
+  /// returns previous values, which deletes nothing if the range has more than 512 keys.
   @discardableResult
   package func deleteRange(
     _ keys: Keys,
@@ -256,31 +261,31 @@ extension Cluster {
 }
 
 extension PutOptions {
-  /// The same as the protocol has it; a key that lives as long as the client belongs to that session.
+  /// Returns the wire representation, attaching keys with `.client` expiration to `session`.
   func wire(session: UInt64) throws(ClientError) -> WriteOptions {
-    var lockGuard = guardedBy?.fence
+    var fence = guardedBy?.fence
     let lifetime: KeyLifetime
     switch expiration {
     case .unbounded: lifetime = .unbounded
-    case .kept: lifetime = .kept
+    case .kept: lifetime = .keepExisting
     case .time(let time): lifetime = .milliseconds(time.wholeMilliseconds)
     case .lease(let id): lifetime = .lease(id)
     case .client: lifetime = .lease(session)
     case .grant(let grant):
       guard let session = grant.session else {
-        throw ClientError(.invalid, "a key lives as long as a grant that this client was given")
+        throw ClientError(.invalid, "Expiration.grant requires a grant acquired by this client")
       }
       guard guardedBy == nil || guardedBy == grant else {
-        let text = "a key that lives as long as a grant is written under that grant alone"
-        throw ClientError(.invalid, text)
+        let message = "a key that expires with one grant cannot be fenced by a different grant"
+        throw ClientError(.invalid, message)
       }
       lifetime = .lease(session)
-      lockGuard = grant.fence
+      fence = grant.fence
     }
     return WriteOptions(
       wantsPrevious: wantsPrevious,
       lifetime: lifetime,
-      fence: lockGuard,
+      fence: fence,
       condition: condition?.condition
     )
   }
@@ -289,39 +294,39 @@ extension PutOptions {
 // MARK: Reads
 
 extension Cluster {
-  /// The value of a key, or nil if there is none; at a past revision if one is given.
+  /// Reads a key at `revision` (0 for the latest), returning `nil` if the key doesn't exist.
   package func get(
     _ key: [UInt8],
     _ consistency: ReadConsistency = .linearizable,
     at revision: UInt64 = 0
   ) async throws -> Entry<[UInt8]>? {
-    try check(key: key)
+    try validate(key: key)
     let get = Get(key: key, revision: Revision(revision))
     let reply = try await send(consistency.call(.get(get)))
-    guard case .value(_, let found) = reply else { throw ClientError.unexpectedReply }
-    return found.map { Entry($0) }
+    guard case .value(_, let keyValue) = reply else { throw ClientError.unexpectedReply }
+    return keyValue.map { Entry($0) }
   }
 
-  /// The value of a key as some node has it, with how old that may be.
+  /// Reads a key from one node's local state and reports how stale the result may be.
   package func observe(
     _ key: [UInt8],
     within age: Duration? = nil
   ) async throws -> LocalRead<[UInt8]> {
-    try check(key: key)
+    try validate(key: key)
     let consistency = age.map { ReadConsistency.recent(within: $0) } ?? .local
     let query = consistency.call(.get(Get(key: key)))
     let reply = try await call(query, within: configuration.timeout)
-    guard case .observed(let age, .value(let revision, let found)) = reply else {
+    guard case .boundedRead(let age, .value(let revision, let keyValue)) = reply else {
       throw ClientError.unexpectedReply
     }
     return LocalRead(
-      entry: found.map { Entry($0) },
+      entry: keyValue.map { Entry($0) },
       revision: revision.rawValue,
       age: age == .max ? nil : .nanoseconds(Int64(clamping: age))
     )
   }
 
-  /// One page of a range: as many keys as fit, or up to the query's limit.
+  /// Reads one page of a range, bounded by the maximum reply size and the query's limit.
   package func page(_ keys: Keys, _ query: PageQuery = PageQuery()) async throws -> KeyPage {
     var range = RangeQuery(keys.range)
     range.revision = Revision(query.revision)
@@ -333,7 +338,7 @@ extension Cluster {
     return KeyPage(page)
   }
 
-  /// All keys of a range with their values, as they were at one revision, page after page.
+  /// Reads all pages of a range at a single revision and concatenates them.
   package func list(_ keys: Keys, _ query: PageQuery = PageQuery()) async throws -> KeyPage {
     var pages = PageReader(self, keys, query)
     var values: [Entry<[UInt8]>] = []
@@ -341,7 +346,7 @@ extension Cluster {
     return KeyPage(revision: pages.revision, values: values, next: pages.nextKey)
   }
 
-  /// How many keys a range has.
+  /// Returns the number of keys in a range.
   package func count(
     _ keys: Keys,
     _ consistency: ReadConsistency = .linearizable
@@ -353,7 +358,7 @@ extension Cluster {
     return Int(clamping: page.count)
   }
 
-  /// The store's present revision.
+  /// Returns the current store revision.
   package func revision() async throws -> UInt64 {
     let reply = try await send(.query(.linearizable, .status))
     guard case .inspection(.status(let status)) = reply else { throw ClientError.unexpectedReply }
@@ -362,6 +367,6 @@ extension Cluster {
 }
 
 extension Duration {
-  /// Rounded up, since a time to live must not be shorter than it was wanted.
+  /// The duration in milliseconds, rounded up so that a TTL is never shorter than requested.
   var wholeMilliseconds: UInt64 { (wholeNanoseconds &+ 999_999) / 1_000_000 }
 }

@@ -1,7 +1,7 @@
 public import RoostValues
 import RoostWire
 
-/// Reads a range page after page, all at the revision of the first page.
+/// A paginated range reader that reads every page at the revision of the first.
 struct PageReader {
   private let cluster: Cluster
   private var keys: Keys
@@ -9,7 +9,7 @@ struct PageReader {
   private let limit: Int
   private var count = 0
   private var isAtEnd = false
-  /// Where the range goes on behind the last page; nil at its end.
+  /// The cursor for the next page, or `nil` at the end of the range.
   private(set) var nextKey: Key?
 
   init(_ cluster: Cluster, _ keys: Keys, _ query: PageQuery) {
@@ -19,10 +19,10 @@ struct PageReader {
     limit = query.limit
   }
 
-  /// The revision that is read; 0 before the first page.
+  /// The revision being read, or 0 if it hasn't been determined yet.
   var revision: UInt64 { query.revision }
 
-  /// The next page; nil after the last one.
+  /// Returns the next page, or `nil` if there are no more.
   mutating func next() async throws -> [Entry<[UInt8]>]? {
     guard !isAtEnd else { return nil }
     if limit > 0 { query.limit = limit - count }
@@ -43,12 +43,13 @@ struct PageReader {
   }
 }
 
-/// The keys of a range with their values, as they were at one revision.
+/// An asynchronous sequence of the entries in a key range at a single revision.
 ///
-/// They are read a page at a time, so that a range may be larger than the memory. Reading each page anew is possible as long as the
-/// cluster has the history: a reader that takes many minutes may get a ``ClientError`` with the code `compacted`.
+/// Entries are fetched one page at a time, so the range doesn't need to fit in memory. If iteration
+/// takes so long that the revision is compacted, the sequence throws a ``ClientError`` with the
+/// code `compacted`.
 public struct Entries<Value: Storable>: AsyncSequence, Sendable {
-  /// A key with its value.
+  /// A key-value entry.
   public typealias Element = Entry<Value>
 
   private let cluster: Cluster
@@ -63,21 +64,26 @@ public struct Entries<Value: Storable>: AsyncSequence, Sendable {
     self.query = query
   }
 
-  /// Reads the range from its beginning.
+  /// Creates an iterator that starts at the beginning of the range.
   public func makeAsyncIterator() -> AsyncIterator {
     AsyncIterator(pages: PageReader(cluster, keys, query), prefix: prefix)
   }
 
-  /// All of them, for ranges that are known to be small.
+  /// Collects all entries into an array.
+  ///
+  /// Use this method only for ranges that fit in memory.
+  ///
+  /// - Returns: The entries in iteration order.
+  /// - Throws: ``ClientError`` if a page can't be read or a value can't be decoded.
   public func all() async throws -> [Entry<Value>] {
     var entries: [Entry<Value>] = []
     for try await entry in self { entries.append(entry) }
     return entries
   }
 
-  /// Reads a range.
+  /// An iterator over the entries in a key range.
   public struct AsyncIterator: AsyncIteratorProtocol {
-    /// A key with its value.
+    /// A key-value entry.
     public typealias Element = Entry<Value>
 
     private var pages: PageReader
@@ -90,7 +96,11 @@ public struct Entries<Value: Storable>: AsyncSequence, Sendable {
       self.prefix = prefix
     }
 
-    /// The next key; nil behind the last one.
+    /// Advances to the next entry, fetching another page if necessary.
+    ///
+    /// - Parameter actor: The caller's actor isolation.
+    /// - Returns: The next entry, or `nil` at the end of the range.
+    /// - Throws: ``ClientError`` if a page can't be read or the value can't be decoded.
     public mutating func next(
       isolation actor: isolated (any Actor)? = #isolation
     ) async throws -> Entry<Value>? {

@@ -2,24 +2,24 @@ import RoostBase
 public import RoostValues
 import RoostWire
 
-/// A key with its value, as it was read.
+/// A key, its value, and its metadata at the time it was read.
 ///
-/// An entry is the proof of what its reader has seen: ``Keyspace/replace(_:under:)`` and
-/// `remove` take it back and do nothing if somebody was faster.
+/// Pass an entry to ``Keyspace/replace(_:under:)`` or `remove(_:under:)` to perform a
+/// compare-and-swap. These methods have no effect if the key has changed since it was read.
 public struct Entry<Value: Storable>: Sendable {
-  /// The key, as it is called where it was read.
+  /// The key, relative to the keyspace it was read from.
   public let key: Key
-  /// The value; change it here, and give the entry to ``Keyspace/replace(_:under:)``.
+  /// The value, which you can modify and write back with ``Keyspace/replace(_:under:)``.
   public var value: Value
-  /// The store's revision that created the key.
+  /// The revision at which the key was created.
   public let created: UInt64
-  /// The store's revision that last changed it.
+  /// The revision at which the key was last modified.
   public let modified: UInt64
-  /// How often it has been written since its creation; 1 for a new key.
+  /// The number of times the key has been written, starting at 1 when it is created.
   public let version: UInt64
-  /// The lease or session that it lives as long as.
+  /// The ID of the lease or session that the key is attached to, if any.
   public let lease: UInt64?
-  /// The whole key.
+  /// The full key, including any namespace prefix.
   let path: Key
 }
 
@@ -39,14 +39,16 @@ extension Entry<[UInt8]> {
 }
 
 extension Entry where Value == [UInt8] {
-  /// The same entry with its value read as another type.
+  /// Decodes the entry's value as another type.
   ///
-  /// - Throws: ``ClientError`` with the code `unreadable`.
+  /// - Parameter type: The type to decode the value as.
+  /// - Returns: A copy of the entry with the decoded value.
+  /// - Throws: ``ClientError`` with the code `unreadable` if decoding fails.
   public func decoded<Other: Storable>(as type: Other.Type) throws -> Entry<Other> {
     try decoded(as: type, below: nil)
   }
 
-  /// The same as it is called below a prefix.
+  /// Decodes the value and makes the key relative to `prefix`.
   func decoded<Other: Storable>(
     as type: Other.Type,
     below prefix: Key?
@@ -62,17 +64,17 @@ extension Entry where Value == [UInt8] {
         path: path
       )
     } catch {
-      throw ClientError(.unreadable, "the value of '\(path)' can't be read as \(type): \(error)")
+      throw ClientError(.unreadable, "cannot decode the value of '\(path)' as \(type): \(error)")
     }
   }
 }
 
-/// What one node has of a key: it may be old, and says how old.
+/// The possibly stale result of reading a key from one node's local state.
 public struct LocalRead<Value: Storable>: Sendable {
-  /// The key with its value, or nil if there is none.
+  /// The entry, or `nil` if the key doesn't exist.
   public let entry: Entry<Value>?
   /// The revision of the node's store.
   public let revision: UInt64
-  /// How long ago the node had all that was committed; nil: not since its start.
+  /// The time since the node was last up to date, or `nil` if it hasn't caught up since starting.
   public let age: Duration?
 }

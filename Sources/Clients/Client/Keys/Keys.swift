@@ -1,18 +1,18 @@
 public import RoostValues
 import RoostWire
 
-/// Which keys are meant.
+/// A selection of keys to operate on.
 public enum Keys: Sendable, Hashable {
-  /// One key.
+  /// A single key.
   case key(Key)
-  /// All keys that begin so.
+  /// All keys with the given prefix.
   case prefix(Key)
-  /// From a key, which is in, to another, which is out; nil: to the end.
+  /// A half-open range of keys, with no upper bound if `to` is `nil`.
   case range(from: Key, to: Key?)
-  /// Every key.
+  /// All keys in the keyspace.
   case all
 
-  /// The same keys below a prefix.
+  /// Returns the selection with `prefix` prepended to its keys.
   func within(_ prefix: Key) -> Keys {
     guard !prefix.bytes.isEmpty else { return self }
     func path(_ key: Key) -> Key { Key(bytes: prefix.bytes + key.bytes) }
@@ -21,12 +21,11 @@ public enum Keys: Sendable, Hashable {
     case .prefix(let key): return .prefix(path(key))
     case .all: return .prefix(prefix)
     case .range(let start, let end):
-      let rest = KeyRange(prefix: prefix.bytes).end.map { Key(bytes: $0) }
-      return .range(from: path(start), to: end.map(path) ?? rest)
+      let prefixEnd = KeyRange(prefix: prefix.bytes).end.map { Key(bytes: $0) }
+      return .range(from: path(start), to: end.map(path) ?? prefixEnd)
     }
   }
 
-  /// Whether a key is meant.
   func contains(_ key: Key) -> Bool {
     let range = range
     guard !key.bytes.lexicographicallyPrecedes(range.start) else { return false }
@@ -38,36 +37,40 @@ public enum Keys: Sendable, Hashable {
     case .key(let key): KeyRange(from: key.bytes, to: key.bytes + [0])
     case .prefix(let prefix): KeyRange(prefix: prefix.bytes)
     case .range(let start, let end): KeyRange(from: start.bytes, to: end?.bytes)
-    case .all: .everything
+    case .all: .all
     }
   }
 }
 
-/// How new the answer to a read must be.
+/// The consistency level of a read.
 public enum ReadConsistency: Sendable, Hashable {
-  /// The newest committed state, confirmed by a majority.
+  /// Reads the latest committed state, confirmed by a quorum.
   case linearizable
-  /// Whatever the asked node has; it may be old, and it is answered without a leader. It is never older than what this
-  /// client has seen before.
+  /// Reads one node's local state, which may be stale but is available without a leader.
+  ///
+  /// Reads are monotonic: the result is never older than a revision this client has already seen.
   case local
-  /// The same of a node that had all that was committed so long ago at most.
+  /// Reads the local state of a node that was up to date within the given duration.
   case recent(within: Duration)
 }
 
-/// How long a written key lives.
+/// A policy that determines when a key is deleted automatically.
 public enum Expiration: Sendable, Hashable {
-  /// Until it is removed.
+  /// The key never expires.
   case unbounded
-  /// As long as what it replaces.
+  /// The key keeps its existing expiration.
   case kept
-  /// So long, whatever happens to this client.
+  /// The key expires after the given duration, independently of this client.
   case time(Duration)
-  /// As long as this client's session: until it is closed, or the cluster has not heard of it for its session's lifetime.
+  /// The key is deleted when this client's session is closed or expires.
   case client
-  /// As long as this client holds that lock. The write is guarded by the grant.
+  /// The key is deleted when this client releases the grant, which also fences the write.
   ///
-  /// The key is removed before another can have the lock, unless this client dies: then both end with its session.
+  /// The client deletes the key before releasing the lock. If the client crashes, the key and the
+  /// lock both expire with its session.
   case grant(Grant)
-  /// Until the lease of that number ends; see ``Admin/grantLease(_:)``.
+  /// The key is deleted when the lease with the given ID expires or is revoked.
+  ///
+  /// Use ``Admin/grantLease(_:)`` to create a lease.
   case lease(UInt64)
 }

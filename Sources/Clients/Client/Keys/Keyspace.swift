@@ -1,39 +1,39 @@
 public import RoostValues
 import RoostWire
 
-/// Keys and locks: those of a whole ``Cluster``, or those of a ``Namespace`` in it.
+/// A scope for key and lock operations, either an entire ``Cluster`` or a ``Namespace``.
 ///
 ///     try await cluster.put("greeting", "hello")
 ///     let mail = cluster.namespace("mail")
-///     try await mail.put("greeting", "good day")  // the cluster's "mail/greeting"
+///     try await mail.put("greeting", "good day")  // Writes "mail/greeting".
 ///
-/// Whatever takes a keyspace works in both, and need not know in which.
+/// Code that accepts a keyspace works the same way with both.
 ///
-/// A call that changes something takes effect at most once. If it fails, it throws a ``ClientError`` that says whether it may have
-/// happened; if its task is cancelled, a `CancellationError`. A cancelled change may have happened: where that matters, let a task of
-/// its own make it.
+/// Each write takes effect at most once. A failed call throws a ``ClientError`` that indicates
+/// whether it may have taken effect. A canceled call throws `CancellationError` and may also have
+/// taken effect. To shield a write from cancellation, run it in an unstructured task.
 public protocol Keyspace: Sendable {
-  /// The cluster that has the keys.
+  /// The cluster that stores the keys.
   var cluster: Cluster { get }
-  /// What stands before each key and each lock's name.
+  /// The prefix prepended to every key and lock name.
   var prefix: Key { get }
 }
 
 extension Cluster: Keyspace {
   /// This cluster.
   public var cluster: Cluster { self }
-  /// Nothing.
+  /// The empty prefix.
   public var prefix: Key { "" }
 }
 
-/// The keys and locks below a prefix.
+/// A keyspace whose keys and lock names share a prefix.
 public struct Namespace: Keyspace, Hashable {
-  /// The cluster that has the keys.
+  /// The cluster that stores the keys.
   public let cluster: Cluster
-  /// What stands before each key and each lock's name: it ends with a slash.
+  /// The prefix prepended to every key and lock name, including its trailing slash.
   public let prefix: Key
 
-  /// Compares what the spaces contain.
+  /// Returns whether two namespaces have the same client instance and prefix.
   public static func == (left: Namespace, right: Namespace) -> Bool {
     left.cluster === right.cluster && left.prefix == right.prefix
   }
@@ -43,27 +43,31 @@ public struct Namespace: Keyspace, Hashable {
 }
 
 extension Keyspace {
-  /// The keys and locks below `name/`.
+  /// Returns a namespace nested in this keyspace.
+  ///
+  /// - Parameter name: The name of the namespace.
+  /// - Returns: A keyspace that prepends `name/` to every key and lock name.
   public func namespace(_ name: Key) -> Namespace {
     Namespace(cluster: cluster, prefix: path(name) / "")
   }
 
-  /// A key as the cluster knows it.
+  /// Returns the full key, including the keyspace's prefix.
   func path(_ key: Key) -> Key { prefix.bytes.isEmpty ? key : Key(bytes: prefix.bytes + key.bytes) }
 }
 
 // MARK: Writing
 
 extension Keyspace {
-  /// Gives a key a value.
+  /// Sets the value of a key.
   ///
   /// - Parameters:
-  ///   - key: The key.
-  ///   - value: Its new value.
-  ///   - expiration: How long the key lives.
-  ///   - grant: The write is refused with the code `fenced` unless this grant still holds when it is executed.
-  /// - Returns: The store's new revision.
-  /// - Throws: ``ClientError``.
+  ///   - key: The key to write.
+  ///   - value: The value to store.
+  ///   - expiration: The key's expiration policy.
+  ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
+  /// - Returns: The new store revision.
+  /// - Throws: ``ClientError`` if the request fails. The code is `fenced` if `grant` is no longer
+  ///   held.
   @discardableResult
   public func put(
     _ key: Key,
@@ -75,7 +79,15 @@ extension Keyspace {
     return try await cluster.put(path(key).bytes, encode(value), options).revision
   }
 
-  /// Gives a key a value if it has none; answers whether it did.
+  /// Creates a key if it doesn't already exist.
+  ///
+  /// - Parameters:
+  ///   - key: The key to create.
+  ///   - value: The value to store.
+  ///   - expiration: The key's expiration policy.
+  ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
+  /// - Returns: `true` if the key was created, or `false` if it already exists.
+  /// - Throws: ``ClientError`` if the request fails.
   public func create(
     _ key: Key,
     _ value: some Storable,
@@ -83,28 +95,34 @@ extension Keyspace {
     under grant: Grant? = nil
   ) async throws -> Bool {
     let options = PutOptions(if: .absent, expiration: expiration, guardedBy: grant)
-    return try await unlessChanged {
+    return try await conditionalWrite {
       try await cluster.put(path(key).bytes, encode(value), options)
     } != nil
   }
 
-  /// Writes an entry's value, if nobody has changed the key since it was read; nil if somebody has.
+  /// Writes an entry's value if the key hasn't changed since it was read.
+  ///
+  /// The key keeps its existing expiration.
   ///
   ///     guard var job = try await jobs.get("17", as: Job.self) else { return }
   ///     job.value.attempts += 1
-  ///     let isMine = try await jobs.replace(job) != nil
+  ///     let didClaim = try await jobs.replace(job) != nil
   ///
-  /// - Returns: The entry as it is now, which may be changed and written again. The key lives as long as before.
+  /// - Parameters:
+  ///   - entry: A previously read entry that contains the new value.
+  ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
+  /// - Returns: The updated entry, which you can modify and write again, or `nil` on a conflict.
+  /// - Throws: ``ClientError`` if the request fails.
   @discardableResult
   public func replace<Value: Storable>(
     _ entry: Entry<Value>,
     under grant: Grant? = nil
   ) async throws -> Entry<Value>? {
     let options = PutOptions(if: .modified(entry.modified), expiration: .kept, guardedBy: grant)
-    let written = try await unlessChanged {
+    let result = try await conditionalWrite {
       try await cluster.put(entry.path.bytes, encode(entry.value), options)
     }
-    return written.map {
+    return result.map {
       Entry(
         key: entry.key,
         value: entry.value,
@@ -117,21 +135,40 @@ extension Keyspace {
     }
   }
 
-  /// Removes a key; answers whether it was there.
+  /// Removes a key.
+  ///
+  /// - Parameters:
+  ///   - key: The key to remove.
+  ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
+  /// - Returns: Whether the key existed.
+  /// - Throws: ``ClientError`` if the request fails.
   @discardableResult
   public func remove(_ key: Key, under grant: Grant? = nil) async throws -> Bool {
     try await cluster.delete(path(key).bytes, PutOptions(guardedBy: grant)).count > 0
   }
 
-  /// Removes a key, if nobody has changed it since it was read; answers whether it did.
+  /// Removes a key if it hasn't changed since it was read.
+  ///
+  /// - Parameters:
+  ///   - entry: A previously read entry.
+  ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
+  /// - Returns: Whether the key was removed.
+  /// - Throws: ``ClientError`` if the request fails.
   @discardableResult
   public func remove<Value>(_ entry: Entry<Value>, under grant: Grant? = nil) async throws -> Bool {
     let options = PutOptions(if: .modified(entry.modified), guardedBy: grant)
-    let removed = try await unlessChanged { try await cluster.delete(entry.path.bytes, options) }
-    return removed.map { $0.count > 0 } ?? false
+    let result = try await conditionalWrite { try await cluster.delete(entry.path.bytes, options) }
+    return result.map { $0.count > 0 } ?? false
   }
 
-  /// Lets a key live so long from now on, and leaves its value as it is; answers false if the key isn't there.
+  /// Resets a key's expiration without changing its value.
+  ///
+  /// - Parameters:
+  ///   - key: The key to renew.
+  ///   - expiration: The new expiration policy.
+  ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
+  /// - Returns: `true` if the key was renewed, or `false` if it doesn't exist.
+  /// - Throws: ``ClientError`` if the request fails.
   @discardableResult
   public func renew(
     _ key: Key,
@@ -139,34 +176,42 @@ extension Keyspace {
     under grant: Grant? = nil
   ) async throws -> Bool {
     let options = PutOptions(if: .present, expiration: expiration, guardedBy: grant)
-    return try await unlessChanged {
+    return try await conditionalWrite {
       try await cluster.update(path(key).bytes, .append([]), options)
     } != nil
   }
 
-  /// Removes many keys, and answers how many.
+  /// Removes all keys in a range.
   ///
-  /// All go in one revision, however many they are. Under a grant they go in several, 512 at a time.
+  /// Without a grant, any number of keys are removed atomically in one revision. With a grant, they
+  /// are removed in batches of 512, each in its own revision.
+  ///
+  /// - Parameters:
+  ///   - keys: The keys to remove.
+  ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
+  /// - Returns: The number of keys removed.
+  /// - Throws: ``ClientError`` if the request fails.
   @discardableResult
   public func removeAll(_ keys: Keys, under grant: Grant? = nil) async throws -> Int {
     let keys = keys.within(prefix)
     guard grant != nil else { return try await cluster.deleteRange(keys).count }
     var count = 0
     while true {
-      let removed = try await cluster.deleteRange(keys, limit: 1000, guardedBy: grant)
-      count += removed.count
-      if !removed.hasMore { return count }
+      let result = try await cluster.deleteRange(keys, limit: 1000, guardedBy: grant)
+      count += result.count
+      if !result.hasMore { return count }
     }
   }
 
   private func encode(_ value: some Storable) throws -> [UInt8] {
     do { return try value.encoded() } catch {
-      throw ClientError(.invalid, "the value can't be stored: \(error)")
+      throw ClientError(.invalid, "cannot encode value: \(error)")
     }
   }
 
-  /// Runs a conditional write; nil if its condition does not hold.
-  private func unlessChanged<Result>(_ write: () async throws -> Result) async throws -> Result? {
+  /// Runs a conditional write, returning `nil` if the condition fails.
+  private func conditionalWrite<Result>(_ write: () async throws -> Result) async throws -> Result?
+  {
     do { return try await write() } catch let error as ClientError {
       guard error.code == .conditionFailed else { throw error }
       return nil
@@ -174,57 +219,79 @@ extension Keyspace {
   }
 }
 
-// MARK: Numbers and texts
+// MARK: Atomic updates
 
 extension Keyspace {
-  /// Adds to a number; a key without a value counts as 0.
+  /// Atomically adds to an integer value, treating a missing key as 0.
   ///
   /// - Parameters:
-  ///   - number: What is added; it may be negative.
-  ///   - key: The key. Its value is decimal text, as every stored `Int` is.
-  ///   - expiration: How long the key lives if this call creates it; a key that is there keeps its life.
-  ///   - grant: The write is refused unless this grant still holds.
-  /// - Returns: The sum.
-  /// - Throws: ``ClientError``, with the code `notANumber` if the value is none.
+  ///   - amount: The amount to add, which may be negative.
+  ///   - key: The key to update. Its value must be decimal text, which is how `Int` is stored.
+  ///   - expiration: The expiration policy if the key is created. An existing key keeps its own.
+  ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
+  /// - Returns: The new value.
+  /// - Throws: ``ClientError`` if the request fails. The code is `notANumber` if the existing value
+  ///   isn't an integer.
   @discardableResult
   public func add(
-    _ number: Int,
+    _ amount: Int,
     to key: Key,
     expiration: Expiration = .unbounded,
     under grant: Grant? = nil
   ) async throws -> Int {
-    let kept = PutOptions(expiration: .kept, guardedBy: grant)
+    let options = PutOptions(expiration: .kept, guardedBy: grant)
     guard expiration != .unbounded, expiration != .kept else {
-      let written = try await cluster.update(path(key).bytes, .add(Int64(number)), kept)
-      return Int(written.number ?? 0)
+      let result = try await cluster.update(path(key).bytes, .add(Int64(amount)), options)
+      return Int(result.number ?? 0)
     }
-    var sum = TransactionRequest()
-    sum.require(.exists(key))
-    sum.add(number, to: key, expiration: .kept, under: grant)
-    sum.otherwise { $0.add(number, to: key, expiration: expiration, under: grant) }
-    guard case .written(let written) = try await perform(sum).steps.first else {
+    var request = TransactionRequest()
+    request.require(.exists(key))
+    request.add(amount, to: key, expiration: .kept, under: grant)
+    request.otherwise { $0.add(amount, to: key, expiration: expiration, under: grant) }
+    guard case .written(let result) = try await perform(request).steps.first else {
       throw ClientError.unexpectedReply
     }
-    return Int(written.number ?? 0)
+    return Int(result.number ?? 0)
   }
 
-  /// Raises a number to another one if that is greater, and answers what it is then; without a value the key gets that number.
+  /// Atomically sets a key to the greater of its current value and the given number.
+  ///
+  /// - Parameters:
+  ///   - key: The key to update. If it doesn't exist, it is set to `number`.
+  ///   - number: The lower bound for the value.
+  ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
+  /// - Returns: The resulting value.
+  /// - Throws: ``ClientError`` if the request fails.
   @discardableResult
   public func raise(_ key: Key, to number: Int, under grant: Grant? = nil) async throws -> Int {
     let options = PutOptions(expiration: .kept, guardedBy: grant)
-    let written = try await cluster.update(path(key).bytes, .max(Int64(number)), options)
-    return Int(written.number ?? 0)
+    let result = try await cluster.update(path(key).bytes, .max(Int64(number)), options)
+    return Int(result.number ?? 0)
   }
 
-  /// Lowers a number to another one if that is smaller, and answers what it is then; without a value the key gets that number.
+  /// Atomically sets a key to the lesser of its current value and the given number.
+  ///
+  /// - Parameters:
+  ///   - key: The key to update. If it doesn't exist, it is set to `number`.
+  ///   - number: The upper bound for the value.
+  ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
+  /// - Returns: The resulting value.
+  /// - Throws: ``ClientError`` if the request fails.
   @discardableResult
   public func lower(_ key: Key, to number: Int, under grant: Grant? = nil) async throws -> Int {
     let options = PutOptions(expiration: .kept, guardedBy: grant)
-    let written = try await cluster.update(path(key).bytes, .min(Int64(number)), options)
-    return Int(written.number ?? 0)
+    let result = try await cluster.update(path(key).bytes, .min(Int64(number)), options)
+    return Int(result.number ?? 0)
   }
 
-  /// Appends bytes or text to a value, and answers its new length in bytes.
+  /// Atomically appends to a key's value.
+  ///
+  /// - Parameters:
+  ///   - value: The bytes or text to append.
+  ///   - key: The key to update.
+  ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
+  /// - Returns: The new length of the value, in bytes.
+  /// - Throws: ``ClientError`` if the request fails.
   @discardableResult
   public func append(
     _ value: some Storable,
@@ -243,25 +310,31 @@ extension Keyspace {
   /// Reads a key.
   ///
   /// - Parameters:
-  ///   - key: The key.
-  ///   - type: What the value is read as.
-  ///   - consistency: How new the answer must be.
-  ///   - revision: A revision of the store to read as it was then; nil: the newest.
-  /// - Returns: The key with its value; nil if there is none.
-  /// - Throws: ``ClientError``, with the code `unreadable` if the value is of another type.
+  ///   - key: The key to read.
+  ///   - type: The type to decode values as.
+  ///   - consistency: The consistency level of the read.
+  ///   - revision: The revision to read at, or `nil` for the latest.
+  /// - Returns: The entry, or `nil` if the key doesn't exist.
+  /// - Throws: ``ClientError`` if the request fails. The code is `unreadable` if the value can't be
+  ///   decoded.
   public func get<Value: Storable>(
     _ key: Key,
     as type: Value.Type = Value.self,
     _ consistency: ReadConsistency = .linearizable,
     at revision: UInt64? = nil
   ) async throws -> Entry<Value>? {
-    let found = try await cluster.get(path(key).bytes, consistency, at: revision ?? 0)
-    return try found?.decoded(as: type, below: prefix)
+    let entry = try await cluster.get(path(key).bytes, consistency, at: revision ?? 0)
+    return try entry?.decoded(as: type, below: prefix)
   }
 
-  /// What some node has of a key, and how old that is: it is answered without a leader.
+  /// Reads a key from one node's local state, without requiring a leader.
   ///
-  /// Nodes that heard no leader for longer than `age` do not answer; nil: however long ago.
+  /// - Parameters:
+  ///   - key: The key to read.
+  ///   - type: The type to decode values as.
+  ///   - age: The maximum acceptable staleness, or `nil` for no limit.
+  /// - Returns: The entry, along with the revision and staleness of the node's state.
+  /// - Throws: ``ClientError`` if the request fails.
   public func getLocal<Value: Storable>(
     _ key: Key,
     as type: Value.Type = Value.self,
@@ -275,9 +348,19 @@ extension Keyspace {
     )
   }
 
-  /// The keys of a range with their values, in order, as they are when the first one is read.
+  /// Returns the entries in a range, sorted by key and read at a single revision.
   ///
-  ///     for try await job in cluster.entries(.prefix("jobs/"), as: Job.self) { print(job.key, job.value) }
+  ///     for try await job in cluster.entries(.prefix("jobs/"), as: Job.self) {
+  ///       print(job.key, job.value)
+  ///     }
+  ///
+  /// - Parameters:
+  ///   - keys: The keys to read.
+  ///   - type: The type to decode values as.
+  ///   - reversed: Whether to iterate in descending order.
+  ///   - revision: The revision to read at, or `nil` for the latest when iteration starts.
+  ///   - consistency: The consistency level of the read.
+  /// - Returns: An asynchronous sequence that fetches entries on demand.
   public func entries<Value: Storable>(
     _ keys: Keys = .all,
     as type: Value.Type = Value.self,
@@ -292,7 +375,13 @@ extension Keyspace {
     return Entries(cluster, below: prefix, keys.within(prefix), query)
   }
 
-  /// How many keys there are.
+  /// Counts the keys in a range.
+  ///
+  /// - Parameters:
+  ///   - keys: The keys to count.
+  ///   - consistency: The consistency level of the read.
+  /// - Returns: The number of keys.
+  /// - Throws: ``ClientError`` if the request fails.
   public func count(
     _ keys: Keys = .all,
     _ consistency: ReadConsistency = .linearizable

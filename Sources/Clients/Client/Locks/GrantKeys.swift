@@ -1,17 +1,17 @@
 import RoostWire
 import Synchronization
 
-/// The keys that live as long as this client's grants.
+/// A registry of the keys that this client wrote with `Expiration.grant`.
 ///
-/// The cluster attaches them to the client's session, which ends them if the client dies. A grant that is given back earlier takes
-/// them along: they are removed first, if nobody has written them anew meanwhile.
+/// The cluster attaches these keys to the session, so they expire if the client crashes. Before
+/// releasing a grant, the client deletes the grant's keys unless they have been overwritten.
 final class GrantKeys: Sendable {
-  /// Keys with the revision that wrote each; 0 as long as that is not known.
-  private typealias Written = [[UInt8]: UInt64]
+  /// A map from each key to the revision that wrote it, or to 0 if the revision is unknown.
+  private typealias KeyRevisions = [[UInt8]: UInt64]
 
-  private let grants = Mutex<[UInt64: Written]>([:])
+  private let grants = Mutex<[UInt64: KeyRevisions]>([:])
 
-  /// Runs a write, and notes the key if its life is a grant's.
+  /// Runs a write and tracks the key if it expires with a grant.
   func trackWrite(
     _ expiration: Expiration,
     _ key: [UInt8],
@@ -20,40 +20,40 @@ final class GrantKeys: Sendable {
   ) async throws -> Reply {
     guard case .grant(let grant) = expiration else {
       let reply = try await write()
-      // What this client wrote anew belongs to no grant any more.
+      // Overwriting the key detaches it from any earlier grant.
       untrack(key)
       return reply
     }
     let token = grant.token
-    let old = grants.withLock { $0[token, default: [:]].updateValue(0, forKey: key) }
+    let previousRevision = grants.withLock { $0[token, default: [:]].updateValue(0, forKey: key) }
     do {
       let reply = try await write()
       grants.withLock { $0[token]?[key] = revision(reply) ?? 0 }
       return reply
     } catch let error as ClientError where !error.mayHaveHappened {
-      grants.withLock { $0[token]?[key] = old }
+      grants.withLock { $0[token]?[key] = previousRevision }
       throw error
     }
   }
 
-  /// Notes that a key is about to be written with the life of a grant.
+  /// Tracks a key that is about to be written with `Expiration.grant`.
   func track(_ key: [UInt8], of grant: Grant) {
     grants.withLock { $0[grant.token, default: [:]][key] = 0 }
   }
 
-  /// Notes that a key was written anew with another life.
+  /// Stops tracking a key that was deleted or overwritten with a different expiration.
   func untrack(_ key: [UInt8]) {
     grants.withLock { grants in
       for token in grants.keys { grants[token]?.removeValue(forKey: key) }
     }
   }
 
-  /// Takes the keys of a grant, as transactions that remove them.
+  /// Stops tracking a grant's keys and returns the transactions that delete them.
   func takeRemovals(of grant: Grant) -> [RoostWire.TransactionOperation] {
     guard let session = grant.session,
-      let written = grants.withLock({ $0.removeValue(forKey: grant.token) })
+      let revisions = grants.withLock({ $0.removeValue(forKey: grant.token) })
     else { return [] }
-    let removals = written.map { key, revision in
+    let removals = revisions.map { key, revision in
       var compares = [Compare(.lease(key: key, session))]
       if revision > 0 { compares.append(Compare(.modified(key: key, revision))) }
       let delete = Operation.delete(Delete(key: key))

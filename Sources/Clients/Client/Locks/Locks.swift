@@ -2,12 +2,12 @@ import RoostClientCore
 public import RoostValues
 import RoostWire
 
-/// A lock that is wanted, and how.
+/// The name of a lock and the mode to acquire it in.
 ///
 ///     try await cluster.withLock("nightly-report") { grant in ... }
-///     try await cluster.withLock("ledger", .shared("settings")) { grant in ... }  // both or none
+///     // Acquires both locks atomically.
+///     try await cluster.withLock("ledger", .shared("settings")) { grant in ... }
 public struct Lock: Sendable, Hashable, ExpressibleByStringInterpolation {
-  /// How a lock is held.
   enum Mode: Sendable, Hashable {
     case exclusive
     case shared
@@ -18,21 +18,33 @@ public struct Lock: Sendable, Hashable, ExpressibleByStringInterpolation {
   public let name: Key
   let mode: Mode
 
-  /// For one holder alone.
+  /// Creates an exclusive lock.
+  ///
+  /// - Parameter name: The lock's name.
+  /// - Returns: A lock that only one owner can hold at a time.
   public static func exclusive(_ name: Key) -> Lock { Lock(name: name, mode: .exclusive) }
 
-  /// Together with others that want it shared.
+  /// Creates a shared lock.
+  ///
+  /// - Parameter name: The lock's name.
+  /// - Returns: A lock that can be held concurrently with other shared holders.
   public static func shared(_ name: Key) -> Lock { Lock(name: name, mode: .shared) }
 
-  /// Some of the permits that the lock has in all; whoever uses it at the same time must name the same total.
+  /// Creates a lock that acts as a counting semaphore.
+  ///
+  /// - Parameters:
+  ///   - count: The number of permits to acquire.
+  ///   - total: The total number of permits. All concurrent users must specify the same total.
+  ///   - name: The lock's name.
+  /// - Returns: A lock that requests `count` permits.
   public static func permits(_ count: Int = 1, of total: Int, _ name: Key) -> Lock {
     Lock(name: name, mode: .permits(count, of: total))
   }
 
-  /// A lock for one holder alone.
+  /// Creates an exclusive lock from a string literal.
   public init(stringLiteral name: String) { self = .exclusive(Key(name)) }
 
-  /// A lock for one holder alone.
+  /// Creates an exclusive lock from an interpolated string.
   public init(stringInterpolation: Key.StringInterpolation) {
     self = .exclusive(Key(stringInterpolation: stringInterpolation))
   }
@@ -42,36 +54,41 @@ public struct Lock: Sendable, Hashable, ExpressibleByStringInterpolation {
     self.mode = mode
   }
 
-  fileprivate func want(below prefix: Key) throws(ClientError) -> Acquire.Target {
+  fileprivate func target(below prefix: Key) throws(ClientError) -> Acquire.Target {
     let name = prefix.bytes + name.bytes
     guard !self.name.bytes.isEmpty, name.count <= CommandLimits.lockNameByteCount else {
-      throw ClientError(.invalid, "a lock's name has 1 to 1024 bytes")
+      throw ClientError(.invalid, "lock name must be 1 to \(CommandLimits.lockNameByteCount) bytes")
     }
     switch mode {
     case .exclusive: return Acquire.Target(name)
     case .shared: return Acquire.Target(name, .shared)
     case .permits(let count, let total):
       guard count > 0, count <= total, total < 1 << 32 else {
-        throw ClientError(.invalid, "\(count) of \(total) permits can't be taken")
+        throw ClientError(.invalid, "invalid permit count: cannot acquire \(count) of \(total)")
       }
       return Acquire.Target(name, .permits(UInt32(count), of: UInt32(total)))
     }
   }
 }
 
-/// That this client was given a lock, or several at once.
+/// A successful acquisition of one or more locks.
 ///
-/// A write that names the grant is refused once the grant holds no longer, however late it arrives. Other systems can do the same with
-/// the ``token``: keep the greatest that was seen, and refuse smaller ones.
+/// The cluster rejects a write fenced by a grant that is no longer held, no matter how long the
+/// write was delayed. External systems can get the same protection by recording the highest
+/// ``token`` they have seen and rejecting lower ones.
 public struct Grant: Sendable, Hashable {
-  /// The names of its locks, as the cluster knows them.
+  /// The full names of the locks, including any namespace prefix.
   public let locks: [Key]
-  /// Greater than that of every grant before, of whatever lock.
+  /// The fencing token, which increases with every grant across all locks.
   public let token: UInt64
-  /// The session that it belongs to; nil if it was given to another client.
+  /// The ID of the owning session, or `nil` if another client acquired the grant.
   let session: UInt64?
 
-  /// A grant as somebody else was told it, such as by a process that holds the lock for this one.
+  /// Creates a grant for a lock acquired elsewhere, such as by a parent process.
+  ///
+  /// - Parameters:
+  ///   - lock: The full name of the lock.
+  ///   - token: The holder's fencing token.
   public init(lock: Key, token: UInt64) { self.init(locks: [lock], token: token, session: nil) }
 
   init(locks: [Key], token: UInt64, session: UInt64?) {
@@ -80,32 +97,34 @@ public struct Grant: Sendable, Hashable {
     self.session = session
   }
 
-  /// Guards a write: every lock of a grant has its token, so one of them is enough.
+  /// The fence for writes, which names only the first lock because they all share one token.
   var fence: Fence { Fence(lock: locks.first?.bytes ?? [], token: token) }
 }
 
-/// Why a lock is held no longer, or can't be relied on any more.
+/// The reason a lock was lost or can no longer be assumed to be held.
 public enum LockLoss: Sendable, Hashable {
-  /// An operator took it away.
+  /// An operator force-released the lock.
   case forced
-  /// The cluster has ended this client's session.
+  /// The client's session ended.
   case sessionEnded
-  /// This client could not renew its session in time: from now on the cluster may give the lock to others.
+  /// The client couldn't renew its session in time, so the lock may be granted to another client.
   case unproven
 }
 
-// MARK: By hand
+// MARK: Manual locking
 
 extension Keyspace {
-  /// Takes locks, all of them or none, and waits for them as long as it takes.
+  /// Atomically acquires one or more locks, waiting indefinitely.
   ///
-  /// ``withLock(_:timeout:lockDelay:isolation:_:)`` also gives them back, and stops the work if they are lost.
+  /// Prefer ``withLock(_:timeout:lockDelay:isolation:_:)``, which also releases the locks and
+  /// cancels your work if they are lost.
   ///
   /// - Parameters:
-  ///   - locks: One or more locks.
-  ///   - lockDelay: How long the locks rest if this client's session ends without giving them back.
-  /// - Returns: The grant, which lives as long as the session, and is renewed with it.
-  /// - Throws: ``ClientError``; after it, nothing is held or awaited, or will be as soon as the cluster can be reached.
+  ///   - locks: The locks to acquire.
+  ///   - lockDelay: The time the locks stay unavailable if the session ends without releasing them.
+  /// - Returns: A grant that is renewed with the session until it is released.
+  /// - Throws: ``ClientError`` if the request fails. The client then cancels the request, or
+  ///   releases the locks, as soon as the cluster is reachable.
   public func acquire(_ locks: Lock..., lockDelay: Duration = .zero) async throws -> Grant {
     guard let grant = try await acquire(locks, timeout: nil, lockDelay: lockDelay) else {
       throw ClientError.unexpectedReply
@@ -113,7 +132,14 @@ extension Keyspace {
     return grant
   }
 
-  /// The same with an end to the patience; nil if others held the locks all the time, and zero does not wait.
+  /// Atomically acquires one or more locks, waiting up to the given timeout.
+  ///
+  /// - Parameters:
+  ///   - locks: The locks to acquire.
+  ///   - timeout: The maximum time to wait. Pass `.zero` to try without waiting.
+  ///   - lockDelay: The time the locks stay unavailable if the session ends without releasing them.
+  /// - Returns: The grant, or `nil` if the locks didn't become available in time.
+  /// - Throws: ``ClientError`` if the request fails.
   public func acquire(
     _ locks: Lock...,
     timeout: Duration,
@@ -122,23 +148,23 @@ extension Keyspace {
     try await acquire(locks, timeout: timeout, lockDelay: lockDelay)
   }
 
-  /// Takes locks, all of them or none; nil if others held them all the time.
+  /// Atomically acquires locks, returning `nil` if they don't become available in time.
   package func acquire(
     _ locks: [Lock],
     timeout: Duration?,
     lockDelay: Duration = .zero
   ) async throws -> Grant? {
     guard cluster.configuration.sessionLifetime != nil else {
-      throw ClientError(.invalid, "locks need a session; give the client a session lifetime")
+      throw ClientError(.invalid, "locks require a session; set sessionLifetime")
     }
     guard !locks.isEmpty, locks.count <= CommandLimits.maxLocksPerAcquire else {
-      let text = "1 to \(CommandLimits.maxLocksPerAcquire) locks can be taken at once"
-      throw ClientError(.invalid, text)
+      let message = "expected 1 to \(CommandLimits.maxLocksPerAcquire) locks, got \(locks.count)"
+      throw ClientError(.invalid, message)
     }
-    var wants: [Acquire.Target] = []
-    for lock in locks { wants.append(try lock.want(below: prefix)) }
+    var targets: [Acquire.Target] = []
+    for lock in locks { targets.append(try lock.target(below: prefix)) }
     let acquire = Acquire(
-      wants,
+      targets,
       owner: cluster.owner(),
       wait: timeout.map(\.wholeMilliseconds) ?? .max,
       delay: lockDelay.wholeMilliseconds
@@ -147,34 +173,43 @@ extension Keyspace {
     do {
       let reply = try await cluster.send(.command(.acquire(acquire)), within: callTimeout)
       guard case .lock(.granted(let token)) = reply else { throw ClientError.unexpectedReply }
-      // If the session ended a moment ago, so did the grant, and another session does it no good.
+      // If the session has just ended, the grant is already invalid, whichever session is recorded
+      // here.
       let session = await cluster.session()
-      return Grant(locks: wants.map { Key(bytes: $0.name) }, token: token, session: session)
+      return Grant(locks: targets.map { Key(bytes: $0.name) }, token: token, session: session)
     } catch let error as ClientError where error.code == .lockBusy {
       return nil
     }
   }
 
-  /// Gives a grant back, and removes the keys that were to live as long; answers whether it still held.
+  /// Releases a grant and deletes the keys that expire with it.
   ///
-  /// It is not cut short by the end of the task that calls it: others wait for the lock. If the cluster can't be reached in time, the client
-  /// goes on to release it behind the scenes.
+  /// This method ignores task cancellation because other clients may be waiting for the lock. If
+  /// the request times out, the client keeps retrying in the background.
+  ///
+  /// - Parameter grant: The grant to release.
+  /// - Returns: Whether the grant was still held.
+  /// - Throws: ``ClientError`` if the request fails.
   @discardableResult
   public func release(_ grant: Grant) async throws -> Bool {
     let cluster = cluster
     return try await Task { try await cluster.releaseGrant(grant) }.value
   }
 
-  /// Until when a grant is surely held, by this machine's monotonic clock in nanoseconds; nil: it is not.
+  /// Returns the time until which a grant is known to be valid, or `nil` if it isn't held.
   ///
-  /// One percent is kept back for clocks of different rates.
+  /// The time is in nanoseconds on the local monotonic clock and allows for 1% clock drift.
   package func validityDeadline(_ grant: Grant) async -> UInt64? {
     await cluster.engine.validityDeadline(grant.token)
   }
 
-  /// Waits until a grant is lost, and answers why; nil if the waiting task is cancelled first.
+  /// Waits until a grant is lost.
+  ///
+  /// - Parameter grant: A grant acquired by this client.
+  /// - Returns: The reason for the loss, or `nil` if the grant was already released, the task is
+  ///   canceled, or the client is closed.
   public func loss(of grant: Grant) async -> LockLoss? {
-    await cluster.engine.loss(of: grant.token).map { LockLoss($0) }
+    await cluster.engine.waitForLoss(of: grant.token).map { LockLoss($0) }
   }
 }
 
@@ -182,7 +217,8 @@ extension Cluster {
   fileprivate func releaseGrant(_ grant: Grant) async throws -> Bool {
     for removal in grantKeys.takeRemovals(of: grant) {
       do { try await remove(removal) } catch {
-        // The lock must not wait for it, and the keys must not stay.
+        // The keys must still be deleted, but retry in the background to avoid delaying the
+        // release.
         Task { await retryRemoval(removal, of: grant) }
       }
     }
@@ -198,7 +234,7 @@ extension Cluster {
     _ = try await run(.operation(.transaction(removal)))
   }
 
-  /// Tries again until the keys are gone, or the session has ended and taken them along.
+  /// Retries a deletion until it succeeds or the session ends, which also deletes the keys.
   private func retryRemoval(_ removal: RoostWire.TransactionOperation, of grant: Grant) async {
     while await session() == grant.session {
       do { return try await remove(removal) } catch {
@@ -208,24 +244,26 @@ extension Cluster {
   }
 }
 
-// MARK: Around a body
+// MARK: Scoped locking
 
 extension Keyspace {
-  /// Runs `body` while locks are held, and gives them back.
+  /// Acquires one or more locks, runs a closure, and releases the locks.
   ///
-  /// The session is renewed meanwhile. When holding can't be proven any more, `body` is cancelled before anyone else can get the locks: a
-  /// tenth of the session's lifetime before its end can have come. A body that ignores this is fenced off: writes that name its grant are
-  /// refused. Locks that `body` takes itself have the same owner, so that tasks that wait for each other are told so.
+  /// The session is renewed in the background. If renewal fails, `body` is canceled one tenth of
+  /// the session TTL before the session can expire, and therefore before another client can acquire
+  /// the locks. If `body` ignores cancellation, writes fenced by its grant are rejected once the
+  /// locks are lost. Locks acquired inside `body` share the same owner, which enables deadlock
+  /// detection.
   ///
   /// - Parameters:
-  ///   - locks: One or more locks, all of them or none.
-  ///   - timeout: How long to wait for them; nil: without end.
-  ///   - lockDelay: How long the locks rest if this client's session ends without giving them back.
+  ///   - locks: The locks to acquire atomically.
+  ///   - timeout: The maximum time to wait for the locks, or `nil` to wait indefinitely.
+  ///   - lockDelay: The time the locks stay unavailable if the session ends without releasing them.
   ///   - isolation: The caller's actor, on which `body` runs.
-  ///   - body: What is done under the locks.
-  /// - Returns: What `body` returned.
-  /// - Throws: What `body` threw, or ``ClientError``: `lockBusy` if others held the locks for too long, `lockLost` if they were lost while
-  ///   `body` ran, which is said as soon as it has ended.
+  ///   - body: The closure to run while holding the locks.
+  /// - Returns: The value returned by `body`.
+  /// - Throws: Any error thrown by `body`, or ``ClientError``. The code is `lockBusy` if the wait
+  ///   timed out. If the locks are lost, `lockLost` is thrown after `body` finishes.
   @discardableResult
   public func withLock<Result: Sendable>(
     _ locks: Lock...,
@@ -239,14 +277,24 @@ extension Keyspace {
       try await acquire(locks, timeout: timeout, lockDelay: lockDelay)
     }
     guard let grant else {
-      throw ClientError(.lockBusy, "others hold the lock, and did so for \(timeout ?? .zero)")
+      throw ClientError(.lockBusy, "timed out after \(timeout ?? .zero) waiting for the lock")
     }
     return try await run(body, under: grant, of: owner, isolation: isolation)
   }
 
-  /// Runs `body` if nobody holds the locks; nil if somebody does.
+  /// Runs a closure while holding the given locks, if they are immediately available.
   ///
-  /// Otherwise as ``withLock(_:timeout:lockDelay:isolation:_:)``.
+  /// In all other respects, this method behaves like
+  /// ``withLock(_:timeout:lockDelay:isolation:_:)``.
+  ///
+  /// - Parameters:
+  ///   - locks: The locks to acquire atomically.
+  ///   - lockDelay: The time the locks stay unavailable if the session ends without releasing them.
+  ///   - isolation: The caller's actor, on which `body` runs.
+  ///   - body: The closure to run while holding the locks.
+  /// - Returns: The value returned by `body`, or `nil` if the locks are unavailable.
+  /// - Throws: Any error thrown by `body`, or ``ClientError`` if the request fails or the locks are
+  ///   lost.
   @discardableResult
   public func withLockIfFree<Result: Sendable>(
     _ locks: Lock...,
@@ -268,31 +316,31 @@ extension Keyspace {
     of owner: UInt64,
     isolation: isolated (any Actor)?
   ) async throws -> Result {
-    // A task of its own, since a caller's task can't be cancelled for a while.
-    let work = Cluster.$lockOwner.withValue(owner) {
+    // Use a separate task so that losing the lock cancels `body` without canceling the caller.
+    let bodyTask = Cluster.$lockOwner.withValue(owner) {
       Task {
-        // Named, so that the task runs on that actor.
+        // Capturing `isolation` makes the task run on the caller's actor.
         _ = isolation
         return try await body(grant)
       }
     }
     let watchdog = Task { () -> LockLoss? in
       guard let loss = await self.loss(of: grant) else { return nil }
-      work.cancel()
+      bodyTask.cancel()
       return loss
     }
     let result = await withTaskCancellationHandler {
-      await work.result
+      await bodyTask.result
     } onCancel: {
-      work.cancel()
+      bodyTask.cancel()
     }
     watchdog.cancel()
     let loss = await watchdog.value
-    // If there is no answer, the work is done all the same, and the client goes on to give the lock back.
+    // Ignore release errors. The work is complete, and the client retries in the background.
     let wasHeld = (try? await release(grant)) ?? true
     if let loss { throw ClientError.lockLost(loss) }
     let value = try result.get()
-    // It was lost without a word: whatever was done, was not done under the lock alone.
+    // If the lock was lost without a notification, `body` may have run without mutual exclusion.
     guard wasHeld else { throw ClientError.lockLost(.sessionEnded) }
     return value
   }

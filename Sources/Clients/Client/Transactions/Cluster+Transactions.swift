@@ -1,7 +1,7 @@
 package import RoostWire
 
 extension Cluster {
-  /// Runs a transaction as the protocol has it; for recipes whose logic is written in its terms.
+  /// Runs a wire-level transaction, for recipes that build protocol operations directly.
   package func transact(
     _ transaction: RoostWire.TransactionOperation
   ) async throws -> TransactionReply {

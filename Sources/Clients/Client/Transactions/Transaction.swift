@@ -3,30 +3,30 @@ import RoostClientCore
 public import RoostValues
 import RoostWire
 
-/// What ``Keyspace/atomically(_:)`` reads and writes.
+/// An optimistic transaction, used with ``Keyspace/atomically(_:)``.
 ///
-/// All reads show the store as it was at one revision, with the writes of this transaction on top. Writes take effect when the body has
-/// returned, and only if nothing that it read has changed.
+/// Reads see a snapshot of the store at one revision, plus the transaction's own writes. Writes are
+/// buffered until the closure returns, and commit only if nothing the transaction read has changed.
 public struct Transaction: Sendable {
-  /// What this transaction will have made of a key.
-  private enum Pending {
+  /// A buffered write to one key.
+  private enum PendingWrite {
     case value([UInt8])
     case removed
-    /// The value that is there, and so much more.
+    /// An increment to apply to the stored value.
     case added(Int)
   }
 
   private let cluster: Cluster
   private let prefix: Key
-  /// The revision that is read; nil before the first read.
+  /// The snapshot revision, or `nil` before the first read.
   private var revision: UInt64?
-  /// The revisions of the keys that were read; 0 if there was none.
+  /// The entries read so far, with `nil` for keys that didn't exist.
   private var readSet: [Key: Entry<[UInt8]>?] = [:]
-  private var pending: [Key: Pending] = [:]
+  private var pendingWrites: [Key: PendingWrite] = [:]
   private(set) var request = TransactionRequest()
   private(set) var grants: [Grant] = []
-  /// A value that can't be stored.
-  private(set) var fault: (any Error)?
+  /// The first encoding error, which is thrown instead of committing.
+  private(set) var encodingError: (any Error)?
 
   init(_ cluster: Cluster, below prefix: Key) {
     self.cluster = cluster
@@ -37,7 +37,13 @@ public struct Transaction: Sendable {
 
   // MARK: Reading
 
-  /// The value of a key; nil if there is none.
+  /// Reads the value of a key.
+  ///
+  /// - Parameters:
+  ///   - key: The key to read.
+  ///   - type: The type to decode values as.
+  /// - Returns: The value, or `nil` if the key doesn't exist.
+  /// - Throws: ``ClientError`` if the request fails.
   public mutating func get<Value: Storable>(
     _ key: Key,
     as type: Value.Type = Value.self
@@ -48,30 +54,30 @@ public struct Transaction: Sendable {
 
   private func decode<Value: Storable>(_ bytes: [UInt8], of key: Key) throws -> Value {
     do { return try Value(decoding: bytes) } catch {
-      let text = "the value of '\(path(key))' can't be read as \(Value.self): \(error)"
-      throw ClientError(.unreadable, text)
+      let message = "cannot decode the value of '\(path(key))' as \(Value.self): \(error)"
+      throw ClientError(.unreadable, message)
     }
   }
 
   private mutating func bytes(of key: Key) async throws -> [UInt8]? {
-    switch pending[key] {
+    switch pendingWrites[key] {
     case .value(let bytes): return bytes
     case .removed: return nil
-    case .added(let number):
-      let old: Int = try await stored(key).map { try decode($0, of: key) } ?? 0
-      return try (old + number).encoded()
-    case nil: return try await stored(key)
+    case .added(let amount):
+      let oldValue: Int = try await storedValue(key).map { try decode($0, of: key) } ?? 0
+      return try (oldValue + amount).encoded()
+    case nil: return try await storedValue(key)
     }
   }
 
-  /// What the cluster has, which must not change until the end.
-  private mutating func stored(_ key: Key) async throws -> [UInt8]? {
-    if let known = readSet[key] { return known?.value }
-    // The first read finds out the revision that all others are of.
+  /// Returns a key's value in the snapshot and adds the key to the read set.
+  private mutating func storedValue(_ key: Key) async throws -> [UInt8]? {
+    if let cachedEntry = readSet[key] { return cachedEntry?.value }
+    // The first read determines the revision for all later reads.
     let keys = Keys.key(path(key))
-    let found = try await page(keys, limit: 1).values.first
-    recordRead(key, found)
-    return found?.value
+    let entry = try await page(keys, limit: 1).values.first
+    recordRead(key, entry)
+    return entry?.value
   }
 
   private mutating func page(
@@ -93,33 +99,49 @@ public struct Transaction: Sendable {
     request.require(.modified(key, .equal, entry?.modified ?? 0))
   }
 
-  /// The keys of a range with their values, in order; others may not add to the range or take from it until the end.
+  /// Reads the keys and values in a range.
+  ///
+  /// The transaction is retried if another writer changes the range before it commits.
+  ///
+  /// - Parameters:
+  ///   - keys: The keys to read.
+  ///   - type: The type to decode values as.
+  /// - Returns: The key-value pairs, sorted by key.
+  /// - Throws: ``ClientError`` if the request fails.
   public mutating func entries<Value: Storable>(
     _ keys: Keys = .all,
     as type: Value.Type = Value.self
   ) async throws -> [(key: Key, value: Value)] {
-    var found: [Key: [UInt8]] = [:]
-    var rest = keys.within(prefix)
+    var values: [Key: [UInt8]] = [:]
+    var remainingKeys = keys.within(prefix)
     var count = 0
     while true {
-      let page = try await page(rest, limit: 0)
+      let page = try await page(remainingKeys, limit: 0)
       for entry in page.values {
         let key = entry.path.dropping(prefix) ?? entry.path
         recordRead(key, entry)
-        found[key] = entry.value
+        values[key] = entry.value
         count += 1
       }
       guard let next = page.next else { break }
-      rest = .range(from: next, to: rest.range.end.map { Key(bytes: $0) })
+      remainingKeys = .range(from: next, to: remainingKeys.range.end.map { Key(bytes: $0) })
     }
     request.require(.count(keys, .equal, count))
-    for key in pending.keys where keys.contains(key) { found[key] = try await bytes(of: key) }
-    return try found.sorted { $0.key < $1.key }.map { ($0.key, try decode($0.value, of: $0.key)) }
+    for key in pendingWrites.keys where keys.contains(key) {
+      values[key] = try await bytes(of: key)
+    }
+    return try values.sorted { $0.key < $1.key }.map { ($0.key, try decode($0.value, of: $0.key)) }
   }
 
-  /// The first key of a range with its value; others may not put one before it until the end.
+  /// Reads the first key in a range, skipping keys that this transaction has written or removed.
   ///
-  /// Keys that this transaction has written itself are passed over.
+  /// The transaction is retried if another writer changes that key or inserts an earlier one.
+  ///
+  /// - Parameters:
+  ///   - keys: The range to search.
+  ///   - type: The type to decode values as.
+  /// - Returns: The first key and its value, or `nil` if there is none.
+  /// - Throws: ``ClientError`` if the request fails.
   public mutating func first<Value: Storable>(
     _ keys: Keys = .all,
     as type: Value.Type = Value.self
@@ -135,21 +157,30 @@ public struct Transaction: Sendable {
       }
       let key = entry.path.dropping(prefix) ?? entry.path
       recordRead(key, entry)
-      if pending[key] == nil {
-        let before = Keys.range(from: Key(bytes: range.start).dropping(prefix) ?? "", to: key)
-        request.require(.count(before, .equal, skippedCount(before)))
+      if pendingWrites[key] == nil {
+        let precedingKeys = Keys.range(
+          from: Key(bytes: range.start).dropping(prefix) ?? "",
+          to: key
+        )
+        request.require(.count(precedingKeys, .equal, skippedCount(precedingKeys)))
         return (key, try decode(entry.value, of: key))
       }
       start = Key(bytes: entry.path.bytes + [0])
     }
   }
 
-  /// How many keys of a range the cluster had that this transaction writes itself.
+  /// Returns the number of keys in a range that exist in the read set and have a buffered write.
   private func skippedCount(_ keys: Keys) -> Int {
-    pending.keys.count { key in keys.contains(key) && readSet[key].flatMap { $0 } != nil }
+    pendingWrites.keys.count { key in keys.contains(key) && readSet[key].flatMap { $0 } != nil }
   }
 
-  /// How many keys there are; others may not change the number until the end.
+  /// Counts the keys in a range.
+  ///
+  /// The transaction is retried if another writer changes the count before it commits.
+  ///
+  /// - Parameter keys: The keys to count.
+  /// - Returns: The number of keys, taking this transaction's writes into account.
+  /// - Throws: ``ClientError`` if the request fails.
   public mutating func count(_ keys: Keys = .all) async throws -> Int {
     var range = RangeQuery(keys.within(prefix).range)
     range.countOnly = true
@@ -159,52 +190,69 @@ public struct Transaction: Sendable {
     revision = page.revision.rawValue
     var count = Int(clamping: page.count)
     request.require(.count(keys, .equal, count))
-    for key in pending.keys where keys.contains(key) {
-      let was = try await stored(key) != nil
-      let isThere = try await bytes(of: key) != nil
-      count += (isThere ? 1 : 0) - (was ? 1 : 0)
+    for key in pendingWrites.keys where keys.contains(key) {
+      let existed = try await storedValue(key) != nil
+      let exists = try await bytes(of: key) != nil
+      count += (exists ? 1 : 0) - (existed ? 1 : 0)
     }
     return count
   }
 
   // MARK: Writing
 
-  /// Gives a key a value.
+  /// Sets the value of a key when the transaction commits.
+  ///
+  /// - Parameters:
+  ///   - key: The key to write.
+  ///   - value: The value to store.
+  ///   - expiration: The key's expiration policy.
   public mutating func put(_ key: Key, _ value: some Storable, expiration: Expiration = .unbounded)
   {
     do {
-      pending[key] = .value(try value.encoded())
+      pendingWrites[key] = .value(try value.encoded())
       request.put(key, value, expiration: expiration)
     } catch {
-      fault = fault ?? ClientError(.invalid, "the value can't be stored: \(error)")
+      encodingError = encodingError ?? ClientError(.invalid, "cannot encode value: \(error)")
     }
   }
 
-  /// Removes a key.
+  /// Removes a key when the transaction commits.
+  ///
+  /// - Parameter key: The key to remove.
   public mutating func remove(_ key: Key) {
-    pending[key] = .removed
+    pendingWrites[key] = .removed
     request.remove(key)
   }
 
-  /// Adds to a number without reading it: transactions that do no more with it do not disturb each other.
-  public mutating func add(_ number: Int, to key: Key) {
-    switch pending[key] {
-    case .added(let more): pending[key] = .added(more + number)
-    case .removed: pending[key] = .value(Array("\(number)".utf8))
+  /// Adds to an integer value without reading it.
+  ///
+  /// Transactions that only add to a key don't conflict with each other.
+  ///
+  /// - Parameters:
+  ///   - amount: The amount to add, which may be negative.
+  ///   - key: The key to update.
+  public mutating func add(_ amount: Int, to key: Key) {
+    switch pendingWrites[key] {
+    case .added(let pendingAmount): pendingWrites[key] = .added(pendingAmount + amount)
+    case .removed: pendingWrites[key] = .value(Array("\(amount)".utf8))
     case .value(let bytes):
-      let sum = Int(String(decoding: bytes, as: UTF8.self)).map { $0 + number }
-      if let sum { pending[key] = .value(Array("\(sum)".utf8)) }
-    case nil: pending[key] = .added(number)
+      let sum = Int(String(decoding: bytes, as: UTF8.self)).map { $0 + amount }
+      if let sum { pendingWrites[key] = .value(Array("\(sum)".utf8)) }
+    case nil: pendingWrites[key] = .added(amount)
     }
-    request.add(number, to: key)
+    request.add(amount, to: key)
   }
 
-  /// Lets the transaction take effect only while a grant holds; else it throws a ``ClientError`` with the code `fenced`.
+  /// Requires a grant to be held when the transaction commits.
+  ///
+  /// Otherwise, ``Keyspace/atomically(_:)`` throws a ``ClientError`` with the code `fenced`.
+  ///
+  /// - Parameter grant: The grant that fences the transaction.
   public mutating func requireHeld(_ grant: Grant) { grants.append(grant) }
 }
 
 extension Keyspace {
-  /// Reads, decides and writes as if nobody else were there.
+  /// Runs a closure as a serializable transaction, retrying on conflict.
   ///
   ///     let isPaid = try await bank.atomically { t in
   ///       let balance = try await t.get("ann", as: Int.self) ?? 0
@@ -214,11 +262,13 @@ extension Keyspace {
   ///       return true
   ///     }
   ///
-  /// If something that `body` has read was changed before its writes took effect, nothing of them did, and `body` runs again. So it
-  /// should do nothing but read, decide and write here. It runs on its caller's actor.
+  /// If anything that `body` read changes before the commit, its writes are discarded and it runs
+  /// again. It should therefore have no side effects outside the transaction.
   ///
-  /// - Returns: What `body` returned when its writes took effect.
-  /// - Throws: What `body` threw, and then nothing was written; or ``ClientError``.
+  /// - Parameter body: The closure to run, on the caller's actor.
+  /// - Returns: The value returned by the attempt that committed.
+  /// - Throws: ``ClientError`` if the commit fails, or any error thrown by `body`, in which case
+  ///   nothing is written.
   public func atomically<Result>(
     _ body: (inout Transaction) async throws -> Result
   ) async throws -> Result {
@@ -226,19 +276,20 @@ extension Keyspace {
     while true {
       var transaction = Transaction(cluster, below: prefix)
       let result = try await body(&transaction)
-      if let fault = transaction.fault { throw fault }
+      if let encodingError = transaction.encodingError { throw encodingError }
       if try await commit(transaction) { return result }
       attempt += 1
-      // Those that stand in each other's way get on one by one, if they do not come back all at once.
-      let rest = UInt64.random(in: 0...(1 << UInt64(min(attempt, 8))))
-      try await Task.sleep(for: .microseconds(Int64(rest) * 250))
+      // Back off exponentially with jitter so that conflicting transactions don't retry in
+      // lockstep.
+      let backoffSlots = UInt64.random(in: 0...(1 << UInt64(min(attempt, 8))))
+      try await Task.sleep(for: .microseconds(Int64(backoffSlots) * 250))
     }
   }
 
-  /// Whether the writes took effect.
+  /// Commits a transaction, returning `false` on a conflict.
   private func commit(_ transaction: Transaction) async throws -> Bool {
-    // What was only read was read at one revision.
-    guard transaction.request.writes || !transaction.grants.isEmpty else { return true }
+    // A read-only transaction needs no validation because it read a consistent snapshot.
+    guard transaction.request.hasOperations || !transaction.grants.isEmpty else { return true }
     var request = TransactionRequest()
     for grant in transaction.grants { request.require(.held(grant)) }
     request.perform(transaction.request)

@@ -2,7 +2,7 @@ import RoostBase
 public import RoostValues
 import RoostWire
 
-/// How what is there must stand to what is named.
+/// A comparison operator for a transaction check, with the stored value as its left operand.
 public enum Relation: Sendable, Hashable {
   case equal, notEqual, less, lessOrEqual, greater, greaterOrEqual
 
@@ -18,7 +18,7 @@ public enum Relation: Sendable, Hashable {
   }
 }
 
-/// Operations that happen together, in one revision, or not at all; one round trip.
+/// A conditional batch of operations, applied atomically in one revision and one round trip.
 ///
 ///     var move = TransactionRequest()
 ///     move.require(.exists("a"))
@@ -27,41 +27,86 @@ public enum Relation: Sendable, Hashable {
 ///     move.otherwise { $0.put("missing", "a") }
 ///     let result = try await cluster.perform(move)
 ///
-/// Where what is written depends on what was read, ``Keyspace/atomically(_:)`` is simpler.
+/// For read-modify-write logic, ``Keyspace/atomically(_:)`` is simpler.
 public struct TransactionRequest: Sendable {
-  /// A question that decides which way a transaction goes.
+  /// A condition that determines which branch of a transaction runs.
   public struct Check: Sendable {
     let compare: @Sendable (_ prefix: Key) -> Compare
 
-    /// The key has a value.
+    /// Checks that a key exists.
+    ///
+    /// - Parameter key: The key to check.
+    /// - Returns: A check to pass to ``TransactionRequest/require(_:)``.
     public static func exists(_ key: Key) -> Check { Check(key) { .exists(key: $0, true) } }
-    /// The key has no value.
+    /// Checks that a key doesn't exist.
+    ///
+    /// - Parameter key: The key to check.
+    /// - Returns: A check to pass to ``TransactionRequest/require(_:)``.
     public static func absent(_ key: Key) -> Check { Check(key) { .exists(key: $0, false) } }
-    /// The key's value, which counts as empty if there is none.
+    /// Compares a key's value, treating a missing key as empty.
+    ///
+    /// - Parameters:
+    ///   - key: The key to check.
+    ///   - relation: The comparison operator.
+    ///   - value: The bytes to compare against.
+    /// - Returns: A check to pass to ``TransactionRequest/require(_:)``.
     public static func value(_ key: Key, _ relation: Relation, _ value: [UInt8]) -> Check {
       Check(key, relation) { .value(key: $0, value) }
     }
-    /// How often the key has been written since its creation; 0 if there is none.
-    public static func version(_ key: Key, _ relation: Relation, _ number: UInt64) -> Check {
-      Check(key, relation) { .version(key: $0, number) }
+    /// Compares the number of writes since a key was created, which is 0 for a missing key.
+    ///
+    /// - Parameters:
+    ///   - key: The key to check.
+    ///   - relation: The comparison operator.
+    ///   - version: The version to compare against.
+    /// - Returns: A check to pass to ``TransactionRequest/require(_:)``.
+    public static func version(_ key: Key, _ relation: Relation, _ version: UInt64) -> Check {
+      Check(key, relation) { .version(key: $0, version) }
     }
-    /// The revision that created the key.
-    public static func created(_ key: Key, _ relation: Relation, _ number: UInt64) -> Check {
-      Check(key, relation) { .created(key: $0, number) }
+    /// Compares the revision at which a key was created.
+    ///
+    /// - Parameters:
+    ///   - key: The key to check.
+    ///   - relation: The comparison operator.
+    ///   - revision: The revision to compare against.
+    /// - Returns: A check to pass to ``TransactionRequest/require(_:)``.
+    public static func created(_ key: Key, _ relation: Relation, _ revision: UInt64) -> Check {
+      Check(key, relation) { .created(key: $0, revision) }
     }
-    /// The revision that last changed the key; 0 if there is none.
-    public static func modified(_ key: Key, _ relation: Relation, _ number: UInt64) -> Check {
-      Check(key, relation) { .modified(key: $0, number) }
+    /// Compares the revision at which a key was last modified, which is 0 for a missing key.
+    ///
+    /// - Parameters:
+    ///   - key: The key to check.
+    ///   - relation: The comparison operator.
+    ///   - revision: The revision to compare against.
+    /// - Returns: A check to pass to ``TransactionRequest/require(_:)``.
+    public static func modified(_ key: Key, _ relation: Relation, _ revision: UInt64) -> Check {
+      Check(key, relation) { .modified(key: $0, revision) }
     }
-    /// The lease or session that the key lives as long as; 0 if there is none.
-    public static func lease(_ key: Key, _ relation: Relation, _ number: UInt64) -> Check {
-      Check(key, relation) { .lease(key: $0, number) }
+    /// Compares the ID of the lease or session that a key is attached to, or 0 if there is none.
+    ///
+    /// - Parameters:
+    ///   - key: The key to check.
+    ///   - relation: The comparison operator.
+    ///   - id: The ID to compare against.
+    /// - Returns: A check to pass to ``TransactionRequest/require(_:)``.
+    public static func lease(_ key: Key, _ relation: Relation, _ id: UInt64) -> Check {
+      Check(key, relation) { .lease(key: $0, id) }
     }
-    /// How many keys there are.
-    public static func count(_ keys: Keys, _ relation: Relation, _ number: Int) -> Check {
-      Check { Compare(.count(keys.within($0).range, UInt64(max(0, number))), relation.relation) }
+    /// Compares the number of keys in a range.
+    ///
+    /// - Parameters:
+    ///   - keys: The keys to count.
+    ///   - relation: The comparison operator.
+    ///   - count: The count to compare against.
+    /// - Returns: A check to pass to ``TransactionRequest/require(_:)``.
+    public static func count(_ keys: Keys, _ relation: Relation, _ count: Int) -> Check {
+      Check { Compare(.count(keys.within($0).range, UInt64(max(0, count))), relation.relation) }
     }
-    /// That grant still holds.
+    /// Checks that a grant is still held.
+    ///
+    /// - Parameter grant: The grant to check.
+    /// - Returns: A check to pass to ``TransactionRequest/require(_:)``.
     public static func held(_ grant: Grant) -> Check {
       Check { _ in Compare(.lockHeld(grant.fence)) }
     }
@@ -79,7 +124,7 @@ public struct TransactionRequest: Sendable {
     }
   }
 
-  /// Where a transaction takes place.
+  /// The namespace and session that a transaction runs in.
   struct Context: Sendable {
     let prefix: Key
     let session: UInt64
@@ -91,20 +136,31 @@ public struct TransactionRequest: Sendable {
 
   private var checks: [Check] = []
   private var steps: [Step] = []
-  private var alternatives: [Step] = []
-  /// The keys that are written or removed, with their lives.
-  private(set) var expirations: [(key: Key, life: Expiration)] = []
+  private var elseSteps: [Step] = []
+  /// The keys that either branch writes or removes, with their expiration policies.
+  private(set) var expirations: [(key: Key, expiration: Expiration)] = []
 
-  /// A transaction that does nothing yet.
+  /// Creates an empty transaction.
   public init() {}
 
-  /// Whether it does more than check.
-  var writes: Bool { !steps.isEmpty }
+  /// Whether the success branch has any operations.
+  var hasOperations: Bool { !steps.isEmpty }
 
-  /// Adds a check; if all hold, the operations run, else those of ``otherwise(_:)``.
+  /// Adds a condition to the transaction.
+  ///
+  /// The transaction's operations run if all checks pass. If any check fails, the ``otherwise(_:)``
+  /// branch runs instead.
+  ///
+  /// - Parameter check: The condition to add.
   public mutating func require(_ check: Check) { checks.append(check) }
 
-  /// Gives a key a value.
+  /// Adds an operation that sets the value of a key.
+  ///
+  /// - Parameters:
+  ///   - key: The key to write.
+  ///   - value: The value to store.
+  ///   - expiration: The key's expiration policy.
+  ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   public mutating func put(
     _ key: Key,
     _ value: some Storable,
@@ -116,31 +172,49 @@ public struct TransactionRequest: Sendable {
     }
   }
 
-  /// Removes a key.
+  /// Adds an operation that removes a key.
+  ///
+  /// - Parameters:
+  ///   - key: The key to remove.
+  ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   public mutating func remove(_ key: Key, under grant: Grant? = nil) {
     expirations.append((key, .unbounded))
     let options = PutOptions(guardedBy: grant)
     steps.append { .delete(Delete(key: $0.path(key), options: try options.wire(session: 0))) }
   }
 
-  /// Removes the keys of a range.
+  /// Adds an operation that removes all keys in a range.
+  ///
+  /// - Parameter keys: The keys to remove.
   public mutating func removeAll(_ keys: Keys) {
     steps.append { .deleteRange(DeleteRange(keys.within($0.prefix).range)) }
   }
 
-  /// Adds to a number.
+  /// Adds an operation that increments an integer value.
+  ///
+  /// - Parameters:
+  ///   - amount: The amount to add, which may be negative.
+  ///   - key: The key to update.
+  ///   - expiration: The key's expiration policy.
+  ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   public mutating func add(
-    _ number: Int,
+    _ amount: Int,
     to key: Key,
     expiration: Expiration = .kept,
     under grant: Grant? = nil
   ) {
     write(key, expiration, grant) { path, options in
-      .update(Update(key: path, .add(Int64(number)), options: options))
+      .update(Update(key: path, .add(Int64(amount)), options: options))
     }
   }
 
-  /// Appends to a value.
+  /// Adds an operation that appends to a key's value.
+  ///
+  /// - Parameters:
+  ///   - value: The bytes or text to append.
+  ///   - key: The key to update.
+  ///   - expiration: The key's expiration policy.
+  ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   public mutating func append(
     _ value: some Storable,
     to key: Key,
@@ -160,68 +234,79 @@ public struct TransactionRequest: Sendable {
   ) {
     expirations.append((key, expiration))
     let options = PutOptions(expiration: expiration, guardedBy: grant)
-    steps.append { place in
-      try operation(place.path(key), try options.wire(session: place.session))
+    steps.append { context in
+      try operation(context.path(key), try options.wire(session: context.session))
     }
   }
 
-  /// Reads a key, as it is after the operations before.
+  /// Adds a read that sees the effects of the preceding operations.
+  ///
+  /// - Parameter key: The key to read.
   public mutating func get(_ key: Key) { steps.append { .get(Get(key: $0.path(key))) } }
 
-  /// Reads a range, as it is after the operations before.
+  /// Adds a range read that sees the effects of the preceding operations.
+  ///
+  /// - Parameters:
+  ///   - keys: The keys to read.
+  ///   - limit: The maximum number of keys to return, or 0 for no limit.
   public mutating func list(_ keys: Keys, limit: Int = 0) {
-    steps.append { place in
-      var range = RangeQuery(keys.within(place.prefix).range)
+    steps.append { context in
+      var range = RangeQuery(keys.within(context.prefix).range)
       range.limit = UInt32(clamping: limit)
       return .range(range)
     }
   }
 
-  /// Adds a transaction within this one, with checks of its own.
+  /// Adds a nested transaction with its own checks.
+  ///
+  /// - Parameter inner: The transaction to nest.
   public mutating func perform(_ inner: TransactionRequest) {
     expirations += inner.expirations
     steps.append { .transaction(try inner.transaction(at: $0)) }
   }
 
-  /// What runs if a check does not hold.
+  /// Adds operations to run if any check fails.
+  ///
+  /// - Parameter build: A closure that adds the operations. It must not add checks, except inside a
+  ///   nested transaction.
   public mutating func otherwise(_ build: (inout TransactionRequest) -> Void) {
-    var other = TransactionRequest()
-    build(&other)
-    precondition(other.checks.isEmpty, "checks stand in the transaction, or in one within it")
-    expirations += other.expirations
-    alternatives += other.steps
+    var elseBranch = TransactionRequest()
+    build(&elseBranch)
+    precondition(elseBranch.checks.isEmpty, "otherwise(_:) must not add checks; nest a transaction")
+    expirations += elseBranch.expirations
+    elseSteps += elseBranch.steps
   }
 
-  func transaction(at place: Context) throws -> RoostWire.TransactionOperation {
+  func transaction(at context: Context) throws -> RoostWire.TransactionOperation {
     RoostWire.TransactionOperation(
-      compares: checks.map { $0.compare(place.prefix) },
-      then: try steps.map { try $0(place) },
-      otherwise: try alternatives.map { try $0(place) }
+      compares: checks.map { $0.compare(context.prefix) },
+      then: try steps.map { try $0(context) },
+      otherwise: try elseSteps.map { try $0(context) }
     )
   }
 }
 
-/// What a transaction did.
+/// The result of a transaction.
 public struct TransactionResult: Sendable, Equatable {
-  /// What one operation answered.
+  /// The result of one operation in a transaction.
   public indirect enum Step: Sendable, Equatable {
-    /// A key was given a value.
+    /// The result of a write.
     case written(WriteResult)
-    /// Keys were removed.
+    /// The result of a removal.
     case removed(RemovalResult)
-    /// A key was read.
+    /// The entry that was read, or `nil` if the key doesn't exist.
     case value(Entry<[UInt8]>?)
-    /// A range was read.
+    /// The result of a range read.
     case page(KeyPage)
-    /// A transaction within this one.
+    /// The result of a nested transaction.
     case transaction(TransactionResult)
   }
 
-  /// Whether all checks held.
+  /// Whether all checks passed.
   public let succeeded: Bool
-  /// The store's revision afterwards.
+  /// The store revision after the transaction.
   public let revision: UInt64
-  /// What each operation that ran answered.
+  /// The result of each operation in the branch that ran.
   public let steps: [Step]
 
   init(_ reply: TransactionReply) throws(ClientError) {
@@ -232,7 +317,7 @@ public struct TransactionResult: Sendable, Equatable {
       switch result {
       case .written(let written): steps.append(.written(WriteResult(written)))
       case .deleted(let deleted): steps.append(.removed(RemovalResult(deleted)))
-      case .value(_, let found): steps.append(.value(found.map { Entry($0) }))
+      case .value(_, let keyValue): steps.append(.value(keyValue.map { Entry($0) }))
       case .page(let page): steps.append(.page(KeyPage(page)))
       case .transaction(let inner): steps.append(.transaction(try TransactionResult(inner)))
       default: throw .unexpectedReply
@@ -243,17 +328,19 @@ public struct TransactionResult: Sendable, Equatable {
 }
 
 extension Keyspace {
-  /// Performs a transaction: as a whole, once, or not at all.
+  /// Executes a transaction atomically and at most once.
   ///
-  /// Entries in the result have whole keys, as the cluster knows them.
+  /// - Parameter request: The transaction to execute.
+  /// - Returns: The result, whose entries have full keys that include any namespace prefix.
+  /// - Throws: ``ClientError`` if the request fails.
   @discardableResult
   public func perform(_ request: TransactionRequest) async throws -> TransactionResult {
     var session: UInt64 = 0
-    if request.expirations.contains(where: { $0.life == .client }) {
+    if request.expirations.contains(where: { $0.expiration == .client }) {
       session = try await cluster.openSession()
     }
     let transaction = try request.transaction(at: .init(prefix: prefix, session: session))
-    try cluster.check(transaction)
+    try cluster.validate(transaction)
     for (key, expiration) in request.expirations {
       guard case .grant(let grant) = expiration else { continue }
       cluster.grantKeys.track(path(key).bytes, of: grant)
@@ -271,16 +358,16 @@ extension Keyspace {
 }
 
 extension Cluster {
-  fileprivate func check(_ transaction: RoostWire.TransactionOperation) throws(ClientError) {
+  fileprivate func validate(_ transaction: RoostWire.TransactionOperation) throws(ClientError) {
     for operation in transaction.then + transaction.otherwise {
       switch operation {
       case .put(let put):
-        try check(key: put.key)
-        try check(value: put.value)
-      case .delete(let delete): try check(key: delete.key)
-      case .update(let update): try check(key: update.key)
-      case .get(let get): try check(key: get.key)
-      case .transaction(let inner): try check(inner)
+        try validate(key: put.key)
+        try validate(value: put.value)
+      case .delete(let delete): try validate(key: delete.key)
+      case .update(let update): try validate(key: update.key)
+      case .get(let get): try validate(key: get.key)
+      case .transaction(let inner): try validate(inner)
       case .deleteRange, .range: break
       }
     }

@@ -1,10 +1,11 @@
 public import RoostValues
 
-/// What a key is now, and what it is after each later change: the newest alone, if there were several.
+/// An asynchronous sequence that yields a key's current value and then its updates.
 ///
-/// The loop over it ends with an error alone, as that over a ``Watch`` does; history that is gone is no error here.
+/// Rapid changes may be coalesced into the latest value. Like ``Watch``, the sequence ends only by
+/// throwing, but it recovers from compaction automatically.
 public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
-  /// The key with its value; nil if it has none.
+  /// The key's entry, or `nil` if the key doesn't exist.
   public typealias Element = Entry<Value>?
 
   private let cluster: Cluster
@@ -17,12 +18,12 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
     self.path = path
   }
 
-  /// Begins with what the key is when the first value is asked for.
+  /// Creates an iterator whose first element is the key's value when iteration starts.
   public func makeAsyncIterator() -> AsyncIterator { AsyncIterator(sequence: self) }
 
-  /// Reads what a key is.
+  /// An iterator over the values of a key.
   public struct AsyncIterator: AsyncIteratorProtocol {
-    /// The key with its value; nil if it has none.
+    /// The key's entry, or `nil` if the key doesn't exist.
     public typealias Element = Entry<Value>?
 
     fileprivate let sequence: CurrentValues
@@ -30,7 +31,11 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
 
     fileprivate init(sequence: CurrentValues) { self.sequence = sequence }
 
-    /// What the key is now at the first call, and what it has become at each later one; it waits for a change.
+    /// Returns the current entry on the first call, and waits for a change on later calls.
+    ///
+    /// - Parameter actor: The caller's actor isolation.
+    /// - Returns: The entry, or `.some(nil)` if the key doesn't exist.
+    /// - Throws: ``ClientError`` if the read or watch fails, or `CancellationError`.
     public mutating func next(
       isolation actor: isolated (any Actor)? = #isolation
     ) async throws -> Entry<Value>?? {
@@ -38,7 +43,7 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
         do {
           return .some(try await changes?.next()?.entry)
         } catch let error as ClientError where error.code == .compacted {
-          // Others wrote so much that the steps are forgotten: what the key is now is all that is wanted.
+          // The missed changes were compacted. Only the latest value matters, so read it again.
         }
       }
       let cluster = sequence.cluster
@@ -54,11 +59,16 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
 }
 
 extension Keyspace {
-  /// Follows one key: what it is now, and what it is after each later change.
+  /// Observes a key's current value and subsequent updates.
   ///
   ///     for try await color in cluster.values(of: "settings/color", as: String.self) {
   ///       paint(color?.value ?? "white")
   ///     }
+  ///
+  /// - Parameters:
+  ///   - key: The key to observe.
+  ///   - type: The type to decode values as.
+  /// - Returns: An asynchronous sequence of the key's entries.
   public func values<Value: Storable>(
     of key: Key,
     as type: Value.Type = Value.self

@@ -4,72 +4,77 @@ public import RoostValues
 import RoostWire
 import Synchronization
 
-/// A copy of a range in this process, which the cluster keeps up to date.
+/// An in-memory copy of a key range that is kept up to date by a watch.
 ///
 ///     let settings = try await cluster.mirror(.prefix("settings/"), as: String.self)
-///     let color = settings["settings/color"]?.value  // costs no round trip
+///     let color = settings["settings/color"]?.value  // No network round trip.
 ///
-/// The copy is always the range as it was at one revision, and follows the cluster within about a network's delay. It never goes back
-/// in time. While no node can be reached it stays as it is. It ends when nobody holds it any more.
+/// A mirror always reflects a single revision, which never decreases, and typically lags the
+/// cluster by the network latency. It keeps its contents while the cluster is unreachable. The
+/// watch is canceled when the mirror is deallocated.
 public final class Mirror<Value: Storable>: Sendable {
   private let core: MirrorCore<Value>
   private let task: Task<Void, Never>
 
   init(_ core: MirrorCore<Value>) {
     self.core = core
-    task = Task { await core.follow() }
+    task = Task { await core.synchronize() }
   }
 
   deinit { task.cancel() }
 
-  /// What a key is now; nil if it has no value.
+  /// Accesses the entry for a key, which is `nil` if the key doesn't exist.
   public subscript(_ key: Key) -> Entry<Value>? { core.state.withLock { $0.entries[key] } }
 
-  /// How many keys there are.
+  /// The number of entries in the mirror.
   public var count: Int { core.state.withLock { $0.entries.count } }
 
-  /// All keys with their values, in order.
+  /// All entries, sorted by key.
   public var entries: [Entry<Value>] {
     core.state.withLock { $0.entries.values }.sorted { $0.key < $1.key }
   }
 
-  /// The store's revision that last changed something in the copy, or that it was read at.
+  /// The revision at which the mirror was last loaded or updated.
   public var revision: UInt64 { core.state.withLock { $0.revision } }
 
-  /// Keys whose values can't be read as this mirror's type; they are no entries.
+  /// The keys omitted from ``entries`` because their values can't be decoded.
   public var unreadable: Set<Key> { core.state.withLock { $0.unreadable } }
 
-  /// Waits until the copy is so.
+  /// Waits until the mirror satisfies a condition.
   ///
-  /// Nothing is polled: the question is asked anew after each change.
-  ///
-  /// - Throws: `CancellationError` if the waiting task is cancelled, ``ClientError`` if the client was closed.
-  public func wait(until holds: (Mirror<Value>) throws -> Bool) async throws {
+  /// - Parameter predicate: The condition, evaluated immediately and after each change.
+  /// - Throws: `CancellationError` if the task is canceled, ``ClientError`` if the watch fails or
+  ///   the client is closed, or any error thrown by `predicate`.
+  public func wait(until predicate: (Mirror<Value>) throws -> Bool) async throws {
     while true {
       let version = core.state.withLock { $0.version }
-      if try holds(self) { return }
+      if try predicate(self) { return }
       try await core.waitForChange(after: version)
     }
   }
 
-  /// Waits until the copy shows what a write of its range did, by the revision that the write answered.
+  /// Waits until the mirror reflects a write.
+  ///
+  /// - Parameter revision: The revision returned by a write to the mirrored range.
+  /// - Throws: `CancellationError` if the task is canceled, or ``ClientError`` if the watch fails
+  ///   or the client is closed.
   public func wait(for revision: UInt64) async throws {
     try await wait { $0.revision >= revision }
   }
 }
 
-/// What a mirror and its reading task share: the task must not keep the mirror alive.
+/// The state shared by a mirror and its background task, so the task doesn't retain the mirror.
 final class MirrorCore<Value: Storable>: Sendable {
   struct State {
     var entries: [Key: Entry<Value>] = [:]
     var unreadable: Set<Key> = []
     var revision: UInt64 = 0
-    /// How often the copy has changed.
+    /// A counter that is incremented on every update.
     var version = 0
-    /// Why it changes no more.
+    /// The error that stopped synchronization, if any.
     var failure: (any Error)?
     var waiters: [Int: CheckedContinuation<Void, any Error>] = [:]
-    var lastWaiter = 0
+    var lastWaiterID = 0
   }
 
   let state = Mutex(State())
@@ -83,9 +88,9 @@ final class MirrorCore<Value: Storable>: Sendable {
     self.keys = keys
   }
 
-  // MARK: Following
+  // MARK: Synchronization
 
-  /// Reads the range as it is.
+  /// Replaces the mirror's contents with a fresh read of the range.
   func load() async throws {
     var pages = PageReader(cluster, keys, PageQuery())
     var fresh = State()
@@ -100,12 +105,12 @@ final class MirrorCore<Value: Storable>: Sendable {
     }
   }
 
-  func follow() async {
+  func synchronize() async {
     while true {
       do {
         return try await watch()
       } catch let error as ClientError where error.code == .compacted {
-        // So much was written since that the cluster has forgotten the steps: the range is read anew.
+        // The missed changes were compacted, so reload the entire range.
         do { try await loadWithRetry() } catch { return fail(error) }
       } catch {
         return fail(error)
@@ -116,16 +121,17 @@ final class MirrorCore<Value: Storable>: Sendable {
   private func watch() async throws {
     let start = Revision(state.withLock { $0.revision } + 1)
     let handle = try await cluster.watch(WatchRequest(watch: 0, range: keys.range, start: start))
-    // A revision that is told in parts is shown when it is whole.
-    var told: [WatchEvent.Change] = []
+    // A revision may span several events. Buffer them so that it is applied atomically.
+    var pendingChanges: [WatchEvent.Change] = []
     while true {
-      guard case .changes(let changes, let revision, let isWhole) = try await handle.next() else {
+      guard case .changes(let changes, let revision, let isComplete) = try await handle.next()
+      else {
         continue
       }
-      told += changes
-      guard isWhole else { continue }
-      apply(told, revision.rawValue)
-      told = []
+      pendingChanges += changes
+      guard isComplete else { continue }
+      apply(pendingChanges, revision.rawValue)
+      pendingChanges = []
     }
   }
 
@@ -167,11 +173,11 @@ final class MirrorCore<Value: Storable>: Sendable {
 
   // MARK: Waiting
 
-  /// Waits until the copy has changed more often than so.
+  /// Waits until the update counter exceeds `version`.
   func waitForChange(after version: Int) async throws {
-    let place = state.withLock { state in
-      state.lastWaiter += 1
-      return state.lastWaiter
+    let waiterID = state.withLock { state in
+      state.lastWaiterID += 1
+      return state.lastWaiterID
     }
     try await withTaskCancellationHandler {
       try await withCheckedThrowingContinuation { continuation in
@@ -179,13 +185,13 @@ final class MirrorCore<Value: Storable>: Sendable {
           if Task.isCancelled { return .failure(CancellationError()) }
           if let failure = state.failure { return .failure(failure) }
           if state.version > version { return .success(()) }
-          state.waiters[place] = continuation
+          state.waiters[waiterID] = continuation
           return nil
         }
         if let result { continuation.resume(with: result) }
       }
     } onCancel: {
-      let waiter = state.withLock { $0.waiters.removeValue(forKey: place) }
+      let waiter = state.withLock { $0.waiters.removeValue(forKey: waiterID) }
       waiter?.resume(throwing: CancellationError())
     }
   }
@@ -193,8 +199,8 @@ final class MirrorCore<Value: Storable>: Sendable {
 
 extension MirrorCore.State {
   mutating func apply(_ entry: Entry<[UInt8]>, below prefix: Key) {
-    if let readable = try? entry.decoded(as: Value.self, below: prefix) {
-      entries[readable.key] = readable
+    if let decodedEntry = try? entry.decoded(as: Value.self, below: prefix) {
+      entries[decodedEntry.key] = decodedEntry
     } else {
       unreadable.insert(entry.path.dropping(prefix) ?? entry.path)
     }
@@ -207,7 +213,13 @@ extension MirrorCore.State {
 }
 
 extension Keyspace {
-  /// Copies a range into this process and keeps the copy up to date: from when this call returns until the copy is let go.
+  /// Creates an in-memory copy of a key range that stays up to date until it is deallocated.
+  ///
+  /// - Parameters:
+  ///   - keys: The keys to mirror.
+  ///   - type: The type to decode values as.
+  /// - Returns: A mirror loaded with the current contents of the range.
+  /// - Throws: ``ClientError`` if the initial read fails.
   public func mirror<Value: Storable>(
     _ keys: Keys = .all,
     as type: Value.Type = Value.self

@@ -3,25 +3,25 @@ import RoostClientCore
 public import RoostValues
 import RoostWire
 
-/// One key's change, as a watch tells it.
+/// A change to one key, reported by a watch.
 public struct Change<Value: Storable>: Sendable {
-  /// The key.
+  /// The key that changed.
   public let key: Key
-  /// What the key is now; nil: it was removed.
+  /// The new entry, or `nil` if the key was removed.
   public let entry: Entry<Value>?
-  /// The store's revision that did it.
+  /// The revision at which the change occurred.
   public let revision: UInt64
-  /// What was there before, if that was asked for.
+  /// The previous entry, if it existed and ``WatchOptions/wantsPrevious`` is set.
   public let previous: Entry<Value>?
 
-  /// The new value; nil if the key was removed.
+  /// The new value, or `nil` if the key was removed.
   public var value: Value? { entry?.value }
 
   init(_ change: WatchEvent.Change, below prefix: Key) throws {
     let path = Key(bytes: change.entry.key)
     key = path.dropping(prefix) ?? path
-    let found = change.isRemoval ? nil : Entry(change.entry)
-    entry = try found?.decoded(as: Value.self, below: prefix)
+    let rawEntry = change.isRemoval ? nil : Entry(change.entry)
+    entry = try rawEntry?.decoded(as: Value.self, below: prefix)
     revision = change.entry.modified.rawValue
     previous = try change.previous.map { try Entry($0).decoded(as: Value.self, below: prefix) }
   }
@@ -29,29 +29,35 @@ public struct Change<Value: Storable>: Sendable {
 
 extension Change: Equatable where Value: Equatable {}
 
-/// What a watch leaves out and adds.
+/// Options that control which changes a watch reports and what they include.
 public struct WatchOptions: Sendable, Hashable {
-  /// Puts are not told.
+  /// Whether to filter out puts.
   public var withoutPuts = false
-  /// Removals are not told.
+  /// Whether to filter out removals.
   public var withoutRemovals = false
-  /// Each change comes with what was there before.
+  /// Whether each change includes the previous entry.
   public var wantsPrevious = false
-  /// A key that changed again before it could be told is told once, as it is now.
+  /// Whether to coalesce undelivered changes to the same key into the latest one.
   public var newestOnly = false
 
-  /// Every change, without what was there before.
+  /// Creates options that report every change, without previous entries.
   public init() {}
 }
 
-/// The changes of some keys, in order, every one once: it goes on by itself when connections break and leaders change.
+/// An asynchronous sequence that delivers each change to a key range exactly once, in order.
 ///
-/// The loop over it ends with an error alone, so that its end is never taken for the last change: `CancellationError` if its task is
-/// cancelled, or a ``ClientError`` with the code `closed`, `compacted` (the history that the watch still needed is gone) or
-/// `unreadable` (of one change; the next call goes on behind it). A reader that falls behind costs a bounded buffer here and nothing at
-/// the node. One task reads it.
+/// A watch resumes automatically after connection failures and leader changes. It ends only by
+/// throwing, so termination can't be mistaken for the end of the changes. It throws
+/// `CancellationError` if the task is canceled, or a ``ClientError`` with a code such as:
+///
+/// - `closed`: The client was closed.
+/// - `compacted`: Undelivered changes have been compacted.
+/// - `unreadable`: One change couldn't be decoded. The iterator can continue with the next one.
+///
+/// A slow consumer uses a bounded buffer in the client and no server resources. Only one task at a
+/// time may iterate over a watch.
 public struct Watch<Value: Storable>: AsyncSequence, Sendable {
-  /// Changes.
+  /// A change to one key.
   public typealias Element = Change<Value>
 
   private let handle: WatchHandle
@@ -62,12 +68,12 @@ public struct Watch<Value: Storable>: AsyncSequence, Sendable {
     self.prefix = prefix
   }
 
-  /// Reads the changes.
+  /// Creates an iterator over the watch's changes.
   public func makeAsyncIterator() -> AsyncIterator { AsyncIterator(handle, below: prefix) }
 
-  /// Reads a watch's changes.
+  /// An iterator over a watch's changes.
   public struct AsyncIterator: AsyncIteratorProtocol {
-    /// Changes.
+    /// A change to one key.
     public typealias Element = Change<Value>
 
     private let handle: WatchHandle
@@ -80,7 +86,11 @@ public struct Watch<Value: Storable>: AsyncSequence, Sendable {
       self.prefix = prefix
     }
 
-    /// The next change, as soon as there is one; never nil.
+    /// Waits for the next change.
+    ///
+    /// - Parameter actor: The caller's actor isolation.
+    /// - Returns: The next change, which is never `nil`.
+    /// - Throws: ``ClientError`` or `CancellationError`, as described in ``Watch``.
     public mutating func next(
       isolation actor: isolated (any Actor)? = #isolation
     ) async throws -> Change<Value>? {
@@ -96,11 +106,11 @@ public struct Watch<Value: Storable>: AsyncSequence, Sendable {
   }
 }
 
-/// Ends the watch when nobody can read it any more.
+/// A handle that cancels its watch when it is deallocated.
 final class WatchHandle: Sendable {
   private let id: WatchID
   private let engine: ClientEngine
-  /// The client lives as long as its watches.
+  /// A strong reference that keeps the client alive while the watch exists.
   private let cluster: Cluster
 
   init(_ id: WatchID, _ cluster: Cluster) {
@@ -114,14 +124,14 @@ final class WatchHandle: Sendable {
     Task { await engine.cancelWatch(id) }
   }
 
-  /// What is told next; what ends the watch is thrown.
+  /// Returns the next update, or throws if the watch has terminated.
   func next() async throws -> ClientWatchUpdate {
-    guard let news = await engine.nextUpdate(of: id) else {
+    guard let update = await engine.nextUpdate(of: id) else {
       try Task.checkCancellation()
       throw ClientError.closed
     }
-    switch news {
-    case .started, .changes: return news
+    switch update {
+    case .started, .changes: return update
     case .compacted(let oldest): throw ClientError.compacted(oldest: oldest.rawValue)
     case .refused(let failure): throw ClientError(failure)
     }
@@ -129,42 +139,43 @@ final class WatchHandle: Sendable {
 }
 
 extension Keyspace {
-  /// Watches keys: from a revision on, or from now on.
+  /// Watches a key range for changes.
   ///
   ///     for try await change in try await cluster.watch(.prefix("jobs/"), as: Job.self) {
   ///       print(change.key, change.value)
   ///     }
   ///
   /// - Parameters:
-  ///   - keys: What is watched.
-  ///   - type: What values are read as.
-  ///   - revision: The last revision that is known already. Nil: whatever changes after this call has returned is told.
-  ///   - options: What is left out and added.
-  /// - Returns: The changes.
-  /// - Throws: ``ClientError`` if the present revision can't be found out.
+  ///   - keys: The keys to watch.
+  ///   - type: The type to decode values as.
+  ///   - revision: The last revision the caller has seen. If `nil`, the watch reports every change
+  ///     made after this method returns.
+  ///   - options: The filters and delivery options.
+  /// - Returns: An asynchronous sequence of changes.
+  /// - Throws: ``ClientError`` if the current revision can't be read or the client is closed.
   public func watch<Value: Storable>(
     _ keys: Keys = .all,
     as type: Value.Type = Value.self,
     after revision: UInt64? = nil,
     _ options: WatchOptions = WatchOptions()
   ) async throws -> Watch<Value> {
-    let known = if let revision { revision } else { try await cluster.revision() }
-    var wanted = WatchRequest(
+    let lastSeenRevision = if let revision { revision } else { try await cluster.revision() }
+    var request = WatchRequest(
       watch: 0,
       range: keys.within(prefix).range,
-      start: Revision(known + 1)
+      start: Revision(lastSeenRevision + 1)
     )
-    wanted.withoutPuts = options.withoutPuts
-    wanted.withoutRemovals = options.withoutRemovals
-    wanted.wantsPrevious = options.wantsPrevious
-    wanted.newestOnly = options.newestOnly
-    return Watch(try await cluster.watch(wanted), below: prefix)
+    request.excludesPuts = options.withoutPuts
+    request.excludesDeletes = options.withoutRemovals
+    request.wantsPrevious = options.wantsPrevious
+    request.newestOnly = options.newestOnly
+    return Watch(try await cluster.watch(request), below: prefix)
   }
 }
 
 extension Cluster {
-  func watch(_ wanted: WatchRequest) async throws -> WatchHandle {
-    guard let id = await engine.watch(wanted) else { throw ClientError.closed }
+  func watch(_ request: WatchRequest) async throws -> WatchHandle {
+    guard let id = await engine.watch(request) else { throw ClientError.closed }
     return WatchHandle(id, self)
   }
 }

@@ -1,14 +1,14 @@
-/// Mistakes that a test must find.
+/// Bugs that can be injected into the quorum lock to verify that tests detect them.
 package enum QuorumBug: CaseIterable, Sendable {
-  /// One cluster's word is enough.
+  /// Treats a single cluster as a quorum.
   case majorityOfOne
-  /// A cluster accepts whatever it has promised.
-  case acceptsUncompared
-  /// A holder counts its time from the end of a renewal instead of its first attempt.
-  case believesFromTheEnd
-  /// Who waits for a holder that says nothing does so for less than the holder's time.
-  case waitsTooShort
-  /// Who waits compares versions instead of whole states.
+  /// Accepts a proposal without comparing its ballot with the promised ballot.
+  case skipsBallotCheck
+  /// Measures the holder's TTL from the completion of a renewal instead of its first attempt.
+  case measuresTTLFromCompletion
+  /// Takes over from an unresponsive holder before its TTL has elapsed.
+  case takesOverEarly
+  /// Detects renewals by comparing only versions instead of entire states.
   case comparesVersions
 }
 
@@ -18,9 +18,9 @@ extension QuorumLock {
   package mutating func inject(_ bug: QuorumBug) {
     switch bug {
     case .majorityOfOne: rules.register.quorumSize = { _ in 1 }
-    case .acceptsUncompared: rules.register.acceptConditions = { _, _ in [] }
-    case .believesFromTheEnd: rules.validityStart = { _, completed in completed }
-    case .waitsTooShort: rules.takeoverPercent = 50
+    case .skipsBallotCheck: rules.register.acceptConditions = { _, _ in [] }
+    case .measuresTTLFromCompletion: rules.validityStart = { _, completed in completed }
+    case .takesOverEarly: rules.takeoverPercent = 50
     case .comparesVersions: rules.isUnchanged = { $0.version == $1.version }
     }
   }

@@ -1,61 +1,62 @@
-/// Bugs that can be planted into a ``Journal``, to see that the tests find them.
+/// A bug that can be injected into a ``Journal`` to verify that the tests detect it.
 ///
-/// The journal knows nothing of them: it gets a disk that does something else than it was asked for, or takes what stands behind the
-/// log's end for less than it is. A plain release build contains none of it.
+/// The journal's logic is unaware of these bugs. Each one either wraps the disk to alter its
+/// operations or discards evidence that recovery found after the end of the log. Regular release
+/// builds omit the injection code.
 package enum JournalBug: String, CaseIterable, Sendable {
-  /// A write counts as durable at once.
+  /// Reports a write as durable as soon as it is submitted.
   case acknowledgeBeforeSync
-  /// A write counts as durable although one before it is still under way.
+  /// Reports a write as durable while an earlier write is still in flight.
   case acknowledgeOutOfOrder
-  /// Damage is cut off like a torn tail.
+  /// Truncates corruption as if it were a torn tail.
   case cutDamage
-  /// What groups behind the damage say of the log's end is forgotten.
+  /// Ignores the summaries of groups that follow the corruption.
   case forgetLaterGroups
-  /// A group that a later one knew to be durable is not missed.
+  /// Ignores a missing group even though a later group records it as durable.
   case ignoreDurableThrough
-  /// A new segment does not say that the one before was cut.
+  /// Omits the log's cut point from the header of the next segment.
   case forgetCut
-  /// The snapshot before is removed when a new one is begun.
+  /// Deletes the previous snapshot before the new one is written.
   case removeBeforeSnapshot
-  /// A packed segment takes the place of the other one before it is durable.
+  /// Replaces a segment with its repacked copy before the copy is durable.
   case packWithoutProof
-  /// The log is read while writes of a killed process can still land in it.
+  /// Reads the log while writes from a killed process are still in flight.
   case ignoreEarlierWrites
 }
 
 #if INJECTED_BUGS
 
 extension JournalSettings {
-  /// These settings, with a bug in the journal that is opened with them.
+  /// Returns a copy of these settings that injects `bug` into the journal.
   package func injecting(_ bug: JournalBug) -> JournalSettings {
     var settings = self
     settings.injectedBug = bug
     return settings
   }
 
-  /// The disk as a journal with the planted bug uses it.
+  /// Wraps `disk` to simulate the injected bug, if any.
   func applyInjectedBug(to disk: any Disk) -> any Disk {
-    injectedBug.map { MisusedDisk(disk, $0) } ?? disk
+    injectedBug.map { BugInjectingDisk(disk, $0) } ?? disk
   }
 
-  /// Takes what stands behind the log's end as a journal with the planted bug does.
-  func applyInjectedBug(to evidence: inout Evidence, behind summary: DurableSummary) {
+  /// Discards the recovery evidence that the injected bug would overlook.
+  func applyInjectedBug(to evidence: inout Evidence, after summary: DurableSummary) {
     switch injectedBug {
-    case .cutDamage where evidence.damage != nil,
-      .ignoreDurableThrough where evidence.lastDamage == LogOffset(segment: 0, offset: 0):
-      evidence.hasContent = evidence.hasContent || evidence.damage != nil
-      evidence.damage = nil
+    case .cutDamage where evidence.corruption != nil,
+      .ignoreDurableThrough where evidence.lastCorruptOffset == LogOffset(segment: 0, offset: 0):
+      evidence.hasContent = evidence.hasContent || evidence.corruption != nil
+      evidence.corruption = nil
     case .forgetLaterGroups: evidence.summary = summary
     default: break
     }
   }
 }
 
-/// Stands between a journal and its disk, and does what a journal with a bug would do.
-private final class MisusedDisk: Disk {
+/// A disk wrapper that alters operations to simulate a journal bug.
+private final class BugInjectingDisk: Disk {
   private let disk: any Disk
   private let bug: JournalBug
-  /// Writes of the log that the journal takes to be under way, in order.
+  /// The IDs of log writes not yet reported as complete, in submission order.
   private var inFlight: [UInt64] = []
   private var completions: [DiskCompletion] = []
 
@@ -69,7 +70,7 @@ private final class MisusedDisk: Disk {
   func list() throws(DiskError) -> [String] { try disk.list() }
   func byteCount(of name: String) throws(DiskError) -> Int { try disk.byteCount(of: name) }
   func identity(of name: String) throws(DiskError) -> FileIdentity { try disk.identity(of: name) }
-  func prefetch(of name: String) { disk.prefetch(of: name) }
+  func prefetch(_ name: String) { disk.prefetch(name) }
   func open(_ name: String) throws(DiskError) -> any OpenFile { try disk.open(name) }
 
   func read(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8] {
@@ -84,61 +85,61 @@ private final class MisusedDisk: Disk {
     guard bug == .forgetCut, case .write(let name, offset: 0, let bytes) = operation,
       var header = try? SegmentHeader(decoding: bytes.span)
     else { return try disk.perform(operation) }
-    header.void = nil
+    header.voidStart = nil
     try disk.perform(.write(name, offset: 0, bytes: header.areaBytes))
   }
 
-  func submit(_ work: any DiskWork, number: UInt64) {
-    if bug == .packWithoutProof, let packing = work as? RepackSegmentJob {
-      return disk.submit(UnprovenPacking(packing: packing), number: number)
+  func submit(_ work: any DiskWork, id: UInt64) {
+    if bug == .packWithoutProof, let repackJob = work as? RepackSegmentJob {
+      return disk.submit(UnverifiedRepackJob(repackJob: repackJob), id: id)
     }
     if bug == .removeBeforeSnapshot, work is SaveSnapshotJob {
       for name in (try? disk.list()) ?? [] where FileName.snapshotIndex(name) != nil {
         try? disk.perform(.remove(name))
       }
     }
-    disk.submit(work, number: number)
+    disk.submit(work, id: id)
   }
 
-  func write(_ buffer: DiskBuffer, to name: String, at offset: Int, number: UInt64) {
-    inFlight.append(number)
-    disk.write(buffer, to: name, at: offset, number: number)
-    if bug == .acknowledgeBeforeSync { complete(through: number) }
+  func write(_ buffer: DiskBuffer, to name: String, at offset: Int, id: UInt64) {
+    inFlight.append(id)
+    disk.write(buffer, to: name, at: offset, id: id)
+    if bug == .acknowledgeBeforeSync { complete(through: id) }
   }
 
   func takeCompletions() -> [DiskCompletion] {
     for completion in disk.takeCompletions() {
-      guard BackgroundJobs.group(of: completion.number) != nil, completion.error == nil else {
+      guard BackgroundJobs.group(of: completion.id) != nil, completion.error == nil else {
         completions.append(completion)
         continue
       }
-      if bug == .acknowledgeOutOfOrder { complete(through: completion.number) }
-      guard let place = inFlight.firstIndex(of: completion.number) else { continue }
-      inFlight.remove(at: place)
+      if bug == .acknowledgeOutOfOrder { complete(through: completion.id) }
+      guard let index = inFlight.firstIndex(of: completion.id) else { continue }
+      inFlight.remove(at: index)
       completions.append(completion)
     }
     defer { completions = [] }
     return completions
   }
 
-  private func complete(through number: UInt64) {
-    while let first = inFlight.first, first <= number {
+  private func complete(through id: UInt64) {
+    while let first = inFlight.first, first <= id {
       inFlight.removeFirst()
-      completions.append(DiskCompletion(number: first, error: nil))
+      completions.append(DiskCompletion(id: first, error: nil))
     }
   }
 }
 
-/// Gives a packed segment its name without a look at what is on the medium.
-private struct UnprovenPacking: DiskWork {
-  var packing: RepackSegmentJob
+/// A repack job that skips the fsync and verification before the rename.
+private struct UnverifiedRepackJob: DiskWork {
+  var repackJob: RepackSegmentJob
 
-  var takesLong: Bool { packing.takesLong }
+  var isLongRunning: Bool { repackJob.isLongRunning }
 
-  mutating func releaseResources() { packing.releaseResources() }
+  mutating func releaseResources() { repackJob.releaseResources() }
 
   mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
-    while let operation = packing.next(reading: files) {
+    while let operation = repackJob.next(reading: files) {
       switch operation {
       case .sync, .verify: continue
       default: return operation
@@ -155,7 +156,7 @@ extension JournalSettings {
   func applyInjectedBug(to disk: any Disk) -> any Disk { disk }
 
   @inline(__always)
-  func applyInjectedBug(to evidence: inout Evidence, behind summary: DurableSummary) {}
+  func applyInjectedBug(to evidence: inout Evidence, after summary: DurableSummary) {}
 }
 
 #endif

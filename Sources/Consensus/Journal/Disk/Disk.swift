@@ -1,110 +1,112 @@
-/// One directory of files as a ``Journal`` needs it: real ones, or a simulated disk.
+/// The directory that a ``Journal`` stores its files in, backed by a real or simulated disk.
 ///
-/// Two ways lead in. While a journal is opened, operations are performed at once and may throw. While
-/// it runs, they are submitted under a number and answered later, so that nobody ever waits: the log's
-/// own writes by ``write(_:to:at:number:)``, everything else as a list of operations that runs beside
-/// them, in order, up to the first that fails. Nothing orders one number against another.
+/// While the journal is opening, operations are synchronous and may throw. Afterward they are
+/// asynchronous: the caller submits work with an ID and collects the completion later. Log writes
+/// use ``write(_:to:at:id:)``. All other work runs as background jobs, each of which performs its
+/// operations in order and stops at the first failure. Separate submissions can complete in any
+/// order.
 ///
-/// A disk belongs to one thread, and to one process: whoever makes one takes the directory's lock.
+/// A disk must be used from a single thread. Creating one locks the directory against other
+/// processes.
 package protocol Disk: ReadableFiles, AnyObject {
-  /// The names of all files, sorted.
+  /// Returns the names of all files in sorted order.
   func list() throws(DiskError) -> [String]
 
-  /// The length of a file.
+  /// Returns the size of a file in bytes.
   func byteCount(of name: String) throws(DiskError) -> Int
 
-  /// What tells a file from every copy of it.
+  /// Returns the identity that distinguishes a file from its copies.
   func identity(of name: String) throws(DiskError) -> FileIdentity
 
-  /// How many of the log's writes are best under way at once.
+  /// The preferred maximum number of in-flight log writes.
   var maxConcurrentWrites: Int { get }
 
-  /// Waits until no write that an earlier process started into these files can land any more.
+  /// Blocks until all writes that a previous process issued to these files have finished.
   ///
-  /// A process may be killed while the kernel still has writes of its log, and they land long after its end. Who
-  /// read or wrote the files before that would lose what it acknowledges: ``Journal`` calls this first.
+  /// The kernel can complete a process's log writes long after the process was killed. Accessing
+  /// the files before then could lose acknowledged data, so ``Journal`` calls this method first.
   func waitForEarlierWrites(to names: [String]) throws(DiskError)
 
-  /// Says that all of a file will be read soon.
-  func prefetch(of name: String)
+  /// Hints that the entire file will be read soon.
+  func prefetch(_ name: String)
 
-  /// Performs an operation before it returns.
+  /// Performs an operation synchronously.
   func perform(_ operation: DiskOperation) throws(DiskError)
 
-  /// Starts work that is performed in order, beside the log's writes and in turns with other such work.
-  func submit(_ work: any DiskWork, number: UInt64)
+  /// Submits a background job whose operations run in order, interleaved with other jobs.
+  func submit(_ work: any DiskWork, id: UInt64)
 
-  /// Starts a write into an existing file that is durable when it completes.
+  /// Starts a write to an existing file that is durable on completion.
   ///
-  /// Position and length are multiples of the journal's unit, and the bytes stay as they are until the
-  /// completion is taken. The file has its length already: the write never makes it longer.
-  func write(_ buffer: DiskBuffer, to name: String, at offset: Int, number: UInt64)
+  /// The offset and length must be multiples of the journal's block size, and the write must not
+  /// extend the file. The buffer must not change until the caller has taken the completion.
+  func write(_ buffer: DiskBuffer, to name: String, at offset: Int, id: UInt64)
 
-  /// What was completed since the last call, in the order in which it happened.
+  /// Removes and returns the completions since the last call, in completion order.
   func takeCompletions() -> [DiskCompletion]
 }
 
 extension Disk {
   package var maxConcurrentWrites: Int { 2 }
 
-  package func prefetch(of name: String) {}
+  package func prefetch(_ name: String) {}
 
-  /// Performs operations in order before it returns.
+  /// Performs operations synchronously and in order.
   package func perform(_ operations: [DiskOperation]) throws(DiskError) {
     for operation in operations { try perform(operation) }
   }
 }
 
-/// Files whose bytes can be read.
+/// Read-only access to a set of files.
 package protocol ReadableFiles {
-  /// The bytes of a file from `offset` on: `byteCount` of them, or fewer where the file ends.
+  /// Reads `byteCount` bytes at `offset`, or fewer at the end of the file.
   func read(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8]
 
-  /// Opens a file that nobody changes any more.
+  /// Opens an immutable file for reading.
   func open(_ name: String) throws(DiskError) -> any OpenFile
 }
 
-/// A file that can be read for as long as somebody has this, also when it has no name any more; by any thread.
+/// A thread-safe file handle that remains readable after the file is unlinked.
 package protocol OpenFile: AnyObject, Sendable {
-  /// The length of the file.
+  /// The file size in bytes.
   var byteCount: Int { get }
 
-  /// The bytes from `offset` on: `byteCount` of them, or fewer where the file ends.
+  /// Reads `byteCount` bytes at `offset`, or fewer at the end of the file.
   ///
-  /// Nil if they can't be read, or not without waiting for the medium and `waits` is false.
-  func read(at offset: Int, byteCount: Int, waits: Bool) -> [UInt8]?
+  /// Returns `nil` if the read fails, or if it would block and `blocking` is `false`.
+  func read(at offset: Int, byteCount: Int, blocking: Bool) -> [UInt8]?
 }
 
-/// Operations that are made one after the other, on the thread that performs them.
+/// A background job that generates disk operations lazily on the thread that performs them.
 package protocol DiskWork: Sendable {
-  /// The next operation, or nil after the last.
+  /// Returns the next operation, or `nil` if the job has finished.
   ///
-  /// It may depend on what stands in the files, as the operations before it have left them.
+  /// Reads from `files` reflect all of the job's previous operations.
   mutating func next(reading files: any ReadableFiles) -> DiskOperation?
 
-  /// Whether single operations take long: nothing that the log waits for may stand behind them.
-  var takesLong: Bool { get }
+  /// Whether individual operations are slow, so work that the log needs must not queue behind them.
+  var isLongRunning: Bool { get }
 
-  /// Lets go what nobody needs any more, after the last operation or the one that failed.
+  /// Releases the job's resources after it finishes or fails.
   ///
-  /// What is large is freed here, and not by the thread that takes the completion.
+  /// This keeps large deallocations off the thread that takes the completion.
   mutating func releaseResources()
 }
 
 extension DiskWork {
-  package var takesLong: Bool { false }
+  package var isLongRunning: Bool { false }
 
   package mutating func releaseResources() {}
 }
 
-/// Operations that are known beforehand.
+/// A job that performs a fixed list of operations.
 package struct OperationList: DiskWork {
   private var operations: ArraySlice<DiskOperation>
-  package let takesLong: Bool
+  package let isLongRunning: Bool
 
-  package init(_ operations: [DiskOperation], takesLong: Bool = false) {
+  package init(_ operations: [DiskOperation], isLongRunning: Bool = false) {
     self.operations = operations[...]
-    self.takesLong = takesLong
+    self.isLongRunning = isLongRunning
   }
 
   package mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
@@ -112,63 +114,62 @@ package struct OperationList: DiskWork {
   }
 }
 
-/// One step of work on a directory.
+/// A single file system operation.
 package enum DiskOperation: Equatable, Sendable {
-  /// Makes the file if need be, gives it exactly this length, and writes zeros over all of it, so that
-  /// later writes change data alone.
+  /// Creates or resizes the file and fills it with zeros, so later writes don't change metadata.
   case fill(String, byteCount: Int)
-  /// Writes bytes, making the file (or making it longer) if need be.
+  /// Writes bytes, creating or extending the file if necessary.
   case write(String, offset: Int, bytes: [UInt8])
-  /// Makes the content and the length of a file durable.
+  /// Makes the file's contents and size durable.
   case sync(String)
-  /// Gives a file another name, replacing what had it.
+  /// Renames a file, replacing the destination if it exists.
   case rename(String, to: String)
-  /// Removes a file; one that does not exist is no error.
+  /// Removes a file if it exists.
   case remove(String)
-  /// Makes names durable: what was made, renamed and removed.
+  /// Fsyncs the directory, making earlier creations, renames, and removals durable.
   case syncDirectory
-  /// Compares what is on the medium from `offset` on with a checksum of `byteCount` bytes.
+  /// Reads `byteCount` bytes at `offset` back from the device and verifies their checksum.
   case verify(String, offset: Int, byteCount: Int, checksum: UInt32)
-  /// Changes nothing: between two reads it lets other work on.
+  /// Yields to other jobs without changing any files.
   case pause
 }
 
-/// The answer to what was submitted under a number.
+/// The result of a submitted job or log write.
 package struct DiskCompletion: Sendable {
-  package let number: UInt64
-  /// The work as it was after its last operation, if it was work.
+  package let id: UInt64
+  /// The job in its final state, or `nil` for a log write.
   package let work: (any DiskWork)?
-  /// Why it failed.
+  /// The error, or `nil` on success.
   ///
-  /// Then nothing is known about what is on the disk.
+  /// After an error, the on-disk state is unknown.
   package let error: DiskError?
 
-  package init(number: UInt64, work: (any DiskWork)? = nil, error: DiskError?) {
-    self.number = number
+  package init(id: UInt64, work: (any DiskWork)? = nil, error: DiskError?) {
+    self.id = id
     self.work = work
     self.error = error
   }
 }
 
-/// Why an operation on a file failed.
+/// An error from a file operation.
 package struct DiskError: Error, Equatable, Sendable {
-  /// What a caller can tell apart.
+  /// The category of the error.
   package enum Reason: Equatable, Sendable {
     case noSpace
-    case missing
+    case notFound
     case readOnly
-    case forbidden
+    case permissionDenied
     case locked
-    /// Writes of a process that has ended have not landed.
-    case unsettled
-    case mismatch
+    /// Writes from a terminated process are still in flight.
+    case writesInFlight
+    case checksumMismatch
     case failed
   }
 
   package let operation: String
   package let file: String
   package let reason: Reason
-  /// The system's number for it, 0 if there is none.
+  /// The `errno` value, or 0 if there is none.
   package let code: Int32
 
   package init(operation: String, file: String, reason: Reason, code: Int32) {
@@ -181,21 +182,21 @@ package struct DiskError: Error, Equatable, Sendable {
 
 extension DiskError: CustomStringConvertible {
   package var description: String {
-    let what =
+    let detail =
       switch reason {
-      case .noSpace: "there is no space left; free some, or give the directory a larger disk"
-      case .missing: "it does not exist"
-      case .readOnly: "the file system is read-only; mount it for writing, and look why it is so"
-      case .forbidden: "permission is denied; the directory must belong to the user of the server"
-      case .locked: "another process has it; each server needs a data directory of its own"
-      case .unsettled:
+      case .noSpace: "no space left on device; free up space or use a larger disk"
+      case .notFound: "no such file or directory"
+      case .readOnly: "read-only file system; check for disk errors and remount it read-write"
+      case .permissionDenied: "permission denied; the server's user must own the directory"
+      case .locked: "locked by another process; each server needs its own data directory"
+      case .writesInFlight:
         """
-        the kernel still has writes of a process that has ended; the disk is very slow or stands still: \
-        look why, then start again
+        timed out waiting for a previous process's writes to complete; \
+        check whether the disk is stalled, then restart
         """
-      case .mismatch: "it reads back other bytes than were written; the disk is failing"
-      case .failed: "the system reports an error"
+      case .checksumMismatch: "data read back differs from data written; the disk may be failing"
+      case .failed: "system error"
       }
-    return "cannot \(operation) \(file): \(what)" + (code == 0 ? "" : " (errno \(code))")
+    return "cannot \(operation) \(file): \(detail)" + (code == 0 ? "" : " (errno \(code))")
   }
 }

@@ -1,24 +1,24 @@
 import RoostCChecksum
 package import RoostBase
 
-/// Bytes at an address that a disk can take as they are: page-aligned, and fixed until released.
+/// A page-aligned buffer with a stable address, suitable for direct I/O.
 ///
-/// The journal builds a group in one, out of the records that waited in another, and keeps it until the
-/// write is complete.
+/// The journal stages pending records in one buffer and assembles each group in another, which it
+/// retains until the write completes.
 @safe package final class DiskBuffer {
-  /// The alignment of the first byte.
+  /// The alignment of the buffer's base address.
   package static let alignment = 4096
 
   private let storage: UnsafeMutableRawBufferPointer
-  /// The bytes in use, from the first on.
+  /// The number of bytes in use.
   package private(set) var byteCount: Int
 
-  /// A buffer for at least `capacity` bytes, none of them in use.
+  /// Creates an empty buffer that can hold at least `capacity` bytes.
   package init(capacity: Int) {
-    precondition(capacity > 0, "a buffer holds something")
-    let (pages, rest) = capacity.quotientAndRemainder(dividingBy: Self.alignment)
+    precondition(capacity > 0, "buffer capacity must be positive")
+    let (pages, remainder) = capacity.quotientAndRemainder(dividingBy: Self.alignment)
     unsafe storage = .allocate(
-      byteCount: (pages + (rest > 0 ? 1 : 0)) * Self.alignment,
+      byteCount: (pages + (remainder > 0 ? 1 : 0)) * Self.alignment,
       alignment: Self.alignment
     )
     byteCount = unsafe storage.count
@@ -28,18 +28,18 @@ package import RoostBase
 
   deinit { unsafe storage.deallocate() }
 
-  /// The bytes there is room for.
+  /// The number of allocated bytes.
   package var capacity: Int { unsafe storage.count }
 
-  /// Takes the first `byteCount` bytes into use, with whatever stands there.
+  /// Sets the number of bytes in use without clearing them.
   package func reset(byteCount: Int) {
-    precondition(byteCount >= 0 && byteCount <= capacity, "a buffer does not grow")
+    precondition(byteCount >= 0 && byteCount <= capacity, "byte count out of range")
     self.byteCount = byteCount
   }
 
-  /// Puts zeros from a position to the end.
+  /// Zeroes the bytes from `offset` to the end.
   package func clear(from offset: Int) {
-    precondition(offset >= 0 && offset <= byteCount, "bytes are cleared inside the buffer")
+    precondition(offset >= 0 && offset <= byteCount, "buffer offset out of bounds")
     // SAFETY: the precondition keeps the fill within the allocation.
     // `initializeMemory` would make one call per byte in debug builds.
     if let start = unsafe storage.baseAddress {
@@ -47,13 +47,14 @@ package import RoostBase
     }
   }
 
-  /// Puts bytes at a position.
+  /// Copies `bytes` into the buffer at `offset`.
   package func put(_ bytes: borrowing Span<UInt8>, at offset: Int) {
     precondition(
       offset >= 0 && offset <= byteCount && bytes.count <= byteCount - offset,
-      "bytes are put inside the buffer"
+      "buffer write out of bounds"
     )
-    // SAFETY: the precondition keeps the copy within the allocation, which the source is no part of.
+    // SAFETY: the precondition keeps the copy within the allocation, and the source doesn't overlap
+    // it.
     unsafe bytes.withUnsafeBytes { source in
       guard let start = source.baseAddress else { return }
       unsafe storage.baseAddress?.advanced(by: offset)
@@ -61,36 +62,37 @@ package import RoostBase
     }
   }
 
-  /// Puts an integer at a position, least significant byte first.
+  /// Stores a little-endian integer at `offset`.
   @inline(__always)
   func put<Value: FixedWidthInteger>(littleEndian value: Value, at offset: Int) {
     precondition(
       offset >= 0 && offset + MemoryLayout<Value>.size <= byteCount,
-      "an integer is put inside the buffer"
+      "buffer write out of bounds"
     )
     // SAFETY: the precondition keeps the store within the allocation.
     unsafe storage.storeBytes(of: value.littleEndian, toByteOffset: offset, as: Value.self)
   }
 
-  /// The integer at a position, least significant byte first.
+  /// Loads a little-endian integer from `offset`.
   @inline(__always)
   func littleEndian<Value: FixedWidthInteger>(_ type: Value.Type, at offset: Int) -> Value {
     precondition(
       offset >= 0 && offset + MemoryLayout<Value>.size <= byteCount,
-      "an integer is read inside the buffer"
+      "buffer read out of bounds"
     )
-    // SAFETY: the precondition keeps the load within the allocation, and integers have no invalid bytes.
+    // SAFETY: the precondition keeps the load within the allocation, and every bit pattern is a
+    // valid integer.
     return unsafe Value(littleEndian: storage.loadUnaligned(fromByteOffset: offset, as: Value.self))
   }
 
-  /// The checksum of a range.
+  /// Returns the checksum of the bytes in `range`.
   package func checksum(of range: Range<Int>) -> CRC32C {
     withSpan { CRC32C(of: $0.extracting(range)) }
   }
 
-  /// The bytes in use, for reading.
+  /// Calls `body` with a read-only view of the bytes in use.
   package func withSpan<Result>(_ body: (borrowing Span<UInt8>) -> Result) -> Result {
-    // SAFETY: the memory lives as long as self, and nobody changes it during the call.
+    // SAFETY: `self` keeps the memory alive, and the memory isn't mutated during the call.
     let bytes = unsafe UnsafeBufferPointer(
       start: storage.baseAddress?.assumingMemoryBound(to: UInt8.self),
       count: byteCount
@@ -98,14 +100,14 @@ package import RoostBase
     return unsafe body(bytes.span)
   }
 
-  /// The bytes in use at their address, for a disk that hands it to the system.
+  /// A pointer to the bytes in use, for passing to system calls.
   ///
-  /// The address stays valid as long as somebody holds the buffer.
+  /// The pointer is valid for the lifetime of the buffer.
   package var unsafeBytes: UnsafeRawBufferPointer {
     unsafe UnsafeRawBufferPointer(rebasing: storage[..<byteCount])
   }
 
-  /// The same, for a disk that lets the system fill them.
+  /// A mutable pointer to the bytes in use, for system calls that fill the buffer.
   package var unsafeMutableBytes: UnsafeMutableRawBufferPointer {
     unsafe UnsafeMutableRawBufferPointer(rebasing: storage[..<byteCount])
   }

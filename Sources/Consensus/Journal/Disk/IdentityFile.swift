@@ -1,29 +1,30 @@
 import RoostBase
 import RoostRaft
 
-/// What tells a file from every copy of it.
+/// Metadata that distinguishes a file from its copies.
 ///
-/// The file system chooses both numbers when it makes a file; no program can give them to a copy.
+/// The file system assigns both values when it creates a file, so copying can't preserve them.
 package struct FileIdentity: Hashable, Sendable {
-  /// The number of the inode.
+  /// The inode number.
   package let inode: UInt64
-  /// When the file was made, in nanoseconds since 1970; 0 where the file system does not know.
-  package let birth: UInt64
+  /// The creation time in nanoseconds since the Unix epoch, or 0 if unavailable.
+  package let birthTime: UInt64
 
-  package init(inode: UInt64, birth: UInt64) {
+  package init(inode: UInt64, birthTime: UInt64) {
     self.inode = inode
-    self.birth = birth
+    self.birthTime = birthTime
   }
 
-  /// Whether both are the same file.
+  /// Returns whether both identities refer to the same file.
   ///
-  /// The number of an inode is given out again once its file is gone, so the time of birth decides where it is known.
+  /// Inode numbers are reused after a file is deleted, so the birth time takes precedence when
+  /// known.
   func isSameFile(as other: FileIdentity) -> Bool {
-    birth != 0 && other.birth != 0 ? birth == other.birth : inode == other.inode
+    birthTime != 0 && other.birthTime != 0 ? birthTime == other.birthTime : inode == other.inode
   }
 }
 
-/// The content of the file `identity`: whose directory it is, in which format, and that it is no copy.
+/// The `identity` file, which records a data directory's owner and format and detects copies.
 ///
 ///     offset  size  field
 ///     0       8     magic      "ROOSTDIR"
@@ -33,14 +34,14 @@ package struct FileIdentity: Hashable, Sendable {
 ///     24      8     node
 ///     32      8     incarnation
 ///     40      4     checksum   CRC-32C of bytes 0..<40
-///     44      8     inode      of this very file
-///     52      8     birth      of this very file, in nanoseconds since 1970; 0: unknown
+///     44      8     inode      of this file
+///     52      8     birth      of this file, in nanoseconds since 1970; 0: unknown
 ///     60      4     checksum   CRC-32C of bytes 0..<60
 ///
-/// The same 64 bytes stand twice, at 0 and at 512: one bit can't make a directory nobody's. Older releases write and read the
-/// first 44 of them alone; what follows is 0 then.
+/// The record is stored twice, at offsets 0 and 512, so that it survives a bit flip. Older releases
+/// use only the first 44 bytes and leave the rest zero.
 ///
-/// It is the last file that a first start makes: a directory without it was never used.
+/// The first start creates this file last, so a directory without it has never been used.
 struct IdentityFile {
   private static let magic: UInt64 = 0x5249_4454_534F_4F52
   private static let ownerByteCount = 44
@@ -49,36 +50,39 @@ struct IdentityFile {
 
   let owner: JournalIdentity
   let incarnation: Incarnation
-  /// The file that this was written into; nil if an older release did.
-  var file: FileIdentity?
-  /// One of the two copies is not as it was written.
-  private(set) var damage: Corruption?
+  /// The identity of the file itself, or `nil` if an older release wrote it.
+  var fileIdentity: FileIdentity?
+  /// The corruption found in one of the two copies, if any.
+  private(set) var corruption: Corruption?
 
   init(owner: JournalIdentity, incarnation: Incarnation) {
     self.owner = owner
     self.incarnation = incarnation
   }
 
-  /// Reads the bytes of the file; one good copy is enough.
+  /// Decodes the file, which must contain at least one valid copy.
   init(decoding bytes: [UInt8]) throws(JournalError) {
     let copies = Self.offsets.map { Copy(bytes, at: $0) }
-    guard let good = copies.compactMap({ $0 }).first, good.version > 0 else {
-      throw .unreadable(file: FileName.identity)
+    guard let validCopy = copies.compactMap({ $0 }).first, validCopy.version > 0 else {
+      throw .corruptIdentity(file: FileName.identity)
     }
-    guard good.version <= JournalIdentity.version else { throw .newerFormat(found: good.version) }
-    owner = good.owner
-    incarnation = good.incarnation
-    file = copies.lazy.compactMap { $0?.file }.first
-    for (offset, copy) in zip(Self.offsets, copies) where copy == nil || copy?.file != file {
-      damage = Corruption(
+    guard validCopy.version <= JournalIdentity.version else {
+      throw .newerFormat(version: validCopy.version)
+    }
+    owner = validCopy.owner
+    incarnation = validCopy.incarnation
+    fileIdentity = copies.lazy.compactMap { $0?.fileIdentity }.first
+    for (offset, copy) in zip(Self.offsets, copies)
+    where copy == nil || copy?.fileIdentity != fileIdentity {
+      corruption = Corruption(
         file: FileName.identity,
         offset: offset,
-        reason: "one of the two copies is damaged; it is written anew"
+        reason: "one of the two copies is corrupt and will be rewritten"
       )
     }
   }
 
-  /// The bytes of the file.
+  /// The encoded file contents.
   var bytes: [UInt8] {
     var copy: [UInt8] = []
     copy.append(littleEndian: Self.magic)
@@ -88,9 +92,9 @@ struct IdentityFile {
     owner.node.encode(into: &copy)
     incarnation.encode(into: &copy)
     copy.append(littleEndian: CRC32C(of: copy.span).value)
-    if let file {
-      copy.append(littleEndian: file.inode)
-      copy.append(littleEndian: file.birth)
+    if let fileIdentity {
+      copy.append(littleEndian: fileIdentity.inode)
+      copy.append(littleEndian: fileIdentity.birthTime)
       copy.append(littleEndian: CRC32C(of: copy.span).value)
     }
     return copy + [UInt8](repeating: 0, count: Self.offsets[1] - copy.count) + copy
@@ -100,13 +104,13 @@ struct IdentityFile {
     let version: UInt32
     let owner: JournalIdentity
     let incarnation: Incarnation
-    let file: FileIdentity?
+    let fileIdentity: FileIdentity?
 
-    /// Reads one copy; nil if it is damaged.
+    /// Decodes the copy at `offset`, or returns `nil` if it is corrupt.
     init?(_ bytes: [UInt8], at offset: Int) {
       guard bytes.count >= offset + ownerByteCount else { return nil }
       var input = bytes.span.extracting(offset..<offset + ownerByteCount)
-      let covered = input.extracting(first: ownerByteCount - 4)
+      let checksummedBytes = input.extracting(first: ownerByteCount - 4)
       do throws(WireError) {
         guard try input.read(UInt64.self) == magic else { return nil }
         version = try input.read(UInt32.self)
@@ -116,22 +120,22 @@ struct IdentityFile {
           node: try NodeID(decoding: &input)
         )
         incarnation = try Incarnation(decoding: &input)
-        guard try input.read(UInt32.self) == CRC32C(of: covered).value else { return nil }
-        file = try Self.file(in: bytes, at: offset)
+        guard try input.read(UInt32.self) == CRC32C(of: checksummedBytes).value else { return nil }
+        fileIdentity = try Self.decodeFileIdentity(in: bytes, at: offset)
       } catch {
         return nil
       }
     }
 
-    /// The file that the copy names; nil if it names none, or if that is damaged.
-    private static func file(
+    /// Returns the file identity stored in a copy, or `nil` if it is absent or corrupt.
+    private static func decodeFileIdentity(
       in bytes: [UInt8],
       at offset: Int
     ) throws(WireError) -> FileIdentity? {
       guard bytes.count >= offset + byteCount else { return nil }
       let copy = bytes.span.extracting(offset..<offset + byteCount)
       var input = copy.extracting(droppingFirst: ownerByteCount)
-      let file = FileIdentity(inode: try input.read(), birth: try input.read())
+      let file = FileIdentity(inode: try input.read(), birthTime: try input.read())
       let checksum = CRC32C(of: copy.extracting(first: byteCount - 4)).value
       return try input.read(UInt32.self) == checksum ? file : nil
     }
@@ -139,38 +143,38 @@ struct IdentityFile {
 }
 
 extension Journal {
-  /// What the directory says of itself.
-  static func label(
+  /// Reads and decodes the directory's identity file.
+  static func readIdentityFile(
     of disk: any Disk,
     in file: String = FileName.identity
   ) throws(JournalError) -> IdentityFile {
-    let bytes = try attempt { () throws(DiskError) in
+    let bytes = try mapDiskError { () throws(DiskError) in
       try disk.read(file, at: 0, byteCount: 4096)
     }
     return try IdentityFile(decoding: bytes)
   }
 
-  /// Whether somebody has copied the directory, with this label in it.
-  static func isCopy(_ disk: any Disk, _ label: IdentityFile) throws(JournalError) -> Bool {
-    guard let original = label.file else { return false }
-    return try attempt { () throws(DiskError) in
+  /// Returns whether the directory is a copy of the one in which `identityFile` was written.
+  static func isCopy(_ disk: any Disk, _ identityFile: IdentityFile) throws(JournalError) -> Bool {
+    guard let original = identityFile.fileIdentity else { return false }
+    return try mapDiskError { () throws(DiskError) in
       !original.isSameFile(as: try disk.identity(of: FileName.identity))
     }
   }
 
-  /// Writes the label into a new file, which it names, and puts that in the place of the one before.
+  /// Atomically replaces the identity file, recording the new file's own inode and birth time.
   static func write(
-    _ label: IdentityFile,
+    _ identityFile: IdentityFile,
     on disk: any Disk,
     as name: String = FileName.identity
   ) throws(DiskError) {
-    let new = FileName.new(name)
-    try disk.perform(.write(new, offset: 0, bytes: []))
-    var label = label
-    label.file = try disk.identity(of: new)
+    let temporaryName = FileName.temporary(name)
+    try disk.perform(.write(temporaryName, offset: 0, bytes: []))
+    var identityFile = identityFile
+    identityFile.fileIdentity = try disk.identity(of: temporaryName)
     try disk.perform([
-      .write(new, offset: 0, bytes: label.bytes), .sync(new),
-      .rename(new, to: name), .syncDirectory,
+      .write(temporaryName, offset: 0, bytes: identityFile.bytes), .sync(temporaryName),
+      .rename(temporaryName, to: name), .syncDirectory,
     ])
   }
 }

@@ -1,23 +1,26 @@
 package import RoostBase
 package import RoostRaft
 
-/// Ordered as votes compare logs: the later term wins, then the longer log.
+/// Orders positions as Raft elections do: by term, then by index.
 extension LogPosition: Comparable {
-  package static func < (left: LogPosition, right: LogPosition) -> Bool {
-    (left.term, left.index) < (right.term, right.index)
+  package static func < (lhs: LogPosition, rhs: LogPosition) -> Bool {
+    (lhs.term, lhs.index) < (rhs.term, rhs.index)
   }
 }
 
-/// What a node has told others that it has, or might have: the part of its disk that may not be lost.
+/// The state that a node may have reported to its peers and therefore must not lose.
 ///
-/// Each group of the log repeats it, twice, so that damage to other parts does not take it away.
+/// Every group stores two copies of the summary so that it survives corruption elsewhere in the
+/// log.
 package struct DurableSummary: Hashable, Sendable {
   package var hardState: HardState
-  /// The last entry of the log.
+  /// The position of the last log entry.
   package var last: LogPosition
-  /// The end of the log that this node once had, until it has as much again: ``RecoveryResult/lastPositionBeforeCorruption``.
+  /// The end of the log before corruption truncated it, or `.start` if no repair is pending.
+  ///
+  /// See ``RecoveryResult/lastPositionBeforeCorruption``.
   package var lastPositionBeforeCorruption: LogPosition
-  /// As far as the log was known to be committed.
+  /// The highest index known to be committed.
   package var commitHint: LogIndex
 
   package init(
@@ -32,12 +35,12 @@ package struct DurableSummary: Hashable, Sendable {
     self.commitHint = commitHint
   }
 
-  /// Forgets a promise that the log keeps again.
+  /// Resets `lastPositionBeforeCorruption` once the log has caught up to it.
   mutating func clearCorruptionIfRepaired() {
     if last >= lastPositionBeforeCorruption { lastPositionBeforeCorruption = .start }
   }
 
-  /// Takes over what another summary of the same node claims beyond this one.
+  /// Merges another summary from the same node, recording its log end as the position to repair to.
   mutating func merge(_ other: DurableSummary) {
     if other.hardState.term > hardState.term
       || (other.hardState.term == hardState.term && hardState.vote == .zero)

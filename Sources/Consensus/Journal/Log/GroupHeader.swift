@@ -1,22 +1,22 @@
 import RoostBase
 
-/// What one write of the log says about itself, in its first cell and again in its last.
+/// The metadata for one log write, stored in both its first and its last sector.
 ///
 ///     offset  size  field
-///     0       8     number            of the group, from 1, one more than that of the group before
-///     8       8     durable through   the last group that was surely on the disk when this was written
+///     0       8     number            consecutive, starting at 1
+///     8       8     durable through   the last group known to be durable when this one was written
 ///     16      4     record bytes
 ///     20      4     record count
-///     24      56    summary          after this group: term, vote, last term, last index,
-///                                     promised term, promised index, commit hint
+///     24      56    summary           after this group: term, vote, last term, last index,
+///                                     last term and index before corruption, commit hint
 ///
-/// A group is one header cell, whose content is this and the first bytes of records; body cells with
-/// the rest; and a trailer cell with this alone. It starts at a multiple of the unit, and the next one
-/// starts at the next multiple of the unit after it.
+/// A group consists of a header sector with this metadata and the first record bytes, body sectors
+/// with the remaining record bytes, and a trailer sector with only this metadata. Each group starts
+/// at the first block boundary after the previous group.
 struct GroupHeader: Equatable {
   static let byteCount = 24 + DurableSummary.byteCount
-  /// The bytes of records in the header cell.
-  static let firstByteCount = Sector.contentByteCount - byteCount
+  /// The number of record bytes that fit in the header sector.
+  static let headerSectorCapacity = Sector.contentByteCount - byteCount
 
   var number: UInt64
   var durableThrough: UInt64
@@ -24,16 +24,16 @@ struct GroupHeader: Equatable {
   var recordCount: Int
   var summary: DurableSummary
 
-  /// How many cells a group with so many bytes of records has.
+  /// Returns the number of sectors in a group with the given record size.
   static func sectorCount(recordByteCount: Int) -> Int {
-    let rest = max(0, recordByteCount - firstByteCount)
-    return 2 + (rest + Sector.contentByteCount - 1) / Sector.contentByteCount
+    let bodyByteCount = max(0, recordByteCount - headerSectorCapacity)
+    return 2 + (bodyByteCount + Sector.contentByteCount - 1) / Sector.contentByteCount
   }
 
-  /// How many bytes of records fit into so many bytes of a segment.
+  /// Returns the number of record bytes that fit in `byteCount` bytes, or -1 if no group fits.
   static func recordCapacity(of byteCount: Int) -> Int {
-    let cells = byteCount / Sector.byteCount
-    return cells < 2 ? -1 : firstByteCount + (cells - 2) * Sector.contentByteCount
+    let sectors = byteCount / Sector.byteCount
+    return sectors < 2 ? -1 : headerSectorCapacity + (sectors - 2) * Sector.contentByteCount
   }
 
   var sectorCount: Int { Self.sectorCount(recordByteCount: recordByteCount) }
@@ -47,7 +47,7 @@ extension GroupHeader: WireCodable {
     recordByteCount = Int(try input.read(UInt32.self))
     recordCount = Int(try input.read(UInt32.self))
     summary = try DurableSummary(decoding: &input)
-    guard durableThrough < number else { throw .invalid("order of groups") }
+    guard durableThrough < number else { throw .invalid("group order") }
   }
 
   func encode(into output: inout [UInt8]) {

@@ -1,27 +1,27 @@
 import RoostBase
 
-/// Lays a group out in the cells of a buffer.
+/// An encoder that splits a group into checksummed sectors in a buffer.
 struct GroupWriter {
   private let buffer: DiskBuffer
-  private let place: SegmentSalt
-  /// Where the group starts in the buffer, and in the segment.
+  private let salt: SegmentSalt
+  /// The offset of the group in the buffer.
   private let start: Int
   private let segmentOffset: Int
 
   private var position: Int
   private var remainingInSector: Int
 
-  /// A writer of a group at `start` in a buffer, and at `segmentOffset` in its segment.
-  init(buffer: DiskBuffer, start: Int, segmentOffset: Int, place: SegmentSalt) {
+  /// Creates a writer for a group at `start` in the buffer and at `segmentOffset` in its segment.
+  init(buffer: DiskBuffer, start: Int, segmentOffset: Int, salt: SegmentSalt) {
     self.buffer = buffer
     self.start = start
     self.segmentOffset = segmentOffset
-    self.place = place
+    self.salt = salt
     position = start + Sector.contentOffset + GroupHeader.byteCount
-    remainingInSector = GroupHeader.firstByteCount
+    remainingInSector = GroupHeader.headerSectorCapacity
   }
 
-  /// Fills in the whole group, up to the end of the buffer.
+  /// Writes the group and zeroes the remainder of the buffer.
   mutating func write(_ header: GroupHeader, records: borrowing Span<UInt8>) {
     put(records)
     seal(header)
@@ -29,34 +29,34 @@ struct GroupWriter {
 
   private func seal(_ header: GroupHeader) {
     buffer.clear(from: position)
-    let copy = header.encoded()
-    buffer.put(copy.span, at: start + Sector.contentOffset)
-    let last = header.sectorCount - 1
-    buffer.put(copy.span, at: start + last * Sector.byteCount + Sector.contentOffset)
-    for cell in 0...last {
+    let encodedHeader = header.encoded()
+    buffer.put(encodedHeader.span, at: start + Sector.contentOffset)
+    let lastSector = header.sectorCount - 1
+    buffer.put(encodedHeader.span, at: start + lastSector * Sector.byteCount + Sector.contentOffset)
+    for sector in 0...lastSector {
       Sector.mark(
-        cell == 0 ? .header : cell == last ? .trailer : .body,
+        sector == 0 ? .header : sector == lastSector ? .trailer : .body,
         of: header.number,
         in: buffer,
-        at: start + cell * Sector.byteCount
+        at: start + sector * Sector.byteCount
       )
     }
-    let firstCell = segmentOffset / Sector.byteCount
-    Sector.seal(firstCell, count: header.sectorCount, in: buffer, at: start, place: place)
+    let firstSector = segmentOffset / Sector.byteCount
+    Sector.seal(firstSector, count: header.sectorCount, in: buffer, at: start, salt: salt)
   }
 
   private mutating func put(_ bytes: borrowing Span<UInt8>) {
-    var done = 0
-    while done < bytes.count {
+    var bytesWritten = 0
+    while bytesWritten < bytes.count {
       if remainingInSector == 0 {
         position += Sector.contentOffset
         remainingInSector = Sector.contentByteCount
       }
-      let count = min(remainingInSector, bytes.count - done)
-      buffer.put(bytes.extracting(done..<done + count), at: position)
+      let count = min(remainingInSector, bytes.count - bytesWritten)
+      buffer.put(bytes.extracting(bytesWritten..<bytesWritten + count), at: position)
       position += count
       remainingInSector -= count
-      done += count
+      bytesWritten += count
     }
   }
 }

@@ -1,104 +1,110 @@
 import RoostBase
 import RoostRaft
 
-/// The numbers under which a journal submits, and what it waits for besides groups.
+/// A registry that assigns submission IDs and tracks the journal's in-flight background jobs.
 struct BackgroundJobs {
-  /// What a background job is for.
+  /// The kind of a background job, with the context needed to handle its completion.
   enum Purpose: Equatable {
-    /// Making the spare segment of this number, of an earlier one if that is said.
-    case spare(UInt64, SegmentHeader.Reuse?)
-    /// Removing what there is of a spare segment that found no space.
-    case refusedSpare
-    /// Packing the segment of this number.
-    case packing(UInt64)
-    /// Writing the snapshot of our own state after this entry.
+    /// Preparing the given spare segment, optionally from a recycled file.
+    case spare(UInt64, SegmentHeader.ReuseInfo?)
+    /// Removing a partial spare segment after the disk ran out of space.
+    case spareCleanup
+    /// Repacking the given segment.
+    case repack(UInt64)
+    /// Saving a local snapshot at the given index.
     case save(LogIndex)
-    /// Writing so many bytes of this snapshot from another node.
+    /// Writing a chunk of an incoming snapshot.
     case receive(SnapshotDescriptor, byteCount: Int)
-    /// Giving a snapshot from another node its name.
+    /// Verifying a received snapshot and renaming it into place.
     case install(StoredSnapshot)
-    /// Reading bytes of a snapshot for another node.
+    /// Reading a snapshot chunk for another node.
     case read
-    /// Reading entries of the log for another node.
+    /// Reading log entries for another node.
     case readLog
-    /// Reading this snapshot into a sink.
+    /// Loading a snapshot into a sink.
     case load(StoredSnapshot)
-    /// What somebody else has under this tag.
+    /// Running a caller-supplied job with the given tag.
     case external(UInt64)
     /// Moving files into the archive.
     case archiving([String])
     /// Replacing the marker file that names the last segment.
     case marker(previous: [UInt64])
-    /// Something whose failure alone matters.
+    /// A job whose completion needs no handling unless it fails.
     case other
   }
 
-  private var next: UInt64 = 1
+  private var nextSequence: UInt64 = 1
   private(set) var purposes: [UInt64: Purpose] = [:]
 
-  /// A fresh number, which is remembered until it is completed.
+  /// Registers a job and returns its submission ID.
   mutating func start(_ purpose: Purpose) -> UInt64 {
-    let number = next << 1 | 1
-    next += 1
-    purposes[number] = purpose
-    return number
+    let id = nextSequence << 1 | 1
+    nextSequence += 1
+    purposes[id] = purpose
+    return id
   }
 
-  /// Whether bytes of a snapshot from another node are still being written.
+  /// Returns whether any writes for the given incoming snapshot are in flight.
   func isReceiving(_ descriptor: SnapshotDescriptor) -> Bool {
     purposes.values.contains { purpose in
       if case .receive(descriptor, _) = purpose { true } else { false }
     }
   }
 
-  mutating func finish(_ number: UInt64) -> Purpose? { purposes.removeValue(forKey: number) }
+  mutating func finish(_ id: UInt64) -> Purpose? { purposes.removeValue(forKey: id) }
 
-  /// Groups have even numbers, background jobs odd ones.
-  static func number(ofGroup group: UInt64) -> UInt64 { group << 1 }
+  /// Returns the submission ID for a group.
+  ///
+  /// Groups have even IDs, and background jobs have odd IDs.
+  static func id(ofGroup group: UInt64) -> UInt64 { group << 1 }
 
-  /// The group that a number stands for, if it is one's.
-  static func group(of number: UInt64) -> UInt64? { number & 1 == 0 ? number >> 1 : nil }
+  /// Returns the group number for a submission ID, or `nil` if the ID belongs to a background job.
+  static func group(of id: UInt64) -> UInt64? { id & 1 == 0 ? id >> 1 : nil }
 }
 
-// MARK: The next segment
+// MARK: Spare segment
 
 extension Journal {
-  /// Starts making the next segment, if there is none and none is on its way.
+  /// Starts preparing the next segment unless it is ready, in progress, or waiting for disk space.
   func prepareSpare() {
     guard spare == .none else { return }
     let number = active.number + 1
     spare = .preparing(number)
-    var operations = Self.preparation(of: number, byteCount: settings.segmentByteCount)
-    var reuse: SegmentHeader.Reuse?
-    if let old = takeRecycled(for: number) {
+    var operations = Self.preallocationOperations(of: number, byteCount: settings.segmentByteCount)
+    var reuse: SegmentHeader.ReuseInfo?
+    if let segment = takeRecycled(for: number) {
       let name = FileName.segment(number)
-      let new = FileName.new(name)
-      if let madeAs = old.madeAs {
-        reuse = SegmentHeader.Reuse(madeAs: madeAs, isUnused: true)
+      let temporaryName = FileName.temporary(name)
+      if let originalNumber = segment.originalNumber {
+        reuse = SegmentHeader.ReuseInfo(originalNumber: originalNumber, isUnused: true)
         operations = [
-          .write(new, offset: 0, bytes: unusedHeader(number, reuse).areaBytes), .sync(new),
-          .rename(new, to: name), .syncDirectory,
+          .write(temporaryName, offset: 0, bytes: unusedHeader(number, reuse).areaBytes),
+          .sync(temporaryName),
+          .rename(temporaryName, to: name), .syncDirectory,
         ]
       }
-      operations = [.rename(FileName.segment(old.number), to: new), .syncDirectory] + operations
+      operations =
+        [.rename(FileName.segment(segment.number), to: temporaryName), .syncDirectory] + operations
     }
-    disk.submit(OperationList(operations), number: background.start(.spare(number, reuse)))
+    disk.submit(OperationList(operations), id: backgroundJobs.start(.spare(number, reuse)))
   }
 
-  /// Takes an old segment to make another of it, one that need not be filled with zeros if there is any.
+  /// Removes and returns a recycled segment, preferring one that doesn't need zero-filling.
   private func takeRecycled(for number: UInt64) -> SegmentStart? {
-    let reusable = recycled.lastIndex { old in
-      old.madeAs.map { number - $0 <= settings.reuseLimit } ?? false
+    let reusableIndex = recycledSegments.lastIndex { segment in
+      segment.originalNumber.map { number - $0 <= settings.reuseLimit } ?? false
     }
-    return reusable.map { recycled.remove(at: $0) } ?? recycled.popLast()?.withoutReuse
+    return reusableIndex.map { recycledSegments.remove(at: $0) }
+      ?? recycledSegments.popLast()?.withoutReuse
   }
 
-  /// The header of a segment whose file was an earlier one, until its first group is written.
+  /// Returns the placeholder header that a recycled segment has until its first group is written.
   ///
-  /// All groups of that one are durable, or it would still be in use.
-  private func unusedHeader(_ number: UInt64, _ reuse: SegmentHeader.Reuse?) -> SegmentHeader {
+  /// All stale groups in the file are at most `durableThrough`, because only durable segments are
+  /// recycled.
+  private func unusedHeader(_ number: UInt64, _ reuse: SegmentHeader.ReuseInfo?) -> SegmentHeader {
     SegmentHeader(
-      unit: settings.unit,
+      blockSize: settings.blockSize,
       identity: identity,
       number: number,
       segmentByteCount: settings.segmentByteCount,
@@ -114,60 +120,64 @@ extension Journal {
       .write(FileName.marker(number), offset: 0, bytes: []), .syncDirectory,
     ]
     operations += markers.map { .remove(FileName.marker($0)) }
-    disk.submit(OperationList(operations), number: background.start(.marker(previous: markers)))
+    disk.submit(OperationList(operations), id: backgroundJobs.start(.marker(previous: markers)))
     markers = [number]
   }
 
-  /// Tries again what a full disk refused.
+  /// Retries preparing the spare segment after the disk ran out of space.
   ///
-  /// To be called about once a second.
+  /// Call this method about once per second.
   package func retry() {
-    guard failure == nil, spare == .refused else { return }
+    guard failure == nil, spare == .outOfSpace else { return }
     spare = .none
     prepareSpare()
   }
 
-  /// Makes a segment that is all zero, under its own name once it is.
-  static func preparation(of number: UInt64, byteCount: Int) -> [DiskOperation] {
+  /// Returns the operations that create a zero-filled segment and rename it into place.
+  static func preallocationOperations(of number: UInt64, byteCount: Int) -> [DiskOperation] {
     let name = FileName.segment(number)
-    let new = FileName.new(name)
+    let temporaryName = FileName.temporary(name)
     return [
-      .fill(new, byteCount: byteCount), .sync(new), .rename(new, to: name), .syncDirectory,
+      .fill(temporaryName, byteCount: byteCount), .sync(temporaryName),
+      .rename(temporaryName, to: name), .syncDirectory,
     ]
   }
 
-  func didPerform(_ completion: DiskCompletion, into report: inout JournalReport) {
-    switch background.finish(completion.number) {
+  func didCompleteJob(_ completion: DiskCompletion, into report: inout JournalReport) {
+    switch backgroundJobs.finish(completion.id) {
     case .spare(let number, let reuse):
       switch completion.error?.reason {
       case nil:
         spare = .ready(number, reuse)
-        isFull = false
+        isDiskFull = false
       case .noSpace:
-        isFull = true
+        isDiskFull = true
         // The log has advanced, so a leader has all committed entries. Keeping the old files would
         // leave no room to receive them.
         if isRepairing, summary.last != lastPositionAtStart { finishRepair() }
-        // Members that lack much get a snapshot instead.
-        if let newest = snapshots.newest { retireSegments(through: newest.label.mark.position) }
-        // What there is of it has taken the last space, which a snapshot needs that makes room.
-        let new = FileName.new(FileName.segment(number))
-        let removal = OperationList([.remove(new), .syncDirectory])
-        disk.submit(removal, number: background.start(.refusedSpare))
+        // Stop retaining log for lagging members. They will receive a snapshot instead.
+        if let newest = snapshots.newest {
+          retireSegments(through: newest.header.metadata.position)
+        }
+        // The partial file used up the remaining space. Remove it so that a snapshot can be saved,
+        // which in turn frees log segments.
+        let temporaryName = FileName.temporary(FileName.segment(number))
+        let removal = OperationList([.remove(temporaryName), .syncDirectory])
+        disk.submit(removal, id: backgroundJobs.start(.spareCleanup))
       default: failure = failure ?? completion.error
       }
-    case .refusedSpare:
+    case .spareCleanup:
       failure = failure ?? completion.error
-      spare = .refused
-    case .packing(let number): didPack(number, completion)
+      spare = .outOfSpace
+    case .repack(let number): didRepack(number, completion)
     case .save(let index):
       didSave(index, completion, into: &report)
     case .receive(let descriptor, let byteCount):
-      report.writtenParts.append((descriptor, byteCount))
+      report.writtenChunks.append((descriptor, byteCount))
       didReceive(descriptor, completion.error, into: &report)
-    case .install(let stored):
-      didInstall(stored, completion.error, into: &report)
-    // What can't be kept is removed, as it would be without an archive.
+    case .install(let snapshot):
+      didInstall(snapshot, completion.error, into: &report)
+    // If archiving fails, delete the files as if archiving were disabled.
     case .archiving(let names): if completion.error != nil { removeFiles(names) }
     case .marker(let previous):
       // If the disk is full, the next log write retries the marker.
@@ -175,9 +185,9 @@ extension Journal {
       failure = failure ?? completion.error
     case .read: didRead(completion, into: &report)
     case .readLog: didReadLog(completion, into: &report)
-    case .load(let stored): didLoad(stored, completion, into: &report)
+    case .load(let snapshot): didLoad(snapshot, completion, into: &report)
     case .external(let tag):
-      if let work = completion.work { report.finished.append((tag, work)) }
+      if let work = completion.work { report.finishedJobs.append((tag, work)) }
       failure = failure ?? completion.error
     case .other, nil:
       failure = failure ?? completion.error
@@ -185,46 +195,52 @@ extension Journal {
   }
 }
 
-// MARK: Full segments
+// MARK: Repacking
 
 extension Journal {
   /// A full segment that is mostly padding.
-  struct Packable: Equatable {
+  struct RepackCandidate: Equatable {
     let number: UInt64
     let lastGroup: UInt64
   }
 
-  /// Starts packing the oldest sparse segment, if it is sure to stay what it is.
+  /// Starts repacking the oldest sparse segment once it can no longer change.
   ///
-  /// The first group after it is durable too, so that the log never ends in a packed segment.
-  func packNext() {
-    while packing == nil, let next = packable.first, durableThrough > next.lastGroup {
-      packable.removeFirst()
-      guard segments.contains(where: { $0.number == next.number }) else { continue }
-      packing = next.number
+  /// The first group after the segment must also be durable, so that the log never ends in a packed
+  /// segment.
+  func repackNextSegment() {
+    while repackingSegment == nil, let candidate = repackQueue.first,
+      durableThrough > candidate.lastGroup
+    {
+      repackQueue.removeFirst()
+      guard segments.contains(where: { $0.number == candidate.number }) else { continue }
+      repackingSegment = candidate.number
       let work = RepackSegmentJob(
-        next.number,
-        through: next.lastGroup,
+        candidate.number,
+        through: candidate.lastGroup,
         of: identity
       )
-      disk.submit(work, number: background.start(.packing(next.number)))
+      disk.submit(work, id: backgroundJobs.start(.repack(candidate.number)))
     }
   }
 
-  /// What could not be packed stays as it was; only a disk that fails in earnest ends the journal.
-  func didPack(_ number: UInt64, _ completion: DiskCompletion) {
-    packing = nil
-    // Its file is another one now, and shorter.
+  /// Handles the completion of a repack job.
+  ///
+  /// A full disk or a checksum mismatch leaves the original segment in place. Any other error is
+  /// fatal.
+  func didRepack(_ number: UInt64, _ completion: DiskCompletion) {
+    repackingSegment = nil
+    // The repacked file is shorter, so it must be zero-filled before reuse.
     if let index = segments.firstIndex(where: { $0.number == number }) {
       segments[index] = segments[index].withoutReuse
     } else {
-      recycleOrArchive([SegmentStart(number: number, after: .zero, madeAs: nil)])
+      recycleOrArchive([SegmentStart(number: number, previousIndex: .zero, originalNumber: nil)])
     }
     guard let error = completion.error else { return }
-    guard error.reason == .noSpace || error.reason == .mismatch else {
+    guard error.reason == .noSpace || error.reason == .checksumMismatch else {
       failure = failure ?? error
       return
     }
-    discard(FileName.new(FileName.segment(number)))
+    discard(FileName.temporary(FileName.segment(number)))
   }
 }

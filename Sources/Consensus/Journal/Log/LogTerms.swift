@@ -1,7 +1,7 @@
 import RoostBase
 import RoostRaft
 
-/// The terms of the log's entries, as runs: what a journal must remember to know its last place.
+/// The run-length encoded terms of the log, used to find the last position after a truncation.
 struct LogTerms: Equatable {
   private struct Run: Equatable {
     let first: LogIndex
@@ -9,7 +9,7 @@ struct LogTerms: Equatable {
   }
 
   private var runs: [Run] = []
-  /// The place before the first entry.
+  /// The position before the first entry.
   private(set) var base: LogPosition
   private(set) var last: LogPosition
 
@@ -18,45 +18,49 @@ struct LogTerms: Equatable {
     last = base
   }
 
-  mutating func append(_ place: LogPosition) {
+  mutating func append(_ position: LogPosition) {
     precondition(
-      place.index.rawValue == last.index.rawValue + 1 && place.term >= last.term,
-      "entries are appended in order"
+      position.index.rawValue == last.index.rawValue + 1 && position.term >= last.term,
+      "entries must be appended in order"
     )
-    if runs.last?.term != place.term { runs.append(Run(first: place.index, term: place.term)) }
-    last = place
+    if runs.last?.term != position.term {
+      runs.append(Run(first: position.index, term: position.term))
+    }
+    last = position
   }
 
-  /// Goes on with entries of the term of the last one, which was appended.
+  /// Extends the most recently appended run through `index`.
   mutating func extend(through index: LogIndex) {
-    precondition(index >= last.index, "entries are appended in order")
+    precondition(index >= last.index, "entries must be appended in order")
     last = LogPosition(term: last.term, index: index)
   }
 
   mutating func truncate(from index: LogIndex) {
-    precondition(index > base.index, "what a snapshot holds is never truncated")
+    precondition(index > base.index, "cannot truncate entries covered by a snapshot")
     guard index <= last.index else { return }
     while let run = runs.last, run.first >= index { runs.removeLast() }
-    let kept = LogIndex(index.rawValue - 1)
-    last = kept == base.index ? base : LogPosition(term: runs.last?.term ?? base.term, index: kept)
+    let lastIndex = LogIndex(index.rawValue - 1)
+    last =
+      lastIndex == base.index
+      ? base : LogPosition(term: runs.last?.term ?? base.term, index: lastIndex)
   }
 
-  /// The term of an entry, or of the place before the first; nil outside of them.
+  /// Returns the term at `index`, or `nil` if the index is outside `base...last`.
   func term(at index: LogIndex) -> Term? {
     guard index >= base.index, index <= last.index else { return nil }
     if index == base.index { return base.term }
     return runs.last { $0.first <= index }?.term
   }
 
-  mutating func reset(after place: LogPosition) { self = LogTerms(after: place) }
+  mutating func reset(after position: LogPosition) { self = LogTerms(after: position) }
 
-  /// Forgets the terms that only truncation below `place` would need.
+  /// Discards the terms before `position`.
   ///
-  /// Where the log has another entry there, one that was cut off by what still waits to be written, nothing is forgotten: the cut
-  /// is still to come.
-  mutating func drop(through place: LogPosition) {
-    guard place.index > base.index, term(at: place.index) == place.term else { return }
-    base = place
-    while runs.count > 1, runs[1].first <= place.index { runs.removeFirst() }
+  /// Does nothing if the log has a conflicting entry at that index, because a pending truncation
+  /// may still need the earlier terms.
+  mutating func drop(through position: LogPosition) {
+    guard position.index > base.index, term(at: position.index) == position.term else { return }
+    base = position
+    while runs.count > 1, runs[1].first <= position.index { runs.removeFirst() }
   }
 }

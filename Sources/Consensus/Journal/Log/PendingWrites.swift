@@ -1,22 +1,22 @@
 import RoostBase
 import RoostRaft
 
-/// What was appended and is not handed to the disk yet, in order.
+/// A queue of appended changes that haven't been submitted to the disk yet.
 ///
-/// Records are encoded when they are appended, one behind the other, so that an entry costs two copies
-/// of its bytes on the way to the disk and nothing is kept of it. What a group has to know about its
-/// records is remembered beside them, in one item for each run of entries.
+/// Records are encoded into a contiguous staging buffer as they are appended, so each entry is
+/// copied twice on its way to the disk and isn't retained. The metadata needed for group headers is
+/// stored separately, with one item per run of entries.
 struct PendingWrites {
   private enum Item {
     case hardState(HardState)
     case entries(Run)
-    /// A record that is no entry, and takes so many bytes.
+    /// A truncate or reset record and its encoded size.
     case record(LogRecord, byteCount: Int)
-    /// Everything before it belongs to this ticket, or to an earlier one; and how far the log is committed with that.
+    /// The end of a ticket's changes, and the commit index after those changes.
     case ticket(UInt64, committed: LogIndex)
   }
 
-  /// Entries of one term whose indices follow each other.
+  /// Consecutive entries with the same term.
   struct Run {
     var first: LogIndex
     let term: Term
@@ -26,7 +26,7 @@ struct PendingWrites {
     var next: LogIndex { LogIndex(first.rawValue + UInt64(count)) }
   }
 
-  /// What one group takes: bytes of records, which stay until ``remove(_:)``.
+  /// The records for one group, whose bytes remain staged until `remove(_:)` is called.
   struct Batch {
     fileprivate(set) var bytes: Range<Int>
     fileprivate(set) var recordCount = 0
@@ -35,34 +35,34 @@ struct PendingWrites {
     var byteCount: Int { bytes.count }
   }
 
-  private static let capacity = 1 << 16
-  /// A larger stage is let go when it is empty.
-  private static let keptCapacity = 16 << 20
-  /// More items that were taken are removed even if others wait.
-  private static let keptItems = 1 << 10
+  private static let initialCapacity = 1 << 16
+  /// The capacity above which an empty staging buffer is replaced with a small one.
+  private static let maxIdleCapacity = 16 << 20
+  /// The number of consumed items above which `items` is compacted even if others are pending.
+  private static let compactionThreshold = 1 << 10
 
   private var items: [Item] = []
   private var firstItem = 0
-  private var stage: DiskBuffer
-  /// Where the waiting records begin in the stage, and where they end.
+  private var staging: DiskBuffer
+  /// The start of the pending records, which occupy `head..<tail` in the staging buffer.
   private var head = 0
   private var tail = 0
 
   init() {
-    stage = DiskBuffer(capacity: Self.capacity)
-    stage.reset(byteCount: stage.capacity)
+    staging = DiskBuffer(capacity: Self.initialCapacity)
+    staging.reset(byteCount: staging.capacity)
   }
 
   var isEmpty: Bool { firstItem == items.count }
 
-  /// The bytes that the next group needs at least.
-  var firstByteCount: Int { head == tail ? 0 : recordByteCount(at: head) }
+  /// The size of the first pending record, or 0 if there is none.
+  var firstRecordByteCount: Int { head == tail ? 0 : recordByteCount(at: head) }
 
   private func recordByteCount(at offset: Int) -> Int {
-    LogRecord.overhead + Int(stage.littleEndian(UInt32.self, at: offset + 1))
+    LogRecord.overhead + Int(staging.littleEndian(UInt32.self, at: offset + 1))
   }
 
-  // MARK: Adding
+  // MARK: Enqueuing
 
   mutating func add(_ hardState: HardState) { items.append(.hardState(hardState)) }
 
@@ -74,20 +74,20 @@ struct PendingWrites {
     if case .entry(let entry) = record { return add([entry]) }
     let bytes = record.encoded()
     ensureCapacity(for: bytes.count)
-    stage.put(bytes.span, at: tail)
+    staging.put(bytes.span, at: tail)
     tail += bytes.count
     items.append(.record(record, byteCount: bytes.count))
   }
 
-  /// Adds entries in one go: a thousand small ones cost less than the write of them.
+  /// Adds entries in bulk, so that encoding a thousand small entries is cheaper than writing them.
   mutating func add(_ entries: [LogEntry]) {
     guard !entries.isEmpty else { return }
     var run = takeLastRun()
     let entries = entries.span
-    for place in entries.indices {
-      let byteCount = encode(entries[place])
-      let (term, index) = (entries[place].term, entries[place].index)
-      if let known = run, known.term == term, known.next == index {
+    for offset in entries.indices {
+      let byteCount = encode(entries[offset])
+      let (term, index) = (entries[offset].term, entries[offset].index)
+      if let currentRun = run, currentRun.term == term, currentRun.next == index {
         run?.count += 1
         run?.byteCount += byteCount
       } else {
@@ -98,47 +98,47 @@ struct PendingWrites {
     if let run { items.append(.entries(run)) }
   }
 
-  /// The run at the end, taken out of the items so that more can be added to it.
+  /// Removes and returns the last pending item if it is a run, so that the caller can extend it.
   private mutating func takeLastRun() -> Run? {
     guard firstItem < items.count, case .entries(let run)? = items.last else { return nil }
     items.removeLast()
     return run
   }
 
-  /// Encodes an entry as a record at the end of the stage; answers its length.
+  /// Appends an entry record to the staging buffer and returns its size.
   private mutating func encode(_ entry: borrowing LogEntry) -> Int {
     let payloadByteCount = entry.payload.count
     let byteCount = LogRecord.overhead + LogEntry.overhead + payloadByteCount
     ensureCapacity(for: byteCount)
-    stage.put(littleEndian: LogRecord.entryKind, at: tail)
-    stage.put(littleEndian: UInt32(LogEntry.overhead + payloadByteCount), at: tail + 1)
-    stage.put(littleEndian: entry.term.rawValue, at: tail + 5)
-    stage.put(littleEndian: entry.index.rawValue, at: tail + 13)
-    stage.put(littleEndian: entry.time.rawValue, at: tail + 21)
-    stage.put(littleEndian: entry.kind.rawValue, at: tail + 29)
-    stage.put(littleEndian: UInt32(payloadByteCount), at: tail + 30)
-    stage.put(entry.payload.span, at: tail + LogRecord.overhead + LogEntry.overhead)
+    staging.put(littleEndian: LogRecord.entryKind, at: tail)
+    staging.put(littleEndian: UInt32(LogEntry.overhead + payloadByteCount), at: tail + 1)
+    staging.put(littleEndian: entry.term.rawValue, at: tail + 5)
+    staging.put(littleEndian: entry.index.rawValue, at: tail + 13)
+    staging.put(littleEndian: entry.time.rawValue, at: tail + 21)
+    staging.put(littleEndian: entry.kind.rawValue, at: tail + 29)
+    staging.put(littleEndian: UInt32(payloadByteCount), at: tail + 30)
+    staging.put(entry.payload.span, at: tail + LogRecord.overhead + LogEntry.overhead)
     tail += byteCount
     return byteCount
   }
 
   private mutating func ensureCapacity(for byteCount: Int) {
-    guard byteCount > stage.capacity - tail else { return }
-    let waiting = tail - head
-    let larger = DiskBuffer(capacity: max(stage.capacity, 2 * (waiting + byteCount)))
-    larger.reset(byteCount: larger.capacity)
-    stage.withSpan { larger.put($0.extracting(head..<tail), at: 0) }
-    stage = larger
+    guard byteCount > staging.capacity - tail else { return }
+    let pendingByteCount = tail - head
+    let newBuffer = DiskBuffer(capacity: max(staging.capacity, 2 * (pendingByteCount + byteCount)))
+    newBuffer.reset(byteCount: newBuffer.capacity)
+    staging.withSpan { newBuffer.put($0.extracting(head..<tail), at: 0) }
+    staging = newBuffer
     head = 0
-    tail = waiting
+    tail = pendingByteCount
   }
 
-  // MARK: Taking
+  // MARK: Dequeuing
 
-  /// Takes items from the front: at least one, and records up to `byteLimit` bytes.
+  /// Dequeues a batch with up to `byteLimit` bytes of records, updating `summary` and `terms`.
   ///
-  /// `summary` and `terms` follow what was taken.
-  mutating func take(
+  /// To guarantee progress, `byteLimit` must be at least the size of the first record.
+  mutating func takeBatch(
     byteLimit: Int,
     summary: inout DurableSummary,
     terms: inout LogTerms
@@ -152,22 +152,22 @@ struct PendingWrites {
         summary.commitHint = max(summary.commitHint, committed)
       case .record(let record, let byteCount):
         guard batch.byteCount + byteCount <= byteLimit else { break loop }
-        batch.take(1, byteCount)
-        terms.follow(record)
+        batch.addRecords(1, byteCount)
+        terms.apply(record)
       case .entries(let run):
-        let part = front(of: run, at: batch.bytes.upperBound, byteLimit - batch.byteCount)
-        if part.count > 0 {
-          batch.take(part.count, part.byteCount)
-          terms.append(part)
+        let prefix = longestPrefix(of: run, at: batch.bytes.upperBound, byteLimit - batch.byteCount)
+        if prefix.count > 0 {
+          batch.addRecords(prefix.count, prefix.byteCount)
+          terms.append(prefix)
         }
-        guard part.count == run.count else {
-          let rest = Run(
-            first: part.next,
+        guard prefix.count == run.count else {
+          let remainder = Run(
+            first: prefix.next,
             term: run.term,
-            count: run.count - part.count,
-            byteCount: run.byteCount - part.byteCount
+            count: run.count - prefix.count,
+            byteCount: run.byteCount - prefix.byteCount
           )
-          items[firstItem] = .entries(rest)
+          items[firstItem] = .entries(remainder)
           break loop
         }
       }
@@ -178,53 +178,53 @@ struct PendingWrites {
     return batch
   }
 
-  /// The entries at the front of a run that take up to `byteLimit` bytes.
-  private func front(of run: Run, at offset: Int, _ byteLimit: Int) -> Run {
+  /// Returns the longest prefix of `run` that fits in `byteLimit` bytes.
+  private func longestPrefix(of run: Run, at offset: Int, _ byteLimit: Int) -> Run {
     if run.byteCount <= byteLimit { return run }
-    var part = Run(first: run.first, term: run.term, count: 0, byteCount: 0)
+    var prefix = Run(first: run.first, term: run.term, count: 0, byteCount: 0)
     while true {
-      let byteCount = recordByteCount(at: offset + part.byteCount)
-      guard part.byteCount + byteCount <= byteLimit else { return part }
-      part.count += 1
-      part.byteCount += byteCount
+      let byteCount = recordByteCount(at: offset + prefix.byteCount)
+      guard prefix.byteCount + byteCount <= byteLimit else { return prefix }
+      prefix.count += 1
+      prefix.byteCount += byteCount
     }
   }
 
-  /// The encoded records of a batch.
+  /// Calls `body` with the batch's encoded records.
   func withRecords(of batch: Batch, _ body: (borrowing Span<UInt8>) -> Void) {
-    stage.withSpan { body($0.extracting(batch.bytes)) }
+    staging.withSpan { body($0.extracting(batch.bytes)) }
   }
 
-  /// Forgets the records of a batch that was written.
+  /// Releases the staged bytes of a batch that has been submitted.
   mutating func remove(_ batch: Batch) {
     head = batch.bytes.upperBound
     if head == tail {
       head = 0
       tail = 0
-      if stage.capacity > Self.keptCapacity {
-        stage = DiskBuffer(capacity: Self.capacity)
-        stage.reset(byteCount: stage.capacity)
+      if staging.capacity > Self.maxIdleCapacity {
+        staging = DiskBuffer(capacity: Self.initialCapacity)
+        staging.reset(byteCount: staging.capacity)
       }
     }
-    guard isEmpty || firstItem > Self.keptItems else { return }
+    guard isEmpty || firstItem > Self.compactionThreshold else { return }
     items.removeFirst(firstItem)
     firstItem = 0
   }
 }
 
 extension PendingWrites.Batch {
-  fileprivate mutating func take(_ count: Int, _ byteCount: Int) {
+  fileprivate mutating func addRecords(_ count: Int, _ byteCount: Int) {
     recordCount += count
     bytes = bytes.lowerBound..<bytes.upperBound + byteCount
   }
 }
 
 extension LogTerms {
-  mutating func follow(_ record: LogRecord) {
+  mutating func apply(_ record: LogRecord) {
     switch record {
     case .entry(let entry): append(entry.position)
     case .truncate(let index): truncate(from: index)
-    case .reset(let place): reset(after: place)
+    case .reset(let offset): reset(after: offset)
     }
   }
 

@@ -1,79 +1,81 @@
 package import RoostBase
 import RoostRaft
 
-// Entries for members that lack more than memory holds, read by the disk's background thread.
+// Background log reads for members that need entries that are no longer in memory.
 
-/// Where a reader of the log stands: behind it come the entries from ``next`` on.
+/// A saved read position from which reading can resume at ``nextIndex``.
 struct LogCursor: Sendable {
-  fileprivate(set) var next: LogIndex
-  fileprivate var walk: SegmentIterator
-  /// Entries of the last group that were not asked for yet.
-  fileprivate var rest: ArraySlice<LogEntry> = []
+  fileprivate(set) var nextIndex: LogIndex
+  fileprivate var iterator: SegmentIterator
+  /// Entries from the last decoded group that haven't been returned yet.
+  fileprivate var bufferedEntries: ArraySlice<LogEntry> = []
 }
 
-/// Reads entries of the log from the segments.
+/// A job that reads log entries from segment files.
 ///
-/// An index may stand there more than once, as leaders have replaced what was not committed; the entry of the log is the one
-/// whose term is the log's.
+/// An index can appear more than once if a leader overwrote uncommitted entries. The job returns
+/// the entry whose term matches the current log.
 struct ReadLogJob: DiskWork {
-  /// How many bytes of records are looked at before other work has its turn.
+  /// The number of record bytes to scan before yielding to other jobs.
   private static let stepByteCount = 1 << 20
 
   let tag: UInt64
   let range: ClosedRange<LogIndex>
   let byteLimit: Int
-  /// Whether it goes on where another reading stopped.
-  let isContinued: Bool
-  /// The place before the first entry; nil if the log does not reach back to there.
+  /// Whether this job resumed from an earlier job's cursor.
+  let isResumed: Bool
+  /// The position before the first requested entry, or `nil` if the log doesn't contain it.
   let previous: LogPosition?
   private let identity: JournalIdentity
   private let terms: LogTerms
   /// The segments that may hold the entries, in order.
   private var segments: ArraySlice<UInt64>
-  private var next: LogIndex
+  private var nextIndex: LogIndex
   private var byteCount = 0
   private(set) var entries: [LogEntry] = []
-  /// Where whoever wants what follows can go on.
-  private(set) var place: LogCursor?
+  /// The cursor from which a subsequent read can resume.
+  private(set) var cursor: LogCursor?
 
   init(
     tag: UInt64,
     _ range: ClosedRange<LogIndex>,
     byteLimit: Int,
     of journal: Journal,
-    from place: LogCursor?
+    from cursor: LogCursor?
   ) {
     self.tag = tag
     self.byteLimit = byteLimit
     self.range = range
-    self.place = place
-    isContinued = place != nil
-    next = range.lowerBound
+    self.cursor = cursor
+    isResumed = cursor != nil
+    nextIndex = range.lowerBound
     identity = journal.identity
     terms = journal.terms
-    let before = LogIndex(range.lowerBound.rawValue - 1)
-    previous = journal.terms.term(at: before).map { LogPosition(term: $0, index: before) }
-    // What a cut has voided counts for nothing.
-    let known = journal.segments.filter { $0.after < LogIndex(.max) }
-    let start = known.lastIndex { $0.after < range.lowerBound }
-    segments = start.map { known[$0...].map(\.number)[...] } ?? []
-    if let place { segments = segments.filter { $0 > place.walk.number }[...] }
+    let previousIndex = LogIndex(range.lowerBound.rawValue - 1)
+    previous = journal.terms.term(at: previousIndex).map {
+      LogPosition(term: $0, index: previousIndex)
+    }
+    // Skip segments that recovery voided.
+    let validSegments = journal.segments.filter { $0.previousIndex < LogIndex(.max) }
+    let start = validSegments.lastIndex { $0.previousIndex < range.lowerBound }
+    segments = start.map { validSegments[$0...].map(\.number)[...] } ?? []
+    if let cursor { segments = segments.filter { $0 > cursor.iterator.number }[...] }
   }
 
   mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
     guard previous != nil else { return nil }
-    var left = Self.stepByteCount
-    collect(place?.rest ?? [])
+    var remainingBytes = Self.stepByteCount
+    collect(cursor?.bufferedEntries ?? [])
     while !isDone {
-      guard left > 0 else { return .pause }
+      guard remainingBytes > 0 else { return .pause }
       guard let group = nextGroup(reading: files) else {
-        place = nil
+        cursor = nil
         return nil
       }
-      left -= max(group.records.count, Sector.byteCount)
-      guard group.header.summary.last.index >= next else { continue }
+      remainingBytes -= max(group.records.count, Sector.byteCount)
+      guard group.header.summary.last.index >= nextIndex else { continue }
       guard let records = try? group.header.decode(group.records) else {
-        place = nil
+        cursor = nil
         return nil
       }
       collect(
@@ -82,105 +84,109 @@ struct ReadLogJob: DiskWork {
         }[...]
       )
     }
-    place?.next = next
+    cursor?.nextIndex = nextIndex
     return nil
   }
 
-  private var isDone: Bool { next > range.upperBound || byteCount >= byteLimit }
+  private var isDone: Bool { nextIndex > range.upperBound || byteCount >= byteLimit }
 
-  /// Takes the entries that come next in the log, and keeps what is more than was asked for.
-  private mutating func collect(_ found: ArraySlice<LogEntry>) {
-    var found = found
-    while !isDone, let entry = found.popFirst() {
-      guard entry.index == next, terms.term(at: next) == entry.term else { continue }
-      // A single large entry goes alone.
+  /// Collects the requested entries and buffers any surplus in the cursor.
+  private mutating func collect(_ candidates: ArraySlice<LogEntry>) {
+    var candidates = candidates
+    while !isDone, let entry = candidates.popFirst() {
+      guard entry.index == nextIndex, terms.term(at: nextIndex) == entry.term else { continue }
+      // Always return the first entry, even if it exceeds the limit.
       if !entries.isEmpty, byteCount + entry.byteCount > byteLimit {
         byteCount = byteLimit
-        found = [entry] + found
+        candidates = [entry] + candidates
         break
       }
       entries.append(entry)
       byteCount += entry.byteCount
-      next = LogIndex(next.rawValue + 1)
+      nextIndex = LogIndex(nextIndex.rawValue + 1)
     }
-    place?.rest = found
+    cursor?.bufferedEntries = candidates
   }
 
-  /// The next group of this segment, or the first of the next one if that goes on where this one ends.
+  /// Returns the next group, advancing to the next segment if its group numbers are contiguous.
   private mutating func nextGroup(
     reading files: any ReadableFiles
   ) -> (header: GroupHeader, records: [UInt8])? {
-    if let group = place?.walk.next(reading: files) { return group }
-    let expected = place?.walk.nextGroup
+    if let group = cursor?.iterator.next(reading: files) { return group }
+    let expected = cursor?.iterator.nextGroup
     while let number = segments.popFirst() {
-      guard let walk = SegmentIterator(number, of: identity, reading: files),
-        walk.nextGroup == expected ?? walk.nextGroup
+      guard let iterator = SegmentIterator(number, of: identity, reading: files),
+        iterator.nextGroup == expected ?? iterator.nextGroup
       else { return nil }
-      place = LogCursor(next: next, walk: walk)
-      if let group = place?.walk.next(reading: files) { return group }
+      cursor = LogCursor(nextIndex: nextIndex, iterator: iterator)
+      if let group = cursor?.iterator.next(reading: files) { return group }
     }
     return nil
   }
 }
 
 extension Journal {
-  /// How many readers are remembered, so that each can go on where it stopped.
+  /// The maximum number of cursors cached for resuming reads.
   private static let maxCursors = 4
 
-  /// Starts reading entries of the log for another member; ``JournalReport/logParts`` has them under the tag.
+  /// Starts reading log entries for another member.
   ///
-  /// There are as many as `byteLimit` allows but at least one, or none if the first is not there any more or can't be read.
+  /// The result appears in ``JournalReport/logReads`` with the given tag. It contains as many
+  /// entries as fit in `byteLimit`, but at least one, unless the first entry is missing or
+  /// unreadable.
   package func startReadingLog(_ range: ClosedRange<LogIndex>, byteLimit: Int, tag: UInt64) {
     guard failure == nil else { return }
-    let known = logCursors.firstIndex { $0.next == range.lowerBound }
-    let place = known.map { logCursors.remove(at: $0) }
-    readLog(range, byteLimit: byteLimit, tag: tag, from: place)
+    let cursorIndex = logCursors.firstIndex { $0.nextIndex == range.lowerBound }
+    let cursor = cursorIndex.map { logCursors.remove(at: $0) }
+    readLog(range, byteLimit: byteLimit, tag: tag, from: cursor)
   }
 
   private func readLog(
     _ range: ClosedRange<LogIndex>,
     byteLimit: Int,
     tag: UInt64,
-    from place: LogCursor?
+    from cursor: LogCursor?
   ) {
-    let work = ReadLogJob(tag: tag, range, byteLimit: byteLimit, of: self, from: place)
-    disk.submit(work, number: background.start(.readLog))
+    let work = ReadLogJob(tag: tag, range, byteLimit: byteLimit, of: self, from: cursor)
+    disk.submit(work, id: backgroundJobs.start(.readLog))
   }
 
   func didReadLog(_ completion: DiskCompletion, into report: inout JournalReport) {
-    guard let reading = completion.work as? ReadLogJob else {
+    guard let job = completion.work as? ReadLogJob else {
       failure = failure ?? completion.error
       return
     }
-    if let place = reading.place, neededLog != nil {
-      logCursors.append(place)
+    if let cursor = job.cursor, firstNeededIndex != nil {
+      logCursors.append(cursor)
       if logCursors.count > Self.maxCursors { logCursors.removeFirst() }
     }
-    guard let previous = reading.previous, !reading.entries.isEmpty else {
-      if reading.isContinued {
-        // The segment was packed meanwhile, so that nothing stands where it stood.
+    guard let previous = job.previous, !job.entries.isEmpty else {
+      if job.isResumed {
+        // Repacking may have invalidated the cursor's offset, so retry without it.
         return readLog(
-          reading.range,
-          byteLimit: reading.byteLimit,
-          tag: reading.tag,
+          job.range,
+          byteLimit: job.byteLimit,
+          tag: job.tag,
           from: nil
         )
       }
-      return report.logParts.append((reading.tag, nil))
+      return report.logReads.append((job.tag, nil))
     }
-    report.logParts.append((reading.tag, FoundEntries(after: previous, reading.entries)))
+    report.logReads.append((job.tag, EntryReadResult(after: previous, job.entries)))
   }
 
-  /// Keeps the log from an entry on for members that lack it, also where a snapshot holds it; nil: nobody does.
+  /// Retains the log from `first` onward for lagging members, even if a snapshot covers it.
   ///
-  /// The segments before the newest snapshot take no more than ``JournalSettings/keptLogByteCount``, or twice as much as that
-  /// snapshot if that is more, and go when the disk is full.
-  package func keepLog(from first: LogIndex?) {
-    let hadMore = neededLog.map { needed in first.map { $0 > needed } ?? true } ?? false
-    neededLog = first
+  /// Pass `nil` if no member is lagging. Segments before the newest snapshot are limited to
+  /// ``JournalSettings/maxRetainedLogBytes`` or twice the snapshot's size, whichever is larger, and
+  /// are released when the disk is full.
+  package func retainLog(from first: LogIndex?) {
+    let canReleaseSegments =
+      firstNeededIndex.map { needed in first.map { $0 > needed } ?? true } ?? false
+    firstNeededIndex = first
     if first == nil { logCursors = [] }
-    guard hadMore, let newest = snapshots.newest else { return }
-    retireSegments(through: newest.label.mark.position)
+    guard canReleaseSegments, let newest = snapshots.newest else { return }
+    retireSegments(through: newest.header.metadata.position)
     removeFiles(takeExcessRecycledSegments())
   }
 }

@@ -1,39 +1,41 @@
-/// A segment file as its name and its header show it.
+/// A segment file's name, size, and decoded header.
 struct SegmentFile {
   enum State: Equatable {
-    /// Prepared, and not used yet; or the write that started it was lost.
+    /// The segment was preallocated but not yet used, or its first write was lost.
     case unstarted
     case started(SegmentHeader)
-    case damaged
+    case corrupt
   }
 
   let number: UInt64
   let name: String
   let byteCount: Int
   let state: State
-  /// What an unused segment says whose file was an earlier one.
-  let preparation: SegmentHeader?
+  /// The placeholder header of a recycled segment that hasn't been used yet.
+  let placeholderHeader: SegmentHeader?
 
   var header: SegmentHeader? {
     guard case .started(let header) = state else { return nil }
     return header
   }
 
-  /// All segments of a directory, in order.
+  /// Returns all segments in the directory, sorted by number.
   static func all(
     on disk: any Disk,
     of identity: JournalIdentity,
-    findings: inout [Finding]
+    findings: inout [RecoveryFinding]
   ) throws(JournalError) -> [SegmentFile] {
     var segments: [SegmentFile] = []
-    for (name, byteCount, head) in try heads(on: disk) {
+    for (name, byteCount, headerBytes) in try readHeaderAreas(on: disk) {
       guard let number = FileName.segmentNumber(name) else { continue }
-      let (state, preparation) = try state(of: head, name: name, findings: &findings)
-      if let header = if case .started(let header) = state { header } else { preparation } {
+      let (state, placeholderHeader) = try state(of: headerBytes, name: name, findings: &findings)
+      if let header = if case .started(let header) = state { header } else { placeholderHeader } {
         guard header.identity == identity else {
-          throw .foreign(file: name, found: header.identity)
+          throw .ownerMismatch(file: name, owner: header.identity)
         }
-        guard header.number == number else { throw .misplaced(file: name, holds: header.number) }
+        guard header.number == number else {
+          throw .misnamedSegment(file: name, actualNumber: header.number)
+        }
       }
       segments.append(
         SegmentFile(
@@ -41,52 +43,54 @@ struct SegmentFile {
           name: name,
           byteCount: byteCount,
           state: state,
-          preparation: preparation
+          placeholderHeader: placeholderHeader
         )
       )
     }
     return segments.sorted { $0.number < $1.number }
   }
 
-  private static func heads(
+  private static func readHeaderAreas(
     on disk: any Disk
   ) throws(JournalError) -> [(name: String, byteCount: Int, bytes: [UInt8])] {
     do throws(DiskError) {
-      var heads: [(String, Int, [UInt8])] = []
+      var areas: [(String, Int, [UInt8])] = []
       for name in try disk.list() where FileName.segmentNumber(name) != nil {
-        let head = try disk.read(name, at: 0, byteCount: SegmentHeader.areaByteCount)
-        heads.append((name, try disk.byteCount(of: name), head))
+        let headerBytes = try disk.read(name, at: 0, byteCount: SegmentHeader.areaByteCount)
+        areas.append((name, try disk.byteCount(of: name), headerBytes))
       }
-      return heads
+      return areas
     } catch {
       throw .disk(error)
     }
   }
 
   private static func state(
-    of head: [UInt8],
+    of headerBytes: [UInt8],
     name: String,
-    findings: inout [Finding]
-  ) throws(JournalError) -> (State, preparation: SegmentHeader?) {
+    findings: inout [RecoveryFinding]
+  ) throws(JournalError) -> (State, placeholder: SegmentHeader?) {
     var headers: [SegmentHeader] = []
-    var damaged: Int?
-    for offset in [0, SegmentHeader.secondCopy] where offset + SegmentHeader.byteCount <= head.count
-    {
-      let copy = head.span.extracting(offset..<offset + SegmentHeader.byteCount)
+    var corruptOffset: Int?
+    for offset in [0, SegmentHeader.secondCopyOffset]
+    where offset + SegmentHeader.byteCount <= headerBytes.count {
+      let copy = headerBytes.span.extracting(offset..<offset + SegmentHeader.byteCount)
       do throws(SegmentHeader.ParseError) {
         headers.append(try SegmentHeader(decoding: copy))
       } catch .newerFormat(let version) {
-        throw .newerFormat(found: version)
+        throw .newerFormat(version: version)
       } catch {
-        if Sector.setBits(in: copy, upTo: 3) >= 3 { damaged = offset }
+        if Sector.countSetBits(in: copy, upTo: 3) >= 3 { corruptOffset = offset }
       }
     }
-    if let damaged {
-      guard !headers.isEmpty else { return (.damaged, nil) }
-      let reason = "one copy of the segment's header is damaged"
-      findings.append(.harmless(Corruption(file: name, offset: damaged, reason: reason)))
+    if let corruptOffset {
+      guard !headers.isEmpty else { return (.corrupt, nil) }
+      let reason = "one copy of the segment header is corrupt"
+      findings.append(
+        .harmlessCorruption(Corruption(file: name, offset: corruptOffset, reason: reason))
+      )
     }
-    // One copy may have been written, and the other not.
+    // A torn write may have updated only one of the two copies.
     if let header = headers.first(where: { $0.reuse?.isUnused != true }) {
       return (.started(header), nil)
     }
@@ -106,7 +110,7 @@ extension SegmentFile {
         file: name,
         bytes: try disk.read(name, at: 0, byteCount: byteCount),
         identity: identity,
-        header: header ?? preparation
+        header: header ?? placeholderHeader
       )
     } catch {
       throw .disk(error)

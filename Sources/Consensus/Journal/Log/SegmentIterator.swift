@@ -1,17 +1,18 @@
-/// Reads the groups of one segment's file in order, a portion of it at a time, while the node runs.
+/// An iterator that reads a segment's groups incrementally while the node is running.
 struct SegmentIterator: Sendable {
-  /// How much is read at a time, at least.
+  /// The minimum number of bytes to request per read.
   private static let readSize = 1 << 20
 
   let number: UInt64
   let header: SegmentHeader
-  /// The number of the group that comes next.
+  /// The number of the next group.
   private(set) var nextGroup: UInt64
-  /// What was read and is not used yet.
+  /// The buffered portion of the file.
   private var window: SegmentImage
   private var offset = SegmentHeader.areaByteCount
 
-  /// Begins with the first group; nil if the file is not that segment.
+  /// Creates an iterator at the first group, or returns `nil` if the header is invalid or belongs
+  /// to a different segment.
   init?(_ number: UInt64, of identity: JournalIdentity, reading files: any ReadableFiles) {
     let name = FileName.segment(number)
     guard
@@ -31,11 +32,11 @@ struct SegmentIterator: Sendable {
     )
   }
 
-  /// The next group and its records; nil if it is not there as it was written.
+  /// Returns the next group and its records, or `nil` if it is missing or corrupt.
   mutating func next(
     reading files: any ReadableFiles
   ) -> (header: GroupHeader, records: [UInt8])? {
-    offset = (offset + header.unit - 1) / header.unit * header.unit
+    offset = (offset + header.blockSize - 1) / header.blockSize * header.blockSize
     if offset + Sector.byteCount > window.end, !read(Sector.byteCount, from: files) { return nil }
     if let group = peek(), offset + group.byteCount > window.end,
       !read(group.byteCount, from: files)
@@ -49,7 +50,7 @@ struct SegmentIterator: Sendable {
     return (group, records)
   }
 
-  /// The header of the group that starts at the offset, if that much was read.
+  /// Returns the group header at the current offset if it is buffered and valid.
   private func peek() -> GroupHeader? {
     guard offset + Sector.byteCount <= window.end,
       case .valid(.header, _) = window.state(at: offset)

@@ -1,49 +1,48 @@
 package import RoostBase
 import RoostRaft
 
-/// The folder in a data directory that keeps what the journal does not need any more, so that any moment of the last days can be
-/// restored.
+/// The subdirectory that retains old segments and snapshots for point-in-time recovery.
 ///
-/// Full segments and old snapshots are moved there instead of being removed. They never change again, so any program may copy them
-/// away. The file `clock` says which moment of the calendar was which cluster time.
+/// The journal moves files here instead of deleting them. They are immutable, so external tools can
+/// copy them safely. The `clock` file maps wall-clock time to cluster time.
 package enum Archive {
-  /// The folder's name.
-  package static let folder = "archive"
-  /// The file with ``ClockSamples``.
-  package static let clock = "clock"
+  package static let directoryName = "archive"
+  /// The name of the file that stores ``ClockSamples``.
+  package static let clockFileName = "clock"
 
-  /// The files that no moment from `start` on needs, in the order in which they may be removed.
+  /// Returns the files that aren't needed to restore to any time in the retention period.
   ///
-  /// What is needed begins with the newest snapshot that was written before `start`.
+  /// The archive must keep the newest snapshot written before that period and everything after it.
   ///
   /// - Parameters:
-  ///   - names: All files of the archive.
-  ///   - files: Where they lie.
-  ///   - isOld: Whether a file was last written before `start`.
-  /// - Returns: Their names.
+  ///   - names: The names of all files in the archive.
+  ///   - files: The directory that contains them.
+  ///   - isOld: Returns whether a file was last modified before the retention period.
+  /// - Returns: The file names, in a safe order for removal.
   package static func expiredFiles(
     among names: [String],
     in files: any ReadableFiles,
     isOld: (String) -> Bool
   ) -> [String] {
     let snapshots = names.compactMap { name in FileName.snapshotIndex(name).map { ($0, name) } }
-    guard let first = snapshots.filter({ isOld($0.1) }).map(\.0).max() else { return [] }
+    guard let firstNeededIndex = snapshots.filter({ isOld($0.1) }).map(\.0).max() else { return [] }
     let segments = names.filter { FileName.segmentNumber($0) != nil }.sorted()
-    var superfluous = snapshots.filter { $0.0 < first }.map(\.1)
+    var expiredNames = snapshots.filter { $0.0 < firstNeededIndex }.map(\.1)
     for (name, next) in zip(segments, segments.dropFirst()) {
-      guard let header = header(of: next, in: files), header.summary.last.index <= first else {
+      guard let header = header(of: next, in: files), header.summary.last.index <= firstNeededIndex
+      else {
         break
       }
-      superfluous.append(name)
+      expiredNames.append(name)
     }
-    return superfluous
+    return expiredNames
   }
 
   static func header(of segment: String, in files: any ReadableFiles) -> SegmentHeader? {
     guard
       let bytes = try? files.read(segment, at: 0, byteCount: SegmentHeader.areaByteCount)
     else { return nil }
-    return [0, SegmentHeader.secondCopy].lazy.compactMap { offset in
+    return [0, SegmentHeader.secondCopyOffset].lazy.compactMap { offset in
       guard bytes.count >= offset + SegmentHeader.byteCount else { return nil }
       let copy = bytes.span.extracting(offset..<offset + SegmentHeader.byteCount)
       return try? SegmentHeader(decoding: copy)
@@ -51,99 +50,102 @@ package enum Archive {
   }
 }
 
-/// Which moment of the calendar was which cluster time, as a node has noted it about once a minute.
+/// A mapping from wall-clock time to cluster time, sampled about once per minute.
 ///
-/// Lines of two decimal numbers: milliseconds since 1970, and cluster time in nanoseconds. The last line may be cut.
+/// Each line of the file contains two decimal numbers: Unix time in milliseconds and cluster time
+/// in nanoseconds. The last line may be truncated.
 package struct ClockSamples: Equatable, Sendable {
-  package private(set) var notes: [(moment: UInt64, time: ClusterTime)] = []
+  package private(set) var samples: [(timestamp: UInt64, time: ClusterTime)] = []
 
   package init() {}
 
   package init(_ bytes: [UInt8]) {
     let end = bytes.lastIndex(of: UInt8(ascii: "\n")) ?? 0
     for line in bytes[..<end].split(separator: UInt8(ascii: "\n")) {
-      let numbers = line.split(separator: UInt8(ascii: " ")).map { word in
-        UInt64(String(decoding: word, as: UTF8.self))
+      let numbers = line.split(separator: UInt8(ascii: " ")).map { field in
+        UInt64(String(decoding: field, as: UTF8.self))
       }
-      guard numbers.count == 2, let moment = numbers[0], let time = numbers[1] else { continue }
-      notes.append((moment, ClusterTime(time)))
+      guard numbers.count == 2, let timestamp = numbers[0], let time = numbers[1] else { continue }
+      samples.append((timestamp, ClusterTime(time)))
     }
   }
 
-  /// The line of one note.
-  package static func line(moment: UInt64, _ time: ClusterTime) -> [UInt8] {
-    Array("\(moment) \(time)\n".utf8)
+  /// Encodes one sample as a line.
+  package static func line(timestamp: UInt64, _ time: ClusterTime) -> [UInt8] {
+    Array("\(timestamp) \(time)\n".utf8)
   }
 
-  /// The cluster time at a moment, milliseconds since 1970; nil before the first note.
-  package func time(at moment: UInt64) -> ClusterTime? {
-    guard let place = notes.lastIndex(where: { $0.moment <= moment }) else { return nil }
-    let passed = (moment - notes[place].moment).multipliedReportingOverflow(by: 1_000_000)
-    let start = notes[place].time.rawValue
-    let end = start.addingReportingOverflow(passed.overflow ? .max : passed.partialValue)
+  /// Returns the cluster time at a Unix time in milliseconds, or `nil` if it precedes all samples.
+  package func time(at timestamp: UInt64) -> ClusterTime? {
+    guard let index = samples.lastIndex(where: { $0.timestamp <= timestamp }) else { return nil }
+    let elapsed = (timestamp - samples[index].timestamp).multipliedReportingOverflow(by: 1_000_000)
+    let start = samples[index].time.rawValue
+    let end = start.addingReportingOverflow(elapsed.overflow ? .max : elapsed.partialValue)
     let time = end.overflow ? .max : end.partialValue
-    // Cluster time stands still without a leader, so it is never past the next note.
-    let next = place + 1 < notes.count ? notes[place + 1].time.rawValue : .max
+    // Cluster time doesn't advance without a leader, so clamp the estimate to the next sample.
+    let next = index + 1 < samples.count ? samples[index + 1].time.rawValue : .max
     return ClusterTime(max(start, min(time, next)))
   }
 
-  package static func == (left: ClockSamples, right: ClockSamples) -> Bool {
-    left.notes.elementsEqual(right.notes) { $0 == $1 }
+  package static func == (lhs: ClockSamples, rhs: ClockSamples) -> Bool {
+    lhs.samples.elementsEqual(rhs.samples) { $0 == $1 }
   }
 }
 
 extension JournalInspection {
-  /// Reads an archive as it was at a cluster time: as if the newest snapshot before it, and the log up to a little behind it, were all
-  /// there is.
+  /// Creates a view of an archive as of a cluster time.
+  ///
+  /// The view contains only the newest snapshot at or before that time and the segments that start
+  /// before the next snapshot.
   ///
   /// - Parameters:
-  ///   - disk: The files of an archive, or of an archive and the journal that they came from.
-  ///   - time: The moment; entries behind it may be found.
-  /// - Throws: If the archive begins later.
+  ///   - disk: The archived files, optionally combined with the files of their journal.
+  ///   - time: The time to restore to. The view may also contain later entries.
+  /// - Throws: ``JournalError`` if the archive starts after `time` or can't be read.
   package init(ofArchive disk: any Disk, at time: ClusterTime) throws(JournalError) {
-    let names = try Journal.attempt { () throws(DiskError) in try disk.list() }
+    let names = try Journal.mapDiskError { () throws(DiskError) in try disk.list() }
     let headers = names.filter { FileName.segmentNumber($0) != nil }.compactMap { name in
       Archive.header(of: name, in: disk).map { (name, $0) }
     }
     guard let owner = headers.first?.1.identity else { throw .identityMissing }
-    var chosen: LogIndex?
-    var next = LogIndex(.max)
+    var baseIndex: LogIndex?
+    var nextSnapshotIndex = LogIndex(.max)
     var snapshots: [(index: LogIndex, name: String)] = []
     for name in names {
       guard let index = FileName.snapshotIndex(name) else { continue }
       snapshots.append((index, name))
       var reader = SnapshotFileReader(name, on: disk, of: owner.cluster)
-      guard (try? reader.nextPiece()) != nil, let label = reader.label else { continue }
-      if label.mark.time <= time {
-        chosen = max(chosen ?? index, index)
+      guard (try? reader.nextChunk()) != nil, let header = reader.header else { continue }
+      if header.metadata.time <= time {
+        baseIndex = max(baseIndex ?? index, index)
       } else {
-        next = min(next, index)
+        nextSnapshotIndex = min(nextSnapshotIndex, index)
       }
     }
-    let begins = headers.map(\.1.summary.last.index).min() ?? .zero
-    guard chosen != nil || begins == .zero else { throw .archiveBeginsLater }
-    var hidden = headers.filter { $0.1.summary.last.index >= next }.map(\.0)
+    let logStart = headers.map(\.1.summary.last.index).min() ?? .zero
+    guard baseIndex != nil || logStart == .zero else { throw .timeBeforeArchiveStart }
+    var hiddenFiles = headers.filter { $0.1.summary.last.index >= nextSnapshotIndex }.map(\.0)
     // The marker would report the segments that this view hides as missing.
-    if !hidden.isEmpty { hidden += names.filter { FileName.markedSegment($0) != nil } }
-    hidden += snapshots.filter { $0.index != chosen }.map(\.name)
+    if !hiddenFiles.isEmpty { hiddenFiles += names.filter { FileName.markedSegment($0) != nil } }
+    hiddenFiles += snapshots.filter { $0.index != baseIndex }.map(\.name)
     self.init(
-      DiskView(of: disk, without: Set(hidden)),
+      DiskView(of: disk, without: Set(hiddenFiles)),
       IdentityFile(owner: owner, incarnation: .zero)
     )
   }
 }
 
-/// A disk without some of its files, for reading alone.
+/// A read-only view of a disk that omits some files from its listing.
 private final class DiskView: Disk {
   private let disk: any Disk
-  private let hidden: Set<String>
+  private let hiddenFiles: Set<String>
 
-  init(of disk: any Disk, without hidden: Set<String>) {
+  init(of disk: any Disk, without hiddenFiles: Set<String>) {
     self.disk = disk
-    self.hidden = hidden
+    self.hiddenFiles = hiddenFiles
   }
 
-  func list() throws(DiskError) -> [String] { try disk.list().filter { !hidden.contains($0) } }
+  func list() throws(DiskError) -> [String] { try disk.list().filter { !hiddenFiles.contains($0) } }
   func byteCount(of name: String) throws(DiskError) -> Int { try disk.byteCount(of: name) }
   func identity(of name: String) throws(DiskError) -> FileIdentity { try disk.identity(of: name) }
   func waitForEarlierWrites(to names: [String]) throws(DiskError) {
@@ -156,12 +158,12 @@ private final class DiskView: Disk {
   func takeCompletions() -> [DiskCompletion] { [] }
 
   func perform(_ operation: DiskOperation) throws(DiskError) {
-    preconditionFailure("an archive is not changed by who reads it")
+    preconditionFailure("cannot modify a read-only archive view")
   }
-  func submit(_ work: any DiskWork, number: UInt64) {
-    preconditionFailure("an archive is not changed by who reads it")
+  func submit(_ work: any DiskWork, id: UInt64) {
+    preconditionFailure("cannot modify a read-only archive view")
   }
-  func write(_ buffer: DiskBuffer, to name: String, at offset: Int, number: UInt64) {
-    preconditionFailure("an archive is not changed by who reads it")
+  func write(_ buffer: DiskBuffer, to name: String, at offset: Int, id: UInt64) {
+    preconditionFailure("cannot modify a read-only archive view")
   }
 }

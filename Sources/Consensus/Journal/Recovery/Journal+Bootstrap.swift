@@ -1,11 +1,11 @@
 extension Journal {
-  /// Whether a journal was made in the directory before; if not, opening makes one.
+  /// Returns whether the directory already contains a journal.
   ///
-  /// - Throws: Also if one is being put in the place of another, which was interrupted.
+  /// Throws if the directory can't be listed or a journal replacement was interrupted.
   package static func exists(on disk: any Disk) throws(JournalError) -> Bool {
-    let names = try attempt { () throws(DiskError) in try disk.list() }
+    let names = try mapDiskError { () throws(DiskError) in try disk.list() }
     if names.contains(FileName.identity) { return true }
-    guard !names.contains(where: FileName.isRestored) else { throw .replacementUnfinished }
+    guard !names.contains(where: FileName.isRestored) else { throw .replacementInterrupted }
     return false
   }
 }

@@ -2,21 +2,22 @@ import RoostBase
 package import RoostRaft
 
 extension Journal {
-  /// Opens the journal of a node; the first time, makes it.
+  /// Opens a node's journal, creating it if necessary.
   ///
   /// - Parameters:
   ///   - disk: The data directory.
-  ///   - identity: Whose it is to be.
-  ///   - incarnation: Is kept the first time, and comes back every time.
-  ///   - settings: Sizes and limits.
-  ///   - wasMoved: Whether a copy of a directory takes the place of the original. Only right if the node was
-  ///     stopped before the directory was copied, and has not run since.
-  ///   - load: Reads the newest snapshot, and may leave its rest unread; if it turns out to be damaged, the one before.
-  ///   - apply: Applies an entry behind that snapshot, if it is surely committed; false if it takes no more. Should the log turn out
-  ///     not to continue the snapshot, that is loaded again.
-  /// - Returns: The journal, and what was in it.
-  /// - Throws: If the directory is another node's, is a copy, was written by a newer format, can't be read, or
-  ///   is damaged so that the node must be replaced. Then nothing was changed in it.
+  ///   - identity: The expected owner of the directory.
+  ///   - incarnation: The incarnation to store if the journal is new.
+  ///   - settings: The journal's sizes and limits.
+  ///   - wasMoved: Whether to accept a copied directory in place of the original. This is safe only
+  ///     if the node was stopped before the copy and hasn't run since.
+  ///   - load: Reads all or part of the newest snapshot. If that snapshot is corrupt, the closure
+  ///     is called again with the previous one.
+  ///   - apply: Applies a committed entry after the snapshot, or returns `false` to stop. If the
+  ///     applied entries are later discarded, the snapshot is loaded again.
+  /// - Returns: The journal and its recovered contents.
+  /// - Throws: ``JournalError`` if the directory belongs to another node, is a copy, has a newer
+  ///   format, is unreadable, or has unrecoverable corruption. In these cases it is left unchanged.
   package static func open(
     on disk: any Disk,
     as identity: JournalIdentity,
@@ -27,45 +28,49 @@ extension Journal {
     apply: ((LogEntry) -> Bool)? = nil
   ) throws(JournalError) -> (journal: Journal, recovered: RecoveryResult) {
     let disk = settings.applyInjectedBug(to: disk)
-    let names = try attempt { () throws(DiskError) in try disk.list() }
+    let names = try mapDiskError { () throws(DiskError) in try disk.list() }
     try waitForEarlierWrites(on: disk, names: names)
     if !names.contains(FileName.identity) {
-      guard !names.contains(where: FileName.isRestored) else { throw .replacementUnfinished }
+      guard !names.contains(where: FileName.isRestored) else { throw .replacementInterrupted }
       try requireUnused(disk, as: identity, names: names)
       try bootstrap(on: disk, as: identity, incarnation: incarnation, settings: settings)
     }
-    let label = try label(of: disk)
-    guard label.owner == identity else {
-      throw .foreign(file: FileName.identity, found: label.owner)
+    let identityFile = try readIdentityFile(of: disk)
+    guard identityFile.owner == identity else {
+      throw .ownerMismatch(file: FileName.identity, owner: identityFile.owner)
     }
-    let isCopy = try isCopy(disk, label)
-    guard !isCopy || wasMoved else { throw .copied }
-    var recovery = Recovery(disk: disk, label: label, settings: settings)
+    let isCopy = try isCopy(disk, identityFile)
+    guard !isCopy || wasMoved else { throw .copiedDirectory }
+    var recovery = Recovery(disk: disk, identityFile: identityFile, settings: settings)
     recovery.readSnapshot = load
-    recovery.trustsKeys = true
-    let unread = recovery
+    recovery.usesKeyIndex = true
+    let initialRecovery = recovery
     recovery.applyEntry = apply
     try recovery.run()
-    if recovery.hasAppliedTooMuch {
-      recovery = unread
+    if recovery.mustReloadSnapshot {
+      recovery = initialRecovery
       try recovery.run()
     }
-    let journal = Journal(disk: disk, settings: settings, start: start(after: recovery))
-    try attempt { () throws(DiskError) in
+    let journal = Journal(disk: disk, settings: settings, start: startupState(after: recovery))
+    try mapDiskError { () throws(DiskError) in
       try journal.finishRecovery(recovery, names: names)
-      if isCopy || label.file == nil || label.damage != nil { try write(label, on: disk) }
+      if isCopy || identityFile.fileIdentity == nil || identityFile.corruption != nil {
+        try write(identityFile, on: disk)
+      }
     }
-    return (journal, RecoveryResult(recovery, incarnation: label.incarnation, wasCopied: isCopy))
+    return (
+      journal, RecoveryResult(recovery, incarnation: identityFile.incarnation, wasCopied: isCopy)
+    )
   }
 
-  /// Waits until the log stays as it is.
+  /// Blocks until a previous process's in-flight log writes have finished.
   static func waitForEarlierWrites(on disk: any Disk, names: [String]) throws(JournalError) {
-    let logs = names.filter { FileName.segmentNumber($0) != nil }
-    try attempt { () throws(DiskError) in try disk.waitForEarlierWrites(to: logs) }
+    let segmentNames = names.filter { FileName.segmentNumber($0) != nil }
+    try mapDiskError { () throws(DiskError) in try disk.waitForEarlierWrites(to: segmentNames) }
   }
 
-  /// Runs what a disk may refuse.
-  static func attempt<Result>(
+  /// Calls `body`, wrapping any disk error in a ``JournalError``.
+  static func mapDiskError<Result>(
     _ body: () throws(DiskError) -> Result
   ) throws(JournalError) -> Result {
     do throws(DiskError) {
@@ -75,7 +80,8 @@ extension Journal {
     }
   }
 
-  /// Makes the first segment, and then, as the last step, the file that says that all is made.
+  /// Creates the first segment and then the identity file, which marks the directory as
+  /// initialized.
   private static func bootstrap(
     on disk: any Disk,
     as identity: JournalIdentity,
@@ -83,7 +89,7 @@ extension Journal {
     settings: JournalSettings
   ) throws(JournalError) {
     let header = SegmentHeader(
-      unit: settings.unit,
+      blockSize: settings.blockSize,
       identity: identity,
       number: 1,
       segmentByteCount: settings.segmentByteCount,
@@ -91,8 +97,8 @@ extension Journal {
       summary: DurableSummary()
     )
     let segment = FileName.segment(1)
-    try attempt { () throws(DiskError) in
-      try disk.perform(preparation(of: 1, byteCount: settings.segmentByteCount))
+    try mapDiskError { () throws(DiskError) in
+      try disk.perform(preallocationOperations(of: 1, byteCount: settings.segmentByteCount))
       try disk.perform([
         .write(segment, offset: 0, bytes: header.areaBytes), .sync(segment),
       ])
@@ -100,8 +106,9 @@ extension Journal {
     }
   }
 
-  /// A directory without the file that says whose it is may hold what an unfinished first start left,
-  /// and nothing more.
+  /// Verifies that a directory with no identity file contains at most an empty first segment.
+  ///
+  /// An interrupted first start can leave such a segment behind.
   private static func requireUnused(
     _ disk: any Disk,
     as identity: JournalIdentity,
@@ -109,7 +116,7 @@ extension Journal {
   ) throws(JournalError) {
     for name in names {
       guard let number = FileName.segmentNumber(name) else { continue }
-      let bytes = try attempt { () throws(DiskError) in
+      let bytes = try mapDiskError { () throws(DiskError) in
         try disk.read(name, at: 0, byteCount: try disk.byteCount(of: name))
       }
       let image = SegmentImage(
@@ -125,103 +132,106 @@ extension Journal {
     }
   }
 
-  /// Where writing goes on: behind the last group, or, where the log was cut, in a new segment.
-  private static func start(after recovery: Recovery) -> Start {
+  /// Returns the journal's initial state, positioned after the last recovered group.
+  private static func startupState(after recovery: Recovery) -> StartupState {
     var summary = recovery.replay.summary
-    // What is committed behind the end is still to come, and what comes may not be that at first.
+    // Clamp the hint to the end of the log, because the next entries received at later indexes may
+    // not be the committed ones.
     summary.commitHint = min(summary.commitHint, summary.last.index)
     var terms = recovery.replay.terms
     for entry in recovery.replay.entries { terms.append(entry.position) }
     let header = recovery.segments.first { $0.number == recovery.end.segment }?.header
-    let segments = recovery.starts.filter { $0.number <= recovery.end.segment }
-    return Start(
+    let segments = recovery.segmentStarts.filter { $0.number <= recovery.end.segment }
+    return StartupState(
       identity: recovery.identity,
       summary: summary,
       terms: terms,
       active: ActiveSegment(
         number: recovery.end.segment,
-        // Nothing is added to a packed segment.
+        // Packed segments can't be appended to.
         byteCount: header.flatMap { $0.packed == nil ? $0.segmentByteCount : nil } ?? 0,
         offset: recovery.end.offset,
-        unit: header?.unit ?? 4096,
+        blockSize: header?.blockSize ?? 4096,
         needsHeader: false,
         reuse: header?.reuse,
         recordByteCount: recovery.recordByteCounts[recovery.end.segment, default: 0]
       ),
       segments: segments,
       markers: recovery.markers,
-      packable: recovery.packable,
-      nextGroup: max(1, recovery.expected),
+      repackQueue: recovery.repackCandidates,
+      nextGroup: max(1, recovery.expectedGroup),
       snapshot: recovery.snapshot,
-      keys: recovery.keys,
+      keyIndexName: recovery.keyIndexName,
       snapshotFiles: recovery.snapshotFiles,
-      partial: recovery.partial
+      partialSnapshot: recovery.partialSnapshot
     )
   }
 }
 
-// MARK: Tidying up
+// MARK: Cleanup after recovery
 
 extension Journal {
-  /// Makes the directory fit to be written to, after it was read.
+  /// Prepares the recovered directory for writing.
   private func finishRecovery(_ recovery: Recovery, names: [String]) throws(DiskError) {
-    // A process that was killed may have written what it never synced. It counts from now on, so it
-    // has to be durable first.
+    // A killed process may have left writes that were never fsynced. Make them durable before
+    // relying on them.
     for file in recovery.segments where file.header != nil && file.number <= recovery.end.segment {
       try disk.perform(.sync(file.name))
     }
-    let partial = recovery.partial.map { FileName.partial($0.descriptor) }
-    let keys = snapshots.keys
+    let partialName = recovery.partialSnapshot.map { FileName.partial($0.descriptor) }
+    let keyIndexName = snapshots.keyIndexName
     for name in names
-    where FileName.isNew(name) || FileName.isRestored(name)
-      || FileName.isPartial(name) && name != partial || FileName.isKeys(name) && name != keys
+    where FileName.isTemporary(name) || FileName.isRestored(name)
+      || FileName.isPartial(name) && name != partialName
+      || FileName.isKeyIndex(name) && name != keyIndexName
     {
       try disk.perform(.remove(name))
     }
     if !isRepairing { try removeUnneededSegments(of: recovery) }
     let spareFile = try keepOneSpare(of: recovery)
-    let number = spareFile?.number ?? recovery.newestUsed + 1
-    let reuse = spareFile?.preparation?.reuse
+    let number = spareFile?.number ?? recovery.lastUsedSegment + 1
+    let reuse = spareFile?.placeholderHeader?.reuse
     let isCut = recovery.cut != nil || recovery.revokesCutsFrom != nil
     if isCut || active.byteCount != settings.segmentByteCount {
-      try begin(number, isReady: spareFile != nil, reuse, after: recovery)
+      try startSegment(number, isPreallocated: spareFile != nil, reuse, after: recovery)
     } else if spareFile != nil {
       spare = .ready(number, reuse)
     }
     try disk.perform(.syncDirectory)
-    if let stored = recovery.snapshot, !recovery.continuesSnapshot, recovery.cut == nil {
-      pendingWrites.add(.reset(after: stored.label.mark.position))
+    if let snapshot = recovery.snapshot, !recovery.continuesSnapshot, recovery.cut == nil {
+      pendingWrites.add(.reset(after: snapshot.header.metadata.position))
     }
     durableSegment = active.number
     if isRepairing {
-      let retained = recovery.unneeded.map {
-        SegmentStart(number: $0, after: LogIndex(.max), madeAs: nil)
+      let retainedSegments = recovery.obsoleteSegments.map {
+        SegmentStart(number: $0, previousIndex: LogIndex(.max), originalNumber: nil)
       }
-      segments = retained + segments
+      segments = retainedSegments + segments
     }
     startWrites()
   }
 
   /// Archives or deletes the segments that the snapshot replaces.
   private func removeUnneededSegments(of recovery: Recovery) throws(DiskError) {
-    if let snapshot = recovery.snapshot, !recovery.unneeded.isEmpty {
+    if let snapshot = recovery.snapshot, !recovery.obsoleteSegments.isEmpty {
       // The snapshot may have been renamed or copied into place without an fsync.
-      try disk.perform([.sync(FileName.snapshot(snapshot.label.index)), .syncDirectory])
+      try disk.perform([.sync(FileName.snapshot(snapshot.header.index)), .syncDirectory])
     }
-    for name in recovery.unneeded.map(FileName.segment) {
+    for name in recovery.obsoleteSegments.map(FileName.segment) {
       try disk.perform(
-        settings.archivesLog ? .rename(name, to: "\(Archive.folder)/\(name)") : .remove(name)
+        settings.archivesLog ? .rename(name, to: "\(Archive.directoryName)/\(name)") : .remove(name)
       )
     }
   }
 
-  /// Answers the segment that can be written to next, if it was prepared, and removes all other unused ones.
+  /// Returns the preallocated next segment if it is usable, and removes all other unused segments.
   ///
-  /// One at a time, the last one first: a crash in between leaves no gap in the numbers.
+  /// Segments are removed one at a time, newest first, so that a crash can't leave a gap in the
+  /// numbering.
   private func keepOneSpare(of recovery: Recovery) throws(DiskError) -> SegmentFile? {
-    let unused = recovery.unused.filter { $0.number > recovery.newestUsed }
+    let unused = recovery.unusedSegments.filter { $0.number > recovery.lastUsedSegment }
     let next = unused.first {
-      $0.number == recovery.newestUsed + 1 && $0.byteCount == settings.segmentByteCount
+      $0.number == recovery.lastUsedSegment + 1 && $0.byteCount == settings.segmentByteCount
         && recovery.continuesGroupNumbers
     }
     for file in unused.reversed() where file.number != next?.number {
@@ -230,40 +240,45 @@ extension Journal {
     return next
   }
 
-  /// Starts a segment that says where the log before it ends.
+  /// Starts a new segment whose header records where the recovered log ends.
   ///
-  /// One that has to be made gets its header before its name, so that it is never seen without.
-  private func begin(
+  /// A newly created file is renamed into place only after its header is durable.
+  private func startSegment(
     _ number: UInt64,
-    isReady: Bool,
-    _ reuse: SegmentHeader.Reuse?,
+    isPreallocated: Bool,
+    _ reuse: SegmentHeader.ReuseInfo?,
     after recovery: Recovery
   ) throws(DiskError) {
-    // What stands behind the end is void from now on.
-    segments = recovery.starts.filter { $0.number < number }.map { start in
+    // Everything after the end of the recovered log is now void.
+    segments = recovery.segmentStarts.filter { $0.number < number }.map { start in
       guard start.number >= recovery.end.segment else { return start }
-      let after = start.number == recovery.end.segment ? start.after : LogIndex(.max)
-      return SegmentStart(number: start.number, after: after, madeAs: nil)
+      let previousIndex =
+        start.number == recovery.end.segment ? start.previousIndex : LogIndex(.max)
+      return SegmentStart(number: start.number, previousIndex: previousIndex, originalNumber: nil)
     }
     segments.append(
-      SegmentStart(number: number, after: summary.last.index, madeAs: reuse?.madeAs ?? number)
+      SegmentStart(
+        number: number,
+        previousIndex: summary.last.index,
+        originalNumber: reuse?.originalNumber ?? number
+      )
     )
     active = ActiveSegment(
       number: number,
       byteCount: settings.segmentByteCount,
       offset: SegmentHeader.areaByteCount,
-      unit: settings.unit,
+      blockSize: settings.blockSize,
       needsHeader: false,
       reuse: reuse
     )
     var header = segmentHeader(summary: summary)
-    header.void = recovery.end
+    header.voidStart = recovery.end
     header.revokesCutsFrom = recovery.revokesCutsFrom
     let name = FileName.segment(number)
-    let file = isReady ? name : FileName.new(name)
-    if !isReady { try disk.perform(.fill(file, byteCount: settings.segmentByteCount)) }
+    let file = isPreallocated ? name : FileName.temporary(name)
+    if !isPreallocated { try disk.perform(.fill(file, byteCount: settings.segmentByteCount)) }
     try disk.perform([.write(file, offset: 0, bytes: header.areaBytes), .sync(file)])
-    if !isReady { try disk.perform([.rename(file, to: name), .syncDirectory]) }
+    if !isPreallocated { try disk.perform([.rename(file, to: name), .syncDirectory]) }
   }
 }
 
@@ -274,8 +289,8 @@ extension RecoveryResult {
       incarnation: incarnation,
       hardState: summary.hardState,
       snapshot: recovery.snapshot,
-      incoming: recovery.partial?.incoming,
-      applied: recovery.applied,
+      incomingSnapshot: recovery.partialSnapshot?.incoming,
+      appliedLog: recovery.appliedLog,
       base: recovery.replay.base,
       entries: recovery.replay.entries,
       commitHint: min(summary.commitHint, summary.last.index),

@@ -1,144 +1,148 @@
 import RoostBase
 package import RoostRaft
 
-/// What somebody who looks at a data directory from outside wants to know; it is never changed.
+/// A read-only view of a data directory for offline checks and dumps.
 package struct JournalInspection {
-  /// What it comes to.
+  /// The overall result of a check.
   package enum Verdict: Equatable, Sendable {
-    case sound
-    /// An unfinished write at the end, which opening cuts off.
+    case intact
+    /// The log ends with an incomplete write, which opening the journal truncates.
     case tornTail
-    /// Something that was written is not there as it was.
-    case damaged
+    /// Some data is corrupt or missing.
+    case corrupt
   }
 
   private let disk: any Disk
-  private let label: IdentityFile
-  /// Whether somebody has copied the directory; a node does not start with it then.
+  private let identityFile: IdentityFile
+  /// Whether the directory is a copy, which a node refuses to open by default.
   package let isCopy: Bool
 
-  init(_ disk: any Disk, _ label: IdentityFile) {
+  init(_ disk: any Disk, _ identityFile: IdentityFile) {
     self.disk = disk
-    self.label = label
+    self.identityFile = identityFile
     isCopy = false
   }
 
-  /// Reads whose directory it is.
+  /// Opens the directory and reads its identity file.
   package init(of disk: any Disk) throws(JournalError) {
     self.disk = disk
-    let names = try Journal.attempt { () throws(DiskError) in try disk.list() }
+    let names = try Journal.mapDiskError { () throws(DiskError) in try disk.list() }
     try Journal.waitForEarlierWrites(on: disk, names: names)
-    label = try Journal.label(of: disk)
-    isCopy = try Journal.isCopy(disk, label)
+    identityFile = try Journal.readIdentityFile(of: disk)
+    isCopy = try Journal.isCopy(disk, identityFile)
   }
 
-  /// The files of the directory.
   package var files: any ReadableFiles { disk }
-  /// The file that holds a snapshot.
+  /// Returns the name of the snapshot's file.
   package func fileName(of snapshot: StoredSnapshot) -> String {
-    FileName.snapshot(snapshot.label.index)
+    FileName.snapshot(snapshot.header.index)
   }
 
-  package var identity: JournalIdentity { label.owner }
-  package var incarnation: Incarnation { label.incarnation }
+  package var identity: JournalIdentity { identityFile.owner }
+  package var incarnation: Incarnation { identityFile.incarnation }
 
-  /// Reads everything, as opening would, and says what opening would find.
+  /// Runs recovery without modifying the directory.
   ///
   /// - Parameters:
-  ///   - forRescue: Whether nobody will vote by what is found: then damage that may have hidden a vote stops nothing.
-  ///   - progress: Is told the name of each file of the log before it is read.
-  /// - Returns: What opening would answer, and what it comes to.
-  /// - Throws: What opening would throw.
+  ///   - forQuorumRecovery: Whether to tolerate corruption that may have destroyed a vote. This is
+  ///     safe only if the result won't be used for voting.
+  ///   - progress: Called with the name of each segment before it is read.
+  /// - Returns: The recovered contents and the overall verdict.
+  /// - Throws: Any error that recovery would throw when opening the journal.
   package func check(
-    forRescue: Bool = false,
+    forQuorumRecovery: Bool = false,
     progress: @escaping (String) -> Void = { _ in }
   ) throws(JournalError) -> (recovered: RecoveryResult, verdict: Verdict) {
-    var recovery = Recovery(disk: disk, label: label)
-    recovery.isForRescue = forRescue
+    var recovery = Recovery(disk: disk, identityFile: identityFile)
+    recovery.toleratesLostVote = forQuorumRecovery
     recovery.progress = progress
     try recovery.run()
     let recovered = RecoveryResult(recovery, incarnation: incarnation, wasCopied: isCopy)
-    var verdict = Verdict.sound
+    var verdict = Verdict.intact
     for finding in recovered.findings {
       switch finding {
-      case .tornTail: if verdict == .sound { verdict = .tornTail }
-      case .damage, .incomplete, .missingTail, .snapshotDamaged, .harmless: verdict = .damaged
+      case .tornTail: if verdict == .intact { verdict = .tornTail }
+      case .corruptLog, .incompleteLog, .missingTail, .corruptSnapshot, .harmlessCorruption:
+        verdict = .corrupt
       }
     }
     return (recovered, verdict)
   }
 
-  /// Hands out what stands in the files, line by line, in their order, whether it counts or not.
+  /// Produces a human-readable dump of the snapshots and segments, including void records.
   ///
   /// - Parameters:
-  ///   - line: Takes the lines.
-  ///   - progress: Is told the name of each file of the log before it is read.
-  /// - Throws: If a file can't be read.
+  ///   - emit: Called with each line of output.
+  ///   - progress: Called with the name of each segment before it is read.
+  /// - Throws: ``JournalError`` if a file can't be read.
   package func dump(
-    to line: (String) -> Void,
+    to emit: (String) -> Void,
     progress: (String) -> Void = { _ in }
   ) throws(JournalError) {
-    line("node \(identity.node) of cluster \(identity.cluster), incarnation \(incarnation)")
-    let names = try Journal.attempt { () throws(DiskError) in try disk.list() }
-    for name in names where FileName.snapshotIndex(name) != nil { dump(snapshot: name, to: line) }
+    emit("node \(identity.node) of cluster \(identity.cluster), incarnation \(incarnation)")
+    let names = try Journal.mapDiskError { () throws(DiskError) in try disk.list() }
+    for name in names where FileName.snapshotIndex(name) != nil { dump(snapshot: name, to: emit) }
     for name in names {
-      guard let snapshot = FileName.snapshotOfKeys(name) else { continue }
+      guard let snapshot = FileName.parseKeyIndex(name) else { continue }
       var reader = SnapshotFileReader(name, on: disk, of: identity.cluster)
-      let state = (try? reader.verify()) == nil ? ", damaged" : ""
-      line("\(name): the keys of the snapshot through \(snapshot.index)\(state)")
+      let suffix = (try? reader.verify()) == nil ? ", corrupt" : ""
+      emit("\(name): key index for snapshot \(snapshot.index)\(suffix)")
     }
     for name in names where FileName.isPartial(name) {
-      let part = PartialSnapshot(name, on: disk, of: identity.cluster)
-      line("\(name): \(part?.byteCount ?? 0) bytes of a snapshot from another node can be used")
+      let partial = PartialSnapshot(name, on: disk, of: identity.cluster)
+      emit("\(name): partially received snapshot, \(partial?.byteCount ?? 0) usable bytes")
     }
-    var findings: [Finding] = []
+    var findings: [RecoveryFinding] = []
     for file in try SegmentFile.all(on: disk, of: identity, findings: &findings) {
       progress(file.name)
-      try dump(file, to: line)
+      try dump(file, to: emit)
     }
-    for finding in findings { line("\(finding)") }
+    for finding in findings { emit("\(finding)") }
   }
 
-  private func dump(snapshot name: String, to line: (String) -> Void) {
+  private func dump(snapshot name: String, to emit: (String) -> Void) {
     var reader = SnapshotFileReader(name, on: disk, of: identity.cluster)
     do throws(JournalError) {
-      let stored = try reader.verify()
-      let mark = stored.label.mark
-      line(
+      let snapshot = try reader.verify()
+      let metadata = snapshot.header.metadata
+      emit(
         """
-        \(name): \(stored.byteCount) bytes, state after entry \(mark.index) of term \(mark.term), \
-        hash \(stored.label.stateHash)\(stored.isSelfContained ? "" : "; needs the files of")\
-        \(stored.label.baseSnapshots.map { " \($0.index)" }.joined())
+        \(name): \(snapshot.byteCount) bytes, \
+        state after entry \(metadata.index) of term \(metadata.term), \
+        hash \(snapshot.header.stateHash)\(snapshot.isSelfContained ? "" : "; base snapshots:")\
+        \(snapshot.header.baseSnapshots.map { " \($0.index)" }.joined())
         """
       )
     } catch {
-      line("\(name): \(error)")
+      emit("\(name): \(error)")
     }
   }
 
-  private func dump(_ file: SegmentFile, to line: (String) -> Void) throws(JournalError) {
+  private func dump(_ file: SegmentFile, to emit: (String) -> Void) throws(JournalError) {
     guard let header = file.header else {
-      return line("\(file.name): \(file.state == .unstarted ? "not started" : "header damaged")")
+      return emit("\(file.name): \(file.state == .unstarted ? "not started" : "corrupt header")")
     }
-    let packed = header.packed.map { ", packed through \($0.lastGroup)" } ?? ""
-    let reuse = header.reuse.map { ", in the file of segment \($0.madeAs)" } ?? ""
-    line("\(file.name): first group \(header.firstGroup)\(packed)\(reuse), \(header.summary)")
-    if let void = header.void {
-      line("  void: from \(FileName.segment(void.segment)) byte \(void.offset) up to here")
+    let packedSuffix = header.packed.map { ", packed through \($0.lastGroup)" } ?? ""
+    let reuseSuffix = header.reuse.map { ", recycled from segment \($0.originalNumber)" } ?? ""
+    emit(
+      "\(file.name): first group \(header.firstGroup)\(packedSuffix)\(reuseSuffix), \(header.summary)"
+    )
+    if let start = header.voidStart {
+      emit("  void: from \(FileName.segment(start.segment)) byte \(start.offset) to this segment")
     }
     if let first = header.revokesCutsFrom {
-      line("  revokes earlier cuts, starting with \(FileName.segment(first))")
+      emit("  revokes earlier cuts, starting with \(FileName.segment(first))")
     }
     let image = try file.read(from: disk, as: identity)
-    var next = SegmentHeader.areaByteCount
-    for offset in image.writtenSectors(from: next) where offset >= next {
+    var nextOffset = SegmentHeader.areaByteCount
+    for offset in image.writtenSectors(from: nextOffset) where offset >= nextOffset {
       guard case .valid(.header, _) = image.state(at: offset), let group = image.header(at: offset)
       else {
-        line("  byte \(offset): \(image.state(at: offset))")
+        emit("  byte \(offset): \(image.state(at: offset))")
         continue
       }
-      dump(group, at: offset, in: image, to: line)
-      next = offset + group.byteCount
+      dump(group, at: offset, in: image, to: emit)
+      nextOffset = offset + group.byteCount
     }
   }
 
@@ -146,9 +150,9 @@ package struct JournalInspection {
     _ group: GroupHeader,
     at offset: Int,
     in image: SegmentImage,
-    to line: (String) -> Void
+    to emit: (String) -> Void
   ) {
-    line(
+    emit(
       """
         byte \(offset): group \(group.number), \(group.recordCount) records, \
       \(group.recordByteCount) bytes, durable through \(group.durableThrough), \(group.summary)
@@ -156,13 +160,13 @@ package struct JournalInspection {
     )
     let first = image.lastGroup == nil ? group.number : group.durableThrough + 1
     switch image.group(first, at: offset) {
-    case .incomplete(let missing): line("    nothing was written at byte \(missing)")
-    case .damaged(let damage): line("    \(damage)")
+    case .incomplete(let missingOffset): emit("    unwritten sector at byte \(missingOffset)")
+    case .corrupt(let corruption): emit("    \(corruption)")
     case .complete(_, let bytes, _):
       do throws(WireError) {
-        for record in try group.decode(bytes) { line("    \(record)") }
+        for record in try group.decode(bytes) { emit("    \(record)") }
       } catch {
-        line("    \(error)")
+        emit("    \(error)")
       }
     }
   }
@@ -171,23 +175,24 @@ package struct JournalInspection {
 extension Sector.State: CustomStringConvertible {
   var description: String {
     switch self {
-    case .zero: "nothing was written"
-    case .rotten: "bits are set where nothing was written"
-    case .valid(let kind, let group): "\(kind) of group \(group), without what is before it"
-    case .damaged: "damaged"
+    case .zero: "unwritten sector"
+    case .strayBits: "stray bits in an unwritten sector"
+    case .valid(let kind, let group): "orphaned \(kind) sector of group \(group)"
+    case .corrupt: "corrupt sector"
     }
   }
 }
 
 extension DurableSummary: CustomStringConvertible {
   package var description: String {
-    let promise =
+    let repairSuffix =
       lastPositionBeforeCorruption == .start
       ? ""
-      : ", promised \(lastPositionBeforeCorruption.index) of term \(lastPositionBeforeCorruption.term)"
+      : ", needs repair through \(lastPositionBeforeCorruption.index) "
+        + "of term \(lastPositionBeforeCorruption.term)"
     return """
       term \(hardState.term) vote \(hardState.vote), last \(last.index) of term \(last.term), \
-      committed \(commitHint)\(promise)
+      committed \(commitHint)\(repairSuffix)
       """
   }
 }
@@ -201,7 +206,7 @@ extension LogRecord: CustomStringConvertible {
       \(entry.payload.count) bytes
       """
     case .truncate(let index): "truncate from \(index)"
-    case .reset(let place): "reset after \(place.index) of term \(place.term)"
+    case .reset(let position): "reset after \(position.index) of term \(position.term)"
     }
   }
 }

@@ -1,18 +1,18 @@
 import RoostBase
 import RoostRaft
 
-/// The log as it grows while its records are read again.
+/// The in-memory log that recovery rebuilds by replaying records.
 struct LogReplay {
-  /// The place before the first of ``entries``; its term is 0 where a truncation went below it.
+  /// The position before the first entry, with term 0 if a truncation went below the previous base.
   private(set) var base: LogPosition { didSet { terms = LogTerms(after: base) } }
-  /// Of the entries that are there no more, up to ``base``.
+  /// The terms of discarded entries, up to ``base``.
   private(set) var terms: LogTerms
   private(set) var entries: [LogEntry] = []
   private(set) var summary: DurableSummary
-  /// Entries up to here were applied, since they were committed.
-  var applied = LogIndex.zero
-  /// Whether one of those was cut off all the same.
-  private(set) var hasCutApplied = false
+  /// The index of the last entry applied during recovery.
+  var appliedIndex = LogIndex.zero
+  /// Whether a later record removed an entry that had already been applied.
+  private(set) var hasTruncatedAppliedEntries = false
 
   init(after summary: DurableSummary) {
     base = summary.last
@@ -20,18 +20,18 @@ struct LogReplay {
     self.summary = summary
   }
 
-  /// The entry at an index, if it is there.
+  /// Returns the entry at `index`, or `nil` if it isn't in memory.
   func entry(at index: LogIndex) -> LogEntry? {
     guard index > base.index, index <= summary.last.index else { return nil }
     return entries[Int(index.rawValue - base.index.rawValue) - 1]
   }
 
-  /// The term of an entry, or of the place before the first; nil if neither is there.
+  /// Returns the term at `index`, or `nil` if it is neither the base nor an in-memory entry.
   func term(at index: LogIndex) -> Term? {
     index == base.index ? base.term : entry(at: index)?.term
   }
 
-  /// Lets go of the entries up to and with an index.
+  /// Discards the entries up to and including `index`, keeping their terms.
   mutating func discardEntries(through index: LogIndex) {
     guard let last = entry(at: index) else { return }
     let count = Int(index.rawValue - base.index.rawValue)
@@ -42,17 +42,19 @@ struct LogReplay {
     self.terms = terms
   }
 
-  /// Takes in a whole group.
+  /// Replays a complete group.
   ///
-  /// - Throws: If it contradicts what came before; then nothing can be read any more.
+  /// Throws if the group is inconsistent with the log so far, in which case replay can't continue.
   mutating func apply(_ records: [LogRecord], of header: GroupHeader) throws(WireError) {
     for record in records { try apply(record) }
     if summary.last.term == .zero, summary.last.index == header.summary.last.index {
-      // A truncation below the base: only the header knows which term is there.
+      // After a truncation below the base, only the header has the term of the last entry.
       base = header.summary.last
       summary.last = base
     }
-    guard summary.last == header.summary.last else { throw .invalid("end of the group") }
+    guard summary.last == header.summary.last else {
+      throw .invalid("last position in group header")
+    }
     summary = header.summary
   }
 
@@ -61,38 +63,38 @@ struct LogReplay {
     case .entry(let entry):
       guard entry.index.rawValue == summary.last.index.rawValue + 1,
         entry.term >= summary.last.term
-      else { throw .invalid("order of entries") }
+      else { throw .invalid("entry order") }
       entries.append(entry)
       summary.last = entry.position
     case .truncate(let index): truncate(from: index)
-    case .reset(let place): reset(after: place)
+    case .reset(let position): reset(after: position)
     }
   }
 
   private mutating func truncate(from index: LogIndex) {
     guard index > .zero, index <= summary.last.index else { return }
-    if index <= applied { hasCutApplied = true }
-    let keep = index.rawValue - 1
-    if keep >= base.index.rawValue {
-      entries.removeLast(entries.count - Int(keep - base.index.rawValue))
+    if index <= appliedIndex { hasTruncatedAppliedEntries = true }
+    let lastKeptIndex = index.rawValue - 1
+    if lastKeptIndex >= base.index.rawValue {
+      entries.removeLast(entries.count - Int(lastKeptIndex - base.index.rawValue))
       summary.last = entries.last?.position ?? base
     } else {
       entries = []
-      base = LogPosition(term: .zero, index: LogIndex(keep))
+      base = LogPosition(term: .zero, index: LogIndex(lastKeptIndex))
       summary.last = base
     }
   }
 
-  /// Goes on after another place, without the entries before it.
-  mutating func reset(after place: LogPosition) {
-    if applied > .zero { hasCutApplied = true }
+  /// Discards all entries and restarts the log after `position`.
+  mutating func reset(after position: LogPosition) {
+    if appliedIndex > .zero { hasTruncatedAppliedEntries = true }
     entries = []
-    base = place
-    summary.last = place
+    base = position
+    summary.last = position
     summary.clearCorruptionIfRepaired()
   }
 
-  /// Goes on where a new segment says that the log was cut.
+  /// Resumes replay from the summary in a segment header that cut the log.
   mutating func resume(from summary: DurableSummary) {
     if summary.last.index < self.summary.last.index {
       truncate(from: LogIndex(summary.last.index.rawValue + 1))
@@ -101,18 +103,17 @@ struct LogReplay {
     self.summary = summary
   }
 
-  /// Takes over everything that was ever claimed, although the log ends before it.
-  mutating func recordCorruption(_ claimed: DurableSummary) {
-    summary.hardState = claimed.hardState
-    summary.lastPositionBeforeCorruption = claimed.lastPositionBeforeCorruption
+  /// Adopts the latest known hard state and log end after corruption has truncated the log.
+  mutating func recordCorruption(_ latestSummary: DurableSummary) {
+    summary.hardState = latestSummary.hardState
+    summary.lastPositionBeforeCorruption = latestSummary.lastPositionBeforeCorruption
     summary.clearCorruptionIfRepaired()
   }
 
-  /// Leaves out what a snapshot holds; a log that does not continue it is left out whole.
+  /// Drops the entries covered by a snapshot and returns whether the log is contiguous with it.
   ///
-  /// The entries behind it may have gone already.
-  ///
-  /// - Returns: Whether the log continues the snapshot.
+  /// Entries after the snapshot may already have been discarded. If the result is `false`, the
+  /// caller must discard the entire log.
   mutating func drop(through snapshot: LogPosition) -> Bool {
     guard snapshot.index >= base.index else {
       guard terms.term(at: snapshot.index) == snapshot.term else { return false }

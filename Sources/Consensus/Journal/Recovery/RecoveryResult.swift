@@ -1,52 +1,54 @@
 package import RoostBase
 package import RoostRaft
 
-/// What a node knows when it starts, as its files tell it.
+/// The state that a node recovers from disk at startup.
 package struct RecoveryResult: Equatable, Sendable {
-  /// Which journal of this node's it is: a new one has another.
+  /// The identifier that distinguishes this journal from the node's previous journals.
   package let incarnation: Incarnation
   package let hardState: HardState
-  /// The newest snapshot that is good.
+  /// The newest valid snapshot.
   package let snapshot: StoredSnapshot?
-  /// A newer one of which a part came from another node; ``Journal/receive(_:at:of:)`` takes what follows.
-  package let incoming: IncomingSnapshot?
-  /// What was applied of the log while it was read.
-  package let applied: AppliedLog?
-  /// The place that ``entries`` start after: the end of the snapshot, or the origin; if some were applied, a later one.
-  package let base: LogPosition
-  /// The log after ``base``, without a gap.
-  package let entries: [LogEntry]
-  /// As far as the log was known to be committed when it was last written.
-  package let commitHint: LogIndex
-  /// The end of the log that this node once had, if damage has taken a part of it.
+  /// A newer, partially received snapshot that ``Journal/receive(_:at:of:)`` can resume.
+  package let incomingSnapshot: IncomingSnapshot?
+  /// The portion of the log that was applied during recovery.
+  package let appliedLog: AppliedLog?
+  /// The position before the first of ``entries``.
   ///
-  /// It may have acknowledged everything up to there, and others may count on that. Until its log
-  /// reaches that place again (``LogPosition`` compares as votes do) it must not become a candidate,
-  /// and must grant its vote only to candidates whose last entry is not before this place. With
-  /// these two rules damage is healed by plain replication: the leader sends what is missing.
+  /// This is the snapshot's position or the start of the log, unless applied entries were
+  /// discarded.
+  package let base: LogPosition
+  /// The contiguous entries after ``base``.
+  package let entries: [LogEntry]
+  /// The highest index known to be committed at the time of the last write.
+  package let commitHint: LogIndex
+  /// The end of the log before corruption truncated it, or `nil` if no repair is pending.
+  ///
+  /// The node may have acknowledged every entry up to this position. Until its log is at least that
+  /// up to date again, it must not campaign and must vote only for candidates whose logs are. With
+  /// these two rules, ordinary replication from the leader repairs the log safely.
   package let lastPositionBeforeCorruption: LogPosition?
-  package let findings: [Finding]
-  /// Whether the directory is a copy, which takes the place of the original from now on.
+  package let findings: [RecoveryFinding]
+  /// Whether the directory was a copy, which now replaces the original.
   package let wasCopied: Bool
 
   package init(
     incarnation: Incarnation = .zero,
     hardState: HardState,
     snapshot: StoredSnapshot? = nil,
-    incoming: IncomingSnapshot? = nil,
-    applied: AppliedLog? = nil,
+    incomingSnapshot: IncomingSnapshot? = nil,
+    appliedLog: AppliedLog? = nil,
     base: LogPosition,
     entries: [LogEntry],
     commitHint: LogIndex,
     lastPositionBeforeCorruption: LogPosition?,
-    findings: [Finding],
+    findings: [RecoveryFinding],
     wasCopied: Bool = false
   ) {
     self.incarnation = incarnation
     self.hardState = hardState
     self.snapshot = snapshot
-    self.incoming = incoming
-    self.applied = applied
+    self.incomingSnapshot = incomingSnapshot
+    self.appliedLog = appliedLog
     self.base = base
     self.entries = entries
     self.commitHint = commitHint
@@ -56,60 +58,62 @@ package struct RecoveryResult: Equatable, Sendable {
   }
 }
 
-/// The part of the log behind a snapshot that was applied while it was read.
+/// The portion of the log after the snapshot that was applied during recovery.
 package struct AppliedLog: Equatable, Sendable {
-  /// Where it ends, and what the log knew there.
-  package private(set) var mark: SnapshotMetadata
-  /// The bytes of its entries.
+  /// The position, time, and membership as of the last applied entry.
+  package private(set) var metadata: SnapshotMetadata
+  /// The total size of the applied entries.
   package private(set) var byteCount = 0
 
-  init(after mark: SnapshotMetadata) { self.mark = mark }
+  init(after metadata: SnapshotMetadata) { self.metadata = metadata }
 
   mutating func add(_ entry: LogEntry) {
-    mark = SnapshotMetadata(
+    metadata = SnapshotMetadata(
       index: entry.index,
       term: entry.term,
       time: entry.time,
-      membership: entry.membership ?? mark.membership
+      membership: entry.membership ?? metadata.membership
     )
     byteCount += entry.byteCount
   }
 }
 
-/// What became of the writes of a ``Journal`` since it was last asked.
+/// The results of the work that a ``Journal`` completed since the last poll.
 package struct JournalReport: Sendable {
-  /// The newest ticket that is durable, with all before it.
-  package var durable: UInt64?
-  /// A snapshot that was saved, and took the place of the one before.
+  /// The latest durable ticket, which implies that all earlier tickets are durable.
+  package var durableTicket: UInt64?
+  /// A local snapshot that was saved and replaced the previous one.
   package var savedSnapshot: StoredSnapshot?
-  /// A snapshot from another node that is whole, was read back, and is the newest now.
+  /// An incoming snapshot that was completely received, verified, and installed.
   package var receivedSnapshot: StoredSnapshot?
-  /// A snapshot from another node that is not what it was said to be, or that could not be written.
+  /// An incoming snapshot that didn't match its descriptor or couldn't be written.
   package var rejectedSnapshot: SnapshotDescriptor?
-  /// Why it could not be written.
+  /// The disk error that caused `rejectedSnapshot`, if any.
   package var rejectionReason: DiskError?
-  /// Why a snapshot of our own state could not be saved; it may be tried again later.
+  /// The disk error that prevented saving a local snapshot, which can be retried later.
   package var snapshotFailure: DiskError?
-  /// What ``Journal/startReadingLog(_:byteLimit:tag:)`` asked for; nil if the first of these entries is not there.
-  package var logParts: [(tag: UInt64, found: FoundEntries?)] = []
-  /// Bytes of snapshots from another node that were written.
-  package var writtenParts: [(snapshot: SnapshotDescriptor, byteCount: Int)] = []
-  /// Why there can be no snapshot of that state, however well the disk works.
-  package var unsavedState: String?
-  /// What ``Journal/startReading(_:at:byteCount:tag:)`` asked for; nil if that file is gone or can't be read.
-  package var snapshotParts: [(tag: UInt64, bytes: [UInt8]?)] = []
-  /// Why bytes of a snapshot could not be read, if its file is there.
+  /// The results of ``Journal/startReadingLog(_:byteLimit:tag:)``, with `nil` for unavailable
+  /// entries.
+  package var logReads: [(tag: UInt64, found: EntryReadResult?)] = []
+  /// The chunks of incoming snapshots whose writes have completed.
+  package var writtenChunks: [(snapshot: SnapshotDescriptor, byteCount: Int)] = []
+  /// The reason a local snapshot wasn't saved, if it wasn't a disk error.
+  package var snapshotAbortReason: String?
+  /// The results of ``Journal/startReading(_:at:byteCount:tag:)``, with `nil` for failed reads.
+  package var snapshotReads: [(tag: UInt64, bytes: [UInt8]?)] = []
+  /// The error from reading an existing snapshot file.
   package var readFailure: DiskError?
-  /// The snapshot that ``Journal/startLoading(into:)`` has read, and the sink that took all of its pieces.
-  package var loaded: (snapshot: SnapshotDescriptor, sink: any SnapshotSink)?
-  /// What ``Journal/start(_:tag:)`` was given, as it is after its end.
-  package var finished: [(tag: UInt64, work: any DiskWork)] = []
-  /// Why the newest snapshot could not be loaded.
+  /// The snapshot that ``Journal/startLoading(into:)`` loaded, and the finished sink.
+  package var loadResult: (snapshot: SnapshotDescriptor, sink: any SnapshotSink)?
+  /// The completed jobs that were submitted with ``Journal/start(_:tag:)``.
+  package var finishedJobs: [(tag: UInt64, work: any DiskWork)] = []
+  /// The error from loading the newest snapshot.
   package var loadFailure: JournalError?
-  /// Why the process must end now: what is on the disk is unknown, and it may not be tried again.
+  /// A fatal error that leaves the on-disk state unknown, so the process must exit without
+  /// retrying.
   package var failure: DiskError?
 
-  package init(durable: UInt64? = nil) {
-    self.durable = durable
+  package init(durableTicket: UInt64? = nil) {
+    self.durableTicket = durableTicket
   }
 }

@@ -1,113 +1,115 @@
 package import RoostBase
 package import RoostRaft
 
-/// What a ``Journal`` knows of snapshots: the one it has, and those that are being written.
-struct Snapshots {
+/// The state of a journal's stored and in-progress snapshots.
+struct SnapshotInventory {
   var newest: StoredSnapshot?
-  /// The file with its keys, if it has one.
-  var keys: String?
-  /// Whether one of our own state is being written.
+  /// The name of the newest snapshot's key index, if any.
+  var keyIndexName: String?
+  /// Whether a local snapshot is being saved.
   var isSaving = false
   var receiving: SnapshotReceiveState?
-  /// The files that exist.
+  /// The indexes of all snapshot files on disk.
   var files: Set<LogIndex> = []
-  /// The one that was last read for another node since the newest was saved.
+  /// The snapshot most recently read for a peer since the newest snapshot was saved.
   var lastSent: LogIndex?
-  /// The one that was last read for another node before that; it stays until the next is saved.
-  var lastSentBefore: LogIndex?
-  /// The one that is being read into a sink, and the number of that work.
-  var loading: (number: UInt64, index: LogIndex)?
+  /// The previous value of `lastSent`, whose file is retained until the next snapshot is saved.
+  var previousLastSent: LogIndex?
+  /// The job ID and index of the snapshot being loaded into a sink.
+  var loading: (id: UInt64, index: LogIndex)?
 }
 
-/// A snapshot that is coming in from another node.
+/// The progress of an incoming snapshot transfer.
 struct SnapshotReceiveState {
   let descriptor: SnapshotDescriptor
   var decoder: SnapshotDecoder
   var receivedByteCount = 0
-  /// Whether it is getting its name.
+  /// Whether the file is being verified and renamed into place.
   var isInstalling = false
-  /// The bytes that were taken since the last sync was asked for.
-  var sinceSync = 0
+  /// The number of bytes received since the last fsync was requested.
+  var bytesSinceSync = 0
 
   init(_ descriptor: SnapshotDescriptor, of cluster: ClusterID) {
     self.descriptor = descriptor
     decoder = SnapshotDecoder(of: cluster)
   }
 
-  /// Goes on with what a restart found.
-  init(_ found: PartialSnapshot) {
-    descriptor = found.descriptor
-    decoder = found.decoder
-    receivedByteCount = found.byteCount
+  /// Resumes a transfer that was interrupted by a restart.
+  init(_ partial: PartialSnapshot) {
+    descriptor = partial.descriptor
+    decoder = partial.decoder
+    receivedByteCount = partial.byteCount
   }
 
-  /// The file that it comes in by.
+  /// The name of the partial file.
   var name: String { FileName.partial(descriptor) }
 
-  /// Of all bytes, once they were taken.
+  /// The checksum of the bytes decoded so far.
   var checksum: UInt32 { decoder.checksum.value }
 
-  /// Whether all bytes were taken, and are those of the snapshot that was named.
+  /// Whether the snapshot has been completely received and matches its descriptor.
   var isComplete: Bool {
-    decoder.isComplete && decoder.label?.mark == descriptor.mark
+    decoder.isComplete && decoder.header?.metadata == descriptor.metadata
       && UInt64(receivedByteCount) == descriptor.byteCount
       && UInt64(checksum) == descriptor.checksum
   }
 }
 
-/// Why bytes of a snapshot from another node are not taken.
+/// The reason a chunk of an incoming snapshot was rejected.
 package enum SnapshotReceiveError: Error, Equatable, Sendable {
-  /// These are not the next bytes; go on at this offset.
-  case expects(offset: Int)
-  /// It is not newer than what is here.
-  case old
-  /// It is not what a node of this cluster wrote.
+  /// The chunk is out of order, and the sender must resume at `expectedOffset`.
+  case outOfOrder(expectedOffset: Int)
+  /// The snapshot isn't newer than the local one.
+  case staleSnapshot
+  /// The snapshot is malformed or belongs to a different cluster.
   case invalid(WireError)
 }
 
 // MARK: Saving
 
 extension Journal {
-  /// The newest snapshot that is complete, and was read back.
+  /// The newest complete and verified snapshot.
   package var newestSnapshot: StoredSnapshot? { snapshots.newest }
 
-  /// The snapshots that the next one can lean on: their files stay for as long as it is the newest.
+  /// The snapshots that the next incremental snapshot can use as bases.
   ///
-  /// None if old files go into an archive, where each has to be of use alone.
+  /// Base files are retained while the newest snapshot depends on them. The list is empty if
+  /// archiving is enabled, because archived snapshots must be self-contained.
   package var availableBaseSnapshots: [SnapshotFileReference] {
     guard !settings.archivesLog, let newest = snapshots.newest else { return [] }
-    return newest.label.baseSnapshots + [newest.part]
+    return newest.header.baseSnapshots + [newest.reference]
   }
 
-  /// Whether a snapshot of our own state is being written.
+  /// Whether a local snapshot is being saved.
   package var isSavingSnapshot: Bool { snapshots.isSaving }
 
-  private var newestIndex: LogIndex { snapshots.newest?.label.index ?? .zero }
+  private var newestIndex: LogIndex { snapshots.newest?.header.index ?? .zero }
 
-  /// Starts writing a snapshot beside everything else; ``poll()`` says when it is done.
+  /// Starts saving a snapshot in the background.
   ///
-  /// One at a time, and only of what is newer than the last, or of the same if that leans on others and this does not. When it is
-  /// done, the log files that it makes superfluous are removed.
-  package func saveSnapshot(_ label: SnapshotFileHeader, from source: any SnapshotSource) {
-    precondition(!snapshots.isSaving, "one snapshot is written at a time")
-    precondition(isNewer(label), "a snapshot is newer than the last")
+  /// Only one save can be in progress. The snapshot must be newer than the current one, or be a
+  /// self-contained replacement for an incremental snapshot at the same index. On completion,
+  /// ``poll()`` reports the result and retires the segments that the snapshot covers.
+  package func saveSnapshot(_ header: SnapshotFileHeader, from source: any SnapshotSource) {
+    precondition(!snapshots.isSaving, "a snapshot save is already in progress")
+    precondition(isNewer(header), "snapshot must be newer than the current one")
     guard failure == nil else { return }
     snapshots.isSaving = true
     let work = SaveSnapshotJob(
-      label,
+      header,
       of: identity.cluster,
       from: source,
       settings: settings
     )
-    disk.submit(work, number: background.start(.save(label.index)))
+    disk.submit(work, id: backgroundJobs.start(.save(header.index)))
   }
 
-  /// Whether a snapshot would be of more use than the newest.
-  private func isNewer(_ label: SnapshotFileHeader) -> Bool {
-    guard label.index == newestIndex, let newest = snapshots.newest else {
-      return label.index > newestIndex
+  /// Returns whether a snapshot would supersede the newest one.
+  private func isNewer(_ header: SnapshotFileHeader) -> Bool {
+    guard header.index == newestIndex, let newest = snapshots.newest else {
+      return header.index > newestIndex
     }
-    return !newest.isSelfContained && label.baseSnapshots.isEmpty
+    return !newest.isSelfContained && header.baseSnapshots.isEmpty
   }
 
   func didSave(
@@ -116,34 +118,37 @@ extension Journal {
     into report: inout JournalReport
   ) {
     snapshots.isSaving = false
-    let files = [FileName.new(FileName.snapshot(index)), FileName.newKeys(of: index)]
+    let files = [
+      FileName.temporary(FileName.snapshot(index)), FileName.temporaryKeyIndex(of: index),
+    ]
     if let error = completion.error {
       report.snapshotFailure = error
       return didFailSnapshot(files, error)
     }
-    guard let saving = completion.work as? SaveSnapshotJob else { return }
-    if let failure = saving.failure {
-      report.unsavedState = failure
+    guard let job = completion.work as? SaveSnapshotJob else { return }
+    if let failure = job.failure {
+      report.snapshotAbortReason = failure
       return removeFiles(files)
     }
-    let stored = saving.stored
-    // One that came from the leader meanwhile is newer, or has taken the place of what this one leans on.
-    guard isNewer(stored.label),
-      stored.label.baseSnapshots.allSatisfy({ snapshots.files.contains($0.index) })
+    let snapshot = job.snapshot
+    // A snapshot received during the save may have superseded this one or removed its bases.
+    guard isNewer(snapshot.header),
+      snapshot.header.baseSnapshots.allSatisfy({ snapshots.files.contains($0.index) })
     else {
-      report.unsavedState = "one that came from the leader has taken its place"
-      if let keys = saving.keysName { discard(keys) }
+      report.snapshotAbortReason = "superseded by a snapshot from the leader"
+      if let keyIndexName = job.keyIndexName { discard(keyIndexName) }
       return index == newestIndex ? () : discard(FileName.snapshot(index))
     }
-    report.savedSnapshot = stored
-    supersede(with: stored, keys: saving.keysName)
+    report.savedSnapshot = snapshot
+    supersede(with: snapshot, keyIndexName: job.keyIndexName)
   }
 
-  /// A full disk, or one that reads back something else, costs the snapshot; all else is the end.
+  /// Cleans up after a failed snapshot write.
   ///
-  /// So does a file that is not there: it was given up while some of it was still to be written.
+  /// A full disk or a checksum mismatch fails only the snapshot. So does a missing file, which
+  /// means that the snapshot was abandoned with writes still pending. Any other error is fatal.
   private func didFailSnapshot(_ files: [String], _ error: DiskError) {
-    guard [.noSpace, .mismatch, .missing].contains(error.reason) else {
+    guard [.noSpace, .checksumMismatch, .notFound].contains(error.reason) else {
       failure = failure ?? error
       return
     }
@@ -151,101 +156,111 @@ extension Journal {
     removeFiles(files)
   }
 
-  /// Lets the next start look at all of the snapshot, since a value in it is not as it was.
+  /// Deletes the key index after a corrupt value is found, so the next start verifies the snapshot.
   package func invalidateKeyIndex() {
-    guard let keys = snapshots.keys.take() else { return }
-    // If the disk refuses even this, the next start ends like this one.
-    try? disk.perform([.remove(keys), .syncDirectory])
+    guard let keyIndexName = snapshots.keyIndexName.take() else { return }
+    // If the removal fails, the next run will hit the same corrupt value.
+    try? disk.perform([.remove(keyIndexName), .syncDirectory])
   }
 
-  /// Removes what is left of a file that could not be made.
+  /// Removes a file in the background.
   func discard(_ file: String) { removeFiles([file]) }
 
-  /// Makes a snapshot the newest, and removes the files that it makes superfluous.
-  private func supersede(with stored: StoredSnapshot, keys: String? = nil) {
-    if let old = snapshots.keys { discard(old) }
-    snapshots.keys = keys
-    snapshots.lastSentBefore = snapshots.lastSent
+  /// Makes a snapshot the newest one and removes the files that it makes obsolete.
+  private func supersede(with snapshot: StoredSnapshot, keyIndexName: String? = nil) {
+    if let oldKeyIndex = snapshots.keyIndexName { discard(oldKeyIndex) }
+    snapshots.keyIndexName = keyIndexName
+    snapshots.previousLastSent = snapshots.lastSent
     snapshots.lastSent = nil
-    snapshots.newest = stored
-    snapshots.files.insert(stored.label.index)
-    retireSegments(through: stored.label.mark.position)
-    if spare == .refused { retry() }
-    // What is as old as that is of no use any more, unless it has just come in and is getting its name.
-    if let known = snapshots.receiving, known.descriptor.mark.index <= stored.label.index,
-      !known.decoder.isComplete
+    snapshots.newest = snapshot
+    snapshots.files.insert(snapshot.header.index)
+    retireSegments(through: snapshot.header.metadata.position)
+    if spare == .outOfSpace { retry() }
+    // Abandon an obsolete incoming snapshot, unless it is complete and about to be installed.
+    if let transfer = snapshots.receiving,
+      transfer.descriptor.metadata.index <= snapshot.header.index,
+      !transfer.decoder.isComplete
     {
       snapshots.receiving = nil
-      discard(known.name)
+      discard(transfer.name)
     }
-    archiveOrDelete(unneededSnapshots())
+    archiveOrDelete(takeUnneededSnapshots())
     removeFiles(takeExcessRecycledSegments())
   }
 
-  /// Takes old segments that wait to be used again, but for as many as may, and answers their files.
+  /// Removes the recycled segments over the limit from the pool and returns their file names.
   func takeExcessRecycledSegments(keeping count: Int? = nil) -> [String] {
-    let surplus = recycled.dropLast(count ?? settings.maxRecycledSegments)
-    recycled.removeFirst(surplus.count)
+    let surplus = recycledSegments.dropLast(count ?? settings.maxRecycledSegments)
+    recycledSegments.removeFirst(surplus.count)
     return surplus.map { FileName.segment($0.number) }
   }
 
-  /// Takes out of the list of snapshots those that nobody reads any more, and answers their files.
-  func unneededSnapshots() -> [String] {
+  /// Stops tracking the snapshots that are no longer in use and returns their file names.
+  func takeUnneededSnapshots() -> [String] {
     guard !isRepairing else { return [] }
-    let needed = [
-      snapshots.newest?.label.index, snapshots.lastSent, snapshots.lastSentBefore,
+    let neededIndexes = [
+      snapshots.newest?.header.index, snapshots.lastSent, snapshots.previousLastSent,
       snapshots.loading?.index,
     ]
-    let support = Set(snapshots.newest?.label.baseSnapshots.map(\.index) ?? [])
-    let old = snapshots.files.filter { !needed.contains($0) && !support.contains($0) }
-    snapshots.files.subtract(old)
-    return old.sorted().map { FileName.snapshot($0) }
+    let baseIndexes = Set(snapshots.newest?.header.baseSnapshots.map(\.index) ?? [])
+    let obsoleteIndexes = snapshots.files.filter {
+      !neededIndexes.contains($0) && !baseIndexes.contains($0)
+    }
+    snapshots.files.subtract(obsoleteIndexes)
+    return obsoleteIndexes.sorted().map { FileName.snapshot($0) }
   }
 
-  /// Takes segments out of use: they become new ones, or part of the archive.
-  func recycleOrArchive(_ old: [SegmentStart]) {
-    guard settings.archivesLog else { return recycled += old }
-    archiveOrDelete(old.map { FileName.segment($0.number) })
+  /// Archives the segments if archiving is enabled, or adds them to the pool for reuse.
+  func recycleOrArchive(_ retiredSegments: [SegmentStart]) {
+    guard settings.archivesLog else { return recycledSegments += retiredSegments }
+    archiveOrDelete(retiredSegments.map { FileName.segment($0.number) })
   }
 
-  /// Moves files into the archive if there is one; else removes them.
+  /// Archives the files if archiving is enabled, or deletes them.
   func archiveOrDelete(_ names: [String]) {
     guard settings.archivesLog, !names.isEmpty else { return removeFiles(names) }
-    let operations = names.map { DiskOperation.rename($0, to: "\(Archive.folder)/\($0)") }
-    let number = background.start(.archiving(names))
-    disk.submit(OperationList(operations + [.syncDirectory]), number: number)
+    let operations = names.map { DiskOperation.rename($0, to: "\(Archive.directoryName)/\($0)") }
+    let id = backgroundJobs.start(.archiving(names))
+    disk.submit(OperationList(operations + [.syncDirectory]), id: id)
   }
 
-  /// Removes files beside everything else.
+  /// Removes files in the background.
   func removeFiles(_ names: [String]) {
     guard !names.isEmpty else { return }
     let operations = names.map { DiskOperation.remove($0) } + [.syncDirectory]
-    disk.submit(OperationList(operations), number: background.start(.other))
+    disk.submit(OperationList(operations), id: backgroundJobs.start(.other))
   }
 
-  /// Stops using the segments that end before the end of a snapshot, but for what other members lack.
+  /// Retires the segments covered by a snapshot, except those that lagging members need.
   ///
-  /// One that a write is still under way to stays until the next snapshot: the cluster may have committed what this
-  /// disk is slow to write, and the write must not land in the segment that is made of the file.
-  func retireSegments(through place: LogPosition) {
+  /// A segment with an in-flight write is kept until the next snapshot. The cluster can commit
+  /// entries before a slow local disk has written them, and the late write must not land in a
+  /// recycled file.
+  func retireSegments(through position: LogPosition) {
     guard !isRepairing else { return }
-    let needed = segments.lastIndex { $0.after <= place.index && $0.number <= durableSegment } ?? 0
-    let start = firstKept(before: needed)
-    // One that is being packed is in use until that is done.
-    recycleOrArchive(segments[..<start].filter { $0.number != packing })
+    let firstNeeded =
+      segments.lastIndex { $0.previousIndex <= position.index && $0.number <= durableSegment } ?? 0
+    let start = firstRetainedSegment(before: firstNeeded)
+    // A segment that is being repacked is retired when the job completes.
+    recycleOrArchive(segments[..<start].filter { $0.number != repackingSegment })
     segments.removeFirst(start)
-    // Where the log has another entry at that place, the cut that takes it away is still to come, and may go below.
-    guard terms.term(at: place.index) == place.term, let first = segments.first else { return }
-    let base = min(first.after, place.index)
+    // If the log conflicts with the snapshot, a pending truncation may still need earlier terms.
+    guard terms.term(at: position.index) == position.term, let first = segments.first else {
+      return
+    }
+    let base = min(first.previousIndex, position.index)
     if let term = terms.term(at: base) { terms.drop(through: LogPosition(term: term, index: base)) }
   }
 
-  /// The first of the segments before one that stay for members that lack them; that one itself if there would be too many.
-  private func firstKept(before start: Int) -> Int {
-    guard let neededLog, !isFull,
-      let first = segments.lastIndex(where: { $0.after < neededLog }), first < start
+  /// Returns the index in `segments` of the first segment to retain for lagging members.
+  ///
+  /// Returns `start` if no earlier segment is needed, the disk is full, or the limit would be
+  /// exceeded.
+  private func firstRetainedSegment(before start: Int) -> Int {
+    guard let firstNeededIndex, !isDiskFull,
+      let first = segments.lastIndex(where: { $0.previousIndex < firstNeededIndex }), first < start
     else { return start }
-    let byteLimit = max(settings.keptLogByteCount, 2 * (snapshots.newest?.byteCount ?? 0))
+    let byteLimit = max(settings.maxRetainedLogBytes, 2 * (snapshots.newest?.byteCount ?? 0))
     return (start - first) * settings.segmentByteCount <= byteLimit ? first : start
   }
 }
@@ -253,57 +268,60 @@ extension Journal {
 // MARK: Receiving
 
 extension Journal {
-  /// Whether this snapshot is coming in.
+  /// Returns whether the given snapshot is being received.
   package func isReceiving(_ descriptor: SnapshotDescriptor) -> Bool {
     snapshots.receiving?.descriptor == descriptor
   }
 
-  /// How much there is of the snapshot that is coming in.
-  package var receivingByteCount: UInt64 { UInt64(snapshots.receiving?.receivedByteCount ?? 0) }
+  /// The number of bytes of the incoming snapshot received so far.
+  package var receivedByteCount: UInt64 { UInt64(snapshots.receiving?.receivedByteCount ?? 0) }
 
-  /// Takes the next bytes of a snapshot from another node.
+  /// Accepts the next chunk of an incoming snapshot.
   ///
-  /// They come in order; bytes at offset 0 start a snapshot, from its beginning, and drop what came of another
-  /// one or of the same one before. What came before a restart stays (``RecoveryResult/incoming``). ``JournalReport/receivedSnapshot`` says when all of it is in place; how the log goes
-  /// on after it is said by an ``append(ticket:hardState:restartAfter:truncateFrom:entries:)``.
+  /// Chunks must arrive in order. A chunk at offset 0 starts a new transfer and discards any
+  /// partial one. Partial transfers survive a restart (see ``RecoveryResult/incomingSnapshot``).
+  ///
+  /// ``JournalReport/receivedSnapshot`` reports when the snapshot is installed. The caller then
+  /// updates the log with
+  /// ``append(ticket:hardState:restartAfter:truncateFrom:entries:committed:)``.
   package func receive(
     _ bytes: [UInt8],
     at offset: UInt64,
     of descriptor: SnapshotDescriptor
   ) throws(SnapshotReceiveError) {
-    guard failure == nil, descriptor.mark.index > newestIndex else { throw .old }
-    let known = snapshots.receiving
-    if known?.descriptor != descriptor || offset == 0 && known?.decoder.isComplete == false {
-      if let known, known.descriptor != descriptor { discard(known.name) }
+    guard failure == nil, descriptor.metadata.index > newestIndex else { throw .staleSnapshot }
+    let transfer = snapshots.receiving
+    if transfer?.descriptor != descriptor || offset == 0 && transfer?.decoder.isComplete == false {
+      if let transfer, transfer.descriptor != descriptor { discard(transfer.name) }
       snapshots.receiving = SnapshotReceiveState(descriptor, of: identity.cluster)
     }
-    guard var receiving = snapshots.receiving else { throw .old }
-    guard offset == UInt64(receiving.receivedByteCount) else {
-      throw .expects(offset: receiving.receivedByteCount)
+    guard var state = snapshots.receiving else { throw .staleSnapshot }
+    guard offset == UInt64(state.receivedByteCount) else {
+      throw .outOfOrder(expectedOffset: state.receivedByteCount)
     }
-    // Not two owners of what waits in it: it would be copied.
+    // Keep the decoder's buffer uniquely referenced to avoid a copy-on-write.
     snapshots.receiving = nil
     do throws(WireError) {
       guard UInt64(bytes.count) <= descriptor.byteCount - offset else {
         throw .trailing(byteCount: bytes.count)
       }
-      _ = try receiving.decoder.decode(bytes)
+      _ = try state.decoder.decode(bytes)
     } catch {
-      discard(receiving.name)
+      discard(state.name)
       throw .invalid(error)
     }
-    var operations = [DiskOperation.write(receiving.name, offset: Int(offset), bytes: bytes)]
-    receiving.receivedByteCount += bytes.count
-    receiving.sinceSync += bytes.count
-    if receiving.sinceSync >= settings.snapshotSyncInterval {
-      // So that no sync has much to do, and a power cut takes no more than this.
-      operations += [.sync(receiving.name), .syncDirectory]
-      receiving.sinceSync = 0
+    var operations = [DiskOperation.write(state.name, offset: Int(offset), bytes: bytes)]
+    state.receivedByteCount += bytes.count
+    state.bytesSinceSync += bytes.count
+    if state.bytesSinceSync >= settings.snapshotSyncInterval {
+      // Sync periodically to keep each fsync short and limit the data lost in a power failure.
+      operations += [.sync(state.name), .syncDirectory]
+      state.bytesSinceSync = 0
     }
-    snapshots.receiving = receiving
+    snapshots.receiving = state
     disk.submit(
       OperationList(operations),
-      number: background.start(.receive(descriptor, byteCount: bytes.count))
+      id: backgroundJobs.start(.receive(descriptor, byteCount: bytes.count))
     )
   }
 
@@ -312,55 +330,55 @@ extension Journal {
     _ error: DiskError?,
     into report: inout JournalReport
   ) {
-    guard let receiving = snapshots.receiving, receiving.descriptor == descriptor else {
+    guard let state = snapshots.receiving, state.descriptor == descriptor else {
       if let error { didFailSnapshot([FileName.partial(descriptor)], error) }
       return
     }
     if let error {
-      // Whoever sends it must begin again: what was taken is gone.
+      // The partial file is discarded, so the sender must restart the transfer.
       snapshots.receiving = nil
-      report.rejectedSnapshot = receiving.descriptor
+      report.rejectedSnapshot = state.descriptor
       report.rejectionReason = error
-      return didFailSnapshot([receiving.name], error)
+      return didFailSnapshot([state.name], error)
     }
-    // Also not one of an earlier try, which could still come between.
-    guard receiving.decoder.isComplete, !receiving.isInstalling,
-      !background.isReceiving(descriptor)
+    // Wait for all writes to the file, including those from an earlier transfer attempt.
+    guard state.decoder.isComplete, !state.isInstalling,
+      !backgroundJobs.isReceiving(descriptor)
     else { return }
-    guard receiving.isComplete, let label = receiving.decoder.label else {
+    guard state.isComplete, let header = state.decoder.header else {
       snapshots.receiving = nil
-      report.rejectedSnapshot = receiving.descriptor
-      return discard(receiving.name)
+      report.rejectedSnapshot = state.descriptor
+      return discard(state.name)
     }
     snapshots.receiving?.isInstalling = true
-    let stored = StoredSnapshot(
-      label: label,
-      byteCount: receiving.receivedByteCount,
-      checksum: receiving.checksum
+    let snapshot = StoredSnapshot(
+      header: header,
+      byteCount: state.receivedByteCount,
+      checksum: state.checksum
     )
     let operations = SaveSnapshotJob.installOperations(
-      receiving.name,
-      FileName.snapshot(descriptor.mark.index),
-      byteCount: stored.byteCount,
-      checksum: stored.checksum
+      state.name,
+      FileName.snapshot(descriptor.metadata.index),
+      byteCount: snapshot.byteCount,
+      checksum: snapshot.checksum
     )
-    let work = OperationList(operations, takesLong: true)
-    disk.submit(work, number: background.start(.install(stored)))
+    let work = OperationList(operations, isLongRunning: true)
+    disk.submit(work, id: backgroundJobs.start(.install(snapshot)))
   }
 
   func didInstall(
-    _ stored: StoredSnapshot,
+    _ snapshot: StoredSnapshot,
     _ error: DiskError?,
     into report: inout JournalReport
   ) {
     snapshots.receiving = nil
     if let error {
-      report.rejectedSnapshot = stored.descriptor
+      report.rejectedSnapshot = snapshot.descriptor
       report.rejectionReason = error
-      return didFailSnapshot([FileName.partial(stored.descriptor)], error)
+      return didFailSnapshot([FileName.partial(snapshot.descriptor)], error)
     }
-    report.receivedSnapshot = stored
-    guard stored.label.index > newestIndex else { return }
-    supersede(with: stored)
+    report.receivedSnapshot = snapshot
+    guard snapshot.header.index > newestIndex else { return }
+    supersede(with: snapshot)
   }
 }

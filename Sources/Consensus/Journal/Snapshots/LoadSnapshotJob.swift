@@ -1,30 +1,25 @@
 package import RoostBase
 package import RoostRaft
 
-// Snapshots are read while the node runs: by the disk's background thread, never by the caller's.
+// While the node is running, snapshots are read only on the disk's background thread.
 
-/// Takes the pieces of a snapshot's state in their order, on the thread that reads them.
+/// A consumer that receives a snapshot's chunks in order on the thread that reads them.
 package protocol SnapshotSink: Sendable {
-  /// Takes the files that the snapshot is read from, before the first piece.
-  mutating func begin(_ contents: SnapshotFileSet)
+  /// Provides the snapshot's backing files before the first chunk.
+  mutating func begin(_ fileSet: SnapshotFileSet)
 
-  /// Takes the next piece.
-  ///
-  /// - Throws: If it is not what a snapshot of such a state holds.
-  mutating func add(_ piece: [UInt8]) throws(WireError)
+  /// Consumes the next chunk, throwing if its contents are invalid.
+  mutating func add(_ chunk: [UInt8]) throws(WireError)
 
-  /// Builds what follows from the pieces, after the last.
-  ///
-  /// - Throws: If the pieces make no state.
+  /// Builds the state after the last chunk, throwing if it is incomplete or invalid.
   mutating func finish() throws(WireError)
 }
 
 extension SnapshotSink {
-  /// Most sinks need nothing but the pieces.
-  package mutating func begin(_ contents: SnapshotFileSet) {}
+  package mutating func begin(_ fileSet: SnapshotFileSet) {}
 }
 
-/// Reads some bytes of a snapshot's file.
+/// A job that reads a byte range from a snapshot file.
 struct ReadSnapshotChunkJob: DiskWork {
   let tag: UInt64
   let name: String
@@ -49,12 +44,12 @@ struct ReadSnapshotChunkJob: DiskWork {
   }
 }
 
-/// Reads a whole snapshot into a sink, one piece at a time, and lets other work on in between.
+/// A job that loads a snapshot into a sink, yielding to other jobs between chunks.
 struct LoadSnapshotJob: DiskWork {
   private var file: SnapshotFile
-  /// Nil if nothing came of it.
+  /// The sink, or `nil` if it was released after a failure.
   private(set) var sink: (any SnapshotSink)?
-  /// Why the sink is of no use.
+  /// The error that stopped the load, if any.
   private(set) var failure: JournalError?
 
   init(_ name: String, of cluster: ClusterID, into sink: any SnapshotSink) {
@@ -62,23 +57,23 @@ struct LoadSnapshotJob: DiskWork {
     self.sink = sink
   }
 
-  var takesLong: Bool { true }
+  var isLongRunning: Bool { true }
 
   mutating func releaseResources() { if failure != nil { sink = nil } }
 
   mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
     do throws(JournalError) {
-      let piece = try file.nextPiece(from: files) { sink?.begin($0) }
+      let chunk = try file.nextChunk(from: files) { sink?.begin($0) }
       do throws(WireError) {
-        guard let piece else {
+        guard let chunk else {
           try sink?.finish()
           return nil
         }
-        try sink?.add(piece)
+        try sink?.add(chunk)
         return .pause
       } catch {
         if case .incompatible(let reason) = error { throw JournalError.unusableState(reason) }
-        throw file.damage("\(error)")
+        throw file.corruptionError("\(error)")
       }
     } catch {
       failure = error
@@ -87,48 +82,48 @@ struct LoadSnapshotJob: DiskWork {
   }
 }
 
-/// Lets go of something large, whose memory takes long to give back.
+/// A job that deallocates a large value on the background thread.
 struct DeallocateJob: DiskWork {
-  private var held: (any Sendable)?
-  private var hasWaited = false
+  private var value: (any Sendable)?
+  private var hasYielded = false
 
-  init(_ held: any Sendable) { self.held = held }
+  init(_ value: any Sendable) { self.value = value }
 
-  var takesLong: Bool { true }
+  var isLongRunning: Bool { true }
 
   mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
-    // Whoever handed it over lets go of it meanwhile: the last one to do so frees it.
-    defer { hasWaited = true }
-    guard hasWaited else { return .pause }
-    held = nil
+    // Yield once so that the caller can drop its reference and this thread releases the last one.
+    defer { hasYielded = true }
+    guard hasYielded else { return .pause }
+    value = nil
     return nil
   }
 }
 
 extension Journal {
-  /// Starts work that changes nothing, beside everything else; ``JournalReport/finished`` has it under the tag.
+  /// Starts a read-only background job, which ``JournalReport/finishedJobs`` reports with `tag`.
   package func start(_ work: any DiskWork, tag: UInt64) {
     guard failure == nil else { return }
-    disk.submit(work, number: background.start(.external(tag)))
+    disk.submit(work, id: backgroundJobs.start(.external(tag)))
   }
 
-  /// The way through a snapshot; nil if there is none of that place.
-  package func walk(through index: LogIndex) -> SnapshotFileIterator? {
+  /// Returns an iterator over the snapshot at `index`, or `nil` if there is none.
+  package func makeSnapshotIterator(at index: LogIndex) -> SnapshotFileIterator? {
     guard snapshots.files.contains(index) else { return nil }
     return SnapshotFileIterator(FileName.snapshot(index), of: identity.cluster)
   }
 
-  /// Frees something large beside everything else.
+  /// Deallocates a large value in the background.
   ///
-  /// The caller must not keep it beyond this call.
-  package func free(_ held: consuming any Sendable) {
-    disk.submit(DeallocateJob(held), number: background.start(.other))
+  /// The caller must not retain the value after this call.
+  package func free(_ value: consuming any Sendable) {
+    disk.submit(DeallocateJob(value), id: backgroundJobs.start(.other))
   }
 
-  /// Starts reading bytes of a snapshot's file for another node; ``JournalReport/snapshotParts`` has them
-  /// under the tag.
+  /// Starts reading part of a snapshot file for another node.
   ///
-  /// The file stays until one newer snapshot more has been saved, so that a slow transfer comes to an end.
+  /// The result appears in ``JournalReport/snapshotReads`` with the given tag. The file is retained
+  /// for one extra snapshot cycle so that a slow transfer can finish.
   package func startReading(
     _ snapshot: SnapshotDescriptor,
     at offset: UInt64,
@@ -136,7 +131,7 @@ extension Journal {
     tag: UInt64
   ) {
     guard failure == nil else { return }
-    let index = snapshot.mark.index
+    let index = snapshot.metadata.index
     if snapshots.files.contains(index) { snapshots.lastSent = index }
     let work = ReadSnapshotChunkJob(
       tag: tag,
@@ -144,55 +139,55 @@ extension Journal {
       at: Int(clamping: offset),
       byteCount: byteCount
     )
-    disk.submit(work, number: background.start(.read))
+    disk.submit(work, id: backgroundJobs.start(.read))
   }
 
-  /// Starts reading the newest snapshot into a sink; ``JournalReport/loaded`` has the sink once it is full.
+  /// Starts loading the newest snapshot into a sink.
   ///
-  /// The file stays for as long as it is read. If another one is still being read, that one is given up and
-  /// not reported.
+  /// The finished sink appears in ``JournalReport/loadResult``, and the file is retained until
+  /// then. Any load already in progress is abandoned and not reported.
   package func startLoading(into sink: any SnapshotSink) {
     guard failure == nil else { return }
     guard let newest = snapshots.newest else {
-      preconditionFailure("a snapshot is loaded after it was received or saved")
+      preconditionFailure("no snapshot to load")
     }
-    let name = FileName.snapshot(newest.label.index)
-    let number = background.start(.load(newest))
-    snapshots.loading = (number, newest.label.index)
-    // Without its file the reading of an older one ends.
-    archiveOrDelete(unneededSnapshots())
-    disk.submit(LoadSnapshotJob(name, of: identity.cluster, into: sink), number: number)
+    let name = FileName.snapshot(newest.header.index)
+    let id = backgroundJobs.start(.load(newest))
+    snapshots.loading = (id, newest.header.index)
+    // Removing an older snapshot's file stops any load that is still reading it.
+    archiveOrDelete(takeUnneededSnapshots())
+    disk.submit(LoadSnapshotJob(name, of: identity.cluster, into: sink), id: id)
   }
 
   func didRead(_ completion: DiskCompletion, into report: inout JournalReport) {
-    guard let part = completion.work as? ReadSnapshotChunkJob, let result = part.result else {
+    guard let job = completion.work as? ReadSnapshotChunkJob, let result = job.result else {
       failure = failure ?? completion.error
       return
     }
     switch result {
-    case .success(let bytes): report.snapshotParts.append((part.tag, bytes))
+    case .success(let bytes): report.snapshotReads.append((job.tag, bytes))
     case .failure(let error):
-      report.snapshotParts.append((part.tag, nil))
-      if error.reason != .missing { report.readFailure = error }
+      report.snapshotReads.append((job.tag, nil))
+      if error.reason != .notFound { report.readFailure = error }
     }
   }
 
   func didLoad(
-    _ stored: StoredSnapshot,
+    _ snapshot: StoredSnapshot,
     _ completion: DiskCompletion,
     into report: inout JournalReport
   ) {
-    guard completion.number == snapshots.loading?.number else { return }
+    guard completion.id == snapshots.loading?.id else { return }
     snapshots.loading = nil
-    archiveOrDelete(unneededSnapshots())
-    guard let loading = completion.work as? LoadSnapshotJob else {
+    archiveOrDelete(takeUnneededSnapshots())
+    guard let job = completion.work as? LoadSnapshotJob else {
       failure = failure ?? completion.error
       return
     }
-    if let failure = loading.failure {
+    if let failure = job.failure {
       report.loadFailure = failure
-    } else if let sink = loading.sink {
-      report.loaded = (stored.descriptor, sink)
+    } else if let sink = job.sink {
+      report.loadResult = (snapshot.descriptor, sink)
     }
   }
 }

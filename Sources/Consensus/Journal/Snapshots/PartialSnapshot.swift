@@ -1,55 +1,61 @@
 import RoostBase
 import RoostRaft
 
-/// What a restart finds of a snapshot that was coming in from another node.
+/// A partially received snapshot found at startup.
 ///
-/// Its file holds the same bytes as the snapshot will, from the first on, and is named after the whole of it. Chunk by chunk is
-/// checked, and all before the first that is missing or damaged counts. The end of the chunks never does: so it is always a part,
-/// and its last bytes come, and the whole is checked, the usual way.
+/// The file contains a prefix of the snapshot, and its name identifies the complete snapshot.
+/// Everything before the first missing or corrupt chunk is reused. The terminator and footer are
+/// never reused, so the transfer always finishes through the normal receive and verification path.
 struct PartialSnapshot {
   let descriptor: SnapshotDescriptor
   let byteCount: Int
-  /// Has taken what counts.
+  /// A decoder that has consumed the valid prefix.
   let decoder: SnapshotDecoder
 
-  /// Reads a file, if its name is that of one; nil if nothing in it can be used.
+  /// Reads a partial snapshot file, or returns `nil` if it isn't one or has no usable prefix.
   ///
-  /// What can't be read is of no use either: the leader has it.
+  /// Read errors aren't reported, because the leader can resend the data.
   init?(_ name: String, on disk: any Disk, of cluster: ClusterID) {
-    guard let (index, whole, checksum) = FileName.partialNumbers(name),
-      let length = try? disk.byteCount(of: name), UInt64(length) <= whole
+    guard let (index, totalByteCount, checksum) = FileName.parsePartial(name),
+      let length = try? disk.byteCount(of: name), UInt64(length) <= totalByteCount
     else { return nil }
     var decoder = SnapshotDecoder(of: cluster)
-    var taken = 0
-    while let more = Self.decodeNext(of: name, at: taken, on: disk, into: &decoder) {
-      taken += more
+    var offset = 0
+    while let itemSize = Self.decodeNext(of: name, at: offset, on: disk, into: &decoder) {
+      offset += itemSize
     }
-    guard let label = decoder.label, label.index == index, UInt64(taken) < whole else { return nil }
+    guard let header = decoder.header, header.index == index, UInt64(offset) < totalByteCount else {
+      return nil
+    }
     self.decoder = decoder
-    byteCount = taken
-    descriptor = SnapshotDescriptor(mark: label.mark, byteCount: whole, checksum: checksum)
+    byteCount = offset
+    descriptor = SnapshotDescriptor(
+      metadata: header.metadata,
+      byteCount: totalByteCount,
+      checksum: checksum
+    )
   }
 
-  /// As the core is told of it.
+  /// The transfer progress to report to Raft.
   var incoming: IncomingSnapshot {
     IncomingSnapshot(snapshot: descriptor, byteCount: UInt64(byteCount))
   }
 
-  /// Takes the header or the next chunk; answers its length, or nil if it is not there as it should be.
+  /// Decodes the header or next chunk and returns its size, or `nil` if it is missing or invalid.
   private static func decodeNext(
     of name: String,
     at offset: Int,
     on disk: any Disk,
     into decoder: inout SnapshotDecoder
   ) -> Int? {
-    // The longest label is as long as the longest chunk.
+    // Headers and chunks have the same size limit.
     let limit = SnapshotFormat.chunkLimit + SnapshotFormat.prefixByteCount + 4
     guard let bytes = try? disk.read(name, at: offset, byteCount: limit), !bytes.isEmpty else {
       return nil
     }
-    var next = decoder
-    guard let more = try? next.decodeFirstItem(of: bytes) else { return nil }
-    decoder = next
-    return more
+    var updatedDecoder = decoder
+    guard let itemSize = try? updatedDecoder.decodeFirstItem(of: bytes) else { return nil }
+    decoder = updatedDecoder
+    return itemSize
   }
 }

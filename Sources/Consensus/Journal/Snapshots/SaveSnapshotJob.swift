@@ -1,95 +1,101 @@
 import RoostBase
 
-/// Writes a snapshot: aside, piece by piece, and under its own name once all of it is durable.
+/// A job that streams a snapshot to a temporary file and renames it into place.
 ///
-/// It ends with reading it back from the medium: only then is the snapshot before it superseded. Beside it, and in the same way, it
-/// writes the file of its keys, if the source has any.
+/// The file is fsynced and read back from the device before it supersedes the previous snapshot. If
+/// the source provides a key index, the job writes that file in the same way.
 struct SaveSnapshotJob: DiskWork {
-  private let label: SnapshotFileHeader
+  private let header: SnapshotFileHeader
   private let settings: JournalSettings
   private let name: String
-  /// Nil once all of it is written: it may hold the last references to much memory.
+  /// The source, which is released once exhausted because it may retain a large amount of memory.
   private var source: (any SnapshotSource)?
   private var file: SnapshotFileWriter
-  private var keys: SnapshotFileWriter?
+  private var keyIndex: SnapshotFileWriter?
   private var operations: ArraySlice<DiskOperation> = []
 
   init(
-    _ label: SnapshotFileHeader,
+    _ header: SnapshotFileHeader,
     of cluster: ClusterID,
     from source: any SnapshotSource,
     settings: JournalSettings,
     as name: String? = nil
   ) {
-    self.label = label
+    self.header = header
     self.settings = settings
     self.source = source
-    self.name = name ?? FileName.snapshot(label.index)
-    file = SnapshotFileWriter(FileName.new(self.name), settings)
-    file.start(label, of: cluster, &operations)
-    guard source.hasKeys else { return }
-    keys = SnapshotFileWriter(FileName.newKeys(of: label.index), settings)
-    keys?.start(label, of: cluster, &operations)
+    self.name = name ?? FileName.snapshot(header.index)
+    file = SnapshotFileWriter(FileName.temporary(self.name), settings)
+    file.start(header, of: cluster, &operations)
+    guard source.hasKeyIndex else { return }
+    keyIndex = SnapshotFileWriter(FileName.temporaryKeyIndex(of: header.index), settings)
+    keyIndex?.start(header, of: cluster, &operations)
   }
 
-  var takesLong: Bool { true }
+  var isLongRunning: Bool { true }
 
   mutating func releaseResources() { source = nil }
 
-  /// What is on the disk once all is done.
-  var stored: StoredSnapshot {
-    StoredSnapshot(label: label, byteCount: file.byteCount, checksum: file.checksum)
+  /// The resulting snapshot, which is valid once the job has finished.
+  var snapshot: StoredSnapshot {
+    StoredSnapshot(header: header, byteCount: file.byteCount, checksum: file.checksum)
   }
 
-  /// The file of its keys, if there is one.
-  private(set) var keysName: String?
+  /// The name of the key index file, if one was written.
+  private(set) var keyIndexName: String?
 
-  /// Why the state could not be written; what there is of the file is of no use.
+  /// The reason the state couldn't be encoded, in which case the partial file is unusable.
   private(set) var failure: String?
 
   mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
-    while operations.isEmpty, source != nil { addNextPiece() }
+    while operations.isEmpty, source != nil { addNextChunk() }
     return operations.popFirst()
   }
 
-  private mutating func addNextPiece() {
-    guard let piece = source?.nextPiece() else {
+  private mutating func addNextChunk() {
+    guard let chunk = source?.nextChunk() else {
       failure = source?.failure
       source = nil
-      return failure == nil ? end() : ()
+      return failure == nil ? finish() : ()
     }
-    file.add(piece, &operations)
-    if keys != nil, let part = source?.keys(of: piece) { keys?.add(part, &operations) }
+    file.add(chunk, &operations)
+    if keyIndex != nil, let indexChunk = source?.keyIndexData(for: chunk) {
+      keyIndex?.add(indexChunk, &operations)
+    }
   }
 
-  private mutating func end() {
-    file.end(&operations)
-    keys?.end(&operations)
-    let stored = stored
-    operations += Self.verification(of: file.name, stored.byteCount, stored.checksum)
-    var names = [DiskOperation.rename(file.name, to: name)]
-    if let keys, settings.shouldKeepKeyIndex(keysByteCount: keys.byteCount, of: stored.byteCount) {
-      operations += Self.verification(of: keys.name, keys.byteCount, keys.checksum)
-      let name = FileName.keys(of: stored.part)
-      names.append(.rename(keys.name, to: name))
-      keysName = name
-    } else if let keys {
-      names.append(.remove(keys.name))
+  private mutating func finish() {
+    file.finish(&operations)
+    keyIndex?.finish(&operations)
+    let snapshot = snapshot
+    operations += Self.verifyOperations(of: file.name, snapshot.byteCount, snapshot.checksum)
+    var renameOperations = [DiskOperation.rename(file.name, to: name)]
+    if let keyIndex,
+      settings.shouldKeepKeyIndex(indexByteCount: keyIndex.byteCount, of: snapshot.byteCount)
+    {
+      operations += Self.verifyOperations(of: keyIndex.name, keyIndex.byteCount, keyIndex.checksum)
+      let name = FileName.keyIndex(of: snapshot.reference)
+      renameOperations.append(.rename(keyIndex.name, to: name))
+      keyIndexName = name
+    } else if let keyIndex {
+      renameOperations.append(.remove(keyIndex.name))
     }
-    operations += names + [.syncDirectory]
+    operations += renameOperations + [.syncDirectory]
   }
 
-  /// Gives a snapshot that is written its name, and proves that it can be read.
+  /// Returns the operations that fsync and verify a snapshot file and rename it into place.
   static func installOperations(
-    _ new: String,
+    _ temporaryName: String,
     _ name: String,
     byteCount: Int,
     checksum: UInt32
   ) -> [DiskOperation] {
-    verification(of: new, byteCount, checksum) + [.rename(new, to: name), .syncDirectory]
+    verifyOperations(of: temporaryName, byteCount, checksum) + [
+      .rename(temporaryName, to: name), .syncDirectory,
+    ]
   }
 
-  private static func verification(
+  private static func verifyOperations(
     of name: String,
     _ byteCount: Int,
     _ checksum: UInt32
@@ -98,13 +104,13 @@ struct SaveSnapshotJob: DiskWork {
   }
 }
 
-/// A file in the format of snapshots that is being written.
+/// A writer that generates the disk operations for a file in the snapshot format.
 private struct SnapshotFileWriter: Sendable {
   let name: String
   private var encoder: SnapshotEncoder
-  /// How much is written between two syncs, so that no sync has much to do.
+  /// The number of bytes written between fsyncs, which keeps each fsync short.
   private let syncInterval: Int
-  private var sinceSync = 0
+  private var bytesSinceSync = 0
 
   init(_ name: String, _ settings: JournalSettings) {
     self.name = name
@@ -113,31 +119,31 @@ private struct SnapshotFileWriter: Sendable {
   }
 
   var byteCount: Int { encoder.byteCount }
-  /// Of everything that was given out.
+  /// The checksum of all bytes emitted so far.
   var checksum: UInt32 { encoder.checksum }
 
   mutating func start(
-    _ label: SnapshotFileHeader,
+    _ header: SnapshotFileHeader,
     of cluster: ClusterID,
     _ operations: inout ArraySlice<DiskOperation>
   ) {
-    write(encoder.start(label, of: cluster), to: &operations)
+    write(encoder.start(header, of: cluster), to: &operations)
   }
 
-  mutating func add(_ piece: [UInt8], _ operations: inout ArraySlice<DiskOperation>) {
-    write(encoder.add(piece), to: &operations)
+  mutating func add(_ chunk: [UInt8], _ operations: inout ArraySlice<DiskOperation>) {
+    write(encoder.add(chunk), to: &operations)
   }
 
-  mutating func end(_ operations: inout ArraySlice<DiskOperation>) {
-    write(encoder.end(), to: &operations)
+  mutating func finish(_ operations: inout ArraySlice<DiskOperation>) {
+    write(encoder.finish(), to: &operations)
   }
 
   private mutating func write(_ bytes: [UInt8], to operations: inout ArraySlice<DiskOperation>) {
     guard !bytes.isEmpty else { return }
     operations.append(.write(name, offset: encoder.byteCount - bytes.count, bytes: bytes))
-    sinceSync += bytes.count
-    guard sinceSync > syncInterval else { return }
-    sinceSync = 0
+    bytesSinceSync += bytes.count
+    guard bytesSinceSync > syncInterval else { return }
+    bytesSinceSync = 0
     operations.append(.sync(name))
   }
 }

@@ -1,33 +1,33 @@
 package import RoostBase
 package import RoostRaft
 
-/// What a snapshot is of, and what the state in it hashes to.
+/// A snapshot's metadata, state hash, and base snapshots.
 package struct SnapshotFileHeader: Hashable, Sendable {
-  package let mark: SnapshotMetadata
+  package let metadata: SnapshotMetadata
   /// The hash of the state after the last entry.
   package let stateHash: UInt64
-  /// Earlier snapshots whose files have a part of this one: without them it is of no use, here or elsewhere.
+  /// The earlier snapshots that hold some of this snapshot's values and are required to load it.
   package let baseSnapshots: [SnapshotFileReference]
 
   package init(
-    mark: SnapshotMetadata,
+    metadata: SnapshotMetadata,
     stateHash: UInt64,
     baseSnapshots: [SnapshotFileReference] = []
   ) {
-    precondition(mark.index > .zero, "a snapshot holds something")
-    self.mark = mark
+    precondition(metadata.index > .zero, "snapshot index must be positive")
+    self.metadata = metadata
     self.stateHash = stateHash
     self.baseSnapshots = baseSnapshots
   }
 
-  package var index: LogIndex { mark.index }
+  package var index: LogIndex { metadata.index }
 }
 
-/// The file of a snapshot on which a later one leans.
+/// A reference to a specific snapshot file, such as the base of an incremental snapshot.
 package struct SnapshotFileReference: Hashable, Sendable {
-  /// The last entry that is in it, which the file is named after.
+  /// The snapshot's last included index, which determines the file name.
   package let index: LogIndex
-  /// Length and checksum of the file.
+  /// The file size in bytes.
   let byteCount: Int
   let checksum: UInt32
 }
@@ -36,7 +36,7 @@ extension SnapshotFileReference: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     index = try LogIndex(decoding: &input)
     guard index > .zero, let byteCount = Int(exactly: try input.read(UInt64.self)) else {
-      throw .invalid("snapshot part")
+      throw .invalid("base snapshot reference")
     }
     self.byteCount = byteCount
     checksum = try input.read()
@@ -52,8 +52,8 @@ extension SnapshotFileReference: WireCodable {
 extension SnapshotFileHeader: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     stateHash = try input.read(UInt64.self)
-    mark = try SnapshotMetadata(decoding: &input)
-    guard mark.index > .zero else { throw .invalid("snapshot position") }
+    metadata = try SnapshotMetadata(decoding: &input)
+    guard metadata.index > .zero else { throw .invalid("snapshot position") }
     var baseSnapshots: [SnapshotFileReference] = []
     while !input.isEmpty { baseSnapshots.append(try SnapshotFileReference(decoding: &input)) }
     self.baseSnapshots = baseSnapshots
@@ -61,61 +61,60 @@ extension SnapshotFileHeader: WireCodable {
 
   package func encode(into output: inout [UInt8]) {
     output.append(littleEndian: stateHash)
-    mark.encode(into: &output)
-    for part in baseSnapshots { part.encode(into: &output) }
+    metadata.encode(into: &output)
+    for reference in baseSnapshots { reference.encode(into: &output) }
   }
 }
 
-/// A snapshot on the disk that was read back and is good.
+/// A verified snapshot on disk.
 package struct StoredSnapshot: Hashable, Sendable {
-  package let label: SnapshotFileHeader
-  /// The length of the file.
+  package let header: SnapshotFileHeader
+  /// The file size in bytes.
   package let byteCount: Int
   /// CRC-32C of the file.
   package let checksum: UInt32
 
-  package init(label: SnapshotFileHeader, byteCount: Int, checksum: UInt32) {
-    self.label = label
+  package init(header: SnapshotFileHeader, byteCount: Int, checksum: UInt32) {
+    self.header = header
     self.byteCount = byteCount
     self.checksum = checksum
   }
 
-  /// Whether its file alone makes the state, so that others can be sent it.
-  package var isSelfContained: Bool { label.baseSnapshots.isEmpty }
+  /// Whether the file contains the entire state and can therefore be sent to other nodes.
+  package var isSelfContained: Bool { header.baseSnapshots.isEmpty }
 
-  /// As one that leans on it names it.
-  var part: SnapshotFileReference {
-    SnapshotFileReference(index: label.index, byteCount: byteCount, checksum: checksum)
+  /// The reference that incremental snapshots and key indexes use to identify this file.
+  var reference: SnapshotFileReference {
+    SnapshotFileReference(index: header.index, byteCount: byteCount, checksum: checksum)
   }
 
-  /// As the protocol names it.
+  /// The descriptor that identifies this snapshot in Raft messages.
   package var descriptor: SnapshotDescriptor {
     SnapshotDescriptor(
-      mark: label.mark,
+      metadata: header.metadata,
       byteCount: UInt64(byteCount),
       checksum: UInt64(checksum)
     )
   }
 }
 
-/// The state of a machine, as bytes in pieces, out of a copy that no longer changes.
+/// A producer of encoded chunks from an immutable copy of the state.
 ///
-/// It is asked for pieces on whichever thread writes them.
+/// Its methods are called on the thread that writes the snapshot.
 package protocol SnapshotSource: Sendable {
-  /// The next piece, or nil after the last.
-  mutating func nextPiece() -> [UInt8]?
-  /// Whether a start is to find the keys in a file of their own.
-  var hasKeys: Bool { get }
-  /// What stands there for the last piece.
-  mutating func keys(of piece: [UInt8]) -> [UInt8]
-  /// Why the last piece did not come: then there is no snapshot.
+  /// Returns the next chunk, or `nil` if there are no more.
+  mutating func nextChunk() -> [UInt8]?
+  /// Whether to write a separate key index to speed up startup.
+  var hasKeyIndex: Bool { get }
+  /// Returns the key index data for the most recent chunk.
+  mutating func keyIndexData(for chunk: [UInt8]) -> [UInt8]
+  /// The reason encoding stopped early, in which case the snapshot must be discarded.
   var failure: String? { get }
 }
 
 extension SnapshotSource {
-  /// Most are short, or are not read by a start.
-  package var hasKeys: Bool { false }
-  package mutating func keys(of piece: [UInt8]) -> [UInt8] { piece }
-  /// Most sources never fail.
+  /// Defaults to `false`, because most snapshots are small or aren't loaded at startup.
+  package var hasKeyIndex: Bool { false }
+  package mutating func keyIndexData(for chunk: [UInt8]) -> [UInt8] { chunk }
   package var failure: String? { nil }
 }

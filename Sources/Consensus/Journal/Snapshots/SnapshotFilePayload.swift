@@ -1,53 +1,59 @@
 package import RoostBase
 
-/// The bytes of the state in a snapshot's file, by their place among them: without the headers between them.
+/// Random access to the encoded state in a snapshot file, using offsets that exclude framing.
 ///
-/// ``SnapshotFormat`` says where these stand. All chunks but the last are as long as the first.
+/// See ``SnapshotFormat`` for the layout. All chunks except the last have the same size.
 package final class SnapshotFilePayload: Sendable {
   private let file: any OpenFile
-  /// Where the first chunk begins, and how long its content is.
+  /// The file offset of the first chunk.
   private let start: Int
   private let chunkByteCount: Int
 
-  /// Opens a snapshot's file; it was checked before.
+  /// Opens a snapshot file without verifying its checksums.
   init(_ name: String, on files: any ReadableFiles) throws(JournalError) {
-    let file = try Journal.attempt { () throws(DiskError) in try files.open(name) }
-    let lengthPlace = SnapshotFormat.prefixByteCount - 4
-    guard let labelByteCount = Self.number(at: lengthPlace, of: file) else {
-      throw .snapshotDamaged(Corruption(file: name, offset: lengthPlace, reason: "it ends early"))
+    let file = try Journal.mapDiskError { () throws(DiskError) in try files.open(name) }
+    let lengthOffset = SnapshotFormat.prefixByteCount - 4
+    guard let headerByteCount = Self.readLength(at: lengthOffset, of: file) else {
+      throw .corruptSnapshot(
+        Corruption(file: name, offset: lengthOffset, reason: "unexpected end of file")
+      )
     }
-    start = SnapshotFormat.prefixByteCount + labelByteCount + 4
-    guard let chunkByteCount = Self.number(at: start, of: file), chunkByteCount > 0 else {
-      throw .snapshotDamaged(Corruption(file: name, offset: start, reason: "it holds nothing"))
+    start = SnapshotFormat.prefixByteCount + headerByteCount + 4
+    guard let chunkByteCount = Self.readLength(at: start, of: file), chunkByteCount > 0 else {
+      throw .corruptSnapshot(Corruption(file: name, offset: start, reason: "empty snapshot"))
     }
     self.chunkByteCount = chunkByteCount
     self.file = file
   }
 
-  private static func number(at offset: Int, of file: any OpenFile) -> Int? {
-    guard let bytes = file.read(at: offset, byteCount: 4, waits: true), bytes.count == 4 else {
+  private static func readLength(at offset: Int, of file: any OpenFile) -> Int? {
+    guard let bytes = file.read(at: offset, byteCount: 4, blocking: true), bytes.count == 4 else {
       return nil
     }
     var input = bytes.span
     return (try? input.read(UInt32.self)).map { Int($0) }
   }
 
-  /// The length of the file.
+  /// The file size in bytes.
   package var byteCount: Int { file.byteCount }
 
-  /// Bytes of the state from `offset` on; nil if they can't be had, or not without waiting and `waits` is false.
-  package func read(at offset: UInt64, byteCount: Int, waits: Bool) -> [UInt8]? {
-    guard byteCount > 0, let first = Int(exactly: offset) else { return byteCount == 0 ? [] : nil }
-    let begin = fileOffset(of: first)
-    let end = fileOffset(of: first + byteCount - 1) + 1
-    guard var bytes = file.read(at: begin, byteCount: end - begin, waits: waits),
+  /// Reads `byteCount` payload bytes at `offset`.
+  ///
+  /// Returns `nil` if the read fails, or if it would block and `blocking` is `false`.
+  package func read(at offset: UInt64, byteCount: Int, blocking: Bool) -> [UInt8]? {
+    guard byteCount > 0, let payloadOffset = Int(exactly: offset) else {
+      return byteCount == 0 ? [] : nil
+    }
+    let begin = fileOffset(of: payloadOffset)
+    let end = fileOffset(of: payloadOffset + byteCount - 1) + 1
+    guard var bytes = file.read(at: begin, byteCount: end - begin, blocking: blocking),
       bytes.count == end - begin
     else { return nil }
-    // The first header that stands between them, and so on.
-    var header = chunkByteCount - first % chunkByteCount
+    // Strip the chunk headers that fall within the range.
+    var headerOffset = chunkByteCount - payloadOffset % chunkByteCount
     while bytes.count > byteCount {
-      bytes.removeSubrange(header..<header + SnapshotFormat.chunkOverhead)
-      header += chunkByteCount
+      bytes.removeSubrange(headerOffset..<headerOffset + SnapshotFormat.chunkOverhead)
+      headerOffset += chunkByteCount
     }
     return bytes
   }
@@ -58,24 +64,24 @@ package final class SnapshotFilePayload: Sendable {
   }
 }
 
-/// What a snapshot is read from: its own file and those that it leans on.
+/// A snapshot's own file and the files of its base snapshots.
 package struct SnapshotFileSet: Sendable {
-  /// The snapshot, if it is its file that is read; nil if it is the one of its keys.
-  package let own: LogIndex?
+  /// The index of the snapshot file being read, or `nil` if its key index is being read instead.
+  package let primaryIndex: LogIndex?
   package let files: [LogIndex: SnapshotFilePayload]
 }
 
-/// The way through a snapshot's pieces for whoever takes them one at a time, and keeps its file.
+/// An iterator over a snapshot's chunks that also keeps the file open for random access.
 package struct SnapshotFileIterator: Sendable {
   private var file: SnapshotFile
-  /// The snapshot's file, once a piece was asked for.
-  package private(set) var content: SnapshotFilePayload?
+  /// The open snapshot file, available after the first chunk is requested.
+  package private(set) var payload: SnapshotFilePayload?
 
   init(_ name: String, of cluster: ClusterID) { file = SnapshotFile(name, of: cluster) }
 
-  /// The next piece; nil after the last, and if it can't be read.
-  package mutating func nextPiece(from files: any ReadableFiles) -> [UInt8]? {
-    if content == nil { content = try? SnapshotFilePayload(file.name, on: files) }
-    return content == nil ? nil : try? file.nextPiece(from: files)
+  /// Returns the next chunk, or `nil` at the end of the snapshot or on error.
+  package mutating func nextChunk(from files: any ReadableFiles) -> [UInt8]? {
+    if payload == nil { payload = try? SnapshotFilePayload(file.name, on: files) }
+    return payload == nil ? nil : try? file.nextChunk(from: files)
   }
 }

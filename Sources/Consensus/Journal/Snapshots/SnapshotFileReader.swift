@@ -1,78 +1,80 @@
 package import RoostBase
 
-/// Reads the pieces of state out of a snapshot's file before the node runs.
+/// A synchronous snapshot reader for use before the node is running.
 ///
-/// It reads at once. While the node runs, ``Journal/startLoading(into:)`` reads beside it.
+/// A running node uses ``Journal/startLoading(into:)`` to read in the background instead.
 package struct SnapshotFileReader {
   private let files: any ReadableFiles
   private var file: SnapshotFile
 
-  /// A reader of the file with that name, which refuses snapshots of other clusters; nil: of none.
+  /// Creates a reader that accepts snapshots from `cluster`, or from any cluster if it is `nil`.
   package init(_ name: String, on files: any ReadableFiles, of cluster: ClusterID?) {
     self.files = files
     file = SnapshotFile(name, of: cluster)
   }
 
-  /// Whose snapshot it is, once a piece was asked for.
+  /// The cluster that wrote the snapshot, available after the first read.
   package var owner: ClusterID? { file.owner }
-  /// How much of the file was read.
+  /// The number of bytes read so far.
   package var byteCount: Int { file.offset }
 
-  /// What the snapshot is of, once a piece was asked for.
-  package var label: SnapshotFileHeader? { file.label }
+  /// The snapshot's header, available after the first read.
+  package var header: SnapshotFileHeader? { file.header }
 
-  /// The next piece, or nil after the last.
+  /// Returns the next chunk, or `nil` if there are no more.
   ///
-  /// - Throws: ``JournalError/snapshotDamaged(_:)`` if it is not what was written. The pieces before
-  ///   were good, but nothing should be made of them.
-  package mutating func nextPiece() throws(JournalError) -> [UInt8]? {
-    try file.nextPiece(from: files)
+  /// Throws ``JournalError/corruptSnapshot(_:)`` if the file is corrupt. The caller should then
+  /// discard any state built from earlier chunks.
+  package mutating func nextChunk() throws(JournalError) -> [UInt8]? {
+    try file.nextChunk(from: files)
   }
 
-  /// The next piece, or nil after the last; before the first, `begin` is told which files the snapshot is read from.
-  package mutating func nextPiece(
+  /// Returns the next chunk, or `nil` if there are no more.
+  ///
+  /// The first call also passes the snapshot's backing files to `begin`.
+  package mutating func nextChunk(
     _ begin: (SnapshotFileSet) -> Void
   ) throws(JournalError) -> [UInt8]? {
-    try file.nextPiece(from: files, begin)
+    try file.nextChunk(from: files, begin)
   }
 
-  /// Reads what the snapshot is of, before its first piece.
+  /// Reads the header without consuming any chunks.
   mutating func readHeader() throws(JournalError) -> SnapshotFileHeader {
     try file.readHeader(from: files)
   }
 
-  /// Reads all of it, or what `read` leaves, and says what it is of.
+  /// Calls `read`, verifies any chunks that it leaves unread, and returns the verified snapshot.
   mutating func verify(
     _ read: (inout SnapshotFileReader) throws(JournalError) -> Void = { _ in }
   ) throws(JournalError) -> StoredSnapshot {
     _ = try readHeader()
     try read(&self)
-    while try nextPiece() != nil {}
-    return file.stored()
+    while try nextChunk() != nil {}
+    return file.storedSnapshot()
   }
 }
 
 extension SnapshotFileHeader {
-  /// What stands at the front of a snapshot's file; nil if that can't be read.
+  /// Reads the header of a snapshot file, or returns `nil` if it is unreadable or invalid.
   init?(in name: String, on files: any ReadableFiles) {
     var decoder = SnapshotDecoder(of: nil)
-    let limit = SnapshotFormat.prefixByteCount + SnapshotFormat.labelLimit + 4
+    let limit = SnapshotFormat.prefixByteCount + SnapshotFormat.headerLimit + 4
     guard let bytes = try? files.read(name, at: 0, byteCount: limit),
-      (try? decoder.decodeFirstItem(of: bytes)) != nil, let label = decoder.label
+      (try? decoder.decodeFirstItem(of: bytes)) != nil, let header = decoder.header
     else { return nil }
-    self = label
+    self = header
   }
 }
 
-/// The file of a snapshot as far as it was read, from its first byte on, on whichever thread reads it.
+/// The state of a sequential read through a snapshot file, which can move between threads.
 struct SnapshotFile: Sendable {
   private static let readSize = 4 * (SnapshotFormat.chunkLimit + SnapshotFormat.chunkOverhead)
 
   let name: String
   private var decoder: SnapshotDecoder
   private(set) var offset = 0
-  private var pieces: ArraySlice<[UInt8]> = []
-  /// Whether somebody was told which files it is read from.
+  private var chunks: ArraySlice<[UInt8]> = []
+  /// Whether the `begin` callback has been called.
   private var hasBegun = false
 
   init(_ name: String, of cluster: ClusterID?) {
@@ -80,83 +82,90 @@ struct SnapshotFile: Sendable {
     decoder = SnapshotDecoder(of: cluster)
   }
 
-  var label: SnapshotFileHeader? { decoder.label }
+  var header: SnapshotFileHeader? { decoder.header }
   var owner: ClusterID? { decoder.owner }
 
-  /// The next piece, or nil after the last; it was compared with its checksum.
-  mutating func nextPiece(
+  /// Returns the next verified chunk, or `nil` if there are no more.
+  mutating func nextChunk(
     from files: any ReadableFiles
   ) throws(JournalError) -> [UInt8]? {
-    while pieces.isEmpty, !decoder.isComplete { try readMore(from: files) }
-    return pieces.popFirst()
+    while chunks.isEmpty, !decoder.isComplete { try readMore(from: files) }
+    return chunks.popFirst()
   }
 
-  /// What the snapshot is of: it stands before the first piece.
+  /// Reads the header and checks that it matches the file name.
   mutating func readHeader(from files: any ReadableFiles) throws(JournalError) -> SnapshotFileHeader
   {
-    while label == nil { try readMore(from: files) }
-    guard let label, [name, keysOwner].contains(FileName.snapshot(label.index)) else {
-      throw damage("it holds another snapshot than its name says")
+    while header == nil { try readMore(from: files) }
+    guard let header, [name, indexedSnapshotName].contains(FileName.snapshot(header.index)) else {
+      throw corruptionError("snapshot index does not match the file name")
     }
-    return label
+    return header
   }
 
   private mutating func readMore(from files: any ReadableFiles) throws(JournalError) {
     let start = offset
-    // So that later portions end where pieces end, and none has to be put together.
-    let byteCount = Self.readSize - decoder.openByteCount
-    let bytes = try Journal.attempt { () throws(DiskError) in
+    // End the read on a chunk boundary so that later chunks don't need reassembly.
+    let byteCount = Self.readSize - decoder.bufferedByteCount
+    let bytes = try Journal.mapDiskError { () throws(DiskError) in
       try files.read(name, at: start, byteCount: byteCount)
     }
-    guard !bytes.isEmpty else { throw damage("it ends early") }
+    guard !bytes.isEmpty else { throw corruptionError("unexpected end of file") }
     offset += bytes.count
     do throws(WireError) {
-      pieces += try decoder.decode(bytes)
+      chunks += try decoder.decode(bytes)
     } catch {
-      throw damage("\(error)")
+      throw corruptionError("\(error)")
     }
-    if decoder.isComplete, try !isAtEnd(of: files) { throw damage("bytes follow the end") }
+    if decoder.isComplete, try !isAtEnd(of: files) {
+      throw corruptionError("trailing data after the footer")
+    }
   }
 
-  /// The next piece, or nil after the last; before the first, `begin` is told which files the snapshot is read from.
-  mutating func nextPiece(
+  /// Returns the next chunk, or `nil` if there are no more.
+  ///
+  /// The first call also passes the snapshot's backing files to `begin`.
+  mutating func nextChunk(
     from files: any ReadableFiles,
     _ begin: (SnapshotFileSet) -> Void
   ) throws(JournalError) -> [UInt8]? {
-    let piece = try nextPiece(from: files)
-    if !hasBegun { begin(try contents(on: files)) }
+    let chunk = try nextChunk(from: files)
+    if !hasBegun { begin(try openFileSet(on: files)) }
     hasBegun = true
-    return piece
+    return chunk
   }
 
-  /// This file and those that it leans on.
-  private func contents(on files: any ReadableFiles) throws(JournalError) -> SnapshotFileSet {
-    guard let label else { preconditionFailure("a snapshot's label stands before its pieces") }
-    var contents: [LogIndex: SnapshotFilePayload] = [:]
-    for index in [label.index] + label.baseSnapshots.map(\.index) {
-      contents[index] = try SnapshotFilePayload(FileName.snapshot(index), on: files)
+  /// Opens the snapshot and its base snapshots for random access.
+  private func openFileSet(on files: any ReadableFiles) throws(JournalError) -> SnapshotFileSet {
+    guard let header else { preconditionFailure("snapshot header has not been read") }
+    var payloads: [LogIndex: SnapshotFilePayload] = [:]
+    for index in [header.index] + header.baseSnapshots.map(\.index) {
+      payloads[index] = try SnapshotFilePayload(FileName.snapshot(index), on: files)
     }
-    return SnapshotFileSet(own: keysOwner == nil ? label.index : nil, files: contents)
+    return SnapshotFileSet(
+      primaryIndex: indexedSnapshotName == nil ? header.index : nil,
+      files: payloads
+    )
   }
 
-  /// The file of the snapshot whose keys are in this one, if it holds keys alone.
-  private var keysOwner: String? {
-    FileName.snapshotOfKeys(name).map { FileName.snapshot($0.index) }
+  /// The name of the indexed snapshot, or `nil` if this file isn't a key index.
+  private var indexedSnapshotName: String? {
+    FileName.parseKeyIndex(name).map { FileName.snapshot($0.index) }
   }
 
-  /// What the file holds, once all of it was read.
-  func stored() -> StoredSnapshot {
-    guard let label else { preconditionFailure("what was read whole has a label") }
-    return StoredSnapshot(label: label, byteCount: offset, checksum: decoder.checksum.value)
+  /// Returns the snapshot's header, size, and checksum after the entire file has been read.
+  func storedSnapshot() -> StoredSnapshot {
+    guard let header else { preconditionFailure("snapshot header has not been read") }
+    return StoredSnapshot(header: header, byteCount: offset, checksum: decoder.checksum.value)
   }
 
   private func isAtEnd(of files: any ReadableFiles) throws(JournalError) -> Bool {
-    try Journal.attempt { () throws(DiskError) in
+    try Journal.mapDiskError { () throws(DiskError) in
       try files.read(name, at: offset, byteCount: 1).isEmpty
     }
   }
 
-  func damage(_ reason: String) -> JournalError {
-    .snapshotDamaged(Corruption(file: name, offset: offset, reason: reason))
+  func corruptionError(_ reason: String) -> JournalError {
+    .corruptSnapshot(Corruption(file: name, offset: offset, reason: reason))
   }
 }

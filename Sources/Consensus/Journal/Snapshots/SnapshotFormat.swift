@@ -1,27 +1,27 @@
 package import RoostBase
 
-/// A snapshot as bytes: of its file, and on the way from one node to another.
+/// The snapshot encoding, used both on disk and for transfers between nodes.
 ///
 ///     offset  size  field
 ///     0       8     magic      "ROOSTSNP"
-///     8       4     version    1; 2 if it leans on earlier snapshots
+///     8       4     version    1; 2 if incremental
 ///     12      8     cluster
-///     20      4     length     of the label
-///     24      ...   label      state hash 8, last term, last index, time, membership; and for each snapshot that it leans
-///                              on its last index 8, and its file's length 8 and checksum 4
-///     ...     4     checksum   CRC-32C of all before it
+///     20      4     length     of the header
+///     24      ...   header     state hash (8), last term, last index, time, membership; then the
+///                              last index (8), file size (8), and checksum (4) of each base
+///     ...     4     checksum   CRC-32C of all preceding bytes
 ///
 /// Chunks follow, numbered from 0:
 ///
-///     0       4     length     1 to 262 144; 0 ends the chunks
-///     4       4     checksum   CRC-32C of the number (8 bytes) and the bytes
-///     8       ...   bytes
+///     0       4     length     1 to 262,144; 0 for the terminator
+///     4       4     checksum   CRC-32C of the chunk number (8 bytes) and the content
+///     8       ...   content
 ///
-/// The chunk of length 0 has only the length. The footer is the end of the file:
+/// The terminator has only a length field. The file ends with a footer:
 ///
 ///     0       8     chunk count
 ///     8       8     byte count   of all chunks together
-///     16      4     whole        CRC-32C of everything before the footer
+///     16      4     file CRC     CRC-32C of everything before the footer
 ///     20      4     checksum     CRC-32C of the footer's first 20 bytes
 enum SnapshotFormat {
   static let magic: UInt64 = 0x504E_5354_534F_4F52
@@ -30,71 +30,72 @@ enum SnapshotFormat {
   static let chunkLimit = 262_144
   static let chunkOverhead = 8
   static let footerByteCount = 24
-  static let labelLimit = 1 << 18
-  /// The bytes before the label.
+  static let headerLimit = 1 << 18
+  /// The size of the fixed fields before the header.
   static let prefixByteCount = 24
 
-  static func header(_ label: SnapshotFileHeader, of cluster: ClusterID) -> [UInt8] {
+  static func encodeHeader(_ header: SnapshotFileHeader, of cluster: ClusterID) -> [UInt8] {
     var bytes: [UInt8] = []
     bytes.append(littleEndian: magic)
-    bytes.append(littleEndian: label.baseSnapshots.isEmpty ? version : incrementalVersion)
+    bytes.append(littleEndian: header.baseSnapshots.isEmpty ? version : incrementalVersion)
     cluster.encode(into: &bytes)
-    bytes.append(prefixed: label.encoded())
+    bytes.append(prefixed: header.encoded())
     bytes.append(littleEndian: CRC32C(of: bytes.span).value)
     return bytes
   }
 
-  /// The checksum that stands before a chunk whose bytes have this one.
-  static func checksum(ofChunk number: UInt64, _ bytes: CRC32C, byteCount: Int) -> UInt32 {
+  /// Returns a chunk's stored checksum, which covers its number and its content.
+  static func checksum(ofChunk number: UInt64, _ contentChecksum: CRC32C, byteCount: Int) -> UInt32
+  {
     var prefix: [UInt8] = []
     prefix.append(littleEndian: number)
     var checksum = CRC32C(of: prefix.span)
-    checksum.append(bytes, byteCount: byteCount)
+    checksum.append(contentChecksum, byteCount: byteCount)
     return checksum.value
   }
 }
 
-/// Makes a snapshot's bytes out of pieces of state.
+/// A streaming encoder that frames state data in the snapshot format.
 struct SnapshotEncoder {
-  /// The length of all chunks but the last.
+  /// The size of every chunk except the last.
   private let chunkByteCount: Int
-  private var open: [UInt8] = []
+  private var buffer: [UInt8] = []
   private var chunkCount: UInt64 = 0
   private var contentByteCount: UInt64 = 0
   private var fileChecksum = CRC32C()
-  /// The bytes that were given out.
+  /// The number of bytes emitted so far.
   private(set) var byteCount = 0
-  /// Their checksum.
+  /// The checksum of all bytes emitted so far.
   var checksum: UInt32 { fileChecksum.value }
 
   init(chunkByteCount: Int = SnapshotFormat.chunkLimit) { self.chunkByteCount = chunkByteCount }
 
-  /// The bytes before the first piece.
-  mutating func start(_ label: SnapshotFileHeader, of cluster: ClusterID) -> [UInt8] {
-    let bytes = SnapshotFormat.header(label, of: cluster)
+  /// Returns the encoded file header.
+  mutating func start(_ header: SnapshotFileHeader, of cluster: ClusterID) -> [UInt8] {
+    let bytes = SnapshotFormat.encodeHeader(header, of: cluster)
     fileChecksum.update(with: bytes.span)
     byteCount += bytes.count
     return bytes
   }
 
-  /// Takes a piece; answers the chunks that are full with it.
-  mutating func add(_ piece: [UInt8]) -> [UInt8] {
-    open += piece
+  /// Buffers `data` and returns the encoding of any chunks that it completes.
+  mutating func add(_ data: [UInt8]) -> [UInt8] {
+    buffer += data
     var bytes: [UInt8] = []
-    var done = 0
-    while open.count - done >= chunkByteCount {
-      appendChunk(done..<done + chunkByteCount, to: &bytes)
-      done += chunkByteCount
+    var offset = 0
+    while buffer.count - offset >= chunkByteCount {
+      appendChunk(offset..<offset + chunkByteCount, to: &bytes)
+      offset += chunkByteCount
     }
-    open.removeFirst(done)
+    buffer.removeFirst(offset)
     byteCount += bytes.count
     return bytes
   }
 
-  /// The bytes after the last piece.
-  mutating func end() -> [UInt8] {
+  /// Returns the final chunk, the terminator, and the footer.
+  mutating func finish() -> [UInt8] {
     var bytes: [UInt8] = []
-    if !open.isEmpty { appendChunk(0..<open.count, to: &bytes) }
+    if !buffer.isEmpty { appendChunk(0..<buffer.count, to: &bytes) }
     bytes.append(littleEndian: UInt32(0))
     fileChecksum.update(with: bytes.span.extracting(last: 4))
     var footer: [UInt8] = []
@@ -108,8 +109,8 @@ struct SnapshotEncoder {
   }
 
   private mutating func appendChunk(_ range: Range<Int>, to bytes: inout [UInt8]) {
-    let open = self.open
-    let content = open.span.extracting(range)
+    let buffer = self.buffer
+    let content = buffer.span.extracting(range)
     let checksum = CRC32C(of: content)
     let start = bytes.count
     bytes.append(littleEndian: UInt32(range.count))
@@ -128,99 +129,101 @@ struct SnapshotEncoder {
   }
 }
 
-/// Takes a snapshot's bytes in any portions, and gives back the pieces of state, each of them checked.
+/// A streaming decoder that accepts arbitrarily split input and returns verified chunks.
 package struct SnapshotDecoder: Sendable {
   private enum Stage {
     case header
     case chunks
     case footer
-    case done
+    case offset
   }
 
   private let cluster: ClusterID?
   private var stage = Stage.header
-  private var open: [UInt8] = []
+  private var buffer: [UInt8] = []
   private var chunkCount: UInt64 = 0
   private var contentByteCount: UInt64 = 0
   private var fileChecksum = CRC32C()
-  /// What the snapshot is of, as soon as its header was taken.
-  package private(set) var label: SnapshotFileHeader?
-  /// Whose it is, as soon as its header was taken.
+  /// The snapshot's header, or `nil` until it has been decoded.
+  package private(set) var header: SnapshotFileHeader?
+  /// The cluster that wrote the snapshot, or `nil` until the header has been decoded.
   package private(set) var owner: ClusterID?
 
-  /// A decoder that refuses snapshots of other clusters; nil: of none.
+  /// Creates a decoder that accepts snapshots from `cluster`, or from any cluster if it is `nil`.
   package init(of cluster: ClusterID?) { self.cluster = cluster }
 
-  /// Whether everything was taken, and was as it should be.
-  package var isComplete: Bool { stage == .done }
+  /// Whether the entire snapshot has been decoded and verified.
+  package var isComplete: Bool { stage == .offset }
 
-  /// How many bytes wait for the rest of what they begin.
-  var openByteCount: Int { open.count }
+  /// The number of buffered bytes that belong to an incomplete item.
+  var bufferedByteCount: Int { buffer.count }
 
-  /// Takes the next bytes; answers the chunks that are whole with them.
+  /// Consumes `bytes` and returns any chunks that they complete.
   package mutating func decode(_ bytes: [UInt8]) throws(WireError) -> [[UInt8]] {
-    if open.isEmpty { open = bytes } else { open += bytes }
+    if buffer.isEmpty { buffer = bytes } else { buffer += bytes }
     var chunks: [[UInt8]] = []
-    var done = 0
-    while let byteCount = try decodeItem(from: done, into: &chunks) { done += byteCount }
-    if done == open.count { open = [] } else { open.removeFirst(done) }
-    if stage == .done, !open.isEmpty { throw .trailing(byteCount: open.count) }
+    var offset = 0
+    while let byteCount = try decodeItem(from: offset, into: &chunks) { offset += byteCount }
+    if offset == buffer.count { buffer = [] } else { buffer.removeFirst(offset) }
+    if stage == .offset, !buffer.isEmpty { throw .trailing(byteCount: buffer.count) }
     return chunks
   }
 
-  /// The checksum of the header, the chunks and the footer that were taken.
+  /// The checksum of all items decoded so far.
   var checksum: CRC32C { fileChecksum }
 
-  /// Takes the header or the chunk that stands at the start of these bytes, in full, and what was taken before is complete too.
+  /// Decodes only the header or chunk at the start of `bytes` and returns its size.
   ///
-  /// - Returns: Its length; nil if it is not there in full, or if the chunks are at their end.
+  /// Returns `nil` if the item is incomplete or is the terminator. The decoder must have no
+  /// buffered input.
   mutating func decodeFirstItem(of bytes: [UInt8]) throws(WireError) -> Int? {
     if case .chunks = stage, bytes.prefix(4).allSatisfy({ $0 == 0 }) { return nil }
-    open = bytes
+    buffer = bytes
     var chunks: [[UInt8]] = []
-    defer { open = [] }
+    defer { buffer = [] }
     return try decodeItem(from: 0, into: &chunks)
   }
 
-  /// Takes a header, a chunk or a footer that is there in full; answers its length.
+  /// Decodes a header, chunk, or footer and returns its size, or `nil` if more input is needed.
   private mutating func decodeItem(
     from start: Int,
     into chunks: inout [[UInt8]]
   ) throws(WireError) -> Int? {
-    let available = open.count - start
+    let available = buffer.count - start
     switch stage {
     case .header: return try decodeHeader(from: start, available)
     case .chunks: return try decodeChunk(from: start, available, into: &chunks)
     case .footer: return try decodeFooter(from: start, available)
-    case .done: return nil
+    case .offset: return nil
     }
   }
 
   private mutating func decodeHeader(from start: Int, _ available: Int) throws(WireError) -> Int? {
     guard available >= SnapshotFormat.prefixByteCount else { return nil }
-    let open = self.open
-    var input = open.span.extracting(droppingFirst: start)
-    let all = input.extracting(0..<input.count)
+    let buffer = self.buffer
+    var input = buffer.span.extracting(droppingFirst: start)
+    let itemBytes = input.extracting(0..<input.count)
     guard try input.read(UInt64.self) == SnapshotFormat.magic else { throw .invalid("magic") }
     let version = try input.read(UInt32.self)
     guard version == SnapshotFormat.version || version == SnapshotFormat.incrementalVersion else {
       throw .invalid("version")
     }
     let owner = try ClusterID(decoding: &input)
-    let labelByteCount = Int(try input.read(UInt32.self))
-    let limit = SnapshotFormat.labelLimit
-    guard labelByteCount <= limit else {
-      throw .tooLarge(what: "snapshot label", byteCount: UInt64(labelByteCount), limit: limit)
+    let headerByteCount = Int(try input.read(UInt32.self))
+    let limit = SnapshotFormat.headerLimit
+    guard headerByteCount <= limit else {
+      throw .tooLarge(field: "snapshot header", byteCount: UInt64(headerByteCount), limit: limit)
     }
-    let byteCount = SnapshotFormat.prefixByteCount + labelByteCount + 4
+    let byteCount = SnapshotFormat.prefixByteCount + headerByteCount + 4
     guard available >= byteCount else { return nil }
-    let labelBytes = try input.readBytes(labelByteCount)
-    guard try input.read(UInt32.self) == CRC32C(of: all.extracting(first: byteCount - 4)).value
+    let headerBytes = try input.readBytes(headerByteCount)
+    guard
+      try input.read(UInt32.self) == CRC32C(of: itemBytes.extracting(first: byteCount - 4)).value
     else { throw .checksum }
     guard cluster == nil || owner == cluster else { throw .invalid("cluster") }
     self.owner = owner
-    label = try SnapshotFileHeader(decodingAll: labelBytes)
-    fileChecksum.update(with: all.extracting(first: byteCount))
+    header = try SnapshotFileHeader(decodingAll: headerBytes)
+    fileChecksum.update(with: itemBytes.extracting(first: byteCount))
     stage = .chunks
     return byteCount
   }
@@ -231,19 +234,19 @@ package struct SnapshotDecoder: Sendable {
     into chunks: inout [[UInt8]]
   ) throws(WireError) -> Int? {
     guard available >= 4 else { return nil }
-    let open = self.open
-    var input = open.span.extracting(droppingFirst: start)
-    let all = input.extracting(0..<input.count)
+    let buffer = self.buffer
+    var input = buffer.span.extracting(droppingFirst: start)
+    let itemBytes = input.extracting(0..<input.count)
     let length = Int(try input.read(UInt32.self))
     guard length <= SnapshotFormat.chunkLimit else {
       throw .tooLarge(
-        what: "chunk",
+        field: "chunk",
         byteCount: UInt64(length),
         limit: SnapshotFormat.chunkLimit
       )
     }
     if length == 0 {
-      fileChecksum.update(with: all.extracting(first: 4))
+      fileChecksum.update(with: itemBytes.extracting(first: 4))
       stage = .footer
       return 4
     }
@@ -251,12 +254,12 @@ package struct SnapshotDecoder: Sendable {
     guard available >= byteCount else { return nil }
     let checksum = try input.read(UInt32.self)
     let content = input.extracting(first: length)
-    let found = CRC32C(of: content)
+    let contentChecksum = CRC32C(of: content)
     guard
-      checksum == SnapshotFormat.checksum(ofChunk: chunkCount, found, byteCount: length)
+      checksum == SnapshotFormat.checksum(ofChunk: chunkCount, contentChecksum, byteCount: length)
     else { throw .checksum }
-    fileChecksum.update(with: all.extracting(first: SnapshotFormat.chunkOverhead))
-    fileChecksum.append(found, byteCount: length)
+    fileChecksum.update(with: itemBytes.extracting(first: SnapshotFormat.chunkOverhead))
+    fileChecksum.append(contentChecksum, byteCount: length)
     chunkCount += 1
     contentByteCount += UInt64(length)
     chunks.append(content.copied())
@@ -265,18 +268,18 @@ package struct SnapshotDecoder: Sendable {
 
   private mutating func decodeFooter(from start: Int, _ available: Int) throws(WireError) -> Int? {
     guard available >= SnapshotFormat.footerByteCount else { return nil }
-    let open = self.open
-    var input = open.span.extracting(droppingFirst: start)
+    let buffer = self.buffer
+    var input = buffer.span.extracting(droppingFirst: start)
     let footer = input.extracting(first: SnapshotFormat.footerByteCount)
-    let covered = footer.extracting(first: SnapshotFormat.footerByteCount - 4)
+    let checksummedBytes = footer.extracting(first: SnapshotFormat.footerByteCount - 4)
     let counts = (try input.read(UInt64.self), try input.read(UInt64.self))
-    let wholeChecksum = try input.read(UInt32.self)
-    guard try input.read(UInt32.self) == CRC32C(of: covered).value,
-      wholeChecksum == fileChecksum.value
+    let storedFileChecksum = try input.read(UInt32.self)
+    guard try input.read(UInt32.self) == CRC32C(of: checksummedBytes).value,
+      storedFileChecksum == fileChecksum.value
     else { throw .checksum }
     guard counts == (chunkCount, contentByteCount) else { throw .invalid("chunk count") }
     fileChecksum.update(with: footer)
-    stage = .done
+    stage = .offset
     return SnapshotFormat.footerByteCount
   }
 }

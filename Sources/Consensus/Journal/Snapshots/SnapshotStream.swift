@@ -1,41 +1,41 @@
 package import RoostBase
 
-/// The bytes of a snapshot's file, part by part, for whoever wants them elsewhere than on this node's disk.
+/// A stream of bytes in the snapshot file format, for destinations other than the local disk.
 package struct SnapshotStream: Sendable {
-  private let label: SnapshotFileHeader
+  private let header: SnapshotFileHeader
   private let cluster: ClusterID
   private var source: any SnapshotSource
   private var encoder: SnapshotEncoder
   private var hasStarted = false
-  /// Whether the last part was given out.
+  /// Whether the stream has ended.
   package private(set) var isFinished = false
 
-  package init(_ label: SnapshotFileHeader, of cluster: ClusterID, from source: any SnapshotSource)
+  package init(_ header: SnapshotFileHeader, of cluster: ClusterID, from source: any SnapshotSource)
   {
-    self.label = label
+    self.header = header
     self.cluster = cluster
     self.source = source
     encoder = SnapshotEncoder()
   }
 
-  /// How many bytes were given out.
+  /// The number of bytes emitted so far.
   package var byteCount: Int { encoder.byteCount }
 
-  /// Why there is no next part: what was given out so far is no snapshot.
+  /// The reason the stream ended early, in which case its output isn't a valid snapshot.
   package var failure: String? { source.failure }
 
-  /// The next part; it is never empty before the end.
+  /// Returns the next bytes, which are empty only if the stream has ended.
   package mutating func next() -> [UInt8] {
     guard !isFinished else { return [] }
     guard hasStarted else {
       hasStarted = true
-      return encoder.start(label, of: cluster)
+      return encoder.start(header, of: cluster)
     }
-    while let piece = source.nextPiece() {
-      let bytes = encoder.add(piece)
+    while let chunk = source.nextChunk() {
+      let bytes = encoder.add(chunk)
       if !bytes.isEmpty { return bytes }
     }
     isFinished = true
-    return source.failure == nil ? encoder.end() : []
+    return source.failure == nil ? encoder.finish() : []
   }
 }

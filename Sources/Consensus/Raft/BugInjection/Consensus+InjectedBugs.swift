@@ -1,78 +1,79 @@
 import RoostBase
 
-/// Bugs that can be planted into ``Consensus``, to see that the tests find them.
+/// A bug that can be injected into ``Consensus`` to verify that the tests detect it.
 ///
-/// The rules of the protocol know nothing of them. Each is a change around the rules: of a message before it is taken in, or of the
-/// node's state and effects after an input. A plain release build contains none of it.
+/// Injection is kept out of the protocol logic. Each bug alters either a message before it is
+/// handled, or the node's state and effects after an input. Normal release builds omit the
+/// injection code.
 package enum ConsensusBug: String, CaseIterable, Sendable {
-  /// A vote is sent before term and vote are on the disk.
+  /// A node sends its vote before the term and vote are durable.
   case voteBeforeSync
-  /// A candidate counts itself and asks others before its own vote is on the disk.
+  /// A candidate counts its own vote and requests others before its vote is durable.
   case campaignBeforeSync
-  /// A follower acknowledges what it has in memory only.
+  /// A follower acknowledges entries that aren't durable yet.
   case acknowledgeBeforeSync
-  /// A leader counts its own copy before it is on the disk.
+  /// The leader counts its own copy of an entry before it is durable.
   case countOwnBeforeSync
-  /// A vote is granted to a candidate whose log is behind.
+  /// A node votes for a candidate whose log is out of date.
   case voteWithoutLogCheck
-  /// A second candidate gets a vote in the same term.
+  /// A node votes for two candidates in the same term.
   case voteTwice
-  /// A leader commits an entry of an older term because a majority has it (Raft figure 8).
+  /// The leader commits an entry from an earlier term by counting replicas (Raft Figure 8).
   case commitOlderTerm
-  /// A follower commits what the leader has, though it has not compared its log so far.
+  /// A follower adopts the leader's commit index without verifying that their logs match that far.
   case commitUnverified
-  /// A learner's copy counts like a voter's.
+  /// The leader counts learners toward the commit quorum.
   case countLearner
-  /// A majority of the new voters is enough to commit in a joint membership.
+  /// The leader commits with only a majority of the new voters during joint consensus.
   case ignoreOldVoters
-  /// The joint phase is left before it is committed.
+  /// The leader leaves joint consensus before the joint membership is committed.
   case leaveJointEarly
-  /// A higher term in a reply is ignored.
+  /// A node ignores a higher term in a reply.
   case ignoreTermOfReplies
-  /// Entries are accepted without a look at what should precede them.
+  /// A follower accepts entries without checking the term of the previous entry.
   case skipPreviousCheck
-  /// An append cuts the log although nothing conflicts.
+  /// A follower truncates its log on an append that doesn't conflict with it.
   case truncateWithoutConflict
-  /// A write that completes counts for entries that came after a cut.
+  /// A write issued before a truncation marks the replacement entries as durable.
   case forgetTruncationInLedger
-  /// Reads are confirmed by answers to a round that began before they came.
+  /// The leader confirms reads with a heartbeat round that started before they arrived.
   case reuseReadRound
-  /// A leader answers reads before it has committed anything in its term.
+  /// The leader serves reads before committing an entry in its term.
   case readBeforeOpening
-  /// A leader answers reads without asking anyone.
+  /// The leader serves reads without confirming its leadership with a quorum.
   case readWithoutQuorum
-  /// A lease lasts for two election timeouts.
+  /// The leader's read lease lasts two election timeouts.
   case overstayLease
-  /// A member that lost its journal counts under its old identity.
+  /// Replies from a member that lost its journal are attributed to its previous incarnation.
   case ignoreIncarnation
-  /// A leader takes a membership for committed as soon as it is in its log.
+  /// The leader treats a membership as committed as soon as it is appended.
   case changeBeforeCommit
 }
 
 #if INJECTED_BUGS
 
 extension Consensus {
-  /// The same node with a planted bug.
+  /// Returns a copy of this node with `bug` injected.
   package func injecting(_ bug: ConsensusBug) -> Consensus {
     var copy = self
     copy.injectedBug = bug
     return copy
   }
 
-  /// Takes a message as a node with the planted bug does.
+  /// Applies the injected bug before `message` is handled, and returns the message to handle.
   mutating func applyInjectedBug(
     to message: Message,
     from sender: NodeID,
     into effects: inout Effects
   ) -> Message {
     guard let bug = injectedBug else { return message }
-    if bug == .forgetTruncationInLedger { durabilityBefore = durability }
+    if bug == .forgetTruncationInLedger { previousDurability = durability }
     switch (bug, message.body) {
     case (.ignoreTermOfReplies, _) where message.isReply && message.term > term:
       return Message(term: term, incarnation: message.incarnation, body: .newerTerm)
     case (.ignoreIncarnation, _) where message.isReply:
-      let known = leadership?.progress.first { $0.id == sender }?.incarnation
-      let expected = known ?? membership[sender]?.incarnation ?? message.incarnation
+      let trackedIncarnation = leaderState?.progress.first { $0.id == sender }?.incarnation
+      let expected = trackedIncarnation ?? membership[sender]?.incarnation ?? message.incarnation
       return Message(term: message.term, incarnation: expected, body: message.body)
     case (.voteWithoutLogCheck, .voteRequest(let request)):
       let newest = LogPosition(term: Term(.max), index: LogIndex(.max))
@@ -80,7 +81,7 @@ extension Consensus {
         .voteRequest(VoteRequest(last: newest, isTransfer: request.isTransfer))
       )
     case (.voteTwice, .voteRequest(let request))
-    where message.term == term && !isLeader && request.last.isAtLeastAsNew(as: log.last):
+    where message.term == term && !isLeader && request.last.isAtLeastAsUpToDate(as: log.last):
       hardState.vote = .zero
     case (.skipPreviousCheck, .append(let request)):
       guard let term = log.term(at: request.previous.index) else { break }
@@ -89,58 +90,63 @@ extension Consensus {
         .append(AppendRequest(previous: previous, commit: request.commit, entries: request.entries))
       )
     case (.truncateWithoutConflict, .append(let request)) where message.term == term:
-      truncateAnyway(before: request.entries, into: &effects)
-    case (.commitUnverified, _) where message.term == term && following?.leader == sender:
-      commit(through: message.committed ?? .zero, into: &effects)
+      forceTruncation(before: request.entries, into: &effects)
+    case (.commitUnverified, _) where message.term == term && followerState?.leader == sender:
+      commit(through: message.leaderCommit ?? .zero, into: &effects)
     default: break
     }
     return message
   }
 
-  private mutating func truncateAnyway(before entries: [LogEntry], into effects: inout Effects) {
+  private mutating func forceTruncation(before entries: [LogEntry], into effects: inout Effects) {
     guard let first = entries.first?.index, first > commitIndex, first <= log.lastIndex else {
       return
     }
     stageTruncation(from: first, into: &effects)
-    if let following { self.following?.verified = min(following.verified, first.previous) }
+    if let followerState {
+      self.followerState?.verifiedIndex = min(followerState.verifiedIndex, first.previous)
+    }
   }
 
   /// Corrupts the state or effects that an input produced, according to the injected bug.
   mutating func applyInjectedBugAfterInput(now: Instant, into effects: inout Effects) {
     switch injectedBug {
     case nil: break
-    case .voteBeforeSync: if owesVoteReply { didPersistVote(now: now, into: &effects) }
-    case .campaignBeforeSync: if !owesVoteReply { didPersistVote(now: now, into: &effects) }
-    case .acknowledgeBeforeSync: acknowledgeMemory(into: &effects)
-    case .forgetTruncationInLedger: forgetTruncation(effects)
-    case .changeBeforeCommit: believeMembership()
+    case .voteBeforeSync: if hasPendingVoteReply { didPersistVote(now: now, into: &effects) }
+    case .campaignBeforeSync: if !hasPendingVoteReply { didPersistVote(now: now, into: &effects) }
+    case .acknowledgeBeforeSync: acknowledgeUnsyncedEntries(into: &effects)
+    case .forgetTruncationInLedger: ignoreTruncation(effects)
+    case .changeBeforeCommit: markMembershipCommitted()
     default: if isLeader { applyInjectedLeaderBug(now: now, into: &effects) }
     }
   }
 
-  private mutating func acknowledgeMemory(into effects: inout Effects) {
-    guard let following, following.verified > following.acknowledged else { return }
-    self.following?.acknowledged = following.verified
-    let acceptance = Acceptance(
-      match: following.verified,
-      received: following.verified,
-      round: following.round,
+  private mutating func acknowledgeUnsyncedEntries(into effects: inout Effects) {
+    guard let followerState, followerState.verifiedIndex > followerState.acknowledgedIndex else {
+      return
+    }
+    self.followerState?.acknowledgedIndex = followerState.verifiedIndex
+    let acceptance = AppendAck(
+      match: followerState.verifiedIndex,
+      received: followerState.verifiedIndex,
+      round: followerState.round,
       report: report
     )
-    send(.accepted(acceptance), to: following.leader, into: &effects)
+    send(.accepted(acceptance), to: followerState.leader, into: &effects)
   }
 
-  /// Puts the ledger back as it was before the log was cut, with what was staged since.
-  private mutating func forgetTruncation(_ effects: Effects) {
-    guard var kept = durabilityBefore.take() else { return }
+  /// Restores the durability tracker to its state before the truncation, then reapplies the changes
+  /// staged since.
+  private mutating func ignoreTruncation(_ effects: Effects) {
+    guard var tracker = previousDurability.take() else { return }
     guard effects.write.truncateFrom != nil else { return }
-    if kept.newestTicket != durability.newestTicket { _ = kept.open() }
-    kept.didStage(through: log.lastIndex)
-    if effects.write.hardState != nil { kept.didStageHardState() }
-    durability = kept
+    if tracker.newestTicket != durability.newestTicket { _ = tracker.beginWrite() }
+    tracker.didStage(through: log.lastIndex)
+    if effects.write.hardState != nil { tracker.didStageHardState() }
+    durability = tracker
   }
 
-  private mutating func believeMembership() {
+  private mutating func markMembershipCommitted() {
     guard isLeader, !isMembershipCommitted, membership.phase != .joint else { return }
     memberships[memberships.count - 1] = IndexedMembership(
       index: commitIndex,
@@ -148,64 +154,63 @@ extension Consensus {
     )
   }
 
-  /// What a leader does wrong.
   private mutating func applyInjectedLeaderBug(now: Instant, into effects: inout Effects) {
-    guard let leadership else { return }
+    guard let leaderState else { return }
     switch injectedBug {
     case .countOwnBeforeSync:
-      guard let slot = leadership.slot(of: id) else { return }
-      self.leadership?.progress[slot].didMatch(log.lastIndex)
+      guard let slot = leaderState.slot(of: id) else { return }
+      self.leaderState?.progress[slot].didMatch(log.lastIndex)
       advanceCommit(now: now, into: &effects)
     case .commitOlderTerm:
-      commit(through: LogIndex(leadership.quorumValue { $0.match.rawValue }), into: &effects)
+      commit(through: LogIndex(leaderState.quorumValue { $0.match.rawValue }), into: &effects)
     case .countLearner:
-      let copies = leadership.progress.map(\.match).sorted(by: >)
-      let agreed = copies[leadership.progress.count { $0.votes } / 2]
-      if log.term(at: agreed) == term { commit(through: agreed, into: &effects) }
+      let matchIndexes = leaderState.progress.map(\.match).sorted(by: >)
+      let quorumIndex = matchIndexes[leaderState.progress.count { $0.isCurrentVoter } / 2]
+      if log.term(at: quorumIndex) == term { commit(through: quorumIndex, into: &effects) }
     case .ignoreOldVoters where membership.phase == .joint:
-      for slot in leadership.progress.indices {
-        self.leadership?.progress[slot].votes = leadership.progress[slot].isIncomingVoter
+      for slot in leaderState.progress.indices {
+        self.leaderState?.progress[slot].isCurrentVoter = leaderState.progress[slot].isIncomingVoter
       }
       advanceCommit(now: now, into: &effects)
     case .leaveJointEarly where membership.phase == .joint && !isMembershipCommitted:
       appendAsLeader(.membership, membership.settled().encoded(), now: now, into: &effects)
     case .reuseReadRound:
-      for place in leadership.reads.indices.dropFirst(readsBefore) {
-        let read = leadership.reads[place]
-        self.leadership?.reads[place] = PendingRead(
+      for readSlot in leaderState.reads.indices.dropFirst(previousReadCount) {
+        let read = leaderState.reads[readSlot]
+        self.leaderState?.reads[readSlot] = PendingRead(
           source: read.source,
           index: read.index,
           round: read.round - 1
         )
       }
       releaseReads(now: now, into: &effects)
-      readsBefore = self.leadership?.reads.count ?? 0
+      previousReadCount = self.leaderState?.reads.count ?? 0
     case .readBeforeOpening:
-      changeReads { [commitIndex] in
+      updateReads { [commitIndex] in
         PendingRead(source: $0.source, index: min($0.index, commitIndex), round: $0.round)
       }
     case .readWithoutQuorum:
-      answerAllReads(now: now, into: &effects)
+      releaseAllReads(now: now, into: &effects)
     case .overstayLease:
-      guard settings.leaseReads, isEstablished, !leadership.hasForfeitedLease,
+      guard settings.leaseReads, isEstablished, !leaderState.hasForfeitedLease,
         now
-          < Instant(nanoseconds: leadership.quorumRound).advanced(
+          < Instant(nanoseconds: leaderState.quorumRound).advanced(
             by: settings.minElectionTimeout * 2
           )
       else { return }
-      answerAllReads(now: now, into: &effects)
+      releaseAllReads(now: now, into: &effects)
     default: break
     }
   }
 
-  private mutating func answerAllReads(now: Instant, into effects: inout Effects) {
-    changeReads { PendingRead(source: $0.source, index: $0.index, round: 0) }
+  private mutating func releaseAllReads(now: Instant, into effects: inout Effects) {
+    updateReads { PendingRead(source: $0.source, index: $0.index, round: 0) }
     releaseReads(now: now, into: &effects)
   }
 
-  private mutating func changeReads(_ change: (PendingRead) -> PendingRead) {
-    let reads = leadership?.reads.map(change) ?? []
-    leadership?.reads = reads
+  private mutating func updateReads(_ transform: (PendingRead) -> PendingRead) {
+    let reads = leaderState?.reads.map(transform) ?? []
+    leaderState?.reads = reads
   }
 
   private var hasInjectedBug: Bool { injectedBug != nil }
@@ -238,10 +243,10 @@ extension Consensus {
 #endif
 
 extension Consensus {
-  /// Stops the process if `condition` is false, or answers so if that is a planted bug's doing.
+  /// Returns `condition`, trapping if it is false and no bug is injected.
   @discardableResult
-  func requireUnlessBugInjected(_ condition: Bool, _ sentence: String) -> Bool {
-    precondition(condition || hasInjectedBug, sentence)
+  func requireUnlessBugInjected(_ condition: Bool, _ message: String) -> Bool {
+    precondition(condition || hasInjectedBug, message)
     return condition
   }
 }

@@ -1,52 +1,55 @@
 package import RoostBase
 
-// Raft §5.2 and §5.4.1, thesis §9.6 (pre-vote) and §4.2.3 (no votes while a leader is heard).
+// Leader election (Raft §5.2 and §5.4.1), pre-vote (thesis §9.6), and leader stickiness (thesis
+// §4.2.3).
 
 extension Consensus {
-  /// Begins to look for a leader other than the one that fell silent.
-  mutating func electionTimeout(now: Instant, into effects: inout Effects) {
+  /// Clears the current leader and starts a pre-vote if this node can campaign.
+  mutating func handleElectionTimeout(now: Instant, into effects: inout Effects) {
     clearLeader(into: &effects)
     resetElectionTimer(now)
-    // A node whose disk does not answer could not lead. And a candidate whose disk is slower than its timer
-    // would begin one term after the other, and never have its vote on the disk in time.
+    // Don't campaign with writes in flight. A node with a stalled disk can't lead, and one whose
+    // fsync outlasts the election timeout would keep starting new terms without persisting its vote
+    // in time.
     guard canCampaign, durability.isIdle else { return }
 
-    candidacy = CandidateState(.preVote, round: now.nanoseconds)
+    candidateState = CandidateState(.preVote, round: now.nanoseconds)
     effects.leaderChanged = true
-    let request = PreVoteRequest(proposed: term.next, last: log.last, round: now.nanoseconds)
+    let request = PreVoteRequest(proposedTerm: term.next, last: log.last, round: now.nanoseconds)
     broadcastToVoters(.preVoteRequest(request), into: &effects)
     countPreVote(in: now.nanoseconds, from: id, now: now, into: &effects)
   }
 
   /// Whether the log contains every entry that this node may have acknowledged.
-  package var isLogComplete: Bool { log.last.isAtLeastAsNew(as: lastPositionBeforeCorruption) }
+  package var isLogComplete: Bool { log.last.isAtLeastAsUpToDate(as: lastPositionBeforeCorruption) }
 
-  /// Whether this node could lead: its log is whole, its state the majority's, and its vote may be needed.
+  /// Whether this node is eligible to become leader.
   ///
-  /// That is a voter, one that leaves until it knows that to be committed (thesis §4.2.2), and one that
-  /// is to be a voter: where others know a newer or an older membership, these may hold what nobody
-  /// else has, and would vote for no one. Their own vote only counts where they are voters.
+  /// Its log must be complete and its state must not have diverged. It must also be a voter, a
+  /// departing voter whose removal isn't known to be committed (thesis §4.2.2), or a future voter.
+  /// When nodes disagree on the membership, the last two may hold entries that no other node has,
+  /// and would reject every other candidate. A node's own vote counts only if it is a voter.
   var canCampaign: Bool {
     guard isLogComplete, report.minRepairIndex == nil else { return false }
-    return possibleMemberships.contains { placed in
-      guard let member = placed.membership[id], member.incarnation == incarnation else {
+    return possibleMemberships.contains { indexed in
+      guard let member = indexed.membership[id], member.incarnation == incarnation else {
         return false
       }
-      return member.votes || member.goal == .voter
+      return member.isCurrentVoter || member.targetRole == .voter
     }
   }
 
-  /// The log that this node answers votes by: what it holds, or what it may have promised before its
-  /// journal was damaged.
+  /// The position to compare with a candidate's log, which accounts for entries that this node may
+  /// have acknowledged and then lost to corruption.
   private var lastPositionForVoting: LogPosition {
     isLogComplete ? log.last : lastPositionBeforeCorruption
   }
 
-  /// Whether this node has heard a leader so recently that nobody may disturb it.
+  /// Returns whether vote requests must be ignored because a leader was recently active.
   func rejectsVotes(_ now: Instant) -> Bool {
     if isLeader || now < rejectsVotesUntil { return true }
-    guard let following else { return false }
-    return now < following.lastContact.advanced(by: settings.minElectionTimeout)
+    guard let followerState else { return false }
+    return now < followerState.lastContact.advanced(by: settings.minElectionTimeout)
   }
 
   func handlePreVote(
@@ -56,7 +59,8 @@ extension Consensus {
     into effects: inout Effects
   ) {
     guard !rejectsVotes(now) else { return }
-    let granted = request.proposed > term && request.last.isAtLeastAsNew(as: lastPositionForVoting)
+    let granted =
+      request.proposedTerm > term && request.last.isAtLeastAsUpToDate(as: lastPositionForVoting)
     send(.preVoteReply(round: request.round, granted: granted), to: sender, into: &effects)
   }
 
@@ -66,20 +70,26 @@ extension Consensus {
     now: Instant,
     into effects: inout Effects
   ) {
-    guard let candidacy, candidacy.kind == .preVote, candidacy.round == round else { return }
-    if grantedQuorum(with: voter) { campaign(isTransfer: false, now: now, into: &effects) }
+    guard let candidateState, candidateState.kind == .preVote, candidateState.round == round else {
+      return
+    }
+    if recordVoteAndCheckQuorum(from: voter) {
+      campaign(isTransfer: false, now: now, into: &effects)
+    }
   }
 
-  /// Raft §5.2: takes the next term and votes for itself.
+  /// Increments the term and votes for this node (Raft §5.2).
   ///
-  /// The others are asked once that vote is on the disk. Were they asked before, a crash could bring
-  /// this node back with a shorter log and the same term, and the answers to the longer log would
-  /// elect the shorter one.
+  /// Vote requests are sent only once the self-vote is durable. Otherwise:
+  ///
+  /// 1. The node requests votes based on entries that aren't durable.
+  /// 2. It crashes, restarts with a shorter log, and campaigns in the same term.
+  /// 3. Votes granted for the longer log elect it.
   mutating func campaign(isTransfer: Bool, now: Instant, into effects: inout Effects) {
     becomeFollower(in: term.next, now: now, into: &effects)
     hardState.vote = id
     stageHardState(into: &effects)
-    candidacy = CandidateState(.vote(isTransfer: isTransfer), round: now.nanoseconds)
+    candidateState = CandidateState(.vote(isTransfer: isTransfer), round: now.nanoseconds)
     resetElectionTimer(now)
   }
 
@@ -94,107 +104,113 @@ extension Consensus {
     }
   }
 
-  /// Raft Figure 2, RequestVote.
+  /// Handles a RequestVote RPC (Raft Figure 2).
   ///
-  /// A vote that is granted leaves with ``didPersistVote(now:into:)``.
-  mutating func vote(
-    on request: VoteRequest,
-    of candidate: NodeID,
+  /// If the vote is granted, ``didPersistVote(now:into:)`` sends the reply.
+  mutating func handleVoteRequest(
+    _ request: VoteRequest,
+    from candidate: NodeID,
     now: Instant,
     into effects: inout Effects
   ) {
-    let isFree = vote == .zero || vote == candidate
-    let isNew = request.last.isAtLeastAsNew(as: lastPositionForVoting)
-    guard isFree, isNew, !isLeader else {
+    let canVote = vote == .zero || vote == candidate
+    let isUpToDate = request.last.isAtLeastAsUpToDate(as: lastPositionForVoting)
+    guard canVote, isUpToDate, !isLeader else {
       return send(.voteReply(granted: false), to: candidate, into: &effects)
     }
     if vote != candidate {
       hardState.vote = candidate
       stageHardState(into: &effects)
     }
-    candidacy = nil
+    candidateState = nil
     resetElectionTimer(now)
-    owesVoteReply = true
+    hasPendingVoteReply = true
     if durability.isHardStateDurable { didPersistVote(now: now, into: &effects) }
   }
 
-  /// The vote of this term is on the disk: tells it, to the candidate or to itself.
+  /// Sends the pending vote reply, or a candidate's vote requests, now that the vote is durable.
   mutating func didPersistVote(now: Instant, into effects: inout Effects) {
-    if owesVoteReply {
-      owesVoteReply = false
+    if hasPendingVoteReply {
+      hasPendingVoteReply = false
       send(.voteReply(granted: true), to: vote, into: &effects)
-    } else if let candidacy, case .vote(let isTransfer) = candidacy.kind,
-      candidacy.granted.isEmpty
+    } else if let candidateState, case .vote(let isTransfer) = candidateState.kind,
+      candidateState.grantedVotes.isEmpty
     {
-      waitForVotes(asLongAs: now.nanoseconds(since: Instant(nanoseconds: candidacy.round)))
+      extendElectionDeadline(
+        syncLatency: now.nanoseconds(since: Instant(nanoseconds: candidateState.round))
+      )
       requestVotes(isTransfer: isTransfer, into: &effects)
       countVote(from: id, now: now, into: &effects)
     }
   }
 
-  /// The other disks may take as long for a vote as this one did.
+  /// Extends the election deadline on the assumption that other nodes take as long to persist a
+  /// vote as this one did.
   ///
-  /// Bounded, since a candidate may also have been suspended meanwhile.
-  private mutating func waitForVotes(asLongAs ownVote: UInt64) {
+  /// `syncLatency` is in nanoseconds. The extension is capped because the measurement may include a
+  /// process pause.
+  private mutating func extendElectionDeadline(syncLatency: UInt64) {
     let limit = settings.electionTimeout.upperBound.wholeNanoseconds * 4
-    electionDeadline = electionDeadline.advanced(byNanoseconds: min(2 * ownVote, limit))
+    electionDeadline = electionDeadline.advanced(byNanoseconds: min(2 * syncLatency, limit))
   }
 
   mutating func countVote(from voter: NodeID, now: Instant, into effects: inout Effects) {
-    guard case .vote = candidacy?.kind else { return }
-    if grantedQuorum(with: voter) { becomeLeader(now: now, into: &effects) }
+    guard case .vote = candidateState?.kind else { return }
+    if recordVoteAndCheckQuorum(from: voter) { becomeLeader(now: now, into: &effects) }
   }
 
-  private mutating func grantedQuorum(with voter: NodeID) -> Bool {
-    candidacy?.grant(by: voter)
-    guard let granted = candidacy?.granted else { return false }
+  private mutating func recordVoteAndCheckQuorum(from voter: NodeID) -> Bool {
+    candidateState?.grant(by: voter)
+    guard let granted = candidateState?.grantedVotes else { return false }
     return hasQuorum { granted.contains($0) }
   }
 
-  /// Leaves what it was: in a newer term, or in its own when it gives up.
+  /// Becomes a follower with no known leader in `newTerm`, which may equal the current term.
   mutating func becomeFollower(in newTerm: Term, now: Instant, into effects: inout Effects) {
-    precondition(newTerm >= term, "terms never fall")
+    precondition(newTerm >= term, "term must not decrease")
     if isLeader { resetElectionTimer(now) }
     clearLeader(into: &effects)
     failLeaderReads(into: &effects)
-    leadership = nil
-    candidacy = nil
+    leaderState = nil
+    candidateState = nil
     effects.leaderChanged = true
     guard newTerm > term else { return }
     hardState = HardState(term: newTerm)
-    owesVoteReply = false
+    hasPendingVoteReply = false
     stageHardState(into: &effects)
   }
 
-  /// Gives up leadership or candidacy in this term: the shell asks for it when it can't go on.
+  /// Steps down as leader or candidate without changing the term.
+  ///
+  /// The driver calls this method when it can no longer make progress.
   package mutating func stepDown(now: Instant, into effects: inout Effects) {
-    guard isLeader || candidacy != nil else { return }
+    guard isLeader || candidateState != nil else { return }
     becomeFollower(in: term, now: now, into: &effects)
     checkInvariants()
   }
 
   private mutating func clearLeader(into effects: inout Effects) {
-    guard let following else { return }
-    for read in following.reads { effects.readsFailed.append(read.id) }
+    guard let followerState else { return }
+    for read in followerState.reads { effects.readsFailed.append(read.id) }
     if settings.leaseReads {
-      // A lease counts on this node's refusal to vote even where it has moved on to a newer term.
+      // The old leader's lease relies on this node withholding its vote, even in a later term.
       rejectsVotesUntil = max(
         rejectsVotesUntil,
-        following.lastContact.advanced(by: settings.minElectionTimeout)
+        followerState.lastContact.advanced(by: settings.minElectionTimeout)
       )
     }
-    self.following = nil
+    self.followerState = nil
     effects.leaderChanged = true
   }
 
-  /// Raft §5.2: a random wait, so that rarely two nodes campaign at once.
+  /// Restarts the election timer with a random timeout to make split votes unlikely (Raft §5.2).
   ///
-  /// A node that should not lead, or has no vote, waits much longer: it is needed if no other can lead.
+  /// Non-voters and nodes with priority 0 wait much longer, so they campaign only as a last resort.
   mutating func resetElectionTimer(_ now: Instant) {
-    let shortest = settings.electionTimeout.lowerBound.wholeNanoseconds
-    let longest = settings.electionTimeout.upperBound.wholeNanoseconds
-    let wait = shortest == longest ? shortest : random.draw(from: shortest...longest)
-    electionDeadline = now.advanced(byNanoseconds: wait)
+    let minTimeout = settings.electionTimeout.lowerBound.wholeNanoseconds
+    let maxTimeout = settings.electionTimeout.upperBound.wholeNanoseconds
+    let timeout = minTimeout == maxTimeout ? minTimeout : random.draw(from: minTimeout...maxTimeout)
+    electionDeadline = now.advanced(byNanoseconds: timeout)
     if membership[id]?.priority == 0 || !membership.isVoter(id) {
       electionDeadline = electionDeadline.advanced(by: settings.electionTimeout.upperBound * 4)
     }

@@ -1,152 +1,158 @@
 package import RoostBase
 
-// Thesis §3.10: leadership is handed over: on demand, to a preferred node, or because the leader's disk has
-// stalled.
+// Leadership transfer (thesis §3.10), triggered by a request, a higher-priority voter, or a stalled
+// disk on the leader.
 
-/// Why leadership was not handed over.
+/// An error that prevents a leadership transfer from starting.
 package enum LeadershipTransferError: Error, Equatable {
   case notLeader(hint: NodeID)
-  /// A transfer to this node is under way.
+  /// A transfer to the given node is already in progress.
   case transferring(to: NodeID)
-  /// The node is no voter, should not lead, or was not heard of lately; or there is no such node.
+  /// The target is unknown, isn't a voter, has priority 0, has diverged, or hasn't responded
+  /// recently.
   case noTransferTarget
 }
 
 extension Consensus {
-  /// Hands leadership to a voter: to `target`, or to the one that is best placed.
+  /// Starts transferring leadership to `target`, or to the most suitable voter if `target` is
+  /// `nil`.
   ///
-  /// Until the other has taken over, or an election timeout has passed, proposals are refused.
+  /// Proposals are rejected until the target takes over or an election timeout elapses.
   package mutating func transferLeadership(
     to target: NodeID? = nil,
     now: Instant,
     into effects: inout Effects
   ) throws(LeadershipTransferError) {
-    guard let leadership else { throw .notLeader(hint: leader) }
-    if let transfer = leadership.transfer { throw .transferring(to: transfer.target) }
+    guard let leaderState else { throw .notLeader(hint: leader) }
+    if let transfer = leaderState.transfer { throw .transferring(to: transfer.target) }
     guard let transferee = target ?? bestTransferTarget(now), canTransfer(to: transferee, now)
     else {
       throw .noTransferTarget
     }
     defer { endInput(now: now, into: &effects) }
     let deadline = now.advanced(by: settings.electionTimeout.upperBound)
-    self.leadership?.transfer = LeadershipTransfer(target: transferee, deadline: deadline)
-    if let slot = leadership.slot(of: transferee) { replicate(to: slot, now: now, into: &effects) }
+    self.leaderState?.transfer = LeadershipTransfer(target: transferee, deadline: deadline)
+    if let slot = leaderState.slot(of: transferee) { replicate(to: slot, now: now, into: &effects) }
     sendTimeoutNowIfReady(now: now, into: &effects)
   }
 
-  /// Whether this node leads and another is about to take over.
-  package var isTransferring: Bool { leadership?.transfer != nil }
+  /// Whether this node is transferring its leadership.
+  package var isTransferring: Bool { leaderState?.transfer != nil }
 
   private func canTransfer(to transferee: NodeID, _ now: Instant) -> Bool {
     guard transferee != id, let member = membership[transferee], member.priority > 0 else {
       return false
     }
-    // Who leaves with the change under way would have to hand over again.
-    guard let slot = leadership?.slot(of: transferee),
-      leadership?.progress[slot].report.minRepairIndex == nil
+    // Exclude diverged members, and departing voters that would have to transfer leadership again.
+    guard let slot = leaderState?.slot(of: transferee),
+      leaderState?.progress[slot].report.minRepairIndex == nil
     else { return false }
-    return membership.isVoter(transferee) && member.goal == .voter && isAlive(transferee, now)
+    return membership.isVoter(transferee) && member.targetRole == .voter && isAlive(transferee, now)
   }
 
-  /// The voter that could lead best: one with room on its disk, then one that has most of the log, then the most preferred one.
+  /// Returns the best eligible voter, ranked by whether it has disk space, then match index, then
+  /// priority.
   func bestTransferTarget(_ now: Instant) -> NodeID? {
-    guard let leadership else { return nil }
-    var best: (id: NodeID, room: UInt8, match: LogIndex, priority: UInt8)?
-    for progress in leadership.progress where canTransfer(to: progress.id, now) {
+    guard let leaderState else { return nil }
+    var best: (id: NodeID, hasSpace: UInt8, match: LogIndex, priority: UInt8)?
+    for progress in leaderState.progress where canTransfer(to: progress.id, now) {
       let priority = membership[progress.id]?.priority ?? 0
-      let room: UInt8 = progress.report.hasDiskSpace ? 1 : 0
-      if let best, (best.room, best.match, best.priority) >= (room, progress.match, priority) {
+      let hasSpace: UInt8 = progress.report.hasDiskSpace ? 1 : 0
+      if let best,
+        (best.hasSpace, best.match, best.priority) >= (hasSpace, progress.match, priority)
+      {
         continue
       }
-      best = (progress.id, room, progress.match, priority)
+      best = (progress.id, hasSpace, progress.match, priority)
     }
     return best?.id
   }
 
-  /// The voter that could take over from a leader without room on its disk, if that would help.
+  /// Returns the best transfer target, or `nil` if no eligible voter has disk space.
   package func transferTargetWithDiskSpace(_ now: Instant) -> NodeID? {
-    guard let leadership, let best = bestTransferTarget(now), let slot = leadership.slot(of: best)
+    guard let leaderState, let best = bestTransferTarget(now), let slot = leaderState.slot(of: best)
     else {
       return nil
     }
-    return leadership.progress[slot].report.hasDiskSpace ? best : nil
+    return leaderState.progress[slot].report.hasDiskSpace ? best : nil
   }
 
-  /// Lets the transferee campaign as soon as it has all of the log.
+  /// Sends `timeoutNow` to the transfer target once it has caught up.
   mutating func sendTimeoutNowIfReady(now: Instant, into effects: inout Effects) {
-    guard let leadership, let transfer = leadership.transfer,
-      let slot = leadership.slot(of: transfer.target)
+    guard let leaderState, let transfer = leaderState.transfer,
+      let slot = leaderState.slot(of: transfer.target)
     else { return }
-    guard leadership.progress[slot].match == log.lastIndex else { return }
+    guard leaderState.progress[slot].match == log.lastIndex else { return }
     guard !transfer.sentTimeoutNow else { return }
-    self.leadership?.transfer?.sentTimeoutNow = true
-    self.leadership?.hasForfeitedLease = true
+    self.leaderState?.transfer?.sentTimeoutNow = true
+    self.leaderState?.hasForfeitedLease = true
     send(.timeoutNow, to: transfer.target, into: &effects)
   }
 
-  /// The transferee did not take over in time: goes on to lead, if its disk lets it.
+  /// Aborts a transfer that has timed out, and steps down if the local disk is stalled.
   mutating func expireTransfer(now: Instant, into effects: inout Effects) {
-    guard let transfer = leadership?.transfer, now >= transfer.deadline else { return }
+    guard let transfer = leaderState?.transfer, now >= transfer.deadline else { return }
     if isDiskStalled(now) { return becomeFollower(in: term, now: now, into: &effects) }
-    leadership?.transfer = nil
-    leadership?.preferred = nil
+    leaderState?.transfer = nil
+    leaderState?.preferred = nil
   }
 
-  /// Hands leadership over if this node's disk has stalled while the others commit without it.
+  /// Transfers leadership if the local disk has stalled while the followers keep committing.
   ///
-  /// They would have to wait for it once the leader's memory is full of entries for its disk.
+  /// Otherwise, the cluster would block once the leader's memory fills with unwritten entries.
   mutating func checkLocalDisk(now: Instant, into effects: inout Effects) {
-    guard let write = leadership?.localWrite else { return }
+    guard let write = leaderState?.localWrite else { return }
     if write.committedAt == nil, write.last <= commitIndex {
-      leadership?.localWrite?.committedAt = now
+      leaderState?.localWrite?.committedAt = now
     }
-    guard isDiskStalled(now), leadership?.transfer == nil else { return }
+    guard isDiskStalled(now), leaderState?.transfer == nil else { return }
     do throws(LeadershipTransferError) {
       try transferLeadership(now: now, into: &effects)
     } catch {
-      // Only nodes that should not lead are left. They wait long before they campaign, so a disk that is
-      // merely slow is the lesser evil.
+      // There is no eligible target. Nodes with priority 0 are slow to campaign, so tolerate a
+      // longer stall before stepping down.
       guard isDiskStalled(now, for: settings.electionTimeout.upperBound * 4) else { return }
       becomeFollower(in: term, now: now, into: &effects)
     }
   }
 
-  private func isDiskStalled(_ now: Instant, for shortest: Duration? = nil) -> Bool {
-    leadership?.localWrite?.isStalled(now, for: shortest ?? settings.minElectionTimeout) ?? false
+  private func isDiskStalled(_ now: Instant, for minDuration: Duration? = nil) -> Bool {
+    leaderState?.localWrite?.isStalled(now, for: minDuration ?? settings.minElectionTimeout)
+      ?? false
   }
 
-  /// The leader asks this node to take over: it campaigns at once, without asking whether it may.
+  /// Starts an election immediately at the leader's request, skipping the pre-vote.
   mutating func handleTimeoutNow(from sender: NodeID, now: Instant, into effects: inout Effects) {
-    guard following?.leader == sender, canCampaign else { return }
+    guard followerState?.leader == sender, canCampaign else { return }
     campaign(isTransfer: true, now: now, into: &effects)
   }
 
-  /// Hands over to a more preferred voter that has been healthy for a while.
-  mutating func considerPreferred(now: Instant, into effects: inout Effects) {
-    guard let leadership, leadership.transfer == nil, isEstablished else { return }
-    guard let better = preferredNode(now) else {
-      self.leadership?.preferred = nil
+  /// Transfers leadership to a higher-priority voter that has been healthy for `priorityDelay`.
+  mutating func transferToPreferredNodeIfReady(now: Instant, into effects: inout Effects) {
+    guard let leaderState, leaderState.transfer == nil, isEstablished else { return }
+    guard let target = preferredNode(now) else {
+      self.leaderState?.preferred = nil
       return
     }
-    guard let known = leadership.preferred, known.id == better else {
-      self.leadership?.preferred = PreferredNode(id: better, since: now)
+    guard let preferred = leaderState.preferred, preferred.id == target else {
+      self.leaderState?.preferred = PreferredNode(id: target, since: now)
       return
     }
-    let isStopgap = membership[id]?.priority == 0
-    let delay = isStopgap ? Duration.zero : settings.priorityDelay
-    guard now >= known.since.advanced(by: delay) else { return }
-    self.leadership?.preferred = nil
-    try? transferLeadership(to: better, now: now, into: &effects)
+    let isFallbackLeader = membership[id]?.priority == 0
+    let delay = isFallbackLeader ? Duration.zero : settings.priorityDelay
+    guard now >= preferred.since.advanced(by: delay) else { return }
+    self.leaderState?.preferred = nil
+    try? transferLeadership(to: target, now: now, into: &effects)
   }
 
   private func preferredNode(_ now: Instant) -> NodeID? {
-    guard let leadership else { return nil }
+    guard let leaderState else { return nil }
     var best: (id: NodeID, priority: UInt8) = (.zero, membership[id]?.priority ?? 0)
-    for progress in leadership.progress where canTransfer(to: progress.id, now) {
+    for progress in leaderState.progress where canTransfer(to: progress.id, now) {
       guard let priority = membership[progress.id]?.priority, priority > best.priority else {
         continue
       }
-      // Only who is nearly up to date: the hand-over waits for the rest, and clients with it.
+      // Require a nearly up-to-date target, because writes are blocked while it catches up.
       guard progress.mode == .replicate, progress.match >= commitIndex, progress.report.hasDiskSpace
       else { continue }
       best = (progress.id, priority)

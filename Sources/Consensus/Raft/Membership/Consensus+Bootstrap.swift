@@ -1,32 +1,33 @@
 package import RoostBase
 
 extension Consensus {
-  /// Whether nothing was ever written here but what all founders begin with: nothing, or a restored state.
+  /// Whether this node has no membership and no entries beyond a restored backup, if any.
   ///
-  /// A log that damage has taken was somebody's.
+  /// A log that was emptied by corruption doesn't count as new.
   package var isNewCluster: Bool {
     membership.members.isEmpty && lastPositionBeforeCorruption == .start
-      && log.lastIndex == (snapshot?.mark.index ?? .zero)
+      && log.lastIndex == (snapshot?.metadata.index ?? .zero)
   }
 
-  /// Writes the membership of a new cluster as the first entry of its log, or the first behind a restored state, and stands for
-  /// election.
+  /// Appends the initial membership of a new cluster so that an election can begin.
   ///
-  /// The entry is in the log as if an earlier leader had written it and fallen silent: it is committed with the first entry of
-  /// whoever is elected. Only one founder may do this, and only once all founders have said that they begin with the same.
+  /// The entry is the first in the log, or the first after a restored backup. It behaves like an
+  /// uncommitted entry from a previous leader, and commits along with the elected leader's first
+  /// entry. Only one node may call this method, and only after all initial members have confirmed
+  /// that they start from the same state.
   package mutating func bootstrap(
     _ initialMembership: Membership,
     now: Instant,
     into effects: inout Effects
   ) {
     defer { endInput(now: now, into: &effects) }
-    precondition(isNewCluster, "the log is new")
+    precondition(isNewCluster, "cannot bootstrap a node with an existing log")
     precondition(
       initialMembership.contains(id, incarnation),
-      "a founder founds a cluster of its own"
+      "initial membership must include this node"
     )
     becomeFollower(in: term.next, now: now, into: &effects)
-    // An entry of a term needs a leader of that term, and a term has one: nobody else may be voted for.
+    // Only a term's leader may create entries in it, so don't vote for another node in this term.
     hardState.vote = id
     let entry = LogEntry(
       term: term,
@@ -37,6 +38,6 @@ extension Consensus {
     )
     stageHardState(into: &effects)
     stage(entry, into: &effects)
-    electionTimeout(now: now, into: &effects)
+    handleElectionTimeout(now: now, into: &effects)
   }
 }

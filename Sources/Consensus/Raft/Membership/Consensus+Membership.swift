@@ -1,50 +1,57 @@
 package import RoostBase
 
-// Thesis §4.2 and §4.3: one mechanism for every change. What is asked for is the whole new membership;
-// the leader takes it through `catchingUp` and `joint` to `settled`, each phase one log entry.
+// Membership changes (thesis §4.2 and §4.3). The caller supplies the complete target membership,
+// and the leader moves through `catchingUp`, `joint`, and `settled`, with one log entry per phase.
 
-/// A membership and the entry that put it in force.
+/// A membership and the index of the log entry that introduced it.
 struct IndexedMembership: Hashable, Sendable {
   let index: LogIndex
   let membership: Membership
 
-  /// The memberships of a restored log, the snapshot's first.
-  static func all(in restored: InitialState) -> [IndexedMembership] {
-    var placed = [
-      IndexedMembership(index: restored.mark.index, membership: restored.mark.membership)
+  /// Returns the snapshot's membership followed by the memberships in later entries.
+  static func all(in initialState: InitialState) -> [IndexedMembership] {
+    var memberships = [
+      IndexedMembership(
+        index: initialState.metadata.index,
+        membership: initialState.metadata.membership
+      )
     ]
-    for entry in restored.entries where entry.index > restored.mark.index {
+    for entry in initialState.entries where entry.index > initialState.metadata.index {
       guard let membership = entry.membership else { continue }
-      placed.append(IndexedMembership(index: entry.index, membership: membership))
+      memberships.append(IndexedMembership(index: entry.index, membership: membership))
     }
-    return placed
+    return memberships
   }
 }
 
-/// Why a change of the membership was not begun.
+/// An error that prevents a membership change from starting.
 ///
-/// Nothing of it is in the log.
+/// The log is unchanged.
 package enum MembershipChangeError: Error, Equatable {
   case notLeader(hint: NodeID)
   case transferring(to: NodeID)
-  /// The leader does not know yet what is committed; ask again in a moment.
+  /// The leader hasn't committed an entry in its term yet, so the caller should retry shortly.
   case notEstablished
-  /// Another change is under way. One that is catching up can be replaced, a joint one can't.
+  /// The current membership is uncommitted or joint.
+  ///
+  /// A change can only be replaced during its catch-up phase.
   case changeInProgress
-  /// The membership is not the one that the change was meant for.
-  case otherVersion(current: UInt64)
-  /// Too few of the future voters are alive to decide anything.
+  /// The current membership version differs from the expected one.
+  case versionMismatch(current: UInt64)
+  /// Too few of the future voters are reachable to form a quorum.
   case wouldLoseQuorum
-  /// The id belongs to a member with another journal: remove that one first, or take a new id.
+  /// The ID belongs to a member with a different incarnation.
+  ///
+  /// Remove that member first, or use a new ID.
   case idInUse(NodeID)
-  /// The asked membership breaks a rule of its own.
-  case unsound(String)
-  /// It is so already.
+  /// The requested membership is invalid for the given reason.
+  case invalidMembership(String)
+  /// The requested membership equals the current one.
   case nothingToChange
 }
 
 extension Consensus {
-  /// The newest membership in the log, committed or not: it is in force (thesis §4.1).
+  /// The latest membership in the log, which is in effect even if uncommitted (thesis §4.1).
   package var membership: Membership { memberships[memberships.count - 1].membership }
 
   package var isMembershipCommitted: Bool {
@@ -53,45 +60,47 @@ extension Consensus {
 
   package var isMember: Bool { membership.contains(id, incarnation) }
 
-  /// What each member last told about itself, this node included; nil: nothing since this node leads.
+  /// The latest report of each member, including this node.
+  ///
+  /// A report is `nil` if the member hasn't sent one since this node became leader.
   package var reports: [(member: Member, report: PeerReport?)] {
     membership.members.map { member in
       guard member.id != id else { return (member, report) }
-      guard let slot = leadership?.slot(of: member.id),
-        let progress = leadership?.progress[slot], progress.report.level > 0
+      guard let slot = leaderState?.slot(of: member.id),
+        let progress = leaderState?.progress[slot], progress.report.featureLevel > 0
       else { return (member, nil) }
       return (member, progress.report)
     }
   }
 
-  /// Begins to make `members` the whole cluster: whoever is not among them leaves.
+  /// Starts changing the membership to `members`, removing any node that isn't listed.
   ///
-  /// The change goes on by itself, under later leaders too. Future voters first learn the log; until the
-  /// joint phase begins another change may take its place.
+  /// The change proceeds automatically, even across leader changes. Future voters first catch up on
+  /// the log. Another change can replace this one until the joint phase begins.
   ///
   /// - Parameters:
-  ///   - members: Each with the goal to vote or to learn.
-  ///   - version: The version of the membership that the caller has seen.
-  ///   - now: The moment of the call.
-  ///   - effects: What is to be done.
-  /// - Returns: Where the first entry of the change stands in the log.
-  /// - Throws: ``MembershipChangeError`` if nothing was begun.
+  ///   - members: The desired members, each with a target role of voter or learner.
+  ///   - version: The expected version of the current membership.
+  ///   - now: The current time.
+  ///   - effects: The effects to append to.
+  /// - Returns: The position of the change's first log entry.
+  /// - Throws: ``MembershipChangeError`` if the change can't be started.
   @discardableResult
-  package mutating func change(
+  package mutating func changeMembership(
     to members: [Member],
     ifVersion version: UInt64,
     now: Instant,
     into effects: inout Effects
   ) throws(MembershipChangeError) -> LogPosition {
-    guard let leadership else { throw .notLeader(hint: leader) }
-    if let transfer = leadership.transfer { throw .transferring(to: transfer.target) }
-    // Thesis §4.1, and the bug of 2015: nothing may begin before this term has a committed entry.
+    guard let leaderState else { throw .notLeader(hint: leader) }
+    if let transfer = leaderState.transfer { throw .transferring(to: transfer.target) }
+    // The leader must first commit an entry in its own term (thesis §4.1 and its 2015 erratum).
     guard isEstablished else { throw .notEstablished }
     guard isMembershipCommitted, membership.phase != .joint else {
       throw .changeInProgress
     }
-    guard membership.version == version else { throw .otherVersion(current: membership.version) }
-    let next = try planned(members)
+    guard membership.version == version else { throw .versionMismatch(current: membership.version) }
+    let next = try planChange(members)
     guard next.hasFutureQuorum(where: { isAlive($0, now) || membership[$0] == nil }) else {
       throw .wouldLoseQuorum
     }
@@ -99,48 +108,56 @@ extension Consensus {
     return propose(next, now: now, into: &effects)
   }
 
-  /// The first membership on the way to `members`.
-  private func planned(_ members: [Member]) throws(MembershipChangeError) -> Membership {
-    guard members.count <= Membership.memberLimit else { throw .unsound("too many members") }
-    var planned: [Member] = []
-    for asked in members.sorted(by: { $0.id < $1.id }) {
-      guard asked.goal != .gone else { throw .unsound("leave out who shall go") }
-      guard asked.id != planned.last?.id else { throw .unsound("a member is named twice") }
-      var member = asked
-      if let present = membership[asked.id] {
-        guard present.incarnation == asked.incarnation else { throw .idInUse(asked.id) }
-        member.votes = present.votes
+  /// Validates `members` and returns the membership for the first phase of the change.
+  private func planChange(_ members: [Member]) throws(MembershipChangeError) -> Membership {
+    guard members.count <= Membership.memberLimit else {
+      throw .invalidMembership("too many members (limit \(Membership.memberLimit))")
+    }
+    var newMembers: [Member] = []
+    for requested in members.sorted(by: { $0.id < $1.id }) {
+      guard requested.targetRole != .removed else {
+        throw .invalidMembership("omit member \(requested.id) from the list to remove it")
       }
-      planned.append(member)
+      guard requested.id != newMembers.last?.id else {
+        throw .invalidMembership("duplicate member ID \(requested.id)")
+      }
+      var member = requested
+      if let existing = membership[requested.id] {
+        guard existing.incarnation == requested.incarnation else { throw .idInUse(requested.id) }
+        member.isCurrentVoter = existing.isCurrentVoter
+      }
+      newMembers.append(member)
     }
-    for present in membership.members where !members.contains(where: { $0.id == present.id }) {
-      guard present.votes else { continue }
-      var member = present
-      member.goal = .gone
-      planned.append(member)
+    for existing in membership.members where !members.contains(where: { $0.id == existing.id }) {
+      guard existing.isCurrentVoter else { continue }
+      var member = existing
+      member.targetRole = .removed
+      newMembers.append(member)
     }
-    planned.sort { $0.id < $1.id }
-    guard planned.contains(where: { $0.goal == .voter && $0.priority > 0 }) else {
-      throw .unsound("nobody could lead")
+    newMembers.sort { $0.id < $1.id }
+    guard newMembers.contains(where: { $0.targetRole == .voter && $0.priority > 0 }) else {
+      throw .invalidMembership("at least one voter must have a priority greater than 0")
     }
-    guard planned != membership.members else { throw .nothingToChange }
+    guard newMembers != membership.members else { throw .nothingToChange }
     let next = Membership(
       version: membership.version + 1,
-      phase: Membership.firstPhase(towards: planned),
-      members: planned
+      phase: Membership.initialPhase(for: newMembers),
+      members: newMembers
     )
-    guard planned.count <= Membership.memberLimit else { throw .unsound("too many members") }
-    if let problem = next.problem { throw .unsound(problem) }
+    guard newMembers.count <= Membership.memberLimit else {
+      throw .invalidMembership("too many members (limit \(Membership.memberLimit))")
+    }
+    if let problem = next.validationError { throw .invalidMembership(problem) }
     return next
   }
 
-  /// Whether the member has answered anything lately.
+  /// Returns whether `member` is this node or has responded within the maximum election timeout.
   package func isAlive(_ member: NodeID, _ now: Instant) -> Bool {
     if member == id { return true }
-    guard let leadership, let slot = leadership.slot(of: member),
-      let heardAt = leadership.progress[slot].lastContact
+    guard let leaderState, let slot = leaderState.slot(of: member),
+      let lastContact = leaderState.progress[slot].lastContact
     else { return false }
-    return now < heardAt.advanced(by: settings.electionTimeout.upperBound)
+    return now < lastContact.advanced(by: settings.electionTimeout.upperBound)
   }
 
   @discardableResult
@@ -152,21 +169,24 @@ extension Consensus {
     appendAsLeader(.membership, next.encoded(), now: now, into: &effects)
   }
 
-  // MARK: The change goes on
+  // MARK: Phase transitions
 
-  /// Takes the next step of a change once the step before is committed.
+  /// Starts the next phase of a membership change once the current phase is committed.
   mutating func advanceMembership(now: Instant, into effects: inout Effects) {
     guard isLeader, isEstablished, isMembershipCommitted else { return }
     switch membership.phase {
     case .settled:
-      if !membership.isVoter(id) { leave(now: now, into: &effects) }
+      if !membership.isVoter(id) { stepDownAfterRemoval(now: now, into: &effects) }
     case .catchingUp:
-      let learning = membership.members.filter { $0.goal == .voter && !$0.votes }
-      guard learning.allSatisfy({ isCaughtUp($0.id, now) }) else { return }
-      // A joint membership cannot be taken back, and without a majority of the future voters it would
-      // never end. That they were alive before the change began is not enough: one may have died since.
-      guard membership.hasFutureQuorum(where: { hasChange($0) && isAlive($0, now) }) else { return }
-      propose(membership.step(to: .joint), now: now, into: &effects)
+      let pendingVoters = membership.members.filter {
+        $0.targetRole == .voter && !$0.isCurrentVoter
+      }
+      guard pendingVoters.allSatisfy({ isCaughtUp($0.id, now) }) else { return }
+      // Joint consensus can't be rolled back and can't finish without a majority of the future
+      // voters. Check them again, because one may have failed since the change started.
+      guard membership.hasFutureQuorum(where: { hasPersistedMembership($0) && isAlive($0, now) })
+      else { return }
+      propose(membership.advanced(to: .joint), now: now, into: &effects)
     case .joint:
       propose(membership.settled(), now: now, into: &effects)
     }
@@ -174,29 +194,31 @@ extension Consensus {
 
   private func isCaughtUp(_ member: NodeID, _ now: Instant) -> Bool {
     if member == id { return true }
-    guard let leadership, let slot = leadership.slot(of: member) else { return false }
-    let progress = leadership.progress[slot]
-    // Who can't read the log must not decide on it.
-    let level = FeatureLevel(rawValue: progress.report.level)
+    guard let leaderState, let slot = leaderState.slot(of: member) else { return false }
+    let progress = leaderState.progress[slot]
+    // Don't promote a member that doesn't support the log's feature level.
+    let level = FeatureLevel(rawValue: progress.report.featureLevel)
     guard level.covers(FeatureLevel(rawValue: minFeatureLevel)) else { return false }
     return progress.catchUp?.isDone == true && isAlive(member, now)
   }
 
-  /// Whether the member has the membership in force on its disk.
-  private func hasChange(_ member: NodeID) -> Bool {
-    guard let leadership, let slot = leadership.slot(of: member) else { return false }
-    return leadership.progress[slot].match >= memberships[memberships.count - 1].index
+  /// Returns whether `member` has persisted the current membership entry.
+  private func hasPersistedMembership(_ member: NodeID) -> Bool {
+    guard let leaderState, let slot = leaderState.slot(of: member) else { return false }
+    return leaderState.progress[slot].match >= memberships[memberships.count - 1].index
   }
 
-  /// Thesis §4.2.2: a leader that is no voter any more leads until that is committed, and hands over.
-  private mutating func leave(now: Instant, into effects: inout Effects) {
+  /// Transfers leadership and steps down once this node's removal from the voters is committed
+  /// (thesis §4.2.2).
+  private mutating func stepDownAfterRemoval(now: Instant, into effects: inout Effects) {
     if let transferee = bestTransferTarget(now) {
       send(.timeoutNow, to: transferee, into: &effects)
     }
     becomeFollower(in: term, now: now, into: &effects)
   }
 
-  /// After a member's answer: it may be the one that a hand-over or a change waits for.
+  /// Advances any leadership transfer or membership change that was waiting for this member's
+  /// reply.
   mutating func didProgress(_ slot: Int, now: Instant, into effects: inout Effects) {
     sendTimeoutNowIfReady(now: now, into: &effects)
     guard isLeader, membership.phase == .catchingUp else { return }
@@ -204,87 +226,94 @@ extension Consensus {
     advanceMembership(now: now, into: &effects)
   }
 
-  /// Thesis §4.2.1: a future voter that has all that the log had when the round began, and had it in time, keeps up.
+  /// Ends a future voter's catch-up round if it has reached the target index (thesis §4.2.1).
+  ///
+  /// The member is caught up if the round took no longer than the minimum election timeout.
   private mutating func finishCatchUpRound(_ slot: Int, now: Instant) {
-    guard let progress = leadership?.progress[slot], var catchUp = progress.catchUp else { return }
+    guard let progress = leaderState?.progress[slot], var catchUp = progress.catchUp else { return }
     guard !catchUp.isDone, progress.match >= catchUp.target else { return }
-    let took = now.nanoseconds(since: catchUp.startedAt)
-    catchUp.isDone = took <= settings.minElectionTimeout.wholeNanoseconds
+    let elapsed = now.nanoseconds(since: catchUp.startedAt)
+    catchUp.isDone = elapsed <= settings.minElectionTimeout.wholeNanoseconds
     catchUp.target = log.lastIndex
     catchUp.startedAt = now
-    leadership?.progress[slot].catchUp = catchUp
+    leaderState?.progress[slot].catchUp = catchUp
   }
 
-  /// With each heartbeat: a future voter that fell silent has to show again that it keeps up.
+  /// Restarts catch-up for future voters that have stopped responding.
+  ///
+  /// Called on every heartbeat.
   mutating func checkCatchUp(now: Instant, into effects: inout Effects) {
-    guard let leadership, membership.phase == .catchingUp else { return }
-    for slot in leadership.progress.indices {
-      guard let catchUp = leadership.progress[slot].catchUp, catchUp.isDone else { continue }
-      if !isAlive(leadership.progress[slot].id, now) {
-        self.leadership?.progress[slot].catchUp = CatchUp(target: log.lastIndex, startedAt: now)
+    guard let leaderState, membership.phase == .catchingUp else { return }
+    for slot in leaderState.progress.indices {
+      guard let catchUp = leaderState.progress[slot].catchUp, catchUp.isDone else { continue }
+      if !isAlive(leaderState.progress[slot].id, now) {
+        self.leaderState?.progress[slot].catchUp = CatchUp(target: log.lastIndex, startedAt: now)
       }
     }
     advanceMembership(now: now, into: &effects)
   }
 
-  /// Makes the leader's list of members that of the membership in force.
+  /// Rebuilds the leader's progress list to match the current membership.
   ///
-  /// Who leaves is kept until that is committed, so that it learns of its leave and rests.
-  mutating func alignProgress(now: Instant) {
-    guard let leadership else { return }
+  /// Removed members stay in the list until the membership commits, so that they learn of their
+  /// removal and stop campaigning.
+  mutating func rebuildProgress(now: Instant) {
+    guard let leaderState else { return }
     var progress: [Progress] = []
     for member in membership.members {
-      var one = Progress(member, next: log.lastIndex.next)
-      if let slot = leadership.slot(of: member.id),
-        leadership.progress[slot].incarnation == member.incarnation
+      var peer = Progress(member, next: log.lastIndex.next)
+      if let slot = leaderState.slot(of: member.id),
+        leaderState.progress[slot].incarnation == member.incarnation
       {
-        one = leadership.progress[slot]
+        peer = leaderState.progress[slot]
       }
-      one.votes = member.votes
-      one.isIncomingVoter = membership.isIncomingVoter(member)
+      peer.isCurrentVoter = member.isCurrentVoter
+      peer.isIncomingVoter = membership.isIncomingVoter(member)
       if member.id == id {
-        one.confirmedRound = .max
-        one.didMatch(durability.durableIndex)
-      } else if member.goal == .voter, !member.votes, membership.phase == .catchingUp {
-        if one.catchUp == nil { one.catchUp = CatchUp(target: log.lastIndex, startedAt: now) }
+        peer.confirmedRound = .max
+        peer.didMatch(durability.durableIndex)
+      } else if member.targetRole == .voter, !member.isCurrentVoter, membership.phase == .catchingUp
+      {
+        if peer.catchUp == nil { peer.catchUp = CatchUp(target: log.lastIndex, startedAt: now) }
       } else {
-        one.catchUp = nil
+        peer.catchUp = nil
       }
-      progress.append(one)
+      progress.append(peer)
     }
     if !isMembershipCommitted {
-      for var one in leadership.progress where !progress.contains(where: { $0.id == one.id }) {
-        one.votes = false
-        one.isIncomingVoter = false
-        progress.append(one)
+      for var peer in leaderState.progress where !progress.contains(where: { $0.id == peer.id }) {
+        peer.isCurrentVoter = false
+        peer.isIncomingVoter = false
+        progress.append(peer)
       }
       progress.sort { $0.id < $1.id }
     }
-    self.leadership?.progress = progress
-    // New voters may not have answered a round yet.
-    self.leadership?.quorumCheckStart = now
+    self.leaderState?.progress = progress
+    // Restart the quorum check, because new voters may not have acknowledged a heartbeat yet.
+    self.leaderState?.quorumCheckStart = now
   }
 
-  func hasQuorum(where holds: (NodeID) -> Bool) -> Bool {
-    membership.hasQuorum(where: holds)
+  func hasQuorum(where predicate: (NodeID) -> Bool) -> Bool {
+    membership.hasQuorum(where: predicate)
   }
 
-  /// Another membership is in force, by an entry that came or by one that was cut off.
+  /// Handles a change of membership caused by an append, truncation, or snapshot.
   mutating func didChangeMembership(into effects: inout Effects) {
     effects.membershipChanged = true
-    if candidacy != nil, !canCampaign {
-      candidacy = nil
+    if candidateState != nil, !canCampaign {
+      candidateState = nil
       effects.leaderChanged = true
     }
   }
 
-  /// The newest committed membership and those after it: one of them decides what will be committed.
+  /// The latest committed membership and all later ones, any of which may determine the next
+  /// quorum.
   var possibleMemberships: ArraySlice<IndexedMembership> {
     let newest = memberships.lastIndex { $0.index <= commitIndex } ?? 0
     return memberships[newest...]
   }
 
-  /// Forgets memberships that only compacted entries were under.
+  /// Discards memberships that apply only to compacted entries.
   mutating func compactMemberships() {
     let base = min(log.base.index, commitIndex)
     if let newest = memberships.lastIndex(where: { $0.index <= base }), newest > 0 {
@@ -292,37 +321,39 @@ extension Consensus {
     }
   }
 
-  /// The membership in force was committed: who has left is told so and let go.
+  /// Notifies removed members that the membership has committed, then stops tracking them.
   mutating func didCommitMembership(now: Instant, into effects: inout Effects) {
-    sendHeartbeats(into: &effects) { !$0.votes && !$0.isIncomingVoter }
-    alignProgress(now: now)
+    sendHeartbeats(into: &effects) { !$0.isCurrentVoter && !$0.isIncomingVoter }
+    rebuildProgress(now: now)
   }
 }
 
 extension Membership {
-  /// A change of the voters begins with `catchingUp`, also if nobody is new: the future voters have to
-  /// show that they live.
-  static func firstPhase(towards members: [Member]) -> MembershipPhase {
-    members.contains { $0.votes != ($0.goal == .voter) } ? .catchingUp : .settled
+  /// Returns the initial phase of a change to `members`.
+  ///
+  /// Any change to the voters starts in `catchingUp`, even if none is added, to confirm that the
+  /// future voters are reachable.
+  static func initialPhase(for members: [Member]) -> MembershipPhase {
+    members.contains { $0.isCurrentVoter != ($0.targetRole == .voter) } ? .catchingUp : .settled
   }
 
-  /// Whether `holds` is true of a majority of those who will vote once the change is done.
-  func hasFutureQuorum(where holds: (NodeID) -> Bool) -> Bool {
+  /// Returns whether a majority of the future voters satisfies `predicate`.
+  func hasFutureQuorum(where predicate: (NodeID) -> Bool) -> Bool {
     var tally = VoteTally()
-    for member in members where member.goal == .voter { tally.count(holds(member.id)) }
+    for member in members where member.targetRole == .voter { tally.record(predicate(member.id)) }
     return tally.isMajority
   }
 
-  func step(to phase: MembershipPhase) -> Membership {
+  func advanced(to phase: MembershipPhase) -> Membership {
     Membership(version: version + 1, phase: phase, members: members)
   }
 
-  /// The membership that a joint one leads to.
+  /// Returns the final membership that follows this joint membership.
   func settled() -> Membership {
-    var next = step(to: .settled)
-    next.members.removeAll { $0.goal == .gone }
+    var next = advanced(to: .settled)
+    next.members.removeAll { $0.targetRole == .removed }
     for index in next.members.indices {
-      next.members[index].votes = next.members[index].goal == .voter
+      next.members[index].isCurrentVoter = next.members[index].targetRole == .voter
     }
     return next
   }

@@ -1,91 +1,94 @@
 package import RoostBase
 
-/// One life of a node's journal.
+/// A unique identifier for one instance of a node's journal.
 ///
-/// Each new journal gets a number that none before it had. A node that lost its journal comes back with
-/// another one, so its answers never count for the member that it was: what that member had promised is
-/// forgotten, and only a membership change can let the node in again.
+/// A node that loses its journal restarts with a new incarnation. Because it has lost its votes and
+/// acknowledged entries, its replies don't count for the original member, and it can rejoin only
+/// through a membership change.
 package struct Incarnation: WireNumber {
   package let rawValue: UInt64
 
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 }
 
-/// What a member shall be once the change under way is done.
+/// The role a member will have when the current membership change completes.
 package enum TargetRole: UInt8, Sendable {
-  /// Gets the log, and has no vote.
+  /// The member replicates the log but doesn't vote.
   case learner = 0
   case voter = 1
-  /// Leaves the cluster.
-  case gone = 2
+  /// The member is removed from the cluster.
+  case removed = 2
 }
 
-/// A node of the cluster, as the log knows it.
+/// A cluster member, as recorded in the log.
 package struct Member: Hashable, Sendable {
-  /// The longest ``contact``.
+  /// The maximum size of ``contact``, in bytes.
   package static let contactLimit = 256
 
   package let id: NodeID
   package var incarnation: Incarnation
-  /// Who should lead: the greatest number among healthy voters.
+  /// The leadership priority, where the healthy voter with the highest value is preferred.
   ///
-  /// A voter with 0 leads only while no other can, and hands over as soon as another has the log.
+  /// A voter with priority 0 leads only if no other can, and transfers leadership as soon as
+  /// another voter catches up.
   package var priority: UInt8
-  /// Where other nodes and clients reach it; opaque to the protocol.
+  /// The member's encoded addresses, which are opaque to Raft.
   package var contact: [UInt8]
-  /// Whether it has a vote in the voter set that was in force before the change under way.
-  package internal(set) var votes: Bool
-  package var goal: TargetRole
+  /// Whether the member is a voter, disregarding any change in progress.
+  package internal(set) var isCurrentVoter: Bool
+  package var targetRole: TargetRole
 
-  /// A member as it is asked for in a change, or of a founding membership.
+  /// Creates a member for a membership change or a bootstrap membership.
   package init(
     _ id: NodeID,
-    goal: TargetRole = .voter,
+    targetRole: TargetRole = .voter,
     incarnation: Incarnation = .zero,
     priority: UInt8 = 1,
     contact: [UInt8] = []
   ) {
-    precondition(id > .zero, "0 is nobody")
-    precondition(contact.count <= Self.contactLimit, "a contact keeps its limit")
+    precondition(id > .zero, "node ID must not be 0")
+    precondition(contact.count <= Self.contactLimit, "contact exceeds \(Self.contactLimit) bytes")
     self.id = id
     self.incarnation = incarnation
     self.priority = priority
     self.contact = contact
-    self.votes = false
-    self.goal = goal
+    self.isCurrentVoter = false
+    self.targetRole = targetRole
   }
 }
 
-/// How far a change of the membership is.
+/// The phase of a membership change.
 package enum MembershipPhase: UInt8, Sendable {
-  /// No change is under way.
+  /// No change is in progress.
   case settled = 0
-  /// Those who will vote learn the log and answer; the old voters decide alone, and may give the change up.
+  /// Future voters are catching up, only the old voters count toward a quorum, and the change can
+  /// still be canceled.
   case catchingUp = 1
-  /// Old and new voters decide together: each decision needs both majorities (thesis §4.3).
+  /// A quorum requires majorities of both the old and new voters (thesis §4.3).
   case joint = 2
 }
 
-/// Who belongs to the cluster and who decides; in force as soon as it is in a node's log.
+/// The cluster's members and their roles, effective on a node as soon as it is appended to the log.
 ///
-/// A change of the voters moves through the phases `catchingUp`, `joint` and `settled`; any other is
-/// settled at once. Each phase is one log entry with the whole membership, so a cut log restores the one
-/// before.
+/// A change to the voters moves through `catchingUp`, `joint`, and `settled`. Any other change is
+/// settled immediately. Each phase is one log entry containing the complete membership, so
+/// truncating that entry restores the previous one.
 ///
 ///     offset  size  field
-///     0       8     version   grows by one with each entry
+///     0       8     version   incremented by each membership entry
 ///     8       1     phase     0 settled, 1 catching up, 2 joint
-///     9       2     count     of members, at most 64; ordered by id, none twice
-///     11      ...   members   id 8, incarnation 8, priority 1, votes 1, goal 1, contact 4 + length
+///     9       2     count     number of members, at most 64; sorted by unique ID
+///     11      ...   members   ID 8, incarnation 8, priority 1, is voter 1, target role 1,
+///                             contact 4 + length
 package struct Membership: Hashable, Sendable {
   package static let memberLimit = 64
 
   package internal(set) var version: UInt64
   package internal(set) var phase: MembershipPhase
-  /// Ordered by id.
+  /// The members, sorted by ID.
   package internal(set) var members: [Member]
 
-  /// A membership without anyone: what a node knows that waits to be invited.
+  /// The empty membership of a node that is waiting to join a cluster.
   package static let none = Membership(version: 0, phase: .settled, members: [])
 
   init(version: UInt64, phase: MembershipPhase, members: [Member]) {
@@ -94,17 +97,17 @@ package struct Membership: Hashable, Sendable {
     self.members = members
   }
 
-  /// The membership that founds a cluster: whoever's goal is to vote does so at once.
+  /// Creates the initial membership of a cluster, in which target roles take effect immediately.
   package init(bootstrap members: [Member]) {
-    precondition(members.count <= Self.memberLimit, "a cluster keeps its size limit")
+    precondition(members.count <= Self.memberLimit, "member count exceeds \(Self.memberLimit)")
     self.init(version: 1, phase: .settled, members: members.sorted { $0.id < $1.id })
     for index in self.members.indices {
-      self.members[index].votes = self.members[index].goal == .voter
+      self.members[index].isCurrentVoter = self.members[index].targetRole == .voter
     }
-    precondition(problem == nil, "a founding membership is sound")
+    precondition(validationError == nil, "invalid bootstrap membership: \(validationError ?? "")")
   }
 
-  /// A cluster of voters with nothing special about them.
+  /// Creates an initial membership of voters with default settings.
   package init(voters: [NodeID]) {
     self.init(bootstrap: voters.map { Member($0) })
   }
@@ -118,58 +121,59 @@ package struct Membership: Hashable, Sendable {
     self[id]?.incarnation == incarnation
   }
 
-  /// Whether the member's vote counts, in the old set of voters or in the new one.
+  /// Returns whether the member is in the old or new voter set.
   package func isVoter(_ id: NodeID) -> Bool {
     guard let member = self[id] else { return false }
-    return member.votes || isIncomingVoter(member)
+    return member.isCurrentVoter || isIncomingVoter(member)
   }
 
-  /// Whether each set of voters that has a say has a majority of which `holds` is true.
-  package func hasQuorum(where holds: (NodeID) -> Bool) -> Bool {
+  /// Returns whether a majority of each active voter set satisfies `predicate`.
+  package func hasQuorum(where predicate: (NodeID) -> Bool) -> Bool {
     var old = VoteTally()
     var new = VoteTally()
     for member in members where isVoter(member.id) {
-      let held = holds(member.id)
-      if member.votes { old.count(held) }
-      if isIncomingVoter(member) { new.count(held) }
+      let isSatisfied = predicate(member.id)
+      if member.isCurrentVoter { old.record(isSatisfied) }
+      if isIncomingVoter(member) { new.record(isSatisfied) }
     }
     return old.isMajority && (phase != .joint || new.isMajority)
   }
 
-  /// Whether the member has a vote in the new set of a joint membership.
-  func isIncomingVoter(_ member: Member) -> Bool { phase == .joint && member.goal == .voter }
+  /// Returns whether `member` is in the new voter set of a joint membership.
+  func isIncomingVoter(_ member: Member) -> Bool { phase == .joint && member.targetRole == .voter }
 
-  /// The rule that the membership breaks, if it does.
-  var problem: String? {
+  /// The reason this membership is invalid, or `nil` if it is valid.
+  var validationError: String? {
     guard !members.isEmpty else { return nil }
-    var earlier = NodeID.zero
+    var previousID = NodeID.zero
     for member in members {
-      guard member.id > earlier else { return "member order" }
-      earlier = member.id
+      guard member.id > previousID else { return "member order" }
+      previousID = member.id
       if phase == .settled {
-        guard member.goal != .gone, member.votes == (member.goal == .voter) else {
+        guard member.targetRole != .removed, member.isCurrentVoter == (member.targetRole == .voter)
+        else {
           return "settled member"
         }
       }
     }
-    guard members.contains(where: { $0.votes }) else { return "no voter" }
-    guard members.contains(where: { $0.goal == .voter }) else { return "no future voter" }
+    guard members.contains(where: { $0.isCurrentVoter }) else { return "no voter" }
+    guard members.contains(where: { $0.targetRole == .voter }) else { return "no future voter" }
     return nil
   }
 }
 
-/// A count of voters and of those among them that agree.
+/// A counter that determines whether a majority of voters agree.
 struct VoteTally {
-  private var voters = 0
-  private var agreed = 0
+  private var voterCount = 0
+  private var yesCount = 0
 
-  mutating func count(_ agrees: Bool) {
-    voters += 1
-    if agrees { agreed += 1 }
+  mutating func record(_ agrees: Bool) {
+    voterCount += 1
+    if agrees { yesCount += 1 }
   }
 
-  /// More than half agree; never true without voters.
-  var isMajority: Bool { agreed * 2 > voters }
+  /// Whether more than half of the voters agree, which is false if there are none.
+  var isMajority: Bool { yesCount * 2 > voterCount }
 }
 
 extension Member: WireCodable {
@@ -177,9 +181,9 @@ extension Member: WireCodable {
     id = try NodeID(decoding: &input)
     incarnation = try Incarnation(decoding: &input)
     priority = try input.read()
-    votes = try input.readFlag("votes")
-    guard let goal = TargetRole(rawValue: try input.read()) else { throw .invalid("goal") }
-    self.goal = goal
+    isCurrentVoter = try input.readFlag("votes")
+    guard let targetRole = TargetRole(rawValue: try input.read()) else { throw .invalid("goal") }
+    self.targetRole = targetRole
     contact = try input.readPrefixedBytes("contact", limit: Self.contactLimit)
     guard id > .zero else { throw .invalid("member id") }
   }
@@ -188,8 +192,8 @@ extension Member: WireCodable {
     id.encode(into: &output)
     incarnation.encode(into: &output)
     output.append(priority)
-    output.append(votes ? 1 : 0)
-    output.append(goal.rawValue)
+    output.append(isCurrentVoter ? 1 : 0)
+    output.append(targetRole.rawValue)
     output.append(prefixed: contact)
   }
 }
@@ -201,11 +205,11 @@ extension Membership: WireCodable {
     self.phase = phase
     let count = Int(try input.read(UInt16.self))
     guard count <= Self.memberLimit else {
-      throw .tooLarge(what: "members", byteCount: UInt64(count), limit: Self.memberLimit)
+      throw .tooLarge(field: "members", byteCount: UInt64(count), limit: Self.memberLimit)
     }
     members = []
     for _ in 0..<count { members.append(try Member(decoding: &input)) }
-    if let problem { throw .invalid(problem) }
+    if let validationError { throw .invalid(validationError) }
   }
 
   package func encode(into output: inout [UInt8]) {

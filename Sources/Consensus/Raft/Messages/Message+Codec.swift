@@ -1,7 +1,7 @@
 package import RoostBase
 
 extension Message {
-  /// The most entries in one message; a sender keeps below it by bytes.
+  /// The maximum number of entries in a message.
   package static let entryLimit = 1 << 16
 
   private enum Kind: UInt8 {
@@ -16,7 +16,7 @@ extension Message {
     case newerTerm = 9
     case readRequest = 10
     case readReply = 11
-    case readRefused = 12
+    case readRejected = 12
     case timeoutNow = 13
     case snapshotChunk = 14
     case snapshotReceived = 15
@@ -29,9 +29,9 @@ extension Message: WireCodable {
     term = try Term(decoding: &input)
     incarnation = try Incarnation(decoding: &input)
     guard let kind = Kind(rawValue: try input.read()) else { throw .invalid("message kind") }
-    guard term.isPlausible else { throw .invalid("term") }
+    guard term.isInSafeRange else { throw .invalid("term") }
     body = try Self.body(of: kind, decoding: &input)
-    if case .append(let request) = body { try request.check(in: term) }
+    if case .append(let request) = body { try request.validate(term: term) }
   }
 
   private static func body(
@@ -45,13 +45,13 @@ extension Message: WireCodable {
     case .voteReply: .voteReply(granted: try input.readFlag("grant"))
     case .append: .append(try AppendRequest(decoding: &input))
     case .heartbeat: .heartbeat(try Heartbeat(decoding: &input))
-    case .accepted: .accepted(try Acceptance(decoding: &input))
-    case .rejected: .rejected(try Rejection(decoding: &input))
+    case .accepted: .accepted(try AppendAck(decoding: &input))
+    case .rejected: .rejected(try AppendRejection(decoding: &input))
     case .newerTerm: .newerTerm
     case .readRequest: .readRequest(try ReadTicket(decoding: &input))
     case .readReply:
-      .readReply(try ReadTicket(decoding: &input), try LogIndex(plausible: &input))
-    case .readRefused: .readRefused(try ReadTicket(decoding: &input))
+      .readReply(try ReadTicket(decoding: &input), try LogIndex(validating: &input))
+    case .readRejected: .readRejected(try ReadTicket(decoding: &input))
     case .timeoutNow: .timeoutNow
     case .snapshotChunk: .snapshotChunk(try SnapshotChunk(decoding: &input))
     case .snapshotReceived: .snapshotReceived(try SnapshotReceipt(decoding: &input))
@@ -74,7 +74,7 @@ extension Message: WireCodable {
     case .heartbeat(let heartbeat): heartbeat.encode(into: &output)
     case .accepted(let acceptance): acceptance.encode(into: &output)
     case .rejected(let rejection): rejection.encode(into: &output)
-    case .readRequest(let ticket), .readRefused(let ticket): ticket.encode(into: &output)
+    case .readRequest(let ticket), .readRejected(let ticket): ticket.encode(into: &output)
     case .readReply(let ticket, let index):
       ticket.encode(into: &output)
       index.encode(into: &output)
@@ -98,7 +98,7 @@ extension Message: WireCodable {
     case .newerTerm: .newerTerm
     case .readRequest: .readRequest
     case .readReply: .readReply
-    case .readRefused: .readRefused
+    case .readRejected: .readRejected
     case .timeoutNow: .timeoutNow
     case .snapshotChunk: .snapshotChunk
     case .snapshotReceived: .snapshotReceived
@@ -108,23 +108,23 @@ extension Message: WireCodable {
 }
 
 extension LogIndex {
-  /// Takes an index from the front and refuses one from which counting on could overflow.
-  fileprivate init(plausible input: inout Span<UInt8>) throws(WireError) {
+  /// Decodes an index, rejecting values large enough to risk overflow.
+  fileprivate init(validating input: inout Span<UInt8>) throws(WireError) {
     self = try LogIndex(decoding: &input)
-    guard isPlausible else { throw .invalid("log index") }
+    guard isInSafeRange else { throw .invalid("log index") }
   }
 }
 
 extension PreVoteRequest: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    proposed = try Term(decoding: &input)
+    proposedTerm = try Term(decoding: &input)
     last = try LogPosition(decoding: &input)
     round = try input.read()
-    guard proposed.isPlausible else { throw .invalid("term") }
+    guard proposedTerm.isInSafeRange else { throw .invalid("term") }
   }
 
   package func encode(into output: inout [UInt8]) {
-    proposed.encode(into: &output)
+    proposedTerm.encode(into: &output)
     last.encode(into: &output)
     output.append(littleEndian: round)
   }
@@ -145,10 +145,10 @@ extension VoteRequest: WireCodable {
 extension AppendRequest: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     previous = try LogPosition(decoding: &input)
-    commit = try LogIndex(plausible: &input)
+    commit = try LogIndex(validating: &input)
     let count = Int(try input.read(UInt32.self))
     guard count <= Message.entryLimit, count <= input.count / LogEntry.overhead else {
-      throw .tooLarge(what: "entries", byteCount: UInt64(count), limit: Message.entryLimit)
+      throw .tooLarge(field: "entries", byteCount: UInt64(count), limit: Message.entryLimit)
     }
     var entries: [LogEntry] = []
     entries.reserveCapacity(count)
@@ -163,44 +163,45 @@ extension AppendRequest: WireCodable {
     for entry in entries { entry.encode(into: &output) }
   }
 
-  /// Refuses holes, terms and times that fall, and entries from the future of the message's term.
-  func check(in term: Term) throws(WireError) {
-    var before = previous
+  /// Throws if the entries have gaps, decreasing terms or times, a malformed membership, or a term
+  /// greater than `term`.
+  func validate(term: Term) throws(WireError) {
+    var lastPosition = previous
     var time = ClusterTime.zero
     for entry in entries {
-      guard entry.index == before.index.next else { throw .invalid("entry index") }
-      guard entry.term >= before.term else { throw .invalid("entry term") }
+      guard entry.index == lastPosition.index.next else { throw .invalid("entry index") }
+      guard entry.term >= lastPosition.term else { throw .invalid("entry term") }
       guard entry.time >= time else { throw .invalid("entry time") }
       guard entry.kind != .membership || entry.membership != nil else {
         throw .invalid("membership entry")
       }
-      before = entry.position
+      lastPosition = entry.position
       time = entry.time
     }
-    guard before.term <= term else { throw .invalid("entry term") }
+    guard lastPosition.term <= term else { throw .invalid("entry term") }
   }
 }
 
 extension Heartbeat: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    commit = try LogIndex(plausible: &input)
+    commit = try LogIndex(validating: &input)
     round = try input.read()
     time = try ClusterTime(decoding: &input)
-    writer = try NodeID(decoding: &input)
+    snapshotWriter = try NodeID(decoding: &input)
   }
 
   package func encode(into output: inout [UInt8]) {
     commit.encode(into: &output)
     output.append(littleEndian: round)
     time.encode(into: &output)
-    writer.encode(into: &output)
+    snapshotWriter.encode(into: &output)
   }
 }
 
-extension Acceptance: WireCodable {
+extension AppendAck: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    match = try LogIndex(plausible: &input)
-    received = try LogIndex(plausible: &input)
+    match = try LogIndex(validating: &input)
+    received = try LogIndex(validating: &input)
     round = try input.read()
     report = try PeerReport(decoding: &input)
     guard match <= received else { throw .invalid("match") }
@@ -214,12 +215,15 @@ extension Acceptance: WireCodable {
   }
 }
 
+/// The wire format of a peer report.
+///
 ///     size  field
-///     1     flags        bit 0: its disk has no room for entries; bit 1: its state is not the majority's;
-///                        bit 2: it has too much to apply, and wants no more entries for now;
-///                        bits 3 and 4: 1 it waits for its turn to write a snapshot, 2 it writes one
-///     2     level        the newest feature level of the log that its program speaks
-///     8     mendable at  with bit 1: the first index whose snapshot would mend it
+///     1     flags             bit 0: disk full
+///                             bit 1: state has diverged from the majority
+///                             bit 2: apply backlog is full, so replication should pause
+///                             bits 3-4: 1 snapshot due, 2 snapshot in progress
+///     2     feature level     highest supported feature level
+///     8     min repair index  lowest snapshot index that repairs the state; only if bit 1 is set
 extension PeerReport: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     let flags = try input.read(UInt8.self)
@@ -228,29 +232,31 @@ extension PeerReport: WireCodable {
     }
     self.snapshot = snapshot
     hasDiskSpace = flags & 1 == 0
-    isBehind = flags & 4 != 0
-    level = try input.read()
-    if flags & 2 != 0 { minRepairIndex = try LogIndex(plausible: &input) }
+    isBacklogged = flags & 4 != 0
+    featureLevel = try input.read()
+    if flags & 2 != 0 { minRepairIndex = try LogIndex(validating: &input) }
   }
 
   package func encode(into output: inout [UInt8]) {
     let flags =
-      (hasDiskSpace ? 0 : 1) | (minRepairIndex == nil ? 0 : 2) | (isBehind ? 4 : 0) as UInt8
+      (hasDiskSpace ? 0 : 1) | (minRepairIndex == nil ? 0 : 2) | (isBacklogged ? 4 : 0) as UInt8
     output.append(flags | snapshot.rawValue << 3)
-    output.append(littleEndian: level)
+    output.append(littleEndian: featureLevel)
     minRepairIndex?.encode(into: &output)
   }
 }
 
+/// The wire format of a state check.
+///
 ///     size  field
-///     1     step    1 question, 2 answer, 3 verdict
+///     1     step    1 `question`, 2 `answer`, 3 `verdict`
 ///     8     index
-///     8     hash    0 in a question
+///     8     hash    0 for `question`
 extension StateCheck: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     guard let step = Step(rawValue: try input.read()) else { throw .invalid("state check") }
     self.step = step
-    index = try LogIndex(plausible: &input)
+    index = try LogIndex(validating: &input)
     hash = try input.read()
     guard step != .question || hash == 0 else { throw .invalid("state check") }
   }
@@ -262,9 +268,9 @@ extension StateCheck: WireCodable {
   }
 }
 
-extension Rejection: WireCodable {
+extension AppendRejection: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    previous = try LogIndex(plausible: &input)
+    previous = try LogIndex(validating: &input)
     hint = try LogPosition(decoding: &input)
   }
 
@@ -276,12 +282,12 @@ extension Rejection: WireCodable {
 
 extension ReadTicket: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    boot = try input.read()
+    bootID = try input.read()
     sequence = try input.read()
   }
 
   package func encode(into output: inout [UInt8]) {
-    output.append(littleEndian: boot)
+    output.append(littleEndian: bootID)
     output.append(littleEndian: sequence)
   }
 }
@@ -294,7 +300,7 @@ extension SnapshotChunk: WireCodable {
     guard offset <= snapshot.byteCount, UInt64(bytes.count) <= snapshot.byteCount - offset else {
       throw .invalid("chunk offset")
     }
-    guard snapshot.mark.index > .zero else { throw .invalid("snapshot index") }
+    guard snapshot.metadata.index > .zero else { throw .invalid("snapshot index") }
   }
 
   package func encode(into output: inout [UInt8]) {
@@ -306,7 +312,7 @@ extension SnapshotChunk: WireCodable {
 
 extension SnapshotReceipt: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    index = try LogIndex(plausible: &input)
+    index = try LogIndex(validating: &input)
     checksum = try input.read()
     byteCount = try input.read()
   }

@@ -1,13 +1,13 @@
 package import RoostBase
 
-/// What one member tells another.
+/// A Raft message between two members.
 ///
-/// Any message may be lost, repeated, delayed or overtaken; none is ever needed for safety.
+/// The protocol remains safe if messages are lost, duplicated, delayed, or reordered.
 ///
 ///     offset  size  field
 ///     0       8     term         the sender's current term
-///     8       8     incarnation  of the sender's journal
-///     16      1     kind         as listed in `Message+Codec.swift`
+///     8       8     incarnation  the sender's incarnation
+///     16      1     kind         see `Message+Codec.swift`
 ///     17      ...   body
 package struct Message: Hashable, Sendable {
   package let term: Term
@@ -21,35 +21,35 @@ package struct Message: Hashable, Sendable {
   }
 
   package enum Body: Hashable, Sendable {
-    /// Would you vote for me? Asked before a term is spent (thesis §9.6).
+    /// Asks whether the recipient would grant a vote, without incrementing the term (thesis §9.6).
     case preVoteRequest(PreVoteRequest)
     case preVoteReply(round: UInt64, granted: Bool)
-    /// Raft Figure 2, RequestVote.
+    /// The RequestVote RPC (Raft Figure 2).
     case voteRequest(VoteRequest)
     case voteReply(granted: Bool)
-    /// Raft Figure 2, AppendEntries with entries, or with none to find where the logs agree.
+    /// The AppendEntries RPC (Raft Figure 2), which may be empty when probing for a matching index.
     case append(AppendRequest)
-    /// The leader lives and knows this to be committed.
+    /// Asserts leadership and carries the commit index.
     case heartbeat(Heartbeat)
-    /// The answer to an append that matched, and to every heartbeat.
-    case accepted(Acceptance)
-    /// The answer to an append whose previous entry the follower lacks.
-    case rejected(Rejection)
-    /// You speak of an old term: mine is in the head of this message.
+    /// The reply to a successful append or a heartbeat.
+    case accepted(AppendAck)
+    /// The reply to an append whose previous entry isn't in the follower's log.
+    case rejected(AppendRejection)
+    /// The reply to a request with a stale term, carrying the current term in its header.
     case newerTerm
     case readRequest(ReadTicket)
     case readReply(ReadTicket, LogIndex)
-    case readRefused(ReadTicket)
-    /// Campaign now: I hand over to you (thesis §3.10).
+    case readRejected(ReadTicket)
+    /// Tells the target of a leadership transfer to campaign immediately (thesis §3.10).
     case timeoutNow
     case snapshotChunk(SnapshotChunk)
     case snapshotReceived(SnapshotReceipt)
-    /// Do the members' states agree? The protocol hands it on: what a state is, others know.
+    /// A divergence detection message, which Raft carries without interpreting.
     case stateCheck(StateCheck)
   }
 
-  /// What a leader says to be committed, if the message is one that says it.
-  package var committed: LogIndex? {
+  /// The leader's commit index, or `nil` if this message doesn't carry one.
+  package var leaderCommit: LogIndex? {
     switch body {
     case .append(let request): request.commit
     case .heartbeat(let heartbeat): heartbeat.commit
@@ -60,13 +60,13 @@ package struct Message: Hashable, Sendable {
 
 package struct PreVoteRequest: Hashable, Sendable {
   /// The term that the candidate would campaign in.
-  package let proposed: Term
+  package let proposedTerm: Term
   package let last: LogPosition
-  /// Names this attempt, so that an answer to an earlier one is not counted.
+  /// An identifier for this attempt, used to ignore replies to earlier attempts.
   package let round: UInt64
 
-  package init(proposed: Term, last: LogPosition, round: UInt64) {
-    self.proposed = proposed
+  package init(proposedTerm: Term, last: LogPosition, round: UInt64) {
+    self.proposedTerm = proposedTerm
     self.last = last
     self.round = round
   }
@@ -74,7 +74,7 @@ package struct PreVoteRequest: Hashable, Sendable {
 
 package struct VoteRequest: Hashable, Sendable {
   package let last: LogPosition
-  /// The leader itself asked for this campaign, so that it was heard is no reason to refuse.
+  /// Whether the election is part of a leadership transfer, which bypasses leader stickiness.
   package let isTransfer: Bool
 
   package init(last: LogPosition, isTransfer: Bool) {
@@ -94,35 +94,34 @@ package struct AppendRequest: Hashable, Sendable {
     self.entries = entries
   }
 
-  /// The last place in the log that the message speaks of.
+  /// The position of the last entry, or `previous` if there are no entries.
   package var last: LogPosition { entries.last?.position ?? previous }
 }
 
 package struct Heartbeat: Hashable, Sendable {
   package let commit: LogIndex
-  /// Names this quorum round; grows within a term, and is never before the instant it was sent.
+  /// The heartbeat round, which increases within a term and is at least the round's start time in
+  /// nanoseconds.
   package let round: UInt64
-  /// What the leader's cluster time is, so that a successor goes on from there.
+  /// The leader's cluster time, from which the next leader resumes.
   package let time: ClusterTime
-  /// The member whose turn it is to write a snapshot; 0: nobody's.
-  package let writer: NodeID
+  /// The member currently allowed to write a snapshot, or 0 if there is none.
+  package let snapshotWriter: NodeID
 
-  package init(commit: LogIndex, round: UInt64, time: ClusterTime, writer: NodeID = .zero) {
+  package init(commit: LogIndex, round: UInt64, time: ClusterTime, snapshotWriter: NodeID = .zero) {
     self.commit = commit
     self.round = round
     self.time = time
-    self.writer = writer
+    self.snapshotWriter = snapshotWriter
   }
 }
 
-package struct Acceptance: Hashable, Sendable {
-  /// Up to here the follower has the leader's entries on its disk.
-  ///
-  /// A promise.
+package struct AppendAck: Hashable, Sendable {
+  /// The last index that matches the leader's log and is durable on the follower.
   package let match: LogIndex
-  /// Up to here it has them in memory.
+  /// The last index that matches the leader's log, whether or not it is durable.
   package let received: LogIndex
-  /// The newest quorum round of this term that it has seen.
+  /// The latest heartbeat round that the follower has seen in this term.
   package let round: UInt64
   package let report: PeerReport
 
@@ -139,54 +138,56 @@ package struct Acceptance: Hashable, Sendable {
   }
 }
 
-/// What a member tells the leader about itself with every acknowledgement.
+/// The status that a member sends to the leader with every acknowledgment.
 package struct PeerReport: Hashable, Sendable {
-  /// How far it is with the next snapshot of its state.
+  /// The state of the member's next snapshot.
   package enum Snapshot: UInt8, Sendable {
     case notDue = 0
-    /// It waits for its turn to write one.
+    /// The member is waiting for the leader's permission to write a snapshot.
     case due = 1
     case inProgress = 2
   }
 
-  /// Whether its disk has room for entries; without, it only keeps votes and terms.
+  /// Whether the member has disk space for entries.
+  ///
+  /// A member with a full disk persists only its term and vote.
   package var hasDiskSpace = true
-  /// The first index whose snapshot would mend its state, if that differs from the majority's.
+  /// The lowest snapshot index that can repair the member's state, or `nil` if it hasn't diverged.
   package var minRepairIndex: LogIndex?
-  /// Whether it has received as much as it may hold without having applied it: it wants no more entries for now.
-  package var isBehind = false
+  /// Whether the member has reached its limit of unapplied entries, so replication should pause.
+  package var isBacklogged = false
   package var snapshot = Snapshot.notDue
-  /// The newest feature level of the log that its program speaks, which the protocol hands on; 0: it has told nothing yet.
-  package var level: UInt16 = 0
+  /// The highest feature level that the member supports, or 0 if it hasn't reported one.
+  package var featureLevel: UInt16 = 0
 
   package init(
     hasDiskSpace: Bool = true,
     minRepairIndex: LogIndex? = nil,
-    isBehind: Bool = false,
+    isBacklogged: Bool = false,
     snapshot: Snapshot = .notDue,
-    level: UInt16 = 0
+    featureLevel: UInt16 = 0
   ) {
     self.hasDiskSpace = hasDiskSpace
     self.minRepairIndex = minRepairIndex
-    self.isBehind = isBehind
+    self.isBacklogged = isBacklogged
     self.snapshot = snapshot
-    self.level = level
+    self.featureLevel = featureLevel
   }
 }
 
-/// One step of comparing the members' states behind one entry.
+/// A message used to compare the members' state hashes at a log index.
 package struct StateCheck: Hashable, Sendable {
   package enum Step: UInt8, Sendable {
-    /// The leader asks for the hash of the state behind that entry.
+    /// The leader requests the hash of the state at the index.
     case question = 1
     case answer = 2
-    /// The leader tells whoever answered something else what the majority's hash is.
+    /// The leader sends the majority's hash to a member that reported a different one.
     case verdict = 3
   }
 
   package let step: Step
   package let index: LogIndex
-  /// 0 in a question.
+  /// The state hash, or 0 in a request.
   package let hash: UInt64
 
   package init(_ step: Step, at index: LogIndex, hash: UInt64 = 0) {
@@ -196,10 +197,10 @@ package struct StateCheck: Hashable, Sendable {
   }
 }
 
-package struct Rejection: Hashable, Sendable {
-  /// The previous index of the append that did not fit.
+package struct AppendRejection: Hashable, Sendable {
+  /// The `previous` index of the rejected append.
   package let previous: LogIndex
-  /// The last place where the logs may agree.
+  /// The last position at which the logs might match.
   package let hint: LogPosition
 
   package init(previous: LogIndex, hint: LogPosition) {
@@ -208,24 +209,24 @@ package struct Rejection: Hashable, Sendable {
   }
 }
 
-/// Names a follower's question for a read index: which start of the node asks, and how often it did.
+/// An identifier for a follower's read index request that is unique across restarts.
 package struct ReadTicket: Hashable, Sendable {
-  package let boot: UInt64
+  package let bootID: UInt64
   package let sequence: UInt64
 
-  package init(boot: UInt64, sequence: UInt64) {
-    self.boot = boot
+  package init(bootID: UInt64, sequence: UInt64) {
+    self.bootID = bootID
     self.sequence = sequence
   }
 }
 
 package struct SnapshotChunk: Hashable, Sendable {
-  /// The most bytes in one chunk.
+  /// The maximum size of a chunk, in bytes.
   package static let byteLimit = 4 << 20
 
   package let snapshot: SnapshotDescriptor
   package let offset: UInt64
-  /// Empty to ask how much the follower already has.
+  /// The chunk's data, or empty to query how many bytes the follower already has.
   package let bytes: [UInt8]
 
   package init(snapshot: SnapshotDescriptor, offset: UInt64, bytes: [UInt8]) {
@@ -238,7 +239,7 @@ package struct SnapshotChunk: Hashable, Sendable {
 package struct SnapshotReceipt: Hashable, Sendable {
   package let index: LogIndex
   package let checksum: UInt64
-  /// How many bytes the follower has.
+  /// The number of bytes the follower has received.
   package let byteCount: UInt64
 
   package init(index: LogIndex, checksum: UInt64, byteCount: UInt64) {
@@ -248,7 +249,7 @@ package struct SnapshotReceipt: Hashable, Sendable {
   }
 }
 
-/// A message and whom it is for.
+/// A message and its recipient.
 package struct Envelope: Hashable, Sendable {
   package let recipient: NodeID
   package let message: Message

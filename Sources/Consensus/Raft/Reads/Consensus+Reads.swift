@@ -1,34 +1,35 @@
 package import RoostBase
 
-// Thesis §6.4: reads without the log. A leader proves that it still leads by a round that began after
-// the read came, and that all reads waiting at that moment share; a follower asks it for the index.
+// Linearizable reads using ReadIndex (thesis §6.4). The leader confirms its leadership with a
+// heartbeat round that starts after the read arrives and is shared by all pending reads. Followers
+// request the read index from the leader.
 
 extension Consensus {
-  /// Asks from which index on the state may answer a linearizable read.
+  /// Requests the index that must be applied before a linearizable read can be served.
   ///
-  /// The answer is in ``Effects/readsReady`` or ``Effects/readsFailed``, soon or once a leader is
-  /// lost. An id is used for one question only; whoever asks again takes a new one.
+  /// The result appears in ``Effects/readsReady`` or ``Effects/readsFailed``, at the latest when
+  /// the leader is lost. Use a new ID for every call, including retries.
   package mutating func read(_ id: ReadID, now: Instant, into effects: inout Effects) {
     defer { endInput(now: now, into: &effects) }
     if isLeader {
       if let index = leaseIndex(now) {
         effects.readsReady.append(ReadyRead(id: id, index: index))
-      } else if !wait(for: .local(id), now: now, into: &effects) {
+      } else if !enqueueRead(from: .local(id), now: now, into: &effects) {
         effects.readsFailed.append(id)
       }
-    } else if let following, following.reads.count < settings.maxPendingReads {
+    } else if let followerState, followerState.reads.count < settings.maxPendingReads {
       readSequence &+= 1
-      self.following?.reads.append(ForwardedRead(id: id, sequence: readSequence))
+      self.followerState?.reads.append(ForwardedRead(id: id, sequence: readSequence))
       requestReadIndex(now: now, into: &effects)
     } else {
       effects.readsFailed.append(id)
     }
   }
 
-  // MARK: The leader
+  // MARK: Leader
 
-  mutating func read(
-    for follower: NodeID,
+  mutating func handleReadRequest(
+    from follower: NodeID,
     _ ticket: ReadTicket,
     now: Instant,
     into effects: inout Effects
@@ -36,55 +37,54 @@ extension Consensus {
     guard isLeader else { return }
     if let index = leaseIndex(now) {
       send(.readReply(ticket, index), to: follower, into: &effects)
-    } else if !wait(for: .follower(follower, ticket), now: now, into: &effects) {
-      send(.readRefused(ticket), to: follower, into: &effects)
+    } else if !enqueueRead(from: .follower(follower, ticket), now: now, into: &effects) {
+      send(.readRejected(ticket), to: follower, into: &effects)
     }
   }
 
-  private mutating func wait(
-    for source: PendingRead.Source,
+  private mutating func enqueueRead(
+    from source: PendingRead.Source,
     now: Instant,
     into effects: inout Effects
   ) -> Bool {
-    guard let leadership, leadership.reads.count < settings.maxPendingReads else { return false }
-    // Before its opening entry is committed a leader does not know what its predecessors committed;
-    // all of that lies before the opening entry (§8).
-    let index = max(commitIndex, leadership.openingIndex)
-    let round = leadership.round &+ 1
-    self.leadership?.reads.append(PendingRead(source: source, index: index, round: round))
-    if leadership.readRounds.count < settings.readRoundLimit { beginReadRound(now, &effects) }
+    guard let leaderState, leaderState.reads.count < settings.maxPendingReads else { return false }
+    // The commit index may be stale until the leader's no-op entry commits. That entry follows
+    // everything committed in earlier terms, so its index is a safe lower bound (Raft §8).
+    let index = max(commitIndex, leaderState.noOpIndex)
+    let round = leaderState.round &+ 1
+    self.leaderState?.reads.append(PendingRead(source: source, index: index, round: round))
+    if leaderState.readRounds.count < settings.readRoundLimit { beginReadRound(now, &effects) }
     releaseReads(now: now, into: &effects)
     return true
   }
 
   private mutating func beginReadRound(_ now: Instant, _ effects: inout Effects) {
     beginRound(now: now, into: &effects)
-    if let round = leadership?.round { leadership?.readRounds.append(round) }
+    if let round = leaderState?.round { leaderState?.readRounds.append(round) }
   }
 
-  /// Takes note of an answered round.
-  ///
-  /// A round that never was cannot have been answered.
+  /// Records that a member acknowledged `round`, ignoring rounds that haven't started.
   mutating func confirm(_ round: UInt64, by slot: Int) {
-    guard let newest = leadership?.round, let known = leadership?.progress[slot].confirmedRound,
-      round <= newest
+    guard let latestRound = leaderState?.round,
+      let confirmedRound = leaderState?.progress[slot].confirmedRound,
+      round <= latestRound
     else { return }
-    leadership?.progress[slot].confirmedRound = max(known, round)
+    leaderState?.progress[slot].confirmedRound = max(confirmedRound, round)
   }
 
-  /// Answers the reads that a quorum has confirmed, and begins the round that the next ones need.
+  /// Completes the reads that a quorum has confirmed, and starts another round if needed.
   mutating func releaseReads(now: Instant, into effects: inout Effects) {
-    guard let leadership, !leadership.reads.isEmpty else { return }
-    let confirmed = leadership.quorumRound
+    guard let leaderState, !leaderState.reads.isEmpty else { return }
+    let confirmed = leaderState.quorumRound
     var count = 0
-    for read in leadership.reads {
+    for read in leaderState.reads {
       guard read.round <= confirmed else { break }
       completeRead(read, into: &effects)
       count += 1
     }
-    self.leadership?.reads.removeFirst(count)
-    self.leadership?.readRounds.removeAll { $0 <= confirmed }
-    if count < leadership.reads.count, self.leadership?.readRounds.isEmpty == true {
+    self.leaderState?.reads.removeFirst(count)
+    self.leaderState?.readRounds.removeAll { $0 <= confirmed }
+    if count < leaderState.reads.count, self.leaderState?.readRounds.isEmpty == true {
       beginReadRound(now, &effects)
     }
   }
@@ -97,53 +97,56 @@ extension Consensus {
     }
   }
 
-  /// Followers notice by themselves that their leader is gone.
+  /// Fails the leader's local pending reads.
+  ///
+  /// Followers fail their forwarded reads when they detect the loss of the leader.
   func failLeaderReads(into effects: inout Effects) {
-    guard let leadership else { return }
-    for case .local(let id) in leadership.reads.lazy.map(\.source) {
+    guard let leaderState else { return }
+    for case .local(let id) in leaderState.reads.lazy.map(\.source) {
       effects.readsFailed.append(id)
     }
   }
 
-  /// The index for a read within the lease (thesis §6.4.1), if leases are used and this one holds.
+  /// Returns the read index if lease reads are enabled and the lease is valid (thesis §6.4.1).
   ///
-  /// It counts from when a round was sent, and ends before the first follower that answered the round
-  /// may support somebody else, by however much the clocks may differ.
+  /// The lease starts when the last confirmed heartbeat round was sent. It expires before any
+  /// follower that acknowledged that round can vote for another node, allowing for clock drift.
   private func leaseIndex(_ now: Instant) -> LogIndex? {
-    guard settings.leaseReads, let leadership, !leadership.hasForfeitedLease, isEstablished else {
+    guard settings.leaseReads, let leaderState, !leaderState.hasForfeitedLease, isEstablished else {
       return nil
     }
     let timeout = settings.minElectionTimeout.wholeNanoseconds
-    let span = timeout / 1000 * UInt64(1000 - 2 * settings.clockErrorPermille)
-    let heardAt = min(Instant(nanoseconds: leadership.quorumRound), now)
-    return now < heardAt.advanced(byNanoseconds: span) ? commitIndex : nil
+    let leaseDuration = timeout / 1000 * UInt64(1000 - 2 * settings.clockErrorPermille)
+    let leaseStart = min(Instant(nanoseconds: leaderState.quorumRound), now)
+    return now < leaseStart.advanced(byNanoseconds: leaseDuration) ? commitIndex : nil
   }
 
-  /// As a leader, when the newest round was sent that a quorum has answered.
+  /// The start time of the latest round acknowledged by a quorum, or `nil` if this node isn't the
+  /// leader.
   package var lastQuorumContact: Instant? {
-    leadership.map { Instant(nanoseconds: $0.quorumRound) }
+    leaderState.map { Instant(nanoseconds: $0.quorumRound) }
   }
 
-  // MARK: A follower
+  // MARK: Follower
 
   private mutating func requestReadIndex(now: Instant, into effects: inout Effects) {
-    guard let following else { return }
-    let ticket = ReadTicket(boot: boot, sequence: readSequence)
-    send(.readRequest(ticket), to: following.leader, into: &effects)
-    if following.readRetryDeadline == nil {
-      self.following?.readRetryDeadline = now.advanced(by: settings.heartbeatInterval * 2)
+    guard let followerState else { return }
+    let ticket = ReadTicket(bootID: bootID, sequence: readSequence)
+    send(.readRequest(ticket), to: followerState.leader, into: &effects)
+    if followerState.readRetryDeadline == nil {
+      self.followerState?.readRetryDeadline = now.advanced(by: settings.heartbeatInterval * 2)
     }
   }
 
-  /// The question or its answer may be lost: asks anew, under a new name, for all that wait.
+  /// Sends a new request covering all pending reads, in case a request or reply was lost.
   mutating func retryReadIndex(now: Instant, into effects: inout Effects) {
-    following?.readRetryDeadline = nil
-    guard let following, !following.reads.isEmpty else { return }
+    followerState?.readRetryDeadline = nil
+    guard let followerState, !followerState.reads.isEmpty else { return }
     readSequence &+= 1
     requestReadIndex(now: now, into: &effects)
   }
 
-  /// The answer to a question is good for every read that came before the question was asked.
+  /// Completes every read that arrived before the request identified by `ticket` was sent.
   mutating func handleReadReply(
     _ ticket: ReadTicket,
     _ index: LogIndex,
@@ -163,15 +166,20 @@ extension Consensus {
     for read in takeReads(upTo: ticket, from: sender) { effects.readsFailed.append(read.id) }
   }
 
-  /// An answer to a question of an earlier start is nobody's.
+  /// Removes and returns the reads covered by `ticket`.
+  ///
+  /// Ignores replies to requests sent before the last restart.
   private mutating func takeReads(
     upTo ticket: ReadTicket,
     from sender: NodeID
   ) -> ArraySlice<ForwardedRead> {
-    guard let following, following.leader == sender, ticket.boot == boot else { return [] }
-    let end = following.reads.firstIndex { $0.sequence > ticket.sequence } ?? following.reads.count
-    self.following?.reads.removeFirst(end)
-    if self.following?.reads.isEmpty == true { self.following?.readRetryDeadline = nil }
-    return following.reads[..<end]
+    guard let followerState, followerState.leader == sender, ticket.bootID == bootID else {
+      return []
+    }
+    let end =
+      followerState.reads.firstIndex { $0.sequence > ticket.sequence } ?? followerState.reads.count
+    self.followerState?.reads.removeFirst(end)
+    if self.followerState?.reads.isEmpty == true { self.followerState?.readRetryDeadline = nil }
+    return followerState.reads[..<end]
   }
 }

@@ -1,9 +1,9 @@
 package import RoostBase
 
-// What is to be written, and what may be said once it is on the disk (thesis §3.8, §10.2.1).
+// Staging writes and sending the messages that depend on their durability (thesis §3.8, §10.2.1).
 
 extension Consensus {
-  /// Takes note that the write with this ticket, and all before it, are on the disk for good.
+  /// Records that all writes up to and including `ticket` are durable.
   package mutating func didPersist(
     through ticket: WriteTicket,
     now: Instant,
@@ -22,36 +22,38 @@ extension Consensus {
     }
   }
 
-  /// Tells the leader what is on the disk, if it is more than it was told before.
+  /// Sends an acknowledgment to the leader if more entries have become durable since the last one.
   mutating func acknowledge(into effects: inout Effects) {
-    guard let following, acknowledgeable > following.acknowledged else { return }
-    sendAcceptance(into: &effects)
+    guard let followerState, durableMatchIndex > followerState.acknowledgedIndex else { return }
+    sendAck(into: &effects)
   }
 
-  mutating func sendAcceptance(into effects: inout Effects) {
-    guard let following else { return }
-    let acceptance = Acceptance(
-      match: acknowledgeable,
-      received: following.verified,
-      round: following.round,
+  mutating func sendAck(into effects: inout Effects) {
+    guard let followerState else { return }
+    let ack = AppendAck(
+      match: durableMatchIndex,
+      received: followerState.verifiedIndex,
+      round: followerState.round,
       report: report
     )
-    self.following?.acknowledged = acceptance.match
-    send(.accepted(acceptance), to: following.leader, into: &effects)
+    self.followerState?.acknowledgedIndex = ack.match
+    send(.accepted(ack), to: followerState.leader, into: &effects)
   }
 
-  /// Takes note of what this node is like; its leader hears at once whether it may send entries.
+  /// Updates this node's report, notifying the leader immediately if its ability to accept entries
+  /// changed.
   package mutating func updateReport(_ report: PeerReport, into effects: inout Effects) {
     guard report != self.report else { return }
     let isUrgent =
-      report.hasDiskSpace != self.report.hasDiskSpace || report.isBehind != self.report.isBehind
+      report.hasDiskSpace != self.report.hasDiskSpace
+      || report.isBacklogged != self.report.isBacklogged
     self.report = report
-    if isUrgent { sendAcceptance(into: &effects) }
+    if isUrgent { sendAck(into: &effects) }
   }
 
-  /// On the disk, and compared with this term's leader: only both together make a promise.
-  private var acknowledgeable: LogIndex {
-    guard let verified = following?.verified else { return .zero }
+  /// The last index that is both durable and known to match the current leader's log.
+  private var durableMatchIndex: LogIndex {
+    guard let verified = followerState?.verifiedIndex else { return .zero }
     return min(durability.durableIndex, verified)
   }
 
@@ -63,7 +65,7 @@ extension Consensus {
     durability.didStageHardState()
   }
 
-  /// Appends to the log in memory and to the write.
+  /// Appends `entry` to the in-memory log and the pending write.
   mutating func stage(_ entry: LogEntry, into effects: inout Effects) {
     log.append(entry)
     openWrite(in: &effects)
@@ -75,9 +77,10 @@ extension Consensus {
     }
   }
 
-  /// Cuts the tail off, in memory and in the write.
+  /// Removes the entries at and after `index` from memory and adds the truncation to the pending
+  /// write.
   mutating func stageTruncation(from index: LogIndex, into effects: inout Effects) {
-    guard requireUnlessBugInjected(index > commitIndex, "what is committed is never cut off") else {
+    guard requireUnlessBugInjected(index > commitIndex, "cannot truncate committed entries") else {
       return
     }
     log.truncate(from: index)
@@ -91,24 +94,24 @@ extension Consensus {
     }
   }
 
-  /// Starts the log anew behind a snapshot, in memory and in the write.
+  /// Resets the log to start after `snapshot` and adds the reset to the pending write.
   mutating func stageRestart(after snapshot: SnapshotDescriptor, into effects: inout Effects) {
-    let mark = snapshot.mark
-    log = Log(base: mark.position, time: mark.time)
-    memberships = [IndexedMembership(index: mark.index, membership: mark.membership)]
+    let metadata = snapshot.metadata
+    log = Log(base: metadata.position, time: metadata.time)
+    memberships = [IndexedMembership(index: metadata.index, membership: metadata.membership)]
     openWrite(in: &effects)
     effects.write.restart = snapshot
     effects.write.truncateFrom = nil
     effects.write.entries.removeAll(keepingCapacity: true)
-    durability.didRestart(after: mark.index)
+    durability.didRestart(after: metadata.index)
     didChangeMembership(into: &effects)
   }
 
   private mutating func openWrite(in effects: inout Effects) {
-    if effects.write.isEmpty { effects.write.ticket = durability.open() }
+    if effects.write.isEmpty { effects.write.ticket = durability.beginWrite() }
     precondition(
       effects.write.ticket == durability.newestTicket,
-      "effects of an earlier turn were kept"
+      "effects contain a stale write from an earlier turn"
     )
   }
 }

@@ -1,68 +1,70 @@
 import RoostBase
 
-// Raft Figure 2, AppendEntries: the receiver's side.
+// The receiver side of AppendEntries (Raft Figure 2).
 
 extension Consensus {
-  /// Stands by the sender as the leader of this term; false if that cannot be.
+  /// Accepts `sender` as the leader and resets the election timer, or returns `false` if the term
+  /// has a different leader.
   mutating func follow(_ sender: NodeID, now: Instant, into effects: inout Effects) -> Bool {
-    // Two leaders in a term are what the protocol rules out, so a second one is not to be believed.
-    guard !isLeader, following.map({ $0.leader == sender }) ?? true else { return false }
-    if following == nil {
-      candidacy = nil
-      // Leader completeness (§5.4): what is committed here is in the leader's log too.
-      following = FollowerState(leader: sender, lastContact: now, verified: commitIndex)
+    // Raft allows only one leader per term, so ignore any other node that claims to be one.
+    guard !isLeader, followerState.map({ $0.leader == sender }) ?? true else { return false }
+    if followerState == nil {
+      candidateState = nil
+      // By Leader Completeness (Raft §5.4), the leader has every entry that is committed locally.
+      followerState = FollowerState(leader: sender, lastContact: now, verifiedIndex: commitIndex)
       effects.leaderChanged = true
     }
-    following?.lastContact = now
+    followerState?.lastContact = now
     resetElectionTimer(now)
     return true
   }
 
-  mutating func append(
+  mutating func handleAppend(
     _ request: AppendRequest,
     from sender: NodeID,
     now: Instant,
     into effects: inout Effects
   ) {
     guard follow(sender, now: now, into: &effects) else { return }
-    guard agrees(with: request.previous) else { return reject(request, into: &effects) }
+    guard logMatches(at: request.previous) else { return reject(request, into: &effects) }
 
-    let merged = merge(request.entries, into: &effects)
-    guard merged != .contradiction else { return }
-    following?.verify(through: request.last.index)
-    let verified = following?.verified ?? .zero
+    let result = merge(request.entries, into: &effects)
+    guard result != .invalid else { return }
+    followerState?.verify(through: request.last.index)
+    let verified = followerState?.verifiedIndex ?? .zero
     commit(through: request.commit, verified: verified, into: &effects)
 
-    // What was just appended is acknowledged when it is on the disk, once for all that a sync covers.
-    if merged == .knownAlready { sendAcceptance(into: &effects) }
+    // New entries are acknowledged later, once per fsync.
+    if result == .unchanged { sendAck(into: &effects) }
   }
 
-  private enum Merge {
-    case knownAlready, appended, contradiction
+  private enum MergeResult {
+    case unchanged, appended, invalid
   }
 
-  /// Whether the log has the entry before those that came: as far as it was verified it has, even
-  /// where it has been compacted away since.
-  private func agrees(with previous: LogPosition) -> Bool {
-    if let following, previous.index <= following.verified { return true }
+  /// Returns whether the log matches the leader's at `previous`.
+  ///
+  /// Entries that were already verified match even if they have since been compacted.
+  private func logMatches(at previous: LogPosition) -> Bool {
+    if let followerState, previous.index <= followerState.verifiedIndex { return true }
     return log.contains(previous)
   }
 
-  /// Adds what is missing.
+  /// Appends the entries that aren't already in the log.
   ///
-  /// Only a true conflict cuts the log: a message that comes late or twice must not remove what
-  /// followed it (§5.3).
-  private mutating func merge(_ entries: [LogEntry], into effects: inout Effects) -> Merge {
-    var outcome = Merge.knownAlready
-    for entry in entries where entry.index > (following?.verified ?? .zero) {
+  /// Only a term conflict truncates the log, because a delayed or duplicate message must not remove
+  /// later entries (Raft §5.3).
+  private mutating func merge(_ entries: [LogEntry], into effects: inout Effects) -> MergeResult {
+    var outcome = MergeResult.unchanged
+    for entry in entries where entry.index > (followerState?.verifiedIndex ?? .zero) {
       if let term = log.term(at: entry.index) {
         if term == entry.term { continue }
-        // A leader that contradicts what is committed is not one: believe nothing it says.
-        guard entry.index > commitIndex else { return .contradiction }
+        // A valid leader never conflicts with a committed entry, so ignore the message.
+        guard entry.index > commitIndex else { return .invalid }
         stageTruncation(from: entry.index, into: &effects)
       }
       guard entry.index == log.lastIndex.next, entry.term >= log.lastTerm else {
-        return .contradiction
+        return .invalid
       }
       stage(entry, into: &effects)
       outcome = .appended
@@ -70,12 +72,12 @@ extension Consensus {
     return outcome
   }
 
-  /// Names the last place where the logs may agree, so that a leader skips a whole term at a time.
+  /// Rejects an append, with a hint that lets the leader backtrack a whole term at a time.
   private func reject(_ request: AppendRequest, into effects: inout Effects) {
-    guard let following else { return }
+    guard let followerState else { return }
     let hint = log.lastPosition(upTo: request.previous.index, term: request.previous.term)
-    let rejection = Rejection(previous: request.previous.index, hint: hint)
-    send(.rejected(rejection), to: following.leader, into: &effects)
+    let rejection = AppendRejection(previous: request.previous.index, hint: hint)
+    send(.rejected(rejection), to: followerState.leader, into: &effects)
   }
 
   mutating func handleHeartbeat(
@@ -84,17 +86,17 @@ extension Consensus {
     now: Instant,
     into effects: inout Effects
   ) {
-    guard follow(sender, now: now, into: &effects), let following else { return }
-    self.following?.round = max(following.round, heartbeat.round)
-    self.following?.snapshotWriter = heartbeat.writer
+    guard follow(sender, now: now, into: &effects), let followerState else { return }
+    self.followerState?.round = max(followerState.round, heartbeat.round)
+    self.followerState?.snapshotWriter = heartbeat.snapshotWriter
     lastLeaderTime =
       lastLeaderTimeTerm == term ? max(lastLeaderTime, heartbeat.time) : heartbeat.time
     lastLeaderTimeTerm = term
-    commit(through: heartbeat.commit, verified: following.verified, into: &effects)
-    sendAcceptance(into: &effects)
+    commit(through: heartbeat.commit, verified: followerState.verifiedIndex, into: &effects)
+    sendAck(into: &effects)
   }
 
-  /// Raft Figure 2: what the leader has committed, as far as its log was compared with this one.
+  /// Advances to the leader's commit index, but not past the last verified entry (Raft Figure 2).
   private mutating func commit(
     through leaderCommit: LogIndex,
     verified: LogIndex,
@@ -103,7 +105,7 @@ extension Consensus {
     commit(through: min(leaderCommit, verified), into: &effects)
   }
 
-  /// Moves the commit index, never back and never beyond the log.
+  /// Advances the commit index to `index`, clamped to the end of the log.
   mutating func commit(through index: LogIndex, into effects: inout Effects) {
     let index = min(index, log.lastIndex)
     guard index > commitIndex else { return }

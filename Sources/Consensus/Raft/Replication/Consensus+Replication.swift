@@ -1,39 +1,40 @@
 package import RoostBase
 
-// Raft §5.3 and §5.4.2, thesis §10.2 (pipelining, and the leader's own disk beside the network).
+// The leader side of log replication (Raft §5.3 and §5.4.2), with pipelining and local writes in
+// parallel with replication (thesis §10.2).
 
-/// Why a leader did not take a proposal.
+/// An error indicating that a proposal was rejected.
 ///
-/// Nothing of it is in the log.
+/// The log is unchanged.
 package enum ProposalError: Error, Equatable {
-  /// Another node may lead; 0 if none is known.
+  /// This node isn't the leader, and `hint` is the current leader or 0 if unknown.
   case notLeader(hint: NodeID)
-  /// Leadership is being handed over; ask the new leader.
+  /// A leadership transfer is in progress, so the caller should retry on the new leader.
   case transferring(to: NodeID)
-  /// Too much waits for commitment already: the quorum is slow or silent.
+  /// Too many bytes are uncommitted because the quorum is slow or unreachable.
   case tooManyUncommittedBytes(limit: Int)
-  /// No entry can be this long.
+  /// The payload exceeds the maximum entry size.
   case tooLarge(limit: Int)
 }
 
 extension Consensus {
-  /// Appends a batch of requests to the log, if this node leads.
+  /// Appends a batch of requests to the leader's log and returns its position.
   ///
-  /// That it was taken promises nothing: it is in effect once the commit index has passed the returned
-  /// place, and it is lost if an entry of another term stands there then.
+  /// Success doesn't guarantee that the entry will commit. Once the commit index reaches the
+  /// returned index, the proposal has committed if the term there matches, and is lost otherwise.
   package mutating func propose(
     _ payload: [UInt8],
     as kind: EntryKind = .requests,
     now: Instant,
     into effects: inout Effects
   ) throws(ProposalError) -> LogPosition {
-    guard let leadership else { throw .notLeader(hint: leader) }
-    if let transfer = leadership.transfer { throw .transferring(to: transfer.target) }
+    guard let leaderState else { throw .notLeader(hint: leader) }
+    if let transfer = leaderState.transfer { throw .transferring(to: transfer.target) }
     guard payload.count <= LogEntry.payloadLimit else {
       throw .tooLarge(limit: LogEntry.payloadLimit)
     }
     let uncommitted = uncommittedByteCount
-    // An empty pipe takes any one entry, or a large one could never be proposed.
+    // Always allow one uncommitted entry, or an entry above the limit could never be proposed.
     guard uncommitted == 0 || uncommitted + payload.count <= settings.uncommittedByteLimit else {
       throw .tooManyUncommittedBytes(limit: settings.uncommittedByteLimit)
     }
@@ -41,38 +42,40 @@ extension Consensus {
     return appendAsLeader(kind, payload, now: now, into: &effects)
   }
 
-  /// Whether enough members have room for an entry that it can be committed, as far as a leader knows.
+  /// Whether a quorum reports having disk space for new entries, or `true` if this node isn't the
+  /// leader.
   package var quorumHasDiskSpace: Bool {
-    guard let leadership else { return true }
-    return leadership.quorumValue { ($0.id == id ? report : $0.report).hasDiskSpace ? 1 : 0 } == 1
+    guard let leaderState else { return true }
+    return leaderState.quorumValue { ($0.id == id ? report : $0.report).hasDiskSpace ? 1 : 0 } == 1
   }
 
-  /// What the leader's cluster time is at `now`; elsewhere the newest that was heard.
+  /// Returns the cluster time at `now` on the leader, or the last known cluster time on other
+  /// nodes.
   package mutating func clusterTime(now: Instant) -> ClusterTime {
-    leadership?.clock.read(at: now, limit: settings.minElectionTimeout) ?? knownTime
+    leaderState?.clock.read(at: now, limit: settings.minElectionTimeout) ?? lastKnownTime
   }
 
-  /// Where cluster time stands as far as this node knows.
+  /// The latest cluster time known to this node.
   ///
-  /// What an earlier leader told counts no more once the log holds a later one's entries: that one may never have heard it,
-  /// and whoever goes on from there would end its leases early.
-  private var knownTime: ClusterTime {
+  /// A heartbeat's time is ignored once the log has entries from a later term. That term's leader
+  /// may never have seen the time, so resuming from it would expire that leader's leases early.
+  private var lastKnownTime: ClusterTime {
     lastLeaderTimeTerm >= log.lastTerm ? max(lastLeaderTime, log.lastTime) : log.lastTime
   }
 
   mutating func becomeLeader(now: Instant, into effects: inout Effects) {
-    precondition(following == nil, "a term has one leader")
-    candidacy = nil
-    let clock = ClusterClock(time: knownTime, now: now)
-    leadership = LeaderState(
-      openingIndex: log.lastIndex.next,
+    precondition(followerState == nil, "cannot become leader while following another node")
+    candidateState = nil
+    let clock = ClusterClock(time: lastKnownTime, now: now)
+    leaderState = LeaderState(
+      noOpIndex: log.lastIndex.next,
       clock: clock,
       heartbeatDeadline: now.advanced(by: settings.heartbeatInterval),
       now: now
     )
     effects.leaderChanged = true
-    alignProgress(now: now)
-    // §5.4.2, §8: an entry of the new term commits all that came before it.
+    rebuildProgress(now: now)
+    // Committing a no-op in the new term also commits all earlier entries (Raft §5.4.2, §8).
     _ = appendAsLeader(.opening, [], now: now, into: &effects)
   }
 
@@ -91,126 +94,130 @@ extension Consensus {
       payload: payload
     )
     stage(entry, into: &effects)
-    if leadership?.localWrite == nil {
-      leadership?.localWrite = LocalWrite(last: entry.index, startedAt: now)
+    if leaderState?.localWrite == nil {
+      leaderState?.localWrite = LocalWrite(last: entry.index, startedAt: now)
     }
-    if kind == .membership { alignProgress(now: now) }
+    if kind == .membership { rebuildProgress(now: now) }
     replicate(now: now, into: &effects)
     return entry.position
   }
 
-  /// The leader's own disk is one voter among the others, and as little trusted before it has synced.
+  /// Advances the leader's own match index, which like a follower's covers only durable entries.
   mutating func didPersistOwnEntries(now: Instant, into effects: inout Effects) {
-    if let write = leadership?.localWrite, write.last <= durability.durableIndex {
+    if let write = leaderState?.localWrite, write.last <= durability.durableIndex {
       let isDone = log.lastIndex == durability.durableIndex
-      leadership?.localWrite = isDone ? nil : LocalWrite(last: log.lastIndex, startedAt: now)
+      leaderState?.localWrite = isDone ? nil : LocalWrite(last: log.lastIndex, startedAt: now)
     }
-    guard let slot = leadership?.slot(of: id) else { return }
+    guard let slot = leaderState?.slot(of: id) else { return }
     let match = durability.durableIndex
-    guard let known = leadership?.progress[slot].match, match > known else { return }
-    leadership?.progress[slot].didMatch(match)
+    guard let previousMatch = leaderState?.progress[slot].match, match > previousMatch else {
+      return
+    }
+    leaderState?.progress[slot].didMatch(match)
     advanceCommit(now: now, into: &effects)
   }
 
-  // MARK: Answers of followers
+  // MARK: Follower replies
 
-  mutating func didAccept(
-    _ acceptance: Acceptance,
+  mutating func handleAck(
+    _ ack: AppendAck,
     from follower: NodeID,
     now: Instant,
     into effects: inout Effects
   ) {
-    guard let slot = leadership?.slot(of: follower) else { return }
-    guard acceptance.match <= acceptance.received, acceptance.received <= log.lastIndex else {
+    guard let slot = leaderState?.slot(of: follower) else { return }
+    guard ack.match <= ack.received, ack.received <= log.lastIndex else {
       return
     }
-    leadership?.progress[slot].lastContact = now
-    leadership?.progress[slot].report = acceptance.report
-    confirm(acceptance.round, by: slot)
-    let hadMatch = leadership?.progress[slot].match ?? .zero
-    leadership?.progress[slot].didMatch(acceptance.match)
-    if let mode = leadership?.progress[slot].mode {
-      adjust(slot, in: mode, to: acceptance, now: now, into: &effects)
+    leaderState?.progress[slot].lastContact = now
+    leaderState?.progress[slot].report = ack.report
+    confirm(ack.round, by: slot)
+    let previousMatch = leaderState?.progress[slot].match ?? .zero
+    leaderState?.progress[slot].didMatch(ack.match)
+    if let mode = leaderState?.progress[slot].mode {
+      updateMode(slot, from: mode, after: ack, now: now, into: &effects)
     }
-    if acceptance.match > hadMatch { advanceCommit(now: now, into: &effects) }
+    if ack.match > previousMatch { advanceCommit(now: now, into: &effects) }
     releaseReads(now: now, into: &effects)
-    // Either may have ended the leadership or changed who is followed.
-    guard let slot = leadership?.slot(of: follower) else { return }
+    // Look up the slot again, because the calls above may have caused a step-down or membership
+    // change.
+    guard let slot = leaderState?.slot(of: follower) else { return }
     replicate(to: slot, now: now, into: &effects)
     repairState(of: slot, now: now, into: &effects)
     didProgress(slot, now: now, into: &effects)
   }
 
-  private mutating func adjust(
+  private mutating func updateMode(
     _ slot: Int,
-    in mode: Progress.Mode,
-    to acceptance: Acceptance,
+    from mode: Progress.Mode,
+    after ack: AppendAck,
     now: Instant,
     into effects: inout Effects
   ) {
-    guard let leadership else { return }
-    let progress = leadership.progress[slot]
-    let next = acceptance.received.next
+    guard let leaderState else { return }
+    let progress = leaderState.progress[slot]
+    let next = ack.received.next
     switch mode {
     case .probe:
       if next >= progress.next {
-        self.leadership?.progress[slot].becomeReplicate(next: next, in: leadership.round)
-      } else if let probedIn = progress.probeRound, acceptance.round > probedIn {
-        // A later heartbeat was answered and the probe was not: it is lost.
-        self.leadership?.progress[slot].probeRound = nil
+        self.leaderState?.progress[slot].becomeReplicate(next: next, in: leaderState.round)
+      } else if let probeRound = progress.probeRound, ack.round > probeRound {
+        // The follower acknowledged a later heartbeat, so assume the probe was lost.
+        self.leaderState?.progress[slot].probeRound = nil
       }
     case .replicate:
-      if progress.hasLost(received: acceptance.received, round: acceptance.round) {
-        self.leadership?.progress[slot].becomeProbe(next: next)
+      if progress.hasLostEntries(received: ack.received, round: ack.round) {
+        self.leaderState?.progress[slot].becomeProbe(next: next)
       }
     case .snapshot:
-      // What followed its snapshot may have left memory since; then the disk has it.
-      let mark = progress.transfer?.snapshot.mark.index ?? .zero
-      if next >= log.firstIndex || next > mark {
-        self.leadership?.progress[slot].becomeReplicate(next: next, in: leadership.round)
+      // Entries after the snapshot may no longer be in memory, but can be read from disk.
+      let snapshotIndex = progress.transfer?.snapshot.metadata.index ?? .zero
+      if next >= log.firstIndex || next > snapshotIndex {
+        self.leaderState?.progress[slot].becomeReplicate(next: next, in: leaderState.round)
       }
     }
   }
 
-  mutating func didReject(
-    _ rejection: Rejection,
+  mutating func handleRejection(
+    _ rejection: AppendRejection,
     from follower: NodeID,
     now: Instant,
     into effects: inout Effects
   ) {
-    guard let slot = leadership?.slot(of: follower), let progress = leadership?.progress[slot]
+    guard let slot = leaderState?.slot(of: follower), let progress = leaderState?.progress[slot]
     else {
       return
     }
-    leadership?.progress[slot].lastContact = now
+    leaderState?.progress[slot].lastContact = now
     switch progress.mode {
     case .probe: guard rejection.previous == progress.next.previous else { return }
     case .replicate: guard rejection.previous > progress.match else { return }
     case .snapshot: return
     }
-    // Where both the follower's term and ours at that place are no greater, the logs may agree.
+    // Find the last entry whose index and term don't exceed the hint's. The logs may match there.
     let limit = min(rejection.hint.index, rejection.previous.previous)
-    let place =
+    let probeIndex =
       limit < log.base.index
       ? limit : log.lastPosition(upTo: limit, term: rejection.hint.term).index
-    // Whoever lacks what it had acknowledged started again in this term, after damage. It stands by its promise until
-    // it has everything again, so what was counted stays true; an old answer that says the same costs a message.
-    leadership?.progress[slot].didLose(after: place)
-    leadership?.progress[slot].becomeProbe(next: place.next)
+    // A follower that lacks entries it acknowledged has restarted after corruption in this term. It
+    // votes as if it still had them until it catches up, so earlier commits remain safe. If the
+    // rejection is merely stale, lowering the match index costs one extra message.
+    leaderState?.progress[slot].didLoseEntries(after: probeIndex)
+    leaderState?.progress[slot].becomeProbe(next: probeIndex.next)
     replicate(to: slot, now: now, into: &effects)
   }
 
-  /// Raft §5.3, §5.4.2: committed is what a majority has on its disk, counted on entries of the
-  /// leader's own term only (figure 8).
+  /// Commits up to the highest index that is durable on a quorum, provided that entry is from the
+  /// current term (Raft §5.3, §5.4.2, Figure 8).
   mutating func advanceCommit(now: Instant, into effects: inout Effects) {
-    guard let leadership else { return }
-    let agreed = LogIndex(leadership.quorumValue { $0.match.rawValue })
-    guard agreed > commitIndex else { return }
-    guard log.term(at: agreed) == term else { return }
+    guard let leaderState else { return }
+    let quorumIndex = LogIndex(leaderState.quorumValue { $0.match.rawValue })
+    guard quorumIndex > commitIndex else { return }
+    guard log.term(at: quorumIndex) == term else { return }
     let wasMembershipCommitted = isMembershipCommitted
-    commit(through: agreed, into: &effects)
-    if leadership.noticeDeadline == nil {
-      self.leadership?.noticeDeadline = now.advanced(by: settings.commitNoticeDelay)
+    commit(through: quorumIndex, into: &effects)
+    if leaderState.commitNoticeDeadline == nil {
+      self.leaderState?.commitNoticeDeadline = now.advanced(by: settings.commitNoticeDelay)
     }
     if !wasMembershipCommitted, isMembershipCommitted {
       didCommitMembership(now: now, into: &effects)
@@ -221,19 +228,20 @@ extension Consensus {
   // MARK: Sending
 
   mutating func replicate(now: Instant, into effects: inout Effects) {
-    guard let count = leadership?.progress.count else { return }
+    guard let count = leaderState?.progress.count else { return }
     for slot in 0..<count { replicate(to: slot, now: now, into: &effects) }
   }
 
-  /// Sends what the follower lacks, as far as its window allows.
+  /// Sends the follower as many missing entries as flow control allows.
   mutating func replicate(to slot: Int, now: Instant, into effects: inout Effects) {
-    guard let progress = leadership?.progress[slot], progress.id != id else { return }
+    guard let progress = leaderState?.progress[slot], progress.id != id else { return }
     switch progress.mode {
     case .probe:
       if progress.probeRound == nil { sendAppend(to: slot, now: now, into: &effects) }
     case .replicate:
-      while let progress = leadership?.progress[slot], progress.mode == .replicate,
-        progress.reading == nil, progress.next <= log.lastIndex, hasWindow(progress)
+      while let progress = leaderState?.progress[slot], progress.mode == .replicate,
+        progress.pendingReadIndex == nil, progress.next <= log.lastIndex,
+        hasWindowCapacity(progress)
       {
         sendAppend(to: slot, now: now, into: &effects)
       }
@@ -241,14 +249,14 @@ extension Consensus {
     }
   }
 
-  private func hasWindow(_ progress: Progress) -> Bool {
-    !progress.report.isBehind && progress.inFlight.count < settings.inFlightMessageLimit
+  private func hasWindowCapacity(_ progress: Progress) -> Bool {
+    !progress.report.isBacklogged && progress.inFlight.count < settings.inFlightMessageLimit
       && progress.byteCountInFlight < settings.inFlightByteLimit
   }
 
   private mutating func sendAppend(to slot: Int, now: Instant, into effects: inout Effects) {
-    guard let leadership else { return }
-    let progress = leadership.progress[slot]
+    guard let leaderState else { return }
+    let progress = leaderState.progress[slot]
     guard let term = log.term(at: progress.next.previous) else {
       return readEntries(for: slot, into: &effects)
     }
@@ -267,28 +275,30 @@ extension Consensus {
     after previous: LogPosition,
     into effects: inout Effects
   ) {
-    guard let leadership else { return }
-    let progress = leadership.progress[slot]
+    guard let leaderState else { return }
+    let progress = leaderState.progress[slot]
     let request = AppendRequest(previous: previous, commit: commitIndex, entries: entries)
     send(.append(request), to: progress.id, into: &effects)
-    self.leadership?.progress[slot].announcedCommit = commitIndex
+    self.leaderState?.progress[slot].announcedCommit = commitIndex
     if progress.mode == .probe {
-      self.leadership?.progress[slot].probeRound = leadership.round
+      self.leaderState?.progress[slot].probeRound = leaderState.round
     } else {
-      self.leadership?.progress[slot].didSend(
+      self.leaderState?.progress[slot].didSend(
         through: request.last.index,
         byteCount: byteCount,
-        in: leadership.round
+        in: leaderState.round
       )
     }
   }
 
-  // MARK: From the disk
+  // MARK: Reading entries from disk
 
-  /// What a follower needs next has left memory.
+  /// Requests a disk read for entries that the follower needs but are no longer in memory.
   private mutating func readEntries(for slot: Int, into effects: inout Effects) {
-    guard let progress = leadership?.progress[slot], progress.reading == nil else { return }
-    leadership?.progress[slot].reading = progress.next
+    guard let progress = leaderState?.progress[slot], progress.pendingReadIndex == nil else {
+      return
+    }
+    leaderState?.progress[slot].pendingReadIndex = progress.next
     effects.entryReads.append(
       EntryRead(
         follower: progress.id,
@@ -299,28 +309,31 @@ extension Consensus {
     )
   }
 
-  /// Takes the entries that were asked for in ``Effects/entryReads``; nil if the disk does not have the first of them.
+  /// Completes a read requested in ``Effects/entryReads``.
+  ///
+  /// Pass `nil` as `result` if the first entry isn't on disk.
   package mutating func didReadEntries(
     _ read: EntryRead,
-    found: FoundEntries?,
+    result: EntryReadResult?,
     now: Instant,
     into effects: inout Effects
   ) {
     defer { endInput(now: now, into: &effects) }
-    guard let slot = leadership?.slot(of: read.follower), let progress = leadership?.progress[slot],
-      progress.reading == read.first
+    guard let slot = leaderState?.slot(of: read.follower),
+      let progress = leaderState?.progress[slot],
+      progress.pendingReadIndex == read.first
     else { return }
-    leadership?.progress[slot].reading = nil
-    // It has told meanwhile that it needs others.
+    leaderState?.progress[slot].pendingReadIndex = nil
+    // The follower's next index may have changed during the read.
     guard progress.next == read.first else {
       return replicate(to: slot, now: now, into: &effects)
     }
-    guard let found, let last = found.entries.last, last.index <= log.lastIndex else {
+    guard let result, let last = result.entries.last, last.index <= log.lastIndex else {
       return startSnapshot(for: slot, now: now, into: &effects)
     }
-    let byteCount = found.entries.reduce(0) { $0 + $1.byteCount }
-    sendAppend(to: slot, found.entries, byteCount, after: found.previous, into: &effects)
-    // The next ones are read while these are on their way.
+    let byteCount = result.entries.reduce(0) { $0 + $1.byteCount }
+    sendAppend(to: slot, result.entries, byteCount, after: result.previous, into: &effects)
+    // Read the next batch while this one is in flight.
     replicate(to: slot, now: now, into: &effects)
   }
 
@@ -328,72 +341,76 @@ extension Consensus {
 
   mutating func tickLeader(now: Instant, into effects: inout Effects) {
     expireTransfer(now: now, into: &effects)
-    guard let deadline = leadership?.heartbeatDeadline else { return }
+    guard let deadline = leaderState?.heartbeatDeadline else { return }
     if now >= deadline {
       if now >= deadline.advanced(by: settings.minElectionTimeout) {
-        // This node slept: the quorum's answers may still wait to be read.
-        leadership?.quorumCheckStart = now
-        leadership?.localWrite?.restart(now)
+        // The process was paused, so replies from the quorum may still be waiting to be read.
+        leaderState?.quorumCheckStart = now
+        leaderState?.localWrite?.restart(now)
       }
       guard isQuorumActive(now) else { return becomeFollower(in: term, now: now, into: &effects) }
-      // Rounds that reads begin do not put off what else is due with a heartbeat.
-      leadership?.heartbeatDeadline = now.advanced(by: settings.heartbeatInterval)
+      // Only reset the deadline here, so that rounds started by reads don't delay the tasks below.
+      leaderState?.heartbeatDeadline = now.advanced(by: settings.heartbeatInterval)
       beginRound(now: now, into: &effects)
       tickSnapshots(now: now, into: &effects)
       checkCatchUp(now: now, into: &effects)
       checkLocalDisk(now: now, into: &effects)
-      considerPreferred(now: now, into: &effects)
-    } else if let notice = leadership?.noticeDeadline, now >= notice {
+      transferToPreferredNodeIfReady(now: now, into: &effects)
+    } else if let noticeDeadline = leaderState?.commitNoticeDeadline, now >= noticeDeadline {
       announceCommit(into: &effects)
     }
   }
 
-  /// Check-quorum (thesis §6.2): a leader that a majority does not answer must not go on.
+  /// Returns whether a quorum has responded recently enough to remain leader (CheckQuorum, thesis
+  /// §6.2).
   func isQuorumActive(_ now: Instant) -> Bool {
-    guard let leadership else { return false }
-    let heardAt = max(Instant(nanoseconds: leadership.quorumRound), leadership.quorumCheckStart)
-    return now < heardAt.advanced(by: settings.minElectionTimeout)
+    guard let leaderState else { return false }
+    let lastContact = max(
+      Instant(nanoseconds: leaderState.quorumRound),
+      leaderState.quorumCheckStart
+    )
+    return now < lastContact.advanced(by: settings.minElectionTimeout)
   }
 
-  /// Asks everybody whether this node still leads, under a name that no round had before.
+  /// Starts a new heartbeat round to confirm this node's leadership.
   mutating func beginRound(now: Instant, into effects: inout Effects) {
-    guard let last = leadership?.round else { return }
-    leadership?.round = max(last &+ 1, now.nanoseconds)
-    leadership?.noticeDeadline = nil
+    guard let last = leaderState?.round else { return }
+    leaderState?.round = max(last &+ 1, now.nanoseconds)
+    leaderState?.commitNoticeDeadline = nil
     _ = clusterTime(now: now)
     sendHeartbeats(into: &effects) { _ in true }
   }
 
-  /// Tells the commit index to those who have not heard it with other messages.
+  /// Sends the commit index to followers that haven't been sent it yet.
   private mutating func announceCommit(into effects: inout Effects) {
-    leadership?.noticeDeadline = nil
+    leaderState?.commitNoticeDeadline = nil
     let commit = commitIndex
     sendHeartbeats(into: &effects) { $0.announcedCommit < commit }
   }
 
-  mutating func sendHeartbeats(into effects: inout Effects, where isMeant: (Progress) -> Bool) {
-    guard let round = leadership?.round, let time = leadership?.clock.time,
-      let slots = leadership?.progress.indices
+  mutating func sendHeartbeats(into effects: inout Effects, where shouldSend: (Progress) -> Bool) {
+    guard let round = leaderState?.round, let time = leaderState?.clock.time,
+      let slots = leaderState?.progress.indices
     else { return }
     let heartbeat = Heartbeat(
       commit: commitIndex,
       round: round,
       time: time,
-      writer: snapshotWriter
+      snapshotWriter: snapshotWriter
     )
     for slot in slots {
-      guard let follower = leadership?.progress[slot].id, follower != id,
-        leadership.map({ isMeant($0.progress[slot]) }) == true
+      guard let follower = leaderState?.progress[slot].id, follower != id,
+        leaderState.map({ shouldSend($0.progress[slot]) }) == true
       else { continue }
       send(.heartbeat(heartbeat), to: follower, into: &effects)
-      leadership?.progress[slot].announcedCommit = commitIndex
+      leaderState?.progress[slot].announcedCommit = commitIndex
     }
   }
 
-  /// What this node knows about the members, if it leads.
+  /// The replication status of each member, or an empty array if this node isn't the leader.
   package var memberStatus: [MemberStatus] {
-    guard let leadership else { return [] }
-    return leadership.progress.map { progress in
+    guard let leaderState else { return [] }
+    return leaderState.progress.map { progress in
       MemberStatus(
         id: progress.id,
         match: progress.match,
@@ -401,7 +418,7 @@ extension Consensus {
         byteCountBehind: log.byteCount(after: progress.match),
         byteCountInFlight: progress.byteCountInFlight,
         isReceivingSnapshot: progress.mode == .snapshot,
-        heardAt: progress.lastContact
+        lastContact: progress.lastContact
       )
     }
   }

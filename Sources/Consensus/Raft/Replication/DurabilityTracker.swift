@@ -1,36 +1,39 @@
 import RoostBase
 
-/// Which writes are under way, and what is on the disk for sure.
+/// Tracks in-flight writes and how much of the Raft state is durable.
 ///
-/// Two ledgers are equal that differ only by how many writes came before: tickets are names.
+/// Equality ignores absolute ticket values, so it doesn't depend on the number of completed writes.
 struct DurabilityTracker: Sendable {
-  /// The entries up to here are on the disk, and are the ones in memory.
+  /// The last index up to which the log on disk matches the log in memory.
   private(set) var durableIndex: LogIndex
-  private var newest: UInt64 = 0
-  /// In the order of their tickets; few.
+  private var lastTicketValue: UInt64 = 0
+  /// The in-flight writes in ticket order, of which there are normally only a few.
   private var pendingWrites: [InFlightWrite] = []
 
   private struct InFlightWrite: Hashable, Sendable {
     let ticket: UInt64
-    /// Once it is on the disk, so is the log up to here.
+    /// The durable index once this write completes.
     var lastIndex: LogIndex
     var storesHardState = false
   }
 
   init(durableIndex: LogIndex) { self.durableIndex = durableIndex }
 
-  /// The term and vote in memory are on the disk.
+  /// Whether the current term and vote are durable.
   var isHardStateDurable: Bool { !pendingWrites.contains { $0.storesHardState } }
 
-  /// All that was to be written is on the disk.
+  /// Whether all writes have completed.
   var isIdle: Bool { pendingWrites.isEmpty }
 
-  var newestTicket: WriteTicket { WriteTicket(newest) }
+  var newestTicket: WriteTicket { WriteTicket(lastTicketValue) }
 
-  mutating func open() -> WriteTicket {
-    newest += 1
+  mutating func beginWrite() -> WriteTicket {
+    lastTicketValue += 1
     pendingWrites.append(
-      InFlightWrite(ticket: newest, lastIndex: pendingWrites.last?.lastIndex ?? durableIndex)
+      InFlightWrite(
+        ticket: lastTicketValue,
+        lastIndex: pendingWrites.last?.lastIndex ?? durableIndex
+      )
     )
     return newestTicket
   }
@@ -43,8 +46,9 @@ struct DurabilityTracker: Sendable {
     pendingWrites[pendingWrites.count - 1].storesHardState = true
   }
 
-  /// What was cut off is not on the disk, whichever earlier write completes: the same index may be
-  /// filled again, even by an equal entry.
+  /// Records a truncation so that earlier writes can't mark entries at or after `index` as durable.
+  ///
+  /// Those indexes may be reused, even by identical entries, and must then be written again.
   mutating func didTruncate(from index: LogIndex) {
     durableIndex = min(durableIndex, index.previous)
     for position in pendingWrites.indices {
@@ -52,14 +56,14 @@ struct DurabilityTracker: Sendable {
     }
   }
 
-  /// The log begins anew behind `index`, once the newest write is on the disk.
+  /// Records that the latest write resets the log to start after `index`.
   mutating func didRestart(after index: LogIndex) {
     didTruncate(from: LogIndex(1))
     didStage(through: index)
   }
 
   mutating func complete(through ticket: WriteTicket) {
-    precondition(ticket.rawValue <= newest, "only what was asked for can be on the disk")
+    precondition(ticket.rawValue <= lastTicketValue, "write ticket \(ticket) was never issued")
     while let first = pendingWrites.first, first.ticket <= ticket.rawValue {
       durableIndex = first.lastIndex
       pendingWrites.removeFirst()
@@ -72,16 +76,17 @@ extension DurabilityTracker: Hashable {
     guard left.durableIndex == right.durableIndex,
       left.pendingWrites.count == right.pendingWrites.count
     else { return false }
-    return zip(left.pendingWrites, right.pendingWrites).allSatisfy { one, other in
-      one.lastIndex == other.lastIndex && one.storesHardState == other.storesHardState
-        && left.newest - one.ticket == right.newest - other.ticket
+    return zip(left.pendingWrites, right.pendingWrites).allSatisfy { leftWrite, rightWrite in
+      leftWrite.lastIndex == rightWrite.lastIndex
+        && leftWrite.storesHardState == rightWrite.storesHardState
+        && left.lastTicketValue - leftWrite.ticket == right.lastTicketValue - rightWrite.ticket
     }
   }
 
   func hash(into hasher: inout Hasher) {
     hasher.combine(durableIndex)
     for write in pendingWrites {
-      hasher.combine(newest - write.ticket)
+      hasher.combine(lastTicketValue - write.ticket)
       hasher.combine(write.lastIndex)
       hasher.combine(write.storesHardState)
     }

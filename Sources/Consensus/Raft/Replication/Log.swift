@@ -1,20 +1,22 @@
 import RoostBase
 
-/// The entries that a node holds in memory, from the point of compaction on.
+/// The in-memory suffix of the Raft log.
 ///
-/// Appending, looking up, cutting the tail and dropping a prefix cost the same however long it is.
+/// The amortized cost of appends, lookups, truncation, and compaction is independent of the log's
+/// length.
 struct Log: Sendable {
-  /// The place before the first entry that is held.
+  /// The position immediately before the first in-memory entry.
   private(set) var base: LogPosition
   private(set) var baseTime: ClusterTime
-  /// Dropped entries are emptied at once and leave the array when they are half of it.
+  /// The entry storage, in which compacted slots are cleared immediately and removed once they
+  /// exceed half of the array.
   private var slots: [Slot] = []
   private var droppedCount = 0
 
-  /// An entry, and the bytes of all entries up to and with it since the log was made.
+  /// An entry and the cumulative size of all entries up to and including it.
   private struct Slot: Hashable, Sendable {
     var entry: LogEntry?
-    var end: UInt64
+    var endOffset: UInt64
   }
 
   init(base: LogPosition, time: ClusterTime) {
@@ -29,69 +31,74 @@ struct Log: Sendable {
   var lastTerm: Term { slots.last?.entry?.term ?? base.term }
   var lastTime: ClusterTime { slots.last?.entry?.time ?? baseTime }
 
-  /// The entry at the index, if it is held.
+  /// Returns the entry at `index`, or `nil` if it isn't in memory.
   func entry(at index: LogIndex) -> LogEntry? {
     guard index > base.index, index <= lastIndex else { return nil }
     return slots[slot(of: index)].entry
   }
 
-  /// The term of the entry at the index, or at the base; nil below and beyond.
+  /// Returns the term at `index`, or `nil` if `index` is outside `base.index...lastIndex`.
   func term(at index: LogIndex) -> Term? {
     index == base.index ? base.term : entry(at: index)?.term
   }
 
   func contains(_ position: LogPosition) -> Bool { term(at: position.index) == position.term }
 
-  /// Entries from `first` on, as many as `byteLimit` allows but at least one, with their bytes.
+  /// Returns up to `byteLimit` bytes of entries starting at `first`, and their total size.
+  ///
+  /// The first entry is included even if it exceeds the limit.
   func entries(from first: LogIndex, byteLimit: Int) -> (entries: [LogEntry], byteCount: Int) {
     guard first >= firstIndex, first <= lastIndex else { return ([], 0) }
     let start = slot(of: first)
-    let allowed = endOfBytes(before: start) + UInt64(max(byteLimit, 0))
+    let maxOffset = startOffset(of: start) + UInt64(max(byteLimit, 0))
     let limit = min(slots.count, start + Message.entryLimit)
     var end = start + 1
-    while end < limit, slots[end].end <= allowed { end += 1 }
-    let byteCount = Int(slots[end - 1].end - endOfBytes(before: start))
+    while end < limit, slots[end].endOffset <= maxOffset { end += 1 }
+    let byteCount = Int(slots[end - 1].endOffset - startOffset(of: start))
     return (slots[start..<end].compactMap(\.entry), byteCount)
   }
 
-  /// The bytes of all entries behind the index.
+  /// Returns the total size of the entries after `index`.
   func byteCount(after index: LogIndex) -> Int {
     guard index < lastIndex, let last = slots.last else { return 0 }
-    return Int(last.end - endOfBytes(before: slot(of: max(index, base.index).next)))
+    return Int(last.endOffset - startOffset(of: slot(of: max(index, base.index).next)))
   }
 
-  /// The bytes of all entries that are held.
-  var heldByteCount: Int { byteCount(after: base.index) }
+  /// The total size of the in-memory entries.
+  var totalByteCount: Int { byteCount(after: base.index) }
 
-  /// The first place behind which at most `byteCount` bytes of entries follow.
+  /// Returns the lowest index that is followed by at most `byteCount` bytes of entries.
   func index(before byteCount: Int) -> LogIndex {
-    guard let last = slots.last, count > 0, heldByteCount > byteCount else { return base.index }
-    // The sums grow along the log, so this is a search by halves.
-    let start = last.end - UInt64(max(byteCount, 0))
+    guard let last = slots.last, count > 0, totalByteCount > byteCount else { return base.index }
+    // Binary search over the cumulative sizes.
+    let start = last.endOffset - UInt64(max(byteCount, 0))
     var low = droppedCount
     var high = slots.count - 1
     while low < high {
       let middle = low + (high - low) / 2
-      if slots[middle].end < start { low = middle + 1 } else { high = middle }
+      if slots[middle].endOffset < start { low = middle + 1 } else { high = middle }
     }
     return LogIndex(base.index.rawValue + UInt64(low - droppedCount) + 1)
   }
 
   mutating func append(_ entry: LogEntry) {
-    precondition(entry.index == lastIndex.next, "the log has no gaps")
-    precondition(entry.term >= lastTerm, "terms never fall along the log")
-    let end = slots.last?.end ?? 0
-    slots.append(Slot(entry: entry, end: end + UInt64(entry.byteCount)))
+    precondition(
+      entry.index == lastIndex.next,
+      "expected index \(lastIndex.next), got \(entry.index)"
+    )
+    precondition(entry.term >= lastTerm, "entry term \(entry.term) is below last term \(lastTerm)")
+    let end = slots.last?.endOffset ?? 0
+    slots.append(Slot(entry: entry, endOffset: end + UInt64(entry.byteCount)))
   }
 
-  /// Cuts off the entry at the index and all behind it.
+  /// Removes the entries at and after `index`.
   mutating func truncate(from index: LogIndex) {
-    precondition(index > base.index, "what was compacted cannot be cut off")
+    precondition(index > base.index, "cannot truncate from compacted index \(index)")
     guard index <= lastIndex else { return }
     slots.removeSubrange(slot(of: index)...)
   }
 
-  /// Drops the entries up to and with the index.
+  /// Removes the entries up to and including `index`.
   mutating func compact(through index: LogIndex) {
     guard let entry = entry(at: index) else { return }
     let end = slot(of: index) + 1
@@ -105,50 +112,51 @@ struct Log: Sendable {
     }
   }
 
-  /// The last place at or before `index` whose term is not above `term`.
+  /// Returns the last position at or before `index` whose term is at most `term`.
   ///
-  /// Terms never fall along the log, so this is a search by halves.
+  /// Uses binary search, since terms never decrease within a log.
   func lastPosition(upTo index: LogIndex, term: Term) -> LogPosition {
     var low = base.index.rawValue
     var high = max(min(index, lastIndex), base.index).rawValue
     while low < high {
       let middle = high - (high - low) / 2
-      if let found = self.term(at: LogIndex(middle)), found <= term {
+      if let middleTerm = self.term(at: LogIndex(middle)), middleTerm <= term {
         low = middle
       } else {
         high = middle - 1
       }
     }
-    let found = LogIndex(low)
-    return LogPosition(term: self.term(at: found) ?? base.term, index: found)
+    let matchIndex = LogIndex(low)
+    return LogPosition(term: self.term(at: matchIndex) ?? base.term, index: matchIndex)
   }
 
   private func slot(of index: LogIndex) -> Int {
     Int(index.rawValue - base.index.rawValue) - 1 + droppedCount
   }
 
-  private func endOfBytes(before slot: Int) -> UInt64 {
-    if slot > 0 { return slots[slot - 1].end }
+  private func startOffset(of slot: Int) -> UInt64 {
+    if slot > 0 { return slots[slot - 1].endOffset }
     guard let first = slots.first, let entry = first.entry else { return 0 }
-    return first.end - UInt64(entry.byteCount)
+    return first.endOffset - UInt64(entry.byteCount)
   }
 }
 
 extension Log: Hashable {
-  /// Logs are equal that hold the same entries behind the same base, whatever they dropped.
+  /// Compares the base and entries, ignoring compacted slots.
   static func == (left: Log, right: Log) -> Bool {
     guard left.base == right.base, left.baseTime == right.baseTime, left.count == right.count else {
       return false
     }
-    for (one, other) in zip(left.held, right.held) where one.entry != other.entry { return false }
+    for (leftSlot, rightSlot) in zip(left.liveSlots, right.liveSlots)
+    where leftSlot.entry != rightSlot.entry { return false }
     return true
   }
 
   func hash(into hasher: inout Hasher) {
     hasher.combine(base)
     hasher.combine(baseTime)
-    for slot in held { hasher.combine(slot.entry) }
+    for slot in liveSlots { hasher.combine(slot.entry) }
   }
 
-  private var held: ArraySlice<Slot> { slots[droppedCount...] }
+  private var liveSlots: ArraySlice<Slot> { slots[droppedCount...] }
 }

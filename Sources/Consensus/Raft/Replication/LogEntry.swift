@@ -1,33 +1,33 @@
 package import RoostBase
 
-/// What the payload of an ``LogEntry`` is.
+/// The type of a ``LogEntry`` payload.
 package enum EntryKind: UInt8, Sendable {
-  /// Nothing: the entry that opens a leader's term.
+  /// The empty no-op entry that a leader appends at the start of its term.
   case opening = 0
-  /// A batch of client requests, opaque to the protocol.
+  /// A batch of client requests, opaque to Raft.
   case requests = 1
-  /// A membership of the cluster, in force as soon as it is in the log.
+  /// A cluster membership, which takes effect as soon as it is appended.
   case membership = 2
-  /// Another feature level of the log, opaque to the protocol.
+  /// A feature level change, opaque to Raft.
   case level = 3
 }
 
-/// One place in the replicated log.
+/// An entry in the replicated log.
 ///
-/// An entry holds a whole batch of requests: what waited while the previous batch was being synced.
-/// The same payload bytes go to the journal, to the followers and to the state machine.
+/// An entry holds the batch of requests that accumulated during the previous fsync. The same
+/// payload bytes are passed to the journal, the followers, and the state machine.
 ///
 ///     offset  size  field
 ///     0       8     term
 ///     8       8     index
-///     16      8     time      cluster time, nanoseconds; never less than the entry's before
-///     24      1     kind      0 opening, 1 requests, 2 membership, 3 level
-///     25      4     length    of the payload
+///     16      8     time      cluster time in nanoseconds; never decreases
+///     24      1     kind      0 opening (no-op), 1 requests, 2 membership, 3 feature level
+///     25      4     length    payload size
 ///     29      ...   payload
 package struct LogEntry: Hashable, Sendable {
-  /// The longest payload of one entry: a largest request beside others' bytes.
+  /// The maximum payload size, which fits a maximum-size request batched with others.
   package static let payloadLimit = 4 << 20
-  /// The bytes of an encoded entry besides its payload.
+  /// The size of an encoded entry, excluding its payload.
   package static let overhead = 29
 
   package let term: Term
@@ -43,8 +43,8 @@ package struct LogEntry: Hashable, Sendable {
     kind: EntryKind,
     payload: [UInt8]
   ) {
-    precondition(term > .zero && index > .zero, "terms and the log start at 1")
-    precondition(payload.count <= Self.payloadLimit, "a payload keeps its limit")
+    precondition(term > .zero && index > .zero, "entry term and index must be at least 1")
+    precondition(payload.count <= Self.payloadLimit, "payload exceeds \(Self.payloadLimit) bytes")
     self.term = term
     self.index = index
     self.time = time
@@ -59,7 +59,7 @@ extension LogEntry {
 
   package var position: LogPosition { LogPosition(term: term, index: index) }
 
-  /// The membership that the entry puts in force; nil for another kind, or for bytes that are none.
+  /// The decoded membership, or `nil` if this isn't a valid membership entry.
   package var membership: Membership? {
     guard kind == .membership else { return nil }
     return try? Membership(decodingAll: payload)
@@ -74,7 +74,7 @@ extension LogEntry: WireCodable {
     guard let kind = EntryKind(rawValue: try input.read()) else { throw .invalid("entry kind") }
     self.kind = kind
     payload = try input.readPrefixedBytes("entry payload", limit: Self.payloadLimit)
-    guard term > .zero, term.isPlausible, index > .zero, index.isPlausible else {
+    guard term > .zero, term.isInSafeRange, index > .zero, index.isInSafeRange else {
       throw .invalid("entry position")
     }
   }
@@ -88,10 +88,10 @@ extension LogEntry: WireCodable {
   }
 }
 
-/// What a node must never forget: the newest term it saw, and whom it voted for in it.
+/// The current term and vote, which must survive restarts.
 package struct HardState: Hashable, Sendable {
   package var term: Term
-  /// ``NodeID/zero`` while the node has not voted in the term.
+  /// The candidate voted for in this term, or 0 if the node hasn't voted.
   package var vote: NodeID
 
   package init(term: Term = .zero, vote: NodeID = .zero) {
@@ -104,7 +104,7 @@ extension HardState: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     term = try Term(decoding: &input)
     vote = try NodeID(decoding: &input)
-    guard term.isPlausible else { throw .invalid("term") }
+    guard term.isInSafeRange else { throw .invalid("term") }
   }
 
   package func encode(into output: inout [UInt8]) {

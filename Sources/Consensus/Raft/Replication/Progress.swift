@@ -1,50 +1,52 @@
 package import RoostBase
 
-/// What a leader knows about one member, itself included.
+/// The leader's replication state for one member, which may be the leader itself.
 struct Progress: Hashable, Sendable {
   var id: NodeID
   var incarnation: Incarnation
-  /// Whether it counts in the old voter set, and in the new one of a joint membership.
-  var votes = false
+  /// Whether the member is a voter, disregarding any change in progress.
+  var isCurrentVoter = false
   var isIncomingVoter = false
 
-  /// The member has the leader's entries up to here on its disk, or has promised to act as if it had.
+  /// The last index that the member has acknowledged as durable.
+  ///
+  /// If corruption destroys these entries, the member still votes as if it had them.
   var match: LogIndex = .zero
-  /// The next entry to send.
+  /// The index of the next entry to send.
   var next: LogIndex
   var mode: Mode = .probe
-  /// In `probe`: the round in which an append went out that was not answered.
+  /// The heartbeat round in which the outstanding probe was sent, if any.
   var probeRound: UInt64?
-  /// The first of the entries that are being read from the disk for it.
-  var reading: LogIndex?
+  /// The first index of the in-flight disk read for this member, if any.
+  var pendingReadIndex: LogIndex?
   var inFlight: [InFlightAppend] = []
-  /// The newest quorum round when it was last sent entries, or last seen to have them.
-  private var settledIn: UInt64 = 0
+  /// The heartbeat round in which the member was last sent entries or entered `replicate` mode.
+  private var lastSendRound: UInt64 = 0
   private(set) var byteCountInFlight = 0
-  /// The newest quorum round that the member has answered.
+  /// The latest heartbeat round that the member has acknowledged.
   var confirmedRound: UInt64 = 0
-  /// When it last answered anything, as a leader judges who lives; nothing safe hangs on it.
+  /// The time of the member's last reply, which affects liveness decisions but not safety.
   var lastContact: Instant?
   var announcedCommit: LogIndex = .zero
-  /// What it last told about itself.
+  /// The member's latest status report.
   var report = PeerReport()
   var transfer: SnapshotTransfer?
   var catchUp: CatchUp?
 
   enum Mode: UInt8, Sendable {
-    /// Looking for the place where the logs agree, one message at a time.
+    /// The leader sends one append at a time to find where the logs match.
     case probe
-    /// The logs agree: entries are sent before the earlier ones are answered.
+    /// The logs match, and the leader pipelines appends.
     case replicate
-    /// What it needs is no longer in the log.
+    /// The leader is sending a snapshot because the required entries have been compacted.
     case snapshot
   }
 
-  /// A message with entries that was not answered.
+  /// An append that hasn't been acknowledged.
   struct InFlightAppend: Hashable, Sendable {
     let last: LogIndex
     let byteCount: Int
-    /// The newest quorum round when it was sent.
+    /// The heartbeat round in which the append was sent.
     let round: UInt64
   }
 
@@ -58,17 +60,17 @@ struct Progress: Hashable, Sendable {
     mode = .probe
     self.next = max(next, match.next)
     probeRound = nil
-    reading = nil
+    pendingReadIndex = nil
     transfer = nil
     clearInFlight()
   }
 
   mutating func becomeReplicate(next: LogIndex, in round: UInt64) {
     mode = .replicate
-    settledIn = round
+    lastSendRound = round
     self.next = max(next, match.next)
     probeRound = nil
-    reading = nil
+    pendingReadIndex = nil
     transfer = nil
     clearInFlight()
   }
@@ -76,7 +78,7 @@ struct Progress: Hashable, Sendable {
   mutating func becomeSnapshot(_ transfer: SnapshotTransfer) {
     mode = .snapshot
     probeRound = nil
-    reading = nil
+    pendingReadIndex = nil
     self.transfer = transfer
     clearInFlight()
   }
@@ -84,31 +86,32 @@ struct Progress: Hashable, Sendable {
   mutating func didSend(through last: LogIndex, byteCount: Int, in round: UInt64) {
     inFlight.append(InFlightAppend(last: last, byteCount: byteCount, round: round))
     byteCountInFlight += byteCount
-    settledIn = round
+    lastSendRound = round
     next = last.next
   }
 
   mutating func didMatch(_ index: LogIndex) {
     match = max(match, index)
     next = max(next, match.next)
-    var landed = 0
-    for flight in inFlight {
-      guard flight.last <= match else { break }
-      byteCountInFlight -= flight.byteCount
-      landed += 1
+    var acknowledgedCount = 0
+    for append in inFlight {
+      guard append.last <= match else { break }
+      byteCountInFlight -= append.byteCount
+      acknowledgedCount += 1
     }
-    inFlight.removeFirst(landed)
+    inFlight.removeFirst(acknowledgedCount)
   }
 
-  /// The member says that it has no more than this.
-  mutating func didLose(after index: LogIndex) { match = min(match, index) }
+  /// Lowers the match index after the member reports having no matching entries past `index`.
+  mutating func didLoseEntries(after index: LogIndex) { match = min(match, index) }
 
-  /// Whether a round that began later was answered without what was sent before it.
+  /// Returns whether the member acknowledged `round` without having the entries sent before it.
   ///
-  /// The network may have lost it, or the member what it had not yet compared with this leader.
-  func hasLost(received: LogIndex, round: UInt64) -> Bool {
+  /// Either the network dropped an append, or the member lost track of which entries match this
+  /// leader's log.
+  func hasLostEntries(received: LogIndex, round: UInt64) -> Bool {
     guard received < next.previous else { return false }
-    return round > settledIn || inFlight.contains { $0.round < round && $0.last > received }
+    return round > lastSendRound || inFlight.contains { $0.round < round && $0.last > received }
   }
 
   private mutating func clearInFlight() {
@@ -117,15 +120,17 @@ struct Progress: Hashable, Sendable {
   }
 }
 
-/// How a future voter learns the log, in rounds (thesis §4.2.1): each round is what the log had when it
-/// began; one shorter than an election timeout shows that the member keeps up.
+/// The catch-up state of a future voter (thesis §4.2.1).
+///
+/// Each round replicates the entries that existed when it started. The member is caught up once a
+/// round finishes within an election timeout.
 struct CatchUp: Hashable, Sendable {
   var target: LogIndex
   var startedAt: Instant
   var isDone = false
 }
 
-/// What a leader knows about a member, for people to look at.
+/// A member's replication status, for monitoring.
 package struct MemberStatus: Hashable, Sendable {
   package let id: NodeID
   package let match: LogIndex
@@ -133,6 +138,6 @@ package struct MemberStatus: Hashable, Sendable {
   package let byteCountBehind: Int
   package let byteCountInFlight: Int
   package let isReceivingSnapshot: Bool
-  /// When it last answered.
-  package let heardAt: Instant?
+  /// The time of the member's last reply.
+  package let lastContact: Instant?
 }

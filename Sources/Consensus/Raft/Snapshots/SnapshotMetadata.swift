@@ -1,6 +1,6 @@
 package import RoostBase
 
-/// A place in the log: what two logs are compared by.
+/// The term and index that identify a log entry.
 package struct LogPosition: Hashable, Sendable {
   package let term: Term
   package let index: LogIndex
@@ -10,16 +10,17 @@ package struct LogPosition: Hashable, Sendable {
     self.index = index
   }
 
-  /// The place before the first entry.
+  /// The position before the first entry.
   package static let start = LogPosition(term: .zero, index: .zero)
 
-  /// Raft §5.4.1: the later last term is the newer log, then the longer log is.
-  func isAtLeastAsNew(as other: LogPosition) -> Bool {
+  /// Returns whether a log ending here is at least as up-to-date as one ending at `other` (Raft
+  /// §5.4.1).
+  func isAtLeastAsUpToDate(as other: LogPosition) -> Bool {
     term != other.term ? term > other.term : index >= other.index
   }
 }
 
-/// Where a snapshot stands: the state after the entry at ``index``, and what the log knew there.
+/// The index, term, cluster time, and membership as of the last entry included in a snapshot.
 package struct SnapshotMetadata: Hashable, Sendable {
   package let index: LogIndex
   package let term: Term
@@ -27,14 +28,14 @@ package struct SnapshotMetadata: Hashable, Sendable {
   package let membership: Membership
 
   package init(index: LogIndex, term: Term, time: ClusterTime, membership: Membership) {
-    precondition((index == .zero) == (term == .zero), "only the start has no term")
+    precondition((index == .zero) == (term == .zero), "index and term must both be zero or nonzero")
     self.index = index
     self.term = term
     self.time = time
     self.membership = membership
   }
 
-  /// The start of a new cluster's log.
+  /// Creates metadata for the start of a new cluster's log.
   package init(bootstrap membership: Membership) {
     self.init(index: .zero, term: .zero, time: .zero, membership: membership)
   }
@@ -42,42 +43,43 @@ package struct SnapshotMetadata: Hashable, Sendable {
   package var position: LogPosition { LogPosition(term: term, index: index) }
 }
 
-/// A snapshot as a file: its mark, and what tells its bytes from another node's.
+/// The metadata, size, and checksum that identify a snapshot file.
 package struct SnapshotDescriptor: Hashable, Sendable {
-  package let mark: SnapshotMetadata
+  package let metadata: SnapshotMetadata
   package let byteCount: UInt64
-  /// Over all bytes of the file, so that a transfer is only resumed from an equal file.
+  /// The checksum of the entire file, which ensures that a transfer resumes only from an identical
+  /// file.
   package let checksum: UInt64
 
-  package init(mark: SnapshotMetadata, byteCount: UInt64, checksum: UInt64) {
-    self.mark = mark
+  package init(metadata: SnapshotMetadata, byteCount: UInt64, checksum: UInt64) {
+    self.metadata = metadata
     self.byteCount = byteCount
     self.checksum = checksum
   }
 }
 
-/// What a node finds on its disk when it starts.
+/// The state that a node recovers from disk at startup.
 package struct InitialState: Hashable, Sendable {
   package var incarnation: Incarnation
   package var hardState: HardState
-  /// The newest snapshot's place, or the founding membership at index 0.
-  package var mark: SnapshotMetadata
-  /// Without gaps; the first may lie before the mark, but not after the entry that follows it.
+  /// The latest snapshot's metadata, or the bootstrap membership at index 0.
+  package var metadata: SnapshotMetadata
+  /// Contiguous log entries, which may overlap the snapshot but must not leave a gap after it.
   package var entries: [LogEntry]
-  /// The newest snapshot, if there is one to send to others.
+  /// The latest snapshot, if it can be sent to followers.
   package var snapshot: SnapshotDescriptor?
-  /// A newer one of which a part had come from a leader before the node stopped.
+  /// A newer snapshot that was partially received before the node stopped.
   package var incoming: IncomingSnapshot?
-  /// Where the log once ended, if damage has taken a part of it; the start otherwise.
+  /// The log's last position before entries were lost to corruption, or `.start` if none were lost.
   ///
-  /// The node may have acknowledged all up to there. Until its log is as new again it does not campaign,
-  /// and votes only for logs that are.
+  /// The node may have acknowledged entries up to this position. Until it catches up, it doesn't
+  /// campaign and votes only for candidates that are at least this up-to-date.
   package var lastPositionBeforeCorruption: LogPosition
 
   package init(
     incarnation: Incarnation = .zero,
     hardState: HardState = HardState(),
-    mark: SnapshotMetadata,
+    metadata: SnapshotMetadata,
     entries: [LogEntry] = [],
     snapshot: SnapshotDescriptor? = nil,
     incoming: IncomingSnapshot? = nil,
@@ -85,7 +87,7 @@ package struct InitialState: Hashable, Sendable {
   ) {
     self.incarnation = incarnation
     self.hardState = hardState
-    self.mark = mark
+    self.metadata = metadata
     self.entries = entries
     self.snapshot = snapshot
     self.incoming = incoming
@@ -97,7 +99,7 @@ extension LogPosition: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     term = try Term(decoding: &input)
     index = try LogIndex(decoding: &input)
-    guard term.isPlausible, index.isPlausible, (term == .zero) == (index == .zero) else {
+    guard term.isInSafeRange, index.isInSafeRange, (term == .zero) == (index == .zero) else {
       throw .invalid("log position")
     }
   }
@@ -126,23 +128,23 @@ extension SnapshotMetadata: WireCodable {
 
 extension SnapshotDescriptor: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    mark = try SnapshotMetadata(decoding: &input)
+    metadata = try SnapshotMetadata(decoding: &input)
     byteCount = try input.read()
     checksum = try input.read()
   }
 
   package func encode(into output: inout [UInt8]) {
-    mark.encode(into: &output)
+    metadata.encode(into: &output)
     output.append(littleEndian: byteCount)
     output.append(littleEndian: checksum)
   }
 }
 
 extension WireNumber {
-  /// Far below the end of the range, so that counting on from it never overflows.
-  var isPlausible: Bool { rawValue <= UInt64.max / 2 }
+  /// Whether the value is small enough that repeated increments can't realistically overflow.
+  var isInSafeRange: Bool { rawValue <= UInt64.max / 2 }
 
   var next: Self { Self(rawValue &+ 1) }
-  /// The number before; 0 stays 0.
+  /// The preceding value, saturating at 0.
   var previous: Self { Self(rawValue == 0 ? 0 : rawValue - 1) }
 }

@@ -1,128 +1,129 @@
 import RoostBase
 
-/// How far a snapshot has been sent to a follower.
+/// The progress of sending a snapshot to a follower.
 struct SnapshotTransfer: Hashable, Sendable {
   let snapshot: SnapshotDescriptor
-  /// What the follower has; nil while that is not known.
-  private(set) var received: UInt64?
-  /// Up to here it was sent: the next part begins there.
-  private(set) var sent: UInt64 = 0
-  /// Where the part begins that is being read for it.
-  var reading: UInt64?
+  /// The number of bytes the follower has acknowledged, or `nil` if unknown.
+  private(set) var acknowledgedOffset: UInt64?
+  /// The offset of the next chunk to send.
+  private(set) var nextOffset: UInt64 = 0
+  /// The offset of the chunk being read from disk, if any.
+  var pendingReadOffset: UInt64?
   private var window: SnapshotWindow
-  /// Whether the follower had some of it when it last told.
+  /// Whether the follower's last receipt acknowledged any bytes.
   private(set) var hasBegun = false
-  /// Whether it is for the follower's state alone: its log is whole, and entries are sent beside it.
+  /// Whether the snapshot only repairs diverged state, in which case log replication continues.
   var repairsState = false
-  /// When something last happened; a transfer that stands still is asked again.
+  /// The time of the last progress, used to retry stalled transfers.
   private(set) var lastProgressAt: Instant
 
   init(snapshot: SnapshotDescriptor, settings: RaftConfiguration, lastProgressAt: Instant) {
     self.snapshot = snapshot
     self.lastProgressAt = lastProgressAt
     window = SnapshotWindow(
-      partByteCount: settings.snapshotChunkByteLimit,
+      chunkByteCount: settings.snapshotChunkByteLimit,
       limit: settings.snapshotWindowByteLimit
     )
   }
 
-  /// Whether another part may leave.
+  /// Whether another chunk can be sent.
   var canSend: Bool {
-    guard let received, sent < snapshot.byteCount else { return false }
-    return window.hasCapacity(Int(clamping: sent - received))
+    guard let acknowledgedOffset, nextOffset < snapshot.byteCount else { return false }
+    return window.hasCapacity(Int(clamping: nextOffset - acknowledgedOffset))
   }
 
   mutating func didSend(_ byteCount: Int, now: Instant) {
-    sent += UInt64(byteCount)
-    window.didSend(through: sent, now: now)
+    nextOffset += UInt64(byteCount)
+    window.didSend(through: nextOffset, now: now)
   }
 
-  /// The follower has told how much it has.
-  mutating func didArrive(through byteCount: UInt64, now: Instant) {
-    if let received, byteCount > received {
-      window.didArrive(through: byteCount, now: now)
-      sent = max(sent, byteCount)
+  /// Records the number of bytes that the follower reports having.
+  mutating func didAcknowledge(through byteCount: UInt64, now: Instant) {
+    if let acknowledgedOffset, byteCount > acknowledgedOffset {
+      window.didAcknowledge(through: byteCount, now: now)
+      nextOffset = max(nextOffset, byteCount)
     } else {
-      // The answer to an offer; or it has started again, with less.
-      window.clearParts()
-      sent = byteCount
+      // This is a reply to an offer, or the follower restarted and lost data.
+      window.clearChunks()
+      nextOffset = byteCount
     }
-    received = byteCount
+    acknowledgedOffset = byteCount
     hasBegun = byteCount > 0
     lastProgressAt = now
   }
 
-  /// Asks anew what the follower has: something was lost on the way.
-  mutating func startOver(_ now: Instant) {
-    received = nil
-    reading = nil
+  /// Marks the follower's offset as unknown after a suspected message loss.
+  mutating func resetForRetry(_ now: Instant) {
+    acknowledgedOffset = nil
+    pendingReadOffset = nil
     lastProgressAt = now
   }
 
-  /// Lets time stand still, for the exhaustive search.
+  /// Normalizes timing state for the model checker.
   mutating func freezeTime(at now: Instant) {
     lastProgressAt = now
     window.resetTimings()
   }
 }
 
-/// How many bytes of a snapshot may be under way to a follower: so many that a long way is full, and so few that nothing gathers
-/// in front of a narrow one, where replies that share it would wait.
+/// A delay-based congestion window for snapshot transfers.
 ///
-/// It grows when a part arrives about as fast as the fastest did, and is halved when one takes much longer: once a round trip, since
-/// only what left after a change tells what that has done.
+/// The window aims to fill a high-latency link without building a queue on a slow one, which would
+/// delay other traffic. It grows by one chunk when the round-trip time is near the minimum, and
+/// halves when it is much higher. It changes at most once per round trip, because only chunks sent
+/// after a change reflect its effect.
 struct SnapshotWindow: Hashable, Sendable {
-  private struct Part: Hashable {
+  private struct InFlightChunk: Hashable {
     let end: UInt64
     var sentAt: Instant
   }
 
-  /// How much longer than the fastest a part may take, in nanoseconds.
+  /// The maximum tolerated delay above the minimum round-trip time, in nanoseconds.
   private static let maxQueuingDelay: UInt64 = 100_000_000
 
-  private let partByteCount: Int
+  private let chunkByteCount: Int
   private let limit: Int
   private var byteCount: Int
-  private var parts: [Part] = []
-  /// Nanoseconds from a part's leaving to its receipt, of the fastest so far.
+  private var chunks: [InFlightChunk] = []
+  /// The lowest observed round-trip time, in nanoseconds.
   private var minRoundTrip: UInt64 = .max
-  /// The end of what had been sent when the window last changed.
-  private var changedBehind: UInt64 = 0
+  /// The number of bytes that had been sent when the window was last adjusted.
+  private var lastAdjustmentOffset: UInt64 = 0
 
-  init(partByteCount: Int, limit: Int) {
-    self.partByteCount = partByteCount
-    self.limit = max(limit, partByteCount)
-    byteCount = min(self.limit, 2 * partByteCount)
+  init(chunkByteCount: Int, limit: Int) {
+    self.chunkByteCount = chunkByteCount
+    self.limit = max(limit, chunkByteCount)
+    byteCount = min(self.limit, 2 * chunkByteCount)
   }
 
-  /// Whether one part more may be under way beside so many bytes.
-  func hasCapacity(_ underWay: Int) -> Bool { underWay + partByteCount <= byteCount }
+  /// Returns whether another chunk fits in the window.
+  func hasCapacity(_ bytesInFlight: Int) -> Bool { bytesInFlight + chunkByteCount <= byteCount }
 
   mutating func didSend(through end: UInt64, now: Instant) {
-    parts.append(Part(end: end, sentAt: now))
+    chunks.append(InFlightChunk(end: end, sentAt: now))
   }
 
-  mutating func didArrive(through end: UInt64, now: Instant) {
-    guard let last = parts.last(where: { $0.end <= end }) else { return }
-    parts.removeAll { $0.end <= end }
-    let time = now.nanoseconds(since: last.sentAt)
-    minRoundTrip = min(minRoundTrip, time)
-    guard last.end > changedBehind else { return }
-    changedBehind = parts.last?.end ?? last.end
-    if time > minRoundTrip + Self.maxQueuingDelay {
-      byteCount = max(partByteCount, byteCount / 2)
+  mutating func didAcknowledge(through end: UInt64, now: Instant) {
+    guard let last = chunks.last(where: { $0.end <= end }) else { return }
+    chunks.removeAll { $0.end <= end }
+    let roundTrip = now.nanoseconds(since: last.sentAt)
+    minRoundTrip = min(minRoundTrip, roundTrip)
+    guard last.end > lastAdjustmentOffset else { return }
+    lastAdjustmentOffset = chunks.last?.end ?? last.end
+    if roundTrip > minRoundTrip + Self.maxQueuingDelay {
+      byteCount = max(chunkByteCount, byteCount / 2)
     } else {
-      byteCount = min(limit, byteCount + partByteCount)
+      byteCount = min(limit, byteCount + chunkByteCount)
     }
   }
 
-  mutating func clearParts() {
-    parts.removeAll()
-    changedBehind = 0
+  mutating func clearChunks() {
+    chunks.removeAll()
+    lastAdjustmentOffset = 0
   }
 
   mutating func resetTimings() {
-    clearParts()
+    clearChunks()
     minRoundTrip = .max
   }
 }

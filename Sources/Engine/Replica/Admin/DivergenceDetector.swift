@@ -2,221 +2,244 @@ import RoostBase
 import RoostRaft
 import RoostStore
 
-/// Whether the members hold the same state behind the same entry, as far as one of them knows.
+/// Detects members whose states differ after applying the same log entries.
 ///
-/// The leader compares, one entry at a time:
+/// The leader runs one comparison at a time:
 ///
-/// 1. It asks every member for the hash of its state behind the newest committed entry.
-/// 2. A member notes its hash once it has applied exactly that entry, and answers.
-/// 3. A hash that a majority of the voters has is right. Who has another is told, and so is the leader itself.
+/// 1. The leader requests each member's state hash at the current commit index.
+/// 2. Each member records its hash after applying exactly that entry, and responds.
+/// 3. The hash shared by a majority of voters is considered correct. Any member with a different
+///    hash, including the leader, is marked as diverged.
 ///
-/// A member whose state is wrong leads no more and serves nobody until a snapshot has replaced the state. Its log is whole: it goes on
-/// to vote and to acknowledge. Where no majority agrees, writes stop.
+/// A diverged member neither leads nor serves clients until a snapshot replaces its state. Its log
+/// is intact, so it still votes and acknowledges entries. If no majority agrees, writes stop.
 struct DivergenceDetector: Sendable {
-  /// One comparison, as the leader keeps it.
+  /// The leader's record of a comparison in progress.
   struct Comparison: Sendable {
     let index: LogIndex
-    let beganAt: Instant
-    /// Until then all members may still answer.
-    let reviewedFrom: Instant
-    /// What the members have answered, at most one answer each.
+    let startedAt: Instant
+    /// The earliest time at which the comparison can finish with responses missing.
+    let responseDeadline: Instant
+    /// The hashes received so far, at most one per member.
     var responses: [(member: NodeID, hash: UInt64)] = []
 
-    /// The hash that a majority of each voter set has.
+    /// Returns the hash shared by a majority of each voter set, or `nil` if there is none.
     func agreedHash(in membership: Membership) -> UInt64? {
       for candidate in responses {
-        let hasSame = { id in responses.contains { $0.member == id && $0.hash == candidate.hash } }
-        if membership.hasQuorum(where: hasSame) { return candidate.hash }
+        let hasSameHash = { id in
+          responses.contains { $0.member == id && $0.hash == candidate.hash }
+        }
+        if membership.hasQuorum(where: hasSameHash) { return candidate.hash }
       }
       return nil
     }
 
-    /// Whether two members have answered different things.
-    var isContested: Bool { responses.contains { $0.hash != responses[0].hash } }
+    /// Whether any two members reported different hashes.
+    var hasMismatch: Bool { responses.contains { $0.hash != responses[0].hash } }
   }
 
   var comparison: Comparison?
-  /// The entry that the last comparison was about, and whether all members agreed.
+  /// The log index of the most recent comparison.
   var lastIndex = LogIndex.zero
   var wasUnanimous = true
   var nextComparison = Instant(nanoseconds: 0)
-  /// As a leader: the members hold different states, and no majority agrees.
+  /// Whether this leader found differing states with no majority for any of them.
   var isSplit = false
 
-  /// The entry behind which this node has to note its hash, which is not applied yet.
-  var awaited: LogIndex?
-  /// The last hash that was asked for, and whether it was told.
-  var recorded: StateCheck?
+  /// The index at which this node must record its state hash, or `nil` if none is pending.
+  var pendingHashIndex: LogIndex?
+  /// The most recently recorded state hash and its index.
+  var recordedCheck: StateCheck?
   var wasReported = true
 
-  /// The first index whose snapshot would mend this node's state, if that is wrong.
+  /// The lowest snapshot index that can repair the state, or `nil` if the state hasn't diverged.
   var minRepairIndex: LogIndex?
-  /// Sentences for the operator that were not handed on yet.
+  /// Warnings that haven't been logged yet.
   var warnings: [String] = []
 }
 
 extension Replica {
-  /// Whether this node's state is known not to be the majority's.
+  /// Whether this node's state is known to differ from the majority's.
   var isDiverged: Bool { divergenceDetector.minRepairIndex != nil }
 
-  /// How long a member that lives may take to apply the entry that a comparison is about.
+  /// The maximum time to wait for a reachable member to apply the entry being compared.
   private static let comparisonTimeout = Duration.seconds(30)
 
-  // MARK: Every member
+  // MARK: All members
 
-  /// Takes in a step of a comparison.
+  /// Handles a state hash request, response, or verdict.
   mutating func handleStateCheck(_ check: StateCheck, from member: NodeID, now: Instant) {
     switch check.step {
     case .question: if !consensus.isLeader { recordStateHash(after: check.index) }
-    case .answer: if consensus.isLeader { count(check, of: member, now: now) }
+    case .answer: if consensus.isLeader { recordHashResponse(check, from: member, now: now) }
     case .verdict:
-      guard let recorded = divergenceDetector.recorded, recorded.index == check.index,
-        recorded.hash != check.hash
+      guard let recordedCheck = divergenceDetector.recordedCheck,
+        recordedCheck.index == check.index,
+        recordedCheck.hash != check.hash
       else { return }
       markDiverged(now: now)
     }
   }
 
-  /// Notes the state's hash once that entry is the last applied one; if it was passed by already, the next question will do.
+  /// Records the state hash once `index` is the last applied entry.
+  ///
+  /// A node that is already past `index` skips this comparison.
   private mutating func recordStateHash(after index: LogIndex) {
-    divergenceDetector.awaited = index
-    recordAwaitedStateHash()
+    divergenceDetector.pendingHashIndex = index
+    recordPendingStateHash()
   }
 
-  mutating func recordAwaitedStateHash() {
-    guard divergenceDetector.awaited == applied else { return }
-    divergenceDetector.awaited = nil
-    divergenceDetector.recorded = StateCheck(.answer, at: applied, hash: state.stateHash)
+  mutating func recordPendingStateHash() {
+    guard divergenceDetector.pendingHashIndex == applied else { return }
+    divergenceDetector.pendingHashIndex = nil
+    divergenceDetector.recordedCheck = StateCheck(.answer, at: applied, hash: state.stateHash)
     divergenceDetector.wasReported = false
   }
 
-  /// Answers the leader, or oneself.
+  /// Reports the recorded hash to the leader, which may be this node.
   mutating func reportStateHash(now: Instant) {
-    guard !divergenceDetector.wasReported, let recorded = divergenceDetector.recorded else {
+    guard !divergenceDetector.wasReported, let recordedCheck = divergenceDetector.recordedCheck
+    else {
       return
     }
     divergenceDetector.wasReported = true
     if consensus.isLeader {
-      count(recorded, of: id, now: now)
+      recordHashResponse(recordedCheck, from: id, now: now)
     } else if leader != .zero {
-      consensus.compareStates(recorded, with: leader, into: &raftEffects)
+      consensus.sendStateCheck(recordedCheck, to: leader, into: &raftEffects)
     }
   }
 
-  /// Serves nobody and leads nobody from now on, until a snapshot from the leader has replaced the state.
+  /// Steps down and stops serving clients until a snapshot from the leader replaces the state.
   private mutating func markDiverged(now: Instant) {
     guard !isDiverged else { return }
     divergenceDetector.minRepairIndex = LogIndex(applied.rawValue + 1)
     divergenceDetector.comparison = nil
     divergenceDetector.warnings.append(
       """
-      the state behind entry \(divergenceDetector.recorded?.index ?? applied) is not what the majority has: this node serves nobody until a \
-      snapshot from the leader has replaced it
+      state diverged from the majority at index \(divergenceDetector.recordedCheck?.index ?? applied); \
+      rejecting requests until it is repaired by a snapshot from the leader
       """
     )
     consensus.stepDown(now: now, into: &raftEffects)
   }
 
-  /// A snapshot has taken the place of a state that was wrong.
+  /// Clears the diverged status after a snapshot replaces the state.
   mutating func didRepairState() {
     guard isDiverged else { return }
     divergenceDetector.minRepairIndex = nil
-    divergenceDetector.awaited = nil
+    divergenceDetector.pendingHashIndex = nil
     divergenceDetector.warnings.append(
-      "the state was replaced by a snapshot through \(applied): this node serves again"
+      "state repaired by a snapshot through index \(applied); serving requests again"
     )
   }
 
-  /// While the state is wrong entries gather in memory that nobody applies: drops old ones, which the snapshot to come has to make up for.
+  /// Trims the unapplied entries that accumulate in memory while the state is diverged.
+  ///
+  /// The repair snapshot must then cover the discarded entries.
   mutating func discardUnapplied(keeping byteCount: Int, now: Instant) {
     guard let index = divergenceDetector.minRepairIndex, !applier.isAwaitingSnapshot else { return }
     consensus.trimLog(keeping: byteCount, through: committed, now: now)
     divergenceDetector.minRepairIndex = max(index, LogIndex(consensus.firstIndex.rawValue - 1))
   }
 
-  // MARK: The leader
+  // MARK: Leader
 
-  /// Begins a comparison if there is anything new to compare, and ends one that takes too long.
+  /// Starts a comparison if one is due, or checks the current one for a timeout.
   mutating func compareStates(now: Instant) {
     guard consensus.isEstablished, !isDiverged else {
       divergenceDetector.comparison = nil
       divergenceDetector.isSplit = false
       return
     }
-    if let comparison = divergenceDetector.comparison { return review(comparison, now: now) }
+    if let comparison = divergenceDetector.comparison {
+      return checkComparisonTimeout(comparison, now: now)
+    }
     let members = consensus.membership.members
-    // Who is alone agrees with itself.
+    // A single-member cluster can't disagree.
     if members.count == 1 { divergenceDetector.isSplit = false }
     guard members.count > 1, now >= divergenceDetector.nextComparison,
       committed > divergenceDetector.lastIndex || !divergenceDetector.wasUnanimous
     else { return }
     divergenceDetector.lastIndex = committed
     divergenceDetector.wasUnanimous = false
-    let patience = consensus.settings.electionTimeout.upperBound * 2
+    let timeout = consensus.settings.electionTimeout.upperBound * 2
     divergenceDetector.comparison = DivergenceDetector.Comparison(
       index: committed,
-      beganAt: now,
-      reviewedFrom: now.advanced(by: patience)
+      startedAt: now,
+      responseDeadline: now.advanced(by: timeout)
     )
     recordStateHash(after: committed)
-    let question = StateCheck(.question, at: committed)
+    let request = StateCheck(.question, at: committed)
     for member in members where member.id != id {
-      consensus.compareStates(question, with: member.id, into: &raftEffects)
+      consensus.sendStateCheck(request, to: member.id, into: &raftEffects)
     }
   }
 
-  private mutating func count(_ answer: StateCheck, of member: NodeID, now: Instant) {
-    guard var comparison = divergenceDetector.comparison, comparison.index == answer.index,
+  private mutating func recordHashResponse(
+    _ response: StateCheck,
+    from member: NodeID,
+    now: Instant
+  ) {
+    guard var comparison = divergenceDetector.comparison, comparison.index == response.index,
       !comparison.responses.contains(where: { $0.member == member })
     else { return }
-    comparison.responses.append((member, answer.hash))
+    comparison.responses.append((member, response.hash))
     divergenceDetector.comparison = comparison
     let membership = consensus.membership
-    guard let agreed = comparison.agreedHash(in: membership) else { return }
+    guard let majorityHash = comparison.agreedHash(in: membership) else { return }
     if divergenceDetector.isSplit {
       divergenceDetector.isSplit = false
       divergenceDetector.warnings.append(
-        "a majority of the members agrees on the state again: writes go on"
+        "a majority of the members agrees on the state again; resuming writes"
       )
     }
-    let verdict = StateCheck(.verdict, at: comparison.index, hash: agreed)
-    for (other, hash) in comparison.responses where hash != agreed {
+    let verdict = StateCheck(.verdict, at: comparison.index, hash: majorityHash)
+    for (other, hash) in comparison.responses where hash != majorityHash {
       guard other != id else { return markDiverged(now: now) }
-      consensus.compareStates(verdict, with: other, into: &raftEffects)
+      consensus.sendStateCheck(verdict, to: other, into: &raftEffects)
     }
-    if comparison.responses.count == membership.members.count { end(comparison, now: now) }
+    if comparison.responses.count == membership.members.count {
+      finishComparison(comparison, now: now)
+    }
   }
 
-  private mutating func end(_ comparison: DivergenceDetector.Comparison, now: Instant) {
-    divergenceDetector.wasUnanimous = !comparison.isContested
+  private mutating func finishComparison(_ comparison: DivergenceDetector.Comparison, now: Instant)
+  {
+    divergenceDetector.wasUnanimous = !comparison.hasMismatch
     divergenceDetector.comparison = nil
     divergenceDetector.nextComparison = now.advanced(by: consensus.settings.heartbeatInterval * 2)
   }
 
-  /// Ends a comparison in which nobody who lives is still to answer.
-  private mutating func review(_ comparison: DivergenceDetector.Comparison, now: Instant) {
-    guard now >= comparison.reviewedFrom else { return }
+  /// Finishes a comparison once all reachable members have responded or it has timed out.
+  private mutating func checkComparisonTimeout(
+    _ comparison: DivergenceDetector.Comparison,
+    now: Instant
+  ) {
+    guard now >= comparison.responseDeadline else { return }
     let membership = consensus.membership
-    let isAwaited = membership.members.contains { member in
+    let hasPendingResponses = membership.members.contains { member in
       consensus.isAlive(member.id, now)
         && !comparison.responses.contains { $0.member == member.id }
     }
-    guard !isAwaited || now >= comparison.beganAt.advanced(by: Self.comparisonTimeout) else {
+    guard !hasPendingResponses || now >= comparison.startedAt.advanced(by: Self.comparisonTimeout)
+    else {
       return
     }
-    if comparison.isContested, comparison.agreedHash(in: membership) == nil,
+    if comparison.hasMismatch, comparison.agreedHash(in: membership) == nil,
       !divergenceDetector.isSplit
     {
       divergenceDetector.isSplit = true
       let hashes = comparison.responses.map { "member \($0.member) \(String($0.hash, radix: 16))" }
       divergenceDetector.warnings.append(
         """
-        the members hold different states behind entry \(comparison.index) and no majority agrees: writes stop. Look which \
-        data is right (kvctl get --local asks one member) and remove the others (kvctl member remove). Hashes: \
+        member states diverged at index \(comparison.index) and no majority agrees; rejecting \
+        writes. Inspect each member with kvctl get --local, then remove those with incorrect \
+        data using kvctl member remove. Hashes: \
         \(hashes.joined(separator: ", "))
         """
       )
     }
-    end(comparison, now: now)
+    finishComparison(comparison, now: now)
   }
 }

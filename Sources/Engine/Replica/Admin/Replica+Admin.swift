@@ -3,34 +3,39 @@ import RoostRaft
 import RoostStore
 import RoostWire
 
-/// Who asked for a change of the members that is not complete, or for a transfer.
+/// An admin request that is waiting for its operation to complete.
 struct PendingAdminRequest: Sendable {
   enum Operation: Sendable {
     case members([MemberUpdate])
-    /// 0: any other member.
+    /// A leadership transfer to the given member, or to any other member if the ID is 0.
     case leader(NodeID)
-    /// Whether the log's feature level is held.
-    case heldLevel(Bool)
+    /// A request to hold or release the log's feature level.
+    case holdLevel(Bool)
   }
 
   let waiter: Waiter
   let operation: Operation
 }
 
-/// Requests about the cluster itself: who its members are, and which of them leads.
+/// Cluster administration: membership changes, leadership transfers, and feature level holds.
 extension Replica {
-  /// How many such requests may wait here.
   static let maxPendingAdminRequests = 256
 
-  /// Takes in an operator's request; a member that does not lead hands it on.
-  package mutating func admin(
+  /// Handles an admin request, forwarding it to the leader if necessary.
+  package mutating func handleAdminRequest(
     _ bytes: borrowing Span<UInt8>,
     from client: ClientTicket,
     now: Instant,
     into effects: inout ReplicaEffects
   ) {
     if consensus.isLeader || isNonMember {
-      perform(bytes, of: client.credential, for: .client(client), now: now, into: &effects)
+      performAdminRequest(
+        bytes,
+        of: client.credential,
+        for: .client(client),
+        now: now,
+        into: &effects
+      )
     } else if leader != .zero {
       let ticket = forwards.add(
         client,
@@ -45,15 +50,15 @@ extension Replica {
       forward.isAdmin = true
       effects.forwards.append(forward)
     } else {
-      let quiet = now.nanoseconds(since: leaderTracker.lastContact)
-      respond(.client(client), Failure(.noQuorum, detail: quiet), into: &effects)
+      let timeSinceContact = now.nanoseconds(since: leaderTracker.lastContact)
+      respond(.client(client), Failure(.noQuorum, detail: timeSinceContact), into: &effects)
     }
   }
 
-  /// How long an operator's request that was handed on may take: a new member has to learn the log meanwhile.
+  /// The timeout for forwarded admin requests, which allows time for a new member to catch up.
   private static let adminForwardTimeout = Duration.seconds(120)
 
-  /// Takes in an operator's request that another member handed on, behind what the operator has shown.
+  /// Handles a forwarded admin request, which is prefixed with the caller's credential.
   package mutating func receiveForwardAdmin(
     _ bytes: borrowing Span<UInt8>,
     from ticket: ForwardTicket,
@@ -64,10 +69,10 @@ extension Replica {
     guard let credential = try? Credential(decoding: &request) else {
       return respond(.member(ticket), Failure(.malformed), into: &effects)
     }
-    perform(request, of: credential, for: .member(ticket), now: now, into: &effects)
+    performAdminRequest(request, of: credential, for: .member(ticket), now: now, into: &effects)
   }
 
-  private mutating func perform(
+  private mutating func performAdminRequest(
     _ bytes: borrowing Span<UInt8>,
     of credential: Credential,
     for waiter: Waiter,
@@ -91,7 +96,7 @@ extension Replica {
     do throws(Failure) {
       switch request {
       case .change(let change):
-        try begin(change, now: now)
+        try beginMembershipChange(change, now: now)
         if change.repliesImmediately { return replySuccess(waiter, into: &effects) }
         pendingAdminRequests.append(
           PendingAdminRequest(waiter: waiter, operation: .members(change.updates))
@@ -105,7 +110,7 @@ extension Replica {
         guard hasSpaceToCommit else { throw Failure(.diskFull) }
         guard holdLevel(isHeld, now: now) else { throw Failure(.busy) }
         pendingAdminRequests.append(
-          PendingAdminRequest(waiter: waiter, operation: .heldLevel(isHeld))
+          PendingAdminRequest(waiter: waiter, operation: .holdLevel(isHeld))
         )
       }
     } catch {
@@ -117,56 +122,64 @@ extension Replica {
     respond(waiter, Reply.done.encoded().span, into: &effects)
   }
 
-  // MARK: Members
+  // MARK: Membership changes
 
-  /// Begins a change, unless it is what is being done or was done already.
-  private mutating func begin(_ change: MembershipChange, now: Instant) throws(Failure) {
+  /// Starts a membership change, unless the same change is already in progress or complete.
+  private mutating func beginMembershipChange(
+    _ change: MembershipChange,
+    now: Instant
+  ) throws(Failure) {
     let membership = consensus.membership
     guard !change.updates.allSatisfy({ membership.isTargeting($0) }) else { return }
     guard hasSpaceToCommit else { throw Failure(.diskFull) }
-    var members = membership.members.filter { $0.goal != .gone }
-    for wish in change.updates { try Self.applyUpdate(wish, in: &members) }
+    var members = membership.members.filter { $0.targetRole != .removed }
+    for update in change.updates { try Self.applyUpdate(update, in: &members) }
     let version = change.version == 0 ? membership.version : change.version
     do throws(MembershipChangeError) {
-      try consensus.change(to: members, ifVersion: version, now: now, into: &raftEffects)
+      try consensus.changeMembership(to: members, ifVersion: version, now: now, into: &raftEffects)
     } catch {
       throw Self.failure(for: error)
     }
   }
 
-  private static func applyUpdate(_ wish: MemberUpdate, in members: inout [Member]) throws(Failure)
-  {
-    let place = members.firstIndex { $0.id == wish.id }
-    guard wish.goal != .gone else {
-      if let place { members.remove(at: place) }
+  private static func applyUpdate(
+    _ update: MemberUpdate,
+    in members: inout [Member]
+  ) throws(Failure) {
+    let index = members.firstIndex { $0.id == update.id }
+    guard update.targetRole != .gone else {
+      if let index { members.remove(at: index) }
       return
     }
     var member: Member
-    if let place {
-      member = members[place]
-      member.goal = TargetRole(wish.goal)
+    if let index {
+      member = members[index]
+      member.targetRole = TargetRole(update.targetRole)
     } else {
-      guard !wish.address.isEmpty else {
-        throw Failure(.invalidMembership, bytes: Array("a new member needs an address".utf8))
+      guard !update.address.isEmpty else {
+        throw Failure(
+          .invalidMembership,
+          bytes: Array("missing address for new member \(update.id)".utf8)
+        )
       }
-      member = Member(wish.id, goal: TargetRole(wish.goal))
+      member = Member(update.id, targetRole: TargetRole(update.targetRole))
     }
-    if wish.incarnation != 0 { member.incarnation = Incarnation(wish.incarnation) }
-    if wish.priority != MemberUpdate.unchangedPriority { member.priority = wish.priority }
-    if !wish.address.isEmpty { member.contact = wish.address }
-    if let place { members[place] = member } else { members.append(member) }
+    if update.incarnation != 0 { member.incarnation = Incarnation(update.incarnation) }
+    if update.priority != MemberUpdate.unchangedPriority { member.priority = update.priority }
+    if !update.address.isEmpty { member.contact = update.address }
+    if let index { members[index] = member } else { members.append(member) }
   }
 
-  private static func failure(for refusal: MembershipChangeError) -> Failure {
-    switch refusal {
+  private static func failure(for error: MembershipChangeError) -> Failure {
+    switch error {
     case .notLeader(let hint): Failure(.notLeader, detail: hint.rawValue)
     case .transferring(let target): Failure(.notLeader, detail: target.rawValue)
     case .notEstablished: Failure(.busy)
     case .changeInProgress: Failure(.membershipChangeInProgress)
-    case .otherVersion(let current): Failure(.membershipVersionMismatch, detail: current)
+    case .versionMismatch(let current): Failure(.membershipVersionMismatch, detail: current)
     case .wouldLoseQuorum: Failure(.wouldLoseQuorum)
     case .idInUse(let id): Failure(.memberInUse, detail: id.rawValue)
-    case .unsound(let reason): Failure(.invalidMembership, bytes: Array(reason.utf8))
+    case .invalidMembership(let reason): Failure(.invalidMembership, bytes: Array(reason.utf8))
     case .nothingToChange: Failure(.membershipChangeInProgress)
     }
   }
@@ -187,29 +200,29 @@ extension Replica {
     }
   }
 
-  // MARK: Answers
+  // MARK: Replies
 
-  /// Answers those whose wishes have come true, or can't any more.
+  /// Replies to pending admin requests that have succeeded or can no longer succeed.
   mutating func completeAdminRequests(into effects: inout ReplicaEffects) {
     guard !pendingAdminRequests.isEmpty else { return }
-    var left: [PendingAdminRequest] = []
-    for one in pendingAdminRequests {
-      if let reply = reply(to: one.operation) {
-        respond(one.waiter, reply.encoded().span, into: &effects)
+    var remaining: [PendingAdminRequest] = []
+    for request in pendingAdminRequests {
+      if let reply = reply(to: request.operation) {
+        respond(request.waiter, reply.encoded().span, into: &effects)
       } else {
-        left.append(one)
+        remaining.append(request)
       }
     }
-    pendingAdminRequests = left
+    pendingAdminRequests = remaining
   }
 
-  private func reply(to wish: PendingAdminRequest.Operation) -> Reply? {
-    switch wish {
-    case .members(let wishes):
+  private func reply(to operation: PendingAdminRequest.Operation) -> Reply? {
+    switch operation {
+    case .members(let updates):
       guard consensus.isLeader else { return .failure(Failure(.leadershipLost)) }
       let membership = consensus.membership
       guard membership.phase == .settled, consensus.isMembershipCommitted else { return nil }
-      if wishes.allSatisfy({ membership.isTargeting($0) }) { return .done }
+      if updates.allSatisfy({ membership.isTargeting($0) }) { return .done }
       return .failure(Failure(.membershipVersionMismatch, detail: membership.version))
     case .leader(let target):
       if consensus.isLeader {
@@ -218,56 +231,59 @@ extension Replica {
       guard leader != .zero else { return nil }
       return target == .zero || leader == target
         ? .done : .failure(Failure(.notLeader, detail: leader.rawValue))
-    case .heldLevel(let isHeld):
+    case .holdLevel(let isHeld):
       if state.isLevelHeld == isHeld { return .done }
       return consensus.isLeader ? nil : .failure(Failure(.leadershipLost))
     }
   }
 
-  /// Whether this node knows that it is no member: it waits to be one, or was removed.
+  /// Whether the committed membership excludes this node, because it is joining or was removed.
   package var isNonMember: Bool { !consensus.isMember && consensus.isMembershipCommitted }
 
-  /// Whether a leader reigns, as far as this node can know at that moment.
+  /// Returns whether this node is the leader or has heard from one within the election timeout.
   package func hasActiveLeader(now: Instant) -> Bool {
     if consensus.isLeader { return true }
-    let patience = consensus.settings.electionTimeout.upperBound
-    return leader != .zero && now < leaderTracker.lastContact.advanced(by: patience)
+    let timeout = consensus.settings.electionTimeout.upperBound
+    return leader != .zero && now < leaderTracker.lastContact.advanced(by: timeout)
   }
 }
 
 extension Membership {
-  /// Whether that is what the member is, or will be once the change under way is done.
-  func isTargeting(_ wish: MemberUpdate) -> Bool {
-    guard let member = self[wish.id], member.goal != .gone else { return wish.goal == .gone }
-    guard member.goal == TargetRole(wish.goal) else { return false }
-    guard wish.priority == MemberUpdate.unchangedPriority || wish.priority == member.priority else {
+  /// Returns whether `update` is in effect, or will be once the current change completes.
+  func isTargeting(_ update: MemberUpdate) -> Bool {
+    guard let member = self[update.id], member.targetRole != .removed else {
+      return update.targetRole == .gone
+    }
+    guard member.targetRole == TargetRole(update.targetRole) else { return false }
+    guard update.priority == MemberUpdate.unchangedPriority || update.priority == member.priority
+    else {
       return false
     }
-    guard wish.incarnation == 0 || wish.incarnation == member.incarnation.rawValue else {
+    guard update.incarnation == 0 || update.incarnation == member.incarnation.rawValue else {
       return false
     }
-    return wish.address.isEmpty || wish.address == member.contact
+    return update.address.isEmpty || update.address == member.contact
   }
 }
 
 extension TargetRole {
-  init(_ goal: MemberGoal) {
+  init(_ goal: MemberTargetRole) {
     self =
       switch goal {
       case .learner: .learner
       case .voter: .voter
-      case .gone: .gone
+      case .gone: .removed
       }
   }
 }
 
-extension MemberGoal {
+extension MemberTargetRole {
   init(_ goal: TargetRole) {
     self =
       switch goal {
       case .learner: .learner
       case .voter: .voter
-      case .gone: .gone
+      case .removed: .gone
       }
   }
 }

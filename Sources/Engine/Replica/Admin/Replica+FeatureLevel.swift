@@ -3,9 +3,12 @@ import RoostRaft
 import RoostStore
 package import RoostWire
 
-/// The feature level of the log: raised once every member speaks the next one, so that nobody finds a command that it does not know.
+/// Feature level negotiation.
+///
+/// The leader raises the log's feature level only when every member supports the new level, so no
+/// member encounters an unknown command.
 extension Replica {
-  /// Whether the log holds what this program does not know.
+  /// Whether the log uses features that this binary doesn't support.
   var isOutdated: Bool { !features.level.covers(state.level) }
 
   /// Sets the features that this binary supports.
@@ -13,10 +16,10 @@ extension Replica {
   /// - Returns: The reason why the node must not start, or `nil` if it can replay its data.
   package mutating func setSupportedFeatures(_ features: Features) -> String? {
     self.features = features
-    return isOutdated ? upgradeMessage(about: state.level) : incompatibilityInLog()
+    return isOutdated ? upgradeMessage(for: state.level) : incompatibilityInLog()
   }
 
-  private func upgradeMessage(about level: FeatureLevel) -> String {
+  private func upgradeMessage(for level: FeatureLevel) -> String {
     guard level.machine == 0 || features.level.machine > 0 else {
       return """
         the data includes version \(level.machine) of an application state machine that this binary \
@@ -24,14 +27,14 @@ extension Replica {
         """
     }
     return """
-      the cluster's log is at level \(level), and this program speaks levels up to \(features.level): install a newer one. \
-      Nothing was skipped
+      the cluster's log is at feature level \(level), but this binary supports levels up to \
+      \(features.level); install a newer version. No entries were skipped
       """
   }
 
   /// Returns the reason why this binary must not apply an entry, or `nil` if it can.
   func incompatibility(with entry: LogEntry) -> String? {
-    if isOutdated { return upgradeMessage(about: state.level) }
+    if isOutdated { return upgradeMessage(for: state.level) }
     // The leader validated its own entries when it proposed them.
     let isOwnEntry = consensus.isLeader && entry.term == consensus.term
     guard features.level.machine > 0, !isOwnEntry else { return nil }
@@ -50,47 +53,48 @@ extension Replica {
     return nil
   }
 
-  /// Takes over the level that an entry brings; false if this program must not go on.
+  /// Applies a feature level change, or returns `false` if this binary doesn't support it.
   mutating func adoptLevel(of entry: LogEntry, into effects: inout ReplicaEffects) -> Bool {
     let change = try? LevelChange(decodingAll: entry.payload)
     guard let change, features.level.covers(change.level) else {
-      // Bytes that make no sense here do so to a newer program.
-      effects.outdated = upgradeMessage(about: change?.level ?? state.level)
+      // Assume that an undecodable payload was written by a newer version.
+      effects.outdatedReason = upgradeMessage(for: change?.level ?? state.level)
       return false
     }
     state.applyLevelChange(change)
     return true
   }
 
-  // MARK: At the door
+  // MARK: Request validation
 
-  /// Why a request must not get into the log: some member would not know its command.
-  func featureLevelError(ofCommandIn request: borrowing Span<UInt8>) -> Failure? {
-    // What is no request at all the state machine answers.
-    guard let place = Request.commandOffset(in: request) else { return nil }
-    let kind = request[place]
+  /// Returns an error if the log's feature level doesn't allow the request's command.
+  func featureLevelError(for request: borrowing Span<UInt8>) -> Failure? {
+    // Malformed requests are rejected by the state machine.
+    guard let offset = Request.commandOffset(in: request) else { return nil }
+    let kind = request[offset]
     guard var level = features.level(ofKind: kind) else { return Failure(.unsupported) }
     if kind == MachineCommand.kind {
       guard features.level.machine > 0 else { return Failure(.unsupported) }
-      level = level.with(machine: request.count > place + 1 ? request[place + 1] : 0)
+      level = level.with(machine: request.count > offset + 1 ? request[offset + 1] : 0)
     }
     guard !state.level.covers(level) else { return nil }
-    let old = consensus.reports.first { $0.report.map { !$0.supports(level) } ?? false }
-    guard old != nil || state.isLevelHeld else {
-      // A member has not told what it speaks yet, or the entry that raises the level is on its way.
+    let outdatedPeer = consensus.reports.first { $0.report.map { !$0.supports(level) } ?? false }
+    guard outdatedPeer != nil || state.isLevelHeld else {
+      // Either a member hasn't reported its level yet, or the level change is still in flight.
       return Failure(.busy)
     }
-    let text = old.map { "upgrade member \($0.member.id) first" } ?? "the log's level is held"
+    let message =
+      outdatedPeer.map { "upgrade member \($0.member.id) first" } ?? "the feature level is held"
     return Failure(
       .memberUpgradeRequired,
-      detail: old?.member.id.rawValue ?? 0,
-      bytes: Array(text.utf8)
+      detail: outdatedPeer?.member.id.rawValue ?? 0,
+      bytes: Array(message.utf8)
     )
   }
 
-  // MARK: The leader
+  // MARK: Leader
 
-  /// Raises the log's level once every member speaks a later one, and lets nobody in who speaks less than the log.
+  /// Raises the feature level once all members support it, and rejects outdated joining members.
   mutating func updateFeatureLevel(now: Instant, into effects: inout ReplicaEffects) {
     guard consensus.isEstablished, !consensus.isTransferring, features.level != .first else {
       return
@@ -104,17 +108,17 @@ extension Replica {
     else {
       return
     }
-    var spoken = features.level
+    var commonLevel = features.level
     for (_, report) in consensus.reports {
-      // Whoever has told nothing may speak nothing more.
+      // A member that hasn't reported its level may not support a higher one.
       guard let report else { return }
-      spoken = spoken.common(with: FeatureLevel(rawValue: report.level))
+      commonLevel = commonLevel.common(with: FeatureLevel(rawValue: report.featureLevel))
     }
-    guard spoken != state.level, spoken.covers(state.level) else { return }
-    propose(LevelChange(spoken), now: now)
+    guard commonLevel != state.level, commonLevel.covers(state.level) else { return }
+    propose(LevelChange(commonLevel), now: now)
   }
 
-  /// Keeps the log's level as it is, or lets it rise again; false if this node can't do that now.
+  /// Proposes holding or releasing the feature level, and returns whether the proposal was made.
   package mutating func holdLevel(_ isHeld: Bool, now: Instant) -> Bool {
     guard consensus.isEstablished, !proposals.hasLevelChange(after: applied) else { return false }
     return propose(LevelChange(state.level, isHeld: isHeld), now: now)
@@ -123,45 +127,53 @@ extension Replica {
   @discardableResult
   private mutating func propose(_ change: LevelChange, now: Instant) -> Bool {
     guard
-      let place = try? consensus.propose(change.encoded(), as: .level, now: now, into: &raftEffects)
+      let position = try? consensus.propose(
+        change.encoded(),
+        as: .level,
+        now: now,
+        into: &raftEffects
+      )
     else { return false }
-    proposals.markLevelChange(at: place.index)
+    proposals.markLevelChange(at: position.index)
     return true
   }
 
-  /// Ends the joining of members whose programs could not read the log.
+  /// Removes a nonvoting member that doesn't support the log's feature level.
   private mutating func rejectOutdatedMembers(now: Instant, into effects: inout ReplicaEffects) {
-    let old = consensus.reports.first { member, report in
-      !member.votes && member.goal != .gone
+    let outdatedPeer = consensus.reports.first { member, report in
+      !member.isCurrentVoter && member.targetRole != .removed
         && report.map { !$0.supports(state.level) } ?? false
     }
-    guard let old, let report = old.report else { return }
-    let level = FeatureLevel(rawValue: report.level)
-    let left = consensus.membership.members.filter { $0.goal != .gone && $0.id != old.member.id }
-    guard (try? change(to: left, now: now)) != nil else { return }
-    let text = "it speaks levels up to \(level), and the log is at \(state.level)"
-    effects.warnings.append("member \(old.member.id) is not taken in: \(text)")
+    guard let outdatedPeer, let report = outdatedPeer.report else { return }
+    let level = FeatureLevel(rawValue: report.featureLevel)
+    let remainingMembers = consensus.membership.members.filter {
+      $0.targetRole != .removed && $0.id != outdatedPeer.member.id
+    }
+    guard (try? changeMembership(to: remainingMembers, now: now)) != nil else { return }
+    let message =
+      "the member supports feature levels up to \(level), but the log is at \(state.level)"
+    effects.warnings.append("cannot add member \(outdatedPeer.member.id): \(message)")
     let failure = Failure(
       .memberUpgradeRequired,
-      detail: old.member.id.rawValue,
-      bytes: Array(text.utf8)
+      detail: outdatedPeer.member.id.rawValue,
+      bytes: Array(message.utf8)
     )
-    var others: [PendingAdminRequest] = []
-    for one in pendingAdminRequests {
-      if case .members(let wishes) = one.operation,
-        wishes.contains(where: { $0.id == old.member.id })
+    var remainingRequests: [PendingAdminRequest] = []
+    for request in pendingAdminRequests {
+      if case .members(let updates) = request.operation,
+        updates.contains(where: { $0.id == outdatedPeer.member.id })
       {
-        respond(one.waiter, failure, into: &effects)
+        respond(request.waiter, failure, into: &effects)
       } else {
-        others.append(one)
+        remainingRequests.append(request)
       }
     }
-    pendingAdminRequests = others
+    pendingAdminRequests = remainingRequests
   }
 }
 
 extension PeerReport {
   fileprivate func supports(_ level: FeatureLevel) -> Bool {
-    FeatureLevel(rawValue: self.level).covers(level)
+    FeatureLevel(rawValue: self.featureLevel).covers(level)
   }
 }

@@ -7,26 +7,26 @@ package import RoostRaft
 import RoostRaft
 #endif
 
-/// Bugs that can be planted into ``Replica``, to see that the tests find them.
+/// Bugs that can be injected into ``Replica`` to verify that the tests detect them.
 ///
-/// The replica's own code knows nothing of them: they change what it takes in, and what it remembers between two turns. A plain
-/// release build contains none of it.
+/// Each bug alters the replica's inputs or its state between turns, so the production logic stays
+/// unchanged. They are compiled out of regular release builds.
 package enum ReplicaBug: String, CaseIterable, Sendable {
-  /// One entry in a hundred is not applied.
+  /// Skips one in every 100 entries.
   case entrySkipped
-  /// Entries are applied under this node's own time.
+  /// Applies entries with a node-specific timestamp.
   case ownTimeApplied
-  /// Reads are answered as soon as they are confirmed, whatever was applied.
+  /// Serves confirmed reads without waiting for the read index to be applied.
   case readBeforeApplying
-  /// The replies of a batch go to each other's callers.
+  /// Sends the replies for a batch to the wrong clients.
   case repliesRotated
-  /// Whoever waits when leadership ends is forgotten.
+  /// Drops pending requests without a reply when leadership is lost.
   case waitersForgotten
-  /// A node's own state answers however old it is.
+  /// Ignores the minimum revision of a bounded read.
   case boundIgnored
-  /// What confirms some reads counts for those that came later.
+  /// Reuses an earlier read index for later reads.
   case readsJoinOldGroup
-  /// Reads are answered whatever their users may see.
+  /// Serves reads without checking permissions.
   case rightsOfReadersIgnored
 }
 
@@ -36,27 +36,28 @@ extension Replica {
   package mutating func inject(_ bug: ReplicaBug) { injectedBug = bug }
   package mutating func inject(_ bug: ConsensusBug) { consensus = consensus.injecting(bug) }
 
-  /// Does what a node with the planted bug does before its turn takes effect.
+  /// Corrupts the replica's state for the injected bug before the turn is processed.
   mutating func applyInjectedBug() {
     switch injectedBug {
     case .waitersForgotten where !consensus.isLeader: proposals.proposedForBugInjection.removeAll()
     case .readBeforeApplying:
-      for place in reads.groups.indices where reads.groups[place].index != nil {
-        reads.groups[place].index = .zero
+      for groupIndex in reads.groups.indices where reads.groups[groupIndex].index != nil {
+        reads.groups[groupIndex].index = .zero
       }
     case .readsJoinOldGroup:
       guard let confirmed = reads.groups.lazy.compactMap(\.index).first else { return }
-      for place in reads.groups.indices where reads.groups[place].index == nil {
-        reads.groups[place].index = confirmed
+      for groupIndex in reads.groups.indices where reads.groups[groupIndex].index == nil {
+        reads.groups[groupIndex].index = confirmed
       }
     case .rightsOfReadersIgnored:
-      for place in reads.groups.indices {
-        reads.groups[place].waiting.queries = reads.groups[place].waiting.queries.map { query in
+      for groupIndex in reads.groups.indices {
+        reads.groups[groupIndex].pending.queries = reads.groups[groupIndex].pending.queries.map {
+          query in
           let client = ClientTicket(
             connection: query.client.connection,
             correlationID: query.client.correlationID,
             arrivedAt: query.client.arrivedAt,
-            work: query.client.work,
+            operationKind: query.client.operationKind,
             credential: .owner
           )
           return PendingQuery(client: client, content: query.content)
@@ -66,15 +67,15 @@ extension Replica {
     }
   }
 
-  /// Takes an entry that is to be applied as a node with the planted bug does.
+  /// Returns the entry to apply, as altered by the injected bug.
   mutating func applyInjectedBug(to entry: LogEntry) -> LogEntry {
     switch injectedBug {
     case .entrySkipped where entry.index.rawValue % 100 == id.rawValue:
       if let first = proposals.proposedForBugInjection.first, first.position == entry.position {
-        // Those who wait are told what they would be told of another leader's entry.
-        let elsewhere = LogPosition(term: .zero, index: entry.index)
+        // Fail the waiters as if another leader had overwritten the entry.
+        let mismatchedPosition = LogPosition(term: .zero, index: entry.index)
         proposals.proposedForBugInjection[0] = ProposedBatch(
-          position: elsewhere,
+          position: mismatchedPosition,
           waiters: first.waiters
         )
       }

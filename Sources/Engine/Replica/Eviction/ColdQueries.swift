@@ -1,85 +1,92 @@
 package import RoostBase
 package import RoostStore
 
-/// The snapshot in whose file values are looked for.
+/// A request to scan a snapshot file for values to evict or reload.
 package struct ValueScanRequest: Equatable, Sendable {
   package let snapshot: LogIndex
-  /// Whether memory takes them back; else it leaves them to the file.
+  /// Whether to reload the values into memory instead of evicting them.
   package let isReload: Bool
 }
 
-/// Values that the file of a snapshot has as well as memory.
+/// A batch of values found by scanning a snapshot file.
 package struct ValueScanResult: Sendable {
-  let values: FoundValues
+  let values: ScannedValues
   let file: ValueFile
-  /// Whether there are no more.
+  /// Whether this is the final batch.
   let isLast: Bool
 
-  package init(values: FoundValues, file: ValueFile, isLast: Bool) {
+  package init(values: ScannedValues, file: ValueFile, isLast: Bool) {
     self.values = values
     self.file = file
     self.isLast = isLast
   }
 }
 
-/// Values that an answer needs and that would have to be waited for.
+/// A background read of evicted values that a query or log entry needs.
 package struct ValueRead: Sendable {
-  /// The query that waits for them; 0: the next entry does.
+  /// The ID of the waiting query, or 0 if the next log entry is waiting.
   let query: UInt64
   package let values: MissingValues
 }
 
-/// Queries that wait for the disk, each alone: they are asked again once it has read what they lacked.
+/// Queries that are waiting for evicted values to be read from disk.
+///
+/// Each query is retried independently when its read completes.
 struct ColdQueries: Sendable {
   enum Content: Sendable {
-    /// The state was known to be new enough, and only gets newer.
+    /// A query whose consistency requirement is already met and needn't be rechecked.
     case confirmed([UInt8])
-    /// With the bound that the state has to keep when it is asked again.
+    /// A query with a staleness bound that must be rechecked on each attempt.
     case bounded([UInt8])
   }
 
   struct ColdQuery: Sendable {
     let client: ClientTicket
     let content: Content
-    /// How often the disk was asked: the system may forget what it has read before anybody looks.
-    var tries = 0
+    /// The number of disk reads so far.
+    ///
+    /// A query may need several, because the kernel can evict the pages before it is retried.
+    var attempts = 0
   }
 
-  /// The last entry that had to wait for values, and whether it still does: nothing is applied then.
-  private(set) var heldEntry = LogIndex.zero
-  private(set) var holdsEntry = false
-  private var waiting: [UInt64: ColdQuery] = [:]
-  private var last: UInt64 = 0
-  private var ready: [UInt64] = []
+  /// The index of the last entry that had to wait for evicted values.
+  private(set) var lastBlockedIndex = LogIndex.zero
+  /// Whether that entry is still waiting, in which case no entries can be applied.
+  private(set) var isEntryBlocked = false
+  private var pendingQueries: [UInt64: ColdQuery] = [:]
+  private var lastID: UInt64 = 0
+  private var readyIDs: [UInt64] = []
 
-  var isEmpty: Bool { waiting.isEmpty }
+  var isEmpty: Bool { pendingQueries.isEmpty }
 
   mutating func add(_ query: ColdQuery) -> UInt64 {
-    last += 1
-    waiting[last] = query
-    return last
+    lastID += 1
+    pendingQueries[lastID] = query
+    return lastID
   }
 
-  /// Lets an entry wait for values that its commands look at; what it lacks after that it waits for where it is applied.
-  mutating func hold(_ entry: LogIndex, _ values: MissingValues) -> ValueRead {
-    heldEntry = entry
-    holdsEntry = true
+  /// Blocks an entry until the values that it needs have been prefetched.
+  ///
+  /// Any values that are still missing afterward are read synchronously.
+  mutating func blockEntry(_ entry: LogIndex, _ values: MissingValues) -> ValueRead {
+    lastBlockedIndex = entry
+    isEntryBlocked = true
     return ValueRead(query: 0, values: values)
   }
 
   mutating func didRead(_ query: UInt64) {
-    if query == 0 { holdsEntry = false } else { ready.append(query) }
+    if query == 0 { isEntryBlocked = false } else { readyIDs.append(query) }
   }
 
-  /// Takes out all that wait.
+  /// Removes and returns all pending queries in arrival order.
   mutating func takeAll() -> [ColdQuery] {
-    defer { waiting = [:] }
-    return waiting.keys.sorted().compactMap { waiting[$0] }
+    defer { pendingQueries = [:] }
+    return pendingQueries.keys.sorted().compactMap { pendingQueries[$0] }
   }
 
   mutating func takeReady() -> [ColdQuery] {
-    guard !ready.isEmpty else { return [] }
-    defer { ready = [] }
-    return ready.compactMap { waiting.removeValue(forKey: $0) }
+    guard !readyIDs.isEmpty else { return [] }
+    defer { readyIDs = [] }
+    return readyIDs.compactMap { pendingQueries.removeValue(forKey: $0) }
   }
 }

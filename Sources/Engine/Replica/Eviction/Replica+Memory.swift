@@ -9,8 +9,8 @@ extension Replica {
     set { evictor.limits = newValue }
   }
 
-  /// Whether this node takes no more entries for as long as values leave its memory.
-  var awaitsMemory: Bool {
+  /// Whether this node must stop accepting entries until eviction frees memory.
+  var isWaitingForMemory: Bool {
     (snapshotScheduler.isSaving || evictor.isMovingValues)
       && throttle.isOverHardLimit(memoryUsed: state.memoryByteCount, limits: memory)
   }
@@ -23,7 +23,8 @@ extension Replica {
     }
     if let scan = evictor.nextEvictionScan() { effects.enqueue(.findValues(scan)) }
     // Replay the log before reloading, because clients wait until an entry of this term is applied.
-    guard evictor.isReadyToReload, consensus.mark(at: applied)?.position.term == consensus.term
+    guard evictor.isReadyToReload,
+      consensus.snapshotMetadata(at: applied)?.position.term == consensus.term
     else { return }
     let total = state.memoryByteCount + Int(clamping: state.evictedByteCount)
     if let scan = evictor.nextReloadScan(totalByteCount: total) {

@@ -76,25 +76,27 @@ struct ValueEvictor: Sendable {
     return ValueScanRequest(snapshot: snapshot, isReload: true)
   }
 
-  /// Applies a scan's result to `state`, unless its job was cancelled.
+  /// Applies a scan's result to `state`, unless its job was canceled.
   ///
-  /// `nil` ends the file.
+  /// A `nil` result indicates the end of the file.
   mutating func didScan(
-    _ found: ValueScanResult?,
+    _ result: ValueScanResult?,
     for scan: ValueScanRequest,
     in state: inout ReplicatedState
   ) {
     isScanInFlight = false
-    let isLast = found?.isLast ?? true
+    let isLast = result?.isLast ?? true
     if scan.isReload {
       guard snapshotsToReload.first == scan.snapshot else { return }
-      if let found { state.reload(found.values, from: scan.snapshot) }
+      if let result { state.reload(result.values, from: scan.snapshot) }
       if isLast { snapshotsToReload.removeFirst() }
       return
     }
     guard destination == scan.snapshot else { return }
     let isEvicting = if case .evicting = phase { true } else { false }
-    if let found { state.evict(found.values, to: found.file, of: scan.snapshot, all: isEvicting) }
+    if let result {
+      state.evict(result.values, to: result.file, of: scan.snapshot, all: isEvicting)
+    }
     guard isLast else { return }
     phase = .idle
     // Values that still need reloading may have moved to the new file.

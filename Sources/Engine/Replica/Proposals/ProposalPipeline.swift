@@ -8,18 +8,20 @@ import RoostWire
 /// Requests collect in a batch. When ``canPropose(commitIndex:now:)`` allows it, the caller takes
 /// the batch, reports each entry that it proposes, and then reports the log write that holds them.
 struct ProposalPipeline: Sendable {
-  /// How many of its own entries a leader writes at once; while they are on their way to the disk, the next batch fills.
+  /// The maximum number of proposal writes in flight, beyond which requests accumulate in the
+  /// batch.
   private static let unsyncedProposalLimit = 2
-  /// After so long a leader no longer waits for its own disk, as long as the others' commit what it proposes.
+  /// The write latency after which the leader stops waiting for its own disk, provided that the
+  /// followers keep committing.
   private static let slowDiskThreshold = Duration.milliseconds(50)
-  /// The most bytes of own entries that may wait for this node's disk then.
+  /// The maximum backlog of unsynced proposal bytes while the local disk is slow.
   private static let unsyncedByteLimit = 16 << 20
 
   private var batch = OpenBatch()
   /// The proposed entries that haven't been applied, in log order.
-  private var proposed: [ProposedBatch] = []
+  private var proposedBatches: [ProposedBatch] = []
   /// The log writes that aren't durable on this node yet, oldest first.
-  private var unsynced: [UnsyncedWrite] = []
+  private var unsyncedWrites: [UnsyncedWrite] = []
   /// The total size of the proposals since this node started.
   private var proposedByteCount = 0
   /// The index of this leader's last feature level change.
@@ -28,9 +30,9 @@ struct ProposalPipeline: Sendable {
   private var lastAuthChangeIndex = LogIndex.zero
 
   /// Whether no request is batched and no proposal is waiting to be applied.
-  var isEmpty: Bool { batch.isEmpty && proposed.isEmpty }
+  var isEmpty: Bool { batch.isEmpty && proposedBatches.isEmpty }
   var hasBatch: Bool { !batch.isEmpty }
-  var oldestUnsyncedWriteTime: Instant? { unsynced.first?.startedAt }
+  var oldestUnsyncedWriteTime: Instant? { unsyncedWrites.first?.startedAt }
 
   // MARK: Batching
 
@@ -49,64 +51,67 @@ struct ProposalPipeline: Sendable {
   /// A slow disk doesn't block proposals that the followers commit without it, until its backlog
   /// reaches the memory limit.
   func canPropose(commitIndex: LogIndex, now: Instant) -> Bool {
-    guard unsynced.count >= Self.unsyncedProposalLimit, let oldest = unsynced.first else {
+    guard unsyncedWrites.count >= Self.unsyncedProposalLimit, let oldest = unsyncedWrites.first
+    else {
       return true
     }
     guard now >= oldest.startedAt.advanced(by: Self.slowDiskThreshold) else { return false }
-    let uncommitted = unsynced.reversed().prefix { $0.last > commitIndex }
+    let uncommitted = unsyncedWrites.reversed().prefix { $0.lastIndex > commitIndex }
     return uncommitted.count < Self.unsyncedProposalLimit
-      && proposedByteCount - oldest.start < Self.unsyncedByteLimit
+      && proposedByteCount - oldest.startOffset < Self.unsyncedByteLimit
   }
 
-  /// Removes and returns the batch, with one piece per log entry.
-  mutating func takeBatch() -> (pieces: [OpenBatch.Piece], hasAuthChange: Bool) {
+  /// Removes and returns the batch, with one chunk per log entry.
+  mutating func takeBatch() -> (chunks: [OpenBatch.Chunk], hasAuthChange: Bool) {
     let hasAuthChange = batch.hasAuthChange
     return (batch.take(), hasAuthChange)
   }
 
   // MARK: Proposals in flight
 
-  mutating func didPropose(_ piece: OpenBatch.Piece, at position: LogPosition) {
-    proposed.append(ProposedBatch(position: position, waiters: piece.waiters))
-    proposedByteCount += piece.bytes.count
+  mutating func didPropose(_ chunk: OpenBatch.Chunk, at position: LogPosition) {
+    proposedBatches.append(ProposedBatch(position: position, waiters: chunk.waiters))
+    proposedByteCount += chunk.bytes.count
   }
 
   /// Records the log write that holds the last `byteCount` bytes of proposals.
   mutating func didStartWrite(
     _ ticket: WriteTicket,
-    through last: LogIndex,
+    through lastIndex: LogIndex,
     byteCount: Int,
     now: Instant
   ) {
-    let start = proposedByteCount - byteCount
-    unsynced.append(UnsyncedWrite(ticket: ticket, last: last, start: start, startedAt: now))
+    let startOffset = proposedByteCount - byteCount
+    unsyncedWrites.append(
+      UnsyncedWrite(ticket: ticket, lastIndex: lastIndex, startOffset: startOffset, startedAt: now)
+    )
   }
 
   mutating func didPersist(through ticket: WriteTicket) {
-    unsynced.removeAll { $0.ticket <= ticket }
+    unsyncedWrites.removeAll { $0.ticket <= ticket }
   }
 
   /// Removes and returns the oldest proposal, or `nil` if there is none at or before `index`.
   mutating func takeProposal(through index: LogIndex) -> ProposedBatch? {
-    guard let first = proposed.first?.position.index, first <= index else { return nil }
-    return proposed.removeFirst()
+    guard let first = proposedBatches.first?.position.index, first <= index else { return nil }
+    return proposedBatches.removeFirst()
   }
 
   /// Removes and returns the waiters of all proposals, which remain in flight.
   mutating func takeWaiters() -> [Waiter] {
     var waiters: [Waiter] = []
-    for index in proposed.indices where !proposed[index].waiters.isEmpty {
-      waiters += proposed[index].waiters
-      proposed[index] = ProposedBatch(position: proposed[index].position, waiters: [])
+    for index in proposedBatches.indices where !proposedBatches[index].waiters.isEmpty {
+      waiters += proposedBatches[index].waiters
+      proposedBatches[index] = ProposedBatch(position: proposedBatches[index].position, waiters: [])
     }
     return waiters
   }
 
   /// Stops tracking all proposals after a loss of leadership, and returns their waiters.
   mutating func abandonProposals() -> [Waiter] {
-    let waiters = proposed.flatMap(\.waiters)
-    proposed.removeAll()
-    unsynced.removeAll()
+    let waiters = proposedBatches.flatMap(\.waiters)
+    proposedBatches.removeAll()
+    unsyncedWrites.removeAll()
     lastLevelChangeIndex = .zero
     return waiters
   }
@@ -130,69 +135,73 @@ struct ProposalPipeline: Sendable {
   #if INJECTED_BUGS
   /// The proposals in flight, exposed so that injected bugs can corrupt them.
   var proposedForBugInjection: [ProposedBatch] {
-    get { proposed }
-    set { proposed = newValue }
+    get { proposedBatches }
+    set { proposedBatches = newValue }
   }
   #endif
 }
 
-/// Requests that have come since the last proposal, in pieces that each become an entry.
+/// The requests received since the last proposal, split into one chunk per log entry.
 struct OpenBatch: Sendable {
-  /// The payload of one entry, and those who wait for the replies to its requests.
-  struct Piece: Sendable {
+  /// The payload of one entry and the waiters for its requests.
+  struct Chunk: Sendable {
     var bytes: [UInt8] = []
     var waiters: [Waiter] = []
   }
 
-  /// A piece takes no more requests beyond that.
+  /// The maximum size of a chunk that contains more than one request.
   ///
-  /// An entry is applied in one go, and what came meanwhile waits: so many bytes take a fraction of a millisecond.
-  static let pieceByteCount = 64 << 10
+  /// Applying an entry blocks the event loop. This size takes a fraction of a millisecond.
+  static let maxChunkByteCount = 64 << 10
 
-  private var pieces: [Piece] = []
+  private var chunks: [Chunk] = []
   private var byteCount = 0
   /// Whether a request changes users or permissions.
   ///
   /// Tracked only with an application machine.
   var hasAuthChange = false
 
-  var isEmpty: Bool { pieces.isEmpty }
+  var isEmpty: Bool { chunks.isEmpty }
 
-  /// Whether another request of that length can still be taken.
+  /// Returns whether a request of the given size fits in the batch.
   func hasCapacity(for requestByteCount: Int) -> Bool {
     byteCount + 4 + Request.credentialByteCount + requestByteCount <= LogEntry.payloadLimit
   }
 
-  /// Adds a request; `credential` is what the client has shown, or none if the request says so itself.
+  /// Appends a request to the batch.
+  ///
+  /// Pass `.none` for `credential` if the request already embeds one.
   mutating func add(
     _ request: borrowing Span<UInt8>,
     of credential: Credential,
     from waiter: Waiter
   ) {
-    let needed = 4 + request.count + (credential == .none ? 0 : Request.credentialByteCount)
-    byteCount += needed
-    if let last = pieces.indices.last, pieces[last].bytes.count + needed <= Self.pieceByteCount {
-      pieces[last].add(request, of: credential, from: waiter)
+    let encodedSize = 4 + request.count + (credential == .none ? 0 : Request.credentialByteCount)
+    byteCount += encodedSize
+    if let last = chunks.indices.last,
+      chunks[last].bytes.count + encodedSize <= Self.maxChunkByteCount
+    {
+      chunks[last].add(request, of: credential, from: waiter)
     } else {
-      var piece = Piece()
-      // Where one piece is full, the next one mostly gets full too.
-      if !pieces.isEmpty { piece.bytes.reserveCapacity(Self.pieceByteCount) }
-      piece.add(request, of: credential, from: waiter)
-      pieces.append(piece)
+      var chunk = Chunk()
+      // If the previous chunk filled up, this one probably will too.
+      if !chunks.isEmpty { chunk.bytes.reserveCapacity(Self.maxChunkByteCount) }
+      chunk.add(request, of: credential, from: waiter)
+      chunks.append(chunk)
     }
   }
 
-  mutating func take() -> [Piece] {
+  mutating func take() -> [Chunk] {
     defer {
-      pieces = []
+      chunks = []
       byteCount = 0
       hasAuthChange = false
     }
-    return pieces
+    return chunks
   }
 }
 
-extension OpenBatch.Piece {
+extension OpenBatch.Chunk {
   fileprivate mutating func add(
     _ request: borrowing Span<UInt8>,
     of credential: Credential,
@@ -203,17 +212,17 @@ extension OpenBatch.Piece {
   }
 }
 
-/// A batch that is in the log, with those who wait for its replies, one for each request.
+/// A batch that has been appended to the log, with one waiter per request.
 struct ProposedBatch: Sendable {
   let position: LogPosition
   let waiters: [Waiter]
 }
 
-/// A write with entries that this node proposed, while its disk works on it.
+/// A log write of this node's proposals that isn't durable yet.
 private struct UnsyncedWrite: Sendable {
   let ticket: WriteTicket
-  let last: LogIndex
-  /// What had been proposed before: ``ProposalPipeline/proposedByteCount`` at that moment.
-  let start: Int
+  let lastIndex: LogIndex
+  /// The value of ``ProposalPipeline/proposedByteCount`` before this write's proposals.
+  let startOffset: Int
   let startedAt: Instant
 }

@@ -2,22 +2,22 @@ import RoostBase
 import RoostRaft
 import RoostWire
 
-/// Full disks: which requests are refused, who leads then, and what becomes of those that were on their way.
+/// Handling of full disks.
 extension Replica {
   /// Whether this node's disk has space for client requests.
   package var admitsRequests: Bool { admission.hasDiskSpace }
 
-  /// Whether an entry could be committed: this node and enough others have room for it.
+  /// Whether both this node and a quorum have enough disk space to commit an entry.
   var hasSpaceToCommit: Bool { admitsRequests && consensus.quorumHasDiskSpace }
 
-  /// Looks, as a leader, whether the members have room on their disks.
+  /// Logs changes in the quorum's disk space and fails proposals that have stalled for too long.
   mutating func checkDiskSpace(now: Instant, into effects: inout ReplicaEffects) {
     let isFull = consensus.isLeader && !consensus.quorumHasDiskSpace
     if admission.updateQuorum(isFull: isFull, now: now), consensus.isLeader, hasPeers {
       effects.warnings.append(
         isFull
-          ? "too few members have room on their disks: writes are refused until they have; reads go on"
-          : "enough members have room on their disks again: writes go on"
+          ? "too few members have free disk space; rejecting writes (reads are unaffected)"
+          : "enough members have free disk space again; resuming writes"
       )
     }
     guard isFull, admission.hasQuorumBeenFull(for: forwardTimeout, now: now) else { return }
@@ -26,7 +26,7 @@ extension Replica {
 
   private var hasPeers: Bool { consensus.membership.members.count > 1 }
 
-  /// Tells those who wait for entries that full disks can't take that nobody knows when, or whether, they will be written.
+  /// Times out the proposals blocked by full disks, whose outcome is unknown.
   private mutating func failStalledRequests(into effects: inout ReplicaEffects) {
     for waiter in proposals.takeWaiters() { respond(waiter, Failure(.timedOut), into: &effects) }
   }

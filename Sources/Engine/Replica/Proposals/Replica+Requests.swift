@@ -3,32 +3,34 @@ import RoostRaft
 import RoostStore
 package import RoostWire
 
-/// Who waits for the reply to a request or a query.
+/// The recipient of the reply to a request or query.
 enum Waiter: Hashable, Sendable {
   case client(ClientTicket)
-  /// A client of another member, which handed its request on to this one.
+  /// A member that forwarded the request on behalf of its client.
   case member(ForwardTicket)
 }
 
-/// Requests that were handed on to the leader, by the number that its reply will carry.
+/// The requests forwarded to the leader, indexed by correlation ID.
 struct ForwardTable: Sendable {
   private struct Item: Sendable {
     let correlationID: UInt64
     let leader: NodeID
     let client: ClientTicket
-    /// When the answer is taken for lost.
+    /// The deadline after which the reply is considered lost.
     let expiry: Instant
   }
 
-  /// Ascending by correlation.
+  /// The pending requests, sorted by correlation ID.
   private var items: [Item] = []
   private var lastCorrelationID: UInt64
-  /// No answer is taken for lost before that.
+  /// A lower bound on the deadlines of all pending requests.
   private(set) var nextExpiry = Instant.distantFuture
 
   var isEmpty: Bool { items.isEmpty }
 
-  /// Numbers must not be those of an earlier start: the leader may still answer what that one handed on.
+  /// Creates a table with a random initial correlation ID.
+  ///
+  /// This avoids matching late replies to requests that were forwarded before a restart.
   init(random: inout SplitMix64) { lastCorrelationID = random.next() >> 1 }
 
   mutating func add(
@@ -45,11 +47,11 @@ struct ForwardTable: Sendable {
   }
 
   mutating func take(_ ticket: ForwardTicket) -> ClientTicket? {
-    let place = items.firstIndex { $0.correlationID >= ticket.correlationID }
-    guard let place, items[place].correlationID == ticket.correlationID,
-      items[place].leader == ticket.member
+    let index = items.firstIndex { $0.correlationID >= ticket.correlationID }
+    guard let index, items[index].correlationID == ticket.correlationID,
+      items[index].leader == ticket.member
     else { return nil }
-    return items.remove(at: place).client
+    return items.remove(at: index).client
   }
 
   mutating func takeAll(to leader: NodeID) -> [ClientTicket] {
@@ -62,22 +64,22 @@ struct ForwardTable: Sendable {
 
   mutating func takeExpired(_ now: Instant) -> [ClientTicket] {
     guard now >= nextExpiry else { return [] }
-    let taken = take { $0.expiry <= now }
+    let clients = take { $0.expiry <= now }
     nextExpiry = items.map(\.expiry).min() ?? .distantFuture
-    return taken
+    return clients
   }
 
-  private mutating func take(where isTaken: (Item) -> Bool) -> [ClientTicket] {
-    let taken = items.filter(isTaken).map(\.client)
-    items.removeAll(where: isTaken)
-    return taken
+  private mutating func take(where predicate: (Item) -> Bool) -> [ClientTicket] {
+    let clients = items.filter(predicate).map(\.client)
+    items.removeAll(where: predicate)
+    return clients
   }
 }
 
-/// Requests: how they come in, and how their replies go out.
+/// Write request handling and forwarding.
 extension Replica {
-  /// Takes in a client's mutating request: for the next batch, or to be handed on to the leader.
-  package mutating func request(
+  /// Adds a client's write request to the next batch, or forwards it to the leader.
+  package mutating func handleRequest(
     _ bytes: borrowing Span<UInt8>,
     from client: ClientTicket,
     now: Instant,
@@ -87,8 +89,8 @@ extension Replica {
       let limit = UInt64(Request.byteLimit)
       return respond(.client(client), Failure(.tooLarge, detail: limit), into: &effects)
     }
-    // Who sends it is for this node to say.
-    if let place = Request.identityByteCount(in: bytes), bytes[place] == Request.credentialMark {
+    // Only the server may attach a credential. Otherwise, a client could forge one.
+    if let offset = Request.identityByteCount(in: bytes), bytes[offset] == Request.credentialTag {
       return respond(.client(client), Failure(.malformed), into: &effects)
     }
     if let rejection {
@@ -97,19 +99,19 @@ extension Replica {
       add(bytes, of: client.credential, from: .client(client), now: now, into: &effects)
     } else if leader != .zero {
       let ticket = forwards.add(client, to: leader, until: now.advanced(by: forwardTimeout))
-      var whole: [UInt8] = []
-      whole.reserveCapacity(bytes.count + Request.credentialByteCount)
-      Request.append(bytes, of: client.credential, to: &whole)
-      effects.forwards.append(Forward(ticket: ticket, isReply: false, bytes: whole))
+      var payload: [UInt8] = []
+      payload.reserveCapacity(bytes.count + Request.credentialByteCount)
+      Request.append(bytes, of: client.credential, to: &payload)
+      effects.forwards.append(Forward(ticket: ticket, isReply: false, bytes: payload))
     } else {
-      let quiet = now.nanoseconds(since: leaderTracker.lastContact)
-      respond(.client(client), Failure(.noQuorum, detail: quiet), into: &effects)
+      let timeSinceContact = now.nanoseconds(since: leaderTracker.lastContact)
+      respond(.client(client), Failure(.noQuorum, detail: timeSinceContact), into: &effects)
     }
   }
 
-  /// Takes in a request that another member handed on because it believes that this node leads.
+  /// Handles a request forwarded by another member.
   ///
-  /// It is never handed on again, so that nothing goes round in circles.
+  /// The request is never forwarded again, which prevents loops.
   package mutating func receiveForward(
     _ bytes: borrowing Span<UInt8>,
     from ticket: ForwardTicket,
@@ -130,7 +132,7 @@ extension Replica {
     add(bytes, of: .none, from: .member(ticket), now: now, into: &effects)
   }
 
-  /// Takes in the leader's reply to what was handed on.
+  /// Relays the leader's reply to the client whose request was forwarded.
   package mutating func receiveForwardReply(
     _ bytes: borrowing Span<UInt8>,
     for ticket: ForwardTicket,
@@ -140,20 +142,21 @@ extension Replica {
     respond(.client(client), bytes, into: &effects)
   }
 
-  /// How long an answer to what was handed on may take.
+  /// The timeout for forwarded requests.
   ///
-  /// The leader answers over a connection of its own, and what is lost with that one nobody tells.
+  /// The leader replies over a separate connection, so a reply can be lost without this node
+  /// noticing.
   var forwardTimeout: Duration { consensus.settings.electionTimeout.upperBound * 5 }
 
-  /// Whoever waits for an answer of the leader that must have been lost asks again.
+  /// Fails forwarded requests that have timed out, so that their clients can retry.
   mutating func expireForwards(now: Instant, into effects: inout ReplicaEffects) {
     for client in forwards.takeExpired(now) {
       respond(.client(client), Failure(.leadershipLost), into: &effects)
     }
   }
 
-  /// What was to be handed on never left this node, for the reason that the code says.
-  package mutating func didNotForward(
+  /// Fails a request that couldn't be sent to the leader.
+  package mutating func didFailToForward(
     _ ticket: ForwardTicket,
     _ reason: ErrorCode,
     into effects: inout ReplicaEffects
@@ -162,18 +165,18 @@ extension Replica {
     respond(.client(client), Failure(reason), into: &effects)
   }
 
-  /// The way to a member is lost, and with it the replies to what was handed on over it.
+  /// Fails all requests forwarded to a member after the link to it is lost.
   package mutating func didLoseLink(to member: NodeID, into effects: inout ReplicaEffects) {
     for client in forwards.takeAll(to: member) {
       respond(.client(client), Failure(.leadershipLost), into: &effects)
     }
   }
 
-  /// Why this node takes no client's work at all, if it does not.
+  /// The error for all new client requests, or `nil` if the node is serving.
   var rejection: ErrorCode? {
     if let code = admission.rejection { return code }
     if isDiverged { return .diverged }
-    // What an outsider has is old and gets older, if it has anything.
+    // A non-member receives no updates, so its state is stale or empty.
     return isNonMember ? .notMember : nil
   }
 
@@ -184,11 +187,11 @@ extension Replica {
     now: Instant,
     into effects: inout ReplicaEffects
   ) {
-    if let failure = featureLevelError(ofCommandIn: bytes) {
+    if let failure = featureLevelError(for: bytes) {
       return respond(waiter, failure, into: &effects)
     }
     guard proposals.hasCapacity(for: bytes.count) else {
-      // The batch before is full and waits for the disk: so does whoever sent this.
+      // The batch is full and waiting for the disk, so apply backpressure.
       return respond(waiter, Failure(.busy), into: &effects)
     }
     if features.level.machine > 0 {

@@ -1,39 +1,40 @@
 import RoostBase
 
-/// How old the state of a node may be: when the node had last applied all that a leader said was committed.
+/// Tracks the last time at which the local state was known to include every committed entry.
 ///
-/// What was said last may always be a little ahead of what is applied. So two moments are remembered: the one that is waited for and the
-/// newest one, which takes its place.
+/// Under steady load, the latest commit index may always be ahead of the applied index. To
+/// guarantee progress, this type waits for one observation to be applied before replacing it with
+/// the latest one.
 struct Freshness: Sendable {
   private struct CommitObservation: Sendable {
     let committed: LogIndex
     let timestamp: Instant
   }
 
-  /// The state held all that was committed then; nil: that never was so since the start.
+  /// The last time the state was known to be current, or `nil` if it hasn't been since startup.
   private(set) var timestamp: Instant?
-  private var awaited: CommitObservation?
-  private var newest: CommitObservation?
+  private var pending: CommitObservation?
+  private var latest: CommitObservation?
 
-  /// Takes note that a leader said at `moment` that the log is committed up to an index.
+  /// Records the leader's commit index as of `timestamp`.
   mutating func record(committed index: LogIndex, at timestamp: Instant, applied: LogIndex) {
-    // A new leader may not know yet what its predecessor had committed.
-    let word = CommitObservation(
-      committed: max(index, newest?.committed ?? .zero),
+    // A new leader may briefly report a lower commit index than its predecessor.
+    let observation = CommitObservation(
+      committed: max(index, latest?.committed ?? .zero),
       timestamp: timestamp
     )
-    newest = word
-    awaited = awaited ?? word
+    latest = observation
+    pending = pending ?? observation
     didApply(through: applied)
   }
 
   mutating func didApply(through applied: LogIndex) {
-    guard let awaited, awaited.committed <= applied, let newest else { return }
-    let isUpToDate = newest.committed <= applied
+    guard let pending, pending.committed <= applied, let latest else { return }
+    let isUpToDate = latest.committed <= applied
     timestamp = max(
-      timestamp ?? awaited.timestamp,
-      isUpToDate ? newest.timestamp : awaited.timestamp
+      timestamp ?? pending.timestamp,
+      isUpToDate ? latest.timestamp : pending.timestamp
     )
-    self.awaited = isUpToDate ? nil : newest
+    self.pending = isUpToDate ? nil : latest
   }
 }

@@ -3,14 +3,14 @@ import RoostRaft
 import RoostStore
 import RoostWire
 
-/// A query that waits until the state is new enough to answer it.
+/// A query that is waiting for its read index to be confirmed and applied.
 struct PendingQuery: Sendable {
   enum Content: Sendable {
-    /// Its place in the bytes of all queries that wait with it.
+    /// A query, identified by its position in the group's batch.
     case query(Int)
-    /// No query but a watch that begins at what is confirmed.
+    /// A watch that starts from the current revision.
     case watch(WatchRequest)
-    /// No query but a copy of the whole state.
+    /// A request for a copy of the entire state.
     case copy
   }
 
@@ -23,7 +23,7 @@ struct PendingQuery: Sendable {
   }
 }
 
-/// Queries that share one question for the read index.
+/// Queries that share one ReadIndex request.
 struct PendingQueries: Sendable {
   var batch = QueryBatch()
   var queries: [PendingQuery] = []
@@ -33,94 +33,96 @@ struct PendingQueries: Sendable {
   }
 }
 
-/// Queries on their way: those of a turn share one question for the read index.
+/// The pending linearizable reads, grouped into one ReadIndex request per turn.
 struct ReadTable: Sendable {
   struct Group: Sendable {
     let id: ReadID
-    var waiting: PendingQueries
-    /// Known once the question is answered.
+    var pending: PendingQueries
+    /// The read index, or `nil` if it hasn't been confirmed yet.
     var index: LogIndex?
   }
 
-  /// What has come since the last question.
-  private var open = PendingQueries()
-  /// Ascending by id.
+  /// The queries received since the last ReadIndex request.
+  private var openGroup = PendingQueries()
+  /// The closed groups, sorted by ID.
   var groups: [Group] = []
   private var lastID: UInt64 = 0
 
-  var isEmpty: Bool { open.queries.isEmpty && groups.allSatisfy { $0.waiting.queries.isEmpty } }
+  var isEmpty: Bool {
+    openGroup.queries.isEmpty && groups.allSatisfy { $0.pending.queries.isEmpty }
+  }
 
   mutating func add(_ query: borrowing Span<UInt8>, from client: ClientTicket) {
-    open.add(query, from: client)
+    openGroup.add(query, from: client)
   }
 
   mutating func add(_ watch: WatchRequest, from client: ClientTicket) {
-    open.queries.append(PendingQuery(client: client, content: .watch(watch)))
+    openGroup.queries.append(PendingQuery(client: client, content: .watch(watch)))
   }
 
   mutating func addCopy(for client: ClientTicket) {
-    open.queries.append(PendingQuery(client: client, content: .copy))
+    openGroup.queries.append(PendingQuery(client: client, content: .copy))
   }
 
-  /// Closes the open group, if there is anything in it, and answers the name under which to ask for it.
+  /// Closes the open group and returns its read ID, or `nil` if the group is empty.
   mutating func closeGroup() -> ReadID? {
-    guard !open.queries.isEmpty else { return nil }
+    guard !openGroup.queries.isEmpty else { return nil }
     lastID += 1
-    groups.append(Group(id: ReadID(lastID), waiting: open))
-    open = PendingQueries()
+    groups.append(Group(id: ReadID(lastID), pending: openGroup))
+    openGroup = PendingQueries()
     return ReadID(lastID)
   }
 
   mutating func didConfirm(_ ready: [ReadyRead]) {
     for read in ready {
-      guard let place = groups.firstIndex(where: { $0.id == read.id }) else { continue }
-      groups[place].index = read.index
+      guard let groupIndex = groups.firstIndex(where: { $0.id == read.id }) else { continue }
+      groups[groupIndex].index = read.index
     }
   }
 
   mutating func take(_ id: ReadID) -> [PendingQuery] {
-    guard let place = groups.firstIndex(where: { $0.id == id }) else { return [] }
-    return groups.remove(at: place).waiting.queries
+    guard let groupIndex = groups.firstIndex(where: { $0.id == id }) else { return [] }
+    return groups.remove(at: groupIndex).pending.queries
   }
 
-  /// Takes out those watches that wait here and are wanted.
-  mutating func takeWatches(where isWanted: (PendingQuery) -> Bool) -> [PendingQuery] {
-    let isTaken: (PendingQuery) -> Bool = { $0.watch != nil && isWanted($0) }
-    var taken = open.queries.filter(isTaken)
-    open.queries.removeAll(where: isTaken)
-    for place in groups.indices {
-      taken += groups[place].waiting.queries.filter(isTaken)
-      groups[place].waiting.queries.removeAll(where: isTaken)
+  /// Removes and returns the pending watches that satisfy the predicate.
+  mutating func takeWatches(where predicate: (PendingQuery) -> Bool) -> [PendingQuery] {
+    let shouldRemove: (PendingQuery) -> Bool = { $0.watch != nil && predicate($0) }
+    var removed = openGroup.queries.filter(shouldRemove)
+    openGroup.queries.removeAll(where: shouldRemove)
+    for groupIndex in groups.indices {
+      removed += groups[groupIndex].pending.queries.filter(shouldRemove)
+      groups[groupIndex].pending.queries.removeAll(where: shouldRemove)
     }
-    return taken
+    return removed
   }
 
-  /// Takes out all that wait.
+  /// Removes and returns all pending queries.
   mutating func takeAll() -> [PendingQuery] {
     defer {
-      open = PendingQueries()
+      openGroup = PendingQueries()
       groups = []
     }
-    return groups.flatMap(\.waiting.queries) + open.queries
+    return groups.flatMap(\.pending.queries) + openGroup.queries
   }
 
-  /// The queries that a state which contains `applied` may answer, in the groups in which they came.
+  /// Removes and returns the groups whose read index is at most `applied`.
   mutating func takeReady(at applied: LogIndex) -> [PendingQueries] {
     guard groups.contains(where: { $0.index.map { $0 <= applied } ?? false }) else { return [] }
     var ready: [PendingQueries] = []
     groups.removeAll { group in
       guard let index = group.index, index <= applied else { return false }
-      ready.append(group.waiting)
+      ready.append(group.pending)
       return true
     }
     return ready
   }
 }
 
-/// Reads: from this node's own state, once it is known to be new enough.
+/// Reads, which are served from the local state once it meets their consistency level.
 extension Replica {
-  /// Takes in a query: a level and the query's bytes.
-  package mutating func query(
+  /// Handles a query, whose first byte is its consistency level.
+  package mutating func handleQuery(
     _ bytes: borrowing Span<UInt8>,
     from client: ClientTicket,
     now: Instant,
@@ -139,7 +141,7 @@ extension Replica {
     }
   }
 
-  /// Asks for a copy of the state that has all that was acknowledged up to now; ``ReplicaEffects/copies`` has it.
+  /// Requests a linearizable copy of the state, which is delivered in ``ReplicaEffects/copies``.
   package mutating func requestCopy(
     for client: ClientTicket,
     into effects: inout ReplicaEffects
@@ -152,50 +154,50 @@ extension Replica {
     if let failure = state.authorizationError(of: .administer, by: client.credential) {
       return effects.reply(failure, to: client)
     }
-    guard let mark = consensus.mark(at: applied) else {
+    guard let mark = consensus.snapshotMetadata(at: applied) else {
       return effects.reply(Failure(.busy), to: client)
     }
     effects.copies.append((client, SnapshotToSave(mark: mark, state: state)))
   }
 
-  /// Answers from this node's own state, if that is as new as the query demands.
+  /// Serves a query from the local state, or fails it if the state exceeds its staleness bound.
   private mutating func serveBoundedRead(
     _ bytes: borrowing Span<UInt8>,
     for client: ClientTicket,
-    tries: Int = 0,
+    attempts: Int = 0,
     now: Instant,
     into effects: inout ReplicaEffects
   ) {
     var input = bytes.extracting(droppingFirst: 1)
-    guard let asked = try? ReadBound(decoding: &input) else {
+    guard let requestedBound = try? ReadBound(decoding: &input) else {
       return respond(.client(client), Failure(.malformed), into: &effects)
     }
-    let bound = applyInjectedBug(to: asked)
+    let bound = applyInjectedBug(to: requestedBound)
     let age = age(now: now)
     guard state.revision >= bound.revision, bound.age == 0 || age <= bound.age else {
       let failure = Failure(.replicaTooStale, detail: state.revision.rawValue)
       return respond(.client(client), failure, into: &effects)
     }
-    serveQuery(client, tries: tries, { .bounded(bytes.copied()) }, into: &effects) {
+    serveQuery(client, attempts: attempts, { .bounded(bytes.copied()) }, into: &effects) {
       state,
       output in
       let start = output.count
-      Reply.beginObservation(age: age, in: &output)
+      Reply.beginBoundedRead(age: age, in: &output)
       state.read(input, by: client.credential, into: &output)
-      Reply.endObservation(at: start, in: &output)
+      Reply.endBoundedRead(at: start, in: &output)
     }
   }
 
-  /// How many nanoseconds ago the state held all that was committed, as far as a leader has said; the greatest number if it never did.
+  /// Returns the nanoseconds since the state was last known to be current, or `.max` if never.
   private mutating func age(now: Instant) -> UInt64 {
     recordOwnCommit(now: now)
     return leaderTracker.staleness(now: now)
   }
 
-  /// As a leader, this node knows by itself what was committed when a quorum last confirmed it.
+  /// Records the commit index as of the last quorum contact, if this node is the leader.
   mutating func recordOwnCommit(now: Instant) {
-    guard consensus.isEstablished, let moment = consensus.lastQuorumContact else { return }
-    leaderTracker.recordCommit(consensus.commitIndex, at: min(moment, now), applied: applied)
+    guard consensus.isEstablished, let contactTime = consensus.lastQuorumContact else { return }
+    leaderTracker.recordCommit(consensus.commitIndex, at: min(contactTime, now), applied: applied)
   }
 
   mutating func requestReadIndex(now: Instant) {
@@ -213,25 +215,29 @@ extension Replica {
     for query in coldQueries.takeReady() {
       switch query.content {
       case .confirmed(let bytes):
-        serveQuery(query.client, tries: query.tries, bytes.span, into: &effects)
+        serveQuery(query.client, attempts: query.attempts, bytes.span, into: &effects)
       case .bounded(let bytes):
         serveBoundedRead(
           bytes.span,
           for: query.client,
-          tries: query.tries,
+          attempts: query.attempts,
           now: now,
           into: &effects
         )
       }
     }
-    for waiting in reads.takeReady(at: applied) {
-      for query in waiting.queries {
+    for pending in reads.takeReady(at: applied) {
+      for query in pending.queries {
         switch query.content {
-        case .watch(let request): start(request, of: query.client, into: &effects)
+        case .watch(let request): startWatch(request, of: query.client, into: &effects)
         case .copy: copyState(for: query.client, into: &effects)
-        case .query(let place):
-          serveQuery(query.client, { .confirmed(waiting.batch.query(at: place)) }, into: &effects) {
-            $0.read(waiting.batch, at: place, by: query.client.credential, into: &$1)
+        case .query(let position):
+          serveQuery(
+            query.client,
+            { .confirmed(pending.batch.query(at: position)) },
+            into: &effects
+          ) {
+            $0.read(pending.batch, at: position, by: query.client.credential, into: &$1)
           }
         }
       }
@@ -248,30 +254,30 @@ extension Replica {
 
   private mutating func serveQuery(
     _ client: ClientTicket,
-    tries: Int = 0,
+    attempts: Int = 0,
     _ query: borrowing Span<UInt8>,
     into effects: inout ReplicaEffects
   ) {
-    serveQuery(client, tries: tries, { .confirmed(query.copied()) }, into: &effects) {
+    serveQuery(client, attempts: attempts, { .confirmed(query.copied()) }, into: &effects) {
       $0.read(query, by: client.credential, into: &$1)
     }
   }
 
-  /// Answers a query, or has the disk read what the answer lacks and asks again: nobody else waits for it.
+  /// Serves a query, or defers it without blocking others if it needs evicted values from disk.
   private mutating func serveQuery(
     _ client: ClientTicket,
-    tries: Int = 0,
-    _ again: () -> ColdQueries.Content,
+    attempts: Int = 0,
+    _ makeRetryContent: () -> ColdQueries.Content,
     into effects: inout ReplicaEffects,
     _ read: (borrowing ReplicatedState, inout [UInt8]) -> Void
   ) {
     let start = effects.replyBytes.count
-    if tries < Self.maxColdReadAttempts { state.beginNonblockingReads() }
+    if attempts < Self.maxColdReadAttempts { state.beginNonblockingReads() }
     read(state, &effects.replyBytes)
     if let missing = state.endNonblockingReads() {
       effects.replyBytes.removeSubrange(start...)
       let query = coldQueries.add(
-        ColdQueries.ColdQuery(client: client, content: again(), tries: tries + 1)
+        ColdQueries.ColdQuery(client: client, content: makeRetryContent(), attempts: attempts + 1)
       )
       return effects.enqueue(.readValues(ValueRead(query: query, values: missing)))
     }
@@ -279,6 +285,6 @@ extension Replica {
     effects.replies.append(ReplyLocation(ticket: client, range: range))
   }
 
-  /// How often the disk is asked beside the loop for one answer; after that the answer waits for it.
+  /// The maximum number of background reads per query before falling back to a blocking read.
   private static let maxColdReadAttempts = 3
 }

@@ -2,13 +2,13 @@ import RoostBase
 import RoostStore
 import RoostWire
 
-/// Watches: begun by clients of this node, told what this node's own state shows.
+/// Watches, which are served from the local state.
 extension Replica {
-  /// Takes in a client's wish to watch.
+  /// Handles a request to create a watch.
   ///
-  /// One that begins now asks first what is committed, as a read does, so that it is not told what its
-  /// client knows to be older.
-  package mutating func watch(
+  /// A watch without a start revision first obtains a read index, so it never reports changes that
+  /// committed before the request.
+  package mutating func handleWatchRequest(
     _ bytes: borrowing Span<UInt8>,
     from client: ClientTicket,
     into effects: inout ReplicaEffects
@@ -18,23 +18,23 @@ extension Replica {
       return respond(.client(client), Failure(.malformed), into: &effects)
     }
     if let rejection { return respond(.client(client), Failure(rejection), into: &effects) }
-    let onConnection = watches.count(of: client.connection)
-    guard admission.canAddWatch(total: watches.count, onConnection: onConnection)
+    let connectionWatchCount = watches.count(of: client.connection)
+    guard admission.canAddWatch(total: watches.count, onConnection: connectionWatchCount)
     else { return respond(.client(client), Failure(.limitReached), into: &effects) }
     if request.start == .zero {
       reads.add(request, from: client)
     } else {
-      start(request, of: client, into: &effects)
+      startWatch(request, of: client, into: &effects)
     }
   }
 
-  mutating func start(
+  mutating func startWatch(
     _ request: WatchRequest,
     of client: ClientTicket,
     into effects: inout ReplicaEffects
   ) {
     if watches.count == 0 {
-      // A table without watches is not moved on.
+      // The table isn't advanced while it is empty, so bring it up to date first.
       watches.skip(to: state)
     }
     let id = WatcherID(connection: client.connection, watch: request.watch)
@@ -46,46 +46,46 @@ extension Replica {
     }
   }
 
-  /// Ends a watch; nothing of it follows the answer.
+  /// Cancels a watch, guaranteeing that none of its events follow the reply.
   package mutating func cancelWatch(
     _ bytes: borrowing Span<UInt8>,
     from client: ClientTicket,
     into effects: inout ReplicaEffects
   ) {
     var input = bytes.extracting(...)
-    guard let number = try? input.read(UInt64.self), input.isEmpty else {
+    guard let watchID = try? input.read(UInt64.self), input.isEmpty else {
       return respond(.client(client), Failure(.malformed), into: &effects)
     }
-    let waiting = reads.takeWatches {
-      $0.client.connection == client.connection && $0.watch?.watch == number
+    let pendingWatches = reads.takeWatches {
+      $0.client.connection == client.connection && $0.watch?.watch == watchID
     }
-    for query in waiting {
+    for query in pendingWatches {
       respond(.client(query.client), Reply.done.encoded().span, into: &effects)
     }
-    watches.cancel(WatcherID(connection: client.connection, watch: number))
+    watches.cancel(WatcherID(connection: client.connection, watch: watchID))
     respond(.client(client), Reply.done.encoded().span, into: &effects)
   }
 
-  /// A connection on which there were watches is gone, and they with it.
+  /// Removes all watches on a closed connection.
   package mutating func removeWatches(_ connection: UInt64) {
     _ = reads.takeWatches { $0.client.connection == connection }
     watches.cancelAll(of: connection)
   }
 
-  /// So many bytes of a connection's events have left this node.
+  /// Releases flow control credit for event bytes that were sent on a connection.
   package mutating func didSendEvents(_ byteCount: Int, on connection: UInt64) {
     watches.didSend(byteCount, on: connection)
   }
 
-  /// Tells those who want to know it that they know everything so far.
+  /// Sends a progress notification to the up-to-date watches that requested one.
   package mutating func broadcastWatchProgress(into effects: inout ReplicaEffects) {
     guard watches.count > 0 else { return }
     watches.notifyProgress(into: &effects.events.watches)
   }
 
-  /// Answers up to where the watches of a client's connection have been told everything: what comes next is later.
+  /// Replies with the first revision not yet delivered to the connection's watches.
   ///
-  /// While one of them has something to catch up with, the client has to ask again.
+  /// Fails with `busy` while any of those watches is catching up.
   package mutating func sendWatchProgress(
     to client: ClientTicket,
     into effects: inout ReplicaEffects
@@ -98,23 +98,25 @@ extension Replica {
     respond(.client(client), next.encoded().span, into: &effects)
   }
 
-  /// How many watches this node's clients have.
+  /// The number of active watches on this node.
   package var watchCount: Int { watches.count }
 
-  /// Tells watches what the turn has applied, by one bounded step a turn, however often the turn takes effect.
+  /// Delivers newly applied changes to watches.
+  ///
+  /// Only the first call in a turn gets a work budget, which bounds the work per turn.
   mutating func advanceWatches(now: Instant, into effects: inout ReplicaEffects) {
     guard watches.count > 0, !isDiverged else { return }
-    let isFirst = now > caughtUpAt
-    caughtUpAt = max(caughtUpAt, now)
+    let isFirstCallInTurn = now > watchesAdvancedAt
+    watchesAdvancedAt = max(watchesAdvancedAt, now)
     watches.advance(
       on: state,
-      steps: isFirst ? Self.catchUpSteps : 0,
-      tellingSteps: isFirst ? Self.watchDeliverySteps : 0,
+      steps: isFirstCallInTurn ? Self.catchUpSteps : 0,
+      syncedSteps: isFirstCallInTurn ? Self.watchDeliverySteps : 0,
       into: &effects.events.watches
     )
   }
 
-  /// Hands on what an entry has to tell to sessions.
+  /// Adds the lock events of the last applied entry to `effects`.
   mutating func emitLockEvents(into effects: inout ReplicaEffects) {
     let base = effects.events.lockBytes.count
     effects.events.lockBytes += applier.output.eventBytes

@@ -2,21 +2,24 @@ package import RoostBase
 package import RoostRaft
 package import RoostStore
 
-/// A state to be written as a snapshot, and where in the log it stands.
+/// A state to save as a snapshot, with its log position.
 package struct SnapshotToSave: Sendable {
   package let mark: SnapshotMetadata
-  /// A copy that stays as it was while the node goes on.
+  /// A copy of the state that later writes don't affect.
   package let state: ReplicatedState
-  /// Whether its file must be of use alone: for others, or since those that it could lean on are mostly of no use.
+  /// Whether the file must not depend on base snapshots.
+  ///
+  /// This is required to send it to a follower, or when the base snapshots are mostly obsolete
+  /// data.
   package var isSelfContained = true
 }
 
-/// When a snapshot from the leader is taken in again after one was of no use: this disk may have no room for it.
+/// Exponential backoff for incoming snapshots after one is rejected, for example on a full disk.
 struct SnapshotBackoff: Sendable {
   private static let minDelay = Duration.milliseconds(250)
   private static let maxDelay = Duration.seconds(8)
 
-  private(set) var until = Instant(nanoseconds: 0)
+  private(set) var retryAt = Instant(nanoseconds: 0)
   private var delay = Duration.zero
 
   var hasFailed: Bool { delay != .zero }
@@ -24,21 +27,22 @@ struct SnapshotBackoff: Sendable {
   /// Starts a delay that doubles with each consecutive failure.
   mutating func didFail(now: Instant) {
     delay = hasFailed ? min(delay * 2, Self.maxDelay) : Self.minDelay
-    until = now.advanced(by: delay)
+    retryAt = now.advanced(by: delay)
   }
 }
 
-/// Snapshots: written when enough has been applied, loaded when a leader sends one.
+/// Snapshot saving and loading.
 extension Replica {
-  /// Asks for a snapshot of the state as it is now, if enough has been applied since the last.
+  /// Starts saving a snapshot if one is due or a follower needs one.
   ///
-  /// One that a follower needs is also asked for when nothing is applied any more: the follower may be what is missing for that.
-  mutating func planSnapshot(now: Instant, into effects: inout ReplicaEffects) {
+  /// A follower's request doesn't wait for more entries, because committing them may require that
+  /// follower.
+  mutating func saveSnapshotIfNeeded(now: Instant, into effects: inout ReplicaEffects) {
     snapshotScheduler.tick(now: now)
     guard snapshotScheduler.canSave(at: applied), !evictor.isMovingValues,
       !applier.isAwaitingSnapshot,
       !isDiverged, isSnapshotDue && canSaveSnapshot || snapshotScheduler.isRequestDue(now: now),
-      let mark = consensus.mark(at: applied)
+      let mark = consensus.snapshotMetadata(at: applied)
     else { return }
     let isSelfContained =
       snapshotScheduler.isRequested || state.spaceAmplification >= memory.spaceAmplification
@@ -49,61 +53,63 @@ extension Replica {
     )
   }
 
-  /// Whether keys and values take more memory than they may.
+  /// Whether the state exceeds its memory limit.
   private var isMemoryFull: Bool { state.memoryByteCount > memory.byteCount }
 
   private var isSnapshotDue: Bool {
     snapshotScheduler.isDue(memoryUsed: state.memoryByteCount, limit: memory.byteCount)
   }
 
-  /// Whether no other member writes its snapshot now, as far as the leader knows.
+  /// Whether the leader has allowed this node to save a snapshot, or the node can't wait any
+  /// longer.
   ///
-  /// The turn may never come: the leader may be gone, or another's disk stand still. So nobody waits until the log is three times as
-  /// long as it should be, or memory half as full again as it may be.
+  /// Permission may never arrive if the leader fails or another member's disk stalls. The node
+  /// proceeds anyway once the log reaches three times the snapshot interval or memory exceeds 150%
+  /// of the limit.
   private var canSaveSnapshot: Bool {
     consensus.membership.members.count == 1 || consensus.snapshotWriter == id
       || state.memoryByteCount - memory.byteCount / 2 > memory.byteCount
       || snapshotScheduler.isOverdue
   }
 
-  /// How far this node is with its next snapshot, for the leader.
+  /// The snapshot status to report to the leader.
   var snapshotProgress: PeerReport.Snapshot {
     snapshotScheduler.isSaving ? .inProgress : isSnapshotDue ? .due : .notDue
   }
 
-  /// As a leader, gives one member at a time its turn to write a snapshot.
+  /// Chooses the member that may save a snapshot next, if this node is the leader.
   mutating func coordinateSnapshots(now: Instant) {
     guard consensus.isLeader,
       snapshotCoordinator.beginReview(now: now, interval: consensus.settings.heartbeatInterval)
     else { return }
-    let living = consensus.reports.filter {
+    let reachableMembers = consensus.reports.filter {
       $0.member.id == id || consensus.isAlive($0.member.id, now)
     }
     consensus.snapshotWriter = snapshotCoordinator.chooseWriter(
       current: consensus.snapshotWriter,
       leader: id,
-      saving: living.filter { $0.report?.snapshot == .inProgress }.map(\.member.id),
-      waiting: living.filter { $0.report?.snapshot == .due }.map(\.member.id),
+      saving: reachableMembers.filter { $0.report?.snapshot == .inProgress }.map(\.member.id),
+      waiting: reachableMembers.filter { $0.report?.snapshot == .due }.map(\.member.id),
       timeout: consensus.settings.electionTimeout.upperBound,
       now: now
     )
   }
 
-  /// A snapshot that was asked for is on the disk for good.
+  /// Records that a snapshot is durable and starts evicting or relocating values if needed.
   ///
-  /// If it `isWhole`, its file is of use without others and can be sent.
-  mutating func didSaveSnapshot(_ saved: SnapshotDescriptor, isSelfContained: Bool) {
-    consensus.didSaveSnapshot(saved, isWhole: isSelfContained)
+  /// Only self-contained snapshots can be sent to followers.
+  mutating func didSaveSnapshot(_ snapshot: SnapshotDescriptor, isSelfContained: Bool) {
+    consensus.didSaveSnapshot(snapshot, isSelfContained: isSelfContained)
     // If this replaced a snapshot at the same index, evicted values keep using the old file.
-    guard snapshotScheduler.didSave(saved, isSelfContained: isSelfContained) else { return }
+    guard snapshotScheduler.didSave(snapshot, isSelfContained: isSelfContained) else { return }
     if isMemoryFull {
-      evictor.evict(to: saved.mark.index)
+      evictor.evict(to: snapshot.metadata.index)
     } else if isSelfContained, state.evictedByteCount > 0 {
-      evictor.relocate(to: saved.mark.index)
+      evictor.relocate(to: snapshot.metadata.index)
     }
   }
 
-  /// Takes note of the snapshot that a start found, and of how much log was applied behind it.
+  /// Records the snapshot loaded at startup and the number of log bytes replayed after it.
   package mutating func didStart(
     from snapshot: SnapshotDescriptor,
     isSelfContained: Bool,
@@ -113,28 +119,32 @@ extension Replica {
     snapshotScheduler.didApply(byteCount: appliedByteCount)
   }
 
-  /// From where on the log on this node's disk is needed for members that live; nil if memory has all that they lack.
+  /// Returns the first on-disk index that reachable followers need, or `nil` if the in-memory log
+  /// covers them.
   package func logRetentionIndex(now: Instant) -> LogIndex? {
-    guard let known = consensus.neededByFollowers(now),
-      known.rawValue + 1 < consensus.firstIndex.rawValue
+    guard let matchIndex = consensus.minFollowerIndex(now),
+      matchIndex.rawValue + 1 < consensus.firstIndex.rawValue
     else { return nil }
-    return LogIndex(known.rawValue + 1)
+    return LogIndex(matchIndex.rawValue + 1)
   }
 
   /// Installs the state of a loaded snapshot and returns the state that is no longer needed.
   mutating func didLoadSnapshot(
-    _ loaded: SnapshotDescriptor,
+    _ snapshot: SnapshotDescriptor,
     _ state: ReplicatedState
   ) -> ReplicatedState {
-    guard applier.advance(to: loaded) else { return state }
-    precondition(state.appliedIndex <= loaded.mark.index, "the state is that of the snapshot")
-    let old = self.state
+    guard applier.advance(to: snapshot) else { return state }
+    precondition(
+      state.appliedIndex <= snapshot.metadata.index,
+      "state is ahead of the loaded snapshot"
+    )
+    let oldState = self.state
     self.state = state
-    self.state.features = old.features
-    snapshotScheduler.didLoad(loaded, isSelfContained: true)
+    self.state.features = oldState.features
+    snapshotScheduler.didLoad(snapshot, isSelfContained: true)
     evictor.cancel()
     throttle.resetBaseline(to: state.memoryByteCount)
     didRepairState()
-    return old
+    return oldState
   }
 }

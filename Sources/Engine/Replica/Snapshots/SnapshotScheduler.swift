@@ -45,9 +45,9 @@ struct SnapshotScheduler: Sendable {
   ///
   /// Less is needed while memory is full, because only values in a snapshot can be evicted.
   func isDue(memoryUsed: Int, limit: Int) -> Bool {
-    let needed =
+    let requiredBytes =
       memoryUsed > limit ? max(min(threshold / 4, limit / 2), newest.byteCount / 4) : interval
-    return appliedByteCount >= max(needed, retryByteCount)
+    return appliedByteCount >= max(requiredBytes, retryByteCount)
   }
 
   /// Returns whether a follower's request should start a save now.
@@ -78,7 +78,7 @@ struct SnapshotScheduler: Sendable {
   /// Records a completed save and returns whether its index is higher than any before.
   mutating func didSave(_ snapshot: SnapshotDescriptor, isSelfContained: Bool) -> Bool {
     if isSaving { phase = .idle }
-    let (index, previous) = (snapshot.mark.index, newest.index)
+    let (index, previous) = (snapshot.metadata.index, newest.index)
     if index >= previous { newest = (index, Int(snapshot.byteCount), isSelfContained) }
     return index > previous
   }
@@ -98,7 +98,7 @@ struct SnapshotScheduler: Sendable {
 
   /// Records that the state was loaded from a snapshot, at startup or from the leader.
   mutating func didLoad(_ snapshot: SnapshotDescriptor, isSelfContained: Bool) {
-    newest = (max(newest.index, snapshot.mark.index), Int(snapshot.byteCount), isSelfContained)
+    newest = (max(newest.index, snapshot.metadata.index), Int(snapshot.byteCount), isSelfContained)
     appliedByteCount = 0
   }
 }

@@ -3,22 +3,24 @@ import RoostReplica
 import RoostStore
 import RoostWire
 
-/// Something that a client did, for the audit trail: who, what, and what came of it; never a value, and no token.
+/// An audit log record containing the user, action, and outcome of a request.
+///
+/// Records never include values or tokens.
 package struct AuditLine: Sendable {
-  /// Over which connection it came, whose address the driver knows.
+  /// The client's connection, which the driver uses to look up the remote address.
   package let connection: ConnectionID
-  /// The members of a JSON object, without time and address.
+  /// The encoded members of a JSON object, excluding the timestamp and address.
   package let members: [UInt8]
 }
 
-/// What has been asked for and has to be noted once it is answered.
+/// A request to record in the audit log when its reply is sent.
 struct AuditedRequest: Sendable {
   let action: String
-  /// Keys and locks that it changes, or what is to become of a user or member.
+  /// The affected keys and locks, or descriptions of the changes to users or members.
   let subjects: [String]
 }
 
-/// Names a request until it is answered.
+/// The identifier of an in-flight request.
 private struct AuditKey: Hashable, Sendable {
   let connection: UInt64
   let correlationID: UInt64
@@ -30,24 +32,26 @@ private struct AuditKey: Hashable, Sendable {
 
 /// Tracks audited requests until their replies arrive, and formats the audit lines.
 struct AuditTracker: Sendable {
-  /// How many keys of one request are noted, and how much of each.
+  /// The maximum number of subjects recorded per request.
   private static let subjectLimit = 8
   private static let subjectByteLimit = 64
 
   private let auditsWrites: Bool
-  private var audited: [AuditKey: AuditedRequest] = [:]
+  private var pendingRequests: [AuditKey: AuditedRequest] = [:]
 
   init(auditsWrites: Bool) { self.auditsWrites = auditsWrites }
 
-  /// Remembers a command that the audit trail has to tell of.
+  /// Starts tracking a client request if its command must be audited.
   mutating func audit(_ request: borrowing Span<UInt8>, of client: ClientTicket) {
-    guard let place = Request.commandOffset(in: request) else { return }
-    guard Self.isAlwaysAudited(request[place]) || auditsWrites else { return }
-    var input = request.extracting(droppingFirst: place)
-    guard let command = try? Command(decoding: &input), let action = command.audited else { return }
+    guard let offset = Request.commandOffset(in: request) else { return }
+    guard Self.isAlwaysAudited(request[offset]) || auditsWrites else { return }
+    var input = request.extracting(droppingFirst: offset)
+    guard let command = try? Command(decoding: &input), let action = command.auditAction else {
+      return
+    }
     var subjects: [String] = []
     if case .user(let change) = command {
-      subjects = change.audited
+      subjects = change.auditSubjects
     } else {
       Access.forEach(in: command) { access in
         switch access {
@@ -60,7 +64,7 @@ struct AuditTracker: Sendable {
     track(AuditedRequest(action: action, subjects: subjects), of: client)
   }
 
-  /// Users, forced releases and bindings.
+  /// Returns whether a command kind is audited even when write auditing is disabled.
   private static func isAlwaysAudited(_ kind: UInt8) -> Bool {
     switch CommandKind(rawValue: kind) {
     case .forceRelease, .bindPrefix, .unbindPrefix: true
@@ -72,18 +76,18 @@ struct AuditTracker: Sendable {
     String(decoding: name.prefix(subjectByteLimit), as: UTF8.self)
   }
 
-  /// Remembers what an operator asks of the cluster itself.
+  /// Starts tracking a cluster administration request.
   mutating func audit(admin body: borrowing Span<UInt8>, of client: ClientTicket) {
     var input = body.extracting(...)
     guard let request = try? AdminRequest(decoding: &input) else { return }
-    let audited =
+    let auditedRequest =
       switch request {
       case .change(let change):
         AuditedRequest(
           action: "change members",
-          subjects: change.updates.map { wish in
-            let address = String(decoding: wish.address, as: UTF8.self)
-            return "\(wish.id) \(wish.goal)" + (address.isEmpty ? "" : " at \(address)")
+          subjects: change.updates.map { update in
+            let address = String(decoding: update.address, as: UTF8.self)
+            return "\(update.id) \(update.targetRole)" + (address.isEmpty ? "" : " at \(address)")
           }
         )
       case .transferLeadership(let member):
@@ -94,16 +98,16 @@ struct AuditTracker: Sendable {
       case .holdLevel(let isHeld):
         AuditedRequest(action: isHeld ? "hold level" : "release level", subjects: [])
       }
-    track(audited, of: client)
+    track(auditedRequest, of: client)
   }
 
   private mutating func track(_ request: AuditedRequest, of client: ClientTicket) {
-    audited[AuditKey(client)] = request
+    pendingRequests[AuditKey(client)] = request
   }
 
   /// Removes and returns the audited request for a ticket, or `nil` if it isn't audited.
   mutating func takeRequest(for client: ClientTicket) -> AuditedRequest? {
-    audited.isEmpty ? nil : audited.removeValue(forKey: AuditKey(client))
+    pendingRequests.isEmpty ? nil : pendingRequests.removeValue(forKey: AuditKey(client))
   }
 
   /// Returns the audit line for a request, with the outcome and revision taken from its reply.
@@ -116,23 +120,23 @@ struct AuditTracker: Sendable {
     var revision: UInt64?
     if reply.count >= 11, reply[0] == 0, reply[1] == 0, [1, 2, 5].contains(reply[2]) {
       var input = reply.extracting(droppingFirst: 3)
-      // Of what a put answers the flags stand first.
+      // Skip the flags byte that precedes the revision in a put reply.
       if reply[2] == 1 { input = input.extracting(droppingFirst: 1) }
       revision = try? input.read(UInt64.self)
     }
     let outcome = ErrorCode(in: reply)?.name
     let isOwner = client.credential == .owner
-    let more = request.subjects.count - Self.subjectLimit
+    let omittedCount = request.subjects.count - Self.subjectLimit
     let json = JSON.members(
       (
         "user",
-        user.map { JSON(bytes: $0) } ?? (isOwner ? .text("(owner of the directory)") : .null)
+        user.map { JSON(bytes: $0) } ?? (isOwner ? .string("(owner of the directory)") : .null)
       ),
-      ("action", .text(request.action)),
-      ("what", .list(request.subjects.prefix(Self.subjectLimit).map { .text($0) })),
-      ("more", more > 0 ? .number(more) : nil),
+      ("action", .string(request.action)),
+      ("what", .array(request.subjects.prefix(Self.subjectLimit).map { .string($0) })),
+      ("more", omittedCount > 0 ? .number(omittedCount) : nil),
       ("revision", revision.map { .number($0) }),
-      ("outcome", .text(outcome ?? "done"))
+      ("outcome", .string(outcome ?? "done"))
     )
     let members = Array(json.encoded().dropFirst().dropLast())
     return AuditLine(connection: ConnectionID(token: client.connection), members: members)
@@ -140,7 +144,7 @@ struct AuditTracker: Sendable {
 }
 
 extension Server {
-  /// Adds a line to the audit trail.
+  /// Appends a completed request to the audit log.
   mutating func finishAudit(
     _ request: AuditedRequest,
     reply: borrowing Span<UInt8>,
@@ -152,8 +156,8 @@ extension Server {
 }
 
 extension Command {
-  /// What the audit trail calls it; nil: it changes nothing that others see.
-  fileprivate var audited: String? {
+  /// The action name used in the audit log, or `nil` if the command isn't audited.
+  fileprivate var auditAction: String? {
     switch self {
     case .operation(let operation):
       switch operation {
@@ -175,7 +179,7 @@ extension Command {
       case .remove: "remove user"
       case .addToken: "add token"
       case .removeToken: "revoke token"
-      case .setAuthEnabled(let isOn, _): isOn ? "check rights" : "check no rights"
+      case .setAuthEnabled(let isEnabled, _): isEnabled ? "check rights" : "check no rights"
       }
     case .openSession, .keepAlive, .closeSession, .outcome, .grantLease, .grantNamedLease,
       .renewLeases, .revokeLease, .release, .cancelAcquire:
@@ -185,7 +189,7 @@ extension Command {
 }
 
 extension UserChange {
-  fileprivate var audited: [String] {
+  fileprivate var auditSubjects: [String] {
     let text = { (bytes: [UInt8]) in String(decoding: bytes, as: UTF8.self) }
     return switch self {
     case .set(let name, let rules): [text(name)] + rules.map { String("\($0)".prefix(64)) }

@@ -1,23 +1,26 @@
-/// How a connection reaches this node, and so who else could read it if it were not encrypted.
+/// The origin of a connection, which determines whether its plaintext could be intercepted.
 package enum ConnectionSource: Equatable, Sendable {
-  /// A client in the node's own process.
+  /// An in-process client.
   case thisProcess
-  /// The socket in the node's data directory, which its owner alone can open.
+  /// The admin socket in the data directory, which only the directory's owner can open.
   case dataDirectory
-  /// A unix socket: the system lets in who may open its path.
+  /// A Unix domain socket, protected by file permissions.
   case unixSocket
-  /// A program on this machine.
+  /// A TCP connection over the loopback interface.
   case loopback
   case network
 }
 
-/// Who is at the other end of an encrypted connection: what its certificate says, which the driver has checked.
+/// The identity from a TLS peer's certificate, which the driver has already verified.
 package struct PeerCertificate: Equatable, Sendable {
-  /// The common name of its subject, which names a user; empty if it has none.
+  /// The subject's common name, used as the user name, or an empty string if there is none.
   package let commonName: String
-  /// Whether it comes from the authority for members and may serve as a server: without that it never speaks as a member.
+  /// Whether the certificate can authenticate a cluster member.
+  ///
+  /// A member certificate must be issued by the peer CA and allow server authentication.
   package let canBeMember: Bool
-  /// The hosts that it is valid for: numeric addresses, and names in lower case, which may begin with `*.`.
+  /// The IP addresses and lowercase DNS names that the certificate covers, including `*.`
+  /// wildcards.
   package let hosts: [String]
 
   package init(commonName: String, canBeMember: Bool, hosts: [String]) {
@@ -26,9 +29,9 @@ package struct PeerCertificate: Equatable, Sendable {
     self.hosts = hosts
   }
 
-  /// Whether it is valid for a host, which is a numeric address or a name.
+  /// Returns whether the certificate covers the given IP address or DNS name.
   ///
-  /// A `*` stands for exactly one label, the first one (RFC 6125).
+  /// A wildcard matches only the leftmost label (RFC 6125).
   package func isValid(for host: String) -> Bool {
     let host = host.lowercased()
     if hosts.contains(host) { return true }
@@ -39,12 +42,12 @@ package struct PeerCertificate: Equatable, Sendable {
   }
 }
 
-/// Which connections have to be encrypted.
+/// The TLS policy for incoming connections.
 package enum Encryption: Equatable, Sendable {
-  /// None can be: the node has no certificate.
+  /// TLS is disabled because the node has no certificate.
   case off
-  /// Those whose other side wants it, while a cluster changes over.
+  /// Both TLS and plaintext are accepted, which allows a rolling migration.
   case accepted
-  /// All that come over a network address; a unix socket and this process need none.
+  /// TCP connections must use TLS. Unix domain sockets and in-process clients are exempt.
   case required
 }

@@ -3,43 +3,51 @@ import RoostReplica
 import RoostStore
 import RoostWire
 
-/// How much a user has sent to this node of late: up to when its requests and bytes have used up what it may send.
+/// Enforces one user's request and byte rate limits on this node.
+///
+/// Each limit is tracked as the time, in nanoseconds, at which its allowance is fully replenished.
 struct RateLimiter: Sendable {
-  /// What a user may send at once after a pause, in nanoseconds of its limit.
+  /// The burst allowance, in nanoseconds of traffic at the configured rate.
   private static let burst: UInt64 = 1_000_000_000
 
-  private var requests: UInt64 = 0
-  private var bytes: UInt64 = 0
+  private var requestsReplenishedAt: UInt64 = 0
+  private var bytesReplenishedAt: UInt64 = 0
 
-  /// Counts a request; false if the user has to wait.
+  /// Charges a request against the limits, or returns `false` if the allowance is exhausted.
   mutating func admit(_ byteCount: Int, _ limits: RateLimits, now: Instant) -> Bool {
     let now = now.nanoseconds
-    guard max(requests, bytes) <= now + Self.burst, limits.requests != 0, limits.bytes != 0 else {
+    guard max(requestsReplenishedAt, bytesReplenishedAt) <= now + Self.burst, limits.requests != 0,
+      limits.bytes != 0
+    else {
       return false
     }
-    if let limit = limits.requests { requests = max(requests, now) + 1_000_000_000 / limit }
+    if let limit = limits.requests {
+      requestsReplenishedAt = max(requestsReplenishedAt, now) + 1_000_000_000 / limit
+    }
     if let limit = limits.bytes {
-      bytes = max(bytes, now) + 1_000_000_000 * UInt64(byteCount) / limit
+      bytesReplenishedAt = max(bytesReplenishedAt, now) + 1_000_000_000 * UInt64(byteCount) / limit
     }
     return true
   }
 
-  /// Whether nothing is left of what the user has sent, so that it need not be remembered.
-  func isIdle(now: Instant) -> Bool { max(requests, bytes) <= now.nanoseconds }
+  /// Returns whether both allowances are fully replenished, so the limiter can be discarded.
+  func isIdle(now: Instant) -> Bool {
+    max(requestsReplenishedAt, bytesReplenishedAt) <= now.nanoseconds
+  }
 }
 
 extension Server {
-  /// Whether a user sends more than it may.
+  /// Charges a request to its user and returns whether it exceeds the user's rate limit.
   ///
-  /// What keeps sessions, leases and locks in order is never refused.
+  /// Commands that maintain sessions, leases, and locks are exempt.
   mutating func exceedsRateLimit(
     _ body: borrowing Span<UInt8>,
     _ kind: FrameKind,
     _ client: ClientTicket
   ) -> Bool {
     guard let limits = replica.state.rateLimits(of: client.credential) else { return false }
-    if kind == .request, let place = Request.commandOffset(in: body),
-      Command.isExemptFromRateLimit(kind: body[place])
+    if kind == .request, let offset = Request.commandOffset(in: body),
+      Command.isExemptFromRateLimit(kind: body[offset])
     {
       return false
     }

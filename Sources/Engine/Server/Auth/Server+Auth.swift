@@ -4,32 +4,35 @@ import RoostReplica
 import RoostStore
 import RoostWire
 
-/// Who asks: what a connection has shown goes with all that comes over it; the state says whose it is, and what he may.
+/// Client authentication and authorization.
+///
+/// The server attaches a credential to each request. The replicated state maps that credential to a
+/// user and a set of permissions.
 extension Server {
-  /// What goes with a request: what it has shown by itself, or else its connection.
+  /// Returns the request's own credential, falling back to the connection's.
   func credential(of request: CodecRequest, on id: ConnectionID) -> Credential {
     request.credential ?? connections[id].credential
   }
 
-  /// Why a request is not taken from a client that has shown something, if so.
+  /// Returns an error if the client exposed a token or exceeded its rate limit, or `nil` otherwise.
   mutating func admissionError(
     of request: CodecRequest,
     _ body: borrowing Span<UInt8>,
     _ client: ClientTicket,
     on id: ConnectionID
   ) -> Failure? {
-    // Others could read the token on its way, and be that user from then on.
+    // An eavesdropper could use a plaintext token to impersonate the user.
     let hasToken = request.credential.map { $0 != .owner } ?? false || request.kind == .authenticate
     if hasToken || connections[id].sentTokenInPlaintext, !connections[id].isPrivate {
       connections[id].sentTokenInPlaintext = true
-      let text =
-        "a token is taken over TLS, a unix socket or loopback alone, and counts as stolen now"
-      return Failure(.notAuthenticated, bytes: Array(text.utf8))
+      let message =
+        "tokens require TLS, a Unix socket, or loopback; revoke this token because it was exposed"
+      return Failure(.notAuthenticated, bytes: Array(message.utf8))
     }
     return exceedsRateLimit(body, request.kind, client) ? Failure(.rateLimited) : nil
   }
 
-  /// Takes a token that a client shows for all that comes after it.
+  /// Sets the token used for subsequent requests on the connection.
   mutating func authenticate(
     _ token: borrowing Span<UInt8>,
     on id: ConnectionID,
@@ -40,7 +43,9 @@ extension Server {
     sendReply(Reply.done.encoded().span, to: client)
   }
 
-  /// Why a client may not do what no command of the log does, if so; it is told.
+  /// Replies with an error and returns `true` if the client lacks the given permission.
+  ///
+  /// Use this for operations that bypass the log.
   mutating func rejectIfDenied(_ access: Access, to client: ClientTicket) -> Bool {
     guard let failure = replica.state.authorizationError(of: access, by: client.credential) else {
       return false
@@ -49,19 +54,21 @@ extension Server {
     return true
   }
 
-  /// Tells a client how this node is; one that may not look learns no more than by the greeting.
+  /// Replies with the node's status.
+  ///
+  /// A client without monitoring permission receives only handshake and liveness information.
   mutating func sendStatus(to client: ClientTicket) {
     guard let failure = replica.state.authorizationError(of: .monitor, by: client.credential) else {
       return sendReply(status().encoded().span, to: client)
     }
-    // Clients of Roost ask so for a sign of life, and have to get one.
+    // Native clients use correlation ID 0 for liveness checks, which must always succeed.
     guard client.correlationID == 0 else { return sendReply(failure.encoded().span, to: client) }
-    var sign = NodeStatus()
-    sign.node = settings.id
-    sign.cluster = settings.cluster
-    sign.leader = replica.leader
-    sign.clusterTime = context.clusterTime
-    sign.nanosecondsSinceContact = replica.nanosecondsSinceLeaderContact(now: now)
-    sendReply(sign.encoded().span, to: client)
+    var minimalStatus = NodeStatus()
+    minimalStatus.node = settings.id
+    minimalStatus.cluster = settings.cluster
+    minimalStatus.leader = replica.leader
+    minimalStatus.clusterTime = context.clusterTime
+    minimalStatus.nanosecondsSinceContact = replica.nanosecondsSinceLeaderContact(now: now)
+    sendReply(minimalStatus.encoded().span, to: client)
   }
 }

@@ -1,13 +1,13 @@
 package import RoostBase
 
-/// What the founders of a cluster tell each other before there is one.
+/// The message that the initial members exchange while bootstrapping a cluster.
 ///
 ///     offset  size  field
-///     0       8     incarnation             of the sender's journal
-///     8       1     knows membership        1 if the sender's log has one, else 0
-///     9       8     receiver's incarnation  as that membership has it, or as the sender has heard it; 0: neither
-///     17      2     founders                how many follow, at most 64, each: id 8; ascending
-///     ...     8     start                   the hash of the restored state that the sender begins with; 0: an empty one
+///     0       8     incarnation           the incarnation of the sender's journal
+///     8       1     knows membership      1 if the sender's log has a membership, otherwise 0
+///     9       8     receiver incarnation  from that membership or the last notice; 0 if unknown
+///     17      2     member count          at most 64, followed by 8-byte IDs in ascending order
+///     ...     8     initial state hash    the hash of the restored state, or 0 if starting empty
 package struct BootstrapNotice: Equatable, Sendable {
   package static let maxInitialMembers = 64
 
@@ -15,21 +15,21 @@ package struct BootstrapNotice: Equatable, Sendable {
   package var knowsMembership: Bool
   package var receiverIncarnation: UInt64
   package var initialMembers: [NodeID]
-  package var start: UInt64
+  package var initialStateHash: UInt64
 
   package init(
     incarnation: UInt64,
     knowsMembership: Bool,
     receiverIncarnation: UInt64,
     initialMembers: [NodeID],
-    start: UInt64 = 0
+    initialStateHash: UInt64 = 0
   ) {
-    precondition(initialMembers.count <= Self.maxInitialMembers, "a cluster keeps its size limit")
+    precondition(initialMembers.count <= Self.maxInitialMembers, "too many initial members")
     self.incarnation = incarnation
     self.knowsMembership = knowsMembership
     self.receiverIncarnation = receiverIncarnation
     self.initialMembers = initialMembers
-    self.start = start
+    self.initialStateHash = initialStateHash
   }
 }
 
@@ -39,14 +39,14 @@ extension BootstrapNotice: WireCodable {
     knowsMembership = try input.readFlag("membership flag")
     receiverIncarnation = try input.read()
     let count = Int(try input.read(UInt16.self))
-    guard count <= Self.maxInitialMembers else { throw .invalid("number of founders") }
+    guard count <= Self.maxInitialMembers else { throw .invalid("initial member count") }
     initialMembers = []
     for _ in 0..<count {
       let id = try NodeID(decoding: &input)
-      guard id > initialMembers.last ?? .zero else { throw .invalid("order of founders") }
+      guard id > initialMembers.last ?? .zero else { throw .invalid("initial member order") }
       initialMembers.append(id)
     }
-    start = try input.read()
+    initialStateHash = try input.read()
   }
 
   package func encode(into output: inout [UInt8]) {
@@ -55,6 +55,6 @@ extension BootstrapNotice: WireCodable {
     output.append(littleEndian: receiverIncarnation)
     output.append(littleEndian: UInt16(initialMembers.count))
     for id in initialMembers { id.encode(into: &output) }
-    output.append(littleEndian: start)
+    output.append(littleEndian: initialStateHash)
   }
 }

@@ -4,40 +4,45 @@ import RoostReplica
 import RoostStore
 import RoostWire
 
-/// The first start of a cluster, as one of its founders sees it.
+/// An initial member's view of the cluster bootstrap protocol.
 ///
-/// An empty disk can't tell whether it is new or was lost, whatever the command line says. The others can:
+/// Whatever its flags say, a node with an empty disk can't tell whether it is new or has lost its
+/// data, so it checks with its peers:
 ///
-/// 1. Each founder starts with an empty log, no membership, and an incarnation that no journal had before.
-/// 2. It tells the others its incarnation, again and again, and hears theirs. From then on it listens to no earlier life of
-///    them, and says so.
-/// 3. When all listen to the founder with the lowest id and none knows a membership, that one writes the first entry: the
-///    membership, which names every founder with its incarnation. Then it stands for election.
-/// 4. Who answers that it knows a membership already says under which incarnation the asker stands in it. If that is
-///    another, the asker has lost its disk: it takes no part until an operator replaces it.
+/// 1. Each initial member starts with an empty log, no membership, and a unique incarnation.
+/// 2. The members periodically exchange incarnations. A member acknowledges each peer's incarnation
+///    and then ignores messages from that peer's earlier incarnations.
+/// 3. Once every peer has acknowledged the member with the lowest ID and none has a membership,
+///    that member writes the first entry and campaigns. The entry lists every initial member with
+///    its incarnation.
+/// 4. A peer that already has a membership replies with the incarnation recorded for the sender. A
+///    mismatch means that the sender lost its disk and must not participate until an operator
+///    replaces it.
 ///
-/// Founders that restore a backup begin with its state instead of an empty one, all of them with the same.
+/// When restoring a backup, all initial members must start from the same restored state.
 ///
-/// So a lost disk never starts the cluster over, and its votes and acknowledgements never count for the member that it was.
+/// As a result, a node that lost its disk never bootstraps the cluster again, and its votes and
+/// acknowledgments never count for its previous incarnation.
 struct BootstrapState: Sendable {
-  /// How often a founder tells the others about itself.
+  /// The interval between bootstrap notices.
   static let interval = Duration.milliseconds(50)
 
-  /// What another founder said last.
+  /// The most recently reported state of another initial member.
   struct Peer {
     var incarnation: Incarnation
-    /// Whether it knows no membership either, and listens to this node as it is now.
+    /// Whether the peer has no membership and has acknowledged this node's current incarnation.
     var isReady: Bool
   }
 
   var peers: [NodeID: Peer] = [:]
-  var nextNotice = Instant(nanoseconds: 0)
-  /// Whether another node knows this one under another incarnation.
+  var nextNoticeAt = Instant(nanoseconds: 0)
+  /// Whether a peer's membership lacks this node's current incarnation, which indicates data loss.
   var hasLostDisk = false
 
-  /// Whether a message is from no earlier life of a founder that this one has heard.
+  /// Returns `false` if a message doesn't match the sender's last announced incarnation.
   ///
-  /// Who has lost its disk founds nothing: it hears whoever makes it a member again.
+  /// A node that lost its disk can't bootstrap, so it accepts all messages in order to be added
+  /// again.
   func accepts(_ message: Message, from member: NodeID) -> Bool {
     guard !hasLostDisk, let peer = peers[member] else { return true }
     return peer.incarnation == message.incarnation
@@ -45,18 +50,18 @@ struct BootstrapState: Sendable {
 }
 
 extension Server {
-  /// Takes part in a founding if the log is empty and the operator permits it.
+  /// Starts the bootstrap protocol if the log is empty and the configuration allows it.
   mutating func beginBootstrap() {
-    let core = replica.consensus
-    guard settings.allowsBootstrap, core.incarnation != .zero, core.isNewCluster,
+    let consensus = replica.consensus
+    guard settings.allowsBootstrap, consensus.incarnation != .zero, consensus.isNewCluster,
       settings.peers.contains(where: { $0.id == settings.id })
     else { return }
     bootstrap = BootstrapState()
     replica.admission.isBootstrapping = true
-    log(.info, "founds a cluster as soon as all \(settings.peers.count) founders have answered")
+    log(.info, "waiting for all \(settings.peers.count) initial members before bootstrapping")
   }
 
-  /// Goes on with the founding; it is over as soon as this node knows a membership.
+  /// Advances the bootstrap protocol, which ends once this node has a membership.
   mutating func advanceBootstrap() {
     guard let bootstrap else { return }
     guard replica.consensus.membership.members.isEmpty else {
@@ -65,24 +70,24 @@ extension Server {
       return reconcileLinks()
     }
     guard !bootstrap.hasLostDisk else { return }
-    let others = settings.peers.filter { $0.id != settings.id }
-    if now >= bootstrap.nextNotice {
+    let otherPeers = settings.peers.filter { $0.id != settings.id }
+    if now >= bootstrap.nextNoticeAt {
       let next = now.advanced(by: BootstrapState.interval)
-      self.bootstrap?.nextNotice = next
-      for peer in others {
+      self.bootstrap?.nextNoticeAt = next
+      for peer in otherPeers {
         if let id = peers.connection(to: peer.id, .consensus) { sendBootstrapNotice(on: id) }
       }
     }
     guard settings.peers.allSatisfy({ $0.id >= settings.id }),
-      others.allSatisfy({
+      otherPeers.allSatisfy({
         bootstrap.peers[$0.id]?.isReady == true && peers.connection(to: $0.id, .consensus) != nil
       })
     else { return }
     bootstrapCluster(bootstrap)
   }
 
-  /// What tells a restored state from every other, and from none.
-  private var startHash: UInt64 {
+  /// The hash of the state restored from a backup, or 0 if there is none.
+  private var initialStateHash: UInt64 {
     replica.consensus.isNewCluster && replica.applied > .zero ? replica.state.stateHash : 0
   }
 
@@ -97,8 +102,11 @@ extension Server {
     log(
       .info,
       settings.peers.count > 1
-        ? "founds the cluster: all founders have answered"
-        : "founds the cluster alone: once it has other members, start this node without --bootstrap, or an empty disk starts it over"
+        ? "bootstrapping the cluster: all initial members responded"
+        : """
+        bootstrapping a single-node cluster; remove --bootstrap after adding members, or this \
+        node will create a new cluster if it loses its data
+        """
     )
     replica.bootstrap(Membership(bootstrap: members), now: now)
     self.bootstrap = nil
@@ -106,7 +114,7 @@ extension Server {
     reconcileLinks()
   }
 
-  /// Tells another founder what this node is.
+  /// Sends this node's bootstrap state to a peer.
   mutating func sendBootstrapNotice(on id: ConnectionID) {
     guard case .member(let member) = connections[id].peer else { return }
     let membership = replica.consensus.membership
@@ -118,31 +126,31 @@ extension Server {
       knowsMembership: !membership.members.isEmpty,
       receiverIncarnation: receiver?.rawValue ?? 0,
       initialMembers: settings.peers.map(\.id),
-      start: startHash
+      initialStateHash: initialStateHash
     )
     append(to: id) { output in
       output.appendFrame(.bootstrap, correlationID: 0) { notice.encode(into: &$0) }
     }
   }
 
-  /// Takes what another founder says about itself.
+  /// Handles a peer's bootstrap notice.
   mutating func handleBootstrapNotice(
     _ body: borrowing Span<UInt8>,
-    of member: NodeID,
+    from member: NodeID,
     on id: ConnectionID
   ) throws(WireError) {
     let notice = try BootstrapNotice(decodingAll: body)
-    let isKnown = notice.receiverIncarnation == replica.consensus.incarnation.rawValue
+    let matchesIncarnation = notice.receiverIncarnation == replica.consensus.incarnation.rawValue
     guard let bootstrap else {
-      // Who knows a membership answers who still asks; two who know one have nothing to say to each other.
+      // Reply only to peers that have no membership yet, to avoid an endless exchange.
       if !notice.knowsMembership {
         sendBootstrapNotice(on: peers.connection(to: member, .consensus) ?? id)
       }
       return
     }
     if notice.knowsMembership {
-      guard !isKnown else {
-        // It may have founded the cluster with another disk than it had when it was heard last.
+      guard !matchesIncarnation else {
+        // The peer may have changed incarnation between its last notice and the bootstrap.
         let peer = BootstrapState.Peer(incarnation: Incarnation(notice.incarnation), isReady: false)
         self.bootstrap?.peers[member] = peer
         return
@@ -153,27 +161,35 @@ extension Server {
       return log(
         .error,
         """
-        this node's log is empty, but member \(member) knows it as a member that had one: its disk was lost or is another \
-        one. It can't vote or replicate. To rejoin, run kvctl member remove \(settings.id), then kvctl member add ADDRESS
+        this node's log is empty, but member \(member) reports that the cluster already exists. \
+        The disk was lost or replaced, so this node can't vote or replicate. To rejoin, run \
+        kvctl member remove \(settings.id), then kvctl member add ADDRESS
         """
       )
     }
     guard notice.initialMembers == settings.peers.map(\.id) else {
       return logThrottled(
         .error,
-        "member \(member) was told that the founders are \(notice.initialMembers), and this node \(settings.peers.map(\.id))"
+        """
+        initial member list mismatch: member \(member) has \(notice.initialMembers), but this \
+        node has \(settings.peers.map(\.id)); configure the same list on every node
+        """
       )
     }
-    guard notice.start == startHash else {
+    guard notice.initialStateHash == initialStateHash else {
       return logThrottled(
         .error,
         """
-        member \(member) begins with other data than this node: start every founding member with the same --restore FILE, or none \
-        with it. Members that are right need no change; give the wrong ones an empty directory
+        initial state mismatch with member \(member): start all initial members with the same \
+        --restore FILE, or all without it. Only the members with the wrong data need to be \
+        restarted with an empty data directory
         """
       )
     }
-    let peer = BootstrapState.Peer(incarnation: Incarnation(notice.incarnation), isReady: isKnown)
+    let peer = BootstrapState.Peer(
+      incarnation: Incarnation(notice.incarnation),
+      isReady: matchesIncarnation
+    )
     self.bootstrap?.peers[member] = peer
     if bootstrap.peers[member]?.incarnation != peer.incarnation {
       sendBootstrapNotice(on: peers.connection(to: member, .consensus) ?? id)

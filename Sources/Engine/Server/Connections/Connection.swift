@@ -2,11 +2,11 @@ package import RoostBase
 package import RoostCodec
 package import RoostWire
 
-/// A connection's name: its slot in the server's table, and how often that slot was used before.
+/// A connection identifier, made up of a table slot and a generation.
 ///
-/// So a late event of an earlier connection in the same slot is known for what it is.
+/// The generation lets the server ignore late events for an earlier connection in the same slot.
 package struct ConnectionID: Hashable, Sendable {
-  /// As one number, for the driver's loop and for tickets.
+  /// The slot and generation packed into one integer, for use in the event loop and in tickets.
   package let token: UInt64
 
   package init(token: UInt64) { self.token = token }
@@ -16,67 +16,67 @@ package struct ConnectionID: Hashable, Sendable {
   var generation: UInt32 { UInt32(token >> 32) }
 }
 
-/// One connection: its protocol, who is at the other end, and what waits in either direction.
+/// The state of a connection, including its protocol, peer identity, and buffers.
 package struct Connection: Sendable {
   enum Phase: Equatable, Sendable {
-    /// Opened by this node; the other side has not greeted.
+    /// An outbound connection that hasn't received a handshake reply.
     case connecting(until: Instant)
-    /// Opened by the other side, which has not said who it is.
+    /// An inbound connection that hasn't completed its handshake.
     case handshaking(until: Instant)
     case open
   }
 
-  /// Who is at the other end, once it said so.
+  /// The identity of the remote endpoint, as established by the handshake.
   package enum Peer: Hashable, Sendable {
     case unknown
     case client
     case member(NodeID)
   }
 
-  /// How often the slot was used before.
+  /// The number of times the slot has been reused.
   var generation: UInt32 = 0
   package var exists = true
   var codec: ConnectionProtocol
   package var outbox = Outbox()
-  /// Bytes that came and were not handled: the front of a request, or requests that are held back.
+  /// Unprocessed input, which is either a partial request or requests delayed by backpressure.
   var inputBuffer: [UInt8] = []
-  /// When the request whose front is in ``inputBuffer`` began.
+  /// The time at which the partial request in ``inputBuffer`` started to arrive.
   var inputBufferedAt = Instant(nanoseconds: 0)
   var phase: Phase
   package var peer = Peer.unknown
-  /// How it reaches this node.
   package var source: ConnectionSource
-  /// Whether nobody on the way can read or change its bytes.
+  /// Whether the connection uses TLS.
   package var isEncrypted = false
-  /// What the other side has shown of itself; nil: no certificate.
+  /// The peer's certificate, or `nil` if it didn't present one.
   package var certificate: PeerCertificate?
-  /// What the other side has shown of its user.
+  /// The credential that the client authenticated with.
   package internal(set) var credential = Credential.none
-  /// Whether it has shown a token that others could read.
+  /// Whether the client has sent a token over an unencrypted network connection.
   var sentTokenInPlaintext = false
 
-  /// The session whose request came last, and all whose events go here.
+  /// The session that most recently sent a request on this connection.
   var lastSession = SessionID.zero
+  /// The sessions whose lock events are routed to this connection.
   var sessions: [SessionID] = []
   /// The credential sent with the most recent request in `lastSession`.
   var lastSessionCredential = Credential.none
-  /// Whether watches were asked for on it.
+  /// Whether the client has ever requested a watch on this connection.
   var hasWatches = false
 
-  /// It waits in the list of those to be read.
+  /// Whether the connection is queued for reading.
   var isReadable = false
-  /// Nothing is read from it before answers have left.
+  /// Whether reads are paused because of backpressure.
   var isReadPaused = false
-  /// It waits in the list of those that have something to send.
+  /// Whether the connection is queued for flushing.
   var isDirty = false
-  /// It waits for its turn to send watch events.
+  /// Whether the connection is queued to send watch events.
   var hasEvents = false
-  /// It closes once what waits was sent, as far as the other side takes it at once.
+  /// Whether to close the connection after one more nonblocking flush.
   var isClosing = false
-  /// What the server's budget counts for it.
-  var countedByteCount = 0
+  /// The number of bytes charged against the server's client memory limit.
+  var chargedByteCount = 0
 
-  /// Whether nobody but the other side and this machine learns what is sent on it.
+  /// Whether the connection is safe from eavesdropping because it is encrypted or local.
   package var isPrivate: Bool { isEncrypted || source != .network }
 
   var isMember: Bool { if case .member = peer { true } else { false } }

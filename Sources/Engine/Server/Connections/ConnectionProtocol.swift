@@ -2,11 +2,11 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// The protocol that is spoken on a connection; its first bytes tell.
+/// A connection's protocol, detected from its first bytes.
 enum ConnectionProtocol: Sendable {
   case undecided
   case native(NativeCodec)
-  /// Another protocol, whose requests a codec puts into Roost's own words.
+  /// A frontend protocol, whose codec translates requests into the native protocol.
   case translated(any ConnectionCodec)
 
   /// Selects a codec from the first bytes of the connection, unless more bytes are needed.
@@ -19,7 +19,7 @@ enum ConnectionProtocol: Sendable {
     case .tls:
       // The driver terminates TLS if the node has a certificate.
       throw .invalid(
-        "greeting: it speaks TLS, and this node has no certificate (--tls-certificate)"
+        "handshake: the peer uses TLS, but this node has no certificate (--tls-certificate)"
       )
     case .unknown: throw .invalid("handshake: unrecognized protocol")
     case .http, .etcd, .redis:
@@ -30,7 +30,7 @@ enum ConnectionProtocol: Sendable {
     }
   }
 
-  /// Takes what is whole from the front of `input`, and answers how many bytes that were.
+  /// Parses the complete requests in `input` and returns the number of bytes consumed.
   mutating func parse(
     _ input: borrowing Span<UInt8>,
     context: inout CodecContext,
@@ -49,17 +49,17 @@ enum ConnectionProtocol: Sendable {
     }
   }
 
-  /// Members send longer frames than clients may.
-  mutating func becomeMember() {
+  /// Raises the frame size limit to the one used between members.
+  mutating func useMemberFrameLimit() {
     guard case .native(var codec) = self else { return }
     codec.bodyLimit = FrameHeader.bodyLimit
     self = .native(codec)
   }
 
-  /// Whether its clients speak frames, and send requests again themselves.
+  /// Whether the connection uses the native protocol, in which clients handle their own retries.
   var isNative: Bool { if case .native = self { true } else { false } }
 
-  /// Whether a codec translates.
+  /// Whether the connection uses a frontend protocol.
   var isTranslated: Bool { if case .translated = self { true } else { false } }
 
   private var codec: (any ConnectionCodec)? {
@@ -70,13 +70,15 @@ enum ConnectionProtocol: Sendable {
   var heldByteCount: Int { codec?.heldByteCount ?? 0 }
   var nextDeadline: Instant { codec?.nextDeadline ?? .distantFuture }
 
-  /// What a client is told that is not served.
+  /// Returns the error response to send before closing a rejected connection.
   func rejectionResponse(_ reason: RejectionReason) -> [UInt8] {
     codec.map { type(of: $0).rejectionResponse(reason) } ?? []
   }
 }
 
-/// What a codec is told besides bytes; Roost's own protocol needs none of it.
+/// Methods that forward to the codec.
+///
+/// Except for parsing, they have no effect on native connections.
 extension Connection {
   mutating func parse(
     _ input: borrowing Span<UInt8>,
@@ -86,7 +88,7 @@ extension Connection {
     codec.parse(input, context: &context, outbox: &outbox, into: &output)
   }
 
-  /// Lets `body` use the codec where it lies, if there is one.
+  /// Calls `body` to mutate the frontend codec in place, if there is one.
   private mutating func withCodec(_ body: (inout any ConnectionCodec, inout Outbox) -> Void) {
     guard case .translated(var translator) = codec else { return }
     codec = .undecided
@@ -107,12 +109,18 @@ extension Connection {
 
   mutating func handleEvent(
     _ event: borrowing Span<UInt8>,
-    about session: UInt64,
+    forSession session: UInt64,
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
     withCodec { codec, outbox in
-      codec.handleEvent(event, about: session, context: &context, outbox: &outbox, into: &output)
+      codec.handleEvent(
+        event,
+        forSession: session,
+        context: &context,
+        outbox: &outbox,
+        into: &output
+      )
     }
   }
 
@@ -122,14 +130,14 @@ extension Connection {
     }
   }
 
-  /// Some of what waited has left, so there may be room for more.
+  /// Lets the codec write more output after the outbox drains.
   mutating func refill() { withCodec { codec, outbox in codec.refill(&outbox) } }
 
   mutating func beginGracefulShutdown() {
     withCodec { codec, outbox in codec.beginGracefulShutdown(&outbox) }
   }
 
-  /// Whoever was served is gone.
+  /// Notifies the codec that the client disconnected.
   mutating func handleDisconnect(_ context: inout CodecContext, _ output: inout CodecOutput) {
     withCodec { codec, _ in codec.handleDisconnect(context: &context, into: &output) }
   }

@@ -7,13 +7,12 @@ struct ConnectionTable: Sendable {
   /// The destination of a session's lock events.
   typealias SessionRoute = (connection: ConnectionID, credential: Credential)
 
-  /// How many sessions of one connection are told events on it; the oldest is forgotten for one
-  /// more.
+  /// The maximum number of session routes per connection, beyond which the oldest is dropped.
   static let maxSessionsPerConnection = 4096
-  /// Over how many connections watch events leave in one turn.
+  /// The maximum number of connections that send watch events in one turn.
   static let eventSendLimit = 3
 
-  private let place = AddressOnlyMarker()
+  private let addressOnlyMarker = AddressOnlyMarker()
   private var slots: [Connection] = []
   private var freeSlots: [Int] = []
   private var sessionRoutes: [SessionID: SessionRoute] = [:]
@@ -21,11 +20,11 @@ struct ConnectionTable: Sendable {
   private var heldByteCount = 0
 
   // These lists are in insertion order. Closed connections are skipped when a list is read.
-  private var handshaking = FIFOQueue<ConnectionID>()
+  private var pendingHandshakes = FIFOQueue<ConnectionID>()
   private var translatedConnections: [ConnectionID] = []
-  private var dirty: [ConnectionID] = []
+  private var dirtyClients: [ConnectionID] = []
   private var dirtyMembers: [ConnectionID] = []
-  private var watching = FIFOQueue<ConnectionID>()
+  private var eventQueue = FIFOQueue<ConnectionID>()
 
   // MARK: Slots
 
@@ -68,7 +67,7 @@ struct ConnectionTable: Sendable {
       slots.append(connection)
     }
     self[id].generation = id.generation
-    if case .handshaking = connection.phase { handshaking.append(id) }
+    if case .handshaking = connection.phase { pendingHandshakes.append(id) }
     return id
   }
 
@@ -77,7 +76,7 @@ struct ConnectionTable: Sendable {
     for session in self[id].sessions where sessionRoutes[session]?.connection == id {
       sessionRoutes[session] = nil
     }
-    heldByteCount -= self[id].countedByteCount
+    heldByteCount -= self[id].chargedByteCount
     self[id] = Connection(
       generation: id.generation,
       exists: false,
@@ -90,7 +89,7 @@ struct ConnectionTable: Sendable {
 
   /// Dequeues the oldest accepted connection that hasn't completed its handshake.
   mutating func popOldestHandshake() -> ConnectionID? {
-    while let id = handshaking.popFirst() {
+    while let id = pendingHandshakes.popFirst() {
       if contains(id), case .handshaking = self[id].phase { return id }
     }
     return nil
@@ -112,7 +111,7 @@ struct ConnectionTable: Sendable {
   // MARK: Sending
 
   /// Whether any connection is queued to send watch events.
-  var hasPendingEvents: Bool { !watching.isEmpty }
+  var hasPendingEvents: Bool { !eventQueue.isEmpty }
 
   /// Whether any client has unsent output.
   var hasPendingClientOutput: Bool {
@@ -122,10 +121,10 @@ struct ConnectionTable: Sendable {
   mutating func scheduleFlush(_ id: ConnectionID) {
     guard !self[id].isDirty else { return }
     self[id].isDirty = true
-    if self[id].isMember { dirtyMembers.append(id) } else { dirty.append(id) }
+    if self[id].isMember { dirtyMembers.append(id) } else { dirtyClients.append(id) }
   }
 
-  /// Sends to members at once: they work while this node does.
+  /// Flushes member connections, so that peers can work in parallel with the rest of the turn.
   mutating func sendToMembers(into steps: inout StepQueue) {
     for id in dirtyMembers where contains(id) {
       self[id].isDirty = false
@@ -134,38 +133,38 @@ struct ConnectionTable: Sendable {
     dirtyMembers.removeAll(keepingCapacity: true)
   }
 
-  /// Sends everything that waits, but for watch events.
+  /// Flushes all pending connections, except those with only watch events to send.
   mutating func sendDirty(into steps: inout StepQueue) {
     sendToMembers(into: &steps)
-    for id in dirty where contains(id) {
+    for id in dirtyClients where contains(id) {
       self[id].isDirty = false
       steps.append(.send(id))
     }
-    dirty.removeAll(keepingCapacity: true)
+    dirtyClients.removeAll(keepingCapacity: true)
   }
 
   /// Queues a connection for ``sendEvents(into:)``.
   mutating func markEventsPending(_ id: ConnectionID) {
     guard !self[id].hasEvents else { return }
     self[id].hasEvents = true
-    watching.append(id)
+    eventQueue.append(id)
   }
 
-  /// Lets watch events leave over a few connections.
+  /// Flushes watch events on up to ``eventSendLimit`` connections.
   ///
-  /// Replies and messages to members do not wait for more of them. What later writes have to tell
-  /// leaves in the same send where the node is busy, and at once where it is idle.
+  /// The limit keeps watch fan-out from delaying replies and Raft messages. A busy node coalesces
+  /// events from later writes into one send, and an idle node sends them immediately.
   mutating func sendEvents(into steps: inout StepQueue) {
     var sendCount = 0
-    while sendCount < Self.eventSendLimit, let id = watching.popFirst() {
+    while sendCount < Self.eventSendLimit, let id = eventQueue.popFirst() {
       guard contains(id) else { continue }
       self[id].hasEvents = false
-      // They may have left together with a reply.
+      // The events may already have been flushed with a reply.
       guard self[id].outbox.pendingByteCount > 0 else { continue }
       steps.append(.send(id))
       sendCount += 1
     }
-    if !watching.isEmpty { steps.append(.yield) }
+    if !eventQueue.isEmpty { steps.append(.yield) }
   }
 
   // MARK: Session routes
@@ -179,12 +178,12 @@ struct ConnectionTable: Sendable {
   mutating func route(_ session: SessionID, to id: ConnectionID, credential: Credential) {
     self[id].lastSession = session
     self[id].lastSessionCredential = credential
-    let earlier = sessionRoutes.updateValue((id, credential), forKey: session)?.connection
-    guard earlier != id else { return }
-    if let earlier, contains(earlier) {
-      self[earlier].sessions.removeAll { $0 == session }
-      // Should it send there again, that must be noticed.
-      self[earlier].lastSession = .zero
+    let previous = sessionRoutes.updateValue((id, credential), forKey: session)?.connection
+    guard previous != id else { return }
+    if let previous, contains(previous) {
+      self[previous].sessions.removeAll { $0 == session }
+      // Invalidate the cache so that the route is updated if the session moves back.
+      self[previous].lastSession = .zero
     }
     self[id].sessions.append(session)
     if self[id].sessions.count > Self.maxSessionsPerConnection {
@@ -199,27 +198,27 @@ struct ConnectionTable: Sendable {
     let count =
       self[id].outbox.pendingByteCount + self[id].inputBuffer.count + self[id].codec.heldByteCount
       + retryByteCount
-    heldByteCount += count - self[id].countedByteCount
-    self[id].countedByteCount = count
+    heldByteCount += count - self[id].chargedByteCount
+    self[id].chargedByteCount = count
   }
 
   /// Returns the client that holds the most memory, or `nil` if the total is within `byteLimit`.
   func largestConsumer(ifTotalExceeds byteLimit: Int) -> ConnectionID? {
     guard heldByteCount > byteLimit,
-      let slot = slots.indices.max(by: { slots[$0].countedByteCount < slots[$1].countedByteCount }),
-      slots[slot].countedByteCount > 0
+      let slot = slots.indices.max(by: { slots[$0].chargedByteCount < slots[$1].chargedByteCount }),
+      slots[slot].chargedByteCount > 0
     else { return nil }
     return ConnectionID(slot: slot, generation: slots[slot].generation)
   }
 
   func report(into status: inout NodeStatus) {
-    var (clients, waiting) = (UInt64(0), UInt64(0))
+    var (clientCount, pendingBytes) = (UInt64(0), UInt64(0))
     for slot in slots.indices where slots[slot].exists {
-      if slots[slot].peer == .client { clients += 1 }
-      waiting += UInt64(slots[slot].outbox.pendingByteCount)
+      if slots[slot].peer == .client { clientCount += 1 }
+      pendingBytes += UInt64(slots[slot].outbox.pendingByteCount)
     }
     status[.connections] = UInt64(count)
-    status[.clientConnections] = clients
-    status[.waitingBytes] = waiting
+    status[.clientConnections] = clientCount
+    status[.sendBufferBytes] = pendingBytes
   }
 }

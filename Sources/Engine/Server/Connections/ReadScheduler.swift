@@ -6,11 +6,12 @@ import RoostBase
 struct ReadScheduler: Sendable {
   static let maxReadSize = 1 << 18
   private static let minReadSize = 1 << 13
-  /// Nanoseconds above which a turn is long: a third of what followers wait for their leader.
+  /// The threshold for a slow turn in nanoseconds, which is a third of the default election
+  /// timeout.
   ///
-  /// Less would cost throughput where the processor is scarce, which is where renewals wait behind
-  /// everything else.
-  private static let longTurn: UInt64 = 100_000_000
+  /// A lower value would reduce throughput on CPU-bound nodes, where renewals already queue behind
+  /// other requests.
+  private static let slowTurnThreshold: UInt64 = 100_000_000
 
   private let maxBytesPerTurn: Int
   private var readableMembers = FIFOQueue<ConnectionID>()
@@ -36,7 +37,7 @@ struct ReadScheduler: Sendable {
   /// Refills the client budget, shrinking it after a slow turn so that heartbeats aren't starved.
   mutating func beginTurn(now: Instant, previousTurn: Instant) {
     // The driver doesn't sleep while clients are pending, so all of the elapsed time was work.
-    if hasPendingClients, now.nanoseconds(since: previousTurn) > Self.longTurn {
+    if hasPendingClients, now.nanoseconds(since: previousTurn) > Self.slowTurnThreshold {
       clientShare = max(clientShare / 2, maxBytesPerTurn / 16)
     } else {
       clientShare = min(clientShare * 2, maxBytesPerTurn)

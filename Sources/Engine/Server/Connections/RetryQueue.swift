@@ -22,7 +22,7 @@ struct RetryQueue: Sendable {
     var byteCount = 0
   }
 
-  /// How long after a failure a request is sent again.
+  /// The delay between attempts, which must be constant to keep `scheduledRetries` sorted.
   private static let retryDelay = Duration.milliseconds(50)
 
   /// Indexed by connection slot, to avoid a second hash lookup per request.
@@ -31,12 +31,12 @@ struct RetryQueue: Sendable {
 
   var nextDeadline: Instant { scheduledRetries.first?.deadline ?? .distantFuture }
 
-  private func has(_ id: ConnectionID) -> Bool {
+  private func contains(_ id: ConnectionID) -> Bool {
     id.slot < slots.count && slots[id.slot].owner == id
   }
 
   /// Returns the total size of the request bodies retained for a connection.
-  func byteCount(on id: ConnectionID) -> Int { has(id) ? slots[id.slot].byteCount : 0 }
+  func byteCount(on id: ConnectionID) -> Int { contains(id) ? slots[id.slot].byteCount : 0 }
 
   /// Retains a request until its final reply, if it has a retry timeout.
   mutating func track(
@@ -68,7 +68,8 @@ struct RetryQueue: Sendable {
     on id: ConnectionID,
     now: Instant
   ) -> Disposition {
-    guard has(id), var request = slots[id.slot].requests.removeValue(forKey: correlationID) else {
+    guard contains(id), var request = slots[id.slot].requests.removeValue(forKey: correlationID)
+    else {
       return .deliver
     }
     if let error, error.isRetryable, now < request.retryDeadline {
@@ -88,7 +89,7 @@ struct RetryQueue: Sendable {
   /// Dequeues the next request that is due to be resubmitted.
   mutating func popDue(now: Instant) -> (id: ConnectionID, request: RetryableRequest)? {
     while nextDeadline <= now, let retry = scheduledRetries.popFirst() {
-      if has(retry.id), let request = slots[retry.id.slot].requests[retry.correlationID] {
+      if contains(retry.id), let request = slots[retry.id.slot].requests[retry.correlationID] {
         return (retry.id, request)
       }
     }
@@ -96,21 +97,20 @@ struct RetryQueue: Sendable {
   }
 
   mutating func removeAll(on id: ConnectionID) {
-    if has(id) { slots[id.slot] = Slot() }
+    if contains(id) { slots[id.slot] = Slot() }
   }
 }
 
-/// A request that the server sends again for a client that does not.
+/// An in-flight request that the server retries on the client's behalf.
 struct RetryableRequest: Sendable {
   let request: CodecRequest
   let body: [UInt8]
   let arrivedAt: Instant
   let retryDeadline: Instant
-  /// A copy was lost on its way to the log or from there.
+  /// Whether an earlier attempt failed with an unknown outcome and may have committed.
   var mayHaveCommitted = false
 }
 
-/// When a request is to be sent again.
 private struct ScheduledRetry: Sendable {
   let id: ConnectionID
   let correlationID: UInt64
@@ -118,13 +118,13 @@ private struct ScheduledRetry: Sendable {
 }
 
 extension ErrorCode {
-  /// The code of a reply; nil of a success.
+  /// Decodes the error code of a reply, or returns `nil` if the reply indicates success.
   init?(in reply: borrowing Span<UInt8>) {
     guard reply.count >= 2, reply[0] != 0 || reply[1] != 0 else { return nil }
     self.init(rawValue: UInt16(reply[0]) | UInt16(reply[1]) << 8)
   }
 
-  /// Whether the same request may succeed a moment later.
+  /// Whether the error is transient.
   fileprivate var isRetryable: Bool {
     switch self {
     case .notLeader, .noQuorum, .leadershipLost, .busy, .windowExceeded, .storedReplyLimit: true
@@ -132,7 +132,10 @@ extension ErrorCode {
     }
   }
 
-  /// Whether it tells of one copy of a request alone, and not of what the cluster remembers of all.
+  /// Whether the error describes only the attempt that received it.
+  ///
+  /// These errors don't come from the cluster's deduplication state, so they don't reveal whether
+  /// an earlier attempt committed.
   fileprivate var appliesToSingleAttempt: Bool {
     switch self {
     case .notLeader, .noQuorum, .busy, .overloaded, .diskFull, .shuttingDown, .notMember, .diverged,

@@ -3,48 +3,51 @@ import RoostCodec
 import RoostReplica
 import RoostWire
 
-/// Connections: how they come, bring bytes and go.
+/// Connection lifecycle and I/O.
 extension Server {
-  /// Connections above the limit that are taken only to be told that there is no room.
+  /// The number of connections accepted beyond the limit so that they can be sent a rejection.
   package static let rejectionHeadroom = 64
   package static let maxReadSize = ReadScheduler.maxReadSize
-  /// What is read ahead from a client whose codec is paused.
+  /// The maximum number of bytes to buffer from a client whose codec is paused.
   private static let pausedByteLimit = 1 << 18
 
-  /// Somebody has connected; nil: there is no room, and the connection is to be dropped.
+  /// Registers an inbound connection, or returns `nil` if the server is full and must drop it.
   package mutating func didAccept(from source: ConnectionSource = .network) -> ConnectionID? {
-    metrics.increment(\.accepted)
+    metrics.increment(\.acceptedConnections)
     let limit = settings.connectionLimit + Self.rejectionHeadroom
     evictPendingHandshakes(below: limit)
     guard connections.count < limit else {
       metrics.increment(\.rejectedAtConnectionLimit)
       return nil
     }
-    let until = now.advanced(by: settings.handshakeTimeout)
+    let deadline = now.advanced(by: settings.handshakeTimeout)
     let id = connections.add(
-      Connection(codec: .undecided, phase: .handshaking(until: until), source: source)
+      Connection(codec: .undecided, phase: .handshaking(until: deadline), source: source)
     )
-    // They may read and write the node's files anyway.
+    // These clients already have full access to the node's files.
     if source == .thisProcess || source == .dataDirectory { connections[id].credential = .owner }
     return id
   }
 
-  /// The system has no descriptor for another connection.
+  /// Handles an `accept` failure, such as running out of file descriptors.
   ///
-  /// To try again at once would spin, so the node takes none for a second.
-  package mutating func didNotAccept(because reason: String) {
+  /// The server stops accepting for one second to avoid a busy loop.
+  package mutating func didFailToAccept(because reason: String) {
     metrics.increment(\.acceptFailures)
-    logThrottled(.error, "\(reason): new connections wait for a second")
+    logThrottled(.error, "\(reason): pausing new connections for 1 second")
     timers.scheduleAcceptRetry(at: now.advanced(by: .seconds(1)))
     steps.append(.listen(false))
   }
 
-  /// A connection is encrypted from now on; the driver says so before it hands over the first byte.
+  /// Records a completed TLS handshake.
+  ///
+  /// The driver must call this before delivering any data from the connection.
   ///
   /// - Parameters:
   ///   - id: The connection.
-  ///   - certificate: What the other side has shown, and the driver has checked; nil: nothing.
-  package mutating func didSecure(_ id: ConnectionID, _ certificate: PeerCertificate?) {
+  ///   - certificate: The peer's verified certificate, or `nil` if it didn't present one.
+  package mutating func didCompleteTLSHandshake(_ id: ConnectionID, _ certificate: PeerCertificate?)
+  {
     guard hasConnection(id) else { return }
     connections[id].isEncrypted = true
     connections[id].certificate = certificate
@@ -53,7 +56,7 @@ extension Server {
     }
   }
 
-  /// Whether a connection has to be encrypted and is not.
+  /// Returns whether the connection is unencrypted even though it requires TLS.
   func isMissingRequiredTLS(_ id: ConnectionID) -> Bool {
     guard settings.encryption == .required, !connections[id].isEncrypted else { return false }
     switch connections[id].source {
@@ -62,26 +65,27 @@ extension Server {
     }
   }
 
-  /// Ends the oldest connections that have not greeted until there is room for another.
+  /// Closes the oldest pending handshakes until the connection count is below `limit`.
   ///
-  /// So a flood of silent connections pushes itself out, and who greets at once gets in.
+  /// This keeps a flood of idle connections from locking out clients that handshake promptly.
   mutating func evictPendingHandshakes(below limit: Int) {
     while connections.count >= limit, let oldest = connections.popOldestHandshake() {
-      metrics.increment(\.silent)
+      metrics.increment(\.timedOutConnections)
       close(oldest)
     }
   }
 
-  /// The other side has closed, or the connection broke.
+  /// Handles a connection that failed or was closed by the peer.
   package mutating func didDisconnect(_ id: ConnectionID, because reason: String?) {
     close(id, because: reason)
   }
 
-  // MARK: Bytes that come
+  // MARK: Receiving
 
-  /// There is something to read; the server remembers it until it has been read.
+  /// Queues a connection for reading.
   ///
-  /// So a driver needs to be told by its system once, and a connection that must wait costs nothing.
+  /// The server tracks readiness itself, so the driver can use edge-triggered notifications and
+  /// paused connections cause no wakeups.
   package mutating func markReadable(_ id: ConnectionID) {
     guard hasConnection(id), !connections[id].isReadable else { return }
     connections[id].isReadable = true
@@ -89,7 +93,9 @@ extension Server {
     reads.enqueue(id, isMember: connections[id].isMember || peer == .unknown && peers.isLink(id))
   }
 
-  /// The next connection to read: members first, and all of them; clients share what a turn may read.
+  /// Returns the next connection to read, or `nil` if this turn's reads are finished.
+  ///
+  /// All members are read first. Clients then share the turn's read budget.
   mutating func nextToRead() -> ConnectionID? {
     while let id = reads.nextMember() {
       guard hasConnection(id) else { continue }
@@ -106,13 +112,15 @@ extension Server {
     while canReadClients, let id = reads.nextClient() {
       guard hasConnection(id) else { continue }
       connections[id].isReadable = false
-      // Whoever does not read answers can't ask more.
+      // Apply backpressure to clients that aren't reading their replies.
       if !connections[id].isReadPaused, !pauseReadsIfFull(id) { return id }
     }
     return nil
   }
 
-  /// How much one read takes: where many clients wait, each gets its share of the turn, so that a newcomer is heard soon.
+  /// Returns the maximum size of the next read.
+  ///
+  /// Clients split the turn's budget so that a newly readable client is served promptly.
   func readByteLimit(of id: ConnectionID) -> Int {
     connections[id].isMember ? Self.maxReadSize : reads.clientReadLimit
   }
@@ -121,34 +129,34 @@ extension Server {
     effects.replyBytes.count <= settings.maxReplyBytesPerTurn
   }
 
-  /// Stops reading from a connection while too much waits for its reader; true if it did.
+  /// Pauses reads and returns `true` if the connection's send buffer is over its limit.
   private mutating func pauseReadsIfFull(_ id: ConnectionID) -> Bool {
     guard connections[id].outbox.pendingByteCount > settings.outboxByteLimit else {
       return false
     }
-    if !connections[id].isReadPaused { metrics.increment(\.flooding) }
+    if !connections[id].isReadPaused { metrics.increment(\.readPauses) }
     connections[id].isReadPaused = true
     return true
   }
 
-  /// Takes the bytes of one read.
+  /// Processes the bytes from one read.
   ///
-  /// They stay in the driver's buffer, which the next read overwrites.
+  /// The bytes are borrowed from the driver's buffer, which the next read overwrites.
   package mutating func didReceive(_ bytes: borrowing Span<UInt8>, on id: ConnectionID) {
     guard hasConnection(id), !connections[id].isClosing else { return }
     if !connections[id].isMember { reads.didReadFromClient(byteCount: bytes.count) }
     if connections[id].inputBuffer.isEmpty {
-      // The usual case: requests are handled where they were received, and only a torn last one is copied.
-      let used = processInput(bytes, on: id)
-      guard used < bytes.count, hasConnection(id) else { return }
-      connections[id].inputBuffer.append(contentsOf: bytes.extracting(used..<bytes.count))
+      // Fast path: handle requests in place and copy only the unconsumed remainder.
+      let bytesConsumed = processInput(bytes, on: id)
+      guard bytesConsumed < bytes.count, hasConnection(id) else { return }
+      connections[id].inputBuffer.append(contentsOf: bytes.extracting(bytesConsumed..<bytes.count))
       connections[id].inputBufferedAt = now
       updateMemoryUsage(id)
     } else {
       connections[id].inputBuffer.append(contentsOf: bytes)
       processBufferedInput(of: id)
     }
-    // A codec that waits for a reply takes no more; whoever goes on sending has to wait too.
+    // A paused codec consumes no input, so stop reading to keep the buffer bounded.
     if hasConnection(id), connections[id].codec.isPaused,
       connections[id].inputBuffer.count > Self.pausedByteLimit
     {
@@ -157,52 +165,54 @@ extension Server {
   }
 
   private mutating func processBufferedInput(of id: ConnectionID) {
-    let whole = connections[id].inputBuffer
-    guard !whole.isEmpty else { return }
+    let bufferedInput = connections[id].inputBuffer
+    guard !bufferedInput.isEmpty else { return }
     connections[id].inputBuffer = []
-    let used = processInput(whole.span, on: id)
+    let bytesConsumed = processInput(bufferedInput.span, on: id)
     guard hasConnection(id) else { return }
-    if used == 0 {
-      connections[id].inputBuffer = whole
+    if bytesConsumed == 0 {
+      connections[id].inputBuffer = bufferedInput
     } else {
-      connections[id].inputBuffer = [UInt8](whole[used...])
+      connections[id].inputBuffer = [UInt8](bufferedInput[bytesConsumed...])
       connections[id].inputBufferedAt = now
     }
     updateMemoryUsage(id)
   }
 
-  /// Handles what is whole at the front of `bytes`, and answers how many bytes that were.
+  /// Handles the complete requests in `bytes` and returns the number of bytes consumed.
   private mutating func processInput(_ bytes: borrowing Span<UInt8>, on id: ConnectionID) -> Int {
-    var used = 0
-    // Taken out while it is read: handling a request changes this value.
+    var bytesConsumed = 0
+    // Move the scratch buffer out of `self`, which is mutated while handling requests.
     var output = CodecOutput()
-    swap(&output, &spareOutput)
-    defer { swap(&output, &spareOutput) }
-    while used < bytes.count, hasConnection(id), !connections[id].isClosing {
+    swap(&output, &scratchOutput)
+    defer { swap(&output, &scratchOutput) }
+    while bytesConsumed < bytes.count, hasConnection(id), !connections[id].isClosing {
       output.removeAll()
-      let rest = bytes.extracting(droppingFirst: used)
-      if case .undecided = connections[id].codec, !detectProtocol(id, by: rest) { break }
-      let count = connections[id].parse(rest, &context, &output)
+      let remaining = bytes.extracting(droppingFirst: bytesConsumed)
+      if case .undecided = connections[id].codec, !detectProtocol(id, from: remaining) { break }
+      let count = connections[id].parse(remaining, &context, &output)
       if connections[id].codec.isTranslated {
         processCodecOutput(output, from: id)
-        used += count
-        // It may have had its answer at once, and then the next request is due.
+        bytesConsumed += count
+        // If the reply was immediate, the codec can already parse the next request.
         if count == 0 || hasConnection(id) && connections[id].codec.isPaused { break }
         continue
       }
-      if let greeting = output.greeting { handleGreeting(greeting, on: id) }
-      let handled = handle(output, in: rest, on: id)
+      if let handshake = output.handshake { handleHandshake(handshake, on: id) }
+      let resumeOffset = handle(output, in: remaining, on: id)
       if let failure = output.failure { closeMalformed(id, failure) }
-      if let handled { return used + handled }
-      used += count
-      if count == 0 || output.greeting == nil { break }
+      if let resumeOffset { return bytesConsumed + resumeOffset }
+      bytesConsumed += count
+      if count == 0 || output.handshake == nil { break }
     }
-    return used
+    return bytesConsumed
   }
 
-  /// Chooses the protocol of a new connection; false if nothing more is read from it.
-  private mutating func detectProtocol(_ id: ConnectionID, by bytes: borrowing Span<UInt8>) -> Bool
-  {
+  /// Detects a new connection's protocol and returns `false` if the connection was rejected.
+  private mutating func detectProtocol(
+    _ id: ConnectionID,
+    from bytes: borrowing Span<UInt8>
+  ) -> Bool {
     do throws(WireError) {
       try connections[id].codec.detect(bytes, settings.frontends)
     } catch {
@@ -213,9 +223,10 @@ extension Server {
     return !connections[id].isClosing
   }
 
-  /// Handles the requests that a codec has found.
+  /// Handles the requests that a codec parsed.
   ///
-  /// - Returns: Where the first lies that has to wait, since there are too many answers already.
+  /// - Returns: The offset of the first deferred request if the turn's reply limit was reached, or
+  ///   `nil` otherwise.
   private mutating func handle(
     _ output: CodecOutput,
     in bytes: borrowing Span<UInt8>,
@@ -243,57 +254,57 @@ extension Server {
     return nil
   }
 
-  /// Bytes that follow no protocol end their connection: nothing behind them can be trusted.
+  /// Closes a connection after a protocol error, because the remaining input can't be trusted.
   private mutating func closeMalformed(_ id: ConnectionID, _ error: WireError) {
     guard hasConnection(id) else { return }
     if case .tooLarge = error {
-      metrics.increment(\.oversized)
+      metrics.increment(\.oversizedFrames)
     } else {
-      metrics.increment(\.malformed)
+      metrics.increment(\.malformedFrames)
     }
     guard connections[id].peer == .client || peers.isLink(id) == false else {
       return close(id, because: "\(error)")
     }
-    logThrottled(.info, "a connection is closed: \(error)")
-    // What was answered before still goes out.
+    logThrottled(.info, "closing connection: \(error)")
+    // Flush the replies to earlier requests before closing.
     connections[id].isClosing = true
     connections.scheduleFlush(id)
   }
 
-  // MARK: Bytes that go
+  // MARK: Sending
 
-  /// The connection takes bytes again.
+  /// Schedules a flush for a connection that has become writable.
   package mutating func markWritable(_ id: ConnectionID) {
     if hasConnection(id), connections[id].outbox.pendingByteCount > 0 {
       connections.scheduleFlush(id)
     }
   }
 
-  /// Lets `send` take from the front of what waits on a connection; it answers how many bytes it took.
+  /// Flushes a connection's outbox using `send`, which returns the number of bytes it wrote.
   package mutating func send(
     on id: ConnectionID,
     _ send: (_ bytes: [UInt8], _ offset: Int) -> Int
   ) {
     guard hasConnection(id), canSend(id) else { return }
-    let waitingBefore = connections[id].outbox.pendingByteCount
-    var events = connections[id].outbox.send(send)
+    let pendingBytesBefore = connections[id].outbox.pendingByteCount
+    var eventBytes = connections[id].outbox.send(send)
     while connections[id].outbox.pendingByteCount == 0,
       connections[id].codec.isTranslated
     {
       connections[id].refill()
       guard connections[id].outbox.pendingByteCount > 0 else { break }
-      events += connections[id].outbox.send(send)
+      eventBytes += connections[id].outbox.send(send)
     }
-    if events > 0 { replica.didSendEvents(events, on: id.token) }
-    let waiting = connections[id].outbox.pendingByteCount
-    if waiting > 0, waiting < waitingBefore { peers.didMakeProgress(id, now: now) }
+    if eventBytes > 0 { replica.didSendEvents(eventBytes, on: id.token) }
+    let pendingBytes = connections[id].outbox.pendingByteCount
+    if pendingBytes > 0, pendingBytes < pendingBytesBefore { peers.didMakeProgress(id, now: now) }
     updateMemoryUsage(id)
     if connections[id].isClosing {
       close(id)
-    } else if waiting > 4 * settings.outboxByteLimit {
-      metrics.increment(\.slow)
-      close(id, because: "it does not read its answers")
-    } else if connections[id].isReadPaused, waiting <= settings.outboxByteLimit {
+    } else if pendingBytes > 4 * settings.outboxByteLimit {
+      metrics.increment(\.slowConsumers)
+      close(id, because: "send buffer limit exceeded; the peer isn't reading replies")
+    } else if connections[id].isReadPaused, pendingBytes <= settings.outboxByteLimit {
       reads.resume(id)
     }
   }
@@ -305,23 +316,23 @@ extension Server {
     return true
   }
 
-  /// How many bytes wait to be sent on a connection.
+  /// Returns the number of unsent bytes on a connection.
   package func pendingByteCount(on id: ConnectionID) -> Int {
     hasConnection(id) ? connections[id].outbox.pendingByteCount : 0
   }
 
-  /// Lets `body` add to what goes out on a connection.
+  /// Calls `body` to append to a connection's outbox, then schedules a flush.
   mutating func append(to id: ConnectionID, _ body: (inout [UInt8]) -> Void) {
     connections[id].outbox.append(body)
     connections.scheduleFlush(id)
   }
 
-  // MARK: The table
+  // MARK: Connection table
 
-  /// Whether a connection is still there.
+  /// Returns whether the connection still exists.
   package func hasConnection(_ id: ConnectionID) -> Bool { connections.contains(id) }
 
-  /// Forgets a connection; the driver closes it.
+  /// Removes a connection and instructs the driver to close its socket.
   mutating func close(_ id: ConnectionID, because reason: String? = nil) {
     guard hasConnection(id) else { return }
     if connections[id].codec.isTranslated { submitCleanupRequests(id) }
@@ -333,17 +344,18 @@ extension Server {
     if let loss = peers.didLose(id, because: reason, now: now) {
       handleLinkLoss(loss)
     } else if let reason {
-      logThrottled(.info, "a connection is closed: \(reason)")
+      logThrottled(.info, "closing connection: \(reason)")
     }
   }
 
-  /// Counts again what is held for a client; if all clients together hold too much, the greediest goes.
+  /// Updates a client's memory usage and closes the largest consumers while over the global limit.
   private mutating func updateMemoryUsage(_ id: ConnectionID) {
     guard !connections[id].isMember else { return }
     connections.updateMemoryUsage(of: id, retryByteCount: retries.byteCount(on: id))
-    while let greediest = connections.largestConsumer(ifTotalExceeds: settings.heldByteLimit) {
-      metrics.increment(\.slow)
-      close(greediest, because: "all clients together leave too many answers unread")
+    while let largestConsumer = connections.largestConsumer(ifTotalExceeds: settings.heldByteLimit)
+    {
+      metrics.increment(\.slowConsumers)
+      close(largestConsumer, because: "total client buffer limit exceeded")
     }
   }
 }

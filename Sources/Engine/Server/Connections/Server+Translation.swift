@@ -2,17 +2,18 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// Connections whose clients speak another protocol than Roost's.
+/// Request handling for HTTP, etcd, and Redis connections.
 ///
-/// A codec translates their requests. Such clients do not send a request again under the same identity while the cluster
-/// elects a leader, so the server does.
+/// A codec translates each request into the native protocol. Unlike native clients, these clients
+/// don't retry with the same request identity during a leader election, so the server retries on
+/// their behalf.
 extension Server {
-  /// Whether what goes out on a connection is in the words of another protocol.
+  /// Returns whether the connection exists and uses a non-native protocol.
   package func isTranslated(_ id: ConnectionID) -> Bool {
     hasConnection(id) && connections[id].codec.isTranslated
   }
 
-  /// A client has begun to speak such a protocol; where there is no room it is told so.
+  /// Admits a frontend client, or rejects it if it lacks required TLS or the server is full.
   mutating func admitTranslatedClient(_ id: ConnectionID) {
     connections.openFrontendClient(id)
     if isMissingRequiredTLS(id) {
@@ -26,11 +27,11 @@ extension Server {
 
   private mutating func reject(_ id: ConnectionID, _ reason: RejectionReason) {
     connections[id].isClosing = true
-    let refusal = connections[id].codec.rejectionResponse(reason)
-    append(to: id) { $0 += refusal }
+    let response = connections[id].codec.rejectionResponse(reason)
+    append(to: id) { $0 += response }
   }
 
-  /// Does what a codec wants after it was told something.
+  /// Submits the requests that a codec produced, records its next deadline, and schedules a flush.
   mutating func processCodecOutput(_ output: CodecOutput, from id: ConnectionID) {
     for request in output.requests {
       guard hasConnection(id) else { return }
@@ -40,12 +41,12 @@ extension Server {
     if output.shouldClose { connections[id].isClosing = true }
     timers.scheduleCodecs(noLaterThan: connections[id].codec.nextDeadline)
     connections.scheduleFlush(id)
-    // What the client has sent meanwhile is read now.
-    let isWaiting = !connections[id].inputBuffer.isEmpty || connections[id].isReadPaused
-    if isWaiting, !connections[id].codec.isPaused { reads.resume(id) }
+    // Resume reading any input that arrived while the codec was paused or under backpressure.
+    let hasPendingInput = !connections[id].inputBuffer.isEmpty || connections[id].isReadPaused
+    if hasPendingInput, !connections[id].codec.isPaused { reads.resume(id) }
   }
 
-  /// Lets the codec of a connection that ends ask for what must end with it, such as a place in a queue.
+  /// Submits the codec's cleanup requests for a closing connection, such as leaving a lock queue.
   mutating func submitCleanupRequests(_ id: ConnectionID) {
     var output = CodecOutput()
     connections[id].handleDisconnect(&context, &output)
@@ -77,11 +78,11 @@ extension Server {
     do throws(WireError) {
       try handle(request, body, from: id, arrivedAt: arrivedAt)
     } catch {
-      preconditionFailure("a codec translates into well-formed requests: \(error)")
+      preconditionFailure("codec produced a malformed request: \(error)")
     }
   }
 
-  /// Hands a reply to the codec of a connection, unless the request is to be sent again.
+  /// Delivers a reply to the connection's codec, unless the request will be retried.
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to correlationID: UInt64,
@@ -105,25 +106,27 @@ extension Server {
     processCodecOutput(output, from: id)
   }
 
-  /// Hands an event to the codec of a connection; one of a watch has session 0.
+  /// Delivers a lock or watch event to the connection's codec.
+  ///
+  /// For watch events, `session` is 0.
   mutating func deliverEvent(
     _ event: borrowing Span<UInt8>,
     forSession session: UInt64,
     on id: ConnectionID
   ) {
     var output = CodecOutput()
-    connections[id].handleEvent(event, about: session, &context, &output)
+    connections[id].handleEvent(event, forSession: session, &context, &output)
     processCodecOutput(output, from: id)
   }
 
-  // MARK: Time
+  // MARK: Timers
 
-  /// When something is due for connections of other protocols.
+  /// The time of the next retry or codec timeout, or `distantFuture` if there is none.
   var nextTranslationDeadline: Instant {
     min(timers.nextCodecDeadline, retries.nextDeadline)
   }
 
-  /// Sends requests again whose time has come, and tells codecs that time has passed.
+  /// Resubmits the requests that are due for a retry and fires expired codec timers.
   mutating func runTranslationTimers() {
     while let (id, retry) = retries.popDue(now: now) {
       dispatch(retry.request, retry.body.span, from: id, arrivedAt: retry.arrivedAt)

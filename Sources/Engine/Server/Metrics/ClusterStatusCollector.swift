@@ -4,92 +4,89 @@ import RoostRaft
 import RoostReplica
 import RoostWire
 
-/// Asks all members how they are, for clients that want to see the whole cluster.
+/// Collects the status of every member to serve cluster status requests.
 ///
-/// However many clients ask, members are asked once: those who come while a survey is under way, or shortly after, share its
-/// result. A member that did not answer the last time is asked again, and not waited for.
+/// Concurrent requests share one round of queries, and the result is cached briefly. Members that
+/// timed out in the previous round are still queried but don't delay the result.
 struct ClusterStatusCollector: Sendable {
-  /// How long a member may take to answer.
+  /// The maximum time to wait for a member's response.
   static let timeout = Duration.milliseconds(150)
-  /// How long a result is good for further clients.
+  /// The lifetime of a cached result.
   static let cacheTTL = Duration.milliseconds(100)
 
-  /// Clients that wait for the result.
-  private var waiting: [ClientTicket] = []
-  /// Members that have not answered yet; nil: no survey is under way.
-  private var missing: [NodeID]?
+  private var waitingClients: [ClientTicket] = []
+  /// The members that haven't responded yet, or `nil` if no round is in progress.
+  private var pendingMembers: [NodeID]?
   private(set) var deadline = Instant.distantFuture
   private var responses: [NodeStatus] = []
-  /// Members that did not answer in time.
-  private var silent: [NodeID] = []
-  /// The newest result, and until when it is good.
+  /// The members that timed out and haven't responded since.
+  private var unresponsiveMembers: [NodeID] = []
+  /// The most recent encoded result.
   private var result: [UInt8] = []
-  private var resultUntil = Instant(nanoseconds: 0)
+  private var resultExpiresAt = Instant(nanoseconds: 0)
 
-  /// Whether a survey is running and all members that are worth waiting for have replied.
-  var isComplete: Bool { missing?.allSatisfy { silent.contains($0) } ?? false }
+  /// Whether a round is in progress and all responsive members have replied.
+  var isComplete: Bool { pendingMembers?.allSatisfy { unresponsiveMembers.contains($0) } ?? false }
 
-  func cachedResult(now: Instant) -> [UInt8]? { now < resultUntil ? result : nil }
+  func cachedResult(now: Instant) -> [UInt8]? { now < resultExpiresAt ? result : nil }
 
-  /// Queues a client for the next result.
-  ///
-  /// Returns whether the caller must begin a survey.
+  /// Queues a client for the next result and returns whether the caller must begin a round.
   mutating func enqueue(_ client: ClientTicket) -> Bool {
-    waiting.append(client)
-    return missing == nil
+    waitingClients.append(client)
+    return pendingMembers == nil
   }
 
   mutating func begin(awaiting members: [NodeID], now: Instant) {
     responses = []
-    missing = members
+    pendingMembers = members
     deadline = now.advanced(by: Self.timeout)
   }
 
   mutating func record(_ status: NodeStatus, from member: NodeID) {
-    silent.removeAll { $0 == member }
-    guard status.node == member, let index = missing?.firstIndex(of: member) else { return }
-    missing?.remove(at: index)
+    unresponsiveMembers.removeAll { $0 == member }
+    guard status.node == member, let index = pendingMembers?.firstIndex(of: member) else { return }
+    pendingMembers?.remove(at: index)
     responses.append(status)
   }
 
   /// Stops waiting for the remaining members if the deadline has passed.
   mutating func expire(now: Instant) {
-    if now >= deadline, let missing { silent = missing }
+    if now >= deadline, let pendingMembers { unresponsiveMembers = pendingMembers }
   }
 
-  /// Ends the survey and returns the encoded cluster status and the clients waiting for it.
+  /// Ends the round and returns the encoded cluster status and the clients waiting for it.
   mutating func finish(
     localStatus: NodeStatus,
     now: Instant
   ) -> (result: [UInt8], clients: [ClientTicket]) {
-    missing = nil
+    pendingMembers = nil
     deadline = .distantFuture
-    result = ClusterStatus(asked: localStatus.node, nodes: responses + [localStatus]).encoded()
-    resultUntil = now.advanced(by: Self.cacheTTL)
-    defer { waiting = [] }
-    return (result, waiting)
+    result = ClusterStatus(responder: localStatus.node, nodes: responses + [localStatus]).encoded()
+    resultExpiresAt = now.advanced(by: Self.cacheTTL)
+    defer { waitingClients = [] }
+    return (result, waitingClients)
   }
 }
 
 extension Server {
-  /// Answers a client how the cluster is, at once or when the members have answered.
+  /// Replies with the cluster status, querying the members first if no result is cached.
   mutating func collectClusterStatus(for client: ClientTicket) {
     if let cached = statusCollector.cachedResult(now: now) {
       return sendReply(cached.span, to: client)
     }
     guard statusCollector.enqueue(client) else { return }
-    var asked: [NodeID] = []
+    var queriedMembers: [NodeID] = []
     for member in replica.consensus.membership.members where member.id != settings.id {
       guard let id = peers.connection(to: member.id, .bulk) else { continue }
       append(to: id) { $0.appendFrame(.memberStatus, correlationID: 0) { _ in } }
-      asked.append(member.id)
+      queriedMembers.append(member.id)
     }
-    statusCollector.begin(awaiting: asked, now: now)
+    statusCollector.begin(awaiting: queriedMembers, now: now)
     finishStatusCollectionIfComplete()
   }
 
-  /// Tells a member how this node is.
-  mutating func handleStatusRequest(of member: NodeID) {
+  /// Sends this node's status to the member that requested it.
+  mutating func handleStatusRequest(from member: NodeID) {
     guard let id = peers.connection(to: member, .bulk) else { return }
     let status = self.status()
     append(to: id) { output in
@@ -97,16 +94,16 @@ extension Server {
     }
   }
 
-  /// Takes in how a member is.
+  /// Records a member's status response.
   mutating func handleStatusReply(
     _ body: borrowing Span<UInt8>,
-    of member: NodeID
+    from member: NodeID
   ) throws(WireError) {
     statusCollector.record(try NodeStatus(decodingAll: body), from: member)
     finishStatusCollectionIfComplete()
   }
 
-  /// Ends a survey whose members have had their time.
+  /// Finishes the current status collection if it has timed out.
   mutating func expireStatusCollection() {
     statusCollector.expire(now: now)
     finishStatusCollectionIfComplete()
@@ -118,7 +115,7 @@ extension Server {
     for client in clients { sendReply(result.span, to: client) }
   }
 
-  /// Answers a client with what the replica knows nothing of.
+  /// Sends a reply directly to a client, bypassing the replica.
   mutating func sendReply(_ reply: borrowing Span<UInt8>, to client: ClientTicket) {
     let id = ConnectionID(token: client.connection)
     guard hasConnection(id) else { return }

@@ -1,50 +1,51 @@
 import RoostBase
 
-/// How much an operator should care.
+/// The severity of a log message.
 package enum LogSeverity: Sendable { case info, warning, error }
 
-/// A line for the operator.
+/// A message for the server log.
 package struct LogLine: Equatable, Sendable {
   package let severity: LogSeverity
   package let text: String
 }
 
-/// Lets an event be logged once and counts its repetitions.
+/// Suppresses duplicate log messages.
 ///
-/// What happens again within half a minute becomes one line with a number, so a flood of events is no flood of lines.
+/// The first occurrence is logged immediately. Repeats within ``interval`` are summarized in one
+/// line with a count.
 struct LogThrottle: Sendable {
   static let interval = Duration.seconds(30)
-  /// How many kinds of events are remembered; further ones are logged each time.
-  static let limit = 256
+  /// The maximum number of distinct messages tracked, beyond which messages aren't throttled.
+  static let maxTrackedLines = 256
 
   private struct SuppressedLine: Sendable {
     let text: String
     let severity: LogSeverity
-    let until: Instant
+    let expiresAt: Instant
     var count = 0
   }
 
-  private var known: [SuppressedLine] = []
+  private var recentLines: [SuppressedLine] = []
 
-  /// The line for an event; nil if one like it was logged shortly before.
+  /// Returns the line to log, or `nil` if the same text was logged recently.
   mutating func line(_ severity: LogSeverity, _ text: String, now: Instant) -> LogLine? {
-    if let place = known.firstIndex(where: { $0.text == text }) {
-      known[place].count += 1
+    if let index = recentLines.firstIndex(where: { $0.text == text }) {
+      recentLines[index].count += 1
       return nil
     }
-    if known.count < Self.limit {
-      let until = now.advanced(by: Self.interval)
-      known.append(SuppressedLine(text: text, severity: severity, until: until))
+    if recentLines.count < Self.maxTrackedLines {
+      let expiresAt = now.advanced(by: Self.interval)
+      recentLines.append(SuppressedLine(text: text, severity: severity, expiresAt: expiresAt))
     }
     return LogLine(severity: severity, text: text)
   }
 
-  /// Lines for what was repeated, once its half minute is over.
+  /// Removes expired entries and returns a summary for each one that was repeated.
   mutating func takeSummaries(now: Instant) -> [LogLine] {
-    guard known.contains(where: { now >= $0.until }) else { return [] }
-    let over = known.filter { now >= $0.until }
-    known.removeAll { now >= $0.until }
-    return over.filter { $0.count > 0 }.map { event in
+    guard recentLines.contains(where: { now >= $0.expiresAt }) else { return [] }
+    let expiredLines = recentLines.filter { now >= $0.expiresAt }
+    recentLines.removeAll { now >= $0.expiresAt }
+    return expiredLines.filter { $0.count > 0 }.map { event in
       LogLine(
         severity: event.severity,
         text: "\(event.text) (\(event.count) more times in \(Self.interval.components.seconds) s)"
@@ -54,12 +55,11 @@ struct LogThrottle: Sendable {
 }
 
 extension Server {
-  /// Logs something that happened.
   mutating func log(_ severity: LogSeverity, _ text: String) {
     steps.append(.log(LogLine(severity: severity, text: text)))
   }
 
-  /// Logs something that others can make happen as often as they like.
+  /// Logs a message with duplicate suppression, for events that remote peers can trigger at will.
   mutating func logThrottled(_ severity: LogSeverity, _ text: String) {
     steps.logThrottled(severity, text, now: now)
   }

@@ -1,57 +1,55 @@
 package import RoostBase
 package import RoostWire
 
-/// What a node counts while it works, and what of that it tells in its status.
+/// The latency histograms, failure counts, and event history reported in a node's status.
 ///
-/// The server calls it where things happen. A request costs two additions; the rest happens once a turn or less.
+/// Recording a request costs two additions. All other work runs at most once per turn.
 package struct NodeMetrics: Sendable {
-  /// How many milestones are remembered.
   private static let maxHistoryEvents = 24
 
   private let node: NodeID
-  /// How long the leader may hear nothing of a member before that counts as silence.
-  private let silenceLimit: UInt64
-  /// When each member was heard last, in the order in which they were first heard.
-  private var contacts: [(member: NodeID, heardAt: Instant)] = []
+  /// The nanoseconds without contact after which the leader considers a member unreachable.
+  private let unreachableThreshold: UInt64
+  /// The last contact time for each member, in order of first contact.
+  private var contacts: [(member: NodeID, time: Instant)] = []
   private var durations = [DurationHistogram](
     repeating: DurationHistogram(),
     count: OperationKind.allCases.count
   )
   private var failures: [StatusField: UInt64] = [:]
-  private var history: [(at: Instant, milestone: NodeHistoryEvent)] = []
+  private var history: [(at: Instant, event: NodeHistoryEvent)] = []
   private var samples: [(endedAt: Instant, sample: NodeSample)] = []
   private var sampledAt: Instant
-  /// What had been measured when the last sample was taken.
+  /// The cumulative write histogram as of the last sample.
   private var sampledWrites = DurationHistogram()
   private var sampledReads: UInt64 = 0
 
   private var leader = NodeID.zero
   private var term = Term.zero
   private var leaderSince: Instant
-  /// When a leader was heard last.
-  private var leaderHeardAt: Instant
+  private var lastLeaderContact: Instant
   private var leaderChanges: UInt64 = 0
 
   package init(
     of node: NodeID,
     startedAt now: Instant,
-    silenceLimit: Duration = .seconds(1)
+    unreachableThreshold: Duration = .seconds(1)
   ) {
     self.node = node
-    self.silenceLimit = silenceLimit.wholeNanoseconds
+    self.unreachableThreshold = unreachableThreshold.wholeNanoseconds
     leaderSince = now
-    leaderHeardAt = now
+    lastLeaderContact = now
     sampledAt = now
   }
 
-  // MARK: What happens
+  // MARK: Recording
 
-  /// Counts the time that a piece of work took.
-  package mutating func recordDuration(_ work: OperationKind, in nanoseconds: UInt64) {
-    durations[Int(work.rawValue) - 1].add(nanoseconds)
+  /// Records the duration of an operation.
+  package mutating func recordDuration(_ kind: OperationKind, in nanoseconds: UInt64) {
+    durations[Int(kind.rawValue) - 1].add(nanoseconds)
   }
 
-  /// Counts a failure that a client got; those that are the client's own are not counted.
+  /// Counts an error reply, ignoring errors caused by the client.
   package mutating func didFail(_ code: ErrorCode) {
     switch code {
     case .noQuorum, .notLeader: failures[.failedNoQuorum, default: 0] += 1
@@ -62,51 +60,59 @@ package struct NodeMetrics: Sendable {
     }
   }
 
-  /// Notes that bytes came from a member.
+  /// Records that a message arrived from a member.
   package mutating func recordContact(_ member: NodeID, now: Instant) {
-    guard let place = contacts.firstIndex(where: { $0.member == member }) else {
+    guard let index = contacts.firstIndex(where: { $0.member == member }) else {
       return contacts.append((member, now))
     }
-    if let silence = silence(of: contacts[place], now: now) {
+    if let downtime = unreachableDuration(of: contacts[index], now: now) {
       recordEvent(
         NodeHistoryEvent(.becameUnreachable, subject: member),
-        now: now.earlier(by: silence)
+        now: now.earlier(by: downtime)
       )
-      recordEvent(NodeHistoryEvent(.returned, subject: member, timeNanoseconds: silence), now: now)
+      recordEvent(
+        NodeHistoryEvent(.becameReachable, subject: member, durationNanoseconds: downtime),
+        now: now
+      )
     }
-    contacts[place].heardAt = now
+    contacts[index].time = now
   }
 
-  /// How long a member has been silent, if this node leads and that is too long.
+  /// Returns the nanoseconds since the last contact with an unreachable member, or `nil` otherwise.
   ///
-  /// Followers have no reason to talk to each other, so only a leader can tell.
-  private func silence(of contact: (member: NodeID, heardAt: Instant), now: Instant) -> UInt64? {
+  /// Only the leader tracks reachability, because followers don't normally contact each other.
+  private func unreachableDuration(
+    of contact: (member: NodeID, time: Instant),
+    now: Instant
+  ) -> UInt64? {
     guard leader == node else { return nil }
-    let silence = now.nanoseconds(since: max(contact.heardAt, leaderSince))
-    return silence > silenceLimit ? silence : nil
+    let elapsed = now.nanoseconds(since: max(contact.time, leaderSince))
+    return elapsed > unreachableThreshold ? elapsed : nil
   }
 
-  /// Remembers something worth telling.
-  package mutating func recordEvent(_ milestone: NodeHistoryEvent, now: Instant) {
+  /// Appends an event to the history, dropping the oldest one if the history is full.
+  package mutating func recordEvent(_ event: NodeHistoryEvent, now: Instant) {
     if history.count == Self.maxHistoryEvents { history.removeFirst() }
-    history.append((now, milestone))
+    history.append((now, event))
   }
 
-  /// Compares who leads with who did; called once a turn.
-  package mutating func didTurn(
+  /// Records leader changes and takes periodic samples.
+  ///
+  /// Call this once per turn.
+  package mutating func didFinishTurn(
     leader: NodeID,
     term: Term,
     lastIndex: LogIndex,
-    quietNanoseconds: UInt64,
+    nanosecondsSinceContact: UInt64,
     now: Instant
   ) {
-    if now.nanoseconds(since: sampledAt) >= NodeSample.nanoseconds {
+    if now.nanoseconds(since: sampledAt) >= NodeSample.intervalNanoseconds {
       sample(term: term, lastIndex: lastIndex, now: now)
     }
-    defer { if leader != .zero { leaderHeardAt = now.earlier(by: quietNanoseconds) } }
+    defer { if leader != .zero { lastLeaderContact = now.earlier(by: nanosecondsSinceContact) } }
     guard leader != self.leader || term != self.term else { return }
     if leader != .zero {
-      let gap = now.nanoseconds(since: leaderHeardAt)
+      let gap = now.nanoseconds(since: lastLeaderContact)
       let isFirst = leaderChanges == 0
       leaderChanges += 1
       leaderSince = now
@@ -114,9 +120,9 @@ package struct NodeMetrics: Sendable {
         NodeHistoryEvent(
           .elected,
           subject: leader,
-          number: term.rawValue,
-          // What was before the start of this node is not known.
-          timeNanoseconds: isFirst ? 0 : gap
+          value: term.rawValue,
+          // The leaderless period is unknown for the first leader after startup.
+          durationNanoseconds: isFirst ? 0 : gap
         ),
         now: now
       )
@@ -137,34 +143,34 @@ package struct NodeMetrics: Sendable {
     sample.reads = UInt32(clamping: reads - sampledReads)
     sample.medianMicroseconds = UInt32(clamping: (recent.quantile(permille: 500) ?? 0) / 1000)
     sample.p99Microseconds = UInt32(clamping: (recent.quantile(permille: 990) ?? 0) / 1000)
-    if samples.count == NodeSample.limit { samples.removeFirst() }
+    if samples.count == NodeSample.maxCount { samples.removeFirst() }
     samples.append((now, sample))
     (sampledWrites, sampledReads) = (writes, reads)
-    // In step with the clock, so that a minute has its samples whenever the turns come.
-    let next = sampledAt.advanced(byNanoseconds: NodeSample.nanoseconds)
-    sampledAt = now.nanoseconds(since: next) < NodeSample.nanoseconds ? next : now
+    // Advance by a fixed interval so that irregular turns don't make the sample times drift.
+    let next = sampledAt.advanced(byNanoseconds: NodeSample.intervalNanoseconds)
+    sampledAt = now.nanoseconds(since: next) < NodeSample.intervalNanoseconds ? next : now
   }
 
-  // MARK: What is told
+  // MARK: Reporting
 
-  /// Fills in what was counted.
+  /// Adds the collected metrics to `status`.
   package func report(into status: inout NodeStatus, now: Instant) {
-    for (place, work) in OperationKind.allCases.enumerated() {
-      status.durations[work] = durations[place]
+    for (index, kind) in OperationKind.allCases.enumerated() {
+      status.durations[kind] = durations[index]
     }
     for field in StatusField.failures { status[field] = failures[field] ?? 0 }
     status[.leaderChanges] = leaderChanges
     status[.leaderNanoseconds] = leader == .zero ? 0 : now.nanoseconds(since: leaderSince)
-    for place in status.members.indices {
-      let id = status.members[place].id
-      let heardAt = contacts.first { $0.member == id }?.heardAt
-      status.members[place].nanosecondsSinceContact =
-        id == node ? 0 : heardAt.map { now.nanoseconds(since: $0) } ?? .max
+    for index in status.members.indices {
+      let id = status.members[index].id
+      let lastContact = contacts.first { $0.member == id }?.time
+      status.members[index].nanosecondsSinceContact =
+        id == node ? 0 : lastContact.map { now.nanoseconds(since: $0) } ?? .max
     }
-    status.historyEvents = history.map { at, milestone in
-      var milestone = milestone
-      milestone.ageNanoseconds = now.nanoseconds(since: at)
-      return milestone
+    status.historyEvents = history.map { timestamp, event in
+      var event = event
+      event.ageNanoseconds = now.nanoseconds(since: timestamp)
+      return event
     }
     status.samples = samples.map { endedAt, sample in
       var sample = sample
@@ -172,10 +178,10 @@ package struct NodeMetrics: Sendable {
       return sample
     }
     for contact in contacts {
-      guard let silence = silence(of: contact, now: now) else { continue }
-      var milestone = NodeHistoryEvent(.becameUnreachable, subject: contact.member)
-      milestone.ageNanoseconds = silence
-      status.historyEvents.append(milestone)
+      guard let downtime = unreachableDuration(of: contact, now: now) else { continue }
+      var event = NodeHistoryEvent(.becameUnreachable, subject: contact.member)
+      event.ageNanoseconds = downtime
+      status.historyEvents.append(event)
     }
   }
 }

@@ -11,7 +11,7 @@ struct ServerMetrics: Sendable {
   /// Values measured by the driver, such as CPU time, memory, and free disk space.
   private var gauges: [StatusField: UInt64] = [:]
   /// Log writes that aren't durable yet, in ticket order.
-  private var syncing = FIFOQueue<(ticket: UInt64, startedAt: Instant)>()
+  private var pendingWrites = FIFOQueue<(ticket: UInt64, startedAt: Instant)>()
 
   init(node: NodeID, startedAt: Instant) {
     self.node = node
@@ -33,16 +33,18 @@ struct ServerMetrics: Sendable {
   }
 
   mutating func recordReply(to ticket: ClientTicket, error: ErrorCode?, now: Instant) {
-    nodeMetrics.recordDuration(ticket.work, in: now.nanoseconds(since: ticket.arrivedAt))
+    nodeMetrics.recordDuration(ticket.operationKind, in: now.nanoseconds(since: ticket.arrivedAt))
     if let error { nodeMetrics.didFail(error) }
   }
 
-  mutating func didBeginWrite(_ ticket: UInt64, now: Instant) { syncing.append((ticket, now)) }
+  mutating func didBeginWrite(_ ticket: UInt64, now: Instant) {
+    pendingWrites.append((ticket, now))
+  }
 
   /// Records the latency of every pending write up to and including `ticket`.
   mutating func didSync(through ticket: UInt64, now: Instant) {
-    while let write = syncing.first, write.ticket <= ticket {
-      _ = syncing.popFirst()
+    while let write = pendingWrites.first, write.ticket <= ticket {
+      _ = pendingWrites.popFirst()
       nodeMetrics.recordDuration(.diskSync, in: now.nanoseconds(since: write.startedAt))
     }
   }
@@ -54,26 +56,26 @@ struct ServerMetrics: Sendable {
   /// Samples the Raft state.
   ///
   /// Call this once per turn.
-  mutating func didTurn(
+  mutating func didFinishTurn(
     leader: NodeID,
     term: Term,
     lastIndex: LogIndex,
-    quietNanoseconds: UInt64,
+    nanosecondsSinceContact: UInt64,
     now: Instant
   ) {
-    nodeMetrics.didTurn(
+    nodeMetrics.didFinishTurn(
       leader: leader,
       term: term,
       lastIndex: lastIndex,
-      quietNanoseconds: quietNanoseconds,
+      nanosecondsSinceContact: nanosecondsSinceContact,
       now: now
     )
   }
 
   /// Adds an event to the node's history.
   mutating func recordEvent(_ kind: NodeHistoryEvent.Kind, number: UInt64, now: Instant) {
-    let subject = kind == .membersChanged ? .zero : node
-    nodeMetrics.recordEvent(NodeHistoryEvent(kind, subject: subject, number: number), now: now)
+    let subject = kind == .membershipChanged ? .zero : node
+    nodeMetrics.recordEvent(NodeHistoryEvent(kind, subject: subject, value: number), now: now)
   }
 
   func report(into status: inout NodeStatus, now: Instant) {

@@ -3,23 +3,24 @@ import RoostCodec
 import RoostReplica
 import RoostWire
 
-/// The way to one other member: connections that this node dials again whenever they are lost.
+/// The outbound connections to one member, which are redialed automatically.
 ///
-/// There are two, so that consensus never waits behind what clients cause: the *consensus* lane has elections, heartbeats and
-/// the log; the *bulk* lane has forwarded requests, their replies, and snapshots. What the member says comes on the connections
-/// that it dialled itself. While there is no connection, messages are dropped: the protocol repeats what matters.
+/// A link has two lanes so that client traffic can't block Raft. The *consensus* lane carries
+/// elections, heartbeats, and log entries. The *bulk* lane carries forwarded requests, their
+/// replies, and snapshots. The peer sends its own messages over the connections that it dialed.
+/// Messages are dropped while disconnected, which is safe because Raft retransmits.
 ///
-/// A connection on which packets were lost for a while waits twice as long before each attempt to send them again, so after an
-/// outage it is silent for about as long as the outage was, and its other end may be heard all the while over another one. So
-/// each connection that is used is *probed*: the member answers on the same connection, or it is closed and dialled anew. Only if
-/// the member's system has not even acknowledged what was sent, though: one that has a busy processor is left in peace for longer.
+/// TCP's exponential backoff can stall a connection after an outage for about as long as the outage
+/// lasted, even while the peer is reachable over another connection. Active connections are
+/// therefore *probed*, and are redialed if the peer doesn't reply on the same connection. If the
+/// peer's kernel acknowledged the data, the peer is probably just busy and gets a longer timeout.
 ///
-/// One that nobody uses is probed now and then too. Firewalls forget connections that are quiet for minutes, and the first request
-/// on it would be lost.
+/// Idle connections are probed less often. This keeps firewalls from dropping their state, which
+/// would lose the next request.
 struct Link: Sendable {
   enum Lane: Sendable { case consensus, bulk }
 
-  /// One of the two connections.
+  /// The connection, backoff, and probe state of one lane.
   struct LaneState: Sendable {
     var connection: ConnectionID?
     var isOpen = false
@@ -27,9 +28,9 @@ struct Link: Sendable {
     var failures = 0
     /// Whether anything was sent since the last probe.
     var hasSent = false
-    /// When the probe was sent that is not answered.
+    /// The send time of the outstanding probe, or `nil` if there is none.
     var probedAt: Instant?
-    /// No probe is sent before.
+    /// The earliest time to send the next probe.
     var nextProbe = Instant(nanoseconds: 0)
 
     mutating func didFail(now: Instant) {
@@ -38,27 +39,28 @@ struct Link: Sendable {
       hasSent = false
       probedAt = nil
       failures += 1
-      // 50 ms, doubled up to 0.4 s: a member that is back is found again well within an election.
+      // Back off from 50 ms to 400 ms, so that a recovered member reconnects within an election
+      // timeout.
       nextAttempt = now.advanced(by: .milliseconds(25 << min(failures, 4)))
     }
   }
 
   let member: NodeID
-  /// Where it may be, tried in turn: first where the log says that it is, then where the operator does.
+  /// The addresses to try in rotation: the one from the membership, then the configured one.
   var addresses: [String]
-  /// Set when the member has left: until then it may still be told of that.
+  /// The end of the grace period for notifying a removed member, or `nil` if it is still a member.
   var expiresAt: Instant?
   var consensus = LaneState()
   var bulk = LaneState()
-  /// The last reason that was logged, so that a member that is down is one line and not one a second.
-  var lastReason: String?
+  /// The last logged failure reason, used to avoid repeating the warning on every attempt.
+  var lastFailureReason: String?
 
   subscript(lane: Lane) -> LaneState {
     get { lane == .consensus ? consensus : bulk }
     set { if lane == .consensus { consensus = newValue } else { bulk = newValue } }
   }
 
-  func has(_ id: ConnectionID) -> Bool { consensus.connection == id || bulk.connection == id }
+  func contains(_ id: ConnectionID) -> Bool { consensus.connection == id || bulk.connection == id }
 
   func lane(of id: ConnectionID) -> Lane { consensus.connection == id ? .consensus : .bulk }
 
@@ -68,9 +70,9 @@ struct Link: Sendable {
   func address(for lane: Lane) -> String { addresses[self[lane].failures % addresses.count] }
 }
 
-/// Links: how this node reaches the other members.
+/// Outbound connections to other members.
 extension Server {
-  /// Dials what is not there, and probes what is.
+  /// Dials missing connections and probes open ones.
   mutating func maintainLinks() {
     for action in peers.poll(now: now) {
       switch action {
@@ -81,7 +83,7 @@ extension Server {
     }
   }
 
-  /// Takes how much of what was sent the other side's system has not acknowledged.
+  /// Handles the result of a socket inspection, closing the connection if its probe has failed.
   package mutating func didInspect(_ id: ConnectionID, unacknowledgedByteCount: Int) {
     guard hasConnection(id),
       let probedAt = peers.failedProbe(
@@ -90,23 +92,23 @@ extension Server {
         now: now
       )
     else { return }
-    let silence = now.nanoseconds(since: probedAt) / 1_000_000
-    close(id, because: "it answered nothing for \(silence) ms")
+    let elapsedMilliseconds = now.nanoseconds(since: probedAt) / 1_000_000
+    close(id, because: "probe timed out after \(elapsedMilliseconds) ms")
   }
 
   private mutating func dial(_ member: NodeID, _ lane: Link.Lane) {
-    let until = now.advanced(by: settings.dialTimeout)
+    let deadline = now.advanced(by: settings.dialTimeout)
     let codec = ConnectionProtocol.native(
       NativeCodec(expecting: .helloReply, bodyLimit: FrameHeader.bodyLimit)
     )
     let id = connections.add(
-      Connection(codec: codec, phase: .connecting(until: until), source: .network)
+      Connection(codec: codec, phase: .connecting(until: deadline), source: .network)
     )
     let address = peers.beginDial(to: member, lane, on: id)
     steps.append(.connect(id, address: address))
   }
 
-  /// A connection that this node opened is there.
+  /// Starts the handshake on a newly established outbound connection.
   package mutating func didConnect(_ id: ConnectionID) {
     guard hasConnection(id), let member = peers.member(dialedOn: id) else { return }
     let hello = Hello(
@@ -118,12 +120,15 @@ extension Server {
     append(to: id) { hello.encode(into: &$0) }
   }
 
-  /// Takes the answer to this node's own greeting.
+  /// Completes the handshake on an outbound connection.
   mutating func handleHelloReply(_ reply: HelloReply, on id: ConnectionID) {
     guard let member = peers.member(dialedOn: id) else { return }
-    guard reply.verdict == .accepted else { return close(id, because: reason(for: reply.verdict)) }
+    guard reply.result == .accepted else { return close(id, because: reason(for: reply.result)) }
     guard reply.cluster == settings.cluster, reply.node == member else {
-      return close(id, because: "another node answers at its address")
+      return close(
+        id,
+        because: "the address belongs to node \(reply.node) of cluster \(reply.cluster)"
+      )
     }
     connections[id].phase = .open
     connections[id].peer = .member(member)
@@ -134,15 +139,15 @@ extension Server {
     if bootstrap != nil { sendBootstrapNotice(on: id) }
   }
 
-  private func reason(for refusal: HelloVerdict) -> String {
-    switch refusal {
+  private func reason(for verdict: HandshakeResult) -> String {
+    switch verdict {
     case .unknownMember:
-      "it knows no member \(settings.id); if this node was removed from the cluster, end it"
+      "the peer doesn't recognize member \(settings.id); stop this node if it was removed"
     case .notEncrypted:
-      "it takes TLS alone: give this node --tls-certificate, --tls-key and --tls-ca too"
+      "the peer requires TLS; start this node with --tls-certificate, --tls-key, and --tls-ca"
     case .wrongCertificate:
-      "it takes this node's certificate for no member \(settings.id)'s; its log says why"
-    default: "it refused this node: \(refusal)"
+      "the peer rejected the certificate for member \(settings.id); see the peer's log for details"
+    default: "handshake rejected: \(verdict)"
     }
   }
 

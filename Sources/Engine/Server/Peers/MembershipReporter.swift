@@ -14,19 +14,21 @@ struct MembershipReporter: Sendable {
     reportedVersion = membership.version
     guard isNonMember else {
       hasBeenMember = true
-      let names = membership.members.map { "\($0.id)\($0.goal == .learner ? " (learns)" : "")" }
-      return LogLine(severity: .info, text: "the members are \(names.joined(separator: ", "))")
+      let names = membership.members.map {
+        "\($0.id)\($0.targetRole == .learner ? " (learner)" : "")"
+      }
+      return LogLine(severity: .info, text: "cluster members: \(names.joined(separator: ", "))")
     }
     guard hasBeenMember else {
       // A joining node replays memberships from before the entry that adds it.
       return LogLine(
         severity: .info,
-        text: "is no member of the cluster as yet; if it was removed, end it"
+        text: "this node is not a cluster member yet; if it was removed, stop it"
       )
     }
     return LogLine(
       severity: .warning,
-      text: "this node is no member of the cluster any more and takes no part: end it"
+      text: "this node was removed from the cluster and should be stopped"
     )
   }
 }

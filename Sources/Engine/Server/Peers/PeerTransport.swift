@@ -20,7 +20,7 @@ struct PeerTransport: Sendable {
     case consensus(retryAt: Instant, warning: String?)
   }
 
-  /// How long a link to a member that has left is kept, so that it can be told.
+  /// The time to keep a link to a removed member, so that it can learn of its removal.
   static let removalGracePeriod = Duration.seconds(2)
 
   private let probeTimeout: Duration
@@ -36,10 +36,12 @@ struct PeerTransport: Sendable {
 
   var hasOpenLink: Bool { links.contains { $0.consensus.isOpen } }
 
-  func isKnown(_ member: NodeID) -> Bool { link(to: member) != nil || inbound[member] != nil }
+  func isKnown(_ member: NodeID) -> Bool { linkIndex(to: member) != nil || inbound[member] != nil }
 
   /// Returns at least one address, or `nil` if there is no link to the member.
-  func addresses(of member: NodeID) -> [String]? { link(to: member).map { links[$0].addresses } }
+  func addresses(of member: NodeID) -> [String]? {
+    linkIndex(to: member).map { links[$0].addresses }
+  }
 
   func member(dialedOn id: ConnectionID) -> NodeID? { locate(id).map { links[$0.index].member } }
 
@@ -49,22 +51,22 @@ struct PeerTransport: Sendable {
   }
 
   private func locate(_ id: ConnectionID) -> (index: Int, lane: Link.Lane)? {
-    links.firstIndex { $0.has(id) }.map { ($0, links[$0].lane(of: id)) }
+    links.firstIndex { $0.contains(id) }.map { ($0, links[$0].lane(of: id)) }
   }
 
-  private func link(to member: NodeID) -> Int? { links.firstIndex { $0.member == member } }
+  private func linkIndex(to member: NodeID) -> Int? { links.firstIndex { $0.member == member } }
 
-  func isLink(_ id: ConnectionID) -> Bool { links.contains { $0.has(id) } }
+  func isLink(_ id: ConnectionID) -> Bool { links.contains { $0.contains(id) } }
 
-  /// The connection on which something for a member leaves.
+  /// Returns the connection to use for sending to a member, or `nil` if none is available.
   ///
-  /// That is the one that this node dialled, or else the one that the member did: who has just been
-  /// invited knows nobody's address, and answers where it was asked.
+  /// Prefers the outbound connection and falls back to an inbound one, because a joining node
+  /// doesn't know its peers' addresses yet.
   func connection(to member: NodeID, _ lane: Link.Lane) -> ConnectionID? {
-    guard let place = link(to: member) else { return inbound[member] }
-    let way = links[place][lane]
-    if way.isOpen { return way.connection }
-    if lane == .bulk, links[place].consensus.isOpen, !links[place].bulk.isOpen { return nil }
+    guard let index = linkIndex(to: member) else { return inbound[member] }
+    let state = links[index][lane]
+    if state.isOpen { return state.connection }
+    if lane == .bulk, links[index].consensus.isOpen, !links[index].bulk.isOpen { return nil }
     return inbound[member]
   }
 
@@ -75,7 +77,7 @@ struct PeerTransport: Sendable {
   /// Links to unlisted members expire.
   mutating func setMembers(_ members: [(id: NodeID, addresses: [String])], now: Instant) {
     for (member, addresses) in members where !addresses.isEmpty {
-      if let index = link(to: member) {
+      if let index = linkIndex(to: member) {
         links[index].addresses = addresses
         links[index].expiresAt = nil
       } else {
@@ -116,7 +118,9 @@ struct PeerTransport: Sendable {
 
   /// Assigns a new connection to a lane and returns the address to connect to.
   mutating func beginDial(to member: NodeID, _ lane: Link.Lane, on id: ConnectionID) -> String {
-    guard let index = link(to: member) else { preconditionFailure("no link to member \(member)") }
+    guard let index = linkIndex(to: member) else {
+      preconditionFailure("no link to member \(member)")
+    }
     links[index][lane].connection = id
     return links[index].address(for: lane)
   }
@@ -127,7 +131,7 @@ struct PeerTransport: Sendable {
     links[index][lane].isOpen = true
     links[index][lane].nextProbe = now
     links[index][lane].failures = 0
-    links[index].lastReason = nil
+    links[index].lastFailureReason = nil
     return lane
   }
 
@@ -140,9 +144,9 @@ struct PeerTransport: Sendable {
     let wasOpen = links[index][lane].isOpen
     links[index][lane].didFail(now: now)
     if lane == .bulk { return .bulk(member) }
-    let text = reason ?? "it closed the connection"
-    let isRepeat = !wasOpen && links[index].lastReason == text
-    links[index].lastReason = text
+    let text = reason ?? "connection closed by peer"
+    let isRepeat = !wasOpen && links[index].lastFailureReason == text
+    links[index].lastFailureReason = text
     return .consensus(
       retryAt: links[index].consensus.nextAttempt,
       warning: isRepeat ? nil : "no connection to member \(member) at \(address): \(text)"
@@ -175,21 +179,21 @@ struct PeerTransport: Sendable {
     return probedAt
   }
 
-  /// Bytes have left that had waited: the member's system takes them, so the connection lives.
+  /// Restarts the probe timeout after buffered data is written, which shows that the peer is alive.
   mutating func didMakeProgress(_ id: ConnectionID, now: Instant) {
-    guard let (place, lane) = locate(id) else { return }
-    if links[place][lane].probedAt != nil { links[place][lane].probedAt = now }
+    guard let (index, lane) = locate(id) else { return }
+    if links[index][lane].probedAt != nil { links[index][lane].probedAt = now }
   }
 
-  /// Something was sent to a member.
+  /// Marks a lane as active so that it is probed more often.
   mutating func didUse(_ member: NodeID, _ lane: Link.Lane) {
-    if let place = link(to: member) { links[place][lane].hasSent = true }
+    if let index = linkIndex(to: member) { links[index][lane].hasSent = true }
   }
 
-  /// A member has answered a probe.
-  mutating func didAnswerProbe(_ member: NodeID, on id: ConnectionID) {
-    guard let place = link(to: member), links[place].has(id) else { return }
-    links[place][links[place].lane(of: id)].probedAt = nil
+  /// Clears the connection's outstanding probe.
+  mutating func didReceiveProbeReply(_ member: NodeID, on id: ConnectionID) {
+    guard let index = linkIndex(to: member), links[index].contains(id) else { return }
+    links[index][links[index].lane(of: id)].probedAt = nil
   }
 
   // MARK: Inbound connections

@@ -4,22 +4,22 @@ import RoostRaft
 import RoostReplica
 import RoostWire
 
-/// Members: who is let in, and whom this node dials, as the membership in the log changes.
+/// Handshake validation and link updates after membership changes.
 extension Server {
-  mutating func handleGreeting(_ greeting: CodecOutput.Greeting, on id: ConnectionID) {
-    switch greeting {
+  mutating func handleHandshake(_ handshake: CodecOutput.Handshake, on id: ConnectionID) {
+    switch handshake {
     case .hello(let hello): handleHello(hello, on: id)
     case .helloReply(let reply): handleHelloReply(reply, on: id)
     }
   }
 
-  /// Answers a greeting; who is not welcome is told why.
+  /// Validates a `Hello` and replies with an acceptance or the reason for rejection.
   private mutating func handleHello(_ hello: Hello, on id: ConnectionID) {
-    // From now on it is none of the silent ones.
+    // Mark the connection open first so that it can't be evicted as a pending handshake.
     connections[id].phase = .open
-    let verdict = check(hello, on: id)
+    let verdict = validate(hello, on: id)
     let reply = HelloReply(
-      verdict: verdict,
+      result: verdict,
       cluster: settings.cluster,
       node: settings.id,
       leader: replica.leader,
@@ -27,7 +27,7 @@ extension Server {
     )
     if verdict == .accepted {
       connections[id].peer = hello.role == .member ? .member(hello.sender) : .client
-      if hello.role == .member { connections[id].codec.becomeMember() }
+      if hello.role == .member { connections[id].codec.useMemberFrameLimit() }
     } else {
       connections[id].isClosing = true
       if verdict == .busy {
@@ -36,17 +36,17 @@ extension Server {
         metrics.increment(\.rejectedHandshakes)
       }
       if hello.role == .member {
-        let isDoubtful = [.notEncrypted, .wrongCertificate].contains(verdict)
-        let reason = isDoubtful ? certificateError(on: id, for: hello.sender) : nil
-        logThrottled(.warning, "member \(hello.sender) was refused: \(reason ?? "\(verdict)")")
+        let isTLSError = [.notEncrypted, .wrongCertificate].contains(verdict)
+        let reason = isTLSError ? certificateError(on: id, for: hello.sender) : nil
+        logThrottled(.warning, "rejected member \(hello.sender): \(reason ?? "\(verdict)")")
       }
     }
     append(to: id) { reply.encode(into: &$0) }
     if hello.role == .member, verdict == .accepted { peers.didAccept(id, from: hello.sender) }
   }
 
-  private mutating func check(_ hello: Hello, on id: ConnectionID) -> HelloVerdict {
-    guard (hello.oldestVersion...hello.newestVersion).contains(Hello.version) else {
+  private mutating func validate(_ hello: Hello, on id: ConnectionID) -> HandshakeResult {
+    guard (hello.minVersion...hello.maxVersion).contains(Hello.version) else {
       return .unknownVersion
     }
     guard !isMissingRequiredTLS(id) else { return .notEncrypted }
@@ -58,59 +58,64 @@ extension Server {
     return isAcceptedPeer(hello) ? .accepted : .unknownMember
   }
 
-  /// Why a connection that others have opened can't be a member's; nil: it is.
+  /// Returns the reason an inbound connection fails to authenticate as `member`, or `nil` if it
+  /// passes.
   ///
-  /// The member has to show a certificate that is valid for its address, so that no client and no other member speaks in its
-  /// name. While a cluster changes over to TLS, a connection that is not encrypted is believed, as it is without TLS.
+  /// The certificate must cover the member's address, which prevents impersonation by clients and
+  /// other members. Plaintext connections are still trusted during a migration to TLS.
   private func certificateError(on id: ConnectionID, for member: NodeID) -> String? {
     guard settings.encryption != .off else { return nil }
     guard connections[id].isEncrypted else {
-      return settings.encryption == .required ? "it is not encrypted" : nil
+      return settings.encryption == .required ? "TLS is required" : nil
     }
     guard let certificate = connections[id].certificate else {
-      return "it has shown no certificate"
+      return "no certificate was presented"
     }
     guard certificate.canBeMember else {
       return """
-        its certificate, of '\(certificate.commonName)', is a client's: a member's comes from the authority for members and \
-        may serve as a server
+        '\(certificate.commonName)' has a client certificate; member certificates must be issued \
+        by the peer CA and allow server authentication
         """
     }
-    // Who has just been invited knows nobody's address; its certificate is looked at again once it does.
+    // A joining node doesn't know its peers' addresses yet. It rechecks certificates once it does.
     guard let addresses = peers.addresses(of: member) else { return nil }
     let isValid = addresses.contains { settings.host($0).map(certificate.isValid(for:)) ?? false }
     guard !isValid else { return nil }
     return """
-      its certificate is valid for \(certificate.hosts.joined(separator: ", ")), and not for that member's address, \
-      \(addresses[0])
+      certificate is valid for \(certificate.hosts.joined(separator: ", ")), not for the member's \
+      address \(addresses[0])
       """
   }
 
-  /// Ends connections whose certificates do not fit to what the membership says by now.
+  /// Closes inbound member connections whose certificates don't match the current membership.
   private mutating func checkCertificates() {
     guard settings.encryption != .off else { return }
     for id in connections.ids {
       guard case .member(let member) = connections[id].peer else { continue }
       guard !peers.isLink(id), let reason = certificateError(on: id, for: member) else { continue }
-      close(id, because: "it is no member \(member)'s: \(reason)")
+      close(id, because: "failed to authenticate member \(member): \(reason)")
     }
   }
 
-  /// Whether another client may stay; members keep room of their own, so that clients can't shut them out.
+  /// Evicts pending handshakes if needed and returns whether a new client fits within the limit.
+  ///
+  /// Some capacity is reserved for members so that clients can't lock them out.
   mutating func reserveClientCapacity() -> Bool {
     let limit = settings.connectionLimit - reservedPeerConnections
     evictPendingHandshakes(below: limit + 1)
     return connections.count <= limit
   }
 
-  /// Two connections in each direction, and as many that have not noticed their end.
+  /// The capacity reserved for peers: two lanes in each direction, doubled for half-open
+  /// connections.
   private var reservedPeerConnections: Int { 8 * peers.linkCount }
 
-  /// Whether a member's greeting is accepted.
+  /// Returns whether to accept a handshake from a node that claims to be a member.
   ///
-  /// A member may be newer than what this node knows, so while it hears no leader it lets in whoever means this very node of
-  /// this very cluster; what such a one may do, the consensus decides. While there is a leader that is not needed:
-  /// strangers then are those who were removed. Who was let in may open its second connection too.
+  /// The local membership may be stale, so without an active leader this node accepts any peer that
+  /// addresses it by node and cluster ID. Raft still validates the peer's messages. With an active
+  /// leader, unknown peers must have been removed. A peer that is already connected may always open
+  /// its second lane.
   private func isAcceptedPeer(_ hello: Hello) -> Bool {
     if peers.isKnown(hello.sender) { return true }
     guard hello.receiver == settings.id, hello.sender != hello.receiver else { return false }
@@ -118,7 +123,7 @@ extension Server {
       && connections.count + reservedPeerConnections < settings.connectionLimit
   }
 
-  // MARK: Changes
+  // MARK: Membership changes
 
   mutating func membershipChanged() {
     effects.membershipChanged = false
@@ -128,37 +133,39 @@ extension Server {
       let line = membershipReporter.report(membership, isNonMember: replica.isNonMember)
     else { return }
     steps.append(.notify(.members(membership.members.map(\.id))))
-    if membership.version > 1 { recordEvent(.membersChanged, number: membership.version) }
+    if membership.version > 1 { recordEvent(.membershipChanged, number: membership.version) }
     steps.append(.log(line))
   }
 
-  /// Makes the links those that the membership in force asks for, or the founders while there is none.
+  /// Updates the links to match the current membership, or the initial members during bootstrap.
   ///
-  /// A member that has left keeps its link for a moment; one that knows that it is none itself needs no links.
+  /// Links to removed members are kept for a grace period. A node that isn't a member needs no
+  /// links.
   mutating func reconcileLinks() {
-    var wanted: [(id: NodeID, addresses: [String])] = []
+    var desiredLinks: [(id: NodeID, addresses: [String])] = []
     if bootstrap != nil {
-      wanted = settings.peers.map { ($0.id, [$0.address]) }
+      desiredLinks = settings.peers.map { ($0.id, [$0.address]) }
     } else if !replica.isNonMember {
-      wanted = replica.consensus.membership.members.map { ($0.id, addresses(of: $0)) }
+      desiredLinks = replica.consensus.membership.members.map { ($0.id, addresses(of: $0)) }
     }
-    wanted.removeAll { $0.id == settings.id }
-    for (member, addresses) in wanted where addresses.isEmpty {
-      log(.error, "member \(member) has an address that can't be dialled")
+    desiredLinks.removeAll { $0.id == settings.id }
+    for (member, addresses) in desiredLinks where addresses.isEmpty {
+      log(.error, "member \(member) has no valid address to dial")
     }
-    peers.setMembers(wanted, now: now)
+    peers.setMembers(desiredLinks, now: now)
     checkCertificates()
     timers.scheduleHousekeeping(at: now)
   }
 
   private func addresses(of member: Member) -> [String] {
-    let known = String(decoding: member.contact, as: UTF8.self)
-    let configured = settings.peers.first { $0.id == member.id }?.address
-    return [known, configured == known ? nil : configured].compactMap { $0 }
+    let advertisedAddress = String(decoding: member.contact, as: UTF8.self)
+    let configuredAddress = settings.peers.first { $0.id == member.id }?.address
+    return [advertisedAddress, configuredAddress == advertisedAddress ? nil : configuredAddress]
+      .compactMap { $0 }
       .filter { settings.host($0) != nil }
   }
 
-  /// Ends links to members that left a while ago.
+  /// Closes links to removed members whose grace period has ended.
   mutating func closeExpiredLinks() {
     while let link = peers.popExpiredLink(now: now) {
       replica.didLoseLink(to: link.member, into: &effects)

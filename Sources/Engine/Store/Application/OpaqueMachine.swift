@@ -25,12 +25,12 @@ package struct OpaqueMachine: ReplicatedMachine {
   /// Defers the command.
   ///
   /// No client sees the reply, because a restore discards cached replies.
-  package mutating func apply(_ command: [UInt8], at moment: MachineContext) -> MachineReply {
-    deferredCommands.append(DeferredCommand(bytes: command, moment: moment))
-    return .unsendable
+  package mutating func apply(_ command: [UInt8], at context: MachineContext) -> MachineReply {
+    deferredCommands.append(DeferredCommand(bytes: command, context: context))
+    return .encodingFailed
   }
 
-  package func answer(_ question: [UInt8]) -> MachineReply { .unreadable }
+  package func executeQuery(_ query: [UInt8]) -> MachineReply { .decodingFailed }
 
   package func makeParts() -> any MachineParts { Parts(remaining: parts[...]) }
 
@@ -46,12 +46,12 @@ package struct OpaqueMachine: ReplicatedMachine {
 ///     4+n   command
 struct DeferredCommand: Sendable {
   let bytes: [UInt8]
-  let moment: MachineContext
+  let context: MachineContext
 }
 
 extension DeferredCommand: WireCodable {
   init(decoding input: inout Span<UInt8>) throws(WireError) {
-    moment = MachineContext(
+    context = MachineContext(
       index: try LogIndex(decoding: &input),
       time: try ClusterTime(decoding: &input),
       version: try input.read()
@@ -60,9 +60,9 @@ extension DeferredCommand: WireCodable {
   }
 
   func encode(into output: inout [UInt8]) {
-    moment.index.encode(into: &output)
-    moment.time.encode(into: &output)
-    output.append(moment.version)
+    context.index.encode(into: &output)
+    context.time.encode(into: &output)
+    output.append(context.version)
     output.append(prefixed: bytes)
   }
 }

@@ -1,38 +1,41 @@
 package import RoostBase
 package import RoostWire
 
-/// The seam for the application's own state machine, which lives beside keys, sessions and locks, under the same log.
+/// A type-erased application state machine that shares the log with the key-value store.
 ///
-/// It is a value, like everything in the state: a snapshot is written from a copy while the original goes on. Bytes that a
-/// command, a question or a part consists of are the machine's own business.
+/// Conforming types must have value semantics, because snapshots are written from a copy while the
+/// original keeps applying commands. Commands, queries, and snapshot parts are opaque to the store.
 package protocol ReplicatedMachine: Sendable {
   /// The highest version whose data this machine preserves.
   var version: UInt8 { get }
   /// Decodes a command and returns the version that introduced it.
   func version(of command: [UInt8]) throws(WireError) -> Int
-  /// Applies a command; nothing but the machine, the command and its moment may decide what happens.
-  mutating func apply(_ command: [UInt8], at moment: MachineContext) -> MachineReply
-  /// Answers a question from the machine as it is.
-  func answer(_ question: [UInt8]) -> MachineReply
-  /// What a snapshot consists of; it is read on another thread.
+  /// Applies a command deterministically, based only on the current state and the arguments.
+  mutating func apply(_ command: [UInt8], at context: MachineContext) -> MachineReply
+  /// Executes a read-only query against the current state.
+  func executeQuery(_ query: [UInt8]) -> MachineReply
+  /// Returns an iterator over the snapshot's parts, which is consumed on another thread.
   func makeParts() -> any MachineParts
-  /// Takes in one part of a snapshot; all come in order, to a machine that is new.
+  /// Restores one snapshot part.
+  ///
+  /// Parts are passed in order to a newly created machine.
   mutating func restore(_ part: [UInt8]) throws(WireError)
 }
 
-/// Where in the log a command stands, the same on every node.
+/// The context in which a command is applied, which is identical on every node.
 package struct MachineContext: Sendable {
   package let index: LogIndex
   package let time: ClusterTime
-  /// The version of the machine that every member has.
+  /// The state machine version that all members support.
   package let version: UInt8
 }
 
-/// The parts of a machine, one after the other.
+/// An iterator over the encoded parts of a state machine's snapshot.
 package protocol MachineParts: Sendable {
-  /// The next part's bytes; nil after the last.
+  /// Encodes the next part.
   ///
-  /// - Throws: If the part can't be written: then there can be no snapshot.
+  /// - Returns: The encoded part, or `nil` if there are no more parts.
+  /// - Throws: An error if the part can't be encoded, which fails the snapshot.
   mutating func next() throws -> [UInt8]?
 }
 
@@ -72,28 +75,28 @@ extension ReplicatedState {
     _ command: MachineCommand,
     into output: inout AppliedOutput
   ) throws(Failure) {
-    // An older member would answer otherwise, or has no such machine.
+    // An older member might produce a different reply or have no state machine at all.
     guard machine != nil, command.version <= level.machine else { throw Failure(.unsupported) }
-    if let lockGuard = command.fence, !holds(lockGuard) {
-      throw Failure(.fenced, bytes: lockGuard.lock)
+    if let fence = command.fence, !isFenceValid(fence) {
+      throw Failure(.fenced, bytes: fence.lock)
     }
-    guard !command.isRejected else { return output.reply(.machine(.unreadable)) }
-    let moment = MachineContext(index: appliedIndex, time: time, version: level.machine)
-    guard let reply = machine?.apply(command.bytes, at: moment) else { return }
-    output.reply(.machine(reply.withinLimit))
+    guard !command.isRejected else { return output.reply(.machine(.decodingFailed)) }
+    let context = MachineContext(index: appliedIndex, time: time, version: level.machine)
+    guard let reply = machine?.apply(command.bytes, at: context) else { return }
+    output.reply(.machine(reply.sizeChecked))
   }
 
-  func queryMachine(_ question: [UInt8], into output: inout [UInt8]) throws(Failure) {
+  func queryMachine(_ query: [UInt8], into output: inout [UInt8]) throws(Failure) {
     guard let machine, level.machine > 0 else { throw Failure(.unsupported) }
-    Reply.machine(machine.answer(question).withinLimit).encode(into: &output)
+    Reply.machine(machine.executeQuery(query).sizeChecked).encode(into: &output)
   }
 }
 
 extension MachineReply {
-  /// The same, unless it is longer than a reply may be.
-  fileprivate var withinLimit: MachineReply {
-    if case .answered(let bytes) = self, bytes.count > CommandLimits.valueByteCount {
-      return .unsendable
+  /// This reply, or `unsendable` if it exceeds the maximum reply size.
+  fileprivate var sizeChecked: MachineReply {
+    if case .response(let bytes) = self, bytes.count > CommandLimits.valueByteCount {
+      return .encodingFailed
     }
     return self
   }

@@ -2,12 +2,12 @@ package import RoostBase
 package import RoostValues
 package import RoostWire
 
-/// An application's ``StateMachine`` as the cluster's state knows it: bytes in, bytes out.
+/// An adapter from an application's `StateMachine` to the byte-oriented ``ReplicatedMachine``.
 package struct TypedMachine<Machine: StateMachine>: ReplicatedMachine {
   package private(set) var machine = Machine()
 
   package init(_: Machine.Type = Machine.self) {
-    precondition((1...255).contains(Machine.version), "a state machine's version is 1 to 255")
+    precondition((1...255).contains(Machine.version), "state machine version must be in 1...255")
   }
 
   package var version: UInt8 { UInt8(Machine.version) }
@@ -18,18 +18,18 @@ package struct TypedMachine<Machine: StateMachine>: ReplicatedMachine {
     }
   }
 
-  package mutating func apply(_ command: [UInt8], at moment: MachineContext) -> MachineReply {
-    guard let command = try? Machine.Command(decoding: command) else { return .unreadable }
-    return Self.reply(machine.apply(command, at: ApplyContext(moment)))
+  package mutating func apply(_ command: [UInt8], at context: MachineContext) -> MachineReply {
+    guard let command = try? Machine.Command(decoding: command) else { return .decodingFailed }
+    return Self.reply(machine.apply(command, at: ApplyContext(context)))
   }
 
-  package func answer(_ question: [UInt8]) -> MachineReply {
-    guard let question = try? Machine.Query(decoding: question) else { return .unreadable }
-    return Self.reply(machine.answer(question))
+  package func executeQuery(_ query: [UInt8]) -> MachineReply {
+    guard let query = try? Machine.Query(decoding: query) else { return .decodingFailed }
+    return Self.reply(machine.answer(query))
   }
 
   private static func reply(_ value: some Storable) -> MachineReply {
-    (try? value.encoded()).map { .answered($0) } ?? .unsendable
+    (try? value.encoded()).map { .response($0) } ?? .encodingFailed
   }
 
   package func makeParts() -> any MachineParts { TypedParts(machine: machine) }
@@ -53,7 +53,7 @@ extension StateMachine {
   package static func makeReplicated() -> any ReplicatedMachine { TypedMachine<Self>() }
 }
 
-/// The parts of a copy; it is asked for them only once they are wanted, which is on the thread that writes them.
+/// An iterator that accesses a machine's `parts` lazily, so the work runs on the snapshot thread.
 private struct TypedParts<Machine: StateMachine>: MachineParts {
   private var machine: Machine?
   private var iterator: Machine.Parts.Iterator?
@@ -63,7 +63,7 @@ private struct TypedParts<Machine: StateMachine>: MachineParts {
   mutating func next() throws -> [UInt8]? {
     if let machine {
       iterator = machine.parts.makeIterator()
-      // Whoever holds the copy for longer than needed makes changes costly.
+      // Release the copy early so that writes to the original don't trigger copy-on-write.
       self.machine = nil
     }
     return try iterator?.next()?.encoded()
@@ -71,11 +71,11 @@ private struct TypedParts<Machine: StateMachine>: MachineParts {
 }
 
 extension ApplyContext {
-  init(_ moment: MachineContext) {
+  init(_ context: MachineContext) {
     self.init(
-      index: moment.index.rawValue,
-      time: .nanoseconds(Int64(clamping: moment.time.rawValue)),
-      version: Int(moment.version)
+      index: context.index.rawValue,
+      time: .nanoseconds(Int64(clamping: context.time.rawValue)),
+      version: Int(context.version)
     )
   }
 }

@@ -1,30 +1,31 @@
 import RoostBase
 package import RoostWire
 
-/// One thing that a command or a query would see or touch, for the question whether the caller may.
+/// A single access by a command or query that requires authorization.
 package enum Access: Hashable, Sendable {
   case read(KeyRange)
   case write(KeyRange)
-  /// Makes keys live as long as a lease or a session.
+  /// Attaches keys to a lease or session.
   case attach(UInt64)
   case lease(UInt64)
   case lock([UInt8])
-  /// Sees who holds a lock and who waits for it.
+  /// Reads a lock's holders and waiters.
   case inspectLock([UInt8])
-  /// Sees what a user may.
+  /// Reads a user's permissions.
   case user([UInt8])
-  /// Sees or changes the application's own state machine.
+  /// Reads or modifies the application's state machine.
   case machine
-  /// Sees how the cluster is, and lists of what belongs to all.
+  /// Reads the cluster's status or lists all sessions, leases, or locks.
   case monitor
-  /// Changes what belongs to others: forced releases, bindings, users, members.
+  /// Force-releases locks or manages prefix bindings, users, or members.
   case administer
 }
 
 extension Access {
   private static func key(_ key: [UInt8]) -> KeyRange { KeyRange(from: key, to: key + [0]) }
 
-  /// Shows `body` every access of a command: of nested transactions, previous values and leases too.
+  /// Calls `body` for every access that a command makes, including those for nested transactions,
+  /// previous values, and leases.
   package static func forEach(in command: Command, _ body: (Access) -> Void) {
     switch command {
     case .operation(let operation): forEach(in: operation, body)
@@ -33,7 +34,7 @@ extension Access {
     case .grantLease, .grantNamedLease: break
     case .renewLeases(let ids): for id in ids { body(.lease(id)) }
     case .revokeLease(let id): body(.lease(id))
-    case .acquire(let acquire): for want in acquire.targets { body(.lock(want.name)) }
+    case .acquire(let acquire): for target in acquire.targets { body(.lock(target.name)) }
     case .forceRelease(let name):
       body(.lock(name))
       body(.administer)
@@ -44,7 +45,7 @@ extension Access {
     case .unbindPrefix(let prefix):
       body(.write(KeyRange(prefix: prefix)))
       body(.administer)
-    case .compact, .compactOnce: body(.write(.everything))
+    case .compact, .compactOnce: body(.write(.all))
     case .machine(let command):
       body(.machine)
       if let lock = command.fence?.lock { body(.lock(lock)) }
@@ -90,12 +91,12 @@ extension Access {
     case .created(let key, _), .modified(let key, _), .version(let key, _), .lease(let key, _),
       .value(let key, _), .exists(let key, _):
       body(.read(Self.key(key)))
-    case .count(let range, _), .every(let range, _): body(.read(range))
-    case .lockHeld(let lockGuard): body(.lock(lockGuard.lock))
+    case .count(let range, _), .allKeys(let range, _): body(.read(range))
+    case .lockHeld(let fence): body(.lock(fence.lock))
     }
   }
 
-  /// Shows `body` every access of a query.
+  /// Calls `body` for every access that a query makes.
   package static func forEach(in query: Query, _ body: (Access) -> Void) {
     switch query {
     case .get(let get): forEach(in: Operation.get(get), body)
@@ -105,7 +106,7 @@ extension Access {
     case .lease(let id, _), .leaseKeys(let id, _, _): body(.lease(id))
     case .lock(let name, _): body(.inspectLock(name))
     case .machine: body(.machine)
-    case .me: break
+    case .currentUser: break
     case .users: body(.administer)
     case .permission(let name, _): body(.user(name))
     }

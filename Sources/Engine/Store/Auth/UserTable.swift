@@ -1,48 +1,49 @@
 import RoostBase
 import RoostWire
 
-/// Who the users are, what each may, and by what each is known.
+/// The users, their permissions, and their credentials.
 ///
-/// A user is a name with rules. One that has neither token nor certificate serves others, which are like it. Rules allow; nothing
-/// forbids. They are few, so the first that fits is found by looking at all.
+/// A user is a name with a list of rules. A user with no token or certificate acts as a role, which
+/// other users inherit from with a `like` rule. There are no deny rules. Rule lists are short, so
+/// they are searched linearly.
 struct UserTable: Sendable {
-  /// What makes a connection the user's, until it expires by cluster time.
+  /// A bearer token that authenticates a user until it expires.
   struct Token: Sendable {
     let label: [UInt8]
     let credential: Credential
-    /// Nanoseconds of cluster time; the greatest number: never.
+    /// The expiration in nanoseconds of cluster time, or `UInt64.max` if the token never expires.
     var expiry: UInt64
   }
 
   struct User: Sendable {
-    /// Never used again, so that what belonged to a removed user belongs to nobody.
-    let number: UInt64
+    /// A unique ID that is never reused, so a new user can't take over a deleted user's resources.
+    let id: UInt64
     let name: [UInt8]
-    /// What a certificate of that name shows.
+    /// The credential of a client certificate whose common name is the user's name.
     let certificate: Credential
     var rules: [UserRule] = []
     var tokens: [Token] = []
     var permissions = Permissions()
-    /// Places of the users that it is like.
+    /// The indexes of the users that this user inherits rules from.
     var inheritedRoles: [Int] = []
 
-    init(number: UInt64, name: [UInt8]) {
-      self.number = number
+    init(id: UInt64, name: [UInt8]) {
+      self.id = id
       self.name = name
       certificate = Credential(commonName: name.span)
     }
   }
 
-  /// The rules of one user, sorted for the question whether one fits.
+  /// A user's rules, grouped by kind for permission checks.
   struct Permissions: Sendable {
     var isAdmin = false
     var canMonitor = false
-    var reads: [[UInt8]] = []
-    var writes: [[UInt8]] = []
-    var locks: [[UInt8]] = []
+    var readPrefixes: [[UInt8]] = []
+    var writePrefixes: [[UInt8]] = []
+    var lockPrefixes: [[UInt8]] = []
   }
 
-  /// A credential with whose it is.
+  /// An index entry that maps a credential to its user.
   private struct CredentialEntry: Sendable {
     let credential: Credential
     let user: Int
@@ -50,31 +51,31 @@ struct UserTable: Sendable {
     let isToken: Bool
   }
 
-  /// What names, rules and tokens may take together.
+  /// The maximum total size of all names, rules, and tokens.
   static let byteLimit = 4 << 20
 
-  /// Whether anybody is asked what he may.
+  /// Whether permissions are enforced.
   private(set) var isAuthEnabled = false
-  /// Ascending by name.
+  /// The users, sorted by name.
   private(set) var users: [User] = []
-  private var lastNumber: UInt64 = 0
-  /// The entry that changed something last.
-  private(set) var changedAt: UInt64 = 0
-  /// Ascending by credential.
-  private var known: [CredentialEntry] = []
-  /// Whether anybody has a limit of requests or bytes.
+  private var lastUserID: UInt64 = 0
+  /// The index of the last log entry that changed the table.
+  private(set) var lastChangeIndex: UInt64 = 0
+  /// All tokens and certificate credentials, sorted for binary search.
+  private var credentials: [CredentialEntry] = []
+  /// Whether any user has a request or byte rate limit.
   private(set) var hasRateLimits = false
-  /// Open sessions by the numbers of their users.
+  /// The number of open sessions, keyed by user ID.
   private var sessionCounts: [UInt64: Int] = [:]
 
   init() {}
 
-  /// Whether there has never been a user.
-  var isUnused: Bool { changedAt == 0 }
+  /// Whether the table has never been modified.
+  var isUnused: Bool { lastChangeIndex == 0 }
 
-  // MARK: Who
+  // MARK: Authentication
 
-  /// Who has shown a credential at that time.
+  /// Returns the principal that the credential authenticates at `time`.
   func principal(with credential: Credential, at time: UInt64) -> Principal {
     guard isAuthEnabled, credential != .owner else {
       return Principal(userIndex: nil, isUnrestricted: true)
@@ -82,36 +83,38 @@ struct UserTable: Sendable {
     return Principal(userIndex: userIndex(of: credential, at: time), isUnrestricted: false)
   }
 
-  /// Where the user stands that a credential belongs to at that time.
+  /// Returns the index of the credential's user, or `nil` if the credential is unknown or expired.
   func userIndex(of credential: Credential, at time: UInt64) -> Int? {
-    var (low, high) = (0, known.count)
+    var (low, high) = (0, credentials.count)
     while low < high {
       let middle = (low + high) / 2
-      if known[middle].credential < credential { low = middle + 1 } else { high = middle }
+      if credentials[middle].credential < credential { low = middle + 1 } else { high = middle }
     }
-    guard low < known.count, known[low].credential == credential, known[low].expiry > time else {
+    guard low < credentials.count, credentials[low].credential == credential,
+      credentials[low].expiry > time
+    else {
       return nil
     }
-    return known[low].user
+    return credentials[low].user
   }
 
-  /// The first moment after `time` at which a token expires.
+  /// Returns the earliest token expiration after `time`, or `UInt64.max` if there is none.
   func nextExpiry(after time: UInt64) -> UInt64 {
-    known.reduce(.max) { $1.expiry > time ? min($0, $1.expiry) : $0 }
+    credentials.reduce(.max) { $1.expiry > time ? min($0, $1.expiry) : $0 }
   }
 
   private func userIndex(named name: [UInt8]) -> Int? {
-    let place = insertionIndex(of: name)
-    return place < users.count && users[place].name == name ? place : nil
+    let index = insertionIndex(of: name)
+    return index < users.count && users[index].name == name ? index : nil
   }
 
-  /// The first place whose user's name is not below `name`.
+  /// Returns the index of the first user whose name is greater than or equal to `name`.
   private func insertionIndex(of name: [UInt8]) -> Int {
     var (low, high) = (0, users.count)
     while low < high {
       let middle = (low + high) / 2
-      let other = users[middle].name
-      if KeyRecord.compare(other.span, name.span) < 0 {
+      let middleName = users[middle].name
+      if KeyRecord.compare(middleName.span, name.span) < 0 {
         low = middle + 1
       } else {
         high = middle
@@ -120,258 +123,271 @@ struct UserTable: Sendable {
     return low
   }
 
-  // MARK: What
+  // MARK: Authorization
 
-  /// Whether the user at a place, or one that it is like, has rights of which `holds` is true.
-  private func hasPermission(_ place: Int, _ holds: (borrowing Permissions) -> Bool) -> Bool {
-    if holds(users[place].permissions) { return true }
-    for other in users[place].inheritedRoles where holds(users[other].permissions) { return true }
+  /// Returns whether the permissions of the user or any of its roles satisfy the predicate.
+  private func hasPermission(_ index: Int, _ predicate: (borrowing Permissions) -> Bool) -> Bool {
+    if predicate(users[index].permissions) { return true }
+    for role in users[index].inheritedRoles where predicate(users[role].permissions) { return true }
     return false
   }
 
-  func isAdmin(_ place: Int) -> Bool { hasPermission(place) { $0.isAdmin } }
-  func canMonitor(_ place: Int) -> Bool { hasPermission(place) { $0.canMonitor || $0.isAdmin } }
+  func isAdmin(_ index: Int) -> Bool { hasPermission(index) { $0.isAdmin } }
+  func canMonitor(_ index: Int) -> Bool { hasPermission(index) { $0.canMonitor || $0.isAdmin } }
 
-  func canRead(_ place: Int, _ key: borrowing Span<UInt8>) -> Bool {
-    if Self.fits(users[place].permissions.reads, key) || users[place].permissions.isAdmin {
+  func canRead(_ index: Int, _ key: borrowing Span<UInt8>) -> Bool {
+    if Self.matchesAnyPrefix(users[index].permissions.readPrefixes, key)
+      || users[index].permissions.isAdmin
+    {
       return true
     }
-    for other in users[place].inheritedRoles {
-      if Self.fits(users[other].permissions.reads, key) || users[other].permissions.isAdmin {
+    for role in users[index].inheritedRoles {
+      if Self.matchesAnyPrefix(users[role].permissions.readPrefixes, key)
+        || users[role].permissions.isAdmin
+      {
         return true
       }
     }
     return false
   }
 
-  func canWrite(_ place: Int, _ key: borrowing Span<UInt8>) -> Bool {
-    if Self.fits(users[place].permissions.writes, key) || users[place].permissions.isAdmin {
+  func canWrite(_ index: Int, _ key: borrowing Span<UInt8>) -> Bool {
+    if Self.matchesAnyPrefix(users[index].permissions.writePrefixes, key)
+      || users[index].permissions.isAdmin
+    {
       return true
     }
-    for other in users[place].inheritedRoles {
-      if Self.fits(users[other].permissions.writes, key) || users[other].permissions.isAdmin {
+    for role in users[index].inheritedRoles {
+      if Self.matchesAnyPrefix(users[role].permissions.writePrefixes, key)
+        || users[role].permissions.isAdmin
+      {
         return true
       }
     }
     return false
   }
 
-  func canLock(_ place: Int, _ name: [UInt8]) -> Bool {
-    hasPermission(place) { $0.isAdmin || Self.fits($0.locks, name.span) }
+  func canLock(_ index: Int, _ name: [UInt8]) -> Bool {
+    hasPermission(index) { $0.isAdmin || Self.matchesAnyPrefix($0.lockPrefixes, name.span) }
   }
 
-  func canRead(_ place: Int, _ range: KeyRange) -> Bool {
-    hasPermission(place) { $0.isAdmin || Self.covers($0.reads, range) }
+  func canRead(_ index: Int, _ range: KeyRange) -> Bool {
+    hasPermission(index) { $0.isAdmin || Self.covers($0.readPrefixes, range) }
   }
 
-  func canWrite(_ place: Int, _ range: KeyRange) -> Bool {
-    hasPermission(place) { $0.isAdmin || Self.covers($0.writes, range) }
+  func canWrite(_ index: Int, _ range: KeyRange) -> Bool {
+    hasPermission(index) { $0.isAdmin || Self.covers($0.writePrefixes, range) }
   }
 
-  private static func fits(_ prefixes: [[UInt8]], _ name: borrowing Span<UInt8>) -> Bool {
-    for place in prefixes.indices where begins(name, with: prefixes[place]) { return true }
+  private static func matchesAnyPrefix(_ prefixes: [[UInt8]], _ name: borrowing Span<UInt8>) -> Bool
+  {
+    for index in prefixes.indices where starts(name, with: prefixes[index]) { return true }
     return false
   }
 
-  private static func begins(_ name: borrowing Span<UInt8>, with prefix: [UInt8]) -> Bool {
+  private static func starts(_ name: borrowing Span<UInt8>, with prefix: [UInt8]) -> Bool {
     guard name.count >= prefix.count else { return false }
-    for place in prefix.indices where name[place] != prefix[place] { return false }
+    for index in prefix.indices where name[index] != prefix[index] { return false }
     return true
   }
 
-  /// Whether one of the prefixes is that of every key in a range.
+  /// Returns whether a single prefix matches every key in the range.
   private static func covers(_ prefixes: [[UInt8]], _ range: KeyRange) -> Bool {
     prefixes.contains { prefix in
-      guard begins(range.start.span, with: prefix) else { return false }
-      guard let last = KeyRange(prefix: prefix).end else { return true }
-      return range.end.map { KeyRecord.compare($0.span, last.span) <= 0 } ?? false
+      guard starts(range.start.span, with: prefix) else { return false }
+      guard let prefixEnd = KeyRange(prefix: prefix).end else { return true }
+      return range.end.map { KeyRecord.compare($0.span, prefixEnd.span) <= 0 } ?? false
     }
   }
 
-  /// The rule by which a user may do what `asked` says, with whose it is.
-  func rule(of name: [UInt8], for asked: UserRule) throws(Failure) -> UserPermission? {
-    guard let place = userIndex(named: name) else { throw Self.unknown(name) }
-    for other in [place] + users[place].inheritedRoles {
-      for rule in users[other].rules where rule.allows(asked) {
-        return UserPermission(rule, of: users[other].name)
+  /// Returns the rule that grants the requested permission and the user that defines it, or `nil`
+  /// if no rule does.
+  func rule(of name: [UInt8], for requested: UserRule) throws(Failure) -> UserPermission? {
+    guard let index = userIndex(named: name) else { throw Self.userNotFound(name) }
+    for role in [index] + users[index].inheritedRoles {
+      for rule in users[role].rules where rule.allows(requested) {
+        return UserPermission(rule, of: users[role].name)
       }
     }
     return nil
   }
 
-  /// The least of a user's limits for something; nil: there is none.
-  func limit(_ limit: UserRule.Limit, of place: Int) -> UInt64? {
-    var least: UInt64?
-    for other in [place] + users[place].inheritedRoles {
-      for case .limit(limit, let number) in users[other].rules {
-        least = min(least ?? number, number)
+  /// Returns the lowest limit of this kind among the user and its roles, or `nil` if there is none.
+  func limit(_ limit: UserRule.Limit, of index: Int) -> UInt64? {
+    var lowest: UInt64?
+    for role in [index] + users[index].inheritedRoles {
+      for case .limit(limit, let value) in users[role].rules {
+        lowest = min(lowest ?? value, value)
       }
     }
-    return least
+    return lowest
   }
 
-  /// The limits of what a user may send to a node; nil: there are none.
-  func rateLimits(of place: Int) -> RateLimits? {
+  /// Returns the user's per-node rate limits, or `nil` if there are none.
+  func rateLimits(of index: Int) -> RateLimits? {
     guard hasRateLimits else { return nil }
-    let (requests, bytes) = (limit(.requests, of: place), limit(.bytes, of: place))
+    let (requests, bytes) = (limit(.requests, of: index), limit(.bytes, of: index))
     guard requests != nil || bytes != nil else { return nil }
-    return RateLimits(user: users[place].number, requests: requests, bytes: bytes)
+    return RateLimits(user: users[index].id, requests: requests, bytes: bytes)
   }
 
   // MARK: Sessions
 
-  /// Whether a user may open one more session.
-  func canOpenSession(_ place: Int) -> Bool {
-    guard let limit = limit(.sessions, of: place) else { return true }
-    return UInt64(sessionCounts[users[place].number] ?? 0) < limit
+  /// Returns whether the user is below its session quota.
+  func canOpenSession(_ index: Int) -> Bool {
+    guard let limit = limit(.sessions, of: index) else { return true }
+    return UInt64(sessionCounts[users[index].id] ?? 0) < limit
   }
 
-  mutating func countSession(of number: UInt64, _ difference: Int) {
-    guard number != 0 else { return }
-    let count = (sessionCounts[number] ?? 0) + difference
-    sessionCounts[number] = count == 0 ? nil : count
+  mutating func adjustSessionCount(of userID: UInt64, _ delta: Int) {
+    guard userID != 0 else { return }
+    let count = (sessionCounts[userID] ?? 0) + delta
+    sessionCounts[userID] = count == 0 ? nil : count
   }
 
   // MARK: Changes
 
-  private static func invalidConfiguration(_ text: String) -> Failure {
-    Failure(.invalidAuthConfiguration, bytes: Array(text.utf8))
+  private static func invalidConfiguration(_ message: String) -> Failure {
+    Failure(.invalidAuthConfiguration, bytes: Array(message.utf8))
   }
 
-  private static func unknown(_ name: [UInt8]) -> Failure {
-    invalidConfiguration("there is no user \(String(decoding: name, as: UTF8.self))")
+  private static func userNotFound(_ name: [UInt8]) -> Failure {
+    invalidConfiguration("user '\(String(decoding: name, as: UTF8.self))' not found")
   }
 
-  /// Makes a change, or leaves everything as it was.
+  /// Applies a change atomically.
   ///
   /// - Parameters:
-  ///   - change: What shall be.
-  ///   - caller: What the connection has shown from which it comes.
-  ///   - index: The entry that brings it.
-  ///   - time: The entry's time.
-  /// - Returns: The user that got the token for the first admin, if there was need of one.
-  /// - Throws: Why the users would not be sound like that.
+  ///   - change: The change to apply.
+  ///   - caller: The credential of the client that requested the change.
+  ///   - index: The index of the log entry that contains the change.
+  ///   - time: The entry's cluster time.
+  /// - Returns: The `admin` user if enabling auth created a token for it, or `nil` otherwise.
+  /// - Throws: A failure if the resulting configuration would be invalid or too large.
   mutating func apply(
     _ change: UserChange,
     by caller: Credential,
     at index: UInt64,
     _ time: UInt64
   ) throws(Failure) -> User? {
-    var next = self
-    var first: User?
+    var updated = self
+    var initialAdmin: User?
     switch change {
-    case .set(let name, let rules): try next.set(name, rules)
-    case .remove(let name): try next.remove(name)
+    case .set(let name, let rules): try updated.set(name, rules)
+    case .remove(let name): try updated.remove(name)
     case .addToken(let name, let label, let ttl, let credential):
-      let (life, overflow) = ttl.multipliedReportingOverflow(by: 1_000_000)
-      let expiry = ttl == 0 || overflow ? UInt64.max : time.addingCapped(life)
-      try next.add(Token(label: label, credential: credential, expiry: expiry), to: name)
-    case .removeToken(let name, let label): try next.removeToken(label, of: name)
-    case .setAuthEnabled(let isOn, let credential):
-      next.isAuthEnabled = isOn
+      let (ttlNanoseconds, overflow) = ttl.multipliedReportingOverflow(by: 1_000_000)
+      let expiry = ttl == 0 || overflow ? UInt64.max : time.addingSaturating(ttlNanoseconds)
+      try updated.add(Token(label: label, credential: credential, expiry: expiry), to: name)
+    case .removeToken(let name, let label): try updated.removeToken(label, of: name)
+    case .setAuthEnabled(let isEnabled, let credential):
+      updated.isAuthEnabled = isEnabled
       let isAdmin = userIndex(of: caller, at: time).map { self.isAdmin($0) } ?? false
-      if isOn, !isAdmin { first = try next.makeAdmin(credential) }
+      if isEnabled, !isAdmin { initialAdmin = try updated.makeAdmin(credential) }
     }
-    next.changedAt = index
-    next.rebuildIndexes()
-    guard next.byteCount <= Self.byteLimit else {
+    updated.lastChangeIndex = index
+    updated.rebuildIndexes()
+    guard updated.byteCount <= Self.byteLimit else {
       throw Failure(.limitReached, detail: UInt64(Self.byteLimit))
     }
-    guard !next.isAuthEnabled || next.hasAdmin(besides: caller, at: time) else {
+    guard !updated.isAuthEnabled || updated.hasUsableAdmin(caller: caller, at: time) else {
       throw Self.invalidConfiguration(
-        "nobody could change users any more; give another user the rule admin first"
+        "this change would leave no admin; give another user a token and the 'admin' rule first"
       )
     }
-    self = next
-    return first
+    self = updated
+    return initialAdmin
   }
 
-  /// Whether somebody can still change users: by a token, or because `caller` can by a certificate.
-  private func hasAdmin(besides caller: Credential, at time: UInt64) -> Bool {
-    known.contains { one in
-      (one.isToken || one.credential == caller) && one.expiry > time && isAdmin(one.user)
+  /// Returns whether an admin can still authenticate, with an unexpired token or with the caller's
+  /// certificate.
+  private func hasUsableAdmin(caller: Credential, at time: UInt64) -> Bool {
+    credentials.contains { entry in
+      (entry.isToken || entry.credential == caller) && entry.expiry > time && isAdmin(entry.user)
     }
   }
 
   private mutating func set(_ name: [UInt8], _ rules: [UserRule]) throws(Failure) {
-    for case .like(let other) in rules {
-      guard let place = userIndex(named: other), other != name else { throw Self.unknown(other) }
-      guard users[place].inheritedRoles.isEmpty else {
-        let text = String(decoding: other, as: UTF8.self)
-        throw Self.invalidConfiguration("\(text) is itself like others; name those")
+    for case .inherit(let roleName) in rules {
+      guard let index = userIndex(named: roleName), roleName != name else {
+        throw Self.userNotFound(roleName)
+      }
+      guard users[index].inheritedRoles.isEmpty else {
+        let text = String(decoding: roleName, as: UTF8.self)
+        throw Self.invalidConfiguration("'\(text)' inherits from other users; list them directly")
       }
     }
-    let isLike = rules.contains { if case .like = $0 { true } else { false } }
-    if isLike, let other = firstInheritor(name) {
-      let text = String(decoding: other, as: UTF8.self)
-      throw Self.invalidConfiguration("\(text) is like this user, so this one can't be like others")
+    let hasRoles = rules.contains { if case .inherit = $0 { true } else { false } }
+    if hasRoles, let inheritor = firstInheritor(name) {
+      let text = String(decoding: inheritor, as: UTF8.self)
+      throw Self.invalidConfiguration("cannot nest 'like' rules: '\(text)' inherits from this user")
     }
-    let place = insertionIndex(of: name)
-    if place == users.count || users[place].name != name { insertUser(name, at: place) }
-    users[place].rules = rules
+    let index = insertionIndex(of: name)
+    if index == users.count || users[index].name != name { insertUser(name, at: index) }
+    users[index].rules = rules
   }
 
-  private mutating func insertUser(_ name: [UInt8], at place: Int) {
-    lastNumber += 1
-    users.insert(User(number: lastNumber, name: name), at: place)
+  private mutating func insertUser(_ name: [UInt8], at index: Int) {
+    lastUserID += 1
+    users.insert(User(id: lastUserID, name: name), at: index)
   }
 
-  /// The first user that is like the one named so.
+  /// Returns the name of the first user that inherits from `name`, if any.
   private func firstInheritor(_ name: [UInt8]) -> [UInt8]? {
-    users.first { $0.rules.contains(.like(name)) }?.name
+    users.first { $0.rules.contains(.inherit(name)) }?.name
   }
 
   private mutating func remove(_ name: [UInt8]) throws(Failure) {
-    guard let place = userIndex(named: name) else { throw Self.unknown(name) }
-    if let other = firstInheritor(name) {
-      let text = String(decoding: other, as: UTF8.self)
-      throw Self.invalidConfiguration("\(text) is like this user; change that first")
+    guard let index = userIndex(named: name) else { throw Self.userNotFound(name) }
+    if let inheritor = firstInheritor(name) {
+      let text = String(decoding: inheritor, as: UTF8.self)
+      throw Self.invalidConfiguration("'\(text)' inherits from this user; remove that rule first")
     }
-    users.remove(at: place)
+    users.remove(at: index)
   }
 
   private mutating func add(_ token: Token, to name: [UInt8]) throws(Failure) {
-    guard let place = userIndex(named: name) else { throw Self.unknown(name) }
-    guard !users[place].tokens.contains(where: { $0.label == token.label }) else {
+    guard let index = userIndex(named: name) else { throw Self.userNotFound(name) }
+    guard !users[index].tokens.contains(where: { $0.label == token.label }) else {
       let text = String(decoding: token.label, as: UTF8.self)
-      throw Self.invalidConfiguration("the user has a token \(text) already")
+      throw Self.invalidConfiguration("token '\(text)' already exists for this user")
     }
-    guard !known.contains(where: { $0.credential == token.credential }) else {
-      throw Self.invalidConfiguration("another user has that token")
+    guard !credentials.contains(where: { $0.credential == token.credential }) else {
+      throw Self.invalidConfiguration("token is already in use")
     }
-    users[place].tokens.append(token)
+    users[index].tokens.append(token)
   }
 
   private mutating func removeToken(_ label: [UInt8], of name: [UInt8]) throws(Failure) {
-    guard let place = userIndex(named: name) else { throw Self.unknown(name) }
-    guard let token = users[place].tokens.firstIndex(where: { $0.label == label }) else {
+    guard let index = userIndex(named: name) else { throw Self.userNotFound(name) }
+    guard let tokenIndex = users[index].tokens.firstIndex(where: { $0.label == label }) else {
       throw Self.invalidConfiguration(
-        "the user has no token \(String(decoding: label, as: UTF8.self))"
+        "token '\(String(decoding: label, as: UTF8.self))' not found for this user"
       )
     }
-    users[place].tokens.remove(at: token)
+    users[index].tokens.remove(at: tokenIndex)
   }
 
-  /// Sees to it that there is a user `admin` with that token.
+  /// Adds a token to the `admin` user, creating the user if necessary.
   private mutating func makeAdmin(_ credential: Credential) throws(Failure) -> User {
     let name = Array("admin".utf8)
-    let place = insertionIndex(of: name)
-    if place == users.count || users[place].name != name { insertUser(name, at: place) }
-    if !users[place].rules.contains(.admin) { users[place].rules.append(.admin) }
-    // Several may turn checks on, one after the other, and each gets a token.
-    let numbers = 1...(users[place].tokens.count + 1)
-    let labels = numbers.map { Array("first \($0)".utf8) }
-    let label = labels.first { label in !users[place].tokens.contains { $0.label == label } }
+    let index = insertionIndex(of: name)
+    if index == users.count || users[index].name != name { insertUser(name, at: index) }
+    if !users[index].rules.contains(.admin) { users[index].rules.append(.admin) }
+    // Auth can be enabled repeatedly, and each time can add a token, so find an unused label.
+    let suffixes = 1...(users[index].tokens.count + 1)
+    let labels = suffixes.map { Array("first \($0)".utf8) }
+    let label = labels.first { label in !users[index].tokens.contains { $0.label == label } }
     try add(Token(label: label ?? name, credential: credential, expiry: .max), to: name)
-    return users[place]
+    return users[index]
   }
 
-  /// Lets tokens live on for as long as they had, though cluster time jumps.
+  /// Shifts token expirations to preserve their remaining TTLs when cluster time jumps forward.
   mutating func shiftExpirations(by nanoseconds: UInt64) {
     for user in users.indices {
       for token in users[user].tokens.indices {
         let expiry = users[user].tokens[token].expiry
-        users[user].tokens[token].expiry = expiry.addingCapped(nanoseconds)
+        users[user].tokens[token].expiry = expiry.addingSaturating(nanoseconds)
       }
     }
     sessionCounts = [:]
@@ -386,52 +402,52 @@ struct UserTable: Sendable {
       for rule in user.rules {
         count += 16
         switch rule {
-        case .read(let text), .write(let text), .lock(let text), .like(let text):
-          count += text.count
-        case .look, .admin, .limit: break
+        case .read(let argument), .write(let argument), .lock(let argument), .inherit(let argument):
+          count += argument.count
+        case .monitor, .admin, .limit: break
         }
       }
     }
     return count
   }
 
-  /// Builds what follows from names, rules and tokens.
+  /// Rebuilds the state that is derived from names, rules, and tokens.
   private mutating func rebuildIndexes() {
-    known = []
+    credentials = []
     hasRateLimits = users.contains { user in
       user.rules.contains { rule in
         guard case .limit(let limit, _) = rule else { return false }
         return limit == .requests || limit == .bytes
       }
     }
-    for place in users.indices {
-      users[place].permissions = Permissions(users[place].rules)
-      users[place].inheritedRoles = []
-      for case .like(let name) in users[place].rules {
-        if let other = self.userIndex(named: name) { users[place].inheritedRoles.append(other) }
+    for index in users.indices {
+      users[index].permissions = Permissions(users[index].rules)
+      users[index].inheritedRoles = []
+      for case .inherit(let name) in users[index].rules {
+        if let role = self.userIndex(named: name) { users[index].inheritedRoles.append(role) }
       }
-      let certificate = users[place].certificate
-      known.append(
-        CredentialEntry(credential: certificate, user: place, expiry: .max, isToken: false)
+      let certificate = users[index].certificate
+      credentials.append(
+        CredentialEntry(credential: certificate, user: index, expiry: .max, isToken: false)
       )
-      for token in users[place].tokens {
-        known.append(
+      for token in users[index].tokens {
+        credentials.append(
           CredentialEntry(
             credential: token.credential,
-            user: place,
+            user: index,
             expiry: token.expiry,
             isToken: true
           )
         )
       }
     }
-    known.sort { $0.credential < $1.credential }
+    credentials.sort { $0.credential < $1.credential }
   }
 }
 
-/// How many requests and bytes a second a user may send to one node; nil: as many as it likes.
+/// The requests and bytes per second that a user may send to one node, where `nil` is unlimited.
 package struct RateLimits: Sendable {
-  /// The user's number.
+  /// The user's ID.
   package let user: UInt64
   package let requests: UInt64?
   package let bytes: UInt64?
@@ -441,56 +457,56 @@ extension UserTable.Permissions {
   init(_ rules: [UserRule]) {
     for rule in rules {
       switch rule {
-      case .read(let prefix): reads.append(prefix)
+      case .read(let prefix): readPrefixes.append(prefix)
       case .write(let prefix):
-        reads.append(prefix)
-        writes.append(prefix)
-      case .lock(let prefix): locks.append(prefix)
-      case .look: canMonitor = true
+        readPrefixes.append(prefix)
+        writePrefixes.append(prefix)
+      case .lock(let prefix): lockPrefixes.append(prefix)
+      case .monitor: canMonitor = true
       case .admin: isAdmin = true
-      case .like, .limit: break
+      case .inherit, .limit: break
       }
     }
   }
 }
 
 extension UserRule {
-  /// Whether this rule alone allows all that `other` does.
+  /// Returns whether this rule grants everything that `other` grants.
   fileprivate func allows(_ other: UserRule) -> Bool {
     switch (self, other) {
-    case (.admin, _), (.look, .look): true
-    case (.read(let prefix), .read(let asked)), (.write(let prefix), .read(let asked)),
-      (.write(let prefix), .write(let asked)), (.lock(let prefix), .lock(let asked)):
-      asked.starts(with: prefix)
+    case (.admin, _), (.monitor, .monitor): true
+    case (.read(let prefix), .read(let requested)), (.write(let prefix), .read(let requested)),
+      (.write(let prefix), .write(let requested)), (.lock(let prefix), .lock(let requested)):
+      requested.starts(with: prefix)
     default: false
     }
   }
 }
 
-/// The whole table, as snapshots carry it.
+/// The snapshot encoding of the user table.
 ///
 ///     size  field
-///     1     whether rights are checked
-///     8     number of the newest user
-///     8     entry of the last change
-///     4     users, and as many
+///     1     whether auth is enabled
+///     8     last assigned user ID
+///     8     log index of the last change
+///     4     user count, followed by the users
 ///
-/// A user:
+/// Each user is encoded as:
 ///
 ///     size  field
-///     8     number
+///     8     ID
 ///     2+n   name
-///     2     rules, and as many
-///     2     tokens, and as many: a label, 2+n bytes, a ``Credential`` and the expiry, 8 bytes
+///     2     rule count, followed by the rules
+///     2     token count, followed by each token's label (2+n), credential, and expiry (8)
 extension UserTable: WireCodable {
   init(decoding input: inout Span<UInt8>) throws(WireError) {
-    isAuthEnabled = try input.readFlag("checks")
-    lastNumber = try input.read()
-    changedAt = try input.read()
+    isAuthEnabled = try input.readFlag("auth enabled")
+    lastUserID = try input.read()
+    lastChangeIndex = try input.read()
     for _ in 0..<(try input.read(UInt32.self)) {
-      var user = User(number: try input.read(), name: try input.readUserName())
+      var user = User(id: try input.read(), name: try input.readUserName())
       guard users.last.map({ KeyRecord.compare($0.name.span, user.name.span) < 0 }) ?? true else {
-        throw .invalid("order of users")
+        throw .invalid("user sort order")
       }
       for _ in 0..<(try input.read(UInt16.self)) {
         user.rules.append(try UserRule(decoding: &input))
@@ -511,11 +527,11 @@ extension UserTable: WireCodable {
 
   func encode(into output: inout [UInt8]) {
     output.append(isAuthEnabled ? 1 : 0)
-    output.append(littleEndian: lastNumber)
-    output.append(littleEndian: changedAt)
+    output.append(littleEndian: lastUserID)
+    output.append(littleEndian: lastChangeIndex)
     output.append(littleEndian: UInt32(users.count))
     for user in users {
-      output.append(littleEndian: user.number)
+      output.append(littleEndian: user.id)
       output.append(short: user.name)
       output.append(littleEndian: UInt16(user.rules.count))
       for rule in user.rules { rule.encode(into: &output) }

@@ -1,18 +1,20 @@
 extension KeyRecord {
-  /// Below 0 if this record's key comes before `other`, 0 if it is the same, above 0 if it comes after.
+  /// Compares this record's key with `other`, returning a negative, zero, or positive result like
+  /// `memcmp`.
   @inline(__always)
   func compare(to other: borrowing Span<UInt8>) -> Int {
     withKey { key in Self.compare(key, other) }
   }
 
-  /// The bytewise order of two keys, as below 0, 0 or above 0.
+  /// Compares two keys lexicographically, returning a negative, zero, or positive result like
+  /// `memcmp`.
   static func compare(_ left: borrowing Span<UInt8>, _ right: borrowing Span<UInt8>) -> Int {
-    let common = min(left.count, right.count)
-    // SAFETY: every load lies below both counts.
+    let commonLength = min(left.count, right.count)
+    // SAFETY: Every load is within the bounds of both spans.
     return unsafe left.withUnsafeBytes { left in
       unsafe right.withUnsafeBytes { right in
         var offset = 0
-        while offset + 8 <= common {
+        while offset + 8 <= commonLength {
           let (first, second) = unsafe (
             UInt64(bigEndian: left.loadUnaligned(fromByteOffset: offset, as: UInt64.self)),
             UInt64(bigEndian: right.loadUnaligned(fromByteOffset: offset, as: UInt64.self))
@@ -20,7 +22,7 @@ extension KeyRecord {
           guard first == second else { return first < second ? -1 : 1 }
           offset += 8
         }
-        while offset < common {
+        while offset < commonLength {
           let (first, second) = unsafe (left[offset], right[offset])
           guard first == second else { return first < second ? -1 : 1 }
           offset += 1

@@ -1,32 +1,34 @@
 import RoostBase
 
-/// One version of a key, in one place of a ``RecordAllocator`` that is not changed until the record is given back.
+/// An immutable version of a key, stored in a ``RecordAllocator`` slot.
 ///
-/// The tree, the history and every copy of the state name it by its address. A removed key leaves a record without a
-/// value, a tombstone, until history has gone past it.
+/// The tree, the change log, and every copy of the state refer to a record by its address. Deleting
+/// a key leaves a tombstone, a record without a value, until the deletion is compacted.
 ///
 ///     offset  size  field
-///     0       8     modified   revision that made this version
+///     0       8     modified   revision that wrote this version
 ///     8       8     created    revision that created the key
-///     16      8     version    from 1; 0 for a tombstone
-///     24      8     lease      or session; 0: none
-///     32      8     position   of the change that made it
-///     40      4     checksum   of key and value
-///     44      2     key bytes
-///     46      2     1 if the value lies in a file, else 0
-///     48      4     value bytes
-///     52      ...   key, and the value or where it lies: a snapshot and an offset, each 8 bytes
+///     16      8     version    starts at 1; 0 for a tombstone
+///     24      8     lease      lease or session ID; 0 if none
+///     32      8     position   position in the change log
+///     40      4     checksum   CRC-32C of the key and value
+///     44      2     key length
+///     46      2     1 if the value is evicted, otherwise 0
+///     48      4     value length
+///     52      ...   key
+///     ...     ...   value or, if evicted, its snapshot index (8) and offset (8)
 ///
-/// SAFETY of the struct: whoever holds the map, or a copy of it, may read the records that it led to until it is written.
+/// SAFETY: A record obtained from a tree remains valid while that copy of the tree is alive and
+/// unmodified.
 @safe struct KeyRecord: @unchecked Sendable {
   private static let headerByteCount = 52
-  /// What stands in place of a value that lies in a file.
+  /// The size of the ``ValueLocation`` that replaces an evicted value.
   static let locationByteCount = 16
   private static let evictedFlag: UInt64 = 1 << 48
 
   let start: UnsafeRawPointer
 
-  /// The numbers of a version.
+  /// The MVCC fields of the record header.
   struct Metadata: Equatable, Sendable {
     var modified: UInt64
     var created: UInt64
@@ -35,71 +37,71 @@ import RoostBase
     var position: UInt64
   }
 
-  /// How many bytes a record needs.
+  /// Returns the size of a record with the given key and value lengths, including its header.
   static func byteCount(_ keyByteCount: Int, _ valueByteCount: Int) -> Int {
     headerByteCount + keyByteCount + valueByteCount
   }
 
-  /// Fills a place that has room for the record, and begins at a multiple of 8.
+  /// Writes a record to `slot`, which must be 8-byte aligned and large enough to hold it.
   init(
-    at place: UnsafeMutableRawPointer,
+    at slot: UnsafeMutableRawPointer,
     _ key: borrowing Span<UInt8>,
     _ value: borrowing Span<UInt8>,
-    _ numbers: Metadata
+    _ metadata: Metadata
   ) {
     var checksum = CRC32C(of: key)
     checksum.update(with: value)
-    unsafe self.init(at: place, key, numbers, UInt64(checksum.value), valueByteCount: value.count)
+    unsafe self.init(at: slot, key, metadata, UInt64(checksum.value), valueByteCount: value.count)
     unsafe value.withUnsafeBytes { value in
       if let source = value.baseAddress {
-        // SAFETY: the caller has seen to the room.
-        unsafe (place + Self.headerByteCount + key.count)
+        // SAFETY: The caller guarantees that the slot is large enough.
+        unsafe (slot + Self.headerByteCount + key.count)
           .copyMemory(from: source, byteCount: value.count)
       }
     }
   }
 
-  /// Fills a place that has room for the record with all but a value that lies in a file.
+  /// Writes a record with an evicted value to `slot`, storing only the value's location.
   init(
-    at place: UnsafeMutableRawPointer,
+    at slot: UnsafeMutableRawPointer,
     _ key: borrowing Span<UInt8>,
-    _ numbers: Metadata,
+    _ metadata: Metadata,
     checksum: UInt32,
     valueByteCount: Int,
-    storedAt stored: ValueLocation
+    storedAt location: ValueLocation
   ) {
     let flags = UInt64(checksum) | Self.evictedFlag
-    unsafe self.init(at: place, key, numbers, flags, valueByteCount: valueByteCount)
-    let end = unsafe place + Self.headerByteCount + key.count
-    // SAFETY: the caller has seen to the room.
-    unsafe end.storeBytes(of: stored.snapshot, as: UInt64.self)
-    unsafe end.storeBytes(of: stored.offset, toByteOffset: 8, as: UInt64.self)
+    unsafe self.init(at: slot, key, metadata, flags, valueByteCount: valueByteCount)
+    let keyEnd = unsafe slot + Self.headerByteCount + key.count
+    // SAFETY: The caller guarantees that the slot is large enough.
+    unsafe keyEnd.storeBytes(of: location.snapshot, as: UInt64.self)
+    unsafe keyEnd.storeBytes(of: location.offset, toByteOffset: 8, as: UInt64.self)
   }
 
   private init(
-    at place: UnsafeMutableRawPointer,
+    at slot: UnsafeMutableRawPointer,
     _ key: borrowing Span<UInt8>,
-    _ numbers: Metadata,
+    _ metadata: Metadata,
     _ checksumAndFlags: UInt64,
     valueByteCount: Int
   ) {
-    precondition(key.count <= Int(UInt16.max), "a key's length has 16 bits")
+    precondition(key.count <= Int(UInt16.max), "key length must fit in 16 bits")
     let header =
       [
-        numbers.modified, numbers.created, numbers.version, numbers.lease, numbers.position,
+        metadata.modified, metadata.created, metadata.version, metadata.lease, metadata.position,
         checksumAndFlags | UInt64(key.count) << 32,
       ] as InlineArray<6, UInt64>
-    // SAFETY: the caller has seen to the room.
+    // SAFETY: The caller guarantees that the slot is large enough.
     for index in 0..<6 {
-      unsafe place.storeBytes(of: header[index], toByteOffset: 8 * index, as: UInt64.self)
+      unsafe slot.storeBytes(of: header[index], toByteOffset: 8 * index, as: UInt64.self)
     }
-    unsafe place.storeBytes(of: UInt32(valueByteCount), toByteOffset: 48, as: UInt32.self)
+    unsafe slot.storeBytes(of: UInt32(valueByteCount), toByteOffset: 48, as: UInt32.self)
     unsafe key.withUnsafeBytes { key in
       if let source = key.baseAddress {
-        unsafe (place + Self.headerByteCount).copyMemory(from: source, byteCount: key.count)
+        unsafe (slot + Self.headerByteCount).copyMemory(from: source, byteCount: key.count)
       }
     }
-    unsafe start = UnsafeRawPointer(place)
+    unsafe start = UnsafeRawPointer(slot)
   }
 
   var modified: UInt64 { field(0) }
@@ -109,13 +111,13 @@ import RoostBase
   var position: UInt64 { field(32) }
 
   var isTombstone: Bool { version == 0 }
-  /// Whether the value lies in a file: ``withValue(from:_:)`` reads it.
+  /// Whether the value is stored only on disk and must be read with ``withValue(from:_:)``.
   var isEvicted: Bool { field(40) & Self.evictedFlag != 0 }
-  /// Of key and value.
+  /// The CRC-32C of the key and value.
   var checksum: UInt32 { UInt32(truncatingIfNeeded: field(40)) }
   var keyByteCount: Int { Int(field(40) >> 32 & 0xFFFF) }
   var valueByteCount: Int { Int(unsafe start.load(fromByteOffset: 48, as: UInt32.self)) }
-  /// Key and value together.
+  /// The combined length of the key and value.
   var byteCount: Int { keyByteCount + valueByteCount }
 
   var metadata: Metadata {
@@ -128,38 +130,38 @@ import RoostBase
     )
   }
 
-  /// What this version adds to the hash of the keyspace.
+  /// This version's contribution to the keyspace hash.
   var hash: UInt64 {
-    // Wherever the value lies.
+    // Eviction is local to each replica, so it must not affect the hash.
     let checksum = field(40) & ~Self.evictedFlag
     return StateHash.mix(checksum ^ StateHash.mix(modified ^ StateHash.mix(version ^ lease << 1)))
   }
 
   var key: [UInt8] { withKey { $0.copied() } }
-  /// The value, which lies in memory.
+  /// A copy of the value, which must not be evicted.
   var value: [UInt8] { withValue { $0.copied() } }
 
-  /// Where the value lies, which is in a file.
+  /// The on-disk location of the value, which must be evicted.
   var valueLocation: ValueLocation {
-    precondition(isEvicted, "the value lies in a file")
-    // SAFETY: its place stands behind the key.
-    let end = unsafe start + Self.headerByteCount + keyByteCount
+    precondition(isEvicted, "value is not evicted, so it has no file location")
+    // SAFETY: An evicted record stores the location immediately after the key.
+    let keyEnd = unsafe start + Self.headerByteCount + keyByteCount
     return unsafe ValueLocation(
-      snapshot: end.loadUnaligned(as: UInt64.self),
-      offset: end.loadUnaligned(fromByteOffset: 8, as: UInt64.self)
+      snapshot: keyEnd.loadUnaligned(as: UInt64.self),
+      offset: keyEnd.loadUnaligned(fromByteOffset: 8, as: UInt64.self)
     )
   }
 
-  /// Lends the key's bytes.
+  /// Calls `body` with the bytes of the key.
   @inline(__always)
   func withKey<Result>(_ body: (borrowing Span<UInt8>) -> Result) -> Result {
     withBytes(from: 0, keyByteCount, body)
   }
 
-  /// Lends the bytes of a value that lies in memory.
+  /// Calls `body` with the bytes of the value, which must not be evicted.
   @inline(__always)
   func withValue<Result>(_ body: (borrowing Span<UInt8>) -> Result) -> Result {
-    precondition(!isEvicted, "the value lies in memory")
+    precondition(!isEvicted, "value is evicted; use withValue(from:_:)")
     return withBytes(from: keyByteCount, valueByteCount, body)
   }
 
@@ -169,7 +171,7 @@ import RoostBase
     _ count: Int,
     _ body: (borrowing Span<UInt8>) -> Result
   ) -> Result {
-    // SAFETY: key and value lie there, behind each other.
+    // SAFETY: The key and value are stored contiguously after the header.
     let bytes = unsafe UnsafeBufferPointer(
       start: (start + Self.headerByteCount + offset).assumingMemoryBound(to: UInt8.self),
       count: count
@@ -177,7 +179,7 @@ import RoostBase
     return unsafe body(bytes.span)
   }
 
-  /// Appends the version as a reply carries it, as `KeyValue`.
+  /// Appends the record in the `KeyValue` wire format.
   func encode(
     into output: inout [UInt8],
     from values: borrowing EvictedValues,
@@ -190,31 +192,31 @@ import RoostBase
     output.append(littleEndian: (created, modified, version, lease))
   }
 
-  /// How many bytes ``encode(into:from:withValue:)`` appends.
+  /// Returns the number of bytes that ``encode(into:from:withValue:)`` appends.
   func encodedByteCount(withValue: Bool) -> Int {
     38 + (withValue ? byteCount : keyByteCount)
   }
 
-  /// Whether this and `other` are one and the same version.
+  /// Returns whether both records were written by the same change.
   func isSameVersion(as other: KeyRecord) -> Bool { position == other.position }
 
-  /// Brings near what a comparison or a replacement touches.
+  /// Prefetches the start of the record, which key comparisons and overwrites read.
   @inline(__always)
   func prefetch(_ byteCount: Int = 72) { unsafe Prefetch.bytes(at: start, count: byteCount) }
 
   @inline(__always)
   private func field(_ offset: Int) -> UInt64 {
-    // SAFETY: the offset is that of a number of the header.
+    // SAFETY: Callers pass the offset of an aligned 8-byte header field.
     unsafe start.load(fromByteOffset: offset, as: UInt64.self)
   }
 }
 
-/// How the hash of a state is made from the hashes of its parts.
+/// Helpers for combining hashes into the state hash.
 enum StateHash {
-  /// Spreads every bit of `number` over all bits of the result.
+  /// Mixes `value` with SplitMix64 so that every input bit affects every output bit.
   @inline(__always)
-  static func mix(_ number: UInt64) -> UInt64 {
-    var mixed = number &+ 0x9E37_79B9_7F4A_7C15
+  static func mix(_ value: UInt64) -> UInt64 {
+    var mixed = value &+ 0x9E37_79B9_7F4A_7C15
     mixed = (mixed ^ mixed >> 30) &* 0xBF58_476D_1CE4_E5B9
     mixed = (mixed ^ mixed >> 27) &* 0x94D0_49BB_1331_11EB
     return mixed ^ mixed >> 31

@@ -2,144 +2,149 @@ import RoostCChecksum
 import RoostBase
 import Synchronization
 
-/// Plain memory for the records of one map, whose places are used again when records are forgotten.
+/// A slab allocator for the records of one ``RecordTree``.
 ///
-/// A record is the address of its bytes, and nobody counts who knows it. So a write costs no allocation and no reference
-/// count, and what history forgets is not even looked at. In exchange somebody has to say when a record is forgotten:
-/// ``deallocate(_:)``.
+/// Records are plain pointers, so a write needs no heap allocation or reference counting, and
+/// compaction can free records without reading them. In exchange, every record must be freed
+/// explicitly with ``deallocate(_:)``.
 ///
-/// A copy of the map shares the memory with it, and whoever of them writes next goes on in a memory of its own that keeps the
-/// common one (``init(behind:)``). What is given back meanwhile waits until nobody else reads there. So copies are
-/// values like any others, and another thread may read one while the original is written. Free places of the common
-/// memory, which nobody reads, go to the copy that is written first.
+/// Copies of a tree share an allocator. When a copy is mutated, it creates a child allocator that
+/// retains the shared one as its parent. Freeing a record in the parent is deferred until the
+/// parent is uniquely referenced. This gives trees value semantics and lets another thread read a
+/// copy while the original is mutated. The first child to be created claims the parent's free
+/// slots, which no reader accesses.
 ///
-/// Places of one length lie together in a segment of 64 KiB, which is given back to the system when all of them are free.
+/// Slots of the same size class are grouped into 64 KiB segments. A segment is released when all of
+/// its slots are free.
 ///
+///     offset  size  contents
 ///     0       192   ``Segment``
-///     192     ...   places, each a multiple of 16 bytes long
+///     192     ...   slots, each a multiple of 16 bytes
 ///
 /// A record over 8 KiB gets a dedicated segment with ordinary alignment, because aligning each one
 /// to 64 KiB would waste the gaps between them. It starts at offset 200, so bit 3 of a record's
 /// address indicates which kind of segment holds it.
 ///
-/// SAFETY of the class: only the allocator that owns a segment, or has claimed its free slots,
-/// writes to it, and only one map mutates each allocator. A record's address identifies its
-/// segment: shared segments are aligned to their size, and a dedicated segment starts at a fixed
-/// offset before its record.
+/// SAFETY: Only the allocator that owns a segment, or has claimed its free slots, writes to it, and
+/// only one tree mutates each allocator. A record's address identifies its segment: shared segments
+/// are aligned to their size, and a dedicated segment starts at a fixed offset before its record.
 @safe final class RecordAllocator: @unchecked Sendable {
-  /// The front of a segment.
+  /// The header at the start of each segment.
   @safe private struct Segment {
     var usedCount: UInt32 = 0
-    let placeCount: UInt32
-    let placeByteCount: UInt32
-    /// No word of ``free`` before this one has a free place.
-    var firstWord: UInt32 = 0
-    /// Neighbours among the segments with free places of that length.
+    let slotCount: UInt32
+    let slotByteCount: UInt32
+    /// The index of the first word of ``freeBitmap`` that may contain a free slot.
+    var firstFreeWord: UInt32 = 0
+    /// The previous segment in this size class's list of open segments.
     var previousOpen: UnsafeMutablePointer<Segment>?
     var nextOpen: UnsafeMutablePointer<Segment>?
-    /// A bit for each place.
-    var free: InlineArray<16, UInt64>
-    /// Which memory made it, counted from the first of those that stand behind each other.
+    /// One bit per slot, set if the slot is free.
+    var freeBitmap: InlineArray<16, UInt64>
+    /// The generation of the allocator that created the segment.
     let generation: UInt64
-    /// Neighbours among all segments.
+    /// The previous segment in the list of all segments.
     var previous: UnsafeMutablePointer<Segment>?
     var next: UnsafeMutablePointer<Segment>?
-    /// The number of the segment, in the order in which they are made.
-    let number: UInt64
+    /// A sequential ID assigned when the segment is created.
+    let id: UInt64
   }
 
-  /// A list of segments.
-  @safe private struct List {
+  /// A doubly linked list of segments.
+  @safe private struct SegmentList {
     var first: UnsafeMutablePointer<Segment>?
     var last: UnsafeMutablePointer<Segment>?
   }
 
-  /// Free places of one length, of which the last is the next to be used.
+  /// A stack of free slots of one size class.
   @safe private struct FreeList {
     var slots: UnsafeMutablePointer<UnsafeMutableRawPointer>?
     var count = 0
     var capacity = 0
   }
 
-  /// Segments begin at multiples of this, and leave 16 bytes of it to the allocator, so that the next one fits behind.
-  private static let segmentInterval = 1 << 16
-  private static let segmentByteCount = segmentInterval - 16
+  /// The alignment of shared segments.
+  ///
+  /// Segments are 16 bytes smaller than this, leaving space for malloc's header so that they can be
+  /// allocated back to back.
+  private static let segmentAlignment = 1 << 16
+  private static let segmentByteCount = segmentAlignment - 16
   private static let headerByteCount = 192
   /// The address bit that is set only for records in dedicated segments.
   private static let dedicatedTag = 8
   private static let dedicatedRecordOffset = headerByteCount + dedicatedTag
-  /// Longer records have a segment of their own, as long as it has to be.
+  /// The size above which a record gets a dedicated segment.
   private static let maxSlotByteCount = 8192
   private static let sizeClassCount = 89
   private static let deferredChunkSize = 4096
-  /// How much may lie in one stock.
+  /// The maximum total size of the slots in one free list.
   private static let freeListByteLimit = 1 << 19
-  /// How many segments without records may wait to be used again.
-  private static let idleLimit = 1024
+  /// The maximum number of empty segments cached for reuse.
+  private static let maxIdleSegments = 1024
 
   private let generation: UInt64
-  /// The first generation whose segments belong to this memory.
-  private var firstOwned: UInt64
-  /// What was there when the map was copied, as long as others read it.
-  private var earlier: RecordAllocator?
-  /// Whether a memory behind this one has its free places.
+  /// The oldest generation whose segments this allocator owns.
+  private var firstOwnedGeneration: UInt64
+  /// The allocator shared with other copies of the tree, or `nil` once it has been adopted.
+  private var parent: RecordAllocator?
+  /// Whether a child allocator has claimed this allocator's free slots.
   private let isClaimed = Atomic(false)
-  /// Whether this memory has those of ``earlier``.
-  private var hasClaimed = false
-  /// Records that were given back, and lie where others may still read; in pieces, since they can be many.
+  /// Whether this allocator has claimed the free slots of ``parent``.
+  private var holdsParentClaim = false
+  /// Freed records that other copies may still read, chunked to avoid large reallocations.
   private var deferredFrees: [[KeyRecord]] = []
-  /// Records that waited, and can be given back now unless they lie still farther back.
+  /// Deferred records that can now be freed, unless they belong to an ancestor that is still
+  /// shared.
   private var reclaimable: [[KeyRecord]] = []
 
-  private var all = List()
-  /// The first segment without records, which leads to the next.
+  private var allSegments = SegmentList()
+  /// The head of the list of empty segments cached for reuse.
   ///
-  /// The allocator puts no segment into the gap that another leaves: what came in the place of values that leave memory would take
-  /// as much again.
-  private var idle: UnsafeMutablePointer<Segment>?
+  /// malloc doesn't reuse the gap left by one aligned segment for another. Without this cache, new
+  /// records wouldn't reuse the memory freed by eviction.
+  private var idleHead: UnsafeMutablePointer<Segment>?
   private var idleCount = 0
-  /// By the length of their places: segments where some are free.
-  private let open: UnsafeMutablePointer<List>
-  /// By the length of their places: free ones that segments count as used.
+  /// The segments that have free slots, indexed by size class.
+  private let openSegments: UnsafeMutablePointer<SegmentList>
+  /// Cached free slots that their segments still count as used, indexed by size class.
   private let freeLists: UnsafeMutablePointer<FreeList>
   private var hasFreeLists = false
-  /// What the segments of this memory take.
-  private var ownByteCount = 0
-  /// The number of the next segment.
-  private var nextNumber: UInt64
-  /// Nothing new goes into segments with lower numbers.
-  private var firstInUse: UInt64
-  /// The length that was wanted last.
+  /// The total size of the segments that this allocator owns.
+  private var ownedByteCount = 0
+  private var nextSegmentID: UInt64
+  /// The lowest ID of a segment that accepts new records; older segments are retired.
+  private var firstActiveID: UInt64
+  /// The size class of the most recent allocation.
   private var lastSizeClass = 0
 
-  /// An empty memory, or one that goes on from another, which it keeps.
-  init(behind earlier: RecordAllocator? = nil) {
-    generation = earlier.map { $0.generation + 1 } ?? 0
-    firstOwned = generation
-    nextNumber = earlier?.nextNumber ?? 0
-    firstInUse = earlier?.firstInUse ?? 0
-    self.earlier = earlier
-    unsafe open = .allocate(capacity: Self.sizeClassCount)
-    unsafe open.initialize(repeating: List(), count: Self.sizeClassCount)
+  /// Creates an empty allocator, claiming the free slots of `parent` unless another child has them.
+  init(inheriting parent: RecordAllocator? = nil) {
+    generation = parent.map { $0.generation + 1 } ?? 0
+    firstOwnedGeneration = generation
+    nextSegmentID = parent?.nextSegmentID ?? 0
+    firstActiveID = parent?.firstActiveID ?? 0
+    self.parent = parent
+    unsafe openSegments = .allocate(capacity: Self.sizeClassCount)
+    unsafe openSegments.initialize(repeating: SegmentList(), count: Self.sizeClassCount)
     unsafe freeLists = .allocate(capacity: Self.sizeClassCount)
     unsafe freeLists.initialize(repeating: FreeList(), count: Self.sizeClassCount)
-    guard let earlier, !earlier.isClaimed.exchange(true, ordering: .acquiring) else { return }
-    hasClaimed = true
-    for length in 0..<Self.sizeClassCount {
-      // SAFETY: both have that many lists.
-      unsafe swap(&open[length], &earlier.open[length])
+    guard let parent, !parent.isClaimed.exchange(true, ordering: .acquiring) else { return }
+    holdsParentClaim = true
+    for sizeClass in 0..<Self.sizeClassCount {
+      // SAFETY: Both allocators have `sizeClassCount` lists.
+      unsafe swap(&openSegments[sizeClass], &parent.openSegments[sizeClass])
     }
-    swapIdle(with: earlier)
-    swapFreeLists(with: earlier)
+    swapIdleSegments(with: parent)
+    swapFreeLists(with: parent)
   }
 
   deinit {
-    if hasClaimed { releaseClaim() }
-    // SAFETY: nobody knows a record of this memory any more.
-    unsafe open.deallocate()
-    for length in 0..<Self.sizeClassCount { unsafe freeLists[length].slots?.deallocate() }
+    if holdsParentClaim { releaseClaim() }
+    // SAFETY: No references to this allocator's records remain.
+    unsafe openSegments.deallocate()
+    for sizeClass in 0..<Self.sizeClassCount { unsafe freeLists[sizeClass].slots?.deallocate() }
     unsafe freeLists.deallocate()
-    var next = unsafe all.first
+    var next = unsafe allSegments.first
     while let segment = unsafe next {
       unsafe next = segment.pointee.next
       unsafe UnsafeMutableRawPointer(segment).deallocate()
@@ -147,141 +152,147 @@ import Synchronization
     releaseIdleSegments()
   }
 
-  /// What all segments take, those that copies share too.
-  var byteCount: Int { ownByteCount + (earlier?.byteCount ?? 0) }
+  /// The total size of all segments in use, including those shared with copies.
+  var byteCount: Int { ownedByteCount + (parent?.byteCount ?? 0) }
 
-  // MARK: Lengths
+  // MARK: Size classes
 
-  /// The number of the shortest length that so many bytes fit: multiples of 16 up to 1024, then eight for each doubling.
-  private static func length(for byteCount: Int) -> Int {
+  /// Returns the smallest size class that fits `byteCount` bytes.
+  ///
+  /// Slot sizes are multiples of 16 up to 1,024 bytes. Above that, there are eight classes per
+  /// power of two.
+  private static func sizeClass(for byteCount: Int) -> Int {
     guard byteCount > 1024 else { return (byteCount + 15) >> 4 }
-    let last = byteCount - 1
-    let bits = Int.bitWidth - last.leadingZeroBitCount
-    return 57 + 8 * (bits - 11) + last >> (bits - 4)
+    let lastOffset = byteCount - 1
+    let bits = Int.bitWidth - lastOffset.leadingZeroBitCount
+    return 57 + 8 * (bits - 11) + lastOffset >> (bits - 4)
   }
 
-  private static func byteCount(ofLength number: Int) -> Int {
-    guard number > 64 else { return 16 * number }
-    let (doublings, eighth) = (number - 65).quotientAndRemainder(dividingBy: 8)
-    return (9 + eighth) << (7 + doublings)
+  private static func byteCount(ofClass sizeClass: Int) -> Int {
+    guard sizeClass > 64 else { return 16 * sizeClass }
+    let (doublings, step) = (sizeClass - 65).quotientAndRemainder(dividingBy: 8)
+    return (9 + step) << (7 + doublings)
   }
 
   // MARK: Records
 
-  /// Makes a record.
+  /// Allocates a record and copies the key and value into it.
   func make(
     _ key: borrowing Span<UInt8>,
     _ value: borrowing Span<UInt8>,
-    _ numbers: KeyRecord.Metadata
+    _ metadata: KeyRecord.Metadata
   ) -> KeyRecord {
     let start = unsafe allocateSlot(KeyRecord.byteCount(key.count, value.count))
-    // SAFETY: the place is as long as it was asked for.
-    return unsafe KeyRecord(at: start, key, value, numbers)
+    // SAFETY: The slot is at least as large as the record.
+    return unsafe KeyRecord(at: start, key, value, metadata)
   }
 
-  /// Makes a record of a version whose value lies in a file from now on.
-  func make(storing record: KeyRecord, at place: ValueLocation) -> KeyRecord {
+  /// Allocates a copy of `record` that stores the value's location instead of its bytes.
+  func make(evicting record: KeyRecord, to location: ValueLocation) -> KeyRecord {
     record.withKey { key in
       make(
         key,
         record.metadata,
         checksum: record.checksum,
         valueByteCount: record.valueByteCount,
-        storedAt: place
+        storedAt: location
       )
     }
   }
 
-  /// Makes a record whose value lies in a file.
+  /// Allocates a record with an evicted value.
   func make(
     _ key: borrowing Span<UInt8>,
-    _ numbers: KeyRecord.Metadata,
+    _ metadata: KeyRecord.Metadata,
     checksum: UInt32,
     valueByteCount: Int,
-    storedAt stored: ValueLocation
+    storedAt location: ValueLocation
   ) -> KeyRecord {
     let start = unsafe allocateSlot(KeyRecord.byteCount(key.count, KeyRecord.locationByteCount))
-    // SAFETY: the place is as long as it was asked for.
+    // SAFETY: The slot is at least as large as the record.
     return unsafe KeyRecord(
       at: start,
       key,
-      numbers,
+      metadata,
       checksum: checksum,
       valueByteCount: valueByteCount,
-      storedAt: stored
+      storedAt: location
     )
   }
 
-  /// A key's absence from `revision` on.
+  /// Allocates a tombstone that marks the record's key as deleted at `revision`.
   func makeTombstone(for record: KeyRecord, revision: UInt64, position: UInt64) -> KeyRecord {
-    let nothing: [UInt8] = []
+    let emptyValue: [UInt8] = []
     return record.withKey { key in
       make(
         key,
-        nothing.span,
+        emptyValue.span,
         KeyRecord.Metadata(modified: revision, created: 0, version: 0, lease: 0, position: position)
       )
     }
   }
 
-  /// Takes back the place of a record that no name leads to any more.
+  /// Frees an unreferenced record, deferring the free if a copy of the tree may still read it.
   func deallocate(_ record: KeyRecord) {
     let start = unsafe UnsafeMutableRawPointer(mutating: record.start)
     let segment = unsafe Self.segment(of: start)
-    guard unsafe segment.pointee.generation >= firstOwned else { return deferFree(record) }
+    guard unsafe segment.pointee.generation >= firstOwnedGeneration else {
+      return deferFree(record)
+    }
     unsafe freeSlot(start, in: segment)
   }
 
   private func deferFree(_ record: KeyRecord) {
     if deferredFrees.last.map({ $0.count == Self.deferredChunkSize }) ?? true {
-      var piece: [KeyRecord] = []
-      piece.reserveCapacity(Self.deferredChunkSize)
-      deferredFrees.append(piece)
+      var chunk: [KeyRecord] = []
+      chunk.reserveCapacity(Self.deferredChunkSize)
+      deferredFrees.append(chunk)
     }
     deferredFrees[deferredFrees.count - 1].append(record)
   }
 
-  /// Puts nothing new into the segments that are there, so that each goes back to the system once its records are forgotten.
+  /// Stops allocating from the existing segments, so that each is released once its records are
+  /// freed.
   ///
-  /// Else the few that stay of many would keep most segments.
+  /// Otherwise, the few records that remain after an eviction would pin most of the segments.
   func retireSegments() {
     adoptParentIfUnique()
     drainFreeLists()
-    if hasClaimed {
+    if holdsParentClaim {
       releaseClaim()
-      hasClaimed = false
+      holdsParentClaim = false
     }
-    firstInUse = nextNumber
-    for length in 0..<Self.sizeClassCount { unsafe open[length] = List() }
+    firstActiveID = nextSegmentID
+    for sizeClass in 0..<Self.sizeClassCount { unsafe openSegments[sizeClass] = SegmentList() }
   }
 
-  /// Whether a record lies where nothing new goes, and keeps a segment that is much longer than itself.
+  /// Returns whether the record is pinning a retired multi-slot segment.
   func isInRetiredSegment(_ record: KeyRecord) -> Bool {
-    // SAFETY: every record lies in a segment that is there for as long as the record.
+    // SAFETY: A segment outlives its records.
     let segment = unsafe Self.segment(of: UnsafeMutableRawPointer(mutating: record.start))
-    return unsafe segment.pointee.number < firstInUse && segment.pointee.placeCount > 1
+    return unsafe segment.pointee.id < firstActiveID && segment.pointee.slotCount > 1
   }
 
-  /// Brings near where the next records will lie, if they are as long as the last.
+  /// Prefetches the next `count` free slots of the most recently used size class.
   func prefetch(_ count: Int) {
-    var left = count
-    let stock = unsafe freeLists[lastSizeClass]
-    while left > 0, count - left < stock.count {
-      // SAFETY: so many places are there; a hint, nothing is read.
-      unsafe Prefetch.bytes(at: stock.slots?[stock.count - 1 - count + left], count: 384)
-      left -= 1
+    var remaining = count
+    let freeList = unsafe freeLists[lastSizeClass]
+    while remaining > 0, count - remaining < freeList.count {
+      // SAFETY: The index is within the free list, and prefetching doesn't dereference the slot.
+      unsafe Prefetch.bytes(at: freeList.slots?[freeList.count - 1 - count + remaining], count: 384)
+      remaining -= 1
     }
-    // SAFETY: segments in the list belong to this memory.
-    var next = unsafe open[lastSizeClass].first
-    while left > 0, let segment = unsafe next {
-      var word = Int(unsafe segment.pointee.firstWord)
-      while word < 16, left > 0 {
-        var bits = unsafe segment.pointee.free[word]
-        while bits != 0, left > 0 {
-          let place = unsafe Self.slotAddress(word << 6 | bits.trailingZeroBitCount, in: segment)
-          unsafe Prefetch.bytes(at: place, count: 384)
+    // SAFETY: This allocator owns or has claimed every segment in the list.
+    var next = unsafe openSegments[lastSizeClass].first
+    while remaining > 0, let segment = unsafe next {
+      var word = Int(unsafe segment.pointee.firstFreeWord)
+      while word < 16, remaining > 0 {
+        var bits = unsafe segment.pointee.freeBitmap[word]
+        while bits != 0, remaining > 0 {
+          let slot = unsafe Self.slotAddress(word << 6 | bits.trailingZeroBitCount, in: segment)
+          unsafe Prefetch.bytes(at: slot, count: 384)
           bits &= bits - 1
-          left -= 1
+          remaining -= 1
         }
         word += 1
       }
@@ -289,49 +300,49 @@ import Synchronization
     }
   }
 
-  // MARK: Places
+  // MARK: Slots
 
   private static func segment(
     of address: UnsafeMutableRawPointer
   ) -> UnsafeMutablePointer<Segment> {
     let bits = Int(bitPattern: address)
     let isShared = bits & dedicatedTag == 0
-    let front = isShared ? bits & ~(segmentInterval - 1) : bits - dedicatedRecordOffset
-    guard let start = unsafe UnsafeMutablePointer<Segment>(bitPattern: front) else {
-      preconditionFailure("no record lies at the front of all memory")
+    let base = isShared ? bits & ~(segmentAlignment - 1) : bits - dedicatedRecordOffset
+    guard let start = unsafe UnsafeMutablePointer<Segment>(bitPattern: base) else {
+      preconditionFailure("record address maps to a null segment")
     }
     return unsafe start
   }
 
   private static func slotAddress(
-    _ number: Int,
+    _ index: Int,
     in segment: UnsafeMutablePointer<Segment>
   ) -> UnsafeMutableRawPointer {
-    let offset = unsafe headerByteCount + number * Int(segment.pointee.placeByteCount)
+    let offset = unsafe headerByteCount + index * Int(segment.pointee.slotByteCount)
     return unsafe UnsafeMutableRawPointer(segment) + offset
   }
 
   private func allocateSlot(_ byteCount: Int) -> UnsafeMutableRawPointer {
     if !reclaimable.isEmpty { reclaimDeferred() }
     guard byteCount <= Self.maxSlotByteCount else {
-      let segment = unsafe addSegment(placeByteCount: byteCount, placeCount: 1)
+      let segment = unsafe addSegment(slotByteCount: byteCount, slotCount: 1)
       return unsafe UnsafeMutableRawPointer(segment) + Self.dedicatedRecordOffset
     }
-    let length = Self.length(for: byteCount)
-    lastSizeClass = length
-    if unsafe freeLists[length].count > 0, let start = unsafe popFreeList(length) {
+    let sizeClass = Self.sizeClass(for: byteCount)
+    lastSizeClass = sizeClass
+    if unsafe freeLists[sizeClass].count > 0, let start = unsafe popFreeList(sizeClass) {
       return unsafe start
     }
-    let segment = unsafe open[length].first ?? addSegment(ofLength: length)
-    // SAFETY: a segment in the list has a free place, and none before `firstWord`.
-    var word = Int(unsafe segment.pointee.firstWord)
-    while unsafe segment.pointee.free[word] == 0 { word += 1 }
-    let bits = unsafe segment.pointee.free[word]
-    unsafe segment.pointee.free[word] = bits & (bits - 1)
-    unsafe segment.pointee.firstWord = UInt32(word)
+    let segment = unsafe openSegments[sizeClass].first ?? addSegment(ofClass: sizeClass)
+    // SAFETY: An open segment has a free slot at or after `firstFreeWord`.
+    var word = Int(unsafe segment.pointee.firstFreeWord)
+    while unsafe segment.pointee.freeBitmap[word] == 0 { word += 1 }
+    let bits = unsafe segment.pointee.freeBitmap[word]
+    unsafe segment.pointee.freeBitmap[word] = bits & (bits - 1)
+    unsafe segment.pointee.firstFreeWord = UInt32(word)
     unsafe segment.pointee.usedCount += 1
-    if unsafe segment.pointee.usedCount == segment.pointee.placeCount {
-      unsafe close(segment, length)
+    if unsafe segment.pointee.usedCount == segment.pointee.slotCount {
+      unsafe removeFromOpenList(segment, sizeClass)
     }
     return unsafe Self.slotAddress(word << 6 | bits.trailingZeroBitCount, in: segment)
   }
@@ -340,32 +351,35 @@ import Synchronization
     _ start: UnsafeMutableRawPointer,
     in segment: UnsafeMutablePointer<Segment>
   ) {
-    let byteCount = Int(unsafe segment.pointee.placeByteCount)
+    let byteCount = Int(unsafe segment.pointee.slotByteCount)
     guard byteCount <= Self.maxSlotByteCount else { return unsafe remove(segment) }
     assert(unsafe Self.poison(start, byteCount))
-    guard unsafe segment.pointee.number >= firstInUse else {
+    guard unsafe segment.pointee.id >= firstActiveID else {
       unsafe segment.pointee.usedCount -= 1
       return unsafe segment.pointee.usedCount == 0 ? remove(segment) : ()
     }
     let offset = unsafe start - UnsafeMutableRawPointer(segment) - Self.headerByteCount
-    let number = Int(UInt32(offset) / UInt32(byteCount))
-    let (word, bit) = (number >> 6, UInt64(1) << UInt64(number & 63))
-    precondition(unsafe segment.pointee.free[word] & bit == 0, "a record is given back once")
-    unsafe segment.pointee.free[word] |= bit
-    unsafe segment.pointee.firstWord = min(segment.pointee.firstWord, UInt32(word))
-    let length = Self.length(for: byteCount)
-    if unsafe segment.pointee.usedCount == segment.pointee.placeCount {
-      unsafe reopen(segment, length)
+    let slotIndex = Int(UInt32(offset) / UInt32(byteCount))
+    let (word, bit) = (slotIndex >> 6, UInt64(1) << UInt64(slotIndex & 63))
+    precondition(unsafe segment.pointee.freeBitmap[word] & bit == 0, "double free of a record")
+    unsafe segment.pointee.freeBitmap[word] |= bit
+    unsafe segment.pointee.firstFreeWord = min(segment.pointee.firstFreeWord, UInt32(word))
+    let sizeClass = Self.sizeClass(for: byteCount)
+    if unsafe segment.pointee.usedCount == segment.pointee.slotCount {
+      unsafe addToOpenList(segment, sizeClass)
     }
     unsafe segment.pointee.usedCount -= 1
-    // One segment of each length stays, or a map of one record would always begin anew.
-    if unsafe segment.pointee.usedCount == 0, unsafe open[length].first != open[length].last {
-      unsafe close(segment, length)
+    // Keep one segment per size class, so that a nearly empty tree doesn't repeatedly create and
+    // release it.
+    if unsafe segment.pointee.usedCount == 0,
+      unsafe openSegments[sizeClass].first != openSegments[sizeClass].last
+    {
+      unsafe removeFromOpenList(segment, sizeClass)
       unsafe remove(segment)
     }
   }
 
-  /// Makes what is read after its end look like nothing else; for debug builds.
+  /// Overwrites a freed slot with a recognizable pattern to expose use-after-free in debug builds.
   private static func poison(_ start: UnsafeMutableRawPointer, _ byteCount: Int) -> Bool {
     unsafe memset(start, 0xDB, byteCount)
     return true
@@ -373,232 +387,241 @@ import Synchronization
 
   // MARK: Segments
 
-  private func addSegment(ofLength length: Int) -> UnsafeMutablePointer<Segment> {
-    let byteCount = Self.byteCount(ofLength: length)
+  private func addSegment(ofClass sizeClass: Int) -> UnsafeMutablePointer<Segment> {
+    let byteCount = Self.byteCount(ofClass: sizeClass)
     let count = (Self.segmentByteCount - Self.headerByteCount) / byteCount
-    let segment = unsafe addSegment(placeByteCount: byteCount, placeCount: count)
-    unsafe reopen(segment, length)
+    let segment = unsafe addSegment(slotByteCount: byteCount, slotCount: count)
+    unsafe addToOpenList(segment, sizeClass)
     return unsafe segment
   }
 
   private func addSegment(
-    placeByteCount: Int,
-    placeCount: Int
+    slotByteCount: Int,
+    slotCount: Int
   ) -> UnsafeMutablePointer<Segment> {
-    let isShared = placeCount > 1
-    let byteCount = isShared ? Self.segmentByteCount : Self.dedicatedRecordOffset + placeByteCount
-    ownByteCount += byteCount
+    let isShared = slotCount > 1
+    let byteCount = isShared ? Self.segmentByteCount : Self.dedicatedRecordOffset + slotByteCount
+    ownedByteCount += byteCount
     let start =
-      unsafe (isShared ? takeIdle() : nil)
-      ?? .allocate(byteCount: byteCount, alignment: isShared ? Self.segmentInterval : 16)
+      unsafe (isShared ? popIdleSegment() : nil)
+      ?? .allocate(byteCount: byteCount, alignment: isShared ? Self.segmentAlignment : 16)
     var free = InlineArray<16, UInt64>(repeating: 0)
-    for word in 0..<(placeCount + 63) / 64 {
-      let count = placeCount - 64 * word
+    for word in 0..<(slotCount + 63) / 64 {
+      let count = slotCount - 64 * word
       free[word] = count >= 64 ? .max : 1 << UInt64(count) - 1
     }
-    // SAFETY: the front has room for the struct, and nobody else knows the memory yet.
+    // SAFETY: The header fits at the start of the allocation, which isn't shared yet.
     let segment = unsafe start.bindMemory(to: Segment.self, capacity: 1)
     unsafe segment.initialize(
       to: Segment(
-        placeCount: UInt32(placeCount),
-        placeByteCount: UInt32(placeByteCount),
-        free: free,
+        slotCount: UInt32(slotCount),
+        slotByteCount: UInt32(slotByteCount),
+        freeBitmap: free,
         generation: generation,
-        previous: all.last,
-        number: nextNumber
+        previous: allSegments.last,
+        id: nextSegmentID
       )
     )
-    nextNumber += 1
-    if let last = unsafe all.last {
+    nextSegmentID += 1
+    if let last = unsafe allSegments.last {
       unsafe last.pointee.next = segment
     } else {
-      unsafe all.first = segment
+      unsafe allSegments.first = segment
     }
-    unsafe all.last = segment
+    unsafe allSegments.last = segment
     return unsafe segment
   }
 
-  /// Takes a segment without records out of use.
+  /// Unlinks an empty segment and either caches or deallocates it.
   private func remove(_ segment: UnsafeMutablePointer<Segment>) {
-    let isShared = unsafe segment.pointee.placeCount > 1
-    unsafe ownByteCount -=
+    let isShared = unsafe segment.pointee.slotCount > 1
+    unsafe ownedByteCount -=
       isShared
-      ? Self.segmentByteCount : Self.dedicatedRecordOffset + Int(segment.pointee.placeByteCount)
+      ? Self.segmentByteCount : Self.dedicatedRecordOffset + Int(segment.pointee.slotByteCount)
     let (previous, next) = unsafe (segment.pointee.previous, segment.pointee.next)
     if let previous = unsafe previous {
       unsafe previous.pointee.next = next
     } else {
-      unsafe all.first = next
+      unsafe allSegments.first = next
     }
     if let next = unsafe next {
       unsafe next.pointee.previous = previous
     } else {
-      unsafe all.last = previous
+      unsafe allSegments.last = previous
     }
-    guard isShared, idleCount < Self.idleLimit else {
+    guard isShared, idleCount < Self.maxIdleSegments else {
       return unsafe UnsafeMutableRawPointer(segment).deallocate()
     }
-    unsafe segment.pointee.next = idle
-    unsafe idle = segment
+    unsafe segment.pointee.next = idleHead
+    unsafe idleHead = segment
     idleCount += 1
   }
 
-  private func takeIdle() -> UnsafeMutableRawPointer? {
-    guard let segment = unsafe idle else { return nil }
-    unsafe idle = segment.pointee.next
+  private func popIdleSegment() -> UnsafeMutableRawPointer? {
+    guard let segment = unsafe idleHead else { return nil }
+    unsafe idleHead = segment.pointee.next
     idleCount -= 1
     return UnsafeMutableRawPointer(segment)
   }
 
-  /// Gives segments that wait to be used again back to the system.
+  /// Deallocates the empty segments cached for reuse.
   func releaseIdleSegments() {
-    while let segment = unsafe takeIdle() { unsafe segment.deallocate() }
+    while let segment = unsafe popIdleSegment() { unsafe segment.deallocate() }
   }
 
-  /// Notes that a segment has free places.
-  private func reopen(_ segment: UnsafeMutablePointer<Segment>, _ length: Int) {
-    let first = unsafe open[length].first
+  /// Adds a segment that has free slots to the open list for its size class.
+  private func addToOpenList(_ segment: UnsafeMutablePointer<Segment>, _ sizeClass: Int) {
+    let first = unsafe openSegments[sizeClass].first
     unsafe segment.pointee.previousOpen = nil
     unsafe segment.pointee.nextOpen = first
     if let first = unsafe first {
       unsafe first.pointee.previousOpen = segment
     } else {
-      unsafe open[length].last = segment
+      unsafe openSegments[sizeClass].last = segment
     }
-    unsafe open[length].first = segment
+    unsafe openSegments[sizeClass].first = segment
   }
 
-  /// Notes that a segment has no free place any more.
-  private func close(_ segment: UnsafeMutablePointer<Segment>, _ length: Int) {
+  /// Removes a segment from the open list for its size class.
+  private func removeFromOpenList(_ segment: UnsafeMutablePointer<Segment>, _ sizeClass: Int) {
     let (previous, next) = unsafe (segment.pointee.previousOpen, segment.pointee.nextOpen)
     if let previous = unsafe previous {
       unsafe previous.pointee.nextOpen = next
     } else {
-      unsafe open[length].first = next
+      unsafe openSegments[sizeClass].first = next
     }
     if let next = unsafe next {
       unsafe next.pointee.previousOpen = previous
     } else {
-      unsafe open[length].last = previous
+      unsafe openSegments[sizeClass].last = previous
     }
   }
 
-  // MARK: Stocks
+  // MARK: Free lists
 
-  /// Takes back the place of a record of which is known how long key and value are together.
+  /// Frees a record onto a free list, given the combined length of its key and value.
   ///
-  /// The next records will lie there, and nobody waits for a segment to find them. So who writes as much as is forgotten needs
-  /// the stocks alone. ``drainFreeLists()`` has to follow when nothing is written.
+  /// This fast path avoids a cache miss on the segment header. When writes and compaction proceed
+  /// at the same rate, the free lists serve every allocation. Call ``drainFreeLists()`` when writes
+  /// stop.
   @inline(__always)
   func deallocate(_ record: KeyRecord, byteCount: Int) {
     let byteCount = KeyRecord.byteCount(0, byteCount)
-    guard earlier == nil, firstInUse == 0, byteCount <= Self.maxSlotByteCount else {
+    guard parent == nil, firstActiveID == 0, byteCount <= Self.maxSlotByteCount else {
       return deallocate(record)
     }
-    let length = Self.length(for: byteCount)
-    let count = unsafe freeLists[length].count
-    if unsafe count == freeLists[length].capacity {
-      guard makeFreeList(ofLength: length) else { return deallocate(record) }
+    let sizeClass = Self.sizeClass(for: byteCount)
+    let count = unsafe freeLists[sizeClass].count
+    if unsafe count == freeLists[sizeClass].capacity {
+      guard makeFreeList(forClass: sizeClass) else { return deallocate(record) }
     }
     let start = unsafe UnsafeMutableRawPointer(mutating: record.start)
-    assert(unsafe Self.poison(start, Self.byteCount(ofLength: length)))
-    // SAFETY: there is room for one more.
-    unsafe freeLists[length].slots?[count] = start
-    unsafe freeLists[length].count = count + 1
+    assert(unsafe Self.poison(start, Self.byteCount(ofClass: sizeClass)))
+    // SAFETY: `count` is less than the free list's capacity.
+    unsafe freeLists[sizeClass].slots?[count] = start
+    unsafe freeLists[sizeClass].count = count + 1
   }
 
-  /// Makes room for a stock; false if it is there, and full.
-  private func makeFreeList(ofLength length: Int) -> Bool {
-    guard unsafe freeLists[length].capacity == 0 else { return false }
-    let capacity = Self.freeListByteLimit / Self.byteCount(ofLength: length)
-    unsafe freeLists[length].slots = .allocate(capacity: capacity)
-    unsafe freeLists[length].capacity = capacity
+  /// Allocates the free list for a size class, or returns `false` if it already exists.
+  private func makeFreeList(forClass sizeClass: Int) -> Bool {
+    guard unsafe freeLists[sizeClass].capacity == 0 else { return false }
+    let capacity = Self.freeListByteLimit / Self.byteCount(ofClass: sizeClass)
+    unsafe freeLists[sizeClass].slots = .allocate(capacity: capacity)
+    unsafe freeLists[sizeClass].capacity = capacity
     hasFreeLists = true
     return true
   }
 
-  private func popFreeList(_ length: Int) -> UnsafeMutableRawPointer? {
-    unsafe freeLists[length].count -= 1
-    // SAFETY: so many places were there, and one more.
-    return unsafe freeLists[length].slots?[freeLists[length].count]
+  private func popFreeList(_ sizeClass: Int) -> UnsafeMutableRawPointer? {
+    unsafe freeLists[sizeClass].count -= 1
+    // SAFETY: Callers check that the free list isn't empty.
+    return unsafe freeLists[sizeClass].slots?[freeLists[sizeClass].count]
   }
 
-  private func swapIdle(with other: RecordAllocator) {
-    unsafe swap(&idle, &other.idle)
+  private func swapIdleSegments(with other: RecordAllocator) {
+    unsafe swap(&idleHead, &other.idleHead)
     swap(&idleCount, &other.idleCount)
   }
 
   private func swapFreeLists(with other: RecordAllocator) {
-    for length in 0..<Self.sizeClassCount {
-      // SAFETY: both have that many.
-      unsafe swap(&freeLists[length], &other.freeLists[length])
+    for sizeClass in 0..<Self.sizeClassCount {
+      // SAFETY: Both allocators have `sizeClassCount` free lists.
+      unsafe swap(&freeLists[sizeClass], &other.freeLists[sizeClass])
     }
     (hasFreeLists, other.hasFreeLists) = (other.hasFreeLists, hasFreeLists)
   }
 
-  /// Leaves what is in the stocks to its segments, so that those without records go back to the system.
+  /// Moves the slots in the free lists back to their segments so that empty segments can be
+  /// released.
   func drainFreeLists() {
-    guard hasFreeLists, earlier == nil else { return }
+    guard hasFreeLists, parent == nil else { return }
     hasFreeLists = false
-    for length in 0..<Self.sizeClassCount {
-      // SAFETY: all segments belong to this memory, and nobody else names the places.
-      while unsafe freeLists[length].count > 0, let start = unsafe popFreeList(length) {
+    for sizeClass in 0..<Self.sizeClassCount {
+      // SAFETY: This allocator owns every segment, and the slots are unreferenced.
+      while unsafe freeLists[sizeClass].count > 0, let start = unsafe popFreeList(sizeClass) {
         unsafe freeSlot(start, in: Self.segment(of: start))
       }
-      unsafe freeLists[length].slots?.deallocate()
-      unsafe freeLists[length] = FreeList()
+      unsafe freeLists[sizeClass].slots?.deallocate()
+      unsafe freeLists[sizeClass] = FreeList()
     }
   }
 
-  // MARK: Copies
+  // MARK: Copy-on-write
 
-  /// Takes over what was there when the map was copied, once nobody else reads it.
+  /// Takes ownership of the parent's segments if no other copy of the tree references them.
   @inline(__always)
-  func adoptParentIfUnique() { if earlier != nil { adoptParent() } }
+  func adoptParentIfUnique() { if parent != nil { adoptParent() } }
 
   private func adoptParent() {
-    while isKnownUniquelyReferenced(&earlier), let memory = earlier {
-      if !hasClaimed { swapFreeLists(with: memory) }
-      firstOwned = memory.firstOwned
-      ownByteCount += memory.ownByteCount
-      unsafe Self.join(&all, &memory.all, \.next, \.previous)
-      // Free places that are not to be used any more stay out of the lists.
-      for length in 0..<Self.sizeClassCount where memory.firstInUse == firstInUse {
-        // SAFETY: both have that many lists.
-        unsafe Self.join(&open[length], &memory.open[length], \.nextOpen, \.previousOpen)
+    while isKnownUniquelyReferenced(&parent), let ancestor = parent {
+      if !holdsParentClaim { swapFreeLists(with: ancestor) }
+      firstOwnedGeneration = ancestor.firstOwnedGeneration
+      ownedByteCount += ancestor.ownedByteCount
+      unsafe Self.join(&allSegments, &ancestor.allSegments, \.next, \.previous)
+      // Keep retired segments out of the open lists.
+      for sizeClass in 0..<Self.sizeClassCount where ancestor.firstActiveID == firstActiveID {
+        // SAFETY: Both allocators have `sizeClassCount` lists.
+        unsafe Self.join(
+          &openSegments[sizeClass],
+          &ancestor.openSegments[sizeClass],
+          \.nextOpen,
+          \.previousOpen
+        )
       }
-      if idleCount == 0 { swapIdle(with: memory) }
-      reclaimable += deferredFrees + memory.deferredFrees + memory.reclaimable
+      if idleCount == 0 { swapIdleSegments(with: ancestor) }
+      reclaimable += deferredFrees + ancestor.deferredFrees + ancestor.reclaimable
       deferredFrees = []
-      earlier = memory.earlier
-      memory.earlier = nil
-      hasClaimed = memory.hasClaimed
-      memory.hasClaimed = false
+      parent = ancestor.parent
+      ancestor.parent = nil
+      holdsParentClaim = ancestor.holdsParentClaim
+      ancestor.holdsParentClaim = false
     }
-    if firstInUse > 0 { drainFreeLists() }
+    if firstActiveID > 0 { drainFreeLists() }
   }
 
-  /// Leaves the free places of the common memory to the others; those that were used meanwhile are lost to them.
+  /// Releases the claim on the parent's free slots so that another child can use them.
+  ///
+  /// Slots that this allocator has already used aren't returned.
   private func releaseClaim() {
-    guard let earlier else { return }
-    swapFreeLists(with: earlier)
-    for length in 0..<Self.sizeClassCount {
-      // SAFETY: nobody else changes the segments or the lists before the claim is given up.
-      var next = unsafe open[length].first
+    guard let parent else { return }
+    swapFreeLists(with: parent)
+    for sizeClass in 0..<Self.sizeClassCount {
+      // SAFETY: The claim grants exclusive access to the segments and lists until it's released.
+      var next = unsafe openSegments[sizeClass].first
       while let segment = unsafe next {
         unsafe next = segment.pointee.nextOpen
-        if unsafe segment.pointee.generation < firstOwned {
-          unsafe earlier.reopen(segment, length)
+        if unsafe segment.pointee.generation < firstOwnedGeneration {
+          unsafe parent.addToOpenList(segment, sizeClass)
         }
       }
     }
-    earlier.isClaimed.store(false, ordering: .releasing)
+    parent.isClaimed.store(false, ordering: .releasing)
   }
 
-  /// Moves the segments of a list behind those of another.
+  /// Moves all segments from `other` to the end of `list`.
   private static func join(
-    _ list: inout List,
-    _ other: inout List,
+    _ list: inout SegmentList,
+    _ other: inout SegmentList,
     _ next: WritableKeyPath<Segment, UnsafeMutablePointer<Segment>?>,
     _ previous: WritableKeyPath<Segment, UnsafeMutablePointer<Segment>?>
   ) {
@@ -610,10 +633,10 @@ import Synchronization
       unsafe list.first = first
     }
     unsafe list.last = other.last
-    other = List()
+    other = SegmentList()
   }
 
-  /// Gives back some records that waited, more if there are many; all at once would be a pause.
+  /// Frees a small batch of deferred records to avoid a long pause, scaling it with the backlog.
   private func reclaimDeferred() {
     for _ in 0..<min(4 + reclaimable.count / 8, 64) {
       guard let last = reclaimable.indices.last, let record = reclaimable[last].popLast() else {

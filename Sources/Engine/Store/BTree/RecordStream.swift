@@ -1,21 +1,22 @@
-/// The records of a map in order, which lets go of each part of the map once it has handed it out.
+/// A consuming iterator over the records of a tree, in key order.
 ///
-/// Nodes that no other map shares are freed on the way, by whoever reads.
+/// Each node is released after it's visited, so unshared nodes are freed incrementally on the
+/// reading thread.
 struct RecordStream: Sendable {
-  /// Subtrees that are still to come, the next one last.
+  /// A stack of the subtrees left to visit.
   private var pending: [RecordTreeRoot]
-  /// The leaf whose turn it is, and the next place in it.
+  /// The leaf currently being read.
   private var leaf: RecordTreeRoot?
   private var leafIndex = 0
-  /// Where the records lie.
-  private let memory: RecordAllocator?
+  /// The allocator, retained to keep the records alive.
+  private let allocator: RecordAllocator?
 
-  init(_ root: RecordTreeRoot?, in memory: RecordAllocator?) {
+  init(_ root: RecordTreeRoot?, in allocator: RecordAllocator?) {
     pending = root.map { [$0] } ?? []
-    self.memory = memory
+    self.allocator = allocator
   }
 
-  /// Shows the next record; false after the last.
+  /// Calls `body` with the next record, or returns `false` if there are no more records.
   mutating func next(_ body: (borrowing KeyRecord) -> Void) -> Bool {
     while true {
       if let node = leaf?.node, leafIndex < node.count {

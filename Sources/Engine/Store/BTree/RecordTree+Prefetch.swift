@@ -1,14 +1,14 @@
-/// Looking ahead: a batch brings near what its next writes will touch.
+/// Batched prefetching for upcoming writes.
 ///
-/// A write to a large map waits for memory at each node of its path and at the record that it replaces. The waits of several
-/// writes run side by side if all of them take each step together, before the first of them is performed.
+/// A write to a large tree incurs a cache miss at each node on its path and at the record it
+/// replaces. Descending the tree for several keys in lockstep beforehand lets those misses overlap.
 extension RecordTree {
-  /// How many keys look ahead together.
+  /// The maximum number of keys prefetched together.
   static let prefetchWidth = 16
 
-  /// Brings near the paths to keys, which lie in `bytes`; wrong guesses cost time alone.
+  /// Prefetches the likely path to each key and returns the records at the ends of those paths.
   ///
-  /// Answers the records that were guessed, which are on their way then.
+  /// Each key is a range of `bytes`. A misprediction affects only performance.
   @discardableResult
   func prefetch(
     _ keys: InlineArray<16, Range<Int>>,
@@ -16,22 +16,22 @@ extension RecordTree {
     in bytes: [UInt8]
   ) -> InlineArray<16, KeyRecord?> {
     var records = InlineArray<16, KeyRecord?>(repeating: nil)
-    guard let top = rootNode, !top.isLeaf, count > 1 else { return records }
+    guard let topNode = rootNode, !topNode.isLeaf, count > 1 else { return records }
     var nodes = InlineArray<16, RecordTreeNode.PrefetchCursor>(
-      repeating: RecordTreeNode.PrefetchCursor(top)
+      repeating: RecordTreeNode.PrefetchCursor(topNode)
     )
-    for _ in 0..<top.level {
+    for _ in 0..<topNode.level {
       for index in 0..<count {
         nodes[index] = nodes[index].likelyChild(for: bytes.span.extracting(keys[index]))
         nodes[index].prefetch()
       }
     }
-    var places = InlineArray<16, Int>(repeating: 0)
+    var indices = InlineArray<16, Int>(repeating: 0)
     for index in 0..<count {
-      places[index] = nodes[index].likelyIndex(for: bytes.span.extracting(keys[index]))
+      indices[index] = nodes[index].likelyIndex(for: bytes.span.extracting(keys[index]))
     }
     for index in 0..<count {
-      records[index] = nodes[index].record(at: places[index])
+      records[index] = nodes[index].record(at: indices[index])
       records[index]?.prefetch()
     }
     return records
@@ -39,7 +39,7 @@ extension RecordTree {
 }
 
 extension RecordTree {
-  /// Brings near the whole versions of keys, which lie in `bytes`.
+  /// Prefetches the records for the given keys, including the start of each value.
   func prefetchVersions(_ keys: InlineArray<16, Range<Int>>, count: Int, in bytes: [UInt8]) {
     let records = prefetch(keys, count: count, in: bytes)
     for index in 0..<count { records[index]?.prefetch(384) }
@@ -47,10 +47,10 @@ extension RecordTree {
 }
 
 extension MVCCStore {
-  /// Brings near what writes to keys, which lie in `bytes`, will touch.
+  /// Prefetches the free slots, tree nodes, and change log entries needed to write the given keys.
   func prefetch(_ keys: InlineArray<16, Range<Int>>, count: Int, in bytes: [UInt8]) {
-    map.memory?.prefetch(count)
-    let records = map.prefetch(keys, count: count, in: bytes)
+    tree.allocator?.prefetch(count)
+    let records = tree.prefetch(keys, count: count, in: bytes)
     for index in 0..<count {
       if let record = records[index] { changes.prefetch(at: record.position) }
     }

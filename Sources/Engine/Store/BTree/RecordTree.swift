@@ -1,81 +1,86 @@
 import RoostBase
 
-/// Records in the bytewise order of their keys: a B+tree whose copies share what they have in common.
+/// A copy-on-write B+tree of records, sorted lexicographically by key.
 ///
-/// A copy of the map costs a reference. A write goes down one path and changes nodes where they are,
-/// except those that a copy shares, which it replaces by copies of their own; so a copy stays as it was, may
-/// be read by another thread, and costs a later write the nodes of its path at most once. Every inner node
-/// knows how many live records are below it, so counting a range does not walk it.
+/// Copying the tree is O(1). A write copies the shared nodes on its path, at most once per tree
+/// copy, and mutates the others in place. Copies are therefore unaffected and can be read from
+/// other threads. Each node tracks the number of live records in its subtree, so counting a range
+/// doesn't require a scan.
 struct RecordTree: Sendable {
   private var root: RecordTreeRoot?
   private(set) var count = 0
-  /// Where the records lie.
-  private(set) var memory: RecordAllocator?
+  private(set) var allocator: RecordAllocator?
 
   init() {}
 
-  /// The memory for records, which no copy of the map writes after the call.
+  /// Returns an allocator that only this tree uses, creating a child if the current one is shared.
   @inline(__always)
   mutating func uniqueAllocator() -> RecordAllocator {
-    guard isKnownUniquelyReferenced(&memory), let memory else {
-      let own = RecordAllocator(behind: memory)
-      memory = own
-      return own
+    guard isKnownUniquelyReferenced(&allocator), let allocator else {
+      let child = RecordAllocator(inheriting: allocator)
+      allocator = child
+      return child
     }
-    memory.adoptParentIfUnique()
-    return memory
+    allocator.adoptParentIfUnique()
+    return allocator
   }
 
-  /// Makes a record in ``uniqueAllocator()``, which nobody counts a reference to meanwhile: that would wait until all is written.
+  /// Allocates a record from ``uniqueAllocator()``.
+  ///
+  /// Avoids retaining the allocator, because the atomic operation would stall until pending stores
+  /// complete.
   @inline(__always)
   mutating func make(
     _ key: borrowing Span<UInt8>,
     _ value: borrowing Span<UInt8>,
-    _ numbers: KeyRecord.Metadata
+    _ metadata: KeyRecord.Metadata
   ) -> KeyRecord {
-    // SAFETY: the map keeps its memory.
-    let memory = unsafe Unmanaged.passUnretained(uniqueAllocator())
-    return unsafe memory._withUnsafeGuaranteedRef { $0.make(key, value, numbers) }
+    // SAFETY: The tree keeps the allocator alive.
+    let allocator = unsafe Unmanaged.passUnretained(uniqueAllocator())
+    return unsafe allocator._withUnsafeGuaranteedRef { $0.make(key, value, metadata) }
   }
 
-  /// Lets memory that nobody needs go back to the system, while nothing is written.
+  /// Releases unused memory while the tree is idle.
   mutating func trimMemory() {
-    if isKnownUniquelyReferenced(&memory) { memory?.drainFreeLists() }
+    if isKnownUniquelyReferenced(&allocator) { allocator?.drainFreeLists() }
   }
 
-  /// How many records are there that are no tombstones.
-  var liveCount: Int { root?.node.live ?? 0 }
+  /// The number of records, excluding tombstones.
+  var liveCount: Int { root?.node.liveCount ?? 0 }
 
-  /// The node where every path begins.
   var rootNode: RecordTreeNode? { root?.node }
 
   func find(_ key: borrowing Span<UInt8>) -> KeyRecord? {
     root?.node.lookUp(key)
   }
 
-  /// Gives the records away, in order; no key is found afterwards, but who knows a record can read it as before.
+  /// Empties the tree and returns its records in key order.
+  ///
+  /// Previously obtained records remain valid.
   mutating func takeAll() -> RecordStream {
     defer { (root, count) = (nil, 0) }
-    return RecordStream(root, in: memory)
+    return RecordStream(root, in: allocator)
   }
 
-  /// Puts a record under a key, in place of the one that was there.
+  /// Sets the value for a key, freeing the record it replaces.
   mutating func set(
     _ key: borrowing Span<UInt8>,
     _ value: borrowing Span<UInt8>,
-    _ numbers: KeyRecord.Metadata
+    _ metadata: KeyRecord.Metadata
   ) {
-    let memory = uniqueAllocator()
-    let record = memory.make(key, value, numbers)
-    var earlier: KeyRecord?
+    let allocator = uniqueAllocator()
+    let record = allocator.make(key, value, metadata)
+    var previous: KeyRecord?
     update(key) { old in
-      earlier = copy old
+      previous = copy old
       return record
     }
-    if let earlier { memory.deallocate(earlier) }
+    if let previous { allocator.deallocate(previous) }
   }
 
-  /// Removes a record for good; answers the bytes of its key and value, or nil if there was none.
+  /// Removes and frees a record without leaving a tombstone.
+  ///
+  /// Returns the combined length of its key and value, or `nil` if the key doesn't exist.
   @discardableResult
   mutating func remove(_ key: borrowing Span<UInt8>) -> Int? {
     guard let record = take(key) else { return nil }
@@ -84,62 +89,65 @@ struct RecordTree: Sendable {
     return byteCount
   }
 
-  /// Lets `body` see the record under `key` and put another in its place, or leave it with nil.
+  /// Calls `body` with the current record for `key`, if any, and stores the record it returns.
   ///
-  /// The new record must have that key.
+  /// The new record must have the same key. If `body` returns `nil`, the tree is unchanged.
   mutating func update(
     _ key: borrowing Span<UInt8>,
     _ body: (borrowing KeyRecord?) -> KeyRecord?
   ) {
-    let top = uniqueRoot()
-    let before = top.count
-    var isInserted = false
+    let topNode = uniqueRoot()
+    let oldCount = topNode.count
+    var didInsert = false
     var split: Split?
-    if !Self.updateWithoutSplit(top, key, &isInserted, body), let new = body(nil) {
-      isInserted = true
-      split = Self.insert(new, key, below: top)
+    if !Self.updateWithoutSplit(topNode, key, &didInsert, body), let newRecord = body(nil) {
+      didInsert = true
+      split = Self.insert(newRecord, key, below: topNode)
     }
-    if isInserted { count += 1 }
+    if didInsert { count += 1 }
     guard let split else {
-      // An empty map stays without a root.
-      if before == 0, !isInserted { root = nil }
+      // An empty tree must not have a root.
+      if oldCount == 0, !didInsert { root = nil }
       return
     }
-    let newTop = RecordTreeNode.make(level: top.level + 1, prefix: 0)
-    newTop.setFirstChild(top)
-    newTop.guardPrefix()
-    newTop.insertChild(split.right, after: 0, separator: split.separator)
-    newTop.live = top.live + split.right.live
-    root = RecordTreeRoot(newTop)
+    let newRoot = RecordTreeNode.make(level: topNode.level + 1, prefixLength: 0)
+    newRoot.setFirstChild(topNode)
+    newRoot.promoteToRoot()
+    newRoot.insertChild(split.right, after: 0, separator: split.separator)
+    newRoot.liveCount = topNode.liveCount + split.right.liveCount
+    root = RecordTreeRoot(newRoot)
   }
 
-  /// Adds records whose keys most likely come behind all others, each behind the one before, as in a snapshot: then nothing is searched.
+  /// Inserts records, skipping the search for those that sort after every existing key.
+  ///
+  /// This is the fast path for sorted input, such as a snapshot.
   mutating func append(_ records: [KeyRecord]) {
-    var next = 0
-    while next < records.count {
+    var index = 0
+    while index < records.count {
       if root != nil {
-        let added = Self.append(records[next...], below: uniqueRoot()).count
-        count += added
-        next += added
+        let appendedCount = Self.append(records[index...], below: uniqueRoot()).count
+        count += appendedCount
+        index += appendedCount
       }
-      guard next < records.count else { return }
-      let record = records[next]
+      guard index < records.count else { return }
+      let record = records[index]
       record.withKey { key in update(key) { _ in record } }
-      next += 1
+      index += 1
     }
   }
 
-  /// Where the version under `key` is named, if there is one; another may be put there until the map is changed otherwise.
+  /// Returns a pointer to the leaf slot for `key`, or `nil` if the key is absent or deleted.
   ///
-  /// It is what ``update(_:_:)`` would do, but no count changes, so nothing is left to do on the way up.
+  /// The caller may store another live record through the pointer, which is valid until the next
+  /// mutation. This is faster than ``update(_:_:)`` because no ancestor counts need updating.
   mutating func pointerToLiveRecord(
     _ key: borrowing Span<UInt8>
   ) -> UnsafeMutablePointer<KeyRecord>? {
     guard root != nil else { return nil }
-    // SAFETY: the root is kept by the map and each node by its parent, so none needs to be counted.
+    // SAFETY: The tree keeps the root alive, and each node keeps its children alive.
     var node = unsafe Unmanaged.passUnretained(uniqueRoot())
     while true {
-      let (child, place) = unsafe node._withUnsafeGuaranteedRef { node in
+      let (child, slot) = unsafe node._withUnsafeGuaranteedRef { node in
         guard node.isLeaf else {
           return unsafe (
             node.uniqueChildReference(for: key) as Unmanaged<RecordTreeNode>?,
@@ -148,30 +156,31 @@ struct RecordTree: Sendable {
         }
         return unsafe (nil, node.pointerToLiveRecord(key))
       }
-      guard let child = unsafe child else { return unsafe place }
+      guard let child = unsafe child else { return unsafe slot }
       unsafe node = unsafe child
     }
   }
 
-  /// Takes a record out of the map; whoever asked has to give it back to ``uniqueAllocator()``.
+  /// Removes and returns a record, which the caller must free through ``uniqueAllocator()``.
   mutating func take(_ key: borrowing Span<UInt8>) -> KeyRecord? {
     guard root != nil else { return nil }
-    let top = uniqueRoot()
-    guard let removed = Self.remove(top, key) else { return nil }
+    let topNode = uniqueRoot()
+    guard let removed = Self.remove(topNode, key) else { return nil }
     count -= 1
-    if top.count == 0 {
+    if topNode.count == 0 {
       root = nil
-    } else if !top.isLeaf, top.count == 1 {
-      let only = top.uniqueChild(at: 0)
-      only.guardPrefix()
-      root = RecordTreeRoot(only)
+    } else if !topNode.isLeaf, topNode.count == 1 {
+      let onlyChild = topNode.uniqueChild(at: 0)
+      onlyChild.promoteToRoot()
+      root = RecordTreeRoot(onlyChild)
     }
     return removed
   }
 
-  /// Shows the records of a range in order until `body` answers false.
+  /// Calls `body` with each record in a range, in order, until it returns `false`.
   ///
-  /// If it is `liveOnly`, nodes with nothing but tombstones are passed over; some tombstones are shown nevertheless.
+  /// If `liveOnly` is set, subtrees containing only tombstones are skipped, but `body` may still
+  /// receive other tombstones.
   func visit(
     from start: borrowing Span<UInt8>,
     to end: [UInt8]?,
@@ -189,7 +198,7 @@ struct RecordTree: Sendable {
     }
   }
 
-  /// How many records of a range are no tombstones.
+  /// Returns the number of records in a range, excluding tombstones.
   func liveCount(from start: borrowing Span<UInt8>, to end: [UInt8]?) -> Int {
     guard let root, start.isEmpty || Self.isBefore(start, end) else { return 0 }
     return Self.liveCount(
@@ -203,39 +212,39 @@ struct RecordTree: Sendable {
     return KeyRecord.compare(start, end.span) < 0
   }
 
-  /// The root, which after the call is in no other map.
+  /// Returns the root node, copying it first if it's shared with another tree.
   private mutating func uniqueRoot() -> RecordTreeNode {
     guard root != nil, isKnownUniquelyReferenced(&root), let node = root?.node else {
-      let node = root?.node.copy() ?? RecordTreeNode.make(level: 0, prefix: 0)
+      let node = root?.node.copy() ?? RecordTreeNode.make(level: 0, prefixLength: 0)
       root = RecordTreeRoot(node)
       return node
     }
     return node
   }
 
-  /// What of a range concerns a subtree; nil where all of it does.
+  /// The bounds of a range within a subtree, where `nil` means unbounded.
   private struct Bounds {
     var start: [UInt8]?
     var end: [UInt8]?
-    /// Nodes without a live record don't matter.
+    /// Whether to skip subtrees that contain only tombstones.
     var liveOnly = false
 
-    /// The places of a leaf that lie within.
+    /// Returns the indices of the leaf's records that are in the range.
     func indices(in leaf: RecordTreeNode) -> Range<Int> {
       let first = start.map { leaf.search($0.span).index } ?? 0
       let last = end.map { leaf.search($0.span).index } ?? leaf.count
       return first..<max(first, last)
     }
 
-    /// The children of an inner node that lie within, wholly or in part.
+    /// Returns the indices of the children that overlap the range.
     func children(of node: RecordTreeNode) -> ClosedRange<Int> {
       let first = start.map { node.childIndex(for: $0.span) } ?? 0
       let last = end.map { node.childIndex(for: $0.span) } ?? (node.count - 1)
       return first...max(first, last)
     }
 
-    /// What concerns one of `children`.
-    func within(_ index: Int, of children: ClosedRange<Int>) -> Bounds {
+    /// Returns the bounds that apply to the child at `index`.
+    func narrowed(_ index: Int, of children: ClosedRange<Int>) -> Bounds {
       Bounds(
         start: index == children.lowerBound ? start : nil,
         end: index == children.upperBound ? end : nil,
@@ -245,76 +254,79 @@ struct RecordTree: Sendable {
   }
 }
 
-/// Holds the root of a map, which exactly one of these does; or of a part of one that is only read any more.
+/// A `Sendable` reference to the root of a tree or of a read-only subtree.
 ///
-/// SAFETY: the node is kept as the bits of a counted reference, which this object owns. It lets maps go
-/// from thread to thread: a node is written only through a map whose path of references to it is unshared,
-/// down from a `RecordTreeRoot` that is unshared itself, so whoever reads it elsewhere holds a reference that
-/// prevents this.
+/// A mutable root node is held by exactly one instance.
+///
+/// SAFETY: The node is stored as the bit pattern of a strong reference that this object owns. A
+/// node is mutated only if every reference on the path to it is unique, starting with the
+/// `RecordTreeRoot`. A reader on another thread holds one of those references, which forces the
+/// writer to copy.
 final class RecordTreeRoot: Sendable {
   private let bits: UInt
 
   init(_ node: RecordTreeNode) {
-    // SAFETY: the count raised here is lowered by `deinit`.
+    // SAFETY: This retain is balanced by the release in `deinit`.
     bits = unsafe UInt(bitPattern: Unmanaged.passRetained(node).toOpaque())
   }
 
   deinit {
-    // SAFETY: the bits are those of a reference that this object owns.
+    // SAFETY: `bits` is the reference retained in `init`.
     guard let pointer = unsafe UnsafeRawPointer(bitPattern: bits) else { return }
     unsafe Unmanaged<RecordTreeNode>.fromOpaque(pointer).release()
   }
 
   var node: RecordTreeNode {
     guard let pointer = unsafe UnsafeRawPointer(bitPattern: bits) else {
-      preconditionFailure("a root has a node")
+      preconditionFailure("root node pointer is null")
     }
-    // SAFETY: the reference lives as long as this object.
+    // SAFETY: This object keeps the node alive.
     return unsafe Unmanaged<RecordTreeNode>.fromOpaque(pointer).takeUnretainedValue()
   }
 }
 
-/// Writing: the way down makes nodes the map's own, the way up mends counts, splits and merges.
+/// Mutations, which copy shared nodes on the way down and update counts and rebalance on the way
+/// up.
 extension RecordTree {
   private typealias Split = (right: RecordTreeNode, separator: [UInt8])
 
-  /// A node that has become this small is merged with a neighbour, if both fit into one.
-  private static var mergeLimit: Int { RecordTreeNode.capacity / 3 }
+  /// The size at or below which a node is merged with a sibling, if both fit in one node.
+  private static var mergeThreshold: Int { RecordTreeNode.capacity / 3 }
 
   private static func insert(
-    _ new: KeyRecord,
+    _ newRecord: KeyRecord,
     _ key: borrowing Span<UInt8>,
     below node: RecordTreeNode
   ) -> Split? {
-    guard !node.isLeaf else { return insert(new, key, intoFull: node) }
+    guard !node.isLeaf else { return insert(newRecord, key, intoFull: node) }
     let index = node.childIndex(for: key)
     let child = node.uniqueChild(at: index)
-    let live = child.live
-    let split = insert(new, key, below: child)
+    let oldLiveCount = child.liveCount
+    let split = insert(newRecord, key, below: child)
     guard let split else {
-      node.live += child.live - live
+      node.liveCount += child.liveCount - oldLiveCount
       return nil
     }
-    node.live += child.live + split.right.live - live
+    node.liveCount += child.liveCount + split.right.liveCount - oldLiveCount
     refinePrefixes(of: child, at: index, in: node, split)
     guard node.isFull else {
       node.insertChild(split.right, after: index, separator: split.separator)
       return nil
     }
-    // Keys that come in order fill nodes: what is appended to the last place starts a new node.
+    // When appending, split at the end so that sequential inserts leave nodes nearly full.
     let isLast = index == node.count - 1
-    let half = node.split(at: isLast ? node.count - 1 : node.count / 2)
-    let target = index < node.count ? node : half.right
+    let parentSplit = node.split(at: isLast ? node.count - 1 : node.count / 2)
+    let target = index < node.count ? node : parentSplit.right
     target.insertChild(
       split.right,
       after: index < node.count ? index : index - node.count,
       separator: split.separator
     )
-    target.live += split.right.live
-    return half
+    target.liveCount += split.right.liveCount
+    return parentSplit
   }
 
-  /// Lengthens the shared prefixes of two halves, as far as the parent's separators prove them.
+  /// Extends the prefix of each half of a split to the common prefix of its bounding separators.
   private static func refinePrefixes(
     of left: RecordTreeNode,
     at index: Int,
@@ -322,86 +334,96 @@ extension RecordTree {
     _ split: Split
   ) {
     if index > 0 {
-      let before = parent.separator(at: index - 1)
-      left.extendPrefix(RecordTreeNode.commonPrefix(before.span, split.separator.span))
+      let lowerBound = parent.separator(at: index - 1)
+      left.extendPrefix(RecordTreeNode.commonPrefixLength(lowerBound.span, split.separator.span))
     }
     if index < parent.count - 1 {
-      let after = parent.separator(at: index)
-      split.right.extendPrefix(RecordTreeNode.commonPrefix(split.separator.span, after.span))
+      let upperBound = parent.separator(at: index)
+      split.right.extendPrefix(
+        RecordTreeNode.commonPrefixLength(split.separator.span, upperBound.span)
+      )
     }
   }
 
-  /// Does what ``update(_:_:)`` says if the leaf has room, and answers false if not: then nothing has happened.
+  /// Performs ``update(_:_:)``, or returns `false` without calling `body` if the leaf would need to
+  /// split.
   ///
-  /// All that is left to do on the way up is to count, so nobody has to keep the nodes of the path.
+  /// Only the live counts of the ancestors change, so the path doesn't need to retain its nodes.
   private static func updateWithoutSplit(
-    _ top: RecordTreeNode,
+    _ topNode: RecordTreeNode,
     _ key: borrowing Span<UInt8>,
-    _ isInserted: inout Bool,
+    _ didInsert: inout Bool,
     _ body: (borrowing KeyRecord?) -> KeyRecord?
   ) -> Bool {
-    // SAFETY: whoever calls keeps the root, and each node is kept by its parent.
-    var path = unsafe InlineArray<12, Unmanaged<RecordTreeNode>>(repeating: .passUnretained(top))
-    precondition(top.level < 12, "a map of so many records fits no memory")
-    for level in 0..<top.level {
+    // SAFETY: The caller keeps the root alive, and each node keeps its children alive.
+    var path = unsafe InlineArray<12, Unmanaged<RecordTreeNode>>(
+      repeating: .passUnretained(topNode)
+    )
+    precondition(topNode.level < 12, "tree exceeds the maximum depth")
+    for level in 0..<topNode.level {
       unsafe path[level + 1] = path[level]._withUnsafeGuaranteedRef { node in
         unsafe node.uniqueChildReference(for: key)
       }
     }
-    let change = unsafe path[top.level]._withUnsafeGuaranteedRef { leaf -> Int? in
+    let liveDelta = unsafe path[topNode.level]._withUnsafeGuaranteedRef { leaf -> Int? in
       let (index, isFound) = leaf.search(key)
       guard isFound || !leaf.isFull else { return nil }
-      let live = leaf.live
+      let oldLiveCount = leaf.liveCount
       if isFound {
-        if let new = body(leaf.record(at: index)) { _ = leaf.replaceRecord(at: index, by: new) }
-      } else if let new = body(nil) {
-        isInserted = true
-        leaf.insertRecord(new, at: index)
+        if let newRecord = body(leaf.record(at: index)) {
+          _ = leaf.replaceRecord(at: index, with: newRecord)
+        }
+      } else if let newRecord = body(nil) {
+        didInsert = true
+        leaf.insertRecord(newRecord, at: index)
       }
-      return leaf.live - live
+      return leaf.liveCount - oldLiveCount
     }
-    guard let change else { return false }
-    guard change != 0 else { return true }
-    for level in 0..<top.level {
-      unsafe path[level]._withUnsafeGuaranteedRef { $0.live += change }
+    guard let liveDelta else { return false }
+    guard liveDelta != 0 else { return true }
+    for level in 0..<topNode.level {
+      unsafe path[level]._withUnsafeGuaranteedRef { $0.liveCount += liveDelta }
     }
     return true
   }
 
   private static func insert(
-    _ new: KeyRecord,
+    _ newRecord: KeyRecord,
     _ key: borrowing Span<UInt8>,
     intoFull leaf: RecordTreeNode
   ) -> Split {
     let index = leaf.search(key).index
     guard index < leaf.count else {
-      let right = RecordTreeNode.make(level: 0, prefix: leaf.prefix)
-      right.insertRecord(new, at: 0)
-      return (right, RecordTreeNode.separator(between: leaf.record(at: leaf.count - 1), and: new))
+      let right = RecordTreeNode.make(level: 0, prefixLength: leaf.prefixLength)
+      right.insertRecord(newRecord, at: 0)
+      return (
+        right, RecordTreeNode.separator(between: leaf.record(at: leaf.count - 1), and: newRecord)
+      )
     }
-    let half = leaf.split(at: leaf.count / 2)
+    let split = leaf.split(at: leaf.count / 2)
     if index <= leaf.count {
-      // At the border the separator decides, as it will for every search.
-      let isRight = index == leaf.count && KeyRecord.compare(half.separator.span, key) <= 0
-      isRight ? half.right.insertRecord(new, at: 0) : leaf.insertRecord(new, at: index)
+      // At the split point, choose the half by comparing with the separator, as searches do.
+      let isRight = index == leaf.count && KeyRecord.compare(split.separator.span, key) <= 0
+      isRight ? split.right.insertRecord(newRecord, at: 0) : leaf.insertRecord(newRecord, at: index)
     } else {
-      half.right.insertRecord(new, at: index - leaf.count)
+      split.right.insertRecord(newRecord, at: index - leaf.count)
     }
-    return half
+    return split
   }
 
-  /// Adds records to the last leaf, as long as they belong behind all others and there is room; answers how many, and how many of them
-  /// are no tombstones.
+  /// Appends records to the last leaf until it's full or a key is out of order.
+  ///
+  /// Returns the number of records appended and how many of them are live.
   private static func append(
     _ records: ArraySlice<KeyRecord>,
     below node: RecordTreeNode
   ) -> (count: Int, live: Int) {
     guard node.isLeaf else {
       let added = append(records, below: node.uniqueChild(at: node.count - 1))
-      node.live += added.live
+      node.liveCount += added.live
       return added
     }
-    let live = node.live
+    let oldLiveCount = node.liveCount
     var count = 0
     for record in records {
       guard !node.isFull, node.count > 0,
@@ -410,7 +432,7 @@ extension RecordTree {
       node.insertRecord(record, at: node.count)
       count += 1
     }
-    return (count, node.live - live)
+    return (count, node.liveCount - oldLiveCount)
   }
 
   private static func remove(_ node: RecordTreeNode, _ key: borrowing Span<UInt8>) -> KeyRecord? {
@@ -421,15 +443,15 @@ extension RecordTree {
     let index = node.childIndex(for: key)
     let child = node.uniqueChild(at: index)
     guard let removed = remove(child, key) else { return nil }
-    if !removed.isTombstone { node.live -= 1 }
-    if child.count <= mergeLimit { merge(around: index, in: node) }
+    if !removed.isTombstone { node.liveCount -= 1 }
+    if child.count <= mergeThreshold { merge(around: index, in: node) }
     return removed
   }
 
-  /// Merges a small child with the next one or the one before, if both fit into one node.
+  /// Merges an underfull child with its right or left sibling, if both fit in one node.
   private static func merge(around index: Int, in node: RecordTreeNode) {
     let count = node.child(at: index).count
-    // Some room is left for what comes next, but an empty child must go.
+    // Leave headroom for future inserts, but always merge an empty child.
     let limit = count == 0 ? RecordTreeNode.capacity : RecordTreeNode.capacity * 3 / 4
     let fits = { (other: Int) in
       other >= 0 && other < node.count && node.child(at: other).count + count <= limit
@@ -443,12 +465,12 @@ extension RecordTree {
       return
     }
     let target = node.uniqueChild(at: left)
-    // The merged node's keys share what the separators around both share, or else what all here share.
-    var prefix = node.guardsPrefix ? 0 : node.prefix
+    // Use the common prefix of the bounding separators, falling back to the parent's prefix.
+    var prefix = node.checksPrefix ? 0 : node.prefixLength
     if left > 0, left + 1 < node.keyCount {
       prefix = max(
         prefix,
-        RecordTreeNode.commonPrefix(
+        RecordTreeNode.commonPrefixLength(
           node.separator(at: left - 1).span,
           node.separator(at: left + 1).span
         )
@@ -457,25 +479,25 @@ extension RecordTree {
     target.append(
       node.child(at: left + 1),
       separator: node.separator(at: left),
-      prefix: prefix
+      prefixLength: prefix
     )
     node.removeChild(after: left)
   }
 }
 
-/// Reading ranges.
+/// Range traversal.
 extension RecordTree {
   private static func visitForward(
     _ node: RecordTreeNode,
     _ bounds: Bounds,
     _ body: (KeyRecord) -> Bool
   ) -> Bool {
-    guard !bounds.liveOnly || node.live > 0 else { return true }
+    guard !bounds.liveOnly || node.liveCount > 0 else { return true }
     guard !node.isLeaf else {
-      let places = bounds.indices(in: node)
-      for index in places {
-        if (index - places.lowerBound) % 8 == 0 {
-          node.touch(index..<min(index + 8, places.upperBound))
+      let indices = bounds.indices(in: node)
+      for index in indices {
+        if (index - indices.lowerBound) % 8 == 0 {
+          node.touch(index..<min(index + 8, indices.upperBound))
         }
         guard body(node.record(at: index)) else { return false }
       }
@@ -483,8 +505,8 @@ extension RecordTree {
     }
     let children = bounds.children(of: node)
     for index in children {
-      let within = bounds.within(index, of: children)
-      guard visitForward(node.child(at: index), within, body) else { return false }
+      let childBounds = bounds.narrowed(index, of: children)
+      guard visitForward(node.child(at: index), childBounds, body) else { return false }
     }
     return true
   }
@@ -494,7 +516,7 @@ extension RecordTree {
     _ bounds: Bounds,
     _ body: (KeyRecord) -> Bool
   ) -> Bool {
-    guard !bounds.liveOnly || node.live > 0 else { return true }
+    guard !bounds.liveOnly || node.liveCount > 0 else { return true }
     guard !node.isLeaf else {
       for index in bounds.indices(in: node).reversed() where !body(node.record(at: index)) {
         return false
@@ -503,14 +525,14 @@ extension RecordTree {
     }
     let children = bounds.children(of: node)
     for index in children.reversed() {
-      let within = bounds.within(index, of: children)
-      guard visitBackward(node.child(at: index), within, body) else { return false }
+      let childBounds = bounds.narrowed(index, of: children)
+      guard visitBackward(node.child(at: index), childBounds, body) else { return false }
     }
     return true
   }
 
   private static func liveCount(_ node: RecordTreeNode, _ bounds: Bounds) -> Int {
-    guard bounds.start != nil || bounds.end != nil else { return node.live }
+    guard bounds.start != nil || bounds.end != nil else { return node.liveCount }
     guard !node.isLeaf else {
       return bounds.indices(in: node).reduce(0) { sum, index in
         sum + (node.record(at: index).isTombstone ? 0 : 1)
@@ -518,48 +540,48 @@ extension RecordTree {
     }
     let children = bounds.children(of: node)
     return children.reduce(0) { sum, index in
-      sum + liveCount(node.child(at: index), bounds.within(index, of: children))
+      sum + liveCount(node.child(at: index), bounds.narrowed(index, of: children))
     }
   }
 }
 
 extension RecordTree {
-  /// Checks everything that must be true of the tree, in time that grows with it.
+  /// Traverses the entire tree and traps if an invariant is violated.
   func checkInvariants() {
-    guard let root else { return precondition(count == 0, "an empty map has no root") }
+    guard let root else { return precondition(count == 0, "nonempty tree has no root") }
     var previous: KeyRecord?
-    var seen = 0
+    var visitedCount = 0
     let start: [UInt8] = []
     visit(from: start.span, to: nil) { record in
       if let previous {
         precondition(
           record.withKey { previous.compare(to: $0) } < 0,
-          "records stand in the order of keys"
+          "records are not sorted by key"
         )
       }
       record.withKey { key in
-        precondition(find(key)?.isSameVersion(as: record) == true, "every record is found")
+        precondition(find(key)?.isSameVersion(as: record) == true, "lookup missed a stored record")
       }
       previous = record
-      seen += 1
+      visitedCount += 1
       return true
     }
-    precondition(seen == count, "the count is right")
+    precondition(visitedCount == count, "record count does not match the tree's contents")
     _ = Self.checkNode(root.node)
   }
 
   private static func checkNode(_ node: RecordTreeNode) -> Int {
-    precondition(node.count > 0, "no node is empty")
-    var live = 0
+    precondition(node.count > 0, "tree contains an empty node")
+    var liveTotal = 0
     for index in 0..<node.count {
       if node.isLeaf {
-        live += node.record(at: index).isTombstone ? 0 : 1
+        liveTotal += node.record(at: index).isTombstone ? 0 : 1
       } else {
-        precondition(node.child(at: index).level == node.level - 1, "all leaves lie equally deep")
-        live += checkNode(node.child(at: index))
+        precondition(node.child(at: index).level == node.level - 1, "tree is unbalanced")
+        liveTotal += checkNode(node.child(at: index))
       }
     }
-    precondition(live == node.live, "live records are counted")
-    return live
+    precondition(liveTotal == node.liveCount, "node's live count does not match its subtree")
+    return liveTotal
   }
 }

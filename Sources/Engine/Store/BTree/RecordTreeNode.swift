@@ -1,80 +1,82 @@
 import RoostBase
 
-/// A node of an ``RecordTree``: one piece of memory with 56 places.
+/// A ``RecordTree`` node with 56 slots, stored in a single allocation.
 ///
-/// A leaf holds records, an inner node children and the separators between them. Beside each key stand
-/// eight bytes of it, its head, taken behind the prefix that all keys of the node share; so a search is a
-/// search among numbers, and touches a key only to confirm it.
+/// A leaf holds records, and an inner node holds children and the separators between them. For each
+/// key, the node caches a head: the eight bytes that follow the node's common prefix. A search
+/// compares heads as integers and reads a full key only when its head matches.
 ///
 ///     words    leaf       inner node
-///     0..<56   heads      heads of separators
+///     0..<56   heads      separator heads
 ///     56..     records    separators
 ///     112..    -          children
 ///
-/// The shared prefix is one that every key must have that a search can bring here, because the separators
-/// to the left and right have it. It may be shorter than what the keys have in common, never longer. The root, to which
-/// a search brings any key, guards its prefix instead: a key that lacks it lies before or behind all separators.
+/// The prefix is derived from the node's bounding separators, so every key routed to the node has
+/// it. It may be shorter than the longest common prefix of the stored keys, but never longer. The
+/// root can receive any key, so it checks the prefix on each search: a key without it sorts before
+/// or after all separators.
 ///
-/// The methods keep what lies in the memory and the counts in step; a node that two trees share is never
-/// written (``RecordTree`` sees to that), so trees can be read and written by different threads.
+/// Every method keeps the counts consistent with the initialized slots. ``RecordTree`` never
+/// mutates a shared node, so different threads can use different copies of a tree.
 final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
   struct Header {
-    /// Records of a leaf, children of an inner node.
+    /// The number of records in a leaf, or children in an inner node.
     var count: Int
-    /// 0 for a leaf.
+    /// The height of the node, which is 0 for a leaf.
     let level: Int
-    /// Bytes that all keys of the node share and that heads leave out.
-    var prefix: Int
-    /// Records below that are no tombstones.
-    var live: Int
-    /// Whether searches may bring keys that lack the prefix.
-    var guardsPrefix = false
+    /// The length of the common key prefix, which heads omit.
+    var prefixLength: Int
+    /// The number of records in the subtree, excluding tombstones.
+    var liveCount: Int
+    /// Whether searches must check that the key has the common prefix.
+    var checksPrefix = false
   }
 
-  /// How many children or records a node can have.
+  /// The maximum number of children or records per node.
   ///
-  /// Their heads fill whole lines of the processor's cache. For a leaf of 1 kB or more the allocator would look through all that was
-  /// ever freed.
+  /// This value makes the heads a multiple of the cache line size and keeps a leaf under 1 KiB, the
+  /// size at which malloc starts scanning all previously freed chunks.
   static let capacity = 56
 
-  static func make(level: Int, prefix: Int) -> RecordTreeNode {
-    let words = (level == 0 ? 2 : 3) * capacity
-    let buffer = RecordTreeNode.create(minimumCapacity: words) { _ in
-      Header(count: 0, level: level, prefix: prefix, live: 0)
+  static func make(level: Int, prefixLength: Int) -> RecordTreeNode {
+    let wordCount = (level == 0 ? 2 : 3) * capacity
+    let buffer = RecordTreeNode.create(minimumCapacity: wordCount) { _ in
+      Header(count: 0, level: level, prefixLength: prefixLength, liveCount: 0)
     }
-    // SAFETY: `create` makes an object of the class it is called on.
+    // SAFETY: `create` returns an instance of the class it's called on.
     return unsafe unsafeDowncast(buffer, to: RecordTreeNode.self)
   }
 
   deinit {
-    // SAFETY: exactly the first `keyCount` keys and `count` children are initialized; records are addresses.
+    // SAFETY: Exactly `keyCount` separators and `count` children are initialized. Records are plain
+    // pointers and need no cleanup.
     if !isLeaf {
       unsafe separators.deinitialize(count: keyCount)
       unsafe children.deinitialize(count: count)
     }
   }
 
-  /// The header by its address: as a property it would be guarded at every access against a second one.
-  private var fields: UnsafeMutablePointer<Header> {
-    // SAFETY: the header lives as long as the node.
+  /// A pointer to the header, which avoids the dynamic exclusivity checks on the `header` property.
+  private var headerPointer: UnsafeMutablePointer<Header> {
+    // SAFETY: The header lives as long as the node.
     unsafe withUnsafeMutablePointerToHeader { unsafe $0 }
   }
 
-  var count: Int { unsafe fields.pointee.count }
-  var level: Int { unsafe fields.pointee.level }
-  var prefix: Int { unsafe fields.pointee.prefix }
-  var guardsPrefix: Bool { unsafe fields.pointee.guardsPrefix }
+  var count: Int { unsafe headerPointer.pointee.count }
+  var level: Int { unsafe headerPointer.pointee.level }
+  var prefixLength: Int { unsafe headerPointer.pointee.prefixLength }
+  var checksPrefix: Bool { unsafe headerPointer.pointee.checksPrefix }
   var isLeaf: Bool { level == 0 }
   var isFull: Bool { count == Self.capacity }
   var keyCount: Int { isLeaf ? count : max(count - 1, 0) }
 
-  var live: Int {
-    get { unsafe fields.pointee.live }
-    set { unsafe fields.pointee.live = newValue }
+  var liveCount: Int {
+    get { unsafe headerPointer.pointee.liveCount }
+    set { unsafe headerPointer.pointee.liveCount = newValue }
   }
 
-  // SAFETY of the four: the memory lives as long as the node, has room for `capacity` of each kind that the
-  // node's level has, and each part is used for one type only.
+  // SAFETY: The next four pointers are valid for the node's lifetime. Each region that the node's
+  // level uses holds `capacity` elements and is accessed as only one type.
   private var heads: UnsafeMutablePointer<UInt64> {
     unsafe withUnsafeMutablePointerToElements { unsafe $0 }
   }
@@ -93,11 +95,11 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
     )
   }
 
-  /// A node with the same contents.
+  /// Returns a shallow copy of the node.
   func copy() -> RecordTreeNode {
-    let copy = RecordTreeNode.make(level: level, prefix: prefix)
-    unsafe copy.fields.pointee = fields.pointee
-    // SAFETY: both nodes have the same level, and the copy's places are not initialized yet.
+    let copy = RecordTreeNode.make(level: level, prefixLength: prefixLength)
+    unsafe copy.headerPointer.pointee = headerPointer.pointee
+    // SAFETY: Both nodes have the same layout, and the copy's slots are uninitialized.
     unsafe copy.heads.update(from: heads, count: keyCount)
     if isLeaf {
       unsafe copy.records.initialize(from: records, count: count)
@@ -108,55 +110,56 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
     return copy
   }
 
-  // MARK: Looking
+  // MARK: Lookup
 
   func record(at index: Int) -> KeyRecord {
-    precondition(isLeaf && index >= 0 && index < count, "the leaf has that record")
-    // SAFETY: see the precondition.
+    precondition(isLeaf && index >= 0 && index < count, "record index out of range")
+    // SAFETY: The precondition checks the node kind and the index.
     return unsafe records[index]
   }
 
   func separator(at index: Int) -> [UInt8] {
-    precondition(!isLeaf && index >= 0 && index < keyCount, "the node has that separator")
-    // SAFETY: see the precondition.
+    precondition(!isLeaf && index >= 0 && index < keyCount, "separator index out of range")
+    // SAFETY: The precondition checks the node kind and the index.
     return unsafe separators[index]
   }
 
   func child(at index: Int) -> RecordTreeNode {
-    precondition(!isLeaf && index >= 0 && index < count, "the node has that child")
-    // SAFETY: see the precondition.
+    precondition(!isLeaf && index >= 0 && index < count, "child index out of range")
+    // SAFETY: The precondition checks the node kind and the index.
     return unsafe children[index]
   }
 
-  /// The child, which after the call is in no other tree.
+  /// Returns the child at `index`, copying it first if it's shared with another tree.
   func uniqueChild(at index: Int) -> RecordTreeNode {
-    precondition(!isLeaf && index >= 0 && index < count, "the node has that child")
-    // SAFETY: see the precondition; a shared child is replaced by a copy that only this node has.
+    precondition(!isLeaf && index >= 0 && index < count, "child index out of range")
+    // SAFETY: The precondition checks the node kind and the index.
     if unsafe !isKnownUniquelyReferenced(&children[index]) {
       unsafe children[index] = children[index].copy()
     }
     return unsafe children[index]
   }
 
-  /// The child whose keys `key` would be among, which after the call is in no other tree.
+  /// Returns an unretained reference to the child that covers `key`, copying it first if it's
+  /// shared.
   func uniqueChildReference(for key: borrowing Span<UInt8>) -> Unmanaged<RecordTreeNode> {
-    precondition(!isLeaf && count > 0, "an inner node has children")
+    precondition(!isLeaf && count > 0, "expected a nonempty inner node")
     let index = childIndex(for: key)
-    // SAFETY: the index is below `count`; the child is kept by this node.
+    // SAFETY: `index` is less than `count`, and this node keeps the child alive.
     if unsafe !isKnownUniquelyReferenced(&children[index]) {
       unsafe children[index] = children[index].copy()
     }
     return unsafe Unmanaged.passUnretained(children[index])
   }
 
-  /// The first place whose key does not come before `key`, and whether it is `key`.
+  /// Returns the index of the first key greater than or equal to `key`, and whether it's equal.
   func search(_ key: borrowing Span<UInt8>) -> (index: Int, isFound: Bool) {
-    if guardsPrefix, let index = indexOutsidePrefix(key) { return (index, false) }
-    let target = Self.head(of: key, after: prefix)
+    if checksPrefix, let index = indexOutsidePrefix(key) { return (index, false) }
+    let target = Self.head(of: key, after: prefixLength)
     let end = keyCount
     var low = headCountBelow(target, end)
     var high = low
-    // SAFETY: places below `keyCount` are read.
+    // SAFETY: Only the first `keyCount` heads are read.
     let heads = unsafe self.heads
     while high < end, unsafe heads[high] == target { high += 1 }
     while low < high {
@@ -168,21 +171,22 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
     return (low, false)
   }
 
-  /// Where a key belongs that lacks the prefix of all separators, or nil if it has it.
+  /// Returns the insertion index for a key that lacks the common prefix, or `nil` if it has the
+  /// prefix.
   private func indexOutsidePrefix(_ key: borrowing Span<UInt8>) -> Int? {
-    guard prefix > 0, keyCount > 0 else { return nil }
-    // SAFETY: the first place is initialized, and has the prefix.
-    let shared = unsafe separators[0].span.extracting(first: prefix)
-    let order = KeyRecord.compare(key.extracting(first: min(key.count, prefix)), shared)
+    guard prefixLength > 0, keyCount > 0 else { return nil }
+    // SAFETY: The first separator is initialized and starts with the prefix.
+    let sharedPrefix = unsafe separators[0].span.extracting(first: prefixLength)
+    let order = KeyRecord.compare(key.extracting(first: min(key.count, prefixLength)), sharedPrefix)
     return order == 0 ? nil : order < 0 ? 0 : keyCount
   }
 
-  /// How many of the first `end` heads are below `target`.
+  /// Returns how many of the first `end` heads are less than `target`.
   ///
-  /// First every eighth head is looked at, then the eight of one cache line. None of these loads waits for
-  /// another, so a node that is not in the cache costs one wait for memory, where a binary search has four.
+  /// Scans every eighth head and then one group of eight. The loads are independent, so a cold node
+  /// costs one memory stall, compared with four for a binary search.
   private func headCountBelow(_ target: UInt64, _ end: Int) -> Int {
-    // SAFETY: the callers pass no `end` above `keyCount`.
+    // SAFETY: Callers ensure that `end <= keyCount`.
     unsafe Self.headCount(before: target, among: heads, end)
   }
 
@@ -191,29 +195,29 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
     among heads: UnsafeMutablePointer<UInt64>,
     _ end: Int
   ) -> Int {
-    // Keys that come in order belong behind all others.
+    // Fast path for sequential inserts, which sort after every existing key.
     guard end > 0, unsafe heads[end - 1] >= target else { return end }
-    var lines = 0
-    var place = 0
-    while place < end {
-      lines += unsafe heads[place] < target ? 1 : 0
-      place += 8
+    var lineCount = 0
+    var index = 0
+    while index < end {
+      lineCount += unsafe heads[index] < target ? 1 : 0
+      index += 8
     }
-    guard lines > 0 else { return 0 }
-    let start = (lines - 1) * 8
-    var before = start
-    place = start
+    guard lineCount > 0 else { return 0 }
+    let start = (lineCount - 1) * 8
+    var matchCount = start
+    index = start
     let lineEnd = min(start + 8, end)
-    while place < lineEnd {
-      before += unsafe heads[place] < target ? 1 : 0
-      place += 1
+    while index < lineEnd {
+      matchCount += unsafe heads[index] < target ? 1 : 0
+      index += 1
     }
-    return before
+    return matchCount
   }
 
-  /// The record under `key` in this subtree.
+  /// Returns the record for `key` in this subtree, or `nil` if there is none.
   func lookUp(_ key: borrowing Span<UInt8>) -> KeyRecord? {
-    // SAFETY: the root is kept by the caller and each node by its parent, so none needs to be counted.
+    // SAFETY: The caller keeps this node alive, and each node keeps its children alive.
     var node = unsafe Unmanaged.passUnretained(self)
     while true {
       let (child, record) = unsafe node._withUnsafeGuaranteedRef { node in
@@ -231,270 +235,286 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
     }
   }
 
-  /// Looks at places that will be read next, so that the waits for memory run side by side.
-  func touch(_ places: Range<Int>) {
-    precondition(isLeaf && places.upperBound <= count, "the leaf has these records")
+  /// Loads the headers of records that are about to be read, so that their cache misses overlap.
+  func touch(_ indices: Range<Int>) {
+    precondition(isLeaf && indices.upperBound <= count, "record range out of bounds")
     var sum = 0
-    // SAFETY: see the precondition.
-    for index in places { sum &+= unsafe records[index].byteCount }
-    precondition(sum != .min, "records are not as long as that")
+    // SAFETY: The precondition checks the node kind and the range.
+    for index in indices { sum &+= unsafe records[index].byteCount }
+    precondition(sum != .min, "total record size overflowed")
   }
 
-  /// The child whose keys `key` would be among.
+  /// Returns the index of the child whose range contains `key`.
   func childIndex(for key: borrowing Span<UInt8>) -> Int {
     let (index, isFound) = search(key)
     return isFound ? index + 1 : index
   }
 
   private func compareKey(at index: Int, to key: borrowing Span<UInt8>) -> Int {
-    // SAFETY: the callers pass places below `keyCount`.
+    // SAFETY: Callers ensure that `index < keyCount`.
     if isLeaf { return unsafe records[index].compare(to: key) }
     return unsafe KeyRecord.compare(separators[index].span, key)
   }
 
-  /// The eight bytes of a key behind a prefix, the first most significant; missing ones count as 0.
-  private static func head(of key: borrowing Span<UInt8>, after prefix: Int) -> UInt64 {
-    let available = key.count - prefix
+  /// Returns the eight bytes after the key's prefix as a big-endian integer, padded with zeros.
+  private static func head(of key: borrowing Span<UInt8>, after prefixLength: Int) -> UInt64 {
+    let available = key.count - prefixLength
     guard available < 8 else {
-      // SAFETY: eight bytes are there from `prefix` on.
+      // SAFETY: The key has at least eight bytes after the prefix.
       return unsafe key.withUnsafeBytes { bytes in
-        unsafe UInt64(bigEndian: bytes.loadUnaligned(fromByteOffset: prefix, as: UInt64.self))
+        unsafe UInt64(bigEndian: bytes.loadUnaligned(fromByteOffset: prefixLength, as: UInt64.self))
       }
     }
     var head: UInt64 = 0
     for offset in 0..<max(available, 0) {
-      head |= UInt64(key[prefix + offset]) << UInt64(56 - 8 * offset)
+      head |= UInt64(key[prefixLength + offset]) << UInt64(56 - 8 * offset)
     }
     return head
   }
 
-  /// Lends the record at a place, if there is one.
-  func withRecord(at place: Int, _ body: (borrowing KeyRecord) -> Void) {
-    precondition(isLeaf, "records are in leaves")
-    // SAFETY: the place is initialized.
-    if place < count { unsafe body(records[place]) }
+  /// Calls `body` with the record at `index`, if there is one.
+  func withRecord(at index: Int, _ body: (borrowing KeyRecord) -> Void) {
+    precondition(isLeaf, "expected a leaf node")
+    // SAFETY: The first `count` slots are initialized.
+    if index < count { unsafe body(records[index]) }
   }
 
-  // MARK: Changing a leaf
+  // MARK: Leaf mutation
 
-  /// Where the version under `key` is named, if there is one.
+  /// Returns a pointer to the slot for `key`, or `nil` if the key is absent or deleted.
   func pointerToLiveRecord(_ key: borrowing Span<UInt8>) -> UnsafeMutablePointer<KeyRecord>? {
-    precondition(isLeaf, "records are in leaves")
+    precondition(isLeaf, "expected a leaf node")
     let (index, isFound) = search(key)
-    // SAFETY: a place that was found is initialized.
+    // SAFETY: A successful search returns the index of an initialized slot.
     return unsafe isFound && !records[index].isTombstone ? records + index : nil
   }
 
-  /// Puts another record in the place of one with the same key; answers that one.
-  func replaceRecord(at index: Int, by record: KeyRecord) -> KeyRecord {
-    precondition(isLeaf && index >= 0 && index < count, "the leaf has that record")
-    // SAFETY: see the precondition.
+  /// Replaces a record with one that has the same key, and returns the old record.
+  func replaceRecord(at index: Int, with record: KeyRecord) -> KeyRecord {
+    precondition(isLeaf && index >= 0 && index < count, "record index out of range")
+    // SAFETY: The precondition checks the node kind and the index.
     let old = unsafe records[index]
     unsafe records[index] = record
-    live += (record.isTombstone ? 0 : 1) - (old.isTombstone ? 0 : 1)
+    liveCount += (record.isTombstone ? 0 : 1) - (old.isTombstone ? 0 : 1)
     return old
   }
 
   func insertRecord(_ record: KeyRecord, at index: Int) {
-    precondition(isLeaf && index >= 0 && index <= count && !isFull, "the leaf has room there")
-    // SAFETY: see the precondition: there are `count - index` places to move, and room for one more.
-    unsafe Self.open(heads, at: index, count: count)
-    unsafe Self.open(records, at: index, count: count)
-    unsafe heads[index] = record.withKey { Self.head(of: $0, after: prefix) }
+    precondition(isLeaf && index >= 0 && index <= count && !isFull, "invalid index or full leaf")
+    // SAFETY: The precondition checks the index and that the leaf has a free slot.
+    unsafe Self.openGap(heads, at: index, count: count)
+    unsafe Self.openGap(records, at: index, count: count)
+    unsafe heads[index] = record.withKey { Self.head(of: $0, after: prefixLength) }
     unsafe (records + index).initialize(to: record)
-    unsafe fields.pointee.count += 1
-    if !record.isTombstone { live += 1 }
+    unsafe headerPointer.pointee.count += 1
+    if !record.isTombstone { liveCount += 1 }
   }
 
   func removeRecord(at index: Int) -> KeyRecord {
-    precondition(isLeaf && index >= 0 && index < count, "the leaf has that record")
-    // SAFETY: see the precondition; the place is closed after its record was moved out.
+    precondition(isLeaf && index >= 0 && index < count, "record index out of range")
+    // SAFETY: The precondition checks the index. The record is moved out before the gap is closed.
     let record = unsafe (records + index).move()
-    unsafe Self.close(heads, at: index, count: count)
-    unsafe Self.close(records, at: index, count: count)
-    unsafe fields.pointee.count -= 1
-    if !record.isTombstone { live -= 1 }
+    unsafe Self.closeGap(heads, at: index, count: count)
+    unsafe Self.closeGap(records, at: index, count: count)
+    unsafe headerPointer.pointee.count -= 1
+    if !record.isTombstone { liveCount -= 1 }
     return record
   }
 
-  // MARK: Changing an inner node
+  // MARK: Inner node mutation
 
-  /// Makes `child` the first child of a node that has none.
+  /// Sets the first child of an empty inner node.
   func setFirstChild(_ child: RecordTreeNode) {
-    precondition(!isLeaf && count == 0, "the node has no children yet")
-    // SAFETY: the first place is not initialized yet.
+    precondition(!isLeaf && count == 0, "expected an empty inner node")
+    // SAFETY: The node is empty, so its first slot is uninitialized.
     unsafe children.initialize(to: child)
-    unsafe fields.pointee.count = 1
-    live = child.live
+    unsafe headerPointer.pointee.count = 1
+    liveCount = child.liveCount
   }
 
-  /// Makes a root's prefix what all its separators have in common.
-  func guardPrefix() {
+  /// Prepares the node to be the root by recomputing its prefix and checking it on every search.
+  func promoteToRoot() {
     guard !isLeaf else { return setPrefix(0) }
-    unsafe fields.pointee.guardsPrefix = true
+    unsafe headerPointer.pointee.checksPrefix = true
     guard keyCount > 0 else { return }
     setPrefix(
-      RecordTreeNode.commonPrefix(separator(at: 0).span, separator(at: keyCount - 1).span)
+      RecordTreeNode.commonPrefixLength(separator(at: 0).span, separator(at: keyCount - 1).span)
     )
   }
 
-  /// Adds a child behind another, with the separator between them.
+  /// Inserts a separator and a child after the child at `index`.
   func insertChild(_ child: RecordTreeNode, after index: Int, separator: [UInt8]) {
-    precondition(!isLeaf && index >= 0 && index < count && !isFull, "the node has room there")
-    if guardsPrefix {
-      let common =
+    precondition(!isLeaf && index >= 0 && index < count && !isFull, "invalid index or full node")
+    if checksPrefix {
+      let commonLength =
         keyCount == 0
-        ? separator.count : RecordTreeNode.commonPrefix(self.separator(at: 0).span, separator.span)
-      setPrefix(keyCount == 0 ? common : min(common, prefix))
+        ? separator.count
+        : RecordTreeNode.commonPrefixLength(self.separator(at: 0).span, separator.span)
+      setPrefix(keyCount == 0 ? commonLength : min(commonLength, prefixLength))
     }
-    // SAFETY: see the precondition.
-    unsafe Self.open(heads, at: index, count: keyCount)
-    unsafe Self.open(separators, at: index, count: keyCount)
-    unsafe Self.open(children, at: index + 1, count: count)
-    unsafe heads[index] = Self.head(of: separator.span, after: prefix)
+    // SAFETY: The precondition checks the index and that the node has a free slot.
+    unsafe Self.openGap(heads, at: index, count: keyCount)
+    unsafe Self.openGap(separators, at: index, count: keyCount)
+    unsafe Self.openGap(children, at: index + 1, count: count)
+    unsafe heads[index] = Self.head(of: separator.span, after: prefixLength)
     unsafe (separators + index).initialize(to: separator)
     unsafe (children + index + 1).initialize(to: child)
-    unsafe fields.pointee.count += 1
+    unsafe headerPointer.pointee.count += 1
   }
 
-  /// Takes away the child behind `index` and the separator before it.
+  /// Removes the separator and the child that follow the child at `index`.
   func removeChild(after index: Int) {
-    precondition(!isLeaf && index >= 0 && index + 1 < count, "the node has that child")
-    // SAFETY: see the precondition; places are closed after they were emptied.
+    precondition(!isLeaf && index >= 0 && index + 1 < count, "child index out of range")
+    // SAFETY: The precondition checks the index. Slots are deinitialized before the gaps are
+    // closed.
     unsafe (separators + index).deinitialize(count: 1)
     unsafe (children + index + 1).deinitialize(count: 1)
-    unsafe Self.close(heads, at: index, count: keyCount)
-    unsafe Self.close(separators, at: index, count: keyCount)
-    unsafe Self.close(children, at: index + 1, count: count)
-    unsafe fields.pointee.count -= 1
+    unsafe Self.closeGap(heads, at: index, count: keyCount)
+    unsafe Self.closeGap(separators, at: index, count: keyCount)
+    unsafe Self.closeGap(children, at: index + 1, count: count)
+    unsafe headerPointer.pointee.count -= 1
   }
 
   // MARK: Splitting and merging
 
-  /// Moves the places from `index` on to a new node; answers it and what separates the two.
+  /// Moves the slots starting at `index` to a new right sibling, and returns it with its separator.
   func split(at index: Int) -> (right: RecordTreeNode, separator: [UInt8]) {
-    let right = RecordTreeNode.make(level: level, prefix: prefix)
-    unsafe right.fields.pointee.guardsPrefix = guardsPrefix
-    let moved = count - index
+    let right = RecordTreeNode.make(level: level, prefixLength: prefixLength)
+    unsafe right.headerPointer.pointee.checksPrefix = checksPrefix
+    let movedCount = count - index
     let separator: [UInt8]
     if isLeaf {
-      precondition(index > 0 && index < count, "both halves keep something")
+      precondition(index > 0 && index < count, "split index out of range")
       separator = Self.separator(between: record(at: index - 1), and: record(at: index))
-      // SAFETY: `moved` places are initialized here and none there.
-      unsafe right.heads.update(from: heads + index, count: moved)
-      unsafe right.records.moveInitialize(from: records + index, count: moved)
-      unsafe fields.pointee.count = index
-      unsafe right.fields.pointee.count = moved
+      // SAFETY: The source slots are initialized, and the new node is empty.
+      unsafe right.heads.update(from: heads + index, count: movedCount)
+      unsafe right.records.moveInitialize(from: records + index, count: movedCount)
+      unsafe headerPointer.pointee.count = index
+      unsafe right.headerPointer.pointee.count = movedCount
     } else {
-      precondition(index > 1 && index < count, "both halves keep something")
-      // SAFETY: as above; the separator before the first moved child leaves the node.
+      precondition(index > 1 && index < count, "split index out of range")
+      // SAFETY: The source slots are initialized, and the new node is empty. The separator at the
+      // split point is moved out for the parent.
       separator = unsafe (separators + index - 1).move()
-      unsafe right.heads.update(from: heads + index, count: moved - 1)
-      unsafe right.separators.moveInitialize(from: separators + index, count: moved - 1)
-      unsafe right.children.moveInitialize(from: children + index, count: moved)
-      unsafe fields.pointee.count = index
-      unsafe right.fields.pointee.count = moved
+      unsafe right.heads.update(from: heads + index, count: movedCount - 1)
+      unsafe right.separators.moveInitialize(from: separators + index, count: movedCount - 1)
+      unsafe right.children.moveInitialize(from: children + index, count: movedCount)
+      unsafe headerPointer.pointee.count = index
+      unsafe right.headerPointer.pointee.count = movedCount
     }
     recountLive()
     right.recountLive()
     return (right, separator)
   }
 
-  /// Takes over all that `right`, the next node, has; `separator` stood between them.
-  func append(_ right: RecordTreeNode, separator: [UInt8], prefix: Int) {
-    precondition(count + right.count <= Self.capacity && level == right.level, "both fit into one")
-    let places = keyCount
-    // SAFETY: see the precondition. What is shared with another tree is copied, not moved.
+  /// Merges the right sibling into this node, given the parent's separator between them.
+  func append(_ right: RecordTreeNode, separator: [UInt8], prefixLength: Int) {
+    precondition(
+      count + right.count <= Self.capacity && level == right.level,
+      "merged nodes must have the same level and fit in one node"
+    )
+    let oldKeyCount = keyCount
+    // SAFETY: The precondition checks the capacity. Elements are copied rather than moved because
+    // `right` may be shared with another tree.
     if isLeaf {
       unsafe (records + count).initialize(from: right.records, count: right.count)
     } else {
-      unsafe (separators + places).initialize(to: separator)
-      unsafe (separators + places + 1).initialize(from: right.separators, count: right.keyCount)
+      unsafe (separators + oldKeyCount).initialize(to: separator)
+      unsafe (separators + oldKeyCount + 1).initialize(
+        from: right.separators,
+        count: right.keyCount
+      )
       unsafe (children + count).initialize(from: right.children, count: right.count)
     }
-    unsafe fields.pointee.count += right.count
-    live += right.live
-    unsafe fields.pointee.prefix = prefix
-    unsafe fields.pointee.guardsPrefix = false
+    unsafe headerPointer.pointee.count += right.count
+    liveCount += right.liveCount
+    unsafe headerPointer.pointee.prefixLength = prefixLength
+    unsafe headerPointer.pointee.checksPrefix = false
     recomputeHeads()
   }
 
-  /// Notes a prefix that all keys must have which a search can bring here, if it is no shorter than the one in use.
-  func extendPrefix(_ prefix: Int) {
-    guard prefix >= self.prefix else { return }
-    unsafe fields.pointee.guardsPrefix = false
-    setPrefix(prefix)
+  /// Sets the prefix length, unless it's shorter than the current one.
+  ///
+  /// Every key that can be routed to this node must have the new prefix.
+  func extendPrefix(_ prefixLength: Int) {
+    guard prefixLength >= self.prefixLength else { return }
+    unsafe headerPointer.pointee.checksPrefix = false
+    setPrefix(prefixLength)
   }
 
-  private func setPrefix(_ prefix: Int) {
-    guard prefix != self.prefix else { return }
-    unsafe fields.pointee.prefix = prefix
+  private func setPrefix(_ prefixLength: Int) {
+    guard prefixLength != self.prefixLength else { return }
+    unsafe headerPointer.pointee.prefixLength = prefixLength
     recomputeHeads()
   }
 
   private func recomputeHeads() {
     for index in 0..<keyCount {
-      // SAFETY: the places below `keyCount` are initialized.
+      // SAFETY: The first `keyCount` slots are initialized.
       unsafe heads[index] =
         isLeaf
-        ? records[index].withKey { Self.head(of: $0, after: prefix) }
-        : Self.head(of: separators[index].span, after: prefix)
+        ? records[index].withKey { Self.head(of: $0, after: prefixLength) }
+        : Self.head(of: separators[index].span, after: prefixLength)
     }
   }
 
   private func recountLive() {
     var sum = 0
     for index in 0..<count {
-      sum += isLeaf ? (record(at: index).isTombstone ? 0 : 1) : child(at: index).live
+      sum += isLeaf ? (record(at: index).isTombstone ? 0 : 1) : child(at: index).liveCount
     }
-    live = sum
+    liveCount = sum
   }
 
-  /// The shortest key that is above `left` and not above `right`.
+  /// Returns the shortest key that is greater than `left` and less than or equal to `right`.
   static func separator(between left: KeyRecord, and right: KeyRecord) -> [UInt8] {
     left.withKey { left in
       right.withKey { right in
-        let common = commonPrefix(left, right)
-        return right.extracting(first: min(common + 1, right.count)).copied()
+        let commonLength = commonPrefixLength(left, right)
+        return right.extracting(first: min(commonLength + 1, right.count)).copied()
       }
     }
   }
 
-  /// How many bytes two keys share at their beginning.
-  static func commonPrefix(_ left: borrowing Span<UInt8>, _ right: borrowing Span<UInt8>) -> Int {
+  /// Returns the length of the longest common prefix of two keys.
+  static func commonPrefixLength(
+    _ left: borrowing Span<UInt8>,
+    _ right: borrowing Span<UInt8>
+  ) -> Int {
     let limit = min(left.count, right.count)
     var count = 0
     while count < limit, left[count] == right[count] { count += 1 }
     return count
   }
 
-  /// Moves the places from `index` on one up.
-  private static func open<Value>(
-    _ places: UnsafeMutablePointer<Value>,
+  /// Shifts elements right to leave an uninitialized slot at `index`.
+  private static func openGap<Value>(
+    _ slots: UnsafeMutablePointer<Value>,
     at index: Int,
     count: Int
   ) {
-    // SAFETY: the callers check that there is room for one more than `count`.
-    unsafe (places + index + 1).moveInitialize(from: places + index, count: count - index)
+    // SAFETY: Callers check that the buffer has capacity for `count + 1` elements.
+    unsafe (slots + index + 1).moveInitialize(from: slots + index, count: count - index)
   }
 
-  /// Moves the places behind `index`, which is empty, one down.
-  private static func close<Value>(
-    _ places: UnsafeMutablePointer<Value>,
+  /// Shifts elements left to fill the uninitialized slot at `index`.
+  private static func closeGap<Value>(
+    _ slots: UnsafeMutablePointer<Value>,
     at index: Int,
     count: Int
   ) {
-    // SAFETY: the callers check that `index` is below `count`.
-    unsafe (places + index).moveInitialize(from: places + index + 1, count: count - index - 1)
+    // SAFETY: Callers check that `index < count`.
+    unsafe (slots + index).moveInitialize(from: slots + index + 1, count: count - index - 1)
   }
 }
 
 extension RecordTreeNode {
-  /// A node as seen by who looks ahead: its address alone.
+  /// An unretained node pointer used for prefetching.
   ///
-  /// To count the node as a class's object would be to wait for it, and all that looking ahead is for is not to wait.
+  /// Retaining a node would access its memory and cause the stall that prefetching is meant to
+  /// avoid.
   ///
-  /// SAFETY of the struct: whoever has one holds the map, which keeps its nodes and is not changed meanwhile.
+  /// SAFETY: The caller must keep the tree alive and unmodified while using a cursor.
   @safe struct PrefetchCursor {
     private let start: UnsafeRawPointer
     private let headerOffset: Int
@@ -502,7 +522,7 @@ extension RecordTreeNode {
 
     init(_ node: RecordTreeNode) {
       unsafe start = UnsafeRawPointer(Unmanaged.passUnretained(node).toOpaque())
-      headerOffset = unsafe UnsafeRawPointer(node.fields) - start
+      headerOffset = unsafe UnsafeRawPointer(node.headerPointer) - start
       headsOffset = unsafe UnsafeRawPointer(node.heads) - start
     }
 
@@ -528,19 +548,19 @@ extension RecordTreeNode {
       )
     }
 
-    /// Brings near what a search in this node looks at.
+    /// Prefetches the node's header and key heads.
     func prefetch() {
       unsafe Prefetch.bytes(at: start, count: headsOffset + 8 * RecordTreeNode.capacity)
     }
 
-    /// The child where `key` most likely is, by heads alone: a guess that costs no look at a key.
+    /// Returns the child most likely to contain `key`, comparing only key heads.
     func likelyChild(for key: borrowing Span<UInt8>) -> PrefetchCursor {
       let count = unsafe header.pointee.count
-      precondition(unsafe header.pointee.level > 0 && count > 0, "an inner node has children")
-      let target = unsafe RecordTreeNode.head(of: key, after: header.pointee.prefix)
+      precondition(unsafe header.pointee.level > 0 && count > 0, "expected a nonempty inner node")
+      let target = unsafe RecordTreeNode.head(of: key, after: header.pointee.prefixLength)
       var index = unsafe RecordTreeNode.headCount(before: target, among: heads, count - 1)
       if index < count - 1, unsafe heads[index] == target { index += 1 }
-      // SAFETY: `index` is below `count`. A reference to an object is its address.
+      // SAFETY: `index` is less than `count`, and an object reference is stored as its address.
       let children = unsafe UnsafeRawPointer(heads + 2 * RecordTreeNode.capacity)
       return unsafe PrefetchCursor(
         children.load(fromByteOffset: 8 * index, as: UnsafeRawPointer.self),
@@ -548,22 +568,22 @@ extension RecordTreeNode {
       )
     }
 
-    /// The place where `key` most likely is, brought near.
+    /// Returns the index of the slot most likely to contain `key`, and prefetches that slot.
     func likelyIndex(for key: borrowing Span<UInt8>) -> Int {
-      let target = unsafe RecordTreeNode.head(of: key, after: header.pointee.prefix)
-      let place = unsafe RecordTreeNode.headCount(
+      let target = unsafe RecordTreeNode.head(of: key, after: header.pointee.prefixLength)
+      let index = unsafe RecordTreeNode.headCount(
         before: target,
         among: heads,
         header.pointee.count
       )
-      unsafe Prefetch.bytes(at: records + place, count: 1)
-      return place
+      unsafe Prefetch.bytes(at: records + index, count: 1)
+      return index
     }
 
-    /// The record at a place of a leaf, if there is one.
-    func record(at place: Int) -> KeyRecord? {
-      precondition(unsafe header.pointee.level == 0, "records are in leaves")
-      return unsafe place < header.pointee.count ? records[place] : nil
+    /// Returns the leaf's record at `index`, or `nil` if the index is out of range.
+    func record(at index: Int) -> KeyRecord? {
+      precondition(unsafe header.pointee.level == 0, "expected a leaf node")
+      return unsafe index < header.pointee.count ? records[index] : nil
     }
   }
 }

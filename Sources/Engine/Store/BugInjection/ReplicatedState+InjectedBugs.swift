@@ -1,84 +1,84 @@
 import RoostBase
 import RoostWire
 
-/// Bugs that can be planted into ``ReplicatedState``, to see that the tests find them.
+/// Bugs that can be injected into ``ReplicatedState`` to verify that the tests detect them.
 ///
-/// The rules know nothing of them: they change commands before they run, and what is remembered between two entries. A plain release
-/// build contains none of it.
+/// The production logic is unaware of these bugs, which work by rewriting commands before they run
+/// and by altering state between entries. They are compiled out of regular release builds.
 package enum StateBug: String, CaseIterable, Sendable {
-  /// A repeated request of a session runs again.
+  /// A retried session request is executed again.
   case runsTwice
-  /// A request without a session that was answered runs again.
+  /// A retried one-shot request is executed again.
   case oneShotRunsTwice
-  /// A repeated request is answered that it is done, and not what was answered first.
+  /// A retried request receives `done` instead of its original reply.
   case replyNotKept
-  /// The outcome of what was executed is told as aborted.
+  /// An executed request is reported as aborted.
   case outcomeForgotten
-  /// A session that was kept alive once lives on and on.
+  /// A keep-alive extends a session by nine times its TTL.
   case sessionOutlivesItsTime
-  /// A session that was kept alive lives for a third of its time.
+  /// A keep-alive extends a session by only 30% of its TTL.
   case sessionEndsEarly
-  /// A renewal is acknowledged and has no effect.
+  /// A keep-alive is acknowledged but doesn't extend the session.
   case forgetsRenewals
-  /// A session's end leaves its keys.
+  /// A session's keys aren't deleted when it ends.
   case leavesOrphans
-  /// Conditions of writes are not looked at.
+  /// Write conditions are ignored.
   case conditionIgnored
-  /// A transaction that fails midway leaves what it did before.
+  /// A failed transaction isn't rolled back.
   case noRollBack
-  /// The last operation of a transaction does not run.
+  /// The last operation of a transaction is skipped.
   case lastOperationForgotten
-  /// Counting leaves out the first key of a range.
+  /// Count queries omit the first key in the range.
   case countsShort
-  /// A lock is given to everybody who asks.
+  /// A lock is granted to every waiter, even while it is held.
   case lockGrantedTwice
-  /// A newcomer passes those who wait.
+  /// A new lock request can overtake earlier waiters.
   case letsPass
-  /// A lock does not rest when its holder dies.
+  /// The lock delay isn't applied when the holder's session expires.
   case neverRests
-  /// Anybody may release.
+  /// Any session can release another session's lock.
   case releasesForAnybody
-  /// A token of the past still guards writes.
+  /// Writes with a stale fencing token are accepted.
   case fencesNothing
-  /// Fencing tokens are given out again.
+  /// Fencing tokens are reused.
   case tokenReused
-  /// A dead session's locks are free before it is dead.
+  /// Cluster time runs fast, so sessions expire and lose their locks too early.
   case timeAhead
 }
 
 #if INJECTED_BUGS
 
 extension ReplicatedState {
-  /// The same state with a planted bug.
+  /// Returns a copy of the state with the given bug injected.
   package func injecting(_ bug: StateBug) -> ReplicatedState {
     var copy = self
     copy.injectedBug = bug
     return copy
   }
 
-  // MARK: Around an entry
+  // MARK: Entry hooks
 
-  /// Begins an entry as a state with the planted bug does; answers at what time.
-  mutating func applyInjectedBugBeforeEntry(at stamp: ClusterTime) -> ClusterTime {
+  /// Applies the injected bug at the start of an entry and returns the timestamp to use.
+  mutating func applyInjectedBugBeforeEntry(at timestamp: ClusterTime) -> ClusterTime {
     switch injectedBug {
-    case .timeAhead: return ClusterTime(stamp.rawValue &* 2)
+    case .timeAhead: return ClusterTime(timestamp.rawValue &* 2)
     case .runsTwice: forEachSession { $0.replies = StoredReplies() }
     case .oneShotRunsTwice: replyCache = ReplyCache()
     default: break
     }
-    return stamp
+    return timestamp
   }
 
   mutating func applyInjectedBugAfterEntry(into output: inout AppliedOutput) {
     switch injectedBug {
     case .replyNotKept: forEachSession { $0.overwriteReplies() }
-    case .lockGrantedTwice: grantWaiting(into: &output) { _, _ in true }
+    case .lockGrantedTwice: grantWaiters(into: &output) { _, _ in true }
     case .letsPass:
-      grantWaiting(into: &output) { state, claim in
-        state.locks.entrySlots(claim).allSatisfy { part in
-          guard let part = state.locks.entries[part] else { return false }
-          return state.locks.locks.withElement(part.lock) {
-            LockTable.admits($0, part.mode, at: state.time.rawValue)
+      grantWaiters(into: &output) { state, requestSlot in
+        state.locks.entrySlots(requestSlot).allSatisfy { entrySlot in
+          guard let entry = state.locks.entries[entrySlot] else { return false }
+          return state.locks.locks.withElement(entry.lock) {
+            LockTable.admits($0, entry.mode, at: state.time.rawValue)
           }
         }
       }
@@ -94,25 +94,25 @@ extension ReplicatedState {
     }
   }
 
-  private mutating func grantWaiting(
+  private mutating func grantWaiters(
     into output: inout AppliedOutput,
-    where isWanted: (ReplicatedState, UInt32) -> Bool
+    where shouldGrant: (ReplicatedState, UInt32) -> Bool
   ) {
     var next = locks.lockRequests.firstUsed(from: 0)
     while let slot = next {
       next = locks.lockRequests.firstUsed(from: slot + 1)
-      let claim = UInt32(slot)
-      guard let waiting = locks.lockRequests[claim], waiting.isWaiting,
-        liveSession(SessionID(waiting.session)) != nil, isWanted(self, claim)
+      let requestSlot = UInt32(slot)
+      guard let request = locks.lockRequests[requestSlot], request.isWaiting,
+        liveSession(SessionID(request.session)) != nil, shouldGrant(self, requestSlot)
       else { continue }
-      let token = locks.grant(claim, wasWaiting: true, at: time.rawValue)
-      resolve(claim, .lock(.granted(token: token)), into: &output)
+      let token = locks.grant(requestSlot, wasWaiting: true, at: time.rawValue)
+      resolve(requestSlot, .lock(.granted(token: token)), into: &output)
     }
   }
 
-  // MARK: Around a command
+  // MARK: Command hooks
 
-  /// Runs a command as a state with the planted bug does.
+  /// Executes a command with the injected bug, if any.
   mutating func executeWithBugInjection(
     _ command: Command,
     by caller: Caller,
@@ -136,11 +136,11 @@ extension ReplicatedState {
 
   private func applyInjectedBug(to caller: Caller, of command: Command) -> Caller {
     guard injectedBug == .releasesForAnybody, case .release(let release) = command,
-      let claim = locks.claim(withToken: release.token).flatMap({ locks.lockRequests[$0] })
+      let request = locks.findRequest(withToken: release.token).flatMap({ locks.lockRequests[$0] })
     else { return caller }
     return Caller(
-      slot: claim.sessionSlot,
-      session: SessionID(claim.session),
+      slot: request.sessionSlot,
+      session: SessionID(request.session),
       sequence: caller.sequence
     )
   }
@@ -191,8 +191,8 @@ extension ReplicatedState {
   }
 
   private func applyInjectedBug(to operations: [Operation]) -> [Operation] {
-    let isShort = injectedBug == .lastOperationForgotten && operations.count > 1
-    return operations.dropLast(isShort ? 1 : 0).map { applyInjectedBug(to: $0) }
+    let skipsLast = injectedBug == .lastOperationForgotten && operations.count > 1
+    return operations.dropLast(skipsLast ? 1 : 0).map { applyInjectedBug(to: $0) }
   }
 
   private func applyInjectedBug(to options: WriteOptions) -> WriteOptions {
@@ -208,19 +208,19 @@ extension ReplicatedState {
     return options
   }
 
-  /// Does once more what a transaction did before it failed.
+  /// Reapplies the operations that a transaction completed before it failed.
   private mutating func redo(_ command: Command, by caller: Caller) {
     guard case .operation(.transaction(let transaction)) = command else { return }
     var execution = ExecutionContext(
       session: caller.session,
-      stepsLeft: limits.operations,
+      remainingSteps: limits.operations,
       scanBudget: ScanBudget(limits)
     )
-    let holds = transaction.compares.allSatisfy {
-      (try? self.holds($0, &execution)) ?? false
+    let conditionsHold = transaction.compares.allSatisfy {
+      (try? self.evaluate($0, &execution)) ?? false
     }
     var replies: [UInt8] = []
-    for operation in holds ? transaction.then : transaction.otherwise {
+    for operation in conditionsHold ? transaction.then : transaction.otherwise {
       guard (try? execute(operation, by: caller, into: &replies)) != nil else { return }
     }
   }
@@ -237,35 +237,37 @@ extension ReplicatedState {
     }
   }
 
-  // MARK: Reading
+  // MARK: Query hooks
 
-  /// Takes a question for a range as a state with the planted bug does.
+  /// Returns the range query as modified by the injected bug.
   func applyInjectedBug(to query: RangeQuery) -> RangeQuery {
     guard injectedBug == .countsShort, query.countOnly else { return query }
-    var first: [UInt8]?
-    keyspace.map.visit(from: query.range.start.span, to: query.range.end, liveOnly: true) {
+    var firstKey: [UInt8]?
+    keyspace.tree.visit(from: query.range.start.span, to: query.range.end, liveOnly: true) {
       record in
-      if !record.isTombstone { first = record.key }
-      return first == nil
+      if !record.isTombstone { firstKey = record.key }
+      return firstKey == nil
     }
-    guard let first else { return query }
-    var short = RangeQuery(KeyRange(from: first + [0], to: query.range.end))
-    short.revision = query.revision
-    short.countOnly = true
-    short.filter = query.filter
-    return short
+    guard let firstKey else { return query }
+    var narrowedQuery = RangeQuery(KeyRange(from: firstKey + [0], to: query.range.end))
+    narrowedQuery.revision = query.revision
+    narrowedQuery.countOnly = true
+    narrowedQuery.filter = query.filter
+    return narrowedQuery
   }
 }
 
 extension Session {
-  /// Puts a plain "done" in the place of every stored reply.
+  /// Replaces every cached reply with `done`.
   fileprivate mutating func overwriteReplies() {
-    let done = Reply.done.encoded()
-    for sequence in firstIncomplete..<max(firstIncomplete, highest + 1) {
-      var stored: [UInt8] = []
-      guard replies.append(replyTo: sequence, to: &stored), stored != done else { continue }
+    let doneReply = Reply.done.encoded()
+    for sequence in firstIncomplete..<max(firstIncomplete, highestSequence + 1) {
+      var cachedReply: [UInt8] = []
+      guard replies.append(replyTo: sequence, to: &cachedReply), cachedReply != doneReply else {
+        continue
+      }
       _ = replies.remove(sequence)
-      replies.append(done.span, for: sequence)
+      replies.append(doneReply.span, for: sequence)
     }
   }
 }
@@ -274,7 +276,7 @@ extension Session {
 
 extension ReplicatedState {
   @inline(__always)
-  func applyInjectedBugBeforeEntry(at stamp: ClusterTime) -> ClusterTime { stamp }
+  func applyInjectedBugBeforeEntry(at timestamp: ClusterTime) -> ClusterTime { timestamp }
 
   @inline(__always)
   func applyInjectedBugAfterEntry(into output: inout AppliedOutput) {}

@@ -1,49 +1,51 @@
 package import RoostBase
 import Synchronization
 
-/// When the values of a state leave memory, and which of them.
+/// The thresholds that control the eviction of values from memory.
 package struct MemoryLimits: Equatable, Sendable {
-  /// Above so many bytes of keys and values in memory, values are left to the files of snapshots.
+  /// The memory usage of keys and values above which values are evicted to snapshot files.
   package var byteCount = Int.max
-  /// Shorter values stay: to say where they lie takes as much.
-  package var shortestValue = 128
-  /// Once the files are so many times as long as what is in use of them, the next snapshot leans on none.
+  /// The minimum size of an evictable value, below which eviction would save too little memory.
+  package var minValueSize = 128
+  /// The ratio of file size to referenced data at which the next snapshot is written in full.
   package var spaceAmplification = 2
-  /// While values leave memory at least so much more is taken before writes slow down.
-  package var leastGrowth = 16 << 20
+  /// The minimum number of bytes by which memory may grow during eviction before writes are
+  /// throttled.
+  package var minHeadroom = 16 << 20
 
   package init() {}
 }
 
-/// Tells that a value is not on the disk any more as it was when the node started.
+/// A thread-safe flag that is set when an evicted value is corrupt or unreadable.
 ///
-/// Whoever reads values notices it, on any thread. What the state then says is wrong: its owner must not let anything out any more, and
-/// end.
+/// Once it's set, results computed from the state may be wrong, so the node must stop sending
+/// messages and shut down.
 package final class ValueFault: Sendable {
-  /// The snapshot whose file is damaged; 0: none.
+  /// The index of the corrupt snapshot, or 0 if no fault has occurred.
   private let snapshot = Atomic<UInt64>(0)
 
   package init() {}
 
-  func note(_ snapshot: UInt64) { self.snapshot.store(snapshot, ordering: .releasing) }
+  func report(_ snapshot: UInt64) { self.snapshot.store(snapshot, ordering: .releasing) }
 
-  /// What is wrong, if anything is.
+  /// A description of the fault, or `nil` if none has occurred.
   package var reason: String? {
     let snapshot = snapshot.load(ordering: .acquiring)
     guard snapshot > 0 else { return nil }
-    return "a value in the snapshot through \(snapshot) can't be read as it was written"
+    return "an evicted value in the snapshot at index \(snapshot) is corrupt or unreadable"
   }
 }
 
-/// The file of a snapshot, by the bytes of the state in it.
+/// A handle for reading values from a snapshot file by their offsets in the snapshot stream.
 ///
-/// It stays readable for as long as somebody has this, also when the file has no name any more.
+/// The file remains readable for the lifetime of the handle, even after it's unlinked.
 package struct ValueFile: Sendable {
-  /// Bytes from an offset on; nil if they can't be had, or not without waiting for the disk and `waits` is false.
+  /// A function that reads a byte range, returning `nil` on failure or if a nonblocking read would
+  /// block.
   package typealias Read =
-    @Sendable (_ offset: UInt64, _ byteCount: Int, _ waits: Bool) -> [UInt8]?
+    @Sendable (_ offset: UInt64, _ byteCount: Int, _ isBlocking: Bool) -> [UInt8]?
 
-  /// How long the file is.
+  /// The size of the file.
   let byteCount: Int
   let read: Read
   let fault: ValueFault
@@ -55,19 +57,19 @@ package struct ValueFile: Sendable {
   }
 }
 
-/// Where a value lies that is not in memory.
+/// The on-disk location of an evicted value.
 struct ValueLocation: Equatable {
-  /// The snapshot, by the last entry in it.
+  /// The last log index of the snapshot that contains the value.
   let snapshot: UInt64
-  /// Where the value begins among the bytes of the state there.
+  /// The offset of the value in the snapshot stream.
   let offset: UInt64
 }
 
-/// A value that somebody wanted who must not wait for a disk, and what was wanted after it.
+/// A linked list of the evicted values that couldn't be read without blocking.
 ///
-/// The list only grows, so nobody needs a lock.
+/// The list is append-only, so it doesn't need a lock.
 package final class MissingValues: Sendable {
-  /// Nil for the front of the list.
+  /// A closure that performs the blocking read, or `nil` for the sentinel head node.
   private let read: (@Sendable () -> Void)?
   private let next = AtomicLazyReference<MissingValues>()
 
@@ -81,126 +83,130 @@ package final class MissingValues: Sendable {
     _ = last.next.storeIfNil(MissingValues { _ = file.read(offset, byteCount, true) })
   }
 
-  /// Reads all of them, so that the system has them at hand; for another thread.
+  /// Reads every value in the list to load it into the page cache.
+  ///
+  /// This method blocks, so call it from a background thread.
   package func fetch() {
-    var place = next.load()
-    while let value = place {
-      value.read?()
-      place = value.next.load()
+    var cursor = next.load()
+    while let node = cursor {
+      node.read?()
+      cursor = node.next.load()
     }
   }
 }
 
-/// The files that have the values which a keyspace does not hold in memory.
+/// The snapshot files that hold a store's evicted values.
 ///
-/// Copies of the keyspace keep the files that they need.
+/// Each copy of the store keeps the files that it references open.
 struct EvictedValues: Sendable {
-  private struct Use {
+  private struct FileEntry {
     let snapshot: UInt64
     let file: ValueFile
-    /// Versions whose values lie there.
+    /// The number of records whose values are in the file.
     var count = 0
   }
 
-  /// Few, so that a look at all of them takes less than a hash; the newest last.
-  private var uses: [Use] = []
-  /// The bytes of all values that lie in files.
+  /// The referenced files, oldest first.
+  ///
+  /// There are few enough that a linear search is faster than hashing.
+  private var files: [FileEntry] = []
+  /// The total size of the evicted values.
   private(set) var byteCount: UInt64 = 0
   private(set) var count = 0
-  /// Whether whoever reads a value waits for the disk, and what was asked for in vain by those who did not.
-  private var waits = true
-  private var missing = MissingValues()
+  /// Whether reads may block on disk I/O.
+  private var isBlocking = true
+  private var missingValues = MissingValues()
 
   var isEmpty: Bool { count == 0 }
 
-  /// The snapshots in whose files values lie.
-  var snapshots: Set<UInt64> { Set(uses.map(\.snapshot)) }
+  /// The indices of the snapshots that hold evicted values.
+  var snapshots: Set<UInt64> { Set(files.map(\.snapshot)) }
 
-  /// How long these files are together.
-  var fileByteCount: Int { uses.reduce(0) { $0 + $1.file.byteCount } }
+  /// The total size of the referenced snapshot files.
+  var fileByteCount: Int { files.reduce(0) { $0 + $1.file.byteCount } }
 
-  /// What is wrong with one of the files, if anything was noticed.
-  var fault: String? { uses.first?.file.fault.reason }
+  /// A description of the read fault, or `nil` if none has occurred.
+  var fault: String? { files.first?.file.fault.reason }
 
-  /// Notes that a version's value lies in a file.
+  /// Registers a record whose value is evicted to `file`.
   mutating func add(_ record: KeyRecord, in file: ValueFile) {
     if add(record) { return }
-    uses.append(Use(snapshot: record.valueLocation.snapshot, file: file))
+    files.append(FileEntry(snapshot: record.valueLocation.snapshot, file: file))
     _ = add(record)
   }
 
-  /// The same if another value lies in that file; false if not.
+  /// Registers an evicted record, or returns `false` if its file isn't tracked yet.
   @inline(__always)
   mutating func add(_ record: KeyRecord) -> Bool {
-    let place = use(of: record.valueLocation.snapshot)
-    guard place >= 0 else { return false }
-    uses[place].count += 1
+    let index = fileIndex(of: record.valueLocation.snapshot)
+    guard index >= 0 else { return false }
+    files[index].count += 1
     count += 1
     byteCount += UInt64(record.valueByteCount)
     return true
   }
 
-  /// Notes that a version is forgotten whose value lies in a file.
+  /// Unregisters an evicted record, releasing its file if no other records reference it.
   mutating func remove(_ record: KeyRecord) {
     count -= 1
     byteCount -= UInt64(record.valueByteCount)
-    let place = use(of: record.valueLocation.snapshot)
-    uses[place].count -= 1
-    if uses[place].count == 0 { uses.remove(at: place) }
+    let index = fileIndex(of: record.valueLocation.snapshot)
+    files[index].count -= 1
+    if files[index].count == 0 { files.remove(at: index) }
   }
 
-  /// Where a snapshot stands in the list; -1: nowhere.
+  /// Returns the index of the snapshot in `files`, or -1 if it isn't tracked.
   @inline(__always)
-  private func use(of snapshot: UInt64) -> Int {
-    var place = uses.count - 1
-    while place >= 0, uses[place].snapshot != snapshot { place -= 1 }
-    return place
+  private func fileIndex(of snapshot: UInt64) -> Int {
+    var index = files.count - 1
+    while index >= 0, files[index].snapshot != snapshot { index -= 1 }
+    return index
   }
 
   private func file(of snapshot: UInt64) -> ValueFile {
-    let place = use(of: snapshot)
-    precondition(place >= 0, "a value's file is kept as long as the value")
-    return uses[place].file
+    let index = fileIndex(of: snapshot)
+    precondition(index >= 0, "snapshot file of an evicted value is not open")
+    return files[index].file
   }
 
-  /// Reads the value of a version that lies in a file.
+  /// Reads an evicted value, returning zeros if the read fails.
   ///
-  /// What can't be had is zeros, and is told: by ``ValueFault`` if it is damaged, by ``endNonblockingReads()`` if the disk would have to be
-  /// waited for.
+  /// Corruption is reported through ``ValueFault``. Reads that would have blocked are reported by
+  /// ``endNonblockingReads()``.
   func read(_ record: KeyRecord) -> [UInt8] {
-    let (place, byteCount) = (record.valueLocation, record.valueByteCount)
-    let file = file(of: place.snapshot)
-    let value = file.read(place.offset, byteCount, waits)
-    if let value, record.isValue(value) { return value }
-    if value == nil, !waits {
-      missing.add(file, place.offset, byteCount)
+    let (location, byteCount) = (record.valueLocation, record.valueByteCount)
+    let file = file(of: location.snapshot)
+    let value = file.read(location.offset, byteCount, isBlocking)
+    if let value, record.matchesValue(value) { return value }
+    if value == nil, !isBlocking {
+      missingValues.add(file, location.offset, byteCount)
     } else {
-      file.fault.note(place.snapshot)
+      file.fault.report(location.snapshot)
     }
     return [UInt8](repeating: 0, count: byteCount)
   }
 
-  /// Tells that a value in a file is not what it was.
+  /// Reports that the record's evicted value is corrupt.
   func reportFault(of record: KeyRecord) {
-    file(of: record.valueLocation.snapshot).fault.note(record.valueLocation.snapshot)
+    file(of: record.valueLocation.snapshot).fault.report(record.valueLocation.snapshot)
   }
 
-  /// Lets nobody wait for the disk from now on; nobody does anyhow while no value lies in a file.
+  /// Makes reads nonblocking until ``endNonblockingReads()`` is called.
   mutating func beginNonblockingReads() {
     guard !isEmpty else { return }
-    waits = false
-    if !missing.isEmpty { missing = MissingValues() }
+    isBlocking = false
+    if !missingValues.isEmpty { missingValues = MissingValues() }
   }
 
-  /// Lets everybody wait again; answers what was asked for in vain meanwhile, if anything was.
+  /// Restores blocking reads and returns the values that would have blocked, if any.
   mutating func endNonblockingReads() -> MissingValues? {
-    defer { waits = true }
-    return waits || missing.isEmpty ? nil : missing
+    defer { isBlocking = true }
+    return isBlocking || missingValues.isEmpty ? nil : missingValues
   }
 }
 
 extension KeyRecord {
-  /// Lends the value's bytes, wherever they lie.
+  /// Calls `body` with the bytes of the value, reading them from disk if the value is evicted.
   @inline(__always)
   func withValue<Result>(
     from values: borrowing EvictedValues,
@@ -215,52 +221,53 @@ extension KeyRecord {
     withValue(from: values) { $0.copied() }
   }
 
-  /// Whether these bytes are the value, as far as the checksum tells.
-  func isValue(_ value: [UInt8]) -> Bool {
-    var sum = withKey { CRC32C(of: $0) }
-    sum.update(with: value.span)
-    return value.count == valueByteCount && sum.value == checksum
+  /// Returns whether `value` matches the record's length and checksum.
+  func matchesValue(_ value: [UInt8]) -> Bool {
+    var crc = withKey { CRC32C(of: $0) }
+    crc.update(with: value.span)
+    return value.count == valueByteCount && crc.value == checksum
   }
 }
 
-/// Values of a snapshot that its file has as well as memory, by their keys.
-package struct FoundValues: Sendable {
+/// A batch of values located by scanning a snapshot file, to be evicted or reloaded.
+package struct ScannedValues: Sendable {
   struct Location {
-    /// Where the key lies in ``keys``.
+    /// The range of the key in ``keys``.
     let key: Range<Int>
-    /// Of the change that made the version.
+    /// The record's change log position, which identifies its version.
     let position: UInt64
     let offset: UInt64
-    /// Where the value lies in ``values``.
+    /// The range of the value in ``values``.
     let value: Range<Int>
   }
 
-  /// Whether values are wanted, and not only where they lie.
+  /// Whether the batch includes the values' bytes in addition to their locations.
   let hasValues: Bool
   private(set) var values: [UInt8] = []
   private(set) var keys: [UInt8] = []
-  private(set) var places: [Location] = []
+  private(set) var locations: [Location] = []
 
   init(withValues hasValues: Bool = false) { self.hasValues = hasValues }
 
-  /// Takes note of a record, as a snapshot carries it, if its value stands there and is no shorter than `shortest`.
+  /// Decodes a snapshot record and adds it to the batch if it has an inline value of at least
+  /// `minSize` bytes.
   ///
-  /// The item ends at `end` among the bytes of the state.
+  /// `end` is the offset in the snapshot stream at which `item` ends.
   mutating func add(
     _ item: inout Span<UInt8>,
     endingAt end: UInt64,
-    shortest: Int
+    minSize: Int
   ) throws(WireError) {
     let start = item.extracting(...)
     let record = try RecordImage(decoding: &item)
-    guard record.reference == nil, record.valueByteCount >= shortest else { return }
+    guard record.reference == nil, record.valueByteCount >= minSize else { return }
     let key = start.extracting(record.key)
     let valueStart = values.count
     if hasValues { values.append(contentsOf: start.extracting(record.value)) }
-    places.append(
+    locations.append(
       Location(
         key: keys.count..<keys.count + key.count,
-        position: record.numbers.position,
+        position: record.metadata.position,
         offset: end - UInt64(item.count) - UInt64(record.valueByteCount),
         value: valueStart..<values.count
       )
@@ -270,160 +277,171 @@ package struct FoundValues: Sendable {
 }
 
 extension MVCCStore {
-  /// Leaves values to the file that has them; those that have changed meanwhile stay.
+  /// Evicts a batch of values to a snapshot file, skipping keys modified since the snapshot.
   ///
-  /// If it is not for `all`, memory gives up none: only those are named anew that lie in files already.
+  /// If `all` is `false`, resident values stay in memory, and only values that are already evicted
+  /// are redirected to the new file.
   mutating func evict(
-    _ found: FoundValues,
+    _ batch: ScannedValues,
     to file: ValueFile,
     of snapshot: UInt64,
     all: Bool
   ) {
-    forEachPrefetched(up: found) { $0.evict($1, of: found, to: file, snapshot, all) }
+    forEachPrefetched(in: batch) { $0.evict($1, of: batch, to: file, snapshot, all) }
   }
 
-  /// Takes values back into memory from the file of a snapshot; those that have changed meanwhile stay.
-  mutating func reload(_ found: FoundValues, from snapshot: UInt64) {
-    forEachPrefetched(up: found) { $0.reload($1, of: found, from: snapshot) }
+  /// Reloads a batch of evicted values into memory, skipping keys modified since the snapshot.
+  mutating func reload(_ batch: ScannedValues, from snapshot: UInt64) {
+    forEachPrefetched(in: batch) { $0.reload($1, of: batch, from: snapshot) }
   }
 
-  /// Goes through what was found, and brings near where it lies in memory.
+  /// Calls `body` with each location in the batch, prefetching the records in groups.
   private mutating func forEachPrefetched(
-    up found: FoundValues,
-    _ body: (inout MVCCStore, FoundValues.Location) -> Void
+    in batch: ScannedValues,
+    _ body: (inout MVCCStore, ScannedValues.Location) -> Void
   ) {
     var next = 0
-    while next < found.places.count {
-      let group = found.places[next..<min(next + RecordTree.prefetchWidth, found.places.count)]
+    while next < batch.locations.count {
+      let group = batch.locations[
+        next..<min(next + RecordTree.prefetchWidth, batch.locations.count)
+      ]
       var keys = InlineArray<16, Range<Int>>(repeating: 0..<0)
-      for (index, place) in group.enumerated() { keys[index] = place.key }
-      map.prefetch(keys, count: group.count, in: found.keys)
-      for place in group { body(&self, place) }
+      for (index, location) in group.enumerated() { keys[index] = location.key }
+      tree.prefetch(keys, count: group.count, in: batch.keys)
+      for location in group { body(&self, location) }
       next += group.count
     }
   }
 
   private mutating func evict(
-    _ found: FoundValues.Location,
-    of all: FoundValues,
+    _ location: ScannedValues.Location,
+    of batch: ScannedValues,
     to file: ValueFile,
     _ snapshot: UInt64,
-    _ movesAll: Bool
+    _ includesResident: Bool
   ) {
-    let key = all.keys.span.extracting(found.key)
-    guard let place = unsafe map.pointerToLiveRecord(key), case let old = unsafe place.pointee,
-      old.position == found.position, movesAll || old.isEvicted
+    let key = batch.keys.span.extracting(location.key)
+    guard let slot = unsafe tree.pointerToLiveRecord(key), case let old = unsafe slot.pointee,
+      old.position == location.position, includesResident || old.isEvicted
     else { return }
-    let memory = map.uniqueAllocator()
-    let new = memory.make(
-      storing: old,
-      at: ValueLocation(snapshot: snapshot, offset: found.offset)
+    let allocator = tree.uniqueAllocator()
+    let new = allocator.make(
+      evicting: old,
+      to: ValueLocation(snapshot: snapshot, offset: location.offset)
     )
-    // SAFETY: the map has not been changed since it told the place.
-    unsafe place.pointee = new
-    if new.position >= changes.first { changes.replaceRecord(at: new.position, with: new) }
-    values.add(new, in: file)
-    if old.isEvicted { values.remove(old) }
-    memory.deallocate(old)
+    // SAFETY: The tree hasn't been modified since it returned the pointer.
+    unsafe slot.pointee = new
+    if new.position >= changes.firstPosition { changes.replaceRecord(at: new.position, with: new) }
+    evictedValues.add(new, in: file)
+    if old.isEvicted { evictedValues.remove(old) }
+    allocator.deallocate(old)
   }
 }
 
 extension MVCCStore {
   private mutating func reload(
-    _ found: FoundValues.Location,
-    of all: FoundValues,
+    _ location: ScannedValues.Location,
+    of batch: ScannedValues,
     from snapshot: UInt64
   ) {
-    let key = all.keys.span.extracting(found.key)
-    guard let place = unsafe map.pointerToLiveRecord(key), case let old = unsafe place.pointee,
-      old.isEvicted, old.valueLocation == ValueLocation(snapshot: snapshot, offset: found.offset)
+    let key = batch.keys.span.extracting(location.key)
+    guard let slot = unsafe tree.pointerToLiveRecord(key), case let old = unsafe slot.pointee,
+      old.isEvicted, old.valueLocation == ValueLocation(snapshot: snapshot, offset: location.offset)
     else { return }
-    let memory = map.uniqueAllocator()
-    let new = memory.make(key, all.values.span.extracting(found.value), old.metadata)
+    let allocator = tree.uniqueAllocator()
+    let new = allocator.make(key, batch.values.span.extracting(location.value), old.metadata)
     guard new.checksum == old.checksum else {
-      values.reportFault(of: old)
-      return memory.deallocate(new)
+      evictedValues.reportFault(of: old)
+      return allocator.deallocate(new)
     }
-    // SAFETY: the map has not been changed since it told the place.
-    unsafe place.pointee = new
-    if new.position >= changes.first { changes.replaceRecord(at: new.position, with: new) }
-    values.remove(old)
-    memory.deallocate(old)
+    // SAFETY: The tree hasn't been modified since it returned the pointer.
+    unsafe slot.pointee = new
+    if new.position >= changes.firstPosition { changes.replaceRecord(at: new.position, with: new) }
+    evictedValues.remove(old)
+    allocator.deallocate(old)
   }
 
-  /// Moves what history alone has out of memory that is given up, from a change on; answers where to go on, or nil after the last.
+  /// Moves superseded records out of retired segments, processing up to `steps` changes.
+  ///
+  /// Returns the position to resume from, or `nil` if no changes remain.
   mutating func defragmentHistory(from position: UInt64, steps: Int) -> UInt64? {
-    let start = max(position, changes.first)
-    guard start < changes.next else { return nil }
-    let end = min(start + UInt64(steps), changes.next)
+    let start = max(position, changes.firstPosition)
+    guard start < changes.nextPosition else { return nil }
+    let end = min(start + UInt64(steps), changes.nextPosition)
     for position in start..<end {
       guard let old = changes[position].previous, !old.isEvicted else { continue }
-      let memory = map.uniqueAllocator()
-      guard memory.isInRetiredSegment(old) else { continue }
+      let allocator = tree.uniqueAllocator()
+      guard allocator.isInRetiredSegment(old) else { continue }
       let new = old.withKey { key in
-        old.withValue { value in memory.make(key, value, old.metadata) }
+        old.withValue { value in allocator.make(key, value, old.metadata) }
       }
       changes.replacePrevious(at: position, with: new)
-      memory.deallocate(old)
+      allocator.deallocate(old)
     }
     return end
   }
 }
 
-/// What whoever runs a state does with values in files.
+/// The eviction interface used by the replica.
 extension ReplicatedState {
-  /// What keys, values and their history take in memory.
-  package var memoryByteCount: Int { keyspace.map.memory?.byteCount ?? 0 }
+  /// The memory used by keys, values, and their history.
+  package var memoryByteCount: Int { keyspace.tree.allocator?.byteCount ?? 0 }
 
-  /// How many bytes of values lie in files alone.
-  package var evictedByteCount: UInt64 { keyspace.values.byteCount }
+  /// The total size of the values that are stored only on disk.
+  package var evictedByteCount: UInt64 { keyspace.evictedValues.byteCount }
 
-  /// The snapshots whose files have values that memory has not.
-  package var snapshotsInUse: Set<UInt64> { keyspace.values.snapshots }
+  /// The indices of the snapshots that hold evicted values.
+  package var snapshotsInUse: Set<UInt64> { keyspace.evictedValues.snapshots }
 
-  /// How many times as long these files are as what is in use of them.
+  /// The ratio of the referenced snapshot files' size to the size of the data still used in them.
   package var spaceAmplification: Int {
-    // What stands beside a value in the file of a snapshot, about.
+    // The approximate number of bytes that a snapshot stores alongside each value.
     let overhead = 80
-    let used = Int(keyspace.values.byteCount) + overhead * keyspace.values.count
-    return keyspace.values.fileByteCount / max(used, 1)
+    let usedByteCount =
+      Int(keyspace.evictedValues.byteCount) + overhead * keyspace.evictedValues.count
+    return keyspace.evictedValues.fileByteCount / max(usedByteCount, 1)
   }
 
-  /// Lets no read wait for the disk until ``endNonblockingReads()``.
-  package mutating func beginNonblockingReads() { keyspace.values.beginNonblockingReads() }
+  /// Makes reads nonblocking until ``endNonblockingReads()`` is called.
+  package mutating func beginNonblockingReads() { keyspace.evictedValues.beginNonblockingReads() }
 
-  /// What the reads since ``beginNonblockingReads()`` would have had to wait for; unless it is nil, their answers are of no use.
+  /// Restores blocking reads and returns the values that would have blocked, if any.
+  ///
+  /// If the result isn't `nil`, discard the results of all reads since ``beginNonblockingReads()``.
   package mutating func endNonblockingReads() -> MissingValues? {
-    keyspace.values.endNonblockingReads()
+    keyspace.evictedValues.endNonblockingReads()
   }
 
-  /// Sees to it that memory comes free as a whole once values leave it: what is written from now on lies elsewhere.
-  package mutating func prepareForEviction() { keyspace.map.uniqueAllocator().retireSegments() }
+  /// Directs new records to fresh segments so that eviction can free the existing segments
+  /// entirely.
+  package mutating func prepareForEviction() { keyspace.tree.uniqueAllocator().retireSegments() }
 
-  /// Moves history together after values have left memory, some of it at a time; answers whether it is done.
+  /// Defragments part of the history after an eviction, and returns whether defragmentation is
+  /// complete.
   package mutating func defragmentHistory(from position: inout UInt64, steps: Int) -> Bool {
     guard let next = keyspace.defragmentHistory(from: position, steps: steps) else {
-      keyspace.map.uniqueAllocator().releaseIdleSegments()
+      keyspace.tree.uniqueAllocator().releaseIdleSegments()
       return true
     }
     position = next
     return false
   }
 
-  /// Takes values back into memory from the file of a snapshot.
-  package mutating func reload(_ found: FoundValues, from snapshot: LogIndex) {
-    keyspace.reload(found, from: snapshot.rawValue)
+  /// Reloads a batch of evicted values into memory.
+  package mutating func reload(_ batch: ScannedValues, from snapshot: LogIndex) {
+    keyspace.reload(batch, from: snapshot.rawValue)
   }
 
-  /// Leaves values to the file of a snapshot that has them.
+  /// Evicts a batch of values to the snapshot file that contains them.
   ///
-  /// If it is not for `all`, memory gives up none: only those are named anew that lie in files already.
+  /// If `all` is `false`, resident values stay in memory, and only values that are already evicted
+  /// are redirected to the new file.
   package mutating func evict(
-    _ found: FoundValues,
+    _ batch: ScannedValues,
     to file: ValueFile,
     of snapshot: LogIndex,
     all: Bool
   ) {
-    keyspace.evict(found, to: file, of: snapshot.rawValue, all: all)
+    keyspace.evict(batch, to: file, of: snapshot.rawValue, all: all)
   }
 }

@@ -1,31 +1,33 @@
 import RoostBase
 import RoostWire
 
-/// Values that commands need and that lie in files.
+/// Preloading of the evicted values that commands will read.
 extension ReplicatedState {
-  /// What the commands of an entry will look at and would have to wait for, as far as that can be foreseen; nil: nothing.
+  /// Returns the evicted values that applying an entry is expected to block on, or `nil` if there
+  /// are none.
   ///
-  /// Ranges are not looked through: a command that reads many keys waits for those that the system has not at hand.
+  /// Ranges aren't scanned, so a range operation can still block on values that aren't in the page
+  /// cache.
   package mutating func valuesToAwait(for payload: [UInt8]) -> MissingValues? {
-    guard !keyspace.values.isEmpty else { return nil }
-    keyspace.values.beginNonblockingReads()
+    guard !keyspace.evictedValues.isEmpty else { return nil }
+    keyspace.evictedValues.beginNonblockingReads()
     var offset = 0
     while let request = Self.nextRequest(in: payload, at: &offset) {
       for key in Self.keysRead(in: payload.span.extracting(request)) {
         if let record = keyspace.find(key.span), record.isEvicted {
-          _ = keyspace.values.read(record)
+          _ = keyspace.evictedValues.read(record)
         }
       }
     }
-    return keyspace.values.endNonblockingReads()
+    return keyspace.evictedValues.endNonblockingReads()
   }
 
   private static func keysRead(in request: borrowing Span<UInt8>) -> [[UInt8]] {
-    guard let place = Request.commandOffset(in: request), request.count > place + 1,
-      // Most are puts that want to know nothing of what was there.
-      request[place] != 1 || request[place + 1] != 0,
+    guard let offset = Request.commandOffset(in: request), request.count > offset + 1,
+      // Most commands are plain puts, which don't read the old value, so skip decoding them.
+      request[offset] != 1 || request[offset + 1] != 0,
       case .operation(let operation)? = try? Command(
-        decodingAll: request.extracting(droppingFirst: place)
+        decodingAll: request.extracting(droppingFirst: offset)
       )
     else { return [] }
     return operation.keysRead
@@ -33,7 +35,7 @@ extension ReplicatedState {
 }
 
 extension Operation {
-  /// Keys whose values it shows, changes or compares, but for ranges.
+  /// The keys whose values the operation returns, updates, or compares, excluding ranges.
   fileprivate var keysRead: [[UInt8]] {
     switch self {
     case .put(let put): put.options.readsValue ? [put.key] : []

@@ -1,100 +1,105 @@
 package import RoostBase
 
-/// The files that have the values of a snapshot: its own, and those of earlier ones that it leans on.
+/// The files that hold a snapshot's values: its own file and those of its base snapshots.
 package struct SnapshotValues: Sendable {
-  /// The snapshot itself, by its last entry, if it is its file that is read.
-  let own: UInt64?
+  /// The last log index of the snapshot, or `nil` if the input isn't the snapshot's own file.
+  let sourceSnapshot: UInt64?
   private let files: [UInt64: ValueFile]
-  /// Values so long stay where they are; nil: all come into memory.
-  let shortestStored: Int?
+  /// The minimum size of the values to leave on disk, or `nil` to load all values into memory.
+  let minEvictedSize: Int?
 
-  package init(of own: LogIndex?, in files: [LogIndex: ValueFile], shortestStored: Int?) {
-    self.own = own?.rawValue
+  package init(of sourceSnapshot: LogIndex?, in files: [LogIndex: ValueFile], minEvictedSize: Int?)
+  {
+    self.sourceSnapshot = sourceSnapshot?.rawValue
     self.files = Dictionary(
       uniqueKeysWithValues: files.map { ($0.key.rawValue, $0.value) }
     )
-    self.shortestStored = shortestStored
+    self.minEvictedSize = minEvictedSize
   }
 
   func file(of snapshot: UInt64) throws(WireError) -> ValueFile {
-    guard let file = files[snapshot] else { throw .invalid("value in another snapshot") }
+    guard let file = files[snapshot] else { throw .invalid("base snapshot reference") }
     return file
   }
 }
 
 extension MVCCStore {
-  /// Makes a version as a snapshot carries it, and leaves its value where it is if that is wanted.
+  /// Decodes and allocates a snapshot record, leaving its value on disk if it meets the eviction
+  /// threshold.
   ///
-  /// The input ends at `end` among the bytes of the state. Without `values` the snapshot leans on no other, and all goes into memory.
-  mutating func make(
+  /// `end` is the offset in the snapshot stream at which `input` ends. If `values` is `nil`, the
+  /// snapshot must be self-contained, and the value is always loaded.
+  mutating func makeRecord(
     decoding input: inout Span<UInt8>,
     endingAt end: UInt64,
     from values: SnapshotValues?,
-    in memory: RecordAllocator
+    in allocator: RecordAllocator
   ) throws(WireError) -> KeyRecord {
-    guard let values else { return try memory.make(decodingWhole: &input) }
+    guard let values else { return try allocator.make(decodingInline: &input) }
     let start = input.extracting(...)
     let image = try RecordImage(decoding: &input)
     let key = start.extracting(image.key)
-    let isLeft = values.shortestStored.map { image.valueByteCount >= $0 } ?? false
-    if let (checksum, place) = image.reference {
-      if isLeft { return try make(key, image, checksum, place, from: values, in: memory) }
-      let file = try values.file(of: place.snapshot)
-      let value = file.read(place.offset, image.valueByteCount, true) ?? []
-      let record = memory.make(key, value.span, image.numbers)
+    let shouldEvict = values.minEvictedSize.map { image.valueByteCount >= $0 } ?? false
+    if let (checksum, location) = image.reference {
+      if shouldEvict {
+        return try makeEvictedRecord(key, image, checksum, location, from: values, in: allocator)
+      }
+      let file = try values.file(of: location.snapshot)
+      let value = file.read(location.offset, image.valueByteCount, true) ?? []
+      let record = allocator.make(key, value.span, image.metadata)
       guard record.valueByteCount == image.valueByteCount, record.checksum == checksum else {
         throw .checksum
       }
       return record
     }
     let value = start.extracting(image.value)
-    guard isLeft, let own = values.own else {
-      return memory.make(key, value, image.numbers)
+    guard shouldEvict, let sourceSnapshot = values.sourceSnapshot else {
+      return allocator.make(key, value, image.metadata)
     }
     var checksum = CRC32C(of: key)
     checksum.update(with: value)
     let offset = end - UInt64(input.count) - UInt64(image.valueByteCount)
-    let place = ValueLocation(snapshot: own, offset: offset)
-    return try make(key, image, checksum.value, place, from: values, in: memory)
+    let location = ValueLocation(snapshot: sourceSnapshot, offset: offset)
+    return try makeEvictedRecord(key, image, checksum.value, location, from: values, in: allocator)
   }
 
-  private mutating func make(
+  private mutating func makeEvictedRecord(
     _ key: borrowing Span<UInt8>,
     _ image: RecordImage,
     _ checksum: UInt32,
-    _ place: ValueLocation,
+    _ location: ValueLocation,
     from values: SnapshotValues,
-    in memory: RecordAllocator
+    in allocator: RecordAllocator
   ) throws(WireError) -> KeyRecord {
-    let record = memory.make(
+    let record = allocator.make(
       key,
-      image.numbers,
+      image.metadata,
       checksum: checksum,
       valueByteCount: image.valueByteCount,
-      storedAt: place
+      storedAt: location
     )
-    if !self.values.add(record) {
-      self.values.add(record, in: try values.file(of: place.snapshot))
+    if !self.evictedValues.add(record) {
+      self.evictedValues.add(record, in: try values.file(of: location.snapshot))
     }
     return record
   }
 }
 
-/// Finds the values in a snapshot's file, piece by piece, so that memory can leave them to it.
-package struct ValueFinder: Sendable {
-  private var reader: StateDecoder
+/// A streaming scanner that locates the values in a snapshot file for eviction or reloading.
+package struct ValueScanner: Sendable {
+  private var decoder: StateDecoder
 
-  /// Looks for values of so many bytes or more, and brings them along if that is wanted.
-  package init(shortest: Int, withValues: Bool = false) {
-    reader = StateDecoder(seekingValuesFrom: shortest, withValues: withValues)
+  /// Creates a scanner for values of at least `minSize` bytes, optionally copying their contents.
+  package init(minSize: Int, withValues: Bool = false) {
+    decoder = StateDecoder(minScannedValueSize: minSize, withValues: withValues)
   }
 
-  /// Whether no value follows.
-  package var isOver: Bool { reader.isPastRecords }
+  /// Whether all records have been scanned.
+  package var isFinished: Bool { decoder.isPastRecords }
 
-  /// Takes the next piece; answers the values that were found in it.
-  package mutating func add(_ piece: [UInt8]) throws(WireError) -> FoundValues {
-    try reader.add(piece)
-    return reader.takeFound()
+  /// Scans the next chunk and returns the values that it contains.
+  package mutating func add(_ chunk: [UInt8]) throws(WireError) -> ScannedValues {
+    try decoder.add(chunk)
+    return decoder.takeScannedValues()
   }
 }

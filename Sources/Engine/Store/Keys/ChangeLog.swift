@@ -1,28 +1,29 @@
 import RoostBase
 
-/// One key's change, kept while reads of the past or watches may ask for it.
+/// A change to one key, retained for historical reads and watches.
 struct KeyChange: Sendable {
-  /// The cluster time at which it happened, nanoseconds.
+  /// The cluster time of the change, in nanoseconds.
   let time: UInt64
-  /// What the key became: a version or a tombstone.
+  /// The new version of the key, or a tombstone for a deletion.
   fileprivate(set) var record: KeyRecord { didSet { isRemoval = record.isTombstone } }
-  /// What the key was before, a tombstone also; nil if there was nothing.
+  /// The previous version or tombstone, or `nil` if the key had neither.
   fileprivate(set) var previous: KeyRecord?
-  /// The revision that made it: the record's, beside it so that nobody has to wait for the record.
+  /// The record's revision, duplicated here to avoid a cache miss.
   let revision: UInt64
-  /// Key and value of ``previous``, in bytes: what is forgotten is not looked at for it.
+  /// The key and value size of ``previous``, cached so that compaction doesn't have to load it.
   let previousByteCount: UInt32
-  /// Whether ``previous`` is a version, not a tombstone.
-  let replacesVersion: Bool
-  /// Whether the value of ``previous`` lies in a file.
+  /// Whether ``previous`` exists and isn't a tombstone.
+  let replacesLiveRecord: Bool
+  /// Whether the value of ``previous`` is evicted.
   let replacesEvicted: Bool
   /// Whether ``record`` is a tombstone.
   private(set) var isRemoval: Bool
-  /// Whether ``record`` has another owner already, the map or a later change; only known while a snapshot is read.
+  /// Whether the tree or a later change owns ``record``, tracked only while restoring a snapshot.
   fileprivate(set) var isOwned = false
-  /// How many changes of the key lie before this one in the chain that began with the first of them.
+  /// The number of earlier changes in this key's version chain.
   fileprivate(set) var depth: UInt32 = 0
-  /// How many positions before this one lies a change of the key, far back in the chain; 0: none is known.
+  /// A skip pointer to an earlier change of this key, as a distance in positions, or 0 if there is
+  /// none.
   fileprivate(set) var jump: UInt32 = 0
 
   @inline(__always)
@@ -33,155 +34,161 @@ struct KeyChange: Sendable {
     revision = record.modified
     isRemoval = record.isTombstone
     previousByteCount = UInt32(previous?.byteCount ?? 0)
-    replacesVersion = previous?.isTombstone == false
+    replacesLiveRecord = previous?.isTombstone == false
     replacesEvicted = previous?.isEvicted ?? false
   }
 }
 
-/// The changes of the retained past, in order, each under a position that is never used again.
+/// The ordered log of retained key changes, indexed by increasing position.
 ///
-/// The history of a key is a chain through it: a version names the position of its change, which names
-/// the version before. So an overwritten value is kept for one change, and forgetting is taking changes
-/// from the front. A change also knows one that lies farther back, at distances that make any version of a key
-/// found in steps that grow with the logarithm of their number. Kept in pieces, and those in groups, which
-/// are shared with copies.
+/// Each key's versions form a chain: a record stores the position of its change, which points to
+/// the previous record. An overwritten record is owned by the change that replaced it, and
+/// compaction removes changes from the front. Each change also has a skip pointer, so finding one
+/// of a key's n versions takes O(log n) steps.
+///
+/// Changes are stored in groups of chunks, which copies of the log share.
 struct ChangeLog: Sendable {
   private static var chunkBits: UInt64 { 9 }
   private static var chunkMask: UInt64 { 511 }
   private static var groupBits: UInt64 { 15 }
   private static var groupMask: Int { 63 }
 
-  /// Groups of 64 pieces of 512 changes.
+  /// The changes, in groups of 64 chunks with 512 changes per chunk.
   ///
-  /// All are full but the last; those before the one that holds `first` are empty already.
+  /// Chunks before the one containing `firstPosition` have been emptied. Of the others, only the
+  /// last can be partially filled.
   private var groups: [[[KeyChange]]] = []
-  /// The position at which the first of all groups began, and how many of them are gone.
+  /// The log's initial position, from which group and chunk indices are computed.
   private let origin: UInt64
   private var droppedGroupCount = 0
-  /// The position of the first change that is kept.
-  private(set) var first: UInt64
-  /// The position of the change to come.
-  private(set) var next: UInt64
+  /// The position of the oldest retained change.
+  private(set) var firstPosition: UInt64
+  /// The position that the next appended change will have.
+  private(set) var nextPosition: UInt64
 
   init(startingAt position: UInt64 = 0) {
     origin = position
-    first = position
-    next = position
+    firstPosition = position
+    nextPosition = position
   }
 
-  var count: Int { Int(next - first) }
+  var count: Int { Int(nextPosition - firstPosition) }
 
   subscript(position: UInt64) -> KeyChange {
-    precondition(position >= first && position < next, "the change is kept")
+    precondition(position >= firstPosition && position < nextPosition, "position out of range")
     return groups[group(of: position)][chunk(of: position)][offset(of: position)]
   }
 
-  /// Where a change lies: a look at it counts no references.
+  /// Calls `body` with a pointer to a change, avoiding reference counting.
   @inline(__always)
   private func withPointer<Result>(
-    of position: UInt64,
+    at position: UInt64,
     _ body: (UnsafePointer<KeyChange>) -> Result
   ) -> Result {
-    precondition(position >= first && position < next, "the change is kept")
-    let (group, chunk, place) = (
+    precondition(position >= firstPosition && position < nextPosition, "position out of range")
+    let (group, chunk, index) = (
       group(of: position), chunk(of: position), offset(of: position)
     )
-    // SAFETY: a kept position has a group, a piece in it and a place in that; nothing is changed meanwhile.
+    // SAFETY: A retained position maps to valid indices, and the log isn't mutated during the call.
     return unsafe groups.withUnsafeBufferPointer { groups in
       unsafe groups[group].withUnsafeBufferPointer { chunks in
         unsafe chunks[chunk].withUnsafeBufferPointer { changes in
           guard let start = changes.baseAddress else {
-            preconditionFailure("a piece has changes")
+            preconditionFailure("change log chunk is empty")
           }
-          return unsafe body(start + place)
+          return unsafe body(start + index)
         }
       }
     }
   }
 
-  /// When a change was made: in which revision, and at what cluster time.
+  /// Returns the revision and cluster time of a change.
   func revisionAndTime(of position: UInt64) -> (revision: UInt64, time: UInt64) {
-    // SAFETY: the change lies there as long as the body runs.
-    unsafe withPointer(of: position) { unsafe ($0.pointee.revision, $0.pointee.time) }
+    // SAFETY: The pointer is valid for the duration of the closure.
+    unsafe withPointer(at: position) { unsafe ($0.pointee.revision, $0.pointee.time) }
   }
 
-  /// What a key lived as long as before a change and after it; 0: none.
+  /// Returns the key's lease IDs before and after a change, using 0 for no lease.
   func leases(around position: UInt64) -> (before: UInt64, after: UInt64) {
-    // SAFETY: the change lies there as long as the body runs.
-    unsafe withPointer(of: position) {
+    // SAFETY: The pointer is valid for the duration of the closure.
+    unsafe withPointer(at: position) {
       unsafe ($0.pointee.previous?.lease ?? 0, $0.pointee.record.lease)
     }
   }
 
-  /// For each kept change, in order, whether a later one of the same key is kept too.
-  var isSuperseded: [Bool] {
-    var marks = [Bool](repeating: false, count: count)
-    for position in first..<next {
-      // SAFETY: the changes lie there as long as the bodies run.
-      if next - position > 8 {
-        unsafe withPointer(of: position + 8) { unsafe $0.pointee.previous?.prefetch(64) }
+  /// One flag per retained change, set if the log contains a later change to the same key.
+  var supersededFlags: [Bool] {
+    var flags = [Bool](repeating: false, count: count)
+    for position in firstPosition..<nextPosition {
+      // SAFETY: Each pointer is valid for the duration of its closure.
+      if nextPosition - position > 8 {
+        unsafe withPointer(at: position + 8) { unsafe $0.pointee.previous?.prefetch(64) }
       }
-      let earlier = unsafe withPointer(of: position) { unsafe $0.pointee.previous?.position }
-      if let earlier, earlier >= first { marks[Int(earlier - first)] = true }
+      let previousPosition = unsafe withPointer(at: position) {
+        unsafe $0.pointee.previous?.position
+      }
+      if let previousPosition, previousPosition >= firstPosition {
+        flags[Int(previousPosition - firstPosition)] = true
+      }
     }
-    return marks
+    return flags
   }
 
-  mutating func append(_ new: consuming KeyChange) {
-    linkToHistory(&new)
-    let group = group(of: next)
-    if offset(of: next) == 0 {
+  mutating func append(_ change: consuming KeyChange) {
+    linkToHistory(&change)
+    let group = group(of: nextPosition)
+    if offset(of: nextPosition) == 0 {
       var chunk: [KeyChange] = []
       chunk.reserveCapacity(1 << Int(Self.chunkBits))
       if group == groups.count { groups.append([]) }
       groups[group].append(chunk)
     }
-    groups[group][chunk(of: next)].append(consume new)
-    next += 1
+    groups[group][chunk(of: nextPosition)].append(consume change)
+    nextPosition += 1
   }
 
-  /// Gives the change at a position another result: a later operation of its transaction.
+  /// Replaces a change's record, for example when its transaction writes the key again.
   mutating func replaceRecord(at position: UInt64, with record: KeyRecord) {
-    precondition(position >= first && position < next, "the change is kept")
+    precondition(position >= firstPosition && position < nextPosition, "position out of range")
     groups[group(of: position)][chunk(of: position)][offset(of: position)].record = record
   }
 
-  /// Names the version before a change anew, after its bytes have moved.
+  /// Updates the references to a change's previous record after that record is relocated.
   mutating func replacePrevious(at position: UInt64, with record: KeyRecord) {
-    precondition(position >= first && position < next, "the change is kept")
+    precondition(position >= firstPosition && position < nextPosition, "position out of range")
     groups[group(of: position)][chunk(of: position)][offset(of: position)].previous = record
-    if record.position >= first { replaceRecord(at: record.position, with: record) }
+    if record.position >= firstPosition { replaceRecord(at: record.position, with: record) }
   }
 
-  /// Takes back the newest change.
+  /// Removes and returns the newest change.
   mutating func removeLast() -> KeyChange {
-    precondition(next > first, "there is a newest change")
-    next -= 1
-    let group = group(of: next)
-    let change = groups[group][chunk(of: next)].removeLast()
-    if offset(of: next) == 0 {
+    precondition(nextPosition > firstPosition, "change log is empty")
+    nextPosition -= 1
+    let group = group(of: nextPosition)
+    let change = groups[group][chunk(of: nextPosition)].removeLast()
+    if offset(of: nextPosition) == 0 {
       groups[group].removeLast()
       if groups[group].isEmpty { groups.removeLast() }
     }
     return change
   }
 
-  /// Brings near the change at a position, if it is kept: where a chain goes on.
+  /// Prefetches the change at `position`, if it's still retained.
   func prefetch(at position: UInt64) {
-    guard position >= first, position < next else { return }
-    // SAFETY: a hint; nothing is read. A call within the body would count references, and whoever counts waits for all that is on
-    // its way.
-    let place = unsafe withPointer(of: position) { unsafe UnsafeRawPointer($0) }
-    unsafe Prefetch.bytes(at: place, count: MemoryLayout<KeyChange>.size)
+    guard position >= firstPosition, position < nextPosition else { return }
+    // SAFETY: The escaped pointer is never dereferenced. Prefetching inside the closure would add
+    // reference counting, which stalls on outstanding memory accesses.
+    let address = unsafe withPointer(at: position) { unsafe UnsafeRawPointer($0) }
+    unsafe Prefetch.bytes(at: address, count: MemoryLayout<KeyChange>.size)
   }
 
-  /// Takes away the oldest change; the memory of its place comes back with a whole piece.
+  /// Removes and returns the oldest change, freeing its chunk if no changes remain in it.
   mutating func removeFirst() -> KeyChange {
-    precondition(next > first, "there is an oldest change")
-    let (group, chunk) = (group(of: first), chunk(of: first))
-    let change = groups[group][chunk][offset(of: first)]
-    first += 1
-    guard offset(of: first) == 0 else { return change }
+    precondition(nextPosition > firstPosition, "change log is empty")
+    let (group, chunk) = (group(of: firstPosition), chunk(of: firstPosition))
+    let change = groups[group][chunk][offset(of: firstPosition)]
+    firstPosition += 1
+    guard offset(of: firstPosition) == 0 else { return change }
     groups[group][chunk] = []
     guard chunk == Self.groupMask else { return change }
     groups[group] = []
@@ -192,20 +199,23 @@ struct ChangeLog: Sendable {
     return change
   }
 
-  /// Notes that a record has an owner besides its change; answers false if it had one before.
+  /// Marks a record as owned by the tree or a later change, returning `false` if it already has an
+  /// owner.
   ///
-  /// Only a snapshot that nobody wrote like this has records of two owners, who would both give them back.
+  /// Only a malformed snapshot gives a record two owners, which would cause a double free.
   mutating func takeOwnership(ofRecordAt position: UInt64) -> Bool {
-    precondition(position >= first && position < next, "the change is kept")
-    let (group, chunk, place) = (group(of: position), chunk(of: position), offset(of: position))
-    guard !groups[group][chunk][place].isOwned else { return false }
-    groups[group][chunk][place].isOwned = true
+    precondition(position >= firstPosition && position < nextPosition, "position out of range")
+    let (group, chunk, index) = (group(of: position), chunk(of: position), offset(of: position))
+    guard !groups[group][chunk][index].isOwned else { return false }
+    groups[group][chunk][index].isOwned = true
     return true
   }
 
-  /// Lets go of the piece that ends before a position; only for a log that is read once, from its first change on.
+  /// Frees the chunk that ends just before `position`, if there is one.
+  ///
+  /// Use this only on a copy of the log that is read once, from front to back.
   mutating func releaseChunk(before position: UInt64) {
-    guard position > first, offset(of: position) == 0 else { return }
+    guard position > firstPosition, offset(of: position) == 0 else { return }
     groups[group(of: position - 1)][chunk(of: position - 1)] = []
   }
 
@@ -222,64 +232,64 @@ struct ChangeLog: Sendable {
   }
 }
 
-/// Finding an old version of a key.
+/// Historical version lookup.
 extension ChangeLog {
-  /// Notes where in its key's chain a change stands that is about to be appended.
+  /// Sets the depth and skip pointer of a change that is about to be appended.
   ///
-  /// Depths have jumps of lengths 1, 3, 7 and so on, as digits of the depth in the skew-binary system say: either
-  /// to the change before, or as far as two jumps from there.
+  /// Jumps span 1, 3, 7, 15, ... versions, following the skew-binary representation of the depth.
+  /// Each jump leads either to the previous change or two jumps beyond it.
   private func linkToHistory(_ change: inout KeyChange) {
-    guard let previous = change.previous?.position, previous >= first else { return }
+    guard let previous = change.previous?.position, previous >= firstPosition else { return }
     let (depth, jump) = link(of: previous)
     change.depth = depth &+ 1
     guard !Self.jumpsToParent(change.depth) else {
-      return change.jump = UInt32(exactly: next - previous) ?? 0
+      return change.jump = UInt32(exactly: nextPosition - previous) ?? 0
     }
     guard let middle = target(ofJump: jump, from: previous),
-      let far = target(ofJump: link(of: middle).jump, from: middle)
+      let destination = target(ofJump: link(of: middle).jump, from: middle)
     else { return }
-    change.jump = UInt32(exactly: next - far) ?? 0
+    change.jump = UInt32(exactly: nextPosition - destination) ?? 0
   }
 
   private func link(of position: UInt64) -> (depth: UInt32, jump: UInt32) {
-    // SAFETY: the change lies there as long as the body runs.
-    unsafe withPointer(of: position) { unsafe ($0.pointee.depth, $0.pointee.jump) }
+    // SAFETY: The pointer is valid for the duration of the closure.
+    unsafe withPointer(at: position) { unsafe ($0.pointee.depth, $0.pointee.jump) }
   }
 
-  /// Where the jump of a change leads, if that is still kept.
+  /// Returns the position that a skip pointer leads to, or `nil` if it's unset or compacted.
   private func target(ofJump jump: UInt32, from position: UInt64) -> UInt64? {
-    guard jump > 0, position - first >= UInt64(jump) else { return nil }
+    guard jump > 0, position - firstPosition >= UInt64(jump) else { return nil }
     return position - UInt64(jump)
   }
 
-  /// Whether the last digit of a depth, greedily taken apart into 1, 3, 7, 15 and so on, is a 1.
+  /// Returns whether the smallest term in the skew-binary decomposition of `depth` is 1.
   private static func jumpsToParent(_ depth: UInt32) -> Bool {
-    var rest = depth
-    var digit = UInt32.max >> UInt32(depth.leadingZeroBitCount)
-    while rest > 0 {
-      while digit > rest { digit >>= 1 }
-      rest -= digit
+    var remainder = depth
+    var term = UInt32.max >> UInt32(depth.leadingZeroBitCount)
+    while remainder > 0 {
+      while term > remainder { term >>= 1 }
+      remainder -= term
     }
-    return digit == 1
+    return term == 1
   }
 
-  /// The version, or tombstone, that a key had at `revision`, and how many were looked at on the way.
-  func version(of newest: KeyRecord, at revision: UInt64) -> (record: KeyRecord?, looks: Int) {
+  /// Returns the key's version or tombstone at `revision`, and the number of changes visited.
+  func version(of newest: KeyRecord, at revision: UInt64) -> (record: KeyRecord?, steps: Int) {
     var record = newest
-    var looks = 0
+    var steps = 0
     while record.modified > revision {
-      guard record.position >= first else { return (nil, looks) }
-      looks += 1
+      guard record.position >= firstPosition else { return (nil, steps) }
+      steps += 1
       let change = self[record.position]
-      if let far = target(ofJump: change.jump, from: record.position),
-        case let jumped = self[far].record, jumped.modified > revision
+      if let destination = target(ofJump: change.jump, from: record.position),
+        case let candidate = self[destination].record, candidate.modified > revision
       {
-        record = jumped
+        record = candidate
         continue
       }
-      guard let previous = change.previous else { return (nil, looks) }
+      guard let previous = change.previous else { return (nil, steps) }
       record = previous
     }
-    return (record, looks)
+    return (record, steps)
   }
 }

@@ -1,90 +1,101 @@
 import RoostBase
 
-/// Filling a keyspace from a snapshot.
+/// Restoring the store from a snapshot.
 extension MVCCStore {
-  /// Adds the newest versions of keys, for as long as whole items with them follow each other; answers how many bytes these have.
+  /// Restores the complete record items at the start of `input` and returns the number of bytes
+  /// consumed.
   ///
-  /// The input begins at `start` among the bytes of the state.
+  /// `start` is the offset of `input` in the snapshot stream.
   mutating func restoreRecords(
     from input: borrowing Span<UInt8>,
     startingAt start: UInt64,
     values: SnapshotValues?,
-    noting versions: inout RestoredVersions
+    indexingInto recordIndex: inout RestoredRecordIndex
   ) throws(WireError) -> Int {
-    let memory = map.uniqueAllocator()
+    let allocator = tree.uniqueAllocator()
     var records: [KeyRecord] = []
     records.reserveCapacity(1024)
-    var done = 0
-    while let body = SnapshotSection.records.item(at: done, in: input) {
+    var offset = 0
+    while let body = SnapshotSection.records.itemBodyRange(at: offset, in: input) {
       var item = input.extracting(body)
       let end = start + UInt64(body.upperBound)
-      let record = try make(decoding: &item, endingAt: end, from: values, in: memory)
+      let record = try makeRecord(decoding: &item, endingAt: end, from: values, in: allocator)
       try item.expectEnd()
-      guard record.modified <= revision else { throw .invalid("revision of a key") }
-      account(forRestored: record)
-      versions.add(record)
+      guard record.modified <= revision else { throw .invalid("key revision") }
+      updateTotals(forRestored: record)
+      recordIndex.add(record)
       records.append(record)
-      done = body.upperBound
+      offset = body.upperBound
     }
-    map.append(records)
-    return done
+    tree.append(records)
+    return offset
   }
 
-  /// Adds a copy of the version that another keyspace has.
+  /// Inserts a copy of a record from another store.
   mutating func restore(copyOf record: KeyRecord, from values: EvictedValues) {
-    let memory = map.uniqueAllocator()
+    let allocator = tree.uniqueAllocator()
     let copy = record.withKey { key in
-      record.withValue(from: values) { value in memory.make(key, value, record.metadata) }
+      record.withValue(from: values) { value in allocator.make(key, value, record.metadata) }
     }
-    account(forRestored: copy)
-    map.append([copy])
+    updateTotals(forRestored: copy)
+    tree.append([copy])
   }
 
-  /// Adds the next change, as a snapshot carries it.
+  /// Decodes a change from a snapshot and appends it to the change log.
   ///
-  /// The input ends at `end` among the bytes of the state.
+  /// `end` is the offset in the snapshot stream at which `input` ends.
   mutating func restoreChange(
     decoding input: inout Span<UInt8>,
     endingAt end: UInt64,
     from values: SnapshotValues?,
-    _ versions: RestoredVersions
+    _ recordIndex: RestoredRecordIndex
   ) throws(WireError) {
     let time = try input.read(UInt64.self)
     let flags = try input.read(UInt8.self)
     guard flags < 8, flags & 6 != 4 else { throw .invalid("change flags") }
     let record: KeyRecord
     if flags & 1 == 0 {
-      record = try make(decoding: &input, endingAt: end, from: values, in: map.uniqueAllocator())
+      record = try makeRecord(
+        decoding: &input,
+        endingAt: end,
+        from: values,
+        in: tree.uniqueAllocator()
+      )
     } else {
-      record = try readNewest(from: &input, versions)
+      record = try decodeNewestRecord(from: &input, recordIndex)
     }
-    guard record.position == changes.next, record.modified <= revision else {
+    guard record.position == changes.nextPosition, record.modified <= revision else {
       throw .invalid("change position")
     }
     var previous: KeyRecord?
     if flags & 4 != 0 {
-      let older = try make(decoding: &input, endingAt: end, from: values, in: map.uniqueAllocator())
-      guard older.position < changes.first else { throw .invalid("change position") }
-      previous = older
+      let olderRecord = try makeRecord(
+        decoding: &input,
+        endingAt: end,
+        from: values,
+        in: tree.uniqueAllocator()
+      )
+      guard olderRecord.position < changes.firstPosition else { throw .invalid("change position") }
+      previous = olderRecord
     } else if flags & 2 != 0 {
       let position = try input.read(UInt64.self)
-      guard position >= changes.first, position < changes.next else {
+      guard position >= changes.firstPosition, position < changes.nextPosition else {
         throw .invalid("change position")
       }
-      let older = changes[position].record
-      guard record.withKey({ older.compare(to: $0) }) == 0 else {
-        throw .invalid("changed key")
+      let olderRecord = changes[position].record
+      guard record.withKey({ olderRecord.compare(to: $0) }) == 0 else {
+        throw .invalid("key in change log")
       }
-      guard changes.takeOwnership(ofRecordAt: position) else { throw .invalid("version before") }
-      previous = older
+      guard changes.takeOwnership(ofRecordAt: position) else { throw .invalid("previous version") }
+      previous = olderRecord
     }
-    didRestore(KeyChange(time: time, record: record, previous: previous), isOfMap: flags & 1 != 0)
+    didRestore(KeyChange(time: time, record: record, previous: previous), isInTree: flags & 1 != 0)
   }
 
-  /// The version that is the newest of its key, of which a change has the key alone.
-  private func readNewest(
+  /// Decodes a key and returns its newest record, which must already have been restored.
+  private func decodeNewestRecord(
     from input: inout Span<UInt8>,
-    _ versions: RestoredVersions
+    _ recordIndex: RestoredRecordIndex
   ) throws(WireError) -> KeyRecord {
     let byteCount = Int(try input.read(UInt16.self))
     guard byteCount <= input.count else {
@@ -92,39 +103,44 @@ extension MVCCStore {
     }
     let key = input.extracting(first: byteCount)
     input = input.extracting(droppingFirst: byteCount)
-    versions[changes.next + 8]?.prefetch()
-    guard let record = versions[changes.next] ?? map.find(key), record.compare(to: key) == 0 else {
-      throw .invalid("changed key")
+    recordIndex[changes.nextPosition + 8]?.prefetch()
+    guard let record = recordIndex[changes.nextPosition] ?? tree.find(key),
+      record.compare(to: key) == 0
+    else {
+      throw .invalid("key in change log")
     }
     return record
   }
 }
 
-/// The newest versions of keys by the positions of their changes, which follow in the snapshot: so nobody looks for them in the tree.
-struct RestoredVersions: Sendable {
-  /// More than that are looked for.
+/// An index of restored records by change log position, which avoids a tree lookup per restored
+/// change.
+struct RestoredRecordIndex: Sendable {
+  /// The maximum number of positions indexed; later positions fall back to a tree lookup.
   private static let limit: UInt64 = 1 << 22
 
-  private let first: UInt64
+  private let firstPosition: UInt64
   private var records: [KeyRecord?] = []
 
-  /// - Parameter first: The position of the oldest change in the snapshot.
-  init(from first: UInt64) { self.first = first }
+  /// Creates an empty index that starts at the position of the snapshot's oldest change.
+  init(from firstPosition: UInt64) { self.firstPosition = firstPosition }
 
   @inline(__always)
   mutating func add(_ record: KeyRecord) {
     let position = record.position
-    guard position >= first, position - first < Self.limit else { return }
-    let place = Int(position - first)
-    if place >= records.count {
-      let count = max(place + 1, 2 * records.count)
+    guard position >= firstPosition, position - firstPosition < Self.limit else { return }
+    let index = Int(position - firstPosition)
+    if index >= records.count {
+      let count = max(index + 1, 2 * records.count)
       records.append(contentsOf: repeatElement(nil, count: count - records.count))
     }
-    records[place] = record
+    records[index] = record
   }
 
   subscript(position: UInt64) -> KeyRecord? {
-    guard position >= first, position - first < UInt64(records.count) else { return nil }
-    return records[Int(position - first)]
+    guard position >= firstPosition, position - firstPosition < UInt64(records.count) else {
+      return nil
+    }
+    return records[Int(position - firstPosition)]
   }
 }

@@ -1,124 +1,130 @@
 import RoostBase
 
-/// The keys, with as much of their past as is kept.
+/// A multi-version key-value store.
 ///
-/// One tree holds the newest version of every key, and tombstones of keys that were removed within the
-/// retained past. ``ChangeLog`` holds what was before. Every mutating command, however many operations it
-/// has, makes one revision between ``begin(at:)`` and ``commit()``, or none after ``rollBack()``.
+/// A ``RecordTree`` holds the newest version of every key, plus tombstones for deletions that
+/// haven't been compacted. A ``ChangeLog`` holds the older versions. All changes between
+/// ``begin(at:)`` and ``commit()`` share one revision, and ``rollBack()`` discards them without
+/// creating one.
 struct MVCCStore: Sendable {
-  var map = RecordTree()
+  var tree = RecordTree()
   var changes = ChangeLog()
-  /// Where the values are that memory does not hold.
-  var values = EvictedValues()
-  /// The newest revision; each that changed something raised it by one.
+  /// The snapshot files that hold evicted values.
+  var evictedValues = EvictedValues()
+  /// The current revision, incremented by each transaction that changes a key.
   private(set) var revision: UInt64 = 0
-  /// The lowest revision that can still be read.
-  private(set) var oldest: UInt64 = 0
-  /// The revision that clients have compacted to, which can still be read; what came before can't, though it may be there.
-  private(set) var compacted: UInt64 = 0
-  /// The sum of the live records' hashes, in no order.
+  /// The oldest revision whose history is retained.
+  private(set) var oldestRevision: UInt64 = 0
+  /// The revision that clients have compacted to.
+  ///
+  /// Earlier revisions can't be read, even if their history hasn't been discarded yet.
+  private(set) var compactedRevision: UInt64 = 0
+  /// The wrapping sum of the live records' hashes, which is independent of their order.
   private(set) var hash: UInt64 = 0
-  /// Keys and values that are live, in bytes.
+  /// The total size of the live keys and values.
   private(set) var liveBytes: UInt64 = 0
-  /// What a change costs besides the key and value that it keeps, about.
+  /// The approximate overhead of a change, excluding the key and value that it retains.
   static let changeByteCount: UInt64 = 128
-  /// What history costs: so much a change, and the keys and values that it alone holds.
+  /// The size of the history: a fixed overhead per change, plus the superseded keys and values.
   private(set) var historyBytes: UInt64 = 0
-  /// Keys by the lease or session that they live as long as: the owner's id, most significant byte
-  /// first, and the key.
+  /// An index of the keys attached to each lease or session, keyed by the big-endian owner ID
+  /// followed by the key.
   private(set) var attachments = RecordTree()
 
-  /// Bytes of all versions that were ever made, to compare two moments of one entry.
+  /// A running total of key and value bytes written, used to measure the work done within a log
+  /// entry.
   private(set) var totalWrittenBytes: UInt64 = 0
 
   private var transactionStart: UInt64 = 0
   private var time: UInt64 = 0
-  /// Versions that the running command made and replaced itself: its reply may still show them.
-  private var replaced: [KeyRecord] = []
+  /// Records that the current transaction both wrote and overwrote.
+  ///
+  /// They aren't freed until the transaction ends, because its reply may include them.
+  private var replacedRecords: [KeyRecord] = []
 
   init() {}
 
-  /// Starts the changes of one command.
+  /// Begins a transaction at the given cluster time.
   mutating func begin(at time: UInt64) {
     self.time = time
-    transactionStart = changes.next
+    transactionStart = changes.nextPosition
   }
 
-  /// Whether the command has changed anything so far.
-  var hasChanges: Bool { changes.next != transactionStart }
+  /// Whether the current transaction has changed any keys.
+  var hasChanges: Bool { changes.nextPosition != transactionStart }
 
-  /// The revision that the running command makes if it changes anything.
+  /// The revision that the current transaction will commit if it changes a key.
   var pendingRevision: UInt64 { revision + 1 }
 
-  /// Makes the command's changes the newest revision.
+  /// Commits the current transaction, incrementing the revision if it changed any keys.
   mutating func commit() {
     if hasChanges { revision += 1 }
-    transactionStart = changes.next
-    if !replaced.isEmpty { freeReplaced() }
+    transactionStart = changes.nextPosition
+    if !replacedRecords.isEmpty { freeReplaced() }
   }
 
   private mutating func freeReplaced() {
-    let memory = map.uniqueAllocator()
-    for record in replaced { memory.deallocate(record) }
-    replaced = []
+    let allocator = tree.uniqueAllocator()
+    for record in replacedRecords { allocator.deallocate(record) }
+    replacedRecords = []
   }
 
-  /// Takes back every change of the command.
+  /// Undoes all changes made by the current transaction.
   mutating func rollBack() {
     while hasChanges {
       let change = changes.removeLast()
-      account(for: change.record, after: change.previous, isAdded: false)
+      updateTotals(for: change.record, after: change.previous, isAdded: false)
       if let previous = change.previous {
-        change.record.withKey { key in map.update(key) { _ in previous } }
+        change.record.withKey { key in tree.update(key) { _ in previous } }
       } else {
-        change.record.withKey { key in _ = map.take(key) }
+        change.record.withKey { key in _ = tree.take(key) }
       }
       reattach(from: change.record, to: change.previous)
-      replaced.append(change.record)
+      replacedRecords.append(change.record)
     }
-    if !replaced.isEmpty { freeReplaced() }
+    if !replacedRecords.isEmpty { freeReplaced() }
   }
 
-  /// The positions of the changes that the running command has made so far.
-  var transactionChanges: Range<UInt64> { transactionStart..<changes.next }
+  /// The change log positions written by the current transaction.
+  var transactionChanges: Range<UInt64> { transactionStart..<changes.nextPosition }
 
-  /// The newest version of a key, or nil if it is not there.
+  /// Returns the newest version of a key, or `nil` if the key doesn't exist.
   func find(_ key: borrowing Span<UInt8>) -> KeyRecord? {
-    guard let record = map.find(key), !record.isTombstone else { return nil }
+    guard let record = tree.find(key), !record.isTombstone else { return nil }
     return record
   }
 
-  /// What a write made of a key.
   struct PutResult {
     let modified: UInt64
     let version: UInt64
-    /// What the key lived as long as before; 0: none.
+    /// The ID of the key's lease before the write, or 0 if it had none.
     let previousLease: UInt64
   }
 
-  /// Gives a key a value; answers what was made.
+  /// Sets the value of a key and returns its new revision and version.
   @discardableResult
   mutating func put(
     _ key: borrowing Span<UInt8>,
     _ value: borrowing Span<UInt8>,
     lease: UInt64
   ) -> PutResult {
-    replace(key, value, lease: lease) ?? putSlowPath(key, value, lease: lease)
+    putFastPath(key, value, lease: lease) ?? putSlowPath(key, value, lease: lease)
   }
 
-  /// Puts another version in the place of one that an earlier command made, or answers nil.
+  /// Overwrites a live key written by an earlier transaction, or returns `nil` if there is no such
+  /// key.
   ///
-  /// This is the way of most writes: one path down, and no allocation.
-  private mutating func replace(
+  /// This is the fast path for most writes, with one tree descent and no heap allocation.
+  private mutating func putFastPath(
     _ key: borrowing Span<UInt8>,
     _ value: borrowing Span<UInt8>,
     lease: UInt64
   ) -> PutResult? {
     let revision = pendingRevision
-    guard let place = unsafe map.pointerToLiveRecord(key), case let old = unsafe place.pointee,
+    guard let slot = unsafe tree.pointerToLiveRecord(key), case let old = unsafe slot.pointee,
       old.modified != revision
     else { return nil }
-    let record = map.make(
+    let record = tree.make(
       key,
       value,
       KeyRecord.Metadata(
@@ -126,130 +132,135 @@ struct MVCCStore: Sendable {
         created: old.created,
         version: old.version + 1,
         lease: lease,
-        position: changes.next
+        position: changes.nextPosition
       )
     )
-    // SAFETY: the map has not been changed since it told the place.
-    unsafe place.pointee = record
-    let written = PutResult(
+    // SAFETY: The tree hasn't been modified since it returned the pointer.
+    unsafe slot.pointee = record
+    let result = PutResult(
       modified: revision,
       version: record.version,
       previousLease: old.lease
     )
     totalWrittenBytes &+= UInt64(record.byteCount)
-    account(for: record, after: old, isAdded: true)
-    if written.previousLease != lease { reattach(from: old, to: record) }
+    updateTotals(for: record, after: old, isAdded: true)
+    if result.previousLease != lease { reattach(from: old, to: record) }
     changes.append(KeyChange(time: time, record: record, previous: old))
-    return written
+    return result
   }
 
-  /// Gives a value to a key that is not there, or that the running command has written before.
+  /// Writes a key that doesn't exist or that the current transaction has already written.
   private mutating func putSlowPath(
     _ key: borrowing Span<UInt8>,
     _ value: borrowing Span<UInt8>,
     lease: UInt64
   ) -> PutResult {
     let revision = pendingRevision
-    let next = changes.next
-    let memory = map.uniqueAllocator()
+    let nextPosition = changes.nextPosition
+    let allocator = tree.uniqueAllocator()
     var result: KeyRecord?
-    var found: KeyRecord?
-    map.update(key) { old in
-      found = copy old
-      let live = old?.isTombstone == false ? copy old : nil
-      let isMerged = old?.modified == revision
-      // A second write of one command to a key is not a version of its own.
-      let version = live.map { isMerged ? $0.version : $0.version + 1 } ?? 1
-      let record = memory.make(
+    var previous: KeyRecord?
+    tree.update(key) { old in
+      previous = copy old
+      let liveRecord = old?.isTombstone == false ? copy old : nil
+      let isRewrite = old?.modified == revision
+      // Repeated writes to a key within one transaction count as a single version.
+      let version = liveRecord.map { isRewrite ? $0.version : $0.version + 1 } ?? 1
+      let record = allocator.make(
         key,
         value,
         KeyRecord.Metadata(
           modified: revision,
-          created: live?.created ?? revision,
+          created: liveRecord?.created ?? revision,
           version: version,
           lease: lease,
-          position: isMerged ? (old?.position ?? next) : next
+          position: isRewrite ? (old?.position ?? nextPosition) : nextPosition
         )
       )
       result = record
       return record
     }
-    guard let result else { preconditionFailure("an update shows the record once") }
+    guard let result else { preconditionFailure("update did not call its closure") }
     totalWrittenBytes &+= UInt64(result.byteCount)
-    let previousLease = found?.lease ?? 0
-    didReplace(found, by: result)
+    let previousLease = previous?.lease ?? 0
+    didReplace(previous, with: result)
     return PutResult(modified: revision, version: result.version, previousLease: previousLease)
   }
 
-  /// Removes a key that is there; answers the version that it had.
+  /// Deletes a key and returns its last version, or `nil` if the key doesn't exist.
   @discardableResult
   mutating func remove(_ key: borrowing Span<UInt8>) -> KeyRecord? {
     let revision = pendingRevision
-    let next = changes.next
-    let memory = map.uniqueAllocator()
+    let nextPosition = changes.nextPosition
+    let allocator = tree.uniqueAllocator()
     var result: (old: KeyRecord, tombstone: KeyRecord)?
-    map.update(key) { old in
+    tree.update(key) { old in
       guard let old = copy old, !old.isTombstone else { return nil }
-      let position = old.modified == revision ? old.position : next
-      let tombstone = memory.makeTombstone(for: old, revision: revision, position: position)
+      let position = old.modified == revision ? old.position : nextPosition
+      let tombstone = allocator.makeTombstone(for: old, revision: revision, position: position)
       result = (old, tombstone)
       return tombstone
     }
     guard let result else { return nil }
-    didReplace(result.old, by: result.tombstone)
+    didReplace(result.old, with: result.tombstone)
     return result.old
   }
 
-  /// Notes a change in history, or mends the one that the running command made before.
-  private mutating func didReplace(_ old: KeyRecord?, by new: KeyRecord) {
-    if let old, new.position < changes.next {
-      account(for: old, after: changes[old.position].previous, isAdded: false)
+  /// Appends a change to the log, or amends the current transaction's earlier change to the same
+  /// key.
+  private mutating func didReplace(_ old: KeyRecord?, with new: KeyRecord) {
+    if let old, new.position < changes.nextPosition {
+      updateTotals(for: old, after: changes[old.position].previous, isAdded: false)
       changes.replaceRecord(at: new.position, with: new)
-      account(for: new, after: changes[new.position].previous, isAdded: true)
-      replaced.append(old)
+      updateTotals(for: new, after: changes[new.position].previous, isAdded: true)
+      replacedRecords.append(old)
     } else {
       changes.append(KeyChange(time: time, record: new, previous: old))
-      account(for: new, after: old, isAdded: true)
+      updateTotals(for: new, after: old, isAdded: true)
     }
     reattach(from: old, to: new)
   }
 
-  /// Adds what the change from `previous` to `record` does to the sums, or takes it back.
-  private mutating func account(for record: KeyRecord, after previous: KeyRecord?, isAdded: Bool) {
-    var hash: UInt64 = 0
-    var live: UInt64 = 0
-    var history = Self.changeByteCount
+  /// Applies a change to the hash and byte totals, or reverts it if `isAdded` is `false`.
+  private mutating func updateTotals(
+    for record: KeyRecord,
+    after previous: KeyRecord?,
+    isAdded: Bool
+  ) {
+    var hashDelta: UInt64 = 0
+    var liveDelta: UInt64 = 0
+    var historyDelta = Self.changeByteCount
     if !record.isTombstone {
-      hash &+= record.hash
-      live &+= UInt64(record.byteCount)
+      hashDelta &+= record.hash
+      liveDelta &+= UInt64(record.byteCount)
     }
     if let previous, !previous.isTombstone {
-      hash &-= previous.hash
-      live &-= UInt64(previous.byteCount)
-      history &+= UInt64(previous.byteCount)
+      hashDelta &-= previous.hash
+      liveDelta &-= UInt64(previous.byteCount)
+      historyDelta &+= UInt64(previous.byteCount)
     }
-    self.hash = isAdded ? self.hash &+ hash : self.hash &- hash
-    liveBytes = isAdded ? liveBytes &+ live : liveBytes &- live
-    historyBytes = isAdded ? historyBytes &+ history : historyBytes &- history
+    self.hash = isAdded ? self.hash &+ hashDelta : self.hash &- hashDelta
+    liveBytes = isAdded ? liveBytes &+ liveDelta : liveBytes &- liveDelta
+    historyBytes = isAdded ? historyBytes &+ historyDelta : historyBytes &- historyDelta
   }
 
-  /// Notes that a key lives as long as another owner now, or as none.
+  /// Updates ``attachments`` when a key's lease or session changes.
   private mutating func reattach(from old: KeyRecord?, to new: KeyRecord?) {
-    let (before, after) = (old?.lease ?? 0, new?.lease ?? 0)
-    guard before != after else { return }
-    if before != 0, let old {
-      let key = Self.attachmentKey(before, old.key)
+    let (oldLease, newLease) = (old?.lease ?? 0, new?.lease ?? 0)
+    guard oldLease != newLease else { return }
+    if oldLease != 0, let old {
+      let key = Self.attachmentKey(oldLease, old.key)
       attachments.remove(key.span)
     }
-    if after != 0, let new {
-      let key = Self.attachmentKey(after, new.key)
-      let nothing: [UInt8] = []
-      let numbers = KeyRecord.Metadata(modified: 0, created: 0, version: 1, lease: 0, position: 0)
-      attachments.set(key.span, nothing.span, numbers)
+    if newLease != 0, let new {
+      let key = Self.attachmentKey(newLease, new.key)
+      let emptyValue: [UInt8] = []
+      let metadata = KeyRecord.Metadata(modified: 0, created: 0, version: 1, lease: 0, position: 0)
+      attachments.set(key.span, emptyValue.span, metadata)
     }
   }
 
-  /// The key under which ``attachments`` holds a key of an owner.
+  /// Returns the ``attachments`` index key for a key attached to `owner`.
   static func attachmentKey(_ owner: UInt64, _ key: [UInt8] = []) -> [UInt8] {
     var bytes: [UInt8] = []
     bytes.reserveCapacity(8 + key.count)
@@ -258,69 +269,75 @@ struct MVCCStore: Sendable {
     return bytes
   }
 
-  /// Declares everything before `revision` unreadable.
-  mutating func compact(to revision: UInt64) { oldest = max(oldest, revision) }
+  /// Makes the revisions before `revision` unreadable.
+  mutating func compact(to revision: UInt64) { oldestRevision = max(oldestRevision, revision) }
 
-  /// Declares everything before `revision` unreadable, at a client's wish; a watch may begin with the change that made it.
+  /// Makes the revisions before `revision` unreadable, while still allowing a watch to start at
+  /// `revision`.
+  ///
+  /// This matches the semantics of an etcd compaction request.
   mutating func compactOnce(to revision: UInt64) {
-    compacted = revision
+    compactedRevision = revision
     compact(to: revision - 1)
   }
 
   /// The lowest revision that may be read.
-  var lowestReadable: UInt64 { max(oldest, compacted) }
+  var minReadableRevision: UInt64 { max(oldestRevision, compactedRevision) }
 
   /// The lowest revision that a watch can start from.
-  var lowestWatchable: UInt64 { max(oldest + 1, compacted) }
+  var minWatchableRevision: UInt64 { max(oldestRevision + 1, compactedRevision) }
 
-  /// The version of a key that `newest` was at `revision`, or nil if it was not there; and how many versions were
-  /// looked at.
-  func version(of newest: KeyRecord, at revision: UInt64) -> (record: KeyRecord?, looks: Int) {
-    let (record, looks) = changes.version(of: newest, at: revision)
-    return (record?.isTombstone == true ? nil : record, looks)
+  /// Returns the key's version at `revision`, or `nil` if it didn't exist, and the number of
+  /// changes visited.
+  func version(of newest: KeyRecord, at revision: UInt64) -> (record: KeyRecord?, steps: Int) {
+    let (record, steps) = changes.version(of: newest, at: revision)
+    return (record?.isTombstone == true ? nil : record, steps)
   }
 
-  /// Forgets the oldest change, and what it alone kept; answers the bytes of that.
+  /// Discards the oldest change and frees the records that only it referenced.
+  ///
+  /// Returns the key and value size of the record that the change replaced.
   mutating func discardOldestChange() -> Int {
     let change = changes.removeFirst()
-    let memory = map.uniqueAllocator()
-    oldest = max(oldest, change.revision)
+    let allocator = tree.uniqueAllocator()
+    oldestRevision = max(oldestRevision, change.revision)
     historyBytes &-= Self.changeByteCount
     let byteCount = Int(change.previousByteCount)
-    if change.replacesVersion { historyBytes &-= UInt64(byteCount) }
+    if change.replacesLiveRecord { historyBytes &-= UInt64(byteCount) }
     if let previous = change.previous {
       if change.replacesEvicted {
-        values.remove(previous)
-        memory.deallocate(previous)
+        evictedValues.remove(previous)
+        allocator.deallocate(previous)
       } else {
-        memory.deallocate(previous, byteCount: byteCount)
+        allocator.deallocate(previous, byteCount: byteCount)
       }
     }
     guard change.isRemoval else { return byteCount }
     let tombstone = change.record
     let removed = tombstone.withKey { key -> KeyRecord? in
-      guard let newest = map.find(key), newest.isSameVersion(as: tombstone) else { return nil }
-      return map.take(key)
+      guard let newest = tree.find(key), newest.isSameVersion(as: tombstone) else { return nil }
+      return tree.take(key)
     }
-    if let removed { memory.deallocate(removed) }
+    if let removed { allocator.deallocate(removed) }
     return byteCount
   }
 }
 
 extension MVCCStore {
-  /// A keyspace to be filled from a snapshot.
-  init(revision: UInt64, oldest: UInt64, compacted: UInt64 = 0, firstChange: UInt64) {
+  /// Creates an empty store to restore a snapshot into.
+  init(revision: UInt64, oldestRevision: UInt64, compactedRevision: UInt64 = 0, firstChange: UInt64)
+  {
     self.init()
     self.revision = revision
-    self.oldest = oldest
-    self.compacted = compacted
+    self.oldestRevision = oldestRevision
+    self.compactedRevision = compactedRevision
     changes = ChangeLog(startingAt: firstChange)
     transactionStart = firstChange
   }
 
-  /// Adds what a key's newest version means for the sums.
+  /// Adds a restored record to the hash, the live byte total, and the lease index.
   @inline(__always)
-  mutating func account(forRestored record: KeyRecord) {
+  mutating func updateTotals(forRestored record: KeyRecord) {
     if !record.isTombstone {
       hash &+= record.hash
       liveBytes &+= UInt64(record.byteCount)
@@ -328,31 +345,31 @@ extension MVCCStore {
     if record.lease != 0 { reattach(from: nil, to: record) }
   }
 
-  /// Adds a change whose version is in the map, or is its own.
-  mutating func didRestore(_ change: KeyChange, isOfMap: Bool) {
+  /// Appends a restored change, marking its record as owned by the tree if `isInTree` is set.
+  mutating func didRestore(_ change: KeyChange, isInTree: Bool) {
     historyBytes &+= Self.changeByteCount
-    if change.replacesVersion { historyBytes &+= UInt64(change.previousByteCount) }
+    if change.replacesLiveRecord { historyBytes &+= UInt64(change.previousByteCount) }
     changes.append(change)
-    if isOfMap { _ = changes.takeOwnership(ofRecordAt: changes.next - 1) }
-    transactionStart = changes.next
+    if isInTree { _ = changes.takeOwnership(ofRecordAt: changes.nextPosition - 1) }
+    transactionStart = changes.nextPosition
   }
 }
 
-/// A copy that is written as a snapshot gives away what it holds.
+/// Destructive operations that release memory incrementally as a copy of the store is snapshotted.
 extension MVCCStore {
-  /// Gives the newest versions away, in the order of their keys; no key is found afterwards.
+  /// Empties the tree and returns the newest version of each key, in key order.
   mutating func takeRecords() -> RecordStream {
     attachments = RecordTree()
-    return map.takeAll()
+    return tree.takeAll()
   }
 
-  /// Lets go of all versions, once nobody asks for one any more.
+  /// Releases all records, which must not be accessed afterward.
   mutating func releaseRecords() {
-    map = RecordTree()
-    values = EvictedValues()
-    changes = ChangeLog(startingAt: changes.next)
+    tree = RecordTree()
+    evictedValues = EvictedValues()
+    changes = ChangeLog(startingAt: changes.nextPosition)
   }
 
-  /// Lets go of changes that were read, a piece at a time.
+  /// Frees the change log chunk that ends just before `position`, if there is one.
   mutating func releaseChanges(before position: UInt64) { changes.releaseChunk(before: position) }
 }

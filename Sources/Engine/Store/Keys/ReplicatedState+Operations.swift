@@ -1,220 +1,228 @@
 import RoostBase
 import RoostWire
 
-/// What the operations of one command share.
+/// The state shared by all operations in one command.
 struct ExecutionContext {
   let session: SessionID
-  /// Operations and compares that may still be done, and keys changed.
-  var stepsLeft: Int
-  /// Keys that its ranges and deletions may still look at.
+  /// The remaining budget for operations, comparisons, and key changes.
+  var remainingSteps: Int
+  /// The remaining budget for keys scanned by range reads and deletions.
   var scanBudget: ScanBudget
-  /// Leases made for keys with a time to live.
+  /// The implicit leases created for keys with a TTL.
   var createdLeases: [UInt64] = []
 
-  /// Counts something that takes time, and refuses when it is too much for one command.
-  mutating func count(_ steps: Int = 1) throws(Failure) {
-    guard steps <= stepsLeft else { throw Failure(.tooManyOperations) }
-    stepsLeft -= steps
+  /// Deducts `steps` from the command's budget, throwing if the budget is exceeded.
+  mutating func charge(_ steps: Int = 1) throws(Failure) {
+    guard steps <= remainingSteps else { throw Failure(.tooManyOperations) }
+    remainingSteps -= steps
   }
 
-  /// Counts the copying of a value that the request did not bring along.
-  mutating func countCopy(of byteCount: Int) throws(Failure) { try count(byteCount / 4096) }
+  /// Charges one step per 4 KiB for copying a stored value.
+  mutating func chargeForCopy(of byteCount: Int) throws(Failure) { try charge(byteCount / 4096) }
 }
 
-/// Commands on keys: each happens as a whole, in one revision, or not at all.
+/// Key-value commands, each of which executes atomically in a single revision.
 extension ReplicatedState {
   mutating func execute(
     _ operation: Operation,
     by caller: Caller,
     into output: inout [UInt8]
   ) throws(Failure) {
-    var execution = ExecutionContext(
+    var context = ExecutionContext(
       session: caller.session,
-      stepsLeft: limits.operations,
+      remainingSteps: limits.operations,
       scanBudget: ScanBudget(limits)
     )
     keyspace.begin(at: time.rawValue)
     if case .deleteRange(let delete) = operation, isUnbounded(delete) {
-      return deletion = RangeDeletion(range: delete.range, next: delete.range.start)
+      return deletion = RangeDeletion(range: delete.range, nextKey: delete.range.start)
     }
     let start = output.count
     do throws(Failure) {
-      try run(operation, &execution, into: &output)
+      try run(operation, &context, into: &output)
       guard output.count - start <= limits.replyBytes else {
         throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
       }
       commit()
-      removeUnusedLeases(execution.createdLeases)
+      removeUnusedLeases(context.createdLeases)
     } catch {
       keyspace.rollBack()
-      removeUnusedLeases(execution.createdLeases)
+      removeUnusedLeases(context.createdLeases)
       throw error
     }
   }
 
   private mutating func run(
     _ operation: Operation,
-    _ execution: inout ExecutionContext,
+    _ context: inout ExecutionContext,
     into output: inout [UInt8]
   ) throws(Failure) {
     switch operation {
-    case .put(let put): try run(put, &execution, into: &output)
-    case .delete(let delete): try run(delete, &execution, into: &output)
-    case .deleteRange(let delete): try run(delete, &execution, into: &output)
-    case .update(let update): try run(update, &execution, into: &output)
+    case .put(let put): try run(put, &context, into: &output)
+    case .delete(let delete): try run(delete, &context, into: &output)
+    case .deleteRange(let delete): try run(delete, &context, into: &output)
+    case .update(let update): try run(update, &context, into: &output)
     case .get(let get):
-      try execution.count()
+      try context.charge()
       try read(get, into: &output)
     case .range(let range):
-      try execution.count()
-      guard !execution.scanBudget.isExhausted else { throw Failure(.tooManyOperations) }
-      try read(range, &execution.scanBudget, into: &output)
-    case .transaction(let transaction): try run(transaction, &execution, into: &output)
+      try context.charge()
+      guard !context.scanBudget.isExhausted else { throw Failure(.tooManyOperations) }
+      try read(range, &context.scanBudget, into: &output)
+    case .transaction(let transaction): try run(transaction, &context, into: &output)
     }
   }
 
-  /// The revision that a reply within the running command names.
+  /// The revision to report in replies, including the current command's uncommitted changes.
   var visibleRevision: UInt64 {
     keyspace.hasChanges ? keyspace.pendingRevision : keyspace.revision
   }
 
   private mutating func run(
     _ put: Put,
-    _ execution: inout ExecutionContext,
+    _ context: inout ExecutionContext,
     into output: inout [UInt8]
   ) throws(Failure) {
-    try execution.count()
-    let lease = try admit(put.key, put.options, &execution)
+    try context.charge()
+    let lease = try validateWrite(put.key, put.options, &context)
     let previous = put.options.wantsPrevious ? keyspace.find(put.key.span) : nil
-    let made = keyspace.put(put.key.span, put.value.span, lease: lease)
-    made.encode(previous: previous, from: keyspace.values, into: &output)
+    let result = keyspace.put(put.key.span, put.value.span, lease: lease)
+    result.encode(previous: previous, from: keyspace.evictedValues, into: &output)
   }
 
-  /// Checks all that a write to one key depends on; answers what the key will live as long as.
-  private mutating func admit(
+  /// Validates the fence, condition, and lease of a write, and returns the key's lease ID or 0 for
+  /// none.
+  private mutating func validateWrite(
     _ key: [UInt8],
     _ options: WriteOptions,
-    _ execution: inout ExecutionContext
+    _ context: inout ExecutionContext
   ) throws(Failure) -> UInt64 {
-    try checkFence(options.fence, of: key, &execution)
+    try checkFence(options.fence, of: key, &context)
     if let condition = options.condition { try check(condition, of: key) }
     switch options.lifetime {
     case .unbounded: return 0
-    case .kept: return keyspace.find(key.span)?.lease ?? 0
+    case .keepExisting: return keyspace.find(key.span)?.lease ?? 0
     case .lease(let id):
-      let lives =
+      let isLive =
         liveSession(SessionID(id)) != nil || (liveLease(id) != nil && !isImplicitLease(id))
-      guard lives else { throw Failure(.leaseNotFound, detail: id) }
+      guard isLive else { throw Failure(.leaseNotFound, detail: id) }
       return id
     case .milliseconds(let ttl):
-      let id = try makeLease(ttl: ttl, owner: execution.session, isImplicit: true)
-      execution.createdLeases.append(id)
+      let id = try makeLease(ttl: ttl, owner: context.session, isImplicit: true)
+      context.createdLeases.append(id)
       return id
     }
   }
 
-  /// Refuses a write whose grant is gone, or that needs one and brings none.
+  /// Rejects a write whose fencing token is stale, or is required but missing.
   private func checkFence(
-    _ lockGuard: Fence?,
+    _ fence: Fence?,
     of key: [UInt8],
-    _ execution: inout ExecutionContext
+    _ context: inout ExecutionContext
   ) throws(Failure) {
-    if let lockGuard, !holds(lockGuard) { throw Failure(.fenced, bytes: lockGuard.lock) }
-    let (lock, looks) = binding(of: key)
-    // Where prefixes are bound as usual, two or three looks find the one that counts.
-    try execution.count(max(looks - 4, 0))
+    if let fence, !isFenceValid(fence) { throw Failure(.fenced, bytes: fence.lock) }
+    let (lock, probeCount) = binding(of: key)
+    // A typical binding lookup takes two or three probes, so charge only for unusually long ones.
+    try context.charge(max(probeCount - 4, 0))
     guard let lock else { return }
-    guard lockGuard?.lock == lock else { throw Failure(.fencingTokenRequired, bytes: lock) }
+    guard fence?.lock == lock else { throw Failure(.fencingTokenRequired, bytes: lock) }
   }
 
   private func check(_ condition: Condition, of key: [UInt8]) throws(Failure) {
     let record = keyspace.find(key.span)
-    let holds =
+    let isSatisfied =
       switch condition {
       case .absent: record == nil
       case .present: record != nil
       case .version(let version): record?.version ?? 0 == version
       case .modified(let revision): record?.modified ?? 0 == revision.rawValue
-      case .value(let value): record?.hasValue(value, from: keyspace.values) ?? false
+      case .value(let value): record?.hasValue(value, from: keyspace.evictedValues) ?? false
       }
-    guard holds else {
+    guard isSatisfied else {
       throw Failure(.conditionFailed, detail: record?.modified ?? 0)
     }
   }
 
   private mutating func run(
     _ delete: Delete,
-    _ execution: inout ExecutionContext,
+    _ context: inout ExecutionContext,
     into output: inout [UInt8]
   ) throws(Failure) {
-    try execution.count()
-    _ = try admit(delete.key, delete.options, &execution)
+    try context.charge()
+    _ = try validateWrite(delete.key, delete.options, &context)
     let removed = keyspace.remove(delete.key.span).map { [$0] } ?? []
-    append(removed, count: removed.count, delete.options.wantsPrevious, more: false, to: &output)
+    appendDeleteReply(
+      removed,
+      count: removed.count,
+      delete.options.wantsPrevious,
+      hasMore: false,
+      to: &output
+    )
   }
 
-  /// Appends the reply to a deletion.
-  private func append(
+  private func appendDeleteReply(
     _ removed: [KeyRecord],
     count: Int,
     _ wantsPrevious: Bool,
-    more: Bool,
+    hasMore: Bool,
     to output: inout [UInt8]
   ) {
     output.append(littleEndian: UInt16(0))
     output.append(2)
     output.append(littleEndian: visibleRevision)
     output.append(littleEndian: UInt64(count))
-    output.append(more ? 1 : 0)
+    output.append(hasMore ? 1 : 0)
     output.append(littleEndian: UInt32(wantsPrevious ? removed.count : 0))
     if wantsPrevious {
-      for record in removed { record.encode(into: &output, from: keyspace.values) }
+      for record in removed { record.encode(into: &output, from: keyspace.evictedValues) }
     }
   }
 
   private mutating func run(
     _ delete: DeleteRange,
-    _ execution: inout ExecutionContext,
+    _ context: inout ExecutionContext,
     into output: inout [UInt8]
   ) throws(Failure) {
     let range = delete.range
-    let count = keyspace.map.liveCount(from: range.start.span, to: range.end)
-    let taken = delete.limit.map { min(count, Int($0), execution.stepsLeft) } ?? count
-    guard taken <= execution.stepsLeft else {
+    let count = keyspace.tree.liveCount(from: range.start.span, to: range.end)
+    let deleteCount = delete.limit.map { min(count, Int($0), context.remainingSteps) } ?? count
+    guard deleteCount <= context.remainingSteps else {
       throw Failure(.tooManyOperations, detail: UInt64(count))
     }
-    try execution.count(max(taken, 1))
-    let (removed, byteCount) = firstRecords(in: range, taken, &execution.scanBudget)
-    guard removed.count == taken || (delete.limit != nil && !removed.isEmpty) else {
+    try context.charge(max(deleteCount, 1))
+    let (removed, byteCount) = firstRecords(in: range, deleteCount, &context.scanBudget)
+    guard removed.count == deleteCount || (delete.limit != nil && !removed.isEmpty) else {
       throw Failure(.tooManyOperations, detail: UInt64(count))
     }
     if delete.wantsPrevious, byteCount > limits.replyBytes {
       throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
     }
     if locks.bindings.count > 0 || delete.fence != nil {
-      for record in removed { try checkFence(delete.fence, of: record.key, &execution) }
+      for record in removed { try checkFence(delete.fence, of: record.key, &context) }
     }
     for record in removed { record.withKey { key in _ = keyspace.remove(key) } }
-    append(
+    appendDeleteReply(
       removed,
       count: removed.count,
       delete.wantsPrevious,
-      more: removed.count < count,
+      hasMore: removed.count < count,
       to: &output
     )
   }
 
-  /// The first `count` records of a range, or fewer if that would take too many looks; and their bytes.
+  /// Returns the first `count` live records in a range and their encoded size.
+  ///
+  /// Returns fewer records if the scan budget runs out.
   private func firstRecords(
     in range: KeyRange,
     _ count: Int,
-    _ looks: inout ScanBudget
+    _ budget: inout ScanBudget
   ) -> (records: [KeyRecord], byteCount: Int) {
     var records: [KeyRecord] = []
     var byteCount = 0
-    keyspace.map.visit(from: range.start.span, to: range.end, liveOnly: true) { record in
-      guard records.count < count, !looks.isExhausted else { return false }
-      looks.count(isLive: !record.isTombstone)
+    keyspace.tree.visit(from: range.start.span, to: range.end, liveOnly: true) { record in
+      guard records.count < count, !budget.isExhausted else { return false }
+      budget.charge(isLive: !record.isTombstone)
       guard !record.isTombstone else { return true }
       records.append(record)
       byteCount += record.encodedByteCount(withValue: true)
@@ -225,40 +233,40 @@ extension ReplicatedState {
 
   private mutating func run(
     _ update: Update,
-    _ execution: inout ExecutionContext,
+    _ context: inout ExecutionContext,
     into output: inout [UInt8]
   ) throws(Failure) {
-    try execution.count()
-    let lease = try admit(update.key, update.options, &execution)
+    try context.charge()
+    let lease = try validateWrite(update.key, update.options, &context)
     let old = keyspace.find(update.key.span)
-    try execution.countCopy(of: old?.valueByteCount ?? 0)
-    let current = old?.value(from: keyspace.values)
-    let (value, number) = try Self.value(of: current, changedBy: update.change)
-    let made = keyspace.put(update.key.span, value.span, lease: lease)
-    made.encode(
+    try context.chargeForCopy(of: old?.valueByteCount ?? 0)
+    let current = old?.value(from: keyspace.evictedValues)
+    let (value, number) = try Self.updatedValue(of: current, applying: update.change)
+    let result = keyspace.put(update.key.span, value.span, lease: lease)
+    result.encode(
       number: number,
       previous: update.options.wantsPrevious ? old : nil,
-      from: keyspace.values,
+      from: keyspace.evictedValues,
       into: &output
     )
   }
 
-  private static func value(
+  private static func updatedValue(
     of old: [UInt8]?,
-    changedBy change: Update.Change
+    applying change: Update.Change
   ) throws(Failure) -> (value: [UInt8], number: Int64) {
     if case .append(let bytes) = change {
       let value = (old ?? []) + bytes
       guard value.count <= CommandLimits.valueByteCount else { throw Failure(.tooLarge) }
       return (value, Int64(value.count))
     }
-    let number = try number(of: old, changedBy: change)
+    let number = try updatedNumber(of: old, applying: change)
     return (Array(String(number).utf8), number)
   }
 
-  private static func number(
+  private static func updatedNumber(
     of old: [UInt8]?,
-    changedBy change: Update.Change
+    applying change: Update.Change
   ) throws(Failure) -> Int64 {
     var current: Int64?
     if let old {
@@ -266,8 +274,8 @@ extension ReplicatedState {
       current = number
     }
     switch change {
-    case .add(let summand):
-      let (sum, overflow) = (current ?? 0).addingReportingOverflow(summand)
+    case .add(let delta):
+      let (sum, overflow) = (current ?? 0).addingReportingOverflow(delta)
       guard !overflow else { throw Failure(.numberOverflow) }
       return sum
     case .min(let bound): return min(current ?? bound, bound)
@@ -277,33 +285,33 @@ extension ReplicatedState {
   }
 }
 
-/// Transactions: questions, then one of two lists of operations.
+/// Transactions, which evaluate comparisons and then run one of two lists of operations.
 extension ReplicatedState {
   private mutating func run(
     _ transaction: TransactionOperation,
-    _ execution: inout ExecutionContext,
+    _ context: inout ExecutionContext,
     into output: inout [UInt8]
   ) throws(Failure) {
-    var holds = true
+    var succeeded = true
     for compare in transaction.compares {
-      try execution.count()
-      guard try self.holds(compare, &execution) else {
-        holds = false
+      try context.charge()
+      guard try self.evaluate(compare, &context) else {
+        succeeded = false
         break
       }
     }
-    let operations = holds ? transaction.then : transaction.otherwise
+    let operations = succeeded ? transaction.then : transaction.otherwise
     let start = output.count
     output.append(littleEndian: UInt16(0))
     output.append(5)
     output.append(littleEndian: UInt64(0))
-    output.append(holds ? 1 : 0)
+    output.append(succeeded ? 1 : 0)
     output.append(littleEndian: UInt16(operations.count))
-    for (place, operation) in operations.enumerated() {
-      if place % RecordTree.prefetchWidth == 0 { prefetch(in: operations[place...]) }
+    for (index, operation) in operations.enumerated() {
+      if index % RecordTree.prefetchWidth == 0 { prefetch(in: operations[index...]) }
       let resultStart = output.count
       output.append(littleEndian: UInt32(0))
-      try run(operation, &execution, into: &output)
+      try run(operation, &context, into: &output)
       output.overwrite(
         at: resultStart,
         littleEndian: UInt32(output.count - resultStart - 4)
@@ -315,64 +323,66 @@ extension ReplicatedState {
     output.overwrite(at: start + 3, littleEndian: visibleRevision)
   }
 
-  func holds(
+  func evaluate(
     _ compare: Compare,
-    _ execution: inout ExecutionContext
+    _ context: inout ExecutionContext
   ) throws(Failure) -> Bool {
     let relation = compare.relation
     switch compare.subject {
-    case .created(let key, let number):
-      return relation.holds(keyspace.find(key.span)?.created ?? 0, number)
-    case .modified(let key, let number):
-      return relation.holds(keyspace.find(key.span)?.modified ?? 0, number)
-    case .version(let key, let number):
-      return relation.holds(keyspace.find(key.span)?.version ?? 0, number)
-    case .lease(let key, let number):
-      return relation.holds(keyspace.find(key.span)?.lease ?? 0, number)
+    case .created(let key, let operand):
+      return relation.evaluate(keyspace.find(key.span)?.created ?? 0, operand)
+    case .modified(let key, let operand):
+      return relation.evaluate(keyspace.find(key.span)?.modified ?? 0, operand)
+    case .version(let key, let operand):
+      return relation.evaluate(keyspace.find(key.span)?.version ?? 0, operand)
+    case .lease(let key, let operand):
+      return relation.evaluate(keyspace.find(key.span)?.lease ?? 0, operand)
     case .value(let key, let value):
       let order = keyspace.find(key.span).map {
-        $0.compareValue(to: value, from: keyspace.values)
+        $0.compareValue(to: value, from: keyspace.evictedValues)
       }
-      return relation.holds(order ?? (value.isEmpty ? 0 : -1), 0)
+      return relation.evaluate(order ?? (value.isEmpty ? 0 : -1), 0)
     case .exists(let key, let exists):
-      return relation.holds(keyspace.find(key.span) == nil ? 0 : 1, exists ? 1 : 0)
-    case .count(let range, let number):
-      let count = keyspace.map.liveCount(from: range.start.span, to: range.end)
-      return relation.holds(UInt64(count), number)
-    case .lockHeld(let lockGuard):
-      return relation.holds(holds(lockGuard) ? 1 : 0, 1)
-    case .every(let range, let trait):
-      return try holds(relation, trait, forAllOf: range, &execution.scanBudget)
+      return relation.evaluate(keyspace.find(key.span) == nil ? 0 : 1, exists ? 1 : 0)
+    case .count(let range, let operand):
+      let count = keyspace.tree.liveCount(from: range.start.span, to: range.end)
+      return relation.evaluate(UInt64(count), operand)
+    case .lockHeld(let fence):
+      return relation.evaluate(isFenceValid(fence) ? 1 : 0, 1)
+    case .allKeys(let range, let target):
+      return try evaluate(relation, target, forAllOf: range, &context.scanBudget)
     }
   }
 
-  /// Whether every key of a range stands so to what is named; if there is none, whether an absent key does.
-  private func holds(
+  /// Returns whether every key in a range satisfies the comparison.
+  ///
+  /// An empty range is evaluated as a single missing key.
+  private func evaluate(
     _ relation: Compare.Relation,
-    _ trait: Compare.Trait,
+    _ target: Compare.Attribute,
     forAllOf range: KeyRange,
-    _ looks: inout ScanBudget
+    _ budget: inout ScanBudget
   ) throws(Failure) -> Bool {
-    var (isEmpty, holds, isWhole) = (true, true, true)
-    keyspace.map.visit(from: range.start.span, to: range.end, liveOnly: true) { record in
-      guard !looks.isExhausted else {
-        isWhole = false
+    var (isEmpty, allMatch, isComplete) = (true, true, true)
+    keyspace.tree.visit(from: range.start.span, to: range.end, liveOnly: true) { record in
+      guard !budget.isExhausted else {
+        isComplete = false
         return false
       }
-      looks.count(isLive: !record.isTombstone)
+      budget.charge(isLive: !record.isTombstone)
       guard !record.isTombstone else { return true }
       isEmpty = false
-      holds = relation.holds(trait, of: record, from: keyspace.values)
-      return holds
+      allMatch = relation.evaluate(target, of: record, from: keyspace.evictedValues)
+      return allMatch
     }
-    guard isWhole else { throw Failure(.tooManyOperations) }
-    return isEmpty ? relation.holds(trait, of: nil, from: keyspace.values) : holds
+    guard isComplete else { throw Failure(.tooManyOperations) }
+    return isEmpty ? relation.evaluate(target, of: nil, from: keyspace.evictedValues) : allMatch
   }
 }
 
 extension Compare.Relation {
-  /// Whether `left` stands to `right` in this relation.
-  func holds<Value: Comparable>(_ left: Value, _ right: Value) -> Bool {
+  /// Returns the result of comparing `left` with `right` using this operator.
+  func evaluate<Value: Comparable>(_ left: Value, _ right: Value) -> Bool {
     switch self {
     case .equal: left == right
     case .notEqual: left != right
@@ -385,21 +395,21 @@ extension Compare.Relation {
 }
 
 extension Compare.Relation {
-  /// Whether a key stands so to what is named.
+  /// Returns whether a record satisfies the comparison.
   ///
-  /// An absent one has the numbers 0, and no value that could be compared.
-  func holds(
-    _ trait: Compare.Trait,
+  /// For a missing key, numeric fields compare as 0 and value comparisons always fail.
+  func evaluate(
+    _ target: Compare.Attribute,
     of record: KeyRecord?,
     from values: borrowing EvictedValues
   ) -> Bool {
-    switch trait {
-    case .created(let number): holds(record?.created ?? 0, number)
-    case .modified(let number): holds(record?.modified ?? 0, number)
-    case .version(let number): holds(record?.version ?? 0, number)
-    case .lease(let number): holds(record?.lease ?? 0, number)
+    switch target {
+    case .created(let operand): evaluate(record?.created ?? 0, operand)
+    case .modified(let operand): evaluate(record?.modified ?? 0, operand)
+    case .version(let operand): evaluate(record?.version ?? 0, operand)
+    case .lease(let operand): evaluate(record?.lease ?? 0, operand)
     case .value(let value):
-      if let record { holds(record.compareValue(to: value, from: values), 0) } else { false }
+      if let record { evaluate(record.compareValue(to: value, from: values), 0) } else { false }
     }
   }
 }
@@ -409,14 +419,16 @@ extension KeyRecord {
     valueByteCount == value.count && compareValue(to: value, from: values) == 0
   }
 
-  /// Below 0 if this record's value comes bytewise before `other`, 0 if it is the same, else above 0.
+  /// Compares this record's value with `other`, returning a negative, zero, or positive result like
+  /// `memcmp`.
   func compareValue(to other: [UInt8], from values: borrowing EvictedValues) -> Int {
     withValue(from: values) { value in Self.compare(value, other.span) }
   }
 }
 
 extension Int64 {
-  /// The number that decimal text says, and nothing but it: an optional minus and 1 to 19 digits.
+  /// Parses an optional minus sign followed by 1 to 19 digits, failing on any other input or on
+  /// overflow.
   init?(decimal text: [UInt8]) {
     let isNegative = text.first == UInt8(ascii: "-")
     let digits = text.dropFirst(isNegative ? 1 : 0)
@@ -424,12 +436,12 @@ extension Int64 {
     var number: Int64 = 0
     for digit in digits {
       guard (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(digit) else { return nil }
-      let (tenfold, overflow) = number.multipliedReportingOverflow(by: 10)
+      let (product, overflow) = number.multipliedReportingOverflow(by: 10)
       let value = Int64(digit - UInt8(ascii: "0"))
-      let (sum, carry) =
+      let (sum, sumOverflow) =
         isNegative
-        ? tenfold.subtractingReportingOverflow(value) : tenfold.addingReportingOverflow(value)
-      guard !overflow, !carry else { return nil }
+        ? product.subtractingReportingOverflow(value) : product.addingReportingOverflow(value)
+      guard !overflow, !sumOverflow else { return nil }
       number = sum
     }
     self = number
@@ -437,16 +449,16 @@ extension Int64 {
 }
 
 extension MVCCStore.PutResult {
-  /// Appends the reply to a write.
+  /// Appends the encoded reply to a write.
   ///
-  /// It is given the one part of the state that it needs: a method of the state would be given a copy of all.
+  /// This isn't a method of ``ReplicatedState`` because calling one would copy the entire state.
   func encode(
     number: Int64? = nil,
     previous: KeyRecord? = nil,
     from values: borrowing EvictedValues,
     into output: inout [UInt8]
   ) {
-    // Code 0, kind 1 and the flags, at once: this is what every put answers.
+    // Every put takes this path, so write the status (0), reply kind (1), and flags as one word.
     let flags: UInt32 = (previous == nil ? 0 : 1) | (number == nil ? 0 : 2)
     output.append(littleEndian: 0x0001_0000 | flags << 24)
     output.append(littleEndian: modified)

@@ -1,15 +1,19 @@
-/// A span of cluster time that keys can live as long as.
+/// A lease, whose attached keys are deleted when it expires or is revoked.
 struct LeaseRecord: SlotElement {
   let id: UInt64
-  /// Time to live, nanoseconds.
+  /// The time to live, in nanoseconds.
   let ttl: UInt64
-  /// The session that asked for it, or 0; for people, it does not end with it.
+  /// The session that requested the lease, or 0 if there was none.
+  ///
+  /// This is informational only. The lease can outlive the session.
   let owner: UInt64
-  /// Made by a write with a time to live: it belongs to one key, cannot be renewed, and goes with it.
+  /// Whether the lease was created by a write with a TTL.
+  ///
+  /// An implicit lease belongs to a single key, can't be renewed, and is removed with that key.
   let isImplicit: Bool
-  /// The number of the user that asked for it; 0: nobody's.
+  /// The ID of the user that requested the lease, or 0 if there was none.
   let user: UInt64
   var deadline: UInt64
-  /// Ended, and its keys are being removed in steps.
-  var isEnding = false
+  /// Whether the lease has expired or been revoked and its keys are being deleted incrementally.
+  var isTerminating = false
 }

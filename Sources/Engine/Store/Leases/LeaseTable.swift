@@ -1,29 +1,30 @@
 import RoostBase
 
-/// Leases, under ids of the store's own or of their clients' choice.
+/// The leases, keyed by generated or client-assigned ID.
 struct LeaseTable: Sendable {
   private(set) var slots: SlotTable<LeaseRecord>
-  /// Slots by the ids that clients chose, most significant byte first.
-  private var named = RecordTree()
+  /// An index from big-endian client-assigned IDs to slots.
+  private var customIDs = RecordTree()
 
   init(epoch: UInt64) { slots = SlotTable(kind: 1, epoch: epoch) }
 
   var count: Int { slots.count }
   var hasCapacity: Bool { slots.hasCapacity }
 
-  /// Whether a client chose that id for a lease that is still there.
-  func isNamed(_ id: UInt64) -> Bool {
-    named.count > 0 && named.slot(under: id.bigEndianBytes) != nil
+  /// Returns whether `id` is the client-assigned ID of an existing lease.
+  func isCustomID(_ id: UInt64) -> Bool {
+    customIDs.count > 0 && customIDs.slot(forKey: id.bigEndianBytes) != nil
   }
 
-  /// The slot that `id` names, if its lease is still there.
+  /// Returns the slot for `id`, or `nil` if the lease doesn't exist.
   func slot(of id: UInt64) -> UInt32? {
-    // A slot whose lease has an id of a client's choice is not found under its own.
+    // A lease with a client-assigned ID must not be reachable through its slot's generated ID.
     if let slot = slots.slot(of: id), slots.withElement(slot, { $0.id == id }) { return slot }
-    return named.count > 0 ? named.slot(under: id.bigEndianBytes) : nil
+    return customIDs.count > 0 ? customIDs.slot(forKey: id.bigEndianBytes) : nil
   }
 
-  /// The first slot to list after the lease `id`; 0: from the beginning.
+  /// Returns the first occupied slot after the lease `id`, starting from the beginning if `id`
+  /// is 0.
   func firstUsed(after id: UInt64) -> Int? {
     let start = slot(of: id).map { Int($0) + 1 } ?? (id == 0 ? 0 : Int(id >> 1 & 0xFF_FFFF) + 1)
     return slots.firstUsed(from: start)
@@ -39,25 +40,25 @@ struct LeaseTable: Sendable {
     slots.update(slot, body)
   }
 
-  /// Gives a new lease a slot, and an id unless the client has chosen one; answers the id.
-  mutating func insert(named name: UInt64? = nil, _ make: (UInt64) -> LeaseRecord) -> UInt64 {
-    if let name {
-      let slot = slots.insert { _ in make(name) }
-      named.setSlot(slot, under: name.bigEndianBytes)
-      return name
+  /// Inserts a lease and returns its ID, generating one unless the client supplied it.
+  mutating func insert(customID: UInt64? = nil, _ makeLease: (UInt64) -> LeaseRecord) -> UInt64 {
+    if let customID {
+      let slot = slots.insert { _ in makeLease(customID) }
+      customIDs.setSlot(slot, forKey: customID.bigEndianBytes)
+      return customID
     }
     while true {
-      let slot = slots.insert(make)
+      let slot = slots.insert(makeLease)
       let id = slots.id(ofSlot: slot)
-      guard isNamed(id) else { return id }
-      // A client was there first: the slot's next generation has another id.
+      guard isCustomID(id) else { return id }
+      // The generated ID collides with a client-assigned ID. Free the slot to get a new generation.
       slots.remove(slot)
     }
   }
 
   mutating func remove(_ slot: UInt32) {
-    guard let lease = slots.remove(slot), isNamed(lease.id) else { return }
-    named.remove(lease.id.bigEndianBytes.span)
+    guard let lease = slots.remove(slot), isCustomID(lease.id) else { return }
+    customIDs.remove(lease.id.bigEndianBytes.span)
   }
 
   // MARK: Snapshots
@@ -66,8 +67,8 @@ struct LeaseTable: Sendable {
     try slots.restoreSlot(decoding: &input)
   }
 
-  /// Finds the ids that clients chose, once all slots are restored.
-  mutating func rebuildNameIndex() throws(WireError) {
+  /// Rebuilds the index of client-assigned IDs after all slots have been restored.
+  mutating func rebuildCustomIDIndex() throws(WireError) {
     var next = 0
     while let slot = slots.firstUsed(from: next) {
       next = slot + 1
@@ -75,7 +76,7 @@ struct LeaseTable: Sendable {
         continue
       }
       guard self.slot(of: lease.id) == nil else { throw .invalid("lease id") }
-      named.setSlot(UInt32(slot), under: lease.id.bigEndianBytes)
+      customIDs.setSlot(UInt32(slot), forKey: lease.id.bigEndianBytes)
     }
   }
 }

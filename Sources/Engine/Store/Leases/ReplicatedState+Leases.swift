@@ -1,18 +1,19 @@
 import RoostBase
 import RoostWire
 
-/// Leases: granted, renewed and ended by cluster time.
+/// Granting, renewing, revoking, and expiring leases.
 extension ReplicatedState {
-  /// The slot of a lease that has not ended.
+  /// Returns the lease's slot, or `nil` if the lease is unknown, expired, or revoked.
   func liveLease(_ id: UInt64) -> UInt32? {
     guard let slot = leases.slot(of: id) else { return nil }
-    return leases.withElement(slot) { $0.isEnding || $0.deadline <= time.rawValue } ? nil : slot
+    return leases.withElement(slot) { $0.isTerminating || $0.deadline <= time.rawValue }
+      ? nil : slot
   }
 
-  /// Makes a lease of `ttl` milliseconds; answers its id.
+  /// Creates a lease that lasts for `ttl` milliseconds and returns its ID.
   mutating func makeLease(
     ttl: UInt64,
-    named name: UInt64? = nil,
+    customID: UInt64? = nil,
     owner: SessionID,
     user: UInt64 = 0,
     isImplicit: Bool
@@ -21,7 +22,7 @@ extension ReplicatedState {
     guard leases.count < limits.leases, leases.hasCapacity else {
       throw Failure(.limitReached, detail: UInt64(limits.leases))
     }
-    let id = leases.insert(named: name) { id in
+    let id = leases.insert(customID: customID) { id in
       LeaseRecord(
         id: id,
         ttl: ttl * 1_000_000,
@@ -31,53 +32,53 @@ extension ReplicatedState {
         deadline: deadline
       )
     }
-    timers.insert(Timer(time: deadline, kind: .leaseEnd, id: id))
+    timers.insert(Timer(time: deadline, kind: .leaseExpiry, id: id))
     return id
   }
 
   mutating func grantLease(
     ttl: UInt64,
-    named name: UInt64? = nil,
+    customID: UInt64? = nil,
     by caller: Caller,
     into output: inout AppliedOutput
   ) throws(Failure) {
-    if let name, leases.slot(of: name) != nil || sessions.slot(of: name) != nil {
-      throw Failure(.leaseExists, detail: name)
+    if let customID, leases.slot(of: customID) != nil || sessions.slot(of: customID) != nil {
+      throw Failure(.leaseExists, detail: customID)
     }
     let id = try makeLease(
       ttl: ttl,
-      named: name,
+      customID: customID,
       owner: caller.session,
-      user: userNumber(of: caller.credential),
+      user: userID(of: caller.credential),
       isImplicit: false
     )
     output.reply(.leaseGranted(id: id, ttl: ttl))
   }
 
   mutating func renewLeases(_ ids: [UInt64], into output: inout AppliedOutput) {
-    var lives: [Bool] = []
-    lives.reserveCapacity(ids.count)
+    var results: [Bool] = []
+    results.reserveCapacity(ids.count)
     let now = time.rawValue
     for id in ids {
       guard let slot = liveLease(id) else {
-        lives.append(false)
+        results.append(false)
         continue
       }
       let isRenewed = leases.update(slot) { lease in
         guard !lease.isImplicit else { return false }
-        lease.deadline = max(lease.deadline, now.addingCapped(lease.ttl))
+        lease.deadline = max(lease.deadline, now.addingSaturating(lease.ttl))
         return true
       }
-      lives.append(isRenewed == true)
+      results.append(isRenewed == true)
     }
-    output.reply(.renewed(lives))
+    output.reply(.renewed(results))
   }
 
   mutating func revokeLease(_ id: UInt64, into output: inout AppliedOutput) throws(Failure) {
     guard let slot = liveLease(id), leases[slot]?.isImplicit == false else {
       throw Failure(.leaseNotFound, detail: id)
     }
-    leases.update(slot) { $0.isEnding = true }
+    leases.update(slot) { $0.isTerminating = true }
     if !removeKeys(of: id) {
       timers.insert(Timer(time: time.rawValue, kind: .leaseReap, id: id))
     } else {
@@ -86,7 +87,8 @@ extension ReplicatedState {
     output.reply(.done)
   }
 
-  /// Removes keys that live as long as `owner`, one a step; answers whether none are left.
+  /// Deletes the keys attached to a lease or session, at one step per key, and returns whether all
+  /// of them were deleted.
   mutating func removeKeys(of owner: UInt64) -> Bool {
     let limit = max(stepsLeft, 1)
     let start = MVCCStore.attachmentKey(owner)
@@ -104,31 +106,31 @@ extension ReplicatedState {
     return keys.count <= limit
   }
 
-  /// Makes the running command's changes a revision, and ends leases of keys that are gone by it.
+  /// Commits the current command's changes as a revision and removes orphaned implicit leases.
   mutating func commit() {
     guard keyspace.hasChanges else { return }
     for position in keyspace.transactionChanges {
-      let (before, after) = keyspace.changes.leases(around: position)
-      if before != 0, before != after { removeLeaseIfImplicit(before) }
+      let (oldLease, newLease) = keyspace.changes.leases(around: position)
+      if oldLease != 0, oldLease != newLease { removeLeaseIfImplicit(oldLease) }
     }
     keyspace.commit()
   }
 
-  /// Whether a lease was made by a write with a time to live.
+  /// Returns whether the lease was created by a write with a TTL.
   func isImplicitLease(_ id: UInt64) -> Bool {
     guard let slot = leases.slot(of: id) else { return false }
     return leases.withElement(slot) { $0.isImplicit }
   }
 
-  /// Ends a lease that a write made, whose only key has another now, or none.
+  /// Removes an implicit lease after its only key has been deleted or detached.
   mutating func removeLeaseIfImplicit(_ id: UInt64) {
     guard isImplicitLease(id), let slot = leases.slot(of: id) else { return }
     leases.remove(slot)
   }
 
-  /// Ends leases that a command made and that no key has after all.
-  mutating func removeUnusedLeases(_ made: [UInt64]) {
-    for id in made {
+  /// Removes any of the given newly created leases that have no attached keys.
+  mutating func removeUnusedLeases(_ ids: [UInt64]) {
+    for id in ids {
       let start = MVCCStore.attachmentKey(id)
       guard keyspace.attachments.liveCount(from: start.span, to: KeyRange(prefix: start).end) == 0,
         let slot = leases.slot(of: id)
@@ -137,20 +139,24 @@ extension ReplicatedState {
     }
   }
 
-  /// A lease's timer: ends it, or puts off the timer of one that was renewed.
+  /// Expires a lease, or reschedules its timer if it has been renewed.
   mutating func handleLeaseTimer(_ timer: Timer) {
-    guard let slot = leases.slot(of: timer.id), let lease = leases[slot], !lease.isEnding else {
+    guard let slot = leases.slot(of: timer.id), let lease = leases[slot], !lease.isTerminating
+    else {
       _ = timers.popFirst()
       return
     }
     guard lease.deadline <= timer.time else {
-      return timers.replaceFirst(with: Timer(time: lease.deadline, kind: .leaseEnd, id: timer.id))
+      return timers.replaceFirst(
+        with: Timer(time: lease.deadline, kind: .leaseExpiry, id: timer.id)
+      )
     }
-    leases.update(slot) { $0.isEnding = true }
+    leases.update(slot) { $0.isTerminating = true }
     reapLease(timer, slot)
   }
 
-  /// Removes keys of a lease that has ended, as many as there are steps left.
+  /// Deletes the keys of an expired or revoked lease, scheduling a timer to continue if the step
+  /// budget runs out.
   mutating func reapLease(_ timer: Timer, _ slot: UInt32) {
     _ = timers.popFirst()
     if removeKeys(of: timer.id) {

@@ -1,70 +1,71 @@
 import RoostWire
 
-/// Finding circles of waiters before they close.
+/// Deadlock detection.
 ///
-/// A claim that waits needs every holder of its locks to let go. A holder that waits itself, as the same
-/// owner of the same session, lets go of nothing meanwhile. So a request whose waiting would lead, from
-/// holder to what that holder waits for, back to a lock that the asker holds, can never be granted, nor
-/// can anyone on the way. Claims on several locks also wait for those before them in each queue.
+/// A waiting request depends on the holders of its locks. A holder is assumed to release nothing
+/// while the same session and owner is waiting for another lock. If these dependencies lead from a
+/// new request back to a lock that the requester holds, no request in the cycle can ever be
+/// granted. A request also depends on the multi-lock requests ahead of it in each queue.
 extension LockTable {
-  /// A lock that somebody has, on the way from the asker back to it.
-  struct Link: Equatable {
+  /// An edge in a wait-for cycle, consisting of a lock and the session that holds it.
+  struct WaitEdge: Equatable {
     let lock: [UInt8]
     let holder: UInt64
   }
 
   private struct Step {
     let lock: UInt32
-    let claim: UInt32
-    let before: Int
+    let requestSlot: UInt32
+    let parent: Int
   }
 
-  /// How far a search has come.
+  /// The state of a breadth-first search of the wait-for graph.
   private struct Search {
-    /// Claims that are looked at before it gives up; waiting then ends by its deadline.
+    /// The number of requests to visit before giving up, which leaves any deadlock to time out.
     var remainingVisits = 1500
     var steps: [Step] = []
-    var seen: Set<UInt32> = []
+    var visited: Set<UInt32> = []
 
-    mutating func add(_ claim: UInt32, at lock: UInt32, before: Int) {
-      guard seen.insert(claim).inserted else { return }
-      steps.append(Step(lock: lock, claim: claim, before: before))
+    mutating func add(_ requestSlot: UInt32, at lock: UInt32, parent: Int) {
+      guard visited.insert(requestSlot).inserted else { return }
+      steps.append(Step(lock: lock, requestSlot: requestSlot, parent: parent))
     }
   }
 
-  /// Searches for the circle that waiting for `wants` would close.
+  /// Searches for a deadlock that waiting for `targets` would create.
   ///
   /// - Parameters:
-  ///   - wants: What is asked for.
-  ///   - asker: The session and the owner in it.
-  /// - Returns: The locks on the way and who holds each, from what is wanted to the asker; or nil.
-  func cycle(
-    closedBy wants: [Acquire.Target],
-    of asker: (session: UInt64, owner: UInt64)
-  ) -> [Link]? {
+  ///   - targets: The requested locks.
+  ///   - requester: The session and owner making the request.
+  /// - Returns: The path from a requested lock back to the requester, or `nil` if no cycle was
+  ///   found.
+  func findDeadlock(
+    targets: [Acquire.Target],
+    requester: (session: UInt64, owner: UInt64)
+  ) -> [WaitEdge]? {
     var search = Search()
-    for want in wants {
-      guard let lock = lock(named: want.name), let last = locks[lock]?.waiters.last else {
+    for target in targets {
+      guard let lock = lock(named: target.name), let last = locks[lock]?.waiters.last else {
         continue
       }
-      addBlockers(of: lock, endingWith: last, before: -1, to: &search)
+      addBlockers(of: lock, endingWith: last, parent: -1, to: &search)
     }
     var next = 0
     while next < search.steps.count, search.remainingVisits > 0 {
       let current = next
       next += 1
-      let slot = search.steps[current].claim
-      guard let claim = lockRequests[slot] else { continue }
-      guard !claim.isWaiting else {
-        addBlockers(ofWaiting: slot, before: current, to: &search)
+      let slot = search.steps[current].requestSlot
+      guard let request = lockRequests[slot] else { continue }
+      guard !request.isWaiting else {
+        addBlockers(ofWaiter: slot, parent: current, to: &search)
         continue
       }
-      if claim.session == asker.session, claim.owner == asker.owner {
+      if request.session == requester.session, request.owner == requester.owner {
         return path(to: current, in: search.steps)
       }
-      forEachWait(of: claim.session, claim.owner) { waiting in
+      forEachWaitingRequest(of: request.session, request.owner) { waiter in
         search.remainingVisits -= 1
-        addBlockers(ofWaiting: waiting, before: current, to: &search)
+        addBlockers(ofWaiter: waiter, parent: current, to: &search)
         return search.remainingVisits > 0
       }
     }
@@ -72,54 +73,58 @@ extension LockTable {
   }
 
   private func addBlockers(
-    ofWaiting claim: UInt32,
-    before: Int,
+    ofWaiter requestSlot: UInt32,
+    parent: Int,
     to search: inout Search
   ) {
-    for part in entrySlots(claim) {
-      guard let part = entries[part] else { continue }
-      addBlockers(of: part.lock, endingWith: part.previous, before: before, to: &search)
+    for entrySlot in entrySlots(requestSlot) {
+      guard let entry = entries[entrySlot] else { continue }
+      addBlockers(of: entry.lock, endingWith: entry.previous, parent: parent, to: &search)
     }
   }
 
-  /// Adds a lock's holders, and those waiters up to `last` that wait for other locks too.
+  /// Adds a lock's holders to the search, along with its multi-lock waiters up to and including
+  /// `last`.
   private func addBlockers(
     of lock: UInt32,
     endingWith last: UInt32,
-    before: Int,
+    parent: Int,
     to search: inout Search
   ) {
-    guard let lockNow = locks[lock] else { return }
-    var part = lockNow.holders.first
-    while let holder = entries[part, orNone: Self.none], search.remainingVisits > 0 {
+    guard let record = locks[lock] else { return }
+    var entrySlot = record.holders.first
+    while let holder = entries[entrySlot, orNone: Self.none], search.remainingVisits > 0 {
       search.remainingVisits -= 1
-      // What an operator ended holds nobody up.
-      if lockRequests[holder.claim]?.token ?? 0 > lockNow.revokedThrough {
-        search.add(holder.claim, at: lock, before: before)
+      // Revoked grants don't block other requests.
+      if lockRequests[holder.requestSlot]?.token ?? 0 > record.revokedThrough {
+        search.add(holder.requestSlot, at: lock, parent: parent)
       }
-      part = holder.next
+      entrySlot = holder.next
     }
-    guard lockNow.multiLockWaiters > 0 else { return }
-    part = last
-    while let waiter = entries[part, orNone: Self.none], search.remainingVisits > 0 {
+    guard record.multiLockWaiters > 0 else { return }
+    entrySlot = last
+    while let waiter = entries[entrySlot, orNone: Self.none], search.remainingVisits > 0 {
       search.remainingVisits -= 1
-      if lockRequests[waiter.claim]?.entryCount ?? 1 > 1 {
-        search.add(waiter.claim, at: lock, before: before)
+      if lockRequests[waiter.requestSlot]?.entryCount ?? 1 > 1 {
+        search.add(waiter.requestSlot, at: lock, parent: parent)
       }
-      part = waiter.previous
+      entrySlot = waiter.previous
     }
   }
 
-  private func path(to last: Int, in steps: [Step]) -> [Link] {
-    var links: [Link] = []
+  private func path(to last: Int, in steps: [Step]) -> [WaitEdge] {
+    var edges: [WaitEdge] = []
     var index = last
     while index >= 0 {
       let step = steps[index]
-      links.append(
-        Link(lock: locks[step.lock]?.name ?? [], holder: lockRequests[step.claim]?.session ?? 0)
+      edges.append(
+        WaitEdge(
+          lock: locks[step.lock]?.name ?? [],
+          holder: lockRequests[step.requestSlot]?.session ?? 0
+        )
       )
-      index = step.before
+      index = step.parent
     }
-    return links.reversed()
+    return edges.reversed()
   }
 }

@@ -1,46 +1,48 @@
 import RoostBase
 import RoostWire
 
-/// One lock that somebody holds, awaits, or that rests; a free lock is not there at all.
+/// A lock that has holders, waiters, or an active lock delay.
+///
+/// Unused locks aren't stored.
 struct LockRecord: SlotElement {
   let name: [UInt8]
-  /// How many permits it has; 0: it is held exclusively or shared.
-  let total: UInt32
-  /// Taken permits, or 1 for each shared holder.
-  var taken: UInt64 = 0
+  /// The number of permits if this is a semaphore, or 0 for an exclusive or shared lock.
+  let totalPermits: UInt32
+  /// The number of permits in use, counting each shared holder as one.
+  var usedPermits: UInt64 = 0
   var isExclusive = false
   var holders = LockEntryList()
   var waiters = LockEntryList()
-  /// Waiters that await other locks too.
+  /// The number of waiters that are also waiting for other locks.
   var multiLockWaiters = 0
-  /// Nobody gets it before that time: its holder ended without a release.
+  /// The earliest time the lock can be granted again, set when a holder's session expires.
   var lockDelayDeadline: UInt64 = 0
-  /// Grants with tokens up to this one hold nothing any more: an operator ended them.
+  /// The highest fencing token revoked by a forced release.
   ///
-  /// They are cleared away in steps, and stand before all others among the holders.
+  /// Revoked grants stay at the front of `holders` until they are incrementally removed.
   var revokedThrough: UInt64 = 0
 }
 
-/// The ends of a list of parts, linked through them.
+/// The head and tail of an intrusive doubly linked list of lock queue entries.
 struct LockEntryList: Sendable {
   var first = UInt32.max
   var last = UInt32.max
   var count = 0
 }
 
-/// What one `acquire` asked for and got.
+/// A waiting or granted request for one or more locks.
 struct LockRequest: SlotElement {
   let session: UInt64
   let sessionSlot: UInt32
   let sequence: UInt64
   let owner: UInt64
-  /// How long its locks rest if its session ends without a release, nanoseconds.
-  let delay: UInt64
-  /// 0 while it waits.
+  /// The lock delay to apply if the session expires while holding the locks, in nanoseconds.
+  let lockDelay: UInt64
+  /// The fencing token, or 0 while the request is waiting.
   var token: UInt64 = 0
-  /// Since when it waits, or holds.
-  var since: UInt64
-  /// Until when it waits; 0 if it never had to.
+  /// The time at which the request was granted, or enqueued if it is still waiting.
+  var startTime: UInt64
+  /// The time at which waiting times out, or 0 if the request was granted immediately.
   let deadline: UInt64
   var firstEntry = UInt32.max
   var entryCount = 0
@@ -51,44 +53,44 @@ struct LockRequest: SlotElement {
   var hasWaited: Bool { deadline > 0 }
 }
 
-/// A claim's share in one lock.
+/// A lock request's entry in the holder or waiter list of one lock.
 struct LockQueueEntry: SlotElement {
-  let claim: UInt32
+  let requestSlot: UInt32
   let lock: UInt32
   let mode: Acquire.Mode
-  /// How often the owner took it.
+  /// The number of times the owner has acquired the lock reentrantly, including the first.
   var depth: UInt32 = 1
   var next = UInt32.max
   var previous = UInt32.max
   var nextInRequest = UInt32.max
 }
 
-/// All locks in use: who holds them, and who waits in which order.
+/// The active locks, with their holders and wait queues.
 ///
-/// A claim asks for one or more locks and gets all at once. It stands in the queue of each from one and
-/// the same log entry on, so two claims never stand the other way round in two queues. It is granted when
-/// it is first in every queue and every lock admits it: then all of its parts become holders.
+/// A request acquires one or more locks atomically. It joins all of their queues in the same log
+/// entry, so any two requests have the same relative order in every queue. A request is granted
+/// when it is at the head of every queue and every lock admits it.
 struct LockTable: Sendable {
   static var none: UInt32 { .max }
-  /// What giving or taking one lock costs, measured by the removal of a key.
+  /// The cost of granting or releasing one lock, where deleting a key costs one step.
   static var stepsPerLock: Int { 2 }
 
   var locks: SlotTable<LockRecord>
   var lockRequests: SlotTable<LockRequest>
   var entries: SlotTable<LockQueueEntry>
-  /// Slots of locks by name.
+  /// An index from lock names to lock slots.
   var names = RecordTree()
-  /// Slots of granted claims by token, most significant byte first.
+  /// An index from big-endian fencing tokens to the slots of granted requests.
   var grants = RecordTree()
-  /// Slots of claims that wait or once waited, by session and sequence.
+  /// An index of the requests that had to wait, keyed by session and sequence number.
   var requestIndex = RecordTree()
-  /// Slots of claims that wait, by session, owner and slot.
-  var awaiting = RecordTree()
-  /// Slots of parts of locks that are held together with others, by lock, session, owner, mode and token.
-  var shares = RecordTree()
-  /// Names of locks by the prefix whose keys they guard.
+  /// An index of the currently waiting requests, keyed by session, owner, and slot.
+  var waiterIndex = RecordTree()
+  /// An index of non-exclusive holder entries, keyed by lock, session, owner, mode, and token.
+  var sharedGrantIndex = RecordTree()
+  /// A map from key prefixes to the names of the locks that guard them.
   var bindings = RecordTree()
-  /// The token of the newest grant; only grows, over all locks, restarts and restores.
+  /// The latest fencing token, which increases monotonically across locks, restarts, and restores.
   var lastToken: UInt64
 
   init(epoch: UInt64) {
@@ -98,227 +100,238 @@ struct LockTable: Sendable {
     lastToken = (epoch & 0xFF) << 56
   }
 
-  func lock(named name: [UInt8]) -> UInt32? { names.slot(under: name) }
+  func lock(named name: [UInt8]) -> UInt32? { names.slot(forKey: name) }
 
-  /// The claim that was granted under `token`, if it still holds anything.
-  func claim(withToken token: UInt64) -> UInt32? { grants.slot(under: token.bigEndianBytes) }
+  /// Returns the slot of the request granted with `token`, or `nil` if it has been removed.
+  func findRequest(withToken token: UInt64) -> UInt32? { grants.slot(forKey: token.bigEndianBytes) }
 
-  /// The part of `claim` in `lock`.
-  func part(of claim: UInt32, in lock: UInt32) -> UInt32? {
-    var part = lockRequests[claim]?.firstEntry ?? Self.none
-    while let current = entries[part, orNone: Self.none] {
-      if current.lock == lock { return part }
-      part = current.nextInRequest
+  /// Returns the slot of the request's entry for `lock`, or `nil` if it has none.
+  func findEntry(of requestSlot: UInt32, in lock: UInt32) -> UInt32? {
+    var entrySlot = lockRequests[requestSlot]?.firstEntry ?? Self.none
+    while let current = entries[entrySlot, orNone: Self.none] {
+      if current.lock == lock { return entrySlot }
+      entrySlot = current.nextInRequest
     }
     return nil
   }
 
-  /// The parts of a claim, in the order in which they were asked for.
-  func entrySlots(_ claim: UInt32) -> [UInt32] {
+  /// Returns the slots of a request's entries, in the order the locks were requested.
+  func entrySlots(_ requestSlot: UInt32) -> [UInt32] {
     var result: [UInt32] = []
-    var part = lockRequests[claim]?.firstEntry ?? Self.none
-    while let current = entries[part, orNone: Self.none] {
-      result.append(part)
-      part = current.nextInRequest
+    var entrySlot = lockRequests[requestSlot]?.firstEntry ?? Self.none
+    while let current = entries[entrySlot, orNone: Self.none] {
+      result.append(entrySlot)
+      entrySlot = current.nextInRequest
     }
     return result
   }
 
-  /// Whether a lock would admit a holder of that mode now, were nobody waiting.
+  /// Returns whether the lock can accept a holder in the given mode, ignoring any waiters.
   static func admits(_ lock: borrowing LockRecord, _ mode: Acquire.Mode, at time: UInt64) -> Bool {
     guard lock.lockDelayDeadline <= time else { return false }
     switch mode {
     case .exclusive: return lock.holders.count == 0
     case .shared: return !lock.isExclusive
-    case .permits(let taken, let total): return lock.taken + UInt64(taken) <= UInt64(total)
+    case .permits(let count, let totalPermits):
+      return lock.usedPermits + UInt64(count) <= UInt64(totalPermits)
     }
   }
 
-  /// Whether a lock's kind fits the mode that is asked for.
+  /// Returns whether the mode matches the lock's kind and total number of permits.
   static func isCompatible(_ lock: borrowing LockRecord, _ mode: Acquire.Mode) -> Bool {
     switch mode {
-    case .exclusive, .shared: lock.total == 0
-    case .permits(_, let total): lock.total == total
+    case .exclusive, .shared: lock.totalPermits == 0
+    case .permits(_, let totalPermits): lock.totalPermits == totalPermits
     }
   }
 
-  /// Whether all that is wanted can be had now, without passing anybody who waits.
-  func isFree(_ wants: [Acquire.Target], at time: UInt64) -> Bool {
-    for want in wants {
-      guard let slot = lock(named: want.name) else { continue }
+  /// Returns whether all targets can be granted immediately without overtaking a waiter.
+  func isFree(_ targets: [Acquire.Target], at time: UInt64) -> Bool {
+    for target in targets {
+      guard let slot = lock(named: target.name) else { continue }
       let isFree = locks.withElement(slot) { lock in
-        lock.waiters.count == 0 && Self.admits(lock, want.mode, at: time)
+        lock.waiters.count == 0 && Self.admits(lock, target.mode, at: time)
       }
       guard isFree else { return false }
     }
     return true
   }
 
-  /// Adds a claim on `wants`, which waits in every queue unless it `isGranted`.
-  mutating func add(_ claim: LockRequest, _ wants: [Acquire.Target], isGranted: Bool) -> UInt32 {
-    let slot = lockRequests.insert { _ in claim }
+  /// Adds a request and returns its slot, enqueuing it on every target unless `isGranted` is
+  /// `true`.
+  mutating func add(_ request: LockRequest, _ targets: [Acquire.Target], isGranted: Bool) -> UInt32
+  {
+    let slot = lockRequests.insert { _ in request }
     var previous = Self.none
-    for want in wants {
-      let lock = lock(named: want.name) ?? create(want)
-      let part = entries.insert { _ in LockQueueEntry(claim: slot, lock: lock, mode: want.mode) }
-      if previous == Self.none {
-        lockRequests.update(slot) { $0.firstEntry = part }
-      } else {
-        entries.update(previous) { $0.nextInRequest = part }
+    for target in targets {
+      let lock = lock(named: target.name) ?? createLock(target)
+      let entrySlot = entries.insert { _ in
+        LockQueueEntry(requestSlot: slot, lock: lock, mode: target.mode)
       }
-      previous = part
-      if !isGranted { enqueue(part, in: lock, isJoined: wants.count > 1) }
+      if previous == Self.none {
+        lockRequests.update(slot) { $0.firstEntry = entrySlot }
+      } else {
+        entries.update(previous) { $0.nextInRequest = entrySlot }
+      }
+      previous = entrySlot
+      if !isGranted { enqueue(entrySlot, in: lock, isMultiLock: targets.count > 1) }
     }
-    lockRequests.update(slot) { $0.entryCount = wants.count }
+    lockRequests.update(slot) { $0.entryCount = targets.count }
     if !isGranted { indexWaiter(of: slot) }
     return slot
   }
 
-  private mutating func create(_ want: Acquire.Target) -> UInt32 {
-    var total: UInt32 = 0
-    if case .permits(_, let permits) = want.mode { total = permits }
-    let slot = locks.insert { _ in LockRecord(name: want.name, total: total) }
-    names.setSlot(slot, under: want.name)
+  private mutating func createLock(_ target: Acquire.Target) -> UInt32 {
+    var totalPermits: UInt32 = 0
+    if case .permits(_, let permits) = target.mode { totalPermits = permits }
+    let slot = locks.insert { _ in LockRecord(name: target.name, totalPermits: totalPermits) }
+    names.setSlot(slot, forKey: target.name)
     return slot
   }
 
-  private mutating func enqueue(_ part: UInt32, in lock: UInt32, isJoined: Bool) {
+  private mutating func enqueue(_ entrySlot: UInt32, in lock: UInt32, isMultiLock: Bool) {
     var list =
       locks.update(lock) { lock in
-        if isJoined { lock.multiLockWaiters += 1 }
+        if isMultiLock { lock.multiLockWaiters += 1 }
         return lock.waiters
       } ?? LockEntryList()
-    append(part, to: &list)
+    append(entrySlot, to: &list)
     locks.update(lock) { $0.waiters = list }
   }
 
-  /// Makes a claim the holder of all it asked for; answers its token.
-  mutating func grant(_ claim: UInt32, wasWaiting: Bool, at time: UInt64) -> UInt64 {
+  /// Grants all of a request's locks and returns the new fencing token.
+  mutating func grant(_ requestSlot: UInt32, wasWaiting: Bool, at time: UInt64) -> UInt64 {
     lastToken += 1
     let token = lastToken
-    let isJoined = lockRequests.update(claim) { claim in
-      claim.token = token
-      claim.since = time
-      return claim.entryCount > 1
+    let isMultiLock = lockRequests.update(requestSlot) { request in
+      request.token = token
+      request.startTime = time
+      return request.entryCount > 1
     }
-    for part in entrySlots(claim) {
-      guard let (lock, mode) = entries[part].map({ ($0.lock, $0.mode) }) else { continue }
-      if wasWaiting { removeFromQueue(part, of: lock, isJoined: isJoined == true) }
+    for entrySlot in entrySlots(requestSlot) {
+      guard let (lock, mode) = entries[entrySlot].map({ ($0.lock, $0.mode) }) else { continue }
+      if wasWaiting { removeFromQueue(entrySlot, of: lock, isMultiLock: isMultiLock == true) }
       var holders =
         locks.update(lock) { lock in
           lock.addHolder(mode)
           return lock.holders
         } ?? LockEntryList()
-      append(part, to: &holders)
+      append(entrySlot, to: &holders)
       locks.update(lock) { $0.holders = holders }
-      if mode != .exclusive { indexSharedGrant(part) }
+      if mode != .exclusive { indexSharedGrant(entrySlot) }
     }
-    grants.setSlot(claim, under: token.bigEndianBytes)
-    if wasWaiting { unindexWaiter(of: claim) }
+    grants.setSlot(requestSlot, forKey: token.bigEndianBytes)
+    if wasWaiting { unindexWaiter(of: requestSlot) }
     return token
   }
 
-  private mutating func removeFromQueue(_ part: UInt32, of lock: UInt32, isJoined: Bool) {
+  private mutating func removeFromQueue(_ entrySlot: UInt32, of lock: UInt32, isMultiLock: Bool) {
     var waiters =
       locks.update(lock) { lock in
-        if isJoined { lock.multiLockWaiters -= 1 }
+        if isMultiLock { lock.multiLockWaiters -= 1 }
         return lock.waiters
       } ?? LockEntryList()
-    unlink(part, from: &waiters)
+    unlink(entrySlot, from: &waiters)
     locks.update(lock) { $0.waiters = waiters }
   }
 
-  /// Takes one part away from its claim and its lock; answers whether the claim has none left.
-  mutating func remove(_ part: UInt32) -> Bool {
-    guard let removed = entries[part], let claim = lockRequests[removed.claim] else { return true }
-    if claim.isWaiting {
-      removeFromQueue(part, of: removed.lock, isJoined: claim.entryCount > 1)
+  /// Removes an entry from its request and its lock, and returns whether the request is now empty.
+  mutating func remove(_ entrySlot: UInt32) -> Bool {
+    guard let removed = entries[entrySlot], let request = lockRequests[removed.requestSlot] else {
+      return true
+    }
+    if request.isWaiting {
+      removeFromQueue(entrySlot, of: removed.lock, isMultiLock: request.entryCount > 1)
     } else {
       var holders =
         locks.update(removed.lock) { lock in
           lock.removeHolder(removed.mode)
           return lock.holders
         } ?? LockEntryList()
-      unlink(part, from: &holders)
+      unlink(entrySlot, from: &holders)
       locks.update(removed.lock) { $0.holders = holders }
-      if removed.mode != .exclusive { unindexSharedGrant(removed, of: claim) }
+      if removed.mode != .exclusive { unindexSharedGrant(removed, of: request) }
     }
-    detach(part, removed)
-    entries.remove(part)
-    return lockRequests[removed.claim]?.firstEntry == Self.none
+    detach(entrySlot, removed)
+    entries.remove(entrySlot)
+    return lockRequests[removed.requestSlot]?.firstEntry == Self.none
   }
 
-  /// Unlinks a part from its claim's list.
-  private mutating func detach(_ part: UInt32, _ removed: LockQueueEntry) {
-    guard let first = lockRequests[removed.claim]?.firstEntry else { return }
-    guard first != part else {
-      lockRequests.update(removed.claim) { $0.firstEntry = removed.nextInRequest }
+  /// Unlinks an entry from its request's entry list.
+  private mutating func detach(_ entrySlot: UInt32, _ removed: LockQueueEntry) {
+    guard let first = lockRequests[removed.requestSlot]?.firstEntry else { return }
+    guard first != entrySlot else {
+      lockRequests.update(removed.requestSlot) { $0.firstEntry = removed.nextInRequest }
       return
     }
     var current = first
-    while let next = entries[current]?.nextInRequest, next != part, next != Self.none {
+    while let next = entries[current]?.nextInRequest, next != entrySlot, next != Self.none {
       current = next
     }
     entries.update(current) { $0.nextInRequest = removed.nextInRequest }
   }
 
-  /// Takes away a claim that has no parts left.
-  mutating func removeEmpty(_ claim: UInt32) {
-    if lockRequests[claim]?.isWaiting == true { unindexWaiter(of: claim) }
-    guard let removed = lockRequests.remove(claim) else { return }
+  /// Removes a request that has no entries left.
+  mutating func removeEmptyRequest(_ requestSlot: UInt32) {
+    if lockRequests[requestSlot]?.isWaiting == true { unindexWaiter(of: requestSlot) }
+    guard let removed = lockRequests.remove(requestSlot) else { return }
     if !removed.isWaiting { grants.remove(removed.token.bigEndianBytes.span) }
-    if removed.hasWaited { unindexRequest(of: removed, in: claim) }
+    if removed.hasWaited { unindexRequest(of: removed, in: requestSlot) }
   }
 
-  /// Whether a waiting claim is first in every queue and every lock admits it.
-  func canGrant(_ claim: UInt32, at time: UInt64) -> Bool {
-    var part = lockRequests[claim]?.firstEntry ?? Self.none
-    while let current = entries[part, orNone: Self.none] {
+  /// Returns whether a waiting request is at the head of every queue and every lock admits it.
+  func canGrant(_ requestSlot: UInt32, at time: UInt64) -> Bool {
+    var entrySlot = lockRequests[requestSlot]?.firstEntry ?? Self.none
+    while let current = entries[entrySlot, orNone: Self.none] {
       let isAdmitted = locks.withElement(current.lock) { lock in
-        lock.waiters.first == part && Self.admits(lock, current.mode, at: time)
+        lock.waiters.first == entrySlot && Self.admits(lock, current.mode, at: time)
       }
       guard isAdmitted else { return false }
-      part = current.nextInRequest
+      entrySlot = current.nextInRequest
     }
     return true
   }
 
-  /// Grants whatever the locks in `open` now admit, and takes away locks that nobody uses.
+  /// Grants the waiting requests that can now proceed and removes unused locks.
   ///
   /// - Parameters:
-  ///   - open: Locks of which something was given back. What is left in it needs another call.
-  ///   - steps: How many locks may still be granted before the rest is left.
+  ///   - pendingLocks: The locks that may have become available. Any that remain need another call.
+  ///   - steps: The remaining step budget, which each grant reduces.
   ///   - time: The cluster time.
-  ///   - sessions: All sessions. One that has ended is granted nothing: what it awaits goes with it, and
-  ///     then whoever stands behind gets on.
-  /// - Returns: The claims that were granted, in order.
-  mutating func advance(
-    _ open: inout [UInt32],
+  ///   - sessions: The session table. A closed or expired session's request is never granted, and
+  ///     blocks its queues until the session is cleaned up.
+  /// - Returns: The slots of the granted requests, in order.
+  mutating func grantWaiters(
+    _ pendingLocks: inout [UInt32],
     steps: inout Int,
     at time: UInt64,
     sessions: borrowing SlotTable<Session>
   ) -> [UInt32] {
     var granted: [UInt32] = []
-    while let lock = open.last {
+    while let lock = pendingLocks.last {
       guard let first = locks[lock]?.waiters.first else {
-        open.removeLast()
+        pendingLocks.removeLast()
         continue
       }
-      if let claim = entries[first, orNone: Self.none]?.claim, canGrant(claim, at: time),
-        sessions.liveSlot(of: lockRequests[claim]?.session ?? 0, at: time) != nil
+      if let requestSlot = entries[first, orNone: Self.none]?.requestSlot,
+        canGrant(requestSlot, at: time),
+        sessions.liveSlot(of: lockRequests[requestSlot]?.session ?? 0, at: time) != nil
       {
         guard steps > 0 else { return granted }
-        let entryCount = lockRequests[claim]?.entryCount ?? 1
+        let entryCount = lockRequests[requestSlot]?.entryCount ?? 1
         steps -= Self.stepsPerLock * entryCount
-        let isJoined = entryCount > 1
-        _ = grant(claim, wasWaiting: true, at: time)
-        granted.append(claim)
-        // Whoever stood behind it in its other queues may be first there now.
-        if isJoined {
-          open.insert(contentsOf: entrySlots(claim).compactMap { entries[$0]?.lock }, at: 0)
+        let isMultiLock = entryCount > 1
+        _ = grant(requestSlot, wasWaiting: true, at: time)
+        granted.append(requestSlot)
+        // The request also left its other queues, so their next waiters may now be eligible.
+        if isMultiLock {
+          pendingLocks.insert(
+            contentsOf: entrySlots(requestSlot).compactMap { entries[$0]?.lock },
+            at: 0
+          )
         }
       } else {
-        open.removeLast()
+        pendingLocks.removeLast()
         removeIfUnused(lock, at: time)
       }
     }
@@ -333,23 +346,23 @@ struct LockTable: Sendable {
     locks.remove(slot)
   }
 
-  private mutating func append(_ part: UInt32, to list: inout LockEntryList) {
+  private mutating func append(_ entrySlot: UInt32, to list: inout LockEntryList) {
     let last = list.last
-    entries.update(part) { part in
-      part.previous = last
-      part.next = Self.none
+    entries.update(entrySlot) { entry in
+      entry.previous = last
+      entry.next = Self.none
     }
     if last == Self.none {
-      list.first = part
+      list.first = entrySlot
     } else {
-      entries.update(last) { $0.next = part }
+      entries.update(last) { $0.next = entrySlot }
     }
-    list.last = part
+    list.last = entrySlot
     list.count += 1
   }
 
-  private mutating func unlink(_ part: UInt32, from list: inout LockEntryList) {
-    guard let (previous, next) = entries[part].map({ ($0.previous, $0.next) }) else { return }
+  private mutating func unlink(_ entrySlot: UInt32, from list: inout LockEntryList) {
+    guard let (previous, next) = entries[entrySlot].map({ ($0.previous, $0.next) }) else { return }
     if previous == Self.none {
       list.first = next
     } else {
@@ -365,49 +378,49 @@ struct LockTable: Sendable {
 }
 
 extension LockRecord {
-  /// Notes a holder of that mode.
+  /// Updates the lock's usage for a new holder.
   mutating func addHolder(_ mode: Acquire.Mode) {
     switch mode {
     case .exclusive: isExclusive = true
-    case .shared: taken += 1
-    case .permits(let count, _): taken += UInt64(count)
+    case .shared: usedPermits += 1
+    case .permits(let count, _): usedPermits += UInt64(count)
     }
   }
 
-  /// Notes that a holder of that mode is gone.
+  /// Updates the lock's usage after a holder is removed.
   mutating func removeHolder(_ mode: Acquire.Mode) {
     switch mode {
     case .exclusive: isExclusive = false
-    case .shared: taken -= 1
-    case .permits(let count, _): taken -= UInt64(count)
+    case .shared: usedPermits -= 1
+    case .permits(let count, _): usedPermits -= UInt64(count)
     }
   }
 }
 
 extension SlotTable {
-  /// The object in `slot`, or nil where a list ends.
+  /// The element in `slot`, or `nil` if `slot` is the end-of-list sentinel.
   subscript(slot: UInt32, orNone none: UInt32) -> Element? { slot == none ? nil : self[slot] }
 }
 
 extension RecordTree {
-  /// The slot that stands under a key.
-  func slot(under key: [UInt8]) -> UInt32? {
+  /// Returns the slot stored for `key`, or `nil` if there is none.
+  func slot(forKey key: [UInt8]) -> UInt32? {
     find(key.span).map { UInt32($0.created) }
   }
 
-  /// Lets a key stand for a slot.
-  mutating func setSlot(_ slot: UInt32, under key: [UInt8]) {
-    let nothing: [UInt8] = []
+  /// Stores a slot for `key`, using the record's `created` field.
+  mutating func setSlot(_ slot: UInt32, forKey key: [UInt8]) {
+    let emptyValue: [UInt8] = []
     set(
       key.span,
-      nothing.span,
+      emptyValue.span,
       KeyRecord.Metadata(modified: 0, created: UInt64(slot), version: 1, lease: 0, position: 0)
     )
   }
 }
 
 extension UInt64 {
-  /// The number as bytes that sort as it does.
+  /// The big-endian encoding, whose lexicographic order matches numeric order.
   var bigEndianBytes: [UInt8] {
     var bytes: [UInt8] = []
     bytes.reserveCapacity(8)

@@ -1,7 +1,7 @@
 import RoostBase
 import RoostWire
 
-/// Locks: taken, given back, taken away.
+/// Commands that acquire, release, and revoke locks.
 extension ReplicatedState {
   mutating func acquire(
     _ acquire: Acquire,
@@ -10,77 +10,81 @@ extension ReplicatedState {
   ) throws(Failure) {
     guard let slot = caller.slot else { throw Failure(.sessionRequired) }
     if try reenter(acquire, by: caller, into: &output) { return }
-    try check(acquire.targets)
-    guard locks.lockRequests.count < limits.claims, locks.lockRequests.hasCapacity,
+    try validateTargets(acquire.targets)
+    guard locks.lockRequests.count < limits.lockRequests, locks.lockRequests.hasCapacity,
       locks.locks.hasCapacity,
-      locks.entries.count < limits.claims * 2
-    else { throw Failure(.limitReached, detail: UInt64(limits.claims)) }
+      locks.entries.count < limits.lockRequests * 2
+    else { throw Failure(.limitReached, detail: UInt64(limits.lockRequests)) }
     let now = time.rawValue
     let isFree = locks.isFree(acquire.targets, at: now)
     if !isFree { try checkCanWait(acquire, by: caller) }
-    let deadline = isFree ? 0 : now.addingCapped(acquire.wait.millisecondsCapped)
-    let claim = LockRequest(
+    let deadline = isFree ? 0 : now.addingSaturating(acquire.wait.millisecondsAsNanoseconds)
+    let request = LockRequest(
       session: caller.session.rawValue,
       sessionSlot: slot,
       sequence: caller.sequence.rawValue,
       owner: acquire.owner,
-      delay: min(acquire.delay, StateLimits.maxLockDelay) * 1_000_000,
-      since: now,
+      lockDelay: min(acquire.delay, StateLimits.maxLockDelay) * 1_000_000,
+      startTime: now,
       deadline: deadline
     )
-    let added = locks.add(claim, acquire.targets, isGranted: isFree)
-    link(added, to: slot)
+    let requestSlot = locks.add(request, acquire.targets, isGranted: isFree)
+    link(requestSlot, to: slot)
     guard !isFree else {
-      let token = locks.grant(added, wasWaiting: false, at: now)
+      let token = locks.grant(requestSlot, wasWaiting: false, at: now)
       return output.reply(.lock(.granted(token: token)))
     }
     if deadline != .max {
       timers.insert(
-        Timer(time: deadline, kind: .claimDeadline, id: locks.lockRequests.id(ofSlot: added))
+        Timer(
+          time: deadline,
+          kind: .lockWaitTimeout,
+          id: locks.lockRequests.id(ofSlot: requestSlot)
+        )
       )
     }
-    output.reply(.lock(.waiting(ahead: ahead(of: added))))
+    output.reply(.lock(.waiting(ahead: queuePosition(of: requestSlot))))
   }
 
-  /// Refuses wants that name a lock twice or ask for permits it does not have.
-  private func check(_ wants: [Acquire.Target]) throws(Failure) {
-    for (index, want) in wants.enumerated() {
-      if let lock = locks.lock(named: want.name) {
-        guard locks.locks.withElement(lock, { LockTable.isCompatible($0, want.mode) }) else {
-          throw Failure(.lockModeMismatch, bytes: want.name)
+  /// Throws if a lock is listed twice or its requested mode is incompatible with the existing lock.
+  private func validateTargets(_ targets: [Acquire.Target]) throws(Failure) {
+    for (index, target) in targets.enumerated() {
+      if let lock = locks.lock(named: target.name) {
+        guard locks.locks.withElement(lock, { LockTable.isCompatible($0, target.mode) }) else {
+          throw Failure(.lockModeMismatch, bytes: target.name)
         }
       }
-      guard !wants[..<index].contains(where: { $0.name == want.name }) else {
-        throw Failure(.lockAlreadyHeld, bytes: want.name)
+      guard !targets[..<index].contains(where: { $0.name == target.name }) else {
+        throw Failure(.lockAlreadyHeld, bytes: target.name)
       }
     }
   }
 
-  /// Refuses to wait where the caller will not, or where nobody would ever get on.
+  /// Throws if the request doesn't allow waiting or if waiting would deadlock.
   private func checkCanWait(_ acquire: Acquire, by caller: Caller) throws(Failure) {
-    let asker = (session: caller.session.rawValue, owner: acquire.owner)
-    let circle = locks.cycle(closedBy: acquire.targets, of: asker)
-    if let circle {
-      if circle.count == 1 {
-        throw Failure(.lockAlreadyHeld, bytes: circle[0].lock)
+    let requester = (session: caller.session.rawValue, owner: acquire.owner)
+    let cycle = locks.findDeadlock(targets: acquire.targets, requester: requester)
+    if let cycle {
+      if cycle.count == 1 {
+        throw Failure(.lockAlreadyHeld, bytes: cycle[0].lock)
       }
-      if acquire.wait > 0 { throw Failure(.deadlock, bytes: Self.encoded(circle)) }
+      if acquire.wait > 0 { throw Failure(.deadlock, bytes: Self.encoded(cycle)) }
     }
     guard acquire.wait > 0 else { throw Failure(.lockBusy, bytes: acquire.targets[0].name) }
   }
 
-  /// The circle as a failure carries it: for each lock its name and who holds it.
-  private static func encoded(_ circle: [LockTable.Link]) -> [UInt8] {
+  /// Encodes a deadlock cycle for an error reply, as pairs of lock name and holding session.
+  private static func encoded(_ cycle: [LockTable.WaitEdge]) -> [UInt8] {
     var bytes: [UInt8] = []
-    for link in circle {
-      guard bytes.count + link.lock.count + 10 <= Failure.byteLimit else { break }
-      bytes.append(short: link.lock)
-      bytes.append(littleEndian: link.holder)
+    for edge in cycle {
+      guard bytes.count + edge.lock.count + 10 <= Failure.byteLimit else { break }
+      bytes.append(short: edge.lock)
+      bytes.append(littleEndian: edge.holder)
     }
     return bytes
   }
 
-  /// Takes a lock once more for an owner that holds it, if that was asked for; answers whether it was.
+  /// Handles a reentrant acquire by the current holder, and returns `false` for any other request.
   private mutating func reenter(
     _ acquire: Acquire,
     by caller: Caller,
@@ -88,47 +92,54 @@ extension ReplicatedState {
   ) throws(Failure) -> Bool {
     guard acquire.isReentrant else { return false }
     let owner = (session: caller.session.rawValue, owner: acquire.owner)
-    guard let part = locks.heldEntry(of: acquire.targets[0], by: owner),
-      let (depth, claim) = locks.entries[part].map({ ($0.depth, $0.claim) })
+    guard let entrySlot = locks.heldEntry(of: acquire.targets[0], by: owner),
+      let (depth, requestSlot) = locks.entries[entrySlot].map({ ($0.depth, $0.requestSlot) })
     else { return false }
     guard depth < .max else { throw Failure(.limitReached) }
-    locks.entries.update(part) { $0.depth += 1 }
-    output.reply(.lock(.granted(token: locks.lockRequests[claim]?.token ?? 0)))
+    locks.entries.update(entrySlot) { $0.depth += 1 }
+    output.reply(.lock(.granted(token: locks.lockRequests[requestSlot]?.token ?? 0)))
     return true
   }
 
-  /// Where the claim of an acknowledged acquire stands that had to wait: a retry finds its place.
+  /// Returns the current state of a lock request that had to wait, so that a retry can learn it
+  /// even after the original reply was acknowledged.
   func lockRequestState(of caller: Caller) -> LockState? {
     guard
-      let claim = locks.claim(ofRequest: caller.sequence.rawValue, by: caller.session.rawValue),
-      let (isWaiting, token) = locks.lockRequests[claim].map({ ($0.isWaiting, $0.token) })
+      let requestSlot = locks.findRequest(
+        sequence: caller.sequence.rawValue,
+        session: caller.session.rawValue
+      ),
+      let (isWaiting, token) = locks.lockRequests[requestSlot].map({ ($0.isWaiting, $0.token) })
     else { return nil }
-    if isWaiting { return .waiting(ahead: ahead(of: claim)) }
-    return locks.isRevoked(claim) ? nil : .granted(token: token)
+    if isWaiting { return .waiting(ahead: queuePosition(of: requestSlot)) }
+    return locks.isRevoked(requestSlot) ? nil : .granted(token: token)
   }
 
-  /// The claim of an acquire that waits, or waited, or whose reply, a grant, the session has not acknowledged.
-  private func claim(ofRequest sequence: UInt64, by caller: Caller, _ slot: UInt32) -> UInt32? {
+  /// Returns the slot of a lock request that had to wait or whose grant is still unacknowledged.
+  private func findLockRequest(sequence: UInt64, by caller: Caller, _ slot: UInt32) -> UInt32? {
     let session = caller.session.rawValue
-    if let claim = locks.claim(ofRequest: sequence, by: session) { return claim }
-    var stored: [UInt8] = []
-    let isStored = sessions.withElement(slot) { session in
-      session.replies.append(replyTo: sequence, to: &stored)
+    if let requestSlot = locks.findRequest(sequence: sequence, session: session) {
+      return requestSlot
     }
-    guard isStored, case .lock(.granted(let token))? = try? Reply(decodingAll: stored),
-      let claim = locks.claim(withToken: token), locks.lockRequests[claim]?.session == session,
-      locks.lockRequests[claim]?.sequence == sequence
+    var cachedReply: [UInt8] = []
+    let isStored = sessions.withElement(slot) { session in
+      session.replies.append(replyTo: sequence, to: &cachedReply)
+    }
+    guard isStored, case .lock(.granted(let token))? = try? Reply(decodingAll: cachedReply),
+      let requestSlot = locks.findRequest(withToken: token),
+      locks.lockRequests[requestSlot]?.session == session,
+      locks.lockRequests[requestSlot]?.sequence == sequence
     else { return nil }
-    return claim
+    return requestSlot
   }
 
-  private func ahead(of claim: UInt32) -> UInt64 {
-    var most = 0
-    for part in locks.entrySlots(claim) {
-      guard let lock = locks.entries[part]?.lock else { continue }
-      most = max(most, locks.locks.withElement(lock) { $0.waiters.count - 1 })
+  private func queuePosition(of requestSlot: UInt32) -> UInt64 {
+    var maxAhead = 0
+    for entrySlot in locks.entrySlots(requestSlot) {
+      guard let lock = locks.entries[entrySlot]?.lock else { continue }
+      maxAhead = max(maxAhead, locks.locks.withElement(lock) { $0.waiters.count - 1 })
     }
-    return UInt64(most)
+    return UInt64(maxAhead)
   }
 
   mutating func release(
@@ -136,23 +147,24 @@ extension ReplicatedState {
     by caller: Caller,
     into output: inout AppliedOutput
   ) throws(Failure) {
-    guard let claim = locks.claim(withToken: release.token),
-      locks.lockRequests[claim]?.session == caller.session.rawValue, caller.slot != nil
+    guard let requestSlot = locks.findRequest(withToken: release.token),
+      locks.lockRequests[requestSlot]?.session == caller.session.rawValue, caller.slot != nil
     else { throw Failure(.lockNotHeld, bytes: release.name) }
     guard !release.name.isEmpty else {
-      guard !locks.isRevoked(claim) else { throw Failure(.lockNotHeld, bytes: release.name) }
-      removeLockRequest(claim, appliesDelay: false, into: &output)
+      guard !locks.isRevoked(requestSlot) else { throw Failure(.lockNotHeld, bytes: release.name) }
+      removeLockRequest(requestSlot, appliesDelay: false, into: &output)
       return output.reply(.released(depth: 0))
     }
-    guard let lock = locks.lock(named: release.name), let part = locks.part(of: claim, in: lock),
+    guard let lock = locks.lock(named: release.name),
+      let entrySlot = locks.findEntry(of: requestSlot, in: lock),
       locks.locks.withElement(lock, { $0.revokedThrough < release.token })
     else { throw Failure(.lockNotHeld, bytes: release.name) }
-    let depth = (locks.entries[part]?.depth ?? 1) - 1
+    let depth = (locks.entries[entrySlot]?.depth ?? 1) - 1
     if depth > 0 {
-      locks.entries.update(part) { $0.depth = depth }
+      locks.entries.update(entrySlot) { $0.depth = depth }
     } else {
-      removeLockEntry(part, of: claim)
-      advance([lock], into: &output)
+      removeLockEntry(entrySlot, of: requestSlot)
+      advanceQueues([lock], into: &output)
     }
     output.reply(.released(depth: depth))
   }
@@ -163,13 +175,13 @@ extension ReplicatedState {
     into output: inout AppliedOutput
   ) throws(Failure) {
     guard let slot = caller.slot else { throw Failure(.sessionRequired) }
-    guard let claim = claim(ofRequest: sequence.rawValue, by: caller, slot),
-      let (isWaiting, token) = locks.lockRequests[claim].map({ ($0.isWaiting, $0.token) }),
-      isWaiting || !locks.isRevoked(claim)
+    guard let requestSlot = findLockRequest(sequence: sequence.rawValue, by: caller, slot),
+      let (isWaiting, token) = locks.lockRequests[requestSlot].map({ ($0.isWaiting, $0.token) }),
+      isWaiting || !locks.isRevoked(requestSlot)
     else { throw Failure(.lockNotHeld) }
     guard isWaiting else { return output.reply(.lock(.granted(token: token))) }
-    resolve(claim, .failure(Failure(.lockCancelled)), into: &output)
-    removeLockRequest(claim, appliesDelay: false, into: &output)
+    resolve(requestSlot, .failure(Failure(.lockCancelled)), into: &output)
+    removeLockRequest(requestSlot, appliesDelay: false, into: &output)
     output.reply(.done)
   }
 
@@ -177,67 +189,73 @@ extension ReplicatedState {
     _ name: [UInt8],
     into output: inout AppliedOutput
   ) throws(Failure) {
-    guard let lock = locks.lock(named: name), let newest = locks.newestGrant(of: lock) else {
+    guard let lock = locks.lock(named: name), let newestToken = locks.newestGrant(of: lock) else {
       throw Failure(.lockNotHeld, bytes: name)
     }
-    locks.locks.update(lock) { $0.revokedThrough = newest }
+    locks.locks.update(lock) { $0.revokedThrough = newestToken }
     removeRevokedGrants(lock, into: &output)
     output.reply(.done)
   }
 
-  /// Takes away grants that an operator ended and tells their sessions, in steps; then others get on.
+  /// Incrementally removes a lock's revoked grants and notifies their sessions, then grants the
+  /// lock to its waiters.
   private mutating func removeRevokedGrants(_ lock: UInt32, into output: inout AppliedOutput) {
-    while let part = locks.firstRevokedEntry(of: lock), let holder = locks.entries[part] {
-      guard stepsLeft > 0 else { return scheduleAdvance(with: lock) }
+    while let entrySlot = locks.firstRevokedEntry(of: lock), let holder = locks.entries[entrySlot] {
+      guard stepsLeft > 0 else { return scheduleAdvance(for: lock) }
       stepsLeft -= LockTable.stepsPerLock
-      if let claim = locks.lockRequests[holder.claim], let name = locks.locks[lock]?.name {
+      if let request = locks.lockRequests[holder.requestSlot], let name = locks.locks[lock]?.name {
         output.push(
-          .lockLost(token: claim.token, name: name),
-          to: SessionID(claim.session),
-          about: SequenceNumber(claim.sequence)
+          .lockLost(token: request.token, name: name),
+          to: SessionID(request.session),
+          sequence: SequenceNumber(request.sequence)
         )
       }
-      removeLockEntry(part, of: holder.claim)
+      removeLockEntry(entrySlot, of: holder.requestSlot)
     }
-    advance([lock], into: &output)
+    advanceQueues([lock], into: &output)
   }
 
-  private mutating func scheduleAdvance(with lock: UInt32) {
+  private mutating func scheduleAdvance(for lock: UInt32) {
     let id = locks.locks.id(ofSlot: lock)
     timers.insert(Timer(time: time.rawValue, kind: .lockAdvance, id: id))
   }
 
-  /// Whether a grant of that token still holds that lock, and its session lives.
-  func holds(_ lockGuard: Fence) -> Bool {
-    guard let claim = locks.claim(withToken: lockGuard.token),
-      let lock = locks.lock(named: lockGuard.lock), locks.part(of: claim, in: lock) != nil,
-      locks.locks.withElement(lock, { $0.revokedThrough < lockGuard.token }),
-      let session = locks.lockRequests[claim]?.session
+  /// Returns whether the fencing token's grant still holds the lock and its session is alive.
+  func isFenceValid(_ fence: Fence) -> Bool {
+    guard let requestSlot = locks.findRequest(withToken: fence.token),
+      let lock = locks.lock(named: fence.lock), locks.findEntry(of: requestSlot, in: lock) != nil,
+      locks.locks.withElement(lock, { $0.revokedThrough < fence.token }),
+      let session = locks.lockRequests[requestSlot]?.session
     else { return false }
     return liveSession(SessionID(session)) != nil
   }
 
-  /// Bound prefixes that are looked at for one key; only prefixes chosen to that end can make it more.
+  /// The maximum number of binding lookups per key, which only adversarial prefixes can reach.
   private static let maxBindingLookups = 64
 
-  /// The lock that the longest bound prefix of `key` names, if one is bound; and how many were looked at.
-  func binding(of key: [UInt8]) -> (lock: [UInt8]?, looks: Int) {
+  /// Returns the lock bound to the longest matching prefix of `key`, if any, and the number of
+  /// lookups performed.
+  ///
+  /// The count is `Int.max` if the search hit the lookup limit.
+  func binding(of key: [UInt8]) -> (lock: [UInt8]?, lookups: Int) {
     guard locks.bindings.count > 0 else { return (nil, 0) }
     let start: [UInt8] = []
-    var upTo = key
-    var looks = 0
-    while looks < Self.maxBindingLookups {
-      looks += 1
-      var found: KeyRecord?
-      locks.bindings.visit(from: start.span, to: upTo + [0], isReverse: true) { record in
-        found = record
+    var searchKey = key
+    var lookups = 0
+    while lookups < Self.maxBindingLookups {
+      lookups += 1
+      var candidate: KeyRecord?
+      locks.bindings.visit(from: start.span, to: searchKey + [0], isReverse: true) { record in
+        candidate = record
         return false
       }
-      guard let found else { return (nil, looks) }
-      let prefix = found.key
-      if upTo.starts(with: prefix) { return (found.value, looks) }
-      // A shorter prefix of the key cannot be longer than what both have in common.
-      upTo = Array(upTo[..<RecordTreeNode.commonPrefix(prefix.span, upTo.span)])
+      guard let candidate else { return (nil, lookups) }
+      let prefix = candidate.key
+      if searchKey.starts(with: prefix) { return (candidate.value, lookups) }
+      // Any matching binding must be a prefix of both keys, so retry with their common prefix.
+      searchKey = Array(
+        searchKey[..<RecordTreeNode.commonPrefixLength(prefix.span, searchKey.span)]
+      )
     }
     return (nil, .max)
   }
@@ -246,8 +264,8 @@ extension ReplicatedState {
     guard locks.bindings.count < limits.bindings else {
       throw Failure(.limitReached, detail: UInt64(limits.bindings))
     }
-    let numbers = KeyRecord.Metadata(modified: 0, created: 0, version: 1, lease: 0, position: 0)
-    locks.bindings.set(bind.prefix.span, bind.lock.span, numbers)
+    let metadata = KeyRecord.Metadata(modified: 0, created: 0, version: 1, lease: 0, position: 0)
+    locks.bindings.set(bind.prefix.span, bind.lock.span, metadata)
     output.reply(.done)
   }
 
@@ -257,68 +275,69 @@ extension ReplicatedState {
   }
 }
 
-/// What moves claims on: grants, deadlines, ends.
+/// Granting, timing out, and removing lock requests.
 extension ReplicatedState {
-  /// Tells a waiting claim's request how it ended, now and at every retry.
+  /// Sends the final result of a waiting request to its session and caches it for retries.
   mutating func resolve(
-    _ claim: UInt32,
+    _ requestSlot: UInt32,
     _ reply: Reply,
     into output: inout AppliedOutput
   ) {
-    guard let claim = locks.lockRequests[claim] else { return }
+    guard let request = locks.lockRequests[requestSlot] else { return }
     let bytes = reply.encoded()
-    _ = updateReplies(of: claim.sessionSlot) { session in
-      // The session has not acknowledged it: a retry must learn what became of it.
-      if session.replies.remove(claim.sequence) {
-        session.replies.append(bytes.span, for: claim.sequence)
+    _ = updateReplies(of: request.sessionSlot) { session in
+      // Replace the unacknowledged reply so that a retry receives the final result.
+      if session.replies.remove(request.sequence) {
+        session.replies.append(bytes.span, for: request.sequence)
       }
     }
-    let sequence = SequenceNumber(claim.sequence)
-    output.push(.lockResolved(sequence, reply), to: SessionID(claim.session), about: sequence)
+    let sequence = SequenceNumber(request.sequence)
+    output.push(.lockResolved(sequence, reply), to: SessionID(request.session), sequence: sequence)
   }
 
-  /// Gives what became free to those who wait.
-  mutating func advance(_ freed: [UInt32], into output: inout AppliedOutput) {
-    var open = freed
-    let granted = locks.advance(
-      &open,
+  /// Grants released locks to their waiters, deferring any work that exceeds the step budget.
+  mutating func advanceQueues(_ releasedLocks: [UInt32], into output: inout AppliedOutput) {
+    var pendingLocks = releasedLocks
+    let granted = locks.grantWaiters(
+      &pendingLocks,
       steps: &stepsLeft,
       at: time.rawValue,
       sessions: sessions
     )
-    for claim in granted {
-      let token = locks.lockRequests[claim]?.token ?? 0
-      resolve(claim, .lock(.granted(token: token)), into: &output)
+    for requestSlot in granted {
+      let token = locks.lockRequests[requestSlot]?.token ?? 0
+      resolve(requestSlot, .lock(.granted(token: token)), into: &output)
     }
-    for lock in Set(open).sorted() { scheduleAdvance(with: lock) }
+    for lock in Set(pendingLocks).sorted() { scheduleAdvance(for: lock) }
   }
 
-  /// Takes one part from a claim, and the claim away if it was the last.
-  private mutating func removeLockEntry(_ part: UInt32, of claim: UInt32) {
-    guard locks.remove(part) else { return }
-    unlink(claim)
-    locks.removeEmpty(claim)
+  /// Removes one of a request's entries, and removes the request if that was its last entry.
+  private mutating func removeLockEntry(_ entrySlot: UInt32, of requestSlot: UInt32) {
+    guard locks.remove(entrySlot) else { return }
+    unlink(requestSlot)
+    locks.removeEmptyRequest(requestSlot)
   }
 
-  /// Takes a whole claim away and gives on what it held; its locks rest first if they must.
+  /// Removes a request and passes its locks to the next waiters, optionally after the lock delay.
   mutating func removeLockRequest(
-    _ claim: UInt32,
+    _ requestSlot: UInt32,
     appliesDelay: Bool,
     into output: inout AppliedOutput
   ) {
-    guard let removed = locks.lockRequests[claim] else { return }
-    var freed: [UInt32] = []
-    let until = appliesDelay && !removed.isWaiting ? time.rawValue.addingCapped(removed.delay) : 0
-    for part in locks.entrySlots(claim) {
-      guard let lock = locks.entries[part]?.lock else { continue }
-      freed.append(lock)
-      let isVoid = locks.locks.withElement(lock) { removed.token <= $0.revokedThrough }
-      if until > time.rawValue, !isVoid { applyLockDelay(lock, until: until) }
-      _ = locks.remove(part)
+    guard let removed = locks.lockRequests[requestSlot] else { return }
+    var releasedLocks: [UInt32] = []
+    let delayDeadline =
+      appliesDelay && !removed.isWaiting ? time.rawValue.addingSaturating(removed.lockDelay) : 0
+    for entrySlot in locks.entrySlots(requestSlot) {
+      guard let lock = locks.entries[entrySlot]?.lock else { continue }
+      releasedLocks.append(lock)
+      let isRevoked = locks.locks.withElement(lock) { removed.token <= $0.revokedThrough }
+      if delayDeadline > time.rawValue, !isRevoked { applyLockDelay(lock, until: delayDeadline) }
+      _ = locks.remove(entrySlot)
     }
-    unlink(claim)
-    locks.removeEmpty(claim)
-    advance(freed, into: &output)
+    unlink(requestSlot)
+    locks.removeEmptyRequest(requestSlot)
+    advanceQueues(releasedLocks, into: &output)
   }
 
   private mutating func applyLockDelay(_ lock: UInt32, until: UInt64) {
@@ -326,20 +345,22 @@ extension ReplicatedState {
     timers.insert(Timer(time: until, kind: .lockDelay, id: locks.locks.id(ofSlot: lock)))
   }
 
-  private mutating func link(_ claim: UInt32, to session: UInt32) {
+  private mutating func link(_ requestSlot: UInt32, to session: UInt32) {
     let next =
       sessions.update(session) { session in
         let next = session.firstLockRequest
-        session.firstLockRequest = claim
+        session.firstLockRequest = requestSlot
         session.lockRequestCount += 1
         return next
       } ?? LockTable.none
-    locks.lockRequests.update(claim) { $0.nextInSession = next }
-    if next != LockTable.none { locks.lockRequests.update(next) { $0.previousInSession = claim } }
+    locks.lockRequests.update(requestSlot) { $0.nextInSession = next }
+    if next != LockTable.none {
+      locks.lockRequests.update(next) { $0.previousInSession = requestSlot }
+    }
   }
 
-  private mutating func unlink(_ claim: UInt32) {
-    guard let removed = locks.lockRequests[claim] else { return }
+  private mutating func unlink(_ requestSlot: UInt32) {
+    guard let removed = locks.lockRequests[requestSlot] else { return }
     let (previous, next) = (removed.previousInSession, removed.nextInSession)
     _ = sessions.update(removed.sessionSlot) { session in
       session.lockRequestCount -= 1
@@ -353,27 +374,27 @@ extension ReplicatedState {
     }
   }
 
-  /// Ends the wait of a claim whose deadline has come.
+  /// Fails a waiting lock request that has reached its deadline.
   mutating func expireWait(_ timer: Timer, into output: inout AppliedOutput) {
-    guard let claim = locks.lockRequests.slot(of: timer.id),
-      locks.lockRequests[claim]?.isWaiting == true
+    guard let requestSlot = locks.lockRequests.slot(of: timer.id),
+      locks.lockRequests[requestSlot]?.isWaiting == true
     else { return }
-    resolve(claim, .failure(Failure(.lockTimedOut)), into: &output)
-    removeLockRequest(claim, appliesDelay: false, into: &output)
+    resolve(requestSlot, .failure(Failure(.lockTimedOut)), into: &output)
+    removeLockRequest(requestSlot, appliesDelay: false, into: &output)
   }
 
-  /// Goes on with a lock that rested, or whose waiters were too many for one entry.
-  mutating func advance(_ timer: Timer, into output: inout AppliedOutput) {
+  /// Resumes processing a lock after its lock delay ends or an earlier entry ran out of steps.
+  mutating func handleLockTimer(_ timer: Timer, into output: inout AppliedOutput) {
     guard let lock = locks.locks.slot(of: timer.id) else { return }
-    // Whatever the limit is, it goes on.
+    // Always allow at least one step to guarantee progress.
     stepsLeft = max(stepsLeft, 1)
     removeRevokedGrants(lock, into: &output)
   }
 }
 
 extension UInt64 {
-  /// So many milliseconds in nanoseconds, or the greatest number if they are more than that.
-  var millisecondsCapped: UInt64 {
+  /// This value converted from milliseconds to nanoseconds, saturating on overflow.
+  var millisecondsAsNanoseconds: UInt64 {
     let (product, overflow) = multipliedReportingOverflow(by: 1_000_000)
     return overflow ? .max : product
   }

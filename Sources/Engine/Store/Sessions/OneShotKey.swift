@@ -16,7 +16,7 @@ struct OneShotKey: Sendable {
 
   let id: OneShotID
   var expiry: ClusterTime
-  /// The sender's user number, or 0 for anonymous callers and the data directory's owner.
+  /// The sender's user ID, or 0 for anonymous callers and the data directory's owner.
   var user: UInt64
 
   var bytes: [UInt8] {

@@ -1,26 +1,26 @@
 import RoostBase
 import RoostWire
 
-/// Who asks, as the commands need it.
+/// The session and identity of the client that sent a command.
 struct Caller {
-  /// The session's slot, or nil for a request without a session.
+  /// The session's slot, or `nil` for a one-shot request.
   var slot: UInt32?
   var session: SessionID = .zero
   var sequence: SequenceNumber = .zero
-  /// What the connection has shown that it came over.
+  /// The credential of the connection that the request arrived on.
   var credential = Credential.none
   var principal = Principal(userIndex: nil, isUnrestricted: true)
 }
 
-/// At most once: every request passes here, and none is executed twice.
+/// Request deduplication, which ensures that each request executes at most once.
 extension ReplicatedState {
-  /// Applies one request of a batch and ends its reply.
+  /// Applies one request from a batch and appends its reply.
   mutating func apply(
     _ payload: [UInt8],
     _ request: Range<Int>,
     into output: inout AppliedOutput
   ) {
-    // A deletion in steps has its reply when it is done.
+    // An incremental range deletion writes its reply when it completes.
     defer { if deletion == nil { output.endReply() } }
     var input = payload.span.extracting(request)
     let identity: RequestIdentity
@@ -30,7 +30,7 @@ extension ReplicatedState {
         return output.fail(.tooLarge)
       }
       identity = try RequestIdentity(decoding: &input)
-      if input.count > 0, input[0] == Request.credentialMark {
+      if input.count > 0, input[0] == Request.credentialTag {
         input = input.extracting(droppingFirst: 1)
         credential = try Credential(decoding: &input)
       }
@@ -42,12 +42,12 @@ extension ReplicatedState {
       guard let slot = liveSession(session) else { return output.fail(.sessionExpired) }
       var caller = Caller(slot: slot, session: session, sequence: sequence, credential: credential)
       caller.principal = users.principal(with: credential, at: time.rawValue)
-      if let code = authorizationError(of: caller.principal, underSessionIn: slot) {
+      if let code = authorizationError(for: caller.principal, sessionSlot: slot) {
         return output.fail(code)
       }
       apply(input, by: caller, in: slot, firstIncomplete, into: &output)
     case .oneShot(let id, let expiry):
-      apply(input, of: credential, once: id, expiry, into: &output)
+      applyOneShot(input, credential: credential, id: id, expiry, into: &output)
     }
   }
 
@@ -60,20 +60,20 @@ extension ReplicatedState {
   ) {
     let sequence = caller.sequence
     guard sequence > .zero else {
-      return executeRepeatable(command, by: caller, into: &output)
+      return executeIdempotent(command, by: caller, into: &output)
     }
-    let isCrowded = storedReplyBytes >= limits.allStoredReplyBytes
+    let isReplyCacheFull = storedReplyBytes >= limits.totalStoredReplyBytes
     let admission = updateReplies(of: slot) { [limits] session in
       session.admit(
         sequence.rawValue,
         firstIncomplete: firstIncomplete.rawValue,
         limits: limits,
-        isCrowded: isCrowded
+        isReplyCacheFull: isReplyCacheFull
       )
     }
     switch admission {
     case .execute: break
-    case .answered: return replayReply(to: caller, into: &output)
+    case .duplicate: return replayReply(to: caller, into: &output)
     case .rejected(.alreadyAcknowledged):
       guard let state = lockRequestState(of: caller) else {
         return output.fail(.alreadyAcknowledged)
@@ -84,9 +84,12 @@ extension ReplicatedState {
     }
     let start = output.replyBytes.count
     execute(command, by: caller, into: &output)
-    let memory = RangeDeletion.ReplyDestination.session(slot: slot, sequence: sequence.rawValue)
+    let destination = RangeDeletion.ReplyDestination.session(
+      slot: slot,
+      sequence: sequence.rawValue
+    )
     if deletion != nil {
-      deletion?.replyDestination = memory
+      deletion?.replyDestination = destination
       return
     }
     store(output.replyBytes.span.extracting(droppingFirst: start), for: sequence.rawValue, of: slot)
@@ -97,32 +100,32 @@ extension ReplicatedState {
     for sequence: UInt64,
     of slot: UInt32
   ) {
-    // A closed session has nobody left to repeat a reply to.
+    // A closed session can't retry, so don't cache its reply.
     _ = updateReplies(of: slot) { session in
-      if !session.isEnding { session.store(reply, for: sequence) }
+      if !session.isTerminating { session.store(reply, for: sequence) }
     }
   }
 
-  /// Keeps the reply to a deletion in steps.
+  /// Caches the reply to a completed incremental range deletion.
   mutating func cacheReply(
     _ reply: borrowing Span<UInt8>,
-    in memory: RangeDeletion.ReplyDestination
+    in destination: RangeDeletion.ReplyDestination
   ) {
-    switch memory {
+    switch destination {
     case .session(let slot, let sequence): store(reply, for: sequence, of: slot)
-    case .once(let key): replyCache.insert(reply, for: key)
+    case .oneShot(let key): replyCache.insert(reply, for: key)
     }
   }
 
-  /// Changes a session and keeps count of the replies that all sessions store.
+  /// Mutates a session and updates `storedReplyBytes` to match.
   mutating func updateReplies<Result>(
     of slot: UInt32,
     _ body: (inout Session) -> Result
   ) -> Result? {
     sessions.update(slot) { session in
-      let before = session.replies.byteCount
+      let oldByteCount = session.replies.byteCount
       let result = body(&session)
-      storedReplyBytes += session.replies.byteCount - before
+      storedReplyBytes += session.replies.byteCount - oldByteCount
       return result
     }
   }
@@ -134,48 +137,48 @@ extension ReplicatedState {
         replyTo: caller.sequence.rawValue,
         to: &output.replyBytes
       )
-      precondition(isFound, "an answered request has a stored reply")
+      precondition(isFound, "duplicate request has no cached reply")
     }
   }
 
-  /// Runs a request without a session, unless it ran before or its time is over.
+  /// Executes a one-shot request unless it is a duplicate or has expired.
   ///
-  /// A reply is kept until cluster time is past the request's expiry, and from then on the request is
-  /// refused: at no moment can a duplicate find neither.
-  private mutating func apply(
+  /// The reply is cached until cluster time passes the request's expiry, after which the request is
+  /// rejected. There is no window in which a duplicate could execute.
+  private mutating func applyOneShot(
     _ command: Span<UInt8>,
-    of credential: Credential,
-    once id: OneShotID,
+    credential: Credential,
+    id: OneShotID,
     _ expiry: ClusterTime,
     into output: inout AppliedOutput
   ) {
     guard expiry >= time else { return output.fail(.oneShotExpired, detail: time.rawValue) }
-    guard expiry.rawValue - time.rawValue <= limits.oneShotAhead else {
+    guard expiry.rawValue - time.rawValue <= limits.maxOneShotTTL else {
       return output.fail(.oneShotTooFarAhead, detail: time.rawValue)
     }
     var caller = Caller(credential: credential)
     caller.principal = users.principal(with: credential, at: time.rawValue)
-    // No place is given away for answers to strangers.
+    // Don't let unauthenticated clients consume space in the reply cache.
     guard caller.principal.isUnrestricted || caller.principal.userIndex != nil else {
       return output.fail(.notAuthenticated)
     }
-    let key = OneShotKey(id: id, expiry: expiry, user: userNumber(of: credential))
-    if let earlier = replyCache.reply(for: key, at: time) {
-      return earlier.withValue { reply in output.replyBytes.append(contentsOf: reply) }
+    let key = OneShotKey(id: id, expiry: expiry, user: userID(of: credential))
+    if let cachedReply = replyCache.reply(for: key, at: time) {
+      return cachedReply.withValue { reply in output.replyBytes.append(contentsOf: reply) }
     }
-    if !users.isUnused, let earlier = replyCache.ambiguousReply(for: key, at: time) {
+    if !users.isUnused, let cachedReply = replyCache.ambiguousReply(for: key, at: time) {
       // Executing could apply the request twice, and replying could leak another caller's data.
       // Report an unknown outcome, unless no user owns the reply and the caller may read anything.
       guard key.user != 0, authorizationError(of: .administer, by: credential) == nil else {
         return output.fail(.alreadyAcknowledged)
       }
-      return earlier.withValue { reply in output.replyBytes.append(contentsOf: reply) }
+      return cachedReply.withValue { reply in output.replyBytes.append(contentsOf: reply) }
     }
     guard replyCache.hasCapacity(within: limits) else { return output.fail(.overloaded) }
     let start = output.replyBytes.count
     execute(command, by: caller, into: &output)
     if deletion != nil {
-      deletion?.replyDestination = .once(key)
+      deletion?.replyDestination = .oneShot(key)
       return
     }
     replyCache.insert(output.replyBytes.span.extracting(droppingFirst: start), for: key)

@@ -1,48 +1,48 @@
 import RoostBase
 import RoostWire
 
-/// Sessions: opened and kept alive through the log, ended by it.
+/// Commands that open, renew, and close sessions.
 extension ReplicatedState {
-  /// The slot of a session that has not ended, not even by a deadline nobody has worked off yet.
+  /// Returns the session's slot, or `nil` if it is unknown, closed, or past its deadline.
   func liveSession(_ id: SessionID) -> UInt32? {
     sessions.liveSlot(of: id.rawValue, at: time.rawValue)
   }
 
-  /// The deadline of something that starts now and lives for `ttl` milliseconds, or nil if none may.
+  /// Returns the time `ttl` milliseconds from now, or `nil` if the TTL is out of range.
   func deadline(ttl: UInt64) -> UInt64? {
     guard (StateLimits.minTTL...StateLimits.maxTTL).contains(ttl) else { return nil }
     let (sum, overflow) = time.rawValue.addingReportingOverflow(ttl * 1_000_000)
     return overflow ? nil : sum
   }
 
-  mutating func open(
-    _ open: OpenSession,
+  mutating func openSession(
+    _ request: OpenSession,
     by caller: Caller,
     into output: inout AppliedOutput
   ) throws(Failure) {
-    guard let deadline = deadline(ttl: open.ttl) else {
-      throw Failure(.invalidTTL, detail: open.ttl)
+    guard let deadline = deadline(ttl: request.ttl) else {
+      throw Failure(.invalidTTL, detail: request.ttl)
     }
     guard sessions.count < limits.sessions, sessions.hasCapacity else {
       throw Failure(.tooManySessions, detail: UInt64(limits.sessions))
     }
-    if let place = caller.principal.userIndex, !users.canOpenSession(place) {
-      throw Failure(.quotaExceeded, detail: users.limit(.sessions, of: place) ?? 0)
+    if let userIndex = caller.principal.userIndex, !users.canOpenSession(userIndex) {
+      throw Failure(.quotaExceeded, detail: users.limit(.sessions, of: userIndex) ?? 0)
     }
-    let user = userNumber(of: caller.credential)
-    users.countSession(of: user, 1)
-    let ttl = open.ttl * 1_000_000
+    let user = userID(of: caller.credential)
+    users.adjustSessionCount(of: user, 1)
+    let ttl = request.ttl * 1_000_000
     var slot: UInt32
     repeat {
       slot = sessions.insert { id in
-        Session(id: id, ttl: ttl, label: open.label, deadline: deadline, user: user)
+        Session(id: id, ttl: ttl, label: request.label, deadline: deadline, user: user)
       }
-      // Keys live as long as a lease or a session: no client's lease may have the same id.
-    } while leases.isNamed(sessions.id(ofSlot: slot)) && sessions.remove(slot) != nil
+      // Keys attach to leases and sessions by ID, so skip IDs that a client assigned to a lease.
+    } while leases.isCustomID(sessions.id(ofSlot: slot)) && sessions.remove(slot) != nil
     let id = sessions.id(ofSlot: slot)
-    timers.insert(Timer(time: deadline, kind: .sessionEnd, id: id))
+    timers.insert(Timer(time: deadline, kind: .sessionExpiry, id: id))
     output.reply(
-      .sessionOpened(SessionOpened(session: SessionID(id), ttl: open.ttl, time: time))
+      .sessionOpened(OpenSessionReply(session: SessionID(id), ttl: request.ttl, time: time))
     )
   }
 
@@ -50,74 +50,76 @@ extension ReplicatedState {
     guard let slot = caller.slot else { throw Failure(.sessionRequired) }
     let now = time.rawValue
     _ = sessions.update(slot) { session in
-      session.deadline = max(session.deadline, now.addingCapped(session.ttl))
+      session.deadline = max(session.deadline, now.addingSaturating(session.ttl))
     }
     output.reply(.done)
   }
 
-  mutating func close(_ caller: Caller, into output: inout AppliedOutput) throws(Failure) {
+  mutating func closeSession(_ caller: Caller, into output: inout AppliedOutput) throws(Failure) {
     guard let slot = caller.slot else { throw Failure(.sessionRequired) }
     endSession(slot, isClean: true)
     reapSession(slot, into: &output)
     output.reply(.done)
   }
 
-  /// Ends a session: no request of it runs from here on.
+  /// Marks a session as terminating so that its later requests are rejected.
   private mutating func endSession(_ slot: UInt32, isClean: Bool) {
     _ = updateReplies(of: slot) { session in
-      session.isEnding = true
-      session.endsUncleanly = !isClean
+      session.isTerminating = true
+      session.didExpire = !isClean
       session.replies = StoredReplies()
     }
   }
 
-  /// Tells what became of a request; one that has not run never will.
+  /// Reports a request's outcome, aborting the request if it hasn't executed yet.
   mutating func reportOutcome(_ outcome: Outcome, into output: inout AppliedOutput) throws(Failure)
   {
     let sequence = outcome.sequence.rawValue
     guard let slot = liveSession(outcome.session) else {
-      return output.reply(.outcome(.forgotten))
+      return output.reply(.outcome(.discarded))
     }
     let firstIncomplete = sessions.withElement(slot) { $0.firstIncomplete }
-    guard sequence >= firstIncomplete else { return output.reply(.outcome(.forgotten)) }
-    // What is aborted is remembered, so no more than a window of it.
+    guard sequence >= firstIncomplete else { return output.reply(.outcome(.discarded)) }
+    // Each abort is cached as a reply, so limit aborts to the request window.
     guard sequence - firstIncomplete < limits.requestWindow else {
       throw Failure(.windowExceeded)
     }
-    var stored: [UInt8] = []
+    var cachedReply: [UInt8] = []
     let isStored = sessions.withElement(slot) { session in
-      session.replies.append(replyTo: sequence, to: &stored)
+      session.replies.append(replyTo: sequence, to: &cachedReply)
     }
-    if isStored { return reportOutcome(stored, into: &output) }
-    let aborted = Reply.failure(Failure(.requestAborted)).encoded()
-    _ = updateReplies(of: slot) { $0.store(aborted.span, for: sequence) }
+    if isStored { return reportOutcome(cachedReply, into: &output) }
+    let abortedReply = Reply.failure(Failure(.requestAborted)).encoded()
+    _ = updateReplies(of: slot) { $0.store(abortedReply.span, for: sequence) }
     output.reply(.outcome(.aborted))
   }
 
-  private func reportOutcome(_ stored: [UInt8], into output: inout AppliedOutput) {
-    if stored == Reply.failure(Failure(.requestAborted)).encoded() {
+  private func reportOutcome(_ cachedReply: [UInt8], into output: inout AppliedOutput) {
+    if cachedReply == Reply.failure(Failure(.requestAborted)).encoded() {
       return output.reply(.outcome(.aborted))
     }
-    // A lock that is still awaited: success, kind 9, state 0.
-    if stored.count > 3, stored[0] == 0, stored[1] == 0, stored[2] == 9, stored[3] == 0 {
+    // Match the encoding of a waiting lock reply: success, kind 9, state 0.
+    if cachedReply.count > 3, cachedReply[0] == 0, cachedReply[1] == 0, cachedReply[2] == 9,
+      cachedReply[3] == 0
+    {
       return output.reply(.outcome(.waiting))
     }
     output.replyBytes.append(contentsOf: [0, 0, 11, 0])
-    output.replyBytes.append(prefixed: stored)
+    output.replyBytes.append(prefixed: cachedReply)
   }
 }
 
-/// Time: what has become due is worked off, a bounded number of steps an entry.
+/// Timer processing, which is limited to a fixed number of steps per entry.
 extension ReplicatedState {
-  /// Works off what is due; what is left then is due at once again.
+  /// Fires due timers until the step budget runs out, leaving the rest for the next entry.
   mutating func processTimers(into output: inout AppliedOutput) {
     replyCache.removeExpired(at: time, limit: limits.cleanupSteps)
     stepsLeft = limits.cleanupSteps
     while stepsLeft > 0, let timer = timers.first, timer.time <= time.rawValue {
       stepsLeft -= 1
       switch timer.kind {
-      case .sessionEnd: handleSessionTimer(timer)
-      case .leaseEnd: handleLeaseTimer(timer)
+      case .sessionExpiry: handleSessionTimer(timer)
+      case .leaseExpiry: handleLeaseTimer(timer)
       case .sessionReap:
         _ = timers.popFirst()
         guard let slot = sessions.slot(of: timer.id) else { continue }
@@ -128,43 +130,44 @@ extension ReplicatedState {
         } else {
           _ = timers.popFirst()
         }
-      case .claimDeadline:
+      case .lockWaitTimeout:
         _ = timers.popFirst()
         expireWait(timer, into: &output)
       case .lockDelay, .lockAdvance:
         _ = timers.popFirst()
-        advance(timer, into: &output)
+        handleLockTimer(timer, into: &output)
       }
     }
   }
 
-  /// Takes timers from the front that wait for nothing, so that ``nextDeadline`` is a real one.
+  /// Removes or reschedules stale timers at the top of the heap so that ``nextDeadline`` is
+  /// accurate.
   mutating func pruneStaleTimers() {
     for _ in 0..<limits.cleanupSteps {
       guard let timer = timers.first, timer.time > time.rawValue else { return }
-      guard let actual = actualTime(of: timer) else {
+      guard let fireTime = currentDeadline(of: timer) else {
         _ = timers.popFirst()
         continue
       }
-      guard actual > timer.time else { return }
-      timers.replaceFirst(with: Timer(time: actual, kind: timer.kind, id: timer.id))
+      guard fireTime > timer.time else { return }
+      timers.replaceFirst(with: Timer(time: fireTime, kind: timer.kind, id: timer.id))
     }
   }
 
-  /// When a timer should come up as things are now, or nil if never.
-  private func actualTime(of timer: Timer) -> UInt64? {
+  /// Returns the timer's up-to-date deadline, or `nil` if the timer is no longer needed.
+  private func currentDeadline(of timer: Timer) -> UInt64? {
     switch timer.kind {
-    case .sessionEnd:
+    case .sessionExpiry:
       guard let slot = sessions.slot(of: timer.id) else { return nil }
-      return sessions.withElement(slot) { $0.isEnding ? nil : $0.deadline }
-    case .leaseEnd:
+      return sessions.withElement(slot) { $0.isTerminating ? nil : $0.deadline }
+    case .leaseExpiry:
       guard let slot = leases.slot(of: timer.id) else { return nil }
-      return leases.withElement(slot) { $0.isEnding ? nil : $0.deadline }
-    case .claimDeadline:
+      return leases.withElement(slot) { $0.isTerminating ? nil : $0.deadline }
+    case .lockWaitTimeout:
       guard let slot = locks.lockRequests.slot(of: timer.id) else { return nil }
       return locks.lockRequests.withElement(slot) { $0.isWaiting ? timer.time : nil }
     case .lockDelay:
-      // A rest that was made longer has a timer of its own.
+      // Extending a lock delay adds a new timer, which supersedes this one.
       guard let slot = locks.locks.slot(of: timer.id) else { return nil }
       return locks.locks.withElement(slot) { $0.lockDelayDeadline == timer.time ? timer.time : nil }
     case .lockAdvance:
@@ -175,31 +178,31 @@ extension ReplicatedState {
 
   private mutating func handleSessionTimer(_ timer: Timer) {
     guard let slot = sessions.slot(of: timer.id),
-      let (deadline, isEnding) = sessions[slot].map({ ($0.deadline, $0.isEnding) }), !isEnding
+      let (deadline, isEnding) = sessions[slot].map({ ($0.deadline, $0.isTerminating) }), !isEnding
     else {
       _ = timers.popFirst()
       return
     }
     guard deadline <= timer.time else {
-      return timers.replaceFirst(with: Timer(time: deadline, kind: .sessionEnd, id: timer.id))
+      return timers.replaceFirst(with: Timer(time: deadline, kind: .sessionExpiry, id: timer.id))
     }
     timers.replaceFirst(with: Timer(time: time.rawValue, kind: .sessionReap, id: timer.id))
     endSession(slot, isClean: false)
   }
 
-  /// Takes away what an ended session leaves behind, in steps, and then itself.
+  /// Incrementally removes a terminating session's lock requests and keys, then the session itself.
   private mutating func reapSession(_ slot: UInt32, into output: inout AppliedOutput) {
     let id = sessions.id(ofSlot: slot)
-    let rests = sessions.withElement(slot) { $0.endsUncleanly }
+    let appliesDelay = sessions.withElement(slot) { $0.didExpire }
     stepsLeft = max(stepsLeft, 1)
     while stepsLeft > 0 {
-      let claim = sessions.withElement(slot) { $0.firstLockRequest }
-      guard claim != LockTable.none else { break }
-      stepsLeft -= LockTable.stepsPerLock * (locks.lockRequests[claim]?.entryCount ?? 1)
-      removeLockRequest(claim, appliesDelay: rests, into: &output)
+      let requestSlot = sessions.withElement(slot) { $0.firstLockRequest }
+      guard requestSlot != LockTable.none else { break }
+      stepsLeft -= LockTable.stepsPerLock * (locks.lockRequests[requestSlot]?.entryCount ?? 1)
+      removeLockRequest(requestSlot, appliesDelay: appliesDelay, into: &output)
     }
     if stepsLeft > 0, removeKeys(of: id) {
-      users.countSession(of: sessions.withElement(slot) { $0.user }, -1)
+      users.adjustSessionCount(of: sessions.withElement(slot) { $0.user }, -1)
       sessions.remove(slot)
     } else {
       timers.insert(Timer(time: time.rawValue, kind: .sessionReap, id: id))
@@ -208,8 +211,8 @@ extension ReplicatedState {
 }
 
 extension UInt64 {
-  /// The sum, or the greatest number if it is beyond that.
-  func addingCapped(_ other: UInt64) -> UInt64 {
+  /// Returns the sum, saturating at `UInt64.max` on overflow.
+  func addingSaturating(_ other: UInt64) -> UInt64 {
     let (sum, overflow) = addingReportingOverflow(other)
     return overflow ? .max : sum
   }

@@ -29,8 +29,8 @@ struct ReplyCache: Sendable {
 
   mutating func insert(_ reply: borrowing Span<UInt8>, for key: OneShotKey) {
     let bytes = key.bytes
-    let numbers = KeyRecord.Metadata(modified: 0, created: 0, version: 1, lease: 0, position: 0)
-    replies.set(bytes.span, reply, numbers)
+    let metadata = KeyRecord.Metadata(modified: 0, created: 0, version: 1, lease: 0, position: 0)
+    replies.set(bytes.span, reply, metadata)
     byteCount += OneShotKey.baseByteCount + reply.count
     indexExpiry(ofKey: bytes.span)
   }
@@ -41,15 +41,15 @@ struct ReplyCache: Sendable {
   /// the later of the two, because a copy of either attempt may still be in flight.
   mutating func reply(for key: OneShotKey, at time: ClusterTime) -> KeyRecord? {
     if let record = replies.find(key.bytes.span) { return record }
-    guard key.id.isStandalone, let known = expiries.find(key.indexBytes.span)?.modified,
-      known >= time.rawValue
+    guard key.id.isStandalone, let indexedExpiry = expiries.find(key.indexBytes.span)?.modified,
+      indexedExpiry >= time.rawValue
     else { return nil }
-    var earlier = key
-    earlier.expiry = ClusterTime(known)
-    guard let record = replies.find(earlier.bytes.span) else { return nil }
-    guard key.expiry > earlier.expiry else { return record }
+    var earlierKey = key
+    earlierKey.expiry = ClusterTime(indexedExpiry)
+    guard let record = replies.find(earlierKey.bytes.span) else { return nil }
+    guard key.expiry > earlierKey.expiry else { return record }
     record.withValue { reply in insert(reply, for: key) }
-    remove(earlier.bytes)
+    remove(earlierKey.bytes)
     return replies.find(key.bytes.span)
   }
 
@@ -58,9 +58,9 @@ struct ReplyCache: Sendable {
   /// They may be attempts by one client that gained or lost its credential in between, for example
   /// because auth was turned on or off.
   mutating func ambiguousReply(for key: OneShotKey, at time: ClusterTime) -> KeyRecord? {
-    var other = key
-    other.user = 0
-    guard key.user == 0 else { return reply(for: other, at: time) }
+    var otherKey = key
+    otherKey.user = 0
+    guard key.user == 0 else { return reply(for: otherKey, at: time) }
     let isIndexed = key.id.isStandalone
     let prefix = isIndexed ? key.indexBytes : key.bytes
     let end = KeyRange(prefix: prefix).end
@@ -68,10 +68,10 @@ struct ReplyCache: Sendable {
     (isIndexed ? expiries : replies).visit(from: prefix.span, to: end) { record in
       let isExpired = isIndexed && record.modified < now
       guard !isExpired, record.keyByteCount == prefix.count + 8 else { return true }
-      other.user = record.key.load(at: prefix.count)
+      otherKey.user = record.key.load(at: prefix.count)
       return false
     }
-    return other.user == 0 ? nil : reply(for: other, at: time)
+    return otherKey.user == 0 ? nil : reply(for: otherKey, at: time)
   }
 
   /// Adds a key to the expiry index if its ID is standalone.
@@ -79,26 +79,26 @@ struct ReplyCache: Sendable {
     guard key.count >= OneShotKey.baseByteCount, key[15] >> 7 == 1 else { return }
     var bytes = key.extracting(...)
     guard let expiry = try? bytes.read(UInt64.self).byteSwapped else { return }
-    let name = bytes.extracting(...)
-    let nothing: [UInt8] = []
-    let numbers = KeyRecord.Metadata(
+    let indexKey = bytes.extracting(...)
+    let emptyValue: [UInt8] = []
+    let metadata = KeyRecord.Metadata(
       modified: expiry,
       created: 0,
       version: 1,
       lease: 0,
       position: 0
     )
-    guard (expiries.find(name)?.modified ?? 0) <= expiry else { return }
-    expiries.set(name, nothing.span, numbers)
+    guard (expiries.find(indexKey)?.modified ?? 0) <= expiry else { return }
+    expiries.set(indexKey, emptyValue.span, metadata)
   }
 
   private mutating func remove(_ key: [UInt8]) {
     guard let size = replies.remove(key.span) else { return }
     byteCount -= OneShotKey.baseByteCount + size - key.count
     guard key[15] >> 7 == 1 else { return }
-    let name = Array(key[8...])
+    let indexKey = Array(key[8...])
     let expiry = UInt64(bigEndian: key.load(at: 0, as: UInt64.self).littleEndian)
-    if expiries.find(name.span)?.modified == expiry { expiries.remove(name.span) }
+    if expiries.find(indexKey.span)?.modified == expiry { expiries.remove(indexKey.span) }
   }
 
   /// The earliest time at which a reply can be removed, or `nil` if the cache is empty.

@@ -1,26 +1,26 @@
 import RoostWire
 
-/// A client, as the state remembers it: what it has done, and until when it lives.
+/// A client session, which tracks a deadline, cached replies, and lock requests.
 struct Session: SlotElement {
   let id: UInt64
-  /// Time to live, nanoseconds.
+  /// The time to live, in nanoseconds.
   let ttl: UInt64
   let label: [UInt8]
-  /// The number of the user that opened it, and alone may use it; 0: nobody's.
+  /// The ID of the user that opened and owns the session, or 0 if there is none.
   let user: UInt64
   var deadline: UInt64
-  /// The client has every reply below this sequence.
+  /// The lowest sequence number whose reply the client hasn't acknowledged.
   var firstIncomplete: UInt64 = 1
-  /// The highest sequence that was ever answered.
-  var highest: UInt64 = 0
+  /// The highest sequence number that has received a reply.
+  var highestSequence: UInt64 = 0
   var replies = StoredReplies()
-  /// Ended, and being cleared away in steps.
-  var isEnding = false
-  /// Whether the end came without a `closeSession`, so that locks rest.
-  var endsUncleanly = false
-  /// The first of the claims that the session holds or awaits.
+  /// Whether the session has closed or expired and is being cleaned up incrementally.
+  var isTerminating = false
+  /// Whether the session expired instead of being closed, in which case lock delays apply.
+  var didExpire = false
+  /// The head of the session's list of granted and waiting lock requests.
   var firstLockRequest = UInt32.max
-  /// How many they are; snapshots leave that out.
+  /// The number of lock requests, which isn't stored in snapshots.
   var lockRequestCount: UInt32 = 0
 
   init(id: UInt64, ttl: UInt64, label: [UInt8], deadline: UInt64, user: UInt64 = 0) {
@@ -31,95 +31,97 @@ struct Session: SlotElement {
     self.user = user
   }
 
-  /// What a session has to say to a request before anything else happens.
+  /// The result of checking a request against the session's deduplication state and limits.
   enum Admission: Equatable {
     case execute
-    case answered
+    case duplicate
     case rejected(ErrorCode)
   }
 
-  /// Decides on a request, as semantics demand: stale, answered, refused, or to be executed.
+  /// Decides whether to execute a request, replay its cached reply, or reject it.
   mutating func admit(
     _ sequence: UInt64,
-    firstIncomplete carried: UInt64,
+    firstIncomplete clientFirstIncomplete: UInt64,
     limits: StateLimits,
-    isCrowded: Bool
+    isReplyCacheFull: Bool
   ) -> Admission {
     guard sequence >= firstIncomplete else { return .rejected(.alreadyAcknowledged) }
-    if sequence <= highest, replies.contains(sequence) {
-      return .answered
+    if sequence <= highestSequence, replies.contains(sequence) {
+      return .duplicate
     }
-    acknowledge(below: carried)
+    acknowledge(below: clientFirstIncomplete)
     guard sequence - firstIncomplete < limits.requestWindow else {
       return .rejected(.windowExceeded)
     }
     guard replies.byteCount < limits.storedReplyBytes else { return .rejected(.storedReplyLimit) }
-    return isCrowded ? .rejected(.overloaded) : .execute
+    return isReplyCacheFull ? .rejected(.overloaded) : .execute
   }
 
-  /// Notes that the client has every reply below `sequence`.
+  /// Records that the client has received every reply below `sequence`, and discards those replies.
   mutating func acknowledge(below sequence: UInt64) {
     guard sequence > firstIncomplete else { return }
     firstIncomplete = sequence
     replies.acknowledge(below: sequence)
   }
 
-  /// Keeps the reply to a request for every retry of it.
+  /// Caches a reply so that retries of the request receive the same result.
   mutating func store(_ reply: borrowing Span<UInt8>, for sequence: UInt64) {
-    highest = max(highest, sequence)
+    highestSequence = max(highestSequence, sequence)
     guard sequence >= firstIncomplete else { return }
     replies.append(reply, for: sequence)
   }
 }
 
 extension SlotTable<Session> {
-  /// The slot of a session that has not ended by `time`, though nobody may have cleared it away yet.
+  /// Returns the session's slot, or `nil` if it is unknown, closed, or expired as of `time`.
   func liveSlot(of id: UInt64, at time: UInt64) -> UInt32? {
     guard let slot = slot(of: id) else { return nil }
-    return withElement(slot) { $0.isEnding || $0.deadline <= time } ? nil : slot
+    return withElement(slot) { $0.isTerminating || $0.deadline <= time } ? nil : slot
   }
 }
 
-/// How much of each thing the state holds; a test runs with tiny ones.
+/// The store's resource limits, which tests can lower.
 package struct StateLimits: Hashable, Sendable {
-  /// Requests of a session between its first incomplete one and its newest.
+  /// The maximum span of a session's unacknowledged sequence numbers.
   package var requestWindow: UInt64 = 512
-  /// Stored replies of a session at which it must acknowledge some first.
+  /// The size of a session's cached replies at which new requests are rejected until it
+  /// acknowledges some.
   package var storedReplyBytes = 1 << 20
   package var sessions = 100_000
   package var leases = 4_000_000
-  package var claims = 1_000_000
+  package var lockRequests = 1_000_000
   package var bindings = 10_000
   package var oneShots = 100_000
-  /// Bytes of replies to requests without a session that are remembered.
+  /// The maximum total size of cached one-shot replies, in bytes.
   package var oneShotBytes = 64 << 20
-  /// Bytes of replies that all sessions together may store.
-  package var allStoredReplyBytes = 1 << 30
-  /// How far ahead of cluster time the expiry of a request without a session may lie.
-  package var oneShotAhead: UInt64 = 60_000_000_000
-  /// The longest reply that a mutating request may have.
+  /// The maximum total size of cached replies across all sessions, in bytes.
+  package var totalStoredReplyBytes = 1 << 30
+  /// The maximum time by which a one-shot request's expiry may exceed cluster time, in nanoseconds.
+  package var maxOneShotTTL: UInt64 = 60_000_000_000
+  /// The maximum size of the reply to a mutating request, in bytes.
   package var replyBytes = CommandLimits.valueByteCount + 64 << 10
-  /// Operations and compares of one command, keys that it changes, and keys that its ranges look at: nothing else
-  /// happens meanwhile, so that many stay under 1 ms.
+  /// The maximum number of operations, comparisons, and modified or scanned keys per command.
+  ///
+  /// A command blocks all other work, so the default is chosen to keep it under 1 ms.
   package var operations = 512
-  /// Keys, claims and deadlines that one entry clears away.
+  /// The step budget for cleaning up keys, lock requests, and timers in one entry.
   package var cleanupSteps = 192
-  /// Revisions that history keeps however old they are, if ``historyBytes`` allows it.
+  /// The number of revisions to retain regardless of age, subject to ``historyBytes``.
   package var historyRevisions: UInt64 = 10_000
-  /// How long history keeps revisions however many there are, nanoseconds, if ``historyBytes`` allows it.
+  /// The minimum time to retain revisions, in nanoseconds, subject to ``historyBytes``.
   package var historyAge: UInt64 = 300_000_000_000
-  /// The most bytes that history may cost; a tenth of the live data if that is more.
+  /// The maximum size of the history in bytes, raised to 10% of the live data if that is larger.
   package var historyBytes: UInt64 = 64 << 20
-  /// Keys and values of one page, and the most that are asked for.
+  /// The default and maximum number of keys per page.
   package var pageKeys = 512
   package var pageBytes = 1 << 20
-  /// Sessions, leases, locks or keys of one list.
-  package var listed = 250
+  /// The maximum number of sessions, leases, locks, or keys in one listing.
+  package var maxListItems = 250
 
   package init() {}
 
   package static let minTTL: UInt64 = 100
   package static let maxTTL: UInt64 = 366 * 86_400_000
-  /// The longest rest of a lock, milliseconds.
+  /// The maximum lock delay, in milliseconds.
   package static let maxLockDelay: UInt64 = 60_000
 }

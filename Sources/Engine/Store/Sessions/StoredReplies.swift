@@ -1,9 +1,10 @@
 import RoostBase
 
-/// The replies that a session has not acknowledged yet, in the order in which they were made.
+/// A session's unacknowledged replies, in the order they were produced.
 ///
-/// One buffer of `sequence u64, length u32, reply`, which grows at the end and is taken from the front as
-/// the client acknowledges; a reply that was replaced keeps its bytes under sequence 0 until then.
+/// The replies are stored in one buffer as `sequence u64, length u32, reply` records, and are
+/// dropped from the front as the client acknowledges them. A replaced reply stays in the buffer
+/// with sequence number 0 until it is dropped.
 struct StoredReplies: Sendable {
   private static let headerByteCount = 12
 
@@ -14,19 +15,19 @@ struct StoredReplies: Sendable {
 
   var byteCount: Int { bytes.count - head }
 
-  /// Stores a reply; there must be none for its sequence.
+  /// Stores a reply for a sequence number that must not already have one.
   mutating func append(_ reply: borrowing Span<UInt8>, for sequence: UInt64) {
     bytes.append(littleEndian: sequence)
     bytes.append(littleEndian: UInt32(reply.count))
     bytes.append(contentsOf: reply)
   }
 
-  /// Where the reply to `sequence` lies in the buffer that ``withReply(_:_:)`` lends.
+  /// Returns the record offset and reply length for `sequence`, or `nil` if it has no reply.
   private func find(_ sequence: UInt64) -> (offset: Int, byteCount: Int)? {
     var offset = head
     while offset < bytes.count {
       let byteCount = Int(length(at: offset))
-      if number(at: offset) == sequence { return (offset, byteCount) }
+      if sequenceNumber(at: offset) == sequence { return (offset, byteCount) }
       offset += Self.headerByteCount + byteCount
     }
     return nil
@@ -34,7 +35,7 @@ struct StoredReplies: Sendable {
 
   func contains(_ sequence: UInt64) -> Bool { find(sequence) != nil }
 
-  /// Appends the reply to `sequence`, or answers false if there is none.
+  /// Appends the reply for `sequence` to `output`, or returns `false` if there is none.
   func append(replyTo sequence: UInt64, to output: inout [UInt8]) -> Bool {
     guard let (offset, byteCount) = find(sequence) else { return false }
     let start = offset + Self.headerByteCount
@@ -42,16 +43,16 @@ struct StoredReplies: Sendable {
     return true
   }
 
-  /// Makes room for another reply to `sequence`; answers whether there was one.
+  /// Marks the reply for `sequence` as removed and returns whether it existed.
   mutating func remove(_ sequence: UInt64) -> Bool {
     guard let (offset, _) = find(sequence) else { return false }
     bytes.overwrite(at: offset, littleEndian: UInt64(0))
     return true
   }
 
-  /// Drops replies below `firstIncomplete` from the front.
+  /// Drops leading replies whose sequence numbers are below `firstIncomplete`.
   mutating func acknowledge(below firstIncomplete: UInt64) {
-    while head < bytes.count, number(at: head) < firstIncomplete {
+    while head < bytes.count, sequenceNumber(at: head) < firstIncomplete {
       head += Self.headerByteCount + Int(length(at: head))
     }
     if head == bytes.count {
@@ -63,13 +64,13 @@ struct StoredReplies: Sendable {
     }
   }
 
-  private func number(at offset: Int) -> UInt64 { bytes.load(at: offset) }
+  private func sequenceNumber(at offset: Int) -> UInt64 { bytes.load(at: offset) }
 
   private func length(at offset: Int) -> UInt32 { bytes.load(at: offset + 8) }
 }
 
 extension StoredReplies {
-  /// The buffer from its oldest reply on, as a snapshot carries it.
+  /// Encodes the unacknowledged part of the buffer for a snapshot.
   func encode(into output: inout [UInt8]) {
     output.append(littleEndian: UInt32(byteCount))
     output.append(contentsOf: bytes.span.extracting(head..<bytes.count))

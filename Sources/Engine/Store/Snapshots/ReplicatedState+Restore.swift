@@ -1,42 +1,46 @@
 import RoostBase
 import RoostWire
 
-/// A cluster that takes over the data of another, from a backup or from a member that has survived.
+/// Seeding a new cluster from a backup or from a surviving member of an old cluster.
 extension ReplicatedState {
-  /// How far cluster time jumps: past every expiry that the old cluster can have allowed.
+  /// The nanoseconds added to cluster time, enough to pass every expiration the old cluster
+  /// granted.
   private static let timeJump: UInt64 = 400 * 86_400 * 1_000_000_000
-  /// How far the revision jumps: further than the old cluster can have come since the backup.
+  /// The amount added to the revision, more than the old cluster could have advanced since the
+  /// backup.
   private static let revisionJump: UInt64 = 1 << 32
-  /// Ids and tokens have 8 bits for the epoch.
+  /// The largest epoch that fits in the 8 bits reserved for it in IDs and fencing tokens.
   private static let maxEpoch: UInt64 = 255
 
-  /// Whether ids and tokens have room for one more restore.
+  /// Whether an unused epoch remains for another restore.
   package var canBeRestored: Bool { epoch < Self.maxEpoch }
 
-  /// The state for a cluster that starts anew with the data of this one.
+  /// Returns the initial state for a new cluster restored from this state.
   ///
-  /// Whoever lived on with the old cluster must not be taken for a client of the new one: sessions, locks
-  /// and leases end, with the keys that lived as long as they did; ids and tokens of the new epoch are none of
-  /// the old; cluster time jumps past every expiry that the old cluster can have allowed; and the revision
-  /// jumps, with history gone before it, so that a watch of the old cluster is told to start over.
+  /// The new state invalidates everything that clients of the old cluster may still hold:
   ///
-  /// Locks that were held rest as long as their holders had asked for, as when a session ends without a word.
+  /// - Sessions, locks, and leases are dropped, along with their attached keys.
+  /// - The epoch is incremented, so new IDs and fencing tokens differ from all old ones.
+  /// - Cluster time advances past every expiration that the old cluster could have granted.
+  /// - The revision jumps ahead and history is discarded, which forces old watches to restart.
+  ///
+  /// Locks that were held enter their lock delay, as if their holders' sessions had expired.
   package func restoredInNewEpoch() -> ReplicatedState {
-    precondition(canBeRestored, "ids never begin again")
+    precondition(canBeRestored, "cannot restore: maximum epoch reached")
     var restored = ReplicatedState(limits: limits, epoch: epoch + 1)
-    restored.time = ClusterTime(time.rawValue.addingCapped(Self.timeJump))
+    restored.time = ClusterTime(time.rawValue.addingSaturating(Self.timeJump))
     restored.appliedIndex = appliedIndex
-    restored.transcript = StateHash.mix(transcript)
-    let revision = keyspace.revision.addingCapped(Self.revisionJump)
+    restored.outputHash = StateHash.mix(outputHash)
+    let revision = keyspace.revision.addingSaturating(Self.revisionJump)
     restored.keyspace = MVCCStore(
       revision: revision,
-      oldest: revision,
-      firstChange: keyspace.changes.next
+      oldestRevision: revision,
+      firstChange: keyspace.changes.nextPosition
     )
     let start: [UInt8] = []
-    keyspace.map.visit(from: start.span, to: nil) { record in
+    keyspace.tree.visit(from: start.span, to: nil) { record in
       if !record.isTombstone, record.lease == 0 {
-        restored.keyspace.restore(copyOf: record, from: keyspace.values)
+        restored.keyspace.restore(copyOf: record, from: keyspace.evictedValues)
       }
       return true
     }
@@ -53,28 +57,29 @@ extension ReplicatedState {
     return restored
   }
 
-  /// How long nobody may get a lock if its holders end now, nanoseconds.
+  /// Returns the lock delay, in nanoseconds, that would apply if all of the lock's holders expired
+  /// now.
   private func delay(of lock: LockRecord) -> UInt64 {
-    var longest = lock.lockDelayDeadline - min(lock.lockDelayDeadline, time.rawValue)
-    var part = lock.holders.first
-    while let holder = locks.entries[part, orNone: LockTable.none] {
-      if let claim = locks.lockRequests[holder.claim], claim.token > lock.revokedThrough {
-        longest = max(longest, claim.delay)
+    var maxDelay = lock.lockDelayDeadline - min(lock.lockDelayDeadline, time.rawValue)
+    var entrySlot = lock.holders.first
+    while let holder = locks.entries[entrySlot, orNone: LockTable.none] {
+      if let request = locks.lockRequests[holder.requestSlot], request.token > lock.revokedThrough {
+        maxDelay = max(maxDelay, request.lockDelay)
       }
-      part = holder.next
+      entrySlot = holder.next
     }
-    return longest
+    return maxDelay
   }
 
   private mutating func restoreLockDelay(_ lock: LockRecord, for delay: UInt64) {
     guard delay > 0 else { return }
-    let until = time.rawValue.addingCapped(delay)
+    let deadline = time.rawValue.addingSaturating(delay)
     let slot = locks.locks.insert { _ in
-      var resting = LockRecord(name: lock.name, total: lock.total)
-      resting.lockDelayDeadline = until
-      return resting
+      var delayedLock = LockRecord(name: lock.name, totalPermits: lock.totalPermits)
+      delayedLock.lockDelayDeadline = deadline
+      return delayedLock
     }
-    locks.names.setSlot(slot, under: lock.name)
-    timers.insert(Timer(time: until, kind: .lockDelay, id: locks.locks.id(ofSlot: slot)))
+    locks.names.setSlot(slot, forKey: lock.name)
+    timers.insert(Timer(time: deadline, kind: .lockDelay, id: locks.locks.id(ofSlot: slot)))
   }
 }

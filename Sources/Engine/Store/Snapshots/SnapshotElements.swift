@@ -1,29 +1,30 @@
 import RoostBase
 import RoostWire
 
-/// What a snapshot carries out of a ``SlotTable``.
+/// A ``SlotTable`` element that can be stored in a snapshot.
 protocol SnapshotElement: SlotElement, WireCodable {}
 
 extension KeyRecord {
-  /// Appends the record with all its numbers, as snapshots carry it.
+  /// Appends the record and its metadata in the snapshot format.
   func encodeForSnapshot(into output: inout [UInt8]) {
     encodeHeader(into: &output)
     output.append(littleEndian: UInt32(valueByteCount))
     withValue { output.append(contentsOf: $0) }
   }
 
-  /// Appends the record with all its numbers; for a value in the file of one of these snapshots only the place.
+  /// Appends the record in the snapshot format, writing only a reference if its value is evicted to
+  /// one of `snapshots`.
   func encodeForSnapshot(
     into output: inout [UInt8],
     from values: borrowing EvictedValues,
-    leaningOn snapshots: Set<UInt64>
+    basedOn snapshots: Set<UInt64>
   ) {
     encodeHeader(into: &output)
-    if isEvicted, case let place = valueLocation, snapshots.contains(place.snapshot) {
-      output.append(littleEndian: UInt32(valueByteCount) | RecordImage.referenceMark)
+    if isEvicted, case let location = valueLocation, snapshots.contains(location.snapshot) {
+      output.append(littleEndian: UInt32(valueByteCount) | RecordImage.referenceFlag)
       output.append(littleEndian: checksum)
-      output.append(littleEndian: place.snapshot)
-      output.append(littleEndian: place.offset)
+      output.append(littleEndian: location.snapshot)
+      output.append(littleEndian: location.offset)
     } else {
       output.append(littleEndian: UInt32(valueByteCount))
       withValue(from: values) { output.append(contentsOf: $0) }
@@ -31,39 +32,45 @@ extension KeyRecord {
   }
 
   private func encodeHeader(into output: inout [UInt8]) {
-    let numbers = metadata
-    for number in [
-      numbers.modified, numbers.created, numbers.version, numbers.lease, numbers.position,
+    let header = metadata
+    for field in [
+      header.modified, header.created, header.version, header.lease, header.position,
     ] {
-      output.append(littleEndian: number)
+      output.append(littleEndian: field)
     }
     output.append(littleEndian: UInt16(keyByteCount))
     withKey { output.append(contentsOf: $0) }
   }
 }
 
-/// A version as a snapshot carries it.
+/// A parsed record in the snapshot format.
 ///
 ///     size  field
-///     8     modified, created, version, lease, position of its change: each 8 bytes
-///     2     key bytes
+///     40    modified, created, version, lease, change position (8 bytes each)
+///     2     key length
 ///     ...   key
-///     4     value bytes; in the highest bit whether the value lies in the file of an earlier snapshot
-///     ...   value; or the checksum of key and value (4), that snapshot's last entry (8), and where the value begins among the
-///           bytes of the state there (8)
+///     4     value length; the high bit is set if a reference follows instead of the value
+///     ...   value or reference
+///
+/// A reference points to a value in another snapshot file:
+///
+///     size  field
+///     4     checksum of the key and value
+///     8     last log index of that snapshot
+///     8     offset of the value in that snapshot's stream
 struct RecordImage {
-  static let referenceMark: UInt32 = 1 << 31
+  static let referenceFlag: UInt32 = 1 << 31
 
-  let numbers: KeyRecord.Metadata
-  /// Where the key stands, from where the version begins.
+  let metadata: KeyRecord.Metadata
+  /// The byte range of the key, relative to the start of the record.
   let key: Range<Int>
   let valueByteCount: Int
-  /// Where the value stands, if it is here.
+  /// The byte range of the value, which is empty if the record holds a reference.
   let value: Range<Int>
-  /// Where it lies if it is not, and the checksum of key and value.
-  let reference: (checksum: UInt32, place: ValueLocation)?
+  /// The record's checksum and the value's location, or `nil` if the value is inline.
+  let reference: (checksum: UInt32, location: ValueLocation)?
 
-  /// The bytes before the key, and the length of the value.
+  /// The size of the metadata and key length that precede the key.
   private static let headerByteCount = 42
   private static let lengthByteCount = 4
   private static let referenceByteCount = 20
@@ -71,7 +78,7 @@ struct RecordImage {
   init(decoding input: inout Span<UInt8>) throws(WireError) {
     var end = Self.headerByteCount
     guard input.count >= end else { throw .truncated(needed: end, available: input.count) }
-    numbers = KeyRecord.Metadata(
+    metadata = KeyRecord.Metadata(
       modified: input.load(at: 0),
       created: input.load(at: 8),
       version: input.load(at: 16),
@@ -82,18 +89,18 @@ struct RecordImage {
     end = key.upperBound + Self.lengthByteCount
     guard input.count >= end else { throw .truncated(needed: end, available: input.count) }
     let length = input.load(at: key.upperBound, as: UInt32.self)
-    valueByteCount = Int(length & ~Self.referenceMark)
-    let isReference = length & Self.referenceMark != 0
+    valueByteCount = Int(length & ~Self.referenceFlag)
+    let isReference = length & Self.referenceFlag != 0
     value = end..<end + (isReference ? 0 : valueByteCount)
     end = isReference ? end + Self.referenceByteCount : value.upperBound
     guard input.count >= end else { throw .truncated(needed: end, available: input.count) }
     if isReference {
       let start = value.upperBound
-      let place = ValueLocation(
+      let location = ValueLocation(
         snapshot: input.load(at: start + 4),
         offset: input.load(at: start + 12)
       )
-      reference = (input.load(at: start), place)
+      reference = (input.load(at: start), location)
     } else {
       reference = nil
     }
@@ -102,19 +109,19 @@ struct RecordImage {
 }
 
 extension RecordAllocator {
-  /// Makes the record that ``KeyRecord/encodeForSnapshot(into:)`` wrote.
-  func make(decodingWhole input: inout Span<UInt8>) throws(WireError) -> KeyRecord {
+  /// Decodes and allocates a record written by ``KeyRecord/encodeForSnapshot(into:)``.
+  func make(decodingInline input: inout Span<UInt8>) throws(WireError) -> KeyRecord {
     let start = input.extracting(...)
     let image = try RecordImage(decoding: &input)
-    guard image.reference == nil else { throw .invalid("value in another snapshot") }
-    return make(start.extracting(image.key), start.extracting(image.value), image.numbers)
+    guard image.reference == nil else { throw .invalid("base snapshot reference") }
+    return make(start.extracting(image.key), start.extracting(image.value), image.metadata)
   }
 }
 
 extension RecordTree {
-  /// Adds a record, as a snapshot carries it.
+  /// Decodes a record from a snapshot and inserts it.
   mutating func restore(decoding input: inout Span<UInt8>) throws(WireError) -> KeyRecord {
-    let record = try uniqueAllocator().make(decodingWhole: &input)
+    let record = try uniqueAllocator().make(decodingInline: &input)
     record.withKey { key in update(key) { _ in record } }
     return record
   }
@@ -142,9 +149,9 @@ extension Session: SnapshotElement {
     label = try input.readShortBytes("label", limit: CommandLimits.labelByteCount)
     deadline = try input.read()
     firstIncomplete = try input.read()
-    highest = try input.read()
-    isEnding = try input.readFlag("ending")
-    endsUncleanly = try input.readFlag("unclean end")
+    highestSequence = try input.read()
+    isTerminating = try input.readFlag("closing flag")
+    didExpire = try input.readFlag("unclean close flag")
     firstLockRequest = try input.read()
     replies = try StoredReplies(decoding: &input, limit: 16 << 20)
     user = input.isEmpty ? 0 : try input.read()
@@ -156,9 +163,9 @@ extension Session: SnapshotElement {
     output.append(short: label)
     output.append(littleEndian: deadline)
     output.append(littleEndian: firstIncomplete)
-    output.append(littleEndian: highest)
-    output.append(isEnding ? 1 : 0)
-    output.append(endsUncleanly ? 1 : 0)
+    output.append(littleEndian: highestSequence)
+    output.append(isTerminating ? 1 : 0)
+    output.append(didExpire ? 1 : 0)
     output.append(littleEndian: firstLockRequest)
     replies.encode(into: &output)
     if user != 0 { output.append(littleEndian: user) }
@@ -170,9 +177,9 @@ extension LeaseRecord: SnapshotElement {
     id = try input.read()
     ttl = try input.read()
     owner = try input.read()
-    isImplicit = try input.readFlag("lease of one key")
+    isImplicit = try input.readFlag("implicit lease flag")
     deadline = try input.read()
-    isEnding = try input.readFlag("ending")
+    isTerminating = try input.readFlag("closing flag")
     user = input.isEmpty ? 0 : try input.read()
   }
 
@@ -182,7 +189,7 @@ extension LeaseRecord: SnapshotElement {
     output.append(littleEndian: owner)
     output.append(isImplicit ? 1 : 0)
     output.append(littleEndian: deadline)
-    output.append(isEnding ? 1 : 0)
+    output.append(isTerminating ? 1 : 0)
     if user != 0 { output.append(littleEndian: user) }
   }
 }
@@ -204,8 +211,8 @@ extension LockEntryList: WireCodable {
 extension LockRecord: SnapshotElement {
   init(decoding input: inout Span<UInt8>) throws(WireError) {
     name = try input.readLockName()
-    total = try input.read()
-    taken = try input.read()
+    totalPermits = try input.read()
+    usedPermits = try input.read()
     isExclusive = try input.readFlag("exclusive")
     holders = try LockEntryList(decoding: &input)
     waiters = try LockEntryList(decoding: &input)
@@ -216,8 +223,8 @@ extension LockRecord: SnapshotElement {
 
   func encode(into output: inout [UInt8]) {
     output.append(short: name)
-    output.append(littleEndian: total)
-    output.append(littleEndian: taken)
+    output.append(littleEndian: totalPermits)
+    output.append(littleEndian: usedPermits)
     output.append(isExclusive ? 1 : 0)
     holders.encode(into: &output)
     waiters.encode(into: &output)
@@ -233,9 +240,9 @@ extension LockRequest: SnapshotElement {
     sessionSlot = try input.read()
     sequence = try input.read()
     owner = try input.read()
-    delay = try input.read()
+    lockDelay = try input.read()
     token = try input.read()
-    since = try input.read()
+    startTime = try input.read()
     deadline = try input.read()
     firstEntry = try input.read()
     entryCount = Int(try input.read(UInt32.self))
@@ -246,23 +253,23 @@ extension LockRequest: SnapshotElement {
   func encode(into output: inout [UInt8]) {
     output.append(littleEndian: session)
     output.append(littleEndian: sessionSlot)
-    for number in [sequence, owner, delay, token, since, deadline] {
-      output.append(littleEndian: number)
+    for field in [sequence, owner, lockDelay, token, startTime, deadline] {
+      output.append(littleEndian: field)
     }
-    for number in [firstEntry, UInt32(entryCount), nextInSession, previousInSession] {
-      output.append(littleEndian: number)
+    for field in [firstEntry, UInt32(entryCount), nextInSession, previousInSession] {
+      output.append(littleEndian: field)
     }
   }
 }
 
 extension LockQueueEntry: SnapshotElement {
   init(decoding input: inout Span<UInt8>) throws(WireError) {
-    claim = try input.read()
+    requestSlot = try input.read()
     lock = try input.read()
-    let (kind, taken, total) = (
+    let (kind, permits, total) = (
       try input.read(UInt8.self), try input.read(UInt32.self), try input.read(UInt32.self)
     )
-    guard let mode = Acquire.Mode(kind: kind, taken: taken, total: total) else {
+    guard let mode = Acquire.Mode(kind: kind, taken: permits, total: total) else {
       throw .invalid("lock mode")
     }
     self.mode = mode
@@ -273,12 +280,12 @@ extension LockQueueEntry: SnapshotElement {
   }
 
   func encode(into output: inout [UInt8]) {
-    output.append(littleEndian: claim)
+    output.append(littleEndian: requestSlot)
     output.append(littleEndian: lock)
-    let (kind, taken, total) = mode.fields
+    let (kind, permits, total) = mode.fields
     output.append(kind)
-    for number in [taken, total, depth, next, previous, nextInRequest] {
-      output.append(littleEndian: number)
+    for field in [permits, total, depth, next, previous, nextInRequest] {
+      output.append(littleEndian: field)
     }
   }
 }

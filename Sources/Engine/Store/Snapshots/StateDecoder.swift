@@ -1,72 +1,78 @@
 package import RoostBase
 
-/// Makes a state from the chunks of a ``StateEncoder``.
+/// A streaming decoder that rebuilds a state from the chunks produced by ``StateEncoder``.
 ///
-/// Chunks that are not what a writer makes are refused with the reason; nothing traps.
+/// Malformed input throws an error and never traps.
 package struct StateDecoder: Sendable {
   private var state: ReplicatedState?
   private var header: SnapshotHeader?
   private var section = SnapshotSection.header
   private var expectedHash: UInt64?
-  private var versions = RestoredVersions(from: 0)
+  private var recordIndex = RestoredRecordIndex(from: 0)
   private var checksum = CRC32C()
-  /// The front of an item whose rest has not come.
-  private var partial: [UInt8] = []
-  /// The application's own state machine, as new.
+  /// The buffered bytes of an item that spans chunks.
+  private var partialItem: [UInt8] = []
+  /// The application's state machine in its initial state.
   private let machine: (any ReplicatedMachine)?
-  /// The front of one of its parts.
-  private var part: [UInt8] = []
-  /// The files that have its values, if it leans on any or is to leave its own where they are.
+  /// The buffered bytes of a state machine part that spans items.
+  private var machineBuffer: [UInt8] = []
+  /// The files that hold the values, required to decode an incremental snapshot or keep values on
+  /// disk.
   package var values: SnapshotValues?
-  /// How many bytes were taken, and where the item ends whose turn it is.
+  /// The number of bytes decoded so far.
   private var consumedByteCount: UInt64 = 0
   private var itemEnd: UInt64 = 0
-  /// If no state is wanted but the places of values: how long they are at least.
+  /// The minimum size of the values to report when scanning, or `nil` when restoring the full
+  /// state.
   private var minScannedValueSize: Int?
-  private var found = FoundValues()
+  private var scannedValues = ScannedValues()
 
-  /// - Parameter machine: The application's own state machine, as new; nil if this program has none.
+  /// Creates a decoder.
+  ///
+  /// - Parameter machine: The application's state machine in its initial state, or `nil` if there
+  ///   is none.
   package init(machine: (any ReplicatedMachine)? = nil) { self.machine = machine }
 
-  /// A reader that makes no state, but finds values of so many bytes or more.
-  init(seekingValuesFrom shortest: Int, withValues: Bool) {
+  /// Creates a decoder that scans for values of at least `minSize` bytes instead of restoring the
+  /// state.
+  init(minScannedValueSize minSize: Int, withValues: Bool) {
     machine = nil
-    minScannedValueSize = shortest
-    found = FoundValues(withValues: withValues)
+    minScannedValueSize = minSize
+    scannedValues = ScannedValues(withValues: withValues)
   }
 
-  /// Whether all records of keys were taken.
+  /// Whether the entire records section has been decoded.
   var isPastRecords: Bool { section > .records }
 
-  mutating func takeFound() -> FoundValues {
-    defer { found = FoundValues(withValues: found.hasValues) }
-    return found
+  mutating func takeScannedValues() -> ScannedValues {
+    defer { scannedValues = ScannedValues(withValues: scannedValues.hasValues) }
+    return scannedValues
   }
 
-  /// Takes in the next chunk; chunks may be cut anywhere, not only where the writer did.
+  /// Decodes the next chunk, which may begin or end in the middle of an item.
   package mutating func add(_ chunk: [UInt8]) throws(WireError) {
     var start = 0
-    while !partial.isEmpty, start < chunk.count {
-      // Only the item that has begun is put together.
-      let end = min(start + Self.missingByteCount(of: partial), chunk.count)
-      partial += chunk[start..<end]
+    while !partialItem.isEmpty, start < chunk.count {
+      // Copy only enough bytes to complete the buffered item.
+      let end = min(start + Self.missingByteCount(of: partialItem), chunk.count)
+      partialItem += chunk[start..<end]
       start = end
-      let begun = partial
-      if try decodeItems(begun.span) == begun.count { partial = [] }
+      let buffered = partialItem
+      if try decodeItems(buffered.span) == buffered.count { partialItem = [] }
     }
     guard start < chunk.count else { return }
-    let rest = chunk.span.extracting(droppingFirst: start)
-    partial = rest.extracting(droppingFirst: try decodeItems(rest)).copied()
+    let remaining = chunk.span.extracting(droppingFirst: start)
+    partialItem = remaining.extracting(droppingFirst: try decodeItems(remaining)).copied()
   }
 
-  /// How many more bytes must come before more can be said of an item: the end of its length, or its own.
+  /// Returns the number of bytes needed to complete the item's header or, after that, its body.
   private static func missingByteCount(of item: [UInt8]) -> Int {
-    let front = 5
-    return item.count < front
-      ? front - item.count : front + Int(item.load(at: 1, as: UInt32.self)) - item.count
+    let headerSize = 5
+    return item.count < headerSize
+      ? headerSize - item.count : headerSize + Int(item.load(at: 1, as: UInt32.self)) - item.count
   }
 
-  /// Takes in the items that are there in full; answers how many bytes they have.
+  /// Decodes all complete items and returns the number of bytes consumed.
   private mutating func decodeItems(_ bytes: borrowing Span<UInt8>) throws(WireError) -> Int {
     var input = bytes.extracting(...)
     while !input.isEmpty {
@@ -75,29 +81,29 @@ package struct StateDecoder: Sendable {
         if input.isEmpty { break }
       }
       let start = bytes.count - input.count
-      var ahead = input
-      guard let section = SnapshotSection(rawValue: try ahead.read()), section >= self.section
+      var lookahead = input
+      guard let section = SnapshotSection(rawValue: try lookahead.read()), section >= self.section
       else { throw .invalid("snapshot section") }
-      guard expectedHash == nil else { throw .invalid("snapshot after its end") }
-      guard ahead.count >= 4 else { break }
-      let byteCount = Int(try ahead.read(UInt32.self))
+      guard expectedHash == nil else { throw .invalid("snapshot: data after end marker") }
+      guard lookahead.count >= 4 else { break }
+      let byteCount = Int(try lookahead.read(UInt32.self))
       guard byteCount <= SnapshotSection.itemByteLimit else {
         throw .tooLarge(
-          what: "snapshot item",
+          field: "snapshot item",
           byteCount: UInt64(byteCount),
           limit: SnapshotSection.itemByteLimit
         )
       }
-      guard byteCount <= ahead.count else { break }
-      input = ahead
+      guard byteCount <= lookahead.count else { break }
+      input = lookahead
       self.section = section
       var item = input.extracting(first: byteCount)
       input = input.extracting(droppingFirst: byteCount)
       itemEnd = consumedByteCount + UInt64(bytes.count - input.count)
       if section == .end {
-        try end(&item, bytes.extracting(first: start))
+        try decodeEndMarker(&item, bytes.extracting(first: start))
       } else {
-        try add(&item, of: section)
+        try decodeItem(&item, of: section)
       }
       try item.expectEnd()
     }
@@ -107,7 +113,9 @@ package struct StateDecoder: Sendable {
     return count
   }
 
-  /// Takes in versions of keys, which most items are, in one go; the input is the last of `count` bytes.
+  /// Decodes consecutive record items in one batch, since they make up most of a snapshot.
+  ///
+  /// `input` is a suffix of the current buffer, which is `count` bytes long.
   private mutating func decodeRecords(
     _ input: borrowing Span<UInt8>,
     of count: Int
@@ -117,30 +125,30 @@ package struct StateDecoder: Sendable {
       from: input,
       startingAt: start,
       values: values,
-      noting: &versions
+      indexingInto: &recordIndex
     ) ?? 0
   }
 
-  /// The state, once all chunks are in.
+  /// Validates and returns the state after the last chunk has been added.
   package consuming func finish() throws(WireError) -> ReplicatedState {
-    guard var state, let expectedHash, partial.isEmpty else {
-      throw .invalid("snapshot without its end")
+    guard var state, let expectedHash, partialItem.isEmpty else {
+      throw .invalid("snapshot: missing end marker")
     }
     try state.rebuildIndexes()
     guard state.stateHash == expectedHash else { throw .checksum }
     return state
   }
 
-  private mutating func add(
+  private mutating func decodeItem(
     _ item: inout Span<UInt8>,
     of section: SnapshotSection
   ) throws(WireError) {
-    guard section != .header else { return try begin(&item) }
-    // The state itself is large: to compare it with nil would copy it.
-    guard header != nil else { throw .invalid("snapshot without header") }
+    guard section != .header else { return try decodeHeader(&item) }
+    // Check `header` because comparing the much larger `state` with `nil` would copy it.
+    guard header != nil else { throw .invalid("snapshot: missing header") }
     if let minScannedValueSize {
       if section == .records {
-        try found.add(&item, endingAt: itemEnd, shortest: minScannedValueSize)
+        try scannedValues.add(&item, endingAt: itemEnd, minSize: minScannedValueSize)
       } else {
         item = item.extracting(droppingFirst: item.count)
       }
@@ -148,20 +156,25 @@ package struct StateDecoder: Sendable {
     }
     switch section {
     case .header: break
-    case .records: preconditionFailure("whole items with versions of keys were taken before")
+    case .records: preconditionFailure("record items must be handled by decodeRecords")
     case .changes:
-      try state?.keyspace.restoreChange(decoding: &item, endingAt: itemEnd, from: values, versions)
+      try state?.keyspace.restoreChange(
+        decoding: &item,
+        endingAt: itemEnd,
+        from: values,
+        recordIndex
+      )
     case .sessions: try state?.sessions.restoreSlot(decoding: &item)
     case .leases: try state?.leases.restoreSlot(decoding: &item)
     case .locks: try state?.locks.locks.restoreSlot(decoding: &item)
-    case .claims: try state?.locks.lockRequests.restoreSlot(decoding: &item)
-    case .parts: try state?.locks.entries.restoreSlot(decoding: &item)
+    case .lockRequests: try state?.locks.lockRequests.restoreSlot(decoding: &item)
+    case .lockEntries: try state?.locks.entries.restoreSlot(decoding: &item)
     case .bindings: _ = try state?.locks.bindings.restore(decoding: &item)
     case .oneShots: try state?.replyCache.restore(decoding: &item)
     case .timers: state?.timers.insert(try Timer(decoding: &item))
     case .users: state?.users = try UserTable(decoding: &item)
-    case .machine: try addMachine(&item)
-    case .deferredCommands: try addDeferredCommand(&item)
+    case .machine: try decodeMachinePart(&item)
+    case .deferredCommands: try decodeDeferredCommand(&item)
     case .end: break
     }
   }
@@ -169,39 +182,39 @@ package struct StateDecoder: Sendable {
   private func requireMachine() throws(WireError) {
     guard machine != nil else {
       throw .invalid(
-        "program: the snapshot holds an application's state machine, which this program lacks"
+        "snapshot: it requires an application state machine, but none is configured"
       )
     }
   }
 
-  private mutating func addDeferredCommand(_ item: inout Span<UInt8>) throws(WireError) {
+  private mutating func decodeDeferredCommand(_ item: inout Span<UInt8>) throws(WireError) {
     try requireMachine()
     let command = try DeferredCommand(decoding: &item)
-    try machine?.checkAccepted(command.bytes, at: command.moment.index)
-    _ = state?.machine?.apply(command.bytes, at: command.moment)
+    try machine?.checkAccepted(command.bytes, at: command.context.index)
+    _ = state?.machine?.apply(command.bytes, at: command.context)
   }
 
-  private mutating func addMachine(_ item: inout Span<UInt8>) throws(WireError) {
+  private mutating func decodeMachinePart(_ item: inout Span<UInt8>) throws(WireError) {
     try requireMachine()
-    let goesOn = try item.readFlag("part of a state machine")
-    part.append(contentsOf: item)
+    let hasMore = try item.readFlag("state machine continuation flag")
+    machineBuffer.append(contentsOf: item)
     item = item.extracting(droppingFirst: item.count)
-    guard !goesOn else { return }
-    let whole = part
-    part = []
-    try state?.machine?.restore(whole)
+    guard !hasMore else { return }
+    let completePart = machineBuffer
+    machineBuffer = []
+    try state?.machine?.restore(completePart)
   }
 
-  private mutating func end(
+  private mutating func decodeEndMarker(
     _ item: inout Span<UInt8>,
-    _ before: borrowing Span<UInt8>
+    _ precedingBytes: borrowing Span<UInt8>
   ) throws(WireError) {
     expectedHash = try item.read()
-    checksum.update(with: before)
+    checksum.update(with: precedingBytes)
     guard try item.read(UInt32.self) == checksum.value else { throw .checksum }
   }
 
-  private mutating func begin(_ item: inout Span<UInt8>) throws(WireError) {
+  private mutating func decodeHeader(_ item: inout Span<UInt8>) throws(WireError) {
     guard state == nil, try item.read(UInt64.self) == StateEncoder.magic else {
       throw .invalid("snapshot magic")
     }
@@ -214,7 +227,7 @@ package struct StateDecoder: Sendable {
     state.machine = machine
     self.state = state
     self.header = header
-    versions = RestoredVersions(from: header.firstChange)
+    recordIndex = RestoredRecordIndex(from: header.firstChange)
   }
 }
 
@@ -223,75 +236,77 @@ extension ReplicatedState {
     self.init(limits: header.limits, epoch: header.epoch)
     time = ClusterTime(header.time)
     appliedIndex = LogIndex(header.appliedIndex)
-    transcript = header.transcript
+    outputHash = header.transcript
     locks.lastToken = header.lastToken
     applyLevelChange(header.level)
     keyspace = MVCCStore(
       revision: header.revision,
-      oldest: header.oldest,
-      compacted: header.compacted,
+      oldestRevision: header.oldestRevision,
+      compactedRevision: header.compactedRevision,
       firstChange: header.firstChange
     )
   }
 
-  /// Builds what a snapshot leaves out because it follows from the rest, and checks what must agree.
+  /// Rebuilds the derived indexes that snapshots omit, and validates the references between tables.
   mutating func rebuildIndexes() throws(WireError) {
-    try leases.rebuildNameIndex()
+    try leases.rebuildCustomIDIndex()
     for slot in 0..<UInt32(locks.locks.slotCount) {
       guard let lock = locks.locks[slot] else { continue }
-      locks.names.setSlot(slot, under: lock.name)
+      locks.names.setSlot(slot, forKey: lock.name)
       try checkList(lock.holders, of: slot)
       try checkList(lock.waiters, of: slot)
     }
     for slot in 0..<UInt32(locks.lockRequests.slotCount) {
-      guard let claim = locks.lockRequests[slot] else { continue }
-      guard sessions.slot(of: claim.session) == claim.sessionSlot,
-        isLink(claim.nextInSession, in: locks.lockRequests),
-        isLink(claim.previousInSession, in: locks.lockRequests),
-        isLink(claim.firstEntry, in: locks.entries)
-      else { throw .invalid("claim") }
-      try checkParts(of: claim, in: slot)
-      locks.indexRestored(claim, in: slot)
-      _ = sessions.update(claim.sessionSlot) { $0.lockRequestCount += 1 }
+      guard let request = locks.lockRequests[slot] else { continue }
+      guard sessions.slot(of: request.session) == request.sessionSlot,
+        isValidLink(request.nextInSession, in: locks.lockRequests),
+        isValidLink(request.previousInSession, in: locks.lockRequests),
+        isValidLink(request.firstEntry, in: locks.entries)
+      else { throw .invalid("lock request") }
+      try checkEntries(of: request, in: slot)
+      locks.indexRestoredRequest(request, in: slot)
+      _ = sessions.update(request.sessionSlot) { $0.lockRequestCount += 1 }
     }
     for slot in 0..<UInt32(sessions.slotCount) {
       guard let session = sessions[slot] else { continue }
-      guard isLink(session.firstLockRequest, in: locks.lockRequests) else {
+      guard isValidLink(session.firstLockRequest, in: locks.lockRequests) else {
         throw .invalid("session")
       }
       storedReplyBytes += session.replies.byteCount
-      users.countSession(of: session.user, 1)
+      users.adjustSessionCount(of: session.user, 1)
     }
   }
 
-  private func isLink<Element>(_ slot: UInt32, in table: SlotTable<Element>) -> Bool {
+  private func isValidLink<Element>(_ slot: UInt32, in table: SlotTable<Element>) -> Bool {
     slot == LockTable.none || (slot < table.slotCount && table[slot] != nil)
   }
 
-  private func checkParts(of claim: LockRequest, in slot: UInt32) throws(WireError) {
-    var part = claim.firstEntry
+  private func checkEntries(of request: LockRequest, in slot: UInt32) throws(WireError) {
+    var entrySlot = request.firstEntry
     var count = 0
-    while part != LockTable.none {
-      guard isLink(part, in: locks.entries), let current = locks.entries[part],
-        current.claim == slot,
-        count < claim.entryCount
-      else { throw .invalid("claim's parts") }
+    while entrySlot != LockTable.none {
+      guard isValidLink(entrySlot, in: locks.entries), let current = locks.entries[entrySlot],
+        current.requestSlot == slot,
+        count < request.entryCount
+      else { throw .invalid("lock request entry list") }
       count += 1
-      part = current.nextInRequest
+      entrySlot = current.nextInRequest
     }
   }
 
   private func checkList(_ list: LockEntryList, of lock: UInt32) throws(WireError) {
-    var part = list.first
+    var entrySlot = list.first
     var count = 0
-    while part != LockTable.none {
-      guard part < locks.entries.slotCount, let current = locks.entries[part], current.lock == lock,
-        current.claim < locks.lockRequests.slotCount, locks.lockRequests[current.claim] != nil,
-        isLink(current.nextInRequest, in: locks.entries), count < list.count
-      else { throw .invalid("lock's list") }
+    while entrySlot != LockTable.none {
+      guard entrySlot < locks.entries.slotCount, let current = locks.entries[entrySlot],
+        current.lock == lock,
+        current.requestSlot < locks.lockRequests.slotCount,
+        locks.lockRequests[current.requestSlot] != nil,
+        isValidLink(current.nextInRequest, in: locks.entries), count < list.count
+      else { throw .invalid("lock holder or waiter list") }
       count += 1
-      part = current.next
+      entrySlot = current.next
     }
-    guard count == list.count else { throw .invalid("lock's list") }
+    guard count == list.count else { throw .invalid("lock holder or waiter list") }
   }
 }

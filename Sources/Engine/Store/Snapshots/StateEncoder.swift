@@ -1,58 +1,61 @@
 package import RoostBase
 import RoostWire
 
-/// A state as a stream of chunks, from which another replica makes the same state.
+/// A streaming encoder that serializes the replicated state as a sequence of snapshot chunks.
 ///
-/// The stream is a function of the state alone, byte for byte. It begins with a header, ends with an end
-/// mark that carries the state's hash (8 bytes) and a CRC-32C of all that is before the mark, and consists of items in the order of ``SnapshotSection``. A chunk
-/// holds whole items, and only as many as fit ``chunkByteCount``, so that neither side needs more memory
-/// than that beside the state. What the original overwrites meanwhile is kept until all versions are written.
-///
-/// An item:
+/// Equal states produce identical streams. A stream consists of items in ``SnapshotSection`` order.
+/// It starts with a header and finishes with an end marker, which holds the 8-byte state hash and a
+/// CRC-32C of everything before the marker. Each item has this layout:
 ///
 ///     size  field
 ///     1     section
-///     4     length of the rest
+///     4     body length
 ///     ...   body
 ///
-/// Values that lie in the files of earlier snapshots can be left there: ``RecordImage``. Then the stream is no longer a function of the
-/// state alone, and its version is another.
+/// A chunk holds about ``chunkByteCount`` bytes of complete items, which bounds the buffering on
+/// both sides. Records overwritten in the live state stay in memory until all versions have been
+/// encoded.
+///
+/// An incremental snapshot refers to values in earlier snapshot files instead of copying them (see
+/// ``RecordImage``). It has a different format version, and its bytes depend on which values are
+/// evicted.
 package struct StateEncoder: Sendable {
   package static let version: UInt32 = 2
   static let incrementalVersion: UInt32 = 3
   static let magic: UInt64 = 0x4554_4154_5354_534F
-  /// Chunks are about this long, unless a single record is longer.
+  /// The target chunk size, which the last item in a chunk may exceed.
   package static let chunkByteCount = 1 << 18
 
   private var state: ReplicatedState
-  /// The earlier snapshots whose files have values of this one.
+  /// The earlier snapshots whose values this snapshot may reference.
   private let baseSnapshots: Set<UInt64>
   private var records: RecordStream
   private var section: SnapshotSection? = .header
-  /// How far the section is: the next slot or position.
+  /// The index of the next element in the current section.
   private var index = 0
-  /// For the sections that are small maps: the last key.
+  /// The last key written, used to resume a section that is stored as a tree.
   private var lastKey: [UInt8]?
   private var checksum = CRC32C()
-  /// Whether changes are no longer the newest of their keys, while they are written.
-  private var isSuperseded: [Bool] = []
-  /// What is left of the application's own state machine.
-  private var parts: (any MachineParts)?
-  /// What is left of its part that is being written.
-  private var part: ArraySlice<UInt8> = []
-  /// Why there can be no snapshot of this state.
+  /// One flag per change, set if a later change supersedes it, cached while writing the changes
+  /// section.
+  private var supersededFlags: [Bool] = []
+  /// An iterator over the remaining parts of the application's state machine.
+  private var machineParts: (any MachineParts)?
+  /// The unwritten bytes of the current state machine part.
+  private var pendingPart: ArraySlice<UInt8> = []
+  /// The reason that encoding failed, or `nil` if it hasn't failed.
   package private(set) var failure: String?
 
-  /// Prepares to write `state` as it is now; later changes of the original don't matter.
+  /// Creates an encoder for a point-in-time copy of `state`.
   ///
-  /// It may lean on earlier snapshots whose files stay for as long as this one.
+  /// The files of `baseSnapshots` must be retained for as long as the new snapshot exists.
   package init(of state: ReplicatedState, basedOn baseSnapshots: Set<LogIndex> = []) {
     self.state = state
     self.baseSnapshots = Set(baseSnapshots.map(\.rawValue))
     records = self.state.keyspace.takeRecords()
   }
 
-  /// The next chunk, or nil after the last and after a ``failure``.
+  /// Returns the next chunk, or `nil` at the end of the stream or after a ``failure``.
   package mutating func nextChunk() -> [UInt8]? {
     guard section != nil else { return nil }
     var chunk: [UInt8] = []
@@ -66,8 +69,8 @@ package struct StateEncoder: Sendable {
         case .sessions: write(state.sessions, into: &chunk)
         case .leases: write(state.leases.slots, into: &chunk)
         case .locks: write(state.locks.locks, into: &chunk)
-        case .claims: write(state.locks.lockRequests, into: &chunk)
-        case .parts: write(state.locks.entries, into: &chunk)
+        case .lockRequests: write(state.locks.lockRequests, into: &chunk)
+        case .lockEntries: write(state.locks.entries, into: &chunk)
         case .bindings: write(state.locks.bindings, into: &chunk)
         case .oneShots: write(state.replyCache.replies, into: &chunk)
         case .timers: writeTimers(into: &chunk)
@@ -89,7 +92,7 @@ package struct StateEncoder: Sendable {
     return chunk
   }
 
-  private static func item(
+  private static func appendItem(
     _ section: SnapshotSection,
     _ body: (inout [UInt8]) -> Void,
     to chunk: inout [UInt8]
@@ -102,7 +105,7 @@ package struct StateEncoder: Sendable {
   }
 
   private func writeHeader(into chunk: inout [UInt8]) -> Bool {
-    Self.item(
+    Self.appendItem(
       .header,
       { body in
         body.append(littleEndian: Self.magic)
@@ -120,40 +123,44 @@ package struct StateEncoder: Sendable {
       body.append(littleEndian: state.stateHash)
       body.append(littleEndian: checksum.value)
     }
-    Self.item(.end, body, to: &chunk)
+    Self.appendItem(.end, body, to: &chunk)
     return true
   }
 
   private mutating func writeRecords(into chunk: inout [UInt8]) -> Bool {
-    let (values, baseSnapshots) = (state.keyspace.values, baseSnapshots)
+    let (values, baseSnapshots) = (state.keyspace.evictedValues, baseSnapshots)
     while chunk.count < Self.chunkByteCount {
-      let isThere = records.next { record in
-        Self.item(
+      let hasRecord = records.next { record in
+        Self.appendItem(
           .records,
-          { record.encodeForSnapshot(into: &$0, from: values, leaningOn: baseSnapshots) },
+          { record.encodeForSnapshot(into: &$0, from: values, basedOn: baseSnapshots) },
           to: &chunk
         )
       }
-      guard isThere else { return true }
+      guard hasRecord else { return true }
     }
     return false
   }
 
   private func encode(_ record: KeyRecord, into body: inout [UInt8]) {
-    record.encodeForSnapshot(into: &body, from: state.keyspace.values, leaningOn: baseSnapshots)
+    record.encodeForSnapshot(
+      into: &body,
+      from: state.keyspace.evictedValues,
+      basedOn: baseSnapshots
+    )
   }
 
-  private mutating func write(_ map: RecordTree, into chunk: inout [UInt8]) -> Bool {
+  private mutating func write(_ tree: RecordTree, into chunk: inout [UInt8]) -> Bool {
     guard let section else { return true }
     var isFinished = true
     let start = lastKey.map { $0 + [0] } ?? []
     var last: KeyRecord?
-    map.visit(from: start.span, to: nil) { record in
+    tree.visit(from: start.span, to: nil) { record in
       guard chunk.count < Self.chunkByteCount else {
         isFinished = false
         return false
       }
-      Self.item(section, { record.encodeForSnapshot(into: &$0) }, to: &chunk)
+      Self.appendItem(section, { record.encodeForSnapshot(into: &$0) }, to: &chunk)
       last = record
       return true
     }
@@ -167,40 +174,41 @@ package struct StateEncoder: Sendable {
   ) -> Bool {
     guard let section else { return true }
     while index <= table.slotCount, chunk.count < Self.chunkByteCount {
-      // The last item of a table is where its free slots begin.
-      Self.item(section, { table.encodeSlot(index, into: &$0) }, to: &chunk)
+      // The extra item after the last slot holds the head of the table's free list.
+      Self.appendItem(section, { table.encodeSlot(index, into: &$0) }, to: &chunk)
       index += 1
     }
     return index > table.slotCount
   }
 
   private mutating func writeChanges(into chunk: inout [UInt8]) -> Bool {
-    // A look at each change's past, in order, is much less than a search for each key.
-    if index == 0 { isSuperseded = state.keyspace.changes.isSuperseded }
-    let (first, count) = (state.keyspace.changes.first, state.keyspace.changes.count)
+    // One sequential pass over the change log is much cheaper than a tree lookup per change.
+    if index == 0 { supersededFlags = state.keyspace.changes.supersededFlags }
+    let (first, count) = (state.keyspace.changes.firstPosition, state.keyspace.changes.count)
     while index < count, chunk.count < Self.chunkByteCount {
       let change = state.keyspace.changes[first + UInt64(index)]
-      let isNewest = !isSuperseded[index]
-      Self.item(.changes, { encode(change, isNewest: isNewest, into: &$0) }, to: &chunk)
+      let isNewest = !supersededFlags[index]
+      Self.appendItem(.changes, { encode(change, isNewest: isNewest, into: &$0) }, to: &chunk)
       index += 1
       state.keyspace.releaseChanges(before: first + UInt64(index))
     }
     guard index >= count else { return false }
-    isSuperseded = []
-    // Nothing may be made of values that could not be read.
-    failure = state.keyspace.values.fault
-    // What the original has overwritten meanwhile was kept for this copy alone.
+    supersededFlags = []
+    // Fail the snapshot if an evicted value couldn't be read.
+    failure = state.keyspace.evictedValues.fault
+    // Release the records so that the live state can free the ones it has since overwritten.
     records = RecordStream(nil, in: nil)
     state.keyspace.releaseRecords()
     return true
   }
 
-  /// A change: its time, the version it made, and the one before if no earlier change has it.
+  /// Encodes a change as its time, flags, record, and previous record.
   ///
-  /// A version that is the newest of its key stands among the records already: its key is enough.
+  /// The newest version of a key is already in the records section, so only its key is written. A
+  /// previous record that appears in an earlier change is written as that change's position.
   private func encode(_ change: KeyChange, isNewest: Bool, into body: inout [UInt8]) {
     body.append(littleEndian: change.time)
-    let first = state.keyspace.changes.first
+    let first = state.keyspace.changes.firstPosition
     let needsPrevious = change.previous.map { $0.position < first } ?? false
     body.append((isNewest ? 1 : 0) | (change.previous == nil ? 0 : 2) | (needsPrevious ? 4 : 0))
     if isNewest {
@@ -216,17 +224,17 @@ package struct StateEncoder: Sendable {
     }
   }
 
-  /// All users are one item; where there never was one, there is none.
+  /// Writes the user table as a single item, or omits it if it has never been used.
   private func writeUsers(into chunk: inout [UInt8]) -> Bool {
     if !state.users.isUnused {
-      Self.item(.users, { state.users.encode(into: &$0) }, to: &chunk)
+      Self.appendItem(.users, { state.users.encode(into: &$0) }, to: &chunk)
     }
     return true
   }
 
   private mutating func writeTimers(into chunk: inout [UInt8]) -> Bool {
     while index < state.timers.count, chunk.count < Self.chunkByteCount {
-      Self.item(.timers, { state.timers.element(at: index).encode(into: &$0) }, to: &chunk)
+      Self.appendItem(.timers, { state.timers.element(at: index).encode(into: &$0) }, to: &chunk)
       index += 1
     }
     return index >= state.timers.count
@@ -235,43 +243,43 @@ package struct StateEncoder: Sendable {
   private mutating func writeDeferredCommands(into chunk: inout [UInt8]) -> Bool {
     guard let commands = (state.machine as? OpaqueMachine)?.deferredCommands else { return true }
     while index < commands.count, chunk.count < Self.chunkByteCount {
-      Self.item(.deferredCommands, { commands[index].encode(into: &$0) }, to: &chunk)
+      Self.appendItem(.deferredCommands, { commands[index].encode(into: &$0) }, to: &chunk)
       index += 1
     }
     return index >= commands.count
   }
 
-  /// The parts of the application's own state machine, long ones in several items.
+  /// Writes the parts of the application's state machine, splitting large parts across items.
   private mutating func writeMachine(into chunk: inout [UInt8]) -> Bool {
     guard let machine = state.machine else { return true }
     do {
-      var parts = self.parts ?? machine.makeParts()
-      defer { self.parts = parts }
+      var parts = self.machineParts ?? machine.makeParts()
+      defer { self.machineParts = parts }
       while chunk.count < Self.chunkByteCount {
-        if part.isEmpty {
+        if pendingPart.isEmpty {
           guard let next = try parts.next() else { return true }
-          part = next[...]
+          pendingPart = next[...]
         }
-        let piece = part.prefix(Self.chunkByteCount)
-        part = part.dropFirst(piece.count)
-        Self.item(
+        let fragment = pendingPart.prefix(Self.chunkByteCount)
+        pendingPart = pendingPart.dropFirst(fragment.count)
+        Self.appendItem(
           .machine,
-          { [isLast = part.isEmpty] body in
+          { [isLast = pendingPart.isEmpty] body in
             body.append(isLast ? 0 : 1)
-            body += piece
+            body += fragment
           },
           to: &chunk
         )
       }
       return false
     } catch {
-      failure = "a part of the application's state machine can't be encoded: \(error)"
+      failure = "failed to encode the application's state machine: \(error)"
       return true
     }
   }
 }
 
-/// The parts of a snapshot, in the order in which they stand.
+/// The sections of a snapshot, in stream order.
 enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
   case header = 0
   case records
@@ -279,20 +287,22 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
   case sessions
   case leases
   case locks
-  case claims
-  case parts
+  case lockRequests
+  case lockEntries
   case bindings
   case oneShots
   case timers
-  /// Who may do what, as ``UserTable``.
+  /// The users and their permissions, encoded as a ``UserTable``.
   case users = 13
-  /// Parts of the application's own state machine: 1 byte that is 1 if the part goes on in the next item, and its bytes.
+  /// The parts of the application's state machine.
+  ///
+  /// Each item starts with a flag byte that is 1 if the part continues in the next item.
   case machine = 12
   /// Commands to apply after the machine's parts are restored, as ``DeferredCommand``.
   case deferredCommands = 14
   case end = 11
 
-  /// The place in ``allCases``.
+  /// The section's index in ``allCases``.
   private var sortOrder: Int {
     switch self {
     case .users: 11
@@ -303,12 +313,13 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
     }
   }
 
-  /// What follows; nil behind the end.
+  /// The next section, or `nil` after the end marker.
   var next: SnapshotSection? { self == .end ? nil : Self.allCases[sortOrder + 1] }
 
-  /// Where the body of an item lies that begins at an offset, if one of this section does, and is there in full.
+  /// Returns the body range of the item at `offset`, or `nil` unless it's a complete item of this
+  /// section.
   @inline(__always)
-  func item(at offset: Int, in input: borrowing Span<UInt8>) -> Range<Int>? {
+  func itemBodyRange(at offset: Int, in input: borrowing Span<UInt8>) -> Range<Int>? {
     let start = offset + Self.headerByteCount
     guard input.count >= start, input[offset] == rawValue else { return nil }
     let byteCount = Int(input.load(at: offset + 1, as: UInt32.self))
@@ -316,9 +327,9 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
     return start..<start + byteCount
   }
 
-  /// The section and the length of an item.
+  /// The size of an item's section tag and length.
   private static let headerByteCount = 5
-  /// The longest item that a writer makes: one request's worth of bytes with their history.
+  /// The maximum size of an item, enough for the largest value together with its previous version.
   static let itemByteLimit = 8 << 20
 
   static func < (left: SnapshotSection, right: SnapshotSection) -> Bool {
@@ -326,39 +337,39 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
   }
 }
 
-/// The numbers of a state that are not in any table.
+/// The scalar fields of the replicated state.
 ///
 ///     size  field
-///     8     epoch, time, applied index, transcript, revision, oldest revision, first change's position,
-///           newest token: each 8 bytes
-///     8     each limit, in the order of ``StateLimits/numbers``
-///     3     the log's level, as `LevelChange`; missing: 1, and not held
-///     8     the revision that clients have compacted to; missing: 0
+///     64    epoch, time, applied index, transcript, revision, oldest revision,
+///           first change position, last fencing token (8 bytes each)
+///     ...   ``StateLimits`` (8 bytes per limit)
+///     3     feature level, as a `LevelChange`; defaults to 1 and not held if omitted
+///     8     compacted revision; defaults to 0 if omitted
 struct SnapshotHeader {
   var epoch: UInt64
   var time: UInt64
   var appliedIndex: UInt64
   var transcript: UInt64
   var revision: UInt64
-  var oldest: UInt64
+  var oldestRevision: UInt64
   var firstChange: UInt64
   var lastToken: UInt64
   var limits: StateLimits
   var level: LevelChange
-  var compacted: UInt64
+  var compactedRevision: UInt64
 
   init(of state: ReplicatedState) {
     epoch = state.epoch
     time = state.time.rawValue
     appliedIndex = state.appliedIndex.rawValue
-    transcript = state.transcript
+    transcript = state.outputHash
     revision = state.keyspace.revision
-    oldest = state.keyspace.oldest
-    firstChange = state.keyspace.changes.first
+    oldestRevision = state.keyspace.oldestRevision
+    firstChange = state.keyspace.changes.firstPosition
     lastToken = state.locks.lastToken
     limits = state.limits
     level = LevelChange(state.level, isHeld: state.isLevelHeld)
-    compacted = state.keyspace.compacted
+    compactedRevision = state.keyspace.compactedRevision
   }
 }
 
@@ -369,50 +380,51 @@ extension SnapshotHeader: WireCodable {
     appliedIndex = try input.read()
     transcript = try input.read()
     revision = try input.read()
-    oldest = try input.read()
+    oldestRevision = try input.read()
     firstChange = try input.read()
     lastToken = try input.read()
     limits = try StateLimits(decoding: &input)
     level = input.isEmpty ? LevelChange(.first) : try LevelChange(decoding: &input)
-    compacted = input.isEmpty ? 0 : try input.read()
+    compactedRevision = input.isEmpty ? 0 : try input.read()
   }
 
   func encode(into output: inout [UInt8]) {
-    for number in [
-      epoch, time, appliedIndex, transcript, revision, oldest, firstChange, lastToken,
+    for field in [
+      epoch, time, appliedIndex, transcript, revision, oldestRevision, firstChange, lastToken,
     ] {
-      output.append(littleEndian: number)
+      output.append(littleEndian: field)
     }
     limits.encode(into: &output)
-    if level != LevelChange(.first) || compacted > 0 { level.encode(into: &output) }
-    if compacted > 0 { output.append(littleEndian: compacted) }
+    if level != LevelChange(.first) || compactedRevision > 0 { level.encode(into: &output) }
+    if compactedRevision > 0 { output.append(littleEndian: compactedRevision) }
   }
 }
 
 extension StateLimits: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     self.init()
-    for field in Self.counts {
+    for field in Self.intFields {
       guard let count = Int(exactly: try input.read(UInt64.self)) else { throw .invalid("limit") }
       self[keyPath: field] = count
     }
-    for field in Self.numbers { self[keyPath: field] = try input.read() }
+    for field in Self.uint64Fields { self[keyPath: field] = try input.read() }
   }
 
   package func encode(into output: inout [UInt8]) {
-    for field in Self.counts { output.append(littleEndian: UInt64(self[keyPath: field])) }
-    for field in Self.numbers { output.append(littleEndian: self[keyPath: field]) }
+    for field in Self.intFields { output.append(littleEndian: UInt64(self[keyPath: field])) }
+    for field in Self.uint64Fields { output.append(littleEndian: self[keyPath: field]) }
   }
 
-  private static var counts: [WritableKeyPath<StateLimits, Int>] {
+  private static var intFields: [WritableKeyPath<StateLimits, Int>] {
     [
-      \.storedReplyBytes, \.sessions, \.leases, \.claims, \.bindings, \.oneShots, \.replyBytes,
-      \.oneShotBytes, \.allStoredReplyBytes,
-      \.operations, \.cleanupSteps, \.pageKeys, \.pageBytes, \.listed,
+      \.storedReplyBytes, \.sessions, \.leases, \.lockRequests, \.bindings, \.oneShots,
+      \.replyBytes,
+      \.oneShotBytes, \.totalStoredReplyBytes,
+      \.operations, \.cleanupSteps, \.pageKeys, \.pageBytes, \.maxListItems,
     ]
   }
 
-  private static var numbers: [WritableKeyPath<StateLimits, UInt64>] {
-    [\.requestWindow, \.oneShotAhead, \.historyRevisions, \.historyAge, \.historyBytes]
+  private static var uint64Fields: [WritableKeyPath<StateLimits, UInt64>] {
+    [\.requestWindow, \.maxOneShotTTL, \.historyRevisions, \.historyAge, \.historyBytes]
   }
 }

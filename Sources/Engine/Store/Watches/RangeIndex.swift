@@ -1,10 +1,10 @@
 import RoostWire
 
-/// Ranges of keys, found by a key that lies in them.
+/// An interval tree for finding the key ranges that contain a given key.
 ///
-/// A tree ordered by where ranges start, in which each node knows how far the ranges below it reach; it
-/// is balanced by priorities that follow from the ids, so that no order of insertion makes it a list. The ranges
-/// around a key are found in time that grows with their number and the logarithm of all.
+/// The tree is a treap ordered by range start, and each node stores the maximum end in its subtree.
+/// Priorities are hashed from the IDs, so balance doesn't depend on insertion order. Lookup time
+/// grows with the number of matches and the logarithm of the number of ranges.
 struct RangeIndex: Sendable {
   private struct Node: Sendable {
     let range: KeyRange
@@ -12,86 +12,88 @@ struct RangeIndex: Sendable {
     let priority: UInt64
     var left = -1
     var right = -1
-    /// The farthest end in this subtree; nil reaches to the end of all keys.
-    var reach: [UInt8]?
+    /// The maximum range end in this subtree, or `nil` if a range is unbounded.
+    var maxEnd: [UInt8]?
   }
 
-  /// A range's place in the order of the tree.
+  /// A range's sort key, used as a cursor to resume iteration.
   struct Position: Sendable {
     let start: [UInt8]
     let id: Int
   }
 
   private var nodes = ChunkedArray<Node>()
-  private var free: [Int] = []
+  private var freeIndexes: [Int] = []
   private var root = -1
 
   init() {}
 
-  var count: Int { nodes.count - free.count }
+  var count: Int { nodes.count - freeIndexes.count }
 
-  /// Adds a range under an id that is not in use.
+  /// Inserts a range with an ID that must not already be in use.
   mutating func insert(_ range: KeyRange, id: Int) {
     let priority = StateHash.mix(UInt64(bitPattern: Int64(id)))
-    let node = Node(range: range, id: id, priority: priority, reach: range.end)
-    let place: Int
-    if let reused = free.popLast() {
-      nodes[reused] = node
-      place = reused
+    let node = Node(range: range, id: id, priority: priority, maxEnd: range.end)
+    let index: Int
+    if let freeIndex = freeIndexes.popLast() {
+      nodes[freeIndex] = node
+      index = freeIndex
     } else {
       nodes.append(node)
-      place = nodes.count - 1
+      index = nodes.count - 1
     }
     let (left, right) = split(root, before: range.start, id)
-    root = merge(merge(left, place), right)
+    root = merge(merge(left, index), right)
   }
 
-  /// Takes away the range that was added under `id`.
+  /// Removes the range that was inserted with `id`.
   mutating func remove(_ range: KeyRange, id: Int) {
-    let (left, rest) = split(root, before: range.start, id)
-    let (found, right) = split(rest, before: range.start, id + 1)
-    if found >= 0 {
-      nodes[found] = Node(range: KeyRange(from: [], to: []), id: -1, priority: 0, reach: [])
-      free.append(found)
+    let (left, remainder) = split(root, before: range.start, id)
+    let (match, right) = split(remainder, before: range.start, id + 1)
+    if match >= 0 {
+      nodes[match] = Node(range: KeyRange(from: [], to: []), id: -1, priority: 0, maxEnd: [])
+      freeIndexes.append(match)
     }
     root = merge(left, right)
   }
 
-  /// Shows the ids of ranges that `key` lies in, in their order, until `body` answers false.
+  /// Visits the ranges that contain `key`, in sorted order.
   ///
   /// - Parameters:
-  ///   - key: The key.
-  ///   - last: Only what comes after that place is shown, whether it is still there or not.
-  ///   - body: Is given the range's place and id.
-  /// - Returns: Whether all were shown.
+  ///   - key: The key to look up.
+  ///   - cursor: The position to resume after, which is valid even if its range has been removed.
+  ///   - body: A closure that receives each range's ID and returns `false` to stop.
+  /// - Returns: `false` if `body` stopped the iteration.
   @discardableResult
   func forEach(
-    around key: [UInt8],
-    after last: Position? = nil,
+    containing key: [UInt8],
+    after cursor: Position? = nil,
     _ body: (Int) -> Bool
   ) -> Bool {
-    visit(root, key, last, body)
+    visit(root, key, cursor, body)
   }
 
   private func visit(
-    _ place: Int,
+    _ index: Int,
     _ key: [UInt8],
-    _ last: Position?,
+    _ cursor: Position?,
     _ body: (Int) -> Bool
   ) -> Bool {
-    guard place >= 0 else { return true }
-    let (left, right, id, isAfter) = nodes.withElement(place) { node in
-      guard Self.isBefore(key, node.reach) else { return (-1, -1, -1, false) }
-      let isAfter = last.map { Self.isBefore($0, node.range.start, node.id) } ?? true
-      let isReached = !Self.isBefore(key, node.range.start)
-      let isInside = isReached && Self.isBefore(key, node.range.end)
-      return (node.left, isReached ? node.right : -1, isInside ? node.id : -1, isAfter)
+    guard index >= 0 else { return true }
+    let (left, right, id, isAfterCursor) = nodes.withElement(index) { node in
+      guard Self.isBefore(key, node.maxEnd) else { return (-1, -1, -1, false) }
+      let isAfterCursor = cursor.map { Self.isBefore($0, node.range.start, node.id) } ?? true
+      let isAtOrAfterStart = !Self.isBefore(key, node.range.start)
+      let containsKey = isAtOrAfterStart && Self.isBefore(key, node.range.end)
+      return (
+        node.left, isAtOrAfterStart ? node.right : -1, containsKey ? node.id : -1, isAfterCursor
+      )
     }
-    if isAfter {
-      guard visit(left, key, last, body) else { return false }
+    if isAfterCursor {
+      guard visit(left, key, cursor, body) else { return false }
       if id >= 0 { guard body(id) else { return false } }
     }
-    return visit(right, key, last, body)
+    return visit(right, key, cursor, body)
   }
 
   private static func isBefore(_ key: [UInt8], _ end: [UInt8]?) -> Bool {
@@ -99,59 +101,59 @@ struct RangeIndex: Sendable {
     return KeyRecord.compare(key.span, end.span) < 0
   }
 
-  private static func isBefore(_ place: Position, _ start: [UInt8], _ id: Int) -> Bool {
-    let order = KeyRecord.compare(place.start.span, start.span)
-    return order < 0 || (order == 0 && place.id < id)
+  private static func isBefore(_ position: Position, _ start: [UInt8], _ id: Int) -> Bool {
+    let order = KeyRecord.compare(position.start.span, start.span)
+    return order < 0 || (order == 0 && position.id < id)
   }
 
-  /// Divides a subtree into what comes before (`start`, `id`) and the rest.
-  private mutating func split(_ place: Int, before start: [UInt8], _ id: Int) -> (Int, Int) {
-    guard place >= 0 else { return (-1, -1) }
-    let (isLeft, left, right) = nodes.withElement(place) { node in
+  /// Splits a subtree into the nodes that sort before (`start`, `id`) and the remaining nodes.
+  private mutating func split(_ index: Int, before start: [UInt8], _ id: Int) -> (Int, Int) {
+    guard index >= 0 else { return (-1, -1) }
+    let (isLeft, left, right) = nodes.withElement(index) { node in
       let order = KeyRecord.compare(node.range.start.span, start.span)
       return (order < 0 || (order == 0 && node.id < id), node.left, node.right)
     }
     if isLeft {
-      let (nearer, farther) = split(right, before: start, id)
-      nodes.update(place) { $0.right = nearer }
-      updateMaxEnd(place)
-      return (place, farther)
+      let (lower, upper) = split(right, before: start, id)
+      nodes.update(index) { $0.right = lower }
+      updateMaxEnd(index)
+      return (index, upper)
     }
-    let (farther, nearer) = split(left, before: start, id)
-    nodes.update(place) { $0.left = nearer }
-    updateMaxEnd(place)
-    return (farther, place)
+    let (lower, upper) = split(left, before: start, id)
+    nodes.update(index) { $0.left = upper }
+    updateMaxEnd(index)
+    return (lower, index)
   }
 
-  /// Joins two subtrees of which the first comes wholly before the second.
+  /// Merges two subtrees, where every node in `left` sorts before every node in `right`.
   private mutating func merge(_ left: Int, _ right: Int) -> Int {
     guard left >= 0 else { return right }
     guard right >= 0 else { return left }
-    let (leftPriority, below) = nodes.withElement(left) { ($0.priority, $0.right) }
-    let (rightPriority, other) = nodes.withElement(right) { ($0.priority, $0.left) }
+    let (leftPriority, leftInnerChild) = nodes.withElement(left) { ($0.priority, $0.right) }
+    let (rightPriority, rightInnerChild) = nodes.withElement(right) { ($0.priority, $0.left) }
     if leftPriority > rightPriority {
-      let joined = merge(below, right)
-      nodes.update(left) { $0.right = joined }
+      let merged = merge(leftInnerChild, right)
+      nodes.update(left) { $0.right = merged }
       updateMaxEnd(left)
       return left
     }
-    let joined = merge(left, other)
-    nodes.update(right) { $0.left = joined }
+    let merged = merge(left, rightInnerChild)
+    nodes.update(right) { $0.left = merged }
     updateMaxEnd(right)
     return right
   }
 
-  private mutating func updateMaxEnd(_ place: Int) {
-    let (end, left, right) = nodes.withElement(place) { ($0.range.end, $0.left, $0.right) }
-    var reach = end
+  private mutating func updateMaxEnd(_ index: Int) {
+    let (end, left, right) = nodes.withElement(index) { ($0.range.end, $0.left, $0.right) }
+    var maxEnd = end
     for child in [left, right] where child >= 0 {
-      guard let current = reach else { break }
-      guard let other = nodes.withElement(child, { $0.reach }) else {
-        reach = nil
+      guard let current = maxEnd else { break }
+      guard let childMaxEnd = nodes.withElement(child, { $0.maxEnd }) else {
+        maxEnd = nil
         break
       }
-      if Self.isBefore(current, other) { reach = other }
+      if Self.isBefore(current, childMaxEnd) { maxEnd = childMaxEnd }
     }
-    nodes.update(place) { $0.reach = reach }
+    nodes.update(index) { $0.maxEnd = maxEnd }
   }
 }

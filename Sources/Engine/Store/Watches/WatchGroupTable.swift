@@ -2,168 +2,176 @@ import RoostBase
 import RoostWire
 
 extension WatchTable {
-  /// Watchers of one connection that keep up and want the same: they are told together, by one event that names them all.
+  /// Synced watchers with the same connection, range, and options, which share a single event.
   struct WatchGroup: Sendable {
     struct Member: Sendable {
       let watch: UInt64
       let slot: Int
-      /// The first revision that it has not been told wholly.
-      var next: UInt64
+      /// The first revision that hasn't been fully delivered to this member.
+      var nextRevision: UInt64
     }
 
-    /// More form another group, so that one is told, or left behind, in a short time.
+    /// The maximum group size, which bounds the cost of notifying a group or marking it unsynced.
     static let memberLimit = 128
 
     let connection: UInt64
     let credential: Credential
-    /// What all of them want; its number and its start are those of one of them.
+    /// The request shared by all members, apart from its watch ID and start revision.
     let request: WatchRequest
     var members: [Member] = []
-    /// Whether the round under way concerns it.
-    var isTouched = false
+    /// Whether the group matches a change in the current round and has yet to be notified.
+    var isPending = false
 
-    /// What those who may be told together have in common.
+    /// The grouping key: the connection, the credential, and the request without its ID and start
+    /// revision.
     fileprivate var key: [UInt8] {
-      let number = 8
-      let wish = request.encoded().dropFirst(number).dropLast(number)
-      return connection.bigEndianBytes + credential.encoded() + wish
+      let fieldSize = 8
+      let options = request.encoded().dropFirst(fieldSize).dropLast(fieldSize)
+      return connection.bigEndianBytes + credential.encoded() + options
     }
   }
 
-  /// All groups, found by their ranges.
+  /// The watch groups, indexed by key range.
   struct WatchGroupTable: Sendable {
     private var groups = ChunkedArray<WatchGroup?>()
-    private var free: [Int] = []
+    private var freeIDs: [Int] = []
     private var index = RangeIndex()
-    /// By what their watchers have in common: the group that takes one more.
-    private var open = RecordTree()
+    /// An index from grouping keys to the group that is accepting new members.
+    private var openGroups = RecordTree()
 
     init() {}
 
-    /// How many there are.
+    /// The number of groups.
     var count: Int { index.count }
-    /// All numbers of groups are below it.
-    var limit: Int { groups.count }
+    /// The exclusive upper bound of the group IDs.
+    var idUpperBound: Int { groups.count }
 
-    /// A group that there is, or none any more.
-    subscript(number: Int) -> WatchGroup? { groups[number] }
+    /// The group with the given ID, or `nil` if it has been removed.
+    subscript(groupID: Int) -> WatchGroup? { groups[groupID] }
 
-    /// Lets a watcher join those who want the same; answers its group.
+    /// Adds a watcher to a matching group, creating one if necessary, and returns the group's ID.
     mutating func add(_ watcher: Watcher, in slot: Int) -> Int {
-      let member = WatchGroup.Member(watch: watcher.id.watch, slot: slot, next: watcher.next)
+      let member = WatchGroup.Member(
+        watch: watcher.id.watch,
+        slot: slot,
+        nextRevision: watcher.nextRevision
+      )
       let group = WatchGroup(
         connection: watcher.id.connection,
         credential: watcher.credential,
         request: watcher.request
       )
       let key = group.key
-      if let number = open.slot(under: key).map({ Int($0) }),
-        groups.update(number, { $0?.add(member) ?? false })
+      if let groupID = openGroups.slot(forKey: key).map({ Int($0) }),
+        groups.update(groupID, { $0?.add(member) ?? false })
       {
-        return number
+        return groupID
       }
-      let number = free.popLast() ?? groups.count
-      if number == groups.count { groups.append(group) } else { groups[number] = group }
-      _ = groups.update(number) { $0?.add(member) }
-      open.setSlot(UInt32(number), under: key)
-      index.insert(group.request.range, id: number)
-      return number
+      let groupID = freeIDs.popLast() ?? groups.count
+      if groupID == groups.count { groups.append(group) } else { groups[groupID] = group }
+      _ = groups.update(groupID) { $0?.add(member) }
+      openGroups.setSlot(UInt32(groupID), forKey: key)
+      index.insert(group.request.range, id: groupID)
+      return groupID
     }
 
-    /// Takes a watcher out of its group, which ends with the last one.
-    mutating func remove(_ slot: Int, from number: Int) {
-      let isEmpty = groups.update(number) { group in
+    /// Removes a watcher from its group, and removes the group if it becomes empty.
+    mutating func remove(_ slot: Int, from groupID: Int) {
+      let isEmpty = groups.update(groupID) { group in
         group?.members.removeAll { $0.slot == slot }
         return group?.members.isEmpty ?? false
       }
-      if isEmpty { remove(number) }
+      if isEmpty { remove(groupID) }
     }
 
-    /// Ends a group; answers who belonged to it.
+    /// Removes and returns a group.
     @discardableResult
-    mutating func remove(_ number: Int) -> WatchGroup? {
-      guard let group = groups[number] else { return nil }
+    mutating func remove(_ groupID: Int) -> WatchGroup? {
+      guard let group = groups[groupID] else { return nil }
       let key = group.key
-      if open.slot(under: key).map({ Int($0) }) == number { open.remove(key.span) }
-      index.remove(group.request.range, id: number)
-      groups[number] = nil
-      free.append(number)
+      if openGroups.slot(forKey: key).map({ Int($0) }) == groupID { openGroups.remove(key.span) }
+      index.remove(group.request.range, id: groupID)
+      groups[groupID] = nil
+      freeIDs.append(groupID)
       return group
     }
 
-    /// Ends all groups; answers them.
+    /// Removes and returns all groups.
     mutating func removeAll() -> [WatchGroup] {
-      let all = (0..<groups.count).compactMap { groups[$0] }
+      let removedGroups = (0..<groups.count).compactMap { groups[$0] }
       self = WatchGroupTable()
-      return all
+      return removedGroups
     }
 
-    /// Takes out a group that the round under way concerns, which ``putBack(_:as:)`` must follow; it is not copied.
-    mutating func takeTouched(_ number: Int) -> WatchGroup? {
-      groups.update(number) { group in
-        guard group?.isTouched == true else { return nil }
-        group?.isTouched = false
+    /// Moves a pending group out of the table so that it can be mutated without a copy.
+    ///
+    /// The caller must return it with ``putBack(_:as:)``.
+    mutating func takePending(_ groupID: Int) -> WatchGroup? {
+      groups.update(groupID) { group in
+        guard group?.isPending == true else { return nil }
+        group?.isPending = false
         return group.take()
       }
     }
 
-    mutating func putBack(_ group: WatchGroup, as number: Int) { groups[number] = group }
+    mutating func putBack(_ group: WatchGroup, as groupID: Int) { groups[groupID] = group }
 
-    /// Lets the round under way concern a group; answers whether it did not do so before.
-    mutating func touch(_ number: Int) -> Bool {
-      groups.update(number) { group in
-        guard group?.isTouched == false else { return false }
-        group?.isTouched = true
+    /// Marks a group as pending in the current round and returns whether it was newly marked.
+    mutating func markPending(_ groupID: Int) -> Bool {
+      groups.update(groupID) { group in
+        guard group?.isPending == false else { return false }
+        group?.isPending = true
         return true
       }
     }
 
-    /// Shows the groups that watch `key`, in their order, until `body` answers false.
+    /// Visits the groups that watch `key`, in range order.
     ///
     /// - Parameters:
-    ///   - key: The key.
-    ///   - last: Only what comes after that place is shown, whether it is still there or not.
-    ///   - body: Is given a group's number.
-    /// - Returns: Whether all were shown.
+    ///   - key: The key to look up.
+    ///   - cursor: The position to resume after, which is valid even if its group has been removed.
+    ///   - body: A closure that receives each group's ID and returns `false` to stop.
+    /// - Returns: `false` if `body` stopped the iteration.
     func forEach(
-      around key: [UInt8],
-      after last: RangeIndex.Position? = nil,
+      watching key: [UInt8],
+      after cursor: RangeIndex.Position? = nil,
       _ body: (Int) -> Bool
     ) -> Bool {
-      index.forEach(around: key, after: last, body)
+      index.forEach(containing: key, after: cursor, body)
     }
 
-    /// Where a group stands in their order.
-    func position(of number: Int) -> RangeIndex.Position? {
-      groups[number].map { RangeIndex.Position(start: $0.request.range.start, id: number) }
+    /// Returns a group's position in the range index, for use as a cursor.
+    func position(of groupID: Int) -> RangeIndex.Position? {
+      groups[groupID].map { RangeIndex.Position(start: $0.request.range.start, id: groupID) }
     }
   }
 }
 
 extension WatchTable.WatchGroup {
-  /// Notes that all up to `revision` is told now, of which the first is of the revision `oldest`.
+  /// Marks the revisions from `oldest` through `revision` as delivered.
   ///
-  /// - Returns: The watches that want all of it, and the members that want only what is of their `next` revision or later.
+  /// Returns the IDs of the watches that need all of these revisions, and the members that start
+  /// partway through them.
   mutating func advance(
     from oldest: UInt64,
     through revision: UInt64
   ) -> (watches: [UInt64], later: [Member]) {
     var watches: [UInt64] = []
     watches.reserveCapacity(members.count)
-    var later: [Member] = []
-    for place in members.indices {
-      let member = members[place]
-      if member.next <= oldest {
+    var lateMembers: [Member] = []
+    for index in members.indices {
+      let member = members[index]
+      if member.nextRevision <= oldest {
         watches.append(member.watch)
-      } else if member.next <= revision {
-        later.append(member)
+      } else if member.nextRevision <= revision {
+        lateMembers.append(member)
       }
-      members[place].next = max(member.next, revision + 1)
+      members[index].nextRevision = max(member.nextRevision, revision + 1)
     }
-    return (watches, later)
+    return (watches, lateMembers)
   }
 
-  /// Lets one more in, if there is room.
+  /// Adds a member, or returns `false` if the group is full.
   fileprivate mutating func add(_ member: Member) -> Bool {
     guard members.count < Self.memberLimit else { return false }
     members.append(member)

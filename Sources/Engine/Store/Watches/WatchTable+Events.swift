@@ -1,19 +1,19 @@
 import RoostBase
 import RoostWire
 
-/// What watchers are sent.
+/// Encoding of watch events.
 extension WatchTable {
-  /// Changes for one watcher: whole revisions, or up to somewhere in the last one.
-  struct EventPart {
+  /// A batch of changes to deliver, whose last revision may be incomplete.
+  struct ChangeBatch {
     let positions: ArraySlice<UInt64>
-    /// The revision up to which everything is told with them, or of which more follows.
-    let through: UInt64
+    /// The last revision in the batch, which is complete unless `hasMore` is `true`.
+    let lastRevision: UInt64
     var hasMore = false
-    /// Whether many are told just the same, one after the other.
+    /// Whether other groups may receive the same changes next, so the encoding is worth caching.
     var isShared = false
   }
 
-  /// Watches of one connection that are told the same.
+  /// The watches on one connection that receive the same event.
   struct Recipients {
     let connection: UInt64
     let watches: [UInt64]
@@ -32,20 +32,20 @@ extension WatchTable {
     }
   }
 
-  /// Encoded changes.
-  struct LastBody: Sendable {
+  /// The cached encoding of an event's changes.
+  struct CachedEventBody: Sendable {
     var positions: ArraySlice<UInt64> = []
     var hasPrevious = false
     var bytes: [UInt8] = []
   }
 
-  /// News without changes.
+  /// A progress or cancellation event, which carries no changes.
   enum Notice {
-    case note(through: UInt64)
-    case end(UInt64, compactedBelow: Revision)
+    case progress(lastRevision: UInt64)
+    case cancelled(UInt64, compactedBelow: Revision)
   }
 
-  /// Whether who has shown that may still see a range.
+  /// Returns whether the credential still has permission to read the range.
   func canReceive(
     _ range: KeyRange,
     _ credential: Credential,
@@ -54,53 +54,54 @@ extension WatchTable {
     state.authorizationError(of: .read(range), by: credential) == nil
   }
 
-  /// Appends events with changes, each of them not much longer than a fragment; answers their length.
+  /// Encodes a batch as events of roughly `fragmentByteCount` bytes at most, and returns their
+  /// total size.
   ///
-  /// The connection is one that lives.
+  /// The connection must still be open.
   @discardableResult
   mutating func send(
-    _ part: EventPart,
-    to audience: Recipients,
+    _ batch: ChangeBatch,
+    to recipients: Recipients,
     _ state: ReplicatedState,
     _ output: inout WatchOutput
   ) -> Int {
-    let (changes, values) = (state.keyspace.changes, state.keyspace.values)
-    let before = output.bytes.count
-    var rest = part.positions
-    while !rest.isEmpty {
+    let (changes, values) = (state.keyspace.changes, state.keyspace.evictedValues)
+    let initialByteCount = output.bytes.count
+    var remaining = batch.positions
+    while !remaining.isEmpty {
       var byteCount = 0
-      let end = rest.firstIndex { position in
+      let end = remaining.firstIndex { position in
         defer {
-          byteCount += changes[position].eventByteCount(withPrevious: audience.wantsPrevious)
+          byteCount += changes[position].eventByteCount(withPrevious: recipients.wantsPrevious)
         }
         return byteCount >= fragmentByteCount
       }
-      let taken = rest[rest.startIndex..<(end ?? rest.endIndex)]
-      rest = rest[taken.endIndex...]
-      guard let last = taken.last else { break }
+      let fragment = remaining[remaining.startIndex..<(end ?? remaining.endIndex)]
+      remaining = remaining[fragment.endIndex...]
+      guard let last = fragment.last else { break }
       let revision = changes[last].revision
-      let next = rest.first.map { changes[$0].revision }
+      let nextRevision = remaining.first.map { changes[$0].revision }
       let start = output.bytes.count
       output.bytes.appendHeader(
-        of: audience.watches,
-        next == nil ? part.through : revision,
-        flags: (next.map { $0 == revision } ?? part.hasMore) ? 1 : 0,
-        count: taken.count
+        of: recipients.watches,
+        nextRevision == nil ? batch.lastRevision : revision,
+        flags: (nextRevision.map { $0 == revision } ?? batch.hasMore) ? 1 : 0,
+        count: fragment.count
       )
-      if part.isShared {
-        appendShared(taken, withPrevious: audience.wantsPrevious, state, &output)
+      if batch.isShared {
+        appendShared(fragment, withPrevious: recipients.wantsPrevious, state, &output)
       } else {
-        for position in taken {
+        for position in fragment {
           changes[position].encode(
-            withPrevious: audience.wantsPrevious,
+            withPrevious: recipients.wantsPrevious,
             from: values,
             into: &output.bytes
           )
         }
       }
-      didAppend(from: start, to: audience, &output)
+      didAppend(from: start, to: recipients, &output)
     }
-    return output.bytes.count - before
+    return output.bytes.count - initialByteCount
   }
 
   private mutating func appendShared(
@@ -109,49 +110,49 @@ extension WatchTable {
     _ state: ReplicatedState,
     _ output: inout WatchOutput
   ) {
-    if lastBody.positions != positions || lastBody.hasPrevious != withPrevious {
-      lastBody = LastBody(positions: positions, hasPrevious: withPrevious)
+    if cachedBody.positions != positions || cachedBody.hasPrevious != withPrevious {
+      cachedBody = CachedEventBody(positions: positions, hasPrevious: withPrevious)
       for position in positions {
         state.keyspace.changes[position].encode(
           withPrevious: withPrevious,
-          from: state.keyspace.values,
-          into: &lastBody.bytes
+          from: state.keyspace.evictedValues,
+          into: &cachedBody.bytes
         )
       }
     }
-    output.bytes += lastBody.bytes
+    output.bytes += cachedBody.bytes
   }
 
-  /// Appends an event without changes.
-  mutating func send(_ notice: Notice, to audience: Recipients, _ output: inout WatchOutput) {
+  /// Appends a progress or cancellation event.
+  mutating func send(_ notice: Notice, to recipients: Recipients, _ output: inout WatchOutput) {
     let start = output.bytes.count
     switch notice {
-    case .note(let revision):
-      output.bytes.appendHeader(of: audience.watches, revision, flags: 0, count: 0)
-    case .end(let revision, let lowest):
+    case .progress(let revision):
+      output.bytes.appendHeader(of: recipients.watches, revision, flags: 0, count: 0)
+    case .cancelled(let revision, let oldestRevision):
       let event = WatchEvent(
-        watches: audience.watches,
+        watches: recipients.watches,
         revision: Revision(revision),
-        compactedBelow: lowest
+        compactedBelow: oldestRevision
       )
       Event.watch(event).encode(into: &output.bytes)
     }
-    didAppend(from: start, to: audience, &output)
+    didAppend(from: start, to: recipients, &output)
   }
 
   private mutating func didAppend(
     from start: Int,
-    to audience: Recipients,
+    to recipients: Recipients,
     _ output: inout WatchOutput
   ) {
     let end = output.bytes.count
-    output.events.append((audience.connection, audience.watches.count, start..<end))
-    accounts[audience.connection]?.unsentBytes += end - start
+    output.events.append((recipients.connection, recipients.watches.count, start..<end))
+    connections[recipients.connection]?.unsentBytes += end - start
   }
 }
 
 extension [UInt8] {
-  /// Appends the front of an `Event` with a `WatchEvent` that does not end its watch.
+  /// Appends the header of an `Event.watch` that doesn't cancel its watches.
   fileprivate mutating func appendHeader(
     of watches: [UInt64],
     _ revision: UInt64,
@@ -171,7 +172,7 @@ extension [UInt8] {
 extension KeyChange {
   private var previousLiveRecord: KeyRecord? { previous.flatMap { $0.isTombstone ? nil : $0 } }
 
-  /// How many bytes ``encode(withPrevious:from:into:)`` appends.
+  /// Returns the number of bytes that ``encode(withPrevious:from:into:)`` appends.
   func eventByteCount(withPrevious: Bool) -> Int {
     1 + record.encodedByteCount(withValue: true)
       + (withPrevious ? previousLiveRecord?.encodedByteCount(withValue: true) ?? 0 : 0)

@@ -1,25 +1,26 @@
 import RoostBase
 import RoostWire
 
-/// Those who keep up: found by the keys that changed, in rounds of whole revisions.
+/// Notification of synced watchers, in rounds of complete revisions.
 ///
-/// A round's watchers are found first and told then. Mostly both happen in one call. If very many watch what one
-/// revision changed, finding them and telling them is done over several calls, and the round keeps how far it came;
-/// nothing later is told meanwhile, so order is kept.
+/// Each round first looks up the groups that watch the changed keys, then notifies them. This
+/// usually takes one call. If a revision matches many groups, the round saves its progress and
+/// continues over several calls. Later changes wait until it finishes, which preserves ordering.
 extension WatchTable {
-  /// Changes that are being told to those who keep up.
+  /// The progress of delivering a range of changes to synced watchers.
   struct Round: Sendable {
     let positions: Range<UInt64>
-    /// The newest revision of ``positions``.
+    /// The revision of the last change in ``positions``.
     let revision: UInt64
-    /// Parties to be told, and of each where in ``noted`` the positions that concern it stand, if they do.
-    var found: [(group: Int, noted: Range<Int>?)] = []
-    var noted: [UInt64] = []
-    /// How many of ``found`` have been told.
-    var toldCount = 0
-    /// Where to go on finding: a position, and a place in the index.
-    var scanned: UInt64
-    var lastPlace: RangeIndex.Position?
+    /// The groups to notify, each with its range in ``matchedPositions`` if its changes were
+    /// recorded.
+    var matches: [(group: Int, range: Range<Int>?)] = []
+    var matchedPositions: [UInt64] = []
+    /// The number of ``matches`` that have been processed.
+    var notifiedCount = 0
+    /// The position of the change at which matching resumes.
+    var scanPosition: UInt64
+    var indexCursor: RangeIndex.Position?
   }
 
   mutating func notifySyncedWatchers(
@@ -28,52 +29,54 @@ extension WatchTable {
     into output: inout WatchOutput
   ) {
     let changes = state.keyspace.changes
-    while steps > 0, seen < changes.next {
+    while steps > 0, nextPosition < changes.nextPosition {
       if groups.count == 0, round == nil {
-        seen = changes.next
+        nextPosition = changes.nextPosition
         revision = max(revision, state.keyspace.revision)
         return
       }
       if round == nil { beginRound(state, &steps) }
-      guard finishMatching(state, &steps), finishNotifying(state, &steps, into: &output),
-        let done = round
+      guard resumeMatching(state, &steps), resumeNotifying(state, &steps, into: &output),
+        let finishedRound = round
       else { return }
-      seen = done.positions.upperBound
-      revision = done.revision
+      nextPosition = finishedRound.positions.upperBound
+      revision = finishedRound.revision
       round = nil
     }
-    if seen == changes.next { revision = max(revision, state.keyspace.revision) }
+    if nextPosition == changes.nextPosition { revision = max(revision, state.keyspace.revision) }
   }
 
-  /// Changes of one revision above which those whom it concerns are told from history, which can stop anywhere.
-  private static let roundLimit = 4096
+  /// The maximum number of changes in a revision that a round delivers directly.
+  ///
+  /// Larger revisions are delivered by history replay, which can pause at any change.
+  private static let maxChangesPerRevision = 4096
 
-  // MARK: Finding
+  // MARK: Matching
 
-  /// Takes as many whole revisions as few groups are concerned with, or one, however many that concerns.
+  /// Starts a round with as many complete revisions as fit within `matchLimit`, but at least one.
   private mutating func beginRound(_ state: ReplicatedState, _ steps: inout Int) {
     let changes = state.keyspace.changes
     var pairs: [(group: Int, position: UInt64)] = []
-    var end = seen
-    while end < changes.next, steps > 0 {
+    var end = nextPosition
+    while end < changes.nextPosition, steps > 0 {
       let revision = changes[end].revision
       var position = end
-      var isWhole = true
-      let before = pairs.count
-      while isWhole, position < changes.next, changes[position].revision == revision {
+      var isComplete = true
+      let previousCount = pairs.count
+      while isComplete, position < changes.nextPosition, changes[position].revision == revision {
         steps -= 1
-        isWhole = groups.forEach(around: changes[position].record.key) { group in
+        isComplete = groups.forEach(watching: changes[position].record.key) { group in
           pairs.append((group, position))
-          return pairs.count < pairLimit
+          return pairs.count < matchLimit
         }
         position += 1
-        if position - end > Self.roundLimit { isWhole = false }
+        if position - end > Self.maxChangesPerRevision { isComplete = false }
       }
-      guard isWhole else {
-        pairs.removeSubrange(before...)
-        guard end == seen else { break }
+      guard isComplete else {
+        pairs.removeSubrange(previousCount...)
+        guard end == nextPosition else { break }
         end = changes.position(ofRevision: revision + 1)
-        round = Round(positions: seen..<end, revision: revision, scanned: seen)
+        round = Round(positions: nextPosition..<end, revision: revision, scanPosition: nextPosition)
         return
       }
       end = position
@@ -81,140 +84,145 @@ extension WatchTable {
     steps -= pairs.count
     pairs.sort { ($0.group, $0.position) < ($1.group, $1.position) }
     var round = Round(
-      positions: seen..<end,
+      positions: nextPosition..<end,
       revision: changes[end - 1].revision,
-      scanned: end
+      scanPosition: end
     )
-    round.noted = pairs.map(\.position)
-    var first = 0
-    for place in pairs.indices
-    where place + 1 == pairs.count || pairs[place + 1].group != pairs[place].group {
-      round.found.append((pairs[place].group, first..<(place + 1)))
-      _ = groups.touch(pairs[place].group)
-      first = place + 1
+    round.matchedPositions = pairs.map(\.position)
+    var groupStart = 0
+    for index in pairs.indices
+    where index + 1 == pairs.count || pairs[index + 1].group != pairs[index].group {
+      round.matches.append((pairs[index].group, groupStart..<(index + 1)))
+      _ = groups.markPending(pairs[index].group)
+      groupStart = index + 1
     }
     self.round = round
   }
 
-  /// Goes on finding whom a round concerns; answers whether all are found.
-  private mutating func finishMatching(_ state: ReplicatedState, _ steps: inout Int) -> Bool {
+  /// Continues matching groups against the round's changes and returns whether it has finished.
+  private mutating func resumeMatching(_ state: ReplicatedState, _ steps: inout Int) -> Bool {
     guard var current = round else { return true }
     round = nil
     let changes = state.keyspace.changes
-    while current.scanned < current.positions.upperBound, steps > 0 {
+    while current.scanPosition < current.positions.upperBound, steps > 0 {
       steps -= 1
-      var newlyFound: [Int] = []
+      var newMatches: [Int] = []
       let limit = steps
-      let isWhole = groups.forEach(
-        around: changes[current.scanned].record.key,
-        after: current.lastPlace
+      let isComplete = groups.forEach(
+        watching: changes[current.scanPosition].record.key,
+        after: current.indexCursor
       ) { group in
-        newlyFound.append(group)
-        return newlyFound.count < limit
+        newMatches.append(group)
+        return newMatches.count < limit
       }
-      steps -= newlyFound.count
-      current.lastPlace = newlyFound.last.flatMap { groups.position(of: $0) }
-      for group in newlyFound where groups.touch(group) { current.found.append((group, nil)) }
-      if isWhole {
-        current.scanned += 1
-        current.lastPlace = nil
+      steps -= newMatches.count
+      current.indexCursor = newMatches.last.flatMap { groups.position(of: $0) }
+      for group in newMatches where groups.markPending(group) {
+        current.matches.append((group, nil))
+      }
+      if isComplete {
+        current.scanPosition += 1
+        current.indexCursor = nil
       }
     }
     round = current
-    return current.scanned == current.positions.upperBound
+    return current.scanPosition == current.positions.upperBound
   }
 
-  // MARK: Telling
+  // MARK: Notifying
 
-  /// Goes on telling whom a round concerns; answers whether all were told.
-  private mutating func finishNotifying(
+  /// Continues notifying the round's groups and returns whether all of them have been notified.
+  private mutating func resumeNotifying(
     _ state: ReplicatedState,
     _ steps: inout Int,
     into output: inout WatchOutput
   ) -> Bool {
     guard var current = round else { return true }
     round = nil
-    while current.toldCount < current.found.count, steps > 0 {
-      let (number, noted) = current.found[current.toldCount]
-      current.toldCount += 1
+    while current.notifiedCount < current.matches.count, steps > 0 {
+      let (groupID, matchRange) = current.matches[current.notifiedCount]
+      current.notifiedCount += 1
       steps -= 1
-      // Those whose group ended meanwhile are not concerned, nor is another of the same number.
-      guard var group = groups.takeTouched(number) else { continue }
-      if noted == nil, current.positions.count > Self.roundLimit {
+      // Skip groups that were removed after matching, even if their ID has been reused.
+      guard var group = groups.takePending(groupID) else { continue }
+      if matchRange == nil, current.positions.count > Self.maxChangesPerRevision {
         steps -= 6 + group.members.count
-        groups.putBack(group, as: number)
-        unsyncGroup(number)
+        groups.putBack(group, as: groupID)
+        unsyncGroup(groupID)
         continue
       }
-      let positions = noted.map { current.noted[$0] } ?? Array(current.positions)[...]
-      if noted == nil { steps -= positions.count }
-      let wanted = positions.filter { group.request.wants($0, state) }
-      let part = EventPart(
-        positions: wanted[...],
-        through: current.revision,
-        isShared: current.found.count > 1
+      let positions =
+        matchRange.map { current.matchedPositions[$0] } ?? Array(current.positions)[...]
+      if matchRange == nil { steps -= positions.count }
+      let filteredPositions = positions.filter { group.request.matches($0, state) }
+      let batch = ChangeBatch(
+        positions: filteredPositions[...],
+        lastRevision: current.revision,
+        isShared: current.matches.count > 1
       )
-      let outcome = notify(part, to: &group, state, &steps, &output)
-      groups.putBack(group, as: number)
+      let outcome = notify(batch, to: &group, state, &steps, &output)
+      groups.putBack(group, as: groupID)
       switch outcome {
-      case .told: break
-      case .tooMuch:
-        // To be taken out of the index costs more than to be looked at.
+      case .delivered: break
+      case .needsReplay:
+        // Removing a group from the index costs more than visiting it.
         steps -= 6 + group.members.count
-        unsyncGroup(number)
-      case .refused:
+        unsyncGroup(groupID)
+      case .permissionDenied:
         steps -= 10 * group.members.count
-        end(group, &output)
+        cancelUnauthorized(group, &output)
       }
     }
-    lastBody = LastBody()
+    cachedBody = CachedEventBody()
     round = current
-    return current.toldCount == current.found.count
+    return current.notifiedCount == current.matches.count
   }
 
   private enum Outcome {
-    case told
-    /// What is long is told from history, which can stop in the middle; so are those who read slowly.
-    case tooMuch
-    case refused
+    case delivered
+    /// The event is too large or the client is reading too slowly, so history replay must deliver
+    /// it.
+    case needsReplay
+    case permissionDenied
   }
 
   private mutating func notify(
-    _ part: EventPart,
+    _ batch: ChangeBatch,
     to group: inout WatchGroup,
     _ state: ReplicatedState,
     _ steps: inout Int,
     _ output: inout WatchOutput
   ) -> Outcome {
-    guard let first = part.positions.first else { return .told }
+    guard let first = batch.positions.first else { return .delivered }
     let changes = state.keyspace.changes
     var byteCount = 8 * group.members.count
-    for position in part.positions {
+    for position in batch.positions {
       byteCount += changes[position].eventByteCount(withPrevious: group.request.wantsPrevious)
     }
     guard byteCount <= fragmentByteCount, hasCapacity(group.connection, for: byteCount) else {
-      return .tooMuch
+      return .needsReplay
     }
-    guard canReceive(group.request.range, group.credential, state) else { return .refused }
+    guard canReceive(group.request.range, group.credential, state) else { return .permissionDenied }
     let oldest = changes[first].revision
-    let (watches, later) = group.advance(from: oldest, through: part.through)
+    let (watches, lateMembers) = group.advance(from: oldest, through: batch.lastRevision)
     if !watches.isEmpty {
-      steps -= 2 + send(part, to: Recipients(watches, of: group), state, &output) / 512
+      steps -= 2 + send(batch, to: Recipients(watches, of: group), state, &output) / 512
     }
-    // Who began in the middle of it wants the rest alone.
-    for member in later {
-      let rest = part.positions.drop { changes[$0].revision < member.next }
-      let own = EventPart(positions: rest, through: part.through)
-      steps -= 3 + send(own, to: Recipients([member.watch], of: group), state, &output) / 512
+    // Members whose watches start partway through the batch receive only the later changes.
+    for member in lateMembers {
+      let remaining = batch.positions.drop { changes[$0].revision < member.nextRevision }
+      let memberBatch = ChangeBatch(positions: remaining, lastRevision: batch.lastRevision)
+      steps -=
+        3 + send(memberBatch, to: Recipients([member.watch], of: group), state, &output) / 512
     }
-    return .told
+    return .delivered
   }
 
-  /// Ends the watches of those who may not read their range any more.
-  mutating func end(_ group: WatchGroup, _ output: inout WatchOutput) {
+  /// Cancels the watches of a group that has lost permission to read its range.
+  mutating func cancelUnauthorized(_ group: WatchGroup, _ output: inout WatchOutput) {
     for member in group.members {
-      let audience = Recipients([member.watch], of: group)
-      send(.end(member.next - 1, compactedBelow: .zero), to: audience, &output)
+      let recipients = Recipients([member.watch], of: group)
+      send(.cancelled(member.nextRevision - 1, compactedBelow: .zero), to: recipients, &output)
       cancel(WatcherID(connection: group.connection, watch: member.watch))
     }
   }

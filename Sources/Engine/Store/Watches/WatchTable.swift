@@ -1,7 +1,7 @@
 import RoostBase
 package import RoostWire
 
-/// Names a watch on this node: the connection and the client's number on it.
+/// A node-local watch identifier, consisting of a connection ID and a client-assigned watch ID.
 package struct WatcherID: Hashable, Sendable {
   package let connection: UInt64
   package let watch: UInt64
@@ -12,10 +12,10 @@ package struct WatcherID: Hashable, Sendable {
   }
 }
 
-/// Events for watchers, in one buffer that is used again turn after turn.
+/// Encoded watch events, stored in a buffer that is reused every turn.
 package struct WatchOutput: Sendable {
   package internal(set) var bytes: [UInt8] = []
-  /// For which connection each `Event` in ``bytes`` is, how many of its watches it names, and where it lies.
+  /// The destination connection, number of watches, and range in ``bytes`` of each encoded `Event`.
   package internal(set) var events: [(connection: UInt64, watchCount: Int, bytes: Range<Int>)] = []
 
   package init() {}
@@ -26,121 +26,129 @@ package struct WatchOutput: Sendable {
   }
 }
 
-/// The watches of one node's clients: not part of the replicated state, but moved on along its changes.
+/// The watches of one node's clients, which follow the replicated state but aren't part of it.
 ///
-/// A watcher that keeps up is found through an index by the key that changed, so what a write costs does
-/// not grow with watches elsewhere. Those of one connection that want the same are found and told together. When a connection has more than its budget of bytes unsent, its watchers are left
-/// behind, and later told what they missed from the retained history; nothing is buffered for them. Either way each
-/// is told every change of its range once, in order, whole revisions at a time or in marked fragments.
+/// Synced watchers are indexed by key range, so a write doesn't pay for watches on other keys.
+/// Identical watches on a connection are grouped and notified together.
 ///
-/// No call does more than a bounded number of steps, however many watch one key or end at once; while
-/// ``hasWork`` is true, another call goes on where the last one stopped.
+/// When a connection exceeds its budget of unsent bytes, its watchers become unsynced. Nothing is
+/// buffered for them, and they catch up later from the retained history. Either way, a watcher
+/// receives every change in its range exactly once and in order, as complete revisions or marked
+/// fragments.
+///
+/// Each call does a bounded amount of work, even if many watches match one key or are canceled at
+/// once. Keep calling ``advance(on:steps:syncedSteps:into:)`` while ``hasWork`` is `true`.
 package struct WatchTable: Sendable {
   struct Watcher: Sendable {
     let id: WatcherID
     let request: WatchRequest
-    /// What its connection has shown, and the number of the user whose that was then.
+    /// The connection's credential, which belonged to `user` when the watch started.
     let credential: Credential
     let user: UInt64
-    /// The first revision that it has not been told wholly; while it keeps up, its group knows better.
-    var next: UInt64
-    /// While it is behind: the position to go on at.
+    /// The first revision that hasn't been fully delivered.
+    ///
+    /// While the watcher is synced, its group holds the current value.
+    var nextRevision: UInt64
+    /// The change log position at which replay resumes while the watcher is unsynced.
     var position: UInt64
-    /// While it keeps up: with whom it is told.
+    /// The ID of the watcher's group, or `nil` if it is unsynced.
     var group: Int?
-    /// Whether a fragment of revision `next` was sent that announced more.
-    var owesRest = false
+    /// Whether only some fragments of `nextRevision` have been sent.
+    var hasPartialRevision = false
 
-    /// Whether it is told by the keys that change, from the index; else from history, as its turn comes.
-    var keepsUp: Bool { group != nil }
+    /// Whether the watcher is notified through the range index instead of by history replay.
+    var isSynced: Bool { group != nil }
   }
 
-  /// What one connection's watchers have in common.
-  struct Account: Sendable {
-    var count = 0
+  /// The watch count and flow control state of one connection.
+  struct ConnectionState: Sendable {
+    var watchCount = 0
     var unsentBytes = 0
-    /// Slots of those that are behind, in turn; some have ended meanwhile.
-    var behind = FIFOQueue<Int>()
-    /// Whether the connection waits for its turn to catch up.
+    /// The slots of unsynced watchers in round-robin order, possibly including canceled ones.
+    var unsyncedSlots = FIFOQueue<Int>()
+    /// Whether the connection is in `replayQueue`.
     var isQueued = false
   }
 
-  /// Bytes that a connection may have unsent before its watchers are left behind.
+  /// The number of unsent bytes at which a connection's watchers become unsynced.
   let byteBudget: Int
-  /// An event is cut here, and goes on in the next.
+  /// The size in bytes at which an event is split into fragments.
   let fragmentByteCount: Int
-  /// Parties of one round that are found in one go; a revision that concerns more is told over several calls.
-  let pairLimit: Int
+  /// The maximum number of (group, change) matches collected at the start of a round.
+  ///
+  /// A revision with more matches is processed over several calls.
+  let matchLimit: Int
   var watchers = ChunkedArray<Watcher?>()
-  private var free: [Int] = []
-  /// Slots by connection and number, most significant byte first.
+  private var freeSlots: [Int] = []
+  /// An index from big-endian connection and watch IDs to watcher slots.
   private var slots = RecordTree()
-  /// Those who keep up, in groups, and the ranges of these.
+  /// The groups of synced watchers.
   var groups = WatchGroupTable()
-  /// How many watches users have, by their numbers.
-  private var userCounts: [UInt64: Int] = [:]
-  /// Connections that have watches, by number.
-  var accounts: [UInt64: Account] = [:]
-  /// Connections with watchers that are behind and can be told, in turn; some are gone meanwhile.
-  var waiting = FIFOQueue<UInt64>()
-  /// The changes of the last event in a round that concerns many, which the next one often tells too.
-  var lastBody = LastBody()
-  /// Connections whose watches end, in steps.
-  private var closing: [UInt64] = []
-  /// The next group to get a note of progress, while notes are given.
+  /// The number of watches, keyed by user ID.
+  private var watchCountsByUser: [UInt64: Int] = [:]
+  /// The state of each connection that has started a watch, keyed by connection ID.
+  var connections: [UInt64: ConnectionState] = [:]
+  /// The connections that are ready for replay in round-robin order, possibly including closed
+  /// ones.
+  var replayQueue = FIFOQueue<UInt64>()
+  /// The most recently encoded changes, which the next group in the round can often reuse.
+  var cachedBody = CachedEventBody()
+  /// The closed connections whose watches are being removed incrementally.
+  private var closingConnections: [UInt64] = []
+  /// The next group to receive a progress notification, or `nil` if none are being sent.
   private var progressCursor: Int?
-  /// The next group to be asked whether it may still read its range, after users have changed.
+  /// The next group to reauthorize after a user change or token expiration.
   private var permissionCheckCursor: Int?
-  /// The entry up to whose users all were asked, and when the next token expires.
+  /// The user table's log index at the last permission check, and the next token expiration.
   private var lastPermissionCheck = (entry: LogIndex.zero, until: ClusterTime(.max))
-  /// The position of the first change that the table has not told those who keep up.
-  var seen: UInt64
-  /// The revision up to which all who keep up have been told.
+  /// The position of the first change that hasn't been delivered to synced watchers.
+  var nextPosition: UInt64
+  /// The latest revision that has been delivered to all synced watchers.
   var revision: UInt64
-  /// Changes that are being told, if that took more than one call.
+  /// The round in progress, if it didn't finish in one call.
   var round: Round?
-  /// Whether the last call left something for another.
-  private var isUnfinished = false
+  /// Whether the last call left changes undelivered to synced watchers.
+  private var hasPendingChanges = false
 
-  /// An empty table beside `state`.
+  /// Creates an empty table at the current revision of `state`.
   package init(
-    beside state: ReplicatedState,
+    state: ReplicatedState,
     byteBudget: Int = 4 << 20,
     fragmentByteCount: Int = 1 << 18,
-    pairLimit: Int = 512
+    matchLimit: Int = 512
   ) {
     self.byteBudget = byteBudget
     self.fragmentByteCount = fragmentByteCount
-    self.pairLimit = pairLimit
-    seen = state.keyspace.changes.next
+    self.matchLimit = matchLimit
+    nextPosition = state.keyspace.changes.nextPosition
     revision = state.keyspace.revision
   }
 
   package var count: Int { slots.count }
 
-  /// How many watches a connection has.
-  package func count(of connection: UInt64) -> Int { accounts[connection]?.count ?? 0 }
+  /// Returns the number of watches on a connection.
+  package func count(of connection: UInt64) -> Int { connections[connection]?.watchCount ?? 0 }
 
-  /// Takes all that `state` holds for told: a table without watches need not be moved on.
+  /// Fast-forwards an empty table to the current revision of `state`.
   package mutating func skip(to state: ReplicatedState) {
-    precondition(count == 0, "nobody misses anything")
+    precondition(count == 0, "cannot skip changes while watches are active")
     round = nil
-    seen = state.keyspace.changes.next
+    nextPosition = state.keyspace.changes.nextPosition
     revision = state.keyspace.revision
   }
 
-  /// Whether a call of ``advance(on:steps:into:)`` would find something to do without a new change.
+  /// Whether ``advance(on:steps:syncedSteps:into:)`` has work to do even without new changes.
   package var hasWork: Bool {
     count > 0
-      && (isUnfinished || !waiting.isEmpty || !closing.isEmpty || progressCursor != nil
+      && (hasPendingChanges || !replayQueue.isEmpty || !closingConnections.isEmpty
+        || progressCursor != nil
         || permissionCheckCursor != nil)
   }
 
-  /// Starts a watch; one of the same id ends.
+  /// Starts a watch and returns the first revision that it covers.
   ///
-  /// What it wants of the past is told by the calls of ``advance(on:steps:into:)`` that follow.
-  ///
-  /// - Returns: The first revision that it will be told of.
+  /// This replaces any existing watch with the same ID. Past changes are delivered by later calls
+  /// to ``advance(on:steps:syncedSteps:into:)``.
   @discardableResult
   package mutating func start(
     _ request: WatchRequest,
@@ -151,68 +159,69 @@ package struct WatchTable: Sendable {
     if let failure = state.authorizationError(of: .read(request.range), by: credential) {
       throw failure
     }
-    // "From now on" is what comes after `state`, of which the others may not have been told everything.
-    let now = max(revision, state.keyspace.revision) + 1
-    let start = request.start == .zero ? now : request.start.rawValue
-    guard start >= state.keyspace.lowestWatchable else {
-      throw Failure(.compacted, detail: state.keyspace.lowestWatchable)
+    // By default, start after the state's revision, which may be ahead of the delivered revision.
+    let defaultStart = max(revision, state.keyspace.revision) + 1
+    let start = request.start == .zero ? defaultStart : request.start.rawValue
+    guard start >= state.keyspace.minWatchableRevision else {
+      throw Failure(.compacted, detail: state.keyspace.minWatchableRevision)
     }
     cancel(id)
-    let user = state.userNumber(of: credential)
-    if let limit = state.watchLimit(of: credential), UInt64(userCounts[user] ?? 0) >= limit {
+    let user = state.userID(of: credential)
+    if let limit = state.watchLimit(of: credential), UInt64(watchCountsByUser[user] ?? 0) >= limit {
       throw Failure(.quotaExceeded, detail: limit)
     }
-    if user != 0 { userCounts[user, default: 0] += 1 }
-    // Who comes while a round is under way would miss what of it was told already.
-    let keepsUp = start > max(revision, round?.revision ?? 0)
+    if user != 0 { watchCountsByUser[user, default: 0] += 1 }
+    // A watcher that joined in the middle of a round could miss some of that round's changes.
+    let isSynced = start > max(revision, round?.revision ?? 0)
     let watcher = Watcher(
       id: id,
       request: request,
       credential: credential,
       user: user,
-      next: start,
+      nextRevision: start,
       position: state.keyspace.changes.position(ofRevision: start)
     )
-    let slot = free.popLast() ?? watchers.count
+    let slot = freeSlots.popLast() ?? watchers.count
     if slot == watchers.count { watchers.append(watcher) } else { watchers[slot] = watcher }
-    slots.setSlot(UInt32(slot), under: id.key)
-    accounts[id.connection, default: Account()].count += 1
-    if keepsUp { join(slot) } else { queue(slot, of: id.connection) }
+    slots.setSlot(UInt32(slot), forKey: id.key)
+    connections[id.connection, default: ConnectionState()].watchCount += 1
+    if isSynced { markSynced(slot) } else { scheduleReplay(slot, of: id.connection) }
     return Revision(start)
   }
 
-  /// Ends a watch; nothing more comes of it.
-  package mutating func cancel(_ id: WatcherID) { _ = end(id) }
+  /// Cancels a watch so that it produces no more events.
+  package mutating func cancel(_ id: WatcherID) { _ = removeWatcher(id) }
 
-  /// Ends a watch; answers in how many steps.
-  private mutating func end(_ id: WatcherID) -> Int {
+  /// Removes a watcher and returns the cost in steps.
+  private mutating func removeWatcher(_ id: WatcherID) -> Int {
     let key = id.key
-    guard let slot = slots.slot(under: key).map({ Int($0) }), let watcher = watchers[slot] else {
+    guard let slot = slots.slot(forKey: key).map({ Int($0) }), let watcher = watchers[slot] else {
       return 1
     }
     slots.remove(key.span)
     if let group = watcher.group { groups.remove(slot, from: group) }
-    accounts[id.connection]?.count -= 1
-    if let count = userCounts[watcher.user] {
-      userCounts[watcher.user] = count > 1 ? count - 1 : nil
+    connections[id.connection]?.watchCount -= 1
+    if let count = watchCountsByUser[watcher.user] {
+      watchCountsByUser[watcher.user] = count > 1 ? count - 1 : nil
     }
     watchers[slot] = nil
-    free.append(slot)
-    return watcher.keepsUp ? 10 : 3
+    freeSlots.append(slot)
+    return watcher.isSynced ? 10 : 3
   }
 
-  /// Ends all watches of a connection that is gone: nothing more comes of them.
+  /// Cancels all watches on a closed connection.
   ///
-  /// A bounded number is cleared away at once, and the rest in the next calls of ``advance(on:steps:into:)``.
+  /// Events stop immediately. A bounded number of watchers are removed now, and the rest by later
+  /// calls to ``advance(on:steps:syncedSteps:into:)``.
   package mutating func cancelAll(of connection: UInt64) {
-    guard accounts.removeValue(forKey: connection) != nil else { return }
-    closing.append(connection)
+    guard connections.removeValue(forKey: connection) != nil else { return }
+    closingConnections.append(connection)
     var steps = 256
     closeConnections(&steps)
   }
 
   private mutating func closeConnections(_ steps: inout Int) {
-    while steps > 0, let connection = closing.first {
+    while steps > 0, let connection = closingConnections.first {
       var ids: [WatcherID] = []
       let start = connection.bigEndianBytes
       slots.visit(from: start.span, to: KeyRange(prefix: start).end) { record in
@@ -222,104 +231,110 @@ package struct WatchTable: Sendable {
         ids.append(id)
         return true
       }
-      for id in ids { steps -= end(id) }
+      for id in ids { steps -= removeWatcher(id) }
       guard ids.isEmpty else { continue }
-      closing.removeFirst()
+      closingConnections.removeFirst()
       steps -= 2
     }
   }
 
-  /// Notes that so many bytes of events have left the node on a connection.
+  /// Records that event bytes were sent on a connection, which may allow replay to resume.
   package mutating func didSend(_ byteCount: Int, on connection: UInt64) {
-    accounts[connection]?.unsentBytes -= byteCount
-    queue(connection)
+    connections[connection]?.unsentBytes -= byteCount
+    scheduleReplay(connection)
   }
 
-  /// Lets a watcher that is behind wait for its turn.
-  mutating func queue(_ slot: Int, of connection: UInt64) {
-    accounts[connection]?.behind.append(slot)
-    queue(connection)
+  /// Queues an unsynced watcher for replay.
+  mutating func scheduleReplay(_ slot: Int, of connection: UInt64) {
+    connections[connection]?.unsyncedSlots.append(slot)
+    scheduleReplay(connection)
   }
 
-  /// Lets a connection wait for its turn, if any of its watchers is behind and may be told more.
-  mutating func queue(_ connection: UInt64) {
-    guard let account = accounts[connection], !account.isQueued, !account.behind.isEmpty,
-      account.unsentBytes < byteBudget / 2
+  /// Queues a connection for replay if it has unsynced watchers and is under half its byte budget.
+  mutating func scheduleReplay(_ connection: UInt64) {
+    guard let connectionState = connections[connection], !connectionState.isQueued,
+      !connectionState.unsyncedSlots.isEmpty,
+      connectionState.unsentBytes < byteBudget / 2
     else { return }
-    accounts[connection]?.isQueued = true
-    waiting.append(connection)
+    connections[connection]?.isQueued = true
+    replayQueue.append(connection)
   }
 
-  /// Changes the watcher in a slot where it lies.
-  mutating func change(_ slot: Int, _ body: (inout Watcher) -> Void) {
+  /// Mutates the watcher in `slot` in place.
+  mutating func updateWatcher(_ slot: Int, _ body: (inout Watcher) -> Void) {
     watchers.update(slot) { watcher in
-      guard var changed = watcher.take() else { return }
-      body(&changed)
-      watcher = changed
+      guard var updated = watcher.take() else { return }
+      body(&updated)
+      watcher = updated
     }
   }
 
-  /// Tells watchers what has changed since the last call, as far as the steps suffice.
+  /// Delivers pending changes to watchers, within the given step budgets.
   ///
   /// - Parameters:
-  ///   - state: The state after the entries that were applied meanwhile.
-  ///   - steps: What may be looked at and told for those who are behind; an event takes more the longer it is.
-  ///   - tellingSteps: The same for those who keep up, for notes, and for connections that are gone.
-  ///   - output: Where events are appended.
+  ///   - state: The current state.
+  ///   - steps: The budget for replaying history to unsynced watchers. Larger events cost more
+  ///     steps.
+  ///   - syncedSteps: The budget for synced watchers, progress notifications, and connection
+  ///     cleanup.
+  ///   - output: The buffer to append events to.
   package mutating func advance(
     on state: ReplicatedState,
     steps: Int = 1000,
-    tellingSteps: Int = 1000,
+    syncedSteps: Int = 1000,
     into output: inout WatchOutput
   ) {
     let changes = state.keyspace.changes
-    if seen < changes.first { markAllUnsynced(state) }
-    var telling = tellingSteps
-    closeConnections(&telling)
-    recheckPermissions(state, &telling, into: &output)
-    notifySyncedWatchers(state, &telling, into: &output)
-    notifyProgress(&telling, into: &output)
-    // Whoever is behind gets on in any case, but less if much was told: both together must not take long.
-    var catchingUp = max(steps - (tellingSteps - telling) / 2, steps / 4)
-    catchUp(state, &catchingUp, into: &output)
-    isUnfinished = seen < changes.next
+    if nextPosition < changes.firstPosition { markAllUnsynced(state) }
+    var remainingSteps = syncedSteps
+    closeConnections(&remainingSteps)
+    recheckPermissions(state, &remainingSteps, into: &output)
+    notifySyncedWatchers(state, &remainingSteps, into: &output)
+    notifyProgress(&remainingSteps, into: &output)
+    // Reduce the replay budget after heavy work to bound the total time, but keep a minimum so that
+    // unsynced watchers aren't starved.
+    var replaySteps = max(steps - (syncedSteps - remainingSteps) / 2, steps / 4)
+    catchUp(state, &replaySteps, into: &output)
+    hasPendingChanges = nextPosition < changes.nextPosition
   }
 
-  /// Ends watches of those who may not read their range any more, though nothing in it changes.
+  /// Cancels synced watches that have lost read permission, even if their range is idle.
   ///
-  /// Who is behind is asked when its turn comes.
+  /// Unsynced watchers are checked during replay.
   private mutating func recheckPermissions(
     _ state: ReplicatedState,
     _ steps: inout Int,
     into output: inout WatchOutput
   ) {
-    if state.usersChangedAt != lastPermissionCheck.entry || state.time >= lastPermissionCheck.until
+    if state.lastUserChangeIndex != lastPermissionCheck.entry
+      || state.time >= lastPermissionCheck.until
     {
-      lastPermissionCheck = (state.usersChangedAt, state.nextTokenExpiry)
+      lastPermissionCheck = (state.lastUserChangeIndex, state.nextTokenExpiry)
       permissionCheckCursor = 0
     }
-    while let number = permissionCheckCursor, steps > 0 {
-      guard number < groups.limit else { return permissionCheckCursor = nil }
-      permissionCheckCursor = number + 1
+    while let groupID = permissionCheckCursor, steps > 0 {
+      guard groupID < groups.idUpperBound else { return permissionCheckCursor = nil }
+      permissionCheckCursor = groupID + 1
       steps -= 1
-      guard let group = groups[number],
+      guard let group = groups[groupID],
         !canReceive(group.request.range, group.credential, state)
       else { continue }
       steps -= 10 * group.members.count
-      end(group, &output)
+      cancelUnauthorized(group, &output)
     }
   }
 
-  /// The revision up to which all watches of a connection have been told everything; nil while one of them is behind.
+  /// Returns the latest revision delivered to all of a connection's watches, or `nil` if any of
+  /// them is still catching up.
   package func deliveredRevision(of connection: UInt64, on state: ReplicatedState) -> Revision? {
     guard count(of: connection) > 0 else { return state.revision }
-    guard round == nil, seen == state.keyspace.changes.next,
-      accounts[connection]?.behind.isEmpty == true
+    guard round == nil, nextPosition == state.keyspace.changes.nextPosition,
+      connections[connection]?.unsyncedSlots.isEmpty == true
     else { return nil }
     return Revision(revision)
   }
 
-  /// Begins to give a note to every watcher that wants notes and has been told everything.
+  /// Starts sending progress notifications to the synced watchers that requested them.
   package mutating func notifyProgress(into output: inout WatchOutput) {
     guard progressCursor == nil else { return }
     progressCursor = 0
@@ -328,60 +343,61 @@ package struct WatchTable: Sendable {
   }
 
   private mutating func notifyProgress(_ steps: inout Int, into output: inout WatchOutput) {
-    while let number = progressCursor, steps > 0 {
-      guard number < groups.limit else { return progressCursor = nil }
-      progressCursor = number + 1
+    while let groupID = progressCursor, steps > 0 {
+      guard groupID < groups.idUpperBound else { return progressCursor = nil }
+      progressCursor = groupID + 1
       steps -= 1
-      guard let group = groups[number], group.request.wantsProgress, hasCapacity(group.connection)
+      guard let group = groups[groupID], group.request.wantsProgress, hasCapacity(group.connection)
       else { continue }
-      let watches = group.members.filter { $0.next <= revision + 1 }.map(\.watch)
+      let watches = group.members.filter { $0.nextRevision <= revision + 1 }.map(\.watch)
       guard !watches.isEmpty else { continue }
       steps -= 2 + watches.count / 64
-      send(.note(through: revision), to: Recipients(watches, of: group), &output)
+      send(.progress(lastRevision: revision), to: Recipients(watches, of: group), &output)
     }
   }
 
-  /// What came between can only be found in history: a snapshot took the place of the state, or what was still
-  /// to be told was forgotten.
+  /// Marks all watchers as unsynced after a gap in the change log.
+  ///
+  /// This happens when a snapshot replaces the state or undelivered changes are compacted.
   private mutating func markAllUnsynced(_ state: ReplicatedState) {
     round = nil
     for group in groups.removeAll() { markUnsynced(group) }
-    seen = state.keyspace.changes.next
+    nextPosition = state.keyspace.changes.nextPosition
     revision = max(revision, state.keyspace.revision)
   }
 
-  /// Lets a watcher be told with those who keep up from now on.
-  mutating func join(_ slot: Int) {
+  /// Marks a watcher as synced by adding it to a group.
+  mutating func markSynced(_ slot: Int) {
     guard let watcher = watchers[slot] else { return }
     let group = groups.add(watcher, in: slot)
-    change(slot) { $0.group = group }
+    updateWatcher(slot) { $0.group = group }
   }
 
-  /// Lets those of a group be told from history from now on.
-  mutating func unsyncGroup(_ number: Int) {
-    if let group = groups.remove(number) { markUnsynced(group) }
+  /// Removes a group and queues its members for history replay.
+  mutating func unsyncGroup(_ groupID: Int) {
+    if let group = groups.remove(groupID) { markUnsynced(group) }
   }
 
   private mutating func markUnsynced(_ group: WatchGroup) {
     let revision = revision
     for member in group.members {
-      change(member.slot) { watcher in
+      updateWatcher(member.slot) { watcher in
         watcher.group = nil
-        watcher.next = max(member.next, revision + 1)
+        watcher.nextRevision = max(member.nextRevision, revision + 1)
         watcher.position = .max
       }
-      queue(member.slot, of: group.connection)
+      scheduleReplay(member.slot, of: group.connection)
     }
   }
 
-  /// Whether a connection lives and has less than its budget unsent, with so many bytes more.
+  /// Returns whether the connection is open and can queue `byteCount` more bytes within its budget.
   func hasCapacity(_ connection: UInt64, for byteCount: Int = 0) -> Bool {
-    guard let account = accounts[connection] else { return false }
-    return account.unsentBytes + byteCount < byteBudget
+    guard let connectionState = connections[connection] else { return false }
+    return connectionState.unsentBytes + byteCount < byteBudget
   }
 }
 
 extension WatcherID {
-  /// Connection and number as bytes that sort as they do.
+  /// The big-endian index key, which sorts by connection and then by watch ID.
   fileprivate var key: [UInt8] { connection.bigEndianBytes + watch.bigEndianBytes }
 }

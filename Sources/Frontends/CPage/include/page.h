@@ -1,10 +1,10 @@
-// The page that a node serves to browsers: the file `page.html` as bytes of the program.
+// Provides access to the dashboard (`page.html`), which is embedded in the binary.
 #pragma once
 
 #include <stddef.h>
 
-/// Where the page lies; it is there as long as the program runs.
+/// Returns a pointer to the page's bytes, which is valid for the lifetime of the process.
 const unsigned char *roost_page_start(void);
 
-/// How many bytes it has.
+/// Returns the size of the page in bytes.
 size_t roost_page_byte_count(void);

@@ -1,30 +1,30 @@
-/// What the header fields of a call say, and those of its response.
+/// The parsed headers of a gRPC request.
 package struct GRPCHead: Equatable, Sendable {
   package private(set) var path = ""
-  /// Whether it is a call of gRPC at all.
-  package private(set) var isCall = false
-  /// How long the client will wait.
+  /// Whether the request is a POST with a gRPC content type.
+  package private(set) var isGRPC = false
+  /// The client's timeout from the `grpc-timeout` header.
   package private(set) var timeout: Duration?
-  /// etcd's own: the call shall end when its server has no leader.
+  /// Whether etcd's `hasleader` header is set, which makes the call fail if there is no leader.
   package private(set) var needsLeader = false
-  /// The token of a user, if the client sends one with the call.
+  /// The auth token, if the request includes one.
   package private(set) var token: [UInt8]?
 
   package init(_ fields: [HeaderField]) {
     var isPost = false
-    var hasType = false
+    var hasGRPCContentType = false
     for field in fields {
       switch field.name {
       case Self.names.path: path = String(decoding: field.value, as: UTF8.self)
       case Self.names.method: isPost = field.value == Self.names.post
-      case Self.names.type: hasType = field.value.starts(with: Self.names.grpc)
-      case Self.names.timeout: timeout = Self.duration(field.value)
+      case Self.names.type: hasGRPCContentType = field.value.starts(with: Self.names.grpc)
+      case Self.names.timeout: timeout = Self.parseTimeout(field.value)
       case Self.names.leader: needsLeader = field.value == Self.names.true
       case Self.names.token, Self.names.authorization: token = Self.token(in: field.value)
       default: break
       }
     }
-    isCall = isPost && hasType
+    isGRPC = isPost && hasGRPCContentType
   }
 
   private struct Names: Sendable {
@@ -47,61 +47,65 @@ package struct GRPCHead: Equatable, Sendable {
     field.starts(with: names.bearer) ? Array(field.dropFirst(names.bearer.count)) : field
   }
 
-  /// Up to eight digits and a unit: `4997359u`.
-  private static func duration(_ text: [UInt8]) -> Duration? {
+  /// Parses a `grpc-timeout` value, which is up to eight digits and a unit, such as `4997359u`.
+  private static func parseTimeout(_ text: [UInt8]) -> Duration? {
     guard let unit = text.last, (2...9).contains(text.count) else { return nil }
-    var number: Int64 = 0
+    var value: Int64 = 0
     for digit in text.dropLast() {
       guard (48...57).contains(digit) else { return nil }
-      number = 10 * number + Int64(digit - 48)
+      value = 10 * value + Int64(digit - 48)
     }
     return switch unit {
-    case UInt8(ascii: "H"): .seconds(3600 * number)
-    case UInt8(ascii: "M"): .seconds(60 * number)
-    case UInt8(ascii: "S"): .seconds(number)
-    case UInt8(ascii: "m"): .milliseconds(number)
-    case UInt8(ascii: "u"): .microseconds(number)
-    case UInt8(ascii: "n"): .nanoseconds(number)
+    case UInt8(ascii: "H"): .seconds(3600 * value)
+    case UInt8(ascii: "M"): .seconds(60 * value)
+    case UInt8(ascii: "S"): .seconds(value)
+    case UInt8(ascii: "m"): .milliseconds(value)
+    case UInt8(ascii: "u"): .microseconds(value)
+    case UInt8(ascii: "n"): .nanoseconds(value)
     default: nil
     }
   }
 
   // MARK: Responses
 
-  /// The number of `:status: 200` in the table that everybody knows.
-  private static let ok: UInt8 = 0x88
+  /// The HPACK encoding of `:status: 200`, which is entry 8 in the static table.
+  private static let statusOK: UInt8 = 0x88
 
-  /// What stands before the first message.
-  package static let response: [UInt8] = {
-    var block = [ok]
+  /// The header block that precedes the first response message.
+  package static let responseHeaders: [UInt8] = {
+    var block = [statusOK]
     block.append(header: "content-type", "application/grpc".utf8)
     return block
   }()
 
-  /// What stands behind the last message.
-  package static let success: [UInt8] = {
+  /// The trailers for a successful call.
+  package static let successTrailers: [UInt8] = {
     var block: [UInt8] = []
     block.append(header: "grpc-status", "0".utf8)
     block.append(header: "grpc-message", "".utf8)
     return block
   }()
 
-  /// What ends a call that fails: behind its messages, or alone.
-  package static func failure(_ code: UInt8, _ text: String, isBegun: Bool) -> [UInt8] {
-    var block = isBegun ? [] : response
+  /// Returns the trailers for a failed call, or a trailers-only response if no headers were sent.
+  package static func failureTrailers(
+    _ code: UInt8,
+    _ text: String,
+    hasSentHeaders: Bool
+  ) -> [UInt8] {
+    var block = hasSentHeaders ? [] : responseHeaders
     block.append(header: "grpc-status", "\(code)".utf8)
-    block.append(header: "grpc-message", escaped(text))
+    block.append(header: "grpc-message", percentEncoded(text))
     return block
   }
 
-  /// The response to what is HTTP/2 and no call.
+  /// The header block that rejects a non-gRPC request with status 415.
   package static let unsupportedMediaType: [UInt8] = {
     var block: [UInt8] = []
     block.append(header: ":status", "415".utf8)
     return block
   }()
 
-  private static func escaped(_ text: String) -> [UInt8] {
+  private static func percentEncoded(_ text: String) -> [UInt8] {
     var bytes: [UInt8] = []
     for byte in text.utf8 {
       if (0x20...0x7E).contains(byte), byte != UInt8(ascii: "%") {

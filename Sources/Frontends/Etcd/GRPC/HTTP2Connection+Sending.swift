@@ -1,8 +1,9 @@
 package import RoostCodec
 
-/// Responses: sent at once where the client has room, else kept until it has.
+/// Response framing and outbound flow control.
 extension HTTP2Connection {
-  /// How much of responses lies ready to leave; the rest waits here, so that answers to pings come soon.
+  /// The outbox size above which response data stays in its stream so that PING acks aren't
+  /// delayed.
   private static let outboxByteLimit = 256 << 10
 
   /// Sends the header block that begins a response.
@@ -14,33 +15,37 @@ extension HTTP2Connection {
     guard streams[stream] != nil else { return }
     outbox.append { bytes in
       let flags = HTTP2FrameHeader.Flag.endHeaders
-      bytes.appendHTTP2(.headers, flags: flags, stream: stream, length: block.count)
+      bytes.appendFrameHeader(.headers, flags: flags, stream: stream, length: block.count)
       bytes += block
     }
   }
 
-  /// Sends some of a response's body.
+  /// Sends body data, buffering whatever doesn't fit in the flow-control windows or the outbox.
   package mutating func send(_ data: [UInt8], on id: UInt32, into outbox: inout Outbox) {
-    guard let (room, hasWork) = streams[id].map({ ($0.sendWindow, $0.hasWork) }) else { return }
-    if !hasWork, data.count <= min(sendWindow, room, frameByteLimit),
+    guard
+      let (streamWindow, hasPendingOutput) = streams[id].map({
+        ($0.sendWindow, $0.hasPendingOutput)
+      })
+    else { return }
+    if !hasPendingOutput, data.count <= min(sendWindow, streamWindow, maxOutboundFrameSize),
       outbox.pendingByteCount < Self.outboxByteLimit
     {
       sendWindow -= data.count
       streams[id]?.sendWindow -= data.count
       return outbox.append { bytes in
-        bytes.appendHTTP2(.data, stream: id, length: data.count)
+        bytes.appendFrameHeader(.data, stream: id, length: data.count)
         bytes += data
       }
     }
     pendingByteCount += data.count
     streams[id]?.pending += data
-    queue(id)
+    enqueueIfReady(id)
     flush(into: &outbox)
   }
 
-  /// Sends a whole response: its header block, its body, and the block that ends it.
+  /// Sends a complete response consisting of headers, a body, and trailers.
   ///
-  /// Where the client has room for all of it, as it mostly has, nothing is kept here.
+  /// In the common case, the body fits in the send windows and is written without buffering.
   package mutating func respond(
     _ id: UInt32,
     with block: [UInt8],
@@ -48,27 +53,27 @@ extension HTTP2Connection {
     _ trailers: [UInt8],
     into outbox: inout Outbox
   ) {
-    guard let place = streams.index(forKey: id) else { return }
-    let room = min(sendWindow, streams.values[place].sendWindow, frameByteLimit)
-    guard data.count <= room, outbox.pendingByteCount < Self.outboxByteLimit else {
+    guard let index = streams.index(forKey: id) else { return }
+    let capacity = min(sendWindow, streams.values[index].sendWindow, maxOutboundFrameSize)
+    guard data.count <= capacity, outbox.pendingByteCount < Self.outboxByteLimit else {
       begin(id, with: block, into: &outbox)
       send(data, on: id, into: &outbox)
       return end(id, with: trailers, into: &outbox)
     }
-    let isHalfClosed = streams.remove(at: place).value.isHalfClosed
+    let isHalfClosed = streams.remove(at: index).value.isHalfClosed
     sendWindow -= data.count
     didRespond()
     outbox.append { bytes in
       let flags = HTTP2FrameHeader.Flag.endHeaders
-      bytes.appendHTTP2(.headers, flags: flags, stream: id, length: block.count)
+      bytes.appendFrameHeader(.headers, flags: flags, stream: id, length: block.count)
       bytes += block
-      bytes.appendHTTP2(.data, stream: id, length: data.count)
+      bytes.appendFrameHeader(.data, stream: id, length: data.count)
       bytes += data
-      bytes.appendEnd(of: id, trailers, isHalfClosed: isHalfClosed)
+      bytes.appendTrailers(on: id, trailers, isHalfClosed: isHalfClosed)
     }
   }
 
-  /// Marks what was sent last on a stream as the end of an event of watches that counts for so many bytes.
+  /// Records that the stream's most recent data accounts for `byteCount` bytes of watch events.
   package mutating func markEvent(
     _ byteCount: Int,
     on id: UInt32,
@@ -77,12 +82,12 @@ extension HTTP2Connection {
     if let stream = streams[id], stream.pendingByteCount > 0 {
       streams[id]?.events.append((stream.pending.count, byteCount))
     } else {
-      // Nothing of it waits here, or nobody is left to read it.
+      // The data is already in the outbox, or the stream is closed.
       outbox.markEvent(byteCount)
     }
   }
 
-  /// Ends a response by a header block: behind its body, or in place of it.
+  /// Sends the trailers and closes the stream once any buffered body data has been sent.
   package mutating func end(
     _ stream: UInt32,
     with block: [UInt8],
@@ -91,36 +96,36 @@ extension HTTP2Connection {
     guard streams[stream] != nil else { return }
     streams[stream]?.trailers = block
     if streams[stream]?.pendingByteCount == 0 { return close(stream, into: &outbox) }
-    queue(stream)
+    enqueueIfReady(stream)
     flush(into: &outbox)
   }
 
   private mutating func close(_ id: UInt32, into outbox: inout Outbox) {
     guard let stream = streams.removeValue(forKey: id), let block = stream.trailers else { return }
     didRespond()
-    outbox.append { $0.appendEnd(of: id, block, isHalfClosed: stream.isHalfClosed) }
+    outbox.append { $0.appendTrailers(on: id, block, isHalfClosed: stream.isHalfClosed) }
   }
 
-  /// Forgets a stream; answers whether it was there.
+  /// Removes a stream, discarding its buffered data, and returns whether it existed.
   @discardableResult
   mutating func removeStream(_ id: UInt32) -> Bool {
     guard let stream = streams.removeValue(forKey: id) else { return false }
     pendingByteCount -= stream.pendingByteCount
-    unsentEvents += stream.events.reduce(0) { $0 + $1.byteCount }
+    discardedEventByteCount += stream.events.reduce(0) { $0 + $1.byteCount }
     return true
   }
 
-  private mutating func queue(_ id: UInt32) {
-    guard let stream = streams[id], stream.hasWork, !stream.isQueued,
+  private mutating func enqueueIfReady(_ id: UInt32) {
+    guard let stream = streams[id], stream.hasPendingOutput, !stream.isQueued,
       stream.sendWindow > 0 || stream.pendingByteCount == 0
     else { return }
     streams[id]?.isQueued = true
-    ready.append(id)
+    readyStreams.append(id)
   }
 
-  // MARK: Room
+  // MARK: Flow control
 
-  /// The client takes more: on one stream, or with 0 on all together.
+  /// Applies a WINDOW_UPDATE to a stream, or to the connection if `id` is 0.
   mutating func increaseSendWindow(_ id: UInt32, by count: Int) throws(HTTP2Error) {
     guard count > 0 else { throw .protocol }
     if id == 0 {
@@ -129,50 +134,51 @@ extension HTTP2Connection {
     } else if let window = streams[id]?.sendWindow {
       guard window + count < 1 << 31 else { throw .flowControl }
       streams[id]?.sendWindow = window + count
-      queue(id)
+      enqueueIfReady(id)
     } else if id > lastStreamID, !isShuttingDown {
       throw .protocol
     }
   }
 
-  /// The client has changed what it takes on each stream, which holds for those that are open too.
-  mutating func adjustSendWindows(by difference: Int) throws(HTTP2Error) {
+  /// Applies a change in `SETTINGS_INITIAL_WINDOW_SIZE` to all open streams.
+  mutating func adjustSendWindows(by delta: Int) throws(HTTP2Error) {
     for id in streams.keys.sorted() {
       guard let window = streams[id]?.sendWindow else { continue }
-      guard window + difference < 1 << 31 else { throw .flowControl }
-      streams[id]?.sendWindow = window + difference
-      queue(id)
+      guard window + delta < 1 << 31 else { throw .flowControl }
+      streams[id]?.sendWindow = window + delta
+      enqueueIfReady(id)
     }
   }
 
-  /// Whether something could leave if the outbox had room.
-  package var hasWork: Bool { !ready.isEmpty && sendWindow > 0 }
+  /// Whether any stream has buffered data that flow control allows it to send.
+  package var hasSendableData: Bool { !readyStreams.isEmpty && sendWindow > 0 }
 
-  /// Sends what waits, as far as the client and the outbox have room: a frame of each response in turn.
+  /// Sends buffered frames round-robin until the send windows are exhausted or the outbox is full.
   package mutating func flush(into outbox: inout Outbox) {
-    if unsentEvents > 0 {
-      outbox.markEvent(unsentEvents)
-      unsentEvents = 0
+    if discardedEventByteCount > 0 {
+      outbox.markEvent(discardedEventByteCount)
+      discardedEventByteCount = 0
     }
-    var place = 0
-    while place < ready.count, sendWindow > 0, outbox.pendingByteCount < Self.outboxByteLimit {
-      let id = ready[place]
-      place += 1
+    var index = 0
+    while index < readyStreams.count, sendWindow > 0, outbox.pendingByteCount < Self.outboxByteLimit
+    {
+      let id = readyStreams[index]
+      index += 1
       guard streams[id] != nil else { continue }
       streams[id]?.isQueued = false
-      sendFrame(of: id, into: &outbox)
-      queue(id)
+      sendFrame(on: id, into: &outbox)
+      enqueueIfReady(id)
     }
-    ready.removeFirst(place)
+    readyStreams.removeFirst(index)
   }
 
-  private mutating func sendFrame(of id: UInt32, into outbox: inout Outbox) {
+  private mutating func sendFrame(on id: UInt32, into outbox: inout Outbox) {
     guard var stream = streams.removeValue(forKey: id) else { return }
-    let count = min(stream.pendingByteCount, sendWindow, stream.sendWindow, frameByteLimit)
+    let count = min(stream.pendingByteCount, sendWindow, stream.sendWindow, maxOutboundFrameSize)
     if count > 0 {
       let range = stream.sentByteCount..<(stream.sentByteCount + count)
       outbox.append { bytes in
-        bytes.appendHTTP2(.data, stream: id, length: count)
+        bytes.appendFrameHeader(.data, stream: id, length: count)
         bytes += stream.pending[range]
       }
       sendWindow -= count
@@ -185,25 +191,26 @@ extension HTTP2Connection {
       }
       stream.dropSentBytes()
     }
-    let isOver = stream.pendingByteCount == 0 && stream.trailers != nil
+    let isComplete = stream.pendingByteCount == 0 && stream.trailers != nil
     streams[id] = stream
-    if isOver { close(id, into: &outbox) }
+    if isComplete { close(id, into: &outbox) }
   }
 }
 
 extension [UInt8] {
-  /// Appends the header block that ends a response.
-  fileprivate mutating func appendEnd(of stream: UInt32, _ block: [UInt8], isHalfClosed: Bool) {
+  /// Appends the trailers that end a response.
+  fileprivate mutating func appendTrailers(on stream: UInt32, _ block: [UInt8], isHalfClosed: Bool)
+  {
     let flags = HTTP2FrameHeader.Flag.endHeaders | HTTP2FrameHeader.Flag.endStream
-    appendHTTP2(.headers, flags: flags, stream: stream, length: block.count)
+    appendFrameHeader(.headers, flags: flags, stream: stream, length: block.count)
     self += block
-    // Nobody would read what the client still has to say.
-    if !isHalfClosed { appendHTTP2(.reset, stream: stream, number: HTTP2Error.none.rawValue) }
+    // Reset the stream so that the client stops sending a request body that won't be read.
+    if !isHalfClosed { appendFrame(.reset, stream: stream, payload: HTTP2Error.none.rawValue) }
   }
 }
 
 extension HTTP2Stream {
-  /// Gives back the memory of what was sent, from time to time.
+  /// Discards sent bytes once the buffer is drained or more than 1 MiB of it has been sent.
   fileprivate mutating func dropSentBytes() {
     guard pendingByteCount == 0 || sentByteCount > 1 << 20 else { return }
     pending.removeFirst(sentByteCount)

@@ -1,30 +1,33 @@
 package import RoostBase
 package import RoostCodec
 
-/// What a client has done on a connection of HTTP/2.
+/// An inbound event on an HTTP/2 connection.
 package enum HTTP2Event: Equatable, Sendable {
-  /// A request has begun; if it has ended too, it has no body.
-  case request(stream: UInt32, [HeaderField], isEnd: Bool)
-  /// More of a request's body, which lies in the input.
-  case data(stream: UInt32, Range<Int>, isEnd: Bool)
-  /// The client wants no response any more.
+  /// The headers of a new request, which has no body if `endStream` is true.
+  case request(stream: UInt32, [HeaderField], endStream: Bool)
+  /// A chunk of a request body, given as a range of the input buffer.
+  case data(stream: UInt32, Range<Int>, endStream: Bool)
+  /// The client reset the stream.
   case cancelled(stream: UInt32)
 }
 
-/// The server's side of one connection of HTTP/2 (RFC 9113).
+/// The server side of an HTTP/2 connection (RFC 9113).
 ///
-/// It reads frames and answers what the protocol itself asks for: settings, pings, room for more bytes. Requests come out as
-/// events. Responses go in by ``begin(_:with:into:)``, ``send(_:on:into:)`` and ``end(_:with:into:)``, and wait here while the
-/// client has no room for them, each for itself: who does not read one response still gets the others.
+/// The connection handles SETTINGS, PING, and WINDOW_UPDATE frames internally and returns requests
+/// as events. To respond, call ``begin(_:with:into:)``, ``send(_:on:into:)``, and
+/// ``end(_:with:into:)``. Data blocked by flow control is buffered per stream, so a stalled stream
+/// doesn't block the others.
 package struct HTTP2Connection: Sendable {
-  /// What a client sends before its first frame.
+  /// The connection preface that a client sends before its first frame.
   package static let preface = Array("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".utf8)
 
-  /// What a client is told that is not served; without an error it may go elsewhere, or come again.
+  /// Returns the SETTINGS and GOAWAY frames that reject a new connection.
+  ///
+  /// If `reason` is `.none`, the client may reconnect or try another server.
   package static func goAway(_ reason: HTTP2Error) -> [UInt8] {
     var bytes: [UInt8] = []
-    bytes.appendHTTP2(.settings, stream: 0, length: 0)
-    bytes.appendHTTP2(.goAway, stream: 0, length: 8)
+    bytes.appendFrameHeader(.settings, stream: 0, length: 0)
+    bytes.appendFrameHeader(.goAway, stream: 0, length: 8)
     bytes.append(bigEndian: 0)
     bytes.append(bigEndian: reason.rawValue)
     return bytes
@@ -34,75 +37,75 @@ package struct HTTP2Connection: Sendable {
     case preface
     case settings
     case frames
-    /// The rest of a header block, and nothing else.
-    case headers(stream: UInt32, isEnd: Bool)
+    /// A header block is incomplete, so only CONTINUATION frames are allowed.
+    case headers(stream: UInt32, endStream: Bool)
   }
 
   let limits: HTTP2Limits
-  private var expected = State.preface
+  private var state = State.preface
   private var decoder: HeaderDecoder
-  private var block: [UInt8] = []
+  private var partialHeaderBlock: [UInt8] = []
 
   var streams: [UInt32: HTTP2Stream] = [:]
-  /// The newest stream that the client has opened.
+  /// The highest stream ID that the client has opened.
   private(set) var lastStreamID: UInt32 = 0
-  /// Why nothing more is read; nil while all is well.
+  /// The connection error that stopped input processing, if any.
   package private(set) var failure: HTTP2Error?
-  /// The client was told to open no further streams.
+  /// Whether a GOAWAY frame has been sent to begin a graceful shutdown.
   private(set) var isShuttingDown = false
 
   private var receiveWindow = 65_535
   private var consumedByteCount = 0
 
-  /// What the client takes, for all streams together and for a new one.
+  /// The connection-level send window in bytes.
   var sendWindow = 65_535
   private var initialSendWindow = 65_535
-  var frameByteLimit = 16_384
-  /// Streams that have something to send and room for it, in turn.
-  var ready: [UInt32] = []
-  /// Bytes that wait for room on the client's side.
+  var maxOutboundFrameSize = 16_384
+  /// The round-robin queue of streams that have buffered data and an open send window.
+  var readyStreams: [UInt32] = []
+  /// The total number of unsent bytes buffered in all streams.
   package internal(set) var pendingByteCount = 0
-  /// Events of streams that ended before they could leave: nobody waits for them any more.
-  var unsentEvents = 0
+  /// Watch event bytes discarded with closed streams, which the next flush reports as sent.
+  var discardedEventByteCount = 0
 
-  private var idleFramesLeft: Int
-  private var idleFramesSince = Instant(nanoseconds: 0)
+  private var overheadFrameBudget: Int
+  private var lastBudgetRefill = Instant(nanoseconds: 0)
 
   package init(_ limits: HTTP2Limits = HTTP2Limits()) {
     self.limits = limits
-    decoder = HeaderDecoder(listLimit: limits.headerByteCount)
-    idleFramesLeft = limits.idleFrames
+    decoder = HeaderDecoder(maxListSize: limits.maxHeaderListSize)
+    overheadFrameBudget = limits.overheadFramesPerSecond
   }
 
-  /// Requests that are under way.
+  /// The number of open streams.
   package var streamCount: Int { streams.count }
 
-  package func has(_ stream: UInt32) -> Bool { streams[stream] != nil }
+  package func hasStream(_ stream: UInt32) -> Bool { streams[stream] != nil }
 
-  // MARK: What comes
+  // MARK: Inbound frames
 
-  /// Takes the next frames from `input`, from `place` on, up to one that the caller must know of.
+  /// Processes frames in `input`, advancing `offset`, until one produces an event.
   ///
-  /// Answers nil when no whole frame is left, or when nothing that follows can be trusted (``failure``).
-  package mutating func next(
+  /// Returns `nil` if no complete frame remains or a connection error has set ``failure``.
+  package mutating func nextEvent(
     in input: borrowing Span<UInt8>,
-    from place: inout Int,
+    from offset: inout Int,
     now: Instant,
     outbox: inout Outbox
   ) -> HTTP2Event? {
     do throws(HTTP2Error) {
       while failure == nil {
-        guard expected != .preface else {
-          guard try parsePreface(input, &place, &outbox) else { return nil }
+        guard state != .preface else {
+          guard try parsePreface(input, &offset, &outbox) else { return nil }
           continue
         }
-        guard input.count - place >= HTTP2FrameHeader.byteCount else { return nil }
-        let start = place + HTTP2FrameHeader.byteCount
-        let header = HTTP2FrameHeader(input.extracting(place..<start))
-        guard header.length <= limits.frameByteCount else { throw .frameSize }
+        guard input.count - offset >= HTTP2FrameHeader.byteCount else { return nil }
+        let start = offset + HTTP2FrameHeader.byteCount
+        let header = HTTP2FrameHeader(input.extracting(offset..<start))
+        guard header.length <= limits.maxFrameSize else { throw .frameSize }
         guard input.count - start >= header.length else { return nil }
-        place = start + header.length
-        let payload = start..<place
+        offset = start + header.length
+        let payload = start..<offset
         if let event = try handleFrame(header, payload, in: input, now: now, &outbox) {
           return event
         }
@@ -115,33 +118,33 @@ package struct HTTP2Connection: Sendable {
 
   private mutating func parsePreface(
     _ input: borrowing Span<UInt8>,
-    _ place: inout Int,
+    _ offset: inout Int,
     _ outbox: inout Outbox
   ) throws(HTTP2Error) -> Bool {
-    let count = min(input.count - place, Self.preface.count)
-    for offset in 0..<count where input[place + offset] != Self.preface[offset] { throw .protocol }
+    let count = min(input.count - offset, Self.preface.count)
+    for index in 0..<count where input[offset + index] != Self.preface[index] { throw .protocol }
     guard count == Self.preface.count else { return false }
-    place += count
-    expected = .settings
+    offset += count
+    state = .settings
     sendInitialSettings(&outbox)
     return true
   }
 
-  /// Clients wait for the server's settings before they take a connection for good.
+  /// Sends the initial SETTINGS frame, which clients wait for before using the connection.
   private mutating func sendInitialSettings(_ outbox: inout Outbox) {
     let settings: [(UInt16, Int)] = [
-      (3, limits.streams), (4, limits.streamWindow), (5, limits.frameByteCount),
-      (6, limits.headerByteCount),
+      (3, limits.maxConcurrentStreams), (4, limits.streamWindow), (5, limits.maxFrameSize),
+      (6, limits.maxHeaderListSize),
     ]
-    let more = limits.connectionWindow - receiveWindow
+    let increment = limits.connectionWindow - receiveWindow
     receiveWindow = limits.connectionWindow
     outbox.append { bytes in
-      bytes.appendHTTP2(.settings, stream: 0, length: 6 * settings.count)
-      for (name, value) in settings {
-        bytes.append(littleEndian: name.byteSwapped)
+      bytes.appendFrameHeader(.settings, stream: 0, length: 6 * settings.count)
+      for (identifier, value) in settings {
+        bytes.append(littleEndian: identifier.byteSwapped)
         bytes.append(bigEndian: UInt32(value))
       }
-      bytes.appendHTTP2(.windowUpdate, stream: 0, number: UInt32(more))
+      bytes.appendFrame(.windowUpdate, stream: 0, payload: UInt32(increment))
     }
   }
 
@@ -153,10 +156,10 @@ package struct HTTP2Connection: Sendable {
     _ outbox: inout Outbox
   ) throws(HTTP2Error) -> HTTP2Event? {
     let kind = HTTP2FrameKind(rawValue: header.kind)
-    switch expected {
+    switch state {
     case .settings:
       guard kind == .settings, !header.has(HTTP2FrameHeader.Flag.ack) else { throw .protocol }
-      expected = .frames
+      state = .frames
     case .headers(let stream, _):
       guard kind == .continuation, header.stream == stream else { throw .protocol }
     case .preface, .frames: break
@@ -164,54 +167,58 @@ package struct HTTP2Connection: Sendable {
     switch kind {
     case .data: return try handleData(header, payload, in: input, now: now, &outbox)
     case .headers:
-      let fragment = try body(of: header, payload, in: input)
-      block.removeAll(keepingCapacity: true)
-      expected = .headers(
+      let fragment = try contentRange(of: header, payload, in: input)
+      partialHeaderBlock.removeAll(keepingCapacity: true)
+      state = .headers(
         stream: header.stream,
-        isEnd: header.has(HTTP2FrameHeader.Flag.endStream)
+        endStream: header.has(HTTP2FrameHeader.Flag.endStream)
       )
       return try handleHeaders(header, fragment, in: input, &outbox)
     case .continuation:
-      if payload.isEmpty { try countIdleFrame(now) }
+      if payload.isEmpty { try chargeOverheadFrame(now) }
       return try handleHeaders(header, payload, in: input, &outbox)
     case .reset:
       guard header.stream != 0, payload.count == 4 else { throw .protocol }
       guard header.stream <= lastStreamID else { throw .protocol }
-      try countIdleFrame(now)
+      try chargeOverheadFrame(now)
       guard removeStream(header.stream) else { return nil }
-      // What it was told and never read makes room for the other watches.
+      // Release the stream's undelivered event bytes so that other watches can make progress.
       flush(into: &outbox)
       return .cancelled(stream: header.stream)
     case .windowUpdate:
       guard payload.count == 4 else { throw .frameSize }
       try increaseSendWindow(
         header.stream,
-        by: Int(input.number(at: payload.lowerBound) & 0x7FFF_FFFF)
+        by: Int(input.bigEndianUInt32(at: payload.lowerBound) & 0x7FFF_FFFF)
       )
       flush(into: &outbox)
     case .pushPromise: throw .protocol
     case .settings, .ping, .priority, .goAway, nil:
-      try countIdleFrame(now)
+      try chargeOverheadFrame(now)
       try handleControlFrame(kind, header, payload, in: input, &outbox)
     }
     return nil
   }
 
-  /// Counts a frame that brings no request further: floods of them cost the server more than the client.
-  private mutating func countIdleFrame(_ now: Instant) throws(HTTP2Error) {
-    if now.nanoseconds(since: idleFramesSince) >= 1_000_000_000 {
-      idleFramesSince = now
-      idleFramesLeft = max(idleFramesLeft, limits.idleFrames)
+  /// Charges a frame that carries no request data against the flood limit.
+  ///
+  /// These frames cost the server more than the client, which makes them a denial-of-service risk.
+  private mutating func chargeOverheadFrame(_ now: Instant) throws(HTTP2Error) {
+    if now.nanoseconds(since: lastBudgetRefill) >= 1_000_000_000 {
+      lastBudgetRefill = now
+      overheadFrameBudget = max(overheadFrameBudget, limits.overheadFramesPerSecond)
     }
-    idleFramesLeft -= 1
-    guard idleFramesLeft >= 0 else { throw .enhanceYourCalm }
+    overheadFrameBudget -= 1
+    guard overheadFrameBudget >= 0 else { throw .enhanceYourCalm }
   }
 
-  /// Lets a client that is served send more frames besides: some measure the way at each response.
-  mutating func didRespond() { idleFramesLeft = min(idleFramesLeft + 4, 4 * limits.idleFrames) }
+  /// Raises the overhead frame budget, because some clients send a PING for every response.
+  mutating func didRespond() {
+    overheadFrameBudget = min(overheadFrameBudget + 4, 4 * limits.overheadFramesPerSecond)
+  }
 
-  /// Where the content lies in a frame that may be padded, and may begin with a priority.
-  private func body(
+  /// Returns the range of a frame's payload, excluding padding and priority fields.
+  private func contentRange(
     of header: HTTP2FrameHeader,
     _ payload: Range<Int>,
     in input: borrowing Span<UInt8>
@@ -236,22 +243,29 @@ package struct HTTP2Connection: Sendable {
     in input: borrowing Span<UInt8>,
     _ outbox: inout Outbox
   ) throws(HTTP2Error) -> HTTP2Event? {
-    guard case .headers(let stream, let isEnd) = expected else { throw .protocol }
-    let isWhole = header.has(HTTP2FrameHeader.Flag.endHeaders)
-    guard !isWhole || !block.isEmpty else {
-      return try open(stream, decode(input.extracting(fragment)), isEnd: isEnd, &outbox)
+    guard case .headers(let stream, let endStream) = state else { throw .protocol }
+    let isLastFragment = header.has(HTTP2FrameHeader.Flag.endHeaders)
+    guard !isLastFragment || !partialHeaderBlock.isEmpty else {
+      return try openStream(
+        stream,
+        decode(input.extracting(fragment)),
+        endStream: endStream,
+        &outbox
+      )
     }
-    guard block.count + fragment.count <= limits.headerByteCount else { throw .enhanceYourCalm }
-    block.append(contentsOf: input.extracting(fragment))
-    guard isWhole else { return nil }
-    let whole = block
-    return try open(stream, decode(whole.span), isEnd: isEnd, &outbox)
+    guard partialHeaderBlock.count + fragment.count <= limits.maxHeaderListSize else {
+      throw .enhanceYourCalm
+    }
+    partialHeaderBlock.append(contentsOf: input.extracting(fragment))
+    guard isLastFragment else { return nil }
+    let headerBlock = partialHeaderBlock
+    return try openStream(stream, decode(headerBlock.span), endStream: endStream, &outbox)
   }
 
   private mutating func decode(
     _ block: borrowing Span<UInt8>
   ) throws(HTTP2Error) -> [HeaderField]? {
-    expected = .frames
+    state = .frames
     do throws(HeaderDecoder.CompressionError) {
       return try decoder.decode(block)
     } catch {
@@ -259,30 +273,30 @@ package struct HTTP2Connection: Sendable {
     }
   }
 
-  private mutating func open(
+  private mutating func openStream(
     _ id: UInt32,
     _ fields: [HeaderField]?,
-    isEnd: Bool,
+    endStream: Bool,
     _ outbox: inout Outbox
   ) throws(HTTP2Error) -> HTTP2Event? {
     if streams[id] != nil {
-      // Trailers end a request; what they say matters to nobody here.
-      guard isEnd, streams[id]?.isHalfClosed == false else { throw .protocol }
+      // A second header block holds the trailers, which end the request. Ignore their contents.
+      guard endStream, streams[id]?.isHalfClosed == false else { throw .protocol }
       streams[id]?.isHalfClosed = true
-      return .data(stream: id, 0..<0, isEnd: true)
+      return .data(stream: id, 0..<0, endStream: true)
     }
     guard id & 1 == 1 else { throw .protocol }
-    // Of a stream that this side has ended, or of one that came after the farewell.
+    // Ignore streams that the server has already closed or that were opened after GOAWAY.
     guard id > lastStreamID, !isShuttingDown else { return nil }
     lastStreamID = id
-    guard let fields, streams.count < limits.streams else {
+    guard let fields, streams.count < limits.maxConcurrentStreams else {
       reset(id, fields == nil ? .enhanceYourCalm : .refusedStream, into: &outbox)
       return nil
     }
     var stream = HTTP2Stream(receiveWindow: limits.streamWindow, sendWindow: initialSendWindow)
-    stream.isHalfClosed = isEnd
+    stream.isHalfClosed = endStream
     streams[id] = stream
-    return .request(stream: id, fields, isEnd: isEnd)
+    return .request(stream: id, fields, endStream: endStream)
   }
 
   private mutating func handleData(
@@ -292,7 +306,7 @@ package struct HTTP2Connection: Sendable {
     now: Instant,
     _ outbox: inout Outbox
   ) throws(HTTP2Error) -> HTTP2Event? {
-    let data = try body(of: header, payload, in: input)
+    let data = try contentRange(of: header, payload, in: input)
     let id = header.stream
     guard id <= lastStreamID || isShuttingDown else { throw .protocol }
     guard payload.count <= receiveWindow else { throw .flowControl }
@@ -302,25 +316,25 @@ package struct HTTP2Connection: Sendable {
       let count = consumedByteCount
       receiveWindow += count
       consumedByteCount = 0
-      outbox.append { $0.appendHTTP2(.windowUpdate, stream: 0, number: UInt32(count)) }
+      outbox.append { $0.appendFrame(.windowUpdate, stream: 0, payload: UInt32(count)) }
     }
-    let isEnd = header.has(HTTP2FrameHeader.Flag.endStream)
-    if data.isEmpty, !isEnd { try countIdleFrame(now) }
-    // The client may not know yet that the stream has ended.
+    let endStream = header.has(HTTP2FrameHeader.Flag.endStream)
+    if data.isEmpty, !endStream { try chargeOverheadFrame(now) }
+    // Ignore data for a closed stream, since the client may not have seen it close yet.
     guard var stream = streams[id] else { return nil }
     guard !stream.isHalfClosed else { throw .streamClosed }
     guard payload.count <= stream.receiveWindow else { throw .flowControl }
     stream.receiveWindow -= payload.count
     stream.consumedByteCount += payload.count
-    stream.isHalfClosed = isEnd
-    if !isEnd, stream.consumedByteCount >= limits.streamWindow / 2 {
+    stream.isHalfClosed = endStream
+    if !endStream, stream.consumedByteCount >= limits.streamWindow / 2 {
       let count = stream.consumedByteCount
       stream.receiveWindow += count
       stream.consumedByteCount = 0
-      outbox.append { $0.appendHTTP2(.windowUpdate, stream: id, number: UInt32(count)) }
+      outbox.append { $0.appendFrame(.windowUpdate, stream: id, payload: UInt32(count)) }
     }
     streams[id] = stream
-    return .data(stream: id, data, isEnd: isEnd)
+    return .data(stream: id, data, endStream: endStream)
   }
 
   private mutating func handleControlFrame(
@@ -339,22 +353,22 @@ package struct HTTP2Connection: Sendable {
       }
       try applySettings(input.extracting(payload))
       let flags = HTTP2FrameHeader.Flag.ack
-      outbox.append { $0.appendHTTP2(.settings, flags: flags, stream: 0, length: 0) }
+      outbox.append { $0.appendFrameHeader(.settings, flags: flags, stream: 0, length: 0) }
       flush(into: &outbox)
     case .ping:
       guard header.stream == 0 else { throw .protocol }
       guard payload.count == 8 else { throw .frameSize }
       guard !header.has(HTTP2FrameHeader.Flag.ack) else { return }
-      let opaque = input.extracting(payload).copied()
+      let opaqueData = input.extracting(payload).copied()
       outbox.append { bytes in
-        bytes.appendHTTP2(.ping, flags: HTTP2FrameHeader.Flag.ack, stream: 0, length: 8)
-        bytes += opaque
+        bytes.appendFrameHeader(.ping, flags: HTTP2FrameHeader.Flag.ack, stream: 0, length: 8)
+        bytes += opaqueData
       }
     case .priority:
       guard header.stream != 0 else { throw .protocol }
       guard payload.count == 5 else { throw .frameSize }
     default:
-      // A client that says farewell still reads its responses; frames of unknown kinds mean nothing.
+      // Ignore unknown frame types. Also ignore GOAWAY, since the client still reads its responses.
       break
     }
   }
@@ -362,58 +376,58 @@ package struct HTTP2Connection: Sendable {
   private mutating func applySettings(_ payload: borrowing Span<UInt8>) throws(HTTP2Error) {
     guard payload.count % 6 == 0 else { throw .frameSize }
     var window = initialSendWindow
-    for place in stride(from: 0, to: payload.count, by: 6) {
-      let value = Int(payload.number(at: place + 2))
-      switch Int(payload[place]) << 8 | Int(payload[place + 1]) {
+    for offset in stride(from: 0, to: payload.count, by: 6) {
+      let value = Int(payload.bigEndianUInt32(at: offset + 2))
+      switch Int(payload[offset]) << 8 | Int(payload[offset + 1]) {
       case 4:
         guard value < 1 << 31 else { throw .flowControl }
         window = value
       case 5:
         guard (16_384..<1 << 24).contains(value) else { throw .protocol }
-        // Long frames would hold up the other responses.
-        frameByteLimit = min(value, 64 << 10)
+        // Cap the frame size so that one stream can't delay the others.
+        maxOutboundFrameSize = min(value, 64 << 10)
       default: break
       }
     }
     guard window != initialSendWindow else { return }
-    // Every open stream is looked at, so it counts for more where there are many.
-    idleFramesLeft -= streams.count / 64
-    guard idleFramesLeft >= 0 else { throw .enhanceYourCalm }
+    // Resizing the window visits every open stream, so charge in proportion to the stream count.
+    overheadFrameBudget -= streams.count / 64
+    guard overheadFrameBudget >= 0 else { throw .enhanceYourCalm }
     try adjustSendWindows(by: window - initialSendWindow)
     initialSendWindow = window
   }
 
-  // MARK: Ends
+  // MARK: Shutdown and errors
 
-  /// Ends the connection for a reason that lies with the client.
+  /// Records a connection error and reports it to the client in a GOAWAY frame.
   private mutating func fail(_ error: HTTP2Error, into outbox: inout Outbox) {
     failure = error
     sendGoAway(error, into: &outbox)
   }
 
-  /// Tells the client to open no further streams here; those that it has opened go on.
+  /// Sends GOAWAY so that the client opens no new streams, while letting open streams finish.
   package mutating func beginGracefulShutdown(into outbox: inout Outbox) {
-    guard !isShuttingDown, expected != .preface else { return }
+    guard !isShuttingDown, state != .preface else { return }
     isShuttingDown = true
     sendGoAway(.none, into: &outbox)
   }
 
   private func sendGoAway(_ error: HTTP2Error, into outbox: inout Outbox) {
-    let newest = lastStreamID
+    let streamID = lastStreamID
     outbox.append { bytes in
-      bytes.appendHTTP2(.goAway, stream: 0, length: 8)
-      bytes.append(bigEndian: newest)
+      bytes.appendFrameHeader(.goAway, stream: 0, length: 8)
+      bytes.append(bigEndian: streamID)
       bytes.append(bigEndian: error.rawValue)
     }
   }
 
-  /// Ends a stream at once.
+  /// Closes a stream immediately by sending RST_STREAM.
   package mutating func reset(
     _ stream: UInt32,
     _ error: HTTP2Error,
     into outbox: inout Outbox
   ) {
     removeStream(stream)
-    outbox.append { $0.appendHTTP2(.reset, stream: stream, number: error.rawValue) }
+    outbox.append { $0.appendFrame(.reset, stream: stream, payload: error.rawValue) }
   }
 }

@@ -1,6 +1,6 @@
 import RoostBase
 
-/// What a frame of HTTP/2 is for (RFC 9113, section 6).
+/// An HTTP/2 frame type (RFC 9113, section 6).
 enum HTTP2FrameKind: UInt8, Sendable {
   case data = 0
   case headers = 1
@@ -14,7 +14,7 @@ enum HTTP2FrameKind: UInt8, Sendable {
   case continuation = 9
 }
 
-/// Why a stream or a connection ends (RFC 9113, section 7).
+/// An HTTP/2 error code (RFC 9113, section 7).
 package enum HTTP2Error: UInt32, Error, Sendable {
   case none = 0
   case `protocol` = 1
@@ -29,13 +29,13 @@ package enum HTTP2Error: UInt32, Error, Sendable {
   case inadequateSecurity = 12
 }
 
-/// The 9 bytes before the payload of every frame.
+/// The 9-byte HTTP/2 frame header, with integers in big-endian order.
 ///
 ///     size  field
-///     3     length   of the payload, most significant byte first, as all numbers of HTTP/2
-///     1     kind
+///     3     payload length
+///     1     frame type
 ///     1     flags
-///     4     stream   31 bits; 0: the connection
+///     4     stream ID (31 bits), or 0 for the connection
 struct HTTP2FrameHeader: Sendable {
   static let byteCount = 9
 
@@ -52,31 +52,31 @@ struct HTTP2FrameHeader: Sendable {
   let flags: UInt8
   let stream: UInt32
 
-  /// Reads a header from 9 bytes.
+  /// Decodes a header from the first 9 bytes of `bytes`.
   init(_ bytes: borrowing Span<UInt8>) {
     length = Int(bytes[0]) << 16 | Int(bytes[1]) << 8 | Int(bytes[2])
     kind = bytes[3]
     flags = bytes[4]
-    stream = bytes.number(at: 5) & 0x7FFF_FFFF
+    stream = bytes.bigEndianUInt32(at: 5) & 0x7FFF_FFFF
   }
 
   func has(_ flag: UInt8) -> Bool { flags & flag != 0 }
 }
 
 extension Span<UInt8> {
-  /// The 32-bit number at `place`, most significant byte first.
-  func number(at place: Int) -> UInt32 {
-    UInt32(self[place]) << 24 | UInt32(self[place + 1]) << 16 | UInt32(self[place + 2]) << 8
-      | UInt32(self[place + 3])
+  /// Returns the big-endian 32-bit integer at `offset`.
+  func bigEndianUInt32(at offset: Int) -> UInt32 {
+    UInt32(self[offset]) << 24 | UInt32(self[offset + 1]) << 16 | UInt32(self[offset + 2]) << 8
+      | UInt32(self[offset + 3])
   }
 }
 
 extension [UInt8] {
-  /// Appends a 32-bit number, most significant byte first.
-  mutating func append(bigEndian number: UInt32) { append(littleEndian: number.byteSwapped) }
+  /// Appends a 32-bit integer in big-endian order.
+  mutating func append(bigEndian value: UInt32) { append(littleEndian: value.byteSwapped) }
 
-  /// Appends the header of a frame whose payload follows.
-  mutating func appendHTTP2(
+  /// Appends a frame header, which the caller must follow with `length` bytes of payload.
+  mutating func appendFrameHeader(
     _ kind: HTTP2FrameKind,
     flags: UInt8 = 0,
     stream: UInt32,
@@ -87,9 +87,9 @@ extension [UInt8] {
     append(bigEndian: stream)
   }
 
-  /// Appends a frame whose payload is one number.
-  mutating func appendHTTP2(_ kind: HTTP2FrameKind, stream: UInt32, number: UInt32) {
-    appendHTTP2(kind, stream: stream, length: 4)
-    append(bigEndian: number)
+  /// Appends a frame whose payload is a single 32-bit integer.
+  mutating func appendFrame(_ kind: HTTP2FrameKind, stream: UInt32, payload: UInt32) {
+    appendFrameHeader(kind, stream: stream, length: 4)
+    append(bigEndian: payload)
   }
 }

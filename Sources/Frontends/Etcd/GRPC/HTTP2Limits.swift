@@ -1,16 +1,17 @@
-/// What a client may do on one connection of HTTP/2.
+/// Resource limits for an HTTP/2 connection.
 package struct HTTP2Limits: Sendable {
-  /// The longest frame; the least that the protocol allows, and what etcd says.
-  package var frameByteCount = 16_384
-  /// The longest compressed header block, and the longest list of fields that it may stand for.
-  package var headerByteCount = 64 << 10
-  /// Requests at the same time.
-  package var streams = 10_000
-  /// What may be on its way to this node, for one request and for all together.
+  /// The maximum inbound frame size, which defaults to the protocol minimum, as in etcd.
+  package var maxFrameSize = 16_384
+  /// The maximum size of a header block in bytes, both before and after decompression.
+  package var maxHeaderListSize = 64 << 10
+  package var maxConcurrentStreams = 10_000
+  /// The per-stream receive window in bytes.
   package var streamWindow = 1 << 20
   package var connectionWindow = 4 << 20
-  /// Frames a second that carry nothing of a request; each request that ends well allows some more.
-  package var idleFrames = 10_000
+  /// The number of frames without request data that a client may send per second.
+  ///
+  /// Each completed response allows a few more.
+  package var overheadFramesPerSecond = 10_000
 
   package init() {}
 }

@@ -1,27 +1,27 @@
-/// One request and its response on a connection of HTTP/2.
+/// The flow-control state and send buffer of an HTTP/2 stream.
 struct HTTP2Stream: Sendable {
-  /// How many more bytes the client may send before it is told to go on.
+  /// The number of bytes that the client may send before it needs a WINDOW_UPDATE.
   var receiveWindow: Int
-  /// Bytes that came and for which the client has not got new room.
+  /// The number of bytes received since the last WINDOW_UPDATE.
   var consumedByteCount = 0
-  /// How many more bytes the client takes; it sinks below 0 if the client makes its windows smaller.
+  /// The send window in bytes, which can go negative if the client shrinks its initial window.
   var sendWindow: Int
 
-  /// What waits for room on the client's side, from ``sentByteCount`` on.
+  /// Buffered body data, of which the first ``sentByteCount`` bytes have already been sent.
   var pending: [UInt8] = []
   var sentByteCount = 0
-  /// Where events of watches end in ``pending``, and how much each counts for.
+  /// The end offset in ``pending`` and the accounted size of each buffered watch event.
   var events: [(end: Int, byteCount: Int)] = []
-  /// The header block that ends the response once everything before it was sent.
+  /// The trailers to send after the buffered data.
   var trailers: [UInt8]?
-  /// It stands in the list of those that have something to send.
+  /// Whether the stream is in the connection's send queue.
   var isQueued = false
 
-  /// The client has said everything.
+  /// Whether the client has sent END_STREAM.
   var isHalfClosed = false
 
   var pendingByteCount: Int { pending.count - sentByteCount }
 
-  /// Whether something could be sent if there were room.
-  var hasWork: Bool { pendingByteCount > 0 || trailers != nil }
+  /// Whether data or trailers are waiting to be sent.
+  var hasPendingOutput: Bool { pendingByteCount > 0 || trailers != nil }
 }

@@ -1,4 +1,4 @@
-/// One header field, as it stands in a request or a response.
+/// An HTTP/2 header name and value.
 package struct HeaderField: Hashable, Sendable {
   package let name: [UInt8]
   package let value: [UInt8]
@@ -12,26 +12,26 @@ package struct HeaderField: Hashable, Sendable {
     self.init(name: Array(name.utf8), value: Array(value.utf8))
   }
 
-  /// What the field counts for where the sizes of tables and lists are limited (RFC 7541, 4.1).
+  /// The field's size for table and list limits, including overhead (RFC 7541, section 4.1).
   var byteCount: Int { name.count + value.count + 32 }
 }
 
-/// Fields that a peer may name by number: those that everybody knows, and those that were sent before.
+/// The HPACK static and dynamic tables, which share one index space.
 struct HeaderTable: Sendable {
-  /// What this side allows.
+  /// The largest dynamic table size that the peer may request.
   static let byteLimit = 4096
 
-  /// The newest first; of the older ones, which fall out first, the order is the reverse of this array.
+  /// The dynamic table, oldest entry first, which is the reverse of HPACK index order.
   private var dynamicEntries: [HeaderField] = []
   private var byteCount = 0
   private var limit = HeaderTable.byteLimit
 
-  /// The field of a number, from 1.
-  subscript(number: Int) -> HeaderField? {
-    let known = Self.staticEntries.count
-    if (1...known).contains(number) { return Self.staticEntries[number - 1] }
-    let place = dynamicEntries.count - (number - known)
-    return number > known && place >= 0 ? dynamicEntries[place] : nil
+  /// The field at a one-based index, or `nil` if the index is out of range.
+  subscript(index: Int) -> HeaderField? {
+    let staticCount = Self.staticEntries.count
+    if (1...staticCount).contains(index) { return Self.staticEntries[index - 1] }
+    let dynamicIndex = dynamicEntries.count - (index - staticCount)
+    return index > staticCount && dynamicIndex >= 0 ? dynamicEntries[dynamicIndex] : nil
   }
 
   mutating func insert(_ field: HeaderField) {
@@ -40,7 +40,7 @@ struct HeaderTable: Sendable {
     evict()
   }
 
-  /// Takes over the size that the peer wants; false if it is above what this side allows.
+  /// Resizes the dynamic table, or returns `false` if the size exceeds ``byteLimit``.
   mutating func resize(to byteCount: Int) -> Bool {
     guard byteCount <= Self.byteLimit else { return false }
     limit = byteCount
@@ -57,7 +57,7 @@ struct HeaderTable: Sendable {
     if count > 0 { dynamicEntries.removeFirst(count) }
   }
 
-  /// RFC 7541, appendix A.
+  /// The static table from RFC 7541, appendix A.
   private static let staticEntries: [HeaderField] = [
     HeaderField(":authority"),
     HeaderField(":method", "GET"),

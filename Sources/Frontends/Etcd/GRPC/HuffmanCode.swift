@@ -1,9 +1,9 @@
-/// The code of RFC 7541, appendix B, by which header texts are made shorter.
+/// The HPACK Huffman code (RFC 7541, appendix B).
 ///
-/// It is canonical: symbols of one length have codes that follow each other, in the order of the symbols, and longer codes come
-/// behind shorter ones. So the lengths say everything.
+/// The code is canonical: codes of equal length are consecutive in symbol order, and longer codes
+/// follow shorter ones. The code lengths are therefore enough to reconstruct it.
 enum HuffmanCode {
-  /// By symbol; the last one ends a text and never stands in it.
+  /// The code length in bits for each symbol, ending with EOS, which must not appear in a string.
   private static let lengths: [UInt8] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28,
     28, 28, 28, 28, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 28,
@@ -24,15 +24,15 @@ enum HuffmanCode {
     30,
   ]
 
-  /// Codes of one length.
+  /// A range of codes that have the same length.
   private struct Group {
     let length: Int
-    /// The first code that is longer, with its bits at the top of 32.
+    /// The first code of the next group, left-aligned in 32 bits.
     let end: UInt64
-    /// The first code of this length, likewise.
+    /// The first code in this group, left-aligned in 32 bits.
     let start: UInt64
-    /// Where its symbols begin in ``symbols``.
-    let place: Int
+    /// The index of the group's first symbol in ``symbols``.
+    let symbolIndex: Int
   }
 
   private static let symbols = lengths.indices.sorted { (lengths[$0], $0) < (lengths[$1], $1) }
@@ -40,42 +40,46 @@ enum HuffmanCode {
   private static let groups: [Group] = {
     var groups: [Group] = []
     var start: UInt64 = 0
-    var place = 0
+    var symbolIndex = 0
     for length in 5...30 {
       let count = lengths.count { $0 == length }
       guard count > 0 else { continue }
       let end = start + UInt64(count) << (32 - length)
-      groups.append(Group(length: length, end: end, start: start, place: place))
+      groups.append(Group(length: length, end: end, start: start, symbolIndex: symbolIndex))
       start = end
-      place += count
+      symbolIndex += count
     }
     return groups
   }()
 
-  /// The text that coded bytes stand for; nil if they are no code.
-  static func decode(_ coded: borrowing Span<UInt8>) -> [UInt8]? {
-    var text: [UInt8] = []
-    text.reserveCapacity(coded.count * 8 / 5)
-    // Unread bits, at the top of 64.
+  /// Decodes a Huffman-encoded string, or returns `nil` if the encoding is invalid.
+  static func decode(_ encoded: borrowing Span<UInt8>) -> [UInt8]? {
+    var decoded: [UInt8] = []
+    decoded.reserveCapacity(encoded.count * 8 / 5)
+    // The unread bits, left-aligned.
     var bits: UInt64 = 0
-    var count = 0
-    var place = 0
+    var bitCount = 0
+    var offset = 0
     while true {
-      while count <= 56, place < coded.count {
-        bits |= UInt64(coded[place]) << UInt64(56 - count)
-        count += 8
-        place += 1
+      while bitCount <= 56, offset < encoded.count {
+        bits |= UInt64(encoded[offset]) << UInt64(56 - bitCount)
+        bitCount += 8
+        offset += 1
       }
       let next = bits >> 32
-      guard let group = groups.first(where: { next < $0.end }), group.length <= count else { break }
-      let symbol = symbols[group.place + Int((next - group.start) >> UInt64(32 - group.length))]
+      guard let group = groups.first(where: { next < $0.end }), group.length <= bitCount else {
+        break
+      }
+      let symbol = symbols[
+        group.symbolIndex + Int((next - group.start) >> UInt64(32 - group.length))
+      ]
       guard symbol < 256 else { return nil }
-      text.append(UInt8(symbol))
+      decoded.append(UInt8(symbol))
       bits <<= UInt64(group.length)
-      count -= group.length
+      bitCount -= group.length
     }
-    // What is left is the beginning of the end symbol: ones, and less than a byte of them.
-    let isPadding = count < 8 && bits == (UInt64.max << 1) << UInt64(63 - count)
-    return isPadding ? text : nil
+    // Any remaining bits must be padding: a prefix of EOS (all ones) shorter than one byte.
+    let isPadding = bitCount < 8 && bits == (UInt64.max << 1) << UInt64(63 - bitCount)
+    return isPadding ? decoded : nil
   }
 }

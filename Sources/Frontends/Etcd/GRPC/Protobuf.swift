@@ -1,41 +1,42 @@
 package import RoostBase
 
-/// How the value of a field is written.
-package enum ProtobufWire: UInt64, Sendable {
+/// The wire type of a protobuf field.
+package enum ProtobufWireType: UInt64, Sendable {
   case varint = 0
   case fixed64 = 1
   case bytes = 2
   case fixed32 = 5
 }
 
-/// Reading: a message is fields in any order, and those that are unknown are skipped.
+/// Protobuf decoding primitives, which consume bytes from the front of the span.
 extension Span<UInt8> {
-  /// Takes a number of up to 64 bits from the front, seven bits a byte, the least significant first.
+  /// Reads a base-128 varint of up to 64 bits.
   package mutating func readVarint() throws(WireError) -> UInt64 {
-    var number: UInt64 = 0
-    for place in 0..<min(count, 10) {
-      let byte = self[place]
-      number |= UInt64(byte & 0x7F) << UInt64(7 * place)
+    var value: UInt64 = 0
+    for index in 0..<min(count, 10) {
+      let byte = self[index]
+      value |= UInt64(byte & 0x7F) << UInt64(7 * index)
       guard byte & 0x80 != 0 else {
-        self = extracting(droppingFirst: place + 1)
-        return number
+        self = extracting(droppingFirst: index + 1)
+        return value
       }
     }
     guard count >= 10 else { throw .truncated(needed: count + 1, available: count) }
-    throw .invalid("number of a protocol buffer")
+    throw .invalid("protobuf varint")
   }
 
-  /// Takes the number of the next field and how its value is written; nil at the end.
-  package mutating func readField() throws(WireError) -> (number: Int, wire: ProtobufWire)? {
+  /// Reads the next field number and wire type, or returns `nil` at the end of the message.
+  package mutating func readTag() throws(WireError) -> (number: Int, wire: ProtobufWireType)? {
     guard !isEmpty else { return nil }
     let tag = try readVarint()
-    guard let wire = ProtobufWire(rawValue: tag & 7), (1..<1 << 29).contains(tag >> 3) else {
-      throw .invalid("field of a protocol buffer")
+    guard let wireType = ProtobufWireType(rawValue: tag & 7), (1..<1 << 29).contains(tag >> 3)
+    else {
+      throw .invalid("protobuf field tag")
     }
-    return (Int(tag >> 3), wire)
+    return (Int(tag >> 3), wireType)
   }
 
-  /// Takes the length of the bytes that follow, and makes sure that they are there.
+  /// Reads a length prefix and checks that at least that many bytes remain.
   package mutating func readLength() throws(WireError) -> Int {
     let length = try readVarint()
     guard length <= UInt64(count) else {
@@ -44,21 +45,21 @@ extension Span<UInt8> {
     return Int(length)
   }
 
-  /// Takes the value of a field that holds bytes or text.
-  package mutating func readFieldBytes(_ wire: ProtobufWire) throws(WireError) -> [UInt8] {
-    guard wire == .bytes else { throw .invalid("kind of a field") }
+  /// Reads the value of a `bytes` or `string` field.
+  package mutating func readFieldBytes(_ wireType: ProtobufWireType) throws(WireError) -> [UInt8] {
+    guard wireType == .bytes else { throw .invalid("protobuf wire type") }
     return try readBytes(try readLength())
   }
 
-  /// Takes the value of a field that holds a number.
-  package mutating func readNumber(_ wire: ProtobufWire) throws(WireError) -> UInt64 {
-    guard wire == .varint else { throw .invalid("kind of a field") }
+  /// Reads the value of a varint field.
+  package mutating func readUnsigned(_ wireType: ProtobufWireType) throws(WireError) -> UInt64 {
+    guard wireType == .varint else { throw .invalid("protobuf wire type") }
     return try readVarint()
   }
 
-  /// Takes the value of a field that nobody here knows.
-  package mutating func skip(_ wire: ProtobufWire) throws(WireError) {
-    switch wire {
+  /// Skips the value of an unknown field.
+  package mutating func skip(_ wireType: ProtobufWireType) throws(WireError) {
+    switch wireType {
     case .varint: _ = try readVarint()
     case .fixed64: _ = try read(UInt64.self)
     case .fixed32: _ = try read(UInt32.self)
@@ -69,21 +70,21 @@ extension Span<UInt8> {
   }
 }
 
-/// Writing: what is 0 or empty is left out.
+/// Protobuf encoding primitives, which omit zero and empty singular fields.
 extension [UInt8] {
-  package mutating func append(varint number: UInt64) {
-    var rest = number
-    while rest >= 0x80 {
-      append(UInt8(truncatingIfNeeded: rest) | 0x80)
-      rest >>= 7
+  package mutating func append(varint value: UInt64) {
+    var remaining = value
+    while remaining >= 0x80 {
+      append(UInt8(truncatingIfNeeded: remaining) | 0x80)
+      remaining >>= 7
     }
-    append(UInt8(rest))
+    append(UInt8(remaining))
   }
 
-  package mutating func append(field: Int, _ number: UInt64) {
-    guard number != 0 else { return }
+  package mutating func append(field: Int, _ value: UInt64) {
+    guard value != 0 else { return }
     append(varint: UInt64(field) << 3)
-    append(varint: number)
+    append(varint: value)
   }
 
   package mutating func append(field: Int, _ flag: Bool) { append(field: field, flag ? 1 : 0) }
@@ -97,22 +98,22 @@ extension [UInt8] {
     append(field: field, Array(text.utf8))
   }
 
-  /// Appends one of several values of a field, which is there even if it is empty.
+  /// Appends an element of a repeated field, even if the element is empty.
   package mutating func append(element field: Int, _ bytes: [UInt8]) {
-    append(varint: UInt64(field) << 3 | ProtobufWire.bytes.rawValue)
+    append(varint: UInt64(field) << 3 | ProtobufWireType.bytes.rawValue)
     append(varint: UInt64(bytes.count))
     append(contentsOf: bytes)
   }
 
-  /// Appends a message within this one, whose fields `body` appends.
+  /// Appends a nested message whose fields are written by `body`.
   package mutating func append(message field: Int, _ body: (inout [UInt8]) -> Void) {
-    append(varint: UInt64(field) << 3 | ProtobufWire.bytes.rawValue)
+    append(varint: UInt64(field) << 3 | ProtobufWireType.bytes.rawValue)
     let start = count
     append(0)
     body(&self)
     var length = count - start - 1
     guard length >= 0x80 else { return self[start] = UInt8(length) }
-    // Its length needs more than the one byte that was left for it.
+    // The length doesn't fit in the one byte reserved for it, so replace that byte with a varint.
     var bytes: [UInt8] = []
     while length >= 0x80 {
       bytes.append(UInt8(length & 0x7F) | 0x80)

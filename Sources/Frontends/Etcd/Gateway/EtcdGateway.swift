@@ -2,23 +2,23 @@ import RoostBase
 import RoostCodec
 import RoostHTTP
 
-/// `/v3/...`: etcd's API as JSON, for clients that speak no gRPC.
+/// The handler for `/v3/` requests, which exposes the etcd API as JSON over HTTP.
 struct EtcdGateway: HTTPExchange {
-  /// How long a call may take whose answer comes by itself; the node repeats requests for up to 10 s.
+  /// The timeout for non-blocking calls, which allows for up to 10 seconds of server-side retries.
   private static let responseTimeout = Duration.seconds(20)
 
-  /// `/version`: what clients of etcd ask first, to learn what they may use.
+  /// The `/version` response, which etcd clients use for feature detection.
   static let version = HTTPResponse(
     json: .members(
-      ("etcdserver", .text(EtcdMethod.serverVersion)),
-      ("etcdcluster", .text("3.5.0"))
+      ("etcdserver", .string(EtcdMethod.serverVersion)),
+      ("etcdcluster", .string("3.5.0"))
     )
   )
 
   private let method: EtcdMethod
   private let request: JSON
   private var calls = EtcdCalls()
-  /// When the answer must have come; a call that waits for others has no such moment.
+  /// The response deadline, or `distantFuture` for streaming, lock, and campaign calls.
   private var deadline = Instant.distantFuture
 
   var heldByteCount: Int { calls.heldByteCount }
@@ -28,34 +28,34 @@ struct EtcdGateway: HTTPExchange {
     guard let method = EtcdMethod(jsonPath: path) else {
       throw HTTPError(
         .notFound,
-        "there is nothing at \(path)",
-        hint: "Docs/reference/COMPATIBILITY.md lists what is served of etcd's API"
+        "path not found: \(path)",
+        hint: "see Docs/reference/COMPATIBILITY.md for the supported etcd methods"
       )
     }
-    try call.expect(.post)
+    try call.requireMethod(.post)
     self.method = method
     do throws(JSONError) {
       request = call.body.isEmpty ? .object([]) : try JSON(decoding: call.body)
     } catch {
       throw HTTPError(
         .badRequest,
-        "the body is no JSON: \(error.reason), at byte \(error.offset)"
+        "invalid JSON in request body: \(error.reason) at byte \(error.offset)"
       )
     }
   }
 
   mutating func begin(_ turn: inout HTTPTurn) throws(HTTPError) {
-    let waits = method.isStream || method == .lock || method == .campaign
-    if !waits { deadline = turn.context.now.advanced(by: Self.responseTimeout) }
+    let isLongRunning = method.isServerStreaming || method == .lock || method == .campaign
+    if !isLongRunning { deadline = turn.context.now.advanced(by: Self.responseTimeout) }
     let message: [UInt8]
     do throws(EtcdError) {
-      message = try EtcdSchema.request(request, of: method)
+      message = try EtcdSchema.encodeRequest(request, for: method)
     } catch {
       return end(error, &turn)
     }
-    calls.begin(turn.number, method, for: turn.output.credential, now: turn.context.now)
-    calls.handle(message: message.span, of: turn.number, &turn.context, &turn.output)
-    calls.finish(turn.number, &turn.context, &turn.output)
+    calls.begin(turn.exchangeID, method, for: turn.output.credential, now: turn.context.now)
+    calls.handle(message: message.span, for: turn.exchangeID, &turn.context, &turn.output)
+    calls.finish(turn.exchangeID, &turn.context, &turn.output)
     flushResponses(&turn)
   }
 
@@ -64,14 +64,14 @@ struct EtcdGateway: HTTPExchange {
     to step: Int,
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {
-    let correlation = turn.number << 16 | UInt64(step)
-    calls.reply(reply, to: correlation, &turn.context, &turn.output)
+    let correlationID = turn.exchangeID << 16 | UInt64(step)
+    calls.handleReply(reply, to: correlationID, &turn.context, &turn.output)
     flushResponses(&turn)
   }
 
   mutating func handle(
     event: borrowing Span<UInt8>,
-    about session: UInt64,
+    forSession session: UInt64,
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {
     guard session == 0 else { return }
@@ -79,20 +79,20 @@ struct EtcdGateway: HTTPExchange {
     flushResponses(&turn)
   }
 
-  mutating func wake(_ turn: inout HTTPTurn) throws(HTTPError) {
+  mutating func handleTimer(_ turn: inout HTTPTurn) throws(HTTPError) {
     guard turn.context.now < deadline else { throw .responseTimedOut }
     calls.tick(&turn.context, &turn.output)
     flushResponses(&turn)
   }
 
-  mutating func abandon(_ turn: inout HTTPTurn) {
-    calls.cancel(turn.number, &turn.context, &turn.output)
+  mutating func cancel(_ turn: inout HTTPTurn) {
+    calls.cancel(turn.exchangeID, &turn.context, &turn.output)
   }
 
-  /// Sends what the call has to say: the one answer, or a line for each message of a stream.
+  /// Sends the queued output as a single JSON response, or as one line per message for a stream.
   private mutating func flushResponses(_ turn: inout HTTPTurn) {
-    for answer in calls.takeResponses() {
-      switch answer {
+    for response in calls.takeResponses() {
+      switch response {
       case .message(_, let message): sendMessage(message, &turn)
       case .response(_, let message):
         sendMessage(message, &turn)
@@ -101,18 +101,18 @@ struct EtcdGateway: HTTPExchange {
       case .eventsSent(let byteCount): turn.outbox.markEvent(byteCount)
       }
     }
-    turn.wakeAt = min(deadline, calls.nextDeadline)
+    turn.timerDeadline = min(deadline, calls.nextDeadline)
   }
 
   private func sendMessage(_ message: [UInt8], _ turn: inout HTTPTurn) {
-    let json = EtcdSchema.response(message, of: method)
-    guard method.isStream else { return turn.respond(HTTPResponse(json: json)) }
-    if turn.progress == .waiting { turn.beginValues() }
+    let json = EtcdSchema.decodeResponse(message, for: method)
+    guard method.isServerStreaming else { return turn.respond(HTTPResponse(json: json)) }
+    if turn.responseState == .waiting { turn.beginJSONStream() }
     turn.send(.members(("result", json)))
   }
 
   private func end(_ failure: EtcdError?, _ turn: inout HTTPTurn) {
-    switch turn.progress {
+    switch turn.responseState {
     case .complete: break
     case .waiting:
       guard let failure else { return turn.respond(HTTPResponse(json: .object([]))) }
@@ -122,25 +122,25 @@ struct EtcdGateway: HTTPExchange {
         let error = JSON.members(
           ("grpc_code", .number(failure.code.rawValue)),
           ("http_code", .number(failure.status.rawValue)),
-          ("message", .text(failure.text))
+          ("message", .string(failure.message))
         )
         turn.send(.members(("error", error)))
       }
-      turn.endValues()
+      turn.endJSONStream()
     }
   }
 
   private static func json(_ failure: EtcdError) -> JSON {
     .members(
-      ("error", .text(failure.text)),
-      ("message", .text(failure.text)),
+      ("error", .string(failure.message)),
+      ("message", .string(failure.message)),
       ("code", .number(failure.code.rawValue))
     )
   }
 }
 
 extension EtcdError {
-  /// As etcd's own gateway has it.
+  /// The HTTP status that etcd's gateway uses for this error.
   fileprivate var status: HTTPStatus {
     switch code {
     case .invalidArgument, .failedPrecondition, .outOfRange: .badRequest

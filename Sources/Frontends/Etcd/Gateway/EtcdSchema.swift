@@ -1,9 +1,9 @@
 package import RoostBase
 
-/// etcd's messages as JSON, for clients that speak no gRPC.
+/// Converts etcd messages between JSON and protobuf for the gateway.
 ///
-/// Bytes are Base64, numbers of 64 bits are strings, what is 0 or empty is left out. A request may also have numbers as such, and
-/// names of fields in either of the two ways that protocol buffers know.
+/// In JSON, bytes are Base64-encoded, 64-bit integers are strings, and zero or empty fields are
+/// omitted. Requests may also use JSON numbers, and field names may be in snake case or camel case.
 package enum EtcdSchema {
   private struct Field: Sendable {
     let number: Int
@@ -11,8 +11,8 @@ package enum EtcdSchema {
     let type: String
     let isRepeated: Bool
 
-    /// The other name that it may have in a request: `range_end` is `rangeEnd` too.
-    var camelName: String {
+    /// The camel-case name that requests may also use, such as `rangeEnd` for `range_end`.
+    var camelCaseName: String {
       let words = name.split(separator: "_")
       return words.dropFirst().reduce(String(words.first ?? "")) { name, word in
         name + word.prefix(1).uppercased() + word.dropFirst()
@@ -20,41 +20,43 @@ package enum EtcdSchema {
     }
   }
 
-  /// A request as a message of protocol buffers.
-  package static func request(
+  /// Converts a JSON request to a protobuf message.
+  package static func encodeRequest(
     _ json: JSON,
-    of method: EtcdMethod
+    for method: EtcdMethod
   ) throws(EtcdError) -> [UInt8] {
     var output: [UInt8] = []
-    try encode(json, method.messages.request, into: &output)
+    try encode(json, method.messageTypes.request, into: &output)
     return output
   }
 
-  /// A response, behind gRPC's prefix, as JSON.
-  package static func response(_ message: [UInt8], of method: EtcdMethod) -> JSON {
+  /// Converts a length-prefixed gRPC response message to JSON.
+  package static func decodeResponse(_ message: [UInt8], for method: EtcdMethod) -> JSON {
     var input = message.span.extracting(
       droppingFirst: min(message.count, MessageBuffer.prefixByteCount)
     )
-    return (try? decode(&input, method.messages.response)) ?? .null
+    return (try? decode(&input, method.messageTypes.response)) ?? .null
   }
 
   // MARK: Requests
 
   private static func encode(
     _ json: JSON,
-    _ message: String,
+    _ typeName: String,
     into output: inout [UInt8]
   ) throws(EtcdError) {
-    guard case .object(let members) = json, let fields = messages[message] else {
-      throw malformed("\(message) is not an object")
+    guard case .object(let members) = json, let fields = messages[typeName] else {
+      throw malformed("invalid \(typeName): expected a JSON object")
     }
     for member in members where member.value != .null {
       guard
-        let field = fields.first(where: { $0.name == member.name || $0.camelName == member.name })
-      else { throw malformed("unknown field \"\(member.name)\" in \(message)") }
+        let field = fields.first(where: {
+          $0.name == member.name || $0.camelCaseName == member.name
+        })
+      else { throw malformed("unknown field \"\(member.name)\" in \(typeName)") }
       if field.isRepeated {
-        guard case .list(let elements) = member.value else {
-          throw malformed("\(field.name) is not a list")
+        guard case .array(let elements) = member.value else {
+          throw malformed("invalid \(field.name): expected a JSON array")
         }
         for element in elements { try encode(element, field, into: &output) }
       } else {
@@ -73,11 +75,13 @@ package enum EtcdSchema {
     into output: inout [UInt8]
   ) throws(EtcdError) {
     switch (field.type, json) {
-    case ("bytes", .text(let text)):
-      guard let bytes = Base64.decode(text) else { throw malformed("\(field.name) is not Base64") }
+    case ("bytes", .string(let text)):
+      guard let bytes = Base64.decode(text) else {
+        throw malformed("invalid \(field.name): expected Base64")
+      }
       output.append(element: field.number, bytes)
-    case ("string", .text(let text)): output.append(element: field.number, Array(text.utf8))
-    case ("bool", .flag(let flag)): output.append(field: field.number, flag)
+    case ("string", .string(let text)): output.append(element: field.number, Array(text.utf8))
+    case ("bool", .bool(let flag)): output.append(field: field.number, flag)
     case ("int64", _), ("uint64", _), ("uint32", _):
       let number =
         field.type == "int64" ? json.signed.map { UInt64(bitPattern: $0) } : json.unsigned
@@ -87,14 +91,16 @@ package enum EtcdSchema {
       if let names = enums[type] {
         guard
           let number = json.unsigned
-            ?? names.firstIndex(where: { json == .text($0) }).map(UInt64.init)
-        else { throw malformed("\(field.name) is none of \(names.joined(separator: ", "))") }
+            ?? names.firstIndex(where: { json == .string($0) }).map(UInt64.init)
+        else { throw malformed("\(field.name) must be one of: \(names.joined(separator: ", "))") }
         return output.append(field: field.number, number)
       }
-      guard messages[type] != nil else { throw malformed("\(field.name) is not of type \(type)") }
-      var part: [UInt8] = []
-      try encode(json, type, into: &part)
-      output.append(element: field.number, part)
+      guard messages[type] != nil else {
+        throw malformed("invalid \(field.name): expected \(type)")
+      }
+      var nested: [UInt8] = []
+      try encode(json, type, into: &nested)
+      output.append(element: field.number, nested)
     }
   }
 
@@ -102,21 +108,23 @@ package enum EtcdSchema {
 
   private static func decode(
     _ input: inout Span<UInt8>,
-    _ message: String
+    _ typeName: String
   ) throws(WireError) -> JSON {
     var values: [Int: [JSON]] = [:]
-    let fields = messages[message] ?? []
-    while let (number, wire) = try input.readField() {
+    let fields = messages[typeName] ?? []
+    while let (number, wireType) = try input.readTag() {
       guard let field = fields.first(where: { $0.number == number }) else {
-        try input.skip(wire)
+        try input.skip(wireType)
         continue
       }
-      values[number, default: []].append(try decode(&input, field, wire))
+      values[number, default: []].append(try decode(&input, field, wireType))
     }
     return .object(
       fields.compactMap { field in
-        guard let found = values[field.number], let last = found.last else { return nil }
-        return JSON.Member(field.name, field.isRepeated ? .list(found) : last)
+        guard let fieldValues = values[field.number], let last = fieldValues.last else {
+          return nil
+        }
+        return JSON.Member(field.name, field.isRepeated ? .array(fieldValues) : last)
       }
     )
   }
@@ -124,32 +132,37 @@ package enum EtcdSchema {
   private static func decode(
     _ input: inout Span<UInt8>,
     _ field: Field,
-    _ wire: ProtobufWire
+    _ wireType: ProtobufWireType
   ) throws(WireError) -> JSON {
     switch field.type {
-    case "bytes": return .text(Base64.encode(try input.readFieldBytes(wire)))
-    case "string": return .text(String(decoding: try input.readFieldBytes(wire), as: UTF8.self))
-    case "bool": return .flag(try input.readNumber(wire) != 0)
-    case "int64": return .text("\(try input.readSigned(wire))")
-    case "uint64": return .text("\(try input.readNumber(wire))")
-    case "uint32": return .number(try input.readNumber(wire))
+    case "bytes": return .string(Base64.encode(try input.readFieldBytes(wireType)))
+    case "string":
+      return .string(String(decoding: try input.readFieldBytes(wireType), as: UTF8.self))
+    case "bool": return .bool(try input.readUnsigned(wireType) != 0)
+    case "int64": return .string("\(try input.readSigned(wireType))")
+    case "uint64": return .string("\(try input.readUnsigned(wireType))")
+    case "uint32": return .number(try input.readUnsigned(wireType))
     case let type:
       if let names = enums[type] {
-        let number = Int(clamping: try input.readNumber(wire))
-        return number < names.count ? .text(names[number]) : .number(number)
+        let number = Int(clamping: try input.readUnsigned(wireType))
+        return number < names.count ? .string(names[number]) : .number(number)
       }
-      return try input.readMessage(wire) { (part) throws(WireError) in try decode(&part, type) }
+      return try input.readMessage(wireType) { (nested) throws(WireError) in
+        try decode(&nested, type)
+      }
     }
   }
 
-  // MARK: Messages
+  // MARK: Schema
 
-  /// By their names: the fields, each as number, name and type; a star stands before a type that may occur more than once.
+  /// The fields of each message type, keyed by type name.
+  ///
+  /// In `definitions`, a field is written as `number:name:type`, and `*` marks a repeated type.
   private static let messages: [String: [Field]] = {
     var messages: [String: [Field]] = [:]
-    for words in paragraphs(definitions) {
-      messages[words[0]] = words.dropFirst().map { word in
-        let parts = word.split(separator: ":").map(String.init)
+    for tokens in tokenize(definitions) {
+      messages[tokens[0]] = tokens.dropFirst().map { token in
+        let parts = token.split(separator: ":").map(String.init)
         return Field(
           number: Int(parts[0]) ?? 0,
           name: parts[1],
@@ -162,21 +175,21 @@ package enum EtcdSchema {
   }()
 
   private static let enums: [String: [String]] = Dictionary(
-    uniqueKeysWithValues: paragraphs(enumerations).map { ($0[0], Array($0.dropFirst())) }
+    uniqueKeysWithValues: tokenize(enumerations).map { ($0[0], Array($0.dropFirst())) }
   )
 
-  /// The words of each paragraph: its first line begins at the margin, the others do not.
-  private static func paragraphs(_ text: String) -> [[String]] {
-    var paragraphs: [[String]] = []
+  /// Splits `text` into one token list per definition, treating indented lines as continuations.
+  private static func tokenize(_ text: String) -> [[String]] {
+    var result: [[String]] = []
     for line in text.split(separator: "\n") {
-      let words = line.split(separator: " ").map(String.init)
+      let tokens = line.split(separator: " ").map(String.init)
       if line.hasPrefix(" ") {
-        paragraphs[paragraphs.count - 1] += words
+        result[result.count - 1] += tokens
       } else {
-        paragraphs.append(words)
+        result.append(tokens)
       }
     }
-    return paragraphs
+    return result
   }
 
   private static let enumerations = """

@@ -2,12 +2,12 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// Collects the answer to a `RangeRequest`.
+/// Assembles the response to a `RangeRequest` from paginated native reads.
 ///
-/// Roost answers in pages and by key alone. The first page fixes the revision, and the others are read at it; then the entries
-/// are sorted and cut as etcd does it.
+/// Native reads return pages in key order. The first page pins the revision for the remaining
+/// pages. The reader then applies etcd's sort order and limit.
 struct RangeReader: Sendable {
-  /// What one answer may hold.
+  /// The maximum response size in bytes.
   static let byteLimit = 32 << 20
 
   let request: RangeRequest
@@ -15,62 +15,67 @@ struct RangeReader: Sendable {
   private(set) var revision: Revision
   private(set) var entries: [KeyValue] = []
   private(set) var byteCount = 0
-  /// What has not been read.
-  private var rest: KeyRange?
-  /// How many keys the whole range has, once that is known.
-  private var total: UInt64?
-  /// What has not been counted.
-  private var uncounted: KeyRange?
-  private var counted: UInt64 = 0
-  private var hasBegun = false
+  /// The key range that remains to be read.
+  private var unreadRange: KeyRange?
+  /// The number of keys in the entire range, or `nil` if it isn't known yet.
+  private var totalCount: UInt64?
+  /// The key range that remains to be counted.
+  private var uncountedRange: KeyRange?
+  private var partialCount: UInt64 = 0
+  private var isRevisionPinned = false
 
   init(_ request: RangeRequest) throws(EtcdError) {
     guard !request.hasInvalidSortOption else { throw .invalidSortOption }
     self.request = request
     keys = try request.keys
-    revision = Revision(inEtcd: request.revision)
-    rest = request.countOnly ? nil : keys.range
-    if rest == nil { uncounted = keys.range }
-    if keys == .none || isAtEmptyRevision || request.hasEmptyFilter { rest = nil }
-    if keys == .none { total = 0 }
+    revision = Revision(etcdRevision: request.revision)
+    unreadRange = request.countOnly ? nil : keys.range
+    if unreadRange == nil { uncountedRange = keys.range }
+    if keys == .none || isAtEmptyRevision || request.hasEmptyFilter { unreadRange = nil }
+    if keys == .none { totalCount = 0 }
   }
 
-  /// At etcd's first revision there was nothing yet; whether it can still be read has to be asked all the same.
+  /// Whether the request reads etcd revision 1, at which the store was empty.
+  ///
+  /// A query is still needed to find out whether that revision has been compacted.
   private var isAtEmptyRevision: Bool { request.revision == 1 }
 
-  /// Whether the limit can be left to the pages: the order is that of the keys.
-  private var canPushDownLimit: Bool { request.limit > 0 && request.target == .key }
+  /// Whether the native query can apply the limit, which requires sorting by key.
+  private var canPushDownLimit: Bool { request.limit > 0 && request.sortTarget == .key }
 
-  /// The operation that reads what is missing next; nil once all is known.
+  /// The next read to perform, or `nil` if the result is complete.
   var nextOperation: Operation? {
-    if let rest {
-      if !hasBegun, case .one(let key) = keys { return .get(Get(key: key, revision: revision)) }
-      var query = RangeQuery(rest)
+    if let unreadRange {
+      if !isRevisionPinned, case .single(let key) = keys {
+        return .get(Get(key: key, revision: revision))
+      }
+      var query = RangeQuery(unreadRange)
       query.revision = revision
       query.isReverse = canPushDownLimit && request.isDescending
-      query.keysOnly = request.keysOnly && request.target != .value
+      query.keysOnly = request.keysOnly && request.sortTarget != .value
       query.filter = request.filter
       if canPushDownLimit { query.limit = UInt32(clamping: request.limit + 1 - entries.count) }
       return .range(query)
     }
-    guard total == nil else { return nil }
-    guard let range = uncounted ?? keys.range else { return nil }
+    guard totalCount == nil else { return nil }
+    guard let range = uncountedRange ?? keys.range else { return nil }
     var query = RangeQuery(range)
     query.revision = revision
     query.countOnly = true
     return .range(query)
   }
 
-  /// Asks for what is missing; answers false if that is nothing.
+  /// Submits the next read, or returns `false` if the result is complete.
   func requestNextPage(_ turn: inout EtcdTurn, step: Int = 0) -> Bool {
     guard let nextOperation else { return false }
-    // This node has answered at that revision before, so its own state is new enough.
+    // Later pages can be read locally, because this node has already served the pinned revision.
     let level: ReadLevel =
-      hasBegun ? .serializable : request.isSerializable ? turn.localLevel : .linearizable
+      isRevisionPinned
+      ? .serializable : request.isSerializable ? turn.localReadLevel : .linearizable
     switch nextOperation {
     case .get(let get): turn.submit(.get(get), level, step: step)
     case .range(let range): turn.submit(.range(range), level, step: step)
-    default: preconditionFailure("a range is read by reads")
+    default: preconditionFailure("expected a get or range operation")
     }
     return true
   }
@@ -79,14 +84,14 @@ struct RangeReader: Sendable {
     do throws(EtcdError) {
       try handle(try Reply(reply))
     } catch {
-      // An empty store is at that revision.
+      // An empty store is at etcd revision 1, so that isn't a future revision.
       guard isAtEmptyRevision, error == .futureRevision else { throw error }
       setEmptyResult()
     }
   }
 
   private mutating func setEmptyResult() {
-    total = 0
+    totalCount = 0
     revision = .zero
   }
 
@@ -94,25 +99,25 @@ struct RangeReader: Sendable {
     switch reply {
     case .value(let revision, let entry):
       pinRevision(revision)
-      rest = nil
-      total = entry == nil ? 0 : 1
+      unreadRange = nil
+      totalCount = entry == nil ? 0 : 1
       if let entry, matchesFilter(entry) {
         entries = [entry]
         byteCount = entry.encodedByteCount
       }
-    case .page(let page) where rest != nil: try handle(page)
+    case .page(let page) where unreadRange != nil: try handle(page)
     case .page where isAtEmptyRevision: setEmptyResult()
     case .page(let page):
       pinRevision(page.revision)
-      counted += page.count
-      uncounted = page.next.map { KeyRange(from: $0, to: keys.range?.end) }
-      if uncounted == nil { total = counted }
+      partialCount += page.count
+      uncountedRange = page.next.map { KeyRange(from: $0, to: keys.range?.end) }
+      if uncountedRange == nil { totalCount = partialCount }
     default: throw .unexpectedReply
     }
   }
 
   private mutating func pinRevision(_ revision: Revision) {
-    hasBegun = true
+    isRevisionPinned = true
     self.revision = revision
   }
 
@@ -127,21 +132,22 @@ struct RangeReader: Sendable {
     entries += page.entries
     byteCount += page.entries.reduce(0) { $0 + $1.encodedByteCount }
     guard byteCount <= Self.byteLimit else { throw .responseTooLarge }
-    guard let next = page.next, let last = rest, !canPushDownLimit || entries.count <= request.limit
+    guard let next = page.next, let previousRange = unreadRange,
+      !canPushDownLimit || entries.count <= request.limit
     else {
-      // All were seen, so their number is known too.
-      if page.next == nil, request.filter == nil { total = UInt64(entries.count) }
-      return rest = nil
+      // An unfiltered scan that reached the end saw every key, so no count query is needed.
+      if page.next == nil, request.filter == nil { totalCount = UInt64(entries.count) }
+      return unreadRange = nil
     }
-    rest =
+    unreadRange =
       canPushDownLimit && request.isDescending
-      ? KeyRange(from: last.start, to: next) : KeyRange(from: next, to: last.end)
+      ? KeyRange(from: previousRange.start, to: next) : KeyRange(from: next, to: previousRange.end)
   }
 
-  /// Appends the fields of a `RangeResponse` behind its header.
+  /// Appends the `RangeResponse` fields that follow the header.
   func encode(into output: inout [UInt8]) {
     var entries = entries
-    if request.target != .key || request.isDescending, !canPushDownLimit {
+    if request.sortTarget != .key || request.isDescending, !canPushDownLimit {
       entries = sorted(entries)
     }
     let hasMore = request.limit > 0 && entries.count > request.limit
@@ -152,27 +158,27 @@ struct RangeReader: Sendable {
       }
     }
     output.append(field: 3, hasMore)
-    output.append(field: 4, total ?? 0)
+    output.append(field: 4, totalCount ?? 0)
   }
 
-  /// In the order that is wanted; what is equal stays in the order of the keys.
+  /// Returns the entries in the requested sort order, breaking ties by key.
   private func sorted(_ entries: [KeyValue]) -> [KeyValue] {
-    let places = entries.indices.sorted { left, right in
+    let sortedIndices = entries.indices.sorted { left, right in
       let (first, second) = request.isDescending ? (right, left) : (left, right)
-      if request.ordersBefore(entries[first], entries[second]) { return true }
-      if request.ordersBefore(entries[second], entries[first]) { return false }
+      if request.areInIncreasingOrder(entries[first], entries[second]) { return true }
+      if request.areInIncreasingOrder(entries[second], entries[first]) { return false }
       return left < right
     }
-    return places.map { entries[$0] }
+    return sortedIndices.map { entries[$0] }
   }
 }
 
 extension KeyValue {
-  /// About how many bytes the key takes in an answer.
+  /// The approximate size of this entry in a response.
   fileprivate var encodedByteCount: Int { key.count + value.count + 64 }
 }
 
-/// `Range`.
+/// Implements the `Range` RPC.
 struct RangeCall: EtcdCall {
   private var reader: RangeReader?
 
@@ -182,7 +188,7 @@ struct RangeCall: EtcdCall {
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let request = try EtcdError.reading(message) { (input) throws(WireError) in
+    let request = try EtcdError.decoding(message) { (input) throws(WireError) in
       try RangeRequest(decoding: &input)
     }
     let reader = try RangeReader(request)
@@ -202,12 +208,13 @@ struct RangeCall: EtcdCall {
   }
 
   private func respond(_ reader: RangeReader, _ turn: inout EtcdTurn) {
-    // Who asks for the past is told how far the store has got; who asks for the present may watch from there on.
-    let showsPresent = reader.request.revision == 0 && reader.revision > .zero
+    // A historical read reports the store's current revision. A read of the latest state reports
+    // the revision it observed, so that the client can start a watch from there.
+    let isLatestRead = reader.request.revision == 0 && reader.revision > .zero
     let header = turn.header(
-      showsPresent ? reader.revision : max(reader.revision, turn.context.node.revision)
+      isLatestRead ? reader.revision : max(reader.revision, turn.context.node.revision)
     )
-    turn.respond(ofAbout: 64 + reader.byteCount) { output in
+    turn.respond(sizeHint: 64 + reader.byteCount) { output in
       header.encode(into: &output)
       reader.encode(into: &output)
     }

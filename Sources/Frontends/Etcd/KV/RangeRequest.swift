@@ -1,21 +1,21 @@
 import RoostBase
 import RoostWire
 
-/// Which keys a request means: etcd says it by a key and the end of a range.
+/// The keys selected by a request's `key` and `range_end` fields.
 enum EtcdKeys: Hashable, Sendable {
-  case one([UInt8])
+  case single([UInt8])
   case range(KeyRange)
-  /// The range ends before it begins.
+  /// An empty range, whose end is at or before its start.
   case none
 
-  /// An `end` of one zero byte stands for the end of all keys.
+  /// Creates a key selection, treating an `end` of `[0]` as unbounded.
   init(_ key: [UInt8], end: [UInt8]) throws(EtcdError) {
-    guard !key.isEmpty else { throw .noKey }
+    guard !key.isEmpty else { throw .emptyKey }
     guard key.count <= CommandLimits.keyByteCount, end.count <= CommandLimits.keyByteCount else {
       throw .tooLarge
     }
     if end.isEmpty {
-      self = .one(key)
+      self = .single(key)
     } else if end == [0] {
       self = .range(KeyRange(from: key, to: nil))
     } else {
@@ -23,10 +23,10 @@ enum EtcdKeys: Hashable, Sendable {
     }
   }
 
-  /// The same as a range, whatever it is.
+  /// The selection as a key range, or `nil` if it is empty.
   var range: KeyRange? {
     switch self {
-    case .one(let key): KeyRange(from: key, to: key + [0])
+    case .single(let key): KeyRange(from: key, to: key + [0])
     case .range(let range): range
     case .none: nil
     }
@@ -34,78 +34,82 @@ enum EtcdKeys: Hashable, Sendable {
 
   func contains(_ key: [UInt8]) -> Bool {
     guard let range else { return false }
-    let isBehindStart = !key.lexicographicallyPrecedes(range.start)
-    return isBehindStart && range.end.map { key.lexicographicallyPrecedes($0) } ?? true
+    let isAtOrAfterStart = !key.lexicographicallyPrecedes(range.start)
+    return isAtOrAfterStart && range.end.map { key.lexicographicallyPrecedes($0) } ?? true
   }
 }
 
-/// A `RangeRequest`.
+/// A decoded etcd `RangeRequest` message.
 struct RangeRequest: Sendable {
-  enum Target: UInt64, Sendable { case key, version, created, modified, value }
+  enum SortTarget: UInt64, Sendable { case key, version, created, modified, value }
 
   var key: [UInt8] = []
   var end: [UInt8] = []
   var limit = 0
   var revision: Int64 = 0
   var isDescending = false
-  var target = Target.key
+  var sortTarget = SortTarget.key
   private(set) var hasInvalidSortOption = false
   var isSerializable = false
   var keysOnly = false
   var countOnly = false
-  /// Lowest and highest revision of modification, then of creation; 0: whatever it is.
-  var bounds: SIMD4<Int64> = .zero
+  /// The revision filters in field order: min and max mod revision, then min and max create
+  /// revision.
+  ///
+  /// A value of 0 means unbounded.
+  var revisionBounds: SIMD4<Int64> = .zero
 
   init() {}
 
   init(decoding input: inout Span<UInt8>) throws(WireError) {
-    while let (number, wire) = try input.readField() {
-      switch number {
-      case 1: key = try input.readFieldBytes(wire)
-      case 2: end = try input.readFieldBytes(wire)
+    while let (fieldNumber, wireType) = try input.readTag() {
+      switch fieldNumber {
+      case 1: key = try input.readFieldBytes(wireType)
+      case 2: end = try input.readFieldBytes(wireType)
       case 3:
-        // No answer has so many keys, and sums with it can't overflow.
-        limit = Int(min(max(try input.readSigned(wire), 0), Int64(UInt32.max)))
-      case 4: revision = try input.readSigned(wire)
+        // Clamp the limit to prevent overflow in later arithmetic. No response has this many keys.
+        limit = Int(min(max(try input.readSigned(wireType), 0), Int64(UInt32.max)))
+      case 4: revision = try input.readSigned(wireType)
       case 5:
-        let order = try input.readNumber(wire)
+        let order = try input.readUnsigned(wireType)
         if order <= 2 { isDescending = order == 2 } else { hasInvalidSortOption = true }
       case 6:
-        let known = Target(rawValue: try input.readNumber(wire))
-        if let known { target = known } else { hasInvalidSortOption = true }
-      case 7: isSerializable = try input.readNumber(wire) != 0
-      case 8: keysOnly = try input.readNumber(wire) != 0
-      case 9: countOnly = try input.readNumber(wire) != 0
-      case 10...13: bounds[number - 10] = try input.readSigned(wire)
-      default: try input.skip(wire)
+        let parsedTarget = SortTarget(rawValue: try input.readUnsigned(wireType))
+        if let parsedTarget { sortTarget = parsedTarget } else { hasInvalidSortOption = true }
+      case 7: isSerializable = try input.readUnsigned(wireType) != 0
+      case 8: keysOnly = try input.readUnsigned(wireType) != 0
+      case 9: countOnly = try input.readUnsigned(wireType) != 0
+      case 10...13: revisionBounds[fieldNumber - 10] = try input.readSigned(wireType)
+      default: try input.skip(wireType)
       }
     }
   }
 
   var keys: EtcdKeys { get throws(EtcdError) { try EtcdKeys(key, end: end) } }
 
-  /// Which revisions of keys are wanted, if not all.
+  /// The native revision filter, or `nil` if the request sets no revision bounds.
   var filter: RangeQuery.Filter? {
-    guard any(bounds .> 0) else { return nil }
-    func bound(_ lowest: Int64, _ highest: Int64) -> ClosedRange<Revision> {
+    guard any(revisionBounds .> 0) else { return nil }
+    func revisionRange(_ lowest: Int64, _ highest: Int64) -> ClosedRange<Revision> {
       let lowest = Revision(lowest <= 0 ? 0 : UInt64(lowest - 1))
       let highest = Revision(highest <= 0 ? .max : UInt64(highest - 1))
       return lowest...max(lowest, highest)
     }
     return RangeQuery.Filter(
-      modified: bound(bounds[0], bounds[1]),
-      created: bound(bounds[2], bounds[3])
+      modified: revisionRange(revisionBounds[0], revisionBounds[1]),
+      created: revisionRange(revisionBounds[2], revisionBounds[3])
     )
   }
 
-  /// Whether the highest revision that is wanted lies below the lowest.
+  /// Whether the filter matches nothing because a maximum revision is below its minimum.
   var hasEmptyFilter: Bool {
-    bounds[1] > 0 && bounds[1] < bounds[0] || bounds[3] > 0 && bounds[3] < bounds[2]
+    revisionBounds[1] > 0 && revisionBounds[1] < revisionBounds[0]
+      || revisionBounds[3] > 0 && revisionBounds[3] < revisionBounds[2]
   }
 
-  /// Whether `left` comes before `right` in the answer.
-  func ordersBefore(_ left: KeyValue, _ right: KeyValue) -> Bool {
-    switch target {
+  /// Returns whether `left` precedes `right` in ascending order of the sort target.
+  func areInIncreasingOrder(_ left: KeyValue, _ right: KeyValue) -> Bool {
+    switch sortTarget {
     case .key: left.key.lexicographicallyPrecedes(right.key)
     case .version: left.version < right.version
     case .created: left.created < right.created
@@ -116,27 +120,27 @@ struct RangeRequest: Sendable {
 }
 
 extension Span<UInt8> {
-  mutating func readSigned(_ wire: ProtobufWire) throws(WireError) -> Int64 {
-    Int64(bitPattern: try readNumber(wire))
+  mutating func readSigned(_ wireType: ProtobufWireType) throws(WireError) -> Int64 {
+    Int64(bitPattern: try readUnsigned(wireType))
   }
 
-  /// Takes a message within this one.
+  /// Reads a nested message using `decode`.
   mutating func readMessage<Message>(
-    _ wire: ProtobufWire,
+    _ wireType: ProtobufWireType,
     _ decode: (inout Span<UInt8>) throws(WireError) -> Message
   ) throws(WireError) -> Message {
-    guard wire == .bytes else { throw .invalid("kind of a field") }
+    guard wireType == .bytes else { throw .invalid("protobuf wire type") }
     let length = try readLength()
-    var part = extracting(first: length)
-    let message = try decode(&part)
+    var nested = extracting(first: length)
+    let message = try decode(&nested)
     self = extracting(droppingFirst: length)
     return message
   }
 }
 
 extension EtcdError {
-  /// Reads a whole message of a client.
-  static func reading<Message>(
+  /// Decodes a request message, converting any `WireError` to an `EtcdError`.
+  static func decoding<Message>(
     _ message: borrowing Span<UInt8>,
     _ decode: (inout Span<UInt8>) throws(WireError) -> Message
   ) throws(EtcdError) -> Message {

@@ -1,103 +1,103 @@
 import RoostBase
 import RoostWire
 
-/// One operation of a transaction, as a `RequestOp` has it.
+/// An operation in a transaction, corresponding to etcd's `RequestOp` message.
 indirect enum EtcdOperation: Sendable {
   case range(RangeRequest)
   case put(PutRequest)
   case delete(DeleteRangeRequest)
   case transaction(TxnRequest)
 
-  /// Nil if the message names none.
+  /// Decodes a `RequestOp`, or returns `nil` if it contains no operation.
   static func decode(_ input: inout Span<UInt8>, depth: Int) throws(WireError) -> EtcdOperation? {
     var operation: EtcdOperation?
-    while let (number, wire) = try input.readField() {
-      switch number {
+    while let (fieldNumber, wireType) = try input.readTag() {
+      switch fieldNumber {
       case 1:
         operation = .range(
-          try input.readMessage(wire) { (part) throws(WireError) in
-            try RangeRequest(decoding: &part)
+          try input.readMessage(wireType) { (nested) throws(WireError) in
+            try RangeRequest(decoding: &nested)
           }
         )
       case 2:
         operation = .put(
-          try input.readMessage(wire) { (part) throws(WireError) in
-            try PutRequest(decoding: &part)
+          try input.readMessage(wireType) { (nested) throws(WireError) in
+            try PutRequest(decoding: &nested)
           }
         )
       case 3:
         operation = .delete(
-          try input.readMessage(wire) { (part) throws(WireError) in
-            try DeleteRangeRequest(decoding: &part)
+          try input.readMessage(wireType) { (nested) throws(WireError) in
+            try DeleteRangeRequest(decoding: &nested)
           }
         )
       case 4:
         guard depth < CommandLimits.nestingDepth else {
-          throw .tooLarge(what: "nesting", byteCount: UInt64(depth), limit: depth)
+          throw .tooLarge(field: "nesting", byteCount: UInt64(depth), limit: depth)
         }
         operation = .transaction(
-          try input.readMessage(wire) { (part) throws(WireError) in
-            try TxnRequest(decoding: &part, depth: depth + 1)
+          try input.readMessage(wireType) { (nested) throws(WireError) in
+            try TxnRequest(decoding: &nested, depth: depth + 1)
           }
         )
-      default: try input.skip(wire)
+      default: try input.skip(wireType)
       }
     }
     return operation
   }
 }
 
-/// A `TxnRequest`.
+/// A decoded etcd `TxnRequest` message.
 struct TxnRequest: Sendable {
-  /// What a list may hold.
-  private static let listLimit = 128
+  /// The maximum number of comparisons, and of operations in each branch.
+  private static let maxOperations = 128
 
   var compares: [EtcdCompare] = []
   var success: [EtcdOperation] = []
   var failure: [EtcdOperation] = []
 
   init(decoding input: inout Span<UInt8>, depth: Int = 1) throws(WireError) {
-    while let (number, wire) = try input.readField() {
-      switch number {
+    while let (fieldNumber, wireType) = try input.readTag() {
+      switch fieldNumber {
       case 1:
         compares.append(
-          try input.readMessage(wire) { (part) throws(WireError) in
-            try EtcdCompare(decoding: &part)
+          try input.readMessage(wireType) { (nested) throws(WireError) in
+            try EtcdCompare(decoding: &nested)
           }
         )
       case 2, 3:
-        let operation = try input.readMessage(wire) { (part) throws(WireError) in
-          try EtcdOperation.decode(&part, depth: depth)
+        let operation = try input.readMessage(wireType) { (nested) throws(WireError) in
+          try EtcdOperation.decode(&nested, depth: depth)
         }
-        guard let operation else { throw .invalid("operation of a transaction") }
-        if number == 2 { success.append(operation) } else { failure.append(operation) }
-      default: try input.skip(wire)
+        guard let operation else { throw .invalid("transaction operation") }
+        if fieldNumber == 2 { success.append(operation) } else { failure.append(operation) }
+      default: try input.skip(wireType)
       }
     }
   }
 
-  /// The same as one command.
+  /// The equivalent native transaction.
   var transaction: TransactionOperation {
     get throws(EtcdError) {
-      guard max(compares.count, success.count, failure.count) <= Self.listLimit else {
+      guard max(compares.count, success.count, failure.count) <= Self.maxOperations else {
         throw .tooManyOperations
       }
-      var questions: [Compare] = []
-      for compare in compares { questions += try compare.compares }
+      var nativeCompares: [Compare] = []
+      for compare in compares { nativeCompares += try compare.compares }
       return TransactionOperation(
-        compares: questions,
+        compares: nativeCompares,
         then: try Self.operations(success),
         otherwise: try Self.operations(failure)
       )
     }
   }
 
-  private static func operations(_ list: [EtcdOperation]) throws(EtcdError) -> [Operation] {
+  private static func operations(_ requests: [EtcdOperation]) throws(EtcdError) -> [Operation] {
     var operations: [Operation] = []
-    for operation in list {
+    for operation in requests {
       switch operation {
       case .range(let request):
-        if let question = try RangeReader(request).nextOperation { operations.append(question) }
+        if let query = try RangeReader(request).nextOperation { operations.append(query) }
       case .put(let request): operations.append(try request.operation)
       case .delete(let request):
         if let deletion = try request.operation { operations.append(deletion) }
@@ -107,30 +107,33 @@ struct TxnRequest: Sendable {
     return operations
   }
 
-  /// Refuses what writes one key twice: the keys that are put, and those that are deleted.
+  /// Returns the keys that the operations put and delete, or throws if a put overlaps another
+  /// write.
   @discardableResult
-  static func check(
-    _ list: [EtcdOperation]
+  static func checkForDuplicateKeys(
+    _ requests: [EtcdOperation]
   ) throws(EtcdError) -> (puts: Set<[UInt8]>, deletions: [EtcdKeys]) {
     var puts: Set<[UInt8]> = []
     var deletions: [EtcdKeys] = []
-    for operation in list {
+    for operation in requests {
       var (newPuts, newDeletions): (Set<[UInt8]>, [EtcdKeys]) = ([], [])
       switch operation {
       case .range: continue
       case .put(let request): newPuts = [request.key]
       case .delete(let request): newDeletions = [try request.keys]
       case .transaction(let request):
-        // One of the branches runs, so both may write the same.
-        let (success, failure) = (try check(request.success), try check(request.failure))
+        // Only one branch runs, so both may write the same key.
+        let (success, failure) = (
+          try checkForDuplicateKeys(request.success), try checkForDuplicateKeys(request.failure)
+        )
         newPuts = success.puts.union(failure.puts)
         newDeletions = success.deletions + failure.deletions
       }
-      let isTwice =
+      let hasOverlap =
         !puts.isDisjoint(with: newPuts)
         || deletions.contains { range in newPuts.contains { range.contains($0) } }
         || newDeletions.contains { range in puts.contains { range.contains($0) } }
-      guard !isTwice else { throw .duplicateKey }
+      guard !hasOverlap else { throw .duplicateKey }
       puts.formUnion(newPuts)
       deletions += newDeletions
     }
@@ -138,7 +141,7 @@ struct TxnRequest: Sendable {
   }
 }
 
-/// A `Compare`.
+/// A decoded etcd `Compare` message.
 struct EtcdCompare: Sendable {
   private enum Target: UInt64 { case version, created, modified, value, lease }
   private static let relations: [Compare.Relation] = [.equal, .greater, .less, .notEqual]
@@ -147,48 +150,48 @@ struct EtcdCompare: Sendable {
   private var target = Target.version
   private var key: [UInt8] = []
   private var end: [UInt8] = []
-  private var number: Int64 = 0
+  private var operand: Int64 = 0
   private var value: [UInt8] = []
 
   init(decoding input: inout Span<UInt8>) throws(WireError) {
-    while let (field, wire) = try input.readField() {
+    while let (field, wireType) = try input.readTag() {
       switch field {
       case 1:
-        let result = try input.readNumber(wire)
-        guard result < 4 else { throw .invalid("relation of a compare") }
+        let result = try input.readUnsigned(wireType)
+        guard result < 4 else { throw .invalid("comparison operator") }
         relation = Self.relations[Int(result)]
       case 2:
-        guard let target = Target(rawValue: try input.readNumber(wire)) else {
-          throw .invalid("target of a compare")
+        guard let target = Target(rawValue: try input.readUnsigned(wireType)) else {
+          throw .invalid("comparison target")
         }
         self.target = target
-      case 3: key = try input.readFieldBytes(wire)
-      case 4, 5, 6, 8: number = try input.readSigned(wire)
-      case 7: value = try input.readFieldBytes(wire)
-      case 64: end = try input.readFieldBytes(wire)
-      default: try input.skip(wire)
+      case 3: key = try input.readFieldBytes(wireType)
+      case 4, 5, 6, 8: operand = try input.readSigned(wireType)
+      case 7: value = try input.readFieldBytes(wireType)
+      case 64: end = try input.readFieldBytes(wireType)
+      default: try input.skip(wireType)
       }
     }
   }
 
-  /// The compares that together ask the same.
+  /// The equivalent native comparisons, all of which must hold.
   var compares: [Compare] {
     get throws(EtcdError) {
       let key: [UInt8]
       switch try EtcdKeys(self.key, end: end) {
-      case .one(let one): key = one
-      case .range(let range): return try compares(ofAll: range)
-      // A range without keys counts as one that is not there.
-      case .none: return try compares(ofAll: KeyRange(from: [0], to: [0]))
+      case .single(let singleKey): key = singleKey
+      case .range(let range): return try compares(forKeysIn: range)
+      // An empty range compares like a missing key.
+      case .none: return try compares(forKeysIn: KeyRange(from: [0], to: [0]))
       }
       switch target {
-      case .version: return compare(number) { .version(key: key, $0) }
-      case .lease: return compare(lease: number) { .lease(key: key, $0) }
-      case .created: return compare(revision: number) { .created(key: key, $0) }
-      case .modified: return compare(revision: number) { .modified(key: key, $0) }
+      case .version: return compare(operand) { .version(key: key, $0) }
+      case .lease: return compare(lease: operand) { .lease(key: key, $0) }
+      case .created: return compare(revision: operand) { .created(key: key, $0) }
+      case .modified: return compare(revision: operand) { .modified(key: key, $0) }
       case .value:
         guard value.count <= CommandLimits.valueByteCount else { throw .tooLarge }
-        // An absent key has no value, whatever it is compared with.
+        // In etcd, a value comparison always fails if the key doesn't exist.
         return [
           Compare(.exists(key: key, true)), Compare(.value(key: key, value), relation),
         ]
@@ -196,22 +199,24 @@ struct EtcdCompare: Sendable {
     }
   }
 
-  /// The same of every key in a range.
-  private func compares(ofAll range: KeyRange) throws(EtcdError) -> [Compare] {
+  /// Returns native comparisons that must hold for every key in `range`.
+  private func compares(forKeysIn range: KeyRange) throws(EtcdError) -> [Compare] {
     switch target {
-    case .version: return compare(number) { .every(range, .version($0)) }
-    case .lease: return compare(lease: number) { .every(range, .lease($0)) }
-    case .created: return compare(revision: number) { .every(range, .created($0)) }
-    case .modified: return compare(revision: number) { .every(range, .modified($0)) }
+    case .version: return compare(operand) { .allKeys(range, .version($0)) }
+    case .lease: return compare(lease: operand) { .allKeys(range, .lease($0)) }
+    case .created: return compare(revision: operand) { .allKeys(range, .created($0)) }
+    case .modified: return compare(revision: operand) { .allKeys(range, .modified($0)) }
     case .value:
       guard value.count <= CommandLimits.valueByteCount else { throw .tooLarge }
-      return [Compare(.every(range, .value(value)), relation)]
+      return [Compare(.allKeys(range, .value(value)), relation)]
     }
   }
 
-  /// Numbers are never below 0, so what is compared with less is known.
-  private func compare(_ number: Int64, _ subject: (UInt64) -> Compare.Subject) -> [Compare] {
-    guard number < 0 else { return [Compare(subject(UInt64(number)), relation)] }
+  /// Translates an integer comparison.
+  ///
+  /// Stored values are never negative, so a negative operand makes it always true or always false.
+  private func compare(_ operand: Int64, _ subject: (UInt64) -> Compare.Subject) -> [Compare] {
+    guard operand < 0 else { return [Compare(subject(UInt64(operand)), relation)] }
     return relation == .greater || relation == .notEqual
       ? [] : [Compare(subject(0), .less)]
   }
@@ -222,7 +227,10 @@ struct EtcdCompare: Sendable {
     return [Compare(subject(UInt64(bitPattern: lease)), relation)]
   }
 
-  /// No key has etcd's revision 1, and an absent one has 0.
+  /// Translates a revision comparison from etcd's numbering.
+  ///
+  /// Revision 1 is a special case: missing keys have revision 0, and existing keys have 2 or
+  /// higher.
   private func compare(
     revision: Int64,
     _ subject: (UInt64) -> Compare.Subject
@@ -237,13 +245,13 @@ struct EtcdCompare: Sendable {
   }
 }
 
-/// `Txn`.
+/// Implements the `Txn` RPC.
 struct TransactionCall: EtcdCall {
   private var request: TxnRequest?
   private var result: TransactionReply?
-  /// The ranges of the answer, in their order; some are longer than one page.
+  /// One reader per executed range operation, in response order, to fetch any additional pages.
   private var readers: [RangeReader] = []
-  private var unfinished = 0
+  private var readerIndex = 0
 
   var heldByteCount: Int { readers.reduce(0) { $0 + $1.byteCount } }
 
@@ -259,8 +267,8 @@ struct TransactionCall: EtcdCall {
       throw error.isTooLarge ? .tooManyOperations : EtcdError(error)
     }
     let transaction = try request.transaction
-    try TxnRequest.check(request.success)
-    try TxnRequest.check(request.failure)
+    try TxnRequest.checkForDuplicateKeys(request.success)
+    try TxnRequest.checkForDuplicateKeys(request.failure)
     self.request = request
     turn.submit(.operation(.transaction(transaction)))
   }
@@ -273,22 +281,22 @@ struct TransactionCall: EtcdCall {
     let reply = try Reply(reply)
     if case .transaction(let result) = reply, self.result == nil, let request {
       self.result = result
-      try collect(request, result)
+      try createReaders(request, result)
     } else {
       // The cached reply to a different command arrives here before there are any readers.
-      guard unfinished < readers.count else { throw .unexpectedReply }
-      try readers[unfinished].handle(reply)
+      guard readerIndex < readers.count else { throw .unexpectedReply }
+      try readers[readerIndex].handle(reply)
       guard heldByteCount <= RangeReader.byteLimit else { throw .responseTooLarge }
     }
-    while unfinished < readers.count {
-      if readers[unfinished].requestNextPage(&turn) { return }
-      unfinished += 1
+    while readerIndex < readers.count {
+      if readers[readerIndex].requestNextPage(&turn) { return }
+      readerIndex += 1
     }
     respond(&turn)
   }
 
-  /// Takes the first page of each range from the result.
-  private mutating func collect(
+  /// Creates a reader for each executed range operation, using its result as the first page.
+  private mutating func createReaders(
     _ request: TxnRequest,
     _ result: TransactionReply
   ) throws(EtcdError) {
@@ -301,7 +309,7 @@ struct TransactionCall: EtcdCall {
         readers.append(reader)
       case .transaction(let request):
         guard case .transaction(let result)? = results.popFirst() else { throw .unexpectedReply }
-        try collect(request, result)
+        try createReaders(request, result)
       case .put: _ = results.popFirst()
       case .delete(let request): if try request.operation != nil { _ = results.popFirst() }
       }
@@ -318,7 +326,7 @@ struct TransactionCall: EtcdCall {
     }
   }
 
-  /// Appends the fields of a `TxnResponse` behind its header.
+  /// Appends the `TxnResponse` fields that follow the header.
   private static func encode(
     _ request: TxnRequest,
     _ result: TransactionReply,
@@ -334,7 +342,7 @@ struct TransactionCall: EtcdCall {
     }
   }
 
-  /// Appends a `ResponseOp`; headers within a transaction have nothing but the revision.
+  /// Appends a `ResponseOp`, whose header contains only the revision.
   private static func encode(
     _ operation: EtcdOperation,
     at revision: Revision,
@@ -342,35 +350,35 @@ struct TransactionCall: EtcdCall {
     _ readers: inout ArraySlice<RangeReader>,
     into output: inout [UInt8]
   ) {
-    let header: (inout [UInt8]) -> Void = { part in
-      part.append(message: 1) { $0.append(field: 3, revision.inEtcd) }
+    let header: (inout [UInt8]) -> Void = { nested in
+      nested.append(message: 1) { $0.append(field: 3, revision.etcdRevision) }
     }
     switch operation {
     case .range:
       let reader = readers.popFirst()
-      let beginning = reader.flatMap { try? RangeReader($0.request) }
-      if beginning?.nextOperation != nil { _ = results.popFirst() }
-      output.append(message: 1) { part in
-        header(&part)
-        reader?.encode(into: &part)
+      let initialReader = reader.flatMap { try? RangeReader($0.request) }
+      if initialReader?.nextOperation != nil { _ = results.popFirst() }
+      output.append(message: 1) { nested in
+        header(&nested)
+        reader?.encode(into: &nested)
       }
     case .put:
       let reply = results.popFirst() ?? .done
-      output.append(message: 2) { part in
-        header(&part)
-        PutRequest.encode(reply, into: &part)
+      output.append(message: 2) { nested in
+        header(&nested)
+        PutRequest.encode(reply, into: &nested)
       }
     case .delete(let request):
       let reply = (try? request.keys) == EtcdKeys.none ? .done : results.popFirst() ?? .done
-      output.append(message: 3) { part in
-        header(&part)
-        DeleteRangeRequest.encode(reply, into: &part)
+      output.append(message: 3) { nested in
+        header(&nested)
+        DeleteRangeRequest.encode(reply, into: &nested)
       }
     case .transaction(let request):
       guard case .transaction(let result)? = results.popFirst() else { return }
-      output.append(message: 4) { part in
-        header(&part)
-        encode(request, result, &readers, into: &part)
+      output.append(message: 4) { nested in
+        header(&nested)
+        encode(request, result, &readers, into: &nested)
       }
     }
   }

@@ -1,14 +1,14 @@
 import RoostBase
 import RoostWire
 
-/// A `PutRequest`.
+/// A decoded etcd `PutRequest` message.
 struct PutRequest: Sendable {
   var key: [UInt8] = []
   var value: [UInt8] = []
   var lease: UInt64 = 0
   var wantsPrevious = false
-  var keepsValue = false
-  var keepsLease = false
+  var ignoresValue = false
+  var ignoresLease = false
 
   init(key: [UInt8], value: [UInt8], lease: UInt64) {
     self.key = key
@@ -17,67 +17,67 @@ struct PutRequest: Sendable {
   }
 
   init(decoding input: inout Span<UInt8>) throws(WireError) {
-    while let (number, wire) = try input.readField() {
-      switch number {
-      case 1: key = try input.readFieldBytes(wire)
-      case 2: value = try input.readFieldBytes(wire)
-      case 3: lease = try input.readNumber(wire)
-      case 4: wantsPrevious = try input.readNumber(wire) != 0
-      case 5: keepsValue = try input.readNumber(wire) != 0
-      case 6: keepsLease = try input.readNumber(wire) != 0
-      default: try input.skip(wire)
+    while let (fieldNumber, wireType) = try input.readTag() {
+      switch fieldNumber {
+      case 1: key = try input.readFieldBytes(wireType)
+      case 2: value = try input.readFieldBytes(wireType)
+      case 3: lease = try input.readUnsigned(wireType)
+      case 4: wantsPrevious = try input.readUnsigned(wireType) != 0
+      case 5: ignoresValue = try input.readUnsigned(wireType) != 0
+      case 6: ignoresLease = try input.readUnsigned(wireType) != 0
+      default: try input.skip(wireType)
       }
     }
   }
 
   var operation: Operation {
     get throws(EtcdError) {
-      guard !key.isEmpty else { throw .noKey }
-      guard !keepsValue || value.isEmpty else { throw .valueProvided }
-      guard !keepsLease || lease == 0 else { throw .leaseProvided }
+      guard !key.isEmpty else { throw .emptyKey }
+      guard !ignoresValue || value.isEmpty else { throw .valueProvided }
+      guard !ignoresLease || lease == 0 else { throw .leaseProvided }
       guard key.count <= CommandLimits.keyByteCount, value.count <= CommandLimits.valueByteCount
       else { throw .tooLarge }
       var options = WriteOptions(wantsPrevious: wantsPrevious)
-      options.lifetime = keepsLease ? .kept : lease == 0 ? .unbounded : .lease(lease)
-      if keepsValue || keepsLease { options.condition = .present }
-      // A value to which nothing is appended stays, and the key gets its new lease.
-      return keepsValue
+      options.lifetime = ignoresLease ? .keepExisting : lease == 0 ? .unbounded : .lease(lease)
+      if ignoresValue || ignoresLease { options.condition = .present }
+      // Implement `ignore_value` as an empty append, which keeps the value but updates the lease.
+      return ignoresValue
         ? .update(Update(key: key, .append([]), options: options))
         : .put(Put(key: key, value: value, options: options))
     }
   }
 
-  /// Appends the fields of a `PutResponse` behind its header; answers the revision.
+  /// Appends the `PutResponse` fields that follow the header.
   static func encode(_ reply: Reply, into output: inout [UInt8]) {
-    guard case .written(let written) = reply, let previous = written.previous else { return }
+    guard case .written(let result) = reply, let previous = result.previous else { return }
     output.append(message: 2) { previous.encodeForEtcd(into: &$0) }
   }
 }
 
-/// A `DeleteRangeRequest`.
+/// A decoded etcd `DeleteRangeRequest` message.
 struct DeleteRangeRequest: Sendable {
   var key: [UInt8] = []
   var end: [UInt8] = []
   var wantsPrevious = false
 
   init(decoding input: inout Span<UInt8>) throws(WireError) {
-    while let (number, wire) = try input.readField() {
-      switch number {
-      case 1: key = try input.readFieldBytes(wire)
-      case 2: end = try input.readFieldBytes(wire)
-      case 3: wantsPrevious = try input.readNumber(wire) != 0
-      default: try input.skip(wire)
+    while let (fieldNumber, wireType) = try input.readTag() {
+      switch fieldNumber {
+      case 1: key = try input.readFieldBytes(wireType)
+      case 2: end = try input.readFieldBytes(wireType)
+      case 3: wantsPrevious = try input.readUnsigned(wireType) != 0
+      default: try input.skip(wireType)
       }
     }
   }
 
   var keys: EtcdKeys { get throws(EtcdError) { try EtcdKeys(key, end: end) } }
 
-  /// Nil if there is nothing that could be removed.
+  /// The equivalent native operation, or `nil` if the key range is empty.
   var operation: Operation? {
     get throws(EtcdError) {
       switch try keys {
-      case .one(let key):
+      case .single(let key):
         .delete(Delete(key: key, options: WriteOptions(wantsPrevious: wantsPrevious)))
       case .range(let range): .deleteRange(DeleteRange(range, wantsPrevious: wantsPrevious))
       case .none: nil
@@ -85,7 +85,7 @@ struct DeleteRangeRequest: Sendable {
     }
   }
 
-  /// Appends the fields of a `DeleteRangeResponse` behind its header.
+  /// Appends the `DeleteRangeResponse` fields that follow the header.
   static func encode(_ reply: Reply, into output: inout [UInt8]) {
     guard case .deleted(let deleted) = reply else { return }
     output.append(field: 2, deleted.count)
@@ -95,17 +95,17 @@ struct DeleteRangeRequest: Sendable {
   }
 }
 
-/// `Put` and `Compact`.
+/// The `Put` and `Compact` RPCs.
 enum WriteCalls {
   static let put = UnaryCall { (message, turn) throws(EtcdError) in
-    let request = try EtcdError.reading(message) { (input) throws(WireError) in
+    let request = try EtcdError.decoding(message) { (input) throws(WireError) in
       try PutRequest(decoding: &input)
     }
     turn.submit(.operation(try request.operation))
-  } answer: { (reply, turn) throws(EtcdError) in
+  } onReply: { (reply, turn) throws(EtcdError) in
     let reply = try Reply(reply)
-    guard case .written(let written) = reply else { throw .unexpectedReply }
-    let header = turn.header(written.revision)
+    guard case .written(let result) = reply else { throw .unexpectedReply }
+    let header = turn.header(result.revision)
     turn.respond { output in
       header.encode(into: &output)
       PutRequest.encode(reply, into: &output)
@@ -113,26 +113,30 @@ enum WriteCalls {
   }
 
   static let compact = UnaryCall { (message, turn) throws(EtcdError) in
-    let revision = try EtcdError.reading(message) { (input) throws(WireError) in
+    let revision = try EtcdError.decoding(message) { (input) throws(WireError) in
       var revision: Int64 = 0
-      while let (number, wire) = try input.readField() {
-        if number == 1 { revision = try input.readSigned(wire) } else { try input.skip(wire) }
+      while let (fieldNumber, wireType) = try input.readTag() {
+        if fieldNumber == 1 {
+          revision = try input.readSigned(wireType)
+        } else {
+          try input.skip(wireType)
+        }
       }
       return revision
     }
     guard revision > 0 else { throw .compacted }
-    turn.submit(.compactOnce(Revision(inEtcd: revision)))
-  } answer: { (reply, turn) throws(EtcdError) in
+    turn.submit(.compactOnce(Revision(etcdRevision: revision)))
+  } onReply: { (reply, turn) throws(EtcdError) in
     guard case .done = try Reply(reply) else { throw .unexpectedReply }
     turn.respondWithHeader()
   }
 }
 
-/// `DeleteRange`.
+/// Implements the `DeleteRange` RPC.
 struct DeleteRangeCall: EtcdCall {
   private var request: DeleteRangeRequest?
-  private var deleted: Deleted?
-  /// Reads what was there before, where that is more than the deletion itself can tell.
+  private var deleted: DeleteReply?
+  /// The reader for `prev_kvs`, which may be too large to fit in the native delete reply.
   private var reader: RangeReader?
 
   var heldByteCount: Int { reader?.byteCount ?? 0 }
@@ -141,11 +145,11 @@ struct DeleteRangeCall: EtcdCall {
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    var request = try EtcdError.reading(message) { (input) throws(WireError) in
+    var request = try EtcdError.decoding(message) { (input) throws(WireError) in
       try DeleteRangeRequest(decoding: &input)
     }
     if case .range = try request.keys, request.wantsPrevious {
-      // The revision before the deletion still shows them, however many they are.
+      // Read the previous values afterward, page by page, at the revision before the deletion.
       self.request = request
       request.wantsPrevious = false
     }
@@ -164,7 +168,7 @@ struct DeleteRangeCall: EtcdCall {
       if let request, deleted.count > 0 {
         var range = RangeRequest()
         (range.key, range.end) = (request.key, request.end)
-        range.revision = Int64(clamping: deleted.revision.inEtcd - 1)
+        range.revision = Int64(clamping: deleted.revision.etcdRevision - 1)
         reader = try RangeReader(range)
       }
     } else {
@@ -173,14 +177,14 @@ struct DeleteRangeCall: EtcdCall {
     }
     guard let deleted, reader?.requestNextPage(&turn) != true else { return }
     let header = turn.header(deleted.revision)
-    let whole = Deleted(
+    let result = DeleteReply(
       revision: deleted.revision,
       count: deleted.count,
       previous: reader?.entries ?? deleted.previous
     )
     turn.respond { output in
       header.encode(into: &output)
-      DeleteRangeRequest.encode(.deleted(whole), into: &output)
+      DeleteRangeRequest.encode(.deleted(result), into: &output)
     }
   }
 }

@@ -1,42 +1,42 @@
 import RoostBase
 import RoostWire
 
-/// Leases: etcd tells their times in seconds.
+/// The `LeaseGrant` and `LeaseRevoke` RPCs, along with helpers for the other lease calls.
 enum LeaseCalls {
-  /// The shortest and the longest that etcd grants, and the longest that Roost does, in seconds.
+  /// The minimum TTL that etcd grants, in seconds like the limits below.
   private static let minTTL: Int64 = 2
   private static let maxEtcdTTL: Int64 = 9_000_000_000
   private static let maxTTL: Int64 = 366 * 86_400
 
-  /// The numbers that a request may have as its first two fields: an id or a time, and what else there is.
-  static func numbers(
+  /// Decodes fields 1 and 2 of a request as integers, such as a TTL and a lease ID.
+  static func decodeIntegerFields(
     _ message: borrowing Span<UInt8>
   ) throws(EtcdError) -> (first: Int64, second: Int64) {
-    try EtcdError.reading(message) { (input) throws(WireError) in
-      var numbers: (first: Int64, second: Int64) = (0, 0)
-      while let (number, wire) = try input.readField() {
-        switch number {
-        case 1: numbers.first = try input.readSigned(wire)
-        case 2: numbers.second = try input.readSigned(wire)
-        default: try input.skip(wire)
+    try EtcdError.decoding(message) { (input) throws(WireError) in
+      var fields: (first: Int64, second: Int64) = (0, 0)
+      while let (fieldNumber, wireType) = try input.readTag() {
+        switch fieldNumber {
+        case 1: fields.first = try input.readSigned(wireType)
+        case 2: fields.second = try input.readSigned(wireType)
+        default: try input.skip(wireType)
         }
       }
-      return numbers
+      return fields
     }
   }
 
-  /// The time to live that is granted for a wish, in milliseconds.
+  /// Clamps a requested TTL to the supported range and converts it to milliseconds.
   static func grantedTTL(_ seconds: Int64) throws(EtcdError) -> UInt64 {
     guard seconds <= maxEtcdTTL else { throw .leaseTTLTooLarge }
     return UInt64(min(max(seconds, minTTL), maxTTL)) * 1000
   }
 
   static let grant = UnaryCall { (message, turn) throws(EtcdError) in
-    let (seconds, id) = try numbers(message)
+    let (seconds, id) = try decodeIntegerFields(message)
     let ttl = try grantedTTL(seconds)
-    let name = UInt64(bitPattern: id)
-    turn.submit(id == 0 ? .grantLease(ttl: ttl) : .grantNamedLease(id: name, ttl: ttl))
-  } answer: { (reply, turn) throws(EtcdError) in
+    let leaseID = UInt64(bitPattern: id)
+    turn.submit(id == 0 ? .grantLease(ttl: ttl) : .grantNamedLease(id: leaseID, ttl: ttl))
+  } onReply: { (reply, turn) throws(EtcdError) in
     guard case .leaseGranted(let id, let ttl) = try Reply(reply) else { throw .unexpectedReply }
     let header = turn.header()
     turn.respond { output in
@@ -47,9 +47,9 @@ enum LeaseCalls {
   }
 
   static let revoke = UnaryCall { (message, turn) throws(EtcdError) in
-    let id = try numbers(message).first
+    let id = try decodeIntegerFields(message).first
     turn.submit(.revokeLease(UInt64(bitPattern: id)))
-  } answer: { (reply, turn) throws(EtcdError) in
+  } onReply: { (reply, turn) throws(EtcdError) in
     guard case .done = try Reply(reply) else { throw .unexpectedReply }
     turn.respondWithHeader()
   }
@@ -61,10 +61,10 @@ enum LeaseCalls {
   }
 }
 
-/// `LeaseTimeToLive`.
+/// Implements the `LeaseTimeToLive` RPC.
 struct TimeToLiveCall: EtcdCall {
   private var id: UInt64 = 0
-  private var wantsKeys = false
+  private var includesKeys = false
   private var keys: [[UInt8]] = []
 
   var heldByteCount: Int { keys.reduce(0) { $0 + $1.count } }
@@ -73,10 +73,10 @@ struct TimeToLiveCall: EtcdCall {
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let (id, wantsKeys) = try LeaseCalls.numbers(message)
+    let (id, includesKeys) = try LeaseCalls.decodeIntegerFields(message)
     self.id = UInt64(bitPattern: id)
-    self.wantsKeys = wantsKeys != 0
-    turn.submit(.lease(self.id, limit: self.wantsKeys ? .max : 0))
+    self.includesKeys = includesKeys != 0
+    turn.submit(.lease(self.id, limit: self.includesKeys ? .max : 0))
   }
 
   mutating func handleReply(
@@ -90,7 +90,9 @@ struct TimeToLiveCall: EtcdCall {
         throw .unexpectedReply
       }
       keys += page
-      if wantsKeys, let last = page.last, keys.count < lease.keyCount, last.count < Self.keyLimit {
+      if includesKeys, let last = page.last, keys.count < lease.keyCount,
+        last.count < Self.maxKeyLength
+      {
         return turn.submit(.leaseKeys(id, from: last + [0], limit: .max), .serializable)
       }
       turn.respond { output in
@@ -100,15 +102,15 @@ struct TimeToLiveCall: EtcdCall {
       }
     } catch {
       guard error == .leaseNotFound else { throw error }
-      // That a lease has ended is an answer, and no failure.
+      // etcd reports a missing or expired lease with a TTL of -1 instead of an error.
       turn.respond { LeaseCalls.encode(id, ttl: -1, header, into: &$0) }
     }
   }
 
-  private static let keyLimit = CommandLimits.keyByteCount
+  private static let maxKeyLength = CommandLimits.keyByteCount
 }
 
-/// `LeaseLeases`.
+/// Implements the `LeaseLeases` RPC, which lists all leases.
 struct LeaseListCall: EtcdCall {
   private var leases: [UInt64] = []
 
@@ -138,22 +140,22 @@ struct LeaseListCall: EtcdCall {
   }
 }
 
-/// `LeaseKeepAlive`: a stream on which each message renews a lease.
+/// Implements the `LeaseKeepAlive` stream, on which each message renews one lease.
 struct KeepAliveCall: EtcdCall {
-  /// What each message has come to: first the time to live is looked up, then the lease is renewed.
-  private var steps: [Int: UInt64] = [:]
+  /// The lease ID for each in-flight TTL lookup or renewal, keyed by step.
+  private var pendingLeaseIDs: [Int: UInt64] = [:]
   private var lastStep = 0
-  /// In milliseconds.
-  private var times: [UInt64: UInt64] = [:]
-  private var isFinished = false
+  /// The TTL of each lease in milliseconds, which is looked up before its first renewal.
+  private var cachedTTLs: [UInt64: UInt64] = [:]
+  private var isHalfClosed = false
 
   mutating func handle(
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let id = UInt64(bitPattern: try LeaseCalls.numbers(message).first)
+    let id = UInt64(bitPattern: try LeaseCalls.decodeIntegerFields(message).first)
     let step = nextStep(for: id)
-    if times[id] == nil {
+    if cachedTTLs[id] == nil {
       turn.submit(.lease(id, limit: 0), step: step)
     } else {
       turn.submit(.renewLeases([id]), step: step)
@@ -162,7 +164,7 @@ struct KeepAliveCall: EtcdCall {
 
   private mutating func nextStep(for id: UInt64) -> Int {
     lastStep = lastStep % 0xFFFF + 1
-    steps[lastStep] = id
+    pendingLeaseIDs[lastStep] = id
     return lastStep
   }
 
@@ -171,31 +173,31 @@ struct KeepAliveCall: EtcdCall {
     to step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    guard let id = steps.removeValue(forKey: step) else { return }
+    guard let id = pendingLeaseIDs.removeValue(forKey: step) else { return }
     do throws(EtcdError) {
       switch try Reply(reply) {
       case .inspection(.lease(let lease, _)):
-        times[id] = lease.ttl
+        cachedTTLs[id] = lease.ttl
         return turn.submit(.renewLeases([id]), step: nextStep(for: id))
-      case .renewed(let lives): respond(id, lives: lives.first ?? false, &turn)
+      case .renewed(let results): respond(id, isAlive: results.first ?? false, &turn)
       default: throw .unexpectedReply
       }
     } catch {
       guard error == .leaseNotFound else { throw error }
-      respond(id, lives: false, &turn)
+      respond(id, isAlive: false, &turn)
     }
   }
 
-  private mutating func respond(_ id: UInt64, lives: Bool, _ turn: inout EtcdTurn) {
-    if !lives { times[id] = nil }
-    let time = times[id].map { Int64($0 / 1000) } ?? 0
+  private mutating func respond(_ id: UInt64, isAlive: Bool, _ turn: inout EtcdTurn) {
+    if !isAlive { cachedTTLs[id] = nil }
+    let ttl = cachedTTLs[id].map { Int64($0 / 1000) } ?? 0
     let header = turn.header()
-    turn.send { LeaseCalls.encode(id, ttl: time, header, into: &$0) }
-    if isFinished, steps.isEmpty { turn.end() }
+    turn.send { LeaseCalls.encode(id, ttl: ttl, header, into: &$0) }
+    if isHalfClosed, pendingLeaseIDs.isEmpty { turn.end() }
   }
 
-  mutating func finish(_ turn: inout EtcdTurn) {
-    isFinished = true
-    if steps.isEmpty { turn.end() }
+  mutating func handleEndOfStream(_ turn: inout EtcdTurn) {
+    isHalfClosed = true
+    if pendingLeaseIDs.isEmpty { turn.end() }
   }
 }

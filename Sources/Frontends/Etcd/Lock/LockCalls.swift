@@ -2,21 +2,21 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// The fields of a request of the lock or election service: its first three, as bytes or numbers.
+/// The fields shared by requests to the lock and election services.
 private struct ServiceRequest {
   var name: [UInt8] = []
   var lease: UInt64 = 0
   var value: [UInt8] = []
 
   init(_ message: borrowing Span<UInt8>) throws(EtcdError) {
-    self = try EtcdError.reading(message) { (input) throws(WireError) in
+    self = try EtcdError.decoding(message) { (input) throws(WireError) in
       var request = ServiceRequest()
-      while let (number, wire) = try input.readField() {
-        switch number {
-        case 1: request.name = try input.readFieldBytes(wire)
-        case 2 where wire == .varint: request.lease = try input.readVarint()
-        case 2, 3: request.value = try input.readFieldBytes(wire)
-        default: try input.skip(wire)
+      while let (fieldNumber, wireType) = try input.readTag() {
+        switch fieldNumber {
+        case 1: request.name = try input.readFieldBytes(wireType)
+        case 2 where wireType == .varint: request.lease = try input.readVarint()
+        case 2, 3: request.value = try input.readFieldBytes(wireType)
+        default: try input.skip(wireType)
         }
       }
       return request
@@ -26,25 +26,25 @@ private struct ServiceRequest {
   private init() {}
 }
 
-/// `Lock` and `Campaign`: a claim that waits until it holds.
+/// Implements the `Lock` and `Campaign` RPCs, which block until the client acquires the lock.
 ///
-/// A client without a lease gets one from the node. The node renews it while the client waits; afterwards it ends by itself, as
-/// in etcd.
+/// If the client doesn't supply a lease, the node grants one and renews it while the client waits.
+/// Renewal stops once the lock is acquired, so the lease eventually expires, as in etcd.
 struct AcquireCall: EtcdCall {
-  /// How long such a lease lives, in milliseconds.
+  /// The TTL of an implicitly granted lease, in milliseconds.
   private static let implicitLeaseTTL: UInt64 = 60_000
   private static let renewalInterval = Duration.seconds(20)
-  /// The steps before and besides those of the claim.
-  private static let grant = 9
-  private static let renewal = 10
-  private static let revocation = 11
+  /// The first of the lease steps, which must not overlap the steps that `LockContender` uses.
+  private static let grantStep = 9
+  private static let renewStep = 10
+  private static let revokeStep = 11
 
   let isElection: Bool
   private var request: ServiceRequest?
-  private var claim: LockContender?
-  /// The lease that the node has granted for the call.
+  private var contender: LockContender?
+  /// The lease that the node granted because the request didn't specify one.
   private var implicitLease: UInt64?
-  private(set) var wakesAt = Instant.distantFuture
+  private(set) var timerDeadline = Instant.distantFuture
 
   init(isElection: Bool) { self.isElection = isElection }
 
@@ -55,7 +55,7 @@ struct AcquireCall: EtcdCall {
     let request = try ServiceRequest(message)
     self.request = request
     guard request.lease != 0 else {
-      return turn.submit(.grantLease(ttl: Self.implicitLeaseTTL), step: Self.grant)
+      return turn.submit(.grantLease(ttl: Self.implicitLeaseTTL), step: Self.grantStep)
     }
     try begin(request, &turn)
   }
@@ -64,9 +64,13 @@ struct AcquireCall: EtcdCall {
     _ request: ServiceRequest,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let claim = try LockContender(name: request.name, lease: request.lease, value: request.value)
-    self.claim = claim
-    try claim.begin(&turn)
+    let contender = try LockContender(
+      name: request.name,
+      lease: request.lease,
+      value: request.value
+    )
+    self.contender = contender
+    try contender.begin(&turn)
   }
 
   mutating func handleReply(
@@ -74,70 +78,72 @@ struct AcquireCall: EtcdCall {
     to step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    if step == Self.renewal {
-      // One that fails for want of a leader is tried again: until there is one, no lease ends.
+    if step == Self.renewStep {
+      // A failed renewal is retried at the next interval. Leases don't expire while there is no
+      // leader.
       if case .renewed([false])? = try? Reply(decodingAll: reply) { throw .sessionExpired }
       return
     }
     let reply = try Reply(reply)
-    if step == Self.grant {
+    if step == Self.grantStep {
       guard case .leaseGranted(let id, _) = reply, var request else { throw .unexpectedReply }
       request.lease = id
       implicitLease = id
-      wakesAt = turn.context.now.advanced(by: Self.renewalInterval)
+      timerDeadline = turn.context.now.advanced(by: Self.renewalInterval)
       return try begin(request, &turn)
     }
-    guard case .holding(let entry, let revision)? = try claim?.handleReply(reply, to: step, &turn)
+    guard
+      case .acquired(let entry, let revision)? = try contender?.handleReply(reply, to: step, &turn)
     else {
       return
     }
     let header = turn.header(revision)
-    turn.respond { [claim, isElection] output in
+    turn.respond { [contender, isElection] output in
       header.encode(into: &output)
       guard isElection else { return output.append(field: 2, entry.key) }
       output.append(message: 2) { leader in
-        leader.append(field: 1, claim?.name ?? [])
+        leader.append(field: 1, contender?.name ?? [])
         leader.append(field: 2, entry.key)
-        leader.append(field: 3, entry.created.inEtcd)
+        leader.append(field: 3, entry.created.etcdRevision)
         leader.append(field: 4, entry.lease)
       }
     }
   }
 
   mutating func handleEvent(
-    _ news: EncodedWatchEvent,
-    of watch: UInt32,
+    _ encodedEvent: EncodedWatchEvent,
+    for watch: UInt32,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    try claim?.handleEvent(news, of: watch, &turn)
+    try contender?.handleEvent(encodedEvent, for: watch, &turn)
   }
 
-  mutating func wake(_ turn: inout EtcdTurn) {
+  mutating func handleTimer(_ turn: inout EtcdTurn) {
     guard let implicitLease else { return }
-    wakesAt = turn.context.now.advanced(by: Self.renewalInterval)
-    turn.submit(.renewLeases([implicitLease]), step: Self.renewal)
+    timerDeadline = turn.context.now.advanced(by: Self.renewalInterval)
+    turn.submit(.renewLeases([implicitLease]), step: Self.renewStep)
   }
 
-  func abandon(_ turn: inout EtcdTurn) {
-    claim?.abandon(&turn)
-    if let implicitLease { turn.submit(.revokeLease(implicitLease), step: Self.revocation) }
+  func cancel(_ turn: inout EtcdTurn) {
+    contender?.cancel(&turn)
+    if let implicitLease { turn.submit(.revokeLease(implicitLease), step: Self.revokeStep) }
   }
 }
 
-/// `Leader` and `Observe`: who has the oldest claim.
+/// Implements the `Leader` and `Observe` RPCs, which report the candidate with the oldest key.
 struct LeaderCall: EtcdCall {
   private static let lookupStep = 1
-  private static let watch = 2
+  private static let watchStep = 2
 
-  let isStream: Bool
+  let isStreaming: Bool
   private var name: [UInt8] = []
   private var reader: RangeReader?
-  private var watches = false
-  /// Changes came while the leader was looked for.
-  private var isOutdated = false
+  private var isWatching = false
+  /// Whether a watch event arrived during the current leader lookup.
+  private var needsRefresh = false
   private var lastSentRevision = Revision.zero
 
-  init(isStream: Bool) { self.isStream = isStream }
+  init(isStreaming: Bool) { self.isStreaming = isStreaming }
 
   mutating func handle(
     message: borrowing Span<UInt8>,
@@ -151,7 +157,7 @@ struct LeaderCall: EtcdCall {
     var request = RangeRequest()
     request.key = LockContender.prefix(of: name)
     request.end = KeyRange(prefix: request.key).end ?? [0]
-    request.target = .created
+    request.sortTarget = .created
     let reader = try RangeReader(request)
     self.reader = reader
     _ = reader.requestNextPage(&turn, step: Self.lookupStep)
@@ -169,17 +175,17 @@ struct LeaderCall: EtcdCall {
     guard !reader.requestNextPage(&turn, step: Self.lookupStep) else { return }
     self.reader = nil
     let leader = reader.entries.min { $0.created < $1.created }
-    guard leader != nil || isStream else { throw EtcdError(.unknown, "election: no leader") }
+    guard leader != nil || isStreaming else { throw EtcdError(.unknown, "election: no leader") }
     if let leader { sendLeader(leader, at: reader.revision, &turn) }
-    guard isStream else { return }
-    if !watches {
-      watches = true
+    guard isStreaming else { return }
+    if !isWatching {
+      isWatching = true
       let start = Revision(reader.revision.rawValue + 1)
       let range = KeyRange(prefix: LockContender.prefix(of: name))
-      turn.watch(1, range, from: start, step: Self.watch)
+      turn.watch(1, range, from: start, step: Self.watchStep)
     }
-    if isOutdated {
-      isOutdated = false
+    if needsRefresh {
+      needsRefresh = false
       try findLeader(&turn)
     }
   }
@@ -196,96 +202,102 @@ struct LeaderCall: EtcdCall {
       header.encode(into: &output)
       output.append(message: 2) { leader.encodeForEtcd(into: &$0) }
     }
-    if isStream { turn.send(body) } else { turn.respond(body) }
+    if isStreaming { turn.send(body) } else { turn.respond(body) }
   }
 
   mutating func handleEvent(
-    _ news: EncodedWatchEvent,
-    of watch: UInt32,
+    _ encodedEvent: EncodedWatchEvent,
+    for watch: UInt32,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    if news.event.compactedBelow != nil { watches = false }
-    if reader == nil { try findLeader(&turn) } else { isOutdated = true }
+    if encodedEvent.event.compactedBelow != nil { isWatching = false }
+    if reader == nil { try findLeader(&turn) } else { needsRefresh = true }
   }
 
-  func abandon(_ turn: inout EtcdTurn) { if watches { turn.cancelWatch(1) } }
+  func cancel(_ turn: inout EtcdTurn) { if isWatching { turn.cancelWatch(1) } }
 }
 
-/// `Unlock`, `Proclaim` and `Resign`.
+/// The `Unlock`, `Proclaim`, and `Resign` RPCs.
 enum LockCalls {
   static let unlock = UnaryCall { (message, turn) throws(EtcdError) in
     let key = try ServiceRequest(message).name
-    guard case .one(let key) = try EtcdKeys(key, end: []) else { throw .noKey }
+    guard case .single(let key) = try EtcdKeys(key, end: []) else { throw .emptyKey }
     turn.submit(.operation(.delete(Delete(key: key))))
-  } answer: { (reply, turn) throws(EtcdError) in
+  } onReply: { (reply, turn) throws(EtcdError) in
     guard case .deleted(let result) = try Reply(reply) else { throw .unexpectedReply }
     turn.respondWithHeader(at: result.revision)
   }
 
-  /// A leader tells another value.
+  /// Updates the election leader's value without starting a new election.
   static let proclaim = UnaryCall { (message, turn) throws(EtcdError) in
-    let (leader, value) = try leader(message)
+    let (leader, value) = try decodeLeaderRequest(message)
     let put = try PutRequest(key: leader.key, value: value, lease: leader.lease).operation
-    submit(leader, to: put, &turn)
-  } answer: { (reply, turn) throws(EtcdError) in
+    submitIfLeader(leader, operation: put, &turn)
+  } onReply: { (reply, turn) throws(EtcdError) in
     guard case .transaction(let result) = try Reply(reply) else { throw .unexpectedReply }
     guard result.succeeded else { throw EtcdError(.unknown, "election: not leader") }
     turn.respondWithHeader(at: result.revision)
   }
 
-  /// A leader goes; one that has gone already is no failure.
+  /// Resigns leadership, succeeding even if the caller is no longer the leader.
   static let resign = UnaryCall { (message, turn) throws(EtcdError) in
-    let (leader, _) = try leader(message)
-    submit(leader, to: .delete(Delete(key: leader.key)), &turn)
-  } answer: { (reply, turn) throws(EtcdError) in
+    let (leader, _) = try decodeLeaderRequest(message)
+    submitIfLeader(leader, operation: .delete(Delete(key: leader.key)), &turn)
+  } onReply: { (reply, turn) throws(EtcdError) in
     guard case .transaction(let result) = try Reply(reply) else { throw .unexpectedReply }
     turn.respondWithHeader(at: result.revision)
   }
 
-  private struct Leader {
+  private struct LeaderKey {
     var key: [UInt8] = []
-    var created: Int64 = 0
+    var createRevision: Int64 = 0
     var lease: UInt64 = 0
   }
 
-  private static func submit(_ leader: Leader, to operation: Operation, _ turn: inout EtcdTurn) {
-    let created = Revision(inEtcd: leader.created).rawValue
+  private static func submitIfLeader(
+    _ leader: LeaderKey,
+    operation: Operation,
+    _ turn: inout EtcdTurn
+  ) {
+    let createRevision = Revision(etcdRevision: leader.createRevision).rawValue
     let transaction = TransactionOperation(
       compares: [
-        Compare(.exists(key: leader.key, true)), Compare(.created(key: leader.key, created)),
+        Compare(.exists(key: leader.key, true)), Compare(.created(key: leader.key, createRevision)),
       ],
       then: [operation]
     )
     turn.submit(.operation(.transaction(transaction)))
   }
 
-  private static func leader(
+  private static func decodeLeaderRequest(
     _ message: borrowing Span<UInt8>
-  ) throws(EtcdError) -> (Leader, value: [UInt8]) {
-    let request = try EtcdError.reading(message) { (input) throws(WireError) in
-      var (leader, value): (Leader, [UInt8]) = (Leader(), [])
-      while let (number, wire) = try input.readField() {
-        switch number {
+  ) throws(EtcdError) -> (LeaderKey, value: [UInt8]) {
+    let request = try EtcdError.decoding(message) { (input) throws(WireError) in
+      var (leader, value): (LeaderKey, [UInt8]) = (LeaderKey(), [])
+      while let (fieldNumber, wireType) = try input.readTag() {
+        switch fieldNumber {
         case 1:
-          leader = try input.readMessage(wire) { (part) throws(WireError) in try read(&part) }
-        case 2: value = try input.readFieldBytes(wire)
-        default: try input.skip(wire)
+          leader = try input.readMessage(wireType) { (nested) throws(WireError) in
+            try decodeLeaderKey(&nested)
+          }
+        case 2: value = try input.readFieldBytes(wireType)
+        default: try input.skip(wireType)
         }
       }
       return (leader, value)
     }
-    guard case .one = try EtcdKeys(request.0.key, end: []) else { throw .noKey }
+    guard case .single = try EtcdKeys(request.0.key, end: []) else { throw .emptyKey }
     return request
   }
 
-  private static func read(_ input: inout Span<UInt8>) throws(WireError) -> Leader {
-    var leader = Leader()
-    while let (number, wire) = try input.readField() {
-      switch number {
-      case 2: leader.key = try input.readFieldBytes(wire)
-      case 3: leader.created = try input.readSigned(wire)
-      case 4: leader.lease = try input.readNumber(wire)
-      default: try input.skip(wire)
+  private static func decodeLeaderKey(_ input: inout Span<UInt8>) throws(WireError) -> LeaderKey {
+    var leader = LeaderKey()
+    while let (fieldNumber, wireType) = try input.readTag() {
+      switch fieldNumber {
+      case 2: leader.key = try input.readFieldBytes(wireType)
+      case 3: leader.createRevision = try input.readSigned(wireType)
+      case 4: leader.lease = try input.readUnsigned(wireType)
+      default: try input.skip(wireType)
       }
     }
     return leader

@@ -1,33 +1,34 @@
 import RoostBase
 import RoostWire
 
-/// A place in a queue of keys: what etcd's client library does for its locks and elections, done here.
+/// A server-side implementation of the lock and election recipe in etcd's client library.
 ///
-/// A claim is a key `NAME/LEASE`, with the lease's id in hexadecimal digits. It holds once no key under `NAME/` is older. Since it
-/// is made of the same keys, a lock that is taken here excludes those who take it by the library.
+/// Each contender creates the key `NAME/LEASE`, with the lease ID in hexadecimal, and holds the
+/// lock once no key under `NAME/` is older. The client library uses the same keys, so the two
+/// implementations exclude each other.
 struct LockContender: Sendable {
-  /// What has to be done next, each with the reply to the step before.
+  /// A tag that identifies the native request a reply belongs to.
   private enum Step: Int {
-    case claim = 1
-    case look
+    case createKey = 1
+    case listPredecessors
     case watch
     case confirm
-    case over
+    case cancelWatch
     case release
   }
 
   enum Progress: Sendable {
     case waiting
-    /// It holds; the entry of the claim as it is now.
-    case holding(KeyValue, at: Revision)
+    /// The contender holds the lock, and the entry is the current state of its key.
+    case acquired(KeyValue, at: Revision)
   }
 
   let name: [UInt8]
   let lease: UInt64
   let value: [UInt8]
-  private(set) var created = Revision.zero
+  private(set) var createRevision = Revision.zero
   private var reader: RangeReader?
-  private var watchCount: UInt32 = 0
+  private var currentWatchID: UInt32 = 0
 
   init(name: [UInt8], lease: UInt64, value: [UInt8] = []) throws(EtcdError) {
     guard name.count + 17 <= CommandLimits.keyByteCount,
@@ -42,7 +43,7 @@ struct LockContender: Sendable {
 
   var key: [UInt8] { Self.prefix(of: name) + Array(String(lease, radix: 16).utf8) }
 
-  /// Makes the claim, unless the lease has one already.
+  /// Creates the contender's key, or reads it if one already exists for this lease.
   func begin(_ turn: inout EtcdTurn) throws(EtcdError) {
     let put = try PutRequest(key: key, value: value, lease: lease).operation
     let transaction = TransactionOperation(
@@ -50,83 +51,87 @@ struct LockContender: Sendable {
       then: [put],
       otherwise: [.get(Get(key: key))]
     )
-    turn.submit(.operation(.transaction(transaction)), step: Step.claim.rawValue)
+    turn.submit(.operation(.transaction(transaction)), step: Step.createKey.rawValue)
   }
 
-  /// Takes the reply to a step that it has asked for.
+  /// Handles a native reply and returns whether the lock has been acquired.
   mutating func handleReply(
     _ reply: Reply,
     to step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) -> Progress {
     switch (Step(rawValue: step), reply) {
-    case (.claim, .transaction(let result)):
-      created = result.revision
-      if case .value(_, let entry?)? = result.results.first { created = entry.created }
+    case (.createKey, .transaction(let result)):
+      createRevision = result.revision
+      if case .value(_, let entry?)? = result.results.first { createRevision = entry.created }
       try findPredecessors(&turn)
-    case (.look, _):
+    case (.listPredecessors, _):
       guard var reader = reader.take() else { throw .unexpectedReply }
       try reader.handle(reply)
       self.reader = reader
-      if reader.requestNextPage(&turn, step: Step.look.rawValue) { return .waiting }
-      if let before = reader.entries.max(by: { $0.created < $1.created }) {
-        waitForEnd(of: before.key, after: reader.revision, &turn)
+      if reader.requestNextPage(&turn, step: Step.listPredecessors.rawValue) { return .waiting }
+      if let predecessor = reader.entries.max(by: { $0.created < $1.created }) {
+        watchForDeletion(of: predecessor.key, after: reader.revision, &turn)
       } else {
         turn.submit(.get(Get(key: key)), step: Step.confirm.rawValue)
       }
     case (.confirm, .value(let revision, let entry)):
-      // Its lease may have ended while it waited.
-      guard let entry, entry.created == created else {
+      // The lease may have expired during the wait, which deletes the key.
+      guard let entry, entry.created == createRevision else {
         throw .sessionExpired
       }
-      return .holding(entry, at: revision)
-    case (.watch, _), (.over, _), (.release, _): break
+      return .acquired(entry, at: revision)
+    case (.watch, _), (.cancelWatch, _), (.release, _): break
     default: throw .unexpectedReply
     }
     return .waiting
   }
 
-  /// Looks for the claims that are older.
+  /// Starts a query for contender keys that were created before this one.
   private mutating func findPredecessors(_ turn: inout EtcdTurn) throws(EtcdError) {
     var request = RangeRequest()
     request.key = Self.prefix(of: name)
     request.end = KeyRange(prefix: request.key).end ?? [0]
     request.keysOnly = true
-    request.target = .created
-    request.bounds[3] = Int64(clamping: created.inEtcd - 1)
+    request.sortTarget = .created
+    request.revisionBounds[3] = Int64(clamping: createRevision.etcdRevision - 1)
     let reader = try RangeReader(request)
     self.reader = reader
-    _ = reader.requestNextPage(&turn, step: Step.look.rawValue)
+    _ = reader.requestNextPage(&turn, step: Step.listPredecessors.rawValue)
   }
 
-  /// Waits for the end of the claim before this one.
-  private mutating func waitForEnd(
+  /// Starts a watch for the deletion of the predecessor's key.
+  private mutating func watchForDeletion(
     of key: [UInt8],
     after revision: Revision,
     _ turn: inout EtcdTurn
   ) {
-    watchCount += 1
+    currentWatchID += 1
     let range = KeyRange(from: key, to: key + [0])
     let start = Revision(revision.rawValue + 1)
-    turn.watch(watchCount, range, from: start, step: Step.watch.rawValue) { $0.withoutPuts = true }
+    turn.watch(currentWatchID, range, from: start, step: Step.watch.rawValue) {
+      $0.excludesPuts = true
+    }
   }
 
-  /// The claim before this one has ended, or history that would tell it is gone.
+  /// Rechecks the queue after the predecessor's key is deleted or the watched revision is
+  /// compacted.
   mutating func handleEvent(
-    _ news: EncodedWatchEvent,
-    of watch: UInt32,
+    _ encodedEvent: EncodedWatchEvent,
+    for watch: UInt32,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    guard watch == watchCount, !news.event.changes.isEmpty || news.event.compactedBelow != nil
+    guard watch == currentWatchID,
+      !encodedEvent.event.changes.isEmpty || encodedEvent.event.compactedBelow != nil
     else { return }
-    watchCount += 1
-    turn.cancelWatch(watch, step: Step.over.rawValue)
+    currentWatchID += 1
+    turn.cancelWatch(watch, step: Step.cancelWatch.rawValue)
     try findPredecessors(&turn)
   }
 
-  /// Gives the claim up.
-  func abandon(_ turn: inout EtcdTurn) {
-    turn.cancelWatch(watchCount, step: Step.over.rawValue)
+  /// Leaves the queue by canceling the watch and deleting the contender's key.
+  func cancel(_ turn: inout EtcdTurn) {
+    turn.cancelWatch(currentWatchID, step: Step.cancelWatch.rawValue)
     turn.submit(.operation(.delete(Delete(key: key))), step: Step.release.rawValue)
   }
 }

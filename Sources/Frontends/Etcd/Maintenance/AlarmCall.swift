@@ -1,52 +1,55 @@
 import RoostBase
 import RoostWire
 
-/// `Alarm`: alarms that clients raise and take back.
+/// Implements the `Alarm` RPC, which lists, activates, and deactivates alarms.
 ///
-/// An alarm is a lease under an id that says which: so all nodes know it. It stops no writes. Where a disk is full, the node refuses them
-/// by itself.
+/// Each alarm is stored as a lease with a reserved ID, which replicates it to all nodes. Alarms
+/// don't block writes. A node with a full disk rejects writes regardless of alarms.
 struct AlarmCall: EtcdCall {
   private enum Action: UInt64 { case get, activate, deactivate }
 
-  /// The ids begin with `alarm` in five bytes, and go on with the type and, in two bytes, the member.
-  private static let mark: UInt64 = 0x616C_6172_6D << 24
-  private static let time: UInt64 = 366 * 86_400_000
-  private static let members = 1
+  /// The prefix of alarm lease IDs.
+  ///
+  /// An ID consists of ASCII `alarm` (5 bytes), the alarm type (1 byte), and the member ID (2
+  /// bytes).
+  private static let leaseIDPrefix: UInt64 = 0x616C_6172_6D << 24
+  private static let leaseTTL: UInt64 = 366 * 86_400_000
+  private static let listMembersStep = 1
 
   private var action = Action.get
   private var member: UInt64 = 0
   private var type: UInt64 = 0
-  /// Alarms that may be there, and those that are.
+  /// The alarm lease IDs that remain to be looked up.
   private var candidates: [UInt64] = []
-  private var found: [UInt64] = []
+  private var alarms: [UInt64] = []
 
-  /// Whether a lease is an alarm.
-  static func isAlarm(_ lease: UInt64) -> Bool { lease & ~0xFF_FFFF == mark }
+  /// Returns whether a lease ID represents an alarm.
+  static func isAlarm(_ lease: UInt64) -> Bool { lease & ~0xFF_FFFF == leaseIDPrefix }
 
   mutating func handle(
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let numbers = try EtcdError.reading(message) { (input) throws(WireError) in
-      var numbers: [UInt64] = [0, 0, 0]
-      while let (number, wire) = try input.readField() {
-        if number < 4 {
-          numbers[number - 1] = try input.readNumber(wire)
+    let fields = try EtcdError.decoding(message) { (input) throws(WireError) in
+      var fields: [UInt64] = [0, 0, 0]
+      while let (fieldNumber, wireType) = try input.readTag() {
+        if fieldNumber < 4 {
+          fields[fieldNumber - 1] = try input.readUnsigned(wireType)
         } else {
-          try input.skip(wire)
+          try input.skip(wireType)
         }
       }
-      return numbers
+      return fields
     }
-    guard let action = Action(rawValue: numbers[0]), numbers[2] < 256, numbers[1] < 1 << 16 else {
-      throw EtcdError(.invalidArgument, "roost: there is no such alarm")
+    guard let action = Action(rawValue: fields[0]), fields[2] < 256, fields[1] < 1 << 16 else {
+      throw EtcdError(.invalidArgument, "roost: invalid alarm action, type, or member ID")
     }
-    (self.action, member, type) = (action, numbers[1], numbers[2])
-    let id = Self.mark | type << 16 | member
+    (self.action, member, type) = (action, fields[1], fields[2])
+    let id = Self.leaseIDPrefix | type << 16 | member
     switch action {
-    case .activate where type != 0: turn.submit(.grantNamedLease(id: id, ttl: Self.time))
+    case .activate where type != 0: turn.submit(.grantNamedLease(id: id, ttl: Self.leaseTTL))
     case .deactivate where type != 0: turn.submit(.revokeLease(id))
-    default: turn.submit(.clusterStatus, step: Self.members)
+    default: turn.submit(.clusterStatus, step: Self.listMembersStep)
     }
   }
 
@@ -55,34 +58,34 @@ struct AlarmCall: EtcdCall {
     to step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    if step == Self.members {
-      let cluster = try ClusterStatus(orFailureIn: reply)
+    if step == Self.listMembersStep {
+      let cluster = try ClusterStatus(decodingStatus: reply)
       let types: [UInt64] = type == 0 ? [1, 2] : [type]
       for member in [0] + cluster.members.map(\.id.rawValue) where member < 1 << 16 {
-        candidates += types.map { Self.mark | $0 << 16 | member }
+        candidates += types.map { Self.leaseIDPrefix | $0 << 16 | member }
       }
-      return queryAlarms(&turn)
+      return queryNextAlarm(&turn)
     }
     do throws(EtcdError) {
       _ = try Reply(reply)
       if action == .get {
-        found.append(candidates.removeLast())
+        alarms.append(candidates.removeLast())
       } else {
-        found = [Self.mark | type << 16 | member]
+        alarms = [Self.leaseIDPrefix | type << 16 | member]
       }
     } catch {
       switch error {
       case .leaseNotFound where action == .get: candidates.removeLast()
-      case .leaseExists: found = [Self.mark | type << 16 | member]
-      // It was gone already.
+      case .leaseExists: alarms = [Self.leaseIDPrefix | type << 16 | member]
+      // The alarm was already inactive.
       case .leaseNotFound: break
       default: throw error
       }
     }
-    if action == .get { queryAlarms(&turn) } else { respond(&turn) }
+    if action == .get { queryNextAlarm(&turn) } else { respond(&turn) }
   }
 
-  private func queryAlarms(_ turn: inout EtcdTurn) {
+  private func queryNextAlarm(_ turn: inout EtcdTurn) {
     guard let id = candidates.last else { return respond(&turn) }
     turn.submit(.lease(id, limit: 0))
   }
@@ -91,10 +94,10 @@ struct AlarmCall: EtcdCall {
     let header = turn.header()
     turn.respond { output in
       header.encode(into: &output)
-      for alarm in found {
-        output.append(message: 2) { part in
-          part.append(field: 1, alarm & 0xFFFF)
-          part.append(field: 2, alarm >> 16 & 0xFF)
+      for alarm in alarms {
+        output.append(message: 2) { nested in
+          nested.append(field: 1, alarm & 0xFFFF)
+          nested.append(field: 2, alarm >> 16 & 0xFF)
         }
       }
     }

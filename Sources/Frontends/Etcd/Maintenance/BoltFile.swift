@@ -1,90 +1,94 @@
 import RoostBase
 
-/// A database file of bbolt, in which etcd keeps its store: made at once, page after page.
+/// A sequential writer for bbolt, the database format that etcd uses for its store.
 ///
-/// Integers are little-endian. A page begins with 16 bytes: its number 8, kind 2, number of elements 2, further pages that it
-/// takes up 4. The first two pages say where the root lies, the third lists free pages, of which there are none. A bucket is
-/// a tree: leaves hold keys with their values, branches the first key of each page below.
+/// Integers are little-endian. Each page starts with a 16-byte header: page ID (8 bytes), type (2),
+/// element count (2), and overflow page count (4). Pages 0 and 1 are meta pages that point to the
+/// root, and page 2 is an empty freelist. Each bucket is a B+ tree whose leaves hold key-value
+/// pairs and whose branches hold the first key of each child.
 struct BoltFile: Sendable {
-  /// Keys with their values, in order.
+  /// A named collection of key-value pairs, sorted by key.
   struct Bucket: Sendable {
     let name: [UInt8]
     let entries: [(key: [UInt8], value: [UInt8])]
   }
 
   private static let pageByteCount = 4096
-  private static let headByteCount = 16
+  private static let headerByteCount = 16
 
   private enum Content: Sendable {
     case branch(pages: Range<Int>)
     case leaf(bucket: Int, entries: Range<Int>)
-    /// The list of buckets.
+    /// The root page, which lists the buckets.
     case root
   }
 
   private struct Page: Sendable {
     let content: Content
-    let number: Int
-    /// How many pages it takes up.
-    let width: Int
+    let pageID: Int
+    /// The number of physical pages occupied, including overflow pages.
+    let pageCount: Int
     let firstKey: [UInt8]
   }
 
   private let buckets: [Bucket]
   private var pages: [Page] = []
-  /// For each bucket where its tree begins.
-  private var roots: [Int] = []
-  /// The first page number that is not in use.
-  private var end = 3
-  /// The next page to write.
-  private var written = -3
+  /// The root page ID of each bucket.
+  private var rootPageIDs: [Int] = []
+  /// The first unallocated page ID.
+  private var nextPageID = 3
+  /// The index in `pages` to write next, where negative values denote the three reserved pages.
+  private var writeIndex = -3
 
-  /// Plans a file of those buckets, which are ordered by name.
+  /// Computes the page layout for `buckets`, which must be sorted by name.
   init(_ buckets: [Bucket]) {
     self.buckets = buckets
-    for place in buckets.indices { plan(place) }
+    for index in buckets.indices { layOutBucket(index) }
     let sizes = buckets.map { 16 + $0.name.count + 16 }
     append(.root, byteCount: sizes.reduce(0, +), firstKey: [])
   }
 
-  var byteCount: Int { end * Self.pageByteCount }
+  var byteCount: Int { nextPageID * Self.pageByteCount }
 
   private mutating func append(_ content: Content, byteCount: Int, firstKey: [UInt8]) {
-    let width = max((Self.headByteCount + byteCount - 1) / Self.pageByteCount + 1, 1)
-    pages.append(Page(content: content, number: end, width: width, firstKey: firstKey))
-    end += width
+    let pageCount = max((Self.headerByteCount + byteCount - 1) / Self.pageByteCount + 1, 1)
+    pages.append(
+      Page(content: content, pageID: nextPageID, pageCount: pageCount, firstKey: firstKey)
+    )
+    nextPageID += pageCount
   }
 
-  /// Plans the pages of a bucket: its leaves, and branches above them until one page is above all.
-  private mutating func plan(_ bucket: Int) {
+  /// Allocates a bucket's leaf pages, then adds levels of branch pages until one root remains.
+  private mutating func layOutBucket(_ bucket: Int) {
     let entries = buckets[bucket].entries
-    var level = pages.count
-    paginate(entries.map { 16 + $0.key.count + $0.value.count }) { range, byteCount, pages in
+    var levelStart = pages.count
+    paginate(entries.map { 16 + $0.key.count + $0.value.count }) { range, byteCount, file in
       let firstKey = range.isEmpty ? [] : entries[range.lowerBound].key
-      pages.append(.leaf(bucket: bucket, entries: range), byteCount: byteCount, firstKey: firstKey)
+      file.append(.leaf(bucket: bucket, entries: range), byteCount: byteCount, firstKey: firstKey)
     }
-    while pages.count - level > 1 {
-      let below = level..<pages.count
-      level = pages.count
-      paginate(pages[below].map { 16 + $0.firstKey.count }) { range, byteCount, pages in
-        let part = (below.lowerBound + range.lowerBound)..<(below.lowerBound + range.upperBound)
-        let firstKey = pages.pages[part.lowerBound].firstKey
-        pages.append(.branch(pages: part), byteCount: byteCount, firstKey: firstKey)
+    while pages.count - levelStart > 1 {
+      let childLevel = levelStart..<pages.count
+      levelStart = pages.count
+      paginate(pages[childLevel].map { 16 + $0.firstKey.count }) { range, byteCount, file in
+        let children =
+          (childLevel.lowerBound + range.lowerBound)..<(childLevel.lowerBound + range.upperBound)
+        let firstKey = file.pages[children.lowerBound].firstKey
+        file.append(.branch(pages: children), byteCount: byteCount, firstKey: firstKey)
       }
     }
-    roots.append(pages[pages.count - 1].number)
+    rootPageIDs.append(pages[pages.count - 1].pageID)
   }
 
-  /// Cuts elements of those sizes into pages; there is one page at least.
+  /// Groups elements of the given sizes into at least one page and calls `body` for each page.
   private mutating func paginate(
     _ sizes: [Int],
     _ body: (Range<Int>, Int, inout BoltFile) -> Void
   ) {
     var (start, byteCount) = (0, 0)
-    for (place, size) in sizes.enumerated() {
-      if place > start + 1, Self.headByteCount + byteCount + size > Self.pageByteCount {
-        body(start..<place, byteCount, &self)
-        (start, byteCount) = (place, 0)
+    for (index, size) in sizes.enumerated() {
+      if index > start + 1, Self.headerByteCount + byteCount + size > Self.pageByteCount {
+        body(start..<index, byteCount, &self)
+        (start, byteCount) = (index, 0)
       }
       byteCount += size
     }
@@ -93,84 +97,99 @@ struct BoltFile: Sendable {
 
   // MARK: Writing
 
-  /// The next pages, about so many bytes of them; nil after the last.
-  mutating func next(_ byteCount: Int) -> [UInt8]? {
-    guard written < pages.count else { return nil }
+  /// Returns roughly `byteCount` bytes of encoded pages, or `nil` at the end of the file.
+  mutating func nextChunk(_ byteCount: Int) -> [UInt8]? {
+    guard writeIndex < pages.count else { return nil }
     var bytes: [UInt8] = []
-    while written < pages.count, bytes.count < byteCount {
-      bytes += written < 0 ? preface(written + 3) : encode(pages[written])
-      written += 1
+    while writeIndex < pages.count, bytes.count < byteCount {
+      bytes += writeIndex < 0 ? encodeReservedPage(writeIndex + 3) : encode(pages[writeIndex])
+      writeIndex += 1
     }
     return bytes
   }
 
-  private static func head(_ number: Int, kind: UInt16, count: Int, width: Int) -> [UInt8] {
+  private static func pageHeader(_ pageID: Int, kind: UInt16, count: Int, pageCount: Int) -> [UInt8]
+  {
     var bytes: [UInt8] = []
-    bytes.append(littleEndian: UInt64(number))
+    bytes.append(littleEndian: UInt64(pageID))
     bytes.append(littleEndian: kind)
     bytes.append(littleEndian: UInt16(truncatingIfNeeded: count))
-    bytes.append(littleEndian: UInt32(width - 1))
+    bytes.append(littleEndian: UInt32(pageCount - 1))
     return bytes
   }
 
-  /// One of the first three pages.
-  private func preface(_ number: Int) -> [UInt8] {
-    guard number < 2 else { return Self.padded(Self.head(number, kind: 16, count: 0, width: 1), 1) }
+  /// Encodes a meta page (ID 0 or 1) or the freelist page (ID 2).
+  private func encodeReservedPage(_ pageID: Int) -> [UInt8] {
+    guard pageID < 2 else {
+      return Self.padded(Self.pageHeader(pageID, kind: 16, count: 0, pageCount: 1), 1)
+    }
     var meta: [UInt8] = []
     for word in [0xED0C_DAED, 2, UInt32(Self.pageByteCount), 0] { meta.append(littleEndian: word) }
-    let root = pages[pages.count - 1].number
-    for word in [root, 0, 2, end, number] { meta.append(littleEndian: UInt64(word)) }
-    // FNV-1a.
-    let sum = meta.reduce(0xCBF2_9CE4_8422_2325 as UInt64) { ($0 ^ UInt64($1)) &* 0x100_0000_01B3 }
-    meta.append(littleEndian: sum)
-    return Self.padded(Self.head(number, kind: 4, count: 0, width: 1) + meta, 1)
+    let root = pages[pages.count - 1].pageID
+    for word in [root, 0, 2, nextPageID, pageID] { meta.append(littleEndian: UInt64(word)) }
+    // bbolt checksums meta pages with 64-bit FNV-1a.
+    let checksum = meta.reduce(0xCBF2_9CE4_8422_2325 as UInt64) {
+      ($0 ^ UInt64($1)) &* 0x100_0000_01B3
+    }
+    meta.append(littleEndian: checksum)
+    return Self.padded(Self.pageHeader(pageID, kind: 4, count: 0, pageCount: 1) + meta, 1)
   }
 
-  private static func padded(_ bytes: [UInt8], _ width: Int) -> [UInt8] {
-    bytes + [UInt8](repeating: 0, count: width * pageByteCount - bytes.count)
+  private static func padded(_ bytes: [UInt8], _ pageCount: Int) -> [UInt8] {
+    bytes + [UInt8](repeating: 0, count: pageCount * pageByteCount - bytes.count)
   }
 
   private func encode(_ page: Page) -> [UInt8] {
     switch page.content {
     case .leaf(let bucket, let range):
-      return leaf(page, buckets[bucket].entries[range], flags: 0)
+      return encodeLeaf(page, buckets[bucket].entries[range], flags: 0)
     case .root:
-      let entries = zip(buckets, roots).map { bucket, root in
+      let entries = zip(buckets, rootPageIDs).map { bucket, root in
         var value: [UInt8] = []
         value.append(littleEndian: UInt64(root))
         value.append(littleEndian: UInt64(0))
         return (key: bucket.name, value: value)
       }
-      return leaf(page, entries[...], flags: 1)
-    case .branch(let below):
-      var head = Self.head(page.number, kind: 1, count: below.count, width: page.width)
+      return encodeLeaf(page, entries[...], flags: 1)
+    case .branch(let children):
+      var header = Self.pageHeader(
+        page.pageID,
+        kind: 1,
+        count: children.count,
+        pageCount: page.pageCount
+      )
       var keys: [UInt8] = []
-      for (place, child) in pages[below].enumerated() {
-        // Where the key lies, counted from this element.
-        head.append(littleEndian: UInt32(16 * (below.count - place) + keys.count))
-        head.append(littleEndian: UInt32(child.firstKey.count))
-        head.append(littleEndian: UInt64(child.number))
+      for (index, child) in pages[children].enumerated() {
+        // The key's offset is relative to the start of this element.
+        header.append(littleEndian: UInt32(16 * (children.count - index) + keys.count))
+        header.append(littleEndian: UInt32(child.firstKey.count))
+        header.append(littleEndian: UInt64(child.pageID))
         keys += child.firstKey
       }
-      return Self.padded(head + keys, page.width)
+      return Self.padded(header + keys, page.pageCount)
     }
   }
 
-  private func leaf(
+  private func encodeLeaf(
     _ page: Page,
     _ entries: ArraySlice<(key: [UInt8], value: [UInt8])>,
     flags: UInt32
   ) -> [UInt8] {
-    var head = Self.head(page.number, kind: 2, count: entries.count, width: page.width)
+    var header = Self.pageHeader(
+      page.pageID,
+      kind: 2,
+      count: entries.count,
+      pageCount: page.pageCount
+    )
     var content: [UInt8] = []
-    for (place, entry) in entries.enumerated() {
-      head.append(littleEndian: flags)
-      head.append(littleEndian: UInt32(16 * (entries.count - place) + content.count))
-      head.append(littleEndian: UInt32(entry.key.count))
-      head.append(littleEndian: UInt32(entry.value.count))
+    for (index, entry) in entries.enumerated() {
+      header.append(littleEndian: flags)
+      header.append(littleEndian: UInt32(16 * (entries.count - index) + content.count))
+      header.append(littleEndian: UInt32(entry.key.count))
+      header.append(littleEndian: UInt32(entry.value.count))
       content += entry.key
       content += entry.value
     }
-    return Self.padded(head + content, page.width)
+    return Self.padded(header + content, page.pageCount)
   }
 }

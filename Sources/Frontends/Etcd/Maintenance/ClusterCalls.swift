@@ -2,12 +2,12 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// Questions about the members, and what operators ask of them.
+/// The cluster membership and maintenance RPCs.
 enum ClusterCalls {
   static let members = UnaryCall { (_, turn) throws(EtcdError) in
     turn.submit(.clusterStatus)
-  } answer: { (reply, turn) throws(EtcdError) in
-    let cluster = try ClusterStatus(orFailureIn: reply)
+  } onReply: { (reply, turn) throws(EtcdError) in
+    let cluster = try ClusterStatus(decodingStatus: reply)
     var header = turn.header()
     header.revision = 0
     let scheme = turn.context.node.isEncrypted ? "https://" : "http://"
@@ -15,12 +15,12 @@ enum ClusterCalls {
       header.encode(into: &output)
       for member in cluster.members {
         let address = scheme + member.address
-        output.append(message: 2) { part in
-          part.append(field: 1, member.id.rawValue)
-          part.append(field: 2, "node-\(member.id)")
-          part.append(field: 3, address)
-          part.append(field: 4, address)
-          part.append(field: 5, !member.isVoter)
+        output.append(message: 2) { nested in
+          nested.append(field: 1, member.id.rawValue)
+          nested.append(field: 2, "node-\(member.id)")
+          nested.append(field: 3, address)
+          nested.append(field: 4, address)
+          nested.append(field: 5, !member.isVoter)
         }
       }
     }
@@ -28,8 +28,8 @@ enum ClusterCalls {
 
   static let status = UnaryCall { (_, turn) throws(EtcdError) in
     turn.submit(.status)
-  } answer: { (reply, turn) throws(EtcdError) in
-    let status = try NodeStatus(orFailureIn: reply)
+  } onReply: { (reply, turn) throws(EtcdError) in
+    let status = try NodeStatus(decodingStatus: reply)
     let header = turn.header(status.revision)
     turn.respond { output in
       header.encode(into: &output)
@@ -45,38 +45,40 @@ enum ClusterCalls {
   }
 
   static let moveLeader = UnaryCall { (message, turn) throws(EtcdError) in
-    let target = try LeaseCalls.numbers(message).first
+    let target = try LeaseCalls.decodeIntegerFields(message).first
     turn.submit(.transferLeadership(NodeID(UInt64(bitPattern: target))))
-  } answer: { (reply, turn) throws(EtcdError) in
+  } onReply: { (reply, turn) throws(EtcdError) in
     _ = try Reply(reply)
     turn.respondWithHeader()
   }
 
-  /// What there is nothing to do for: the log gives back its space by itself.
+  /// Implements `Defragment` as a no-op, because the journal reclaims space automatically.
   static let noOp = UnaryCall { (_, turn) throws(EtcdError) in turn.respondWithHeader() }
 }
 
-/// `Hash` and `HashKV`: a sum of all keys at a revision, to compare members by.
+/// Implements `Hash` and `HashKV`, which checksum the store so that members can be compared.
 struct HashCall: EtcdCall {
-  let isOfKeys: Bool
+  let isHashKV: Bool
   private var revision = Revision.zero
-  private var sum = CRC32C()
+  private var checksum = CRC32C()
 
-  init(isOfKeys: Bool) { self.isOfKeys = isOfKeys }
+  init(isHashKV: Bool) { self.isHashKV = isHashKV }
 
   mutating func handle(
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    revision = Revision(inEtcd: isOfKeys ? try LeaseCalls.numbers(message).first : 0)
-    requestPage(.everything, &turn)
+    revision = Revision(
+      etcdRevision: isHashKV ? try LeaseCalls.decodeIntegerFields(message).first : 0
+    )
+    requestPage(.all, &turn)
   }
 
   private func requestPage(_ range: KeyRange, _ turn: inout EtcdTurn) {
     var query = RangeQuery(range)
     query.revision = revision
-    // Each member tells what it has itself.
-    turn.submit(.range(query), turn.localLevel)
+    // Read locally so that the hash reflects this member's state.
+    turn.submit(.range(query), turn.localReadLevel)
   }
 
   mutating func handleReply(
@@ -86,24 +88,24 @@ struct HashCall: EtcdCall {
   ) throws(EtcdError) {
     guard case .page(let page) = try Reply(reply) else { throw .unexpectedReply }
     revision = page.revision
-    for entry in page.entries { sum.update(with: entry.encoded().span) }
+    for entry in page.entries { checksum.update(with: entry.encoded().span) }
     if let next = page.next { return requestPage(KeyRange(from: next, to: nil), &turn) }
     let header = turn.header()
     turn.respond { output in
       header.encode(into: &output)
-      output.append(field: 2, UInt64(sum.value))
-      guard isOfKeys else { return }
-      output.append(field: 4, revision.inEtcd)
+      output.append(field: 2, UInt64(checksum.value))
+      guard isHashKV else { return }
+      output.append(field: 4, revision.etcdRevision)
     }
   }
 }
 
-/// `Health/Check` and `Health/Watch` of gRPC itself: a node that answers serves.
+/// Implements the gRPC health service's `Check` and `Watch` RPCs, which always report `SERVING`.
 struct HealthCall: EtcdCall {
-  let isStream: Bool
+  let isStreaming: Bool
 
   func handle(message: borrowing Span<UInt8>, _ turn: inout EtcdTurn) throws(EtcdError) {
     let body: (inout [UInt8]) -> Void = { $0.append(field: 1, 1 as UInt64) }
-    if isStream { turn.send(body) } else { turn.respond(body) }
+    if isStreaming { turn.send(body) } else { turn.respond(body) }
   }
 }

@@ -1,13 +1,14 @@
 import RoostBase
 import RoostWire
 
-/// `Snapshot`: the store as a database file of etcd, from which `etcdctl snapshot restore` makes a cluster of etcd.
+/// Implements the `Snapshot` RPC, which exports the store for `etcdctl snapshot restore`.
 ///
-/// It holds every key at one revision, and the leases. History and what etcd knows nothing of stay behind.
+/// The file contains all keys at a single revision, plus the leases. It omits history and any state
+/// that has no etcd equivalent.
 struct SnapshotCall: EtcdCall {
   private enum Step: Int { case keys, leases, pages }
 
-  /// What one message carries.
+  /// The target number of file bytes per response message.
   private static let blobByteCount = 128 << 10
   private static let leasesPerPage: UInt32 = 250
 
@@ -15,7 +16,7 @@ struct SnapshotCall: EtcdCall {
   private var leases: [LeaseInfo] = []
   private var file: BoltFile?
   private var remainingByteCount = 0
-  private var sum = SHA256()
+  private var hasher = SHA256()
 
   var heldByteCount: Int { (reader?.byteCount ?? 0) + remainingByteCount }
 
@@ -59,39 +60,41 @@ struct SnapshotCall: EtcdCall {
       remainingByteCount = file.byteCount
       self.file = file
       reader = nil
-      send(&turn)
-    case .pages: send(&turn)
+      sendNextChunk(&turn)
+    case .pages: sendNextChunk(&turn)
     case nil: throw .unexpectedReply
     }
   }
 
-  /// Sends the next pages, or the hash behind the last.
-  private mutating func send(_ turn: inout EtcdTurn) {
-    let blob = file?.next(Self.blobByteCount)
-    if let blob { sum.update(with: blob.span) }
+  /// Sends the next chunk of the file, or the SHA-256 digest after the last chunk.
+  private mutating func sendNextChunk(_ turn: inout EtcdTurn) {
+    let blob = file?.nextChunk(Self.blobByteCount)
+    if let blob { hasher.update(with: blob.span) }
     remainingByteCount -= blob?.count ?? 0
     turn.send { output in
       output.append(field: 2, UInt64(max(remainingByteCount, 0)))
-      output.append(field: 3, blob ?? sum.value)
+      output.append(field: 3, blob ?? hasher.value)
     }
     guard blob != nil else { return turn.end() }
-    // The node does other things before the next ones.
+    // Submit a dummy read to yield to the event loop before sending the next chunk.
     turn.submit(.get(Get(key: [0])), .serializable, step: Step.pages.rawValue)
   }
 
   private func makeFile() -> BoltFile {
     let revision = reader?.revision ?? .zero
-    // They come in the order of keys, which stays that within a revision.
-    let found = reader?.entries ?? []
-    let entries = found.indices.sorted { (found[$0].modified, $0) < (found[$1].modified, $1) }
-      .map { found[$0] }
+    // Sort by mod revision, preserving key order within each revision.
+    let unsorted = reader?.entries ?? []
+    let entries = unsorted.indices.sorted {
+      (unsorted[$0].modified, $0) < (unsorted[$1].modified, $1)
+    }
+    .map { unsorted[$0] }
     var keys: [(key: [UInt8], value: [UInt8])] = []
-    var last: (revision: Revision, place: UInt64) = (.zero, 0)
+    var last: (revision: Revision, subRevision: UInt64) = (.zero, 0)
     for entry in entries {
-      last = (entry.modified, entry.modified == last.revision ? last.place + 1 : 0)
+      last = (entry.modified, entry.modified == last.revision ? last.subRevision + 1 : 0)
       var value: [UInt8] = []
       entry.encodeForEtcd(into: &value)
-      keys.append((Self.name(entry.modified, last.place), value))
+      keys.append((Self.revisionKey(entry.modified, last.subRevision), value))
     }
     let leases = leases.sorted { $0.id < $1.id }.map { lease in
       var value: [UInt8] = []
@@ -100,7 +103,7 @@ struct SnapshotCall: EtcdCall {
       value.append(field: 3, lease.remaining / 1000)
       return (Self.bigEndian(lease.id), value)
     }
-    let compacted = Self.name(revision, 0)
+    let compactionKey = Self.revisionKey(revision, 0)
     return BoltFile([
       BoltFile.Bucket(name: Array("key".utf8), entries: keys),
       BoltFile.Bucket(name: Array("lease".utf8), entries: leases),
@@ -108,21 +111,22 @@ struct SnapshotCall: EtcdCall {
         name: Array("meta".utf8),
         entries: [
           (Array("consistent_index".utf8), Self.bigEndian(1)),
-          (Array("finishedCompactRev".utf8), compacted),
-          (Array("scheduledCompactRev".utf8), compacted), (Array("term".utf8), Self.bigEndian(1)),
+          (Array("finishedCompactRev".utf8), compactionKey),
+          (Array("scheduledCompactRev".utf8), compactionKey),
+          (Array("term".utf8), Self.bigEndian(1)),
         ]
       ),
     ])
   }
 
-  private static func bigEndian(_ number: UInt64) -> [UInt8] {
+  private static func bigEndian(_ value: UInt64) -> [UInt8] {
     var bytes: [UInt8] = []
-    bytes.append(littleEndian: number.byteSwapped)
+    bytes.append(littleEndian: value.byteSwapped)
     return bytes
   }
 
-  /// Under what etcd stores a change: its revision, and its place within that.
-  private static func name(_ revision: Revision, _ place: UInt64) -> [UInt8] {
-    bigEndian(revision.inEtcd) + [UInt8(ascii: "_")] + bigEndian(place)
+  /// Returns the bbolt key for a change, which consists of its revision and sub-revision.
+  private static func revisionKey(_ revision: Revision, _ subRevision: UInt64) -> [UInt8] {
+    bigEndian(revision.etcdRevision) + [UInt8(ascii: "_")] + bigEndian(subRevision)
   }
 }

@@ -1,11 +1,11 @@
 import RoostWire
 
-/// News of watches, with its changes as etcd's clients read them.
+/// A watch event together with the etcd encoding of its changes.
 ///
-/// Many watches may be told the same: it is encoded once.
+/// The changes are encoded once and shared by all watches that receive the event.
 struct EncodedWatchEvent: Sendable {
   let event: WatchEvent
-  /// The changes, each as field 11 of a `WatchResponse`.
+  /// The changes, encoded as the repeated `events` field (11) of a `WatchResponse`.
   let changes: [UInt8]
 
   init(_ event: WatchEvent) {
@@ -17,7 +17,7 @@ struct EncodedWatchEvent: Sendable {
         output.append(message: 2) { entry in
           if change.isRemoval {
             entry.append(field: 1, change.entry.key)
-            entry.append(field: 3, change.entry.modified.inEtcd)
+            entry.append(field: 3, change.entry.modified.etcdRevision)
           } else {
             change.entry.encodeForEtcd(into: &entry)
           }

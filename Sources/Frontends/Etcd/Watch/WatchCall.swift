@@ -1,30 +1,30 @@
 import RoostBase
 import RoostWire
 
-/// `Watch`: a stream that carries any number of watches.
+/// Implements the `Watch` RPC, which multiplexes watches over one stream.
 struct WatchCall: EtcdCall {
-  /// What one message may gather of a revision that comes in pieces; what is longer is sent in several.
+  /// The maximum number of bytes to buffer for one revision before splitting it across messages.
   private static let messageByteLimit = 8 << 20
 
   private struct Watch: Sendable {
     let id: Int64
-    /// It is told of what comes, and of nothing before.
-    var beginsNow = false
-    var wantsNotes = false
-    /// The client takes pieces of a revision.
-    var takesFragments = false
-    /// It begins once this node has applied what its client has written.
-    var awaitsState = false
-    /// The client knows of it.
+    /// Whether the watch reports only future changes instead of replaying history.
+    var startsAtLatest = false
+    var notifiesProgress = false
+    /// Whether the client accepts a revision that is split across several messages.
+    var allowsFragments = false
+    /// Whether the watch is waiting for this node to apply the client's earlier writes.
+    var isAwaitingBarrier = false
+    /// Whether the `created` response has been sent to the client.
     var isCreated = false
-    /// News that came before the reply to the watch.
-    var early: [EncodedWatchEvent] = []
-    /// Changes of a revision of which more is to come.
-    var gathered: [UInt8] = []
+    /// Events that arrived before the server confirmed the watch.
+    var pendingEvents: [EncodedWatchEvent] = []
+    /// The encoded changes of a partially received revision.
+    var bufferedChanges: [UInt8] = []
   }
 
   private enum Step: Sendable {
-    case state(UInt32, KeyRange, CreateRequest)
+    case readBarrier(UInt32, KeyRange, CreateRequest)
     case creation(UInt32)
     case cancellation(Int64)
     case progress
@@ -32,12 +32,12 @@ struct WatchCall: EtcdCall {
 
   private struct CreateRequest: Sendable {
     var request = RangeRequest()
-    var start: Int64 = 0
-    var wantsNotes = false
+    var startRevision: Int64 = 0
+    var notifiesProgress = false
     var filters: Set<UInt64> = []
     var wantsPrevious = false
     var id: Int64 = 0
-    var takesFragments = false
+    var allowsFragments = false
   }
 
   private enum StreamRequest: Sendable {
@@ -47,145 +47,154 @@ struct WatchCall: EtcdCall {
   }
 
   private var watches: [UInt32: Watch] = [:]
-  /// By the ids that the client knows.
-  private var numbers: [Int64: UInt32] = [:]
-  private var lastNumber: UInt32 = 0
+  /// Internal watch IDs, keyed by client-visible watch ID.
+  private var internalIDs: [Int64: UInt32] = [:]
+  private var lastInternalID: UInt32 = 0
   private var nextID: Int64 = 0
-  private var steps: [Int: Step] = [:]
+  private var pendingSteps: [Int: Step] = [:]
   private var lastStep = 0
 
   private(set) var heldByteCount = 0
 
-  // MARK: What the client wants
+  // MARK: Client requests
 
   mutating func handle(
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let wish = try EtcdError.reading(message) { (input) throws(WireError) in
+    let request = try EtcdError.decoding(message) { (input) throws(WireError) in
       try Self.decodeRequest(&input)
     }
-    switch wish {
-    case .create(let creation)?: try create(creation, &turn)
+    switch request {
+    case .create(let createRequest)?: try create(createRequest, &turn)
     case .cancel(let id)?:
-      guard let number = numbers[id], let watch = watches[number] else { return }
-      if watch.awaitsState { return cancel(id, number, &turn) }
-      turn.cancelWatch(number, step: step(.cancellation(id)))
-    case .progress?: turn.submit(.progress, step: step(.progress))
+      guard let internalID = internalIDs[id], let watch = watches[internalID] else { return }
+      if watch.isAwaitingBarrier { return confirmCancellation(id, internalID, &turn) }
+      turn.cancelWatch(internalID, step: registerStep(.cancellation(id)))
+    case .progress?: turn.submit(.progress, step: registerStep(.progress))
     case nil: break
     }
   }
 
   private static func decodeRequest(_ input: inout Span<UInt8>) throws(WireError) -> StreamRequest?
   {
-    var wish: StreamRequest?
-    while let (number, wire) = try input.readField() {
-      switch number {
+    var request: StreamRequest?
+    while let (fieldNumber, wireType) = try input.readTag() {
+      switch fieldNumber {
       case 1:
-        wish = .create(
-          try input.readMessage(wire) { (part) throws(WireError) in try decodeCreateRequest(&part) }
+        request = .create(
+          try input.readMessage(wireType) { (nested) throws(WireError) in
+            try decodeCreateRequest(&nested)
+          }
         )
       case 2:
-        wish = .cancel(
-          try input.readMessage(wire) { (part) throws(WireError) in
+        request = .cancel(
+          try input.readMessage(wireType) { (nested) throws(WireError) in
             var id: Int64 = 0
-            while let (number, wire) = try part.readField() {
-              if number == 1 { id = try part.readSigned(wire) } else { try part.skip(wire) }
+            while let (fieldNumber, wireType) = try nested.readTag() {
+              if fieldNumber == 1 {
+                id = try nested.readSigned(wireType)
+              } else {
+                try nested.skip(wireType)
+              }
             }
             return id
           }
         )
       case 3:
-        try input.skip(wire)
-        wish = .progress
-      default: try input.skip(wire)
+        try input.skip(wireType)
+        request = .progress
+      default: try input.skip(wireType)
       }
     }
-    return wish
+    return request
   }
 
   private static func decodeCreateRequest(
     _ input: inout Span<UInt8>
   ) throws(WireError) -> CreateRequest {
-    var creation = CreateRequest()
-    while let (number, wire) = try input.readField() {
-      switch number {
-      case 1: creation.request.key = try input.readFieldBytes(wire)
-      case 2: creation.request.end = try input.readFieldBytes(wire)
-      case 3: creation.start = try input.readSigned(wire)
-      case 4: creation.wantsNotes = try input.readNumber(wire) != 0
-      case 5 where wire == .bytes:
-        creation.filters.formUnion(
-          try input.readMessage(wire) { (part) throws(WireError) in
+    var createRequest = CreateRequest()
+    while let (fieldNumber, wireType) = try input.readTag() {
+      switch fieldNumber {
+      case 1: createRequest.request.key = try input.readFieldBytes(wireType)
+      case 2: createRequest.request.end = try input.readFieldBytes(wireType)
+      case 3: createRequest.startRevision = try input.readSigned(wireType)
+      case 4: createRequest.notifiesProgress = try input.readUnsigned(wireType) != 0
+      case 5 where wireType == .bytes:
+        createRequest.filters.formUnion(
+          try input.readMessage(wireType) { (nested) throws(WireError) in
             var filters: Set<UInt64> = []
-            while !part.isEmpty { filters.insert(try part.readVarint()) }
+            while !nested.isEmpty { filters.insert(try nested.readVarint()) }
             return filters
           }
         )
-      case 5: creation.filters.insert(try input.readNumber(wire))
-      case 6: creation.wantsPrevious = try input.readNumber(wire) != 0
-      case 7: creation.id = try input.readSigned(wire)
-      case 8: creation.takesFragments = try input.readNumber(wire) != 0
-      default: try input.skip(wire)
+      case 5: createRequest.filters.insert(try input.readUnsigned(wireType))
+      case 6: createRequest.wantsPrevious = try input.readUnsigned(wireType) != 0
+      case 7: createRequest.id = try input.readSigned(wireType)
+      case 8: createRequest.allowsFragments = try input.readUnsigned(wireType) != 0
+      default: try input.skip(wireType)
       }
     }
-    return creation
+    return createRequest
   }
 
-  private mutating func step(_ step: Step) -> Int {
+  private mutating func registerStep(_ step: Step) -> Int {
     lastStep = lastStep % 0xFFFF + 1
-    steps[lastStep] = step
+    pendingSteps[lastStep] = step
     return lastStep
   }
 
   private mutating func create(
-    _ creation: CreateRequest,
+    _ createRequest: CreateRequest,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    guard creation.id == 0 || numbers[creation.id] == nil else {
+    guard createRequest.id == 0 || internalIDs[createRequest.id] == nil else {
       return reject("mvcc: duplicate watch ID provided on the WatchStream", &turn)
     }
-    var request = creation.request
+    var request = createRequest.request
     if request.key.isEmpty { request.key = [0] }
     guard let range = try request.keys.range else {
       return reject("mvcc: watcher range is empty", &turn)
     }
-    while creation.id == 0, numbers[nextID] != nil { nextID += 1 }
-    var watch = Watch(id: creation.id == 0 ? nextID : creation.id)
-    if creation.id == 0 { nextID += 1 }
-    watch.beginsNow = creation.start <= 0
-    watch.awaitsState = !watch.beginsNow && turn.isBehind
-    watch.wantsNotes = creation.wantsNotes
-    watch.takesFragments = creation.takesFragments
-    lastNumber &+= 1
-    watches[lastNumber] = watch
-    numbers[watch.id] = lastNumber
-    if watch.awaitsState {
-      // A read waits until the state is new enough; what it finds does not matter.
-      turn.submit(.get(Get(key: [0])), step: step(.state(lastNumber, range, creation)))
+    while createRequest.id == 0, internalIDs[nextID] != nil { nextID += 1 }
+    var watch = Watch(id: createRequest.id == 0 ? nextID : createRequest.id)
+    if createRequest.id == 0 { nextID += 1 }
+    watch.startsAtLatest = createRequest.startRevision <= 0
+    watch.isAwaitingBarrier = !watch.startsAtLatest && turn.isLagging
+    watch.notifiesProgress = createRequest.notifiesProgress
+    watch.allowsFragments = createRequest.allowsFragments
+    lastInternalID &+= 1
+    watches[lastInternalID] = watch
+    internalIDs[watch.id] = lastInternalID
+    if watch.isAwaitingBarrier {
+      // Use a linearizable read as a barrier until this node catches up. Its result is ignored.
+      turn.submit(
+        .get(Get(key: [0])),
+        step: registerStep(.readBarrier(lastInternalID, range, createRequest))
+      )
     } else {
-      begin(lastNumber, range, creation, &turn)
+      startWatch(lastInternalID, range, createRequest, &turn)
     }
   }
 
-  private mutating func begin(
-    _ number: UInt32,
+  private mutating func startWatch(
+    _ internalID: UInt32,
     _ range: KeyRange,
-    _ creation: CreateRequest,
+    _ createRequest: CreateRequest,
     _ turn: inout EtcdTurn
   ) {
-    guard watches[number] != nil else { return }
-    watches[number]?.awaitsState = false
+    guard watches[internalID] != nil else { return }
+    watches[internalID]?.isAwaitingBarrier = false
     turn.watch(
-      number,
+      internalID,
       range,
-      from: Revision(inEtcd: creation.start),
-      step: step(.creation(number))
-    ) { wish in
-      wish.withoutPuts = creation.filters.contains(0)
-      wish.withoutRemovals = creation.filters.contains(1)
-      wish.wantsPrevious = creation.wantsPrevious
-      wish.wantsProgress = creation.wantsNotes
+      from: Revision(etcdRevision: createRequest.startRevision),
+      step: registerStep(.creation(internalID))
+    ) { request in
+      request.excludesPuts = createRequest.filters.contains(0)
+      request.excludesDeletes = createRequest.filters.contains(1)
+      request.wantsPrevious = createRequest.wantsPrevious
+      request.wantsProgress = createRequest.notifiesProgress
     }
   }
 
@@ -197,24 +206,24 @@ struct WatchCall: EtcdCall {
     }
   }
 
-  // MARK: What the node answers
+  // MARK: Native replies
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    switch steps.removeValue(forKey: step) {
-    case .state(let number, let range, let creation)?:
+    switch pendingSteps.removeValue(forKey: step) {
+    case .readBarrier(let internalID, let range, let createRequest)?:
       _ = try Reply(reply)
-      begin(number, range, creation, &turn)
-    case .creation(let number)?:
+      startWatch(internalID, range, createRequest, &turn)
+    case .creation(let internalID)?:
       guard let reply = try? Reply(decodingAll: reply) else { throw .unexpectedReply }
-      try didCreate(number, reply, &turn)
+      try didCreate(internalID, reply, &turn)
     case .cancellation(let id)?:
-      if let number = numbers[id] { cancel(id, number, &turn) }
+      if let internalID = internalIDs[id] { confirmCancellation(id, internalID, &turn) }
     case .progress?:
-      // All that was sent before tells everything up to that revision.
+      // All events before revision `next` have already been sent.
       guard case .watching(let next) = try Reply(reply) else { throw .unexpectedReply }
       send(-1, at: Revision(next.rawValue - 1), &turn) { _ in }
     case nil: break
@@ -222,54 +231,63 @@ struct WatchCall: EtcdCall {
   }
 
   private mutating func didCreate(
-    _ number: UInt32,
+    _ internalID: UInt32,
     _ reply: Reply,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    guard let watch = watches[number] else { return }
-    let created: (inout [UInt8]) -> Void = { $0.append(field: 3, true) }
+    guard let watch = watches[internalID] else { return }
+    let appendCreatedFlag: (inout [UInt8]) -> Void = { $0.append(field: 3, true) }
     switch reply {
-    case .watching(let first):
-      // Everything behind the revision in the header will be told.
-      let before = watch.beginsNow ? Revision(first.rawValue - 1) : nil
-      send(watch.id, at: before, &turn, created)
-      watches[number]?.isCreated = true
-      watches[number]?.early = []
-      for news in watch.early { deliver(news, number, &turn) }
+    case .watching(let startRevision):
+      // The watch will deliver every change after the revision in the header.
+      let headerRevision = watch.startsAtLatest ? Revision(startRevision.rawValue - 1) : nil
+      send(watch.id, at: headerRevision, &turn, appendCreatedFlag)
+      watches[internalID]?.isCreated = true
+      watches[internalID]?.pendingEvents = []
+      for encodedEvent in watch.pendingEvents { deliver(encodedEvent, internalID, &turn) }
     case .failure(let failure) where failure.code == .compacted:
-      send(watch.id, at: nil, &turn, created)
-      end(number, lowest: Revision(failure.detail), &turn)
+      send(watch.id, at: nil, &turn, appendCreatedFlag)
+      terminateWatch(internalID, compactRevision: Revision(failure.detail), &turn)
     case .failure(let failure): throw EtcdError(failure)
     default: throw .unexpectedReply
     }
   }
 
-  private mutating func cancel(_ id: Int64, _ number: UInt32, _ turn: inout EtcdTurn) {
-    removeWatch(number)
+  private mutating func confirmCancellation(
+    _ id: Int64,
+    _ internalID: UInt32,
+    _ turn: inout EtcdTurn
+  ) {
+    removeWatch(internalID)
     send(id, at: nil, &turn) { $0.append(field: 4, true) }
   }
 
-  private mutating func removeWatch(_ number: UInt32) {
-    guard let watch = watches.removeValue(forKey: number) else { return }
-    numbers[watch.id] = nil
-    heldByteCount -= watch.gathered.count
+  private mutating func removeWatch(_ internalID: UInt32) {
+    guard let watch = watches.removeValue(forKey: internalID) else { return }
+    internalIDs[watch.id] = nil
+    heldByteCount -= watch.bufferedChanges.count
   }
 
-  /// Tells a client that history is gone, and from which revision on it may watch.
-  private mutating func end(_ number: UInt32, lowest: Revision, _ turn: inout EtcdTurn) {
-    guard let id = watches[number]?.id else { return }
-    removeWatch(number)
+  /// Cancels a watch after compaction and reports the oldest revision that is still available.
+  private mutating func terminateWatch(
+    _ internalID: UInt32,
+    compactRevision: Revision,
+    _ turn: inout EtcdTurn
+  ) {
+    guard let id = watches[internalID]?.id else { return }
+    removeWatch(internalID)
     var header = turn.header()
-    // By that clients tell it from a watch that they have cancelled themselves.
+    // Clients use revision 0 to distinguish this from a cancellation that they requested.
     header.revision = 0
     turn.send { output in
       header.encode(into: &output)
       output.append(field: 2, UInt64(bitPattern: id))
       output.append(field: 4, true)
-      // A watch also ends when its user may not read the range any more.
-      if lowest > .zero { output.append(field: 5, lowest.inEtcd) }
-      let reason = lowest > .zero ? EtcdError.compacted : EtcdError(Failure(.permissionDenied))
-      output.append(field: 6, reason.text)
+      // A compact revision of zero means that the user lost permission to read the range.
+      if compactRevision > .zero { output.append(field: 5, compactRevision.etcdRevision) }
+      let reason =
+        compactRevision > .zero ? EtcdError.compacted : EtcdError(Failure(.permissionDenied))
+      output.append(field: 6, reason.message)
     }
   }
 
@@ -287,46 +305,52 @@ struct WatchCall: EtcdCall {
     }
   }
 
-  // MARK: News
+  // MARK: Events
 
   mutating func handleEvent(
-    _ news: EncodedWatchEvent,
-    of number: UInt32,
+    _ encodedEvent: EncodedWatchEvent,
+    for internalID: UInt32,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    guard watches[number]?.isCreated == true else {
-      watches[number]?.early.append(news)
+    guard watches[internalID]?.isCreated == true else {
+      watches[internalID]?.pendingEvents.append(encodedEvent)
       return
     }
-    deliver(news, number, &turn)
+    deliver(encodedEvent, internalID, &turn)
   }
 
-  private mutating func deliver(_ news: EncodedWatchEvent, _ number: UInt32, _ turn: inout EtcdTurn)
-  {
-    guard let watch = watches[number] else { return }
-    if let lowest = news.event.compactedBelow { return end(number, lowest: lowest, &turn) }
-    if news.event.hasMore, !watch.takesFragments,
-      watch.gathered.count + news.changes.count <= Self.messageByteLimit
+  private mutating func deliver(
+    _ encodedEvent: EncodedWatchEvent,
+    _ internalID: UInt32,
+    _ turn: inout EtcdTurn
+  ) {
+    guard let watch = watches[internalID] else { return }
+    if let compactRevision = encodedEvent.event.compactedBelow {
+      return terminateWatch(internalID, compactRevision: compactRevision, &turn)
+    }
+    if encodedEvent.event.hasMore, !watch.allowsFragments,
+      watch.bufferedChanges.count + encodedEvent.changes.count <= Self.messageByteLimit
     {
-      watches[number]?.gathered += news.changes
-      heldByteCount += news.changes.count
+      watches[internalID]?.bufferedChanges += encodedEvent.changes
+      heldByteCount += encodedEvent.changes.count
       return
     }
-    guard watch.wantsNotes || !watch.gathered.isEmpty || !news.changes.isEmpty else { return }
-    watches[number]?.gathered = []
-    heldByteCount -= watch.gathered.count
-    send(watch.id, at: news.event.revision, &turn) { output in
-      output.append(field: 7, news.event.hasMore && watch.takesFragments)
-      output += watch.gathered
-      output += news.changes
+    guard watch.notifiesProgress || !watch.bufferedChanges.isEmpty || !encodedEvent.changes.isEmpty
+    else { return }
+    watches[internalID]?.bufferedChanges = []
+    heldByteCount -= watch.bufferedChanges.count
+    send(watch.id, at: encodedEvent.event.revision, &turn) { output in
+      output.append(field: 7, encodedEvent.event.hasMore && watch.allowsFragments)
+      output += watch.bufferedChanges
+      output += encodedEvent.changes
     }
   }
 
-  // MARK: The end
+  // MARK: Cancellation
 
-  mutating func abandon(_ turn: inout EtcdTurn) {
-    for number in watches.keys.sorted() { turn.cancelWatch(number) }
+  mutating func cancel(_ turn: inout EtcdTurn) {
+    for internalID in watches.keys.sorted() { turn.cancelWatch(internalID) }
     watches = [:]
-    numbers = [:]
+    internalIDs = [:]
   }
 }

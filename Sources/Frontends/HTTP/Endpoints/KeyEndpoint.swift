@@ -2,7 +2,7 @@ import RoostReports
 import RoostBase
 import RoostWire
 
-/// `/v1/keys/KEY`: reads, writes and removes one key, and lists those that begin alike.
+/// The handler for `/v1/keys/KEY`, which reads, writes, or deletes a key, or lists keys by prefix.
 enum KeyEndpoint {
   static func exchange(
     for call: inout HTTPCall,
@@ -17,8 +17,8 @@ enum KeyEndpoint {
     guard (1...CommandLimits.keyByteCount).contains(key.count) else {
       throw HTTPError(
         .badRequest,
-        "a key has 1 to \(CommandLimits.keyByteCount) bytes",
-        hint: "add ?list to see the keys that begin so"
+        "invalid key length \(key.count): expected 1 to \(CommandLimits.keyByteCount) bytes",
+        hint: "add ?list to list keys by prefix"
       )
     }
     switch call.method {
@@ -26,7 +26,7 @@ enum KeyEndpoint {
     case .put: return try write(&call, key)
     case .delete: return try remove(&call, key)
     case .head, .post, .options:
-      throw HTTPError(.methodNotAllowed, "a key takes GET, PUT and DELETE")
+      throw HTTPError(.methodNotAllowed, "method not allowed: expected GET, PUT, or DELETE")
     }
   }
 
@@ -39,20 +39,20 @@ enum KeyEndpoint {
     let get = Get(key: key, revision: Revision(try call.target.takeNumber("at") ?? 0))
     let level: ReadLevel = try call.target.takeFlag("local") ? .serializable : .linearizable
     let isJSON = try call.target.takeFlag("json")
-    let known = call.head.ifNoneMatch
+    let cachedETag = call.head.ifNoneMatch
     return UnaryExchange { turn in
       turn.submit(.get(get), level)
-    } answer: { (reply) throws(HTTPError) in
-      guard case .value(let revision, let found) = reply else { throw .unexpectedReply }
-      guard let found else {
-        var refusal = HTTPError(.notFound, "there is no such key")
-        refusal.details = [.init("revision", .number(revision.rawValue))]
-        throw refusal
+    } makeResponse: { (reply) throws(HTTPError) in
+      guard case .value(let revision, let entry) = reply else { throw .unexpectedReply }
+      guard let entry else {
+        var error = HTTPError(.notFound, "key not found")
+        error.details = [.init("revision", .number(revision.rawValue))]
+        throw error
       }
-      var response = isJSON ? HTTPResponse(json: found.json) : HTTPResponse(value: found.value)
-      if known == found.entityTag { response = HTTPResponse(.notModified) }
-      response.fields += found.fields
-      response.fields.append(.init("Roost-Store-Revision", "\(revision)"))
+      var response = isJSON ? HTTPResponse(json: entry.json) : HTTPResponse(value: entry.value)
+      if cachedETag == entry.entityTag { response = HTTPResponse(.notModified) }
+      response.headers += entry.headers
+      response.headers.append(.init("Roost-Store-Revision", "\(revision)"))
       return response
     }
   }
@@ -64,7 +64,10 @@ enum KeyEndpoint {
     _ key: [UInt8]
   ) throws(HTTPError) -> any HTTPExchange {
     guard call.body.count <= CommandLimits.valueByteCount else {
-      throw HTTPError(.contentTooLarge, "a value has at most 1.5 MiB")
+      throw HTTPError(
+        .contentTooLarge,
+        "value is too large: \(call.body.count) bytes (limit \(CommandLimits.valueByteCount))"
+      )
     }
     var options = WriteOptions()
     options.condition = try condition(call.head)
@@ -73,15 +76,15 @@ enum KeyEndpoint {
     let put = Put(key: key, value: call.body, options: options)
     return UnaryExchange { (turn) throws(HTTPError) in
       turn.submit(.operation(.put(put)), as: try turn.identity())
-    } answer: { (reply) throws(HTTPError) in
-      guard case .written(let written) = reply else { throw .unexpectedReply }
+    } makeResponse: { (reply) throws(HTTPError) in
+      guard case .written(let result) = reply else { throw .unexpectedReply }
       var response = HTTPResponse(
         json: .members(
-          ("revision", .number(written.revision.rawValue)),
-          ("version", .number(written.version))
+          ("revision", .number(result.revision.rawValue)),
+          ("version", .number(result.version))
         )
       )
-      response.fields.append(.init("ETag", "\"\(written.revision)\""))
+      response.headers.append(.init("ETag", "\"\(result.revision)\""))
       return response
     }
   }
@@ -96,25 +99,28 @@ enum KeyEndpoint {
     let delete = Delete(key: key, options: options)
     return UnaryExchange { (turn) throws(HTTPError) in
       turn.submit(.operation(.delete(delete)), as: try turn.identity())
-    } answer: { (reply) throws(HTTPError) in
-      guard case .deleted(let deleted) = reply else { throw .unexpectedReply }
+    } makeResponse: { (reply) throws(HTTPError) in
+      guard case .deleted(let result) = reply else { throw .unexpectedReply }
       return HTTPResponse(
         json: .members(
-          ("revision", .number(deleted.revision.rawValue)),
-          ("deleted", .number(deleted.count))
+          ("revision", .number(result.revision.rawValue)),
+          ("deleted", .number(result.count))
         )
       )
     }
   }
 
-  /// What must be so for a write to happen.
+  /// Parses the write's precondition from the `If-Match` or `If-None-Match` header.
   ///
-  /// A quoted number is the `ETag` that a read answered: the revision of the key's last change, which no other change
-  /// ever has. A bare number is the key's version, which begins anew when the key does.
+  /// A quoted number is an `ETag`, which holds the key's modification revision and never repeats.
+  /// An unquoted number is the key's version, which resets when the key is deleted and recreated.
   private static func condition(_ head: HTTPHead) throws(HTTPError) -> Condition? {
-    if let none = head.ifNoneMatch {
-      guard none == "*", head.ifMatch == nil else {
-        throw HTTPError(.badRequest, "a write takes If-None-Match: * alone, or If-Match")
+    if let ifNoneMatch = head.ifNoneMatch {
+      guard ifNoneMatch == "*", head.ifMatch == nil else {
+        throw HTTPError(
+          .badRequest,
+          "invalid precondition: use either If-None-Match: * or If-Match"
+        )
       }
       return .absent
     }
@@ -127,57 +133,57 @@ enum KeyEndpoint {
     guard let version = UInt64(digits: match.utf8) else {
       throw HTTPError(
         .badRequest,
-        "If-Match is neither an ETag nor a version",
-        hint: "send the ETag with its quotes, as it was answered"
+        "invalid If-Match header '\(match)': expected an ETag or a version number",
+        hint: "send the ETag exactly as received, including the quotes"
       )
     }
     return .version(version)
   }
 
-  /// The grant that a write is made under: `lock` and `token`.
+  /// Parses the `lock` and `token` parameters of a fenced write.
   private static func fence(_ call: inout HTTPCall) throws(HTTPError) -> Fence? {
     let (name, token) = (try call.target.take("lock"), try call.target.takeNumber("token"))
     guard name != nil || token != nil else { return nil }
     guard let name, let token, (1...CommandLimits.lockNameByteCount).contains(name.count) else {
-      throw HTTPError(.badRequest, "a write under a lock names the lock and its token")
+      throw HTTPError(.badRequest, "a fenced write requires valid 'lock' and 'token' parameters")
     }
     return Fence(lock: name, token: token)
   }
 
   private static func lifetime(_ call: inout HTTPCall) throws(HTTPError) -> KeyLifetime {
     let lease = try call.target.takeNumber("lease")
-    let time = try call.target.takeMilliseconds("ttl")
-    switch (lease, time) {
+    let ttl = try call.target.takeMilliseconds("ttl")
+    switch (lease, ttl) {
     case (nil, nil): return .unbounded
     case (let lease?, nil): return .lease(lease)
-    case (nil, let time?): return .milliseconds(time)
-    case (_?, _?): throw HTTPError(.badRequest, "a key has a ttl or a lease, not both")
+    case (nil, let ttl?): return .milliseconds(ttl)
+    case (_?, _?): throw HTTPError(.badRequest, "'ttl' and 'lease' are mutually exclusive")
     }
   }
 }
 
 extension KeyValue {
-  /// Names this state of the key: no other change has its revision.
+  /// The `ETag` value, which is the key's modification revision in quotes.
   var entityTag: String { "\"\(modified)\"" }
 
-  var fields: [HTTPResponse.Field] {
-    var fields: [HTTPResponse.Field] = [
+  var headers: [HTTPResponse.Header] {
+    var headers: [HTTPResponse.Header] = [
       .init("ETag", entityTag), .init("Roost-Revision", "\(modified)"),
       .init("Roost-Version", "\(version)"),
     ]
-    if lease > 0 { fields.append(.init("Roost-Lease", "\(lease)")) }
-    return fields
+    if lease > 0 { headers.append(.init("Roost-Lease", "\(lease)")) }
+    return headers
   }
 }
 
 extension HTTPResponse {
-  /// A value as it is; a browser shows it as text and never as a page.
+  /// Creates a response for a raw value, with headers that stop browsers from rendering it as HTML.
   init(value: [UInt8]) {
     let isText = String(validating: value, as: UTF8.self) != nil
     self.init(
       type: isText ? "text/plain; charset=utf-8" : "application/octet-stream",
       body: value
     )
-    fields.append(Field("Content-Security-Policy", "default-src 'none'; sandbox"))
+    headers.append(Header("Content-Security-Policy", "default-src 'none'; sandbox"))
   }
 }

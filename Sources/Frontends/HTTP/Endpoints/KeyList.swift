@@ -2,33 +2,33 @@ import RoostReports
 import RoostBase
 import RoostWire
 
-/// `GET /v1/keys/PREFIX?list`: keys that begin alike, a page at a time.
+/// The handler for `GET /v1/keys/PREFIX?list`, which returns one page of keys with a prefix.
 struct KeyList: HTTPExchange {
   static let defaultLimit: UInt32 = 100
   static let maxLimit: UInt32 = 500
 
   private var query: RangeQuery
   private let level: ReadLevel
-  private let withValues: Bool
+  private let includesValues: Bool
 
   init(_ call: inout HTTPCall, prefix: [UInt8]) throws(HTTPError) {
     var range = KeyRange(prefix: prefix)
-    // The first key behind another one is that key with a zero byte.
+    // Appending a zero byte gives the smallest key greater than `after`.
     if let after = try call.target.take("after"), !after.lexicographicallyPrecedes(range.start) {
       range = KeyRange(from: after + [0], to: range.end)
     }
     query = RangeQuery(range)
     query.limit = try Self.limit(&call)
     query.revision = Revision(try call.target.takeNumber("at") ?? 0)
-    withValues = try call.target.takeFlag("values")
+    includesValues = try call.target.takeFlag("values")
     level = try call.target.takeFlag("local") ? .serializable : .linearizable
   }
 
-  /// How many items a client wants at once.
+  /// Parses the page size from the `limit` parameter.
   static func limit(_ call: inout HTTPCall) throws(HTTPError) -> UInt32 {
     guard let limit = try call.target.takeNumber("limit") else { return defaultLimit }
     guard (1...UInt64(maxLimit)).contains(limit) else {
-      throw HTTPError(.badRequest, "limit is 1 to \(maxLimit)")
+      throw HTTPError(.badRequest, "invalid limit \(limit): expected 1 to \(maxLimit)")
     }
     return UInt32(limit)
   }
@@ -42,7 +42,7 @@ struct KeyList: HTTPExchange {
   ) throws(HTTPError) {
     guard case .page(let page) = try Reply(reply) else { throw .unexpectedReply }
     if page.entries.isEmpty, let next = page.next {
-      // Only removed keys were seen; what a page may look at is bounded.
+      // The scan used up its budget on deleted keys, so continue from where it stopped.
       query = query.resuming(from: next, at: page.revision)
       return turn.submit(.range(query), .serializable)
     }
@@ -51,7 +51,7 @@ struct KeyList: HTTPExchange {
       HTTPResponse(
         json: .members(
           ("revision", .number(page.revision.rawValue)),
-          ("keys", .list(page.entries.map { $0.describe(withValue: withValues) })),
+          ("keys", .array(page.entries.map { $0.describe(withValue: includesValues) })),
           ("next", last.map { JSON(bytes: $0) })
         )
       )
@@ -60,7 +60,7 @@ struct KeyList: HTTPExchange {
 }
 
 extension RangeQuery {
-  /// The same question from `start` on, at the revision that was read before.
+  /// Returns a query that continues this one from `start` at the given revision.
   func resuming(from start: [UInt8], at revision: Revision) -> RangeQuery {
     var query = RangeQuery(KeyRange(from: start, to: range.end))
     query.limit = limit
@@ -70,14 +70,15 @@ extension RangeQuery {
   }
 }
 
-/// `GET /v1/keys/PREFIX?list&delimiter=/`: what there is one level below, as folders are listed.
+/// The handler for `GET /v1/keys/PREFIX?list&delimiter=/`, which lists keys like a directory.
 ///
-/// Keys that go on behind the next delimiter are told as one prefix with their number. Each prefix is passed over in one
-/// step, however many keys it has. The numbers are of moments close to each other, not of one revision.
+/// Keys that contain the delimiter after the prefix are grouped into a common prefix and a count.
+/// Skipping a group takes one query regardless of its size. The counts come from separate queries,
+/// so they may reflect different revisions.
 struct KeyGroups: HTTPExchange {
-  private static let pageBytes: UInt32 = 64 << 10
-  private static let count = 1
-  private static let range = 0
+  private static let pageByteLimit: UInt32 = 64 << 10
+  private static let countStep = 1
+  private static let rangeStep = 0
 
   private let prefix: [UInt8]
   private let delimiter: [UInt8]
@@ -89,12 +90,12 @@ struct KeyGroups: HTTPExchange {
 
   private var keys: [JSON] = []
   private var groups: [(prefix: [UInt8], count: UInt64)] = []
-  /// The last key or prefix that was told, if there are more.
-  private var next: [UInt8]?
+  /// The pagination cursor: the last key or prefix listed, or `nil` if there are no more.
+  private var cursor: [UInt8]?
 
   init(_ call: inout HTTPCall, prefix: [UInt8], delimiter: [UInt8]) throws(HTTPError) {
     guard (1...16).contains(delimiter.count) else {
-      throw HTTPError(.badRequest, "a delimiter has 1 to 16 bytes", hint: "delimiter=/")
+      throw HTTPError(.badRequest, "delimiter must be 1 to 16 bytes long", hint: "use delimiter=/")
     }
     self.prefix = prefix
     self.delimiter = delimiter
@@ -104,12 +105,12 @@ struct KeyGroups: HTTPExchange {
     start = range.start
     end = range.end
     if let after = try call.target.take("after") {
-      // Behind a prefix comes what does not begin with it.
+      // If the cursor is a group, skip every key in that group.
       let isGroup = after.count > prefix.count && after.suffix(delimiter.count) == delimiter[...]
-      guard let behind = isGroup ? KeyRange(prefix: after).end : after + [0] else {
-        throw HTTPError(.badRequest, "nothing stands behind that key")
+      guard let nextStart = isGroup ? KeyRange(prefix: after).end : after + [0] else {
+        throw HTTPError(.badRequest, "invalid 'after' parameter: no key can follow this prefix")
       }
-      if behind.lexicographicallyPrecedes(start) == false { start = behind }
+      if nextStart.lexicographicallyPrecedes(start) == false { start = nextStart }
     }
   }
 
@@ -120,8 +121,8 @@ struct KeyGroups: HTTPExchange {
   private func requestPage(_ turn: inout HTTPTurn, _ level: ReadLevel = .serializable) {
     var query = RangeQuery(KeyRange(from: start, to: end))
     query.limit = UInt32(limit)
-    query.byteLimit = Self.pageBytes
-    turn.submit(.range(query), level, step: Self.range)
+    query.byteLimit = Self.pageByteLimit
+    turn.submit(.range(query), level, step: Self.rangeStep)
   }
 
   mutating func handleReply(
@@ -130,17 +131,17 @@ struct KeyGroups: HTTPExchange {
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {
     guard case .page(let page) = try Reply(reply) else { throw .unexpectedReply }
-    if step == Self.count {
+    if step == Self.countStep {
       groups[groups.count - 1].count = page.count
-      guard let behind = groups.last.flatMap({ KeyRange(prefix: $0.prefix).end }),
-        end.map({ behind.lexicographicallyPrecedes($0) }) ?? true
+      guard let nextStart = groups.last.flatMap({ KeyRange(prefix: $0.prefix).end }),
+        end.map({ nextStart.lexicographicallyPrecedes($0) }) ?? true
       else {
-        next = nil
+        cursor = nil
         return respond(&turn)
       }
-      start = behind
+      start = nextStart
       guard keys.count + groups.count < limit else {
-        next = groups.last?.prefix
+        cursor = groups.last?.prefix
         return respond(&turn)
       }
       return requestPage(&turn)
@@ -152,27 +153,28 @@ struct KeyGroups: HTTPExchange {
         groups.append((group, 0))
         var query = RangeQuery(KeyRange(prefix: group))
         query.countOnly = true
-        return turn.submit(.range(query), .serializable, step: Self.count)
+        return turn.submit(.range(query), .serializable, step: Self.countStep)
       }
       keys.append(entry.describe(withValue: false))
-      next = entry.key
+      cursor = entry.key
     }
-    guard let behind = page.next else {
-      next = nil
+    guard let nextStart = page.next else {
+      cursor = nil
       return respond(&turn)
     }
-    start = behind
+    start = nextStart
     requestPage(&turn)
   }
 
-  /// The key up to the first delimiter behind the prefix; nil if there is none.
+  /// Returns the key up to and including the first delimiter after the prefix, or `nil` if there is
+  /// no such delimiter.
   private func group(of key: [UInt8]) -> [UInt8]? {
-    var place = prefix.count
-    while place + delimiter.count <= key.count {
-      if key[place..<(place + delimiter.count)] == delimiter[...] {
-        return Array(key[..<(place + delimiter.count)])
+    var offset = prefix.count
+    while offset + delimiter.count <= key.count {
+      if key[offset..<(offset + delimiter.count)] == delimiter[...] {
+        return Array(key[..<(offset + delimiter.count)])
       }
-      place += 1
+      offset += 1
     }
     return nil
   }
@@ -185,9 +187,9 @@ struct KeyGroups: HTTPExchange {
       HTTPResponse(
         json: .members(
           ("revision", .number(revision.rawValue)),
-          ("prefixes", .list(prefixes)),
-          ("keys", .list(keys)),
-          ("next", next.map { JSON(bytes: $0) })
+          ("prefixes", .array(prefixes)),
+          ("keys", .array(keys)),
+          ("next", cursor.map { JSON(bytes: $0) })
         )
       )
     )

@@ -2,18 +2,18 @@ import RoostReports
 import RoostBase
 import RoostWire
 
-/// `/v1/leases`: times to live that many keys share.
+/// The handler for `/v1/leases`, which grants, renews, revokes, and inspects leases.
 enum LeaseEndpoint {
   static func grant(_ call: inout HTTPCall) throws(HTTPError) -> any HTTPExchange {
     guard let ttl = try call.target.takeMilliseconds("ttl") else {
-      throw HTTPError(.badRequest, "the parameter ttl is missing", hint: "add ?ttl=30s")
+      throw HTTPError(.badRequest, "missing required parameter 'ttl'", hint: "add ?ttl=30s")
     }
     return UnaryExchange { (turn) throws(HTTPError) in
       turn.submit(.grantLease(ttl: ttl), as: try turn.identity())
-    } answer: { (reply) throws(HTTPError) in
+    } makeResponse: { (reply) throws(HTTPError) in
       guard case .leaseGranted(let id, let ttl) = reply else { throw .unexpectedReply }
       return HTTPResponse(
-        json: .members(("lease", .text("\(id)")), ("ttl", .seconds(ttl * 1_000_000)))
+        json: .members(("lease", .string("\(id)")), ("ttl", .seconds(ttl * 1_000_000)))
       )
     }
   }
@@ -23,46 +23,46 @@ enum LeaseEndpoint {
     id text: [UInt8]
   ) throws(HTTPError) -> any HTTPExchange {
     guard let id = UInt64(digits: text) else {
-      throw HTTPError(.notFound, "a lease is named by its number")
+      throw HTTPError(.notFound, "invalid lease ID: expected a decimal number")
     }
-    try call.expect(.get, .put, .delete)
+    try call.requireMethod(.get, .put, .delete)
     switch call.method {
     case .put: return renew(id)
     case .delete: return revoke(id)
-    default: return show(id)
+    default: return inspect(id)
     }
   }
 
   private static func renew(_ id: UInt64) -> any HTTPExchange {
     UnaryExchange { (turn) throws(HTTPError) in
       turn.submit(.renewLeases([id]), as: try turn.identity())
-    } answer: { (reply) throws(HTTPError) in
-      guard case .renewed(let lives) = reply else { throw .unexpectedReply }
-      guard lives == [true] else { throw HTTPError(Failure(.leaseNotFound)) }
-      return HTTPResponse(json: .members(("lease", .text("\(id)")), ("renewed", .flag(true))))
+    } makeResponse: { (reply) throws(HTTPError) in
+      guard case .renewed(let results) = reply else { throw .unexpectedReply }
+      guard results == [true] else { throw HTTPError(Failure(.leaseNotFound)) }
+      return HTTPResponse(json: .members(("lease", .string("\(id)")), ("renewed", .bool(true))))
     }
   }
 
   private static func revoke(_ id: UInt64) -> any HTTPExchange {
     UnaryExchange { (turn) throws(HTTPError) in
       turn.submit(.revokeLease(id), as: try turn.identity())
-    } answer: { (reply) throws(HTTPError) in
+    } makeResponse: { (reply) throws(HTTPError) in
       guard case .done = reply else { throw .unexpectedReply }
-      return HTTPResponse(json: .members(("lease", .text("\(id)")), ("revoked", .flag(true))))
+      return HTTPResponse(json: .members(("lease", .string("\(id)")), ("revoked", .bool(true))))
     }
   }
 
-  private static func show(_ id: UInt64) -> any HTTPExchange {
+  private static func inspect(_ id: UInt64) -> any HTTPExchange {
     UnaryExchange { turn in
       turn.submit(.lease(id, limit: 100))
-    } answer: { (reply) throws(HTTPError) in
+    } makeResponse: { (reply) throws(HTTPError) in
       guard case .inspection(.lease(let lease, let keys)) = reply else { throw .unexpectedReply }
       return HTTPResponse(json: JSONReport.describe(lease, keys))
     }
   }
 }
 
-/// `GET /v1/sessions`: the clients that hold locks, wait for some, or own keys that end with them.
+/// The handler for `GET /v1/sessions`, which returns one page of open sessions.
 enum SessionList {
   static func exchange(_ call: inout HTTPCall) throws(HTTPError) -> any HTTPExchange {
     let after = try call.target.takeNumber("after") ?? 0
@@ -70,13 +70,13 @@ enum SessionList {
     let level: ReadLevel = try call.target.takeFlag("local") ? .serializable : .linearizable
     return UnaryExchange { turn in
       turn.submit(.sessions(after: after, limit: limit), level)
-    } answer: { (reply) throws(HTTPError) in
+    } makeResponse: { (reply) throws(HTTPError) in
       guard case .inspection(.sessions(let sessions)) = reply else { throw .unexpectedReply }
       let next = sessions.count == Int(limit) ? sessions.last?.id : nil
       return HTTPResponse(
         json: .members(
-          ("sessions", .list(sessions.map(JSONReport.describe))),
-          ("next", next.map { .text("\($0)") })
+          ("sessions", .array(sessions.map(JSONReport.describe))),
+          ("next", next.map { .string("\($0)") })
         )
       )
     }

@@ -3,9 +3,9 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// `/v1/locks/NAME`: takes, renews, gives back and shows one lock.
+/// The handler for `/v1/locks/NAME`, which acquires, renews, releases, or inspects a lock.
 enum LockEndpoint {
-  /// Marks the grants that were taken over HTTP: each has a session of its own, which holds nothing else.
+  /// The owner ID of grants acquired over HTTP, each of which has a dedicated session.
   static let owner: UInt64 = 0x4854_5450
 
   static func exchange(
@@ -15,55 +15,56 @@ enum LockEndpoint {
     guard (1...CommandLimits.lockNameByteCount).contains(name.count) else {
       throw HTTPError(
         .badRequest,
-        "a lock's name has 1 to \(CommandLimits.lockNameByteCount) bytes"
+        "invalid lock name length \(name.count): expected 1 to \(CommandLimits.lockNameByteCount) bytes"
       )
     }
     switch call.method {
     case .post: return try LockAcquireExchange(&call, name: name)
-    case .put: return HeldLockExchange(name, try token(&call), isReleased: false)
+    case .put: return HeldLockExchange(name, try token(&call), shouldRelease: false)
     case .delete:
-      if try call.target.takeFlag("force") { return force(name) }
-      return HeldLockExchange(name, try token(&call), isReleased: true)
-    case .get: return try show(&call, name)
+      if try call.target.takeFlag("force") { return forceRelease(name) }
+      return HeldLockExchange(name, try token(&call), shouldRelease: true)
+    case .get: return try inspect(&call, name)
     case .head, .options:
-      throw HTTPError(.methodNotAllowed, "a lock takes GET, POST, PUT and DELETE")
+      throw HTTPError(.methodNotAllowed, "method not allowed: expected GET, POST, PUT, or DELETE")
     }
   }
 
   private static func token(_ call: inout HTTPCall) throws(HTTPError) -> UInt64 {
     guard let token = try call.target.takeNumber("token") else {
-      throw HTTPError(.badRequest, "the parameter token is missing: the one of the grant")
+      throw HTTPError(.badRequest, "missing required parameter 'token' (the lock's fencing token)")
     }
     return token
   }
 
-  private static func force(_ name: [UInt8]) -> any HTTPExchange {
+  private static func forceRelease(_ name: [UInt8]) -> any HTTPExchange {
     UnaryExchange { (turn) throws(HTTPError) in
       turn.submit(.forceRelease(name), as: try turn.identity(scope: [2] + name))
-    } answer: { (reply) throws(HTTPError) in
+    } makeResponse: { (reply) throws(HTTPError) in
       guard case .done = reply else { throw .unexpectedReply }
-      return HTTPResponse(json: .members(("released", .flag(true))))
+      return HTTPResponse(json: .members(("released", .bool(true))))
     }
   }
 
-  private static func show(
+  private static func inspect(
     _ call: inout HTTPCall,
     _ name: [UInt8]
   ) throws(HTTPError) -> any HTTPExchange {
     let level: ReadLevel = try call.target.takeFlag("local") ? .serializable : .linearizable
     return UnaryExchange { turn in
       turn.submit(.lock(name, limit: 100), level)
-    } answer: { (reply) throws(HTTPError) in
+    } makeResponse: { (reply) throws(HTTPError) in
       guard case .inspection(.lock(let lock)) = reply else { throw .unexpectedReply }
       return HTTPResponse(json: JSONReport.describe(name, lock))
     }
   }
 }
 
-/// `POST /v1/locks/NAME`: a session is opened, the lock is taken under it, and the response has the token.
+/// The handler for `POST /v1/locks/NAME`, which acquires a lock and returns its fencing token.
 ///
-/// A lock belongs to a session, and so a session is made for each grant: whoever has the token renews it with `PUT` and
-/// ends it with `DELETE`. If neither comes within the time to live, the session ends and the lock is free.
+/// Locks belong to sessions, so each request opens its own session. A client with the token can
+/// renew the session with `PUT` or close it with `DELETE`. If neither arrives within the TTL, the
+/// session expires and the lock is released.
 struct LockAcquireExchange: HTTPExchange {
   private enum Step: Int {
     case open, acquire, keepAlive, close, inspect
@@ -73,22 +74,24 @@ struct LockAcquireExchange: HTTPExchange {
 
   private let name: [UInt8]
   private let ttl: UInt64
-  private let wait: UInt64
+  private let waitMilliseconds: UInt64
   private let mode: Acquire.Mode
   private let label: [UInt8]
   private var session: SessionID?
   private var deadline = Instant.distantFuture
-  /// Why the lock was not got; who holds it is found out before the client is told.
+  /// The acquire error, deferred until the lock's current holders have been added to it.
   private var rejection: HTTPError?
 
   init(_ call: inout HTTPCall, name: [UInt8]) throws(HTTPError) {
     self.name = name
     ttl = try call.target.takeMilliseconds("ttl") ?? 15_000
-    wait = try call.target.takeMilliseconds("wait") ?? 0
+    waitMilliseconds = try call.target.takeMilliseconds("wait") ?? 0
     mode = try call.target.takeFlag("shared") ? .shared : .exclusive
     let label = try call.target.take("label") ?? Array((call.head.userAgent ?? "").utf8)
     self.label = Array(label.prefix(CommandLimits.labelByteCount))
-    guard wait <= 3_600_000 else { throw HTTPError(.badRequest, "wait is at most 1h") }
+    guard waitMilliseconds <= 3_600_000 else {
+      throw HTTPError(.badRequest, "'wait' must not exceed 1h")
+    }
   }
 
   func begin(_ turn: inout HTTPTurn) throws(HTTPError) {
@@ -100,7 +103,7 @@ struct LockAcquireExchange: HTTPExchange {
 
   private func acquire(_ session: SessionID, _ turn: inout HTTPTurn) {
     let command = Command.acquire(
-      Acquire([Acquire.Target(name, mode)], owner: LockEndpoint.owner, wait: wait)
+      Acquire([Acquire.Target(name, mode)], owner: LockEndpoint.owner, wait: waitMilliseconds)
     )
     let identity = RequestIdentity.session(session, Self.sequence, firstIncomplete: Self.sequence)
     turn.submit(command, as: identity, step: Step.acquire.rawValue)
@@ -123,7 +126,8 @@ struct LockAcquireExchange: HTTPExchange {
         )
       }
       session = opened.session
-      let timeout = Duration.milliseconds(wait) + turn.settings.retryTimeout + .seconds(5)
+      let timeout =
+        Duration.milliseconds(waitMilliseconds) + turn.configuration.retryTimeout + .seconds(5)
       deadline = turn.context.now.advanced(by: timeout)
       acquire(opened.session, &turn)
     case .acquire:
@@ -133,7 +137,7 @@ struct LockAcquireExchange: HTTPExchange {
     case .inspect:
       if case .inspection(.lock(let lock))? = try? RoostWire.Reply(decodingAll: reply) {
         rejection?.details.append(
-          .init("holders", .list(lock.holders.map { JSON(bytes: $0.label) }))
+          .init("holders", .array(lock.holders.map { JSON(bytes: $0.label) }))
         )
       }
       throw rejection ?? .unexpectedReply
@@ -143,7 +147,7 @@ struct LockAcquireExchange: HTTPExchange {
 
   mutating func handle(
     event: borrowing Span<UInt8>,
-    about session: UInt64,
+    forSession session: UInt64,
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {
     guard session == self.session?.rawValue, rejection == nil,
@@ -152,7 +156,7 @@ struct LockAcquireExchange: HTTPExchange {
     try handleOutcome(reply, &turn)
   }
 
-  /// Takes what became of the acquire, whether as its reply or as news.
+  /// Handles the result of the acquire request, which arrives as either a reply or an event.
   private mutating func handleOutcome(_ reply: Reply, _ turn: inout HTTPTurn) throws(HTTPError) {
     switch reply {
     case .lock(.granted(let token)):
@@ -160,25 +164,27 @@ struct LockAcquireExchange: HTTPExchange {
         HTTPResponse(
           json: .members(
             ("lock", JSON(bytes: name)),
-            ("token", .text("\(token)")),
+            ("token", .string("\(token)")),
             ("ttl", .seconds(ttl * 1_000_000)),
-            ("session", session.map { .text("\($0)") })
+            ("session", session.map { .string("\($0)") })
           )
         )
       )
-    case .lock(.waiting): turn.wakeAt = turn.context.now.advanced(by: renewalInterval)
+    case .lock(.waiting): turn.timerDeadline = turn.context.now.advanced(by: renewalInterval)
     case .failure(let failure): try handleFailure(failure, &turn)
     default: throw .unexpectedReply
     }
   }
 
-  /// The session is renewed three times within its time to live, and the lock asked for again: news may be lost.
+  /// The interval between session renewals while waiting for the lock.
+  ///
+  /// Each renewal also resends the acquire request, in case the grant event was lost.
   private var renewalInterval: Duration { .milliseconds(min(max(ttl / 3, 50), 2000)) }
 
-  mutating func wake(_ turn: inout HTTPTurn) throws(HTTPError) {
+  mutating func handleTimer(_ turn: inout HTTPTurn) throws(HTTPError) {
     guard let session, turn.context.now < deadline else {
-      var rejection = HTTPError(.timedOut, "no answer in time; the lock may still be taken")
-      rejection.hint = "it is free again when the time to live is over"
+      var rejection = HTTPError(.timedOut, "request timed out; the lock may still be acquired")
+      rejection.hint = "if acquired, the lock is released when its TTL expires"
       rejection.isOutcomeUnknown = true
       throw rejection
     }
@@ -186,7 +192,7 @@ struct LockAcquireExchange: HTTPExchange {
     let identity = RequestIdentity.session(session, .zero, firstIncomplete: .zero)
     turn.submit(.keepAlive, as: identity, step: Step.keepAlive.rawValue)
     acquire(session, &turn)
-    turn.wakeAt = turn.context.now.advanced(by: renewalInterval)
+    turn.timerDeadline = turn.context.now.advanced(by: renewalInterval)
   }
 
   private mutating func handleFailure(_ failure: Failure, _ turn: inout HTTPTurn) throws(HTTPError)
@@ -195,8 +201,8 @@ struct LockAcquireExchange: HTTPExchange {
     guard let session, failure.code != .sessionExpired else {
       rejection = HTTPError(
         .conflict,
-        "the session of this request has ended",
-        hint: "send a new Idempotency-Key to ask for the lock anew"
+        "the session for this request has expired or was closed",
+        hint: "retry with a new Idempotency-Key"
       )
       throw rejection
     }
@@ -207,20 +213,21 @@ struct LockAcquireExchange: HTTPExchange {
     guard failure.code == .lockBusy || failure.code == .lockTimedOut else { throw rejection }
     self.rejection = rejection
     turn.submit(.lock(name, limit: 3), .serializable, step: Step.inspect.rawValue)
-    turn.wakeAt = turn.context.now.advanced(by: .seconds(1))
+    turn.timerDeadline = turn.context.now.advanced(by: .seconds(1))
   }
 }
 
-/// `PUT` and `DELETE /v1/locks/NAME?token=N`: renews or ends the session under which a lock was taken over HTTP.
+/// The handler for `PUT` and `DELETE /v1/locks/NAME?token=N`, which renews or closes the session of
+/// a lock acquired over HTTP.
 struct HeldLockExchange: HTTPExchange {
   private let name: [UInt8]
   private let token: UInt64
-  private let isReleased: Bool
+  private let shouldRelease: Bool
 
-  init(_ name: [UInt8], _ token: UInt64, isReleased: Bool) {
+  init(_ name: [UInt8], _ token: UInt64, shouldRelease: Bool) {
     self.name = name
     self.token = token
-    self.isReleased = isReleased
+    self.shouldRelease = shouldRelease
   }
 
   func begin(_ turn: inout HTTPTurn) { turn.submit(.lock(name, limit: 250)) }
@@ -237,8 +244,8 @@ struct HeldLockExchange: HTTPExchange {
         HTTPResponse(
           json: .members(
             ("lock", JSON(bytes: name)),
-            ("token", .text("\(token)")),
-            (isReleased ? "released" : "renewed", .flag(true))
+            ("token", .string("\(token)")),
+            (shouldRelease ? "released" : "renewed", .bool(true))
           )
         )
       )
@@ -251,42 +258,42 @@ struct HeldLockExchange: HTTPExchange {
     guard holder.owner == LockEndpoint.owner, holder.sequence == LockAcquireExchange.sequence else {
       throw HTTPError(
         .conflict,
-        "a client of Roost's own protocol holds that lock and renews it itself",
-        hint: "DELETE with ?force takes it away"
+        "lock is held by a native client, so it can't be renewed or released by token",
+        hint: "use DELETE with ?force to revoke the lock"
       )
     }
-    // The acquire was the session's first request; nothing but its end follows.
-    let sequence = isReleased ? SequenceNumber(holder.sequence.rawValue + 1) : .zero
+    // The acquire is the session's only sequenced request, so the close uses the next number.
+    let sequence = shouldRelease ? SequenceNumber(holder.sequence.rawValue + 1) : .zero
     turn.submit(
-      isReleased ? .closeSession : .keepAlive,
+      shouldRelease ? .closeSession : .keepAlive,
       as: .session(holder.session, sequence, firstIncomplete: sequence),
       step: 1
     )
   }
 }
 
-/// `GET /v1/locks`: locks in use, each with who holds it and who is next.
+/// The handler for `GET /v1/locks`, which lists active locks with their holders and waiters.
 struct LockList: HTTPExchange {
   private static let maxRequestsPerLock: UInt32 = 8
 
-  private let from: [UInt8]
+  private let startName: [UInt8]
   private let limit: UInt32
   private let level: ReadLevel
   private var names: [[UInt8]] = []
   private var details: [JSON?] = []
 
   init(_ call: inout HTTPCall) throws(HTTPError) {
-    from = try call.target.take("after").map { $0 + [0] } ?? []
+    startName = try call.target.take("after").map { $0 + [0] } ?? []
     limit = min(try KeyList.limit(&call), 100)
     level = try call.target.takeFlag("local") ? .serializable : .linearizable
-    guard from.count <= CommandLimits.lockNameByteCount else {
-      throw HTTPError(.badRequest, "a lock's name has at most 1023 bytes here")
+    guard startName.count <= CommandLimits.lockNameByteCount else {
+      throw HTTPError(.badRequest, "'after' must not exceed 1023 bytes")
     }
   }
 
   var heldByteCount: Int { names.count * 512 }
 
-  func begin(_ turn: inout HTTPTurn) { turn.submit(.locks(from: from, limit: limit), level) }
+  func begin(_ turn: inout HTTPTurn) { turn.submit(.locks(from: startName, limit: limit), level) }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
@@ -297,8 +304,8 @@ struct LockList: HTTPExchange {
     case .inspection(.locks(let locks)) where step == 0:
       names = locks.map(\.name)
       details = Array(repeating: nil, count: names.count)
-      for (place, name) in names.enumerated() {
-        turn.submit(.lock(name, limit: Self.maxRequestsPerLock), .serializable, step: place + 1)
+      for (index, name) in names.enumerated() {
+        turn.submit(.lock(name, limit: Self.maxRequestsPerLock), .serializable, step: index + 1)
       }
     case .inspection(.lock(let lock)) where names.indices.contains(step - 1):
       details[step - 1] = JSONReport.describe(names[step - 1], lock)
@@ -309,7 +316,7 @@ struct LockList: HTTPExchange {
     turn.respond(
       HTTPResponse(
         json: .members(
-          ("locks", .list(details.compactMap(\.self))),
+          ("locks", .array(details.compactMap(\.self))),
           ("next", next.map { JSON(bytes: $0) })
         )
       )

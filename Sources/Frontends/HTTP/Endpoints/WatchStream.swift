@@ -3,28 +3,29 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// `GET /v1/watch/PREFIX`: every change of the keys that begin so, as server-sent events.
+/// The handler for `GET /v1/watch/PREFIX`, which streams key changes as server-sent events.
 ///
-/// Each change is a message. The last one of a revision carries that revision as its id, so whoever goes on after a break,
-/// as browsers do by themselves, misses nothing and gets a revision again that was cut in two.
+/// Each change is one message. Only the last message of a revision has an event ID, which is that
+/// revision. A client that reconnects with `Last-Event-ID`, as browsers do automatically, misses no
+/// changes, and a partially delivered revision is resent in full.
 struct WatchStream: HTTPExchange {
   private let request: WatchRequest
 
   init(_ call: inout HTTPCall, prefix: [UInt8]) throws(HTTPError) {
-    try call.expect(.get)
+    try call.requireMethod(.get)
     guard call.head.method == .get else {
-      throw HTTPError(.methodNotAllowed, "a watch takes GET")
+      throw HTTPError(.methodNotAllowed, "method not allowed: watches require GET")
     }
     guard prefix.count <= CommandLimits.keyByteCount else {
-      throw HTTPError(.badRequest, "a key has at most \(CommandLimits.keyByteCount) bytes")
+      throw HTTPError(.badRequest, "key prefix exceeds \(CommandLimits.keyByteCount) bytes")
     }
     let isExact = try call.target.takeFlag("exact")
     let from = try call.target.takeNumber("from")
     let range = isExact ? KeyRange(from: prefix, to: prefix + [0]) : KeyRange(prefix: prefix)
     var start = Revision(from ?? 0)
-    if let last = call.head.lastEventID {
-      guard let revision = UInt64(digits: last.utf8), revision < .max else {
-        throw HTTPError(.badRequest, "Last-Event-ID is not a revision")
+    if let lastEventID = call.head.lastEventID {
+      guard let revision = UInt64(digits: lastEventID.utf8), revision < .max else {
+        throw HTTPError(.badRequest, "invalid Last-Event-ID '\(lastEventID)': expected a revision")
       }
       start = Revision(revision + 1)
     }
@@ -42,62 +43,66 @@ struct WatchStream: HTTPExchange {
     to step: Int,
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {
-    guard case .watching(let first) = try Reply(reply) else { throw .unexpectedReply }
-    openResponse(&turn)
-    // A client that loses the connection before the first change still goes on from here.
-    turn.send { $0 += "id: \(first.rawValue - min(first.rawValue, 1))\n\n".utf8 }
+    guard case .watching(let startRevision) = try Reply(reply) else { throw .unexpectedReply }
+    beginStreamIfNeeded(&turn)
+    // Send an initial ID so that a client can resume even if it disconnects before the first
+    // change.
+    turn.send { $0 += "id: \(startRevision.rawValue - min(startRevision.rawValue, 1))\n\n".utf8 }
   }
 
   func handle(
     event: borrowing Span<UInt8>,
-    about session: UInt64,
+    forSession session: UInt64,
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {
     guard session == 0 else { return }
-    openResponse(&turn)
-    guard case .watch(let news)? = try? Event(decodingAll: event) else { throw .unexpectedReply }
-    turn.send { Self.encode(news, into: &$0) }
+    beginStreamIfNeeded(&turn)
+    guard case .watch(let watchEvent)? = try? Event(decodingAll: event) else {
+      throw .unexpectedReply
+    }
+    turn.send { Self.encode(watchEvent, into: &$0) }
     turn.outbox.markEvent(event.count)
-    if news.compactedBelow != nil { turn.endEvents() }
+    if watchEvent.compactedBelow != nil { turn.endEventStream() }
   }
 
-  /// Opens the response, with the reply to the watch or with its first event, whichever comes first.
-  private func openResponse(_ turn: inout HTTPTurn) {
-    guard turn.progress == .waiting else { return }
-    turn.beginEvents()
-    turn.wakeAt = .distantFuture
+  /// Starts the event stream on the watch's reply or first event, whichever arrives first.
+  private func beginStreamIfNeeded(_ turn: inout HTTPTurn) {
+    guard turn.responseState == .waiting else { return }
+    turn.beginEventStream()
+    turn.timerDeadline = .distantFuture
   }
 
-  private static func encode(_ news: WatchEvent, into output: inout [UInt8]) {
-    for (place, change) in news.changes.enumerated() {
+  private static func encode(_ watchEvent: WatchEvent, into output: inout [UInt8]) {
+    for (index, change) in watchEvent.changes.enumerated() {
       let revision = change.entry.modified
       let isLastOfRevision =
-        place + 1 < news.changes.count
-        ? news.changes[place + 1].entry.modified != revision
-        : !news.hasMore || revision < news.revision
+        index + 1 < watchEvent.changes.count
+        ? watchEvent.changes[index + 1].entry.modified != revision
+        : !watchEvent.hasMore || revision < watchEvent.revision
       output += "data: ".utf8
       json(change).encode(into: &output)
       output += isLastOfRevision ? "\nid: \(revision)\n\n".utf8 : "\n\n".utf8
     }
-    if let oldest = news.compactedBelow {
+    if let oldest = watchEvent.compactedBelow {
       output += "event: end\ndata: ".utf8
-      let isOver = oldest == .zero
+      let isPermissionDenied = oldest == .zero
       let reason =
-        isOver ? ErrorCode.permissionDenied.message : "history that this watch needs is gone"
+        isPermissionDenied
+        ? ErrorCode.permissionDenied.message : "required revision has been compacted"
       JSON.members(
-        ("error", .text(reason)),
-        ("oldestRevision", isOver ? nil : .number(oldest.rawValue))
+        ("error", .string(reason)),
+        ("oldestRevision", isPermissionDenied ? nil : .number(oldest.rawValue))
       ).encode(into: &output)
       output += "\n\n".utf8
-    } else if !news.hasMore {
-      // A message without data is not shown to the client's program; its browser remembers the id.
-      output += "id: \(news.revision)\n\n".utf8
+    } else if !watchEvent.hasMore {
+      // A message without data updates the browser's last event ID but doesn't dispatch an event.
+      output += "id: \(watchEvent.revision)\n\n".utf8
     }
   }
 
   private static func json(_ change: WatchEvent.Change) -> JSON {
     .members(
-      ("change", .text(change.isRemoval ? "delete" : "put")),
+      ("change", .string(change.isRemoval ? "delete" : "put")),
       ("key", JSON(bytes: change.entry.key)),
       ("value", change.isRemoval ? nil : JSON(bytes: change.entry.value)),
       ("revision", .number(change.entry.modified.rawValue)),

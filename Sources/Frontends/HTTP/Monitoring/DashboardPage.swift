@@ -1,41 +1,42 @@
 import RoostBase
 import RoostCPage
 
-/// The page that browsers get at `/`: one file, which asks this node for everything that it shows.
+/// The single-file dashboard served at `/`, which fetches all of its data from this node.
 enum DashboardPage {
-  /// The file as it lies in `Sources/Frontends/CPage/page.html`.
-  private static let file: [UInt8] = {
-    // SAFETY: the bytes are a constant of the program, as many as it says.
+  /// The contents of `Sources/Frontends/CPage/page.html`.
+  private static let html: [UInt8] = {
+    // SAFETY: The pointer refers to a static constant array of `roost_page_byte_count()` bytes.
     unsafe [UInt8](
       UnsafeBufferPointer(start: roost_page_start(), count: roost_page_byte_count())
     )
   }()
 
   static let response: HTTPResponse = {
-    var response = HTTPResponse(type: "text/html; charset=utf-8", body: file)
-    response.fields += [
-      .init("Content-Security-Policy", policy),
+    var response = HTTPResponse(type: "text/html; charset=utf-8", body: html)
+    response.headers += [
+      .init("Content-Security-Policy", contentSecurityPolicy),
       .init("Referrer-Policy", "no-referrer"),
     ]
     return response
   }()
 
-  /// What the page may do: run its one script, which is known by its hash, and ask the node that it came from.
+  /// The Content Security Policy, which allows only the page's own script and same-origin requests.
   ///
-  /// Keys and values are anyone's. Even if the page made markup of one by mistake, nothing in it would run.
-  private static var policy: String {
-    let script = SHA256.hash(file[scriptRange])
+  /// Keys and values are untrusted. The script is pinned by its hash, so injected code can't run
+  /// even if the page accidentally renders a value as HTML.
+  private static var contentSecurityPolicy: String {
+    let scriptHash = SHA256.hash(html[scriptRange])
     return [
-      "default-src 'none'", "script-src 'sha256-\(Base64.encode(script))'",
+      "default-src 'none'", "script-src 'sha256-\(Base64.encode(scriptHash))'",
       "style-src 'unsafe-inline'", "connect-src 'self'", "img-src data:", "base-uri 'none'",
       "form-action 'none'", "frame-ancestors 'none'",
     ].joined(separator: "; ")
   }
 
   private static var scriptRange: Range<Int> {
-    guard let start = file.firstRange(of: Array("<script>".utf8))?.upperBound,
-      let end = file[start...].firstRange(of: Array("</script>".utf8))?.lowerBound
-    else { preconditionFailure("the page has one script") }
+    guard let start = html.firstRange(of: Array("<script>".utf8))?.upperBound,
+      let end = html[start...].firstRange(of: Array("</script>".utf8))?.lowerBound
+    else { preconditionFailure("page.html is missing its <script> element") }
     return start..<end
   }
 }

@@ -3,19 +3,19 @@ import RoostCodec
 import RoostReports
 import RoostWire
 
-/// Answers whether a node is alive, and whether it can serve, with a reason for each.
+/// The handler for liveness and readiness probes.
 ///
-/// Three questions, since each has another remedy. Who restarts nodes asks `/livez`: it never asks for a leader, for
-/// space or for speed, which no restart brings. Who sends clients asks `/readyz`: whether this node can answer a
-/// linearizable read, which it tries. `/health` is the same in the form that etcd has.
+/// - `/livez` is for process supervisors. It ignores leadership, disk space, and latency, because a
+///   restart wouldn't fix them.
+/// - `/readyz` is for load balancers. It checks that this node can complete a linearizable read.
+/// - `/health` is the same check as `/readyz`, in etcd's response format.
 struct HealthCheck: HTTPExchange {
   enum Probe: Sendable {
-    case isAlive
-    case isReady
-    case isReadyForEtcdProbes
+    case liveness
+    case readiness
+    case etcdHealth
   }
 
-  /// One thing that was looked at.
   struct CheckResult: Equatable, Sendable {
     let name: String
     let reason: String
@@ -24,24 +24,24 @@ struct HealthCheck: HTTPExchange {
     var line: String { "\(hasFailed ? "failed" : "ok") \(name): \(reason)\n" }
   }
 
-  /// How long the read may take; who probes mostly gives up after a second.
+  /// The timeout for the readiness read, chosen to fit within the typical 1-second probe timeout.
   private static let readTimeout = Duration.milliseconds(800)
 
   let probe: Probe
   private var status: NodeStatus?
-  private var read: CheckResult?
+  private var readResult: CheckResult?
   private var requestedAt = Instant(nanoseconds: 0)
 
   init(_ probe: Probe) { self.probe = probe }
 
   mutating func begin(_ turn: inout HTTPTurn) {
     requestedAt = turn.context.now
-    // Who probes has no token, and is told no more than whether the node serves.
+    // Probes don't send a token. Bypassing authentication is safe because they expose only health.
     turn.output.credential = .owner
     turn.submit(.status)
-    guard probe != .isAlive else { return }
+    guard probe != .liveness else { return }
     turn.submit(Query.status, step: 1, retryTimeout: .zero)
-    turn.wakeAt = requestedAt.advanced(by: Self.readTimeout)
+    turn.timerDeadline = requestedAt.advanced(by: Self.readTimeout)
   }
 
   mutating func handleReply(
@@ -55,77 +55,80 @@ struct HealthCheck: HTTPExchange {
     } else {
       do throws(HTTPError) {
         _ = try Reply(reply)
-        let time = HumanFormat.time(turn.context.now.nanoseconds(since: requestedAt))
-        read = CheckResult(name: "read", reason: "answered in \(time)")
+        let elapsed = HumanFormat.time(turn.context.now.nanoseconds(since: requestedAt))
+        readResult = CheckResult(name: "read", reason: "completed in \(elapsed)")
       } catch {
-        read = CheckResult(name: "read", reason: error.error, hasFailed: true)
+        readResult = CheckResult(name: "read", reason: error.message, hasFailed: true)
       }
     }
-    guard let status, probe == .isAlive || read != nil else { return }
+    guard let status, probe == .liveness || readResult != nil else { return }
     respond(status, &turn)
   }
 
-  mutating func wake(_ turn: inout HTTPTurn) throws(HTTPError) {
+  mutating func handleTimer(_ turn: inout HTTPTurn) throws(HTTPError) {
     let limit = HumanFormat.time(Self.readTimeout.wholeNanoseconds)
-    read = read ?? CheckResult(name: "read", reason: "no answer within \(limit)", hasFailed: true)
-    guard let status else { throw HTTPError(.unavailable, "the node does not tell its status") }
+    readResult =
+      readResult ?? CheckResult(name: "read", reason: "timed out after \(limit)", hasFailed: true)
+    guard let status else { throw HTTPError(.unavailable, "timed out waiting for node status") }
     respond(status, &turn)
   }
 
   private func respond(_ status: NodeStatus, _ turn: inout HTTPTurn) {
-    var findings: [CheckResult]
-    if probe == .isAlive {
-      findings = [
+    var results: [CheckResult]
+    if probe == .liveness {
+      results = [
         CheckResult(
           name: "loop",
-          reason: "has turned for \(HumanFormat.time(status.uptimeNanoseconds))"
+          reason: "running for \(HumanFormat.time(status.uptimeNanoseconds))"
         ),
-        // A node whose disk fails ends itself, since what it would acknowledge could be lost.
-        CheckResult(name: "disk", reason: "no write of the log has failed"),
+        // A disk failure terminates the node to avoid acknowledging writes that could be lost, so
+        // this check passes whenever the node is running.
+        CheckResult(name: "disk", reason: "no log write failures"),
       ]
     } else {
-      findings = Self.findings(in: status)
-      if let read { findings.append(read) }
+      results = Self.clusterChecks(for: status)
+      if let readResult { results.append(readResult) }
     }
-    let failures = findings.filter(\.hasFailed)
+    let failures = results.filter(\.hasFailed)
     let code = failures.isEmpty ? HTTPStatus.ok : .unavailable
-    guard probe == .isReadyForEtcdProbes else {
-      return turn.respond(HTTPResponse(code, text: findings.map(\.line).joined()))
+    guard probe == .etcdHealth else {
+      return turn.respond(HTTPResponse(code, text: results.map(\.line).joined()))
     }
     let reason = failures.map { "\($0.name): \($0.reason)" }.joined(separator: "; ")
     turn.respond(
       HTTPResponse(
         code,
         json: .members(
-          ("health", .text(failures.isEmpty ? "true" : "false")),
-          ("reason", failures.isEmpty ? nil : .text(reason))
+          ("health", .string(failures.isEmpty ? "true" : "false")),
+          ("reason", failures.isEmpty ? nil : .string(reason))
         )
       )
     )
   }
 
-  /// What a node's status says about its cluster.
-  static func findings(in status: NodeStatus) -> [CheckResult] {
-    let quiet = HumanFormat.time(status.nanosecondsSinceContact)
-    let others = status.members.filter { $0.id != status.node }
-    let silent = others.filter { $0.nanosecondsSinceContact > 1_000_000_000 }
+  /// Returns the results of the leader, quorum, and membership checks that apply to the node's
+  /// role.
+  static func clusterChecks(for status: NodeStatus) -> [CheckResult] {
+    let sinceContact = HumanFormat.time(status.nanosecondsSinceContact)
+    let peers = status.members.filter { $0.id != status.node }
+    let unresponsive = peers.filter { $0.nanosecondsSinceContact > 1_000_000_000 }
     switch status.role {
     case .leader:
       let voters = status.members.filter(\.isVoter)
       let unavailable = voters.filter { !$0.isAvailable }
-      let missing = unavailable.isEmpty ? "" : "; unavailable: \(names(unavailable))"
+      let suffix = unavailable.isEmpty ? "" : "; unavailable: \(formatIDs(unavailable))"
       // Readiness covers reads, which need only a quorum that responds to heartbeats.
-      let responding = voters.count { $0.fault != .notReplicating }
+      let respondingCount = voters.count { $0.fault != .notReplicating }
       return [
         CheckResult(name: "leader", reason: "this node, in term \(status.term)"),
         CheckResult(
           name: "quorum",
           reason:
-            "\(voters.count - unavailable.count) of \(voters.count) voters available\(missing)",
-          hasFailed: responding < voters.count / 2 + 1
+            "\(voters.count - unavailable.count) of \(voters.count) voters available\(suffix)",
+          hasFailed: respondingCount < voters.count / 2 + 1
         ),
       ]
-    case .outsider:
+    case .nonMember:
       return [
         CheckResult(
           name: "member",
@@ -137,16 +140,25 @@ struct HealthCheck: HTTPExchange {
       ]
     case .follower, .candidate, .learner:
       guard status.leader == .zero else {
-        return [CheckResult(name: "leader", reason: "node \(status.leader), heard \(quiet) ago")]
+        return [
+          CheckResult(
+            name: "leader",
+            reason: "node \(status.leader), last contact \(sinceContact) ago"
+          )
+        ]
       }
-      let missing = silent.isEmpty ? "" : "; no answer from \(names(silent))"
+      let suffix = unresponsive.isEmpty ? "" : "; no response from \(formatIDs(unresponsive))"
       return [
-        CheckResult(name: "leader", reason: "none heard for \(quiet)\(missing)", hasFailed: true)
+        CheckResult(
+          name: "leader",
+          reason: "no contact for \(sinceContact)\(suffix)",
+          hasFailed: true
+        )
       ]
     }
   }
 
-  private static func names(_ members: [MemberSummary]) -> String {
+  private static func formatIDs(_ members: [MemberSummary]) -> String {
     HumanFormat.list(members.map { "\($0.id)" })
   }
 }

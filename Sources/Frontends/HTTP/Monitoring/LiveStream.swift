@@ -3,36 +3,36 @@ import RoostCodec
 import RoostReports
 import RoostWire
 
-/// `/v1/live`: how the cluster is, told again and again until the client leaves.
+/// The handler for `/v1/live`, which streams cluster status until the client disconnects.
 ///
-/// The first message, of the type `past`, has what each node did in the last minute, so that a page which is opened after a
-/// fault still shows it.
+/// The first event has the type `past` and contains each node's samples from the last minute, so a
+/// dashboard opened after a failure still shows it.
 ///
-/// A client that reads slowly misses some; none waits for it.
+/// Slow clients skip updates instead of accumulating a backlog.
 struct LiveStream: HTTPExchange {
-  /// How many bytes may wait for a client before it is told less often.
+  /// The number of unsent bytes at which updates are skipped.
   private static let backlogLimit = 64 << 10
-  /// After which time an unanswered question is asked again.
+  /// The time to wait for a status reply before resending the request.
   private static let replyTimeout = Duration.seconds(2)
 
   private var hasSentHistory = false
-  /// When the question was asked that has no reply yet.
+  /// The time the pending status request was sent, or `nil` if none is pending.
   private var requestedAt: Instant?
 
   mutating func begin(_ turn: inout HTTPTurn) { requestStatus(&turn) }
 
   private mutating func requestStatus(_ turn: inout HTTPTurn) {
     let now = turn.context.now
-    // All pages ask at the same moments, so that they share one answer.
-    let period = turn.settings.liveUpdateInterval.wholeNanoseconds
-    turn.wakeAt = Instant(nanoseconds: (now.nanoseconds / period + 1) * period)
+    // Align to the update interval so that all dashboards share one status reply.
+    let period = turn.configuration.liveUpdateInterval.wholeNanoseconds
+    turn.timerDeadline = Instant(nanoseconds: (now.nanoseconds / period + 1) * period)
     if let requestedAt, now < requestedAt.advanced(by: Self.replyTimeout) { return }
     guard turn.outbox.pendingByteCount < Self.backlogLimit else { return }
     requestedAt = now
     turn.submit(.clusterStatus)
   }
 
-  mutating func wake(_ turn: inout HTTPTurn) { requestStatus(&turn) }
+  mutating func handleTimer(_ turn: inout HTTPTurn) { requestStatus(&turn) }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
@@ -40,34 +40,36 @@ struct LiveStream: HTTPExchange {
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {
     requestedAt = nil
-    if turn.progress == .waiting {
-      _ = try ClusterStatus(orErrorIn: reply)
-      turn.beginEvents()
+    if turn.responseState == .waiting {
+      _ = try ClusterStatus(statusReply: reply)
+      turn.beginEventStream()
     }
-    let line = try LiveUpdate(of: reply, in: &turn.context)
+    let update = try LiveUpdate(of: reply, in: &turn.context)
     if !hasSentHistory {
       hasSentHistory = true
       turn.send { output in
         output += "event: past\ndata: ".utf8
-        Self.history(of: line.cluster).encode(into: &output)
+        Self.history(of: update.cluster).encode(into: &output)
         output += "\n\n".utf8
       }
     }
-    turn.send { $0 += line.text }
+    turn.send { $0 += update.encodedEvent }
   }
 
-  /// For each node its samples: milliseconds ago, whether it led, term, last entry, writes, reads, and the median and 99th
-  /// percentile of the time of a write in microseconds.
+  /// Returns each node's recent samples.
+  ///
+  /// A sample is an array of the age in milliseconds, leader flag, term, last log index, write
+  /// count, read count, and median and p99 write latency in microseconds.
   private static func history(of cluster: ClusterStatus) -> JSON {
-    .list(
+    .array(
       cluster.nodes.map { node in
         .members(
           ("id", .number(node.node.rawValue)),
           (
             "samples",
-            .list(
+            .array(
               node.samples.map { sample in
-                .list([
+                .array([
                   .number(sample.ageMilliseconds), .number(sample.isLeader ? 1 : 0),
                   .number(sample.term.rawValue), .number(sample.lastIndex.rawValue),
                   .number(sample.writes), .number(sample.reads),
@@ -82,53 +84,53 @@ struct LiveStream: HTTPExchange {
   }
 }
 
-/// What pages are told of one look at the cluster: made for the first of them, and the same for all.
+/// A cluster status event that is encoded once and shared by all live streams.
 private struct LiveUpdate: Sendable {
-  /// How long a line is told to further pages, nanoseconds: less than they wait for the next.
+  /// The cache lifetime of an update in nanoseconds, which is shorter than the update interval.
   private static let maxAge: UInt64 = 100_000_000
-  /// Rates are told of shorter spans alone, nanoseconds.
+  /// The longest gap between updates over which rates are computed, in nanoseconds.
   private static let maxRateInterval: UInt64 = 1_000_000_000
 
   let cluster: ClusterStatus
-  let text: [UInt8]
-  private let at: Instant
-  /// The newest entry at which two nodes were seen to hold the same.
-  private let agreedAt: LogIndex?
+  let encodedEvent: [UInt8]
+  private let createdAt: Instant
+  /// The latest log index at which two nodes were observed to have the same state.
+  private let agreedIndex: LogIndex?
   private let checksum: CRC32C
 
-  /// Finds the line in what the pages of this server share, or makes it.
+  /// Reuses the server's cached update if it matches `reply`, or creates and caches a new one.
   init(
     of reply: borrowing Span<UInt8>,
     in context: inout CodecContext
   ) throws(HTTPError) {
     let checksum = CRC32C(of: reply)
-    let earlier = context.shared[Self.self]
-    let age = earlier.map { context.now.nanoseconds(since: $0.at) } ?? .max
-    if let earlier, earlier.checksum == checksum, age < Self.maxAge {
-      self = earlier
+    let previous = context.shared[Self.self]
+    let age = previous.map { context.now.nanoseconds(since: $0.createdAt) } ?? .max
+    if let previous, previous.checksum == checksum, age < Self.maxAge {
+      self = previous
       return
     }
     guard let cluster = try? ClusterStatus(decodingAll: reply) else { throw .unexpectedReply }
-    self.init(cluster, checksum, after: earlier, now: context.now)
+    self.init(cluster, checksum, after: previous, now: context.now)
     context.shared[Self.self] = self
   }
 
   private init(
     _ cluster: ClusterStatus,
     _ checksum: CRC32C,
-    after earlier: LiveUpdate?,
+    after previous: LiveUpdate?,
     now: Instant
   ) {
     var report = ClusterReport(cluster)
-    if let earlier, case 1...Self.maxRateInterval = now.nanoseconds(since: earlier.at) {
-      let span = now.nanoseconds(since: earlier.at)
-      report.rates = ClusterRates(from: earlier.cluster, to: cluster, in: span)
+    if let previous, case 1...Self.maxRateInterval = now.nanoseconds(since: previous.createdAt) {
+      let elapsed = now.nanoseconds(since: previous.createdAt)
+      report.rates = ClusterRates(from: previous.cluster, to: cluster, in: elapsed)
     }
-    report.agreedAt = cluster.agreedIndex ?? earlier?.agreedAt
+    report.lastAgreedIndex = cluster.agreedIndex ?? previous?.agreedIndex
     self.cluster = cluster
     self.checksum = checksum
-    at = now
-    agreedAt = report.agreedAt
-    text = Array("data: ".utf8) + report.json.encoded() + Array("\n\n".utf8)
+    createdAt = now
+    agreedIndex = report.lastAgreedIndex
+    encodedEvent = Array("data: ".utf8) + report.json.encoded() + Array("\n\n".utf8)
   }
 }

@@ -1,53 +1,55 @@
 import RoostBase
 import RoostWire
 
-/// What Prometheus reads, in its text format 0.0.4.
+/// The `/metrics` response, in version 0.0.4 of the Prometheus text format.
 ///
-/// Seconds and bytes; counters end in `_total`. No key and no user is in a label, so the number of series is bounded. A
-/// family that this node can't tell anything about is left out.
+/// Units are seconds and bytes, and counter names end in `_total`. Labels never contain keys or
+/// user names, which keeps cardinality bounded. Families with no data on this node are omitted.
 struct MetricsPage {
   private let status: NodeStatus
   private(set) var text = ""
 
   init(_ status: NodeStatus) {
     self.status = status
-    describeConsensus()
-    describeMembers()
-    describeWork()
-    describeStore()
-    describeClients()
-    describeDisk()
-    describeProcess()
+    appendRaftMetrics()
+    appendMemberMetrics()
+    appendRequestMetrics()
+    appendStoreMetrics()
+    appendClientMetrics()
+    appendDiskMetrics()
+    appendProcessMetrics()
   }
 
   static func exchange() -> any HTTPExchange {
-    StatusExchange(ofNode: { status in
+    StatusExchange(nodeStatus: { status in
       var response = HTTPResponse(
         type: "text/plain; version=0.0.4; charset=utf-8",
         body: Array(MetricsPage(status).text.utf8)
       )
-      response.fields.append(HTTPResponse.Field("Cache-Control", "no-store"))
+      response.headers.append(HTTPResponse.Header("Cache-Control", "no-store"))
       return response
     })
   }
 
-  // MARK: Families
+  // MARK: Formatting
 
   private enum Kind: String { case gauge, counter, histogram }
 
-  /// Opens a family; its samples follow.
-  private mutating func family(_ name: String, _ kind: Kind, _ help: String) {
+  /// Appends the `HELP` and `TYPE` lines that start a metric family.
+  private mutating func appendFamily(_ name: String, _ kind: Kind, _ help: String) {
     text += "# HELP \(name) \(help)\n# TYPE \(name) \(kind.rawValue)\n"
   }
 
-  private mutating func sample(_ name: String, _ value: String) { text += "\(name) \(value)\n" }
+  private mutating func appendSample(_ name: String, _ value: String) {
+    text += "\(name) \(value)\n"
+  }
 
-  private mutating func sample(_ name: String, _ labels: String, _ value: String) {
+  private mutating func appendSample(_ name: String, _ labels: String, _ value: String) {
     text += labels.isEmpty ? "\(name) \(value)\n" : "\(name){\(labels)} \(value)\n"
   }
 
-  /// A family of one number, if the node tells it.
-  private mutating func single(
+  /// Appends a family with one unlabeled sample, if the node reports `field`.
+  private mutating func appendMetric(
     _ name: String,
     _ kind: Kind,
     _ help: String,
@@ -55,141 +57,152 @@ struct MetricsPage {
     inNanoseconds: Bool = false
   ) {
     guard let value = status.fields[field.rawValue] else { return }
-    family(name, kind, help)
-    sample(name, inNanoseconds ? Decimal.seconds(value) : "\(value)")
+    appendFamily(name, kind, help)
+    appendSample(name, inNanoseconds ? Decimal.seconds(value) : "\(value)")
   }
 
-  /// A family with a number for each value of a label, as far as the node tells them.
-  private mutating func labeled(
+  /// Appends a family with one sample per label value, skipping fields that the node doesn't
+  /// report.
+  private mutating func appendLabeledMetric(
     _ name: String,
     _ kind: Kind,
     _ help: String,
     _ label: String,
     _ values: KeyValuePairs<String, StatusField>
   ) {
-    let told = values.filter { status.fields[$0.value.rawValue] != nil }
-    guard !told.isEmpty else { return }
-    family(name, kind, help)
-    for (value, field) in told { sample(name, "\(label)=\"\(value)\"", "\(status[field])") }
-  }
-
-  private mutating func histogram(_ name: String, _ labels: String, _ work: OperationKind) {
-    guard let histogram = status.durations[work] else { return }
-    let prefix = labels.isEmpty ? "" : labels + ","
-    var sum: UInt64 = 0
-    for (place, count) in histogram.counts.enumerated() {
-      sum += count
-      let border =
-        place < DurationHistogram.bucketBounds.count
-        ? Decimal.seconds(DurationHistogram.bucketBounds[place]) : "+Inf"
-      sample(name + "_bucket", "\(prefix)le=\"\(border)\"", "\(sum)")
+    let available = values.filter { status.fields[$0.value.rawValue] != nil }
+    guard !available.isEmpty else { return }
+    appendFamily(name, kind, help)
+    for (value, field) in available {
+      appendSample(name, "\(label)=\"\(value)\"", "\(status[field])")
     }
-    sample(name + "_sum", labels, Decimal.seconds(histogram.sumNanoseconds))
-    sample(name + "_count", labels, "\(sum)")
   }
 
-  // MARK: What is told
+  private mutating func appendHistogram(
+    _ name: String,
+    _ labels: String,
+    _ operation: OperationKind
+  ) {
+    guard let histogram = status.durations[operation] else { return }
+    let prefix = labels.isEmpty ? "" : labels + ","
+    var cumulativeCount: UInt64 = 0
+    for (index, count) in histogram.counts.enumerated() {
+      cumulativeCount += count
+      let upperBound =
+        index < DurationHistogram.bucketBounds.count
+        ? Decimal.seconds(DurationHistogram.bucketBounds[index]) : "+Inf"
+      appendSample(name + "_bucket", "\(prefix)le=\"\(upperBound)\"", "\(cumulativeCount)")
+    }
+    appendSample(name + "_sum", labels, Decimal.seconds(histogram.sumNanoseconds))
+    appendSample(name + "_count", labels, "\(cumulativeCount)")
+  }
 
-  private mutating func describeConsensus() {
-    family("roost_info", .gauge, "Always 1; what runs here.")
-    sample(
+  // MARK: Metrics
+
+  private mutating func appendRaftMetrics() {
+    appendFamily("roost_info", .gauge, "Version, cluster ID, and node ID. Always 1.")
+    appendSample(
       "roost_info",
       "version=\"\(Program.version)\",cluster=\"\(status.cluster)\",node=\"\(status.node)\"",
       "1"
     )
-    family("roost_is_leader", .gauge, "1 on the node that leads.")
-    sample("roost_is_leader", status.role == .leader ? "1" : "0")
-    family(
+    appendFamily("roost_is_leader", .gauge, "1 if this node is the leader, otherwise 0.")
+    appendSample("roost_is_leader", status.role == .leader ? "1" : "0")
+    appendFamily(
       "roost_has_leader",
       .gauge,
-      "1 while this node hears a leader, or leads with a quorum."
+      "1 if this node is in contact with a leader or is a leader with quorum, otherwise 0."
     )
     let hasLeader = status.leader != .zero && status.nanosecondsSinceContact < 1_000_000_000
-    sample("roost_has_leader", hasLeader ? "1" : "0")
-    family("roost_term", .gauge, "The term of the newest election.")
-    sample("roost_term", "\(status.term)")
-    single(
+    appendSample("roost_has_leader", hasLeader ? "1" : "0")
+    appendFamily("roost_term", .gauge, "Current Raft term.")
+    appendSample("roost_term", "\(status.term)")
+    appendMetric(
       "roost_leader_changes_total",
       .counter,
-      "Leaders that this node has seen.",
+      "Number of leader changes observed by this node.",
       .leaderChanges
     )
-    family(
+    appendFamily(
       "roost_log_index",
       .gauge,
-      "The end of the log, and how far it is committed and applied."
+      "Index of the last, committed, and applied log entries."
     )
-    sample("roost_log_index", "at=\"last\"", "\(status.lastIndex)")
-    sample("roost_log_index", "at=\"committed\"", "\(status.committed)")
-    sample("roost_log_index", "at=\"applied\"", "\(status.applied)")
-    single(
+    appendSample("roost_log_index", "at=\"last\"", "\(status.lastIndex)")
+    appendSample("roost_log_index", "at=\"committed\"", "\(status.committed)")
+    appendSample("roost_log_index", "at=\"applied\"", "\(status.applied)")
+    appendMetric(
       "roost_state_differs",
       .gauge,
-      "1 if this node's state is not the leader's at the same entry.",
+      "1 if this node's state has diverged from the leader's, otherwise 0.",
       .hasDiverged
     )
   }
 
-  private mutating func describeMembers() {
+  private mutating func appendMemberMetrics() {
     let voters = status.members.filter(\.isVoter)
-    family("roost_voters", .gauge, "Members that vote.")
-    sample("roost_voters", "\(voters.count)")
+    appendFamily("roost_voters", .gauge, "Number of voting members.")
+    appendSample("roost_voters", "\(voters.count)")
     guard status.role == .leader else { return }
-    family(
+    appendFamily(
       "roost_voters_heard",
       .gauge,
       "Voters that can vote and replicate, including the leader. Reported by the leader."
     )
-    sample("roost_voters_heard", "\(voters.count(where: \.isAvailable))")
-    family(
+    appendSample("roost_voters_heard", "\(voters.count(where: \.isAvailable))")
+    appendFamily(
       "roost_member_available",
       .gauge,
       "1 if the member is replicating the log, otherwise 0. Reported by the leader."
     )
     for member in status.members {
-      sample("roost_member_available", "member=\"\(member.id)\"", member.isAvailable ? "1" : "0")
+      appendSample(
+        "roost_member_available",
+        "member=\"\(member.id)\"",
+        member.isAvailable ? "1" : "0"
+      )
     }
-    let others = status.members.filter { $0.id != status.node }
-    guard !others.isEmpty else { return }
-    family(
+    let peers = status.members.filter { $0.id != status.node }
+    guard !peers.isEmpty else { return }
+    appendFamily(
       "roost_member_lag_entries",
       .gauge,
-      "How far a member is behind the leader's log. Told by the leader."
+      "Replication lag of the member in log entries. Reported by the leader."
     )
-    for member in others {
+    for member in peers {
       let last = status.lastIndex.rawValue
-      let lag = last - min(last, member.matched.rawValue)
-      sample("roost_member_lag_entries", "member=\"\(member.id)\"", "\(lag)")
+      let lag = last - min(last, member.matchIndex.rawValue)
+      appendSample("roost_member_lag_entries", "member=\"\(member.id)\"", "\(lag)")
     }
   }
 
-  private mutating func describeWork() {
+  private mutating func appendRequestMetrics() {
     if !status.durations.isEmpty {
-      family(
+      appendFamily(
         "roost_disk_sync_seconds",
         .histogram,
-        "From a write of the log until it is on the disk."
+        "Latency of log writes, including fsync."
       )
-      histogram("roost_disk_sync_seconds", "", .diskSync)
-      family(
+      appendHistogram("roost_disk_sync_seconds", "", .diskSync)
+      appendFamily(
         "roost_request_seconds",
         .histogram,
-        "From the arrival of a request until its answer leaves."
+        "Request latency, from receiving the request to sending the response."
       )
-      histogram("roost_request_seconds", "kind=\"write\"", .write)
-      histogram("roost_request_seconds", "kind=\"read\"", .read)
-      histogram("roost_request_seconds", "kind=\"lock\"", .lock)
-      family(
+      appendHistogram("roost_request_seconds", "kind=\"write\"", .write)
+      appendHistogram("roost_request_seconds", "kind=\"read\"", .read)
+      appendHistogram("roost_request_seconds", "kind=\"lock\"", .lock)
+      appendFamily(
         "roost_turn_seconds",
         .histogram,
-        "Time of one turn of the loop: nothing else happens meanwhile."
+        "Duration of each event loop iteration."
       )
-      histogram("roost_turn_seconds", "", .turn)
+      appendHistogram("roost_turn_seconds", "", .turn)
     }
-    labeled(
+    appendLabeledMetric(
       "roost_requests_failed_total",
       .counter,
-      "Requests answered with a failure that is not the asker's.",
+      "Number of requests that failed with a server-side error.",
       "reason",
       [
         "no_quorum": .failedNoQuorum, "leadership_lost": .failedLeadershipLost,
@@ -198,94 +211,110 @@ struct MetricsPage {
     )
   }
 
-  private mutating func describeStore() {
-    single("roost_keys", .gauge, "Keys in the store.", .keys)
-    single("roost_state_bytes", .gauge, "Bytes of keys and values.", .stateBytes)
-    single(
+  private mutating func appendStoreMetrics() {
+    appendMetric("roost_keys", .gauge, "Number of keys in the store.", .keys)
+    appendMetric(
+      "roost_state_bytes",
+      .gauge,
+      "Total size of keys and values in bytes.",
+      .stateBytes
+    )
+    appendMetric(
       "roost_state_memory_bytes",
       .gauge,
-      "Memory that keys, values and their history take.",
+      "Memory used by keys, values, and history in bytes.",
       .stateMemoryBytes
     )
-    single(
+    appendMetric(
       "roost_state_file_bytes",
       .gauge,
-      "Bytes of values that lie in files and not in memory.",
-      .storedValueBytes
+      "Total size of values evicted from memory to disk in bytes.",
+      .evictedValueBytes
     )
-    single("roost_sessions", .gauge, "Open sessions.", .sessions)
-    labeled(
+    appendMetric("roost_sessions", .gauge, "Number of open sessions.", .sessions)
+    appendLabeledMetric(
       "roost_locks",
       .gauge,
-      "Requests that hold locks, and requests that wait for one.",
+      "Number of granted and waiting lock requests.",
       "state",
       ["held": .heldLocks, "waiting": .waitingAcquires]
     )
   }
 
-  private mutating func describeClients() {
-    single("roost_watches", .gauge, "Watches of this node's clients.", .watches)
-    single("roost_watch_events_total", .counter, "Events told to watches.", .events)
+  private mutating func appendClientMetrics() {
+    appendMetric("roost_watches", .gauge, "Number of active watches on this node.", .watches)
+    appendMetric("roost_watch_events_total", .counter, "Number of watch events sent.", .events)
     if status.fields[StatusField.connections.rawValue] != nil {
-      family("roost_connections", .gauge, "Connections now.")
-      let clients = status[.clientConnections]
-      sample("roost_connections", "from=\"client\"", "\(clients)")
-      let others = status[.connections] - min(clients, status[.connections])
-      sample("roost_connections", "from=\"member\"", "\(others)")
+      appendFamily("roost_connections", .gauge, "Number of open connections.")
+      let clientCount = status[.clientConnections]
+      appendSample("roost_connections", "from=\"client\"", "\(clientCount)")
+      let peerCount = status[.connections] - min(clientCount, status[.connections])
+      appendSample("roost_connections", "from=\"member\"", "\(peerCount)")
     }
-    labeled(
+    appendLabeledMetric(
       "roost_connections_refused_total",
       .counter,
-      "Connections refused or ended by a limit.",
+      "Number of connections rejected or closed because of a limit or protocol error.",
       "reason",
       [
-        "too_many": .refusedBusy, "bad_hello": .refusedHellos, "no_hello": .silent,
-        "malformed": .malformed, "oversized": .oversized, "slow": .slow,
+        "too_many": .rejectedAtConnectionLimit, "bad_hello": .rejectedHandshakes,
+        "no_hello": .timedOutConnections,
+        "malformed": .protocolErrors, "oversized": .oversizedFrames, "slow": .slowReaders,
       ]
     )
   }
 
-  private mutating func describeDisk() {
-    single("roost_disk_free_bytes", .gauge, "Free space where the log lies.", .diskFreeBytes)
-    labeled(
+  private mutating func appendDiskMetrics() {
+    appendMetric("roost_disk_free_bytes", .gauge, "Free space on the data volume.", .diskFreeBytes)
+    appendLabeledMetric(
       "roost_data_bytes",
       .gauge,
-      "Bytes on the disk.",
+      "Disk space used by the log and snapshots in bytes.",
       "of",
       ["log": .logBytes, "snapshots": .snapshotFileBytes]
     )
-    single(
+    appendMetric(
       "roost_snapshot_time_seconds",
       .gauge,
-      "When the newest snapshot was written.",
+      "Unix time of the latest snapshot.",
       .snapshotTime
     )
-    single(
+    appendMetric(
       "roost_backup_time_seconds",
       .gauge,
-      "When a backup was last taken from this cluster; 0: never.",
+      "Unix time of the cluster's latest backup, or 0 if there is none.",
       .backupTime
     )
-    labeled(
+    appendLabeledMetric(
       "roost_certificate_expiry_seconds",
       .gauge,
-      "When the first certificate in use ends.",
+      "Earliest expiration of any certificate in use, as Unix time.",
       "of",
       ["node": .certificateExpiry]
     )
   }
 
-  private mutating func describeProcess() {
-    single(
+  private mutating func appendProcessMetrics() {
+    appendMetric(
       "process_cpu_seconds_total",
       .counter,
-      "Processor time.",
-      .processorNanoseconds,
+      "Total CPU time in seconds.",
+      .cpuNanoseconds,
       inNanoseconds: true
     )
-    single("process_resident_memory_bytes", .gauge, "Memory.", .residentBytes)
-    single("process_open_fds", .gauge, "Open files.", .openFiles)
-    single("process_max_fds", .gauge, "Open files at most.", .openFileLimit)
-    single("process_start_time_seconds", .gauge, "Start of the process.", .startTime)
+    appendMetric("process_resident_memory_bytes", .gauge, "Resident memory size.", .residentBytes)
+    appendMetric("process_open_fds", .gauge, "Number of open file descriptors.", .openFiles)
+    appendMetric(
+      "process_max_fds",
+      .gauge,
+      "Maximum number of open file descriptors.",
+      .openFileLimit
+    )
+    appendMetric(
+      "process_start_time_seconds",
+      .gauge,
+      "Unix time when the process started.",
+      .startTime
+    )
   }
 }

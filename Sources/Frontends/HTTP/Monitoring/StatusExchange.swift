@@ -1,10 +1,10 @@
 import RoostBase
 import RoostWire
 
-/// An exchange that asks the node how it is, or how the whole cluster is.
+/// An exchange that requests the node or cluster status and converts it to a response.
 struct StatusExchange<Status: WireCodable>: HTTPExchange {
   let kind: FrameKind
-  let answer: @Sendable (Status) -> HTTPResponse
+  let makeResponse: @Sendable (Status) -> HTTPResponse
 
   func begin(_ turn: inout HTTPTurn) { turn.submit(kind) }
 
@@ -13,14 +13,14 @@ struct StatusExchange<Status: WireCodable>: HTTPExchange {
     to step: Int,
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {
-    let status = try Status(orErrorIn: reply)
-    turn.respond(answer(status))
+    let status = try Status(statusReply: reply)
+    turn.respond(makeResponse(status))
   }
 }
 
 extension WireCodable {
-  /// Reads a status; who may not see it got a failure instead.
-  init(orErrorIn reply: borrowing Span<UInt8>) throws(HTTPError) {
+  /// Decodes a status reply, or throws the error that it contains, such as permission denied.
+  init(statusReply reply: borrowing Span<UInt8>) throws(HTTPError) {
     guard let status = try? Self(decodingAll: reply) else {
       _ = try Reply(reply)
       throw .unexpectedReply
@@ -30,13 +30,13 @@ extension WireCodable {
 }
 
 extension StatusExchange<NodeStatus> {
-  init(ofNode answer: @escaping @Sendable (NodeStatus) -> HTTPResponse) {
-    self.init(kind: .status, answer: answer)
+  init(nodeStatus makeResponse: @escaping @Sendable (NodeStatus) -> HTTPResponse) {
+    self.init(kind: .status, makeResponse: makeResponse)
   }
 }
 
 extension StatusExchange<ClusterStatus> {
-  init(ofCluster answer: @escaping @Sendable (ClusterStatus) -> HTTPResponse) {
-    self.init(kind: .clusterStatus, answer: answer)
+  init(clusterStatus makeResponse: @escaping @Sendable (ClusterStatus) -> HTTPResponse) {
+    self.init(kind: .clusterStatus, makeResponse: makeResponse)
   }
 }

@@ -2,31 +2,32 @@ package import RoostBase
 package import RoostCodec
 import RoostWire
 
-/// HTTP/1.1 on one connection.
+/// The codec for an HTTP/1.1 connection.
 ///
-/// Requests are answered one after another: the next one is parsed when the response to the one before is complete, so
-/// that a client which sends several at once finds them done in their order.
+/// The next request isn't parsed until the current response is complete, so pipelined requests
+/// execute in order.
 package struct HTTPCodec: ConnectionCodec {
-  private let settings: HTTPConfiguration
+  private let configuration: HTTPConfiguration
   private var parser: HTTPParser
   private var exchange: (any HTTPExchange)?
   private var head = HTTPHead()
-  /// For whom the exchange asks; nil: for whom the connection itself has shown.
+  /// The current request's credential, or `nil` to use the connection's credential.
   private var credential: Credential?
-  private var progress = HTTPTurn.Progress.complete
-  /// How many requests have come.
-  private var count: UInt64 = 0
-  /// No request is read any more.
+  private var responseState = HTTPTurn.ResponseState.complete
+  /// The number of requests received, which is also the ID of the current exchange.
+  private var requestCount: UInt64 = 0
+  /// Whether the codec has stopped reading requests.
   private var isClosed = false
-  /// A request was refused before it was read to its end; what still comes is passed over.
+  /// Whether input is being discarded because a partially read request was rejected.
   ///
-  /// To close at once would make the client's system throw away the response before the client has seen it.
+  /// Closing immediately would reset the connection, and the client could lose the error response
+  /// before reading it.
   private var isDraining = false
   package private(set) var nextDeadline = Instant.distantFuture
 
-  package init(_ settings: HTTPConfiguration) {
-    self.settings = settings
-    parser = HTTPParser(settings)
+  package init(_ configuration: HTTPConfiguration) {
+    self.configuration = configuration
+    parser = HTTPParser(configuration)
   }
 
   package var heldByteCount: Int { parser.heldByteCount + (exchange?.heldByteCount ?? 0) }
@@ -35,7 +36,7 @@ package struct HTTPCodec: ConnectionCodec {
     let (head, text) =
       switch reason {
       case .tooManyConnections: ("503 Service Unavailable\r\nRetry-After: 1", "")
-      case .tlsRequired: ("400 Bad Request", "this node takes TLS alone: use https://\n")
+      case .tlsRequired: ("400 Bad Request", "this node requires TLS: use https://\n")
       }
     let length = text.utf8.count
     return Array(
@@ -54,49 +55,50 @@ package struct HTTPCodec: ConnectionCodec {
     into output: inout CodecOutput
   ) -> Int {
     if isDraining { return input.count }
-    var place = 0
+    var offset = 0
     while exchange == nil, !isClosed, !isDraining {
       do throws(HTTPError) {
-        guard let request = try parser.next(in: input, from: &place) else { break }
+        guard let request = try parser.next(in: input, from: &offset) else { break }
         begin(request, &context, &outbox, &output)
       } catch {
         reject(error, &outbox, now: context.now)
         return input.count
       }
     }
-    guard exchange == nil, !isClosed else { return place }
+    guard exchange == nil, !isClosed else { return offset }
     if parser.needsContinue {
-      parser.didContinue()
+      parser.markContinueSent()
       outbox.append { $0 += "HTTP/1.1 100 Continue\r\n\r\n".utf8 }
     }
-    let isInside = parser.hasPartialRequest || place < input.count
-    updateReadDeadline(isInside: isInside, now: context.now)
-    return place
+    let hasPartialRequest = parser.hasPartialRequest || offset < input.count
+    updateReadDeadline(hasPartialRequest: hasPartialRequest, now: context.now)
+    return offset
   }
 
-  /// Sets the deadline by which a request must be complete, or by which another one must begin.
-  private mutating func updateReadDeadline(isInside: Bool, now: Instant) {
-    if isInside != isReceivingRequest || nextDeadline == .distantFuture {
-      nextDeadline = now.advanced(by: isInside ? settings.requestReadTimeout : settings.idleTimeout)
+  /// Starts the read timeout if a request is partially received, or the idle timeout otherwise.
+  private mutating func updateReadDeadline(hasPartialRequest: Bool, now: Instant) {
+    if hasPartialRequest != isReceivingRequest || nextDeadline == .distantFuture {
+      nextDeadline = now.advanced(
+        by: hasPartialRequest ? configuration.requestReadTimeout : configuration.idleTimeout
+      )
     }
-    isReceivingRequest = isInside
+    isReceivingRequest = hasPartialRequest
   }
 
-  /// Whether a part of a request has come.
   private var isReceivingRequest = false
 
-  /// Answers a request that was not read to its end; nothing behind it can be trusted.
+  /// Rejects a partially read request and discards further input, which can't be framed reliably.
   private mutating func reject(
-    _ refusal: HTTPError,
+    _ error: HTTPError,
     _ outbox: inout Outbox,
     now: Instant
   ) {
-    outbox.append { HTTPResponse(refusal).encode(into: &$0, isPersistent: false) }
+    outbox.append { HTTPResponse(error).encode(into: &$0, isPersistent: false) }
     isDraining = true
     nextDeadline = now.advanced(by: .seconds(1))
   }
 
-  private mutating func end(_ output: inout CodecOutput) {
+  private mutating func closeConnection(_ output: inout CodecOutput) {
     isClosed = true
     exchange = nil
     nextDeadline = .distantFuture
@@ -113,14 +115,14 @@ package struct HTTPCodec: ConnectionCodec {
   ) {
     head = request.head
     credential = head.token.map { Credential(token: $0) }
-    progress = .waiting
-    count += 1
+    responseState = .waiting
+    requestCount += 1
     do throws(HTTPError) {
-      exchange = try HTTPRouter.exchange(for: request, routes: settings.routes)
+      exchange = try HTTPRouter.exchange(for: request, routes: configuration.routes)
     } catch {
       exchange = StaticResponse(response: HTTPResponse(error))
     }
-    nextDeadline = context.now.advanced(by: settings.retryTimeout).advanced(by: .seconds(5))
+    nextDeadline = context.now.advanced(by: configuration.retryTimeout).advanced(by: .seconds(5))
     withExchange(&context, &outbox, &output) { (exchange, turn) throws(HTTPError) in
       try exchange.begin(&turn)
     }
@@ -128,27 +130,27 @@ package struct HTTPCodec: ConnectionCodec {
 
   package mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
-    to correlation: UInt64,
+    to correlationID: UInt64,
     context: inout CodecContext,
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) {
-    // A reply that comes after its exchange has ended is nobody's.
-    guard correlation >> 16 == count else { return }
+    // Ignore late replies to earlier exchanges.
+    guard correlationID >> 16 == requestCount else { return }
     withExchange(&context, &outbox, &output) { (exchange, turn) throws(HTTPError) in
-      try exchange.handleReply(reply, to: Int(correlation & 0xFFFF), &turn)
+      try exchange.handleReply(reply, to: Int(correlationID & 0xFFFF), &turn)
     }
   }
 
   package mutating func handleEvent(
     _ event: borrowing Span<UInt8>,
-    about session: UInt64,
+    forSession session: UInt64,
     context: inout CodecContext,
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) {
     withExchange(&context, &outbox, &output) { (exchange, turn) throws(HTTPError) in
-      try exchange.handle(event: event, about: session, &turn)
+      try exchange.handle(event: event, forSession: session, &turn)
     }
   }
 
@@ -159,7 +161,7 @@ package struct HTTPCodec: ConnectionCodec {
     guard exchange != nil else { return }
     var outbox = Outbox()
     var turn = beginTurn(context, &outbox, &output)
-    exchange?.abandon(&turn)
+    exchange?.cancel(&turn)
     exchange = nil
     swap(&turn.output, &output)
     context = turn.context
@@ -173,19 +175,19 @@ package struct HTTPCodec: ConnectionCodec {
     guard context.now >= nextDeadline, !isClosed else { return }
     guard exchange != nil else {
       if isReceivingRequest, !isDraining {
-        let refusal = HTTPError(.requestTimeout, "the request did not arrive in time")
-        reject(refusal, &outbox, now: context.now)
+        let error = HTTPError(.requestTimeout, "timed out reading the request")
+        reject(error, &outbox, now: context.now)
       } else {
-        end(&output)
+        closeConnection(&output)
       }
       return
     }
     withExchange(&context, &outbox, &output) { (exchange, turn) throws(HTTPError) in
-      try exchange.wake(&turn)
+      try exchange.handleTimer(&turn)
     }
   }
 
-  /// Lets the exchange work, if there is one; what it throws becomes its response.
+  /// Calls `body` with the current exchange, if any, and converts a thrown error to a response.
   private mutating func withExchange(
     _ context: inout CodecContext,
     _ outbox: inout Outbox,
@@ -203,14 +205,20 @@ package struct HTTPCodec: ConnectionCodec {
     endTurn(&turn, &context, &outbox, &output)
   }
 
-  /// Moves what an exchange works with into one value; nothing is copied.
+  /// Creates a turn, moving the output buffers into it to avoid copying them.
   private func beginTurn(
     _ context: CodecContext,
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
   ) -> HTTPTurn {
-    var turn = HTTPTurn(context, settings, head, number: count, progress: progress)
-    turn.wakeAt = nextDeadline
+    var turn = HTTPTurn(
+      context,
+      configuration,
+      head,
+      exchangeID: requestCount,
+      responseState: responseState
+    )
+    turn.timerDeadline = nextDeadline
     swap(&turn.outbox, &outbox)
     swap(&turn.output, &output)
     turn.output.credential = credential
@@ -226,22 +234,23 @@ package struct HTTPCodec: ConnectionCodec {
     swap(&turn.outbox, &outbox)
     swap(&turn.output, &output)
     context = turn.context
-    let wasStreaming = progress == .streaming
-    progress = turn.progress
-    nextDeadline = turn.wakeAt
-    guard progress == .complete else { return }
+    let wasStreaming = responseState == .streaming
+    responseState = turn.responseState
+    nextDeadline = turn.timerDeadline
+    guard responseState == .complete else { return }
     exchange = nil
     isReceivingRequest = false
-    nextDeadline = context.now.advanced(by: settings.idleTimeout)
-    if wasStreaming || !head.isPersistent { end(&output) }
+    nextDeadline = context.now.advanced(by: configuration.idleTimeout)
+    if wasStreaming || !head.isPersistent { closeConnection(&output) }
   }
 
-  private func fail(_ refusal: HTTPError, _ turn: inout HTTPTurn) {
-    switch turn.progress {
-    case .waiting: turn.respond(HTTPResponse(refusal))
-    // The head has said that all is well; that the stream ends is all that can still be said.
-    case .streaming: turn.endEvents()
-    case .chunking: turn.endValues()
+  private func fail(_ error: HTTPError, _ turn: inout HTTPTurn) {
+    switch turn.responseState {
+    case .waiting: turn.respond(HTTPResponse(error))
+    // The 200 status has already been sent, so the only way to signal an error is to end the
+    // stream.
+    case .streaming: turn.endEventStream()
+    case .chunking: turn.endJSONStream()
     case .complete: break
     }
   }

@@ -1,7 +1,7 @@
 import RoostBase
 import RoostWire
 
-/// The status codes that responses have.
+/// An HTTP response status code.
 package enum HTTPStatus: Int, Sendable {
   case ok = 200
   case noContent = 204
@@ -26,7 +26,7 @@ package enum HTTPStatus: Int, Sendable {
   case versionNotSupported = 505
   case insufficientStorage = 507
 
-  var reason: String {
+  var reasonPhrase: String {
     switch self {
     case .ok: "OK"
     case .noContent: "No Content"
@@ -54,31 +54,32 @@ package enum HTTPStatus: Int, Sendable {
   }
 }
 
-/// Why a request is not done, as the client is told.
+/// A request failure that is reported to the client as a JSON response.
 package struct HTTPError: Error, Equatable, Sendable {
   let status: HTTPStatus
-  /// What happened, in one sentence without a full stop.
-  let error: String
-  /// What to do about it.
+  /// A one-sentence description of the failure, without a trailing period.
+  let message: String
+  /// A suggested fix.
   var hint: String?
-  /// The stable name of a failure that the cluster answered.
+  /// The stable error code name, if the error came from the cluster.
   var code: String?
   /// Whether the request may have had an effect.
   var isOutcomeUnknown = false
-  /// Numbers that belong to the failure.
+  /// Additional JSON fields, such as the revision or lock name.
   var details: [JSON.Member] = []
 
-  package init(_ status: HTTPStatus, _ error: String, hint: String? = nil) {
+  package init(_ status: HTTPStatus, _ message: String, hint: String? = nil) {
     self.status = status
-    self.error = error
+    self.message = message
     self.hint = hint
   }
 
-  /// What the cluster answered.
+  /// Creates an error from a failure that the cluster returned.
   init(_ failure: Failure) {
     self.init(failure.code.httpStatus, failure.code.message)
     code = failure.code.name
-    // The server repeats a request under one identity, so an earlier copy may have run before the last one expired.
+    // The server retries with the same identity, so an earlier attempt may have committed before
+    // the identity expired.
     isOutcomeUnknown = failure.code.execution == .unknown || failure.code == .oneShotExpired
     details = Self.details(of: failure)
   }
@@ -99,16 +100,16 @@ package struct HTTPError: Error, Equatable, Sendable {
 
   /// The body of the response.
   var json: JSON {
-    var members = [JSON.Member("error", .text(error))]
-    if let hint { members.append(.init("hint", .text(hint))) }
-    if let code { members.append(.init("code", .text(code))) }
-    members.append(.init("done", .text(isOutcomeUnknown ? "maybe" : "no")))
+    var members = [JSON.Member("error", .string(message))]
+    if let hint { members.append(.init("hint", .string(hint))) }
+    if let code { members.append(.init("code", .string(code))) }
+    members.append(.init("done", .string(isOutcomeUnknown ? "maybe" : "no")))
     return .object(members + details)
   }
 }
 
 extension ErrorCode {
-  /// The HTTP status that goes with it.
+  /// The HTTP status for this error.
   var httpStatus: HTTPStatus {
     switch self {
     case .tooLarge, .replyTooLarge: .contentTooLarge
@@ -138,6 +139,6 @@ extension ErrorCode {
     }
   }
 
-  /// The same as a number.
-  package var httpStatusNumber: Int { httpStatus.rawValue }
+  /// The numeric HTTP status code for this error.
+  package var httpStatusCode: Int { httpStatus.rawValue }
 }

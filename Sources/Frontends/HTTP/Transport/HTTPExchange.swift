@@ -2,32 +2,32 @@ package import RoostBase
 package import RoostCodec
 import RoostWire
 
-/// A request of a client from its arrival until its response is complete.
+/// A handler for one HTTP request, which exists until the response is complete.
 ///
-/// It asks the node what it must know and hears the replies; it may ask again because of a reply. What it throws
-/// becomes the response.
+/// An exchange submits native requests to the node and handles their replies, possibly over several
+/// steps. A thrown error becomes the response.
 package protocol HTTPExchange: Sendable {
   mutating func begin(_ turn: inout HTTPTurn) throws(HTTPError)
 
-  /// Takes the reply to the question that was asked as `step`.
+  /// Handles the reply to the request that was submitted with `step`.
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
     _ turn: inout HTTPTurn
   ) throws(HTTPError)
 
-  /// Takes news of a watch, or of the locks of a session.
+  /// Handles a watch or lock event.
   mutating func handle(
     event: borrowing Span<UInt8>,
-    about session: UInt64,
+    forSession session: UInt64,
     _ turn: inout HTTPTurn
   ) throws(HTTPError)
 
-  /// Takes note that ``HTTPTurn/wakeAt`` has come.
-  mutating func wake(_ turn: inout HTTPTurn) throws(HTTPError)
+  /// Handles the expiration of ``HTTPTurn/timerDeadline``.
+  mutating func handleTimer(_ turn: inout HTTPTurn) throws(HTTPError)
 
-  /// The client is gone: what was begun for it ends.
-  mutating func abandon(_ turn: inout HTTPTurn)
+  /// Cancels outstanding work after the client disconnects.
+  mutating func cancel(_ turn: inout HTTPTurn)
 
   var heldByteCount: Int { get }
 }
@@ -35,25 +35,26 @@ package protocol HTTPExchange: Sendable {
 extension HTTPExchange {
   package mutating func handle(
     event: borrowing Span<UInt8>,
-    about session: UInt64,
+    forSession session: UInt64,
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {}
 
-  package mutating func wake(_ turn: inout HTTPTurn) throws(HTTPError) { throw .responseTimedOut }
+  package mutating func handleTimer(_ turn: inout HTTPTurn) throws(HTTPError) {
+    throw .responseTimedOut
+  }
 
-  package mutating func abandon(_ turn: inout HTTPTurn) {}
+  package mutating func cancel(_ turn: inout HTTPTurn) {}
 
   package var heldByteCount: Int { 0 }
 }
 
-/// What an exchange can see and do while it is called.
+/// The context that an exchange uses during a callback to submit requests and write its response.
 package struct HTTPTurn: Sendable {
-  /// How the response goes on.
-  package enum Progress: Equatable, Sendable {
+  package enum ResponseState: Equatable, Sendable {
     case waiting
-    /// Its head was sent, and its body ends with the connection.
+    /// The head has been sent, and the body ends when the connection closes.
     case streaming
-    /// Its head was sent, and its body comes in chunks, after which the connection may go on.
+    /// The head has been sent, and the body is chunked, so the connection can be reused.
     case chunking
     case complete
   }
@@ -61,36 +62,36 @@ package struct HTTPTurn: Sendable {
   package var context: CodecContext
   package var output: CodecOutput
   package var outbox: Outbox
-  let settings: HTTPConfiguration
+  let configuration: HTTPConfiguration
   let head: HTTPHead
-  /// Names the exchange among those of the connection, so that a late reply is not taken for another's.
-  package let number: UInt64
+  /// The exchange's ID within the connection, used to detect late replies to earlier exchanges.
+  package let exchangeID: UInt64
 
-  package private(set) var progress: Progress
-  /// When the exchange wants to be called though nothing has come.
-  package var wakeAt = Instant.distantFuture
+  package private(set) var responseState: ResponseState
+  /// The time at which the codec calls the exchange's `handleTimer(_:)` method.
+  package var timerDeadline = Instant.distantFuture
 
   init(
     _ context: CodecContext,
-    _ settings: HTTPConfiguration,
+    _ configuration: HTTPConfiguration,
     _ head: HTTPHead,
-    number: UInt64,
-    progress: Progress
+    exchangeID: UInt64,
+    responseState: ResponseState
   ) {
     self.context = context
-    self.settings = settings
+    self.configuration = configuration
     self.head = head
-    self.number = number
-    self.progress = progress
+    self.exchangeID = exchangeID
+    self.responseState = responseState
     output = CodecOutput()
     outbox = Outbox()
   }
 
-  // MARK: Questions
+  // MARK: Submitting requests
 
-  private func correlationID(_ step: Int) -> UInt64 { number << 16 | UInt64(step) }
+  private func correlationID(_ step: Int) -> UInt64 { exchangeID << 16 | UInt64(step) }
 
-  /// Asks the node for its status, or for that of the cluster.
+  /// Submits a request without a body, such as a node or cluster status request.
   mutating func submit(_ kind: FrameKind, step: Int = 0) {
     output.appendRequest(kind, correlationID: correlationID(step)) { _ in }
   }
@@ -104,19 +105,19 @@ package struct HTTPTurn: Sendable {
     output.appendRequest(
       .query,
       correlationID: correlationID(step),
-      retryTimeout: retryTimeout ?? settings.retryTimeout
+      retryTimeout: retryTimeout ?? configuration.retryTimeout
     ) { bytes in
       bytes.append(level.rawValue)
       query.encode(into: &bytes)
     }
   }
 
-  /// Asks for a change under an identity, so that it takes effect at most once however often it is sent.
+  /// Submits a command, using `identity` to ensure that it applies at most once across retries.
   mutating func submit(_ command: Command, as identity: RequestIdentity, step: Int = 0) {
     output.appendRequest(
       .request,
       correlationID: correlationID(step),
-      retryTimeout: settings.retryTimeout
+      retryTimeout: configuration.retryTimeout
     ) {
       bytes in
       Request(identity, command).encode(into: &bytes)
@@ -127,44 +128,44 @@ package struct HTTPTurn: Sendable {
     output.appendRequest(
       .watch,
       correlationID: correlationID(step),
-      retryTimeout: settings.retryTimeout
+      retryTimeout: configuration.retryTimeout
     ) {
       bytes in
       watch.encode(into: &bytes)
     }
   }
 
-  // MARK: Answers
+  // MARK: Writing responses
 
   package mutating func respond(_ response: HTTPResponse) {
-    precondition(progress == .waiting, "a request has one response")
-    progress = .complete
+    precondition(responseState == .waiting, "response has already started")
+    responseState = .complete
     outbox.append { [head] bytes in
       response.encode(
         into: &bytes,
         isPersistent: head.isPersistent,
-        withoutBody: head.method == .head
+        omitsBody: head.method == .head
       )
     }
   }
 
-  /// Begins a response of events, as browsers read them with `EventSource`.
-  mutating func beginEvents() {
-    precondition(progress == .waiting, "a request has one response")
-    progress = .streaming
+  /// Starts a stream of server-sent events.
+  mutating func beginEventStream() {
+    precondition(responseState == .waiting, "response has already started")
+    responseState = .streaming
     outbox.append { HTTPResponse(type: "text/event-stream").encodeStream(into: &$0) }
   }
 
-  /// Appends to the body of a response that has begun.
+  /// Appends bytes to the body of a streaming response.
   mutating func send(_ body: (inout [UInt8]) -> Void) {
-    precondition(progress == .streaming, "the response has begun")
+    precondition(responseState == .streaming, "no streaming response is in progress")
     outbox.append(body)
   }
 
-  /// Begins a response of JSON values that come one by one, each on a line.
-  package mutating func beginValues() {
-    precondition(progress == .waiting, "a request has one response")
-    progress = head.isHTTP10 ? .streaming : .chunking
+  /// Starts a stream of newline-delimited JSON values.
+  package mutating func beginJSONStream() {
+    precondition(responseState == .waiting, "response has already started")
+    responseState = head.isHTTP10 ? .streaming : .chunking
     outbox.append { [head] bytes in
       let response = HTTPResponse(type: "application/json")
       if head.isHTTP10 {
@@ -175,34 +176,34 @@ package struct HTTPTurn: Sendable {
     }
   }
 
-  /// Sends one value of a response that has begun so.
+  /// Appends a value to a stream started by `beginJSONStream()`.
   package mutating func send(_ json: JSON) {
     let line = json.encoded() + [10]
-    guard progress == .chunking else { return send { $0 += line } }
+    guard responseState == .chunking else { return send { $0 += line } }
     outbox.append { $0 += "\(String(line.count, radix: 16))\r\n".utf8 + line + "\r\n".utf8 }
   }
 
-  /// Ends a response of values.
-  package mutating func endValues() {
-    guard progress == .chunking else { return endEvents() }
-    progress = .complete
+  /// Ends a stream started by `beginJSONStream()`.
+  package mutating func endJSONStream() {
+    guard responseState == .chunking else { return endEventStream() }
+    responseState = .complete
     outbox.append { $0 += "0\r\n\r\n".utf8 }
   }
 
-  /// Ends a response that has begun, and the connection with it.
-  mutating func endEvents() {
-    precondition(progress == .streaming, "the response has begun")
-    progress = .complete
+  /// Ends a streaming response, which closes the connection.
+  mutating func endEventStream() {
+    precondition(responseState == .streaming, "no streaming response is in progress")
+    responseState = .complete
   }
 }
 
 extension Reply {
-  /// Reads a reply; a failure is thrown as the client shall see it.
+  /// Decodes a reply, throwing an `HTTPError` if it is malformed or reports a failure.
   init(_ bytes: borrowing Span<UInt8>) throws(HTTPError) {
     guard let reply = try? Reply(decodingAll: bytes) else {
-      var refusal = HTTPError(.internalError, "the node's answer can't be read")
-      refusal.isOutcomeUnknown = true
-      throw refusal
+      var error = HTTPError(.internalError, "failed to decode the node's reply")
+      error.isOutcomeUnknown = true
+      throw error
     }
     if case .failure(let failure) = reply { throw HTTPError(failure) }
     self = reply
@@ -211,20 +212,20 @@ extension Reply {
 
 extension HTTPError {
   package static var responseTimedOut: HTTPError {
-    var refusal = HTTPError(.timedOut, "no answer in time; the request may still take effect")
-    refusal.isOutcomeUnknown = true
-    return refusal
+    var error = HTTPError(.timedOut, "request timed out but may still take effect")
+    error.isOutcomeUnknown = true
+    return error
   }
 
-  /// The node answered something else than was asked.
+  /// The error for a reply whose type doesn't match the request.
   static var unexpectedReply: HTTPError {
-    var refusal = HTTPError(.internalError, "the node answered something else than was asked")
-    refusal.isOutcomeUnknown = true
-    return refusal
+    var error = HTTPError(.internalError, "unexpected reply type from the node")
+    error.isOutcomeUnknown = true
+    return error
   }
 }
 
-/// An exchange whose response is known at once.
+/// An exchange that immediately sends a fixed response.
 package struct StaticResponse: HTTPExchange {
   private let response: HTTPResponse
 
@@ -235,18 +236,18 @@ package struct StaticResponse: HTTPExchange {
   package func handleReply(_ reply: borrowing Span<UInt8>, to step: Int, _ turn: inout HTTPTurn) {}
 }
 
-/// An exchange of one question and its reply; most paths need no more.
+/// An exchange that submits one request and converts its reply to a response.
 struct UnaryExchange: HTTPExchange {
-  let ask: @Sendable (inout HTTPTurn) throws(HTTPError) -> Void
-  let answer: @Sendable (Reply) throws(HTTPError) -> HTTPResponse
+  let submitRequest: @Sendable (inout HTTPTurn) throws(HTTPError) -> Void
+  let makeResponse: @Sendable (Reply) throws(HTTPError) -> HTTPResponse
 
-  func begin(_ turn: inout HTTPTurn) throws(HTTPError) { try ask(&turn) }
+  func begin(_ turn: inout HTTPTurn) throws(HTTPError) { try submitRequest(&turn) }
 
   func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {
-    turn.respond(try answer(try Reply(reply)))
+    turn.respond(try makeResponse(try Reply(reply)))
   }
 }

@@ -1,6 +1,6 @@
 import RoostBase
 
-/// What a client wants done with a resource.
+/// A supported HTTP request method.
 package enum HTTPMethod: String, Sendable {
   case get = "GET"
   case head = "HEAD"
@@ -10,22 +10,23 @@ package enum HTTPMethod: String, Sendable {
   case options = "OPTIONS"
 }
 
-/// The first line of a request and the header fields that matter here.
+/// The request line and the headers that the server uses.
 ///
-/// What two programs could read in two ways is refused, since that is how requests are smuggled past a proxy: two
-/// lengths, a field that occurs twice, a folded line, a space before a colon, a line that does not end with CR LF.
+/// To prevent request smuggling, parsing rejects input that a proxy could interpret differently:
+/// conflicting lengths, duplicate headers, folded lines, whitespace before a colon, and line
+/// endings other than CRLF.
 struct HTTPHead: Equatable, Sendable {
   var method = HTTPMethod.get
   var target = HTTPTarget()
-  /// HTTP/1.0: no chunks, and the connection ends with the response unless the client asks otherwise.
+  /// Whether the request uses HTTP/1.0, which has no chunked encoding and makes keep-alive opt-in.
   var isHTTP10 = false
-  /// Whether the connection goes on after the response.
+  /// Whether the connection stays open after the response.
   var isPersistent = true
 
-  /// The length of the body; 0 without one.
+  /// The value of the `Content-Length` header, or 0 if it is absent.
   var contentLength = 0
   var isChunked = false
-  /// The client waits for a word before it sends the body.
+  /// Whether the client waits for `100 Continue` before sending the body.
   var expectsContinue = false
 
   var host: String?
@@ -35,107 +36,109 @@ struct HTTPHead: Equatable, Sendable {
   var idempotencyKey: String?
   var lastEventID: String?
   var userAgent: String?
-  /// The token of a user: behind `Bearer`, or alone as clients of etcd send it.
+  /// The token from the `Authorization` header.
+  ///
+  /// The `Bearer` prefix is optional because etcd clients omit it.
   var token: String?
 
   var hasBody: Bool { isChunked || contentLength > 0 }
 
   init() {}
 
-  /// Reads a head without the empty line that ends it.
+  /// Parses a request head, excluding the terminating empty line.
   init(_ bytes: [UInt8]) throws(HTTPError) {
-    var lines = Lines(bytes)
-    guard let first = try lines.next() else { throw .malformed("the request is empty") }
-    try readRequestLine(first)
-    var fields = Fields()
-    while let line = try lines.next() { try fields.add(line) }
-    try apply(&fields)
+    var lines = HeaderLineReader(bytes)
+    guard let requestLine = try lines.next() else { throw .malformed("the request is empty") }
+    try parseRequestLine(requestLine)
+    var headers = RequestHeaders()
+    while let line = try lines.next() { try headers.add(line) }
+    try apply(&headers)
   }
 
-  private mutating func readRequestLine(_ line: ArraySlice<UInt8>) throws(HTTPError) {
-    let words = line.split(separator: 32, omittingEmptySubsequences: false)
-    guard words.count == 3 else {
-      throw .malformed("the first line is not a method, a path and a version")
+  private mutating func parseRequestLine(_ line: ArraySlice<UInt8>) throws(HTTPError) {
+    let parts = line.split(separator: 32, omittingEmptySubsequences: false)
+    guard parts.count == 3 else {
+      throw .malformed("invalid request line: expected a method, path, and HTTP version")
     }
-    switch String(decoding: words[2], as: UTF8.self) {
+    switch String(decoding: parts[2], as: UTF8.self) {
     case "HTTP/1.1": break
     case "HTTP/1.0": isHTTP10 = true
-    default: throw HTTPError(.versionNotSupported, "this server speaks HTTP/1.1")
+    default: throw HTTPError(.versionNotSupported, "unsupported HTTP version: use HTTP/1.1")
     }
     isPersistent = !isHTTP10
-    guard let method = HTTPMethod(rawValue: String(decoding: words[0], as: UTF8.self)) else {
+    guard let method = HTTPMethod(rawValue: String(decoding: parts[0], as: UTF8.self)) else {
       throw HTTPError(
         .notImplemented,
-        "this server knows GET, HEAD, POST, PUT, DELETE and OPTIONS"
+        "unsupported method: expected GET, HEAD, POST, PUT, DELETE, or OPTIONS"
       )
     }
     self.method = method
-    target = try HTTPTarget(words[1])
+    target = try HTTPTarget(parts[1])
   }
 
-  private mutating func apply(_ fields: inout Fields) throws(HTTPError) {
-    host = fields["host"]
-    guard host != nil || isHTTP10 else { throw .malformed("the field Host is missing") }
-    origin = fields["origin"]
-    ifMatch = fields["if-match"]
-    ifNoneMatch = fields["if-none-match"]
-    idempotencyKey = fields["idempotency-key"]
-    lastEventID = fields["last-event-id"]
-    userAgent = fields["user-agent"]
-    token = try fields["authorization"].map(Self.token)
-    for option in fields.connection {
+  private mutating func apply(_ headers: inout RequestHeaders) throws(HTTPError) {
+    host = headers["host"]
+    guard host != nil || isHTTP10 else { throw .malformed("missing Host header") }
+    origin = headers["origin"]
+    ifMatch = headers["if-match"]
+    ifNoneMatch = headers["if-none-match"]
+    idempotencyKey = headers["idempotency-key"]
+    lastEventID = headers["last-event-id"]
+    userAgent = headers["user-agent"]
+    token = try headers["authorization"].map(Self.token)
+    for option in headers.connectionOptions {
       if option == "close" { isPersistent = false }
       if option == "keep-alive", isHTTP10 { isPersistent = true }
     }
-    if fields.connection.contains("close") { isPersistent = false }
-    if let expectation = fields["expect"] {
+    if headers.connectionOptions.contains("close") { isPersistent = false }
+    if let expectation = headers["expect"] {
       guard expectation.lowercased() == "100-continue" else {
-        throw HTTPError(.expectationFailed, "only 100-continue can be expected")
+        throw HTTPError(.expectationFailed, "unsupported Expect header: use 100-continue")
       }
       expectsContinue = !isHTTP10
     }
-    try parseBodyLength(fields)
+    try parseBodyLength(headers)
   }
 
   private static func token(in field: String) throws(HTTPError) -> String {
-    let words = field.split(separator: " ")
-    switch words.count {
-    case 1: return String(words[0])
-    case 2 where words[0].lowercased() == "bearer": return String(words[1])
+    let parts = field.split(separator: " ")
+    switch parts.count {
+    case 1: return String(parts[0])
+    case 2 where parts[0].lowercased() == "bearer": return String(parts[1])
     default:
       throw HTTPError(
         .unauthorized,
-        "Authorization holds no token",
+        "invalid Authorization header: expected a bearer token",
         hint: "send Authorization: Bearer TOKEN"
       )
     }
   }
 
-  private mutating func parseBodyLength(_ fields: Fields) throws(HTTPError) {
-    if let length = fields["content-length"] {
-      guard let number = UInt64(digits: length.utf8) else {
-        throw .malformed("Content-Length is not a number")
+  private mutating func parseBodyLength(_ headers: RequestHeaders) throws(HTTPError) {
+    if let length = headers["content-length"] {
+      guard let byteCount = UInt64(digits: length.utf8) else {
+        throw .malformed("invalid Content-Length '\(length)': expected a number")
       }
-      contentLength = Int(clamping: number)
+      contentLength = Int(clamping: byteCount)
     }
-    guard let coding = fields["transfer-encoding"] else { return }
-    guard fields["content-length"] == nil, !isHTTP10 else {
-      throw .malformed("the length of the body is told in two ways")
+    guard let coding = headers["transfer-encoding"] else { return }
+    guard headers["content-length"] == nil, !isHTTP10 else {
+      throw .malformed("Transfer-Encoding is not allowed with Content-Length or HTTP/1.0")
     }
     guard coding.lowercased() == "chunked" else {
-      throw HTTPError(.notImplemented, "the only transfer coding is chunked")
+      throw HTTPError(.notImplemented, "unsupported Transfer-Encoding '\(coding)': use chunked")
     }
     isChunked = true
   }
 }
 
 extension HTTPError {
-  /// The bytes are not HTTP, or could be read in two ways; nothing behind them can be trusted.
-  static func malformed(_ error: String) -> HTTPError { HTTPError(.badRequest, error) }
+  /// Returns a 400 error for invalid or ambiguous HTTP syntax, after which parsing can't continue.
+  static func malformed(_ message: String) -> HTTPError { HTTPError(.badRequest, message) }
 }
 
-/// The lines of a head, each of which ends with CR LF.
-private struct Lines {
+/// A reader that splits a request head into CRLF-separated lines.
+private struct HeaderLineReader {
   private let bytes: [UInt8]
   private var start = 0
 
@@ -146,46 +149,46 @@ private struct Lines {
     let end = bytes[start...].firstIndex { $0 == 13 || $0 == 10 || $0 == 0 } ?? bytes.count
     let line = bytes[start..<end]
     guard end == bytes.count || bytes[end] == 13 && end + 1 < bytes.count && bytes[end + 1] == 10
-    else { throw .malformed("a line does not end with CR LF") }
+    else { throw .malformed("invalid line ending: expected CRLF") }
     start = end + 2
     return line
   }
 }
 
-/// Header fields that are known, by their names in small letters.
-private struct Fields {
-  private static let known: Set<String> = [
+/// The recognized request headers, keyed by lowercase name.
+private struct RequestHeaders {
+  private static let recognizedNames: Set<String> = [
     "host", "origin", "content-length", "transfer-encoding", "expect", "if-match",
     "if-none-match", "idempotency-key", "last-event-id", "user-agent", "authorization",
   ]
 
   private var values: [String: String] = [:]
-  /// The one field that is a list and may stand there more than once.
-  private(set) var connection: [String] = []
+  /// The options in `Connection`, which is the only recognized header that may be repeated.
+  private(set) var connectionOptions: [String] = []
 
   subscript(name: String) -> String? { values[name] }
 
   mutating func add(_ line: ArraySlice<UInt8>) throws(HTTPError) {
     guard let colon = line.firstIndex(of: UInt8(ascii: ":")), colon > line.startIndex,
-      line[..<colon].allSatisfy(Self.isToken)
-    else { throw .malformed("a header field does not begin with its name and a colon") }
+      line[..<colon].allSatisfy(Self.isTokenCharacter)
+    else { throw .malformed("invalid header: expected a name followed by a colon") }
     let value = line[(colon + 1)...].trimmed
     guard value.allSatisfy({ $0 >= 32 && $0 != 127 || $0 == 9 }),
       let text = String(validating: value, as: UTF8.self)
-    else { throw .malformed("a header field holds what is no text") }
+    else { throw .malformed("header value contains control characters or invalid UTF-8") }
     let name = String(decoding: line[..<colon], as: UTF8.self).lowercased()
     if name == "connection" {
-      connection += text.lowercased().split(separator: ",").map { option in
+      connectionOptions += text.lowercased().split(separator: ",").map { option in
         String(decoding: Array(option.utf8)[...].trimmed, as: UTF8.self)
       }
-    } else if Self.known.contains(name) {
+    } else if Self.recognizedNames.contains(name) {
       guard values.updateValue(text, forKey: name) == nil else {
-        throw .malformed("the field \(name) stands there twice")
+        throw .malformed("duplicate header '\(name)'")
       }
     }
   }
 
-  private static func isToken(_ byte: UInt8) -> Bool {
+  private static func isTokenCharacter(_ byte: UInt8) -> Bool {
     switch byte {
     case 48...57, 65...90, 97...122: true
     default: "!#$%&'*+-.^_`|~".utf8.contains(byte)
@@ -194,7 +197,7 @@ private struct Fields {
 }
 
 extension ArraySlice<UInt8> {
-  /// Without spaces and tabs at both ends.
+  /// The slice without leading and trailing spaces and tabs.
   fileprivate var trimmed: ArraySlice<UInt8> {
     let isSpace = { (byte: UInt8) in byte == 32 || byte == 9 }
     guard let last = lastIndex(where: { !isSpace($0) }) else { return [] }

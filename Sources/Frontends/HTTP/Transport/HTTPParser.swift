@@ -1,168 +1,172 @@
 import RoostBase
 
-/// A request with its whole body.
+/// A request with its fully buffered body.
 struct HTTPRequest: Equatable, Sendable {
   var head: HTTPHead
   var body: [UInt8] = []
 }
 
-/// Cuts the bytes of a connection into requests.
+/// An incremental HTTP/1.1 request parser.
 ///
-/// A head stays with the caller until it is complete. A body is taken as it comes and kept here, so that no byte is
-/// looked at twice however small the pieces are.
+/// The head stays in the caller's buffer until it is complete. Body bytes are consumed and buffered
+/// as they arrive, so parsing takes linear time however the input is fragmented.
 struct HTTPParser: Sendable {
   private enum State: Sendable {
     case head
-    case body(missing: Int)
+    case body(remaining: Int)
     case chunkSize
-    case chunk(missing: Int)
+    case chunk(remaining: Int)
     case chunkEnd
     case end
   }
 
-  private var expected = State.head
-  /// How many bytes at the front of the input are known not to hold the end of a head.
+  private var state = State.head
+  /// The number of input bytes already searched for the end of the head.
   private var searchedByteCount = 0
   private var request = HTTPRequest(head: HTTPHead())
   private let headByteLimit: Int
   private let bodyByteLimit: Int
-  private let hosts: HostValidator
+  private let hostValidator: HostValidator
 
-  /// Whether a client waits to be told to send its body.
+  /// Whether the client is waiting for a `100 Continue` response.
   private(set) var needsContinue = false
 
-  init(_ settings: HTTPConfiguration) {
-    headByteLimit = settings.headByteLimit
-    bodyByteLimit = settings.bodyByteLimit
-    hosts = HostValidator(names: settings.hosts)
+  init(_ configuration: HTTPConfiguration) {
+    headByteLimit = configuration.headByteLimit
+    bodyByteLimit = configuration.bodyByteLimit
+    hostValidator = HostValidator(allowedHosts: configuration.hosts)
   }
 
   var heldByteCount: Int { request.body.count }
 
-  /// Whether a part of a request has been taken.
-  var hasPartialRequest: Bool { if case .head = expected { false } else { true } }
+  /// Whether the parser has consumed part of a request.
+  var hasPartialRequest: Bool { if case .head = state { false } else { true } }
 
-  /// Takes the next request from `input`, from `place` on, or as much of it as there is.
+  /// Parses the next request, or returns `nil` if more input is needed.
+  ///
+  /// Advances `offset` past the consumed bytes in either case.
   mutating func next(
     in input: borrowing Span<UInt8>,
-    from place: inout Int
+    from offset: inout Int
   ) throws(HTTPError) -> HTTPRequest? {
     while true {
-      switch expected {
+      switch state {
       case .head:
-        guard try parseHead(from: input, &place) else { return nil }
-      case .body(let missing):
-        let count = readBodyBytes(missing, from: input, &place)
-        expected = count == missing ? .end : .body(missing: missing - count)
-        guard count == missing else { return nil }
+        guard try parseHead(from: input, &offset) else { return nil }
+      case .body(let remaining):
+        let count = readBodyBytes(remaining, from: input, &offset)
+        state = count == remaining ? .end : .body(remaining: remaining - count)
+        guard count == remaining else { return nil }
       case .chunkSize:
-        guard try parseChunkSize(from: input, &place) else { return nil }
-      case .chunk(let missing):
-        let count = readBodyBytes(missing, from: input, &place)
-        expected = count == missing ? .chunkEnd : .chunk(missing: missing - count)
-        guard count == missing else { return nil }
+        guard try parseChunkSize(from: input, &offset) else { return nil }
+      case .chunk(let remaining):
+        let count = readBodyBytes(remaining, from: input, &offset)
+        state = count == remaining ? .chunkEnd : .chunk(remaining: remaining - count)
+        guard count == remaining else { return nil }
       case .chunkEnd:
-        guard try parseLineEnd(from: input, &place) else { return nil }
-        expected = .chunkSize
+        guard try parseLineEnd(from: input, &offset) else { return nil }
+        state = .chunkSize
       case .end:
-        let complete = request
+        let parsedRequest = request
         request = HTTPRequest(head: HTTPHead())
-        expected = .head
+        state = .head
         needsContinue = false
-        return complete
+        return parsedRequest
       }
     }
   }
 
-  /// Notes that the client was told to send its body.
-  mutating func didContinue() { needsContinue = false }
+  /// Records that `100 Continue` was sent.
+  mutating func markContinueSent() { needsContinue = false }
 
   private mutating func parseHead(
     from input: borrowing Span<UInt8>,
-    _ place: inout Int
+    _ offset: inout Int
   ) throws(HTTPError) -> Bool {
-    let limit = min(input.count, place + headByteLimit)
-    // The end may have begun with the last three bytes that were searched.
-    var end = place + max(searchedByteCount - 3, 0)
+    let limit = min(input.count, offset + headByteLimit)
+    // Back up three bytes in case the terminator is split across reads.
+    var end = offset + max(searchedByteCount - 3, 0)
     while end + 4 <= limit, !Self.isHeadEnd(input, end) { end += 1 }
     guard end + 4 <= limit else {
-      guard input.count - place < headByteLimit else {
-        throw HTTPError(.headTooLarge, "the request line and its fields are over 16 KiB")
+      guard input.count - offset < headByteLimit else {
+        throw HTTPError(.headTooLarge, "request headers exceed the limit of \(headByteLimit) bytes")
       }
-      searchedByteCount = input.count - place
+      searchedByteCount = input.count - offset
       return false
     }
     searchedByteCount = 0
-    let head = try HTTPHead(input.extracting(place..<end).copied())
-    place = end + 4
-    try hosts.check(head)
+    let head = try HTTPHead(input.extracting(offset..<end).copied())
+    offset = end + 4
+    try hostValidator.validate(head)
     guard head.contentLength <= bodyByteLimit else { throw bodyTooLarge }
     request.head = head
     needsContinue = head.expectsContinue && head.hasBody
-    expected =
+    state =
       head.isChunked
-      ? .chunkSize : head.contentLength > 0 ? .body(missing: head.contentLength) : .end
+      ? .chunkSize : head.contentLength > 0 ? .body(remaining: head.contentLength) : .end
     return true
   }
 
-  private static func isHeadEnd(_ input: borrowing Span<UInt8>, _ place: Int) -> Bool {
-    input[place] == 13 && input[place + 1] == 10 && input[place + 2] == 13
-      && input[place + 3] == 10
+  private static func isHeadEnd(_ input: borrowing Span<UInt8>, _ offset: Int) -> Bool {
+    input[offset] == 13 && input[offset + 1] == 10 && input[offset + 2] == 13
+      && input[offset + 3] == 10
   }
 
   private var bodyTooLarge: HTTPError {
-    HTTPError(.contentTooLarge, "the body is over the limit of \(bodyByteLimit) bytes")
+    HTTPError(.contentTooLarge, "request body exceeds the limit of \(bodyByteLimit) bytes")
   }
 
   private mutating func readBodyBytes(
-    _ missing: Int,
+    _ remaining: Int,
     from input: borrowing Span<UInt8>,
-    _ place: inout Int
+    _ offset: inout Int
   ) -> Int {
-    let count = min(missing, input.count - place)
-    request.body.append(contentsOf: input.extracting(place..<(place + count)))
-    place += count
+    let count = min(remaining, input.count - offset)
+    request.body.append(contentsOf: input.extracting(offset..<(offset + count)))
+    offset += count
     return count
   }
 
-  /// Takes the line before a chunk: its size in hexadecimal digits and nothing else; 0 ends the body.
+  /// Parses a hexadecimal chunk size line, returning `false` if more input is needed.
+  ///
+  /// A size of 0 ends the body. Chunk extensions are rejected.
   private mutating func parseChunkSize(
     from input: borrowing Span<UInt8>,
-    _ place: inout Int
+    _ offset: inout Int
   ) throws(HTTPError) -> Bool {
     var size = 0
-    var end = place
+    var end = offset
     while end < input.count, let digit = UInt8(hexadecimalDigit: input[end]) {
       size = size << 4 | Int(digit)
       end += 1
-      guard end - place <= 8 else { throw .malformed("the size of a chunk has too many digits") }
+      guard end - offset <= 8 else { throw .malformed("invalid chunk size: more than 8 digits") }
     }
     guard end < input.count else { return false }
-    guard end > place else { throw .malformed("a chunk does not begin with its size") }
+    guard end > offset else { throw .malformed("invalid chunk size: expected hexadecimal digits") }
     guard try parseLineEnd(from: input, &end) else { return false }
     if size == 0 {
-      // Fields behind the last chunk could change what the head has said, so there are none.
+      // Reject trailers, because they could contradict the headers.
       guard try parseLineEnd(from: input, &end) else { return false }
-      expected = .end
+      state = .end
     } else {
       guard request.body.count + size <= bodyByteLimit else { throw bodyTooLarge }
-      expected = .chunk(missing: size)
+      state = .chunk(remaining: size)
     }
-    place = end
+    offset = end
     return true
   }
 
   private func parseLineEnd(
     from input: borrowing Span<UInt8>,
-    _ place: inout Int
+    _ offset: inout Int
   ) throws(HTTPError) -> Bool {
-    for (offset, byte) in [UInt8(13), 10].enumerated() {
-      guard place + offset < input.count else { return false }
-      guard input[place + offset] == byte else {
-        throw .malformed("a chunk does not end with CR LF")
+    for (index, byte) in [UInt8(13), 10].enumerated() {
+      guard offset + index < input.count else { return false }
+      guard input[offset + index] == byte else {
+        throw .malformed("invalid chunked encoding: expected CRLF")
       }
     }
-    place += 2
+    offset += 2
     return true
   }
 }

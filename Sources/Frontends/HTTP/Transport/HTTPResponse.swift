@@ -1,8 +1,8 @@
 package import RoostBase
 
-/// What a client gets for a request.
+/// The status, headers, and body of an HTTP response.
 package struct HTTPResponse: Equatable, Sendable {
-  struct Field: Equatable, Sendable {
+  struct Header: Equatable, Sendable {
     let name: String
     let value: String
 
@@ -13,59 +13,59 @@ package struct HTTPResponse: Equatable, Sendable {
   }
 
   var status = HTTPStatus.ok
-  var fields: [Field] = []
+  var headers: [Header] = []
   var body: [UInt8] = []
 
   init(_ status: HTTPStatus = .ok, type: String? = nil, body: [UInt8] = []) {
     self.status = status
     self.body = body
-    if let type { fields.append(Field("Content-Type", type)) }
+    if let type { headers.append(Header("Content-Type", type)) }
   }
 
-  /// One line of JSON.
+  /// Creates a response whose body is one line of JSON.
   package init(_ status: HTTPStatus = .ok, json: JSON) {
     self.init(status, type: "application/json", body: json.encoded() + [10])
   }
 
-  /// Lines of text.
+  /// Creates a plain text response.
   init(_ status: HTTPStatus = .ok, text: String) {
     self.init(status, type: "text/plain; charset=utf-8", body: Array(text.utf8))
   }
 
-  init(_ refusal: HTTPError) {
-    self.init(refusal.status, json: refusal.json)
-    if refusal.status == .unauthorized { fields.append(Field("WWW-Authenticate", "Bearer")) }
-    if refusal.status == .unavailable { fields.append(Field("Retry-After", "1")) }
+  init(_ error: HTTPError) {
+    self.init(error.status, json: error.json)
+    if error.status == .unauthorized { headers.append(Header("WWW-Authenticate", "Bearer")) }
+    if error.status == .unavailable { headers.append(Header("Retry-After", "1")) }
   }
 
-  /// Appends the response; of one that a HEAD asked for, everything but the body.
-  func encode(into output: inout [UInt8], isPersistent: Bool, withoutBody: Bool = false) {
+  /// Appends the encoded response to `output`, optionally omitting the body for a HEAD request.
+  func encode(into output: inout [UInt8], isPersistent: Bool, omitsBody: Bool = false) {
     encodeHead(into: &output, isPersistent: isPersistent)
     if status != .noContent, status != .notModified {
       output += "Content-Length: \(body.count)\r\n".utf8
     }
     output += "\r\n".utf8
-    if !withoutBody { output += body }
+    if !omitsBody { output += body }
   }
 
-  /// Appends the head of a response whose body ends with the connection.
+  /// Appends the head of a response whose body ends when the connection closes.
   func encodeStream(into output: inout [UInt8]) {
     encodeHead(into: &output, isPersistent: false)
     output += "\r\n".utf8
   }
 
-  /// Appends the head of a response whose body comes in chunks.
+  /// Appends the head of a chunked response.
   func encodeChunked(into output: inout [UInt8], isPersistent: Bool) {
     encodeHead(into: &output, isPersistent: isPersistent)
     output += "Transfer-Encoding: chunked\r\n\r\n".utf8
   }
 
   private func encodeHead(into output: inout [UInt8], isPersistent: Bool) {
-    output += "HTTP/1.1 \(status.rawValue) \(status.reason)\r\n".utf8
-    for field in fields { output += "\(field.name): \(field.value)\r\n".utf8 }
-    // Values are anyone's: no browser may take one for a page or a script.
+    output += "HTTP/1.1 \(status.rawValue) \(status.reasonPhrase)\r\n".utf8
+    for header in headers { output += "\(header.name): \(header.value)\r\n".utf8 }
+    // Stored values are untrusted, so stop browsers from sniffing them as HTML or JavaScript.
     output += "X-Content-Type-Options: nosniff\r\n".utf8
-    if !fields.contains(where: { $0.name == "Cache-Control" }) {
+    if !headers.contains(where: { $0.name == "Cache-Control" }) {
       output += "Cache-Control: no-store\r\n".utf8
     }
     if !isPersistent { output += "Connection: close\r\n".utf8 }

@@ -1,9 +1,9 @@
 import RoostBase
 
-/// What a request is about: a path and the parameters behind it, both decoded.
+/// The percent-decoded path and query parameters of a request.
 ///
-/// An endpoint takes the parameters that it knows; one that is left over is refused, since a misspelt `ttl` that is
-/// passed over would do harm.
+/// An endpoint removes the parameters that it recognizes. Any that remain cause an error, because
+/// silently ignoring a misspelled parameter such as `ttl` would be dangerous.
 package struct HTTPTarget: Equatable, Sendable {
   struct Parameter: Equatable, Sendable {
     let name: String
@@ -16,13 +16,13 @@ package struct HTTPTarget: Equatable, Sendable {
   init() {}
 
   init(_ target: ArraySlice<UInt8>) throws(HTTPError) {
-    guard target.first == UInt8(ascii: "/") else { throw .malformed("the path begins with /") }
+    guard target.first == UInt8(ascii: "/") else { throw .malformed("path must start with /") }
     guard target.allSatisfy({ $0 > 32 && $0 < 127 && $0 != UInt8(ascii: "#") }) else {
-      throw .malformed("the path holds a character that must be written as %XX")
+      throw .malformed("URL contains a character that must be percent-encoded")
     }
-    let mark = target.firstIndex(of: UInt8(ascii: "?")) ?? target.endIndex
-    path = try Self.decode(target[..<mark], plusIsSpace: false)
-    for pair in target[mark...].dropFirst().split(separator: UInt8(ascii: "&")) {
+    let queryStart = target.firstIndex(of: UInt8(ascii: "?")) ?? target.endIndex
+    path = try Self.decode(target[..<queryStart], plusIsSpace: false)
+    for pair in target[queryStart...].dropFirst().split(separator: UInt8(ascii: "&")) {
       let equals = pair.firstIndex(of: UInt8(ascii: "=")) ?? pair.endIndex
       let name = try Self.decode(pair[..<equals], plusIsSpace: true)
       let value = try Self.decode(pair[equals...].dropFirst(), plusIsSpace: true)
@@ -36,48 +36,48 @@ package struct HTTPTarget: Equatable, Sendable {
   ) throws(HTTPError) -> [UInt8] {
     var bytes: [UInt8] = []
     bytes.reserveCapacity(text.count)
-    var place = text.startIndex
-    while place < text.endIndex {
-      switch text[place] {
+    var index = text.startIndex
+    while index < text.endIndex {
+      switch text[index] {
       case UInt8(ascii: "%"):
-        guard place + 2 < text.endIndex, let high = UInt8(hexadecimalDigit: text[place + 1]),
-          let low = UInt8(hexadecimalDigit: text[place + 2])
-        else { throw .malformed("two hexadecimal digits belong behind %") }
+        guard index + 2 < text.endIndex, let high = UInt8(hexadecimalDigit: text[index + 1]),
+          let low = UInt8(hexadecimalDigit: text[index + 2])
+        else { throw .malformed("invalid percent-encoding: expected two hex digits after %") }
         bytes.append(high << 4 | low)
-        place += 3
+        index += 3
       case UInt8(ascii: "+") where plusIsSpace:
         bytes.append(32)
-        place += 1
+        index += 1
       case let byte:
         bytes.append(byte)
-        place += 1
+        index += 1
       }
     }
     return bytes
   }
 
-  /// What follows `prefix` in the path, or nil if the path does not begin so.
+  /// Returns the rest of the path after `prefix`, or `nil` if the path doesn't have that prefix.
   func path(after prefix: String) -> [UInt8]? {
     path.starts(with: prefix.utf8) ? Array(path.dropFirst(prefix.utf8.count)) : nil
   }
 
   // MARK: Parameters
 
-  /// Takes a parameter out; nil if it is not there.
+  /// Removes a parameter and returns its value, or returns `nil` if it is absent.
   mutating func take(_ name: String) throws(HTTPError) -> [UInt8]? {
-    guard let place = parameters.firstIndex(where: { $0.name == name }) else { return nil }
-    let value = parameters.remove(at: place).value
+    guard let index = parameters.firstIndex(where: { $0.name == name }) else { return nil }
+    let value = parameters.remove(at: index).value
     guard !parameters.contains(where: { $0.name == name }) else {
-      throw HTTPError(.badRequest, "the parameter \(name) stands there twice")
+      throw HTTPError(.badRequest, "duplicate parameter '\(name)'")
     }
     return value
   }
 
-  /// Takes a parameter that has no value.
+  /// Removes a valueless parameter and returns whether it was present.
   mutating func takeFlag(_ name: String) throws(HTTPError) -> Bool {
     guard let value = try take(name) else { return false }
     guard value.isEmpty else {
-      throw HTTPError(.badRequest, "the parameter \(name) takes no value")
+      throw HTTPError(.badRequest, "parameter '\(name)' does not accept a value")
     }
     return true
   }
@@ -85,19 +85,22 @@ package struct HTTPTarget: Equatable, Sendable {
   mutating func takeNumber(_ name: String) throws(HTTPError) -> UInt64? {
     guard let value = try take(name) else { return nil }
     guard let number = UInt64(digits: value) else {
-      throw HTTPError(.badRequest, "the parameter \(name) is not a number")
+      throw HTTPError(.badRequest, "invalid value for '\(name)': expected a non-negative integer")
     }
     return number
   }
 
-  /// Takes a time and answers milliseconds: `30s`, `1.5s`, `250ms`, `5m`, `2h`, `1d`; a bare number is seconds.
+  /// Removes a duration parameter and returns its value in milliseconds.
+  ///
+  /// Accepts values such as `30s`, `1.5s`, `250ms`, `5m`, `2h`, and `1d`. The default unit is
+  /// seconds.
   mutating func takeMilliseconds(_ name: String) throws(HTTPError) -> UInt64? {
     guard let value = try take(name) else { return nil }
     guard let milliseconds = Self.milliseconds(value) else {
       throw HTTPError(
         .badRequest,
-        "the parameter \(name) is not a time",
-        hint: "write 30s, 1.5s, 250ms, 5m, 2h or 1d"
+        "invalid value for '\(name)': expected a duration",
+        hint: "use a value such as 30s, 1.5s, 250ms, 5m, 2h, or 1d"
       )
     }
     return milliseconds
@@ -113,13 +116,13 @@ package struct HTTPTarget: Equatable, Sendable {
     return UInt64(exactly: time / millisecond)
   }
 
-  /// Refuses parameters that no one has taken.
-  func finish() throws(HTTPError) {
+  /// Throws an error if any parameter hasn't been consumed.
+  func rejectUnknownParameters() throws(HTTPError) {
     if let parameter = parameters.first {
       throw HTTPError(
         .badRequest,
-        "the parameter \(parameter.name) is unknown here",
-        hint: "Docs/reference/HTTP.md lists what each path takes"
+        "unknown parameter '\(parameter.name)'",
+        hint: "see Docs/reference/HTTP.md for each endpoint's parameters"
       )
     }
   }

@@ -1,35 +1,37 @@
 import RoostBase
 
-/// Decides whether a browser was led here by another site.
+/// A validator that rejects cross-site browser requests.
 ///
-/// A node on loopback can be reached by every page that its user opens. Two rules keep such pages out. A name that
-/// somebody else can point at this address is not accepted as `Host`, which ends DNS rebinding. And a browser says in
-/// `Origin` whose page a request comes from.
+/// Any web page that a user opens can send requests to a node on loopback. Checking `Host` against
+/// an allowlist prevents DNS rebinding, and requiring `Origin` to match `Host` prevents cross-site
+/// request forgery.
 struct HostValidator: Sendable {
-  private let names: Set<String>
+  private let allowedHosts: Set<String>
 
-  init(names: [String]) { self.names = Set(names.map { $0.lowercased() } + ["localhost"]) }
+  init(allowedHosts: [String]) {
+    self.allowedHosts = Set(allowedHosts.map { $0.lowercased() } + ["localhost"])
+  }
 
-  func check(_ head: HTTPHead) throws(HTTPError) {
+  func validate(_ head: HTTPHead) throws(HTTPError) {
     if let host = head.host {
-      guard let name = Self.name(ofHost: host) else { throw .malformed("Host is no address") }
-      guard names.contains(name) || Self.isNumeric(name) else {
+      guard let name = Self.hostname(from: host) else { throw .malformed("invalid Host header") }
+      guard allowedHosts.contains(name) || Self.isIPAddress(name) else {
         throw HTTPError(
           .forbidden,
-          "this node does not answer to the name \(name)",
-          hint: "use its numeric address, or start it with --http-host \(name)"
+          "host '\(name)' is not allowed",
+          hint: "use the node's IP address, or start it with --http-host \(name)"
         )
       }
     }
     guard let origin = head.origin else { return }
     let host = (head.host ?? "").lowercased()
     guard !host.isEmpty, ["http://" + host, "https://" + host].contains(origin.lowercased()) else {
-      throw HTTPError(.forbidden, "a page of another site may not ask this node")
+      throw HTTPError(.forbidden, "cross-origin requests are not allowed")
     }
   }
 
-  /// The host without its port, in small letters; nil if it is none.
-  private static func name(ofHost host: String) -> String? {
+  /// Returns the lowercase host name without its port, or `nil` if the header is malformed.
+  private static func hostname(from host: String) -> String? {
     let bytes = Array(host.lowercased().utf8)
     let end: Int
     if bytes.first == UInt8(ascii: "[") {
@@ -45,8 +47,8 @@ struct HostValidator: Sendable {
     return String(decoding: bytes[..<end], as: UTF8.self)
   }
 
-  /// Whether the name is an address by itself, which nobody can point elsewhere.
-  private static func isNumeric(_ name: String) -> Bool {
+  /// Returns whether `name` is an IP address literal, which is immune to DNS rebinding.
+  private static func isIPAddress(_ name: String) -> Bool {
     if name.hasPrefix("[") {
       return name.utf8.dropFirst().dropLast().allSatisfy { byte in
         UInt8(hexadecimalDigit: byte) != nil || byte == UInt8(ascii: ":")

@@ -1,10 +1,10 @@
 import RoostBase
 import RoostWire
 
-/// Messages to whoever listens.
+/// Pub/sub commands.
 ///
-/// A message is a key for some seconds, and who listens watches such keys. So it reaches clients of every node, once and in
-/// the order of the log.
+/// Each message is stored as a key with a short TTL, and subscribers watch those keys. A message
+/// therefore reaches subscribers on every node exactly once, in log order.
 enum ChannelCommands {
   static let specs: [String: CommandSpec] = [
     "PUBLISH": CommandSpec(3, publish), "SUBSCRIBE": allowedWhileSubscribed(-2, subscribe),
@@ -13,21 +13,21 @@ enum ChannelCommands {
     "PUNSUBSCRIBE": allowedWhileSubscribed(-1, unsubscribe),
   ]
 
-  /// How long a message can be read by nodes that lag, in milliseconds.
+  /// The time, in milliseconds, that a message remains available to lagging nodes.
   private static let messageTTL: UInt64 = 10_000
 
   private static func allowedWhileSubscribed(
     _ arity: Int,
     _ body: @escaping CommandSpec.Body
   ) -> CommandSpec {
-    var rule = CommandSpec.control(arity, body)
-    rule.isAllowedWhileSubscribed = true
-    return rule
+    var spec = CommandSpec.control(arity, body)
+    spec.isAllowedWhileSubscribed = true
+    return spec
   }
 
   private static func validate(name: [UInt8]) throws(CommandInterruption) {
-    guard name.count <= RedisLimits.nameByteCount else {
-      throw .failure("ERR channel name exceeds \(RedisLimits.nameByteCount) bytes")
+    guard name.count <= RedisLimits.maxNameBytes else {
+      throw .failure("ERR channel name exceeds \(RedisLimits.maxNameBytes) bytes")
     }
   }
 
@@ -36,53 +36,56 @@ enum ChannelCommands {
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     try validate(name: command[1])
-    var key = RedisKeys.channels + command[1] + [0]
-    // Each message has a key of its own: a second one would take the place of the first.
+    var key = RedisKeys.channelPrefix + command[1] + [0]
+    // A random suffix keeps messages on the same channel from overwriting each other.
     key.append(littleEndian: turn.random.next())
-    try turn.workspace.put(command[2], at: key, .milliseconds(messageTTL))
-    // How many clients read it nobody counts.
+    try turn.transaction.put(command[2], at: key, .milliseconds(messageTTL))
+    // Redis returns the number of receivers, but subscribers aren't counted across the cluster.
     return .integer(1)
   }
 
-  /// Names the channel and the message of a key that a watch has told of.
+  /// Extracts the channel name from a message key, or returns `nil` if the key is too short.
   static func channel(of key: [UInt8]) -> [UInt8]? {
-    let name = key.dropFirst(RedisKeys.channels.count).dropLast(9)
-    return key.count >= RedisKeys.channels.count + 9 ? Array(name) : nil
+    let name = key.dropFirst(RedisKeys.channelPrefix.count).dropLast(9)
+    return key.count >= RedisKeys.channelPrefix.count + 9 ? Array(name) : nil
   }
 
   @Sendable private static func subscribe(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    try turn.workspace.requireNoChanges()
+    try turn.transaction.requireNoWrites()
     let isPattern = command.name == "PSUBSCRIBE"
-    let channels = command.words.dropFirst().map { RedisChannel(name: $0, isPattern: isPattern) }
+    let channels = command.arguments.dropFirst().map {
+      RedisChannel(name: $0, isPattern: isPattern)
+    }
     for channel in channels { try validate(name: channel.name) }
-    let added = Set(channels).count { turn.session.subscriptions[$0] == nil }
-    guard turn.session.subscriptions.count + added <= RedisLimits.channels else {
-      throw .failure("ERR a client may listen to \(RedisLimits.channels) channels")
+    let newChannelCount = Set(channels).count { turn.session.subscriptions[$0] == nil }
+    guard turn.session.subscriptions.count + newChannelCount <= RedisLimits.maxSubscriptions else {
+      throw .failure("ERR too many subscriptions (limit is \(RedisLimits.maxSubscriptions))")
     }
     var replies: [RedisReply] = []
-    var isUnanswered = false
+    var hasPendingQuery = false
     for channel in channels {
       if turn.session.subscriptions[channel] == nil {
         do throws(CommandInterruption) {
-          guard case .count(let watch) = try turn.workspace.result(of: .messages(channel)) else {
+          guard case .count(let watchID) = try turn.transaction.result(of: .subscribe(channel))
+          else {
             continue
           }
-          turn.session.subscriptions[channel] = watch
+          turn.session.subscriptions[channel] = watchID
         } catch {
           guard error == .needsQuery else { throw error }
-          isUnanswered = true
+          hasPendingQuery = true
         }
       }
-      replies.append(notice(command, channel.name, turn.session))
+      replies.append(subscriptionReply(command, channel.name, turn.session))
     }
-    if isUnanswered { throw .needsQuery }
-    return .several(replies)
+    if hasPendingQuery { throw .needsQuery }
+    return .multiple(replies)
   }
 
-  private static func notice(
+  private static func subscriptionReply(
     _ command: RedisCommand,
     _ channel: [UInt8]?,
     _ session: RedisSession
@@ -98,38 +101,38 @@ enum ChannelCommands {
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     let isPattern = command.name == "PUNSUBSCRIBE"
-    var names = Array(command.words.dropFirst())
+    var names = Array(command.arguments.dropFirst())
     if names.isEmpty {
       names = turn.session.subscriptions.keys.filter { $0.isPattern == isPattern }.map(\.name)
         .sorted { $0.lexicographicallyPrecedes($1) }
     }
-    guard !names.isEmpty else { return notice(command, nil, turn.session) }
+    guard !names.isEmpty else { return subscriptionReply(command, nil, turn.session) }
     var replies: [RedisReply] = []
     for name in names {
       turn.session.subscriptions[RedisChannel(name: name, isPattern: isPattern)] = nil
-      replies.append(notice(command, name, turn.session))
+      replies.append(subscriptionReply(command, name, turn.session))
     }
-    return .several(replies)
+    return .multiple(replies)
   }
 }
 
-/// What a client listens to: a channel, or all whose names match a pattern.
+/// A channel name or pattern that a client subscribes to.
 struct RedisChannel: Hashable, Sendable {
   let name: [UInt8]
   let isPattern: Bool
 
-  /// The keys of its messages, and of some others if it is a pattern.
+  /// The key range to watch, which for a pattern may include channels that don't match.
   var range: KeyRange {
-    KeyRange(prefix: RedisKeys.channels + (isPattern ? Glob(name).prefix : name + [0]))
+    KeyRange(prefix: RedisKeys.channelPrefix + (isPattern ? Glob(name).prefix : name + [0]))
   }
 
-  /// What a client is told of a message; nil if it is for others.
-  func message(at key: [UInt8], _ text: [UInt8]) -> RedisReply? {
+  /// Returns the push message for a published key, or `nil` if its channel doesn't match.
+  func message(at key: [UInt8], _ payload: [UInt8]) -> RedisReply? {
     guard let channel = ChannelCommands.channel(of: key) else { return nil }
     guard isPattern else {
-      return channel == name ? .push([.text("message"), .bulk(channel), .bulk(text)]) : nil
+      return channel == name ? .push([.text("message"), .bulk(channel), .bulk(payload)]) : nil
     }
     guard Glob(name).matches(channel[...]) else { return nil }
-    return .push([.text("pmessage"), .bulk(name), .bulk(channel), .bulk(text)])
+    return .push([.text("pmessage"), .bulk(name), .bulk(channel), .bulk(payload)])
   }
 }

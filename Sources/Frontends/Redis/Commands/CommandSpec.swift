@@ -1,18 +1,18 @@
-/// How a command is called, and what it does.
+/// A command's arity, flags, and implementation.
 struct CommandSpec: Sendable {
   typealias Body =
     @Sendable (RedisCommand, inout RedisTurn) throws(CommandInterruption) -> RedisReply
 
-  /// How many words a call has, the name included; below 0: at least so many.
+  /// The number of arguments including the command name, where `-n` means at least `n`.
   let arity: Int
-  /// MULTI does not put it off.
+  /// Whether the command runs immediately inside MULTI instead of being queued.
   var runsImmediately = false
   var isAllowedInScripts = true
   /// Whether EVAL_RO and EVALSHA_RO may call the command.
   var isReadOnly = false
-  /// A client that listens to channels over RESP2 may still call it.
+  /// Whether a RESP2 client may call the command in subscriber mode.
   var isAllowedWhileSubscribed = false
-  /// It runs apart from the commands around it, since it may change for whom these run.
+  /// Whether the command must run in its own batch because it can change the client's credential.
   var requiresOwnBatch = false
   let body: Body
 
@@ -21,41 +21,43 @@ struct CommandSpec: Sendable {
     self.body = body
   }
 
-  /// Returns the rule for a command that neither modifies a database nor publishes.
+  /// Returns the spec for a command that neither modifies a database nor publishes.
   static func readOnly(_ arity: Int, _ body: @escaping Body) -> CommandSpec {
-    var rule = CommandSpec(arity, body)
-    rule.isReadOnly = true
-    return rule
+    var spec = CommandSpec(arity, body)
+    spec.isReadOnly = true
+    return spec
   }
 
-  /// A command about the connection, or about transactions themselves.
+  /// Returns the spec for a control command, such as MULTI or AUTH, which scripts can't call.
   static func control(
     _ arity: Int,
     runsImmediately: Bool = true,
     _ body: @escaping Body
   ) -> CommandSpec {
-    var rule = CommandSpec(arity, body)
-    rule.runsImmediately = runsImmediately
-    rule.isAllowedInScripts = false
-    return rule
+    var spec = CommandSpec(arity, body)
+    spec.runsImmediately = runsImmediately
+    spec.isAllowedInScripts = false
+    return spec
   }
 
-  /// Every command that is served, by its name.
+  /// All supported commands, keyed by uppercase name.
   static let all: [String: CommandSpec] = [
     StringCommands.specs, NumberCommands.specs, HashCommands.specs, KeyCommands.specs,
     ExpirationCommands.specs, TransactionCommands.specs, ScriptCommands.specs,
     ConnectionCommands.specs, ServerCommands.specs, ChannelCommands.specs,
-  ].reduce(into: [:]) { all, rules in
-    all.merge(rules) { _, _ in preconditionFailure("a command has one rule") }
+  ].reduce(into: [:]) { all, specs in
+    all.merge(specs) { _, _ in preconditionFailure("duplicate command spec") }
   }
 
-  /// The error of Redis, and what to do.
-  static func unknown(_ command: RedisCommand) -> RedisError {
-    func text(_ word: [UInt8]) -> String { String(decoding: word.prefix(128), as: UTF8.self) }
-    let arguments = command.words.dropFirst().prefix(8).map { "'\(text($0))' " }.joined()
+  /// Returns the Redis "unknown command" error, followed by a list of the supported features.
+  static func unknownCommandError(_ command: RedisCommand) -> RedisError {
+    func truncated(_ argument: [UInt8]) -> String {
+      String(decoding: argument.prefix(128), as: UTF8.self)
+    }
+    let arguments = command.arguments.dropFirst().prefix(8).map { "'\(truncated($0))' " }.joined()
     return RedisError(
-      "ERR unknown command '\(text(command[0]))', with args beginning with: \(arguments)"
-        + "(Roost serves strings, hashes, expiry, transactions, scripts and channels)"
+      "ERR unknown command '\(truncated(command[0]))', with args beginning with: \(arguments)"
+        + "(Roost supports strings, hashes, expiration, transactions, scripts, and pub/sub)"
     )
   }
 }

@@ -1,6 +1,6 @@
 import RoostWire
 
-/// What clients say about themselves.
+/// Connection management commands.
 enum ConnectionCommands {
   static let specs: [String: CommandSpec] = [
     "PING": allowedWhileSubscribed(.readOnly(-1, ping)), "ECHO": .readOnly(2, echo),
@@ -11,19 +11,19 @@ enum ConnectionCommands {
     "CLIENT": .control(-2, runsImmediately: false, client),
   ]
 
-  private static func allowedWhileSubscribed(_ rule: CommandSpec) -> CommandSpec {
-    var rule = rule
-    rule.isAllowedWhileSubscribed = true
-    return rule
+  private static func allowedWhileSubscribed(_ spec: CommandSpec) -> CommandSpec {
+    var spec = spec
+    spec.isAllowedWhileSubscribed = true
+    return spec
   }
 
   private static func unbatched(_ arity: Int, _ body: @escaping CommandSpec.Body) -> CommandSpec {
-    var rule = CommandSpec.control(arity, body)
-    rule.requiresOwnBatch = true
-    return rule
+    var spec = CommandSpec.control(arity, body)
+    spec.requiresOwnBatch = true
+    return spec
   }
 
-  /// The version that clients shall take this server for: they ask less of older ones.
+  /// The Redis version reported to clients, which use it to decide which features to request.
   static let serverVersion = "7.0.15"
 
   @Sendable private static func ping(
@@ -31,9 +31,9 @@ enum ConnectionCommands {
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     guard command.count <= 2 else { throw .failure(.wrongNumberOfArguments("ping")) }
-    let word = command.count == 2 ? command[1] : nil
-    if turn.session.isInSubscriberMode { return .array([.text("pong"), .bulk(word ?? [])]) }
-    return word.map { .bulk($0) } ?? .status("PONG")
+    let message = command.count == 2 ? command[1] : nil
+    if turn.session.isInSubscriberMode { return .array([.text("pong"), .bulk(message ?? [])]) }
+    return message.map { .bulk($0) } ?? .status("PONG")
   }
 
   @Sendable private static func echo(
@@ -47,31 +47,31 @@ enum ConnectionCommands {
   ) throws(CommandInterruption) -> RedisReply {
     var (version, name) = (turn.session.version, turn.session.name)
     if command.count > 1 {
-      guard let said = Int64(redis: command[1]) else {
+      guard let requestedVersion = Int64(redis: command[1]) else {
         throw .failure("ERR Protocol version is not an integer or out of range")
       }
-      guard said == 2 || said == 3 else {
+      guard requestedVersion == 2 || requestedVersion == 3 else {
         throw .failure("NOPROTO unsupported protocol version")
       }
-      version = Int(said)
+      version = Int(requestedVersion)
     }
-    var shown = turn.session.credential
-    var place = 2
-    while place < command.count {
-      switch command.keyword(place) {
-      case "AUTH" where place + 2 < command.count:
-        shown = try credential(of: command[place + 1], command[place + 2], &turn)
-        place += 3
-      case "SETNAME" where place + 1 < command.count:
-        name = command[place + 1]
-        place += 2
+    var newCredential = turn.session.credential
+    var index = 2
+    while index < command.count {
+      switch command.keyword(index) {
+      case "AUTH" where index + 2 < command.count:
+        newCredential = try credential(of: command[index + 1], command[index + 2], &turn)
+        index += 3
+      case "SETNAME" where index + 1 < command.count:
+        name = command[index + 1]
+        index += 2
       default:
-        throw .failure("ERR Syntax error in HELLO option '\(command.keyword(place).lowercased())'")
+        throw .failure("ERR Syntax error in HELLO option '\(command.keyword(index).lowercased())'")
       }
     }
     try setName(name, &turn)
     turn.session.version = version
-    turn.session.credential = shown
+    turn.session.credential = newCredential
     return .map([
       .text("server"), .text("redis"), .text("version"), .text(serverVersion), .text("proto"),
       .integer(Int64(version)), .text("id"), .integer(turn.session.id), .text("mode"),
@@ -79,20 +79,22 @@ enum ConnectionCommands {
     ])
   }
 
-  /// What a client shows from now on: its password is a token of one of the cluster's users.
+  /// Validates a password, which is a Roost user's token, and returns its credential.
   ///
-  /// While rights are not checked, every password is right for the user `default`, as in a Redis without a password.
+  /// While auth is disabled, any password is accepted for the user `default`, as on a Redis server
+  /// without a password. Returns `nil` in that case, unless the password is a valid token.
   private static func credential(
     of name: [UInt8]?,
     _ password: [UInt8],
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> Credential? {
-    let isDefault = name == nil || name == Array("default".utf8)
+    let isDefaultUser = name == nil || name == Array("default".utf8)
     let credential = Credential(token: password.span)
-    guard case .user(let areChecked, let user) = try turn.workspace.result(of: .user(credential))
+    guard
+      case .user(let isAuthEnabled, let user) = try turn.transaction.result(of: .user(credential))
     else { return nil }
-    if let user, isDefault || name == user.name { return credential }
-    guard isDefault, user == nil, !areChecked else {
+    if let user, isDefaultUser || name == user.name { return credential }
+    guard isDefaultUser, user == nil, !isAuthEnabled else {
       throw .failure("WRONGPASS invalid username-password pair or user is disabled.")
     }
     guard name == nil else { return nil }
@@ -115,11 +117,11 @@ enum ConnectionCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    guard let number = Int64(redis: command[1]) else { throw .failure("ERR invalid DB index") }
-    guard (0..<Int64(RedisKeys.databaseCount)).contains(number) else {
+    guard let database = Int64(redis: command[1]) else { throw .failure("ERR invalid DB index") }
+    guard (0..<Int64(RedisKeys.databaseCount)).contains(database) else {
       throw .failure("ERR DB index is out of range")
     }
-    turn.session.database = Int(number)
+    turn.session.database = Int(database)
     return .ok
   }
 
@@ -153,8 +155,8 @@ enum ConnectionCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let wish = command.keyword(1)
-    switch (wish, command.count) {
+    let subcommand = command.keyword(1)
+    switch (subcommand, command.count) {
     case ("ID", 2): return .integer(turn.session.id)
     case ("GETNAME", 2): return turn.session.name.isEmpty ? .null : .bulk(turn.session.name)
     case ("SETNAME", 3):
@@ -168,7 +170,7 @@ enum ConnectionCommands {
       )
     default:
       throw .failure(
-        "ERR unknown subcommand or wrong number of arguments for '\(wish)'. Try CLIENT HELP."
+        "ERR unknown subcommand or wrong number of arguments for '\(subcommand)'. Try CLIENT HELP."
       )
     }
   }

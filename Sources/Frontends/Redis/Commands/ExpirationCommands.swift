@@ -1,47 +1,47 @@
-/// Times to live.
+/// Commands that read or change a key's TTL.
 enum ExpirationCommands {
   static let specs: [String: CommandSpec] = [
     "EXPIRE": CommandSpec(-3, expire), "PEXPIRE": CommandSpec(-3, expire),
     "EXPIREAT": CommandSpec(-3, expire), "PEXPIREAT": CommandSpec(-3, expire),
-    "TTL": .readOnly(2, remaining), "PTTL": .readOnly(2, remaining),
-    "EXPIRETIME": .readOnly(2, remaining), "PEXPIRETIME": .readOnly(2, remaining),
+    "TTL": .readOnly(2, timeToLive), "PTTL": .readOnly(2, timeToLive),
+    "EXPIRETIME": .readOnly(2, timeToLive), "PEXPIRETIME": .readOnly(2, timeToLive),
     "PERSIST": CommandSpec(2, persist),
   ]
 
-  /// The shortest life that the cluster grants, and the longest, in milliseconds.
+  /// The minimum TTL that the cluster grants, in milliseconds.
   private static let minTTL: Int64 = 100
   private static let maxTTL: Int64 = 366 * 86_400_000
 
-  /// The time that an option of SET names, or a command like it; nil: it has passed.
+  /// Parses an EX, PX, EXAT, or PXAT argument, returning `nil` if the time is in the past.
   static func parseExpiration(
     _ unit: String,
     _ command: RedisCommand,
-    _ place: Int,
+    _ index: Int,
     _ turn: RedisTurn
   ) throws(CommandInterruption) -> RedisEntry.Lifetime? {
     guard ["EX", "PX", "EXAT", "PXAT"].contains(unit) else { throw .failure(.syntax) }
-    guard try command.integer(place) > 0 else {
+    guard try command.integer(index) > 0 else {
       throw .failure(.invalidExpireTime(command.name))
     }
-    return try lifetime(unit, command, place, turn)
+    return try lifetime(unit, command, index, turn)
   }
 
-  /// The same without the rule that the number is above 0.
+  /// Parses an expiration argument without requiring it to be positive.
   private static func lifetime(
     _ unit: String,
     _ command: RedisCommand,
-    _ place: Int,
+    _ index: Int,
     _ turn: RedisTurn
   ) throws(CommandInterruption) -> RedisEntry.Lifetime? {
-    let number = try command.integer(place)
+    let value = try command.integer(index)
     let inSeconds = unit.hasPrefix("E")
-    let (time, overflow) = number.multipliedReportingOverflow(by: inSeconds ? 1000 : 1)
+    let (time, overflow) = value.multipliedReportingOverflow(by: inSeconds ? 1000 : 1)
     guard !overflow else { throw .failure(.invalidExpireTime(command.name)) }
-    let isMoment = unit.hasSuffix("AT")
-    let (rest, isTooFar) = time.subtractingReportingOverflow(isMoment ? turn.wallTime : 0)
-    guard !isTooFar, rest > 0 else { return nil }
-    guard rest <= maxTTL else { throw .failure(.expireTimeTooLarge(command.name)) }
-    return .milliseconds(UInt64(max(rest, minTTL)))
+    let isAbsolute = unit.hasSuffix("AT")
+    let (ttl, underflow) = time.subtractingReportingOverflow(isAbsolute ? turn.wallTime : 0)
+    guard !underflow, ttl > 0 else { return nil }
+    guard ttl <= maxTTL else { throw .failure(.expireTimeTooLarge(command.name)) }
+    return .milliseconds(UInt64(max(ttl, minTTL)))
   }
 
   @Sendable private static func expire(
@@ -60,47 +60,49 @@ enum ExpirationCommands {
       )
     }
     let key = try turn.key(command[1])
-    guard try turn.workspace.exists(key) else { return .integer(0) }
-    if !conditions.isEmpty, let entry = try turn.workspace.entry(at: key) {
-      let present = try turn.workspace.remaining(of: entry)
-      guard allows(conditions, present, lifetime) else { return .integer(0) }
+    guard try turn.transaction.exists(key) else { return .integer(0) }
+    if !conditions.isEmpty, let entry = try turn.transaction.entry(at: key) {
+      let currentTTL = try turn.transaction.remainingTTL(of: entry)
+      guard satisfiesConditions(conditions, currentTTL, lifetime) else { return .integer(0) }
     }
     if let lifetime {
-      try turn.workspace.setLifetime(of: key, lifetime)
+      try turn.transaction.setLifetime(of: key, lifetime)
     } else {
-      _ = try turn.workspace.remove([key])
+      _ = try turn.transaction.remove([key])
     }
     return .integer(1)
   }
 
-  /// Whether a lifetime may replace the present one; nil stands for no end.
-  private static func allows(
+  /// Returns whether the NX, XX, GT, and LT conditions allow the new lifetime.
+  ///
+  /// `currentTTL` is `nil` if the key doesn't expire.
+  private static func satisfiesConditions(
     _ conditions: Set<String>,
-    _ present: UInt64?,
+    _ currentTTL: UInt64?,
     _ lifetime: RedisEntry.Lifetime?
   ) -> Bool {
-    var wanted: UInt64 = 0
-    if case .milliseconds(let time)? = lifetime { wanted = time }
+    var newTTL: UInt64 = 0
+    if case .milliseconds(let time)? = lifetime { newTTL = time }
     return conditions.allSatisfy { condition in
       switch condition {
-      case "NX": present == nil
-      case "XX": present != nil
-      case "GT": present.map { wanted > $0 } ?? false
-      default: present.map { wanted < $0 } ?? true
+      case "NX": currentTTL == nil
+      case "XX": currentTTL != nil
+      case "GT": currentTTL.map { newTTL > $0 } ?? false
+      default: currentTTL.map { newTTL < $0 } ?? true
       }
     }
   }
 
-  @Sendable private static func remaining(
+  @Sendable private static func timeToLive(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    guard let entry = try turn.workspace.entry(at: try turn.key(command[1])) else {
+    guard let entry = try turn.transaction.entry(at: try turn.key(command[1])) else {
       return .integer(-2)
     }
-    guard let rest = try turn.workspace.remaining(of: entry) else { return .integer(-1) }
+    guard let ttl = try turn.transaction.remainingTTL(of: entry) else { return .integer(-1) }
     let name = command.name
-    let time = Int64(clamping: rest) + (name.hasSuffix("TIME") ? turn.wallTime : 0)
+    let time = Int64(clamping: ttl) + (name.hasSuffix("TIME") ? turn.wallTime : 0)
     return .integer(name.hasPrefix("P") ? time : (time + 500) / 1000)
   }
 
@@ -109,10 +111,10 @@ enum ExpirationCommands {
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     let key = try turn.key(command[1])
-    guard let entry = try turn.workspace.entry(at: key), entry.lifetime != .unbounded else {
+    guard let entry = try turn.transaction.entry(at: key), entry.lifetime != .unbounded else {
       return .integer(0)
     }
-    try turn.workspace.setLifetime(of: key, .unbounded)
+    try turn.transaction.setLifetime(of: key, .unbounded)
     return .integer(1)
   }
 }

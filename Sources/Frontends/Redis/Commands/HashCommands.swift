@@ -1,13 +1,14 @@
-/// Hashes, such as locks that count their owners have.
+/// Hash commands, which lock libraries use for reentrant locks.
 ///
-/// Each is one value of the cluster, so they should be small.
+/// Each hash is stored as a single value, so hashes should be small.
 enum HashCommands {
   static let specs: [String: CommandSpec] = [
-    "HSET": CommandSpec(-4, set), "HMSET": CommandSpec(-4, set), "HSETNX": CommandSpec(4, setNew),
+    "HSET": CommandSpec(-4, set), "HMSET": CommandSpec(-4, set),
+    "HSETNX": CommandSpec(4, setIfAbsent),
     "HGET": .readOnly(3, get), "HMGET": .readOnly(-3, getMany),
     "HGETALL": .readOnly(2, list), "HKEYS": .readOnly(2, list), "HVALS": .readOnly(2, list),
     "HEXISTS": .readOnly(3, get), "HSTRLEN": .readOnly(3, get), "HLEN": .readOnly(2, list),
-    "HDEL": CommandSpec(-3, delete), "HINCRBY": CommandSpec(4, count),
+    "HDEL": CommandSpec(-3, delete), "HINCRBY": CommandSpec(4, increment),
   ]
 
   private typealias Field = StoredValue.HashField
@@ -16,31 +17,31 @@ enum HashCommands {
     at key: [UInt8],
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> [Field] {
-    guard let entry = try turn.workspace.entry(at: key) else { return [] }
+    guard let entry = try turn.transaction.entry(at: key) else { return [] }
     guard case .hash(let fields) = StoredValue(entry.value) else { throw .failure(.wrongType) }
     return fields
   }
 
-  /// Stores a hash, which lives as long as before; without fields there is none.
+  /// Stores a hash and preserves its TTL, or deletes the key if there are no fields.
   private static func store(
     _ fields: [Field],
     at key: [UInt8],
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) {
     if fields.isEmpty {
-      _ = try turn.workspace.remove([key])
+      _ = try turn.transaction.remove([key])
     } else {
-      try turn.workspace.put(StoredValue.hash(fields).encoded, at: key, nil)
+      try turn.transaction.put(StoredValue.hash(fields).encoded, at: key, nil)
     }
   }
 
-  /// Gives a field a value; answers whether it is new.
+  /// Sets a field and returns whether it was newly added.
   private static func set(_ name: [UInt8], to value: [UInt8], in fields: inout [Field]) -> Bool {
-    guard let place = fields.firstIndex(where: { $0.name == name }) else {
+    guard let index = fields.firstIndex(where: { $0.name == name }) else {
       fields.append(Field(name: name, value: value))
       return true
     }
-    fields[place].value = value
+    fields[index].value = value
     return false
   }
 
@@ -54,15 +55,15 @@ enum HashCommands {
     let key = try turn.key(command[1])
     var fields = try fields(at: key, &turn)
     var count: Int64 = 0
-    for place in stride(from: 2, to: command.count, by: 2)
-    where set(command[place], to: command[place + 1], in: &fields) {
+    for index in stride(from: 2, to: command.count, by: 2)
+    where set(command[index], to: command[index + 1], in: &fields) {
       count += 1
     }
     try store(fields, at: key, &turn)
     return command.name == "HMSET" ? .ok : .integer(count)
   }
 
-  @Sendable private static func setNew(
+  @Sendable private static func setIfAbsent(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
@@ -93,7 +94,7 @@ enum HashCommands {
   ) throws(CommandInterruption) -> RedisReply {
     let fields = try fields(at: try turn.key(command[1]), &turn)
     var replies = ArrayReplyBuilder()
-    for name in command.words.dropFirst(2) {
+    for name in command.arguments.dropFirst(2) {
       try replies.append(fields.first { $0.name == name }.map { .bulk($0.value) } ?? .null)
     }
     return replies.reply
@@ -118,20 +119,20 @@ enum HashCommands {
   ) throws(CommandInterruption) -> RedisReply {
     let key = try turn.key(command[1])
     let fields = try fields(at: key, &turn)
-    let left = fields.filter { !command.words.dropFirst(2).contains($0.name) }
-    if left.count < fields.count { try store(left, at: key, &turn) }
-    return .integer(Int64(fields.count - left.count))
+    let remainingFields = fields.filter { !command.arguments.dropFirst(2).contains($0.name) }
+    if remainingFields.count < fields.count { try store(remainingFields, at: key, &turn) }
+    return .integer(Int64(fields.count - remainingFields.count))
   }
 
-  @Sendable private static func count(
+  @Sendable private static func increment(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let summand = try command.integer(3)
+    let delta = try command.integer(3)
     let key = try turn.key(command[1])
     var fields = try fields(at: key, &turn)
-    let present = fields.first { $0.name == command[2] }?.value
-    let sum = try NumberCommands.sum(of: present, summand)
+    let currentValue = fields.first { $0.name == command[2] }?.value
+    let sum = try NumberCommands.sum(of: currentValue, delta)
     _ = set(command[2], to: Array(String(sum).utf8), in: &fields)
     try store(fields, at: key, &turn)
     return .integer(sum)

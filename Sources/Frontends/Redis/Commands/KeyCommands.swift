@@ -1,14 +1,14 @@
 import RoostBase
 import RoostWire
 
-/// Keys, whatever their type.
+/// Commands that operate on keys of any type.
 enum KeyCommands {
   static let specs: [String: CommandSpec] = [
     "DEL": CommandSpec(-2, delete), "UNLINK": CommandSpec(-2, delete),
     "EXISTS": .readOnly(-2, exists), "TOUCH": .readOnly(-2, exists),
     "TYPE": .readOnly(2, type), "RENAME": CommandSpec(3, rename),
-    "RENAMENX": CommandSpec(3, rename), "KEYS": .readOnly(2, names),
-    "SCAN": .readOnly(-2, scan), "DBSIZE": .readOnly(1, count),
+    "RENAMENX": CommandSpec(3, rename), "KEYS": .readOnly(2, listKeys),
+    "SCAN": .readOnly(-2, scan), "DBSIZE": .readOnly(1, databaseSize),
     "FLUSHDB": CommandSpec(-1, flush), "FLUSHALL": CommandSpec(-1, flush),
   ]
 
@@ -16,19 +16,19 @@ enum KeyCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let keys = try turn.keys(command.words.dropFirst())
-    if !turn.workspace.canDefer { try turn.workspace.prepare(keys) }
-    return try turn.workspace.remove(keys)
+    let keys = try turn.keys(command.arguments.dropFirst())
+    if !turn.transaction.canDefer { try turn.transaction.fetch(keys) }
+    return try turn.transaction.remove(keys)
   }
 
   @Sendable private static func exists(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let keys = try turn.keys(command.words.dropFirst())
-    try turn.workspace.prepare(keys)
+    let keys = try turn.keys(command.arguments.dropFirst())
+    try turn.transaction.fetch(keys)
     var count: Int64 = 0
-    for key in keys where try turn.workspace.exists(key) { count += 1 }
+    for key in keys where try turn.transaction.exists(key) { count += 1 }
     return .integer(count)
   }
 
@@ -36,7 +36,7 @@ enum KeyCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let entry = try turn.workspace.entry(at: try turn.key(command[1]))
+    let entry = try turn.transaction.entry(at: try turn.key(command[1]))
     return .status(entry.map { StoredValue($0.value).typeName } ?? "none")
   }
 
@@ -44,28 +44,30 @@ enum KeyCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let (old, new) = (try turn.key(command[1]), try turn.key(command[2]))
-    try turn.workspace.prepare([old, new])
-    guard let entry = try turn.workspace.entry(at: old) else { throw .failure("ERR no such key") }
-    let isNew = command.name == "RENAMENX"
-    if isNew, try turn.workspace.exists(new) { return .integer(0) }
-    if old != new {
-      let rest = try turn.workspace.remaining(of: entry)
-      let lifetime = rest.map { RedisEntry.Lifetime.milliseconds(max($0, 100)) }
-      try turn.workspace.put(entry.value, at: new, lifetime ?? .unbounded)
-      _ = try turn.workspace.remove([old])
+    let (source, destination) = (try turn.key(command[1]), try turn.key(command[2]))
+    try turn.transaction.fetch([source, destination])
+    guard let entry = try turn.transaction.entry(at: source) else {
+      throw .failure("ERR no such key")
     }
-    return isNew ? .integer(1) : .ok
+    let requiresAbsent = command.name == "RENAMENX"
+    if requiresAbsent, try turn.transaction.exists(destination) { return .integer(0) }
+    if source != destination {
+      let ttl = try turn.transaction.remainingTTL(of: entry)
+      let lifetime = ttl.map { RedisEntry.Lifetime.milliseconds(max($0, 100)) }
+      try turn.transaction.put(entry.value, at: destination, lifetime ?? .unbounded)
+      _ = try turn.transaction.remove([source])
+    }
+    return requiresAbsent ? .integer(1) : .ok
   }
 
-  // MARK: Many keys
+  // MARK: Keyspace commands
 
   private static func listing(
     _ turn: RedisTurn,
     _ pattern: Glob,
     limit: Int? = nil
   ) throws(CommandInterruption) -> KeyListing {
-    let prefix = RedisKeys.prefix(ofDatabase: turn.session.database)
+    let prefix = RedisKeys.prefix(forDatabase: turn.session.database)
     let start = prefix + pattern.prefix
     guard start.count <= CommandLimits.keyByteCount else { throw .failure(.tooLarge) }
     return KeyListing(
@@ -76,24 +78,25 @@ enum KeyCommands {
     )
   }
 
-  @Sendable private static func names(
+  @Sendable private static func listKeys(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    try turn.workspace.requireNoChanges()
+    try turn.transaction.requireNoWrites()
     let listing = try listing(turn, Glob(command[1]))
-    guard case .names(let names, _) = try turn.workspace.result(of: .names(listing)) else {
+    guard case .names(let names, _) = try turn.transaction.result(of: .names(listing)) else {
       return .array([])
     }
     return .array(names.map { .bulk($0) })
   }
 
-  @Sendable private static func count(
+  @Sendable private static func databaseSize(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    try turn.workspace.requireNoChanges()
-    guard case .count(let count) = try turn.workspace.result(of: .count(turn.databaseRange)) else {
+    try turn.transaction.requireNoWrites()
+    guard case .count(let count) = try turn.transaction.result(of: .count(turn.databaseRange))
+    else {
       return .integer(0)
     }
     return .integer(Int64(count))
@@ -106,38 +109,41 @@ enum KeyCommands {
     let option = command.count > 1 ? command.keyword(1) : "SYNC"
     guard command.count <= 2, ["SYNC", "ASYNC"].contains(option) else { throw .failure(.syntax) }
     let digits = UInt8(ascii: "0")...UInt8(ascii: "9")
-    let all = Array("redis/".utf8)
-    // Prefixes of databases begin with a digit, those of everything else don't.
+    let rootPrefix = Array("redis/".utf8)
+    // Only database prefixes have a digit after "redis/", so this excludes scripts, cursors, and
+    // channels.
     let range =
       command.name == "FLUSHDB"
       ? turn.databaseRange
-      : KeyRange(from: all + [digits.lowerBound], to: all + [digits.upperBound + 1])
-    try turn.workspace.removeAll(in: range)
+      : KeyRange(from: rootPrefix + [digits.lowerBound], to: rootPrefix + [digits.upperBound + 1])
+    try turn.transaction.removeAll(in: range)
     return .ok
   }
 
   // MARK: SCAN
 
-  /// How many keys a step looks at, if the client does not want more: a step costs a write.
+  /// The default and minimum number of keys examined per SCAN call.
+  ///
+  /// The count is high because each call costs a write to store its cursor.
   private static let defaultScanCount = 512
-  /// How long a scan may rest, in milliseconds.
+  /// The TTL of a SCAN cursor, in milliseconds.
   private static let scanCursorTTL: UInt64 = 600_000
 
   private struct ScanOptions {
-    var pattern = Glob.everything
-    var width = defaultScanCount
+    var pattern = Glob.matchAll
+    var pageSize = defaultScanCount
     var type: String?
 
     init(_ command: RedisCommand) throws(CommandInterruption) {
       guard command.count % 2 == 0 else { throw .failure(.syntax) }
-      for place in stride(from: 2, to: command.count, by: 2) {
-        switch command.keyword(place) {
-        case "MATCH": pattern = Glob(command[place + 1])
+      for index in stride(from: 2, to: command.count, by: 2) {
+        switch command.keyword(index) {
+        case "MATCH": pattern = Glob(command[index + 1])
         case "COUNT":
-          let count = try command.integer(place + 1)
+          let count = try command.integer(index + 1)
           guard count > 0 else { throw .failure(.syntax) }
-          width = Int(min(max(count, Int64(width)), 1 << 16))
-        case "TYPE": type = command.keyword(place + 1).lowercased()
+          pageSize = Int(min(max(count, Int64(pageSize)), 1 << 16))
+        case "TYPE": type = command.keyword(index + 1).lowercased()
         default: throw .failure(.syntax)
         }
       }
@@ -152,11 +158,11 @@ enum KeyCommands {
     guard let cursor = UInt64(String(decoding: command[1], as: UTF8.self)) else {
       throw .failure("ERR invalid cursor")
     }
-    try turn.workspace.requireNoChanges()
-    var listing = try listing(turn, options.pattern, limit: options.width)
+    try turn.transaction.requireNoWrites()
+    var listing = try listing(turn, options.pattern, limit: options.pageSize)
     listing.type = options.type
-    if cursor != 0 { listing.range = try rest(of: listing.range, after: cursor, &turn) }
-    guard case .names(let names, let next) = try turn.workspace.result(of: .names(listing)) else {
+    if cursor != 0 { listing.range = try remainingRange(of: listing.range, after: cursor, &turn) }
+    guard case .names(let names, let next) = try turn.transaction.result(of: .names(listing)) else {
       return .array([])
     }
     var newCursor: UInt64 = 0
@@ -164,38 +170,40 @@ enum KeyCommands {
       guard !turn.isInReadOnlyScript else {
         throw .failure("ERR a multi-page SCAN stores a cursor, which read-only scripts cannot do")
       }
-      // Cursors are numbers that clients may take for signed ones or for fractions.
+      // Limit cursors to 52 bits, because clients may parse them as signed integers or doubles.
       newCursor = max(turn.random.next() >> 12, 1)
-      try turn.workspace.put(
+      try turn.transaction.put(
         next,
-        at: RedisKeys.cursors + Array(String(newCursor).utf8),
+        at: RedisKeys.cursorPrefix + Array(String(newCursor).utf8),
         .milliseconds(scanCursorTTL)
       )
     }
     return .array([.text(String(newCursor)), .array(names.map { .bulk($0) })])
   }
 
-  /// Where a scan goes on; the cluster keeps it, so any node can.
-  private static func rest(
+  /// Returns the part of `range` that remains to be scanned.
+  ///
+  /// Cursors are stored in the cluster, so a scan can continue on any node.
+  private static func remainingRange(
     of range: KeyRange,
     after cursor: UInt64,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> KeyRange {
-    let key = RedisKeys.cursors + Array(String(cursor).utf8)
-    guard case .key(_, let entry?) = try turn.workspace.result(of: .key(key)) else {
-      throw .failure("ERR this scan has rested for more than 10 minutes: begin again at cursor 0")
+    let key = RedisKeys.cursorPrefix + Array(String(cursor).utf8)
+    guard case .key(_, let entry?) = try turn.transaction.result(of: .key(key)) else {
+      throw .failure("ERR cursor not found or expired after 10 minutes: restart at cursor 0")
     }
     // Other protocols can write cursor records.
     guard entry.value.count <= CommandLimits.keyByteCount else {
       throw .failure("ERR invalid cursor")
     }
-    let isWithin = entry.value >= range.start && range.end.map { entry.value < $0 } ?? true
-    return isWithin ? KeyRange(from: entry.value, to: range.end) : range
+    let isInRange = entry.value >= range.start && range.end.map { entry.value < $0 } ?? true
+    return isInRange ? KeyRange(from: entry.value, to: range.end) : range
   }
 }
 
 extension [UInt8] {
-  /// Whether the bytes come before others, as the cluster orders keys.
+  /// Compares keys lexicographically, matching the store's order.
   fileprivate static func < (left: [UInt8], right: [UInt8]) -> Bool {
     left.lexicographicallyPrecedes(right)
   }

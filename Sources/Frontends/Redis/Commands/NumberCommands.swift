@@ -1,48 +1,49 @@
-/// Texts that are numbers.
+/// Commands that increment or decrement numeric strings.
 enum NumberCommands {
   static let specs: [String: CommandSpec] = [
-    "INCR": CommandSpec(2, count), "DECR": CommandSpec(2, count), "INCRBY": CommandSpec(3, count),
-    "DECRBY": CommandSpec(3, count), "INCRBYFLOAT": CommandSpec(3, addDecimal),
+    "INCR": CommandSpec(2, increment), "DECR": CommandSpec(2, increment),
+    "INCRBY": CommandSpec(3, increment),
+    "DECRBY": CommandSpec(3, increment), "INCRBYFLOAT": CommandSpec(3, incrementByFloat),
   ]
 
-  @Sendable private static func count(
+  @Sendable private static func increment(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    var summand = command.count == 3 ? try command.integer(2) : 1
+    var delta = command.count == 3 ? try command.integer(2) : 1
     if command.name.hasPrefix("DECR") {
-      guard summand != .min else { throw .failure("ERR decrement would overflow") }
-      summand = -summand
+      guard delta != .min else { throw .failure("ERR decrement would overflow") }
+      delta = -delta
     }
     let key = try turn.key(command[1])
-    if let place = try turn.workspace.addWithoutReading(summand, to: key) {
-      return .outcome(of: [place], and: 0)
+    if let operationIndex = try turn.transaction.addWithoutReading(delta, to: key) {
+      return .deferredInteger(operations: [operationIndex], base: 0)
     }
-    let sum = try sum(of: try turn.string(at: key), summand)
+    let sum = try sum(of: try turn.string(at: key), delta)
     try turn.put(Array(String(sum).utf8), at: key, nil)
     return .integer(sum)
   }
 
-  /// The number that a text says, and `summand`; a text that is not there says 0.
-  static func sum(of text: [UInt8]?, _ summand: Int64) throws(CommandInterruption) -> Int64 {
+  /// Parses `text` as an integer and adds `delta`, treating a missing value as 0.
+  static func sum(of text: [UInt8]?, _ delta: Int64) throws(CommandInterruption) -> Int64 {
     var number: Int64 = 0
     if let text {
-      guard let said = Int64(redis: text) else { throw .failure(.notAnInteger) }
-      number = said
+      guard let parsedValue = Int64(redis: text) else { throw .failure(.notAnInteger) }
+      number = parsedValue
     }
-    let (sum, overflow) = number.addingReportingOverflow(summand)
+    let (sum, overflow) = number.addingReportingOverflow(delta)
     guard !overflow else { throw .failure(.overflow) }
     return sum
   }
 
-  @Sendable private static func addDecimal(
+  @Sendable private static func incrementByFloat(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     let key = try turn.key(command[1])
     let text = try turn.string(at: key) ?? [UInt8(ascii: "0")]
-    guard let number = DecimalNumber(text), let summand = DecimalNumber(command[2]),
-      let sum = number.adding(summand)
+    guard let number = DecimalNumber(text), let delta = DecimalNumber(command[2]),
+      let sum = number.adding(delta)
     else { throw .failure(.notAFloat) }
     let result = Array(sum.description.utf8)
     try turn.put(result, at: key, nil)
@@ -50,79 +51,83 @@ enum NumberCommands {
   }
 }
 
-/// A number with a point, exactly as its digits say.
+/// An exact decimal number, used by INCRBYFLOAT.
 struct DecimalNumber: Equatable, Sendable, CustomStringConvertible {
   private static let maxDecimalPlaces = 17
 
-  /// The number without its point.
-  private var digits: Int128
-  /// How many of the digits stand behind the point.
-  private var places: Int
+  /// The value multiplied by 10 to the power of `scale`.
+  private var significand: Int128
+  /// The number of digits after the decimal point.
+  private var scale: Int
 
-  /// Reads a sign, digits, a point and an exponent; nil if it is no number, or too long to be exact.
+  /// Parses a decimal number with an optional sign, fraction, and exponent.
+  ///
+  /// Returns `nil` if the text is malformed or can't be represented exactly.
   init?(_ text: [UInt8]) {
     let parts = text.split(omittingEmptySubsequences: false) { $0 == 101 || $0 == 69 }
     guard (1...2).contains(parts.count) else { return nil }
     var mantissa = parts[0]
     let isNegative = mantissa.first == UInt8(ascii: "-")
     if isNegative || mantissa.first == UInt8(ascii: "+") { mantissa.removeFirst() }
-    let halves = mantissa.split(separator: UInt8(ascii: "."), omittingEmptySubsequences: false)
-    let all = halves.joined()
-    guard halves.count <= 2, (1...36).contains(all.count),
-      all.allSatisfy({ (48...57).contains($0) }),
-      let value = Int128(String(decoding: Array(all), as: UTF8.self))
+    let components = mantissa.split(separator: UInt8(ascii: "."), omittingEmptySubsequences: false)
+    let allDigits = components.joined()
+    guard components.count <= 2, (1...36).contains(allDigits.count),
+      allDigits.allSatisfy({ (48...57).contains($0) }),
+      let value = Int128(String(decoding: Array(allDigits), as: UTF8.self))
     else { return nil }
     var exponent = 0
     if parts.count == 2 {
-      guard let said = Int(String(decoding: parts[1], as: UTF8.self)), said.magnitude <= 36 else {
+      guard let parsedExponent = Int(String(decoding: parts[1], as: UTF8.self)),
+        parsedExponent.magnitude <= 36
+      else {
         return nil
       }
-      exponent = said
+      exponent = parsedExponent
     }
-    digits = isNegative ? -value : value
-    places = (halves.count == 2 ? halves[1].count : 0) - exponent
-    while places < 0 {
-      guard let tenfold = Self.tenfold(digits) else { return nil }
-      digits = tenfold
-      places += 1
+    significand = isNegative ? -value : value
+    scale = (components.count == 2 ? components[1].count : 0) - exponent
+    while scale < 0 {
+      guard let product = Self.multiplyByTen(significand) else { return nil }
+      significand = product
+      scale += 1
     }
-    trim()
-    guard places <= Self.maxDecimalPlaces else { return nil }
+    trimTrailingZeros()
+    guard scale <= Self.maxDecimalPlaces else { return nil }
   }
 
-  private static func tenfold(_ number: Int128) -> Int128? {
+  private static func multiplyByTen(_ number: Int128) -> Int128? {
     let (result, overflow) = number.multipliedReportingOverflow(by: 10)
     return overflow ? nil : result
   }
 
-  private mutating func trim() {
-    while places > 0, digits % 10 == 0 {
-      digits /= 10
-      places -= 1
+  private mutating func trimTrailingZeros() {
+    while scale > 0, significand % 10 == 0 {
+      significand /= 10
+      scale -= 1
     }
   }
 
   func adding(_ other: DecimalNumber) -> DecimalNumber? {
     var (left, right) = (self, other)
-    while left.places < right.places {
-      guard let tenfold = Self.tenfold(left.digits) else { return nil }
-      left.digits = tenfold
-      left.places += 1
+    while left.scale < right.scale {
+      guard let product = Self.multiplyByTen(left.significand) else { return nil }
+      left.significand = product
+      left.scale += 1
     }
-    guard left.places == right.places else { return other.adding(self) }
-    let (sum, overflow) = left.digits.addingReportingOverflow(right.digits)
+    guard left.scale == right.scale else { return other.adding(self) }
+    let (sum, overflow) = left.significand.addingReportingOverflow(right.significand)
     guard !overflow else { return nil }
-    right.digits = sum
-    right.trim()
+    right.significand = sum
+    right.trimTrailingZeros()
     return right
   }
 
   var description: String {
-    var text = String(digits.magnitude)
-    if places > 0 {
-      text = String(repeating: "0", count: max(places + 1 - text.utf8.count, 0)) + text
-      text.insert(".", at: text.index(text.endIndex, offsetBy: -places))
+    var text = String(significand.magnitude)
+    if scale > 0 {
+      text = String(repeating: "0", count: max(scale + 1 - text.utf8.count, 0)) + text
+      text.insert(".", at: text.index(text.endIndex, offsetBy: -scale))
     }
-    return digits < 0 ? "-" + text : text
+    return significand < 0 ? "-" + text : text
   }
 }

@@ -2,7 +2,7 @@ import RoostWire
 import RoostBase
 import RoostCodec
 
-/// What clients ask of the server itself.
+/// Server introspection and administration commands.
 enum ServerCommands {
   static let specs: [String: CommandSpec] = [
     "COMMAND": .readOnly(-1, command), "CONFIG": .readOnly(-2, configure),
@@ -11,7 +11,7 @@ enum ServerCommands {
     "MODULE": .readOnly(-2, modules),
   ]
 
-  /// Clients take what they know of the commands from their own tables.
+  /// Handles COMMAND without returning metadata, because clients fall back to built-in tables.
   @Sendable private static func command(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
@@ -32,7 +32,7 @@ enum ServerCommands {
     case "GET" where command.count > 2: return .map([])
     case "RESETSTAT": return .ok
     default:
-      throw .failure("ERR a node of Roost is configured by kvd's own options: see kvd --help")
+      throw .failure("ERR unsupported CONFIG command: configure Roost with flags (see kvd --help)")
     }
   }
 
@@ -84,7 +84,7 @@ enum ServerCommands {
     return .array([.text(String(seconds)), .text(String(milliseconds * 1000))])
   }
 
-  /// Every change that was answered is on the disks of a majority, so there is nothing to wait for.
+  /// Handles WAIT without blocking, because acknowledged writes are already durable on a quorum.
   @Sendable private static func wait(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
@@ -92,11 +92,11 @@ enum ServerCommands {
     guard try command.integer(1) >= 0, try command.integer(2) >= 0 else {
       throw .failure("ERR timeout is negative")
     }
-    try turn.workspace.requireNoChanges()
-    guard case .count(let voters) = try turn.workspace.result(of: .voters) else {
+    try turn.transaction.requireNoWrites()
+    guard case .count(let voterCount) = try turn.transaction.result(of: .voterCount) else {
       return .integer(0)
     }
-    return .integer(Int64(voters / 2))
+    return .integer(Int64(voterCount / 2))
   }
 
   @Sendable private static func cluster(

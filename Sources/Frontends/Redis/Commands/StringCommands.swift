@@ -1,13 +1,13 @@
 import RoostWire
 
-/// Texts.
+/// Commands that operate on string values.
 enum StringCommands {
   static let specs: [String: CommandSpec] = [
-    "GET": .readOnly(2, get), "SET": CommandSpec(-3, set), "SETNX": CommandSpec(3, setNew),
-    "SETEX": CommandSpec(4, setExpiring), "PSETEX": CommandSpec(4, setExpiring),
-    "GETSET": CommandSpec(3, getSet), "GETDEL": CommandSpec(2, getDelete),
-    "GETEX": CommandSpec(-2, getExpiring), "MGET": .readOnly(-2, getMany),
-    "MSET": CommandSpec(-3, setMany), "MSETNX": CommandSpec(-3, setManyNew),
+    "GET": .readOnly(2, get), "SET": CommandSpec(-3, set), "SETNX": CommandSpec(3, setIfAbsent),
+    "SETEX": CommandSpec(4, setWithExpiration), "PSETEX": CommandSpec(4, setWithExpiration),
+    "GETSET": CommandSpec(3, getSet), "GETDEL": CommandSpec(2, getAndDelete),
+    "GETEX": CommandSpec(-2, getAndSetExpiration), "MGET": .readOnly(-2, getMany),
+    "MSET": CommandSpec(-3, setMany), "MSETNX": CommandSpec(-3, setManyIfAbsent),
     "APPEND": CommandSpec(3, append), "STRLEN": .readOnly(2, length),
     "GETRANGE": .readOnly(4, getRange), "SUBSTR": .readOnly(4, getRange),
     "SETRANGE": CommandSpec(4, setRange),
@@ -26,32 +26,32 @@ enum StringCommands {
 
   private struct SetOptions {
     var mustExist: Bool?
-    var wantsPrevious = false
-    /// Nil: as the key it replaces.
+    var returnsPreviousValue = false
+    /// The key's new lifetime, or `nil` to keep its current TTL.
     var lifetime: RedisEntry.Lifetime? = .unbounded
-    /// The moment at which the key was to end has passed.
-    var isOver = false
+    /// Whether the requested expiration time is in the past.
+    var isExpired = false
 
     init(_ command: RedisCommand, _ turn: RedisTurn) throws(CommandInterruption) {
       var hasLifetime = false
-      var place = 3
-      while place < command.count {
-        let option = command.keyword(place)
-        place += 1
+      var index = 3
+      while index < command.count {
+        let option = command.keyword(index)
+        index += 1
         switch option {
         case "NX" where mustExist == nil: mustExist = false
         case "XX" where mustExist == nil: mustExist = true
-        case "GET": wantsPrevious = true
+        case "GET": returnsPreviousValue = true
         case "KEEPTTL" where !hasLifetime:
           hasLifetime = true
           lifetime = nil
         case "EX", "PX", "EXAT", "PXAT":
-          guard place < command.count, !hasLifetime else { throw .failure(.syntax) }
+          guard index < command.count, !hasLifetime else { throw .failure(.syntax) }
           hasLifetime = true
-          let given = try ExpirationCommands.parseExpiration(option, command, place, turn)
-          lifetime = given
-          isOver = given == nil
-          place += 1
+          let expiration = try ExpirationCommands.parseExpiration(option, command, index, turn)
+          lifetime = expiration
+          isExpired = expiration == nil
+          index += 1
         default: throw .failure(.syntax)
         }
       }
@@ -64,29 +64,29 @@ enum StringCommands {
   ) throws(CommandInterruption) -> RedisReply {
     let options = try SetOptions(command, turn)
     let key = try turn.key(command[1])
-    let previous = options.wantsPrevious ? try turn.string(at: key) : nil
-    if let mustExist = options.mustExist, try turn.workspace.exists(key) != mustExist {
+    let previous = options.returnsPreviousValue ? try turn.string(at: key) : nil
+    if let mustExist = options.mustExist, try turn.transaction.exists(key) != mustExist {
       return reply(previous)
     }
-    if options.isOver {
-      _ = try turn.workspace.remove([key])
+    if options.isExpired {
+      _ = try turn.transaction.remove([key])
     } else {
       try turn.put(command[2], at: key, options.lifetime)
     }
-    return options.wantsPrevious ? reply(previous) : .ok
+    return options.returnsPreviousValue ? reply(previous) : .ok
   }
 
-  @Sendable private static func setNew(
+  @Sendable private static func setIfAbsent(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     let key = try turn.key(command[1])
-    guard try !turn.workspace.exists(key) else { return .integer(0) }
+    guard try !turn.transaction.exists(key) else { return .integer(0) }
     try turn.put(command[2], at: key)
     return .integer(1)
   }
 
-  @Sendable private static func setExpiring(
+  @Sendable private static func setWithExpiration(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
@@ -106,17 +106,17 @@ enum StringCommands {
     return reply(previous)
   }
 
-  @Sendable private static func getDelete(
+  @Sendable private static func getAndDelete(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     let key = try turn.key(command[1])
     guard let text = try turn.string(at: key) else { return .null }
-    _ = try turn.workspace.remove([key])
+    _ = try turn.transaction.remove([key])
     return .bulk(text)
   }
 
-  @Sendable private static func getExpiring(
+  @Sendable private static func getAndSetExpiration(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
@@ -124,31 +124,31 @@ enum StringCommands {
     let text = try turn.string(at: key)
     guard command.count > 2 else { return reply(text) }
     let option = command.keyword(2)
-    let isLasting = option == "PERSIST"
-    guard command.count == (isLasting ? 3 : 4) else { throw .failure(.syntax) }
+    let isPersist = option == "PERSIST"
+    guard command.count == (isPersist ? 3 : 4) else { throw .failure(.syntax) }
     let lifetime =
-      isLasting ? .unbounded : try ExpirationCommands.parseExpiration(option, command, 3, turn)
+      isPersist ? .unbounded : try ExpirationCommands.parseExpiration(option, command, 3, turn)
     guard text != nil else { return .null }
     if let lifetime {
-      try turn.workspace.setLifetime(of: key, lifetime)
+      try turn.transaction.setLifetime(of: key, lifetime)
     } else {
-      _ = try turn.workspace.remove([key])
+      _ = try turn.transaction.remove([key])
     }
     return reply(text)
   }
 
-  // MARK: Many keys
+  // MARK: Multi-key commands
 
   @Sendable private static func getMany(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let keys = try turn.keys(command.words.dropFirst())
-    try turn.workspace.prepare(keys)
+    let keys = try turn.keys(command.arguments.dropFirst())
+    try turn.transaction.fetch(keys)
     var replies = ArrayReplyBuilder()
     for key in keys {
-      let value = try turn.workspace.entry(at: key).map { StoredValue($0.value) }
-      // What is no text counts as absent here.
+      let value = try turn.transaction.entry(at: key).map { StoredValue($0.value) }
+      // MGET returns null for keys that don't hold a string.
       if case .string(let text)? = value {
         try replies.append(.bulk(text))
       } else {
@@ -165,26 +165,26 @@ enum StringCommands {
     guard command.count % 2 == 1 else {
       throw .failure(.wrongNumberOfArguments(command.name))
     }
-    for place in stride(from: 1, to: command.count, by: 2) {
-      try turn.put(command[place + 1], at: try turn.key(command[place]))
+    for index in stride(from: 1, to: command.count, by: 2) {
+      try turn.put(command[index + 1], at: try turn.key(command[index]))
     }
     return .ok
   }
 
-  @Sendable private static func setManyNew(
+  @Sendable private static func setManyIfAbsent(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     guard command.count % 2 == 1 else { throw .failure(.wrongNumberOfArguments(command.name)) }
-    let places = stride(from: 1, to: command.count, by: 2)
-    let keys = try turn.keys(places.map { command[$0] })
-    try turn.workspace.prepare(keys)
-    for key in keys where try turn.workspace.exists(key) { return .integer(0) }
+    let keyIndices = stride(from: 1, to: command.count, by: 2)
+    let keys = try turn.keys(keyIndices.map { command[$0] })
+    try turn.transaction.fetch(keys)
+    for key in keys where try turn.transaction.exists(key) { return .integer(0) }
     _ = try setMany(command, &turn)
     return .integer(1)
   }
 
-  // MARK: Parts of texts
+  // MARK: Substrings
 
   @Sendable private static func append(
     _ command: RedisCommand,
@@ -209,7 +209,7 @@ enum StringCommands {
   ) throws(CommandInterruption) -> RedisReply {
     let (first, last) = (try command.integer(2), try command.integer(3))
     let text = try turn.string(at: try turn.key(command[1])) ?? []
-    // Places below 0 count from the end.
+    // Negative offsets count from the end.
     let count = Int64(text.count)
     let start = max(first < 0 ? first + count : first, 0)
     let end = min(last < 0 ? last + count : last, count - 1)
@@ -225,12 +225,12 @@ enum StringCommands {
     guard start >= 0 else { throw .failure("ERR offset is out of range") }
     let key = try turn.key(command[1])
     var text = try turn.string(at: key) ?? []
-    let piece = command[3]
-    guard !piece.isEmpty else { return .integer(Int64(text.count)) }
+    let replacement = command[3]
+    guard !replacement.isEmpty else { return .integer(Int64(text.count)) }
     guard start <= CommandLimits.valueByteCount else { throw .failure(.tooLarge) }
-    let missing = Int(start) + piece.count - text.count
-    if missing > 0 { text += [UInt8](repeating: 0, count: missing) }
-    text.replaceSubrange(Int(start)..<(Int(start) + piece.count), with: piece)
+    let paddingCount = Int(start) + replacement.count - text.count
+    if paddingCount > 0 { text += [UInt8](repeating: 0, count: paddingCount) }
+    text.replaceSubrange(Int(start)..<(Int(start) + replacement.count), with: replacement)
     try turn.put(text, at: key, nil)
     return .integer(Int64(text.count))
   }

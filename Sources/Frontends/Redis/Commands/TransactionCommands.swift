@@ -1,7 +1,7 @@
 import RoostBase
 import RoostWire
 
-/// MULTI and what belongs to it.
+/// Transaction commands: MULTI, EXEC, DISCARD, WATCH, and UNWATCH.
 enum TransactionCommands {
   static let specs: [String: CommandSpec] = [
     "MULTI": .control(1, begin), "EXEC": .control(1, execute), "DISCARD": .control(1, discard),
@@ -33,14 +33,14 @@ enum TransactionCommands {
     guard turn.session.queue == nil else {
       throw .failure("ERR WATCH inside MULTI is not allowed")
     }
-    try turn.workspace.requireNoChanges()
-    let keys = try turn.keys(command.words.dropFirst())
-    try turn.workspace.prepare(keys)
+    try turn.transaction.requireNoWrites()
+    let keys = try turn.keys(command.arguments.dropFirst())
+    try turn.transaction.fetch(keys)
     for key in keys where !turn.session.watches.contains(where: { $0.key == key }) {
-      guard turn.session.watches.count < RedisLimits.watchedKeys else {
-        throw .failure("ERR a client may watch \(RedisLimits.watchedKeys) keys at once")
+      guard turn.session.watches.count < RedisLimits.maxWatchedKeys else {
+        throw .failure("ERR too many watched keys (limit is \(RedisLimits.maxWatchedKeys))")
       }
-      let entry = try turn.workspace.committedValue(of: key)
+      let entry = try turn.transaction.committedValue(of: key)
       turn.session.watches.append((key, entry?.modified ?? .zero))
     }
     return .ok
@@ -80,29 +80,29 @@ enum TransactionCommands {
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     // Earlier commands in the pipeline may have modified a watched key.
-    if !watches.isEmpty { try turn.workspace.requireNoChanges() }
-    try turn.workspace.prepare(watches.map(\.key))
+    if !watches.isEmpty { try turn.transaction.requireNoWrites() }
+    try turn.transaction.fetch(watches.map(\.key))
     for watch in watches {
-      let modified = try turn.workspace.committedValue(of: watch.key)?.modified ?? .zero
-      guard modified == watch.modified else { return .nullArray }
+      let modRevision = try turn.transaction.committedValue(of: watch.key)?.modified ?? .zero
+      guard modRevision == watch.modified else { return .nullArray }
     }
     let initialStepCount = turn.scriptStepCount
     let stepLimit = RedisLimits.maxScriptStepsPerTransaction
     var replies = ArrayReplyBuilder()
-    var isUnanswered = false
-    for queued in queue {
+    var hasPendingQuery = false
+    for queuedCommand in queue {
       var reply = RedisReply.null
       do throws(CommandInterruption) {
-        reply = try turn.run(queued)
+        reply = try turn.run(queuedCommand)
       } catch {
         switch error {
         case .failure(let failure) where failure.abortsTransaction: throw error
         case .failure(let failure): reply = .failure(failure)
-        // The others say what they need too, so that all of it is asked at once.
-        case .needsQuery: isUnanswered = true
+        // Run the remaining commands to collect their queries into the same round trip.
+        case .needsQuery: hasPendingQuery = true
         case .needsOwnBatch:
           guard turn.commandCount == 0 else { throw error }
-          reply = .failure(notAllowedInTransaction(queued))
+          reply = .failure(notAllowedInTransaction(queuedCommand))
         }
       }
       try replies.append(reply)
@@ -110,13 +110,13 @@ enum TransactionCommands {
         throw .failure("ERR transaction discarded: its scripts exceeded \(stepLimit) steps")
       }
     }
-    if isUnanswered { throw .needsQuery }
+    if hasPendingQuery { throw .needsQuery }
     return replies.reply
   }
 
   static func notAllowedInTransaction(_ command: RedisCommand) -> RedisError {
     RedisError(
-      "ERR \(command.name) can't follow changes that are not committed: call it alone"
+      "ERR \(command.name) cannot run after uncommitted writes: send it separately"
     )
   }
 }

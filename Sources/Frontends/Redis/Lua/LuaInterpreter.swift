@@ -1,19 +1,19 @@
-/// A script while it runs.
+/// A tree-walking interpreter for one execution of a Lua script.
 ///
-/// It works on the workspace of its turn like any other command, so it happens as a whole or not at all. When it needs a key
-/// that was not read, it ends and runs again from its beginning.
+/// Like any other command, a script operates on its turn's transaction buffer, which makes it
+/// atomic. If it needs a key that hasn't been fetched, it aborts and later reruns from the start.
 struct LuaInterpreter {
-  /// What ends a script before its end.
-  enum Stop: Error {
+  /// An error that ends a script early.
+  enum ExecutionError: Error {
     case raised(text: [UInt8], line: Int)
     case interrupted(CommandInterruption)
   }
 
-  /// What a statement does to those behind it.
+  /// The effect of a statement on control flow.
   enum ControlFlow {
     case next
-    case leaveLoop
-    case leave([LuaValue])
+    case breakLoop
+    case returnValues([LuaValue])
   }
 
   typealias Expression = Script.Expression
@@ -31,63 +31,66 @@ struct LuaInterpreter {
     _ script: Script,
     keys: [[UInt8]],
     arguments: [[UInt8]]
-  ) throws(Stop) -> RedisReply {
+  ) throws(ExecutionError) -> RedisReply {
     defer { memory.clear() }
     let scope = LuaScope(in: memory)
     scope.declare("KEYS", .table(LuaTable(keys.map { .text($0) }, in: memory)))
     scope.declare("ARGV", .table(LuaTable(arguments.map { .text($0) }, in: memory)))
-    guard case .leave(let values) = try run(script.body, in: scope) else { return .null }
-    var room = RedisLimits.readByteCount
-    return try (values.first ?? .absent).reply(&room)
+    guard case .returnValues(let values) = try run(script.body, in: scope) else { return .null }
+    var remainingBytes = RedisLimits.maxReadBytes
+    return try (values.first ?? .nilValue).reply(&remainingBytes)
   }
 
-  /// Guards the stack against calls and expressions that lie within each other.
-  private mutating func incrementDepth() throws(Stop) {
+  /// Increments the nesting depth, throwing at the limit to prevent a stack overflow.
+  private mutating func incrementDepth() throws(ExecutionError) {
     depth += 1
-    guard depth <= 2 * RedisLimits.scriptDepth else {
-      throw .interrupted(.failure("ERR the calls of a script are nested too deeply"))
+    guard depth <= 2 * RedisLimits.maxScriptDepth else {
+      throw .interrupted(.failure("ERR script calls are nested too deeply"))
     }
   }
 
-  static func failure(_ text: String, _ line: Int) -> Stop {
-    .raised(text: Array("user_script:\(line): \(text)".utf8), line: line)
+  static func runtimeError(_ message: String, _ line: Int) -> ExecutionError {
+    .raised(text: Array("user_script:\(line): \(message)".utf8), line: line)
   }
 
-  private mutating func step() throws(Stop) {
+  private mutating func countStep() throws(ExecutionError) {
     stepCount += 1
     turn.scriptStepCount += 1
-    guard stepCount < RedisLimits.scriptSteps else {
+    guard stepCount < RedisLimits.maxScriptSteps else {
       throw .interrupted(
         .failure(
-          "ERR a script may take \(RedisLimits.scriptSteps) steps: it was stopped, and changed nothing"
+          "ERR script exceeded the limit of \(RedisLimits.maxScriptSteps) steps and was rolled back"
         )
       )
     }
   }
 
-  /// Counts the bytes of a text that the script has made.
-  mutating func makeString(_ text: [UInt8]) throws(Stop) -> LuaValue {
+  /// Creates a string value and counts it toward the script's memory limit.
+  mutating func makeString(_ text: [UInt8]) throws(ExecutionError) -> LuaValue {
     try charge(bytes: text.count)
     return .text(text)
   }
 
   /// Counts an allocation toward the script's memory limit.
-  mutating func charge(bytes: Int) throws(Stop) {
+  mutating func charge(bytes: Int) throws(ExecutionError) {
     allocatedByteCount += bytes
-    guard allocatedByteCount <= RedisLimits.scriptMemory else {
+    guard allocatedByteCount <= RedisLimits.maxScriptMemory else {
       throw .interrupted(
-        .failure("ERR script exceeded the memory limit of \(RedisLimits.scriptMemory >> 20) MiB")
+        .failure("ERR script exceeded the memory limit of \(RedisLimits.maxScriptMemory >> 20) MiB")
       )
     }
   }
 
-  private mutating func charge(values count: Int) throws(Stop) {
+  private mutating func charge(values count: Int) throws(ExecutionError) {
     try charge(bytes: count * MemoryLayout<LuaValue>.stride)
   }
 
   // MARK: Statements
 
-  private mutating func run(_ body: [Statement], in outer: LuaScope) throws(Stop) -> ControlFlow {
+  private mutating func run(
+    _ body: [Statement],
+    in outer: LuaScope
+  ) throws(ExecutionError) -> ControlFlow {
     let scope = LuaScope(within: outer)
     return try runStatements(body, in: scope)
   }
@@ -95,44 +98,48 @@ struct LuaInterpreter {
   private mutating func runStatements(
     _ body: [Statement],
     in scope: LuaScope
-  ) throws(Stop) -> ControlFlow {
+  ) throws(ExecutionError) -> ControlFlow {
     defer { depth -= 1 }
     try incrementDepth()
     for statement in body {
-      try step()
+      try countStep()
       let flow = try run(statement, in: scope)
       guard case .next = flow else { return flow }
     }
     return .next
   }
 
-  private mutating func run(_ statement: Statement, in scope: LuaScope) throws(Stop) -> ControlFlow
-  {
+  private mutating func run(
+    _ statement: Statement,
+    in scope: LuaScope
+  ) throws(ExecutionError) -> ControlFlow {
     switch statement {
     case .local(let names, let expressions):
       try charge(values: names.count)
       let values = try evaluate(expressions, in: scope)
-      for (place, name) in names.enumerated() {
-        scope.declare(name, place < values.count ? values[place] : .absent)
+      for (index, name) in names.enumerated() {
+        scope.declare(name, index < values.count ? values[index] : .nilValue)
       }
     case .localFunction(let name, let body):
-      scope.declare(name, .absent)
+      scope.declare(name, .nilValue)
       _ = scope.assign(.function(LuaFunction(body, in: scope)), to: name)
     case .assign(let targets, let expressions, let line):
       let values = try evaluate(expressions, in: scope)
-      for (place, target) in targets.enumerated() {
-        try assign(place < values.count ? values[place] : .absent, to: target, in: scope, line)
+      for (index, target) in targets.enumerated() {
+        try assign(index < values.count ? values[index] : .nilValue, to: target, in: scope, line)
       }
     case .call(let call): _ = try evaluateAll(call, in: scope)
-    case .choose(let branches, let otherwise):
-      for branch in branches where try evaluate(branch.condition, in: scope).isTrue {
+    case .ifElse(let branches, let elseBody):
+      for branch in branches where try evaluate(branch.condition, in: scope).isTruthy {
         return try run(branch.body, in: scope)
       }
-      return try run(otherwise, in: scope)
+      return try run(elseBody, in: scope)
     case .block(let body): return try run(body, in: scope)
-    case .leave(let expressions): return .leave(try evaluate(expressions, in: scope))
-    case .stop: return .leaveLoop
-    case .whileTrue, .repeatUntil, .count, .each: return try loop(statement, in: scope)
+    case .returnStatement(let expressions):
+      return .returnValues(try evaluate(expressions, in: scope))
+    case .breakStatement: return .breakLoop
+    case .whileLoop, .repeatUntil, .numericFor, .genericFor:
+      return try runLoop(statement, in: scope)
     }
     return .next
   }
@@ -142,112 +149,117 @@ struct LuaInterpreter {
     to target: Expression,
     in scope: LuaScope,
     _ line: Int
-  ) throws(Stop) {
+  ) throws(ExecutionError) {
     switch target {
     case .name(let name):
       guard scope.assign(value, to: name) else {
-        throw Self.failure("Attempt to create global variable '\(name)': write local", line)
+        throw Self.runtimeError(
+          "Attempt to create global variable '\(name)': declare it 'local'",
+          line
+        )
       }
-    case .element(let owner, let field, let line):
-      guard case .table(let table) = try evaluate(owner, in: scope) else {
-        throw Self.failure("attempt to index a value that is no table", line)
+    case .index(let receiver, let field, let line):
+      guard case .table(let table) = try evaluate(receiver, in: scope) else {
+        throw Self.runtimeError("attempt to index a non-table value", line)
       }
       guard let key = LuaTable.Key(try evaluate(field, in: scope)) else {
-        throw Self.failure("this value can't name a field of a table", line)
+        throw Self.runtimeError("invalid table key: expected a string, number, or boolean", line)
       }
       table[key] = value
-    default: throw Self.failure("cannot assign to this", line)
+    default: throw Self.runtimeError("invalid assignment target", line)
     }
   }
 
-  private mutating func loop(_ statement: Statement, in scope: LuaScope) throws(Stop) -> ControlFlow
-  {
+  private mutating func runLoop(
+    _ statement: Statement,
+    in scope: LuaScope
+  ) throws(ExecutionError) -> ControlFlow {
     switch statement {
-    case .whileTrue(let condition, let body):
-      while try evaluate(condition, in: scope).isTrue {
-        try step()
-        if let end = try Self.end(of: try run(body, in: scope)) { return end }
+    case .whileLoop(let condition, let body):
+      while try evaluate(condition, in: scope).isTruthy {
+        try countStep()
+        if let result = try Self.loopExit(of: try run(body, in: scope)) { return result }
       }
     case .repeatUntil(let body, let condition):
       while true {
-        try step()
-        // The condition sees what the body has declared.
+        try countStep()
+        // Locals declared in the body are in scope in the `until` condition.
         let inner = LuaScope(within: scope)
-        if let end = try Self.end(of: try runStatements(body, in: inner)) { return end }
-        if try evaluate(condition, in: inner).isTrue { return .next }
+        if let result = try Self.loopExit(of: try runStatements(body, in: inner)) { return result }
+        if try evaluate(condition, in: inner).isTruthy { return .next }
       }
-    case .count(let name, let first, let last, let by, let body, let line):
-      let numbers = [first, last, by ?? .number(1)]
+    case .numericFor(let name, let first, let last, let increment, let body, let line):
+      let controlExpressions = [first, last, increment ?? .number(1)]
       var values: [Double] = []
-      for number in numbers {
-        guard let value = try evaluate(number, in: scope).number else {
-          throw Self.failure("'for' needs numbers", line)
+      for expression in controlExpressions {
+        guard let value = try evaluate(expression, in: scope).number else {
+          throw Self.runtimeError("'for' initial value, limit, and step must be numbers", line)
         }
         values.append(value)
       }
-      guard values[2] != 0 else { throw Self.failure("'for' step is zero", line) }
-      var at = values[0]
-      while values[2] > 0 ? at <= values[1] : at >= values[1] {
-        try step()
+      guard values[2] != 0 else { throw Self.runtimeError("'for' step is zero", line) }
+      var counter = values[0]
+      while values[2] > 0 ? counter <= values[1] : counter >= values[1] {
+        try countStep()
         let inner = LuaScope(within: scope)
-        inner.declare(name, .number(at))
-        if let end = try Self.end(of: try runStatements(body, in: inner)) { return end }
-        at += values[2]
+        inner.declare(name, .number(counter))
+        if let result = try Self.loopExit(of: try runStatements(body, in: inner)) { return result }
+        counter += values[2]
       }
-    case .each(let names, let expressions, let body, let line):
-      return try each(names, expressions, body, in: scope, line)
-    default: preconditionFailure("only loops are run as loops")
+    case .genericFor(let names, let expressions, let body, let line):
+      return try runGenericFor(names, expressions, body, in: scope, line)
+    default: preconditionFailure("expected a loop statement")
     }
     return .next
   }
 
-  /// What a loop does after its body: nil if it goes on.
-  private static func end(of flow: ControlFlow) throws(Stop) -> ControlFlow? {
+  /// Returns the loop's result if `flow` exits the loop, or `nil` to keep iterating.
+  private static func loopExit(of flow: ControlFlow) throws(ExecutionError) -> ControlFlow? {
     switch flow {
     case .next: nil
-    case .leaveLoop: .next
-    case .leave: flow
+    case .breakLoop: .next
+    case .returnValues: flow
     }
   }
 
-  /// `ipairs` and `pairs` answer a table, whose fields the loop then goes through.
-  private mutating func each(
+  /// Runs a generic `for` loop, which supports only `ipairs` and `pairs`.
+  private mutating func runGenericFor(
     _ names: [String],
     _ expressions: [Expression],
     _ body: [Statement],
     in scope: LuaScope,
     _ line: Int
-  ) throws(Stop) -> ControlFlow {
+  ) throws(ExecutionError) -> ControlFlow {
     let values = try evaluate(expressions, in: scope)
     guard values.count >= 2, case .builtIn(let kind) = values[0],
       case .table(let table) = values[1],
       kind == "ipairs" || kind == "pairs"
-    else { throw Self.failure("'for in' works with ipairs and pairs here", line) }
+    else { throw Self.runtimeError("unsupported 'for' iterator: use ipairs or pairs", line) }
     var pairs = table.pairs
     if kind == "ipairs" {
-      let list = table.list.prefix { if case .absent = $0 { false } else { true } }
+      let list = table.list.prefix { if case .nilValue = $0 { false } else { true } }
       pairs = list.enumerated().map { (.number(Double($0.offset + 1)), $0.element) }
     }
     for pair in pairs {
-      try step()
+      try countStep()
       let inner = LuaScope(within: scope)
       inner.declare(names[0], pair.key)
       if names.count > 1 { inner.declare(names[1], pair.value) }
-      if let end = try Self.end(of: try runStatements(body, in: inner)) { return end }
+      if let result = try Self.loopExit(of: try runStatements(body, in: inner)) { return result }
     }
     return .next
   }
 
   // MARK: Expressions
 
-  /// The values of a list; of the last expression all count.
+  /// Evaluates an expression list, in which only the last expression can yield multiple values.
   private mutating func evaluate(
     _ expressions: [Expression],
     in scope: LuaScope
-  ) throws(Stop) -> [LuaValue] {
+  ) throws(ExecutionError) -> [LuaValue] {
     var values: [LuaValue] = []
-    for (place, expression) in expressions.enumerated() {
-      if place == expressions.count - 1 {
+    for (index, expression) in expressions.enumerated() {
+      if index == expressions.count - 1 {
         values += try evaluateAll(expression, in: scope)
       } else {
         values.append(try evaluate(expression, in: scope))
@@ -260,7 +272,7 @@ struct LuaInterpreter {
   private mutating func evaluate(
     arguments: [Expression],
     in scope: LuaScope
-  ) throws(Stop) -> [LuaValue] {
+  ) throws(ExecutionError) -> [LuaValue] {
     defer { depth -= 1 }
     try incrementDepth()
     return try evaluate(arguments, in: scope)
@@ -269,16 +281,16 @@ struct LuaInterpreter {
   private mutating func evaluateAll(
     _ expression: Expression,
     in scope: LuaScope
-  ) throws(Stop) -> [LuaValue] {
+  ) throws(ExecutionError) -> [LuaValue] {
     switch expression {
     case .call(let function, let arguments, let line):
       let function = try evaluate(function, in: scope)
       return try call(function, try evaluate(arguments: arguments, in: scope), line)
-    case .method(let owner, let name, let arguments, let line):
-      let owner = try evaluate(owner, in: scope)
-      let function = try element(.text(name), of: owner, line)
-      return try call(function, [owner] + (try evaluate(arguments: arguments, in: scope)), line)
-    case .rest: return scope.rest
+    case .methodCall(let receiver, let name, let arguments, let line):
+      let receiver = try evaluate(receiver, in: scope)
+      let function = try element(.text(name), of: receiver, line)
+      return try call(function, [receiver] + (try evaluate(arguments: arguments, in: scope)), line)
+    case .varargs: return scope.varargs
     default: return [try evaluate(expression, in: scope)]
     }
   }
@@ -286,73 +298,78 @@ struct LuaInterpreter {
   private mutating func evaluate(
     _ expression: Expression,
     in scope: LuaScope
-  ) throws(Stop) -> LuaValue {
-    try step()
+  ) throws(ExecutionError) -> LuaValue {
+    try countStep()
     defer { depth -= 1 }
     try incrementDepth()
     switch expression {
-    case .absent: return .absent
+    case .nilLiteral: return .nilValue
     case .boolean(let flag): return .boolean(flag)
     case .number(let number): return .number(number)
-    case .text(let text): return .text(text)
+    case .string(let text): return .text(text)
     case .name(let name): return try value(of: name, in: scope)
-    case .element(let owner, let field, let line):
-      return try element(try evaluate(field, in: scope), of: try evaluate(owner, in: scope), line)
+    case .index(let receiver, let field, let line):
+      return try element(
+        try evaluate(field, in: scope),
+        of: try evaluate(receiver, in: scope),
+        line
+      )
     case .and(let left, let right):
       let value = try evaluate(left, in: scope)
-      return value.isTrue ? try evaluate(right, in: scope) : value
+      return value.isTruthy ? try evaluate(right, in: scope) : value
     case .or(let left, let right):
       let value = try evaluate(left, in: scope)
-      return value.isTrue ? value : try evaluate(right, in: scope)
-    case .first(let inner): return try evaluate(inner, in: scope)
-    case .unary(let mark, let operand, let line):
-      return try unary(mark, try evaluate(operand, in: scope), line)
-    case .binary(let mark, let left, let right, let line):
+      return value.isTruthy ? value : try evaluate(right, in: scope)
+    case .parenthesized(let inner): return try evaluate(inner, in: scope)
+    case .unary(let symbol, let operand, let line):
+      return try evaluateUnary(symbol, try evaluate(operand, in: scope), line)
+    case .binary(let symbol, let left, let right, let line):
       let left = try evaluate(left, in: scope)
-      return try binary(mark, left, try evaluate(right, in: scope), line)
-    case .table(let fields): return try table(fields, in: scope)
+      return try evaluateBinary(symbol, left, try evaluate(right, in: scope), line)
+    case .table(let fields): return try makeTable(fields, in: scope)
     case .function(let body): return .function(LuaFunction(body, in: scope))
-    case .call, .method, .rest: return try evaluateAll(expression, in: scope).first ?? .absent
+    case .call, .methodCall, .varargs:
+      return try evaluateAll(expression, in: scope).first ?? .nilValue
     }
   }
 
-  private func value(of name: String, in scope: LuaScope) throws(Stop) -> LuaValue {
+  private func value(of name: String, in scope: LuaScope) throws(ExecutionError) -> LuaValue {
     if let value = scope.value(of: name) { return value }
     if let value = ScriptLibrary.global(name) { return value }
-    throw Self.failure("Script attempted to access nonexistent global variable '\(name)'", 1)
+    throw Self.runtimeError("Script attempted to access nonexistent global variable '\(name)'", 1)
   }
 
   private func element(
     _ field: LuaValue,
-    of owner: LuaValue,
+    of receiver: LuaValue,
     _ line: Int
-  ) throws(Stop) -> LuaValue {
-    switch owner {
-    case .table(let table): return LuaTable.Key(field).map { table[$0] } ?? .absent
+  ) throws(ExecutionError) -> LuaValue {
+    switch receiver {
+    case .table(let table): return LuaTable.Key(field).map { table[$0] } ?? .nilValue
     case .library(let library):
       let name = field.string.map { String(decoding: $0, as: UTF8.self) } ?? ""
       if let value = ScriptLibrary.member(name, of: library) { return value }
-      throw Self.failure("\(library).\(name) is not served by Roost", line)
+      throw Self.runtimeError("\(library).\(name) is not supported by Roost", line)
     case .text: return try element(field, of: .library("string"), line)
-    default: throw Self.failure("attempt to index a \(owner.typeName) value", line)
+    default: throw Self.runtimeError("attempt to index a \(receiver.typeName) value", line)
     }
   }
 
-  private mutating func table(
+  private mutating func makeTable(
     _ fields: [(key: Expression?, value: Expression)],
     in scope: LuaScope
-  ) throws(Stop) -> LuaValue {
+  ) throws(ExecutionError) -> LuaValue {
     let table = LuaTable(in: memory)
-    for (place, field) in fields.enumerated() {
+    for (index, field) in fields.enumerated() {
       guard let expression = field.key else {
-        let isLast = place == fields.count - 1
+        let isLast = index == fields.count - 1
         table.list +=
           isLast
           ? try evaluateAll(field.value, in: scope) : [try evaluate(field.value, in: scope)]
         continue
       }
       guard let key = LuaTable.Key(try evaluate(expression, in: scope)) else {
-        throw Self.failure("this value can't name a field of a table", 1)
+        throw Self.runtimeError("invalid table key: expected a string, number, or boolean", 1)
       }
       table[key] = try evaluate(field.value, in: scope)
     }
@@ -360,25 +377,29 @@ struct LuaInterpreter {
     return .table(table)
   }
 
-  private func unary(_ mark: String, _ value: LuaValue, _ line: Int) throws(Stop) -> LuaValue {
-    switch (mark, value) {
-    case ("not", _): return .boolean(!value.isTrue)
+  private func evaluateUnary(
+    _ symbol: String,
+    _ value: LuaValue,
+    _ line: Int
+  ) throws(ExecutionError) -> LuaValue {
+    switch (symbol, value) {
+    case ("not", _): return .boolean(!value.isTruthy)
     case ("#", .text(let text)): return .number(Double(text.count))
     case ("#", .table(let table)): return .number(Double(table.list.count))
     case ("-", _):
       if let number = value.number { return .number(-number) }
-      throw Self.failure("attempt to perform arithmetic on a \(value.typeName) value", line)
-    default: throw Self.failure("attempt to get length of a \(value.typeName) value", line)
+      throw Self.runtimeError("attempt to perform arithmetic on a \(value.typeName) value", line)
+    default: throw Self.runtimeError("attempt to get length of a \(value.typeName) value", line)
     }
   }
 
-  private mutating func binary(
-    _ mark: String,
+  private mutating func evaluateBinary(
+    _ symbol: String,
     _ left: LuaValue,
     _ right: LuaValue,
     _ line: Int
-  ) throws(Stop) -> LuaValue {
-    switch mark {
+  ) throws(ExecutionError) -> LuaValue {
+    switch symbol {
     case "==": return .boolean(left.equals(right))
     case "~=": return .boolean(!left.equals(right))
     case "<": return .boolean(try Self.precedes(left, right, line))
@@ -387,16 +408,19 @@ struct LuaInterpreter {
     case ">=": return .boolean(try !Self.precedes(left, right, line))
     case "..":
       guard let first = left.string, let second = right.string else {
-        let culprit = left.string == nil ? left : right
-        throw Self.failure("attempt to concatenate a \(culprit.typeName) value", line)
+        let invalidOperand = left.string == nil ? left : right
+        throw Self.runtimeError("attempt to concatenate a \(invalidOperand.typeName) value", line)
       }
       return try makeString(first + second)
     default:
       guard let first = left.number, let second = right.number else {
-        let culprit = left.number == nil ? left : right
-        throw Self.failure("attempt to perform arithmetic on a \(culprit.typeName) value", line)
+        let invalidOperand = left.number == nil ? left : right
+        throw Self.runtimeError(
+          "attempt to perform arithmetic on a \(invalidOperand.typeName) value",
+          line
+        )
       }
-      return .number(try Self.calculate(mark, first, second, line))
+      return .number(try Self.evaluateArithmetic(symbol, first, second, line))
     }
   }
 
@@ -404,31 +428,34 @@ struct LuaInterpreter {
     _ left: LuaValue,
     _ right: LuaValue,
     _ line: Int
-  ) throws(Stop) -> Bool {
+  ) throws(ExecutionError) -> Bool {
     switch (left, right) {
     case (.number(let left), .number(let right)): return left < right
     case (.text(let left), .text(let right)): return left.lexicographicallyPrecedes(right)
     default:
-      throw failure("attempt to compare \(left.typeName) with \(right.typeName)", line)
+      throw runtimeError("attempt to compare \(left.typeName) with \(right.typeName)", line)
     }
   }
 
-  private static func calculate(
-    _ mark: String,
+  private static func evaluateArithmetic(
+    _ symbol: String,
     _ left: Double,
     _ right: Double,
     _ line: Int
-  ) throws(Stop) -> Double {
-    switch mark {
+  ) throws(ExecutionError) -> Double {
+    switch symbol {
     case "+": return left + right
     case "-": return left - right
     case "*": return left * right
     case "/": return left / right
     case "%": return left - (left / right).rounded(.down) * right
     default:
-      // Powers of whole numbers are all that can be had without a mathematical library.
+      // This module doesn't depend on a math library, so only integer exponents are supported.
       guard let exponent = Int(exactly: right), (0...1024).contains(exponent) else {
-        throw failure("'^' takes whole exponents from 0 to 1024 here", line)
+        throw runtimeError(
+          "unsupported exponent \(right): expected an integer from 0 to 1024",
+          line
+        )
       }
       return (0..<exponent).reduce(1) { power, _ in power * left }
     }
@@ -440,7 +467,7 @@ struct LuaInterpreter {
     _ function: LuaValue,
     _ arguments: [LuaValue],
     _ line: Int
-  ) throws(Stop) -> [LuaValue] {
+  ) throws(ExecutionError) -> [LuaValue] {
     switch function {
     case .builtIn(let name):
       // `pcall(pcall, pcall, ...)` recurses without evaluating an expression.
@@ -449,15 +476,17 @@ struct LuaInterpreter {
       return try callLibrary(name, arguments, line)
     case .function(let function):
       let body = function.body
-      let rest = body.takesMore ? Array(arguments.dropFirst(body.parameters.count)) : []
-      try charge(values: body.parameters.count + rest.count)
-      let scope = LuaScope(within: function.scope, rest: rest)
-      for (place, name) in body.parameters.enumerated() {
-        scope.declare(name, place < arguments.count ? arguments[place] : .absent)
+      let varargs = body.isVariadic ? Array(arguments.dropFirst(body.parameters.count)) : []
+      try charge(values: body.parameters.count + varargs.count)
+      let scope = LuaScope(within: function.scope, varargs: varargs)
+      for (index, name) in body.parameters.enumerated() {
+        scope.declare(name, index < arguments.count ? arguments[index] : .nilValue)
       }
-      guard case .leave(let values) = try runStatements(body.body, in: scope) else { return [] }
+      guard case .returnValues(let values) = try runStatements(body.body, in: scope) else {
+        return []
+      }
       return values
-    default: throw Self.failure("attempt to call a \(function.typeName) value", line)
+    default: throw Self.runtimeError("attempt to call a \(function.typeName) value", line)
     }
   }
 }

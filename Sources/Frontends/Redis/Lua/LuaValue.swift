@@ -1,28 +1,28 @@
-/// A value while a script runs.
+/// A Lua runtime value.
 enum LuaValue {
-  case absent
+  case nilValue
   case boolean(Bool)
   case number(Double)
   case text([UInt8])
   case table(LuaTable)
   case function(LuaFunction)
-  /// A function of the library, by its full name.
+  /// A library function, identified by its qualified name.
   case builtIn(String)
-  /// A table of the library, such as `redis`.
+  /// A library table, such as `redis`.
   case library(String)
 
   static func text(_ text: String) -> LuaValue { .text(Array(text.utf8)) }
 
-  var isTrue: Bool {
+  var isTruthy: Bool {
     switch self {
-    case .absent, .boolean(false): false
+    case .nilValue, .boolean(false): false
     default: true
     }
   }
 
   var typeName: String {
     switch self {
-    case .absent: "nil"
+    case .nilValue: "nil"
     case .boolean: "boolean"
     case .number: "number"
     case .text: "string"
@@ -31,7 +31,7 @@ enum LuaValue {
     }
   }
 
-  /// The number that the value is or says.
+  /// The value coerced to a number, or `nil` if it is neither a number nor a numeric string.
   var number: Double? {
     switch self {
     case .number(let number): number
@@ -40,18 +40,18 @@ enum LuaValue {
     }
   }
 
-  /// The text that a text or a number is.
+  /// The value coerced to a string, or `nil` if it is neither a string nor a number.
   var string: [UInt8]? {
     switch self {
     case .text(let text): text
-    case .number(let number): Array(Self.text(of: number).utf8)
+    case .number(let number): Array(Self.format(number).utf8)
     default: nil
     }
   }
 
   func equals(_ other: LuaValue) -> Bool {
     switch (self, other) {
-    case (.absent, .absent): true
+    case (.nilValue, .nilValue): true
     case (.boolean(let left), .boolean(let right)): left == right
     case (.number(let left), .number(let right)): left == right
     case (.text(let left), .text(let right)): left == right
@@ -63,52 +63,57 @@ enum LuaValue {
     }
   }
 
-  // MARK: Numbers as text
+  // MARK: Number parsing and formatting
 
   static func number(parsing text: [UInt8]) -> Double? {
     let isSpace: (UInt8) -> Bool = { $0 == 32 || (9...13).contains($0) }
     var digits = Array(text.drop(while: isSpace))
     while let last = digits.last, isSpace(last) { digits.removeLast() }
     guard digits.count <= 64 else { return nil }
-    let word = String(decoding: digits, as: UTF8.self).lowercased()
-    if word.hasPrefix("0x") { return UInt64(word.dropFirst(2), radix: 16).map { Double($0) } }
-    // Swift also reads names such as "infinity".
-    guard word.utf8.allSatisfy({ (48...57).contains($0) || "+-.e".utf8.contains($0) }) else {
+    let literal = String(decoding: digits, as: UTF8.self).lowercased()
+    if literal.hasPrefix("0x") { return UInt64(literal.dropFirst(2), radix: 16).map { Double($0) } }
+    // Reject spellings such as "infinity" that `Double.init` would accept.
+    guard literal.utf8.allSatisfy({ (48...57).contains($0) || "+-.e".utf8.contains($0) }) else {
       return nil
     }
-    return Double(word)
+    return Double(literal)
   }
 
-  /// A number with the 14 digits that Lua shows.
-  static func text(of number: Double) -> String {
+  /// Formats a number with 14 significant digits, like Lua's `%.14g`.
+  static func format(_ number: Double) -> String {
     if number.isNaN { return "nan" }
     if number.isInfinite { return number < 0 ? "-inf" : "inf" }
-    if let whole = Int64(exactly: number), whole.magnitude < 100_000_000_000_000 {
-      return String(whole)
+    if let integer = Int64(exactly: number), integer.magnitude < 100_000_000_000_000 {
+      return String(integer)
     }
-    var (digits, exponent) = (abs(number), 0)
-    while digits >= 1e14 { (digits, exponent) = (digits / 10, exponent + 1) }
-    while digits < 1e13 { (digits, exponent) = (digits * 10, exponent - 1) }
-    var figures = String(Int64(digits.rounded(.toNearestOrEven)))
-    if figures.utf8.count > 14 { exponent += figures.utf8.count - 14 }
+    var (significand, exponent) = (abs(number), 0)
+    while significand >= 1e14 { (significand, exponent) = (significand / 10, exponent + 1) }
+    while significand < 1e13 { (significand, exponent) = (significand * 10, exponent - 1) }
+    var significantDigits = String(Int64(significand.rounded(.toNearestOrEven)))
+    if significantDigits.utf8.count > 14 { exponent += significantDigits.utf8.count - 14 }
     let power = exponent + 13
-    figures = String(figures.prefix(14))
-    while figures.last == "0", figures.utf8.count > 1 { figures.removeLast() }
+    significantDigits = String(significantDigits.prefix(14))
+    while significantDigits.last == "0", significantDigits.utf8.count > 1 {
+      significantDigits.removeLast()
+    }
     let sign = number < 0 ? "-" : ""
     if power < -4 || power >= 14 {
-      let fraction = figures.utf8.count > 1 ? "." + figures.dropFirst() : ""
-      let size = abs(power) < 10 ? "0\(abs(power))" : "\(abs(power))"
-      return "\(sign)\(figures.prefix(1))\(fraction)e\(power < 0 ? "-" : "+")\(size)"
+      let fraction = significantDigits.utf8.count > 1 ? "." + significantDigits.dropFirst() : ""
+      let exponentDigits = abs(power) < 10 ? "0\(abs(power))" : "\(abs(power))"
+      return
+        "\(sign)\(significantDigits.prefix(1))\(fraction)e\(power < 0 ? "-" : "+")\(exponentDigits)"
     }
-    if power < 0 { return sign + "0." + String(repeating: "0", count: -power - 1) + figures }
-    let whole = figures.prefix(power + 1)
-    let zeros = String(repeating: "0", count: power + 1 - whole.utf8.count)
-    let fraction = figures.dropFirst(power + 1)
-    return sign + whole + zeros + (fraction.isEmpty ? "" : "." + fraction)
+    if power < 0 {
+      return sign + "0." + String(repeating: "0", count: -power - 1) + significantDigits
+    }
+    let integerPart = significantDigits.prefix(power + 1)
+    let zeros = String(repeating: "0", count: power + 1 - integerPart.utf8.count)
+    let fraction = significantDigits.dropFirst(power + 1)
+    return sign + integerPart + zeros + (fraction.isEmpty ? "" : "." + fraction)
   }
 }
 
-/// A function that a script has made.
+/// A closure defined by a script.
 final class LuaFunction {
   let body: Script.FunctionBody
   let scope: LuaScope
@@ -119,10 +124,10 @@ final class LuaFunction {
   }
 }
 
-/// All tables and variables of a running script.
+/// An arena that owns every table and scope of a running script.
 ///
-/// They may name each other in circles and in long chains. To take all of them apart at the end frees them whatever they name, and
-/// without a step on the stack for each.
+/// These objects can form reference cycles and long chains. Clearing each one when the script ends
+/// breaks the cycles and avoids recursive deallocation, which could overflow the stack.
 final class LuaMemory {
   fileprivate var tables: [LuaTable] = []
   fileprivate var scopes: [LuaScope] = []
@@ -135,59 +140,59 @@ final class LuaMemory {
   }
 }
 
-/// The variables of a block, and those around it.
+/// A lexical scope, holding a block's local variables and a link to the enclosing scope.
 final class LuaScope {
   private var values: [String: LuaValue] = [:]
-  private var outer: LuaScope?
-  /// The arguments beyond the named ones.
-  private(set) var rest: [LuaValue]
+  private var parent: LuaScope?
+  /// The variadic arguments (`...`) of the enclosing function.
+  private(set) var varargs: [LuaValue]
   let memory: LuaMemory
 
   init(in memory: LuaMemory) {
     self.memory = memory
-    rest = []
+    varargs = []
     memory.scopes.append(self)
   }
 
-  init(within outer: LuaScope, rest: [LuaValue]? = nil) {
-    self.outer = outer
-    self.rest = rest ?? outer.rest
-    memory = outer.memory
+  init(within parent: LuaScope, varargs: [LuaValue]? = nil) {
+    self.parent = parent
+    self.varargs = varargs ?? parent.varargs
+    memory = parent.memory
     memory.scopes.append(self)
   }
 
   fileprivate func clear() {
     values = [:]
-    rest = []
-    outer = nil
+    varargs = []
+    parent = nil
   }
 
   func declare(_ name: String, _ value: LuaValue) { values[name] = value }
 
-  private func owner(of name: String) -> LuaScope? {
+  private func declaringScope(of name: String) -> LuaScope? {
     var scope: LuaScope? = self
-    while let current = scope, current.values[name] == nil { scope = current.outer }
+    while let current = scope, current.values[name] == nil { scope = current.parent }
     return scope
   }
 
-  func value(of name: String) -> LuaValue? { owner(of: name)?.values[name] }
+  func value(of name: String) -> LuaValue? { declaringScope(of: name)?.values[name] }
 
-  /// Answers false if there is no such variable.
+  /// Assigns to an existing variable, or returns `false` if it isn't declared.
   func assign(_ value: LuaValue, to name: String) -> Bool {
-    guard let owner = owner(of: name) else { return false }
-    owner.values[name] = value
+    guard let scope = declaringScope(of: name) else { return false }
+    scope.values[name] = value
     return true
   }
 }
 
-/// A table: a list, and fields in the order in which they were made.
+/// A Lua table, stored as an array part and an insertion-ordered hash part.
 final class LuaTable {
   enum Key: Hashable {
     case number(Double)
     case text([UInt8])
     case boolean(Bool)
 
-    /// Nil for values that can't name a field.
+    /// Creates a key, or returns `nil` if the value isn't supported as a table key.
     init?(_ value: LuaValue) {
       switch value {
       case .number(let number) where !number.isNaN: self = .number(number)
@@ -208,7 +213,7 @@ final class LuaTable {
 
   var list: [LuaValue]
   private var fields: [Key: LuaValue] = [:]
-  private var order: [Key] = []
+  private var insertionOrder: [Key] = []
 
   init(_ list: [LuaValue] = [], in memory: LuaMemory) {
     self.list = list
@@ -218,27 +223,27 @@ final class LuaTable {
   fileprivate func clear() {
     list = []
     fields = [:]
-    order = []
+    insertionOrder = []
   }
 
   private func listIndex(_ key: Key) -> Int? {
-    guard case .number(let number) = key, let place = Int(exactly: number), place >= 1 else {
+    guard case .number(let number) = key, let index = Int(exactly: number), index >= 1 else {
       return nil
     }
-    return place - 1
+    return index - 1
   }
 
   subscript(key: Key) -> LuaValue {
     get {
-      if let place = listIndex(key), place < list.count { return list[place] }
-      return fields[key] ?? .absent
+      if let index = listIndex(key), index < list.count { return list[index] }
+      return fields[key] ?? .nilValue
     }
     set {
-      if let place = listIndex(key), place <= list.count {
-        if place < list.count {
-          list[place] = newValue
-          while case .absent? = list.last { list.removeLast() }
-        } else if case .absent = newValue {
+      if let index = listIndex(key), index <= list.count {
+        if index < list.count {
+          list[index] = newValue
+          while case .nilValue? = list.last { list.removeLast() }
+        } else if case .nilValue = newValue {
           fields[key] = nil
         } else {
           list.append(newValue)
@@ -248,8 +253,8 @@ final class LuaTable {
         }
         return
       }
-      if fields[key] == nil { order.append(key) }
-      if case .absent = newValue { fields[key] = nil } else { fields[key] = newValue }
+      if fields[key] == nil { insertionOrder.append(key) }
+      if case .nilValue = newValue { fields[key] = nil } else { fields[key] = newValue }
     }
   }
 
@@ -258,15 +263,15 @@ final class LuaTable {
     set { self[.text(Array(name.utf8))] = newValue }
   }
 
-  /// All fields with their names: first the list, then the others as they were made.
+  /// All key-value pairs: the array part, then the other fields in insertion order.
   var pairs: [(key: LuaValue, value: LuaValue)] {
     var pairs: [(key: LuaValue, value: LuaValue)] = []
-    for (place, value) in list.enumerated() {
-      if case .absent = value { continue }
-      pairs.append((.number(Double(place + 1)), value))
+    for (index, value) in list.enumerated() {
+      if case .nilValue = value { continue }
+      pairs.append((.number(Double(index + 1)), value))
     }
     var seen: Set<Key> = []
-    for key in order where seen.insert(key).inserted {
+    for key in insertionOrder where seen.insert(key).inserted {
       if let value = fields[key] { pairs.append((key.value, value)) }
     }
     return pairs

@@ -1,39 +1,39 @@
-/// A script in the part of Lua 5.1 that is served, ready to be run.
+/// A parsed script in the supported subset of Lua 5.1.
 struct Script: Sendable {
   let body: [Statement]
 
-  init(_ text: [UInt8]) throws(ScriptError) {
-    guard text.count <= RedisLimits.scriptByteCount else {
-      throw ScriptError("a script may have 64 KiB", line: 1)
+  init(_ source: [UInt8]) throws(ScriptError) {
+    guard source.count <= RedisLimits.maxScriptBytes else {
+      throw ScriptError("script exceeds \(RedisLimits.maxScriptBytes >> 10) KiB", line: 1)
     }
-    var parser = try ScriptParser(text)
+    var parser = try ScriptParser(source)
     body = try parser.parseScript()
   }
 
   indirect enum Expression: Sendable {
-    case absent
+    case nilLiteral
     case boolean(Bool)
     case number(Double)
-    case text([UInt8])
+    case string([UInt8])
     case name(String)
-    case element(Expression, Expression, line: Int)
+    case index(Expression, Expression, line: Int)
     case call(Expression, [Expression], line: Int)
-    /// A function that belongs to a value, which is its first argument: `text:sub(1, 2)`.
-    case method(Expression, String, [Expression], line: Int)
-    /// What stands in brackets: of several values they leave the first.
-    case first(of: Expression)
+    /// A method call, such as `text:sub(1, 2)`, which passes the receiver as the first argument.
+    case methodCall(Expression, String, [Expression], line: Int)
+    /// A parenthesized expression, which truncates multiple values to the first.
+    case parenthesized(Expression)
     case unary(String, Expression, line: Int)
     case binary(String, Expression, Expression, line: Int)
     case and(Expression, Expression)
     case or(Expression, Expression)
     case table([(key: Expression?, value: Expression)])
     case function(FunctionBody)
-    case rest
+    case varargs
   }
 
   struct FunctionBody: Sendable {
     let parameters: [String]
-    let takesMore: Bool
+    let isVariadic: Bool
     let body: [Statement]
   }
 
@@ -42,24 +42,31 @@ struct Script: Sendable {
     case localFunction(String, FunctionBody)
     case assign([Expression], [Expression], line: Int)
     case call(Expression)
-    case choose([(condition: Expression, body: [Statement])], otherwise: [Statement])
-    case whileTrue(Expression, [Statement])
+    case ifElse([(condition: Expression, body: [Statement])], otherwise: [Statement])
+    case whileLoop(Expression, [Statement])
     case repeatUntil([Statement], Expression)
-    case count(String, from: Expression, to: Expression, by: Expression?, [Statement], line: Int)
-    case each([String], [Expression], [Statement], line: Int)
+    case numericFor(
+      String,
+      from: Expression,
+      to: Expression,
+      by: Expression?,
+      [Statement],
+      line: Int
+    )
+    case genericFor([String], [Expression], [Statement], line: Int)
     case block([Statement])
-    case leave([Expression])
-    case stop
+    case returnStatement([Expression])
+    case breakStatement
   }
 }
 
-/// Why a script can't be read or run.
+/// An error in compiling a script.
 struct ScriptError: Error, Hashable, Sendable {
-  let text: String
+  let message: String
   let line: Int
 
-  init(_ text: String, line: Int) {
-    self.text = text
+  init(_ message: String, line: Int) {
+    self.message = message
     self.line = line
   }
 }

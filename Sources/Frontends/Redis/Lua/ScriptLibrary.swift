@@ -1,6 +1,6 @@
 import RoostBase
 
-/// What scripts find there: `redis`, and the parts of Lua's library that locks and counters need.
+/// The `redis` API and the subset of Lua's standard library that lock and counter scripts use.
 enum ScriptLibrary {
   static let functions: Set<String> = [
     "tonumber", "tostring", "type", "ipairs", "pairs", "unpack", "select", "error", "assert",
@@ -10,7 +10,7 @@ enum ScriptLibrary {
     "string.upper", "string.rep", "string.format", "table.insert", "table.remove", "table.concat",
     "table.getn", "table.unpack",
   ]
-  private static let levels = ["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"]
+  private static let logLevels = ["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"]
 
   static func global(_ name: String) -> LuaValue? {
     if ["redis", "math", "string", "table"].contains(name) { return .library(name) }
@@ -19,11 +19,11 @@ enum ScriptLibrary {
 
   static func member(_ name: String, of library: String) -> LuaValue? {
     if library == "math", name == "huge" { return .number(.infinity) }
-    if library == "redis", let level = levels.firstIndex(of: name) {
+    if library == "redis", let level = logLevels.firstIndex(of: name) {
       return .number(Double(level))
     }
-    let whole = "\(library).\(name)"
-    return functions.contains(whole) ? .builtIn(whole) : nil
+    let qualifiedName = "\(library).\(name)"
+    return functions.contains(qualifiedName) ? .builtIn(qualifiedName) : nil
   }
 }
 
@@ -32,11 +32,11 @@ extension LuaInterpreter {
     _ name: String,
     _ arguments: [LuaValue],
     _ line: Int
-  ) throws(Stop) -> [LuaValue] {
-    let first = arguments.first ?? .absent
+  ) throws(ExecutionError) -> [LuaValue] {
+    let first = arguments.first ?? .nilValue
     switch name {
     case "redis.call", "redis.pcall":
-      return [try callRedis(arguments, isGuarded: name == "redis.pcall", line)]
+      return [try callRedis(arguments, isProtected: name == "redis.pcall", line)]
     case "redis.error_reply", "redis.status_reply":
       let table = LuaTable(in: memory)
       table[name == "redis.error_reply" ? "err" : "ok"] = try makeString(first.string ?? [])
@@ -46,13 +46,13 @@ extension LuaInterpreter {
     case "redis.replicate_commands": return [.boolean(true)]
     case "tonumber":
       guard arguments.count > 1, let base = arguments[1].number else {
-        return [first.number.map { .number($0) } ?? .absent]
+        return [first.number.map { .number($0) } ?? .nilValue]
       }
       let digits = String(decoding: first.string ?? [], as: UTF8.self)
       guard let radix = Int(exactly: base), (2...36).contains(radix) else {
-        throw Self.failure("bad argument #2 to 'tonumber' (base out of range)", line)
+        throw Self.runtimeError("bad argument #2 to 'tonumber' (base out of range)", line)
       }
-      return [Int64(digits, radix: radix).map { .number(Double($0)) } ?? .absent]
+      return [Int64(digits, radix: radix).map { .number(Double($0)) } ?? .nilValue]
     case "tostring":
       switch first {
       case .boolean(let flag): return [.text(flag ? "true" : "false")]
@@ -61,19 +61,19 @@ extension LuaInterpreter {
     case "type": return [.text(first.typeName)]
     case "ipairs", "pairs":
       guard case .table = first else {
-        throw Self.failure("bad argument #1 to '\(name)' (table expected)", line)
+        throw Self.runtimeError("bad argument #1 to '\(name)' (table expected)", line)
       }
       return [.builtIn(name), first]
     case "select":
       if first.string == Array("#".utf8) { return [.number(Double(arguments.count - 1))] }
-      guard let place = first.number.flatMap({ Int(exactly: $0) }), place > 0 else {
-        throw Self.failure("bad argument #1 to 'select'", line)
+      guard let index = first.number.flatMap({ Int(exactly: $0) }), index > 0 else {
+        throw Self.runtimeError("bad argument #1 to 'select'", line)
       }
-      return Array(arguments.dropFirst(place))
-    case "error": throw raised(first, line)
+      return Array(arguments.dropFirst(index))
+    case "error": throw makeError(first, line)
     case "assert":
-      if first.isTrue { return arguments }
-      throw raised(arguments.count > 1 ? arguments[1] : .text("assertion failed!"), line)
+      if first.isTruthy { return arguments }
+      throw makeError(arguments.count > 1 ? arguments[1] : .text("assertion failed!"), line)
     case "pcall": return try callProtected(first, Array(arguments.dropFirst()), line)
     default:
       if name.hasPrefix("math.") { return [try callMath(name, arguments, line)] }
@@ -82,19 +82,19 @@ extension LuaInterpreter {
     }
   }
 
-  private func raised(_ value: LuaValue, _ line: Int) -> Stop {
+  private func makeError(_ value: LuaValue, _ line: Int) -> ExecutionError {
     if case .table(let table) = value, let text = table["err"].string {
       return .raised(text: text, line: line)
     }
-    return .raised(text: value.string ?? Array("ERR a script has failed".utf8), line: line)
+    return .raised(text: value.string ?? Array("ERR unknown script error".utf8), line: line)
   }
 
   private mutating func callProtected(
     _ function: LuaValue,
     _ arguments: [LuaValue],
     _ line: Int
-  ) throws(Stop) -> [LuaValue] {
-    do throws(Stop) {
+  ) throws(ExecutionError) -> [LuaValue] {
+    do throws(ExecutionError) {
       return [.boolean(true)] + (try call(function, arguments, line))
     } catch {
       guard case .raised(let text, _) = error else { throw error }
@@ -106,22 +106,22 @@ extension LuaInterpreter {
 
   private mutating func callRedis(
     _ arguments: [LuaValue],
-    isGuarded: Bool,
+    isProtected: Bool,
     _ line: Int
-  ) throws(Stop) -> LuaValue {
-    var words: [[UInt8]] = []
+  ) throws(ExecutionError) -> LuaValue {
+    var commandArguments: [[UInt8]] = []
     for argument in arguments {
-      guard let word = argument.redisArgument else {
-        throw Self.failure("Lua redis lib command arguments must be strings or integers", line)
+      guard let bytes = argument.redisArgument else {
+        throw Self.runtimeError("Lua redis lib command arguments must be strings or integers", line)
       }
-      words.append(word)
+      commandArguments.append(bytes)
     }
-    guard !words.isEmpty else {
-      throw Self.failure("Please specify at least one argument for this redis lib call", line)
+    guard !commandArguments.isEmpty else {
+      throw Self.runtimeError("Please specify at least one argument for this redis lib call", line)
     }
-    let command = RedisCommand(words)
-    guard command.byteCount <= RedisLimits.commandByteCount else {
-      throw Self.failure("command exceeds \(RedisLimits.commandByteCount >> 20) MiB", line)
+    let command = RedisCommand(commandArguments)
+    guard command.byteCount <= RedisLimits.maxCommandBytes else {
+      throw Self.runtimeError("command exceeds \(RedisLimits.maxCommandBytes >> 20) MiB", line)
     }
     var reply: RedisReply
     do throws(CommandInterruption) {
@@ -130,23 +130,27 @@ extension LuaInterpreter {
       guard case .failure(let failure) = error, !failure.abortsTransaction else {
         throw .interrupted(error)
       }
-      guard isGuarded else { throw .raised(text: Array(failure.text.utf8), line: line) }
+      guard isProtected else { throw .raised(text: Array(failure.message.utf8), line: line) }
       reply = .failure(failure)
     }
     try charge(bytes: reply.byteCount)
     return LuaValue(reply, in: memory)
   }
 
-  // MARK: The rest of the library
+  // MARK: Standard library
 
   /// Returns an integer argument, or `nil` if it is missing or nil.
   ///
   /// The result is clamped to 32 bits, which exceeds every valid length and keeps index arithmetic
   /// from overflowing.
-  private func integer(at index: Int, of arguments: [LuaValue], _ line: Int) throws(Stop) -> Int? {
-    guard index < arguments.count, !arguments[index].equals(.absent) else { return nil }
+  private func integer(
+    at index: Int,
+    of arguments: [LuaValue],
+    _ line: Int
+  ) throws(ExecutionError) -> Int? {
+    guard index < arguments.count, !arguments[index].equals(.nilValue) else { return nil }
     guard let number = arguments[index].number, !number.isNaN else {
-      throw Self.failure("bad argument #\(index + 1) (number expected)", line)
+      throw Self.runtimeError("bad argument #\(index + 1) (number expected)", line)
     }
     return Int(min(max(number, Double(Int32.min)), Double(Int32.max)))
   }
@@ -155,10 +159,10 @@ extension LuaInterpreter {
     _ name: String,
     _ arguments: [LuaValue],
     _ line: Int
-  ) throws(Stop) -> LuaValue {
+  ) throws(ExecutionError) -> LuaValue {
     let numbers = arguments.compactMap(\.number)
     guard let first = numbers.first, numbers.count == arguments.count else {
-      throw Self.failure("bad argument to '\(name)' (number expected)", line)
+      throw Self.runtimeError("bad argument to '\(name)' (number expected)", line)
     }
     return switch name {
     case "math.floor": .number(first.rounded(.down))
@@ -173,9 +177,9 @@ extension LuaInterpreter {
     _ name: String,
     _ arguments: [LuaValue],
     _ line: Int
-  ) throws(Stop) -> LuaValue {
+  ) throws(ExecutionError) -> LuaValue {
     guard let text = arguments.first?.string else {
-      throw Self.failure("bad argument #1 to '\(name)' (string expected)", line)
+      throw Self.runtimeError("bad argument #1 to '\(name)' (string expected)", line)
     }
     switch name {
     case "string.len": return .number(Double(text.count))
@@ -183,9 +187,9 @@ extension LuaInterpreter {
     case "string.lower": return try makeString(text.map { (65...90).contains($0) ? $0 + 32 : $0 })
     case "string.rep":
       let count = max(try integer(at: 1, of: arguments, line) ?? 0, 0)
-      guard count <= RedisLimits.scriptMemory,
-        count * max(text.count, 1) <= RedisLimits.scriptMemory
-      else { throw Self.failure("resulting string too large", line) }
+      guard count <= RedisLimits.maxScriptMemory,
+        count * max(text.count, 1) <= RedisLimits.maxScriptMemory
+      else { throw Self.runtimeError("resulting string too large", line) }
       return try makeString(Array(repeatElement(text, count: text.isEmpty ? 0 : count).joined()))
     case "string.format":
       return try makeString(try format(text, Array(arguments.dropFirst()), line))
@@ -199,35 +203,36 @@ extension LuaInterpreter {
     }
   }
 
-  /// Puts values in the places of `%s` and `%d`; no other forms are served.
+  /// Implements `string.format` for the `%s`, `%d`, `%i`, and `%%` specifiers.
   private func format(
     _ pattern: [UInt8],
     _ arguments: [LuaValue],
     _ line: Int
-  ) throws(Stop) -> [UInt8] {
-    var (result, rest, used) = ([UInt8](), pattern[...], 0)
-    while let byte = rest.popFirst() {
-      guard result.count <= RedisLimits.scriptMemory else {
-        throw Self.failure("resulting string too large", line)
+  ) throws(ExecutionError) -> [UInt8] {
+    var (result, remaining, argumentIndex) = ([UInt8](), pattern[...], 0)
+    while let byte = remaining.popFirst() {
+      guard result.count <= RedisLimits.maxScriptMemory else {
+        throw Self.runtimeError("resulting string too large", line)
       }
       guard byte == UInt8(ascii: "%") else {
         result.append(byte)
         continue
       }
-      let form = rest.popFirst() ?? 0
-      if form == byte {
+      let specifier = remaining.popFirst() ?? 0
+      if specifier == byte {
         result.append(byte)
         continue
       }
-      let value = used < arguments.count ? arguments[used] : .absent
-      used += 1
-      switch form {
+      let value = argumentIndex < arguments.count ? arguments[argumentIndex] : .nilValue
+      argumentIndex += 1
+      switch specifier {
       case UInt8(ascii: "s"): result += value.string ?? Array(value.typeName.utf8)
       case UInt8(ascii: "d"), UInt8(ascii: "i"):
-        guard let number = value.number, let whole = Int64(exactly: number.rounded(.towardZero))
-        else { throw Self.failure("bad argument to 'format' (number expected)", line) }
-        result += String(whole).utf8
-      default: throw Self.failure("string.format knows %s, %d and %% here", line)
+        guard let number = value.number,
+          let integerValue = Int64(exactly: number.rounded(.towardZero))
+        else { throw Self.runtimeError("bad argument to 'format' (number expected)", line) }
+        result += String(integerValue).utf8
+      default: throw Self.runtimeError("unsupported format specifier: expected %s, %d, or %%", line)
       }
     }
     return result
@@ -237,37 +242,40 @@ extension LuaInterpreter {
     _ name: String,
     _ arguments: [LuaValue],
     _ line: Int
-  ) throws(Stop) -> [LuaValue] {
+  ) throws(ExecutionError) -> [LuaValue] {
     guard case .table(let table)? = arguments.first else {
-      throw Self.failure("bad argument #1 to '\(name)' (table expected)", line)
+      throw Self.runtimeError("bad argument #1 to '\(name)' (table expected)", line)
     }
     switch name {
     case "table.getn": return [.number(Double(table.list.count))]
     case "table.insert":
-      let value = arguments.last ?? .absent
-      let at =
+      let value = arguments.last ?? .nilValue
+      let position =
         arguments.count > 2 ? try integer(at: 1, of: arguments, line) ?? 0 : table.list.count + 1
-      guard arguments.count > 1, (1...(table.list.count + 1)).contains(at) else {
-        throw Self.failure("wrong arguments to 'insert'", line)
+      guard arguments.count > 1, (1...(table.list.count + 1)).contains(position) else {
+        throw Self.runtimeError(
+          "bad argument to 'insert' (missing value or invalid position)",
+          line
+        )
       }
-      table.list.insert(value, at: at - 1)
+      table.list.insert(value, at: position - 1)
       return []
     case "table.remove":
-      let at = try integer(at: 1, of: arguments, line) ?? table.list.count
-      guard (1...max(table.list.count, 1)).contains(at), !table.list.isEmpty else {
-        return [.absent]
+      let position = try integer(at: 1, of: arguments, line) ?? table.list.count
+      guard (1...max(table.list.count, 1)).contains(position), !table.list.isEmpty else {
+        return [.nilValue]
       }
-      return [table.list.remove(at: at - 1)]
+      return [table.list.remove(at: position - 1)]
     case "table.concat":
       let separator = arguments.count > 1 ? arguments[1].string ?? [] : []
       var text: [UInt8] = []
-      for (place, value) in table.list.enumerated() {
-        guard let piece = value.string else {
-          throw Self.failure("invalid value in table for 'concat'", line)
+      for (index, value) in table.list.enumerated() {
+        guard let element = value.string else {
+          throw Self.runtimeError("invalid value in table for 'concat'", line)
         }
-        text += (place > 0 ? separator : []) + piece
-        guard text.count <= RedisLimits.scriptMemory else {
-          throw Self.failure("resulting string too large", line)
+        text += (index > 0 ? separator : []) + element
+        guard text.count <= RedisLimits.maxScriptMemory else {
+          throw Self.runtimeError("resulting string too large", line)
         }
       }
       return [try makeString(text)]
@@ -275,7 +283,7 @@ extension LuaInterpreter {
       let first = try integer(at: 1, of: arguments, line) ?? 1
       let last = try integer(at: 2, of: arguments, line) ?? table.list.count
       guard last - first < RedisLimits.maxArgumentsPerCommand else {
-        throw Self.failure("too many results to unpack", line)
+        throw Self.runtimeError("too many results to unpack", line)
       }
       return stride(from: first, through: last, by: 1).map { table[.number(Double($0))] }
     }
@@ -283,63 +291,70 @@ extension LuaInterpreter {
 }
 
 extension LuaValue {
-  /// The value as an argument of a command; nil for what is neither text nor number.
+  /// The value as a command argument, or `nil` if it is neither a string nor a number.
   fileprivate var redisArgument: [UInt8]? {
     switch self {
     case .text(let text): text
-    // More digits than `tostring` shows: nothing may be lost on the way to a key.
+    // Keep full precision instead of the 14 digits of `tostring`, because the value may be stored.
     case .number(let number):
       Array((Int64(exactly: number).map { String($0) } ?? "\(number)").utf8)
     default: nil
     }
   }
 
-  /// What a command has answered, as Redis shows it to scripts.
+  /// Converts a command's reply to a Lua value, following the Redis conversion rules.
   fileprivate init(_ reply: RedisReply, in memory: LuaMemory) {
     switch reply {
-    case .status(let text): self = .named("ok", text, in: memory)
-    case .failure(let failure): self = .named("err", failure.text, in: memory)
+    case .status(let text): self = .singleFieldTable("ok", text, in: memory)
+    case .failure(let failure): self = .singleFieldTable("err", failure.message, in: memory)
     case .integer(let number): self = .number(Double(number))
     case .bulk(let text): self = .text(text)
     case .null, .nullArray: self = .boolean(false)
-    case .array(let elements), .map(let elements), .push(let elements), .several(let elements):
+    case .array(let elements), .map(let elements), .push(let elements), .multiple(let elements):
       self = .table(LuaTable(elements.map { LuaValue($0, in: memory) }, in: memory))
-    case .outcome: preconditionFailure("a script is told numbers that are known")
+    case .deferredInteger: preconditionFailure("deferred reply passed to a script")
     }
   }
 
-  private static func named(_ name: String, _ text: String, in memory: LuaMemory) -> LuaValue {
+  private static func singleFieldTable(
+    _ name: String,
+    _ text: String,
+    in memory: LuaMemory
+  ) -> LuaValue {
     let table = LuaTable(in: memory)
     table[name] = .text(text)
     return .table(table)
   }
 
-  /// What a script has answered, as Redis shows it to clients.
+  /// Converts a script's return value to a reply, following the Redis conversion rules.
   ///
-  /// A small script can answer with something endless, so what it takes is counted.
-  func reply(_ room: inout Int, depth: Int = 0) throws(LuaInterpreter.Stop) -> RedisReply {
-    room -= 32 + (string?.count ?? 0)
+  /// Size and depth are limited because even a small script can return a huge or cyclic table.
+  func reply(
+    _ remainingBytes: inout Int,
+    depth: Int = 0
+  ) throws(LuaInterpreter.ExecutionError) -> RedisReply {
+    remainingBytes -= 32 + (string?.count ?? 0)
     if case .table(let table) = self {
-      room -= (table["ok"].string ?? table["err"].string)?.count ?? 0
+      remainingBytes -= (table["ok"].string ?? table["err"].string)?.count ?? 0
     }
-    guard room >= 0, depth < 32 else {
-      throw .interrupted(.failure("ERR the answer of a script is too long or nested too deeply"))
+    guard remainingBytes >= 0, depth < 32 else {
+      throw .interrupted(.failure("ERR script reply is too long or nested too deeply"))
     }
     switch self {
-    case .absent, .boolean(false), .function, .builtIn, .library: return .null
+    case .nilValue, .boolean(false), .function, .builtIn, .library: return .null
     case .boolean(true): return .integer(1)
     case .number(let number): return .integer(Int64(exactly: number.rounded(.towardZero)) ?? .min)
     case .text(let text): return .bulk(text)
     case .table(let table):
       if let text = table["ok"].string { return .status(String(decoding: text, as: UTF8.self)) }
       if let text = table["err"].string {
-        let words = String(decoding: text, as: UTF8.self)
-        return .failure(RedisError(words.contains(" ") ? words : "ERR " + words))
+        let message = String(decoding: text, as: UTF8.self)
+        return .failure(RedisError(message.contains(" ") ? message : "ERR " + message))
       }
       var replies: [RedisReply] = []
       for value in table.list {
-        if case .absent = value { break }
-        replies.append(try value.reply(&room, depth: depth + 1))
+        if case .nilValue = value { break }
+        replies.append(try value.reply(&remainingBytes, depth: depth + 1))
       }
       return .array(replies)
     }

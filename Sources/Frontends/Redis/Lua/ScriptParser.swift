@@ -1,4 +1,4 @@
-/// Reads a script by the grammar of Lua 5.1.
+/// A recursive descent parser for Lua 5.1.
 struct ScriptParser {
   typealias Expression = Script.Expression
   typealias Statement = Script.Statement
@@ -6,18 +6,18 @@ struct ScriptParser {
   private var lexer: ScriptLexer
   private var token = ScriptLexer.Token.end
   private var lookahead: ScriptLexer.Token?
-  /// Where the present word stands.
+  /// The line number of the current token.
   private var line = 1
   private var depth = 0
   /// An upper bound on the depth of the deepest node in the subtree being parsed.
   private var treeDepth = 0
 
-  init(_ text: [UInt8]) throws(ScriptError) {
-    lexer = ScriptLexer(text)
+  init(_ source: [UInt8]) throws(ScriptError) {
+    lexer = ScriptLexer(source)
     try advance()
   }
 
-  // MARK: Words
+  // MARK: Tokens
 
   private mutating func advance() throws(ScriptError) {
     if let next = lookahead.take() {
@@ -28,40 +28,40 @@ struct ScriptParser {
     line = lexer.line
   }
 
-  private func isAt(_ mark: String) -> Bool { token == .mark(mark) }
+  private func isAt(_ symbol: String) -> Bool { token == .symbol(symbol) }
 
-  private mutating func consumeIfPresent(_ mark: String) throws(ScriptError) -> Bool {
-    guard isAt(mark) else { return false }
+  private mutating func consumeIfPresent(_ symbol: String) throws(ScriptError) -> Bool {
+    guard isAt(symbol) else { return false }
     try advance()
     return true
   }
 
-  private mutating func expect(_ mark: String) throws(ScriptError) {
-    guard try consumeIfPresent(mark) else {
-      throw failure("'\(mark)' expected near \(tokenDescription)")
+  private mutating func expect(_ symbol: String) throws(ScriptError) {
+    guard try consumeIfPresent(symbol) else {
+      throw syntaxError("'\(symbol)' expected near \(tokenDescription)")
     }
   }
 
-  private mutating func name() throws(ScriptError) -> String {
+  private mutating func parseName() throws(ScriptError) -> String {
     guard case .name(let name) = token else {
-      throw failure("<name> expected near \(tokenDescription)")
+      throw syntaxError("<name> expected near \(tokenDescription)")
     }
     try advance()
     return name
   }
 
-  private func failure(_ reason: String) -> ScriptError { ScriptError(reason, line: line) }
+  private func syntaxError(_ reason: String) -> ScriptError { ScriptError(reason, line: line) }
 
   private var tokenDescription: String {
     switch token {
-    case .name(let word), .mark(let word): "'\(word)'"
+    case .name(let lexeme), .symbol(let lexeme): "'\(lexeme)'"
     case .number(let number): "'\(number)'"
-    case .text(let text): "'\(String(decoding: text, as: UTF8.self))'"
+    case .string(let text): "'\(String(decoding: text, as: UTF8.self))'"
     case .end: "'<eof>'"
     }
   }
 
-  /// Guards the stack against what is nested without end.
+  /// Runs `body` one nesting level deeper, throwing at the limit to prevent a stack overflow.
   private mutating func withNesting<Value>(
     _ body: (inout ScriptParser) throws(ScriptError) -> Value
   ) throws(ScriptError) -> Value {
@@ -72,7 +72,9 @@ struct ScriptParser {
       depth -= 1
       treeDepth = max(treeDepth, outerTreeDepth)
     }
-    guard depth <= RedisLimits.scriptDepth else { throw failure("the script is nested too deeply") }
+    guard depth <= RedisLimits.maxScriptDepth else {
+      throw syntaxError("script is nested too deeply")
+    }
     return try body(&self)
   }
 
@@ -82,15 +84,15 @@ struct ScriptParser {
   private mutating func extendChain() throws(ScriptError) {
     treeDepth += 1
     guard treeDepth <= RedisLimits.maxSyntaxTreeDepth else {
-      throw failure("the script is nested too deeply")
+      throw syntaxError("script is nested too deeply")
     }
   }
 
   // MARK: Statements
 
   mutating func parseScript() throws(ScriptError) -> [Statement] {
-    let body = try block()
-    guard token == .end else { throw failure("'<eof>' expected near \(tokenDescription)") }
+    let body = try parseBlock()
+    guard token == .end else { throw syntaxError("'<eof>' expected near \(tokenDescription)") }
     return body
   }
 
@@ -98,123 +100,126 @@ struct ScriptParser {
     token == .end || isAt("end") || isAt("else") || isAt("elseif") || isAt("until")
   }
 
-  private mutating func block() throws(ScriptError) -> [Statement] {
+  private mutating func parseBlock() throws(ScriptError) -> [Statement] {
     var statements: [Statement] = []
     while !isAtEndOfBlock {
       if try consumeIfPresent(";") { continue }
       let isLast = isAt("return") || isAt("break")
       statements.append(
-        try withNesting { (parser) throws(ScriptError) in try parser.statement() }
+        try withNesting { (parser) throws(ScriptError) in try parser.parseStatement() }
       )
       guard isLast else { continue }
       _ = try consumeIfPresent(";")
-      guard isAtEndOfBlock else { throw failure("'end' expected near \(tokenDescription)") }
+      guard isAtEndOfBlock else { throw syntaxError("'end' expected near \(tokenDescription)") }
     }
     return statements
   }
 
-  private mutating func blockToEnd() throws(ScriptError) -> [Statement] {
-    let body = try block()
+  private mutating func parseBlockAndEnd() throws(ScriptError) -> [Statement] {
+    let body = try parseBlock()
     try expect("end")
     return body
   }
 
-  private mutating func statement() throws(ScriptError) -> Statement {
-    guard case .mark(let mark) = token, mark != "(" else { return try expressionStatement() }
+  private mutating func parseStatement() throws(ScriptError) -> Statement {
+    guard case .symbol(let symbol) = token, symbol != "(" else {
+      return try parseExpressionStatement()
+    }
     try advance()
-    switch mark {
-    case "local": return try local()
+    switch symbol {
+    case "local": return try parseLocal()
     case "function":
-      let name = try name()
-      return .assign([.name(name)], [.function(try functionBody())], line: line)
-    case "if": return try ifStatement()
+      let name = try parseName()
+      return .assign([.name(name)], [.function(try parseFunctionBody())], line: line)
+    case "if": return try parseIfStatement()
     case "while":
-      let condition = try expression()
+      let condition = try parseExpression()
       try expect("do")
-      return .whileTrue(condition, try blockToEnd())
+      return .whileLoop(condition, try parseBlockAndEnd())
     case "repeat":
-      let body = try block()
+      let body = try parseBlock()
       try expect("until")
-      return .repeatUntil(body, try expression())
-    case "for": return try loop()
-    case "do": return .block(try blockToEnd())
-    case "return": return .leave(isAtEndOfBlock || isAt(";") ? [] : try list())
-    case "break": return .stop
-    default: throw failure("unexpected symbol near '\(mark)'")
+      return .repeatUntil(body, try parseExpression())
+    case "for": return try parseForLoop()
+    case "do": return .block(try parseBlockAndEnd())
+    case "return":
+      return .returnStatement(isAtEndOfBlock || isAt(";") ? [] : try parseExpressionList())
+    case "break": return .breakStatement
+    default: throw syntaxError("unexpected symbol near '\(symbol)'")
     }
   }
 
-  private mutating func local() throws(ScriptError) -> Statement {
+  private mutating func parseLocal() throws(ScriptError) -> Statement {
     if try consumeIfPresent("function") {
-      let name = try name()
-      return .localFunction(name, try functionBody())
+      let name = try parseName()
+      return .localFunction(name, try parseFunctionBody())
     }
-    var names = [try name()]
-    while try consumeIfPresent(",") { names.append(try name()) }
-    return .local(names, try consumeIfPresent("=") ? try list() : [])
+    var names = [try parseName()]
+    while try consumeIfPresent(",") { names.append(try parseName()) }
+    return .local(names, try consumeIfPresent("=") ? try parseExpressionList() : [])
   }
 
-  private mutating func ifStatement() throws(ScriptError) -> Statement {
+  private mutating func parseIfStatement() throws(ScriptError) -> Statement {
     var branches: [(condition: Expression, body: [Statement])] = []
     repeat {
-      let condition = try expression()
+      let condition = try parseExpression()
       try expect("then")
-      branches.append((condition, try block()))
+      branches.append((condition, try parseBlock()))
     } while try consumeIfPresent("elseif")
-    let otherwise = try consumeIfPresent("else") ? try block() : []
+    let elseBody = try consumeIfPresent("else") ? try parseBlock() : []
     try expect("end")
-    return .choose(branches, otherwise: otherwise)
+    return .ifElse(branches, otherwise: elseBody)
   }
 
-  private mutating func loop() throws(ScriptError) -> Statement {
-    let start = line
-    var names = [try name()]
+  private mutating func parseForLoop() throws(ScriptError) -> Statement {
+    let startLine = line
+    var names = [try parseName()]
     if try consumeIfPresent("=") {
-      let first = try expression()
+      let first = try parseExpression()
       try expect(",")
-      let last = try expression()
-      let step = try consumeIfPresent(",") ? try expression() : nil
+      let last = try parseExpression()
+      let step = try consumeIfPresent(",") ? try parseExpression() : nil
       try expect("do")
-      let body = try blockToEnd()
-      return .count(names[0], from: first, to: last, by: step, body, line: start)
+      let body = try parseBlockAndEnd()
+      return .numericFor(names[0], from: first, to: last, by: step, body, line: startLine)
     }
-    while try consumeIfPresent(",") { names.append(try name()) }
+    while try consumeIfPresent(",") { names.append(try parseName()) }
     try expect("in")
-    let values = try list()
+    let values = try parseExpressionList()
     try expect("do")
-    return .each(names, values, try blockToEnd(), line: start)
+    return .genericFor(names, values, try parseBlockAndEnd(), line: startLine)
   }
 
-  private mutating func expressionStatement() throws(ScriptError) -> Statement {
-    let start = line
-    let first = try suffixed()
+  private mutating func parseExpressionStatement() throws(ScriptError) -> Statement {
+    let startLine = line
+    let first = try parseSuffixedExpression()
     if isAt("=") || isAt(",") {
       var targets = [first]
-      while try consumeIfPresent(",") { targets.append(try suffixed()) }
+      while try consumeIfPresent(",") { targets.append(try parseSuffixedExpression()) }
       try expect("=")
       for target in targets {
         switch target {
-        case .name, .element: break
-        default: throw failure("cannot assign to this")
+        case .name, .index: break
+        default: throw syntaxError("invalid assignment target")
         }
       }
-      return .assign(targets, try list(), line: start)
+      return .assign(targets, try parseExpressionList(), line: startLine)
     }
     switch first {
-    case .call, .method: return .call(first)
-    default: throw failure("syntax error near \(tokenDescription)")
+    case .call, .methodCall: return .call(first)
+    default: throw syntaxError("syntax error near \(tokenDescription)")
     }
   }
 
   // MARK: Expressions
 
-  private mutating func list() throws(ScriptError) -> [Expression] {
-    var expressions = [try expression()]
-    while try consumeIfPresent(",") { expressions.append(try expression()) }
+  private mutating func parseExpressionList() throws(ScriptError) -> [Expression] {
+    var expressions = [try parseExpression()]
+    while try consumeIfPresent(",") { expressions.append(try parseExpression()) }
     return expressions
   }
 
-  /// How strongly the operators bind, to their left and to their right.
+  /// The left and right binding power of each binary operator.
   private static let precedences: [String: (left: Int, right: Int)] = [
     "or": (1, 1), "and": (2, 2), "<": (3, 3), ">": (3, 3), "<=": (3, 3), ">=": (3, 3),
     "~=": (3, 3), "==": (3, 3), "..": (5, 4), "+": (6, 6), "-": (6, 6), "*": (7, 7), "/": (7, 7),
@@ -222,82 +227,87 @@ struct ScriptParser {
   ]
   private static let unaryPrecedence = 8
 
-  private mutating func expression(above strength: Int = 0) throws(ScriptError) -> Expression {
-    try withNesting { (parser) throws(ScriptError) in try parser.operation(above: strength) }
+  private mutating func parseExpression(above precedence: Int = 0) throws(ScriptError) -> Expression
+  {
+    try withNesting { (parser) throws(ScriptError) in
+      try parser.parseOperatorExpression(above: precedence)
+    }
   }
 
-  private mutating func operation(above strength: Int) throws(ScriptError) -> Expression {
+  private mutating func parseOperatorExpression(
+    above precedence: Int
+  ) throws(ScriptError) -> Expression {
     var left: Expression
-    if case .mark(let mark) = token, ["not", "-", "#"].contains(mark) {
-      let start = line
+    if case .symbol(let symbol) = token, ["not", "-", "#"].contains(symbol) {
+      let startLine = line
       try advance()
-      left = .unary(mark, try expression(above: Self.unaryPrecedence), line: start)
+      left = .unary(symbol, try parseExpression(above: Self.unaryPrecedence), line: startLine)
     } else {
-      left = try simple()
+      left = try parseSimpleExpression()
     }
-    while case .mark(let mark) = token, let binding = Self.precedences[mark],
-      binding.left > strength
+    while case .symbol(let symbol) = token, let binding = Self.precedences[symbol],
+      binding.left > precedence
     {
-      let start = line
+      let startLine = line
       try advance()
-      let right = try expression(above: binding.right)
+      let right = try parseExpression(above: binding.right)
       try extendChain()
       left =
-        switch mark {
+        switch symbol {
         case "and": .and(left, right)
         case "or": .or(left, right)
-        default: .binary(mark, left, right, line: start)
+        default: .binary(symbol, left, right, line: startLine)
         }
     }
     return left
   }
 
-  private mutating func simple() throws(ScriptError) -> Expression {
+  private mutating func parseSimpleExpression() throws(ScriptError) -> Expression {
     switch token {
     case .number(let number):
       try advance()
       return .number(number)
-    case .text(let text):
+    case .string(let text):
       try advance()
-      return .text(text)
-    case .mark("nil"), .mark("true"), .mark("false"), .mark("..."):
-      let word = token
+      return .string(text)
+    case .symbol("nil"), .symbol("true"), .symbol("false"), .symbol("..."):
+      let literal = token
       try advance()
-      if word == .mark("...") { return .rest }
-      return word == .mark("nil") ? .absent : .boolean(word == .mark("true"))
-    case .mark("function"):
+      if literal == .symbol("...") { return .varargs }
+      return literal == .symbol("nil") ? .nilLiteral : .boolean(literal == .symbol("true"))
+    case .symbol("function"):
       try advance()
-      return .function(try functionBody())
-    case .mark("{"): return try table()
-    default: return try suffixed()
+      return .function(try parseFunctionBody())
+    case .symbol("{"): return try parseTable()
+    default: return try parseSuffixedExpression()
     }
   }
 
-  /// A name or something in brackets, and all that follows: elements and calls.
-  private mutating func suffixed() throws(ScriptError) -> Expression {
+  /// Parses a name or parenthesized expression, followed by any index and call suffixes.
+  private mutating func parseSuffixedExpression() throws(ScriptError) -> Expression {
     var value: Expression
     if try consumeIfPresent("(") {
-      value = try expression()
+      value = try parseExpression()
       try expect(")")
-      value = .first(of: value)
+      value = .parenthesized(value)
     } else {
-      value = .name(try name())
+      value = .name(try parseName())
     }
     while true {
-      let start = line
+      let startLine = line
       if try consumeIfPresent(".") {
-        value = .element(value, .text(Array(try name().utf8)), line: start)
+        value = .index(value, .string(Array(try parseName().utf8)), line: startLine)
       } else if try consumeIfPresent("[") {
-        value = .element(value, try expression(), line: start)
+        value = .index(value, try parseExpression(), line: startLine)
         try expect("]")
       } else if try consumeIfPresent(":") {
-        let name = try name()
-        guard let arguments = try arguments() else {
-          throw failure("function arguments expected near \(tokenDescription)")
+        let name = try parseName()
+        guard let arguments = try parseArguments() else {
+          throw syntaxError("function arguments expected near \(tokenDescription)")
         }
-        value = .method(value, name, arguments, line: start)
-      } else if let arguments = try arguments() {
-        value = .call(value, arguments, line: start)
+        value = .methodCall(value, name, arguments, line: startLine)
+      } else if let arguments = try parseArguments() {
+        value = .call(value, arguments, line: startLine)
       } else {
         return value
       }
@@ -305,37 +315,37 @@ struct ScriptParser {
     }
   }
 
-  private mutating func arguments() throws(ScriptError) -> [Expression]? {
+  private mutating func parseArguments() throws(ScriptError) -> [Expression]? {
     switch token {
-    case .text(let text):
+    case .string(let text):
       try advance()
-      return [.text(text)]
-    case .mark("{"): return [try table()]
-    case .mark("("):
+      return [.string(text)]
+    case .symbol("{"): return [try parseTable()]
+    case .symbol("("):
       try advance()
       if try consumeIfPresent(")") { return [] }
-      let arguments = try list()
+      let arguments = try parseExpressionList()
       try expect(")")
       return arguments
     default: return nil
     }
   }
 
-  private mutating func table() throws(ScriptError) -> Expression {
+  private mutating func parseTable() throws(ScriptError) -> Expression {
     try expect("{")
     var fields: [(key: Expression?, value: Expression)] = []
     while !isAt("}") {
       if try consumeIfPresent("[") {
-        let key = try expression()
+        let key = try parseExpression()
         try expect("]")
         try expect("=")
-        fields.append((key, try expression()))
+        fields.append((key, try parseExpression()))
       } else if case .name(let name) = token, try isFollowedByEqualSign() {
         try advance()
         try expect("=")
-        fields.append((.text(Array(name.utf8)), try expression()))
+        fields.append((.string(Array(name.utf8)), try parseExpression()))
       } else {
-        fields.append((nil, try expression()))
+        fields.append((nil, try parseExpression()))
       }
       guard isAt(",") || isAt(";") else { break }
       try advance()
@@ -346,26 +356,26 @@ struct ScriptParser {
 
   private mutating func isFollowedByEqualSign() throws(ScriptError) -> Bool {
     if lookahead == nil { lookahead = try lexer.next() }
-    return lookahead == .mark("=")
+    return lookahead == .symbol("=")
   }
 
-  private mutating func functionBody() throws(ScriptError) -> Script.FunctionBody {
+  private mutating func parseFunctionBody() throws(ScriptError) -> Script.FunctionBody {
     try expect("(")
     var parameters: [String] = []
-    var takesMore = false
+    var isVariadic = false
     while !isAt(")") {
       if try consumeIfPresent("...") {
-        takesMore = true
+        isVariadic = true
         break
       }
-      parameters.append(try name())
+      parameters.append(try parseName())
       guard try consumeIfPresent(",") else { break }
     }
     try expect(")")
     return Script.FunctionBody(
       parameters: parameters,
-      takesMore: takesMore,
-      body: try blockToEnd()
+      isVariadic: isVariadic,
+      body: try parseBlockAndEnd()
     )
   }
 }

@@ -1,27 +1,29 @@
 import RoostBase
 
-/// A command with its arguments, as the client has sent it.
+/// A command received from a client, whose first argument is the command name.
 struct RedisCommand: Hashable, Sendable {
-  let words: [[UInt8]]
-  /// The first word in capital letters.
+  let arguments: [[UInt8]]
+  /// The command name, in uppercase.
   let name: String
-  /// What it takes in memory.
+  /// The approximate memory footprint.
   let byteCount: Int
 
-  init(_ words: [[UInt8]]) {
-    self.words = words
-    name = String(decoding: (words.first ?? []).uppercased, as: UTF8.self)
-    byteCount = words.reduce(0) { $0 + $1.count + 32 }
+  init(_ arguments: [[UInt8]]) {
+    self.arguments = arguments
+    name = String(decoding: (arguments.first ?? []).uppercased, as: UTF8.self)
+    byteCount = arguments.reduce(0) { $0 + $1.count + 32 }
   }
 
-  subscript(place: Int) -> [UInt8] { words[place] }
-  var count: Int { words.count }
+  subscript(index: Int) -> [UInt8] { arguments[index] }
+  var count: Int { arguments.count }
 
-  /// A word as Redis compares names and options.
-  func keyword(_ place: Int) -> String { String(decoding: words[place].uppercased, as: UTF8.self) }
+  /// Returns the argument at `index` in uppercase, for case-insensitive comparison.
+  func keyword(_ index: Int) -> String {
+    String(decoding: arguments[index].uppercased, as: UTF8.self)
+  }
 
-  func integer(_ place: Int) throws(CommandInterruption) -> Int64 {
-    guard let number = Int64(redis: words[place]) else { throw .failure(.notAnInteger) }
+  func integer(_ index: Int) throws(CommandInterruption) -> Int64 {
+    guard let number = Int64(redis: arguments[index]) else { throw .failure(.notAnInteger) }
     return number
   }
 }
@@ -31,7 +33,7 @@ extension [UInt8] {
 }
 
 extension Int64 {
-  /// A number as Redis reads one: an optional minus and digits without leading zeros.
+  /// Parses an integer in the strict Redis format: an optional minus sign and no leading zeros.
   init?(redis text: [UInt8]) {
     guard (1...20).contains(text.count), let number = Int64(String(decoding: text, as: UTF8.self)),
       String(number).utf8.elementsEqual(text)
@@ -40,181 +42,196 @@ extension Int64 {
   }
 }
 
-/// Finds whole commands at the front of what a client has sent: arrays of strings, or lines that people type.
+/// An incremental parser for RESP arrays and inline commands.
 struct RedisParser: Sendable {
-  /// Longer than the longest value, so that one that is a little too long gets an answer of its own.
-  static let wordByteLimit = 4 << 20
-  static let lineLimit = 64 << 10
+  /// The maximum size of a bulk string.
+  ///
+  /// This exceeds the value size limit so that a slightly oversized value fails only its command
+  /// instead of closing the connection.
+  static let maxBulkStringBytes = 4 << 20
+  static let maxInlineCommandBytes = 64 << 10
 
-  /// How many bytes must be there before another look is worth it.
+  /// The minimum number of buffered bytes needed before parsing can make progress.
   private var neededByteCount = 0
 
-  /// Takes the next command from `place` on; nil while a part is missing.
+  /// Parses the command at `offset` and advances past it, or returns `nil` if it is incomplete.
   ///
-  /// An empty line and an empty array are commands without words: the caller passes over them.
+  /// An empty line or array yields a command with no arguments, which the caller must skip.
   mutating func next(
     in input: borrowing Span<UInt8>,
-    from place: inout Int
+    from offset: inout Int
   ) throws(RedisError) -> RedisCommand? {
-    guard input.count - place >= max(neededByteCount, 1) else { return nil }
+    guard input.count - offset >= max(neededByteCount, 1) else { return nil }
     neededByteCount = 0
-    var end = place
-    let words =
-      input[place] == UInt8(ascii: "*")
-      ? try array(in: input, from: &end) : try line(in: input, from: &end)
-    guard let words else {
-      guard input.count - place <= RedisLimits.commandByteCount else {
-        throw Self.protocolError("a command may have 8 MiB")
+    var end = offset
+    let arguments =
+      input[offset] == UInt8(ascii: "*")
+      ? try parseArray(in: input, from: &end) : try parseInlineCommand(in: input, from: &end)
+    guard let arguments else {
+      guard input.count - offset <= RedisLimits.maxCommandBytes else {
+        throw Self.protocolError("command exceeds \(RedisLimits.maxCommandBytes >> 20) MiB")
       }
-      neededByteCount = max(end - place, 0)
+      neededByteCount = max(end - offset, 0)
       return nil
     }
-    place = end
-    return RedisCommand(words)
+    offset = end
+    return RedisCommand(arguments)
   }
 
-  private static func protocolError(_ text: String) -> RedisError {
-    RedisError("ERR Protocol error: \(text)")
+  private static func protocolError(_ message: String) -> RedisError {
+    RedisError("ERR Protocol error: \(message)")
   }
 
-  /// Takes an array of strings; if it is not complete, `place` says up to where it goes at least.
-  private func array(
+  /// Parses an array of bulk strings.
+  ///
+  /// If the array is incomplete, returns `nil` and sets `offset` to a lower bound on its end.
+  private func parseArray(
     in input: borrowing Span<UInt8>,
-    from place: inout Int
+    from offset: inout Int
   ) throws(RedisError) -> [[UInt8]]? {
-    let start = place
-    guard let count = try number(in: input, from: &place, "invalid multibulk length") else {
+    let start = offset
+    guard let count = try parseLength(in: input, from: &offset, "invalid multibulk length") else {
       return nil
     }
     guard count <= RedisLimits.maxArgumentsPerCommand else {
       throw Self.protocolError("invalid multibulk length")
     }
-    var words: [[UInt8]] = []
+    var arguments: [[UInt8]] = []
     for _ in 0..<max(count, 0) {
-      guard place < input.count else { return nil }
-      guard input[place] == UInt8(ascii: "$") else {
-        let found = Character(UnicodeScalar(input[place]))
-        throw Self.protocolError("expected '$', got '\(found)'")
+      guard offset < input.count else { return nil }
+      guard input[offset] == UInt8(ascii: "$") else {
+        let typeByte = Character(UnicodeScalar(input[offset]))
+        throw Self.protocolError("expected '$', got '\(typeByte)'")
       }
-      guard let length = try number(in: input, from: &place, "invalid bulk length") else {
+      guard let length = try parseLength(in: input, from: &offset, "invalid bulk length") else {
         return nil
       }
-      guard (0...Self.wordByteLimit).contains(length),
-        place + length - start <= RedisLimits.commandByteCount
+      guard (0...Self.maxBulkStringBytes).contains(length),
+        offset + length - start <= RedisLimits.maxCommandBytes
       else {
         throw Self.protocolError("invalid bulk length")
       }
-      let end = place + length
+      let end = offset + length
       guard input.count >= end + 2 else {
-        place = end + 2
+        offset = end + 2
         return nil
       }
-      words.append(input.extracting(place..<end).copied())
-      place = end + 2
+      arguments.append(input.extracting(offset..<end).copied())
+      offset = end + 2
     }
-    return words
+    return arguments
   }
 
-  /// Takes the number behind a mark and the end of its line.
-  private func number(
+  /// Parses a length header, which consists of a type byte, an integer, and CRLF.
+  private func parseLength(
     in input: borrowing Span<UInt8>,
-    from place: inout Int,
-    _ complaint: String
+    from offset: inout Int,
+    _ errorMessage: String
   ) throws(RedisError) -> Int? {
     var digits: [UInt8] = []
-    var end = place + 1
+    var end = offset + 1
     while end < input.count, input[end] != 13 {
       digits.append(input[end])
       end += 1
-      guard digits.count <= 20 else { throw Self.protocolError(complaint) }
+      guard digits.count <= 20 else { throw Self.protocolError(errorMessage) }
     }
     guard end + 1 < input.count else { return nil }
     guard let number = Int64(redis: digits), input[end + 1] == 10 else {
-      throw Self.protocolError(complaint)
+      throw Self.protocolError(errorMessage)
     }
-    place = end + 2
+    offset = end + 2
     return Int(number)
   }
 
-  /// Takes a line of words, which may stand in quotes.
-  private func line(
+  /// Parses an inline command, whose arguments may be quoted.
+  private func parseInlineCommand(
     in input: borrowing Span<UInt8>,
-    from place: inout Int
+    from offset: inout Int
   ) throws(RedisError) -> [[UInt8]]? {
-    var end = place
+    var end = offset
     while end < input.count, input[end] != 10 { end += 1 }
-    guard end - place <= Self.lineLimit else {
+    guard end - offset <= Self.maxInlineCommandBytes else {
       throw Self.protocolError("too big inline request")
     }
     guard end < input.count else { return nil }
-    var text = input.extracting(place..<end).copied()
+    var text = input.extracting(offset..<end).copied()
     if text.last == 13 { text.removeLast() }
-    place = end + 1
-    guard let words = InlineCommandTokenizer.split(text) else {
+    offset = end + 1
+    guard let arguments = InlineCommandTokenizer.split(text) else {
       throw Self.protocolError("unbalanced quotes in request")
     }
-    // A page in a browser can make it send lines of its choice behind the head of a request to any port.
-    if words.first?.last == UInt8(ascii: ":") || words.last?.starts(with: "HTTP/".utf8) == true {
-      throw RedisError("ERR this is HTTP, and not a request that is served here")
+    // Prevent cross-protocol attacks: a web page can make a browser send an HTTP request to any
+    // port, with Redis commands in the body.
+    if arguments.first?.last == UInt8(ascii: ":")
+      || arguments.last?.starts(with: "HTTP/".utf8) == true
+    {
+      throw RedisError("ERR unsupported HTTP request")
     }
-    return words
+    return arguments
   }
 }
 
-/// Words as people type them.
+/// A tokenizer for inline commands, such as those typed into telnet.
 enum InlineCommandTokenizer {
-  /// The words of a line; nil if a quote is not closed, or something follows it at once.
+  /// Splits a line into arguments.
+  ///
+  /// Returns `nil` if a quote is unterminated or a closing quote is followed by non-whitespace.
   static func split(_ text: [UInt8]) -> [[UInt8]]? {
-    var rest = text[...]
-    var words: [[UInt8]] = []
+    var remaining = text[...]
+    var arguments: [[UInt8]] = []
     while true {
-      rest = rest.drop { isSpace($0) }
-      guard let first = rest.first else { return words }
+      remaining = remaining.drop { isSpace($0) }
+      guard let first = remaining.first else { return arguments }
       if first == UInt8(ascii: "\"") || first == UInt8(ascii: "'") {
-        rest.removeFirst()
-        guard let word = quoted(by: first, &rest), rest.first.map({ isSpace($0) }) ?? true else {
+        remaining.removeFirst()
+        guard let argument = parseQuotedString(delimiter: first, &remaining),
+          remaining.first.map({ isSpace($0) }) ?? true
+        else {
           return nil
         }
-        words.append(word)
+        arguments.append(argument)
       } else {
-        let word = rest.prefix { !isSpace($0) }
-        rest = rest.dropFirst(word.count)
-        words.append(Array(word))
+        let argument = remaining.prefix { !isSpace($0) }
+        remaining = remaining.dropFirst(argument.count)
+        arguments.append(Array(argument))
       }
     }
   }
 
   private static func isSpace(_ byte: UInt8) -> Bool { byte == 32 || (9...13).contains(byte) }
 
-  private static func quoted(by quote: UInt8, _ rest: inout ArraySlice<UInt8>) -> [UInt8]? {
-    var word: [UInt8] = []
-    while let byte = rest.popFirst() {
-      if byte == quote { return word }
-      guard byte == UInt8(ascii: "\\"), let next = rest.popFirst() else {
-        word.append(byte)
+  private static func parseQuotedString(
+    delimiter quote: UInt8,
+    _ remaining: inout ArraySlice<UInt8>
+  ) -> [UInt8]? {
+    var argument: [UInt8] = []
+    while let byte = remaining.popFirst() {
+      if byte == quote { return argument }
+      guard byte == UInt8(ascii: "\\"), let next = remaining.popFirst() else {
+        argument.append(byte)
         continue
       }
       guard quote == UInt8(ascii: "\"") else {
-        word += next == quote ? [quote] : [byte, next]
+        argument += next == quote ? [quote] : [byte, next]
         continue
       }
       switch next {
-      case UInt8(ascii: "n"): word.append(10)
-      case UInt8(ascii: "r"): word.append(13)
-      case UInt8(ascii: "t"): word.append(9)
-      case UInt8(ascii: "b"): word.append(8)
-      case UInt8(ascii: "a"): word.append(7)
+      case UInt8(ascii: "n"): argument.append(10)
+      case UInt8(ascii: "r"): argument.append(13)
+      case UInt8(ascii: "t"): argument.append(9)
+      case UInt8(ascii: "b"): argument.append(8)
+      case UInt8(ascii: "a"): argument.append(7)
       case UInt8(ascii: "x"):
-        let digits = rest.prefix(2)
+        let digits = remaining.prefix(2)
         guard digits.count == 2,
           let value = UInt8(String(decoding: digits, as: UTF8.self), radix: 16)
         else {
-          word.append(next)
+          argument.append(next)
           continue
         }
-        rest = rest.dropFirst(2)
-        word.append(value)
-      default: word.append(next)
+        remaining = remaining.dropFirst(2)
+        argument.append(value)
+      default: argument.append(next)
       }
     }
     return nil

@@ -1,23 +1,23 @@
 import RoostWire
 
-/// What a command answers, before it is put into the words of RESP2 or RESP3.
+/// A command's reply, which can be encoded as RESP2 or RESP3.
 enum RedisReply: Hashable, Sendable {
   case status(String)
   case failure(RedisError)
   case integer(Int64)
   case bulk([UInt8])
   case null
-  /// As ``null``, where a list was expected.
+  /// A null array, which RESP2 encodes differently from a null bulk string.
   case nullArray
   case array([RedisReply])
-  /// Keys and values in turns.
+  /// A map, stored as alternating keys and values.
   case map([RedisReply])
-  /// What comes without being asked for, and answers about channels.
+  /// A pub/sub message or subscription confirmation.
   case push([RedisReply])
-  /// Some commands are answered more than once.
-  case several([RedisReply])
-  /// A number that is known once the command's changes are committed: the sum of what these operations answer.
-  case outcome(of: [Int], and: Int64)
+  /// Multiple top-level replies to one command, such as SUBSCRIBE with several channels.
+  case multiple([RedisReply])
+  /// An integer known only after the commit: `base` plus the results of the given operations.
+  case deferredInteger(operations: [Int], base: Int64)
 
   static let ok = RedisReply.status("OK")
 
@@ -28,19 +28,19 @@ enum RedisReply: Hashable, Sendable {
     let overhead = 16
     return switch self {
     case .status(let text): overhead + text.utf8.count
-    case .failure(let failure): overhead + failure.text.utf8.count
+    case .failure(let failure): overhead + failure.message.utf8.count
     case .bulk(let bytes): overhead + bytes.count
-    case .integer, .null, .nullArray, .outcome: overhead
-    case .array(let elements), .map(let elements), .push(let elements), .several(let elements):
+    case .integer, .null, .nullArray, .deferredInteger: overhead
+    case .array(let elements), .map(let elements), .push(let elements), .multiple(let elements):
       elements.reduce(overhead) { $0 + $1.byteCount }
     }
   }
 
-  /// The reply with the numbers that the commit has brought.
+  /// Returns the reply with its deferred integers computed from the commit's results.
   func resolved(by results: [Reply]) -> RedisReply {
     switch self {
-    case .outcome(let places, let known):
-      .integer(places.reduce(known) { $0 + (results[$1].redisNumber ?? 0) })
+    case .deferredInteger(let indices, let base):
+      .integer(indices.reduce(base) { $0 + (results[$1].redisInteger ?? 0) })
     case .array(let elements): .array(elements.map { $0.resolved(by: results) })
     default: self
     }
@@ -50,7 +50,7 @@ enum RedisReply: Hashable, Sendable {
   func encode(into output: inout [UInt8], version: Int) {
     switch self {
     case .status(let text): output.append(line: "+", text)
-    case .failure(let failure): output.append(line: "-", failure.text)
+    case .failure(let failure): output.append(line: "-", failure.message)
     case .integer(let number): output.append(line: ":", String(number))
     case .bulk(let bytes):
       output.append(line: "$", String(bytes.count))
@@ -68,9 +68,9 @@ enum RedisReply: Hashable, Sendable {
     case .push(let elements):
       output.append(line: version == 3 ? ">" : "*", String(elements.count))
       for element in elements { element.encode(into: &output, version: version) }
-    case .several(let replies):
+    case .multiple(let replies):
       for reply in replies { reply.encode(into: &output, version: version) }
-    case .outcome: preconditionFailure("a number is known before its reply is sent")
+    case .deferredInteger: preconditionFailure("cannot encode an unresolved reply")
     }
   }
 }
@@ -86,26 +86,26 @@ struct ArrayReplyBuilder {
 
   mutating func append(_ element: RedisReply) throws(CommandInterruption) {
     byteCount += element.byteCount
-    guard byteCount <= RedisLimits.readByteCount else { throw .failure(.readLimitExceeded) }
+    guard byteCount <= RedisLimits.maxReadBytes else { throw .failure(.readLimitExceeded) }
     elements.append(element)
   }
 }
 
 extension Reply {
-  /// The number that Redis answers for a write.
-  fileprivate var redisNumber: Int64? {
+  /// The integer that Redis returns for this write: a counter's value or a deletion count.
+  fileprivate var redisInteger: Int64? {
     switch self {
-    case .written(let written): written.number
-    case .deleted(let deleted): Int64(deleted.count)
+    case .written(let result): result.number
+    case .deleted(let result): Int64(result.count)
     default: nil
     }
   }
 }
 
 extension [UInt8] {
-  /// Appends a line of RESP; a line break within the text would end it too soon.
-  fileprivate mutating func append(line mark: String, _ text: String) {
-    self += mark.utf8
+  /// Appends a RESP line, replacing CR and LF in `text` with spaces to preserve framing.
+  fileprivate mutating func append(line typePrefix: String, _ text: String) {
+    self += typePrefix.utf8
     for byte in text.utf8 { append(byte == 13 || byte == 10 ? 32 : byte) }
     self += [13, 10]
   }

@@ -1,12 +1,12 @@
 extension Span<UInt8> {
-  /// Takes a little-endian integer from the front.
+  /// Consumes a little-endian integer.
   @inlinable
   package mutating func read<Value: FixedWidthInteger>(
     _ type: Value.Type = Value.self
   ) throws(WireError) -> Value {
     let width = MemoryLayout<Value>.size
     guard count >= width else { throw .truncated(needed: width, available: count) }
-    // SAFETY: the guard proves that `width` bytes are there, and any bits are a valid integer.
+    // SAFETY: the guard ensures `width` bytes are available, and every bit pattern is valid.
     let value = unsafe withUnsafeBytes { bytes in
       unsafe Value(littleEndian: bytes.loadUnaligned(as: Value.self))
     }
@@ -14,7 +14,7 @@ extension Span<UInt8> {
     return value
   }
 
-  /// Takes `byteCount` bytes from the front, as a copy.
+  /// Consumes `byteCount` bytes and returns a copy of them.
   @inlinable
   package mutating func readBytes(_ byteCount: Int) throws(WireError) -> [UInt8] {
     guard byteCount >= 0, count >= byteCount else {
@@ -25,63 +25,63 @@ extension Span<UInt8> {
     return bytes
   }
 
-  /// Takes bytes behind a 32-bit length from the front; `what` names them in the error.
+  /// Consumes a byte string with a 32-bit length prefix, using `field` to identify it in errors.
   @inlinable
   package mutating func readPrefixedBytes(
-    _ what: String,
+    _ field: String,
     limit: Int
   ) throws(WireError) -> [UInt8] {
     let byteCount = try read(UInt32.self)
     guard Int(byteCount) <= limit else {
-      throw .tooLarge(what: what, byteCount: UInt64(byteCount), limit: limit)
+      throw .tooLarge(field: field, byteCount: UInt64(byteCount), limit: limit)
     }
     return try readBytes(Int(byteCount))
   }
 
-  /// Takes a flag from the front: one byte, 0 or 1.
+  /// Consumes a one-byte Boolean, which must be 0 or 1.
   @inlinable
-  package mutating func readFlag(_ what: String) throws(WireError) -> Bool {
+  package mutating func readFlag(_ field: String) throws(WireError) -> Bool {
     switch try read(UInt8.self) {
     case 0: return false
     case 1: return true
-    default: throw .invalid(what)
+    default: throw .invalid(field)
     }
   }
 
-  /// Refuses bytes behind the value that was just taken.
+  /// Throws an error if any unread bytes remain.
   @inlinable
   package func expectEnd() throws(WireError) {
     guard isEmpty else { throw .trailing(byteCount: count) }
   }
 
-  /// The bytes as an array of their own.
+  /// Returns a copy of the bytes as an array.
   @inlinable
   package func copied() -> [UInt8] {
-    // SAFETY: the pointer does not leave the closure.
+    // SAFETY: the pointer doesn't escape the closure.
     unsafe withUnsafeBufferPointer { unsafe [UInt8]($0) }
   }
 }
 
 extension [UInt8] {
-  /// Appends an integer, least significant byte first.
+  /// Appends an integer in little-endian byte order.
   @inlinable
   package mutating func append<Value: FixedWidthInteger>(littleEndian value: Value) {
-    // SAFETY: the bytes of an integer are read while it lives.
+    // SAFETY: the pointer doesn't escape the closure.
     unsafe Swift.withUnsafeBytes(of: value.littleEndian) { unsafe append(contentsOf: $0) }
   }
 
-  /// Appends integers one behind the other, each least significant byte first.
+  /// Appends each integer in little-endian byte order.
   @inlinable
   package mutating func append(littleEndian values: [UInt64]) {
     #if _endian(little)
-    // SAFETY: any integers are bytes, which are read while the array lives.
+    // SAFETY: integers have no padding, and the pointer doesn't escape the closure.
     unsafe values.withUnsafeBytes { unsafe append(contentsOf: $0) }
     #else
     for value in values { append(littleEndian: value) }
     #endif
   }
 
-  /// Appends bytes behind their length as a 32-bit number.
+  /// Appends a byte string with a 32-bit length prefix.
   @inlinable
   package mutating func append(prefixed bytes: [UInt8]) {
     append(littleEndian: UInt32(bytes.count))
@@ -91,11 +91,11 @@ extension [UInt8] {
   /// Appends the bytes of a span.
   @inlinable
   package mutating func append(contentsOf bytes: borrowing Span<UInt8>) {
-    // SAFETY: the pointer does not leave the closure.
+    // SAFETY: the pointer doesn't escape the closure.
     unsafe bytes.withUnsafeBufferPointer { unsafe append(contentsOf: $0) }
   }
 
-  /// Replaces the bytes from `offset` on by an integer, least significant byte first.
+  /// Overwrites the bytes at `offset` with a little-endian integer.
   @inlinable
   package mutating func overwrite<Value: FixedWidthInteger>(
     at offset: Int,

@@ -1,24 +1,24 @@
-/// A value with one encoding, little-endian and without padding.
+/// A type with a canonical binary encoding that is little-endian and unpadded.
 ///
-/// Every rule of a value is checked on both sides of the border: when it is built here (a
-/// precondition) and when it is decoded (a thrown error).
+/// Conforming types validate their invariants twice: with preconditions when a value is
+/// constructed, and by throwing an error when one is decoded.
 @usableFromInline
 package protocol WireCodable {
-  /// Takes the value from the front of `input`.
+  /// Decodes a value from the start of `input` and advances past it.
   init(decoding input: inout Span<UInt8>) throws(WireError)
 
-  /// Appends the value to `output`.
+  /// Appends the encoded value to `output`.
   func encode(into output: inout [UInt8])
 }
 
 extension WireCodable {
-  /// Decodes a value that must fill `bytes` exactly.
+  /// Decodes a value, throwing an error if there are trailing bytes.
   @inlinable
   package init(decodingAll bytes: [UInt8]) throws(WireError) {
     try self.init(decodingAll: bytes.span)
   }
 
-  /// Decodes a value that must fill `bytes` exactly.
+  /// Decodes a value, throwing an error if there are trailing bytes.
   @inlinable
   package init(decodingAll bytes: borrowing Span<UInt8>) throws(WireError) {
     var input = bytes.extracting(...)
@@ -26,7 +26,7 @@ extension WireCodable {
     guard input.isEmpty else { throw .trailing(byteCount: input.count) }
   }
 
-  /// The value's encoding by itself.
+  /// Returns the encoded value as a new array.
   @inlinable
   package func encoded() -> [UInt8] {
     var output: [UInt8] = []

@@ -1,22 +1,21 @@
-/// Why bytes from a peer, a client or a file do not say what they should.
+/// An error that occurs when decoding data from a peer, a client, or a file.
 @usableFromInline
 package enum WireError: Error, Equatable, Hashable, Sendable {
-  /// The bytes end before the value does.
+  /// The input ended unexpectedly.
   case truncated(needed: Int, available: Int)
-  /// Bytes are left after the value's end.
+  /// The input has extra bytes after the value.
   case trailing(byteCount: Int)
-  /// A length is over its limit. It is seen before anything is allocated for it.
-  case tooLarge(what: String, byteCount: UInt64, limit: Int)
-  /// The checksum does not match the bytes it covers.
+  /// A length exceeds its limit, which is checked before allocating memory.
+  case tooLarge(field: String, byteCount: UInt64, limit: Int)
+  /// The checksum doesn't match the data.
   case checksum
-  /// A field holds what its format forbids.
+  /// The named field has an invalid value.
   case invalid(String)
   /// The bytes are intact, but this version of the application can't decode them.
   case incompatible(String)
 }
 
 extension WireError {
-  /// Whether something was over its limit.
   package var isTooLarge: Bool {
     if case .tooLarge = self { true } else { false }
   }
@@ -26,12 +25,13 @@ extension WireError: CustomStringConvertible {
   @usableFromInline
   package var description: String {
     switch self {
-    case .truncated(let needed, let available): "needs \(needed) bytes, has \(available)"
-    case .trailing(let byteCount): "\(byteCount) bytes left over"
-    case .tooLarge(let what, let byteCount, let limit):
-      "\(what) of \(byteCount) bytes is over the limit of \(limit)"
-    case .checksum: "checksum does not match"
-    case .invalid(let what): "invalid \(what)"
+    case .truncated(let needed, let available):
+      "truncated input: expected \(needed) bytes, found \(available)"
+    case .trailing(let byteCount): "\(byteCount) unexpected trailing bytes"
+    case .tooLarge(let field, let byteCount, let limit):
+      "\(field) of \(byteCount) bytes exceeds the limit of \(limit)"
+    case .checksum: "checksum mismatch"
+    case .invalid(let field): "invalid \(field)"
     case .incompatible(let reason): reason
     }
   }

@@ -1,4 +1,4 @@
-/// A queue whose front is taken without moving the rest.
+/// A first-in, first-out queue with amortized O(1) removal.
 @usableFromInline
 package struct FIFOQueue<Element: Sendable>: Sendable {
   @usableFromInline var items: [Element] = []
@@ -12,7 +12,7 @@ package struct FIFOQueue<Element: Sendable>: Sendable {
   @inlinable
   package var count: Int { items.count - start }
 
-  /// The element that leaves next.
+  /// The oldest element, or `nil` if the queue is empty.
   @inlinable
   package var first: Element? { isEmpty ? nil : items[start] }
 

@@ -1,54 +1,58 @@
 import RoostCChecksum
 
-/// The checksum of frames, records and files: CRC-32C, as in iSCSI and ext4.
+/// A CRC-32C (Castagnoli) checksum, used for frames, records, and files.
 ///
-/// By the processor's instruction where it has one, by eight tables otherwise, with the same answers.
+/// This is the variant used by iSCSI and ext4. It uses hardware acceleration when available and
+/// falls back to slicing-by-8.
 @usableFromInline
 package struct CRC32C: Equatable, Hashable, Sendable {
-  /// The register between two updates, not inverted.
+  /// The running CRC, before the final inversion.
   @usableFromInline var register: UInt32 = .max
 
   package init() {}
 
-  /// The checksum of all of `bytes`.
+  /// Computes the checksum of `bytes`.
   @inlinable
   package init(of bytes: borrowing Span<UInt8>) {
     update(with: bytes)
   }
 
-  /// The finished checksum of everything that was seen.
+  /// The checksum of all bytes processed so far.
   @inlinable
   package var value: UInt32 { ~register }
 
-  /// Goes on over more bytes.
+  /// Updates the checksum with `bytes`.
   @usableFromInline
   package mutating func update(with bytes: borrowing Span<UInt8>) {
-    guard Self.hasInstruction else { return updateByTable(with: bytes) }
-    // SAFETY: the pointer and the count are of one buffer, which outlives the call.
+    guard Self.hasHardwareSupport else { return updateInSoftware(with: bytes) }
+    // SAFETY: the pointer and count describe the same buffer, which outlives the call.
     register = unsafe bytes.withUnsafeBufferPointer { buffer in
       guard let start = buffer.baseAddress else { return register }
       return unsafe roost_crc32c_update(register, start, buffer.count)
     }
   }
 
-  /// Goes on over bytes whose checksum is known, as if it had seen them: this takes a few microseconds, however many they are.
+  /// Combines this checksum with the checksum of the next `byteCount` bytes.
+  ///
+  /// Like zlib's `crc32_combine`, this takes O(log `byteCount`) time, or a few microseconds in
+  /// practice.
   package mutating func append(_ other: CRC32C, byteCount: Int) {
-    var left = byteCount
+    var remaining = byteCount
     var factor = Self.one
-    // x to the power of 8, of 16, of 32 and so on.
+    // Repeated squaring yields x^8, x^16, x^32, and so on.
     var power = Self.one >> 8
-    while left > 0 {
-      if left & 1 == 1 { factor = Self.product(factor, power) }
+    while remaining > 0 {
+      if remaining & 1 == 1 { factor = Self.product(factor, power) }
       power = Self.product(power, power)
-      left >>= 1
+      remaining >>= 1
     }
     register = ~(Self.product(factor, value) ^ other.value)
   }
 
-  /// The polynomial 1; the highest bit is that of the lowest power, as in the checksum.
+  /// The polynomial 1 in reflected form, where the most significant bit represents x^0.
   private static let one: UInt32 = 1 << 31
 
-  /// The product of two polynomials, modulo that of the checksum.
+  /// Multiplies two polynomials modulo the CRC polynomial.
   private static func product(_ left: UInt32, _ right: UInt32) -> UInt32 {
     var (left, right) = (left, right)
     var result: UInt32 = 0
@@ -62,39 +66,41 @@ package struct CRC32C: Equatable, Hashable, Sendable {
 
   private static let polynomial: UInt32 = 0x82F6_3B78
 
-  /// The checksums of four stretches of `byteCount` bytes that start `stride` bytes apart.
+  /// Returns the checksums of four blocks of `byteCount` bytes that start `stride` bytes apart.
   ///
-  /// The processor takes them in at once, which is more than twice as fast as one after the other.
-  package static func four(
+  /// Interleaving the blocks is more than twice as fast as processing them sequentially.
+  package static func interleavedChecksums(
     of bytes: borrowing Span<UInt8>,
     stride: Int,
     byteCount: Int
   ) -> (UInt32, UInt32, UInt32, UInt32) {
     precondition(
       stride > 0 && byteCount >= 0 && 3 * stride + byteCount <= bytes.count,
-      "four stretches lie within the bytes"
+      "checksum blocks are out of bounds"
     )
-    guard hasInstruction else {
-      func value(_ number: Int) -> UInt32 {
-        CRC32C(of: bytes.extracting(number * stride..<number * stride + byteCount)).value
+    guard hasHardwareSupport else {
+      func value(_ index: Int) -> UInt32 {
+        CRC32C(of: bytes.extracting(index * stride..<index * stride + byteCount)).value
       }
       return (value(0), value(1), value(2), value(3))
     }
     var registers: [4 of UInt32] = [.max, .max, .max, .max]
-    // SAFETY: the precondition keeps all four stretches within the buffer, which outlives the call.
+    // SAFETY: the precondition keeps all four blocks within the buffer, which outlives the call.
     unsafe bytes.withUnsafeBufferPointer { buffer in
       guard let start = buffer.baseAddress else { return }
       unsafe withUnsafeMutablePointer(to: &registers) { pointer in
-        unsafe pointer.withMemoryRebound(to: UInt32.self, capacity: 4) { place in
-          unsafe roost_crc32c_update_four(place, start, stride, byteCount)
+        unsafe pointer.withMemoryRebound(to: UInt32.self, capacity: 4) { crcs in
+          unsafe roost_crc32c_update_four(crcs, start, stride, byteCount)
         }
       }
     }
     return (~registers[0], ~registers[1], ~registers[2], ~registers[3])
   }
 
-  /// The same without the instruction: for other processors, and for the test that both agree.
-  package mutating func updateByTable(with bytes: borrowing Span<UInt8>) {
+  /// Updates the checksum without hardware acceleration.
+  ///
+  /// Tests call this directly to compare the two implementations.
+  package mutating func updateInSoftware(with bytes: borrowing Span<UInt8>) {
     var register = self.register
     var index = 0
     while bytes.count - index >= 8 {
@@ -120,9 +126,9 @@ package struct CRC32C: Equatable, Hashable, Sendable {
     self.register = register
   }
 
-  private static let hasInstruction = roost_crc32c_available() != 0
+  private static let hasHardwareSupport = roost_crc32c_available() != 0
 
-  /// Eight tables of 256: table `k` advances a byte that `k` more bytes follow.
+  /// Eight 256-entry tables, where table `k` holds the CRC of a byte followed by `k` zero bytes.
   private static let tables: [UInt32] = {
     var tables = [UInt32](repeating: 0, count: 8 * 256)
     for byte in 0..<256 {
@@ -141,9 +147,9 @@ package struct CRC32C: Equatable, Hashable, Sendable {
 }
 
 extension Span<UInt8> {
-  /// Whether all bytes are 0; none are, too.
+  /// Whether the span is empty or contains only zeros.
   package var isZero: Bool {
-    // SAFETY: the pointer and the count are of one buffer, which outlives the call.
+    // SAFETY: the pointer and count describe the same buffer, which outlives the call.
     unsafe withUnsafeBufferPointer { buffer in
       guard let start = buffer.baseAddress else { return true }
       return unsafe roost_is_zero(start, buffer.count) != 0

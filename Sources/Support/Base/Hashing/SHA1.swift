@@ -2,14 +2,14 @@
 package enum SHA1 {
   static func hash(_ message: [UInt8]) -> [UInt8] {
     var state: [UInt32] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476, 0xc3d2_e1f0]
-    var text = message + [0x80]
-    text += [UInt8](repeating: 0, count: (120 - text.count % 64) % 64)
+    var padded = message + [0x80]
+    padded += [UInt8](repeating: 0, count: (120 - padded.count % 64) % 64)
     let bitCount = UInt64(message.count) * 8
     for shift in stride(from: 56, through: 0, by: -8) {
-      text.append(UInt8(truncatingIfNeeded: bitCount >> UInt64(shift)))
+      padded.append(UInt8(truncatingIfNeeded: bitCount >> UInt64(shift)))
     }
-    for start in stride(from: 0, to: text.count, by: 64) {
-      compress(text[start..<(start + 64)], into: &state)
+    for start in stride(from: 0, to: padded.count, by: 64) {
+      compress(padded[start..<(start + 64)], into: &state)
     }
     return state.flatMap { word in
       [24, 16, 8, 0].map { UInt8(truncatingIfNeeded: word >> UInt32($0)) }
@@ -17,11 +17,11 @@ package enum SHA1 {
   }
 
   private static func compress(_ block: ArraySlice<UInt8>, into state: inout [UInt32]) {
-    var words: [UInt32] = stride(from: block.startIndex, to: block.endIndex, by: 4).map { place in
-      block[place..<(place + 4)].reduce(0) { $0 << 8 | UInt32($1) }
+    var words: [UInt32] = stride(from: block.startIndex, to: block.endIndex, by: 4).map { index in
+      block[index..<(index + 4)].reduce(0) { $0 << 8 | UInt32($1) }
     }
-    for place in 16..<80 {
-      let mixed = words[place - 3] ^ words[place - 8] ^ words[place - 14] ^ words[place - 16]
+    for index in 16..<80 {
+      let mixed = words[index - 3] ^ words[index - 8] ^ words[index - 14] ^ words[index - 16]
       words.append(rotate(mixed, by: 1))
     }
     var (a, b, c, d, e) = (state[0], state[1], state[2], state[3], state[4])
@@ -36,7 +36,7 @@ package enum SHA1 {
       let next = rotate(a, by: 5) &+ mixed &+ e &+ constant &+ word
       (a, b, c, d, e) = (next, a, rotate(b, by: 30), c, d)
     }
-    for (place, value) in [a, b, c, d, e].enumerated() { state[place] &+= value }
+    for (index, value) in [a, b, c, d, e].enumerated() { state[index] &+= value }
   }
 
   private static func rotate(_ word: UInt32, by count: UInt32) -> UInt32 {

@@ -1,6 +1,6 @@
-/// The hash SHA-256 (FIPS 180-4), of bytes that may come in pieces.
+/// An incremental implementation of the SHA-256 hash function (FIPS 180-4).
 package struct SHA256: Sendable {
-  private static let constants: [UInt32] = [
+  private static let roundConstants: [UInt32] = [
     0x428a_2f98, 0x7137_4491, 0xb5c0_fbcf, 0xe9b5_dba5, 0x3956_c25b, 0x59f1_11f1, 0x923f_82a4,
     0xab1c_5ed5, 0xd807_aa98, 0x1283_5b01, 0x2431_85be, 0x550c_7dc3, 0x72be_5d74, 0x80de_b1fe,
     0x9bdc_06a7, 0xc19b_f174, 0xe49b_69c1, 0xefbe_4786, 0x0fc1_9dc6, 0x240c_a1cc, 0x2de9_2c6f,
@@ -17,74 +17,74 @@ package struct SHA256: Sendable {
     0x6a09_e667, 0xbb67_ae85, 0x3c6e_f372, 0xa54f_f53a, 0x510e_527f, 0x9b05_688c, 0x1f83_d9ab,
     0x5be0_cd19,
   ]
-  /// Bytes that fill no block yet.
-  private var rest: [UInt8] = []
+  /// Buffered input that doesn't yet fill a 64-byte block.
+  private var partialBlock: [UInt8] = []
   private var byteCount: UInt64 = 0
 
   package init() {}
 
-  /// The hash of a whole message.
+  /// Returns the digest of `message`.
   package static func hash(_ message: ArraySlice<UInt8>) -> [UInt8] {
-    var sum = SHA256()
-    sum.update(with: Array(message).span)
-    return sum.value
+    var hasher = SHA256()
+    hasher.update(with: Array(message).span)
+    return hasher.value
   }
 
   package mutating func update(with bytes: borrowing Span<UInt8>) {
     byteCount += UInt64(bytes.count)
-    var place = 0
-    if !rest.isEmpty {
-      place = min(64 - rest.count, bytes.count)
-      rest.append(contentsOf: bytes.extracting(first: place))
-      guard rest.count == 64 else { return }
-      let block = rest
+    var offset = 0
+    if !partialBlock.isEmpty {
+      offset = min(64 - partialBlock.count, bytes.count)
+      partialBlock.append(contentsOf: bytes.extracting(first: offset))
+      guard partialBlock.count == 64 else { return }
+      let block = partialBlock
       compress(block.span, at: 0)
-      rest.removeAll(keepingCapacity: true)
+      partialBlock.removeAll(keepingCapacity: true)
     }
-    while bytes.count - place >= 64 {
-      compress(bytes, at: place)
-      place += 64
+    while bytes.count - offset >= 64 {
+      compress(bytes, at: offset)
+      offset += 64
     }
-    rest.append(contentsOf: bytes.extracting(droppingFirst: place))
+    partialBlock.append(contentsOf: bytes.extracting(droppingFirst: offset))
   }
 
-  /// The hash of all that was seen.
+  /// The digest of all bytes processed so far.
   package var value: [UInt8] {
-    var last = self
-    let zeros = 63 - (rest.count + 8) % 64
-    var end = [0x80] + [UInt8](repeating: 0, count: zeros)
-    end.append(littleEndian: (byteCount * 8).byteSwapped)
-    last.update(with: end.span)
+    var hasher = self
+    let zeros = 63 - (partialBlock.count + 8) % 64
+    var padding = [0x80] + [UInt8](repeating: 0, count: zeros)
+    padding.append(littleEndian: (byteCount * 8).byteSwapped)
+    hasher.update(with: padding.span)
     var value: [UInt8] = []
-    for place in 0..<8 { value.append(littleEndian: last.state[place].byteSwapped) }
+    for index in 0..<8 { value.append(littleEndian: hasher.state[index].byteSwapped) }
     return value
   }
 
   private mutating func compress(_ bytes: borrowing Span<UInt8>, at start: Int) {
     var words = InlineArray<64, UInt32>(repeating: 0)
-    for place in 0..<16 {
-      let first = start + 4 * place
-      words[place] =
-        UInt32(bytes[first]) << 24 | UInt32(bytes[first + 1]) << 16
-        | UInt32(bytes[first + 2]) << 8 | UInt32(bytes[first + 3])
+    for index in 0..<16 {
+      let offset = start + 4 * index
+      words[index] =
+        UInt32(bytes[offset]) << 24 | UInt32(bytes[offset + 1]) << 16
+        | UInt32(bytes[offset + 2]) << 8 | UInt32(bytes[offset + 3])
     }
-    for place in 16..<64 {
-      let (early, late) = (words[place - 15], words[place - 2])
-      let first = Self.rotate(early, 7) ^ Self.rotate(early, 18) ^ early >> 3
-      let second = Self.rotate(late, 17) ^ Self.rotate(late, 19) ^ late >> 10
-      words[place] = words[place - 16] &+ first &+ words[place - 7] &+ second
+    for index in 16..<64 {
+      let (w15, w2) = (words[index - 15], words[index - 2])
+      let sigma0 = Self.rotate(w15, 7) ^ Self.rotate(w15, 18) ^ w15 >> 3
+      let sigma1 = Self.rotate(w2, 17) ^ Self.rotate(w2, 19) ^ w2 >> 10
+      words[index] = words[index - 16] &+ sigma0 &+ words[index - 7] &+ sigma1
     }
     var (a, b, c, d) = (state[0], state[1], state[2], state[3])
     var (e, f, g, h) = (state[4], state[5], state[6], state[7])
-    for place in 0..<64 {
-      let first =
+    for index in 0..<64 {
+      let temp1 =
         h &+ (Self.rotate(e, 6) ^ Self.rotate(e, 11) ^ Self.rotate(e, 25)) &+ (e & f ^ ~e & g)
-        &+ Self.constants[place] &+ words[place]
-      let second =
+        &+ Self.roundConstants[index] &+ words[index]
+      let temp2 =
         (Self.rotate(a, 2) ^ Self.rotate(a, 13) ^ Self.rotate(a, 22)) &+ (a & b ^ a & c ^ b & c)
-      (h, g, f, e, d, c, b, a) = (g, f, e, d &+ first, c, b, a, first &+ second)
+      (h, g, f, e, d, c, b, a) = (g, f, e, d &+ temp1, c, b, a, temp1 &+ temp2)
     }
-    for (place, word) in [a, b, c, d, e, f, g, h].enumerated() { state[place] &+= word }
+    for (index, word) in [a, b, c, d, e, f, g, h].enumerated() { state[index] &+= word }
   }
 
   private static func rotate(_ word: UInt32, _ count: UInt32) -> UInt32 {

@@ -1,11 +1,12 @@
-/// How much of the log a program can read.
+/// A version that identifies the set of log commands a binary supports.
 ///
-/// The log has a level too. It begins at 1 and is raised by an entry, once every member speaks the next one. A command is
-/// taken in only if its level is not above the log's, so no member ever finds one that it does not know.
+/// The log also has a feature level, which starts at 1 and is raised by a log entry once every
+/// member supports the new level. Commands that require a higher level than the log's are rejected,
+/// so no member ever encounters an unknown command.
 ///
 ///     size  field
-///     1     release   every release that adds a command adds 1
-///     1     machine   version of the application's own state machine; 0: there is none
+///     1     release   incremented by each release that adds a command
+///     1     machine   version of the application's state machine, or 0 if there is none
 @usableFromInline
 package struct FeatureLevel: RawRepresentable, Hashable, Sendable {
   @usableFromInline
@@ -23,22 +24,22 @@ package struct FeatureLevel: RawRepresentable, Hashable, Sendable {
   @inlinable
   package var machine: UInt8 { UInt8(rawValue >> 8) }
 
-  /// What every program speaks, and where a new cluster begins.
+  /// The initial level of a new cluster, which every binary supports.
   @inlinable
   package static var first: FeatureLevel { FeatureLevel(rawValue: 1) }
 
-  /// Whether a program of this level can read a log of that level.
+  /// Returns whether a binary at this level can read a log at level `other`.
   @inlinable
   package func covers(_ other: FeatureLevel) -> Bool {
     release >= other.release && machine >= other.machine
   }
 
-  /// What programs of both levels can read.
+  /// Returns the highest level that both this level and `other` cover.
   package func common(with other: FeatureLevel) -> FeatureLevel {
     FeatureLevel(release: min(release, other.release), machine: min(machine, other.machine))
   }
 
-  /// The same for a program with that version of a state machine of its own.
+  /// Returns a copy with the given application state machine version.
   package func with(machine: UInt8) -> FeatureLevel {
     FeatureLevel(release: release, machine: machine)
   }
@@ -47,6 +48,6 @@ package struct FeatureLevel: RawRepresentable, Hashable, Sendable {
 extension FeatureLevel: CustomStringConvertible {
   @usableFromInline
   package var description: String {
-    machine == 0 ? "\(release)" : "\(release) with version \(machine) of its own state machine"
+    machine == 0 ? "\(release)" : "\(release) with state machine version \(machine)"
   }
 }

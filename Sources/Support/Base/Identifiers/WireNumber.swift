@@ -1,4 +1,4 @@
-/// A 64-bit number with a meaning of its own, so that no two kinds are ever mixed up.
+/// A strongly typed 64-bit integer, which prevents mixing up IDs, terms, and indexes.
 @usableFromInline
 package protocol WireNumber: WireCodable, Hashable, Comparable, Sendable, CustomStringConvertible {
   var rawValue: UInt64 { get }
@@ -26,7 +26,7 @@ extension WireNumber {
   package var description: String { String(rawValue) }
 }
 
-/// A member of the cluster; 0 is nobody.
+/// The identifier of a cluster member, or 0 for none.
 @usableFromInline
 package struct NodeID: WireNumber {
   @usableFromInline
@@ -45,12 +45,12 @@ package struct ClusterID: WireNumber {
   @inlinable
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 
-  /// In hexadecimal, as `kvd --cluster-id` takes it.
+  /// The ID in hexadecimal, the format that `kvd --cluster-id` accepts.
   @inlinable
   package var description: String { String(rawValue, radix: 16) }
 }
 
-/// A reign of at most one leader; the first is 1.
+/// A Raft term, which has at most one leader and is numbered from 1.
 @usableFromInline
 package struct Term: WireNumber {
   @usableFromInline
@@ -60,7 +60,7 @@ package struct Term: WireNumber {
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 }
 
-/// A place in the log, counted from 1; 0 is the place before the first entry.
+/// A one-based Raft log index, where 0 is the position before the first entry.
 @usableFromInline
 package struct LogIndex: WireNumber {
   @usableFromInline
@@ -70,9 +70,10 @@ package struct LogIndex: WireNumber {
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 }
 
-/// What the cluster agrees that the time is, in nanoseconds since it was founded.
+/// A reading of the replicated cluster clock, in nanoseconds since bootstrap.
 ///
-/// It comes from the log alone: stamps only grow, and stand still while there is no leader.
+/// Cluster time is derived solely from log entry timestamps. It never decreases, and it pauses
+/// while there is no leader.
 @usableFromInline
 package struct ClusterTime: WireNumber {
   @usableFromInline

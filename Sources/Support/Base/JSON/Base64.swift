@@ -1,4 +1,4 @@
-/// Bytes as text, as RFC 4648 has it: with `+`, `/` and padding.
+/// Base64 encoding with the standard alphabet and padding (RFC 4648).
 package enum Base64 {
   private static let alphabet = Array(
     "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/".utf8
@@ -13,15 +13,15 @@ package enum Base64 {
       for offset in 0..<3 {
         group = group << 8 | (offset < count ? UInt32(bytes[start + offset]) : 0)
       }
-      for place in 0..<4 {
-        let digit = alphabet[Int(group >> (18 - 6 * UInt32(place)) & 63)]
-        text.append(place <= count ? digit : UInt8(ascii: "="))
+      for index in 0..<4 {
+        let digit = alphabet[Int(group >> (18 - 6 * UInt32(index)) & 63)]
+        text.append(index <= count ? digit : UInt8(ascii: "="))
       }
     }
     return String(decoding: text, as: UTF8.self)
   }
 
-  /// The bytes of `text`, or nil if it is not their one encoding.
+  /// Decodes `text`, or returns `nil` if it isn't canonical Base64.
   package static func decode(_ text: String) -> [UInt8]? {
     let digits = Array(text.utf8)
     guard digits.count % 4 == 0 else { return nil }
@@ -29,11 +29,13 @@ package enum Base64 {
     var bytes: [UInt8] = []
     bytes.reserveCapacity(digits.count / 4 * 3)
     var group: UInt32 = 0
-    for (place, digit) in digits.dropLast(padding).enumerated() {
+    for (index, digit) in digits.dropLast(padding).enumerated() {
       guard let value = value(of: digit) else { return nil }
       group = group << 6 | UInt32(value)
-      let used = UInt32(place % 4)
-      if used > 0 { bytes.append(UInt8(truncatingIfNeeded: group >> (6 - 2 * used))) }
+      let indexInGroup = UInt32(index % 4)
+      if indexInGroup > 0 {
+        bytes.append(UInt8(truncatingIfNeeded: group >> (6 - 2 * indexInGroup)))
+      }
     }
     return encode(bytes) == text ? bytes : nil
   }

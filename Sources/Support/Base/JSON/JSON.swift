@@ -1,14 +1,15 @@
 /// A JSON value.
 ///
-/// A number is kept as the text that it was, so no digit of a 64-bit number is lost. Strings are valid Unicode.
+/// Numbers are stored as text so that 64-bit integers don't lose precision. Strings are always
+/// valid Unicode.
 package enum JSON: Equatable, Sendable {
   case null
-  case flag(Bool)
-  /// Decimal text, as JSON writes numbers.
+  case bool(Bool)
+  /// A number, stored as its JSON literal.
   case number(text: String)
-  case text(String)
-  case list([JSON])
-  /// Members in their order; no name stands there twice.
+  case string(String)
+  case array([JSON])
+  /// An ordered list of members with unique names.
   case object([Member])
 
   package struct Member: Equatable, Sendable {
@@ -23,12 +24,12 @@ package enum JSON: Equatable, Sendable {
 
   package static func number(_ value: some BinaryInteger) -> JSON { .number(text: String(value)) }
 
-  /// An object of those members that have a value.
+  /// Creates an object, omitting members whose value is `nil`.
   package static func members(_ members: (name: String, value: JSON?)...) -> JSON {
     .object(members.compactMap { name, value in value.map { Member(name, $0) } })
   }
 
-  /// Times are told in seconds, to the nanosecond.
+  /// Converts nanoseconds to a decimal number of seconds without losing precision.
   package static func seconds(_ nanoseconds: UInt64) -> JSON {
     .number(text: Decimal.seconds(nanoseconds))
   }
@@ -36,34 +37,34 @@ package enum JSON: Equatable, Sendable {
   /// Creates a string if `bytes` is valid UTF-8, and otherwise `{"base64":"..."}`.
   package init(bytes: [UInt8]) {
     if let text = String(validating: bytes, as: UTF8.self) {
-      self = .text(text)
+      self = .string(text)
     } else {
-      self = .object([Member("base64", .text(Base64.encode(bytes)))])
+      self = .object([Member("base64", .string(Base64.encode(bytes)))])
     }
   }
 
-  /// The bytes that ``init(bytes:)`` has made this value of; nil if it is something else.
+  /// The bytes encoded by ``init(bytes:)``, or `nil` if the value has a different form.
   package var bytes: [UInt8]? {
     switch self {
-    case .text(let text): Array(text.utf8)
+    case .string(let text): Array(text.utf8)
     case .object(let members) where members.count == 1 && members[0].name == "base64":
-      if case .text(let text) = members[0].value { Base64.decode(text) } else { nil }
+      if case .string(let text) = members[0].value { Base64.decode(text) } else { nil }
     default: nil
     }
   }
 
-  /// A whole number from 0 on, also one that stands in a string, as ids do.
+  /// The value as an unsigned integer, parsed from a number or a numeric string such as an ID.
   package var unsigned: UInt64? {
     switch self {
-    case .number(let text), .text(let text): UInt64(digits: text.utf8)
+    case .number(let text), .string(let text): UInt64(digits: text.utf8)
     default: nil
     }
   }
 
-  /// A whole number, also one that stands in a string.
+  /// The value as a signed integer, parsed from a number or a numeric string.
   package var signed: Int64? {
     switch self {
-    case .number(let text), .text(let text): text.first == "+" ? nil : Int64(text)
+    case .number(let text), .string(let text): text.first == "+" ? nil : Int64(text)
     default: nil
     }
   }
@@ -74,38 +75,38 @@ package enum JSON: Equatable, Sendable {
   }
 }
 
-/// Numbers with a point, written without floating point.
+/// Decimal formatting that avoids floating-point rounding.
 package enum Decimal {
-  /// Nanoseconds as seconds: `0.000407`.
+  /// Formats nanoseconds as seconds, such as `0.000407`.
   package static func seconds(_ nanoseconds: UInt64) -> String {
-    let whole = "\(nanoseconds / 1_000_000_000)"
-    let rest = "\(nanoseconds % 1_000_000_000)"
-    guard rest != "0" else { return whole }
-    let digits = String(repeating: "0", count: 9 - rest.count) + rest
-    return whole + "." + digits.reversed().drop { $0 == "0" }.reversed()
+    let integerPart = "\(nanoseconds / 1_000_000_000)"
+    let fraction = "\(nanoseconds % 1_000_000_000)"
+    guard fraction != "0" else { return integerPart }
+    let digits = String(repeating: "0", count: 9 - fraction.count) + fraction
+    return integerPart + "." + digits.reversed().drop { $0 == "0" }.reversed()
   }
 }
 
 extension UInt64 {
-  /// A number from decimal digits alone: no sign, no space, no digit too many.
+  /// Parses 1 to 20 ASCII digits, or returns `nil` on overflow or any other character.
   package init?(digits: some Collection<UInt8>) {
     guard !digits.isEmpty, digits.count <= 20 else { return nil }
     var number: UInt64 = 0
     for digit in digits {
       guard (48...57).contains(digit) else { return nil }
-      let (tens, isTooLarge) = number.multipliedReportingOverflow(by: 10)
-      let (sum, overflows) = tens.addingReportingOverflow(UInt64(digit - 48))
-      guard !isTooLarge, !overflows else { return nil }
+      let (product, productOverflows) = number.multipliedReportingOverflow(by: 10)
+      let (sum, sumOverflows) = product.addingReportingOverflow(UInt64(digit - 48))
+      guard !productOverflows, !sumOverflows else { return nil }
       number = sum
     }
     self = number
   }
 }
 
-// MARK: Writing
+// MARK: Encoding
 
 extension JSON {
-  /// The value as one line of text.
+  /// Returns the value as compact, single-line JSON.
   package func encoded() -> [UInt8] {
     var output: [UInt8] = []
     encode(into: &output)
@@ -115,10 +116,10 @@ extension JSON {
   package func encode(into output: inout [UInt8]) {
     switch self {
     case .null: output += "null".utf8
-    case .flag(let isTrue): output += (isTrue ? "true" : "false").utf8
+    case .bool(let isTrue): output += (isTrue ? "true" : "false").utf8
     case .number(let text): output += text.utf8
-    case .text(let text): Self.encode(text, into: &output)
-    case .list(let elements):
+    case .string(let text): Self.encode(text, into: &output)
+    case .array(let elements):
       output.append(UInt8(ascii: "["))
       for (index, element) in elements.enumerated() {
         if index > 0 { output.append(UInt8(ascii: ",")) }

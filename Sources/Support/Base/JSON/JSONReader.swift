@@ -1,23 +1,23 @@
-/// Why bytes are not the JSON that is accepted.
+/// An error that occurs when parsing JSON.
 package struct JSONError: Error, Equatable, Sendable {
   package let reason: String
-  /// The position of the first byte that does not fit.
+  /// The byte offset at which parsing failed.
   package let offset: Int
 }
 
 extension JSON {
-  /// How many lists and objects may lie within each other; deeper ones could exhaust the stack.
+  /// The maximum nesting depth of arrays and objects, which prevents stack overflow.
   package static let depthLimit = 128
 
-  /// Reads one value that fills `bytes`.
+  /// Parses `bytes` as a single JSON value.
   ///
-  /// It takes what the standard allows, and neither comments nor a name that stands twice in an object. Invalid UTF-8
-  /// and halves of surrogate pairs are refused, so that whatever was read can be written again.
+  /// The parser is strict and rejects comments and duplicate keys. It also rejects invalid UTF-8
+  /// and unpaired surrogates, so every parsed value can be re-encoded.
   package init(decoding bytes: [UInt8]) throws(JSONError) {
     var reader = JSONReader(bytes)
-    self = try reader.value(depth: 0)
-    reader.skipSpaces()
-    guard reader.isAtEnd else { throw reader.failure("something stands behind the value") }
+    self = try reader.parseValue(depth: 0)
+    reader.skipWhitespace()
+    guard reader.isAtEnd else { throw reader.failure("unexpected data after JSON value") }
   }
 }
 
@@ -33,7 +33,7 @@ private struct JSONReader {
 
   private var next: UInt8? { position < bytes.count ? bytes[position] : nil }
 
-  mutating func skipSpaces() {
+  mutating func skipWhitespace() {
     while let byte = next, byte == 32 || byte == 9 || byte == 10 || byte == 13 { position += 1 }
   }
 
@@ -43,83 +43,85 @@ private struct JSONReader {
     return true
   }
 
-  mutating func value(depth: Int) throws(JSONError) -> JSON {
-    guard depth <= JSON.depthLimit else { throw failure("values lie too deep within each other") }
-    skipSpaces()
+  mutating func parseValue(depth: Int) throws(JSONError) -> JSON {
+    guard depth <= JSON.depthLimit else {
+      throw failure("nesting exceeds the maximum depth of \(JSON.depthLimit)")
+    }
+    skipWhitespace()
     switch next {
-    case nil: throw failure("a value is missing")
-    case UInt8(ascii: "{"): return try object(depth: depth)
-    case UInt8(ascii: "["): return try list(depth: depth)
-    case UInt8(ascii: "\""): return .text(try text())
-    case UInt8(ascii: "t"): return try word("true", .flag(true))
-    case UInt8(ascii: "f"): return try word("false", .flag(false))
-    case UInt8(ascii: "n"): return try word("null", .null)
-    default: return try number()
+    case nil: throw failure("unexpected end of input")
+    case UInt8(ascii: "{"): return try parseObject(depth: depth)
+    case UInt8(ascii: "["): return try parseArray(depth: depth)
+    case UInt8(ascii: "\""): return .string(try parseString())
+    case UInt8(ascii: "t"): return try parseLiteral("true", .bool(true))
+    case UInt8(ascii: "f"): return try parseLiteral("false", .bool(false))
+    case UInt8(ascii: "n"): return try parseLiteral("null", .null)
+    default: return try parseNumber()
     }
   }
 
-  private mutating func word(_ word: String, _ value: JSON) throws(JSONError) -> JSON {
-    guard bytes[position...].starts(with: word.utf8) else { throw failure("this is no value") }
-    position += word.utf8.count
+  private mutating func parseLiteral(_ literal: String, _ value: JSON) throws(JSONError) -> JSON {
+    guard bytes[position...].starts(with: literal.utf8) else { throw failure("invalid JSON value") }
+    position += literal.utf8.count
     return value
   }
 
-  private mutating func list(depth: Int) throws(JSONError) -> JSON {
+  private mutating func parseArray(depth: Int) throws(JSONError) -> JSON {
     position += 1
     var elements: [JSON] = []
-    skipSpaces()
-    if consumeIfPresent("]") { return .list(elements) }
+    skipWhitespace()
+    if consumeIfPresent("]") { return .array(elements) }
     while true {
-      elements.append(try value(depth: depth + 1))
-      skipSpaces()
-      if consumeIfPresent("]") { return .list(elements) }
-      guard consumeIfPresent(",") else { throw failure("a list goes on with , or ]") }
+      elements.append(try parseValue(depth: depth + 1))
+      skipWhitespace()
+      if consumeIfPresent("]") { return .array(elements) }
+      guard consumeIfPresent(",") else { throw failure("expected ',' or ']' after array element") }
     }
   }
 
-  private mutating func object(depth: Int) throws(JSONError) -> JSON {
+  private mutating func parseObject(depth: Int) throws(JSONError) -> JSON {
     position += 1
     var members: [JSON.Member] = []
     var names: Set<String> = []
-    skipSpaces()
+    skipWhitespace()
     if consumeIfPresent("}") { return .object(members) }
     while true {
-      skipSpaces()
-      guard next == UInt8(ascii: "\"") else { throw failure("a member begins with its name") }
-      let name = try text()
-      guard names.insert(name).inserted else { throw failure("a name stands there twice") }
-      skipSpaces()
-      guard consumeIfPresent(":") else { throw failure("a colon is missing behind a name") }
-      members.append(JSON.Member(name, try value(depth: depth + 1)))
-      skipSpaces()
+      skipWhitespace()
+      guard next == UInt8(ascii: "\"") else { throw failure("expected a quoted object key") }
+      let name = try parseString()
+      guard names.insert(name).inserted else { throw failure("duplicate object key") }
+      skipWhitespace()
+      guard consumeIfPresent(":") else { throw failure("expected ':' after object key") }
+      members.append(JSON.Member(name, try parseValue(depth: depth + 1)))
+      skipWhitespace()
       if consumeIfPresent("}") { return .object(members) }
-      guard consumeIfPresent(",") else { throw failure("an object goes on with , or }") }
+      guard consumeIfPresent(",") else { throw failure("expected ',' or '}' after object member") }
     }
   }
 
-  private mutating func digits() -> Int {
+  private mutating func skipDigits() -> Int {
     let start = position
     while let byte = next, (48...57).contains(byte) { position += 1 }
     return position - start
   }
 
-  private mutating func number() throws(JSONError) -> JSON {
+  private mutating func parseNumber() throws(JSONError) -> JSON {
     let start = position
     _ = consumeIfPresent("-")
     let startsWithZero = next == 48
-    let count = digits()
-    guard count > 0, !startsWithZero || count == 1 else { throw failure("this is no value") }
+    let count = skipDigits()
+    guard count > 0, !startsWithZero || count == 1 else { throw failure("invalid JSON value") }
     if consumeIfPresent(".") {
-      guard digits() > 0 else { throw failure("digits are missing behind a point") }
+      guard skipDigits() > 0 else { throw failure("expected a digit after decimal point") }
     }
     if consumeIfPresent("e") || consumeIfPresent("E") {
       if !consumeIfPresent("+") { _ = consumeIfPresent("-") }
-      guard digits() > 0 else { throw failure("digits are missing in an exponent") }
+      guard skipDigits() > 0 else { throw failure("expected a digit in exponent") }
     }
     return .number(text: String(decoding: bytes[start..<position], as: UTF8.self))
   }
 
-  private mutating func text() throws(JSONError) -> String {
+  private mutating func parseString() throws(JSONError) -> String {
     position += 1
     var result: [UInt8] = []
     while let byte = next {
@@ -127,23 +129,23 @@ private struct JSONReader {
       case UInt8(ascii: "\""):
         position += 1
         guard let text = String(validating: result, as: UTF8.self) else {
-          throw failure("a text is not UTF-8")
+          throw failure("invalid UTF-8 in string")
         }
         return text
       case UInt8(ascii: "\\"):
         position += 1
-        try escape(into: &result)
-      case ..<32: throw failure("a text holds a control character")
+        try parseEscape(into: &result)
+      case ..<32: throw failure("unescaped control character in string")
       default:
         result.append(byte)
         position += 1
       }
     }
-    throw failure("a text does not end")
+    throw failure("unterminated string")
   }
 
-  private mutating func escape(into result: inout [UInt8]) throws(JSONError) {
-    guard let byte = next else { throw failure("a text does not end") }
+  private mutating func parseEscape(into result: inout [UInt8]) throws(JSONError) {
+    guard let byte = next else { throw failure("unterminated string") }
     position += 1
     switch byte {
     case UInt8(ascii: "\""), UInt8(ascii: "\\"), UInt8(ascii: "/"): result.append(byte)
@@ -152,30 +154,30 @@ private struct JSONReader {
     case UInt8(ascii: "n"): result.append(10)
     case UInt8(ascii: "r"): result.append(13)
     case UInt8(ascii: "t"): result.append(9)
-    case UInt8(ascii: "u"): result += String(Character(try scalar())).utf8
-    default: throw failure("an escape is unknown")
+    case UInt8(ascii: "u"): result += String(Character(try parseUnicodeEscape())).utf8
+    default: throw failure("invalid escape sequence")
     }
   }
 
-  /// Takes what follows `\u`: four digits, or two times four for a character beyond the first 65 536.
-  private mutating func scalar() throws(JSONError) -> Unicode.Scalar {
-    let first = UInt32(try codeUnit())
+  /// Parses the four hex digits after `\u`, plus a second escape if they start a surrogate pair.
+  private mutating func parseUnicodeEscape() throws(JSONError) -> Unicode.Scalar {
+    let first = UInt32(try parseCodeUnit())
     if let scalar = Unicode.Scalar(first) { return scalar }
     guard first < 0xDC00, consumeIfPresent("\\"), consumeIfPresent("u") else {
-      throw failure("half a character")
+      throw failure("unpaired UTF-16 surrogate")
     }
-    let second = UInt32(try codeUnit())
+    let second = UInt32(try parseCodeUnit())
     guard (0xDC00...0xDFFF).contains(second),
       let scalar = Unicode.Scalar(0x10000 + (first - 0xD800) << 10 + (second - 0xDC00))
-    else { throw failure("half a character") }
+    else { throw failure("unpaired UTF-16 surrogate") }
     return scalar
   }
 
-  private mutating func codeUnit() throws(JSONError) -> UInt16 {
+  private mutating func parseCodeUnit() throws(JSONError) -> UInt16 {
     var unit: UInt16 = 0
     for _ in 0..<4 {
       guard let digit = next.flatMap(UInt8.init(hexadecimalDigit:)) else {
-        throw failure("four hexadecimal digits belong to \\u")
+        throw failure("expected four hexadecimal digits after \\u")
       }
       unit = unit << 4 | UInt16(digit)
       position += 1
@@ -185,7 +187,7 @@ private struct JSONReader {
 }
 
 extension UInt8 {
-  /// The value of a hexadecimal digit.
+  /// Parses an ASCII hexadecimal digit.
   package init?(hexadecimalDigit digit: UInt8) {
     switch digit {
     case 48...57: self = digit - 48

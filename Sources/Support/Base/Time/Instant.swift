@@ -1,7 +1,7 @@
-/// A moment on one machine's monotonic clock, in nanoseconds.
+/// A point in time on the local monotonic clock, in nanoseconds.
 ///
-/// Instants of two machines, or of two starts of one, cannot be compared. Arithmetic stops at the ends
-/// of the range instead of trapping: a clock that misbehaves must not end the node.
+/// Instants aren't comparable across machines or reboots. Arithmetic saturates instead of trapping,
+/// so a faulty clock can't crash the node.
 @usableFromInline
 package struct Instant: Hashable, Comparable, Sendable {
   @usableFromInline
@@ -10,7 +10,7 @@ package struct Instant: Hashable, Comparable, Sendable {
   @inlinable
   package init(nanoseconds: UInt64) { self.nanoseconds = nanoseconds }
 
-  /// A moment that never comes.
+  /// The latest representable instant, used when there is no deadline.
   @inlinable
   package static var distantFuture: Instant { Instant(nanoseconds: .max) }
 
@@ -19,20 +19,20 @@ package struct Instant: Hashable, Comparable, Sendable {
     left.nanoseconds < right.nanoseconds
   }
 
-  /// The moment `nanoseconds` later.
+  /// Returns the instant `nanoseconds` after this one.
   @inlinable
   package func advanced(byNanoseconds nanoseconds: UInt64) -> Instant {
     let (sum, overflow) = self.nanoseconds.addingReportingOverflow(nanoseconds)
     return Instant(nanoseconds: overflow ? .max : sum)
   }
 
-  /// The moment `duration` later; a negative duration counts as none.
+  /// Returns the instant `duration` after this one, treating a negative duration as zero.
   @inlinable
   package func advanced(by duration: Duration) -> Instant {
     advanced(byNanoseconds: duration.wholeNanoseconds)
   }
 
-  /// How many nanoseconds have passed since `earlier`, or 0 if it is later than this.
+  /// Returns the nanoseconds elapsed since `earlier`, or 0 if `earlier` is after this instant.
   @inlinable
   package func nanoseconds(since earlier: Instant) -> UInt64 {
     nanoseconds > earlier.nanoseconds ? nanoseconds - earlier.nanoseconds : 0
@@ -40,7 +40,7 @@ package struct Instant: Hashable, Comparable, Sendable {
 }
 
 extension Duration {
-  /// The duration in nanoseconds, held within 0 and `UInt64.max`.
+  /// The duration in nanoseconds, clamped to the range of `UInt64`.
   @inlinable
   package var wholeNanoseconds: UInt64 {
     let (seconds, attoseconds) = components

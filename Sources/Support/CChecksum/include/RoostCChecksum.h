@@ -1,7 +1,7 @@
-// CRC-32C (Castagnoli) by the processor's own instruction, where there is one.
+// Hardware-accelerated CRC-32C (Castagnoli) and related memory utilities.
 //
-// A pure function of its bytes: it makes no system call and keeps no state, so pure modules may use it.
-// The table version in Swift gives the same answers everywhere else.
+// These functions are stateless and make no system calls, so deterministic modules may use them.
+// Other CPUs use the equivalent table-driven implementation in Swift.
 
 #ifndef ROOST_CCHECKSUM_H
 #define ROOST_CCHECKSUM_H
@@ -10,13 +10,13 @@
 #include <stdint.h>
 #include <string.h>
 
-/// Asks the processor to bring `count` bytes near, before they are needed; nothing else happens, wherever they are.
+/// Prefetches `count` bytes into the CPU cache. The address doesn't have to be valid.
 static inline void roost_prefetch(const void *start, size_t count) {
   const char *bytes = (const char *)start;
   for (size_t offset = 0; offset < count; offset += 64) __builtin_prefetch(bytes + offset, 1, 3);
 }
 
-/// Whether all bytes are 0: fast in debug builds too, where a loop in Swift is not.
+/// Returns whether every byte is zero. Unlike a Swift loop, this is fast in debug builds.
 static inline int roost_is_zero(const uint8_t *bytes, size_t count) {
   while (count >= 8) {
     uint64_t word;
@@ -35,10 +35,10 @@ static inline int roost_is_zero(const uint8_t *bytes, size_t count) {
 
 #if defined(__x86_64__)
 
-/// Whether this processor has the instruction.
+/// Returns whether the CPU supports the CRC32 instruction.
 static inline int roost_crc32c_available(void) { return __builtin_cpu_supports("sse4.2"); }
 
-/// Goes on with the checksum register `crc` over `count` bytes; no inversion at either end.
+/// Updates `crc` with `count` bytes, without the initial or final inversion.
 __attribute__((target("sse4.2"))) static inline uint32_t roost_crc32c_update(
     uint32_t crc, const uint8_t *bytes, size_t count) {
   uint64_t state = crc;
@@ -57,8 +57,10 @@ __attribute__((target("sse4.2"))) static inline uint32_t roost_crc32c_update(
   return (uint32_t)state;
 }
 
-/// Goes on with four registers over `count` bytes each, which start `stride` bytes apart: the instruction has a
-/// latency of three cycles and another can start in each, so four take hardly longer than one.
+/// Updates four CRCs from blocks of `count` bytes that start `stride` bytes apart.
+///
+/// The instruction has a three-cycle latency but can issue every cycle, so four interleaved streams
+/// take little longer than one.
 __attribute__((target("sse4.2"))) static inline void roost_crc32c_update_four(
     uint32_t crc[4], const uint8_t *bytes, size_t stride, size_t count) {
   uint64_t first = crc[0], second = crc[1], third = crc[2], fourth = crc[3];

@@ -1,9 +1,9 @@
-// What each system does in its own way, and what Swift's Glibc module does not show.
+// Thin wrappers for system calls that differ between platforms or that Swift doesn't import.
 //
-// Declarations of thin wrappers, without state and without decisions. Linux.c and Darwin.c hold one body each, POSIX.c holds
-// what both systems share. Like the calls that they wrap, they answer -1 and set errno where they fail. Only `Platform`
-// imports this. The header includes nothing of the system's, since the Glibc module sees some of those headers with other
-// definitions.
+// Linux.c and Darwin.c contain the platform-specific implementations, and POSIX.c contains the
+// shared ones. Unless otherwise noted, functions return -1 and set errno on failure. This header
+// avoids including system headers because the Glibc module imports some of them with different
+// feature macros.
 
 #ifndef ROOST_CSYSTEM_H
 #define ROOST_CSYSTEM_H
@@ -11,67 +11,70 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/// A stream socket that does not block and does not outlive an exec.
+/// Creates a nonblocking, close-on-exec stream socket.
 int roost_stream_socket(int family);
 
-/// A datagram socket that does not outlive an exec.
+/// Creates a close-on-exec datagram socket.
 int roost_datagram_socket(int family);
 
-/// `accept4`: the connection does not block and does not outlive an exec.
+/// Accepts a connection as a nonblocking, close-on-exec socket.
 int roost_accept(int listener);
 
-/// Fills `bytes` from the kernel's generator; up to 256 bytes come whole.
+/// Fills `bytes` from the kernel's RNG. Reads of up to 256 bytes are never short.
 long roost_random(void *bytes, size_t count);
 
-/// Starts a thread that nobody waits for; answers 0 or the number of the error.
+/// Starts a detached thread. Returns 0 or an error number.
 int roost_start_thread(void *(*body)(void *), void *argument);
 
-/// Names the calling thread for `ps`, `top` and debuggers; cut at 15 bytes.
+/// Names the calling thread for `ps`, `top`, and debuggers. Linux truncates the name to 15 bytes.
 void roost_name_thread(const char *name);
 
-/// Lowers the priority of the calling thread to a third of the others'.
-void roost_give_way(void);
+/// Lowers the calling thread's priority to about a third of the default CPU share.
+void roost_lower_thread_priority(void);
 
-/// Keeps memory that is freed in this process, and has one heap for all threads, with large pages for its first bytes.
-void roost_keep_memory(size_t byte_count);
+/// Configures the allocator to retain freed memory, use a single arena, and back up to `byte_count`
+/// bytes of the heap with huge pages.
+void roost_retain_freed_memory(size_t byte_count);
 
-/// Hands freed memory back to the system, where the allocator can do that.
-void roost_return_memory(void);
+/// Returns unused heap memory to the operating system, if the allocator supports it.
+void roost_release_free_memory(void);
 
-/// Frees what a file without a name takes, in small steps, if nobody else has it open; the file is open for writing.
+/// Incrementally truncates an unlinked file unless it's open elsewhere. `file` must be writable.
 void roost_free_file(int file);
 
-/// Opens a file anew for writing that has no name any more; -1 if it has one, or where that can't be done.
-int roost_open_nameless(int file);
+/// Reopens an unlinked file for writing. Returns -1 if it's still linked or can't be reopened.
+int roost_reopen_unlinked(int file);
 
-/// Makes this process the parent of whatever its children leave behind (a subreaper), where the system has that.
+/// Makes this process a subreaper for its orphaned descendants, where supported.
 int roost_adopt_orphans(void);
 
-/// Starts a program that is looked for on the PATH; answers 0 or the number of the error.
+/// Spawns a program, searching for it in PATH. Returns 0 or an error number.
 ///
-/// The child handles and blocks no signal. It begins a process group if `own_group` is set, and finds `passed` (-1: nothing)
-/// under the number `place`.
-int roost_spawn(char *const *words, int own_group, int passed, int place, int *process);
+/// The child starts with default signal handling and an empty signal mask. It leads a new process
+/// group if `new_group` is set. Unless `parent_fd` is -1, the child inherits it as `child_fd`.
+int roost_spawn(char *const *argv, int new_group, int parent_fd, int child_fd, int *process);
 
-/// Starts a command of the shell and answers a stream of what it prints, or null; Swift may not call `popen` on macOS.
+/// Runs a shell command and returns its output stream, or null on failure. This wraps `popen`,
+/// which is unavailable in Swift on macOS.
 void *roost_command_start(const char *command);
 
-/// Reads up to the end of a line, at most so many bytes with a terminator; 0 at the end of the stream.
+/// Reads a line of at most `byte_count` bytes, including the null terminator. Returns 0 at EOF.
 int roost_command_read(void *stream, char *line, int byte_count);
 
-/// Waits for the command's end and answers its wait status.
+/// Waits for the command to exit and returns its wait status.
 int roost_command_end(void *stream);
 
-/// Writes the path of the running program, with its terminator.
+/// Stores the null-terminated path of the running executable in `path`.
 int roost_program_path(char *path, uint32_t byte_count);
 
-/// How many descriptors this process may have open.
+/// Returns the soft limit on open file descriptors.
 uint64_t roost_descriptor_limit(void);
 
-/// Asks for as many descriptors as this user may ever have.
+/// Raises the soft limit on open file descriptors as high as permitted.
 int roost_raise_descriptor_limit(void);
 
-/// An event as a descriptor: readable from raise to clear. A signal handler may raise it.
+/// Creates an event descriptor, which is readable once raised until it's cleared. Raising it is
+/// async-signal-safe.
 int roost_event_create(void);
 void roost_event_raise(int event);
 void roost_event_clear(int event);
@@ -85,29 +88,30 @@ enum {
   ROOST_CAN_READ = 1,
   ROOST_CAN_WRITE = 2,
   ROOST_IS_BROKEN = 4,
-  /// Tells each change once (edge-triggered).
-  ROOST_CHANGES = 8,
+  /// Requests edge-triggered notifications.
+  ROOST_EDGE_TRIGGERED = 8,
 };
 
-/// What one descriptor is ready for: flags of the enum above.
+/// A readiness event. `flags` is a combination of the constants above.
 struct roost_ready {
   uint64_t token;
   uint32_t flags;
 };
 
-/// What waits for many descriptors at once: epoll or kqueue.
+/// Creates an epoll or kqueue instance.
 int roost_poller_create(void);
 
-/// Watches a descriptor for the given flags; breaks are told too.
+/// Adds or modifies a descriptor's registration. Hangups and errors are also reported.
 int roost_poller_watch(int poller, int operation, int descriptor, uint32_t flags, uint64_t token);
 
-/// Waits up to `milliseconds` (-1: for ever) and fills at most `limit` places, 256 at the most.
+/// Waits up to `milliseconds`, or indefinitely if -1, and returns the number of events stored in
+/// `ready`, which is at most min(`limit`, 256).
 int roost_poller_wait(int poller, struct roost_ready *ready, int limit, int milliseconds);
 
-/// How many bytes of a socket's stream the other side has not acknowledged; 0 if that can't be told.
+/// Returns the number of sent bytes that the peer hasn't acknowledged, or 0 if unknown.
 int roost_unacknowledged_bytes(int descriptor);
 
-/// Waits until a descriptor can be read, at most so long; 1 if it can, 0 if the time is over.
+/// Waits up to `nanoseconds` for a descriptor. Returns 1 if it's readable, or 0 on timeout.
 int roost_wait_readable(int descriptor, uint64_t nanoseconds);
 
 enum {
@@ -117,38 +121,40 @@ enum {
   ROOST_FILE_DIRECT = 8,
 };
 
-/// Opens a file in a directory, for its owner alone; DIRECT goes past the page cache.
+/// Opens a file relative to `directory`. New files get mode 0600, and `ROOST_FILE_DIRECT` bypasses
+/// the page cache.
 int roost_open_file(int directory, const char *name, uint32_t flags);
 
-/// Reserves space for the first bytes of a file, without writing them; not every file system can.
+/// Preallocates the first `byte_count` bytes of a file. Not all file systems support this.
 int roost_reserve_file(int descriptor, uint64_t byte_count);
 
-/// Makes a file's content and length durable.
+/// Flushes a file's data and size to stable storage.
 int roost_sync_content(int descriptor);
 
-/// Makes all of a file or a directory durable.
+/// Flushes a file or directory, including all metadata, to stable storage.
 int roost_sync(int descriptor);
 
-/// Lets the kernel read a file into the page cache beside what else is done.
+/// Starts reading a file into the page cache in the background.
 void roost_prefetch_file(int descriptor);
 
-/// Reads what the page cache holds, without waiting for the disk: fewer bytes, or -1, if it does not hold all. Where a system or a
-/// file system can't tell, it reads, and waits if need be.
+/// Reads from the page cache without blocking, returning a short count or -1 on a cache miss. Falls
+/// back to a blocking read where cache-only reads aren't supported.
 long roost_read_cached(int descriptor, void *buffer, size_t size, uint64_t offset);
 
-/// Forgets what the page cache holds of a file.
+/// Evicts a file from the page cache.
 void roost_drop_cache(int descriptor);
 
-/// What tells a file from its copies: its inode, and when it was made in nanoseconds since 1970, 0 if that is not recorded.
+/// Gets the inode number and birth time, which distinguish a file from its copies. The birth time
+/// is in nanoseconds since the Unix epoch, or 0 if unavailable.
 int roost_file_identity(int descriptor, uint64_t *inode, uint64_t *birth);
 
-/// An io_uring with its queues mapped; the fields are for IOUring.c alone. Only Linux has it: elsewhere none can be opened.
+/// An io_uring instance and its mapped queues (Linux only). The fields are private to IOUring.c.
 struct roost_ring {
   int descriptor;
   void *queues;
   size_t queues_size;
-  void *places;
-  size_t places_size;
+  void *sqes;
+  size_t sqes_size;
   uint32_t *submit_head;
   uint32_t *submit_tail;
   uint32_t *submit_array;
@@ -160,20 +166,20 @@ struct roost_ring {
   void *completions;
 };
 
-/// Makes a ring that signals `eventfd` (-1: nobody) at each completion. It takes nothing before it is enabled.
+/// Creates a disabled ring that signals `eventfd` on each completion. Pass -1 for no notifications.
 int roost_ring_open(struct roost_ring *ring, uint32_t entries, int eventfd);
 
-/// Lets the ring take work; from now on only the calling thread may use it.
+/// Enables the ring. Only the calling thread may use it afterward.
 int roost_ring_enable(struct roost_ring *ring);
 
-/// Starts a write that is on the medium when it completes. Where it fails the kernel does not have the write.
+/// Submits a write that is durable on completion. On failure, the write isn't queued.
 int roost_ring_write(struct roost_ring *ring, int descriptor, const void *bytes, uint32_t count,
-                     uint64_t offset, uint64_t number);
+                     uint64_t offset, uint64_t user_data);
 
-/// Takes one completion, and waits for one if asked; 1 if there was one, else 0.
+/// Dequeues a completion, blocking if `wait` is set. Returns 1 on success, or 0 if there is none.
 ///
-/// While the kernel has nothing to tell it makes no system call, unless it is to wait.
-int roost_ring_reap(struct roost_ring *ring, int wait, uint64_t *number, int32_t *result);
+/// A nonblocking call makes no system call unless the kernel has completions pending.
+int roost_ring_reap(struct roost_ring *ring, int wait, uint64_t *user_data, int32_t *result);
 
 void roost_ring_close(struct roost_ring *ring);
 

@@ -1,42 +1,45 @@
-/// Decides whether a thread that finds nothing to do looks again for a while before it sleeps.
+/// Decides whether an idle thread should busy-poll briefly before blocking.
 ///
-/// To be woken costs a thread tens of microseconds, above all on a virtual machine whose processor has gone to sleep too; to look again
-/// costs processor time. So it pays where waits are short, and the last waits tell whether they are. Between two looks the thread yields.
-/// Where somebody else has long work for the processor that gives a whole slice away, so nobody spins there for a while.
+/// Waking a blocked thread takes tens of microseconds, especially on a virtual machine with an idle
+/// CPU. Busy polling avoids that latency at the cost of CPU time, so it's used only when recent
+/// waits have been short.
+///
+/// The thread yields between polls. If the CPU is contended, a yield can cost an entire time slice,
+/// so the policy backs off after a slow yield.
 package struct BusyPollPolicy: Sendable {
-  /// A yield that took longer met somebody with long work.
-  private static let longYield: UInt64 = 1_000_000
+  /// The yield duration, in nanoseconds, above which the CPU is considered contended.
+  private static let slowYieldThreshold: UInt64 = 1_000_000
   private static let initialBackoff: UInt64 = 10_000_000
   private static let maxBackoff: UInt64 = 1_000_000_000
 
-  /// How long one wait is spent looking, in nanoseconds; 0: never.
+  /// The maximum time to busy-poll per wait, in nanoseconds, or 0 to disable busy polling.
   package let limit: UInt64
-  /// A mean of the last waits, of which the newest count most.
-  private var typicalWait: UInt64
+  /// An exponentially weighted moving average of recent wait times.
+  private var averageWait: UInt64
   private var resumesAt: UInt64 = 0
   private var backoff = BusyPollPolicy.initialBackoff
 
   package init(limit: Duration) {
     let (seconds, attoseconds) = limit.components
     self.limit = UInt64(clamping: seconds * 1_000_000_000 + attoseconds / 1_000_000_000)
-    // Nobody spins before there was something to do.
-    typicalWait = self.limit * 16
+    // Start with a high average so that busy polling stays off until there is traffic.
+    averageWait = self.limit * 16
   }
 
-  /// Whether the wait that begins at `now` is most likely short, and the processor free.
+  /// Returns whether recent waits have been short and no backoff is in effect.
   package func shouldPoll(at now: UInt64) -> Bool {
-    typicalWait < limit * 2 && now >= resumesAt
+    averageWait < limit * 2 && now >= resumesAt
   }
 
-  /// Takes note of a wait, whether it was slept or spent looking.
+  /// Records the duration of a wait, including any time spent busy polling.
   package mutating func didWait(_ nanoseconds: UInt64) {
-    typicalWait = (typicalWait * 3 + min(nanoseconds, limit * 16)) / 4
+    averageWait = (averageWait * 3 + min(nanoseconds, limit * 16)) / 4
   }
 
-  /// Takes note of how long a yield took that ended at `now`; false if nobody should look again for a while.
+  /// Records a yield that ended at `now` and returns whether to keep polling.
   package mutating func didYield(_ nanoseconds: UInt64, at now: UInt64) -> Bool {
-    guard nanoseconds > Self.longYield else { return true }
-    // Each pause is twice as long as the one before, unless that was long ago.
+    guard nanoseconds > Self.slowYieldThreshold else { return true }
+    // Back off exponentially, resetting after a long period without contention.
     backoff =
       now > resumesAt + Self.maxBackoff ? Self.initialBackoff : min(backoff * 2, Self.maxBackoff)
     resumesAt = now + backoff

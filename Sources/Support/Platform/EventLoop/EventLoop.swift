@@ -2,67 +2,70 @@ import RoostCSystem
 import RoostLibc
 import Synchronization
 
-/// What a descriptor is ready for.
+/// An I/O readiness event for a file descriptor.
 package struct Readiness: Sendable {
-  /// The number under which the descriptor was registered.
+  /// The token that the descriptor was registered with.
   package let token: UInt64
   package let canRead: Bool
   package let canWrite: Bool
-  /// The connection broke; a read or a write says how.
+  /// Whether a hangup or error occurred, which the next read or write reports.
   package let isBroken: Bool
 }
 
-/// What the loop drives: it is told what is ready, and says when it wants to be called again.
+/// A handler that an event loop calls on every iteration.
 package protocol LoopDriver: AnyObject, Sendable {
-  /// Takes one turn on the loop's thread, and answers the next deadline in monotonic nanoseconds.
+  /// Runs one turn on the event loop thread.
   ///
-  /// The turn is also called when a deadline has passed or jobs have run; `ready` may be empty. Answers nil to
-  /// end the loop.
+  /// Expired deadlines and executor jobs also trigger a turn.
+  ///
+  /// - Parameter ready: The readiness events, which may be empty.
+  /// - Returns: The next deadline in monotonic nanoseconds, or `nil` to stop the loop.
   func turn(ready: [Readiness]) -> UInt64?
 }
 
-/// One thread that waits for descriptors, deadlines and jobs, and the executor of an actor that lives on it.
+/// A single-threaded event loop that also serves as an actor's serial executor.
 ///
-/// A turn of the loop: wait; run the jobs that other threads have handed in; let the driver read, step and
-/// write. Everything that the driver owns is touched by this thread alone, so none of it has a lock; the
-/// mailbox of jobs is the one place where threads meet.
+/// Each turn waits for I/O or a deadline, runs the jobs enqueued by other threads, and then calls
+/// the driver. The driver's state is confined to the loop's thread and needs no locking. Other
+/// threads submit work only through the mailbox.
 package final class EventLoop: SerialExecutor {
   private struct Mailbox {
     var jobs: [UnownedJob] = []
-    /// Set while a wake-up is on its way, so that a burst of jobs costs one.
-    var isAwake = false
-    /// Who runs the jobs.
+    /// Whether a wakeup has already been signaled, so that a burst of jobs needs only one.
+    var isWakeupPending = false
+    /// The thread responsible for running jobs.
     var runner = Runner.loop
   }
 
   private enum Runner {
     case loop
-    /// The loop has ended; a job that still comes gets a thread that ends with it.
-    case nobody
-    case lateThread
+    /// The loop has stopped, so the next job starts a temporary fallback thread.
+    case idle
+    case fallbackThread
   }
 
   private static let mailboxToken = UInt64.max
 
   private let poller: Descriptor
-  private let wakeUps: Signal
+  private let wakeupSignal: Signal
   private let mailbox = Mutex(Mailbox())
-  /// The thread that runs jobs now, or did so last.
+  /// The ID of the thread that is running jobs, or that ran them most recently.
   private let thread = Atomic<UInt>(0)
   private let isStopping = Atomic(false)
   private let spinLimit: Duration
 
-  /// A loop that looks again for as long as `spinLimit` before it sleeps, while work comes that fast.
+  /// Creates an event loop that, under load, busy-polls for up to `spinLimit` before blocking.
   package init(spinLimit: Duration = .zero) throws(SystemError) {
     self.spinLimit = spinLimit
     let poller = roost_poller_create()
-    guard poller >= 0 else { throw SystemError("make a poller") }
+    guard poller >= 0 else { throw SystemError("create poller") }
     self.poller = Descriptor(adopting: poller)
-    wakeUps = try Signal()
-    try register(wakeUps.descriptor, token: Self.mailboxToken)
+    wakeupSignal = try Signal()
+    try register(wakeupSignal.descriptor, token: Self.mailboxToken)
   }
 
-  /// Starts the loop's thread, which ends when the driver wants no further turn.
+  /// Starts the event loop thread, which exits when the driver returns `nil` or the loop is
+  /// stopped.
   package func start(
     named name: String,
     driving driver: any LoopDriver
@@ -70,7 +73,7 @@ package final class EventLoop: SerialExecutor {
     try Thread.start(named: name) { self.run(driver) }
   }
 
-  /// Watches a descriptor for reading, and for writing if asked.
+  /// Registers a descriptor for level-triggered read events and, optionally, write events.
   package func register(
     _ descriptor: Int32,
     token: UInt64,
@@ -79,22 +82,23 @@ package final class EventLoop: SerialExecutor {
     try control(ROOST_WATCH_ADD, descriptor, token: token, reading: true, writing: forWriting)
   }
 
-  /// Watches a descriptor for reading and writing, and tells each change once.
+  /// Registers a descriptor for edge-triggered read and write events.
   ///
-  /// Whoever is told reads until nothing is left, now or later; nothing has to be registered anew.
-  package func registerForChanges(_ descriptor: Int32, token: UInt64) throws(SystemError) {
-    let flags = UInt32(ROOST_CAN_READ | ROOST_CAN_WRITE | ROOST_CHANGES)
+  /// After an event, the caller must eventually drain the descriptor. The registration never needs
+  /// to be rearmed.
+  package func registerEdgeTriggered(_ descriptor: Int32, token: UInt64) throws(SystemError) {
+    let flags = UInt32(ROOST_CAN_READ | ROOST_CAN_WRITE | ROOST_EDGE_TRIGGERED)
     let result = roost_poller_watch(
-      poller.number,
+      poller.rawValue,
       Int32(ROOST_WATCH_ADD),
       descriptor,
       flags,
       token
     )
-    guard result == 0 else { throw SystemError("watch a descriptor") }
+    guard result == 0 else { throw SystemError("register descriptor with poller") }
   }
 
-  /// Changes what a registered descriptor is watched for.
+  /// Updates the interest set of a registered descriptor.
   package func update(
     _ descriptor: Int32,
     token: UInt64,
@@ -113,27 +117,31 @@ package final class EventLoop: SerialExecutor {
   ) throws(SystemError) {
     let flags = (reading ? ROOST_CAN_READ : 0) | (writing ? ROOST_CAN_WRITE : 0)
     let result = roost_poller_watch(
-      poller.number,
+      poller.rawValue,
       Int32(operation),
       descriptor,
       UInt32(flags),
       token
     )
     guard result == 0 else {
-      throw SystemError("watch a descriptor")
+      throw SystemError("register descriptor with poller")
     }
   }
 
-  /// Makes the loop take a turn soon; from any thread.
+  /// Schedules a turn.
+  ///
+  /// This method is thread-safe.
   package func wakeUp() {
-    let wakes = mailbox.withLock { mailbox in
-      defer { mailbox.isAwake = true }
-      return !mailbox.isAwake
+    let needsWakeup = mailbox.withLock { mailbox in
+      defer { mailbox.isWakeupPending = true }
+      return !mailbox.isWakeupPending
     }
-    if wakes { wakeUps.raise() }
+    if needsWakeup { wakeupSignal.raise() }
   }
 
-  /// Ends the loop without another turn; from any thread.
+  /// Stops the loop without starting another turn.
+  ///
+  /// This method is thread-safe.
   package func stop() {
     isStopping.store(true, ordering: .releasing)
     wakeUp()
@@ -141,13 +149,13 @@ package final class EventLoop: SerialExecutor {
 
   private func run(_ driver: any LoopDriver) {
     thread.store(Thread.current, ordering: .releasing)
-    var places = [roost_ready](repeating: roost_ready(), count: 256)
+    var events = [roost_ready](repeating: roost_ready(), count: 256)
     var ready: [Readiness] = []
     ready.reserveCapacity(256)
     var deadline: UInt64 = 0
     var busyPoll = BusyPollPolicy(limit: spinLimit)
     while true {
-      wait(until: deadline, busyPoll: &busyPoll, in: &places, into: &ready)
+      wait(until: deadline, busyPoll: &busyPoll, in: &events, into: &ready)
       runJobs()
       guard !isStopping.load(ordering: .acquiring), let next = driver.turn(ready: ready) else {
         break
@@ -157,35 +165,35 @@ package final class EventLoop: SerialExecutor {
     drainJobs()
   }
 
-  /// Runs what has come, and from then on leaves later jobs to threads of their own.
+  /// Runs all pending jobs and arranges for later ones to run on a fallback thread.
   ///
-  /// Calls of an actor whose loop has ended must not wait for ever.
+  /// Without the fallback, calls to an actor whose loop has stopped would hang forever.
   private func drainJobs() {
     var isDone = false
     while !isDone {
       runJobs()
       isDone = mailbox.withLock { mailbox in
-        if mailbox.jobs.isEmpty { mailbox.runner = .nobody }
+        if mailbox.jobs.isEmpty { mailbox.runner = .idle }
         return mailbox.jobs.isEmpty
       }
     }
   }
 
-  private func startLateThread() {
+  private func startFallbackThread() {
     do throws(SystemError) {
       try Thread.start(named: "roost-late") {
         self.thread.store(Thread.current, ordering: .releasing)
         self.drainJobs()
       }
     } catch {
-      preconditionFailure("a process can start one thread more: \(error)")
+      preconditionFailure("failed to start fallback executor thread: \(error)")
     }
   }
 
   private func wait(
     until deadline: UInt64,
     busyPoll: inout BusyPollPolicy,
-    in places: inout [roost_ready],
+    in events: inout [roost_ready],
     into ready: inout [Readiness]
   ) {
     ready.removeAll(keepingCapacity: true)
@@ -193,43 +201,43 @@ package final class EventLoop: SerialExecutor {
     let milliseconds = Self.milliseconds(from: start, until: deadline)
     var count: Int32 = 0
     if milliseconds != 0, busyPoll.shouldPoll(at: start) {
-      count = spin(from: start, until: deadline, busyPoll: &busyPoll, in: &places)
+      count = spin(from: start, until: deadline, busyPoll: &busyPoll, in: &events)
     }
-    if count == 0 { count = poll(milliseconds, in: &places) }
+    if count == 0 { count = poll(milliseconds, in: &events) }
     busyPoll.didWait(SystemClock.monotonicNanoseconds() - start)
     guard count > 0 else {
-      precondition(count == 0 || errno == EINTR, "to wait fails by interruption alone")
+      precondition(count == 0 || errno == EINTR, "poll failed with errno \(errno)")
       return
     }
-    for place in places.prefix(Int(count)) {
-      if place.token == Self.mailboxToken {
-        wakeUps.clear()
+    for event in events.prefix(Int(count)) {
+      if event.token == Self.mailboxToken {
+        wakeupSignal.clear()
         continue
       }
       ready.append(
         Readiness(
-          token: place.token,
-          canRead: Int(place.flags) & ROOST_CAN_READ != 0,
-          canWrite: Int(place.flags) & ROOST_CAN_WRITE != 0,
-          isBroken: Int(place.flags) & ROOST_IS_BROKEN != 0
+          token: event.token,
+          canRead: Int(event.flags) & ROOST_CAN_READ != 0,
+          canWrite: Int(event.flags) & ROOST_CAN_WRITE != 0,
+          isBroken: Int(event.flags) & ROOST_IS_BROKEN != 0
         )
       )
     }
   }
 
-  /// Looks again and again for a while; answers how many places it filled.
+  /// Busy-polls for a limited time and returns the number of events received.
   private func spin(
     from start: UInt64,
     until deadline: UInt64,
     busyPoll: inout BusyPollPolicy,
-    in places: inout [roost_ready]
+    in events: inout [roost_ready]
   ) -> Int32 {
     let end = min(deadline, start + busyPoll.limit)
     var now = start
     while true {
-      let count = poll(0, in: &places)
+      let count = poll(0, in: &events)
       guard count == 0, now < end else { return count }
-      // Others may need this processor, the sender of what is waited for among them.
+      // Yield, because the thread that produces the next event may be waiting for this CPU.
       sched_yield()
       let before = now
       now = SystemClock.monotonicNanoseconds()
@@ -237,11 +245,11 @@ package final class EventLoop: SerialExecutor {
     }
   }
 
-  private func poll(_ milliseconds: Int32, in places: inout [roost_ready]) -> Int32 {
-    // SAFETY: the call fills at most `count` places.
-    unsafe places.withUnsafeMutableBufferPointer { buffer in
+  private func poll(_ milliseconds: Int32, in events: inout [roost_ready]) -> Int32 {
+    // SAFETY: the call writes at most `buffer.count` events.
+    unsafe events.withUnsafeMutableBufferPointer { buffer in
       unsafe roost_poller_wait(
-        poller.number,
+        poller.rawValue,
         buffer.baseAddress,
         Int32(buffer.count),
         milliseconds
@@ -249,7 +257,7 @@ package final class EventLoop: SerialExecutor {
     }
   }
 
-  /// The waiting time for the system's call: rounded up, since to wake too early is to spin.
+  /// Returns the poll timeout, rounded up so that the loop doesn't wake early and spin.
   private static func milliseconds(from now: UInt64, until deadline: UInt64) -> Int32 {
     guard deadline != .max else { return -1 }
     guard deadline > now else { return 0 }
@@ -259,7 +267,7 @@ package final class EventLoop: SerialExecutor {
   private func runJobs() {
     while true {
       let jobs = mailbox.withLock { mailbox in
-        mailbox.isAwake = false
+        mailbox.isWakeupPending = false
         defer { mailbox.jobs.removeAll() }
         return mailbox.jobs
       }
@@ -272,14 +280,14 @@ package final class EventLoop: SerialExecutor {
 
   package func enqueue(_ job: consuming ExecutorJob) {
     let job = UnownedJob(job)
-    let (wakes, startsThread) = mailbox.withLock { mailbox in
+    let (needsWakeup, needsThread) = mailbox.withLock { mailbox in
       mailbox.jobs.append(job)
-      let startsThread = mailbox.runner == .nobody
-      if startsThread { mailbox.runner = .lateThread }
-      defer { mailbox.isAwake = true }
-      return (!mailbox.isAwake, startsThread)
+      let needsThread = mailbox.runner == .idle
+      if needsThread { mailbox.runner = .fallbackThread }
+      defer { mailbox.isWakeupPending = true }
+      return (!mailbox.isWakeupPending, needsThread)
     }
-    if startsThread { startLateThread() } else if wakes { wakeUps.raise() }
+    if needsThread { startFallbackThread() } else if needsWakeup { wakeupSignal.raise() }
   }
 
   package func asUnownedSerialExecutor() -> UnownedSerialExecutor {
@@ -287,12 +295,12 @@ package final class EventLoop: SerialExecutor {
   }
 
   package func checkIsolated() {
-    precondition(isOnLoop, "this runs on the loop's thread alone")
+    precondition(isOnLoop, "must be called on the event loop thread")
   }
 
   package func isIsolatingCurrentContext() -> Bool? { isOnLoop }
 
-  /// Whether the caller runs on the loop's thread.
+  /// Whether the caller is running on the event loop thread.
   package var isOnLoop: Bool {
     thread.load(ordering: .acquiring) == Thread.current
   }

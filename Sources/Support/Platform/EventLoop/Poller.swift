@@ -1,21 +1,21 @@
 import RoostCSystem
 import RoostLibc
 
-/// Waits for descriptors on the thread that asks, to the microsecond.
+/// A poller that blocks the calling thread and supports microsecond timeouts.
 ///
-/// For programs that own their thread and have a schedule to keep. What lives on a thread of its own and is
-/// called from others uses ``EventLoop``.
+/// Use this in programs that run their own loop and need precise timing. For a dedicated thread
+/// that accepts work from other threads, use ``EventLoop``.
 package final class Poller {
   private let poller: Descriptor
   private var events = [roost_ready](repeating: roost_ready(), count: 256)
 
   package init() throws(SystemError) {
-    let number = roost_poller_create()
-    guard number >= 0 else { throw SystemError("make a poller") }
-    poller = Descriptor(adopting: number)
+    let fd = roost_poller_create()
+    guard fd >= 0 else { throw SystemError("create poller") }
+    poller = Descriptor(adopting: fd)
   }
 
-  /// Watches a descriptor for reading, and for writing if asked; closing it ends that.
+  /// Registers a descriptor for read events and, optionally, write events until it's closed.
   package func register(
     _ descriptor: Int32,
     token: UInt64,
@@ -24,7 +24,7 @@ package final class Poller {
     try control(ROOST_WATCH_ADD, descriptor, token: token, writing: forWriting)
   }
 
-  /// Changes whether a registered descriptor is watched for writing.
+  /// Enables or disables write events for a registered descriptor.
   package func update(
     _ descriptor: Int32,
     token: UInt64,
@@ -40,35 +40,36 @@ package final class Poller {
     writing: Bool
   ) throws(SystemError) {
     let flags = UInt32(ROOST_CAN_READ | (writing ? ROOST_CAN_WRITE : 0))
-    let result = roost_poller_watch(poller.number, Int32(operation), descriptor, flags, token)
-    guard result == 0 else { throw SystemError("watch a descriptor") }
+    let result = roost_poller_watch(poller.rawValue, Int32(operation), descriptor, flags, token)
+    guard result == 0 else { throw SystemError("register descriptor with poller") }
   }
 
-  /// Waits until something is ready, at most so long, and answers how many are; ``subscript(_:)`` says which.
+  /// Waits up to `nanoseconds` and returns the number of events available through the subscript.
   package func wait(atMost nanoseconds: UInt64) -> Int {
     var milliseconds: Int32 = 0
     if nanoseconds >= 5_000_000 {
       milliseconds = Int32(min(nanoseconds / 1_000_000, 1_000_000))
     } else if nanoseconds > 0 {
-      // The call below knows milliseconds alone, which is coarse beside an answer that takes 100 microseconds.
-      guard roost_wait_readable(poller.number, nanoseconds) > 0 else { return 0 }
+      // `roost_poller_wait` has millisecond resolution, which is too coarse when responses take
+      // about 100 microseconds.
+      guard roost_wait_readable(poller.rawValue, nanoseconds) > 0 else { return 0 }
     }
-    // SAFETY: the call fills at most `count` places.
+    // SAFETY: the call writes at most `buffer.count` events.
     let count = unsafe events.withUnsafeMutableBufferPointer { buffer in
       unsafe roost_poller_wait(
-        poller.number,
+        poller.rawValue,
         buffer.baseAddress,
         Int32(buffer.count),
         milliseconds
       )
     }
-    precondition(count >= 0 || errno == EINTR, "to wait fails by interruption alone")
+    precondition(count >= 0 || errno == EINTR, "poll failed with errno \(errno)")
     return Int(max(count, 0))
   }
 
-  /// What the last wait found in that place.
-  package subscript(_ place: Int) -> Readiness {
-    let ready = events[place]
+  /// Accesses an event from the most recent wait.
+  package subscript(_ index: Int) -> Readiness {
+    let ready = events[index]
     return Readiness(
       token: ready.token,
       canRead: Int(ready.flags) & ROOST_CAN_READ != 0,

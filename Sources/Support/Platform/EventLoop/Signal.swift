@@ -1,28 +1,28 @@
 import RoostCSystem
 import RoostLibc
 
-/// A descriptor that any thread makes readable, and one thread clears.
+/// A pollable event, like an `eventfd`, that any thread can raise and a single thread clears.
 package struct Signal: ~Copyable, Sendable {
   private let event: Descriptor
 
   package init() throws(SystemError) {
-    let number = roost_event_create()
-    guard number >= 0 else { throw SystemError("make a signal") }
-    event = Descriptor(adopting: number)
+    let fd = roost_event_create()
+    guard fd >= 0 else { throw SystemError("create event descriptor") }
+    event = Descriptor(adopting: fd)
   }
 
-  /// Readable from ``raise()`` to ``clear()``.
-  package var descriptor: Int32 { event.number }
+  /// A descriptor that is readable after ``raise()`` until the next ``clear()``.
+  package var descriptor: Int32 { event.rawValue }
 
-  package func raise() { roost_event_raise(event.number) }
+  package func raise() { roost_event_raise(event.rawValue) }
 
-  package func clear() { roost_event_clear(event.number) }
+  package func clear() { roost_event_clear(event.rawValue) }
 
-  /// Waits until the descriptor is readable, and clears it.
+  /// Blocks until the signal is raised, then clears it.
   package func wait() {
-    var place = pollfd(fd: event.number, events: Int16(POLLIN), revents: 0)
-    // SAFETY: one place is given and counted.
-    while unsafe poll(&place, 1, -1) < 1 {}
+    var pollDescriptor = pollfd(fd: event.rawValue, events: Int16(POLLIN), revents: 0)
+    // SAFETY: the count of 1 matches the single `pollfd` passed in.
+    while unsafe poll(&pollDescriptor, 1, -1) < 1 {}
     clear()
   }
 }

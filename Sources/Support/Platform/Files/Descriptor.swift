@@ -1,17 +1,18 @@
 import RoostLibc
 
-/// A file descriptor that is closed exactly once: when its owner goes.
+/// An owned file descriptor that is closed when the value is destroyed.
 package struct Descriptor: ~Copyable, Sendable {
-  package let number: Int32
+  package let rawValue: Int32
 
-  /// Takes over an open descriptor.
-  package init(adopting number: Int32) {
-    precondition(number >= 0, "a descriptor is open")
-    self.number = number
+  /// Takes ownership of an open file descriptor.
+  package init(adopting rawValue: Int32) {
+    precondition(rawValue >= 0, "file descriptor must not be negative")
+    self.rawValue = rawValue
   }
 
   deinit {
-    // Linux frees the number even when close reports EINTR; a second close could hit a stranger.
-    _ = close(number)
+    // Don't retry on `EINTR`. Linux releases the descriptor anyway, so a retry could close one that
+    // another thread just opened.
+    _ = close(rawValue)
   }
 }

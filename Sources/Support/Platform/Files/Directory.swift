@@ -1,25 +1,27 @@
 import RoostCSystem
 import RoostLibc
 
-/// An open directory: its files by name, wherever it may be moved to.
+/// An open directory handle that remains valid if the directory is moved.
 package struct Directory: ~Copyable, Sendable {
   private let descriptor: Descriptor
   package let path: String
 
-  /// Opens a directory; `creating` makes it, for its owner alone, in a parent that exists.
+  /// Opens a directory, first creating it with mode 0700 if `creating` is `true`.
+  ///
+  /// The parent directory must exist.
   package init(at path: String, creating: Bool = false) throws(SystemError) {
     if creating, unsafe mkdir(path, 0o700) != 0, errno != EEXIST {
-      throw SystemError("make directory \(path)")
+      throw SystemError("create directory \(path)")
     }
-    let number = unsafe RoostLibc.open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
-    guard number >= 0 else { throw SystemError("open directory \(path)") }
-    descriptor = Descriptor(adopting: number)
+    let fd = unsafe RoostLibc.open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+    guard fd >= 0 else { throw SystemError("open directory \(path)") }
+    descriptor = Descriptor(adopting: fd)
     self.path = path
   }
 
-  /// The names of all files, in no order.
+  /// Returns the names of the directory's entries in unspecified order.
   package func names() throws(SystemError) -> [String] {
-    let copy = fcntl(descriptor.number, F_DUPFD_CLOEXEC, 0)
+    let copy = fcntl(descriptor.rawValue, F_DUPFD_CLOEXEC, 0)
     guard copy >= 0 else { throw SystemError("list \(path)") }
     guard let stream = unsafe fdopendir(copy) else {
       close(copy)
@@ -30,9 +32,9 @@ package struct Directory: ~Copyable, Sendable {
     var names: [String] = []
     while true {
       errno = 0
-      guard let item = unsafe readdir(stream) else { break }
-      // SAFETY: the name in the item is terminated, and is copied before the next call.
-      let name = unsafe withUnsafePointer(to: &item.pointee.d_name) { field in
+      guard let entry = unsafe readdir(stream) else { break }
+      // SAFETY: `d_name` is null-terminated and is copied before the next `readdir`.
+      let name = unsafe withUnsafePointer(to: &entry.pointee.d_name) { field in
         unsafe field.withMemoryRebound(to: CChar.self, capacity: 256) { text in
           unsafe String(cString: text)
         }
@@ -53,31 +55,30 @@ package struct Directory: ~Copyable, Sendable {
       case .direct: ROOST_FILE_WRITE | ROOST_FILE_DIRECT
       case .directReading: ROOST_FILE_READ | ROOST_FILE_DIRECT
       }
-    let number = retryingInterrupted {
-      unsafe roost_open_file(descriptor.number, name, UInt32(flags))
+    let fd = retryOnInterrupt {
+      unsafe roost_open_file(descriptor.rawValue, name, UInt32(flags))
     }
-    guard number >= 0 else { throw SystemError("open \(name)") }
-    return File(adopting: Descriptor(adopting: number), name: name)
+    guard fd >= 0 else { throw SystemError("open \(name)") }
+    return File(adopting: Descriptor(adopting: fd), name: name)
   }
 
-  /// Makes a file, locks it against other processes for as long as it is open, and writes this process's number
-  /// into it.
+  /// Opens or creates a lock file, locks it exclusively, and writes the current PID to it.
   ///
   /// - Parameters:
-  ///   - name: The file's name.
-  ///   - timeout: How long to wait for another process that has the lock. By default half a second: a child that is
-  ///     being started has copies of what its parent had open until it becomes another program.
-  ///   - waiting: Called once if that takes longer, with the number that the other process has written.
-  /// - Returns: The file, which has the lock until it is closed.
-  /// - Throws: If another process still has the lock when the time is over.
+  ///   - name: The name of the lock file.
+  ///   - timeout: The maximum time to wait for the lock. The default is nonzero because a newly
+  ///     forked child holds copies of its parent's descriptors until it calls `exec`.
+  ///   - onWait: Called once with the holder's PID if the wait exceeds 500 ms.
+  /// - Returns: The lock file. Closing it releases the lock.
+  /// - Throws: `SystemError` if the file can't be opened or the timeout expires.
   package func lock(
     _ name: String,
     timeout: Duration = .milliseconds(500),
-    waiting: (_ holder: String) -> Void = { _ in }
+    onWait: (_ holder: String) -> Void = { _ in }
   ) throws(SystemError) -> File {
     let file = try open(name, for: .creating)
-    try file.lock(.exclusive, timeout: timeout) { waiting(holder(of: name)) }
-    // Without room for it the next process learns less about this one, and that is all.
+    try file.lock(.exclusive, timeout: timeout) { onWait(holder(of: name)) }
+    // The PID is only for diagnostics, so ignore failures such as a full disk.
     try? file.resize(to: 0)
     try? file.write(Array("\(Process.id)".utf8), at: 0)
     return file
@@ -88,49 +89,50 @@ package struct Directory: ~Copyable, Sendable {
     return bytes.map { String(decoding: $0, as: UTF8.self) } ?? ""
   }
 
-  /// Gives a file another name, replacing what had it.
+  /// Renames a file, replacing any existing file at the destination.
   ///
   /// - Parameters:
-  ///   - name: The file.
-  ///   - newName: Its new name; `FOLDER/NAME` moves it into a folder of this directory, which is made if it is missing.
-  /// - Throws: If the file does not exist, or the system refuses.
+  ///   - name: The current name.
+  ///   - newName: The new name. `DIRECTORY/NAME` moves the file into a subdirectory, which is
+  ///     created if needed.
+  /// - Throws: `SystemError` if the file doesn't exist or a system call fails.
   package func rename(_ name: String, to newName: String) throws(SystemError) {
     guard newName.contains("/") else { return try move(name, to: newName) }
-    let folder = Self.split(newName).folder
-    if unsafe mkdirat(descriptor.number, folder, 0o700) != 0, errno != EEXIST {
-      throw SystemError("make directory \(path)/\(folder)")
+    let subdirectory = Self.split(newName).directory
+    if unsafe mkdirat(descriptor.rawValue, subdirectory, 0o700) != 0, errno != EEXIST {
+      throw SystemError("create directory \(path)/\(subdirectory)")
     }
     try move(name, to: newName)
-    try Directory(at: "\(path)/\(folder)").sync()
+    try Directory(at: "\(path)/\(subdirectory)").sync()
   }
 
   private func move(_ name: String, to newName: String) throws(SystemError) {
-    let result = unsafe renameat(descriptor.number, name, descriptor.number, newName)
+    let result = unsafe renameat(descriptor.rawValue, name, descriptor.rawValue, newName)
     guard result == 0 else { throw SystemError("rename \(name)") }
   }
 
-  /// Whether a file can take a path, because there is nothing, or a plain file that it replaces.
-  package static func canHoldFile(at path: String) -> Bool {
+  /// Returns whether `path` is either unused or a regular file that can be replaced.
+  package static func isRegularFileOrMissing(at path: String) -> Bool {
     var status = stat()
-    // SAFETY: the call fills the struct that it is given.
+    // SAFETY: `stat` writes only to `status`.
     guard unsafe stat(path, &status) == 0 else { return true }
     return status.st_mode & S_IFMT == S_IFREG
   }
 
-  /// A file's path as the folder that it lies in, and its name there.
-  package static func split(_ path: String) -> (folder: String, name: String) {
+  /// Splits a path into its parent directory and file name.
+  package static func split(_ path: String) -> (directory: String, name: String) {
     guard let slash = path.lastIndex(of: "/") else { return (".", path) }
     let name = String(path[path.index(after: slash)...])
     return (slash == path.startIndex ? "/" : String(path[..<slash]), name)
   }
 
-  /// Removes a file; one that does not exist is no error.
+  /// Removes a file if it exists.
   ///
-  /// Who still reads it can go on.
+  /// Readers that already have the file open are unaffected.
   package func remove(_ name: String) throws(SystemError) {
-    // SAFETY: the call reads the name, which lives until it returns.
+    // SAFETY: `openat` doesn't retain the string.
     let file = unsafe openat(
-      descriptor.number,
+      descriptor.rawValue,
       name,
       O_WRONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK
     )
@@ -140,14 +142,14 @@ package struct Directory: ~Copyable, Sendable {
         close(file)
       }
     }
-    guard unsafe unlinkat(descriptor.number, name, 0) == 0 || errno == ENOENT else {
+    guard unsafe unlinkat(descriptor.rawValue, name, 0) == 0 || errno == ENOENT else {
       throw SystemError("remove \(name)")
     }
   }
 
-  /// Makes names durable.
+  /// Fsyncs the directory so that file creations, renames, and deletions are durable.
   package func sync() throws(SystemError) {
-    guard roost_sync(descriptor.number) == 0 else { throw SystemError("sync \(path)") }
+    guard roost_sync(descriptor.rawValue) == 0 else { throw SystemError("sync \(path)") }
   }
 }
 
@@ -161,8 +163,8 @@ extension SystemError {
     errno == EINVAL || errno == EOPNOTSUPP || errno == ENOTSUP || errno == ENOSYS
   }
 
-  /// The number of a device's failure.
-  package static var inputOutput: Int32 { EIO }
-  /// Whether a call with this error number should just be made again.
+  /// The `errno` value for an I/O error.
+  package static var ioErrorCode: Int32 { EIO }
+  /// Returns whether a call that failed with `errno` should be retried.
   package static func isTransient(_ errno: Int32) -> Bool { errno == EINTR || errno == EAGAIN }
 }

@@ -1,17 +1,17 @@
 import RoostCSystem
 import RoostLibc
 
-/// An open file, read and written at positions.
+/// An open file that supports positional reads and writes.
 package struct File: ~Copyable, Sendable {
-  /// What a file is opened for.
+  /// The mode in which to open a file.
   package enum Access: Sendable {
     case reading
     case writing
-    /// For writing; it is made if it does not exist.
+    /// Write access, creating the file if it doesn't exist.
     case creating
-    /// For writing past the page cache: positions, lengths and addresses are whole blocks.
+    /// Write access with direct I/O, which requires block-aligned offsets, lengths, and buffers.
     case direct
-    /// For reading past the page cache, in the same way.
+    /// Read access with direct I/O, which has the same alignment requirements as `direct`.
     case directReading
   }
 
@@ -23,128 +23,133 @@ package struct File: ~Copyable, Sendable {
     self.name = name
   }
 
-  package var number: Int32 { descriptor.number }
+  package var fd: Int32 { descriptor.rawValue }
 
-  /// All of a file that an operator named; an error if it has more than `limit` bytes.
+  /// Reads an entire file, throwing an error if it's larger than `limit` bytes.
   package static func contents(of path: String, limit: Int) throws(SystemError) -> [UInt8] {
-    // SAFETY: the call reads the path, which lives until it returns.
-    let number = unsafe open(path, O_RDONLY | O_CLOEXEC)
-    guard number >= 0 else { throw SystemError("open \(path)") }
-    let file = File(adopting: Descriptor(adopting: number), name: path)
+    // SAFETY: `open` doesn't retain the string.
+    let fd = unsafe open(path, O_RDONLY | O_CLOEXEC)
+    guard fd >= 0 else { throw SystemError("open \(path)") }
+    let file = File(adopting: Descriptor(adopting: fd), name: path)
     let bytes = try file.read(at: 0, byteCount: limit + 1)
     guard bytes.count <= limit else { throw SystemError("read \(path)", errno: EFBIG) }
     return bytes
   }
 
-  /// How a file is locked against others that lock it.
+  /// An advisory lock mode.
   package enum Lock: Sendable {
-    /// Together with other shared locks.
     case shared
     case exclusive
   }
 
-  /// How often a lock that somebody else has is tried again, and after how long it is mentioned.
+  /// The delay between attempts to acquire a contended lock.
   private static let lockRetryInterval = Duration.milliseconds(10)
   private static let lockNoticeDelay = Duration.milliseconds(500)
 
-  /// Locks the file until it is closed.
+  /// Acquires an advisory lock that is held until the file is closed.
   ///
-  /// The lock belongs to the open file, not to the process: it stays for as long as the kernel has work on it.
+  /// The lock belongs to the open file description rather than the process, so it remains held
+  /// while the kernel has I/O in flight on the file.
   ///
   /// - Parameters:
-  ///   - kind: Whether others may have a lock too.
-  ///   - timeout: How long to wait for others that have one.
-  ///   - waiting: Called once if that takes longer than half a second.
-  /// - Throws: If others still have a lock when the time is over.
+  ///   - kind: The lock mode.
+  ///   - timeout: The maximum time to wait for conflicting locks to be released.
+  ///   - onWait: Called once if the wait exceeds 500 ms.
+  /// - Throws: `SystemError` if the timeout expires or `flock` fails.
   package func lock(
     _ kind: Lock,
     timeout: Duration = .zero,
-    waiting: () -> Void = {}
+    onWait: () -> Void = {}
   ) throws(SystemError) {
     let operation = (kind == .shared ? LOCK_SH : LOCK_EX) | LOCK_NB
-    var waited = Duration.zero
-    while retryingInterrupted({ flock(number, operation) }) != 0 {
+    var elapsed = Duration.zero
+    while retryOnInterrupt({ flock(fd, operation) }) != 0 {
       let error = SystemError("lock \(name)")
-      guard error.isLocked, waited < timeout else { throw error }
-      if waited == Self.lockNoticeDelay { waiting() }
+      guard error.isLocked, elapsed < timeout else { throw error }
+      if elapsed == Self.lockNoticeDelay { onWait() }
       usleep(UInt32(Self.lockRetryInterval / .microseconds(1)))
-      waited += Self.lockRetryInterval
+      elapsed += Self.lockRetryInterval
     }
   }
 
-  /// What tells the file from every copy of it: its inode, and when it was made, in nanoseconds since 1970 and 0 where the
-  /// file system does not know.
+  /// Returns the inode number and birth time, which distinguish the file from any copy of it.
+  ///
+  /// The birth time is in nanoseconds since the Unix epoch, or 0 if the file system doesn't record
+  /// it.
   package func identity() throws(SystemError) -> (inode: UInt64, birth: UInt64) {
     var (inode, birth): (UInt64, UInt64) = (0, 0)
-    // SAFETY: the call fills the two integers that it is given.
-    guard unsafe roost_file_identity(number, &inode, &birth) == 0 else {
+    // SAFETY: the call writes only to `inode` and `birth`.
+    guard unsafe roost_file_identity(fd, &inode, &birth) == 0 else {
       throw SystemError("stat \(name)")
     }
     return (inode, birth)
   }
 
-  /// When its content was last changed, seconds since 1970.
+  /// Returns the modification time in seconds since the Unix epoch.
   package func modificationTime() throws(SystemError) -> Int {
     var status = stat()
-    // SAFETY: the call fills the struct that it is given.
-    guard unsafe fstat(number, &status) == 0 else { throw SystemError("stat \(name)") }
-    return status.changed.tv_sec
+    // SAFETY: `fstat` writes only to `status`.
+    guard unsafe fstat(fd, &status) == 0 else { throw SystemError("stat \(name)") }
+    return status.modificationTime.tv_sec
   }
 
-  /// The length of the file.
+  /// Returns the size of the file.
   package func byteCount() throws(SystemError) -> Int {
     var status = stat()
-    // SAFETY: the call fills the struct that it is given.
-    guard unsafe fstat(number, &status) == 0 else { throw SystemError("stat \(name)") }
+    // SAFETY: `fstat` writes only to `status`.
+    guard unsafe fstat(fd, &status) == 0 else { throw SystemError("stat \(name)") }
     return Int(status.st_size)
   }
 
-  /// Reads `byteCount` bytes from `offset` on, or fewer where the file ends.
+  /// Reads `byteCount` bytes starting at `offset`, or fewer at end of file.
   package func read(at offset: Int, byteCount: Int) throws(SystemError) -> [UInt8] {
     var code: Int32 = 0
-    // SAFETY: each call writes inside the part of the buffer that is not filled yet.
-    let bytes = unsafe [UInt8](unsafeUninitializedCapacity: byteCount) { buffer, filled in
-      while filled < byteCount {
-        let rest = unsafe UnsafeMutableRawBufferPointer(
-          rebasing: UnsafeMutableRawBufferPointer(buffer)[filled...]
+    // SAFETY: each `pread` writes only to the unfilled part of the buffer.
+    let bytes = unsafe [UInt8](unsafeUninitializedCapacity: byteCount) { buffer, bytesRead in
+      while bytesRead < byteCount {
+        let remaining = unsafe UnsafeMutableRawBufferPointer(
+          rebasing: UnsafeMutableRawBufferPointer(buffer)[bytesRead...]
         )
-        let count = retryingInterrupted {
-          unsafe pread(number, rest.baseAddress, rest.count, off_t(offset + filled))
+        let count = retryOnInterrupt {
+          unsafe pread(fd, remaining.baseAddress, remaining.count, off_t(offset + bytesRead))
         }
         if count < 0 { code = errno }
         if count <= 0 { break }
-        filled += count
+        bytesRead += count
       }
     }
     guard code == 0 else { throw SystemError("read \(name)", errno: code) }
     return bytes
   }
 
-  /// Reads `byteCount` bytes from `offset` on, or fewer where the file ends.
+  /// Reads up to `byteCount` bytes starting at `offset`, or returns `nil` on failure.
   ///
-  /// Nil if they can't be read, or not without waiting for the disk and `waits` is false.
-  package func read(at offset: Int, byteCount: Int, waits: Bool) -> [UInt8]? {
-    guard !waits else { return try? read(at: offset, byteCount: byteCount) }
+  /// If `blocking` is `false`, the read succeeds only if all `byteCount` bytes are in the page
+  /// cache. It still blocks on systems that don't support cache-only reads.
+  package func read(at offset: Int, byteCount: Int, blocking: Bool) -> [UInt8]? {
+    guard !blocking else { return try? read(at: offset, byteCount: byteCount) }
     var result = 0
-    // SAFETY: the call writes inside the buffer.
-    let bytes = unsafe [UInt8](unsafeUninitializedCapacity: byteCount) { buffer, filled in
+    // SAFETY: the call writes at most `byteCount` bytes, which is the buffer's capacity.
+    let bytes = unsafe [UInt8](unsafeUninitializedCapacity: byteCount) { buffer, bytesRead in
       unsafe result = roost_read_cached(
-        number,
+        fd,
         buffer.baseAddress,
         byteCount,
         UInt64(offset)
       )
-      filled = max(0, result)
+      bytesRead = max(0, result)
     }
     return result == byteCount ? bytes : nil
   }
 
-  /// Lets another thread give back what the file takes, if it has no name any more and this is its last user: that can take long.
+  /// Frees an unlinked file's disk space on a background thread, because doing so can be slow.
+  ///
+  /// This has no effect if the file is still linked or is open elsewhere.
   package func freeInBackground() {
-    let file = roost_open_nameless(number)
+    let file = roost_reopen_unlinked(fd)
     guard file >= 0 else { return }
     let free: @Sendable () -> Void = {
-      // Meanwhile the caller closes the file.
+      // Give the caller time to close its descriptor.
       usleep(10_000)
       roost_free_file(file)
       close(file)
@@ -156,14 +161,14 @@ package struct File: ~Copyable, Sendable {
     }
   }
 
-  /// Reads into a buffer from `offset` on, and answers how many bytes there were.
+  /// Reads into `buffer` from the given file offset and returns the number of bytes read.
   package func read(
     into buffer: UnsafeMutableRawBufferPointer,
     at offset: Int
   ) throws(SystemError) -> Int {
-    // SAFETY: the call fills at most the buffer.
-    let count = retryingInterrupted {
-      unsafe pread(number, buffer.baseAddress, buffer.count, off_t(offset))
+    // SAFETY: `pread` writes at most `buffer.count` bytes.
+    let count = retryOnInterrupt {
+      unsafe pread(fd, buffer.baseAddress, buffer.count, off_t(offset))
     }
     guard count >= 0 else { throw SystemError("read \(name)") }
     return count
@@ -172,28 +177,29 @@ package struct File: ~Copyable, Sendable {
   /// Writes all of `bytes` at `offset`.
   package func write(_ bytes: [UInt8], at offset: Int) throws(SystemError) {
     var code: Int32 = 0
-    // SAFETY: the pointer does not leave the closure.
+    // SAFETY: the pointer doesn't escape the closure.
     unsafe bytes.withUnsafeBytes { buffer in
-      code = unsafe Self.write(buffer, to: number, at: offset)
+      code = unsafe Self.write(buffer, to: fd, at: offset)
     }
     guard code == 0 else { throw SystemError("write \(name)", errno: code) }
   }
 
-  /// Writes all of `bytes` at `offset`; they stay valid during the call.
+  /// Writes all of `bytes`, which must remain valid during the call, at `offset`.
   package func write(_ bytes: UnsafeRawBufferPointer, at offset: Int) throws(SystemError) {
-    let code = unsafe Self.write(bytes, to: number, at: offset)
+    let code = unsafe Self.write(bytes, to: fd, at: offset)
     guard code == 0 else { throw SystemError("write \(name)", errno: code) }
   }
 
-  /// Goes on after short and interrupted writes; answers 0 or the system's number of the error.
+  /// Writes all of `bytes`, retrying short and interrupted writes, and returns 0 or an `errno`
+  /// value.
   static func write(_ bytes: UnsafeRawBufferPointer, to descriptor: Int32, at offset: Int) -> Int32
   {
     var progress = WriteProgress(byteCount: bytes.count)
     do throws(SystemError) {
       while !progress.isComplete {
-        let rest = unsafe UnsafeRawBufferPointer(rebasing: bytes[progress.done...])
-        let place = off_t(offset + progress.done)
-        let count = unsafe pwrite(descriptor, rest.baseAddress, rest.count, place)
+        let remaining = unsafe UnsafeRawBufferPointer(rebasing: bytes[progress.bytesWritten...])
+        let fileOffset = off_t(offset + progress.bytesWritten)
+        let count = unsafe pwrite(descriptor, remaining.baseAddress, remaining.count, fileOffset)
         try progress.record(count < 0 ? -Int(errno) : count)
       }
       return 0
@@ -202,40 +208,41 @@ package struct File: ~Copyable, Sendable {
     }
   }
 
-  /// Gives the file this length, and reserves the space for it where the file system can do that.
+  /// Resizes the file and preallocates its disk space if the file system supports it.
   ///
-  /// - Throws: If there is not enough space, at once and not after half of it was written.
+  /// Preallocating detects a full disk up front instead of partway through a write.
   package func reserve(byteCount: Int) throws(SystemError) {
     try resize(to: byteCount)
-    let result = retryingInterrupted { roost_reserve_file(number, UInt64(byteCount)) }
+    let result = retryOnInterrupt { roost_reserve_file(fd, UInt64(byteCount)) }
     guard result == 0 || errno == EOPNOTSUPP || errno == ENOSYS else {
       throw SystemError("reserve \(name)")
     }
   }
 
-  /// Gives the file this length.
+  /// Truncates or extends the file to `byteCount` bytes.
   package func resize(to byteCount: Int) throws(SystemError) {
-    let result = retryingInterrupted { ftruncate(number, off_t(byteCount)) }
+    let result = retryOnInterrupt { ftruncate(fd, off_t(byteCount)) }
     guard result == 0 else { throw SystemError("resize \(name)") }
   }
 
-  /// Makes content and length durable.
+  /// Flushes the file's data and size to stable storage.
   package func sync() throws(SystemError) {
-    // A failed sync is never tried again: the kernel forgets what it could not write.
-    guard roost_sync_content(number) == 0 else { throw SystemError("sync \(name)") }
+    // Never retry a failed fsync. The kernel drops the dirty pages, so a retry could report success
+    // despite the data loss.
+    guard roost_sync_content(fd) == 0 else { throw SystemError("sync \(name)") }
   }
 
-  /// Lets the kernel read the file into the page cache beside what else is done.
-  package func prefetch() { roost_prefetch_file(number) }
+  /// Starts reading the file into the page cache in the background.
+  package func prefetch() { roost_prefetch_file(fd) }
 
-  /// Forgets what the page cache holds of the file, so that the next read asks the disk.
-  package func dropCache() { roost_drop_cache(number) }
+  /// Evicts the file from the page cache so that the next read goes to disk.
+  package func dropCache() { roost_drop_cache(fd) }
 }
 
 extension stat {
   #if canImport(Darwin)
-  fileprivate var changed: timespec { st_mtimespec }
+  fileprivate var modificationTime: timespec { st_mtimespec }
   #else
-  fileprivate var changed: timespec { st_mtim }
+  fileprivate var modificationTime: timespec { st_mtim }
   #endif
 }

@@ -1,21 +1,21 @@
 import RoostCSystem
 import RoostLibc
 
-/// The kernel's queue for writes that are durable when they complete.
+/// An io_uring instance for asynchronous writes that are durable on completion.
 ///
-/// The thread that starts the first write is the only one that may use it from then on.
+/// After the first write, only the thread that submitted it may use the ring.
 @safe package final class IOUring {
   private let ring: UnsafeMutablePointer<roost_ring>
   private var isEnabled = false
-  /// How many writes may be under way.
+  /// The maximum number of writes in flight.
   package static let depth = 64
 
-  /// Makes a queue that makes a signal readable at each completion.
+  /// Creates a ring that raises `signal` whenever a write completes.
   package init(signaling signal: borrowing Signal) throws(SystemError) {
     let ring = UnsafeMutablePointer<roost_ring>.allocate(capacity: 1)
-    // SAFETY: the call fills the struct it is given, or leaves it unused.
+    // SAFETY: the call initializes `ring` on success, and `ring` isn't read on failure.
     guard unsafe roost_ring_open(ring, UInt32(Self.depth), signal.descriptor) == 0 else {
-      // `deinit` does not run: nothing has been stored yet.
+      // Deallocate here, because `deinit` doesn't run for a partially initialized object.
       let error = SystemError("io_uring_setup")
       unsafe ring.deallocate()
       throw error
@@ -24,42 +24,42 @@ import RoostLibc
   }
 
   deinit {
-    // SAFETY: the struct was filled by a successful open.
+    // SAFETY: `init` opened the ring successfully.
     unsafe roost_ring_close(ring)
     unsafe ring.deallocate()
   }
 
-  /// Starts a write past the page cache; the bytes stay as they are until it completes.
+  /// Submits a direct write of `bytes`, which must stay valid and unmodified until it completes.
   package func write(
     _ bytes: UnsafeRawBufferPointer,
     to file: borrowing File,
     at offset: Int,
-    number: UInt64
+    id: UInt64
   ) throws(SystemError) {
     if !isEnabled {
       // SAFETY: the ring is open.
       guard unsafe roost_ring_enable(ring) == 0 else { throw SystemError("io_uring_register") }
       isEnabled = true
     }
-    // SAFETY: the caller keeps the bytes; the ring is open and enabled.
+    // SAFETY: the caller keeps the buffer alive, and the ring is open and enabled.
     let result = unsafe roost_ring_write(
       ring,
-      file.number,
+      file.fd,
       bytes.baseAddress,
       UInt32(bytes.count),
       UInt64(offset),
-      number
+      id
     )
     guard result == 0 else { throw SystemError("io_uring_enter") }
   }
 
-  /// Takes a completion: its number, and the bytes written or minus the error.
-  package func reap(waiting: Bool = false) -> (number: UInt64, result: Int32)? {
+  /// Dequeues a completion, returning the write's ID and its byte count or negated `errno`.
+  package func reap(blocking: Bool = false) -> (id: UInt64, result: Int32)? {
     guard isEnabled else { return nil }
-    var number: UInt64 = 0
+    var id: UInt64 = 0
     var result: Int32 = 0
-    // SAFETY: the call fills the two integers it is given.
-    let count = unsafe roost_ring_reap(ring, waiting ? 1 : 0, &number, &result)
-    return count == 1 ? (number, result) : nil
+    // SAFETY: the call writes only to `id` and `result`.
+    let count = unsafe roost_ring_reap(ring, blocking ? 1 : 0, &id, &result)
+    return count == 1 ? (id, result) : nil
   }
 }

@@ -1,29 +1,31 @@
 import RoostLibc
 
-/// Files that are read and written as a whole, as people name them on a command line.
+/// Utilities for reading and writing entire files by path.
 package enum WholeFile {
-  /// Reads a file to its end, up to a limit; nil above it.
+  /// Reads an entire file, or returns `nil` if it's larger than `limit` bytes.
   package static func read(_ path: [UInt8], limit: Int) throws(SystemError) -> [UInt8]? {
     let file = try open(path)
-    return try read(file.number, limit: limit, name: String(decoding: path, as: UTF8.self))
+    return try read(file.rawValue, limit: limit, name: String(decoding: path, as: UTF8.self))
   }
 
   /// Opens a file for reading.
   package static func open(_ path: [UInt8]) throws(SystemError) -> Descriptor {
-    // SAFETY: the path is terminated and lives until the call has returned.
-    let number = unsafe withPath(path) { unsafe RoostLibc.open($0, O_RDONLY | O_CLOEXEC) }
-    guard number >= 0 else { throw SystemError(String(decoding: path, as: UTF8.self)) }
-    return Descriptor(adopting: number)
+    // SAFETY: the path is null-terminated and outlives the call.
+    let fd = unsafe withPath(path) { unsafe RoostLibc.open($0, O_RDONLY | O_CLOEXEC) }
+    guard fd >= 0 else { throw SystemError(String(decoding: path, as: UTF8.self)) }
+    return Descriptor(adopting: fd)
   }
 
-  /// Reads a descriptor to its end, up to a limit; nil above it.
+  /// Reads until end of file, or returns `nil` if the input is larger than `limit` bytes.
   static func read(_ descriptor: Int32, limit: Int, name: String) throws(SystemError) -> [UInt8]? {
     var bytes: [UInt8] = []
     var buffer = [UInt8](repeating: 0, count: 1 << 16)
     while true {
-      // SAFETY: the call fills at most the buffer.
-      let count = unsafe buffer.withUnsafeMutableBytes { space in
-        retryingInterrupted { unsafe RoostLibc.read(descriptor, space.baseAddress, space.count) }
+      // SAFETY: `read` is bounded by the size of the buffer.
+      let count = unsafe buffer.withUnsafeMutableBytes { rawBuffer in
+        retryOnInterrupt {
+          unsafe RoostLibc.read(descriptor, rawBuffer.baseAddress, rawBuffer.count)
+        }
       }
       guard count >= 0 else { throw SystemError(name) }
       if count == 0 { return bytes }
@@ -32,20 +34,20 @@ package enum WholeFile {
     }
   }
 
-  /// Writes a file for its owner alone, in one step: whoever reads it finds the old or the new one, whole.
+  /// Atomically creates or replaces a file, with mode 0600.
   package static func write(_ bytes: [UInt8], to path: String) throws(SystemError) {
-    let draft = path + ".\(Process.id)"
-    // SAFETY: strings are passed to calls that copy or only read them.
-    let number = unsafe RoostLibc.open(draft, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0o600)
-    guard number >= 0 else { throw SystemError(path) }
-    let file = Descriptor(adopting: number)
+    let temporaryPath = path + ".\(Process.id)"
+    // SAFETY: none of these calls modify or retain their string arguments.
+    let fd = unsafe RoostLibc.open(temporaryPath, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0o600)
+    guard fd >= 0 else { throw SystemError(path) }
+    let file = Descriptor(adopting: fd)
     do throws(SystemError) {
-      try write(bytes, to: file.number, name: path)
-      guard fsync(file.number) == 0, unsafe rename(draft, path) == 0 else {
+      try write(bytes, to: file.rawValue, name: path)
+      guard fsync(file.rawValue) == 0, unsafe rename(temporaryPath, path) == 0 else {
         throw SystemError(path)
       }
     } catch {
-      _ = unsafe unlink(draft)
+      _ = unsafe unlink(temporaryPath)
       throw error
     }
   }
@@ -58,11 +60,11 @@ package enum WholeFile {
   ) throws(SystemError) {
     var offset = 0
     while offset < bytes.count {
-      // SAFETY: the range lies within the array.
+      // SAFETY: the range is within the array's bounds.
       let count = unsafe bytes.withUnsafeBytes { buffer in
-        let rest = unsafe UnsafeRawBufferPointer(rebasing: buffer[offset...])
-        return retryingInterrupted {
-          unsafe RoostLibc.write(descriptor, rest.baseAddress, rest.count)
+        let remaining = unsafe UnsafeRawBufferPointer(rebasing: buffer[offset...])
+        return retryOnInterrupt {
+          unsafe RoostLibc.write(descriptor, remaining.baseAddress, remaining.count)
         }
       }
       guard count > 0 else { throw SystemError(name) }
@@ -70,25 +72,25 @@ package enum WholeFile {
     }
   }
 
-  /// Whether there is something at a path.
+  /// Returns whether a file or directory exists at `path`.
   package static func exists(_ path: String) -> Bool {
-    // SAFETY: the call only reads the string.
+    // SAFETY: `access` doesn't retain the string.
     unsafe access(path, F_OK) == 0
   }
 
-  /// Removes a file, if it is there.
+  /// Removes a file, ignoring any error.
   package static func remove(_ path: String) {
-    // SAFETY: the call only reads the string.
+    // SAFETY: `unlink` doesn't retain the string.
     _ = unsafe unlink(path)
   }
 
-  /// Makes a directory and those above it, for their owner alone.
+  /// Creates a directory and any missing parents, with mode 0700.
   package static func makeDirectory(_ path: String) throws(SystemError) {
-    var made = ""
-    for part in path.split(separator: "/") {
-      made += (made.isEmpty && !path.hasPrefix("/") ? "" : "/") + part
-      // SAFETY: the call only reads the string.
-      if unsafe mkdir(made, 0o700) != 0, errno != EEXIST { throw SystemError(made) }
+    var currentPath = ""
+    for component in path.split(separator: "/") {
+      currentPath += (currentPath.isEmpty && !path.hasPrefix("/") ? "" : "/") + component
+      // SAFETY: `mkdir` doesn't retain the string.
+      if unsafe mkdir(currentPath, 0o700) != 0, errno != EEXIST { throw SystemError(currentPath) }
     }
   }
 

@@ -1,21 +1,23 @@
 import RoostCSystem
 
-/// How this process gets its memory from the system.
+/// Process-wide memory allocator tuning.
 package enum Memory {
-  /// Keeps memory that was freed instead of handing it back, and takes it from one place for all threads.
+  /// Configures the allocator to retain freed memory, use a single arena, and request huge pages.
   ///
-  /// A busy node frees as many bytes as it takes, in pieces of a few hundred kilobytes. By default each of these is mapped anew,
-  /// and the kernel clears every page of it again: seen to cost a third of a leader's time. For a process that is a node alone;
-  /// one that embeds a node decides for itself.
+  /// A busy node constantly allocates and frees buffers of a few hundred kilobytes. By default,
+  /// each one is a new mapping that the kernel must zero, which was measured at a third of a
+  /// leader's time. Huge pages speed up random access to the state, saving 10% per put and 20% when
+  /// loading a snapshot.
   ///
-  /// State is read and written at random places. With large pages the processor finds each of them sooner: seen to save a tenth of a
-  /// put, and a fifth of the time to load a snapshot.
+  /// Call this only in a dedicated server process. Applications that embed a node manage their own
+  /// allocator settings.
   package static func retainFreedMemory() {
-    roost_keep_memory(
-      ResourceUsage.countsAddresses ? 0 : Int(clamping: ResourceUsage.memoryByteLimit / 2)
+    roost_retain_freed_memory(
+      ResourceUsage.isOvercommitDisabled ? 0 : Int(clamping: ResourceUsage.memoryByteLimit / 2)
     )
   }
 
-  /// Hands back to the system what was freed and kept, after much of it was.
-  package static func releaseFreeMemory() { roost_return_memory() }
+  /// Returns unused heap memory to the operating system, which is useful after a large
+  /// deallocation.
+  package static func releaseFreeMemory() { roost_release_free_memory() }
 }

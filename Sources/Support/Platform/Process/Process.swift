@@ -2,62 +2,66 @@ import RoostCSystem
 import RoostLibc
 import Synchronization
 
-/// This process as its user meets it: environment, terminal, output and end.
+/// Access to the current process's arguments, environment, and standard streams.
 package enum Process {
-  /// Ends the process with an exit code, after what was printed is written.
+  /// Flushes all output streams and exits with the given status code.
   package static func exit(_ code: Int32) -> Never {
-    clearLine()
+    clearStatusLine()
     fflush(nil)
     RoostLibc.exit(code)
   }
 
-  /// The words behind the program's name, to the byte: `CommandLine.arguments` replaces what is no UTF-8.
+  /// The command-line arguments as raw bytes, excluding the program name.
+  ///
+  /// Unlike `CommandLine.arguments`, this preserves invalid UTF-8.
   package static var arguments: [[UInt8]] {
-    // SAFETY: the system has put so many terminated strings there, and they stay until the process ends.
+    // SAFETY: `argv` holds `argc` null-terminated strings that are valid until the process exits.
     unsafe UnsafeBufferPointer(start: CommandLine.unsafeArgv, count: Int(CommandLine.argc))
-      .dropFirst().compactMap { word in
-        unsafe word.map { unsafe Array(UnsafeRawBufferPointer(start: $0, count: strlen($0))) }
+      .dropFirst().compactMap { argument in
+        unsafe argument.map { unsafe Array(UnsafeRawBufferPointer(start: $0, count: strlen($0))) }
       }
   }
 
-  /// The value of an environment variable.
+  /// Returns the value of an environment variable, or `nil` if it isn't set.
   package static func environment(_ name: String) -> String? {
-    // SAFETY: the string is copied before anybody could change the environment.
+    // SAFETY: the string is copied before the environment can be modified.
     unsafe getenv(name).map { unsafe String(cString: $0) }
   }
 
-  /// Sets an environment variable for the programs that this one starts; only while no other thread runs.
+  /// Sets an environment variable for child processes to inherit.
+  ///
+  /// Call this only while the process is single-threaded.
   package static func setEnvironment(_ name: String, _ value: [UInt8]) {
-    // SAFETY: the strings are copied, and nobody reads the environment meanwhile.
+    // SAFETY: `setenv` copies the strings, and no other thread is reading the environment.
     unsafe (value + [0]).withUnsafeBytes { bytes in
       guard let start = unsafe bytes.assumingMemoryBound(to: CChar.self).baseAddress else { return }
       _ = unsafe setenv(name, start, 1)
     }
   }
 
-  /// The file of the running program, for another start of it.
-  package static var program: [UInt8] {
+  /// A path that can be used to re-execute the running binary, or an empty array on failure.
+  package static var executablePath: [UInt8] {
     var path = [CChar](repeating: 0, count: 4096)
-    // SAFETY: the call fills at most the buffer, and terminates what it writes.
+    // SAFETY: the call writes a null-terminated string of at most `path.count` bytes.
     guard unsafe roost_program_path(&path, UInt32(path.count)) == 0 else { return [] }
     return path.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }
   }
 
-  /// This process's number.
+  /// The process ID.
   package static var id: Int32 { getpid() }
 
-  /// How many files and sockets this process may have open at once.
+  /// The soft limit on open file descriptors.
   package static var descriptorLimit: Int {
     Int(clamping: roost_descriptor_limit())
   }
 
-  /// Asks for as many as its user may ever have.
+  /// Raises the soft limit on open file descriptors to the hard limit.
   package static func raiseDescriptorLimit() { _ = roost_raise_descriptor_limit() }
 
-  /// The machine's name.
-  package static var host: String {
+  /// The local host name, or "unknown" if it's unavailable.
+  package static var hostName: String {
     var bytes = [UInt8](repeating: 0, count: 256)
-    // SAFETY: the call fills at most all bytes but the last.
+    // SAFETY: `gethostname` stays within the buffer and leaves the final null byte intact.
     let result = unsafe bytes.withUnsafeMutableBytes { buffer in
       guard let start = buffer.baseAddress else { return Int32(-1) }
       return unsafe gethostname(start.assumingMemoryBound(to: CChar.self), buffer.count - 1)
@@ -66,74 +70,72 @@ package enum Process {
     return String(decoding: bytes.prefix { $0 != 0 }, as: UTF8.self)
   }
 
-  /// Whether standard output is read by a person.
   package static var outputIsTerminal: Bool { isatty(STDOUT_FILENO) == 1 }
 
-  /// Whether standard error is read by a person.
   package static var errorIsTerminal: Bool { isatty(STDERR_FILENO) == 1 }
 
-  /// Whether somebody can answer a question: standard input is a terminal, and so is standard error, which shows it.
+  /// Whether the user can be prompted, which requires both stdin and stderr to be terminals.
   package static var isInteractive: Bool { isatty(STDIN_FILENO) == 1 && errorIsTerminal }
 
-  /// How many columns the terminal has that standard error or output is; 80 if it does not say.
+  /// The width in columns of the terminal attached to stderr or stdout, or 80 if unknown.
   package static var terminalWidth: Int {
     for descriptor in [STDERR_FILENO, STDOUT_FILENO] {
       var size = winsize()
-      // SAFETY: the call fills the struct that it is given.
+      // SAFETY: `TIOCGWINSZ` writes only to `size`.
       let result = unsafe ioctl(descriptor, UInt(TIOCGWINSZ), &size)
       if result == 0, size.ws_col > 0 { return max(20, Int(size.ws_col)) }
     }
     return 80
   }
 
-  /// Whether the user's settings say that text is UTF-8.
+  /// Whether the user's locale uses UTF-8.
   package static var supportsUTF8: Bool {
     let settings = ["LC_ALL", "LC_CTYPE", "LANG"].compactMap { environment($0) }
-    let first = settings.first { !$0.isEmpty }?.lowercased() ?? ""
-    return first.contains("utf-8") || first.contains("utf8")
+    let locale = settings.first { !$0.isEmpty }?.lowercased() ?? ""
+    return locale.contains("utf-8") || locale.contains("utf8")
   }
 
-  /// Reads a line from standard input; nil at its end.
+  /// Reads a line from standard input, or returns `nil` at end of file.
   package static func readLine() -> String? { Swift.readLine() }
 
-  /// Writes bytes to standard output as they are.
+  /// Writes raw bytes to standard output.
   package static func write(_ bytes: [UInt8]) throws(SystemError) {
-    clearLine()
+    clearStatusLine()
     try WholeFile.write(bytes, to: STDOUT_FILENO, name: "standard output")
   }
 
   /// Writes a line to standard error.
   package static func printError(_ line: String) { printError(Array((line + "\n").utf8)) }
 
-  /// Writes bytes to standard error; where that is closed there is nobody to tell.
+  /// Writes bytes to standard error, ignoring failures because there is nowhere to report them.
   private static func printError(_ bytes: [UInt8]) {
-    clearLine()
-    show(bytes)
+    clearStatusLine()
+    writeToStandardError(bytes)
   }
 
-  private static func show(_ bytes: [UInt8]) {
+  private static func writeToStandardError(_ bytes: [UInt8]) {
     try? WholeFile.write(bytes, to: STDERR_FILENO, name: "standard error")
   }
 
-  /// Writes a question to standard error; the answer stands behind it.
-  package static func prompt(_ question: String) { printError(Array(question.utf8)) }
+  /// Writes a prompt to standard error without a trailing newline.
+  package static func prompt(_ message: String) { printError(Array(message.utf8)) }
 
-  /// Whether there is a line that whatever is written next replaces.
-  private static let hasLine = Atomic<Bool>(false)
+  /// Whether a status line is visible and must be erased before the next write.
+  private static let hasStatusLine = Atomic<Bool>(false)
 
-  /// Shows a line on the terminal that standard error is, until something else is written.
-  package static func showLine(_ text: String) {
-    hasLine.store(true, ordering: .sequentiallyConsistent)
-    show(Array("\r\u{1B}[K\(text)".utf8))
+  /// Shows a temporary status line on standard error until the next write.
+  package static func showStatusLine(_ text: String) {
+    hasStatusLine.store(true, ordering: .sequentiallyConsistent)
+    writeToStandardError(Array("\r\u{1B}[K\(text)".utf8))
   }
 
-  /// Takes that line away.
-  package static func clearLine() {
-    guard hasLine.exchange(false, ordering: .sequentiallyConsistent) else { return }
-    show(Array("\r\u{1B}[K".utf8))
+  /// Erases the status line, if any.
+  package static func clearStatusLine() {
+    guard hasStatusLine.exchange(false, ordering: .sequentiallyConsistent) else { return }
+    writeToStandardError(Array("\r\u{1B}[K".utf8))
   }
 
-  /// Reads standard input to its end, up to a limit; nil above it.
+  /// Reads all of standard input, or returns `nil` if it's larger than `limit` bytes.
   package static func readInput(limit: Int) throws(SystemError) -> [UInt8]? {
     try WholeFile.read(STDIN_FILENO, limit: limit, name: "standard input")
   }

@@ -1,7 +1,7 @@
 import RoostCSystem
 import RoostLibc
 
-/// Threads of the system, which nobody waits for.
+/// Utilities for detached operating system threads.
 package enum Thread {
   private final class Body: Sendable {
     private let name: String
@@ -18,7 +18,7 @@ package enum Thread {
     }
   }
 
-  /// Starts a thread that runs `body` and ends with it, leaving nothing behind.
+  /// Starts a detached thread that runs `body` and then exits.
   package static func start(
     named name: String,
     _ body: @escaping @Sendable () -> Void
@@ -35,28 +35,29 @@ package enum Thread {
     )
     guard result == 0 else {
       unsafe box.release()
-      throw SystemError("start a thread", errno: result)
+      throw SystemError("start thread", errno: result)
     }
   }
 
-  /// What tells the calling thread from all others.
+  /// A unique identifier for the calling thread.
   static var current: UInt {
     #if canImport(Darwin)
-    // SAFETY: the pointer is a number here, which nobody looks behind.
+    // SAFETY: the pointer is used only as an identifier and is never dereferenced.
     unsafe UInt(bitPattern: pthread_self())
     #else
     UInt(pthread_self())
     #endif
   }
 
-  /// Makes this thread take a third of what others of the process get, where the processor is scarce.
+  /// Lowers the calling thread's priority to about a third of the default CPU share.
   ///
-  /// Not less: it may hold the allocator's lock when its turn ends, and others would wait for its next one.
-  package static func lowerPriority() { roost_give_way() }
+  /// Going lower risks priority inversion, because the thread can be preempted while holding the
+  /// allocator's lock.
+  package static func lowerPriority() { roost_lower_thread_priority() }
 
-  /// Does nothing for a while.
-  package static func sleep(for time: Duration) { usleep(UInt32(time / .microseconds(1))) }
+  /// Blocks the calling thread for the given duration.
+  package static func sleep(for duration: Duration) { usleep(UInt32(duration / .microseconds(1))) }
 
-  /// Lets others run that wait for this processor; costs next to nothing if nobody does.
+  /// Yields the CPU, which is nearly free if no other thread is runnable.
   package static func yield() { sched_yield() }
 }

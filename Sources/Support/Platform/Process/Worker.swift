@@ -1,88 +1,91 @@
 import RoostLibc
 import Synchronization
 
-/// A thread that does what it is handed, in that order.
+/// A background thread that runs jobs in submission order.
 package final class Worker: Sendable {
-  /// For those that hand in work without owning the thread.
+  /// A handle for submitting jobs without keeping the worker alive.
   package let queue: Queue
 
-  /// What the thread and its owner share.
+  /// The job queue shared between the worker thread and its callers.
   package final class Queue: Sendable {
     private struct State {
       var jobs: [@Sendable () -> Void] = []
-      var isEnding = false
+      var isShuttingDown = false
     }
 
     private let state = Mutex(State())
-    private let finishes: Bool
+    private let drainsOnShutdown: Bool
     private let signal: Signal
-    private let ended: Signal
+    private let exitSignal: Signal
 
-    fileprivate init(finishes: Bool) throws(SystemError) {
-      self.finishes = finishes
+    fileprivate init(drainsOnShutdown: Bool) throws(SystemError) {
+      self.drainsOnShutdown = drainsOnShutdown
       signal = try Signal()
-      ended = try Signal()
+      exitSignal = try Signal()
     }
 
-    /// Hands in work; after the end it is dropped.
+    /// Enqueues a job, or discards it if the worker is shutting down.
     package func perform(_ job: @escaping @Sendable () -> Void) {
       state.withLock { state in
-        if !state.isEnding { state.jobs.append(job) }
+        if !state.isShuttingDown { state.jobs.append(job) }
       }
       signal.raise()
     }
 
-    fileprivate func end() {
+    fileprivate func shutDown() {
       state.withLock { state in
-        state.isEnding = true
-        if !finishes { state.jobs.removeAll() }
+        state.isShuttingDown = true
+        if !drainsOnShutdown { state.jobs.removeAll() }
       }
       signal.raise()
-      ended.wait()
+      exitSignal.wait()
     }
 
     fileprivate func run() {
-      defer { ended.raise() }
+      defer { exitSignal.raise() }
       while true {
-        let (jobs, isEnding) = state.withLock { state in
+        let (jobs, isShuttingDown) = state.withLock { state in
           defer { state.jobs.removeAll() }
-          return (state.jobs, state.isEnding)
+          return (state.jobs, state.isShuttingDown)
         }
         for job in jobs { job() }
-        if isEnding { return }
+        if isShuttingDown { return }
         if jobs.isEmpty { signal.wait() }
       }
     }
   }
 
-  /// Starts the thread.
+  /// Starts the worker thread.
   ///
-  /// One that gives way gets the processor when others leave some of it, and a little where they leave none. One that
-  /// finishes does all that it was handed before it ends.
+  /// - Parameters:
+  ///   - name: The thread name.
+  ///   - lowPriority: Whether the thread gets a reduced CPU share under contention.
+  ///   - drainsOnShutdown: Whether queued jobs run at shutdown instead of being discarded.
+  /// - Throws: `SystemError` if the thread or its signals can't be created.
   package init(
     named name: String,
-    givingWay: Bool = false,
-    finishing: Bool = false
+    lowPriority: Bool = false,
+    drainsOnShutdown: Bool = false
   ) throws(SystemError) {
-    let queue = try Queue(finishes: finishing)
+    let queue = try Queue(drainsOnShutdown: drainsOnShutdown)
     self.queue = queue
     try Thread.start(named: name) {
-      if givingWay { Thread.lowerPriority() }
+      if lowPriority { Thread.lowerPriority() }
       queue.run()
     }
   }
 
-  /// Drops what was not begun, unless it finishes, and waits for the end of the rest.
+  /// Shuts down the queue and blocks until the thread finishes.
   deinit {
-    queue.end()
+    queue.shutDown()
   }
 }
 
-/// Bytes at an address, on their way to another thread.
+/// An unowned, read-only buffer that can be sent to another thread.
 @safe package struct SharedBytes: @unchecked Sendable {
-  /// Valid, and unchanged, for as long as whoever made this promises.
+  /// The buffer, which its owner must keep valid and unmodified while it's shared.
   package let bytes: UnsafeRawBufferPointer
 
-  // SAFETY: nobody writes to the bytes while they are shared, so every thread may read them.
+  // SAFETY: the bytes aren't modified while shared, so concurrent reads are safe.
   package init(_ bytes: UnsafeRawBufferPointer) { unsafe self.bytes = bytes }
 }

@@ -1,17 +1,21 @@
-/// A connected socket with the bytes that wait to go out on it.
+/// A connected socket with a send buffer.
 ///
-/// The bytes of a whole turn leave in one call. What a slow reader leaves behind stays bounded by its owner: above a
-/// limit the stream is no longer read from, so that who does not take answers can't ask more.
+/// Output is batched and flushed once per turn. To apply backpressure, the stream stops reading
+/// while the buffer exceeds the caller's limit, so a peer that doesn't read responses can't send
+/// more requests.
 package final class ByteStream {
   package let token: UInt64
   private let channel: SocketChannel
-  private var outbox: [UInt8] = []
+  private var sendBuffer: [UInt8] = []
   private var sentByteCount = 0
-  private var isWatchedForWriting: Bool
-  /// Whether more is read from it; not while too much waits for its reader.
+  private var hasWriteInterest: Bool
+  /// Whether reading is enabled, which is `false` under backpressure.
   package private(set) var isReading = true
 
-  /// Takes over a connection and lets `loop` watch it; for writing too while it is being made.
+  /// Takes ownership of a channel and registers it with `loop`.
+  ///
+  /// If `isConnecting` is `true`, the loop also reports writability, which signals that the
+  /// connection attempt finished.
   package init(
     adopting channel: SocketChannel,
     token: UInt64,
@@ -20,52 +24,57 @@ package final class ByteStream {
   ) throws(SystemError) {
     self.token = token
     self.channel = channel
-    isWatchedForWriting = isConnecting
+    hasWriteInterest = isConnecting
     try loop.register(channel.descriptor, token: token, forWriting: isConnecting)
   }
 
-  /// How many bytes wait to be sent.
-  package var pendingByteCount: Int { outbox.count - sentByteCount }
+  /// The number of buffered bytes that haven't been sent.
+  package var pendingByteCount: Int { sendBuffer.count - sentByteCount }
 
-  /// How many bytes have left since the start.
+  /// The number of bytes sent over the lifetime of the stream.
   package private(set) var totalSentByteCount: UInt64 = 0
 
-  /// Why a connection that was being made failed; nil if it is there.
+  /// Returns the error from a finished connection attempt, or `nil` if it succeeded.
   package func connectionError(to address: SocketAddress) -> SystemError? {
     channel.connectionError(to: address)
   }
 
-  /// Reads what is there into the front of `buffer`.
+  /// Reads available bytes into the start of `buffer`.
   package func receive(into buffer: inout [UInt8]) throws(SystemError) -> ReceiveResult {
     try channel.receive(into: &buffer)
   }
 
-  /// Lets `body` append to what goes out with the next flush.
-  package func append(_ body: (inout [UInt8]) -> Void) { body(&outbox) }
+  /// Calls `body` to append data to the send buffer.
+  package func append(_ body: (inout [UInt8]) -> Void) { body(&sendBuffer) }
 
-  /// Sends what waits, as far as the kernel takes it, and adjusts what the loop watches for.
+  /// Sends as much buffered data as possible and updates the event loop registration.
   package func flush(on loop: EventLoop, readingUpTo limit: Int) throws(SystemError) {
     try channel.flush()
     while pendingByteCount > 0 {
-      let count = try channel.send(outbox, from: sentByteCount)
+      let count = try channel.send(sendBuffer, from: sentByteCount)
       if count == 0 { break }
       sentByteCount += count
       totalSentByteCount += UInt64(count)
     }
     if pendingByteCount == 0 {
-      outbox.removeAll(keepingCapacity: outbox.capacity <= 1 << 18)
+      sendBuffer.removeAll(keepingCapacity: sendBuffer.capacity <= 1 << 18)
       sentByteCount = 0
     } else if sentByteCount > 1 << 20 {
-      outbox.removeFirst(sentByteCount)
+      sendBuffer.removeFirst(sentByteCount)
       sentByteCount = 0
     }
-    try watch(on: loop, reading: pendingByteCount <= limit, writing: channel.isFull)
+    try updateInterest(
+      on: loop,
+      reading: pendingByteCount <= limit,
+      writing: channel.isSendBufferFull
+    )
   }
 
-  private func watch(on loop: EventLoop, reading: Bool, writing: Bool) throws(SystemError) {
-    guard reading != isReading || writing != isWatchedForWriting else { return }
+  private func updateInterest(on loop: EventLoop, reading: Bool, writing: Bool) throws(SystemError)
+  {
+    guard reading != isReading || writing != hasWriteInterest else { return }
     try loop.update(channel.descriptor, token: token, reading: reading, writing: writing)
     isReading = reading
-    isWatchedForWriting = writing
+    hasWriteInterest = writing
   }
 }

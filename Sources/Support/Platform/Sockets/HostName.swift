@@ -1,18 +1,16 @@
 import RoostLibc
 
-/// A host's name with a port, such as `kv-0.kv:7401`, which the system must look up.
+/// An unresolved host name and port, such as `kv-0.kv:7401`.
 package struct HostName: Hashable, Sendable, CustomStringConvertible {
-  /// The name.
   package let host: String
-  /// The port, which no lookup changes.
   package let port: UInt16
 
-  /// Reads the written form; nil if it is none.
+  /// Parses a `host:port` string, or returns `nil` if it's invalid.
   package init?(_ text: String) {
     guard let colon = text.lastIndex(of: ":"), let port = UInt16(text[text.index(after: colon)...])
     else { return nil }
     let host = text[..<colon]
-    let isName = host.utf8.allSatisfy { byte in
+    let hasValidCharacters = host.utf8.allSatisfy { byte in
       switch byte {
       case UInt8(ascii: "a")...UInt8(ascii: "z"), UInt8(ascii: "A")...UInt8(ascii: "Z"),
         UInt8(ascii: "0")...UInt8(ascii: "9"), UInt8(ascii: "-"), UInt8(ascii: "."),
@@ -21,50 +19,54 @@ package struct HostName: Hashable, Sendable, CustomStringConvertible {
       default: false
       }
     }
-    // 253 bytes is the longest name that DNS has.
-    guard isName, (1...253).contains(host.utf8.count), !host.hasPrefix("-") else { return nil }
+    // DNS names are limited to 253 bytes.
+    guard hasValidCharacters, (1...253).contains(host.utf8.count), !host.hasPrefix("-") else {
+      return nil
+    }
     self.host = String(host)
     self.port = port
   }
 
   package var description: String { "\(host):\(port)" }
 
-  /// Why a name has no address.
+  /// An error that occurs when resolving a host name.
   package struct LookupError: Error, Equatable, Sendable {
-    /// The system's sentence.
+    /// The resolver's error message.
     package let reason: String
 
     package init(reason: String) { self.reason = reason }
   }
 
-  /// Asks the system for the host's addresses, the best first.
+  /// Resolves the host name and returns its addresses in order of preference.
   ///
-  /// This may take many seconds, so no loop's thread may call it.
+  /// This can block for many seconds, so never call it on an event loop thread.
   package func addresses() throws(LookupError) -> [SocketAddress] {
-    // SAFETY: hints without pointers; the call makes the list.
+    // SAFETY: the pointer fields of `hints` are null, and `getaddrinfo` allocates the list.
     var hints = unsafe addrinfo()
     unsafe hints.ai_protocol = Int32(IPPROTO_TCP)
     var list: UnsafeMutablePointer<addrinfo>?
     let result = unsafe getaddrinfo(host, nil, &hints, &list)
     guard result == 0 else {
-      // SAFETY: the call answers a terminated string that nobody changes.
+      // SAFETY: `gai_strerror` returns a static, null-terminated string.
       let reason = unsafe gai_strerror(result).map { unsafe String(cString: $0) }
       throw LookupError(reason: reason ?? "lookup error \(result)")
     }
-    // SAFETY: the list is what the call made, and is used before it is freed.
+    // SAFETY: `getaddrinfo` allocated the list, and it isn't used after being freed.
     defer { unsafe freeaddrinfo(list) }
-    var found: [SocketAddress] = []
+    var results: [SocketAddress] = []
     var next = unsafe list
     while let info = unsafe next?.pointee {
-      if let address = unsafe address(of: info), !found.contains(address) { found.append(address) }
+      if let address = unsafe address(of: info), !results.contains(address) {
+        results.append(address)
+      }
       unsafe next = info.ai_next
     }
-    guard !found.isEmpty else { throw LookupError(reason: "the name has no usable address") }
-    return found
+    guard !results.isEmpty else { throw LookupError(reason: "no usable address found for host") }
+    return results
   }
 
   private func address(of info: addrinfo) -> SocketAddress? {
-    // SAFETY: the system filled `ai_addr` with `ai_addrlen` bytes, and writes at most 64 bytes of text.
+    // SAFETY: `ai_addr` points to `ai_addrlen` bytes, and `getnameinfo` writes at most 64 bytes.
     let text = unsafe withUnsafeTemporaryAllocation(of: CChar.self, capacity: 64) { buffer in
       let result = unsafe getnameinfo(
         info.ai_addr,

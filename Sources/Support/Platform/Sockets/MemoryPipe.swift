@@ -1,22 +1,22 @@
 import Synchronization
 
-/// A connection between a client and a node of one process: bytes in both directions, without a socket.
+/// A bidirectional, in-memory connection between a client and a node in the same process.
 ///
-/// What one end writes, the other reads at once or later; there is no limit on what waits, since both ends bound what they ask for.
+/// The buffers are unbounded because both ends apply their own flow control.
 package final class MemoryPipe: Sendable {
-  /// Who reads and writes.
+  /// One end of the pipe.
   package enum End: Sendable { case client, node }
 
   private struct Buffer {
     var bytes: [UInt8] = []
-    var isEnded = false
+    var isClosed = false
   }
 
   private let buffers = Mutex((toClient: Buffer(), toNode: Buffer()))
   private let wakeClient: @Sendable () -> Void
   private let wakeNode: @Sendable () -> Void
 
-  /// A connection whose ends are woken when there is something to read.
+  /// Creates a pipe with callbacks that notify each end when it becomes readable.
   package init(
     wakeClient: @escaping @Sendable () -> Void,
     wakeNode: @escaping @Sendable () -> Void
@@ -25,64 +25,66 @@ package final class MemoryPipe: Sendable {
     self.wakeNode = wakeNode
   }
 
-  /// Writes for the other end.
+  /// Sends bytes to the opposite end.
   package func write(_ bytes: some Sequence<UInt8>, from end: End) {
     buffers.withLock { buffers in
       if end == .client { buffers.toNode.bytes += bytes } else { buffers.toClient.bytes += bytes }
     }
-    wakeOther(than: end)
+    wakePeer(of: end)
   }
 
-  /// Takes what waits, up to so many bytes; `isEnded` is true once nothing can follow.
-  package func read(upTo limit: Int = .max, at end: End) -> (bytes: [UInt8], isEnded: Bool) {
+  /// Reads up to `limit` bytes and reports whether the pipe is closed and fully drained.
+  package func read(upTo limit: Int = .max, at end: End) -> (bytes: [UInt8], isClosed: Bool) {
     buffers.withLock { buffers in
       end == .client
         ? Self.take(limit, from: &buffers.toClient) : Self.take(limit, from: &buffers.toNode)
     }
   }
 
-  private static func take(_ limit: Int, from way: inout Buffer) -> (bytes: [UInt8], isEnded: Bool)
-  {
-    var taken: [UInt8] = []
-    if way.bytes.count <= limit {
-      swap(&taken, &way.bytes)
+  private static func take(
+    _ limit: Int,
+    from buffer: inout Buffer
+  ) -> (bytes: [UInt8], isClosed: Bool) {
+    var chunk: [UInt8] = []
+    if buffer.bytes.count <= limit {
+      swap(&chunk, &buffer.bytes)
     } else {
-      taken = Array(way.bytes.prefix(limit))
-      way.bytes.removeFirst(limit)
+      chunk = Array(buffer.bytes.prefix(limit))
+      buffer.bytes.removeFirst(limit)
     }
-    return (taken, way.isEnded && way.bytes.isEmpty)
+    return (chunk, buffer.isClosed && buffer.bytes.isEmpty)
   }
 
-  /// Whether an end has something to read, or its other end has closed.
+  /// Returns whether `end` has data to read or the pipe is closed.
   package func isReadable(at end: End) -> Bool {
     buffers.withLock { buffers in
-      let way = end == .client ? buffers.toClient : buffers.toNode
-      return !way.bytes.isEmpty || way.isEnded
+      let buffer = end == .client ? buffers.toClient : buffers.toNode
+      return !buffer.bytes.isEmpty || buffer.isClosed
     }
   }
 
-  /// How much the other end has not read.
+  /// Returns the number of bytes written by `end` that its peer hasn't read.
   package func unreadByteCount(from end: End) -> Int {
     buffers.withLock { end == .client ? $0.toNode.bytes.count : $0.toClient.bytes.count }
   }
 
-  /// Ends the connection; the other end still reads what was written.
+  /// Closes the pipe in both directions, leaving buffered data available to read.
   package func close(at end: End) {
     buffers.withLock { buffers in
-      buffers.toNode.isEnded = true
-      buffers.toClient.isEnded = true
+      buffers.toNode.isClosed = true
+      buffers.toClient.isClosed = true
     }
-    wakeOther(than: end)
+    wakePeer(of: end)
   }
 
-  private func wakeOther(than end: End) { if end == .client { wakeNode() } else { wakeClient() } }
+  private func wakePeer(of end: End) { if end == .client { wakeNode() } else { wakeClient() } }
 }
 
-/// Nodes that clients of the same process reach without a socket.
+/// A set of nodes that clients in the same process can connect to without sockets.
 package protocol InProcessNodes: Sendable {
-  /// The nodes' clock, in nanoseconds.
+  /// The current time on the nodes' clock, in nanoseconds.
   var now: UInt64 { get }
 
-  /// Opens a connection to one of them; nil if it does not run.
-  func open(_ endpoint: Int, wakingClientBy wake: @escaping @Sendable () -> Void) -> MemoryPipe?
+  /// Connects to the node at index `endpoint`, or returns `nil` if it isn't running.
+  func open(_ endpoint: Int, wakeClient wake: @escaping @Sendable () -> Void) -> MemoryPipe?
 }

@@ -1,90 +1,94 @@
 import RoostCSystem
 import RoostLibc
 
-/// What one attempt to read found.
+/// The result of a nonblocking read.
 package enum ReceiveResult: Equatable, Sendable {
   case bytes(Int)
-  /// Nothing now; the loop tells when there is.
+  /// No data is available yet.
   case wouldBlock
-  /// The other side has closed its half.
-  case end
+  /// The peer closed its side of the connection.
+  case endOfStream
 }
 
-/// A stream socket that never blocks.
+/// A nonblocking stream socket.
 package struct Socket: ~Copyable, Sendable {
   package let descriptor: Descriptor
 
-  private init(adopting number: Int32) { descriptor = Descriptor(adopting: number) }
+  private init(adopting fd: Int32) { descriptor = Descriptor(adopting: fd) }
 
-  /// A socket that listens at `address`.
+  /// Creates a socket that listens on `address`.
   ///
-  /// The path of a unix socket may hold one that a dead process has left behind, and nothing else.
+  /// For a Unix domain socket, this replaces a stale socket file left by an earlier process. Any
+  /// other file at the path is an error.
   ///
   /// - Parameters:
-  ///   - address: Where.
-  ///   - backlog: How many connections may wait there to be accepted.
-  ///   - isPrivate: Whether the path of a unix socket is for its owner alone.
-  /// - Returns: The socket, which takes connections from now on.
-  /// - Throws: What the system said.
+  ///   - address: The address to bind to.
+  ///   - backlog: The maximum number of pending connections.
+  ///   - isPrivate: Whether to restrict a Unix domain socket to its owner.
+  /// - Returns: The listening socket.
+  /// - Throws: `SystemError` if the address is in use or a system call fails.
   package static func listening(
     at address: SocketAddress,
     backlog: Int32 = 1024,
     isPrivate: Bool = false
   ) throws(SystemError) -> Socket {
     let socket = try open(for: address)
-    let number = socket.descriptor.number
+    let fd = socket.descriptor.rawValue
     if case .unix(let path) = address.kind { try removeStaleSocket(at: path, address) }
-    if address.family != AF_UNIX { setOption(SOL_SOCKET, SO_REUSEADDR, on: number) }
-    // SAFETY: the pointer is used during the call alone.
-    let bound = unsafe address.withNative { unsafe bind(number, $0, $1) }
-    guard bound == 0 else { throw SystemError("bind \(address)") }
-    // Until it listens nobody can connect.
+    if address.family != AF_UNIX { setOption(SOL_SOCKET, SO_REUSEADDR, on: fd) }
+    // SAFETY: the pointer doesn't escape the closure.
+    let bindResult = unsafe address.withSockAddr { unsafe bind(fd, $0, $1) }
+    guard bindResult == 0 else { throw SystemError("bind \(address)") }
+    // Setting the mode after `bind` is safe because clients can't connect before `listen`.
     if isPrivate, case .unix(let path) = address.kind, unsafe chmod(path, 0o600) != 0 {
-      throw SystemError("listen at \(address)")
+      throw SystemError("listen on \(address)")
     }
-    guard listen(number, backlog) == 0 else { throw SystemError("listen at \(address)") }
+    guard listen(fd, backlog) == 0 else { throw SystemError("listen on \(address)") }
     return socket
   }
 
-  /// How often a socket that somebody listens at is tried again, and how long that takes in microseconds: its process may
-  /// be about to end.
+  /// The number of times to recheck a socket that is in use, in case its process is exiting.
   private static let staleSocketAttempts = 50
   private static let staleSocketRetryMicroseconds: UInt32 = 10_000
 
-  /// Removes a socket that nobody listens at.
+  /// Removes the Unix domain socket at `path` if no process is listening on it.
   private static func removeStaleSocket(
     at path: String,
     _ address: SocketAddress
   ) throws(SystemError) {
     var status = stat()
-    // SAFETY: the call fills the struct that it is given.
+    // SAFETY: `lstat` writes only to `status`.
     guard unsafe lstat(path, &status) == 0 else { return }
     guard status.st_mode & S_IFMT == S_IFSOCK else {
-      throw SystemError("listen at \(address), which is no socket", errno: EEXIST)
+      throw SystemError("listen on \(address) (path is not a socket)", errno: EEXIST)
     }
-    var triesLeft = staleSocketAttempts
+    var remainingAttempts = staleSocketAttempts
     while true {
       do throws(SystemError) {
-        _ = try connecting(to: address).descriptor.number
+        _ = try connecting(to: address).descriptor.rawValue
       } catch {
         if error.isConnectionRefused { break }
-        // One whose queue is full lives.
+        // `EAGAIN` means the backlog is full, so the listener is still alive.
         guard error.errno == EAGAIN else { throw error }
       }
-      guard triesLeft > 0 else { throw SystemError("listen at \(address)", errno: EADDRINUSE) }
-      triesLeft -= 1
+      guard remainingAttempts > 0 else {
+        throw SystemError("listen on \(address)", errno: EADDRINUSE)
+      }
+      remainingAttempts -= 1
       usleep(staleSocketRetryMicroseconds)
     }
     unsafe unlink(path)
   }
 
-  /// A socket on its way to `address`: writable, or in error, as soon as that is decided.
+  /// Starts connecting to `address`.
+  ///
+  /// The socket becomes writable or reports an error when the attempt finishes.
   package static func connecting(to address: SocketAddress) throws(SystemError) -> Socket {
     let socket = try open(for: address)
-    let number = socket.descriptor.number
-    if address.family != AF_UNIX { setOption(Int32(IPPROTO_TCP), TCP_NODELAY, on: number) }
-    // SAFETY: the pointer is used during the call alone.
-    let result = unsafe address.withNative { unsafe connect(number, $0, $1) }
+    let fd = socket.descriptor.rawValue
+    if address.family != AF_UNIX { setOption(Int32(IPPROTO_TCP), TCP_NODELAY, on: fd) }
+    // SAFETY: the pointer doesn't escape the closure.
+    let result = unsafe address.withSockAddr { unsafe connect(fd, $0, $1) }
     guard result == 0 || errno == EINPROGRESS || errno == EINTR else {
       throw SystemError("connect to \(address)")
     }
@@ -92,113 +96,124 @@ package struct Socket: ~Copyable, Sendable {
   }
 
   private static func open(for address: SocketAddress) throws(SystemError) -> Socket {
-    let number = roost_stream_socket(address.family)
-    guard number >= 0 else { throw SystemError("socket for \(address)") }
-    return Socket(adopting: number)
+    let fd = roost_stream_socket(address.family)
+    guard fd >= 0 else { throw SystemError("create socket for \(address)") }
+    return Socket(adopting: fd)
   }
 
-  /// The next connection that waits at a listening socket, if any.
+  /// Accepts a pending connection, or returns `nil` if there is none.
   package func accept() throws(SystemError) -> Socket? {
-    let number = retryingInterrupted { roost_accept(descriptor.number) }
-    guard number >= 0 else {
+    let fd = retryOnInterrupt { roost_accept(descriptor.rawValue) }
+    guard fd >= 0 else {
       switch errno {
       case EAGAIN, ECONNABORTED: return nil
       default: throw SystemError("accept")
       }
     }
-    // Harmless where the connection is not TCP.
-    Self.setOption(Int32(IPPROTO_TCP), TCP_NODELAY, on: number)
-    return Socket(adopting: number)
+    // This fails harmlessly on non-TCP sockets.
+    Self.setOption(Int32(IPPROTO_TCP), TCP_NODELAY, on: fd)
+    return Socket(adopting: fd)
   }
 
-  private static func setOption(_ level: Int32, _ option: Int32, on number: Int32) {
-    var one: Int32 = 1
-    // SAFETY: the size is that of the value.
-    unsafe setsockopt(number, level, option, &one, socklen_t(MemoryLayout<Int32>.size))
+  private static func setOption(_ level: Int32, _ option: Int32, on fd: Int32) {
+    var enabled: Int32 = 1
+    // SAFETY: the length matches the size of the option value.
+    unsafe setsockopt(fd, level, option, &enabled, socklen_t(MemoryLayout<Int32>.size))
   }
 
-  /// Why the connection could not be made, once it is decided; nil if it was made.
+  /// Returns the error from a finished connection attempt, or `nil` if it succeeded.
   package func connectionError(to address: SocketAddress) -> SystemError? {
     var code: Int32 = 0
     var size = socklen_t(MemoryLayout<Int32>.size)
-    // SAFETY: the call fills one Int32.
-    let result = unsafe getsockopt(descriptor.number, SOL_SOCKET, SO_ERROR, &code, &size)
+    // SAFETY: `getsockopt` writes at most `size` bytes to `code`.
+    let result = unsafe getsockopt(descriptor.rawValue, SOL_SOCKET, SO_ERROR, &code, &size)
     guard result == 0 else { return SystemError("connect to \(address)") }
     return code == 0 ? nil : SystemError("connect to \(address)", errno: code)
   }
 
-  /// How many of the sent bytes the other side's system has not acknowledged.
+  /// The number of bytes in the kernel's send queue that the peer hasn't acknowledged.
   package var unacknowledgedByteCount: Int {
-    Int(roost_unacknowledged_bytes(descriptor.number))
+    Int(roost_unacknowledged_bytes(descriptor.rawValue))
   }
 
-  /// The port that a listening socket got when it asked for port 0.
+  /// Returns the local port, which the kernel assigns if the socket was bound to port 0.
   package func localPort() throws(SystemError) -> UInt16 {
     var storage = sockaddr_in6()
     var size = socklen_t(MemoryLayout<sockaddr_in6>.size)
-    // SAFETY: the family and the port lie at the same place for IPv4 and IPv6, and both fit.
+    // SAFETY: `sockaddr_in6` fits either address family, and both store the port at the same
+    // offset.
     let result = unsafe withUnsafeMutablePointer(to: &storage) { pointer in
       unsafe pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) { address in
-        unsafe getsockname(descriptor.number, address, &size)
+        unsafe getsockname(descriptor.rawValue, address, &size)
       }
     }
     guard result == 0 else { throw SystemError("getsockname") }
     return UInt16(bigEndian: storage.sin6_port)
   }
 
-  /// The numeric address of the other side; nil for a unix socket, and for who has gone already.
+  /// The peer's IP address, or `nil` for a Unix domain socket or a disconnected peer.
   package var peerHost: String? {
     var storage = sockaddr_in6()
     var size = socklen_t(MemoryLayout<sockaddr_in6>.size)
-    // SAFETY: the call fills at most the struct, which both families fit in.
+    // SAFETY: `getpeername` writes at most `size` bytes, which is enough for IPv4 and IPv6.
     let result = unsafe withUnsafeMutablePointer(to: &storage) { pointer in
       unsafe pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) { address in
-        unsafe getpeername(descriptor.number, address, &size)
+        unsafe getpeername(descriptor.rawValue, address, &size)
       }
     }
     guard result == 0 else { return nil }
     switch Int32(storage.sin6_family) {
     case AF_INET:
-      // SAFETY: the bytes are copied. Where IPv6 has its flow, IPv4 has its address.
+      // SAFETY: the bytes are copied. `sin6_flowinfo` has the same offset and size as `sin_addr`.
       return SocketAddress.host(
         of: unsafe withUnsafeBytes(of: storage.sin6_flowinfo) { unsafe [UInt8]($0) }
       )
     case AF_INET6:
       // SAFETY: the bytes are copied.
       let address = unsafe withUnsafeBytes(of: storage.sin6_addr) { unsafe [UInt8]($0) }
-      // A socket that listens for both families shows addresses of IPv4 behind this prefix.
+      // Dual-stack sockets report IPv4 peers as IPv4-mapped IPv6 addresses.
       let isMapped = address.starts(with: [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 255, 255])
       return SocketAddress.host(of: isMapped ? address.suffix(4) : address)
     default: return nil
     }
   }
 
-  /// Reads what is there into `buffer` from the place `start` on, at most so many bytes.
+  /// Reads up to `byteLimit` bytes into `buffer`, starting at index `start`.
   package func receive(
     into buffer: inout [UInt8],
     at start: Int = 0,
     upTo byteLimit: Int = .max
   ) throws(SystemError) -> ReceiveResult {
-    // SAFETY: the call writes at most as many bytes as lie behind `start`.
+    // SAFETY: `recv` is bounded by the space remaining after `start`.
     let count = unsafe buffer.withUnsafeMutableBytes { bytes in
-      retryingInterrupted {
-        let rest = unsafe UnsafeMutableRawBufferPointer(rebasing: bytes[start...])
-        return unsafe recv(descriptor.number, rest.baseAddress, min(rest.count, byteLimit), 0)
+      retryOnInterrupt {
+        let remaining = unsafe UnsafeMutableRawBufferPointer(rebasing: bytes[start...])
+        return unsafe recv(
+          descriptor.rawValue,
+          remaining.baseAddress,
+          min(remaining.count, byteLimit),
+          0
+        )
       }
     }
     if count > 0 { return .bytes(count) }
-    if count == 0 { return .end }
+    if count == 0 { return .endOfStream }
     if errno == EAGAIN { return .wouldBlock }
     throw SystemError("receive")
   }
 
-  /// Sends the bytes from `offset` on, and answers how many the kernel took.
+  /// Sends the bytes starting at `offset` and returns the number that the kernel accepted.
   package func send(_ bytes: [UInt8], from offset: Int) throws(SystemError) -> Int {
-    // SAFETY: the range lies within the array; a closed peer is an error here, not a signal.
+    // SAFETY: the range is within the array's bounds. `MSG_NOSIGNAL` suppresses `SIGPIPE`.
     let count = unsafe bytes.withUnsafeBytes { buffer in
-      let rest = unsafe UnsafeRawBufferPointer(rebasing: buffer[offset...])
-      return retryingInterrupted {
-        unsafe RoostLibc.send(descriptor.number, rest.baseAddress, rest.count, Int32(MSG_NOSIGNAL))
+      let remaining = unsafe UnsafeRawBufferPointer(rebasing: buffer[offset...])
+      return retryOnInterrupt {
+        unsafe RoostLibc.send(
+          descriptor.rawValue,
+          remaining.baseAddress,
+          remaining.count,
+          Int32(MSG_NOSIGNAL)
+        )
       }
     }
     if count >= 0 { return count }

@@ -1,9 +1,10 @@
 import RoostLibc
 
-/// Where a node listens: a numeric address with a port, or a path.
+/// An IP address and port, or the path of a Unix domain socket.
 ///
-/// Written `127.0.0.1:7401`, `[::1]:7401`, `localhost:7401` (which is 127.0.0.1) or `unix:/run/kv.sock`.
-/// Other names are refused: looking one up can hang for seconds, which a loop thread must not.
+/// The accepted formats are `127.0.0.1:7401`, `[::1]:7401`, `localhost:7401` (an alias for
+/// 127.0.0.1), and `unix:/run/kv.sock`. Other host names are rejected because resolving them could
+/// block the event loop for seconds.
 package struct SocketAddress: Equatable, Hashable, Sendable, CustomStringConvertible {
   enum Kind: Equatable, Hashable, Sendable {
     case ipv4(String, UInt16)
@@ -13,11 +14,11 @@ package struct SocketAddress: Equatable, Hashable, Sendable, CustomStringConvert
 
   let kind: Kind
 
-  /// Reads the written form; nil if it is none.
+  /// Parses an address, or returns `nil` if it's invalid.
   package init?(_ text: String) {
     if text.hasPrefix("unix:") {
       let path = String(text.dropFirst(5))
-      guard !path.isEmpty, path.utf8.count < Self.pathSpace else { return nil }
+      guard !path.isEmpty, path.utf8.count < Self.pathCapacity else { return nil }
       kind = .unix(path)
       return
     }
@@ -35,28 +36,28 @@ package struct SocketAddress: Equatable, Hashable, Sendable, CustomStringConvert
     }
   }
 
-  /// How many bytes the system has for a path with its terminator: 108 on Linux, 104 on macOS.
-  package static var pathSpace: Int { MemoryLayout<sockaddr_un>.size - 2 }
+  /// The size of `sun_path`, including the null terminator: 108 on Linux and 104 on macOS.
+  package static var pathCapacity: Int { MemoryLayout<sockaddr_un>.size - 2 }
 
   private init(kind: Kind) { self.kind = kind }
 
   private static func isNumeric(_ host: String, family: Int32) -> Bool {
-    var space = in6_addr()
+    var storage = in6_addr()
     // SAFETY: an in6_addr is large enough for either family.
-    return unsafe inet_pton(family, host, &space) == 1
+    return unsafe inet_pton(family, host, &storage) == 1
   }
 
-  /// An address has many forms; this is the one that can be compared.
+  /// Returns the canonical form of an IP address, suitable for comparison.
   private static func canonical(_ host: String, family: Int32) -> String {
-    var space = in6_addr()
+    var storage = in6_addr()
     // SAFETY: an in6_addr is large enough for either family.
-    guard unsafe inet_pton(family, host, &space) == 1 else { return host }
-    return unsafe withUnsafeBytes(of: &space) { unsafe text(of: $0, family: family) } ?? host
+    guard unsafe inet_pton(family, host, &storage) == 1 else { return host }
+    return unsafe withUnsafeBytes(of: &storage) { unsafe text(of: $0, family: family) } ?? host
   }
 
-  /// The text of an address as the network has it: 4 or 16 bytes, and for IPv4 more may follow.
+  /// Formats a network-order IP address from the first 4 (IPv4) or 16 (IPv6) bytes of `bytes`.
   private static func text(of bytes: UnsafeRawBufferPointer, family: Int32) -> String? {
-    // SAFETY: the longest address has 45 characters, and the call terminates what it writes.
+    // SAFETY: the buffer fits the longest address (45 characters) and its null terminator.
     unsafe withUnsafeTemporaryAllocation(of: CChar.self, capacity: Int(INET6_ADDRSTRLEN)) { text in
       guard let source = bytes.baseAddress, let start = text.baseAddress,
         unsafe inet_ntop(family, source, start, socklen_t(text.count)) != nil
@@ -65,15 +66,15 @@ package struct SocketAddress: Equatable, Hashable, Sendable, CustomStringConvert
     }
   }
 
-  /// The written form of an address that is 4 or 16 bytes long.
+  /// Formats a 4-byte or 16-byte IP address, or returns `nil` for any other length.
   static func host(of bytes: some Collection<UInt8>) -> String? {
     guard bytes.count == 4 || bytes.count == 16 else { return nil }
-    // SAFETY: the family fits the length.
+    // SAFETY: the address family matches the buffer's length.
     return unsafe [UInt8](bytes).withUnsafeBytes {
       unsafe text(of: $0, family: bytes.count == 4 ? AF_INET : AF_INET6)
     }
   }
-  /// Whether only programs on this machine can reach it.
+  /// Whether the address is reachable only from the local machine.
   package var isLoopback: Bool {
     switch kind {
     case .ipv4(let host, _), .ipv6(let host, _): Self.isLoopback(host: host)
@@ -81,7 +82,7 @@ package struct SocketAddress: Equatable, Hashable, Sendable, CustomStringConvert
     }
   }
 
-  /// The numeric address as the system writes it, without a port; the whole text for a path.
+  /// The canonical IP address without the port, or the full description of a Unix domain socket.
   package var host: String {
     switch kind {
     case .ipv4(let host, _): Self.canonical(host, family: AF_INET)
@@ -90,13 +91,12 @@ package struct SocketAddress: Equatable, Hashable, Sendable, CustomStringConvert
     }
   }
 
-  /// Whether it is a path of this machine.
-  package var isPath: Bool { if case .unix = kind { true } else { false } }
+  package var isUnixSocket: Bool { if case .unix = kind { true } else { false } }
 
-  /// The same for a numeric host.
+  /// Returns whether `host` is a loopback IP address.
   package static func isLoopback(host: String) -> Bool { host.hasPrefix("127.") || host == "::1" }
 
-  /// The port, or 0 for a path.
+  /// The port, or 0 for a Unix domain socket.
   package var port: UInt16 {
     switch kind {
     case .ipv4(_, let port), .ipv6(_, let port): port
@@ -104,7 +104,7 @@ package struct SocketAddress: Equatable, Hashable, Sendable, CustomStringConvert
     }
   }
 
-  /// The same host with another port.
+  /// Returns a copy of the address with the given port.
   package func withPort(_ port: UInt16) -> SocketAddress {
     switch kind {
     case .ipv4(let host, _): SocketAddress(kind: .ipv4(host, port))
@@ -129,13 +129,14 @@ package struct SocketAddress: Equatable, Hashable, Sendable, CustomStringConvert
     }
   }
 
-  /// Calls `body` with the address as the kernel wants it.
-  func withNative<Result>(
+  /// Calls `body` with the address as a `sockaddr` pointer and length.
+  func withSockAddr<Result>(
     _ body: (UnsafePointer<sockaddr>, socklen_t) -> Result
   ) -> Result {
     var storage = sockaddr_storage()
     let length = fill(&storage)
-    // SAFETY: sockaddr_storage is made to be seen as a sockaddr, and `length` bytes of it are filled.
+    // SAFETY: `sockaddr_storage` is layout-compatible with `sockaddr`, and its first `length` bytes
+    // are initialized.
     return unsafe withUnsafePointer(to: &storage) { pointer in
       unsafe pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) { address in
         unsafe body(address, length)
@@ -144,8 +145,7 @@ package struct SocketAddress: Equatable, Hashable, Sendable, CustomStringConvert
   }
 
   private func fill(_ storage: inout sockaddr_storage) -> socklen_t {
-    // SAFETY: each case writes one of the address structs that sockaddr_storage has room for, and the
-    // text was checked by `init`.
+    // SAFETY: `sockaddr_storage` fits every address type, and `init` validated the host or path.
     unsafe withUnsafeMutableBytes(of: &storage) { bytes in
       switch kind {
       case .ipv4(let host, let port):

@@ -1,185 +1,202 @@
-/// A connected socket whose bytes may be encrypted: whoever reads and writes here need not know.
+/// A connected socket with optional, transparent TLS.
 ///
-/// A byte counts as sent when the kernel has the whole record that it is in.
+/// With TLS, a byte counts as sent only once the kernel has accepted the entire record that
+/// contains it.
 package final class SocketChannel {
   private enum EncryptionState {
     case plain
-    /// The first byte that comes tells.
+    /// The first byte received determines whether the connection uses TLS.
     case undecided(TLSContext)
     case encrypted(TLSSession)
   }
 
-  /// The first byte of a handshake of TLS; no other protocol on the port begins with it.
-  private static let handshake: UInt8 = 22
-  /// How much is encrypted at once: what a slow reader leaves behind stays countable outside.
-  private static let sealedByteLimit = 1 << 16
-  /// What an idle connection keeps for bytes that go out.
-  private static let keptByteCount = 1 << 13
+  /// The first byte of a TLS handshake, which no other supported protocol starts with.
+  private static let handshakeRecordType: UInt8 = 22
+  /// The maximum number of bytes to encrypt at a time.
+  ///
+  /// This keeps a slow peer's backlog in the caller's buffer, where it counts toward backpressure.
+  private static let maxEncryptionBatchSize = 1 << 16
+  /// The maximum output buffer capacity that an idle connection retains.
+  private static let maxIdleBufferCapacity = 1 << 13
 
   private let socket: Socket
   private var encryption: EncryptionState
-  /// Encrypted bytes that wait for the kernel, and how many of them it has.
-  private var sealed: [UInt8] = []
-  private var takenByteCount = 0
-  /// How many plain bytes they stand for.
-  private var sealedPlainCount = 0
-  /// Why nothing comes any more; told once what came before has been handed over.
+  /// Buffered TLS output, of which the first `sentCiphertextCount` bytes have been sent.
+  private var ciphertext: [UInt8] = []
+  private var sentCiphertextCount = 0
+  /// The number of plaintext bytes that have been encrypted but not yet reported as sent.
+  private var pendingPlaintextCount = 0
+  /// A read error that is deferred until the data preceding it has been delivered.
   private var failure: SystemError?
   private var hasReportedPeer = false
 
-  /// Whether the last read has left something behind, so that another one is due.
-  package private(set) var hasMore = false
-  /// Whether the kernel has taken less than it was given.
-  package private(set) var isFull = false
+  /// Whether the caller should read again without waiting for another readiness event.
+  package private(set) var shouldReadAgain = false
+  /// Whether the last write was incomplete because the kernel's send buffer was full.
+  package private(set) var isSendBufferFull = false
 
-  /// The numeric address of the other side; nil for a unix socket, and for who has gone already.
+  /// The peer's IP address, or `nil` for a Unix domain socket or a disconnected peer.
   package var peerHost: String? { socket.peerHost }
 
-  /// A connection that is not encrypted.
+  /// Creates a plaintext channel.
   package init(_ socket: consuming Socket) {
     self.socket = socket
     encryption = .plain
   }
 
-  /// A connection that was accepted, and that is encrypted if the other side begins so.
+  /// Creates a server channel that uses TLS if the client starts a handshake.
   package init(_ socket: consuming Socket, accepting context: TLSContext) {
     self.socket = socket
     encryption = .undecided(context)
   }
 
-  /// A connection to a host, which has to prove that it is that host.
+  /// Creates a TLS client channel that verifies the server's certificate against `host`.
   private init(
     _ socket: consuming Socket,
     to host: String,
-    provedBy context: TLSContext
+    tls context: TLSContext
   ) throws(SystemError) {
     self.socket = socket
     encryption = .encrypted(try TLSSession(context, to: host))
   }
 
-  /// A connection on its way to `address`, whose other side has to show a certificate for `host`, or for the address itself.
+  /// Starts connecting to `address`, using TLS if a context is provided.
   ///
-  /// Without a context the connection is not encrypted. One to a path of this machine never is: the system guards it.
+  /// The server's certificate must be valid for `host`, which defaults to the IP address. Unix
+  /// domain sockets rely on operating system access control and never use TLS.
   package static func connecting(
     to address: SocketAddress,
-    as host: String? = nil,
-    provedBy context: TLSContext?
+    serverName host: String? = nil,
+    tls context: TLSContext?
   ) throws(SystemError) -> SocketChannel {
     let socket = try Socket.connecting(to: address)
-    guard let context, !address.isPath else { return SocketChannel(socket) }
-    return try SocketChannel(socket, to: host ?? address.host, provedBy: context)
+    guard let context, !address.isUnixSocket else { return SocketChannel(socket) }
+    return try SocketChannel(socket, to: host ?? address.host, tls: context)
   }
 
   deinit {
-    guard case .encrypted(let session) = encryption, takenByteCount == sealed.count else { return }
-    session.end()
-    sealed = []
-    session.drainOutput(into: &sealed)
-    // The last record is a courtesy: without it the other side can't tell an end from a cut.
-    if !sealed.isEmpty { _ = try? socket.send(sealed, from: 0) }
+    guard case .encrypted(let session) = encryption, sentCiphertextCount == ciphertext.count else {
+      return
+    }
+    session.shutDown()
+    ciphertext = []
+    session.drainOutput(into: &ciphertext)
+    // Try to send `close_notify` so that the peer can distinguish a clean close from truncation.
+    if !ciphertext.isEmpty { _ = try? socket.send(ciphertext, from: 0) }
   }
 
-  /// The number by which an event loop knows it.
-  package var descriptor: Int32 { socket.descriptor.number }
+  /// The file descriptor to register with an event loop.
+  package var descriptor: Int32 { socket.descriptor.rawValue }
 
-  /// Why the connection could not be made, once it is decided; nil if it was made.
+  /// Returns the error from a finished connection attempt, or `nil` if it succeeded.
   package func connectionError(to address: SocketAddress) -> SystemError? {
     socket.connectionError(to: address)
   }
 
-  /// How many of the sent bytes the other side's system has not acknowledged.
+  /// The number of bytes in the kernel's send queue that the peer hasn't acknowledged.
   package var unacknowledgedByteCount: Int { socket.unacknowledgedByteCount }
 
-  /// Whether nothing has come yet that could tell how the other side speaks: reading may begin a handshake, which costs a millisecond.
+  /// Whether the next read could start a TLS handshake, which takes about a millisecond.
   package var mayBeginHandshake: Bool { if case .undecided = encryption { true } else { false } }
 
-  /// Whether it will be encrypted, and both sides have not agreed yet.
+  /// Whether the channel uses TLS and hasn't completed its handshake.
   package var needsHandshake: Bool {
-    if case .encrypted(let session) = encryption { !session.isOpen } else { false }
+    if case .encrypted(let session) = encryption { !session.isEstablished } else { false }
   }
 
-  /// Answers once, when both sides have agreed on encryption, who the other side is.
+  /// Returns the peer's identity on the first call after the TLS handshake, and `nil` otherwise.
   package func takeTLSPeer() -> TLSPeer? {
-    guard !hasReportedPeer, case .encrypted(let session) = encryption, session.isOpen else {
+    guard !hasReportedPeer, case .encrypted(let session) = encryption, session.isEstablished else {
       return nil
     }
     hasReportedPeer = true
     return session.peer()
   }
 
-  // MARK: Bytes that come
+  // MARK: Receiving
 
-  /// Reads what is there into the front of `buffer`, about so many bytes.
+  /// Reads up to `byteLimit` bytes from the socket and stores the plaintext at the start of
+  /// `buffer`.
+  ///
+  /// With TLS, the result can exceed `byteLimit` if the read completes an earlier record.
   package func receive(
     into buffer: inout [UInt8],
     upTo byteLimit: Int = .max
   ) throws(SystemError) -> ReceiveResult {
     if case .plain = encryption {
       let result = try socket.receive(into: &buffer, upTo: byteLimit)
-      hasMore = result == .bytes(min(buffer.count, byteLimit))
+      shouldReadAgain = result == .bytes(min(buffer.count, byteLimit))
       return result
     }
     if let failure { throw failure }
-    if case .encrypted(let session) = encryption, session.hasEnded { return .end }
-    // Encrypted bytes lie behind the place for what they say.
-    let start = TLSSession.slack
-    precondition(buffer.count >= 2 * start, "a buffer has room for encrypted bytes too")
+    if case .encrypted(let session) = encryption, session.receivedCloseNotify {
+      return .endOfStream
+    }
+    // Read the ciphertext at an offset, leaving space before it for the plaintext.
+    let start = TLSSession.headroom
+    precondition(buffer.count >= 2 * start, "receive buffer is too small for TLS")
     let limit = min(buffer.count - start, byteLimit)
     let result = try socket.receive(into: &buffer, at: start, upTo: limit)
-    hasMore = result == .bytes(limit)
+    shouldReadAgain = result == .bytes(limit)
     switch (result, encryption) {
     case (.bytes(let count), .undecided(let context)):
-      guard buffer[start] == Self.handshake else {
+      guard buffer[start] == Self.handshakeRecordType else {
         encryption = .plain
         buffer.replaceSubrange(..<count, with: Array(buffer[start..<(start + count)]))
         return result
       }
       let session = try TLSSession(context)
       encryption = .encrypted(session)
-      return try open(&buffer, count, session)
-    case (.bytes(let count), .encrypted(let session)): return try open(&buffer, count, session)
-    case (.end, .encrypted(let session)):
-      if let failure = session.failureAtEnd() { throw failure }
+      return try decrypt(&buffer, count, session)
+    case (.bytes(let count), .encrypted(let session)): return try decrypt(&buffer, count, session)
+    case (.endOfStream, .encrypted(let session)):
+      if let failure = session.endOfStreamError() { throw failure }
       return result
     default: return result
     }
   }
 
-  private func open(
+  private func decrypt(
     _ buffer: inout [UInt8],
     _ count: Int,
     _ session: TLSSession
   ) throws(SystemError) -> ReceiveResult {
-    var (plainCount, failure) = session.open(&buffer, from: TLSSession.slack, count: count)
-    // The handshake's next step, or why there is none.
-    session.drainOutput(into: &sealed)
+    var (plaintextCount, failure) = session.decrypt(
+      &buffer,
+      from: TLSSession.headroom,
+      count: count
+    )
+    // Send any handshake message or alert that the input triggered.
+    session.drainOutput(into: &ciphertext)
     do throws(SystemError) {
       try flush()
     } catch {
       failure = failure ?? error
     }
     if let failure {
-      guard plainCount > 0 else { throw failure }
+      guard plaintextCount > 0 else { throw failure }
       self.failure = failure
-      hasMore = true
-      return .bytes(plainCount)
+      shouldReadAgain = true
+      return .bytes(plaintextCount)
     }
-    guard plainCount > 0 else {
-      // What came is no whole record, and may have ended behind it.
-      hasMore = true
-      return session.hasEnded ? .end : .wouldBlock
+    guard plaintextCount > 0 else {
+      // There is no complete record yet. Read again in case the peer has closed the connection.
+      shouldReadAgain = true
+      return session.receivedCloseNotify ? .endOfStream : .wouldBlock
     }
-    if session.hasEnded { hasMore = true }
-    return .bytes(plainCount)
+    if session.receivedCloseNotify { shouldReadAgain = true }
+    return .bytes(plaintextCount)
   }
 
-  // MARK: Bytes that go
+  // MARK: Sending
 
-  /// Sends the bytes from `offset` on, and answers how many have left; the next call gets the others again.
+  /// Sends the bytes starting at `offset` and returns the number sent.
+  ///
+  /// The caller must pass the unsent bytes again in the next call.
   package func send(_ bytes: [UInt8], from offset: Int) throws(SystemError) -> Int {
     guard case .encrypted(let session) = encryption else {
       let count = try socket.send(bytes, from: offset)
-      isFull = count < bytes.count - offset
+      isSendBufferFull = count < bytes.count - offset
       return count
     }
     do throws(SystemError) {
@@ -194,46 +211,46 @@ package final class SocketChannel {
     from offset: Int,
     _ session: TLSSession
   ) throws(SystemError) -> Int {
-    if !session.isOpen {
+    if !session.isEstablished {
       try session.performHandshake()
-      session.drainOutput(into: &sealed)
+      session.drainOutput(into: &ciphertext)
     }
     try flush()
-    guard session.isOpen, !isFull else { return 0 }
-    if sealedPlainCount == 0 {
-      sealedPlainCount = min(bytes.count - offset, Self.sealedByteLimit)
-      try session.seal(bytes, from: offset, count: sealedPlainCount, into: &sealed)
+    guard session.isEstablished, !isSendBufferFull else { return 0 }
+    if pendingPlaintextCount == 0 {
+      pendingPlaintextCount = min(bytes.count - offset, Self.maxEncryptionBatchSize)
+      try session.encrypt(bytes, from: offset, count: pendingPlaintextCount, into: &ciphertext)
       try flush()
     }
-    guard !isFull else { return 0 }
-    defer { sealedPlainCount = 0 }
-    return sealedPlainCount
+    guard !isSendBufferFull else { return 0 }
+    defer { pendingPlaintextCount = 0 }
+    return pendingPlaintextCount
   }
 
-  /// Sends encrypted bytes that wait, as far as the kernel takes them.
+  /// Sends as much buffered ciphertext as the kernel accepts.
   package func flush() throws(SystemError) {
-    while takenByteCount < sealed.count {
-      let count = try socket.send(sealed, from: takenByteCount)
-      takenByteCount += count
+    while sentCiphertextCount < ciphertext.count {
+      let count = try socket.send(ciphertext, from: sentCiphertextCount)
+      sentCiphertextCount += count
       guard count > 0 else {
-        isFull = true
+        isSendBufferFull = true
         return
       }
     }
-    guard takenByteCount > 0 else { return }
-    sealed.removeAll(keepingCapacity: sealed.capacity <= Self.keptByteCount)
-    takenByteCount = 0
-    isFull = false
+    guard sentCiphertextCount > 0 else { return }
+    ciphertext.removeAll(keepingCapacity: ciphertext.capacity <= Self.maxIdleBufferCapacity)
+    sentCiphertextCount = 0
+    isSendBufferFull = false
   }
 
-  /// What the other side has said before it closed the connection.
+  /// Returns the error for a TLS alert that the peer sent before disconnecting, if any.
   private func readPendingAlert() -> SystemError? {
-    var buffer = [UInt8](repeating: 0, count: 2 * TLSSession.slack)
+    var buffer = [UInt8](repeating: 0, count: 2 * TLSSession.headroom)
     do throws(SystemError) {
       _ = try receive(into: &buffer)
       return failure
     } catch {
-      return error.isExplained ? error : nil
+      return error.hasCustomMessage ? error : nil
     }
   }
 }

@@ -1,19 +1,19 @@
 import RoostLibc
 
-/// What a certificate says of whom it was made for.
+/// The identity and validity period of an X.509 certificate.
 package struct TLSCertificate: Equatable, Sendable {
-  /// Empty if it has none, or several: then none of them is *the* name.
+  /// The subject's common name, or an empty string unless the subject has exactly one.
   package let commonName: String
-  /// What it is valid for: numeric addresses as the system writes them, and names in lower case.
+  /// The subject alternative names, as canonical IP addresses and lowercase DNS names.
   package let hosts: [String]
-  /// From when to when, in seconds since 1970.
+  /// The validity period, in seconds since the Unix epoch.
   package let validity: ClosedRange<Int64>
   let issuer: String
 
   private enum Name {
     static let common: Int32 = 13
     static let alternative: Int32 = 85
-    /// Kinds of alternative names.
+    /// OpenSSL's `GEN_DNS` name type.
     static let host: Int32 = 2
     static let address: Int32 = 7
   }
@@ -27,33 +27,36 @@ package struct TLSCertificate: Equatable, Sendable {
     validity = min(start, end)...end
   }
 
-  /// Takes the length that the certificate tells, since a name may hold a zero byte to look like a shorter one.
+  /// Returns the subject's common name, or an empty string if it's missing, ambiguous, or invalid.
+  ///
+  /// This uses the explicit ASN.1 length so that an embedded null byte can't be used to spoof a
+  /// shorter name.
   private static func commonName(of subject: TLSObject, _ library: TLSLibrary) -> String {
-    let place = library.X509_NAME_get_index_by_NID(subject, Name.common, -1)
-    guard place >= 0, library.X509_NAME_get_index_by_NID(subject, Name.common, place) < 0 else {
+    let index = library.X509_NAME_get_index_by_NID(subject, Name.common, -1)
+    guard index >= 0, library.X509_NAME_get_index_by_NID(subject, Name.common, index) < 0 else {
       return ""
     }
-    let value = library.X509_NAME_ENTRY_get_data(library.X509_NAME_get_entry(subject, place))
+    let value = library.X509_NAME_ENTRY_get_data(library.X509_NAME_get_entry(subject, index))
     var text: UnsafeMutablePointer<UInt8>?
     let count = unsafe library.ASN1_STRING_to_UTF8(&text, value)
     guard count >= 0, let start = unsafe text else { return "" }
-    // SAFETY: the call has made so many bytes, which are copied before they are freed.
+    // SAFETY: OpenSSL allocated `count` bytes, which are copied before being freed.
     defer { unsafe library.CRYPTO_free(start, nil, 0) }
     let bytes = unsafe Array(UnsafeBufferPointer(start: start, count: Int(count)))
     return String(validating: bytes, as: UTF8.self) ?? ""
   }
 
   private static func hosts(of certificate: TLSObject, _ library: TLSLibrary) -> [String] {
-    // SAFETY: both places may be left out.
+    // SAFETY: both output parameters may be null.
     let names = library.X509_get_ext_d2i(certificate, Name.alternative, nil, nil)
     guard names != 0 else { return [] }
     defer { library.GENERAL_NAMES_free(names) }
     var hosts: [String] = []
-    for place in 0..<max(0, library.OPENSSL_sk_num(names)) {
+    for index in 0..<max(0, library.OPENSSL_sk_num(names)) {
       var kind: Int32 = -1
-      // SAFETY: the call fills one number.
+      // SAFETY: the call writes only to `kind`.
       let value = unsafe library.GENERAL_NAME_get0_value(
-        library.OPENSSL_sk_value(names, place),
+        library.OPENSSL_sk_value(names, index),
         &kind
       )
       guard kind == Name.host || kind == Name.address else { continue }
@@ -69,7 +72,7 @@ package struct TLSCertificate: Equatable, Sendable {
 
   private static func bytes(of text: TLSObject, _ library: TLSLibrary) -> [UInt8] {
     guard text != 0, let start = unsafe library.ASN1_STRING_get0_data(text) else { return [] }
-    // SAFETY: the text has that many bytes, and they are copied.
+    // SAFETY: OpenSSL reports the string's length, and the bytes are copied.
     return unsafe Array(
       UnsafeBufferPointer(start: start, count: Int(library.ASN1_STRING_length(text)))
     )
@@ -77,21 +80,21 @@ package struct TLSCertificate: Equatable, Sendable {
 
   private static func seconds(_ time: TLSObject, _ library: TLSLibrary) -> Int64 {
     var parts = unsafe tm()
-    // SAFETY: the calls fill and read the struct.
+    // SAFETY: neither call retains the pointer to `parts`.
     guard unsafe library.ASN1_TIME_to_tm(time, &parts) == 1 else { return 0 }
     return Int64(unsafe timegm(&parts))
   }
 
-  /// A day as people write it, from seconds since 1970.
-  static func day(_ seconds: Int64) -> String {
+  /// Formats a Unix timestamp as `YYYY-MM-DD`.
+  static func formatDate(_ seconds: Int64) -> String {
     var (time, parts) = (time_t(seconds), unsafe tm())
-    // SAFETY: the call reads a number and fills the struct.
+    // SAFETY: `gmtime_r` doesn't retain either pointer.
     unsafe gmtime_r(&time, &parts)
     func padded(_ number: Int32) -> String { number < 10 ? "0\(number)" : "\(number)" }
     return unsafe "\(parts.tm_year + 1900)-\(padded(parts.tm_mon + 1))-\(padded(parts.tm_mday))"
   }
 
-  /// The hosts for a sentence.
+  /// A comma-separated list of the hosts, for use in messages.
   package var hostsDescription: String {
     hosts.isEmpty ? "no address" : hosts.joined(separator: ", ")
   }

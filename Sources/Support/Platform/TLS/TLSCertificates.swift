@@ -1,40 +1,41 @@
-/// The certificates in use, whose files may be exchanged at any time.
+/// A set of TLS contexts that can be reloaded when the certificate files change.
 ///
-/// Connections that are there go on with those they began with; new ones get the newest that fit together.
+/// Existing connections keep their original context. New connections use the most recent valid set
+/// of files.
 package struct TLSCertificates: Sendable {
   private let paths: TLSFiles.Paths
-  /// What the contexts were made of.
+  /// The file contents that the current contexts were built from.
   private var files: TLSFiles
-  /// For connections to others.
-  package private(set) var dialing: TLSContext
-  /// For connections of others; nil for a side that takes none.
-  package private(set) var accepting: TLSContext?
+  /// The context for outbound connections.
+  package private(set) var clientContext: TLSContext
+  /// The context for inbound connections, or `nil` for a client.
+  package private(set) var serverContext: TLSContext?
 
-  /// Reads the files; `accepting` is the rule for those who connect, and nil for a side that only makes connections.
+  /// Loads the certificate files, creating a server context only if `accepting` is provided.
   package init(
     _ paths: TLSFiles.Paths,
     accepting: TLSContext.Side? = nil
   ) throws(TLSError) {
     self.paths = paths
     files = try TLSFiles(paths)
-    dialing = try TLSContext(files, for: .dialing)
-    self.accepting = try accepting.map { (side) throws(TLSError) in
+    clientContext = try TLSContext(files, for: .dialing)
+    self.serverContext = try accepting.map { (side) throws(TLSError) in
       try TLSContext(files, for: side)
     }
   }
 
-  /// Looks at the files again, and answers whether there were new ones, which are used from now on.
+  /// Reloads the files and returns whether they changed.
   ///
-  /// What can't be used changes nothing.
+  /// If the new files are invalid, this throws an error and keeps the current contexts.
   package mutating func refresh() throws(TLSError) -> Bool {
-    let newest = try TLSFiles(paths)
-    guard newest != files else { return false }
-    let dialing = try TLSContext(newest, for: .dialing)
-    accepting = try accepting.map { (old) throws(TLSError) in
-      try TLSContext(newest, for: old.side)
+    let newFiles = try TLSFiles(paths)
+    guard newFiles != files else { return false }
+    let clientContext = try TLSContext(newFiles, for: .dialing)
+    serverContext = try serverContext.map { (old) throws(TLSError) in
+      try TLSContext(newFiles, for: old.side)
     }
-    self.dialing = dialing
-    files = newest
+    self.clientContext = clientContext
+    files = newFiles
     return true
   }
 }

@@ -1,26 +1,26 @@
 import RoostLibc
 
-/// Certificates, ready to be used by connections: who this side is, and whom it believes.
+/// An OpenSSL context that holds the local certificate and the trusted CAs.
 package final class TLSContext: @unchecked Sendable {
-  /// Which side of connections it is for.
+  /// The role that the context plays in a TLS handshake.
   package enum Side: Equatable, Sendable {
-    /// It makes connections, and believes members alone.
+    /// A TLS client, which trusts only cluster member certificates.
     case dialing
-    /// It accepts connections of members and clients; whether those must show a certificate too.
+    /// A TLS server, which accepts members and clients and can require client certificates.
     case accepting(clientsNeedCertificate: Bool)
   }
 
   let library: TLSLibrary
   let context: TLSObject
   let side: Side
-  /// Those who sign members' certificates.
-  let members: TLSObject
-  /// The own certificate.
+  /// The trust store containing the CAs that issue member certificates.
+  let memberTrustStore: TLSObject
+  /// The certificate presented to peers, if any.
   package let localCertificate: TLSCertificate?
-  /// When the first of the own certificate and those behind it ends, in seconds since 1970.
-  package let end: Int64?
+  /// The earliest expiration time in the local certificate chain, in seconds since the Unix epoch.
+  package let expiresAt: Int64?
 
-  /// Makes what files say usable.
+  /// Creates a context from the contents of PEM files.
   package init(_ files: TLSFiles, for side: Side) throws(TLSError) {
     let library = try TLSLibrary.shared.get()
     self.library = library
@@ -34,42 +34,42 @@ package final class TLSContext: @unchecked Sendable {
     defer { for certificate in memberAuthorities ?? [] { library.X509_free(certificate) } }
     context = library.SSL_CTX_new(library.TLS_method())
     guard context != 0 else {
-      throw TLSError("OpenSSL can't begin: \(library.takeReason())")
+      throw TLSError("failed to create OpenSSL context: \(library.takeErrorReason())")
     }
-    members = loader.store(of: memberAuthorities ?? authorities)
+    memberTrustStore = loader.makeTrustStore(from: memberAuthorities ?? authorities)
     var certificate: TLSCertificate?
-    var ends: [Int64] = []
+    var expirationTimes: [Int64] = []
     do throws(TLSError) {
-      (certificate, ends) = try loader.use(files, in: context)
-      if side != .dialing { try loader.verifyLocalCertificate(files, against: members) }
+      (certificate, expirationTimes) = try loader.installIdentity(files, in: context)
+      if side != .dialing { try loader.verifyLocalCertificate(files, against: memberTrustStore) }
     } catch {
-      library.X509_STORE_free(members)
+      library.X509_STORE_free(memberTrustStore)
       library.SSL_CTX_free(context)
       throw error
     }
     localCertificate = certificate
-    end = ends.min()
-    let trusted = loader.store(
-      of: side == .dialing
+    expiresAt = expirationTimes.min()
+    let trustStore = loader.makeTrustStore(
+      from: side == .dialing
         ? memberAuthorities ?? authorities : authorities + (memberAuthorities ?? [])
     )
-    library.SSL_CTX_set1_cert_store(context, trusted)
-    library.X509_STORE_free(trusted)
+    library.SSL_CTX_set1_cert_store(context, trustStore)
+    library.X509_STORE_free(trustStore)
     configure()
   }
 
   deinit {
-    library.X509_STORE_free(members)
+    library.X509_STORE_free(memberTrustStore)
     library.SSL_CTX_free(context)
   }
 
   private enum Setting {
     static let mode: Int32 = 33
-    /// A write may be repeated from another place; memory of idle connections is given back.
+    /// `SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER | SSL_MODE_RELEASE_BUFFERS`.
     static let modes = 0x2 | 0x10
     static let sessionCache: Int32 = 44
-    static let oldestVersion: Int32 = 123
-    static let version3 = 0x0304
+    static let minProtocolVersion: Int32 = 123
+    static let tls13 = 0x0304
     static let groups: Int32 = 92
     static let noCompression: UInt64 = 1 << 17
     static let verifyPeer: Int32 = 1
@@ -77,17 +77,19 @@ package final class TLSContext: @unchecked Sendable {
   }
 
   private func configure() {
-    // SAFETY: none of these reads the pointer.
-    _ = library.SSL_CTX_ctrl(context, Setting.oldestVersion, Setting.version3, nil)
+    // SAFETY: these commands ignore the pointer argument.
+    _ = library.SSL_CTX_ctrl(context, Setting.minProtocolVersion, Setting.tls13, nil)
     _ = library.SSL_CTX_ctrl(context, Setting.mode, Setting.modes, nil)
     _ = library.SSL_CTX_ctrl(context, Setting.sessionCache, 0, nil)
-    // Every client has one of these. To be ready for all that OpenSSL 3.0 knows makes a handshake three times as dear.
-    // SAFETY: the call reads the text.
+    // Every client supports one of these groups. Enabling all of OpenSSL 3.0's groups triples the
+    // cost of a handshake.
+    // SAFETY: OpenSSL doesn't modify or retain the string.
     _ = unsafe "X25519:P-256".withCString {
       unsafe library.SSL_CTX_ctrl(context, Setting.groups, 0, UnsafeMutableRawPointer(mutating: $0))
     }
     _ = library.SSL_CTX_set_options(context, Setting.noCompression)
-    // A client that left Nagle's algorithm on waits 40 ms for its first answer if there is no ticket at all.
+    // Without a session ticket, clients that use Nagle's algorithm wait 40 ms for their first
+    // response.
     _ = library.SSL_CTX_set_num_tickets(context, 1)
     var verification = Setting.verifyPeer
     if side == .accepting(clientsNeedCertificate: true) {
@@ -97,40 +99,43 @@ package final class TLSContext: @unchecked Sendable {
     guard side != .dialing else { return }
     unsafe library.SSL_CTX_set_alpn_select_cb(
       context,
-      { _, chosen, chosenCount, offered, count, _ in
-        // SAFETY: OpenSSL hands over so many bytes, and takes an answer that lies in them.
-        unsafe TLSContext.choose(from: offered, count: Int(count), chosen, chosenCount)
+      { _, selected, selectedLength, offered, count, _ in
+        // SAFETY: `offered` holds `count` bytes, and OpenSSL allows the result to point into it.
+        unsafe TLSContext.selectProtocol(from: offered, count: Int(count), selected, selectedLength)
       },
       nil
     )
   }
 
-  /// Browsers offer both protocols of HTTP, and the page is served over the older one; clients of gRPC offer the newer one alone.
+  /// The supported ALPN protocols, in order of preference.
+  ///
+  /// HTTP/1.1 comes first because the dashboard requires it and browsers offer both. gRPC clients
+  /// offer only HTTP/2.
   private static let protocols = [Array("http/1.1".utf8), Array("h2".utf8)]
 
-  private static func choose(
+  private static func selectProtocol(
     from offered: UnsafePointer<UInt8>?,
     count: Int,
-    _ chosen: UnsafeMutablePointer<UnsafePointer<UInt8>?>?,
-    _ chosenCount: UnsafeMutablePointer<UInt8>?
+    _ selected: UnsafeMutablePointer<UnsafePointer<UInt8>?>?,
+    _ selectedLength: UnsafeMutablePointer<UInt8>?
   ) -> Int32 {
-    let (found, none): (Int32, Int32) = (0, 3)
-    guard let offered = unsafe offered else { return none }
-    // SAFETY: each offer is a length and that many bytes, and `count` is that of all of them.
+    let (success, noMatch): (Int32, Int32) = (0, 3)
+    guard let offered = unsafe offered else { return noMatch }
+    // SAFETY: `offered` holds `count` bytes of length-prefixed protocol names.
     let bytes = unsafe UnsafeBufferPointer(start: offered, count: count)
-    for wanted in protocols {
-      var place = 0
-      while place < count {
-        let length = Int(unsafe bytes[place])
-        guard place + 1 + length <= count else { break }
-        if unsafe bytes[(place + 1)..<(place + 1 + length)].elementsEqual(wanted) {
-          unsafe chosen?.pointee = offered + place + 1
-          unsafe chosenCount?.pointee = UInt8(length)
-          return found
+    for candidate in protocols {
+      var offset = 0
+      while offset < count {
+        let length = Int(unsafe bytes[offset])
+        guard offset + 1 + length <= count else { break }
+        if unsafe bytes[(offset + 1)..<(offset + 1 + length)].elementsEqual(candidate) {
+          unsafe selected?.pointee = offered + offset + 1
+          unsafe selectedLength?.pointee = UInt8(length)
+          return success
         }
-        place += 1 + length
+        offset += 1 + length
       }
     }
-    return none
+    return noMatch
   }
 }

@@ -1,19 +1,19 @@
 import RoostLibc
 
-/// The files of one side of TLS as they were read, so that a change can be noticed.
+/// The contents of the TLS certificate and key files, kept to detect changes.
 package struct TLSFiles: Equatable, Sendable {
   struct File: Equatable, Sendable {
     let path: String
     let bytes: [UInt8]
   }
 
-  /// Where the files are, all of them in PEM.
+  /// The paths of the PEM files.
   package struct Paths: Equatable, Sendable {
-    /// Certificates of those who sign the other side's.
+    /// The CA bundle used to verify peers.
     package var authority: String
-    /// The same for members alone, if others sign theirs.
+    /// The CA bundle used to verify cluster members, if different from `authority`.
     package var memberAuthority: String?
-    /// The own certificate, with those between it and the authority behind it, and its key.
+    /// The local certificate chain, leaf first, and its private key.
     package var identity: (certificate: String, key: String)?
 
     package init(
@@ -26,14 +26,14 @@ package struct TLSFiles: Equatable, Sendable {
       self.identity = identity
     }
 
-    package static func == (one: Paths, other: Paths) -> Bool {
-      one.authority == other.authority && one.memberAuthority == other.memberAuthority
-        && one.identity?.certificate == other.identity?.certificate
-        && one.identity?.key == other.identity?.key
+    package static func == (lhs: Paths, rhs: Paths) -> Bool {
+      lhs.authority == rhs.authority && lhs.memberAuthority == rhs.memberAuthority
+        && lhs.identity?.certificate == rhs.identity?.certificate
+        && lhs.identity?.key == rhs.identity?.key
     }
   }
 
-  /// Above any sensible file, all authorities that a system knows included.
+  /// The maximum file size, which is large enough for a full system CA bundle.
   private static let byteLimit = 4 << 20
 
   let authority: File
@@ -66,11 +66,11 @@ package struct TLSFiles: Equatable, Sendable {
     }
   }
 
-  /// A key that every user of the machine may read is no secret.
+  /// Throws an error if the private key is world-readable.
   private static func checkKeyPermissions(_ path: String) throws(TLSError) {
     var status = stat()
-    // SAFETY: the call reads the path and fills the struct.
+    // SAFETY: `stat` writes only to `status` and doesn't retain the path.
     guard unsafe stat(path, &status) == 0, status.st_mode & S_IROTH != 0 else { return }
-    throw TLSError("every user may read the key in \(path); say: chmod o-rwx \(path)")
+    throw TLSError("private key \(path) is world-readable; run: chmod o-rwx \(path)")
   }
 }

@@ -1,24 +1,27 @@
 import RoostLibc
 
-/// An object of OpenSSL by its address, which nobody looks into; 0: none.
+/// An opaque pointer to an OpenSSL object, where 0 represents null.
 typealias TLSObject = UInt
 
-/// The functions of the system's libcrypto: buffers, files, certificates, and whom to trust.
+/// Dynamically loaded libcrypto functions for buffers, PEM parsing, and certificate verification.
 ///
-/// They keep the names that OpenSSL's own pages describe them under.
+/// The properties keep their C names so that they match the OpenSSL documentation.
 @safe package class CryptoLibrary: @unchecked Sendable {
-  typealias Free = @convention(c) (TLSObject) -> Void
-  typealias Make = @convention(c) () -> TLSObject
-  typealias Get = @convention(c) (TLSObject) -> TLSObject
-  typealias Ask = @convention(c) (TLSObject) -> Int32
-  typealias Use = @convention(c) (TLSObject, TLSObject) -> Int32
-  typealias Control = @convention(c) (TLSObject, Int32, Int, UnsafeMutableRawPointer?) -> Int
-  typealias Passphrase =
+  typealias VoidFunction = @convention(c) (TLSObject) -> Void
+  typealias Constructor = @convention(c) () -> TLSObject
+  typealias ObjectFunction = @convention(c) (TLSObject) -> TLSObject
+  typealias IntFunction = @convention(c) (TLSObject) -> Int32
+  typealias BinaryFunction = @convention(c) (TLSObject, TLSObject) -> Int32
+  typealias ControlFunction =
+    @convention(c) (TLSObject, Int32, Int, UnsafeMutableRawPointer?) -> Int
+  typealias PassphraseCallback =
     @convention(c) (UnsafeMutablePointer<CChar>?, Int32, Int32, UnsafeMutableRawPointer?) -> Int32
   typealias ReadPEM =
-    @convention(c) (TLSObject, UnsafeMutableRawPointer?, Passphrase?, UnsafeMutableRawPointer?) ->
+    @convention(c) (
+      TLSObject, UnsafeMutableRawPointer?, PassphraseCallback?, UnsafeMutableRawPointer?
+    ) ->
     TLSObject
-  typealias ChooseProtocol =
+  typealias ALPNCallback =
     @convention(c) (
       TLSObject, UnsafeMutablePointer<UnsafePointer<UInt8>?>?, UnsafeMutablePointer<UInt8>?,
       UnsafePointer<UInt8>?, UInt32, UnsafeMutableRawPointer?
@@ -30,57 +33,57 @@ typealias TLSObject = UInt
   let ERR_reason_error_string: @convention(c) (UInt) -> UnsafePointer<CChar>?
 
   // Buffers.
-  let BIO_s_mem: Make
-  let BIO_new: Get
+  let BIO_s_mem: Constructor
+  let BIO_new: ObjectFunction
   let BIO_new_mem_buf: @convention(c) (UnsafeRawPointer?, Int32) -> TLSObject
-  let BIO_free: Ask
+  let BIO_free: IntFunction
   let BIO_read: @convention(c) (TLSObject, UnsafeMutableRawPointer?, Int32) -> Int32
   let BIO_write: @convention(c) (TLSObject, UnsafeRawPointer?, Int32) -> Int32
-  let BIO_ctrl: Control
+  let BIO_ctrl: ControlFunction
 
-  // Files.
+  // PEM parsing.
   let PEM_read_bio_X509: ReadPEM
   let PEM_read_bio_PrivateKey: ReadPEM
-  let EVP_PKEY_free: Free
+  let EVP_PKEY_free: VoidFunction
 
   // Certificates.
-  let X509_free: Free
-  let X509_check_private_key: Use
-  let X509_get_subject_name: Get
-  let X509_get_issuer_name: Get
-  let X509_get0_notBefore: Get
-  let X509_get0_notAfter: Get
+  let X509_free: VoidFunction
+  let X509_check_private_key: BinaryFunction
+  let X509_get_subject_name: ObjectFunction
+  let X509_get_issuer_name: ObjectFunction
+  let X509_get0_notBefore: ObjectFunction
+  let X509_get0_notAfter: ObjectFunction
   let X509_get_ext_d2i:
     @convention(c) (TLSObject, Int32, UnsafeMutablePointer<Int32>?, UnsafeMutablePointer<Int32>?)
       -> TLSObject
   let X509_NAME_get_index_by_NID: @convention(c) (TLSObject, Int32, Int32) -> Int32
   let X509_NAME_get_entry: @convention(c) (TLSObject, Int32) -> TLSObject
-  let X509_NAME_ENTRY_get_data: Get
+  let X509_NAME_ENTRY_get_data: ObjectFunction
   let ASN1_STRING_to_UTF8:
     @convention(c) (UnsafeMutablePointer<UnsafeMutablePointer<UInt8>?>?, TLSObject) -> Int32
   let ASN1_STRING_get0_data: @convention(c) (TLSObject) -> UnsafePointer<UInt8>?
-  let ASN1_STRING_length: Ask
+  let ASN1_STRING_length: IntFunction
   let ASN1_TIME_to_tm: @convention(c) (TLSObject, UnsafeMutablePointer<tm>?) -> Int32
   let GENERAL_NAME_get0_value: @convention(c) (TLSObject, UnsafeMutablePointer<Int32>?) -> TLSObject
-  let GENERAL_NAMES_free: Free
-  let OPENSSL_sk_new_null: Make
-  let OPENSSL_sk_push: Use
-  let OPENSSL_sk_free: Free
-  let OPENSSL_sk_num: Ask
+  let GENERAL_NAMES_free: VoidFunction
+  let OPENSSL_sk_new_null: Constructor
+  let OPENSSL_sk_push: BinaryFunction
+  let OPENSSL_sk_free: VoidFunction
+  let OPENSSL_sk_num: IntFunction
   let OPENSSL_sk_value: @convention(c) (TLSObject, Int32) -> TLSObject
   let CRYPTO_free: @convention(c) (UnsafeMutableRawPointer?, UnsafePointer<CChar>?, Int32) -> Void
 
-  // Whom to trust.
-  let X509_STORE_new: Make
-  let X509_STORE_free: Free
-  let X509_STORE_add_cert: Use
+  // Trust stores and verification.
+  let X509_STORE_new: Constructor
+  let X509_STORE_free: VoidFunction
+  let X509_STORE_add_cert: BinaryFunction
   let X509_STORE_set_flags: @convention(c) (TLSObject, UInt) -> Int32
-  let X509_STORE_CTX_new: Make
-  let X509_STORE_CTX_free: Free
+  let X509_STORE_CTX_new: Constructor
+  let X509_STORE_CTX_free: VoidFunction
   let X509_STORE_CTX_init: @convention(c) (TLSObject, TLSObject, TLSObject, TLSObject) -> Int32
   let X509_STORE_CTX_set_default: @convention(c) (TLSObject, UnsafePointer<CChar>?) -> Int32
-  let X509_STORE_CTX_get_error: Ask
-  let X509_verify_cert: Ask
+  let X509_STORE_CTX_get_error: IntFunction
+  let X509_verify_cert: IntFunction
   let X509_verify_cert_error_string: @convention(c) (Int) -> UnsafePointer<CChar>?
   let X509_VERIFY_PARAM_set1_host: @convention(c) (TLSObject, UnsafePointer<CChar>?, Int) -> Int32
   let X509_VERIFY_PARAM_set1_ip_asc: @convention(c) (TLSObject, UnsafePointer<CChar>?) -> Int32
@@ -139,57 +142,57 @@ typealias TLSObject = UInt
   }
 }
 
-/// The system's OpenSSL 3, opened while the program runs.
+/// The system's OpenSSL 3 library, loaded at run time.
 ///
-/// So nothing is needed to build a program that can speak TLS, nor to start one that does not, and security fixes come with the
-/// system.
+/// Dynamic loading means that OpenSSL isn't needed to build Roost or to run it without TLS, and
+/// that security fixes arrive with system updates.
 @safe package final class TLSLibrary: CryptoLibrary, @unchecked Sendable {
-  // Settings of one side.
-  let TLS_method: Make
-  let SSL_CTX_new: Get
-  let SSL_CTX_free: Free
-  let SSL_CTX_ctrl: Control
+  // Contexts.
+  let TLS_method: Constructor
+  let SSL_CTX_new: ObjectFunction
+  let SSL_CTX_free: VoidFunction
+  let SSL_CTX_ctrl: ControlFunction
   let SSL_CTX_set_options: @convention(c) (TLSObject, UInt64) -> UInt64
   let SSL_CTX_set_num_tickets: @convention(c) (TLSObject, Int) -> Int32
   let SSL_CTX_set_verify: @convention(c) (TLSObject, Int32, UnsafeRawPointer?) -> Void
   let SSL_CTX_set1_cert_store: @convention(c) (TLSObject, TLSObject) -> Void
   let SSL_CTX_set_alpn_select_cb:
-    @convention(c) (TLSObject, ChooseProtocol?, UnsafeMutableRawPointer?) -> Void
-  let SSL_CTX_use_certificate: Use
-  let SSL_CTX_use_PrivateKey: Use
+    @convention(c) (TLSObject, ALPNCallback?, UnsafeMutableRawPointer?) -> Void
+  let SSL_CTX_use_certificate: BinaryFunction
+  let SSL_CTX_use_PrivateKey: BinaryFunction
 
-  // One connection.
-  let SSL_new: Get
-  let SSL_free: Free
-  let SSL_ctrl: Control
-  let SSL_get0_param: Get
+  // Connections.
+  let SSL_new: ObjectFunction
+  let SSL_free: VoidFunction
+  let SSL_ctrl: ControlFunction
+  let SSL_get0_param: ObjectFunction
   let SSL_set_bio: @convention(c) (TLSObject, TLSObject, TLSObject) -> Void
   let SSL_set_session_id_context: @convention(c) (TLSObject, UnsafePointer<UInt8>?, UInt32) -> Int32
-  let SSL_set_accept_state: Free
-  let SSL_set_connect_state: Free
-  let SSL_do_handshake: Ask
+  let SSL_set_accept_state: VoidFunction
+  let SSL_set_connect_state: VoidFunction
+  let SSL_do_handshake: IntFunction
   let SSL_read: @convention(c) (TLSObject, UnsafeMutableRawPointer?, Int32) -> Int32
   let SSL_write: @convention(c) (TLSObject, UnsafeRawPointer?, Int32) -> Int32
-  let SSL_shutdown: Ask
+  let SSL_shutdown: IntFunction
   let SSL_get_error: @convention(c) (TLSObject, Int32) -> Int32
   let SSL_get_verify_result: @convention(c) (TLSObject) -> Int
-  let SSL_get_peer_cert_chain: Get
-  let SSL_get0_verified_chain: Get
+  let SSL_get_peer_cert_chain: ObjectFunction
+  let SSL_get0_verified_chain: ObjectFunction
 
-  /// The library, once opened, or why it can't be.
+  /// The lazily loaded library, or the error that prevented it from loading.
   package static let shared = Result { () throws(TLSError) in try TLSLibrary() }
 
   #if !canImport(Darwin)
-  private static let usualName = "libssl.so.3"
+  private static let defaultName = "libssl.so.3"
   #elseif arch(arm64)
-  private static let usualName = "/opt/homebrew/opt/openssl@3/lib/libssl.3.dylib"
+  private static let defaultName = "/opt/homebrew/opt/openssl@3/lib/libssl.3.dylib"
   #else
-  private static let usualName = "/usr/local/opt/openssl@3/lib/libssl.3.dylib"
+  private static let defaultName = "/usr/local/opt/openssl@3/lib/libssl.3.dylib"
   #endif
 
-  /// Opens a library by its name, or the system's.
+  /// Loads the named library, or the system's default OpenSSL if `name` is `nil`.
   package init(_ name: String? = nil) throws(TLSError) {
-    let functions = try LibraryFunctions(of: name ?? Self.usualName)
+    let functions = try LibraryFunctions(of: name ?? Self.defaultName)
     TLS_method = try functions("TLS_method")
     SSL_CTX_new = try functions("SSL_CTX_new")
     SSL_CTX_free = try functions("SSL_CTX_free")
@@ -221,20 +224,20 @@ typealias TLSObject = UInt
   }
 }
 
-/// Finds the functions of a library.
+/// Resolves function symbols in a dynamically loaded library.
 private struct LibraryFunctions {
   private let name: String
-  /// What `dlopen` has answered.
+  /// The handle returned by `dlopen`.
   private let handle: UInt
 
   #if canImport(Darwin)
-  /// Here libraries never get each other's functions.
-  private static let ownFunctions: Int32 = 0
+  /// No flags are needed, because Darwin's two-level namespace already prevents symbol conflicts.
+  private static let symbolIsolationFlags: Int32 = 0
   #else
   /// Prevents the library from binding to symbols of another TLS library in the embedding app.
   ///
   /// Sanitizer runtimes abort on `RTLD_DEEPBIND`, so it's omitted when one is loaded.
-  private static var ownFunctions: Int32 {
+  private static var symbolIsolationFlags: Int32 {
     // SAFETY: the result is only compared with `nil`. A `nil` handle is `RTLD_DEFAULT`.
     let hasSanitizer = unsafe dlsym(nil, "__sanitizer_print_stack_trace") != nil
     return hasSanitizer ? 0 : RTLD_DEEPBIND
@@ -243,31 +246,33 @@ private struct LibraryFunctions {
 
   init(of name: String) throws(TLSError) {
     self.name = name
-    // SAFETY: the library stays open until the process ends.
-    handle = UInt(bitPattern: unsafe dlopen(name, RTLD_NOW | RTLD_LOCAL | Self.ownFunctions))
+    // SAFETY: the library is never unloaded.
+    handle = UInt(
+      bitPattern: unsafe dlopen(name, RTLD_NOW | RTLD_LOCAL | Self.symbolIsolationFlags)
+    )
     guard handle != 0 else {
       let reason = unsafe dlerror().map { unsafe String(cString: $0) } ?? name
       throw TLSError(
         """
-        TLS is asked for, and this system has no OpenSSL 3 (\(reason)); install it (Debian, Ubuntu: apt-get install \
-        libssl3; Fedora: dnf install openssl-libs; Alpine: apk add libssl3; macOS: brew install openssl@3), or leave the \
-        --tls options out
+        TLS requires OpenSSL 3, which failed to load (\(reason)); install it (Debian, Ubuntu: \
+        apt-get install libssl3; Fedora: dnf install openssl-libs; Alpine: apk add libssl3; \
+        macOS: brew install openssl@3), or remove the --tls options
         """
       )
     }
   }
 
-  /// The function of that name; whoever asks knows its type from OpenSSL's pages.
+  /// Looks up a function, whose type the caller must declare to match its C signature.
   func callAsFunction<Function>(_ function: String) throws(TLSError) -> Function {
     guard let address = unsafe dlsym(UnsafeMutableRawPointer(bitPattern: handle), function) else {
-      throw TLSError("\(name) has no function \(function): it is no OpenSSL 3")
+      throw TLSError("symbol \(function) not found in \(name); OpenSSL 3 is required")
     }
-    // SAFETY: a C function's pointer is an address; types are declared as OpenSSL's headers have them.
+    // SAFETY: the address is a C function pointer, and `Function` matches the OpenSSL headers.
     return unsafe unsafeBitCast(address, to: Function.self)
   }
 }
 
-/// What is wrong with certificates, keys or the library; the sentence says what to do.
+/// A problem with a certificate, a key, or the OpenSSL library, with an actionable description.
 package struct TLSError: Error, Equatable, CustomStringConvertible {
   package let description: String
 

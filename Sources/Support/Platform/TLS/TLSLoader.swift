@@ -1,12 +1,12 @@
 import RoostLibc
 
-/// Turns PEM files into what OpenSSL works with.
+/// Parses PEM files into OpenSSL objects.
 struct TLSLoader {
   let library: TLSLibrary
 
   private enum Setting {
     static let chainCertificate: Int32 = 89
-    /// Whom a file of authorities names is believed, also if somebody else has signed it in turn.
+    /// Treats every certificate in a CA bundle as a trust anchor, even if it's an intermediate.
     static let partialChain: UInt = 0x80000
   }
 
@@ -16,9 +16,9 @@ struct TLSLoader {
   ) throws(TLSError) -> Result {
     library.ERR_clear_error()
     let bytes = file.bytes
-    // SAFETY: the buffer reads the bytes where they are, and is freed before they are.
-    let result = unsafe bytes.withUnsafeBytes { space -> Swift.Result<Result, TLSError> in
-      let buffer = unsafe library.BIO_new_mem_buf(space.baseAddress, Int32(space.count))
+    // SAFETY: the BIO borrows the bytes and is freed before the closure returns.
+    let result = unsafe bytes.withUnsafeBytes { rawBytes -> Swift.Result<Result, TLSError> in
+      let buffer = unsafe library.BIO_new_mem_buf(rawBytes.baseAddress, Int32(rawBytes.count))
       defer { _ = library.BIO_free(buffer) }
       return Swift.Result { () throws(TLSError) in try body(buffer) }
     }
@@ -26,19 +26,19 @@ struct TLSLoader {
     return try result.get()
   }
 
-  /// All certificates in a file; who asks frees them.
+  /// Returns all certificates in a file, which the caller must free.
   func certificates(in file: TLSFiles.File) throws(TLSError) -> [TLSObject] {
     try withBuffer(of: file) { (buffer) throws(TLSError) in
-      var found: [TLSObject] = []
+      var results: [TLSObject] = []
       while case let next = unsafe library.PEM_read_bio_X509(buffer, nil, noPassphrase, nil),
         next != 0
-      { found.append(next) }
-      guard !found.isEmpty else {
+      { results.append(next) }
+      guard !results.isEmpty else {
         throw TLSError(
-          "\(file.path) holds no certificate; it has to begin with -----BEGIN CERTIFICATE-----"
+          "no certificate found in \(file.path); expected -----BEGIN CERTIFICATE-----"
         )
       }
-      return found
+      return results
     }
   }
 
@@ -49,32 +49,35 @@ struct TLSLoader {
       let text = String(decoding: file.bytes, as: UTF8.self)
       guard text.contains("ENCRYPTED") else {
         throw TLSError(
-          "\(file.path) holds no key; it has to begin with -----BEGIN PRIVATE KEY-----"
+          "no private key found in \(file.path); expected -----BEGIN PRIVATE KEY-----"
         )
       }
       throw TLSError(
         """
-        the key in \(file.path) has a passphrase, which nobody could type here; take it away \
-        (openssl pkey -in \(file.path) -out FILE) and keep the file from others
+        private key \(file.path) has a passphrase, which is not supported; decrypt it \
+        (openssl pkey -in \(file.path) -out FILE) and restrict the file's permissions
         """
       )
     }
   }
 
-  /// Those whose signatures are believed.
-  func store(of authorities: [TLSObject]) -> TLSObject {
+  /// Creates a trust store containing the given CA certificates.
+  func makeTrustStore(from authorities: [TLSObject]) -> TLSObject {
     let store = library.X509_STORE_new()
-    precondition(store != 0, "there is memory for a list of certificates")
+    precondition(store != 0, "failed to allocate a certificate store")
     _ = library.X509_STORE_set_flags(store, Setting.partialChain)
     for authority in authorities { _ = library.X509_STORE_add_cert(store, authority) }
     return store
   }
 
-  /// Lets a context show the own certificate; answers it, and when it and those behind it end.
-  func use(
+  /// Installs the local certificate chain and private key in `context`.
+  ///
+  /// The result contains the leaf certificate and the expiration time of each certificate in the
+  /// chain.
+  func installIdentity(
     _ files: TLSFiles,
     in context: TLSObject
-  ) throws(TLSError) -> (TLSCertificate?, ends: [Int64]) {
+  ) throws(TLSError) -> (TLSCertificate?, expirationTimes: [Int64]) {
     guard let certificate = files.certificate, let keyFile = files.key else { return (nil, []) }
     let chain = try certificates(in: certificate)
     defer { for certificate in chain { library.X509_free(certificate) } }
@@ -83,39 +86,39 @@ struct TLSLoader {
     guard library.X509_check_private_key(chain[0], key) == 1 else {
       library.ERR_clear_error()
       throw TLSError(
-        "the key in \(keyFile.path) belongs to another certificate than the one in \(certificate.path)"
+        "private key \(keyFile.path) does not match certificate \(certificate.path)"
       )
     }
     guard library.SSL_CTX_use_certificate(context, chain[0]) == 1,
       library.SSL_CTX_use_PrivateKey(context, key) == 1
     else {
-      throw TLSError("\(certificate.path) can't be used: \(library.takeReason())")
+      throw TLSError("failed to load certificate \(certificate.path): \(library.takeErrorReason())")
     }
-    for further in chain.dropFirst() {
-      // SAFETY: the context takes a reference of its own.
+    for intermediate in chain.dropFirst() {
+      // SAFETY: the context retains the certificate.
       unsafe _ = library.SSL_CTX_ctrl(
         context,
         Setting.chainCertificate,
         1,
-        UnsafeMutableRawPointer(bitPattern: further)
+        UnsafeMutableRawPointer(bitPattern: intermediate)
       )
     }
-    let described = chain.map { TLSCertificate($0, library) }
-    return (described.first, described.map(\.validity.upperBound))
+    let parsedChain = chain.map { TLSCertificate($0, library) }
+    return (parsedChain.first, parsedChain.map(\.validity.upperBound))
   }
 
-  /// Refuses a certificate that other members would refuse.
-  func verifyLocalCertificate(_ files: TLSFiles, against members: TLSObject) throws(TLSError) {
+  /// Throws an error if other members would reject the local certificate.
+  func verifyLocalCertificate(_ files: TLSFiles, against trustStore: TLSObject) throws(TLSError) {
     guard let file = files.certificate else {
-      throw TLSError("a node needs a certificate and its key")
+      throw TLSError("a node requires both a TLS certificate and a private key")
     }
     let chain = try certificates(in: file)
     defer { for certificate in chain { library.X509_free(certificate) } }
-    let further = library.OPENSSL_sk_new_null()
-    defer { library.OPENSSL_sk_free(further) }
-    for certificate in chain.dropFirst() { _ = library.OPENSSL_sk_push(further, certificate) }
+    let intermediates = library.OPENSSL_sk_new_null()
+    defer { library.OPENSSL_sk_free(intermediates) }
+    for certificate in chain.dropFirst() { _ = library.OPENSSL_sk_push(intermediates, certificate) }
     for purpose in [TLSPurpose.server, .client] {
-      let code = library.verify(chain[0], further, against: members, for: purpose)
+      let code = library.verify(chain[0], intermediates, against: trustStore, for: purpose)
       guard code != 0 else { continue }
       let authority = (files.memberAuthority ?? files.authority).path
       let problem = library.errorMessage(
@@ -124,42 +127,42 @@ struct TLSLoader {
         for: purpose
       )
       throw TLSError(
-        "other members would refuse \(file.path): \(problem) (authority: \(authority))"
+        "other members would reject \(file.path): \(problem) (CA: \(authority))"
       )
     }
   }
 }
 
-/// Answers that there is no passphrase; else OpenSSL asks for one on the terminal, and the node hangs.
-private let noPassphrase: TLSLibrary.Passphrase = { _, _, _, _ in -1 }
+/// A passphrase callback that always fails, so OpenSSL doesn't block on a terminal prompt.
+private let noPassphrase: TLSLibrary.PassphraseCallback = { _, _, _, _ in -1 }
 
-/// What the owner of a certificate does with it.
+/// The role that a certificate is verified for.
 enum TLSPurpose: String {
   case server = "ssl_server"
   case client = "ssl_client"
 }
 
 extension TLSLibrary {
-  /// Checks a certificate; answers 0 or the number of what is wrong.
+  /// Verifies a certificate and returns 0 on success or an `X509_V_ERR_*` code.
   func verify(
     _ certificate: TLSObject,
-    _ further: TLSObject,
+    _ intermediates: TLSObject,
     against authorities: TLSObject,
     for purpose: TLSPurpose
   ) -> Int32 {
     defer { ERR_clear_error() }
-    let check = X509_STORE_CTX_new()
-    defer { X509_STORE_CTX_free(check) }
+    let storeContext = X509_STORE_CTX_new()
+    defer { X509_STORE_CTX_free(storeContext) }
     let unspecified: Int32 = 1
-    guard X509_STORE_CTX_init(check, authorities, certificate, further) == 1,
-      unsafe X509_STORE_CTX_set_default(check, purpose.rawValue) == 1
+    guard X509_STORE_CTX_init(storeContext, authorities, certificate, intermediates) == 1,
+      unsafe X509_STORE_CTX_set_default(storeContext, purpose.rawValue) == 1
     else { return unspecified }
-    if X509_verify_cert(check) == 1 { return 0 }
-    let code = X509_STORE_CTX_get_error(check)
+    if X509_verify_cert(storeContext) == 1 { return 0 }
+    let code = X509_STORE_CTX_get_error(storeContext)
     return code == 0 ? unspecified : code
   }
 
-  /// What is wrong with a certificate, as it follows its owner's name and a colon.
+  /// Describes a verification error, for display after the name of the peer or file.
   func errorMessage(
     for code: Int32,
     on certificate: TLSCertificate?,
@@ -167,38 +170,39 @@ extension TLSLibrary {
     at host: String? = nil
   ) -> String {
     switch (code, certificate) {
-    case (9, let it?):
+    case (9, let leaf?):
       return """
-        its certificate is valid only from \(TLSCertificate.day(it.validity.lowerBound)) on; is one of the clocks wrong?
+        certificate is not valid until \
+        \(TLSCertificate.formatDate(leaf.validity.lowerBound)); check for clock skew
         """
-    case (10, let it?):
-      // An authority may have ended instead.
-      guard it.validity.upperBound < Int64(SystemClock.wallClock().seconds) else {
-        return "the authority of its certificate has expired"
+    case (10, let leaf?):
+      // The expired certificate may be a CA's rather than the leaf.
+      guard leaf.validity.upperBound < Int64(SystemClock.wallClock().seconds) else {
+        return "CA certificate has expired"
       }
-      return "its certificate has expired on \(TLSCertificate.day(it.validity.upperBound))"
-    case (2, let it?), (18, let it?), (19, let it?), (20, let it?), (21, let it?):
-      let issuer = it.issuer.isEmpty ? "" : " ('\(it.issuer)')"
-      return "its certificate is signed by somebody whom this side does not know\(issuer)"
+      return "certificate expired on \(TLSCertificate.formatDate(leaf.validity.upperBound))"
+    case (2, let leaf?), (18, let leaf?), (19, let leaf?), (20, let leaf?), (21, let leaf?):
+      let issuer = leaf.issuer.isEmpty ? "" : " ('\(leaf.issuer)')"
+      return "certificate signed by unknown authority\(issuer)"
     case (26, _):
       return purpose == .server
-        ? "its certificate may not serve as a server's (extended key usage)"
-        : "its certificate may not serve as a client's (extended key usage)"
-    case (62, let it?), (64, let it?):
+        ? "certificate is not valid for server authentication (extended key usage)"
+        : "certificate is not valid for client authentication (extended key usage)"
+    case (62, let leaf?), (64, let leaf?):
       return
-        "its certificate is valid for \(it.hostsDescription), not for \(host ?? "this address")"
+        "certificate is valid for \(leaf.hostsDescription), not for \(host ?? "this address")"
     default:
-      // SAFETY: the call answers a terminated string that nobody changes.
+      // SAFETY: OpenSSL returns a static, null-terminated string.
       let text = unsafe X509_verify_cert_error_string(Int(code)).map { unsafe String(cString: $0) }
-      return "its certificate is refused: \(text ?? "error \(code)")"
+      return "certificate verification failed: \(text ?? "error \(code)")"
     }
   }
 
-  /// Takes away what has gone wrong, and answers the first of it.
-  func takeReason() -> String {
+  /// Clears OpenSSL's error queue and returns the reason for the earliest error.
+  func takeErrorReason() -> String {
     defer { ERR_clear_error() }
-    // SAFETY: the call answers a terminated string that nobody changes.
+    // SAFETY: OpenSSL returns a static, null-terminated string.
     let text = unsafe ERR_reason_error_string(ERR_peek_error()).map { unsafe String(cString: $0) }
-    return text ?? "no reason is told"
+    return text ?? "unknown error"
   }
 }

@@ -1,29 +1,30 @@
 import RoostLibc
 
-/// Who is at the other end of an encrypted connection.
+/// The identity of the peer on a TLS connection.
 package struct TLSPeer: Equatable, Sendable {
-  /// nil: it has shown none.
+  /// The peer's certificate, or `nil` if it didn't present one.
   package let certificate: TLSCertificate?
-  /// Whether its certificate comes from those who sign members', and may serve as a server's.
-  package let mayBeMember: Bool
+  /// Whether the certificate was issued by a member CA and is valid for server authentication.
+  package let hasMemberCertificate: Bool
 }
 
-/// TLS on one connection: bytes in, bytes out, no socket.
+/// The TLS state of one connection, which operates on buffers and performs no I/O.
 ///
-/// Encrypted bytes go in by ``open(_:from:count:)`` and come out by ``drainOutput(into:)``.
+/// Pass received ciphertext to ``decrypt(_:from:count:)``, and collect outgoing ciphertext with
+/// ``drainOutput(into:)``.
 package final class TLSSession {
-  /// How much plain text may come out beyond the encrypted bytes that are put in: the rest of a record that came before.
-  package static let slack = 32 << 10
-  /// The longest piece that is handled at once, so that OpenSSL keeps no long buffers.
-  private static let pieceByteCount = 16 << 10
+  /// The extra buffer space needed for plaintext from a record that began in an earlier read.
+  package static let headroom = 32 << 10
+  /// The maximum number of bytes passed to OpenSSL at a time, which keeps its buffers small.
+  private static let maxChunkSize = 16 << 10
 
   private enum Code {
-    static let wantsToRead: Int32 = 2
-    static let hasEnded: Int32 = 6
+    static let wantRead: Int32 = 2
+    static let zeroReturn: Int32 = 6
     static let serverName: Int32 = 55
-    static let waitingByteCount: Int32 = 10
-    /// `*` stands for a whole label, and the common name is no host's.
-    static let hostRules: UInt32 = 0x4 | 0x20
+    static let pendingByteCount: Int32 = 10
+    /// Disallows partial wildcards and never matches the host against the common name.
+    static let hostFlags: UInt32 = 0x4 | 0x20
     static let alert: UInt8 = 21
     static let handshake: UInt8 = 22
   }
@@ -32,21 +33,24 @@ package final class TLSSession {
   private let session: TLSObject
   private let input: TLSObject
   private let output: TLSObject
-  /// The host that was dialled.
+  /// The expected server name, or `nil` for an inbound connection.
   private let host: String?
   private var hasReceivedData = false
-  /// Whether both sides have agreed.
-  package private(set) var isOpen = false
-  /// Whether the other side has said that nothing more comes.
-  package private(set) var hasEnded = false
+  /// Whether the handshake has completed.
+  package private(set) var isEstablished = false
+  /// Whether the peer has sent `close_notify`.
+  package private(set) var receivedCloseNotify = false
 
   private var library: TLSLibrary { context.library }
 
-  /// Begins a session; who dials names the host, which the other side's certificate must be valid for.
+  /// Creates a session.
+  ///
+  /// Clients must pass the `host` to verify the server's certificate against. Servers must pass
+  /// `nil`.
   package init(_ context: TLSContext, to host: String? = nil) throws(SystemError) {
     precondition(
       (host != nil) == (context.side == .dialing),
-      "who dials, and nobody else, names a host"
+      "host must be set for client sessions and nil for server sessions"
     )
     let library = context.library
     library.ERR_clear_error()
@@ -56,34 +60,36 @@ package final class TLSSession {
     input = library.BIO_new(library.BIO_s_mem())
     output = library.BIO_new(library.BIO_s_mem())
     guard session != 0, input != 0, output != 0 else { throw SystemError("TLS", errno: ENOMEM) }
-    // From here on the session owns both buffers.
+    // The session takes ownership of both BIOs.
     library.SSL_set_bio(session, input, output)
-    if let host { try expect(host) } else { accept() }
+    if let host { try configureClient(host) } else { configureServer() }
   }
 
   deinit { library.SSL_free(session) }
 
-  /// Takes the other side for a server at `host` alone.
-  private func expect(_ host: String) throws(SystemError) {
+  /// Configures the session as a client that requires a certificate valid for `host`.
+  private func configureClient(_ host: String) throws(SystemError) {
     library.SSL_set_connect_state(session)
-    let rules = library.SSL_get0_param(session)
-    // SAFETY: strings are copied by the calls.
-    library.X509_VERIFY_PARAM_set_hostflags(rules, Code.hostRules)
-    if unsafe library.X509_VERIFY_PARAM_set1_ip_asc(rules, host) == 1 { return }
-    // Without a name any certificate would do.
-    guard !host.isEmpty, unsafe library.X509_VERIFY_PARAM_set1_host(rules, host, 0) == 1 else {
-      throw SystemError("TLS", because: "'\(host)' is no host that a certificate could name")
+    let verifyParameters = library.SSL_get0_param(session)
+    // SAFETY: OpenSSL copies the strings.
+    library.X509_VERIFY_PARAM_set_hostflags(verifyParameters, Code.hostFlags)
+    if unsafe library.X509_VERIFY_PARAM_set1_ip_asc(verifyParameters, host) == 1 { return }
+    // An empty name would disable host name verification.
+    guard !host.isEmpty, unsafe library.X509_VERIFY_PARAM_set1_host(verifyParameters, host, 0) == 1
+    else {
+      throw SystemError("TLS", message: "invalid server name '\(host)'")
     }
     _ = unsafe host.withCString {
       unsafe library.SSL_ctrl(session, Code.serverName, 0, UnsafeMutableRawPointer(mutating: $0))
     }
   }
 
-  private func accept() {
-    // No session is resumed, since none has the number of another: who the other side is comes from its certificate each time.
-    let number = SystemRandom.next()
+  private func configureServer() {
+    // A unique session ID context prevents resumption, so the peer's certificate is verified on
+    // every connection.
+    let contextID = SystemRandom.next()
     // SAFETY: the call copies eight bytes.
-    unsafe withUnsafeBytes(of: number) { bytes in
+    unsafe withUnsafeBytes(of: contextID) { bytes in
       _ = unsafe library.SSL_set_session_id_context(
         session,
         bytes.assumingMemoryBound(to: UInt8.self).baseAddress,
@@ -93,161 +99,170 @@ package final class TLSSession {
     library.SSL_set_accept_state(session)
   }
 
-  // MARK: Bytes that come
+  // MARK: Receiving
 
-  /// Takes encrypted bytes from the place `start` of a buffer on, and puts what they say at its front.
+  /// Decrypts received data in place, writing the plaintext to the start of the buffer.
   ///
-  /// Everything that is whole comes out at once, so nothing waits inside OpenSSL, where no poll could see it.
+  /// This decrypts every complete record, because data left inside OpenSSL wouldn't trigger a
+  /// readiness event.
   ///
-  /// - Returns: How many plain bytes there are, and why nothing can follow them.
-  package func open(
+  /// - Parameters:
+  ///   - buffer: The buffer that contains the ciphertext and receives the plaintext.
+  ///   - start: The offset of the ciphertext, which must be at least `headroom`.
+  ///   - count: The length of the ciphertext.
+  /// - Returns: The length of the plaintext, and any error that occurred after decrypting it.
+  package func decrypt(
     _ buffer: inout [UInt8],
     from start: Int,
     count: Int
   ) -> (count: Int, failure: SystemError?) {
-    precondition(start >= Self.slack, "there is room for the rest of an earlier record")
+    precondition(start >= Self.headroom, "not enough headroom before the ciphertext")
     if !hasReceivedData, host != nil, buffer[start] != Code.handshake, buffer[start] != Code.alert {
-      return (0, Self.noTLS("it does not speak TLS"))
+      return (0, Self.plaintextPeerError("peer is not using TLS"))
     }
     hasReceivedData = true
-    // SAFETY: all places lie in the buffer; plain text never reaches the encrypted bytes that were not put in.
-    return unsafe buffer.withUnsafeMutableBytes { space in
-      var (plainCount, place) = (0, start)
+    // SAFETY: all ranges are in bounds, and plaintext never overwrites unconsumed ciphertext.
+    return unsafe buffer.withUnsafeMutableBytes { rawBuffer in
+      var (plaintextCount, offset) = (0, start)
       do throws(SystemError) {
-        while place < start + count, !hasEnded {
-          let piece = min(Self.pieceByteCount, start + count - place)
-          let bytes = unsafe UnsafeRawBufferPointer(rebasing: space[place..<(place + piece)])
-          _ = unsafe library.BIO_write(input, bytes.baseAddress, Int32(piece))
-          place += piece
-          if !isOpen { try performHandshake() }
-          if isOpen {
+        while offset < start + count, !receivedCloseNotify {
+          let chunkSize = min(Self.maxChunkSize, start + count - offset)
+          let bytes = unsafe UnsafeRawBufferPointer(
+            rebasing: rawBuffer[offset..<(offset + chunkSize)]
+          )
+          _ = unsafe library.BIO_write(input, bytes.baseAddress, Int32(chunkSize))
+          offset += chunkSize
+          if !isEstablished { try performHandshake() }
+          if isEstablished {
             try unsafe read(
-              into: UnsafeMutableRawBufferPointer(rebasing: space[..<place]),
-              &plainCount
+              into: UnsafeMutableRawBufferPointer(rebasing: rawBuffer[..<offset]),
+              &plaintextCount
             )
           }
         }
-        return (plainCount, nil)
+        return (plaintextCount, nil)
       } catch {
-        return (plainCount, error)
+        return (plaintextCount, error)
       }
     }
   }
 
-  /// Appends what is whole behind the first `count` bytes of `space`; they stay, also if what follows them fails.
+  /// Reads all available plaintext into the buffer at offset `count`, advancing `count`.
+  ///
+  /// Bytes read before an error remain valid.
   private func read(
-    into space: UnsafeMutableRawBufferPointer,
+    into rawBuffer: UnsafeMutableRawBufferPointer,
     _ count: inout Int
   ) throws(SystemError) {
     while true {
-      // What another connection of this thread has left there would be taken for this one's.
+      // The error queue is per thread, so clear any errors left by other connections.
       library.ERR_clear_error()
-      let rest = unsafe UnsafeMutableRawBufferPointer(rebasing: space[count...])
-      let result = unsafe library.SSL_read(session, rest.baseAddress, Int32(rest.count))
+      let remaining = unsafe UnsafeMutableRawBufferPointer(rebasing: rawBuffer[count...])
+      let result = unsafe library.SSL_read(session, remaining.baseAddress, Int32(remaining.count))
       guard result <= 0 else {
         count += Int(result)
         continue
       }
       switch library.SSL_get_error(session, result) {
-      case Code.wantsToRead: return
-      case Code.hasEnded:
-        hasEnded = true
+      case Code.wantRead: return
+      case Code.zeroReturn:
+        receivedCloseNotify = true
         return
       default: throw failure()
       }
     }
   }
 
-  /// Goes on with the handshake as far as the bytes permit that have come.
+  /// Advances the handshake as far as the received data allows.
   package func performHandshake() throws(SystemError) {
-    guard !isOpen else { return }
+    guard !isEstablished else { return }
     library.ERR_clear_error()
     let result = library.SSL_do_handshake(session)
     if result == 1 {
-      isOpen = true
-    } else if library.SSL_get_error(session, result) != Code.wantsToRead {
+      isEstablished = true
+    } else if library.SSL_get_error(session, result) != Code.wantRead {
       throw failure()
     }
   }
 
-  /// Why a connection that has ended before both sides agreed came to nothing; nil: the other side has just gone.
-  func failureAtEnd() -> SystemError? {
-    guard !isOpen, host != nil else { return nil }
+  /// Returns an error if the server disconnected during the handshake, or `nil` for a normal close.
+  func endOfStreamError() -> SystemError? {
+    guard !isEstablished, host != nil else { return nil }
     guard hasReceivedData else {
-      return Self.noTLS("it ended the connection instead of speaking TLS")
+      return Self.plaintextPeerError("peer closed the connection and may not be using TLS")
     }
-    return SystemError("TLS", because: "it ended the connection before TLS was agreed on")
+    return SystemError("TLS", message: "peer closed the connection during the handshake")
   }
 
-  private static func noTLS(_ what: String) -> SystemError {
+  private static func plaintextPeerError(_ reason: String) -> SystemError {
     SystemError(
       "TLS",
-      because: "\(what): give it a certificate, or leave the --tls options out on this side",
+      message: "\(reason); enable TLS on the peer, or remove the local --tls options",
       errno: EPROTONOSUPPORT
     )
   }
 
-  // MARK: Bytes that go
+  // MARK: Sending
 
-  /// Encrypts so many bytes from `offset` on, and appends what is to be sent.
-  package func seal(
+  /// Encrypts `count` bytes starting at `offset` and appends the ciphertext to `output`.
+  package func encrypt(
     _ bytes: [UInt8],
     from offset: Int,
     count: Int,
     into output: inout [UInt8]
   ) throws(SystemError) {
-    for start in stride(from: offset, to: offset + count, by: Self.pieceByteCount) {
-      let piece = min(Self.pieceByteCount, offset + count - start)
+    for start in stride(from: offset, to: offset + count, by: Self.maxChunkSize) {
+      let chunkSize = min(Self.maxChunkSize, offset + count - start)
       library.ERR_clear_error()
-      // SAFETY: the range lies within the array.
-      let result = unsafe bytes.withUnsafeBytes { space in
-        let part = unsafe UnsafeRawBufferPointer(rebasing: space[start..<(start + piece)])
-        return unsafe library.SSL_write(session, part.baseAddress, Int32(piece))
+      // SAFETY: the range is within the array's bounds.
+      let result = unsafe bytes.withUnsafeBytes { rawBuffer in
+        let chunk = unsafe UnsafeRawBufferPointer(rebasing: rawBuffer[start..<(start + chunkSize)])
+        return unsafe library.SSL_write(session, chunk.baseAddress, Int32(chunkSize))
       }
-      guard result == Int32(piece) else { throw failure() }
+      guard result == Int32(chunkSize) else { throw failure() }
       drainOutput(into: &output)
     }
   }
 
-  /// Appends everything that is to be sent.
+  /// Moves all pending ciphertext to the end of `output`.
   package func drainOutput(into output: inout [UInt8]) {
-    // SAFETY: none of the calls keeps a pointer, and the last fills the space, which is copied.
-    let count = library.BIO_ctrl(self.output, Code.waitingByteCount, 0, nil)
+    // SAFETY: no pointer escapes, and `BIO_read` initializes the buffer before it's copied.
+    let count = library.BIO_ctrl(self.output, Code.pendingByteCount, 0, nil)
     guard count > 0 else { return }
-    unsafe withUnsafeTemporaryAllocation(of: UInt8.self, capacity: count) { space in
-      _ = unsafe library.BIO_read(self.output, space.baseAddress, Int32(count))
-      unsafe output.append(contentsOf: UnsafeBufferPointer(space))
+    unsafe withUnsafeTemporaryAllocation(of: UInt8.self, capacity: count) { rawBuffer in
+      _ = unsafe library.BIO_read(self.output, rawBuffer.baseAddress, Int32(count))
+      unsafe output.append(contentsOf: UnsafeBufferPointer(rawBuffer))
     }
   }
 
-  /// Says that nothing more comes from this side.
-  package func end() {
-    guard isOpen else { return }
+  /// Queues a `close_notify` alert.
+  package func shutDown() {
+    guard isEstablished else { return }
     library.ERR_clear_error()
     _ = library.SSL_shutdown(session)
   }
 
-  // MARK: The other side
+  // MARK: Peer identity
 
-  /// Who the other side is; it has been checked.
+  /// Returns the peer's verified identity.
   package func peer() -> TLSPeer {
     guard let certificate = peerCertificate else {
-      return TLSPeer(certificate: nil, mayBeMember: false)
+      return TLSPeer(certificate: nil, hasMemberCertificate: false)
     }
-    let mayBeMember =
+    let hasMemberCertificate =
       library.verify(
         certificate,
         library.SSL_get_peer_cert_chain(session),
-        against: context.members,
+        against: context.memberTrustStore,
         for: .server
       ) == 0
     return TLSPeer(
       certificate: TLSCertificate(certificate, library),
-      mayBeMember: mayBeMember
+      hasMemberCertificate: hasMemberCertificate
     )
   }
 
-  /// OpenSSL keeps what it has checked, also if it refuses it.
+  /// The peer's leaf certificate, which is available even if verification failed.
   private var peerCertificate: TLSObject? {
     let chain = library.SSL_get0_verified_chain(session)
     guard chain != 0, library.OPENSSL_sk_num(chain) > 0 else { return nil }
@@ -256,32 +271,32 @@ package final class TLSSession {
 
   private func failure() -> SystemError {
     let code = Int32(truncatingIfNeeded: library.ERR_peek_error() & 0x7F_FFFF)
-    let reason = library.takeReason()
-    let problem = Int32(library.SSL_get_verify_result(session))
+    let reason = library.takeErrorReason()
+    let verifyResult = Int32(library.SSL_get_verify_result(session))
     let errorMessage =
-      if problem != 0 {
+      if verifyResult != 0 {
         library.errorMessage(
-          for: problem,
+          for: verifyResult,
           on: peerCertificate.map { TLSCertificate($0, library) },
           for: host == nil ? .client : .server,
           at: host
         )
       } else {
-        Self.errorMessage(for: code) ?? "TLS fails: \(reason)"
+        Self.errorMessage(for: code) ?? "protocol error: \(reason)"
       }
-    return SystemError("TLS", because: errorMessage)
+    return SystemError("TLS", message: errorMessage)
   }
 
-  /// What the other side has objected to, or this one, where people can do something about it.
+  /// Returns an actionable message for a common OpenSSL reason code, or `nil` for other codes.
   private static func errorMessage(for code: Int32) -> String? {
     switch code {
-    // 1000 and the number of an alert: what the other side says.
-    case 1042, 1043, 1046: "it refuses this side's certificate, and its log says why"
-    case 1045: "it says that this side's certificate has expired"
-    case 1048: "it does not know who has signed this side's certificate"
-    case 1116: "it wants a certificate: say --tls-certificate and --tls-key"
-    case 1070, 258: "it does not speak TLS 1.3"
-    case 199: "it has shown no certificate, and --tls-clients require asks for one"
+    // Alerts received from the peer are reported as 1000 plus the alert number.
+    case 1042, 1043, 1046: "peer rejected the local certificate; see the peer's log for details"
+    case 1045: "peer rejected the local certificate as expired"
+    case 1048: "peer does not trust the CA that signed the local certificate"
+    case 1116: "peer requires a client certificate; pass --tls-certificate and --tls-key"
+    case 1070, 258: "peer does not support TLS 1.3"
+    case 199: "peer sent no certificate, but --tls-clients is set to require"
     default: nil
     }
   }

@@ -1,87 +1,87 @@
 import RoostPlatform
 import Glibc
 
-/// A connection to one server, without words: subclasses speak the language of their system.
+/// A connection to a server, subclassed to implement each system's protocol.
 ///
-/// A turn is one receive, all answers that came with it, the requests that follow from them, and one send.
+/// Each turn reads once, handles the responses, queues follow-up requests, and flushes them.
 class BenchLink {
   let load: Load
-  /// Its place among the load's links, and its token in the poller.
-  let number: Int
+  /// The index in `Load.links`, also used as the poller token.
+  let index: Int
   let address: SocketAddress
   let input = ByteQueue(capacity: 1 << 18)
-  let out = ByteQueue(capacity: 1 << 17)
+  let output = ByteQueue(capacity: 1 << 17)
   /// Whether requests may be sent.
   final var isReady = false
-  /// Whether it only listens to what others change.
+  /// Whether the connection is used only for watches.
   final var isWatcher = false
-  /// How many of its watches the server has confirmed.
+  /// The number of watches that the server has confirmed.
   final var confirmedWatches = 0
-  /// How many changes each of its watches was told, if the system names the watch.
+  /// The number of changes delivered to each watch, if the protocol identifies watches.
   final var eventCounts: [UInt64] = []
-  /// Whether it waits for the end of the turn to be flushed.
-  final var isTouched = false
+  /// Whether a flush is scheduled for the end of the turn.
+  final var isFlushScheduled = false
 
   private var socket: Socket?
-  /// Instead of the socket, if connections are encrypted.
+  /// The TLS channel, used instead of `socket` for encrypted connections.
   private var channel: SocketChannel?
   private var descriptor: Int32 = -1
   private var isConnecting = false
-  private var isWatchedForWriting = false
-  private var isLost = false
+  private var hasWriteInterest = false
+  private var hasFailed = false
 
   private static let receiveSize = 1 << 16
 
-  required init(load: Load, number: Int, address: SocketAddress) {
+  required init(load: Load, index: Int, address: SocketAddress) {
     self.load = load
-    self.number = number
+    self.index = index
     self.address = address
   }
 
-  // MARK: For subclasses
+  // MARK: Subclass hooks
 
-  /// The connection stands: greet, or be ready.
+  /// Starts the handshake after connecting, or marks the connection ready if there is none.
   func didOpen() { isReady = true }
 
-  /// Forgets what belonged to a connection that is gone.
+  /// Discards protocol state after the connection closes.
   func reset() {}
 
-  /// Appends what asks for the work of a slot.
+  /// Encodes the slot's request into the output buffer.
   func send(_ slot: Int) throws(LoadError) {
-    preconditionFailure("a system says how it asks")
+    preconditionFailure("subclasses must override send(_:)")
   }
 
-  /// Takes what has come, and answers how many bytes of it are done with.
+  /// Handles received data and returns the number of bytes consumed.
   func receive(_ bytes: Span<UInt8>) throws(LoadError) -> Int {
-    preconditionFailure("a system says how it answers")
+    preconditionFailure("subclasses must override receive(_:)")
   }
 
-  /// Asks for so many watches of the key that the watch load writes.
+  /// Creates `count` watches on the key that the watch workload writes.
   func subscribe(_ count: Int) throws(LoadError) {
-    throw LoadError("\(load.options.system) has no watches that this load knows")
+    throw LoadError("the watch workload is not supported for \(load.options.system)")
   }
 
-  /// Appends a goodbye, if the system knows one.
+  /// Queues a request to close the session, if the protocol has one.
   func closeSession() {}
 
-  // MARK: The connection
+  // MARK: Connection management
 
   final var isOpen: Bool { descriptor >= 0 && !isConnecting }
   final var isClosed: Bool { descriptor < 0 }
 
   final func open() throws(SystemError) {
-    if let context = load.certificates?.dialing {
-      let channel = try SocketChannel.connecting(to: address, provedBy: context)
+    if let context = load.certificates?.clientContext {
+      let channel = try SocketChannel.connecting(to: address, tls: context)
       descriptor = channel.descriptor
       self.channel = channel
     } else {
       let socket = try Socket.connecting(to: address)
-      descriptor = socket.descriptor.number
+      descriptor = socket.descriptor.rawValue
       self.socket = consume socket
     }
     isConnecting = true
-    isWatchedForWriting = true
-    try load.poller.register(descriptor, token: UInt64(number), forWriting: true)
+    hasWriteInterest = true
+    try load.poller.register(descriptor, token: UInt64(index), forWriting: true)
   }
 
   final func close() {
@@ -91,19 +91,19 @@ class BenchLink {
     descriptor = -1
     isConnecting = false
     isReady = false
-    isLost = false
+    hasFailed = false
     input.removeAll()
-    out.removeAll()
+    output.removeAll()
     reset()
   }
 
-  /// Gives the connection up, as if it had broken.
+  /// Marks the connection as failed and reports the disconnect.
   final func fail(_ reason: String) throws(LoadError) {
-    isLost = true
-    try load.didLose(self, because: reason)
+    hasFailed = true
+    try load.didDisconnect(self, cause: reason)
   }
 
-  /// Takes what the poller has seen; a system error closes the connection and is handed on.
+  /// Handles a poller event, closing the connection and reporting the disconnect on a system error.
   final func handle(_ ready: Readiness) throws(LoadError) {
     guard descriptor >= 0 else { return }
     do throws(SystemError) {
@@ -120,19 +120,19 @@ class BenchLink {
       }
     } catch {
       close()
-      return try load.didLose(self, because: "\(error)")
+      return try load.didDisconnect(self, cause: "\(error)")
     }
     load.readClock()
     if !input.isEmpty {
-      let taken = try input.withBytes { bytes throws(LoadError) in try receive(bytes) }
-      input.remove(taken)
+      let bytesConsumed = try input.withBytes { bytes throws(LoadError) in try receive(bytes) }
+      input.remove(bytesConsumed)
     }
-    // What is being read must not be freed meanwhile, so that the end waits until here.
-    if isLost { return close() }
+    // Closing clears the input buffer, so it is deferred until parsing has finished.
+    if hasFailed { return close() }
     try flush()
   }
 
-  /// Takes what has come; false at the end of the connection.
+  /// Reads available data into the input buffer, returning `false` at EOF.
   private func receive() throws(SystemError) -> Bool {
     guard let channel else {
       return try input.receive(from: descriptor, atMost: Self.receiveSize) != nil
@@ -140,33 +140,33 @@ class BenchLink {
     switch try channel.receive(into: &load.buffer) {
     case .bytes(let count): input.append(load.buffer[..<count])
     case .wouldBlock: break
-    case .end: return false
+    case .endOfStream: return false
     }
     return true
   }
 
   private func send(over channel: SocketChannel) throws(SystemError) {
     try channel.flush()
-    while !out.isEmpty {
-      let count = try channel.send(out.bytes, from: 0)
+    while !output.isEmpty {
+      let count = try channel.send(output.bytes, from: 0)
       guard count > 0 else { return }
-      out.remove(count)
+      output.remove(count)
     }
   }
 
-  /// Sends what waits, as far as the kernel takes it.
+  /// Sends as much buffered output as possible without blocking.
   final func flush() throws(LoadError) {
     guard descriptor >= 0, !isConnecting else { return }
     do throws(SystemError) {
-      if let channel { try send(over: channel) } else { try out.send(to: descriptor) }
-      let waits = channel?.isFull ?? !out.isEmpty
-      if waits != isWatchedForWriting {
-        try load.poller.update(descriptor, token: UInt64(number), forWriting: waits)
-        isWatchedForWriting = waits
+      if let channel { try send(over: channel) } else { try output.send(to: descriptor) }
+      let hasPendingOutput = channel?.isSendBufferFull ?? !output.isEmpty
+      if hasPendingOutput != hasWriteInterest {
+        try load.poller.update(descriptor, token: UInt64(index), forWriting: hasPendingOutput)
+        hasWriteInterest = hasPendingOutput
       }
     } catch {
       close()
-      try load.didLose(self, because: "\(error)")
+      try load.didDisconnect(self, cause: "\(error)")
     }
   }
 }

@@ -1,7 +1,7 @@
 import RoostPlatform
 import Glibc
 
-/// Bytes on their way in or out of a connection: written at the end, taken from the front, never zeroed.
+/// A growable FIFO byte buffer for socket I/O that never zeroes its storage.
 @safe final class ByteQueue {
   private var base: UnsafeMutableRawPointer
   private var capacity: Int
@@ -9,7 +9,7 @@ import Glibc
   private var end = 0
 
   init(capacity: Int) {
-    // SAFETY: freed in deinit or when it grows.
+    // SAFETY: The allocation is freed in `deinit` or when the buffer grows.
     unsafe base = .allocate(byteCount: capacity, alignment: 16)
     self.capacity = capacity
   }
@@ -19,7 +19,8 @@ import Glibc
   var count: Int { end - start }
   var isEmpty: Bool { start == end }
 
-  /// Sets aside room for so many bytes at the end; ``commit(_:)`` takes what was written there.
+  /// Reserves `byteCount` bytes at the end and returns a cursor to write with and pass to
+  /// ``commit(_:)``.
   @inline(__always)
   func grow(by byteCount: Int) -> Cursor {
     if capacity - end < byteCount { reserveCapacity(for: byteCount) }
@@ -29,16 +30,15 @@ import Glibc
   @inline(__always)
   func commit(_ cursor: Cursor) {
     let count = unsafe cursor.position - base
-    precondition(count >= end && count <= capacity, "a writer keeps to the room that it asked for")
+    precondition(count >= end && count <= capacity, "cursor is outside the reserved capacity")
     end = count
   }
 
-  /// Appends bytes that were put together elsewhere.
   func append(_ bytes: [UInt8]) { append(bytes[...]) }
 
   func append(_ bytes: ArraySlice<UInt8>) {
     if capacity - end < bytes.count { reserveCapacity(for: bytes.count) }
-    // SAFETY: there is room for all of them behind `end`.
+    // SAFETY: Capacity for `bytes.count` bytes after `end` was reserved above.
     unsafe bytes.withUnsafeBytes { source in
       guard let first = source.baseAddress else { return }
       unsafe (base + end).copyMemory(from: first, byteCount: source.count)
@@ -46,21 +46,21 @@ import Glibc
     end += bytes.count
   }
 
-  /// A copy of all that is there.
+  /// A copy of the buffered bytes.
   var bytes: [UInt8] { unsafe [UInt8](UnsafeRawBufferPointer(start: base + start, count: count)) }
 
   private func reserveCapacity(for byteCount: Int) {
     if start > 0, capacity - count >= byteCount, start >= capacity / 2 {
-      // SAFETY: both ranges lie within the buffer; memmove allows that they overlap.
+      // SAFETY: Both ranges are within the buffer, and `memmove` allows overlap.
       unsafe memmove(base, base + start, count)
     } else {
-      let larger = max(capacity * 2, (count + byteCount) * 2)
-      // SAFETY: `count` bytes from `start` on are initialised and fit.
-      let new = UnsafeMutableRawPointer.allocate(byteCount: larger, alignment: 16)
-      unsafe new.copyMemory(from: base + start, byteCount: count)
+      let newCapacity = max(capacity * 2, (count + byteCount) * 2)
+      // SAFETY: The `count` bytes at `start` are initialized and fit in the new allocation.
+      let newBase = UnsafeMutableRawPointer.allocate(byteCount: newCapacity, alignment: 16)
+      unsafe newBase.copyMemory(from: base + start, byteCount: count)
       unsafe base.deallocate()
-      unsafe base = new
-      capacity = larger
+      unsafe base = newBase
+      capacity = newCapacity
     }
     end -= start
     start = 0
@@ -71,10 +71,10 @@ import Glibc
     end = 0
   }
 
-  /// Drops so many bytes from the front.
+  /// Removes `byteCount` bytes from the front.
   @inline(__always)
   func remove(_ byteCount: Int) {
-    precondition(byteCount >= 0 && byteCount <= count, "no more is taken than there is")
+    precondition(byteCount >= 0 && byteCount <= count, "byte count to remove is out of range")
     start += byteCount
     if start == end {
       start = 0
@@ -82,13 +82,13 @@ import Glibc
     }
   }
 
-  /// The bytes that are there, to be read within `body`.
+  /// Calls `body` with a span of the buffered bytes.
   @inline(__always)
   func withBytes<Result>(
     _ body: (borrowing Span<UInt8>) throws(LoadError) -> Result
   ) throws(LoadError) -> Result {
-    // SAFETY: `count` bytes from `start` on are initialised; nothing moves them while `body` runs, since only
-    // the connection that owns this queue writes to it, and not while it reads.
+    // SAFETY: The `count` bytes at `start` are initialized. They don't move during `body`, because
+    // only the owning connection writes to the queue, and never while reading it.
     let buffer = unsafe UnsafeBufferPointer<UInt8>(
       start: (base + start).assumingMemoryBound(to: UInt8.self),
       count: count
@@ -96,10 +96,10 @@ import Glibc
     return try unsafe body(buffer.span)
   }
 
-  /// Appends what a socket has; answers whether it filled the room, or nil at the end of the connection.
+  /// Reads from a socket and returns whether `byteCount` bytes were read, or `nil` at EOF.
   func receive(from descriptor: Int32, atMost byteCount: Int) throws(SystemError) -> Bool? {
     if capacity - end < byteCount { reserveCapacity(for: byteCount) }
-    // SAFETY: the call writes at most `byteCount` bytes behind `end`, which are there.
+    // SAFETY: `recv` writes at most `byteCount` bytes after `end`, which were reserved above.
     let count = unsafe recv(descriptor, base + end, byteCount, 0)
     if count > 0 {
       end += count
@@ -110,10 +110,10 @@ import Glibc
     throw SystemError("receive", errno: errno)
   }
 
-  /// Sends from the front as much as the kernel takes.
+  /// Sends buffered bytes until the queue is empty or the socket would block.
   func send(to descriptor: Int32) throws(SystemError) {
     while start < end {
-      // SAFETY: the range is initialised; a closed peer is an error here, not a signal.
+      // SAFETY: The range is initialized. `MSG_NOSIGNAL` prevents `SIGPIPE` if the peer has closed.
       let sent = unsafe Glibc.send(descriptor, base + start, count, Int32(MSG_NOSIGNAL))
       if sent > 0 {
         remove(sent)

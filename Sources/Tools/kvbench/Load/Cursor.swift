@@ -1,6 +1,6 @@
-/// Writes into memory that was set aside for it: what ``ByteQueue/grow(by:)`` hands out.
+/// A write position in memory reserved by ``ByteQueue/grow(by:)``.
 ///
-/// Each write moves on; the queue checks at the end that nothing was written beyond.
+/// Each write advances the cursor without checking bounds. The queue checks for overruns on commit.
 @safe struct Cursor {
   private(set) var position: UnsafeMutableRawPointer
 
@@ -8,45 +8,45 @@
 
   @inline(__always)
   mutating func write<Value: FixedWidthInteger>(_ value: Value) {
-    // SAFETY: ByteQueue.commit refuses a cursor that went beyond its space, which itself ends with slack.
+    // SAFETY: The caller reserved enough space, and `ByteQueue.commit` traps on an overrun.
     unsafe position.storeBytes(of: value.littleEndian, as: Value.self)
     unsafe position += MemoryLayout<Value>.size
   }
 
   @inline(__always)
-  mutating func write<Value: FixedWidthInteger>(big value: Value) {
+  mutating func write<Value: FixedWidthInteger>(bigEndian value: Value) {
     write(value.byteSwapped)
   }
 
   @inline(__always)
   mutating func write(_ bytes: UnsafeRawBufferPointer) {
     guard let source = bytes.baseAddress else { return }
-    // SAFETY: as above; source and destination are different buffers.
+    // SAFETY: The caller reserved enough space, and the buffers don't overlap.
     unsafe position.copyMemory(from: source, byteCount: bytes.count)
     unsafe position += bytes.count
   }
 
   @inline(__always)
   mutating func write(_ text: StaticString) {
-    // SAFETY: a static string lives for ever and has that many bytes.
+    // SAFETY: A static string is never freed and contains `utf8CodeUnitCount` bytes.
     unsafe write(UnsafeRawBufferPointer(start: text.utf8Start, count: text.utf8CodeUnitCount))
   }
 
   mutating func write(_ bytes: [UInt8]) {
-    // SAFETY: the bytes are copied within the call.
+    // SAFETY: The pointer doesn't escape the closure.
     unsafe bytes.withUnsafeBytes { unsafe write($0) }
   }
 
-  /// Writes the number in decimal digits, filled with zeros from the left to `width`.
+  /// Writes `number` in decimal, zero-padded to `width` digits.
   @inline(__always)
   mutating func write(decimal number: UInt64, width: Int) {
-    var rest = number
+    var remaining = number
     var index = width - 1
     while index >= 0 {
-      let (quotient, digit) = rest.quotientAndRemainder(dividingBy: 10)
-      // SAFETY: as above; the index lies within `width`.
+      let (quotient, digit) = remaining.quotientAndRemainder(dividingBy: 10)
+      // SAFETY: The caller reserved `width` bytes, and `index` is less than `width`.
       unsafe position.storeBytes(of: 48 + UInt8(digit), toByteOffset: index, as: UInt8.self)
-      rest = quotient
+      remaining = quotient
       index -= 1
     }
     unsafe position += width
@@ -54,7 +54,7 @@
 }
 
 extension Cursor {
-  /// Writes a key, the same for every system: `k` and the number, filled up to the size.
+  /// Writes a key in the format used for all systems: `k` followed by a zero-padded number.
   @inline(__always)
   mutating func writeKey(_ key: UInt64, byteCount: Int) {
     write(UInt8(ascii: "k"))

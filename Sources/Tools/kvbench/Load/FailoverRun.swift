@@ -1,7 +1,10 @@
 import RoostPlatform
 import Glibc
 
-/// The leader is killed; every 5 ms a write is tried at each node that is left, until one succeeds that began after the kill.
+/// Measures the time from killing the leader until a new write succeeds.
+///
+/// A write is attempted on each surviving node every 5 ms. Only writes started after the kill
+/// count.
 struct FailoverRun {
   let options: LoadOptions
   let cluster: LocalCluster?
@@ -11,48 +14,48 @@ struct FailoverRun {
     var times: [Double] = []
     for _ in 0..<options.kills {
       let leader = try LeaderSearch(options: options).run()
-      guard let place = cluster.addresses.firstIndex(of: leader) else {
-        throw LoadError("\(leader) leads and is none of ours")
+      guard let leaderIndex = cluster.addresses.firstIndex(of: leader) else {
+        throw LoadError("leader \(leader) is not a member of the local cluster")
       }
       var survivors = options
       survivors.endpoints = cluster.addresses.filter { $0 != leader }
-      times.append(try measure(survivors) { cluster.kill(place + 1) })
-      try cluster.start(place + 1)
-      var all = options
-      all.endpoints = [leader]
-      // The restarted node has to be back before the next one goes.
-      _ = try ProbeRun(options: all).run()
+      times.append(try measure(survivors) { cluster.kill(leaderIndex + 1) })
+      try cluster.start(leaderIndex + 1)
+      var probeOptions = options
+      probeOptions.endpoints = [leader]
+      // Wait for the restarted node to recover before killing the next leader.
+      _ = try ProbeRun(options: probeOptions).run()
     }
     return [report(times)]
   }
 
-  /// Kills the first process of a cluster that others started and will mend.
+  /// Kills the first process of an externally managed cluster without restarting it.
   private func killOnce() throws(LoadError) -> JSONLine {
     guard let process = options.processes.first, options.endpoints.count > 1 else {
-      throw LoadError("failover needs --endpoints and --pids, the leader first in both")
+      throw LoadError("failover requires --endpoints and --pids, with the leader first in both")
     }
     var survivors = options
     survivors.endpoints.removeFirst()
     return report([try measure(survivors) { _ = Glibc.kill(process, SIGKILL) }])
   }
 
-  /// Answers the milliseconds from the kill to the first success.
+  /// Returns the time from the kill to the first successful write, in milliseconds.
   private func measure(_ options: LoadOptions, _ kill: () -> Void) throws(LoadError) -> Double {
-    var attempts = try WriteProber(options, interval: .milliseconds(5))
-    defer { attempts.close() }
-    // Some life before, so that connections stand and leases of leaders are fresh.
+    var prober = try WriteProber(options, interval: .milliseconds(5))
+    defer { prober.close() }
+    // Warm up so that connections are established and leader leases are fresh.
     let start = SystemClock.monotonicNanoseconds()
-    let warm = start + 1_000_000_000 + SystemRandom.next() % 100_000_000
-    _ = try attempts.run(since: .max, until: warm)
-    guard attempts.successCount > 0 else {
-      throw LoadError("no write succeeds before the kill: \(attempts.lastError)")
+    let warmUpEnd = start + 1_000_000_000 + SystemRandom.next() % 100_000_000
+    _ = try prober.run(since: .max, until: warmUpEnd)
+    guard prober.successCount > 0 else {
+      throw LoadError("no write succeeded during warm-up: \(prober.lastError)")
     }
     kill()
-    let moment = SystemClock.monotonicNanoseconds()
-    guard let end = try attempts.run(since: moment, until: moment + 60_000_000_000) else {
-      throw LoadError("no write succeeded within 60 s: \(attempts.lastError)")
+    let killTime = SystemClock.monotonicNanoseconds()
+    guard let end = try prober.run(since: killTime, until: killTime + 60_000_000_000) else {
+      throw LoadError("no write succeeded within 60 s: \(prober.lastError)")
     }
-    return Double(end - moment) / 1e6
+    return Double(end - killTime) / 1e6
   }
 
   private func report(_ times: [Double]) -> JSONLine {

@@ -1,12 +1,12 @@
-/// How often each duration was seen, in steps of less than one percent.
+/// A latency histogram with a relative error below one percent.
 ///
-/// A table in the manner of HdrHistogram: each power of two is cut into 128 equal steps, so that the relative error is
-/// the same from nanoseconds to minutes and adding costs a shift and a store.
+/// As in HdrHistogram, each power of two is divided into 128 equal buckets. The relative error is
+/// the same from nanoseconds to minutes, and recording a value costs a shift and a store.
 struct Histogram: Equatable, Sendable {
-  private static let bits = 7
-  private static let steps = 1 << bits
+  private static let subBucketBits = 7
+  private static let subBucketCount = 1 << subBucketBits
 
-  private var counts = [UInt64](repeating: 0, count: steps * (64 - bits + 1))
+  private var counts = [UInt64](repeating: 0, count: subBucketCount * (64 - subBucketBits + 1))
   private(set) var count: UInt64 = 0
   private(set) var maximum: UInt64 = 0
   private var sum = 0.0
@@ -22,31 +22,33 @@ struct Histogram: Equatable, Sendable {
 
   mutating func removeAll() { self = Histogram() }
 
-  /// The least duration that at least this part of all did not exceed, as far as the table knows: the middle of
-  /// its step, or the greatest that was seen.
-  func percentile(_ part: Double) -> UInt64 {
-    precondition(part > 0 && part <= 1, "a part of all lies above 0, up to 1")
+  /// Returns the midpoint of the bucket that contains `quantile`, capped at the maximum recorded
+  /// value.
+  func percentile(_ quantile: Double) -> UInt64 {
+    precondition(quantile > 0 && quantile <= 1, "quantile must be greater than 0 and at most 1")
     guard count > 0 else { return 0 }
-    let wanted = max(1, UInt64((part * Double(count)).rounded(.up)))
-    var seen: UInt64 = 0
-    for (place, count) in counts.enumerated() where count > 0 {
-      seen += count
-      if seen >= wanted { return min(Self.middle(of: place), maximum) }
+    let rank = max(1, UInt64((quantile * Double(count)).rounded(.up)))
+    var cumulativeCount: UInt64 = 0
+    for (bucket, count) in counts.enumerated() where count > 0 {
+      cumulativeCount += count
+      if cumulativeCount >= rank { return min(Self.midpoint(of: bucket), maximum) }
     }
     return maximum
   }
 
-  /// Values below 128 have a place each; above, the highest seven bits behind the first one count.
+  /// Returns the bucket for a value, selected by the seven bits after its leading one.
+  ///
+  /// Each value below 128 has its own bucket.
   private static func bucketIndex(of value: UInt64) -> Int {
-    guard value >= steps else { return Int(value) }
-    let shift = 63 - value.leadingZeroBitCount - bits
-    return (shift + 1) << bits + Int(value >> shift) - steps
+    guard value >= subBucketCount else { return Int(value) }
+    let shift = 63 - value.leadingZeroBitCount - subBucketBits
+    return (shift + 1) << subBucketBits + Int(value >> shift) - subBucketCount
   }
 
-  private static func middle(of place: Int) -> UInt64 {
-    guard place >= steps else { return UInt64(place) }
-    let shift = place >> bits - 1
-    let low = UInt64(place & (steps - 1) + steps) << shift
+  private static func midpoint(of bucket: Int) -> UInt64 {
+    guard bucket >= subBucketCount else { return UInt64(bucket) }
+    let shift = bucket >> subBucketBits - 1
+    let low = UInt64(bucket & (subBucketCount - 1) + subBucketCount) << shift
     return low + (UInt64(1) << shift - 1) / 2
   }
 }

@@ -1,4 +1,4 @@
-/// One line of JSON, its fields in the order in which they were given.
+/// A single-line JSON object that keeps its fields in insertion order.
 struct JSONLine: CustomStringConvertible {
   private var fields: [String] = []
 
@@ -22,11 +22,13 @@ struct JSONLine: CustomStringConvertible {
     fields.append("\"\(name)\":\(number.isFinite ? number.digits(digits) : "null")")
   }
 
-  /// The percentiles of durations, in microseconds.
+  /// Adds the histogram's percentiles and maximum, in microseconds.
   mutating func add(_ prefix: String, _ histogram: Histogram) {
-    let parts: [(String, Double)] = [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p999", 0.999)]
-    for (name, part) in parts {
-      add("\(prefix)\(name)_us", Double(histogram.percentile(part)) / 1000, digits: 1)
+    let quantiles: [(String, Double)] = [
+      ("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p999", 0.999),
+    ]
+    for (name, quantile) in quantiles {
+      add("\(prefix)\(name)_us", Double(histogram.percentile(quantile)) / 1000, digits: 1)
     }
     add("\(prefix)max_us", Double(histogram.maximum) / 1000, digits: 1)
   }

@@ -1,45 +1,45 @@
 import RoostPlatform
 
-/// Leases: granted by a few clients, and then all of them renewed as fast as answers come, one in each request.
+/// Grants leases and then renews them in a closed loop, one lease per request.
 struct LeaseRun {
   let options: LoadOptions
   let target: [SocketAddress]
 
   func run() throws(LoadError) -> [JSONLine] {
-    var all = options
-    all.clients = options.leases
-    all.connections = min(max(options.connections, 100), all.clients)
-    let load = try Load(all)
-    load.addLinks(all.connections, to: target)
+    var renewalOptions = options
+    renewalOptions.clients = options.leases
+    renewalOptions.connections = min(max(options.connections, 100), renewalOptions.clients)
+    let load = try Load(renewalOptions)
+    load.addLinks(renewalOptions.connections, to: target)
     try load.connect()
     defer { load.close() }
-    let granted = try grant(load)
-    let renewed = try KeyRun.measure(load)
-    var line = renewed.report(all, load.statistics)
+    let grantReport = try grant(load)
+    let measurement = try KeyRun.measure(load)
+    var line = measurement.report(renewalOptions, load.statistics)
     line.add("leases", options.leases)
     try load.drain()
     try load.closeSessions()
-    return [granted, line]
+    return [grantReport, line]
   }
 
-  /// Grants every slot its lease, with as many requests under way as there are clients.
+  /// Grants one lease per slot, with up to `options.clients` requests in flight.
   private func grant(_ load: Load) throws(LoadError) -> JSONLine {
     var progress = LoadProgress("grant", isQuiet: options.isQuiet, now: load.now)
     defer { progress.end() }
-    load.feed = .nothing
+    load.mode = .stopped
     load.readClock()
     var measurement = Measurement(load.options, load.statistics)
     load.statistics.beginMeasuring(now: load.now)
     var next = 0
-    while load.statistics.done < UInt64(options.leases) {
+    while load.statistics.successCount < UInt64(options.leases) {
       guard load.statistics.errors == 0 else {
-        throw LoadError("a lease was not granted: \(load.statistics.lastError)")
+        throw LoadError("failed to grant a lease: \(load.statistics.lastError)")
       }
-      while next < options.leases, next < Int(load.statistics.done) + options.clients {
+      while next < options.leases, next < Int(load.statistics.successCount) + options.clients {
         try load.issue(next, .grantLease, at: load.now, on: load.link(of: next))
         next += 1
       }
-      try load.flushTouched()
+      try load.flushPending()
       try load.turn(until: load.now + 100_000_000)
       try progress.update(load.statistics, now: load.now)
     }

@@ -1,57 +1,58 @@
 import RoostBase
 import RoostPlatform
 
-/// The engine of a run: one thread, its connections, its slots and what it has counted.
+/// A single-threaded load generator.
 ///
-/// Systems encode and decode; verbs decide what is asked next; the engine waits, keeps the time of the turn and counts.
+/// It runs the event loop and owns the connections, request slots, and statistics. The workload
+/// determines which requests to issue, and ``BenchLink`` subclasses encode and decode them.
 final class Load {
-  /// Where requests come from.
-  enum Feed {
-    case nothing
-    /// Every key once, in order.
+  /// The policy for issuing requests.
+  enum Mode {
+    case stopped
+    /// Writes every key once, in order.
     case fill
-    /// The next one as soon as the last one is answered.
-    case closed
-    case open(Schedule)
+    /// Issues a slot's next request as soon as the previous one completes.
+    case closedLoop
+    case openLoop(Schedule)
   }
 
   let options: LoadOptions
-  /// nil: connections are not encrypted.
+  /// The TLS certificates, or `nil` for plaintext connections.
   let certificates: TLSCertificates?
-  /// Where encrypted bytes are opened.
+  /// A scratch buffer for decrypted input.
   var buffer = [UInt8](repeating: 0, count: 1 << 17)
   let poller: Poller
   private(set) var links: [BenchLink] = []
-  /// How many of the links carry slots: the first ones.
+  /// The number of links that send requests, which precede the watchers in `links`.
   private(set) var workLinkCount = 0
   let slots: InFlightTable
   let slotCount: Int
-  /// The time of this turn, in nanoseconds.
+  /// The cached monotonic time of the current turn, in nanoseconds.
   private(set) var now: UInt64
   var random: SplitMix64
   let values: ValueSource
 
-  var feed = Feed.nothing
-  /// Slots that have nothing to do: until the next arrival, or for good.
-  var idle: [Int] = []
+  var mode = Mode.stopped
+  /// The slots that are waiting for a scheduled request or have finished filling.
+  var idleSlots: [Int] = []
   private var nextKey: UInt64 = 0
-  private var touched: [BenchLink] = []
+  private var linksToFlush: [BenchLink] = []
 
   var statistics = LoadStatistics()
-  /// When the lock that all want was last given back.
+  /// The time at which the contended lock was last released.
   fileprivate var releasedAt: UInt64?
   fileprivate let runName: String
-  /// Whether keys are written that may not be there yet.
+  /// Whether the keys being written may not exist yet.
   var isFilling = false
-  /// Whether connections may break, as servers are killed on purpose.
+  /// Whether disconnects are expected, such as when servers are killed deliberately.
   var toleratesDisconnects = false
-  /// Called for each request that ended.
+  /// Called when a request completes, with its slot and whether it succeeded.
   var observer: ((Int, Bool) -> Void)?
 
   init(_ options: LoadOptions) throws(LoadError) {
     self.options = options
     do throws(TLSError) {
-      certificates = try options.authority.map { (path) throws(TLSError) in
+      certificates = try options.caPath.map { (path) throws(TLSError) in
         try TLSCertificates(TLSFiles.Paths(authority: path))
       }
     } catch {
@@ -70,57 +71,56 @@ final class Load {
 
   // MARK: Connections
 
-  /// Adds connections, which carry the slots unless they watch.
+  /// Adds `count` connections, distributed round-robin across `endpoints`.
   func addLinks(_ count: Int, to endpoints: [SocketAddress], areWatchers: Bool = false) {
-    for place in 0..<count {
-      let address = endpoints[place % endpoints.count]
-      let link = options.system.makeLink(self, number: links.count, address: address)
+    for index in 0..<count {
+      let address = endpoints[index % endpoints.count]
+      let link = options.system.makeLink(self, index: links.count, address: address)
       link.isWatcher = areWatchers
       links.append(link)
       if !areWatchers { workLinkCount += 1 }
     }
   }
 
-  /// Opens every link that is not open and waits until all may be used.
+  /// Opens all closed links and waits until every link is ready.
   func connect(within seconds: Double = 20) throws(LoadError) {
     readClock()
     let deadline = now + UInt64(seconds * 1e9)
     for link in links where link.isClosed {
       do throws(SystemError) { try link.open() } catch { throw LoadError("\(error)") }
     }
-    while let waiting = links.first(where: { !$0.isReady }) {
+    while let pendingLink = links.first(where: { !$0.isReady }) {
       try turn(until: now + 10_000_000)
       guard now < deadline else {
         throw LoadError(
-          "\(waiting.address) did not take a connection within \(Int(seconds)) s \(statistics.lastError)"
+          "connection to \(pendingLink.address) timed out after \(Int(seconds)) s \(statistics.lastError)"
         )
       }
     }
   }
 
-  /// A connection broke.
-  func didLose(_ link: BenchLink, because reason: String) throws(LoadError) {
+  /// Frees a disconnected link's slots if disconnects are tolerated, and throws otherwise.
+  func didDisconnect(_ link: BenchLink, cause reason: String) throws(LoadError) {
     statistics.lastError = reason
     guard !toleratesDisconnects else {
-      for slot in stride(from: link.number, to: slotCount, by: max(workLinkCount, 1)) {
+      for slot in stride(from: link.index, to: slotCount, by: max(workLinkCount, 1)) {
         slots[slot].isBusy = false
       }
       return
     }
-    throw LoadError("connection \(link.number) to \(link.address): \(reason)")
+    throw LoadError("connection \(link.index) to \(link.address): \(reason)")
   }
 
-  /// Lets what is under way end.
+  /// Stops issuing requests and waits for those in flight to complete.
   func drain(within seconds: Double = 3) throws(LoadError) {
-    feed = .nothing
+    mode = .stopped
     let deadline = now + UInt64(seconds * 1e9)
-    while !isQuiet, now < deadline { try turn(until: now + 50_000_000) }
+    while !isIdle, now < deadline { try turn(until: now + 50_000_000) }
   }
 
-  /// Ends the sessions.
   func closeSessions() throws(LoadError) {
     for link in links { link.closeSession() }
-    try flushTouched()
+    try flushPending()
     try turn(until: now + 20_000_000)
   }
 
@@ -130,93 +130,93 @@ final class Load {
     workLinkCount = 0
   }
 
-  // MARK: Turns
+  // MARK: Event loop
 
-  /// Waits until something happens or the deadline comes, takes it in and sends what follows.
+  /// Runs one event loop iteration, waiting for I/O no later than `deadline`.
   func turn(until deadline: UInt64) throws(LoadError) {
-    let found = poller.wait(atMost: deadline > now ? deadline - now : 0)
+    let eventCount = poller.wait(atMost: deadline > now ? deadline - now : 0)
     readClock()
-    for place in 0..<found {
-      let ready = poller[place]
+    for index in 0..<eventCount {
+      let ready = poller[index]
       try links[Int(ready.token)].handle(ready)
     }
     try issueScheduledRequests()
-    try flushTouched()
+    try flushPending()
   }
 
-  /// Marks a link as having something to send at the end of the turn.
-  func touch(_ link: BenchLink) {
-    guard !link.isTouched else { return }
-    link.isTouched = true
-    touched.append(link)
+  /// Schedules the link to be flushed at the end of the turn.
+  func scheduleFlush(_ link: BenchLink) {
+    guard !link.isFlushScheduled else { return }
+    link.isFlushScheduled = true
+    linksToFlush.append(link)
   }
 
-  func flushTouched() throws(LoadError) {
-    guard !touched.isEmpty else { return }
-    for link in touched {
-      link.isTouched = false
+  func flushPending() throws(LoadError) {
+    guard !linksToFlush.isEmpty else { return }
+    for link in linksToFlush {
+      link.isFlushScheduled = false
       try link.flush()
     }
-    touched.removeAll(keepingCapacity: true)
+    linksToFlush.removeAll(keepingCapacity: true)
   }
 
   private func issueScheduledRequests() throws(LoadError) {
-    guard case .open(var schedule) = feed else { return }
-    while !idle.isEmpty, let moment = schedule.take(by: now) {
-      let slot = idle.removeLast()
-      try begin(slot, at: moment, on: link(of: slot))
+    guard case .openLoop(var schedule) = mode else { return }
+    while !idleSlots.isEmpty, let startTime = schedule.take(by: now) {
+      let slot = idleSlots.removeLast()
+      try begin(slot, at: startTime, on: link(of: slot))
     }
-    feed = .open(schedule)
+    mode = .openLoop(schedule)
   }
 
   // MARK: Requests
 
   func link(of slot: Int) -> BenchLink { links[slot % workLinkCount] }
 
-  /// Gives every slot its first request.
-  func start(_ feed: Feed) throws(LoadError) {
-    self.feed = feed
-    idle = []
+  /// Starts issuing requests on all slots.
+  func start(_ mode: Mode) throws(LoadError) {
+    self.mode = mode
+    idleSlots = []
     nextKey = 0
     readClock()
     for slot in 0..<slotCount {
-      try next(slot, on: link(of: slot))
+      try issueNext(slot, on: link(of: slot))
     }
     try issueScheduledRequests()
-    try flushTouched()
+    try flushPending()
   }
 
-  /// A slot's request has ended; the link is the slot's own.
-  func finish(_ slot: Int, _ isDone: Bool, on link: BenchLink) throws(LoadError) {
+  /// Records a completed request and issues the slot's next one on `link`, which must own the slot.
+  func finish(_ slot: Int, _ succeeded: Bool, on link: BenchLink) throws(LoadError) {
     slots[slot].isBusy = false
-    if isDone {
-      let latency = now > slots[slot].intended ? now - slots[slot].intended : 0
-      statistics.count(latency, isRead: slots[slot].work == .get, now: now)
+    if succeeded {
+      let latency = now > slots[slot].scheduledAt ? now - slots[slot].scheduledAt : 0
+      statistics.record(latency, isRead: slots[slot].work == .get, now: now)
     } else {
       statistics.errors += 1
-      if statistics.errors > 100_000, statistics.errors > statistics.done {
-        throw LoadError("most requests fail: \(statistics.lastError)")
+      if statistics.errors > 100_000, statistics.errors > statistics.successCount {
+        throw LoadError("too many failed requests: \(statistics.lastError)")
       }
     }
-    if let observer { observer(slot, isDone) }
-    try next(slot, on: link)
+    if let observer { observer(slot, succeeded) }
+    try issueNext(slot, on: link)
   }
 
-  private func next(_ slot: Int, on link: BenchLink) throws(LoadError) {
-    switch feed {
-    case .nothing: return
-    case .closed: try begin(slot, at: now, on: link)
+  private func issueNext(_ slot: Int, on link: BenchLink) throws(LoadError) {
+    switch mode {
+    case .stopped: return
+    case .closedLoop: try begin(slot, at: now, on: link)
     case .fill:
-      guard nextKey < options.keys else { return idle.append(slot) }
+      guard nextKey < options.keys else { return idleSlots.append(slot) }
       slots[slot].key = nextKey
       nextKey += 1
       try issue(slot, .put, at: now, on: link)
-    case .open: idle.append(slot)
+    case .openLoop: idleSlots.append(slot)
     }
   }
 
-  /// Draws what the verb asks next and asks it.
-  private func begin(_ slot: Int, at moment: UInt64, on link: BenchLink) throws(LoadError) {
+  /// Chooses the workload's next operation and key, and issues the request.
+  private func begin(_ slot: Int, at startTime: UInt64, on link: BenchLink) throws(LoadError) {
     var work = options.verb.work
     if options.verb == .mix {
       work = random.below(100) < UInt64(options.readPercent) ? .get : .put
@@ -227,49 +227,52 @@ final class Load {
     case .lock, .contendedLock, .grantLease, .renewLease:
       slots[slot].key = UInt64(slot)
     }
-    try issue(slot, work, at: moment, on: link)
+    try issue(slot, work, at: startTime, on: link)
   }
 
-  func issue(_ slot: Int, _ work: Work, at moment: UInt64, on link: BenchLink) throws(LoadError) {
+  func issue(_ slot: Int, _ work: Work, at startTime: UInt64, on link: BenchLink) throws(LoadError)
+  {
     slots[slot].work = work
     slots[slot].isBusy = true
     slots[slot].step = 0
-    slots[slot].intended = moment
-    if options.verb == .watch { values.stamp(moment) }
+    slots[slot].scheduledAt = startTime
+    if options.verb == .watch { values.stamp(startTime) }
     try link.send(slot)
-    touch(link)
+    scheduleFlush(link)
   }
 
-  /// So many watchers were told of a value, which begins with the moment at which its write began.
-  func didSee(_ value: Span<UInt8>, times: UInt64 = 1) {
+  /// Records the delivery latency of a value that `times` watchers received.
+  ///
+  /// The value starts with the write's start time, encoded as 16 hexadecimal digits.
+  func recordWatchEvent(_ value: Span<UInt8>, times: UInt64 = 1) {
     guard statistics.isMeasuring, value.count >= 16 else { return }
-    var moment: UInt64 = 0
+    var startTime: UInt64 = 0
     for index in 0..<16 {
       let byte = value[index]
-      moment = moment << 4 | UInt64(byte < 58 ? byte &- 48 : byte &- 87) & 15
+      startTime = startTime << 4 | UInt64(byte < 58 ? byte &- 48 : byte &- 87) & 15
     }
-    statistics.events.add(now > moment ? now - moment : 0, times: times)
+    statistics.events.add(now > startTime ? now - startTime : 0, times: times)
   }
 
-  var isQuiet: Bool { (0..<slotCount).allSatisfy { !slots[$0].isBusy } }
+  var isIdle: Bool { (0..<slotCount).allSatisfy { !slots[$0].isBusy } }
 }
 
-/// Locks: what a grant and a release mean for the count.
+/// Lock statistics.
 extension Load {
-  /// What the locks of this run are called, so that none of another run is ever met.
+  /// A lock name prefix that is unique to this run.
   var lockName: String { runName }
 
-  /// A slot holds its lock.
+  /// Records that a slot acquired its lock.
   func didAcquire(_ slot: Int) {
     guard statistics.isMeasuring else { return }
-    let intended = slots[slot].intended
-    statistics.acquisitions.add(now > intended ? now - intended : 0)
+    let startTime = slots[slot].scheduledAt
+    statistics.acquisitions.add(now > startTime ? now - startTime : 0)
     if slots[slot].work == .contendedLock, let releasedAt, now > releasedAt {
       statistics.handovers.add(now - releasedAt)
     }
   }
 
-  /// A slot has asked to give its lock back.
+  /// Records that a slot sent a release request.
   func didRelease(_ slot: Int) {
     if slots[slot].work == .contendedLock { releasedAt = now }
   }

@@ -1,11 +1,11 @@
 import RoostPlatform
 
-/// Implements `kvbench VERB`: starts what is to be measured if nobody else has, runs the load and prints its line.
+/// Implements `kvbench WORKLOAD`, starting a local cluster if no endpoints are given.
 struct LoadCommand {
-  /// Answers the exit code.
-  static func run(_ verb: Verb, _ words: [String]) -> Int32 {
+  /// Runs the workload, prints its results, and returns the exit code.
+  static func run(_ verb: Verb, _ arguments: [String]) -> Int32 {
     do throws(LoadError) {
-      let options = try LoadOptions(verb, parsing: words)
+      let options = try LoadOptions(verb, parsing: arguments)
       LoadProgress.blockSignals()
       for line in try run(options) { print(line) }
       return 0
@@ -15,17 +15,17 @@ struct LoadCommand {
     }
   }
 
-  private static func run(_ given: LoadOptions) throws(LoadError) -> [JSONLine] {
-    guard given.endpoints.isEmpty else { return try run(given, on: nil) }
-    let cluster = try LocalCluster(given)
+  private static func run(_ baseOptions: LoadOptions) throws(LoadError) -> [JSONLine] {
+    guard baseOptions.endpoints.isEmpty else { return try run(baseOptions, on: nil) }
+    let cluster = try LocalCluster(baseOptions)
     defer { cluster.shutDown() }
-    var options = given
+    var options = baseOptions
     options.endpoints = cluster.addresses
     options.processes = cluster.processes
     do throws(LoadError) {
       return try run(options, on: cluster)
     } catch {
-      // The logs are gone with the cluster.
+      // Include the logs in the error, because shutting down the cluster deletes them.
       throw LoadError("\(error)\(cluster.lastLogLines)")
     }
   }
@@ -36,13 +36,13 @@ struct LoadCommand {
   ) throws(LoadError) -> [JSONLine] {
     switch options.verb {
     case .fill:
-      let (seconds, tally) = try Fill(options: options, target: try target(options)).run()
+      let (seconds, statistics) = try Fill(options: options, target: try target(options)).run()
       var line = JSONLine()
       line.add("system", options.system.rawValue)
       line.add("verb", options.verb.rawValue)
       line.add("keys", options.keys)
       line.add("seconds", seconds, digits: 2)
-      line.add("per_second", Double(tally.done) / seconds, digits: 1)
+      line.add("per_second", Double(statistics.successCount) / seconds, digits: 1)
       return [line]
     case .watch: return [try WatchRun(options: options, target: try target(options)).run()]
     case .lease: return try LeaseRun(options: options, target: try target(options)).run()
@@ -50,16 +50,16 @@ struct LoadCommand {
     case .probe: return [try ProbeRun(options: options).run()]
     case .load:
       return [
-        try MillionRun(options: options, target: try target(options), cluster: cluster).run()
+        try BulkLoadRun(options: options, target: try target(options), cluster: cluster).run()
       ]
     case .put, .apply, .get, .sget, .mix, .lock, .lockc:
       return [try KeyRun(options: options, target: try target(options)).run()]
     }
   }
 
-  /// Where clients connect: the leader, unless they are to be spread.
+  /// Returns the leader's address, or all endpoints if `--spread` is set.
   private static func target(_ options: LoadOptions) throws(LoadError) -> [SocketAddress] {
-    if options.spreads { return options.endpoints }
+    if options.connectsToAllNodes { return options.endpoints }
     guard options.system == .roost else { return Array(options.endpoints.prefix(1)) }
     return [try LeaderSearch(options: options).run()]
   }

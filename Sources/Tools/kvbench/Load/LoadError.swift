@@ -1,4 +1,4 @@
-/// Why a run can't go on: a sentence for whoever started it.
+/// An error that aborts a benchmark run.
 struct LoadError: Error, Equatable, CustomStringConvertible {
   let description: String
 

@@ -85,9 +85,9 @@ extension LoadOptions {
   }
 
   /// Parses the arguments that follow the workload's name.
-  init(_ verb: Verb, parsing words: [String]) throws(LoadError) {
+  init(_ verb: Verb, parsing commandLine: [String]) throws(LoadError) {
     self.init(verb)
-    var arguments = Arguments(words, options: Self.optionTable(for: verb))
+    var arguments = Arguments(commandLine, options: Self.optionTable(for: verb))
     do throws(UsageError) {
       try arguments.validate()
       try read(&arguments)
@@ -95,7 +95,7 @@ extension LoadOptions {
     } catch {
       throw LoadError(error.message)
     }
-    try check()
+    try validate()
   }
 
   private mutating func read(_ arguments: inout Arguments) throws(UsageError) {
@@ -116,33 +116,36 @@ extension LoadOptions {
     seconds = try arguments.decimal("seconds")
     warmUp = try arguments.decimal("warmup")
     if arguments.has("rate") { rate = try arguments.decimal("rate") }
-    fills = !arguments.flag("no-fill")
-    spreads = arguments.flag("spread")
+    prefillsKeys = !arguments.flag("no-fill")
+    connectsToAllNodes = arguments.flag("spread")
     isQuiet = arguments.flag("quiet")
     tag = try arguments.value(of: "tag") ?? ""
     dataDirectory = try arguments.value(of: "data-dir")
-    authority = try arguments.value(of: "tls-ca")
+    caPath = try arguments.value(of: "tls-ca")
     serverOptions = try arguments.value(of: "server")?.split(separator: " ").map(String.init) ?? []
     endpoints = try Self.list("endpoints", of: "addresses", &arguments) { SocketAddress($0) }
     processes = try Self.list("pids", of: "process IDs", &arguments) { Int32($0) }
     system = try arguments.parse("system", expected: "a system name") { System(rawValue: $0) }
   }
 
-  private func check() throws(LoadError) {
-    guard system.verbs.contains(verb) else {
-      throw LoadError("\(verb.rawValue) is no load for \(system)")
+  private func validate() throws(LoadError) {
+    guard system.supportedWorkloads.contains(verb) else {
+      throw LoadError("workload '\(verb.rawValue)' is not supported for \(system)")
     }
     guard system == .roost || !endpoints.isEmpty else {
-      throw LoadError("--endpoints says where \(system) runs; only roost is started from here")
+      throw LoadError("--endpoints is required for \(system); kvbench can only start roost")
     }
-    let each = (clients + connections - 1) / connections
-    guard system != .roost || each <= RoostLink.window else {
+    let requestsPerConnection = (clients + connections - 1) / connections
+    guard system != .roost || requestsPerConnection <= RoostLink.window else {
       throw LoadError(
-        "\(each) requests on a connection are more than a session's \(RoostLink.window): add connections"
+        "\(requestsPerConnection) requests per connection exceed the session window of \(RoostLink.window); "
+          + "increase --connections"
       )
     }
     guard verb != .watch || valueBytes >= 16 else {
-      throw LoadError("watch needs values of 16 bytes or more, for the time in them")
+      throw LoadError(
+        "watch requires --value-bytes of at least 16 for a timestamp, got \(valueBytes)"
+      )
     }
   }
 
@@ -154,9 +157,9 @@ extension LoadOptions {
   ) throws(UsageError) -> [Element] {
     guard arguments.has(name) else { return [] }
     return try arguments.parse(name, expected: "comma-separated \(description)") { text in
-      let words = text.split(separator: ",").map(String.init)
-      let elements = words.compactMap(element)
-      return elements.count == words.count ? elements : nil
+      let components = text.split(separator: ",").map(String.init)
+      let elements = components.compactMap(element)
+      return elements.count == components.count ? elements : nil
     }
   }
 }

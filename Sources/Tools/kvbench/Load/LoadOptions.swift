@@ -1,10 +1,10 @@
 import RoostPlatform
 
-/// What a load does.
+/// A benchmark workload.
 enum Verb: String, CaseIterable, Sendable {
   case put, apply, get, sget, mix, lock, lockc, watch, lease, failover, load, probe, fill
 
-  /// What one request of it does.
+  /// The operation that each request performs.
   var work: Work {
     switch self {
     case .put, .apply, .mix, .watch, .failover, .load, .probe, .fill: .put
@@ -16,44 +16,44 @@ enum Verb: String, CaseIterable, Sendable {
     }
   }
 
-  /// Whether it reads keys that have to be there.
+  /// Whether the keys must be populated before the workload runs.
   var needsKeys: Bool { [.put, .get, .sget, .mix].contains(self) }
 }
 
-/// The words behind `kvbench VERB`.
+/// The command-line options of `kvbench WORKLOAD`.
 struct LoadOptions: Sendable {
   let verb: Verb
   var system = System.roost
-  /// Where clients go; none: a cluster of our own is started.
+  /// The server addresses, or an empty array to start a local cluster.
   var endpoints: [SocketAddress] = []
-  /// The servers' processes, whose processor time and memory are read.
+  /// The server process IDs, used to measure CPU time and memory.
   var processes: [Int32] = []
-  /// How many requests are under way at most.
+  /// The maximum number of requests in flight.
   var clients = 1
   var connections = 1
   var keyBytes = 16
   var valueBytes = 256
-  /// How many keys there are.
+  /// The number of distinct keys.
   var keys: UInt64 = 100_000
   var seconds = 5.0
   var warmUp = 1.0
-  /// Requests a second, whether or not earlier ones are answered; nil: as soon as they are.
+  /// The open-loop rate in requests per second, or `nil` to run closed-loop.
   var rate: Double?
   var readPercent = 90
   var watchers = 1000
   var leases = 10_000
   var kills = 10
-  /// Copies beside the first that have to confirm a write, where the client has to ask for it.
+  /// The number of Redis replicas that must acknowledge each write.
   var replicas = 0
-  /// Connections to all nodes instead of the leader.
-  var spreads = false
-  /// Write every key once before.
-  var fills = true
+  /// Whether to connect to all nodes instead of only the leader.
+  var connectsToAllNodes = false
+  /// Whether to write every key once before measuring.
+  var prefillsKeys = true
   var isQuiet = false
   var tag = ""
   var dataDirectory: String?
-  /// Who has signed the nodes' certificates; nil: connections are not encrypted.
-  var authority: String?
+  /// The path of the CA certificate, or `nil` for plaintext connections.
+  var caPath: String?
   var nodes = 3
   var serverOptions: [String] = []
 

@@ -1,27 +1,28 @@
 import Glibc
 
-/// The line on standard error that says how it goes, and the ear for signals that end the run.
+/// Prints progress to standard error and polls for termination signals.
 struct LoadProgress {
   private let isQuiet: Bool
   private let isTerminal: Bool
-  private let what: String
+  private let label: String
   private let start: UInt64
-  private var last: (moment: UInt64, done: UInt64)
+  private var lastReport: (time: UInt64, done: UInt64)
   private var nextUpdateTime: UInt64
 
-  init(_ what: String, isQuiet: Bool, now: UInt64) {
-    self.what = what
+  init(_ label: String, isQuiet: Bool, now: UInt64) {
+    self.label = label
     self.isQuiet = isQuiet
     isTerminal = isatty(STDERR_FILENO) == 1
     start = now
-    last = (now, 0)
+    lastReport = (now, 0)
     nextUpdateTime = now + 100_000_000
   }
 
-  /// Keeps signals for ``update(_:now:)``, so that servers that were started are stopped.
+  /// Blocks `SIGINT` and `SIGTERM` so that ``update(_:now:)`` can detect them and local servers get
+  /// shut down.
   static func blockSignals() {
     var set = sigset_t()
-    // SAFETY: the set is a local that the calls fill and read.
+    // SAFETY: `set` is a local variable that outlives the calls.
     unsafe sigemptyset(&set)
     unsafe sigaddset(&set, SIGTERM)
     unsafe sigaddset(&set, SIGINT)
@@ -31,39 +32,42 @@ struct LoadProgress {
 
   private static func isInterrupted() -> Bool {
     var set = sigset_t()
-    // SAFETY: as above.
+    // SAFETY: `set` is a local variable that outlives the calls.
     unsafe sigpending(&set)
     return unsafe sigismember(&set, SIGTERM) == 1 || sigismember(&set, SIGINT) == 1
   }
 
-  /// Writes the line once a second, and throws if the run is to end.
-  mutating func update(_ tally: LoadStatistics, now: UInt64) throws(LoadError) {
-    guard tick(tally, now: now) else { throw LoadError("interrupted") }
+  /// Prints progress once per second and throws if the run was interrupted.
+  mutating func update(_ statistics: LoadStatistics, now: UInt64) throws(LoadError) {
+    guard tick(statistics, now: now) else { throw LoadError("interrupted") }
   }
 
-  /// Writes the line once a second; false if the run is to end, with what it has measured.
-  mutating func tick(_ tally: LoadStatistics, now: UInt64) -> Bool {
+  /// Prints progress once per second and returns `false` if the run was interrupted.
+  mutating func tick(_ statistics: LoadStatistics, now: UInt64) -> Bool {
     guard now >= nextUpdateTime else { return true }
     nextUpdateTime = now + 100_000_000
     if Self.isInterrupted() { return false }
-    guard !isQuiet, now - last.moment >= 1_000_000_000 else { return true }
-    let rate = Double(tally.done - min(last.done, tally.done)) * 1e9 / Double(now - last.moment)
+    guard !isQuiet, now - lastReport.time >= 1_000_000_000 else { return true }
+    let rate =
+      Double(statistics.successCount - min(lastReport.done, statistics.successCount)) * 1e9
+      / Double(now - lastReport.time)
     let seconds = (Double(now - start) / 1e9).digits(0)
-    let errors = tally.errors > 0 ? ", \(tally.errors) errors" : ""
-    let line = "\(what): \(seconds) s, \(tally.done) done, \(rate.digits(0)) a second\(errors)"
+    let errors = statistics.errors > 0 ? ", \(statistics.errors) errors" : ""
+    let line =
+      "\(label): \(seconds) s, \(statistics.successCount) done, \(rate.digits(0)) ops/s\(errors)"
     write(isTerminal ? "\r\u{1B}[K\(line)" : line + "\n")
-    last = (now, tally.done)
+    lastReport = (now, statistics.successCount)
     return true
   }
 
-  /// Leaves the terminal's line empty.
+  /// Clears the progress line on a terminal.
   func end() {
     if isTerminal, !isQuiet { write("\r\u{1B}[K") }
   }
 
   private func write(_ text: String) {
     let bytes = Array(text.utf8)
-    // SAFETY: the bytes live through the call.
+    // SAFETY: `bytes` outlives the call.
     _ = unsafe Glibc.write(STDERR_FILENO, bytes, bytes.count)
   }
 }

@@ -1,34 +1,34 @@
-/// What a run has counted.
+/// The counters and latency histograms of a run.
 struct LoadStatistics: Sendable {
-  /// Requests that were done since the load began.
-  var done: UInt64 = 0
+  /// The number of successful requests, including the warm-up.
+  var successCount: UInt64 = 0
   var errors: UInt64 = 0
   var lastError = ""
-  /// Whether latencies are kept: after the warm-up.
+  /// Whether latencies are being recorded, which starts after the warm-up.
   var isMeasuring = false
 
   private(set) var latencies = Histogram()
-  /// Of the reads of a mixed load alone.
+  /// The latencies of reads only, reported for the mixed workload.
   private(set) var reads = Histogram()
-  /// From asking for a lock to holding it.
+  /// The latencies from requesting a lock to acquiring it.
   var acquisitions = Histogram()
-  /// From one holder's release to the next one's grant.
+  /// The latencies from releasing a lock to the next grant.
   var handovers = Histogram()
-  /// From a write to a watcher's knowing it.
+  /// The latencies from starting a write to its delivery to a watcher.
   var events = Histogram()
-  /// How the worst of the measured seconds was.
+  /// The worst one-second intervals of the measurement period.
   private(set) var worstSecond = WorstSecond()
 
   @inline(__always)
-  mutating func count(_ latency: UInt64, isRead: Bool, now: UInt64) {
-    done += 1
+  mutating func record(_ latency: UInt64, isRead: Bool, now: UInt64) {
+    successCount += 1
     guard isMeasuring else { return }
     latencies.add(latency)
     worstSecond.add(latency, now: now)
     if isRead { reads.add(latency) }
   }
 
-  /// Forgets the warm-up.
+  /// Resets the histograms and starts recording latencies.
   mutating func beginMeasuring(now: UInt64) {
     worstSecond = WorstSecond(start: now)
     latencies.removeAll()
@@ -39,7 +39,7 @@ struct LoadStatistics: Sendable {
     isMeasuring = true
   }
 
-  /// Ends the counting: what is answered later was asked too late to count.
+  /// Stops recording latencies, excluding any requests that are still in flight.
   mutating func endMeasuring(now: UInt64) {
     isMeasuring = false
     worstSecond.advance(to: now)

@@ -1,41 +1,41 @@
-/// When requests are meant to begin, if that does not depend on answers: an open loop.
+/// The evenly spaced arrival times of an open-loop workload.
 ///
-/// Arrivals are evenly spaced, and one that no free slot could take at its time keeps its time: whatever delays it is
-/// part of its latency. A generator that waited for answers instead would leave out exactly the moments that hurt.
+/// A request that must wait for a free slot keeps its scheduled start time, so the wait counts
+/// toward its latency. This avoids coordinated omission.
 struct Schedule: Equatable, Sendable {
   private let start: UInt64
   private let perSecond: Double
-  private(set) var taken: UInt64 = 0
+  private(set) var issuedCount: UInt64 = 0
 
-  /// Arrivals from `start`, a moment in nanoseconds, on.
+  /// Creates a schedule whose first arrival is at `start`, in nanoseconds.
   init(perSecond: Double, start: UInt64) {
-    precondition(perSecond > 0, "a rate is above 0")
+    precondition(perSecond > 0, "rate must be positive")
     self.perSecond = perSecond
     self.start = start
   }
 
-  /// When the next arrival is due.
-  var next: UInt64 { moment(of: taken) }
+  /// The time of the next arrival.
+  var next: UInt64 { arrivalTime(of: issuedCount) }
 
-  /// Takes the next arrival if it is due by `now`, and answers when it was meant to be.
+  /// Consumes the next arrival and returns its scheduled time, or `nil` if it isn't due by `now`.
   mutating func take(by now: UInt64) -> UInt64? {
-    let moment = next
-    guard moment <= now else { return nil }
-    taken += 1
-    return moment
+    let scheduledTime = next
+    guard scheduledTime <= now else { return nil }
+    issuedCount += 1
+    return scheduledTime
   }
 
-  /// How many arrivals were due by `now` and not taken.
+  /// Returns the number of arrivals that are due by `now` but haven't been consumed.
   func backlog(at now: UInt64) -> UInt64 {
     guard now >= start else { return 0 }
     var due = UInt64(Double(now - start) * perSecond / 1e9)
-    // The division may end a hair on either side of an arrival.
-    while moment(of: due) <= now { due += 1 }
-    return due > taken ? due - taken : 0
+    // Correct for floating-point rounding near an arrival time.
+    while arrivalTime(of: due) <= now { due += 1 }
+    return due > issuedCount ? due - issuedCount : 0
   }
 
-  /// Counted from the start, so that no rounding adds up.
-  private func moment(of arrival: UInt64) -> UInt64 {
+  /// Returns an arrival's time, computed from `start` so that rounding errors don't accumulate.
+  private func arrivalTime(of arrival: UInt64) -> UInt64 {
     start + UInt64(Double(arrival) * 1e9 / perSecond)
   }
 }

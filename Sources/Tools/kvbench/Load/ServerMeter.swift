@@ -1,23 +1,24 @@
 import Glibc
 
-/// What the servers' processes have used, from /proc.
+/// The resource usage of the server processes, read from `/proc`.
 struct ServerMeter {
-  /// Seconds of processor time, all threads, in user and system mode.
+  /// The user and system CPU time of all threads, in seconds.
   var seconds = 0.0
   var residentBytes = 0
 
   init(_ processes: [Int32]) {
     for process in processes {
-      seconds += Self.processorSeconds(of: process)
+      seconds += Self.cpuSeconds(of: process)
       residentBytes += Self.residentBytes(of: process)
     }
   }
 
-  private static func processorSeconds(of process: Int32) -> Double {
+  private static func cpuSeconds(of process: Int32) -> Double {
     guard let text = read("/proc/\(process)/stat"), let end = text.lastIndex(of: ")") else {
       return 0
     }
-    // The name in brackets may hold spaces. Behind it the state is field 3; fields 14 and 15 are the times.
+    // The parenthesized command name may contain spaces, so split after it, starting at field 3.
+    // Fields 14 and 15 are `utime` and `stime`.
     let fields = text[text.index(after: end)...].split(separator: " ")
     guard fields.count > 12, let user = Double(fields[11]), let system = Double(fields[12]) else {
       return 0
@@ -37,7 +38,8 @@ struct ServerMeter {
   }
 
   private static func read(_ path: String) -> String? {
-    // SAFETY: the path is terminated, the buffer has the size that is given, and the file is closed here.
+    // SAFETY: The path is null-terminated, reads are bounded by the buffer size, and the descriptor
+    // is closed before returning.
     let descriptor = unsafe open(path, O_RDONLY | O_CLOEXEC)
     guard descriptor >= 0 else { return nil }
     defer { close(descriptor) }

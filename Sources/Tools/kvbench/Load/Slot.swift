@@ -1,29 +1,29 @@
-/// What a request does.
+/// The operation that a request performs.
 enum Work: UInt8, Sendable {
   case put
-  /// The newest committed value.
+  /// A linearizable read.
   case get
-  /// What one node has, which may be old.
+  /// A possibly stale read from one node's local state.
   case staleGet
-  /// Takes a lock of the slot's own, and gives it back.
+  /// Acquires and releases a lock that only this slot uses.
   case lock
-  /// Takes the one lock that all slots want, and gives it back.
+  /// Acquires and releases a lock that all slots contend for.
   case contendedLock
   case grantLease
   case renewLease
 }
 
-/// A place for one request that is under way; as many as there are clients.
+/// The state of one client's in-flight request.
 struct Slot: Sendable {
   var work = Work.put
   var isBusy = false
-  /// How far a request of several steps is; the system's own count.
+  /// The current step of a multistep operation, as defined by each protocol.
   var step: UInt8 = 0
   var key: UInt64 = 0
-  /// When the request was meant to begin, in nanoseconds.
-  var intended: UInt64 = 0
-  /// The request's number in its session.
+  /// The scheduled start time, in nanoseconds.
+  var scheduledAt: UInt64 = 0
+  /// The request's sequence number within its session.
   var sequence: UInt64 = 0
-  /// A lease or a token, whatever the system hands out.
-  var number: UInt64 = 0
+  /// The lease ID or fencing token that the server returned.
+  var leaseOrToken: UInt64 = 0
 }

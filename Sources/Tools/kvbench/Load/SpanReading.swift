@@ -1,23 +1,23 @@
-/// Integers and searches in what has come, with every bound checked.
+/// Bounds-checked helpers for parsing responses.
 extension Span<UInt8> {
   @inline(__always)
-  func little32(at offset: Int) -> UInt32 {
+  func littleEndian32(at offset: Int) -> UInt32 {
     UInt32(self[offset]) | UInt32(self[offset + 1]) << 8 | UInt32(self[offset + 2]) << 16
       | UInt32(self[offset + 3]) << 24
   }
 
   @inline(__always)
-  func big32(at offset: Int) -> UInt32 { little32(at: offset).byteSwapped }
+  func bigEndian32(at offset: Int) -> UInt32 { littleEndian32(at: offset).byteSwapped }
 
   @inline(__always)
-  func big64(at offset: Int) -> UInt64 {
-    UInt64(big32(at: offset)) << 32 | UInt64(big32(at: offset + 4))
+  func bigEndian64(at offset: Int) -> UInt64 {
+    UInt64(bigEndian32(at: offset)) << 32 | UInt64(bigEndian32(at: offset + 4))
   }
 
   @inline(__always)
-  func little64(at offset: Int) -> UInt64 { big64(at: offset).byteSwapped }
+  func littleEndian64(at offset: Int) -> UInt64 { bigEndian64(at: offset).byteSwapped }
 
-  /// Where that byte comes next.
+  /// Returns the index of the first occurrence of `byte` at or after `start`.
   @inline(__always)
   func firstIndex(of byte: UInt8, from start: Int) -> Int? {
     var index = start
@@ -28,24 +28,24 @@ extension Span<UInt8> {
     return nil
   }
 
-  /// Whether these bytes stand there.
+  /// Returns whether `text` occurs at `offset`.
   func hasBytes(_ text: StaticString, at offset: Int) -> Bool {
     guard offset >= 0, count - offset >= text.utf8CodeUnitCount else { return false }
     for index in 0..<text.utf8CodeUnitCount {
-      // SAFETY: the index lies within the static string.
-      let wanted = unsafe text.utf8Start[index]
-      if self[offset + index] != wanted { return false }
+      // SAFETY: The index is within the bounds of the static string.
+      let expected = unsafe text.utf8Start[index]
+      if self[offset + index] != expected { return false }
     }
     return true
   }
 
-  /// Where these bytes stand first.
+  /// Returns the index of the first occurrence of `text`.
   func firstIndex(of text: StaticString) -> Int? {
     guard count >= text.utf8CodeUnitCount else { return nil }
     return (0...(count - text.utf8CodeUnitCount)).first { hasBytes(text, at: $0) }
   }
 
-  /// The number in decimal digits that stands there, with a sign or not.
+  /// Parses a decimal integer with an optional minus sign at `start`.
   func decimal(from start: Int) -> Int {
     var (index, isNegative, number) = (start, false, 0)
     if index < count, self[index] == UInt8(ascii: "-") {
@@ -59,7 +59,7 @@ extension Span<UInt8> {
     return isNegative ? -number : number
   }
 
-  /// The bytes as text, at most so many of them.
+  /// Decodes up to `limit` bytes as UTF-8.
   func text(limit: Int = 120) -> String {
     String(decoding: extracting(first: Swift.min(count, limit)).copiedBytes(), as: UTF8.self)
   }

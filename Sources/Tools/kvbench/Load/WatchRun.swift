@@ -1,27 +1,30 @@
 import RoostPlatform
 import Glibc
 
-/// One writer, and many who are told: how many events a second, and how late.
+/// Measures event throughput and latency with one writer and many watchers.
 struct WatchRun {
   let options: LoadOptions
   let target: [SocketAddress]
 
   func run() throws(LoadError) -> JSONLine {
-    // The key has to be there, for systems that watch what is.
-    var first = options
-    first.keys = 100
-    first.clients = 1
-    try Fill(options: first, target: target).run()
+    // Create the key first, because some systems can only watch existing keys.
+    var fillOptions = options
+    fillOptions.keys = 100
+    fillOptions.clients = 1
+    try Fill(options: fillOptions, target: target).run()
 
-    try awaitAll(within: 20)
+    try waitForServers(within: 20)
     let load = try Load(options)
     load.addLinks(options.connections, to: target)
-    let each = min(options.system.maxWatchesPerConnection, (options.watchers + 99) / 100)
-    let connections = (options.watchers + each - 1) / each
+    let watchesPerConnection = min(
+      options.system.maxWatchesPerConnection,
+      (options.watchers + 99) / 100
+    )
+    let connections = (options.watchers + watchesPerConnection - 1) / watchesPerConnection
     load.addLinks(connections, to: options.endpoints, areWatchers: true)
     try load.connect(within: 40)
     defer { load.close() }
-    try subscribe(load, each)
+    try subscribe(load, watchesPerConnection)
     let measurement = try KeyRun.measure(load)
     var line = measurement.report(options, load.statistics)
     line.add("watchers", options.watchers)
@@ -36,40 +39,43 @@ struct WatchRun {
     let events = Double(max(load.statistics.events.count, 1))
     line.add("server_cpu_us_per_event", measurement.serverSeconds / events * 1e6, digits: 3)
     try load.drain()
-    let heard = load.links.flatMap(\.eventCounts)
-    if let least = heard.min(), let most = heard.max() {
-      line.add("watcher_events_min", least)
-      line.add("watcher_events_max", most)
+    let eventCounts = load.links.flatMap(\.eventCounts)
+    if let minCount = eventCounts.min(), let maxCount = eventCounts.max() {
+      line.add("watcher_events_min", minCount)
+      line.add("watcher_events_max", maxCount)
     }
     try load.closeSessions()
     return line
   }
 
-  /// Waits until every server takes connections: one that has just started may not, though the others have a leader.
-  private func awaitAll(within seconds: UInt64) throws(LoadError) {
+  /// Waits until every server accepts connections, since one may still be starting after a leader
+  /// is elected.
+  private func waitForServers(within seconds: UInt64) throws(LoadError) {
     let load = try Load(options)
     load.toleratesDisconnects = true
     load.addLinks(options.endpoints.count, to: options.endpoints, areWatchers: true)
     defer { load.close() }
     load.readClock()
     let deadline = load.now + seconds * 1_000_000_000
-    while let waiting = load.links.first(where: { !$0.isReady }) {
+    while let pendingLink = load.links.first(where: { !$0.isReady }) {
       for link in load.links where link.isClosed {
         usleep(2000)
         do throws(SystemError) { try link.open() } catch { throw LoadError("\(error)") }
       }
       try load.turn(until: load.now + 10_000_000)
       guard load.now < deadline else {
-        throw LoadError("\(waiting.address) takes no connection: \(load.statistics.lastError)")
+        throw LoadError(
+          "timed out connecting to \(pendingLink.address): \(load.statistics.lastError)"
+        )
       }
     }
   }
 
-  private func subscribe(_ load: Load, _ each: Int) throws(LoadError) {
-    var left = options.watchers
+  private func subscribe(_ load: Load, _ watchesPerConnection: Int) throws(LoadError) {
+    var remaining = options.watchers
     for link in load.links where link.isWatcher {
-      try link.subscribe(min(each, left))
-      left -= min(each, left)
+      try link.subscribe(min(watchesPerConnection, remaining))
+      remaining -= min(watchesPerConnection, remaining)
       try link.flush()
     }
     load.readClock()

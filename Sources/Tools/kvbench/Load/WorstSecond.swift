@@ -1,16 +1,16 @@
-/// The worst second of a run: the one with the fewest answers, and the one whose answers took longest.
+/// Tracks the lowest throughput and highest p99 latency across one-second intervals.
 ///
-/// A pause of a second disappears in the percentiles of minutes; here it is what is left.
+/// This exposes short pauses that the percentiles of a long run would hide.
 struct WorstSecond: Sendable {
   private static let length: UInt64 = 1_000_000_000
 
   private var end: UInt64
   private var current = Histogram()
-  /// Of the whole seconds that are over.
+  /// The fewest responses in any completed interval, or `nil` if none has completed.
   private(set) var minResponses: UInt64?
   private(set) var maxP99: UInt64 = 0
 
-  /// Counts seconds from `start`, a moment in nanoseconds, on.
+  /// Creates a tracker whose first interval begins at `start`, in nanoseconds.
   init(start: UInt64 = 0) { end = start + Self.length }
 
   @inline(__always)
@@ -19,7 +19,7 @@ struct WorstSecond: Sendable {
     current.add(latency)
   }
 
-  /// Ends all seconds that are over by `now`, also those without an answer.
+  /// Closes all intervals that have ended by `now`, including those with no responses.
   mutating func advance(to now: UInt64) {
     while now >= end {
       minResponses = min(minResponses ?? .max, current.count)

@@ -1,53 +1,56 @@
 import RoostPlatform
 
-/// Writes that are tried at every endpoint again and again, whatever breaks: until one succeeds.
+/// Repeatedly attempts writes on every endpoint until one succeeds, ignoring failures.
 struct WriteProber {
   private let load: Load
   private let interval: UInt64
-  private var next: UInt64
+  private var nextProbeTime: UInt64
 
-  /// When the first write succeeded that began at or after `since`.
+  /// The completion time of the first successful write that started at or after `since`.
   private final class FirstSuccess {
-    var moment: UInt64?
+    var completedAt: UInt64?
     var since = UInt64.max
   }
 
-  private let found = FirstSuccess()
+  private let firstSuccess = FirstSuccess()
 
   init(_ options: LoadOptions, interval: Duration) throws(LoadError) {
     var options = options
-    // As many as a link may have under way within a few seconds.
+    // Allocate enough slots per link for a few seconds of outstanding attempts.
     options.connections = options.endpoints.count
     options.clients = 400 * options.connections
     load = try Load(options)
     load.toleratesDisconnects = true
     load.addLinks(options.connections, to: options.endpoints)
     self.interval = UInt64(interval.components.attoseconds / 1_000_000_000)
-    next = load.now
-    let (found, load) = (found, load)
-    load.observer = { slot, isDone in
-      guard isDone, found.moment == nil, load.slots[slot].intended >= found.since else { return }
-      found.moment = load.now
+    nextProbeTime = load.now
+    let (firstSuccess, load) = (firstSuccess, load)
+    load.observer = { slot, succeeded in
+      guard succeeded, firstSuccess.completedAt == nil,
+        load.slots[slot].scheduledAt >= firstSuccess.since
+      else { return }
+      firstSuccess.completedAt = load.now
     }
   }
 
   var now: UInt64 { load.now }
   var lastError: String { load.statistics.lastError }
-  var successCount: UInt64 { load.statistics.done }
+  var successCount: UInt64 { load.statistics.successCount }
 
-  /// When the first write succeeded that began at or after `since`; nil if none has.
+  /// Returns the completion time of the first successful write that started at or after `since`, or
+  /// `nil` on timeout.
   mutating func run(since: UInt64, until deadline: UInt64) throws(LoadError) -> UInt64? {
-    found.since = since
-    found.moment = nil
+    firstSuccess.since = since
+    firstSuccess.completedAt = nil
     load.readClock()
-    while load.now < deadline, found.moment == nil {
-      if load.now >= next {
-        next = load.now + interval
+    while load.now < deadline, firstSuccess.completedAt == nil {
+      if load.now >= nextProbeTime {
+        nextProbeTime = load.now + interval
         try probeAllEndpoints()
       }
-      try load.turn(until: min(next, deadline))
+      try load.turn(until: min(nextProbeTime, deadline))
     }
-    return found.moment
+    return firstSuccess.completedAt
   }
 
   private func probeAllEndpoints() throws(LoadError) {
@@ -55,35 +58,35 @@ struct WriteProber {
       if link.isClosed {
         do throws(SystemError) { try link.open() } catch { link.close() }
       } else if link.isReady {
-        let slots = stride(from: link.number, to: load.slotCount, by: load.workLinkCount)
+        let slots = stride(from: link.index, to: load.slotCount, by: load.workLinkCount)
         guard let slot = slots.first(where: { !load.slots[$0].isBusy }) else { continue }
         load.slots[slot].key = UInt64(slot)
         try load.issue(slot, .put, at: load.now, on: link)
       }
     }
-    try load.flushTouched()
+    try load.flushPending()
   }
 
   func close() { load.close() }
 }
 
-/// How long until a cluster takes a write: after its start, or after its leader's death.
+/// Measures the time until a cluster accepts a write, such as after startup or a leader failure.
 struct ProbeRun {
   let options: LoadOptions
 
   func run() throws(LoadError) -> JSONLine {
-    var attempts = try WriteProber(options, interval: .milliseconds(5))
-    defer { attempts.close() }
+    var prober = try WriteProber(options, interval: .milliseconds(5))
+    defer { prober.close() }
     let start = SystemClock.monotonicNanoseconds()
     let deadline = start + UInt64(max(options.seconds, 60) * 1e9)
-    guard let moment = try attempts.run(since: start, until: deadline) else {
-      throw LoadError("no write succeeded: \(attempts.lastError)")
+    guard let completedAt = try prober.run(since: start, until: deadline) else {
+      throw LoadError("no write succeeded: \(prober.lastError)")
     }
     var line = JSONLine()
     line.add("system", options.system.rawValue)
     line.add("verb", options.verb.rawValue)
     if !options.tag.isEmpty { line.add("tag", options.tag) }
-    line.add("milliseconds", Double(moment - start) / 1e6, digits: 1)
+    line.add("milliseconds", Double(completedAt - start) / 1e6, digits: 1)
     return line
   }
 }

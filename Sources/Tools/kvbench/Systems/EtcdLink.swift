@@ -1,21 +1,21 @@
 import RoostBase
 
-/// etcd: gRPC in HTTP/2, by hand.
+/// A minimal gRPC client for etcd.
 ///
-/// Of the answers only frames are read, no headers: a call that fails ends with headers alone, and one that is done sends its
-/// message before them.
+/// Response headers aren't decoded. A call counts as successful if it returns a message, because a
+/// failed call returns only trailers.
 final class EtcdLink: BenchLink {
   private static let preface: StaticString = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-  /// What the server may send before it has to hear that it was read.
+  /// The HTTP/2 receive window, in bytes.
   static let window = 1 << 28
-  private static let put = "/etcdserverpb.KV/Put"
-  private static let range = "/etcdserverpb.KV/Range"
+  private static let putPath = "/etcdserverpb.KV/Put"
+  private static let rangePath = "/etcdserverpb.KV/Range"
 
-  /// A call that has not ended.
+  /// An in-flight gRPC call.
   struct Call {
-    /// The slot, or nil for a stream that stays.
+    /// The request slot, or `nil` for a long-lived stream.
     var slot: Int?
-    /// What came of a message that is not whole.
+    /// The buffered bytes of an incomplete message.
     var message: [UInt8] = []
     var hasMessage = false
   }
@@ -26,11 +26,11 @@ final class EtcdLink: BenchLink {
   private var renewalStream: UInt32?
   private var renewals = FIFOQueue<Int>()
   private var watchStream: UInt32?
-  /// How many bytes of data the server still takes.
+  /// The remaining connection-level send window, in bytes.
   private var sendWindow = 65_535
-  private var waiting = FIFOQueue<Int>()
-  /// Bytes that were read since the server heard of it, in all and of the stream that stays.
-  private var unreported = 0
+  private var blockedSlots = FIFOQueue<Int>()
+  /// The number of bytes received since the last `WINDOW_UPDATE`.
+  private var unacknowledgedBytes = 0
 
   override func reset() {
     headers = HeaderBlocks()
@@ -40,30 +40,30 @@ final class EtcdLink: BenchLink {
     renewals.removeAll()
     watchStream = nil
     sendWindow = 65_535
-    waiting.removeAll()
-    unreported = 0
+    blockedSlots.removeAll()
+    unacknowledgedBytes = 0
   }
 
   override func didOpen() {
-    var cursor = out.grow(by: 128)
+    var cursor = output.grow(by: 128)
     cursor.write(Self.preface)
-    // Settings: nothing is pushed (2), and each stream may bring that much (4).
+    // Disable server push (setting 2) and set the initial stream window (setting 4).
     cursor.writeFrame(.settings, 0, stream: 0, byteCount: 12)
-    cursor.write(big: UInt16(2))
-    cursor.write(big: UInt32(0))
-    cursor.write(big: UInt16(4))
-    cursor.write(big: UInt32(Self.window))
+    cursor.write(bigEndian: UInt16(2))
+    cursor.write(bigEndian: UInt32(0))
+    cursor.write(bigEndian: UInt16(4))
+    cursor.write(bigEndian: UInt32(Self.window))
     cursor.writeFrame(.windowUpdate, 0, stream: 0, byteCount: 4)
-    cursor.write(big: UInt32(Self.window - 65_535))
-    out.commit(cursor)
+    cursor.write(bigEndian: UInt32(Self.window - 65_535))
+    output.commit(cursor)
     isReady = true
   }
 
-  // MARK: Asking
+  // MARK: Requests
 
   override func send(_ slot: Int) throws(LoadError) {
-    // What has to wait for room must not be overtaken without end.
-    guard waiting.isEmpty, hasCapacity else { return waiting.append(slot) }
+    // Queue behind requests that are blocked on flow control so that they don't starve.
+    guard blockedSlots.isEmpty, hasCapacity else { return blockedSlots.append(slot) }
     sendNow(slot)
   }
 
@@ -79,10 +79,10 @@ final class EtcdLink: BenchLink {
       var message: [UInt8] = []
       message.append(field: 1, keyBytes(key))
       if load.slots[slot].work == .staleGet { message.append(field: 7, 1) }
-      call(Self.range, message, slot: slot)
+      call(Self.rangePath, message, slot: slot)
     case .lock, .contendedLock:
-      // A lock lives as long as a lease; a slot keeps its own for the whole run.
-      if load.slots[slot].number == 0 { sendGrant(slot, seconds: 60) } else { sendLock(slot) }
+      // etcd locks require a lease. Each slot reuses one lease for the entire run.
+      if load.slots[slot].leaseOrToken == 0 { sendGrant(slot, seconds: 60) } else { sendLock(slot) }
     case .grantLease: sendGrant(slot, seconds: 600)
     case .renewLease: sendRenewal(slot)
     }
@@ -94,28 +94,28 @@ final class EtcdLink: BenchLink {
     return Array(("k" + String(repeating: "0", count: zeros) + digits).utf8)
   }
 
-  /// The hot one, written straight into what goes out.
+  /// Encodes a put directly into the output buffer, since this is the hot path.
   private func sendPut(_ slot: Int, _ key: UInt64) {
     let (keyBytes, valueBytes) = (load.options.keyBytes, load.options.valueBytes)
-    let keyPart = 1 + Cursor.varintByteCount(keyBytes) + keyBytes
-    let message = keyPart + 1 + Cursor.varintByteCount(valueBytes) + valueBytes
-    let block = headers.block(path: Self.put)
+    let keyFieldSize = 1 + Cursor.varintByteCount(keyBytes) + keyBytes
+    let messageSize = keyFieldSize + 1 + Cursor.varintByteCount(valueBytes) + valueBytes
+    let block = headers.block(path: Self.putPath)
     let stream = openStream(Call(slot: slot))
-    var cursor = out.grow(by: 9 + block.count + 9 + 5 + message)
+    var cursor = output.grow(by: 9 + block.count + 9 + 5 + messageSize)
     cursor.writeFrame(.headers, 4, stream: stream, byteCount: block.count)
     cursor.write(block)
-    cursor.writeFrame(.data, 1, stream: stream, byteCount: 5 + message)
+    cursor.writeFrame(.data, 1, stream: stream, byteCount: 5 + messageSize)
     cursor.write(UInt8(0))
-    cursor.write(big: UInt32(message))
+    cursor.write(bigEndian: UInt32(messageSize))
     cursor.write(UInt8(0x0A))
     cursor.write(varint: keyBytes)
     cursor.writeKey(key, byteCount: keyBytes)
     cursor.write(UInt8(0x12))
     cursor.write(varint: valueBytes)
-    // SAFETY: the value lives until it is copied.
+    // SAFETY: The value is copied before the closure returns.
     unsafe load.values.withNext { unsafe cursor.write($0) }
-    out.commit(cursor)
-    sendWindow -= 5 + message
+    output.commit(cursor)
+    sendWindow -= 5 + messageSize
   }
 
   private func openStream(_ call: Call) -> UInt32 {
@@ -126,26 +126,31 @@ final class EtcdLink: BenchLink {
   }
 
   @discardableResult
-  private func call(_ path: String, _ message: [UInt8], slot: Int?, stays: Bool = false) -> UInt32 {
+  private func call(
+    _ path: String,
+    _ message: [UInt8],
+    slot: Int?,
+    isStreaming: Bool = false
+  ) -> UInt32 {
     let stream = openStream(Call(slot: slot))
     let block = headers.block(path: path)
-    var cursor = out.grow(by: 9 + block.count)
+    var cursor = output.grow(by: 9 + block.count)
     cursor.writeFrame(.headers, 4, stream: stream, byteCount: block.count)
     cursor.write(block)
-    out.commit(cursor)
-    sendMessage(message, on: stream, ends: !stays)
+    output.commit(cursor)
+    sendMessage(message, on: stream, endsStream: !isStreaming)
     return stream
   }
 
-  private func sendMessage(_ message: [UInt8], on stream: UInt32, ends: Bool) {
-    var cursor = out.grow(by: 14 + message.count)
-    cursor.writeFrame(.data, ends ? 1 : 0, stream: stream, byteCount: 5 + message.count)
+  private func sendMessage(_ message: [UInt8], on stream: UInt32, endsStream: Bool) {
+    var cursor = output.grow(by: 14 + message.count)
+    cursor.writeFrame(.data, endsStream ? 1 : 0, stream: stream, byteCount: 5 + message.count)
     cursor.write(UInt8(0))
-    cursor.write(big: UInt32(message.count))
+    cursor.write(bigEndian: UInt32(message.count))
     cursor.write(message)
-    out.commit(cursor)
+    output.commit(cursor)
     sendWindow -= 5 + message.count
-    load.touch(self)
+    load.scheduleFlush(self)
   }
 
   private func sendGrant(_ slot: Int, seconds: UInt64) {
@@ -157,44 +162,44 @@ final class EtcdLink: BenchLink {
 
   private func sendLock(_ slot: Int) {
     load.slots[slot].step = 1
-    let isOwn = load.slots[slot].work == .lock
+    let isUncontended = load.slots[slot].work == .lock
     var message: [UInt8] = []
-    message.append(field: 1, Array((load.lockName + (isOwn ? "/\(slot)" : "")).utf8))
-    message.append(field: 2, load.slots[slot].number)
+    message.append(field: 1, Array((load.lockName + (isUncontended ? "/\(slot)" : "")).utf8))
+    message.append(field: 2, load.slots[slot].leaseOrToken)
     call("/v3lockpb.Lock/Lock", message, slot: slot)
   }
 
   private func sendRenewal(_ slot: Int) {
     var message: [UInt8] = []
-    message.append(field: 1, load.slots[slot].number)
+    message.append(field: 1, load.slots[slot].leaseOrToken)
     renewals.append(slot)
-    if let renewalStream { return sendMessage(message, on: renewalStream, ends: false) }
+    if let renewalStream { return sendMessage(message, on: renewalStream, endsStream: false) }
     let path = "/etcdserverpb.Lease/LeaseKeepAlive"
-    renewalStream = call(path, message, slot: nil, stays: true)
+    renewalStream = call(path, message, slot: nil, isStreaming: true)
   }
 
   override func subscribe(_ count: Int) throws(LoadError) {
     for _ in 0..<count {
-      var (creation, message): ([UInt8], [UInt8]) = ([], [])
-      creation.append(field: 1, keyBytes(0))
-      message.append(field: 1, creation)
+      var (createRequest, message): ([UInt8], [UInt8]) = ([], [])
+      createRequest.append(field: 1, keyBytes(0))
+      message.append(field: 1, createRequest)
       if let watchStream {
-        sendMessage(message, on: watchStream, ends: false)
+        sendMessage(message, on: watchStream, endsStream: false)
       } else {
-        watchStream = call("/etcdserverpb.Watch/Watch", message, slot: nil, stays: true)
+        watchStream = call("/etcdserverpb.Watch/Watch", message, slot: nil, isStreaming: true)
       }
     }
   }
 
-  // MARK: Answers
+  // MARK: Responses
 
   override func receive(_ bytes: Span<UInt8>) throws(LoadError) -> Int {
     var offset = 0
     while bytes.count - offset >= 9 {
-      let length = Int(bytes.big32(at: offset) >> 8)
+      let length = Int(bytes.bigEndian32(at: offset) >> 8)
       guard bytes.count - offset >= 9 + length else { break }
       let (kind, flags) = (bytes[offset + 3], bytes[offset + 4])
-      let stream = bytes.big32(at: offset + 5) & 0x7FFF_FFFF
+      let stream = bytes.bigEndian32(at: offset + 5) & 0x7FFF_FFFF
       let payload = bytes.extracting((offset + 9)..<(offset + 9 + length))
       offset += 9 + length
       try handleFrame(kind, flags, stream, payload)
@@ -211,26 +216,26 @@ final class EtcdLink: BenchLink {
     switch HTTP2Frame(rawValue: kind) {
     case .data:
       try handleData(stream, payload, isPadded: flags & 8 != 0)
-      if flags & 1 != 0 { try end(stream, because: nil) }
+      if flags & 1 != 0 { try endStream(stream, error: nil) }
     case .headers:
-      if flags & 1 != 0 { try end(stream, because: nil) }
-    case .reset: try end(stream, because: "the server reset the stream")
+      if flags & 1 != 0 { try endStream(stream, error: nil) }
+    case .reset: try endStream(stream, error: "the server reset the stream")
     case .settings where flags & 1 == 0: reply(.settings, flags: 1, [])
     case .ping where flags & 1 == 0: reply(.ping, flags: 1, payload.copiedBytes())
     case .goAway:
-      throw LoadError("\(address) ends the connection: \(payload.text())")
+      throw LoadError("\(address) sent GOAWAY: \(payload.text())")
     case .windowUpdate where stream == 0 && payload.count == 4:
-      sendWindow += Int(payload.big32(at: 0) & 0x7FFF_FFFF)
-      while hasCapacity, let slot = waiting.popFirst() { sendNow(slot) }
+      sendWindow += Int(payload.bigEndian32(at: 0) & 0x7FFF_FFFF)
+      while hasCapacity, let slot = blockedSlots.popFirst() { sendNow(slot) }
     default: break
     }
   }
 
   private func reply(_ frame: HTTP2Frame, flags: UInt8, stream: UInt32 = 0, _ payload: [UInt8]) {
-    var cursor = out.grow(by: 9 + payload.count)
+    var cursor = output.grow(by: 9 + payload.count)
     cursor.writeFrame(frame, flags, stream: stream, byteCount: payload.count)
     cursor.write(payload)
-    out.commit(cursor)
+    output.commit(cursor)
   }
 
   private func handleData(
@@ -238,15 +243,17 @@ final class EtcdLink: BenchLink {
     _ payload: Span<UInt8>,
     isPadded: Bool
   ) throws(LoadError) {
-    unreported += payload.count
-    if unreported > Self.window / 4 {
-      let increment = (0..<4).map { UInt8(truncatingIfNeeded: unreported >> (24 - 8 * $0)) }
-      reply(.windowUpdate, flags: 0, increment)
-      // A stream that stays has had most of it.
-      for open in [renewalStream, watchStream].compactMap({ $0 }) {
-        reply(.windowUpdate, flags: 0, stream: open, increment)
+    unacknowledgedBytes += payload.count
+    if unacknowledgedBytes > Self.window / 4 {
+      let increment = (0..<4).map {
+        UInt8(truncatingIfNeeded: unacknowledgedBytes >> (24 - 8 * $0))
       }
-      unreported = 0
+      reply(.windowUpdate, flags: 0, increment)
+      // Long-lived streams receive most of the data, so replenish their windows too.
+      for streamID in [renewalStream, watchStream].compactMap({ $0 }) {
+        reply(.windowUpdate, flags: 0, stream: streamID, increment)
+      }
+      unacknowledgedBytes = 0
     }
     var data = payload
     if isPadded, payload.count > 0 {
@@ -255,23 +262,23 @@ final class EtcdLink: BenchLink {
     guard var call = calls[stream] else { return }
     call.hasMessage = true
     if call.slot != nil {
-      // A put's answer says nothing that is needed.
+      // Put responses aren't used, so avoid copying them.
       let needsMessage = call.slot.map { load.slots[$0].work != .put } ?? true
       if needsMessage { call.message += data.copiedBytes() }
       calls[stream] = call
       return
     }
     call.message += data.copiedBytes()
-    let taken = try handleMessages(call.message.span, stream)
-    call.message.removeFirst(taken)
+    let bytesConsumed = try handleMessages(call.message.span, stream)
+    call.message.removeFirst(bytesConsumed)
     calls[stream] = call
   }
 
-  /// Takes the whole messages of a stream that stays, and answers how many bytes they had.
+  /// Handles the complete messages on a long-lived stream and returns the number of bytes consumed.
   private func handleMessages(_ bytes: Span<UInt8>, _ stream: UInt32) throws(LoadError) -> Int {
     var offset = 0
     while bytes.count - offset >= 5 {
-      let length = Int(bytes.big32(at: offset + 1))
+      let length = Int(bytes.bigEndian32(at: offset + 1))
       guard bytes.count - offset >= 5 + length else { break }
       let message = bytes.extracting((offset + 5)..<(offset + 5 + length))
       offset += 5 + length
@@ -279,7 +286,7 @@ final class EtcdLink: BenchLink {
         handleWatchResponse(message)
       } else if let slot = renewals.popFirst() {
         let isAlive = (ProtobufField.first(3, in: message)?.value ?? 0) > 0
-        if !isAlive { load.statistics.lastError = "the lease has ended" }
+        if !isAlive { load.statistics.lastError = "lease expired" }
         try load.finish(slot, isAlive, on: self)
       }
     }
@@ -295,18 +302,18 @@ final class EtcdLink: BenchLink {
       guard let pair = ProtobufField.first(2, in: event) else { continue }
       let entry = event.extracting(pair.bytes)
       if let value = ProtobufField.first(5, in: entry) {
-        load.didSee(entry.extracting(value.bytes))
+        load.recordWatchEvent(entry.extracting(value.bytes))
       }
     }
   }
 
-  private func end(_ stream: UInt32, because reason: String?) throws(LoadError) {
+  private func endStream(_ stream: UInt32, error reason: String?) throws(LoadError) {
     guard let call = calls.removeValue(forKey: stream) else { return }
     guard let slot = call.slot else {
-      throw LoadError("\(address) ended a stream that was to stay")
+      throw LoadError("\(address) unexpectedly closed a long-lived stream")
     }
     guard call.hasMessage, reason == nil else {
-      load.statistics.lastError = reason ?? "the call failed"
+      load.statistics.lastError = reason ?? "gRPC call failed"
       return try load.finish(slot, false, on: self)
     }
     let span = call.message.span
@@ -315,11 +322,11 @@ final class EtcdLink: BenchLink {
     case .put, .renewLease: try load.finish(slot, true, on: self)
     case .get, .staleGet:
       let isFound = ProtobufField.first(2, in: message) != nil
-      if !isFound { load.statistics.lastError = "the key is not there" }
+      if !isFound { load.statistics.lastError = "key not found" }
       try load.finish(slot, isFound, on: self)
     case .grantLease:
-      load.slots[slot].number = ProtobufField.first(2, in: message)?.value ?? 0
-      try load.finish(slot, load.slots[slot].number != 0, on: self)
+      load.slots[slot].leaseOrToken = ProtobufField.first(2, in: message)?.value ?? 0
+      try load.finish(slot, load.slots[slot].leaseOrToken != 0, on: self)
     case .lock, .contendedLock: try handleLockResponse(slot, message)
     }
   }
@@ -327,11 +334,11 @@ final class EtcdLink: BenchLink {
   private func handleLockResponse(_ slot: Int, _ message: Span<UInt8>) throws(LoadError) {
     switch load.slots[slot].step {
     case 0:
-      load.slots[slot].number = ProtobufField.first(2, in: message)?.value ?? 0
+      load.slots[slot].leaseOrToken = ProtobufField.first(2, in: message)?.value ?? 0
       sendLock(slot)
     case 1:
       guard let key = ProtobufField.first(2, in: message) else {
-        load.statistics.lastError = "a lock without a key"
+        load.statistics.lastError = "lock response is missing its key"
         return try load.finish(slot, false, on: self)
       }
       load.didAcquire(slot)

@@ -1,4 +1,4 @@
-/// The kinds of HTTP/2 frames that a load meets.
+/// The HTTP/2 frame types that the benchmark handles.
 enum HTTP2Frame: UInt8 {
   case data = 0
   case headers = 1
@@ -10,28 +10,28 @@ enum HTTP2Frame: UInt8 {
 }
 
 extension Cursor {
-  /// Writes the nine bytes in front of every frame.
+  /// Writes a nine-byte frame header.
   @inline(__always)
   mutating func writeFrame(_ kind: HTTP2Frame, _ flags: UInt8, stream: UInt32, byteCount: Int) {
-    write(big: UInt32(byteCount << 8) | UInt32(kind.rawValue))
+    write(bigEndian: UInt32(byteCount << 8) | UInt32(kind.rawValue))
     write(flags)
-    write(big: stream)
+    write(bigEndian: stream)
   }
 
   @inline(__always)
   mutating func write(varint number: Int) {
-    var rest = UInt64(number)
-    while rest >= 128 {
-      write(UInt8(truncatingIfNeeded: rest) | 128)
-      rest >>= 7
+    var remaining = UInt64(number)
+    while remaining >= 128 {
+      write(UInt8(truncatingIfNeeded: remaining) | 128)
+      remaining >>= 7
     }
-    write(UInt8(rest))
+    write(UInt8(remaining))
   }
 
   static func varintByteCount(_ number: Int) -> Int {
-    var (rest, count) = (number, 1)
-    while rest >= 128 {
-      rest >>= 7
+    var (remaining, count) = (number, 1)
+    while remaining >= 128 {
+      remaining >>= 7
       count += 1
     }
     return count

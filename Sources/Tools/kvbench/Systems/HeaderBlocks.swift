@@ -1,14 +1,14 @@
-/// The headers of gRPC requests in HPACK, by hand.
+/// A minimal HPACK encoder for gRPC request headers.
 ///
-/// What a connection says for the first time goes as a literal that the server keeps in its table, without Huffman's code;
-/// afterwards its number is enough, as with any client that keeps such a table.
+/// The first use of a header is sent as a literal with incremental indexing and no Huffman coding.
+/// Later uses refer to its dynamic table index, as a typical client would.
 struct HeaderBlocks {
-  /// Entries in the order in which they came into the table.
-  private var known: [String] = []
+  /// The dynamic table entries in insertion order.
+  private var dynamicTable: [String] = []
 
-  /// The headers of one call.
+  /// Returns the encoded header block for a call to `path`.
   mutating func block(path: String) -> [UInt8] {
-    // From the table that everybody has: POST, and the scheme http.
+    // The static table entries for `:method: POST` and `:scheme: http`.
     var block: [UInt8] = [0x83, 0x86]
     append(":path", path, staticName: 4, to: &block)
     append(":authority", "localhost", staticName: 1, to: &block)
@@ -23,22 +23,22 @@ struct HeaderBlocks {
     staticName: UInt8?,
     to block: inout [UInt8]
   ) {
-    let line = name + "\0" + value
-    if let place = known.firstIndex(of: line) {
-      // The newest entry has number 62, the first after those that everybody has.
-      let number = 62 + known.count - 1 - place
-      precondition(number < 127, "a connection makes calls of a few kinds")
-      block.append(0x80 | UInt8(number))
+    let entry = name + "\0" + value
+    if let offset = dynamicTable.firstIndex(of: entry) {
+      // The newest entry has index 62, immediately after the static table.
+      let index = 62 + dynamicTable.count - 1 - offset
+      precondition(index < 127, "HPACK index must be less than 127")
+      block.append(0x80 | UInt8(index))
       return
     }
     block.append(0x40 | (staticName ?? 0))
     if staticName == nil { Self.append(text: name, to: &block) }
     Self.append(text: value, to: &block)
-    known.append(line)
+    dynamicTable.append(entry)
   }
 
   private static func append(text: String, to block: inout [UInt8]) {
-    precondition(text.utf8.count < 127, "names and values are short")
+    precondition(text.utf8.count < 127, "header name or value must be shorter than 127 bytes")
     block.append(UInt8(text.utf8.count))
     block.append(contentsOf: text.utf8)
   }

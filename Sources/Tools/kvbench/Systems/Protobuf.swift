@@ -1,12 +1,12 @@
-/// The few parts of protocol buffers that etcd's requests need.
+/// The subset of Protocol Buffers encoding needed for etcd requests.
 extension [UInt8] {
   mutating func append(varint number: UInt64) {
-    var rest = number
-    while rest >= 128 {
-      append(UInt8(truncatingIfNeeded: rest) | 128)
-      rest >>= 7
+    var remaining = number
+    while remaining >= 128 {
+      append(UInt8(truncatingIfNeeded: remaining) | 128)
+      remaining >>= 7
     }
-    append(UInt8(rest))
+    append(UInt8(remaining))
   }
 
   mutating func append(field: Int, _ bytes: [UInt8]) {
@@ -21,13 +21,13 @@ extension [UInt8] {
   }
 }
 
-/// One field of a message: its number, and where its bytes are.
+/// A decoded varint or length-delimited field.
 struct ProtobufField {
   var number: Int
   var value: UInt64
   var bytes: Range<Int>
 
-  /// The next field, from `offset` on; nil at the end, or where what follows can't be read.
+  /// Decodes the field at `offset`, or returns `nil` at the end of the message or on invalid input.
   static func next(in message: Span<UInt8>, at offset: inout Int) -> ProtobufField? {
     guard offset < message.count, let tag = varint(in: message, at: &offset) else { return nil }
     guard let value = varint(in: message, at: &offset) else { return nil }
@@ -43,7 +43,7 @@ struct ProtobufField {
     }
   }
 
-  /// The first field of that number.
+  /// Returns the first field with the given field number.
   static func first(_ number: Int, in message: Span<UInt8>) -> ProtobufField? {
     var offset = 0
     while let field = next(in: message, at: &offset) {

@@ -1,34 +1,35 @@
 import RoostPlatform
 
-/// A system that the load can speak to.
+/// A system that `kvbench` can benchmark.
 enum System: String, CaseIterable, Sendable, CustomStringConvertible {
   case roost, skeleton, redis, etcd, zookeeper
 
   var description: String { rawValue }
 
-  func makeLink(_ load: Load, number: Int, address: SocketAddress) -> BenchLink {
+  func makeLink(_ load: Load, index: Int, address: SocketAddress) -> BenchLink {
     switch self {
-    case .roost: RoostLink(load: load, number: number, address: address)
-    case .skeleton: SkeletonLink(load: load, number: number, address: address)
-    case .redis: RedisLink(load: load, number: number, address: address)
-    case .etcd: EtcdLink(load: load, number: number, address: address)
-    case .zookeeper: ZooKeeperLink(load: load, number: number, address: address)
+    case .roost: RoostLink(load: load, index: index, address: address)
+    case .skeleton: SkeletonLink(load: load, index: index, address: address)
+    case .redis: RedisLink(load: load, index: index, address: address)
+    case .etcd: EtcdLink(load: load, index: index, address: address)
+    case .zookeeper: ZooKeeperLink(load: load, index: index, address: address)
     }
   }
 
-  /// What it can be asked to do.
-  var verbs: Set<Verb> {
-    let keys: Set<Verb> = [.put, .get, .sget, .mix, .fill, .probe, .load]
+  /// The workloads that the system supports.
+  var supportedWorkloads: Set<Verb> {
+    let keyWorkloads: Set<Verb> = [.put, .get, .sget, .mix, .fill, .probe, .load]
     return switch self {
     case .roost: Set(Verb.allCases)
-    case .skeleton: keys
-    case .redis: keys.union([.lock, .watch, .lease])
-    case .etcd: keys.union([.lock, .lockc, .watch, .lease, .failover])
-    case .zookeeper: keys.union([.lock, .lockc, .watch, .failover])
+    case .skeleton: keyWorkloads
+    case .redis: keyWorkloads.union([.lock, .watch, .lease])
+    case .etcd: keyWorkloads.union([.lock, .lockc, .watch, .lease, .failover])
+    case .zookeeper: keyWorkloads.union([.lock, .lockc, .watch, .failover])
     }
   }
 
-  /// How many watches a connection may have, where one that is told twice tells nothing more.
+  /// The maximum number of watches per connection, which is 1 if the system merges duplicate
+  /// watches.
   var maxWatchesPerConnection: Int {
     switch self {
     case .redis, .zookeeper: 1

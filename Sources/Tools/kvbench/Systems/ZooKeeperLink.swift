@@ -1,19 +1,19 @@
-/// ZooKeeper in its own protocol, jute; answers come in the order of the questions.
+/// A pipelined client for ZooKeeper's Jute protocol.
 ///
-/// A linearizable read is a `sync` and then a read, as its manual has it. Locks follow its recipe: a sequential ephemeral node,
-/// and a watch on the one before.
+/// As the ZooKeeper manual recommends, a linearizable read is a `sync` followed by a read. Locks
+/// use the standard recipe of creating a sequential ephemeral node and watching its predecessor.
 final class ZooKeeperLink: BenchLink {
   private enum Expectation {
-    case nothing
-    case end
-    case made
+    case ignored
+    case completion
+    case lockNodeCreated
     case children
-    case absence
+    case predecessorCheck
     case watch
-    case fetched
+    case watchedValue
   }
 
-  private enum Kind: Int32 {
+  private enum Opcode: Int32 {
     case create = 1
     case delete = 2
     case exists = 3
@@ -24,51 +24,56 @@ final class ZooKeeperLink: BenchLink {
     case addWatch = 106
   }
 
-  private var expectations: [(what: Expectation, slot: Int)] = []
+  private var expectations: [(expectation: Expectation, slot: Int)] = []
   private var firstExpectation = 0
-  private var nextNumber: UInt32 = 1
+  private var nextXID: UInt32 = 1
   private var isHandshakeComplete = false
-  /// The path of the node that each slot has made, and who waits for which to go.
-  private var nodes: [Int: [UInt8]] = [:]
-  private var awaited: [[UInt8]: Int] = [:]
+  /// The path of the lock node that each slot created.
+  private var lockNodes: [Int: [UInt8]] = [:]
+  private var slotByWatchedPath: [[UInt8]: Int] = [:]
 
   override func reset() {
     expectations = []
     firstExpectation = 0
     isHandshakeComplete = false
-    nodes = [:]
-    awaited = [:]
+    lockNodes = [:]
+    slotByWatchedPath = [:]
   }
 
   override func didOpen() {
-    var cursor = out.grow(by: 64)
-    cursor.write(big: UInt32(45))
-    cursor.write(big: UInt32(0))
-    cursor.write(big: UInt64(0))
-    cursor.write(big: UInt32(40_000))
-    cursor.write(big: UInt64(0))
-    cursor.write(big: UInt32(16))
+    var cursor = output.grow(by: 64)
+    cursor.write(bigEndian: UInt32(45))
+    cursor.write(bigEndian: UInt32(0))
+    cursor.write(bigEndian: UInt64(0))
+    cursor.write(bigEndian: UInt32(40_000))
+    cursor.write(bigEndian: UInt64(0))
+    cursor.write(bigEndian: UInt32(16))
     cursor.write([UInt8](repeating: 0, count: 17))
-    out.commit(cursor)
+    output.commit(cursor)
   }
 
-  // MARK: Asking
+  // MARK: Requests
 
-  private func sendRequest(_ kind: Kind, _ what: Expectation, _ slot: Int = 0, body: [UInt8]) {
-    var cursor = out.grow(by: 12 + body.count)
-    cursor.write(big: UInt32(8 + body.count))
-    cursor.write(big: nextNumber)
-    cursor.write(big: UInt32(bitPattern: kind.rawValue))
+  private func sendRequest(
+    _ opcode: Opcode,
+    _ expectation: Expectation,
+    _ slot: Int = 0,
+    body: [UInt8]
+  ) {
+    var cursor = output.grow(by: 12 + body.count)
+    cursor.write(bigEndian: UInt32(8 + body.count))
+    cursor.write(bigEndian: nextXID)
+    cursor.write(bigEndian: UInt32(bitPattern: opcode.rawValue))
     cursor.write(body)
-    out.commit(cursor)
-    nextNumber &+= 1
-    expectations.append((what, slot))
-    load.touch(self)
+    output.commit(cursor)
+    nextXID &+= 1
+    expectations.append((expectation, slot))
+    load.scheduleFlush(self)
   }
 
-  private static func buffer(_ bytes: [UInt8]) -> [UInt8] { big(UInt32(bytes.count)) + bytes }
+  private static func buffer(_ bytes: [UInt8]) -> [UInt8] { bigEndian(UInt32(bytes.count)) + bytes }
 
-  private static func big(_ number: UInt32) -> [UInt8] {
+  private static func bigEndian(_ number: UInt32) -> [UInt8] {
     (0..<4).map { UInt8(truncatingIfNeeded: number >> UInt32(24 - 8 * $0)) }
   }
 
@@ -80,78 +85,78 @@ final class ZooKeeperLink: BenchLink {
     return Array(("/b/k" + String(repeating: "0", count: zeros) + digits).utf8)
   }
 
-  /// The lock's directory, its own for each slot or one for all.
+  /// Returns the lock's parent path, which all slots share if the lock is contended.
   ///
-  /// Names hold no further slash.
+  /// Slashes in the lock name are replaced so that the path has a single component.
   private func lockDirectory(_ slot: Int) -> [UInt8] {
     let name = load.lockName.split(separator: "/").joined(separator: "-")
-    let isOwn = load.slots[slot].work == .lock
-    return Array(("/" + name + (isOwn ? "-\(slot)" : "")).utf8)
+    let isUncontended = load.slots[slot].work == .lock
+    return Array(("/" + name + (isUncontended ? "-\(slot)" : "")).utf8)
   }
 
-  /// Creates a node that everybody may use; flags: 1 ephemeral, 2 sequential.
+  /// Creates a node with an open ACL, where flag 1 is ephemeral and flag 2 is sequential.
   private func create(
     _ path: [UInt8],
     _ data: [UInt8],
     flags: UInt32,
-    _ what: Expectation,
+    _ expectation: Expectation,
     _ slot: Int
   ) {
-    let access =
-      Self.big(1) + Self.big(31) + Self.path("world") + Self.path("anyone")
-    let body = Self.buffer(path) + Self.buffer(data) + access + Self.big(flags)
-    sendRequest(.create, what, slot, body: body)
+    let acl =
+      Self.bigEndian(1) + Self.bigEndian(31) + Self.path("world") + Self.path("anyone")
+    let body = Self.buffer(path) + Self.buffer(data) + acl + Self.bigEndian(flags)
+    sendRequest(.create, expectation, slot, body: body)
   }
 
   private func nextValue() -> [UInt8] {
-    // SAFETY: the value is copied while it lives.
+    // SAFETY: The value is copied before the closure returns.
     unsafe load.values.withNext { unsafe [UInt8]($0) }
   }
 
   override func send(_ slot: Int) throws(LoadError) {
     let path = keyPath(load.slots[slot].key)
     switch load.slots[slot].work {
-    case .put where load.isFilling: create(path, nextValue(), flags: 0, .end, slot)
+    case .put where load.isFilling: create(path, nextValue(), flags: 0, .completion, slot)
     case .put:
-      let body = Self.buffer(path) + Self.buffer(nextValue()) + Self.big(.max)
-      sendRequest(.setData, .end, slot, body: body)
+      let body = Self.buffer(path) + Self.buffer(nextValue()) + Self.bigEndian(.max)
+      sendRequest(.setData, .completion, slot, body: body)
     case .get:
-      sendRequest(.sync, .nothing, body: Self.buffer(path))
-      sendRequest(.getData, .end, slot, body: Self.buffer(path) + [0])
-    case .staleGet: sendRequest(.getData, .end, slot, body: Self.buffer(path) + [0])
+      sendRequest(.sync, .ignored, body: Self.buffer(path))
+      sendRequest(.getData, .completion, slot, body: Self.buffer(path) + [0])
+    case .staleGet: sendRequest(.getData, .completion, slot, body: Self.buffer(path) + [0])
     case .lock, .contendedLock:
       let directory = lockDirectory(slot)
-      if nodes[slot] == nil {
-        // The first time the directory may be missing; if another made it, that is as good.
-        nodes[slot] = []
-        create(directory, [], flags: 0, .nothing, slot)
+      if lockNodes[slot] == nil {
+        // Create the parent on first use, ignoring the error if it already exists.
+        lockNodes[slot] = []
+        create(directory, [], flags: 0, .ignored, slot)
       }
-      create(directory + Array("/n-".utf8), [], flags: 3, .made, slot)
-    case .grantLease, .renewLease: throw LoadError("zookeeper has no leases")
+      create(directory + Array("/n-".utf8), [], flags: 3, .lockNodeCreated, slot)
+    case .grantLease, .renewLease: throw LoadError("zookeeper does not support leases")
     }
   }
 
   override func subscribe(_ count: Int) throws(LoadError) {
-    guard count == 1 else { throw LoadError("zookeeper tells a session once: one watcher on each") }
-    // A persistent watch says that the key changed; its value has to be fetched.
-    sendRequest(.addWatch, .watch, body: Self.buffer(keyPath(0)) + Self.big(0))
+    guard count == 1 else { throw LoadError("zookeeper supports only one watcher per session") }
+    // Watch events don't include the value, so it is fetched after each event.
+    sendRequest(.addWatch, .watch, body: Self.buffer(keyPath(0)) + Self.bigEndian(0))
   }
 
-  // MARK: Answers
+  // MARK: Responses
 
   override func receive(_ bytes: Span<UInt8>) throws(LoadError) -> Int {
     var offset = 0
     while bytes.count - offset >= 4 {
-      let length = Int(bytes.big32(at: offset))
+      let length = Int(bytes.bigEndian32(at: offset))
       guard bytes.count - offset >= 4 + length else { break }
       let message = bytes.extracting((offset + 4)..<(offset + 4 + length))
       offset += 4 + length
       if isHandshakeComplete {
-        guard message.count >= 16 else { throw LoadError("\(address) sent a short answer") }
+        guard message.count >= 16 else { throw LoadError("\(address) sent a truncated reply") }
         try handleMessage(message)
       } else {
         isHandshakeComplete = true
-        if load.isFilling { create(Array("/b".utf8), [], flags: 0, .nothing, 0) }
+        if load.isFilling { create(Array("/b".utf8), [], flags: 0, .ignored, 0) }
         isReady = true
       }
     }
@@ -159,49 +164,51 @@ final class ZooKeeperLink: BenchLink {
   }
 
   private func handleMessage(_ message: Span<UInt8>) throws(LoadError) {
-    let number = Int32(bitPattern: message.big32(at: 0))
-    let failure = Int32(bitPattern: message.big32(at: 12))
-    if number == -2 { return }
-    if number == -1 { return try handleEvent(message) }
+    let xid = Int32(bitPattern: message.bigEndian32(at: 0))
+    let errorCode = Int32(bitPattern: message.bigEndian32(at: 12))
+    if xid == -2 { return }
+    if xid == -1 { return try handleEvent(message) }
     guard firstExpectation < expectations.count else {
-      throw LoadError("\(address) answered what was not asked")
+      throw LoadError("\(address) sent an unexpected reply")
     }
-    let (what, slot) = expectations[firstExpectation]
+    let (expectation, slot) = expectations[firstExpectation]
     firstExpectation += 1
     if firstExpectation > 4096 {
       expectations.removeFirst(firstExpectation)
       firstExpectation = 0
     }
-    // When the same keys are written for the first time again, they are there.
-    if failure == -110, load.isFilling, what == .end {
+    // Ignore `NODEEXISTS` (-110), since an earlier fill may have created the key.
+    if errorCode == -110, load.isFilling, expectation == .completion {
       return try load.finish(slot, true, on: self)
     }
-    if failure != 0, what != .nothing, what != .absence {
-      load.statistics.lastError = "zookeeper's error \(failure)"
-      if what == .watch || what == .fetched { throw LoadError(load.statistics.lastError) }
+    if errorCode != 0, expectation != .ignored, expectation != .predecessorCheck {
+      load.statistics.lastError = "zookeeper returned error \(errorCode)"
+      if expectation == .watch || expectation == .watchedValue {
+        throw LoadError(load.statistics.lastError)
+      }
       return try load.finish(slot, false, on: self)
     }
-    switch what {
-    case .nothing: break
-    case .end: try load.finish(slot, true, on: self)
-    case .made:
-      nodes[slot] = Self.string(in: message, at: 16)
+    switch expectation {
+    case .ignored: break
+    case .completion: try load.finish(slot, true, on: self)
+    case .lockNodeCreated:
+      lockNodes[slot] = Self.string(in: message, at: 16)
       requestChildren(slot)
     case .children: try handleChildren(message, slot)
-    case .absence where failure == -101:
-      awaited = awaited.filter { $0.value != slot }
+    case .predecessorCheck where errorCode == -101:
+      slotByWatchedPath = slotByWatchedPath.filter { $0.value != slot }
       requestChildren(slot)
-    case .absence: break
+    case .predecessorCheck: break
     case .watch: confirmedWatches += 1
-    case .fetched:
+    case .watchedValue:
       let value = Self.string(in: message, at: 16)
-      load.didSee(value.span)
+      load.recordWatchEvent(value.span)
     }
   }
 
   private static func string(in message: Span<UInt8>, at offset: Int) -> [UInt8] {
     guard message.count >= offset + 4 else { return [] }
-    let length = Int(message.big32(at: offset))
+    let length = Int(message.bigEndian32(at: offset))
     guard message.count >= offset + 4 + length else { return [] }
     return message.extracting((offset + 4)..<(offset + 4 + length)).copiedBytes()
   }
@@ -213,32 +220,44 @@ final class ZooKeeperLink: BenchLink {
   private func handleEvent(_ message: Span<UInt8>) throws(LoadError) {
     let path = Self.string(in: message, at: 24)
     if isWatcher {
-      // Kind 3: the data changed.
-      if message.count >= 20, message.big32(at: 16) == 3 {
-        sendRequest(.getData, .fetched, body: Self.buffer(path) + [0])
+      // Event type 3 is `NodeDataChanged`.
+      if message.count >= 20, message.bigEndian32(at: 16) == 3 {
+        sendRequest(.getData, .watchedValue, body: Self.buffer(path) + [0])
       }
-    } else if let slot = awaited.removeValue(forKey: path) {
+    } else if let slot = slotByWatchedPath.removeValue(forKey: path) {
       requestChildren(slot)
     }
   }
 
   private func handleChildren(_ message: Span<UInt8>, _ slot: Int) throws(LoadError) {
     let directory = lockDirectory(slot) + [UInt8(ascii: "/")]
-    let own = Array((nodes[slot] ?? []).dropFirst(directory.count))
-    var before: [UInt8]?
+    let ownName = Array((lockNodes[slot] ?? []).dropFirst(directory.count))
+    var predecessor: [UInt8]?
     var offset = 20
-    for _ in 0..<message.big32(at: 16) {
+    for _ in 0..<message.bigEndian32(at: 16) {
       let name = Self.string(in: message, at: offset)
       offset += 4 + name.count
-      let isBefore = name.lexicographicallyPrecedes(own)
-      if isBefore, before.map({ $0.lexicographicallyPrecedes(name) }) ?? true { before = name }
+      let isBefore = name.lexicographicallyPrecedes(ownName)
+      if isBefore, predecessor.map({ $0.lexicographicallyPrecedes(name) }) ?? true {
+        predecessor = name
+      }
     }
-    if let before {
-      awaited[directory + before] = slot
-      return sendRequest(.exists, .absence, slot, body: Self.buffer(directory + before) + [1])
+    if let predecessor {
+      slotByWatchedPath[directory + predecessor] = slot
+      return sendRequest(
+        .exists,
+        .predecessorCheck,
+        slot,
+        body: Self.buffer(directory + predecessor) + [1]
+      )
     }
     load.didAcquire(slot)
-    sendRequest(.delete, .end, slot, body: Self.buffer(directory + own) + Self.big(.max))
+    sendRequest(
+      .delete,
+      .completion,
+      slot,
+      body: Self.buffer(directory + ownName) + Self.bigEndian(.max)
+    )
     load.didRelease(slot)
   }
 }

@@ -10,7 +10,7 @@ enum BackupCommand {
   static let command = CLICommand(
     name: "backup",
     summary: "Create or verify a backup",
-    words: [.file],
+    argumentKinds: [.file],
     help: """
       usage: kvctl backup FILE [OPTIONS]
              kvctl backup check FILE
@@ -33,8 +33,8 @@ enum BackupCommand {
     run: run
   )
 
-  /// How often a file is begun anew after the node that gave the backup has stopped.
-  private static let attempts = 3
+  /// The maximum number of attempts to write a backup file when the source node fails.
+  private static let maxAttempts = 3
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
@@ -46,29 +46,29 @@ enum BackupCommand {
       return check(path)
     }
     try arguments.finish()
-    guard path == "-" || Directory.canHoldFile(at: path) else {
+    guard path == "-" || Directory.isRegularFileOrMissing(at: path) else {
       throw UsageError(
-        "\(path) is no file",
+        "\(path) is not a regular file",
         hint: "kvctl backup \(path)/NAME, or kvctl backup - for a pipe"
       )
     }
     guard path != "-" || !Process.outputIsTerminal else {
-      throw UsageError("a backup is no text for a terminal", hint: "kvctl backup FILE")
+      throw UsageError("refusing to write a backup to a terminal", hint: "kvctl backup FILE")
     }
-    return await target.run(isShort: false) { (cluster) async throws in
+    return await target.run(reportsDelay: false) { (cluster) async throws in
       do {
         return try await createBackup(from: cluster, to: path, bytesPerSecond: rate)
       } catch let error as SystemError {
         Process.printError(
-          "error: \(path == "-" ? "the output" : path) can't be written: \(error.reason)"
+          "error: cannot write to \(path == "-" ? "standard output" : path): \(error.reason)"
         )
         Process.printError(
-          path == "-" ? "What was written is no backup." : "There is no new backup."
+          path == "-" ? "The output is incomplete." : "No backup was created."
         )
         return ExitCode.failed
       } catch let error as BackupFile.ReadError {
         Process.printError(
-          "error: what was written reads back wrong, the disk is failing: \(error)"
+          "error: backup verification failed: \(error); check the destination disk"
         )
         return ExitCode.corrupted
       }
@@ -80,7 +80,7 @@ enum BackupCommand {
     to path: String,
     bytesPerSecond: Int
   ) async throws -> Int32 {
-    let began = LocalTime.text(nanosecondsAgo: 0)
+    let startTimeText = LocalTime.text(nanosecondsAgo: 0)
     let start = ContinuousClock.now
     var attempt = 1
     while true {
@@ -96,16 +96,17 @@ enum BackupCommand {
           HumanFormat.bytes(UInt64(backup.byteCount)),
           HumanFormat.time((ContinuousClock.now - start).wholeNanoseconds)
         )
-        let proof = output == nil ? "Sent whole." : "Read back and sound."
-        let text = "\(size) in \(time): all that was acknowledged before \(began). \(proof)"
+        let outcome = output == nil ? "Transfer complete." : "Backup verified."
+        let text =
+          "\(size) in \(time), with all writes acknowledged before \(startTimeText). \(outcome)"
         if output == nil { Process.printError(text) } else { Output.line(text) }
         return ExitCode.success
       } catch let error as ClientError
-        where error.isTransient && output != nil && attempt < attempts
+        where error.isTransient && output != nil && attempt < maxAttempts
       {
         attempt += 1
         output?.discard()
-        Process.printError("begins anew with another node: \(error)")
+        Process.printError("restarting the backup from another node: \(error)")
       } catch {
         output?.discard()
         throw error
@@ -119,33 +120,33 @@ enum BackupCommand {
     bytesPerSecond: Int
   ) async throws -> BackupStream {
     var backup = try await cluster.admin.beginBackup()
-    var line = ByteProgress()
+    var progress = ByteProgress()
     let start = ContinuousClock.now
     while let bytes = try await backup.next() {
       if let output { try output.append(bytes) } else { try Process.write(bytes) }
-      line.show(backup.byteCount, of: max(backup.contentBytes, backup.byteCount))
-      let due = Duration.seconds(Double(backup.byteCount) / Double(bytesPerSecond))
-      let ahead = due - (ContinuousClock.now - start)
-      if ahead > .milliseconds(2) { try await Task.sleep(for: ahead) }
+      progress.show(backup.byteCount, of: max(backup.contentBytes, backup.byteCount))
+      let targetElapsed = Duration.seconds(Double(backup.byteCount) / Double(bytesPerSecond))
+      let throttleDelay = targetElapsed - (ContinuousClock.now - start)
+      if throttleDelay > .milliseconds(2) { try await Task.sleep(for: throttleDelay) }
     }
-    line.clear()
+    progress.clear()
     return backup
   }
 
   private static func check(_ path: String) -> Int32 {
-    var line = ByteProgress()
+    var progress = ByteProgress()
     do throws(BackupFile.ReadError) {
-      let content = try BackupFile(at: path).check { line.show($0, of: $1) }
-      line.clear()
+      let content = try BackupFile(at: path).check { progress.show($0, of: $1) }
+      progress.clear()
       Output.line(
         """
-        \(HumanFormat.bytes(UInt64(content.bytes))), sound: \(ExportCommand.keysText(content.keys)) of cluster \
-        \(ClusterID(content.cluster)) as of revision \(HumanFormat.count(content.revision))
+        \(HumanFormat.bytes(UInt64(content.bytes))), valid: \(ExportCommand.formatKeyCount(content.keys)) from cluster \
+        \(ClusterID(content.cluster)) at revision \(HumanFormat.count(content.revision))
         """
       )
       return ExitCode.success
     } catch {
-      line.clear()
+      progress.clear()
       Process.printError("error: \(error)")
       guard case .damaged = error else { return ExitCode.failed }
       return ExitCode.corrupted
@@ -153,23 +154,23 @@ enum BackupCommand {
   }
 }
 
-/// How many of a file's bytes are done.
+/// A progress bar for a byte count.
 private struct ByteProgress {
   private let line = ProgressLine()
   private let start = ContinuousClock.now
-  private var next = ContinuousClock.now + .milliseconds(500)
+  private var nextUpdate = ContinuousClock.now + .milliseconds(500)
 
-  mutating func show(_ done: Int, of all: Int) {
+  mutating func show(_ completed: Int, of total: Int) {
     let now = ContinuousClock.now
-    guard now >= next, all > 0 else { return }
-    next = now + .seconds(1)
-    let share = Double(done) / Double(all)
-    let rate = Double(done) / max((now - start) / .seconds(1), 0.001)
-    let left = rate > 0 ? Double(all - done) / rate : 0
+    guard now >= nextUpdate, total > 0 else { return }
+    nextUpdate = now + .seconds(1)
+    let fraction = Double(completed) / Double(total)
+    let rate = Double(completed) / max((now - start) / .seconds(1), 0.001)
+    let remainingSeconds = rate > 0 ? Double(total - completed) / rate : 0
     line.show(
       """
-      \(ProgressMeter.bar(share, width: 20))  \(Int(share * 100)) %  \(HumanFormat.bytes(UInt64(done))) of \
-      \(HumanFormat.bytes(UInt64(all)))  \(HumanFormat.bytes(UInt64(rate)))/s  \(HumanFormat.time(UInt64(left * 1e9))) left
+      \(ProgressMeter.bar(fraction, width: 20))  \(Int(fraction * 100)) %  \(HumanFormat.bytes(UInt64(completed))) of \
+      \(HumanFormat.bytes(UInt64(total)))  \(HumanFormat.bytes(UInt64(rate)))/s  \(HumanFormat.time(UInt64(remainingSeconds * 1e9))) left
       """
     )
   }
@@ -177,25 +178,25 @@ private struct ByteProgress {
   func clear() { line.clear() }
 }
 
-/// A file that gets its name once all of it is written; until then one that had the name before keeps it.
+/// A temporary file that atomically replaces its destination when committed.
 private final class StagedFile {
-  private let folder: Directory
+  private let directory: Directory
   private let file: File
   private let name: String
   private let temporaryName: String
   private var byteCount = 0
 
   init(at path: String) throws(SystemError) {
-    let place = Directory.split(path)
-    name = place.name
+    let components = Directory.split(path)
+    name = components.name
     temporaryName = "\(name).\(Process.id).partial"
-    folder = try Directory(at: place.folder)
-    // What a backup that was killed has left, if it had the same process number.
-    try folder.remove(temporaryName)
-    file = try folder.open(temporaryName, for: .creating)
+    directory = try Directory(at: components.directory)
+    // Remove any file left by a killed backup process that had the same PID.
+    try directory.remove(temporaryName)
+    file = try directory.open(temporaryName, for: .creating)
   }
 
-  var temporaryPath: String { "\(folder.path)/\(temporaryName)" }
+  var temporaryPath: String { "\(directory.path)/\(temporaryName)" }
 
   func append(_ bytes: [UInt8]) throws(SystemError) {
     try file.write(bytes, at: byteCount)
@@ -205,10 +206,10 @@ private final class StagedFile {
   func sync() throws(SystemError) { try file.sync() }
 
   func commit() throws(SystemError) {
-    try folder.rename(temporaryName, to: name)
-    try folder.sync()
+    try directory.rename(temporaryName, to: name)
+    try directory.sync()
   }
 
-  /// Removes what there is of it; it may have taken the last space.
-  func discard() { try? folder.remove(temporaryName) }
+  /// Deletes the partial file, which may have filled the disk.
+  func discard() { try? directory.remove(temporaryName) }
 }

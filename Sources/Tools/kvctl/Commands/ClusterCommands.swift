@@ -25,31 +25,31 @@ enum ClustersCommand {
     try arguments.finish()
     let list = try ClusterList.read()
     guard !list.items.isEmpty else {
-      if format == .json { Output.line(JSON.members(("clusters", .list([])))) }
-      Diagnostic.note("no cluster is noted yet")
+      if format == .json { Output.line(JSON.members(("clusters", .array([])))) }
+      Diagnostic.note("no saved clusters")
       Diagnostic.hint("./cluster.sh start")
       return ExitCode.success
     }
     let states = await withTaskGroup(of: (Int, String).self) { group in
-      for (place, item) in list.items.enumerated() {
-        group.addTask { (place, await Self.state(of: item)) }
+      for (index, item) in list.items.enumerated() {
+        group.addTask { (index, await Self.state(of: item)) }
       }
       var states = [String](repeating: "", count: list.items.count)
-      for await (place, state) in group { states[place] = state }
+      for await (index, state) in group { states[index] = state }
       return states
     }
     if format == .table {
-      Output.line(list.chosen.map { "You are on \($0.name).\n" } ?? "No cluster is chosen.\n")
+      Output.line(list.current.map { "Current cluster: \($0.name)\n" } ?? "No cluster selected.\n")
     }
     var rows = Rows(["NAME", "ADDRESS", "STATE"], format)
     for (item, state) in zip(list.items, states) {
       rows.add(
         [.text(item.name), .text(item.endpoints.first ?? ""), .text(state)],
         .members(
-          ("name", .text(item.name)),
-          ("chosen", .flag(item.isChosen)),
-          ("endpoints", .list(item.endpoints.map { .text($0) })),
-          ("finding", .text(state))
+          ("name", .string(item.name)),
+          ("chosen", .bool(item.isCurrent)),
+          ("endpoints", .array(item.endpoints.map { .string($0) })),
+          ("finding", .string(state))
         )
       )
     }
@@ -71,7 +71,7 @@ enum ClustersCommand {
     }
     let status = await cluster.status(within: .seconds(1)).status
     await cluster.close()
-    return status.map { ClusterVerdict($0).finding } ?? "No node answers."
+    return status.map { ClusterVerdict($0).finding } ?? "Unreachable."
   }
 }
 
@@ -80,7 +80,7 @@ enum ClusterCommand {
   static let command = CLICommand(
     name: "cluster",
     summary: "Select, add, or remove a saved cluster",
-    words: [.one(["use", "add", "remove"]), .cluster, .other],
+    argumentKinds: [.oneOf(["use", "add", "remove"]), .cluster, .other],
     help: """
       usage: kvctl cluster use NAME
              kvctl cluster add NAME ADDRESS[,ADDRESS...] [OPTIONS]
@@ -97,24 +97,26 @@ enum ClusterCommand {
       let name = try arguments.next("NAME")
       let endpoints =
         action == "add"
-        ? ClusterList.endpoints(try arguments.next("ADDRESS")) : []
+        ? ClusterList.parseEndpoints(try arguments.next("ADDRESS")) : []
       let tls = action == "add" ? try Target.tls(&arguments) : nil
       try arguments.finish()
       if action == "add" {
         guard !endpoints.isEmpty, !name.contains(where: { $0.isWhitespace || $0 == "*" }) else {
-          throw UsageError("a cluster has a name without spaces, and an address")
+          throw UsageError(
+            "cannot add '\(name)': expected an address and a name without spaces or *"
+          )
         }
         try list.add(name, endpoints, tls)
         return ExitCode.success
       }
       guard ["use", "remove"].contains(action) else {
-        throw UsageError("there is no kvctl cluster \(action)", hint: "kvctl help cluster")
+        throw UsageError("unknown subcommand 'cluster \(action)'", hint: "kvctl help cluster")
       }
       guard list[name] != nil else {
-        Diagnostic.note("there is no cluster \(name) in the list")
+        Diagnostic.note("saved cluster not found: \(name)")
         return ExitCode.notFound
       }
-      if action == "use" { try list.choose(name) } else { try list.remove(name) }
+      if action == "use" { try list.select(name) } else { try list.remove(name) }
       return ExitCode.success
     }
   )

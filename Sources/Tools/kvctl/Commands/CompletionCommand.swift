@@ -2,12 +2,12 @@ import RoostCLI
 import RoostClient
 import RoostWire
 
-/// Implements `kvctl completion`: scripts that let a shell ask this program what could come next.
+/// Implements `kvctl completion`, which prints shell scripts that call `kvctl complete`.
 enum CompletionCommand {
   static let command = CLICommand(
     name: "completion",
     summary: "Print a shell completion script",
-    words: [.one(["bash", "zsh", "fish"])],
+    argumentKinds: [.oneOf(["bash", "zsh", "fish"])],
     help: """
       usage: kvctl completion bash|zsh|fish
 
@@ -22,15 +22,15 @@ enum CompletionCommand {
       let shell = try arguments.next("bash, zsh or fish")
       try arguments.finish()
       guard let script = scripts[shell] else {
-        throw UsageError("there is no completion for \(shell)", hint: "kvctl completion bash")
+        throw UsageError("unsupported shell '\(shell)'", hint: "kvctl completion bash")
       }
       Output.line(script)
       return ExitCode.success
     }
   )
 
-  /// `kvctl complete -- WORDS`: what the last word may become, a line each.
-  static let candidates = CLICommand(
+  /// The hidden `kvctl complete -- WORDS` command, which prints one completion per line.
+  static let completeCommand = CLICommand(
     name: "complete",
     summary: "",
     help: "usage: kvctl complete -- WORD ...\n\nPrints the completions of the last word.",
@@ -44,7 +44,7 @@ enum CompletionCommand {
   )
 
   private static let scripts = [
-    // Bash takes words apart at colons, which keys may have.
+    // Bash splits words at colons, which are valid in keys, so the script splits the line itself.
     "bash": #"""
     _kvctl() {
       local line=${COMP_LINE:0:COMP_POINT} IFS=$' \t' word words
@@ -79,38 +79,38 @@ enum CompletionCommand {
   ]
 }
 
-/// What the last of some words may become.
+/// Computes completions for the last word of a command line.
 struct Completion {
-  private let before: [String]
-  private let word: String
+  private let precedingWords: [String]
+  private let partialWord: String
 
-  /// The words behind `kvctl`; the last one is not complete.
+  /// Creates a completer for the arguments after `kvctl`, the last of which is incomplete.
   init(_ words: [String]) {
-    before = Array(words.dropLast())
-    word = words.last ?? ""
+    precedingWords = Array(words.dropLast())
+    partialWord = words.last ?? ""
   }
 
   func candidates() async -> [String] {
-    await all().filter { $0.hasPrefix(word) }
+    await allCandidates().filter { $0.hasPrefix(partialWord) }
   }
 
-  private func all() async -> [String] {
-    var arguments = Arguments(before, options: CLICommand.allOptions)
+  private func allCandidates() async -> [String] {
+    var arguments = Arguments(precedingWords, options: CLICommand.allOptions)
     if let option = arguments.incompleteOption { return await values(of: option) }
-    let plain = arguments.takeRemaining()
-    guard let command = plain.first.flatMap({ CLICommand.named($0) }) else {
-      guard plain.isEmpty else { return [] }
-      return word.hasPrefix("-") ? Self.common : CLICommand.listed.map(\.name)
+    let positionals = arguments.takeRemaining()
+    guard let command = positionals.first.flatMap({ CLICommand.named($0) }) else {
+      guard positionals.isEmpty else { return [] }
+      return partialWord.hasPrefix("-") ? Self.commonOptionNames : CLICommand.listed.map(\.name)
     }
-    if word.hasPrefix("-") { return command.optionTable.visibleNames }
+    if partialWord.hasPrefix("-") { return command.optionTable.visibleNames }
     guard
-      let kind = command.words.isEmpty
-        ? nil : command.words[min(plain.count, command.words.count) - 1]
+      let kind = command.argumentKinds.isEmpty
+        ? nil : command.argumentKinds[min(positionals.count, command.argumentKinds.count) - 1]
     else { return [] }
     return command.name == "help" ? CLICommand.listed.map(\.name) : await completions(kind)
   }
 
-  private static let common = (Target.options + [.help, .version]).visibleNames
+  private static let commonOptionNames = (Target.options + [.help, .version]).visibleNames
 
   private func values(of option: Option) async -> [String] {
     switch option.name {
@@ -123,23 +123,23 @@ struct Completion {
 
   private func completions(_ kind: CLICommand.ArgumentKind) async -> [String] {
     switch kind {
-    case .one(let words): return words
+    case .oneOf(let choices): return choices
     case .cluster: return ((try? ClusterList.read())?.items ?? []).map(\.name)
     case .file, .command, .other: return []
     case .key, .lock, .lease, .member: break
     }
-    var arguments = Arguments(before, options: CLICommand.allOptions)
+    var arguments = Arguments(precedingWords, options: CLICommand.allOptions)
     guard let target = try? Target(&arguments),
       let cluster = try? Cluster(target.with { $0.timeout = .seconds(1) }.configuration)
     else { return [] }
     switch kind {
     case .key:
-      let prefix = word.lastIndex(of: "/").map { word[...$0] } ?? ""
-      let folder = try? await KeyFolder(below: Array(prefix.utf8), in: cluster)
-      return (folder?.items ?? []).map { item in
+      let prefix = partialWord.lastIndex(of: "/").map { partialWord[...$0] } ?? ""
+      let listing = try? await PrefixListing(below: Array(prefix.utf8), in: cluster)
+      return (listing?.items ?? []).map { item in
         switch item {
         case .key(let entry): Escaping.field(entry.key.bytes)
-        case .folder(let prefix, _): Escaping.field(prefix)
+        case .directory(let prefix, _): Escaping.field(prefix)
         }
       }
     case .lock: return ((try? await cluster.admin.locks()) ?? []).map { "\($0.name)" }

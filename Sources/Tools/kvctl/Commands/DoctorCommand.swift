@@ -4,7 +4,7 @@ import RoostClient
 import RoostReports
 import RoostWire
 
-/// Implements `kvctl doctor`: looks at everything that an operator should, and shows what is wrong.
+/// Implements `kvctl doctor`, which runs health checks and reports problems.
 enum DoctorCommand {
   static let command = CLICommand(
     name: "doctor",
@@ -18,7 +18,7 @@ enum DoctorCommand {
     run: run
   )
 
-  /// What is wrong, and what to do.
+  /// A detected problem and its suggested fix.
   struct Finding {
     var level = ClusterVerdict.Level.attention
     let title: String
@@ -27,10 +27,10 @@ enum DoctorCommand {
 
     var json: JSON {
       .members(
-        ("state", .text(level.rawValue)),
-        ("finding", .text(title)),
-        ("detail", detail.map { .text($0) }),
-        ("hint", hint.map { .text($0) })
+        ("state", .string(level.rawValue)),
+        ("finding", .string(title)),
+        ("detail", detail.map { .string($0) }),
+        ("hint", hint.map { .string($0) })
       )
     }
   }
@@ -38,60 +38,60 @@ enum DoctorCommand {
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
     try arguments.finish()
-    return await target.run(isShort: false) { (cluster) async throws in
-      let answer = await cluster.status()
-      guard let status = answer.status else {
-        return target.report(.unreachable(answer.failures))
+    return await target.run(reportsDelay: false) { (cluster) async throws in
+      let response = await cluster.status()
+      guard let status = response.status else {
+        return target.report(.unreachable(response.failures))
       }
-      let examination = HealthChecks(status, answer.failures, target)
-      var findings = examination.findings
-      var checkCount = examination.checkCount
+      let checks = HealthChecks(status, response.failures, target)
+      var findings = checks.findings
+      var checkCount = checks.checkCount
       if status.leader != nil {
         checkCount += 1
-        if let slow = try await Self.measure(cluster) { findings.append(slow) }
+        if let finding = try await Self.checkReadLatency(cluster) { findings.append(finding) }
       }
       printFindings(findings, of: checkCount, target.format)
-      return findings.isEmpty ? ExitCode.success : ExitCode.no
+      return findings.isEmpty ? ExitCode.success : ExitCode.checkFailed
     }
   }
 
-  /// Reads some keys one after another; who waits long for each is far away, or asks a busy cluster.
-  private static func measure(_ cluster: Cluster) async throws -> Finding? {
-    var times: [Duration] = []
+  /// Times 20 sequential reads and returns a finding if the median exceeds 50 ms.
+  private static func checkReadLatency(_ cluster: Cluster) async throws -> Finding? {
+    var latencies: [Duration] = []
     for _ in 0..<20 {
       let start = ContinuousClock.now
       _ = try await cluster.revision()
-      times.append(ContinuousClock.now - start)
+      latencies.append(ContinuousClock.now - start)
     }
-    let median = times.sorted()[times.count / 2]
+    let median = latencies.sorted()[latencies.count / 2]
     guard median > .milliseconds(50) else { return nil }
     return Finding(
-      title: "A read takes \(median.displayText) from here.",
-      detail: "The nodes are far away or busy: compare SYNC in kvctl status, and the network."
+      title: "Median read latency from this host is \(median.displayText).",
+      detail: "Check network latency, node load, and the SYNC column of 'kvctl status'."
     )
   }
 
   private static func printFindings(_ findings: [Finding], of count: Int, _ format: Format) {
     guard !format.isJSON else {
-      let list = JSON.list(findings.map(\.json))
+      let list = JSON.array(findings.map(\.json))
       return Output.line(JSON.members(("findings", list), ("checks", .number(count))))
     }
     let style = Style.standardOutput
     for finding in findings {
-      Output.line("\(style(finding.level.color, finding.level.mark)) \(finding.title)")
+      Output.line("\(style(finding.level.color, finding.level.symbol)) \(finding.title)")
       if let detail = finding.detail { Output.line("  \(detail)") }
       if let hint = finding.hint { Output.line("  \(style(.dim, "hint:")) \(hint)") }
     }
-    let fine = max(0, count - findings.count)
-    let mark = style(.green, ClusterVerdict.Level.fine.mark)
+    let passedCount = max(0, count - findings.count)
+    let mark = style(.green, ClusterVerdict.Level.healthy.symbol)
     Output.line(
       findings.isEmpty
-        ? "\(mark) All \(count) checks are fine." : "\(mark) \(fine) other checks are fine."
+        ? "\(mark) All \(count) checks passed." : "\(mark) \(passedCount) other checks passed."
     )
   }
 }
 
-/// What can be seen in the nodes' own reports.
+/// The health checks that are computed from node status reports.
 private struct HealthChecks {
   typealias Finding = DoctorCommand.Finding
 
@@ -107,38 +107,38 @@ private struct HealthChecks {
   ) {
     self.status = status
     self.target = target
-    check(availability(failures))
+    record(availability(failures))
     for member in status.members {
-      if let finding = fault(of: member) { check(finding) }
+      if let finding = fault(of: member) { record(finding) }
     }
-    check(divergence)
-    check(elections)
-    check(votes)
-    check(unknownMember)
+    record(divergence)
+    record(frequentElections)
+    record(evenVoterCount)
+    record(missingEndpoint)
     for node in status.nodes {
-      check(slowDisk(of: node))
-      check(fullDisk(of: node))
-      check(openFiles(of: node))
-      check(wrongState(of: node))
-      check(certificate(of: node))
+      record(slowDisk(of: node))
+      record(lowDiskSpace(of: node))
+      record(openFiles(of: node))
+      record(divergedState(of: node))
+      record(expiringCertificate(of: node))
     }
   }
 
-  private mutating func check(_ finding: Finding?) {
+  private mutating func record(_ finding: Finding?) {
     checkCount += 1
     if let finding { findings.append(finding) }
   }
 
   private func availability(_ failures: [ClientError.EndpointFailure]) -> Finding? {
     let verdict = ClusterVerdict(status)
-    guard verdict.level != .fine, status.divergentNodes.isEmpty else { return nil }
-    let silent = status.unresponsiveMembers.first
-    let reason = failures.first { $0.address == silent?.address }?.failure
+    guard verdict.level != .healthy, status.divergentNodes.isEmpty else { return nil }
+    let unresponsive = status.unresponsiveMembers.first
+    let reason = failures.first { $0.address == unresponsive?.address }?.failure
     return Finding(
       level: verdict.level,
       title: "\(verdict.finding) \(verdict.outlook)",
-      detail: reason.map { "\(silent?.address ?? ""): \($0). Its log says why." },
-      hint: silent.flatMap { member in
+      detail: reason.map { "\(unresponsive?.address ?? ""): \($0). Check the node's log." },
+      hint: unresponsive.flatMap { member in
         let host = member.address.prefix { $0 != ":" }
         return ["127.0.0.1", "unix", "localhost"].contains(host)
           ? "./cluster.sh restart \(member.id)" : "ssh \(host) journalctl -u roost -n 20"
@@ -159,7 +159,7 @@ private struct HealthChecks {
     case .notReplicating: finding.detail = "Check its log and its connection to the leader."
     case .incompleteLog:
       finding.detail =
-        "A leader repairs it. Without one, put back its missing files and restart it."
+        "A leader repairs it. Without one, restore its missing files and restart it."
     case .diskFull: finding.detail = "Free up disk space. Replication resumes automatically."
     case .lagging: finding.detail = "If it doesn't catch up, check its disk and network."
     }
@@ -172,68 +172,70 @@ private struct HealthChecks {
     let names = HumanFormat.list(divergent.map { "\($0)" })
     return Finding(
       level: .failed,
-      title: "Nodes \(names) have applied the same entries and hold different states.",
-      detail: "Keep their directories. Replace the one that is wrong by an empty one.",
+      title: "Nodes \(names) have diverged: their states differ at the same applied index.",
+      detail: "Preserve their data directories, and replace the diverged node with a new one.",
       hint: target.hint("member replace ID ADDRESS")
     )
   }
 
-  private var elections: Finding? {
+  private var frequentElections: Finding? {
     let hour: UInt64 = 3_600_000_000_000
     let count = status.historyEvents.filter { $0.kind == .elected && $0.ageNanoseconds < hour }
       .count
     guard count > 4 else { return nil }
     return Finding(
       title: "The leader changed \(count) times in the last hour.",
-      detail: "Slow disks, busy processors and bad networks do that; the nodes' logs say why.",
+      detail: "Common causes are slow disks, CPU load, and network problems. Check the node logs.",
       hint: target.hint("status")
     )
   }
 
-  private var votes: Finding? {
+  private var evenVoterCount: Finding? {
     let voters = status.members.filter(\.isVoter).count
     guard voters > 0, voters.isMultiple(of: 2) else { return nil }
     return Finding(
-      title: "\(voters) nodes vote: as many failures are survived with \(voters - 1).",
+      title: "Even number of voters: \(voters) tolerate no more failures than \(voters - 1).",
       hint: target.hint("member add ADDRESS")
     )
   }
 
-  private var unknownMember: Finding? {
-    let known = target.configuration.endpoints
-    let missing = status.members.filter { member in !known.contains(member.address) }
-    // Whoever names one node to ask does not mean a list.
-    guard known.count > 1, missing.count == 1, let member = missing.first, let name = target.name
+  private var missingEndpoint: Finding? {
+    let endpoints = target.configuration.endpoints
+    let missing = status.members.filter { member in !endpoints.contains(member.address) }
+    // A single endpoint is assumed to be deliberate rather than an outdated member list.
+    guard endpoints.count > 1, missing.count == 1, let member = missing.first,
+      let name = target.name
     else { return nil }
-    let all = status.members.map(\.address).joined(separator: ",")
+    let addresses = status.members.map(\.address).joined(separator: ",")
     return Finding(
-      title: "Your list of clusters lacks node \(member.id) at \(member.address).",
-      hint: "kvctl cluster add \(name) \(all)"
+      title: "The saved cluster is missing node \(member.id) at \(member.address).",
+      hint: "kvctl cluster add \(name) \(addresses)"
     )
   }
 
   private func slowDisk(of node: NodeStatus) -> Finding? {
-    guard let slow = node.durations[.diskSync]?.quantile(permille: 990), slow > 100_000_000
+    guard let latency = node.durations[.diskSync]?.quantile(permille: 990), latency > 100_000_000
     else { return nil }
-    let others = status.nodes.filter { $0.node != node.node }
+    let otherLatencies = status.nodes.filter { $0.node != node.node }
       .compactMap { $0.durations[.diskSync]?.quantile(permille: 990) }
-    let best = others.min()
-    let isAlone = best.map { slow > 10 * $0 } ?? false
+    let bestLatency = otherLatencies.min()
+    let isOutlier = bestLatency.map { latency > 10 * $0 } ?? false
     return Finding(
-      title: "Node \(node.node)'s disk is slow: 1 in 100 syncs takes \(HumanFormat.time(slow)).",
-      detail: isAlone
-        ? "On another node it is \(HumanFormat.time(best ?? 0)). Let that one lead." : nil,
-      hint: isAlone ? target.hint("member priority \(node.node) 0") : nil
+      title: "Node \(node.node)'s disk is slow: p99 fsync latency is \(HumanFormat.time(latency)).",
+      detail: isOutlier
+        ? "The fastest node's p99 is \(HumanFormat.time(bestLatency ?? 0)). Prefer it as leader."
+        : nil,
+      hint: isOutlier ? target.hint("member priority \(node.node) 0") : nil
     )
   }
 
-  private func fullDisk(of node: NodeStatus) -> Finding? {
+  private func lowDiskSpace(of node: NodeStatus) -> Finding? {
     guard let free = node.fields[StatusField.diskFreeBytes.rawValue], free < 2_000_000_000 else {
       return nil
     }
     return Finding(
       title: "Node \(node.node)'s disk has \(HumanFormat.bytes(free)) left.",
-      detail: "Once it is full, that node takes no more writes until there is room."
+      detail: "Free up disk space. The node stops accepting writes when its disk is full."
     )
   }
 
@@ -241,32 +243,32 @@ private struct HealthChecks {
     let (open, limit) = (node[.openFiles], node[.openFileLimit])
     guard limit > 0, open * 10 > limit * 8 else { return nil }
     return Finding(
-      title: "Node \(node.node) has \(open) of \(limit) files open: new clients are refused soon.",
-      detail: "Raise its limit (LimitNOFILE, ulimit -n) and start it again."
+      title: "Node \(node.node) has \(open) of \(limit) files open and may soon reject clients.",
+      detail: "Raise its limit (LimitNOFILE, ulimit -n) and restart it."
     )
   }
 
-  private func wrongState(of node: NodeStatus) -> Finding? {
+  private func divergedState(of node: NodeStatus) -> Finding? {
     guard node[.hasDiverged] == 1 else { return nil }
     return Finding(
       level: .failed,
-      title: "Node \(node.node) holds another state than the others, and serves nobody.",
-      detail: "It gets a snapshot from the leader by itself. Watch its disk and its memory."
+      title: "Node \(node.node) has diverged from the cluster and is not serving requests.",
+      detail: "It recovers automatically from the leader's snapshot. Check its disk and memory."
     )
   }
 
-  private func certificate(of node: NodeStatus) -> Finding? {
-    guard let end = node.fields[StatusField.certificateExpiry.rawValue], end > 0,
+  private func expiringCertificate(of node: NodeStatus) -> Finding? {
+    guard let expiry = node.fields[StatusField.certificateExpiry.rawValue], expiry > 0,
       let start = node.fields[StatusField.startTime.rawValue]
     else { return nil }
     let now = start + node.uptimeNanoseconds / 1_000_000_000
-    let left = end - min(end, now)
-    guard left < 14 * 86_400 else { return nil }
+    let remainingSeconds = expiry - min(expiry, now)
+    guard remainingSeconds < 14 * 86_400 else { return nil }
     return Finding(
-      level: left == 0 ? .failed : .attention,
-      title: left == 0
+      level: remainingSeconds == 0 ? .failed : .attention,
+      title: remainingSeconds == 0
         ? "The certificate of node \(node.node) has expired."
-        : "The certificate of node \(node.node) expires in \(HumanFormat.time(left * 1_000_000_000))."
+        : "The certificate of node \(node.node) expires in \(HumanFormat.time(remainingSeconds * 1_000_000_000))."
     )
   }
 }

@@ -9,7 +9,7 @@ enum EditCommand {
   static let command = CLICommand(
     name: "edit",
     summary: "Edit a value in your editor",
-    words: [.key],
+    argumentKinds: [.key],
     help: """
       usage: kvctl edit KEY
 
@@ -23,62 +23,66 @@ enum EditCommand {
     let target = try Target(&arguments)
     let key = try arguments.nextBytes("KEY")
     try arguments.finish()
-    return await target.run(isShort: false) { (cluster) async throws in
-      let found = try await cluster.get(key)
-      let draft = Self.path(for: key)
-      try WholeFile.write(found?.value ?? [], to: draft)
-      guard try await openEditor(draft) else {
+    return await target.run(reportsDelay: false) { (cluster) async throws in
+      let entry = try await cluster.get(key)
+      let draftPath = Self.temporaryPath(for: key)
+      try WholeFile.write(entry?.value ?? [], to: draftPath)
+      guard try await openEditor(draftPath) else {
         Diagnostic("the editor failed; nothing was changed").emit(asJSON: false)
-        WholeFile.remove(draft)
+        WholeFile.remove(draftPath)
         return ExitCode.failed
       }
-      guard let edited = try WholeFile.read(Array(draft.utf8), limit: InputValue.limit) else {
+      guard let edited = try WholeFile.read(Array(draftPath.utf8), limit: InputValue.limit) else {
         let problem = "value exceeds the limit of \(InputValue.limit) bytes"
-        Diagnostic("\(problem); nothing was changed. Your text is in \(draft)").emit(asJSON: false)
+        Diagnostic("\(problem); nothing was changed. Your text is in \(draftPath)").emit(
+          asJSON: false
+        )
         return ExitCode.failed
       }
-      let value = withoutAddedNewline(edited, found?.value ?? [])
-      guard TextDiff.printDiff(from: found?.value ?? [], to: value) || found == nil else {
-        WholeFile.remove(draft)
+      let value = withoutAddedNewline(edited, entry?.value ?? [])
+      guard TextDiff.printDiff(from: entry?.value ?? [], to: value) || entry == nil else {
+        WholeFile.remove(draftPath)
         Diagnostic.note("nothing was changed")
         return ExitCode.success
       }
-      let condition = found.map { WriteCondition.modified($0.modified) } ?? .absent
-      let options = PutOptions(if: condition, expiration: found == nil ? .unbounded : .kept)
+      let condition = entry.map { WriteCondition.modified($0.modified) } ?? .absent
+      let options = PutOptions(if: condition, expiration: entry == nil ? .unbounded : .kept)
       do {
         PutCommand.printResult(try await cluster.put(key, value, options), target.format)
-        WholeFile.remove(draft)
+        WholeFile.remove(draftPath)
         return ExitCode.success
       } catch let error as ClientError where error.code == .conditionFailed {
         let name = Escaping.field(key)
-        Diagnostic.note("\(name) was changed while you edited. Your text is in \(draft).")
+        Diagnostic.note("\(name) was modified concurrently. Your text is in \(draftPath).")
         Diagnostic.hint(
-          target.hint("diff \(Output.shellQuoted(key)) @\(Output.shellQuoted(Array(draft.utf8)))")
+          target.hint(
+            "diff \(Output.shellQuoted(key)) @\(Output.shellQuoted(Array(draftPath.utf8)))"
+          )
         )
-        return ExitCode.no
+        return ExitCode.checkFailed
       } catch {
-        Diagnostic.note("your text is in \(draft)")
+        Diagnostic.note("your text is in \(draftPath)")
         throw error
       }
     }
   }
 
-  /// A file whose name says what it is, in the folder for what may be lost.
-  private static func path(for key: [UInt8]) -> String {
-    let last = key.split(separator: UInt8(ascii: "/")).last ?? []
-    let name = last.map { byte in
-      let isPlain =
+  /// Returns a temporary file path named after the key's last component.
+  private static func temporaryPath(for key: [UInt8]) -> String {
+    let lastComponent = key.split(separator: UInt8(ascii: "/")).last ?? []
+    let name = lastComponent.map { byte in
+      let isAlphanumeric =
         (48...57).contains(byte) || (65...90).contains(byte) || (97...122).contains(byte)
-      return isPlain || byte == UInt8(ascii: ".") ? String(UnicodeScalar(byte)) : "-"
+      return isAlphanumeric || byte == UInt8(ascii: ".") ? String(UnicodeScalar(byte)) : "-"
     }.joined().prefix(40)
-    let folder = Process.environment("TMPDIR") ?? "/tmp"
-    return "\(folder)/\(name.isEmpty ? "value" : String(name)).\(Process.id).edit"
+    let directory = Process.environment("TMPDIR") ?? "/tmp"
+    return "\(directory)/\(name.isEmpty ? "value" : String(name)).\(Process.id).edit"
   }
 
   private static func openEditor(_ path: String) async throws -> Bool {
-    let named = Process.environment("VISUAL") ?? Process.environment("EDITOR")
-    let editor = named.flatMap { $0.isEmpty ? nil : $0 } ?? "vi"
-    // An editor may be set with arguments, so the shell takes it apart.
+    let configuredEditor = Process.environment("VISUAL") ?? Process.environment("EDITOR")
+    let editor = configuredEditor.flatMap { $0.isEmpty ? nil : $0 } ?? "vi"
+    // The editor variable may include arguments, so let the shell parse it.
     let process = try ChildProcess(
       ["/bin/sh", "-c", "\(editor) \"$1\"", "sh", path],
       inOwnGroup: false
@@ -86,7 +90,7 @@ enum EditCommand {
     return await process.waitForExit() == 0
   }
 
-  /// Most editors end a file with a line break, which a short value did not have.
+  /// Strips the trailing newline that most editors add, unless the original value had one.
   private static func withoutAddedNewline(_ edited: [UInt8], _ old: [UInt8]) -> [UInt8] {
     edited.last == 10 && old.last != 10 ? edited.dropLast() : edited
   }
@@ -97,7 +101,7 @@ enum DiffCommand {
   static let command = CLICommand(
     name: "diff",
     summary: "Compare a value with a file or an earlier revision",
-    words: [.key, .file],
+    argumentKinds: [.key, .file],
     help: """
       usage: kvctl diff KEY VALUE
              kvctl diff KEY --from REVISION [--to REVISION]
@@ -119,22 +123,26 @@ enum DiffCommand {
     let from = try arguments.number(of: "from")
     let to = try arguments.number(of: "to")
     let key = try arguments.nextBytes("KEY")
-    let word = from == nil ? try arguments.nextBytes("VALUE") : nil
+    let argument = from == nil ? try arguments.nextBytes("VALUE") : nil
     try arguments.finish()
     guard to == nil || from != nil else {
       throw UsageError("--to needs --from", hint: "kvctl help diff")
     }
-    let other = if let word { try InputValue.read(word) } else { [UInt8]?.none }
+    let otherValue = if let argument { try InputValue.read(argument) } else { [UInt8]?.none }
     return await target.run { (cluster) async throws in
       let old = try await cluster.get(key, at: from ?? 0)
       let new: [UInt8]?
-      if let other { new = other } else { new = try await cluster.get(key, at: to ?? 0)?.value }
+      if let otherValue {
+        new = otherValue
+      } else {
+        new = try await cluster.get(key, at: to ?? 0)?.value
+      }
       guard old != nil || new != nil else {
-        Diagnostic.note("there is no key \(Escaping.field(key))")
+        Diagnostic.note("key not found: \(Escaping.field(key))")
         return ExitCode.notFound
       }
       return TextDiff.printDiff(from: old?.value ?? [], to: new ?? [])
-        ? ExitCode.no : ExitCode.success
+        ? ExitCode.checkFailed : ExitCode.success
     }
   }
 }
@@ -144,7 +152,7 @@ enum HistoryCommand {
   static let command = CLICommand(
     name: "history",
     summary: "List a key's past changes",
-    words: [.key],
+    argumentKinds: [.key],
     help: """
       usage: kvctl history KEY [OPTIONS]
 
@@ -163,22 +171,25 @@ enum HistoryCommand {
     return await target.run { (cluster) async throws in
       let changes = try await cluster.history(of: .key(Key(bytes: key)))
       guard !changes.isEmpty || target.format.isJSON else {
-        // Its last change may be older than the history.
-        let found = try await cluster.get(key)
+        // The key may still exist if its last change has been compacted.
+        let entry = try await cluster.get(key)
         let name = Escaping.field(key)
         Diagnostic.note(
-          found == nil
-            ? "there is no key \(name), nor was there as far as the history goes back"
-            : "\(name) has not changed for as long as the history goes back"
+          entry == nil
+            ? "key not found in the current state or retained history: \(name)"
+            : "\(name) has no changes in the retained history"
         )
-        return found == nil ? ExitCode.notFound : ExitCode.success
+        return entry == nil ? ExitCode.notFound : ExitCode.success
       }
       var rows = Rows(["REVISION", "CHANGE", "SIZE", "VALUE"], target.format)
       for change in changes.reversed().prefix(limit) {
         let size = change.value.map { Field.size(UInt64($0.count)) } ?? .none
-        let what = change.value == nil ? "rm" : "put"
+        let operation = change.value == nil ? "rm" : "put"
         rows.add(
-          [.number(change.revision), .text(what), size, change.value.map { .bytes($0) } ?? .none],
+          [
+            .number(change.revision), .text(operation), size,
+            change.value.map { .bytes($0) } ?? .none,
+          ],
           change.json
         )
       }
@@ -189,10 +200,10 @@ enum HistoryCommand {
 }
 
 extension Change<[UInt8]> {
-  /// As a watch over HTTP tells it.
+  /// The change in the JSON format of HTTP watch events.
   var json: JSON {
     .members(
-      ("change", .text(value == nil ? "delete" : "put")),
+      ("change", .string(value == nil ? "delete" : "put")),
       ("key", JSON(bytes: key.bytes)),
       ("value", value.map { JSON(bytes: $0) }),
       ("revision", .number(revision)),

@@ -10,7 +10,7 @@ enum ExportCommand {
   static let command = CLICommand(
     name: "export",
     summary: "Export keys and values as JSON Lines",
-    words: [.key],
+    argumentKinds: [.key],
     help: """
       usage: kvctl export [PREFIX] [OPTIONS]
 
@@ -29,18 +29,18 @@ enum ExportCommand {
     query.revision = try arguments.number(of: "at") ?? 0
     let prefix = arguments.nextIfAny() ?? []
     try arguments.finish()
-    return await target.run(isShort: false) { [query] (cluster) async throws in
+    return await target.run(reportsDelay: false) { [query] (cluster) async throws in
       let keys = Keys.prefix(Key(bytes: prefix))
       let total = query.revision == 0 ? try await cluster.count(keys) : nil
       var progress = ProgressMeter("keys", of: total)
       defer { progress.clear() }
       var revision: UInt64 = 0
-      var leased = 0
-      try await cluster.forEachPage(of: keys, query) { entries, read in
-        revision = read
+      var leasedCount = 0
+      try await cluster.forEachPage(of: keys, query) { entries, pageRevision in
+        revision = pageRevision
         var lines: [UInt8] = []
         for entry in entries {
-          if entry.lease != nil { leased += 1 }
+          if entry.lease != nil { leasedCount += 1 }
           JSON.members(
             ("key", JSON(bytes: entry.key.bytes)),
             ("value", JSON(bytes: entry.value))
@@ -53,34 +53,34 @@ enum ExportCommand {
       progress.clear()
       let size = HumanFormat.bytes(UInt64(progress.byteCount))
       Diagnostic.note(
-        "\(keysText(progress.count)), \(size) in \(progress.elapsed.displayText), all as of revision \(HumanFormat.count(revision))"
+        "\(formatKeyCount(progress.count)), \(size) in \(progress.elapsed.displayText), at revision \(HumanFormat.count(revision))"
       )
-      if leased > 0 {
+      if leasedCount > 0 {
         Diagnostic.note(
-          "\(keysText(leased)) of them would end with a lease; an import lets them stay"
+          "leases are not exported, so \(formatKeyCount(leasedCount)) will not expire after an import"
         )
       }
       return ExitCode.success
     }
   }
 
-  static func keysText(_ count: Int) -> String {
+  static func formatKeyCount(_ count: Int) -> String {
     count == 1 ? "1 key" : "\(HumanFormat.count(UInt64(count))) keys"
   }
 }
 
 /// Implements `kvctl import`.
 enum ImportCommand {
-  /// How many keys are on their way at once.
-  private static let window = 64
-  /// The longest key and value, each byte escaped.
+  /// The maximum number of keys to import concurrently.
+  private static let maxInFlight = 64
+  /// The maximum line length, which fits the largest key and value with every byte escaped.
   private static let lineLimit =
     6 * (CommandLimits.valueByteCount + CommandLimits.keyByteCount) + 1024
 
   static let command = CLICommand(
     name: "import",
     summary: "Import keys and values from JSON Lines",
-    words: [.file],
+    argumentKinds: [.file],
     help: """
       usage: kvctl import FILE
 
@@ -92,33 +92,33 @@ enum ImportCommand {
   )
 
   private enum Change: CaseIterable {
-    case new, changed, equal
+    case new, changed, unchanged
   }
 
-  /// A line that is none of an export.
+  /// An error for an input line that isn't in the export format.
   private struct InvalidLineError: Error, CustomStringConvertible {
     let description: String
   }
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    let word = try arguments.nextBytes("FILE")
+    let argument = try arguments.nextBytes("FILE")
     try arguments.finish()
     let path =
-      word == [UInt8(ascii: "-")]
-      ? nil : word.first == UInt8(ascii: "@") ? Array(word.dropFirst()) : word
+      argument == [UInt8(ascii: "-")]
+      ? nil : argument.first == UInt8(ascii: "@") ? Array(argument.dropFirst()) : argument
     let total: Int?
     do {
-      // A file is read twice, so that a mistake in its last line is found before anything is stored.
-      // A pipe can be read only once.
+      // Validate a regular file in a separate pass, so that nothing is stored if any line is
+      // malformed. A pipe can only be read once.
       total =
-        if let path, Directory.canHoldFile(at: String(decoding: path, as: UTF8.self)) {
-          try count(path)
+        if let path, Directory.isRegularFileOrMissing(at: String(decoding: path, as: UTF8.self)) {
+          try countEntries(path)
         } else { nil }
     } catch {
       throw UsageError("\(error); nothing was sent")
     }
-    return await target.run(isShort: false) { (cluster) async throws in
+    return await target.run(reportsDelay: false) { (cluster) async throws in
       var progress = ProgressMeter("keys", of: total)
       var changes: [Change: Int] = [:]
       defer { progress.clear() }
@@ -129,7 +129,7 @@ enum ImportCommand {
         }
       } catch {
         progress.clear()
-        Diagnostic("the import was cut after \(ExportCommand.keysText(progress.count))").emit(
+        Diagnostic("import failed after \(ExportCommand.formatKeyCount(progress.count))").emit(
           asJSON: false
         )
         if let error = error as? InvalidLineError {
@@ -142,45 +142,46 @@ enum ImportCommand {
       let (new, changed) = (changes[.new] ?? 0, changes[.changed] ?? 0)
       Diagnostic.note(
         """
-        \(ExportCommand.keysText(progress.count)) in \(progress.elapsed.displayText): \
+        \(ExportCommand.formatKeyCount(progress.count)) in \(progress.elapsed.displayText): \
         \(HumanFormat.count(UInt64(new))) new, \(HumanFormat.count(UInt64(changed))) changed, \
-        \(HumanFormat.count(UInt64(changes[.equal] ?? 0))) equal
+        \(HumanFormat.count(UInt64(changes[.unchanged] ?? 0))) unchanged
         """
       )
       return ExitCode.success
     }
   }
 
-  private static func count(_ path: [UInt8]?) throws -> Int {
+  private static func countEntries(_ path: [UInt8]?) throws -> Int {
     let lines = try InputLines(of: path, limit: lineLimit)
-    var (number, count) = (0, 0)
+    var (lineNumber, count) = (0, 0)
     while let line = try lines.next() {
-      number += 1
-      if try parse(line, number) != nil { count += 1 }
+      lineNumber += 1
+      if try parse(line, lineNumber) != nil { count += 1 }
     }
     return count
   }
 
   private static func parse(
     _ line: [UInt8],
-    _ number: Int
+    _ lineNumber: Int
   ) throws -> (key: [UInt8], value: [UInt8])? {
     guard line.contains(where: { $0 > 32 }) else { return nil }
     let object: JSON
     do throws(JSONError) { object = try JSON(decoding: line) } catch {
       throw InvalidLineError(
-        description: "line \(number) is no JSON: \(error.reason), at byte \(error.offset)"
+        description: "line \(lineNumber): invalid JSON at byte \(error.offset): \(error.reason)"
       )
     }
     guard let key = object["key"]?.bytes, let value = object["value"]?.bytes else {
       throw InvalidLineError(
-        description: "line \(number) has no key and value that are text or base64"
+        description:
+          "line \(lineNumber): expected 'key' and 'value' fields with text or base64 data"
       )
     }
     guard (1...CommandLimits.keyByteCount).contains(key.count), value.count <= InputValue.limit
     else {
       throw InvalidLineError(
-        description: "line \(number): a key has 1 to 8192 bytes, a value up to 1.5 MiB"
+        description: "line \(lineNumber): key must be 1 to 8192 bytes and value at most 1.5 MiB"
       )
     }
     return (key, value)
@@ -193,21 +194,21 @@ enum ImportCommand {
   ) async throws {
     let lines = try InputLines(of: path, limit: lineLimit)
     try await withThrowingTaskGroup(of: (key: [UInt8], change: Change).self) { group in
-      var running: Set<[UInt8]> = []
-      var number = 0
+      var inFlight: Set<[UInt8]> = []
+      var lineNumber = 0
       while let line = try lines.next() {
-        number += 1
-        guard let (key, value) = try parse(line, number) else { continue }
-        // A key that comes twice keeps the later value.
-        while running.count >= window || running.contains(key) {
-          guard let done = try await group.next() else { break }
-          running.remove(done.key)
-          didStore(done.change)
+        lineNumber += 1
+        guard let (key, value) = try parse(line, lineNumber) else { continue }
+        // Serialize writes to the same key so that the last value wins.
+        while inFlight.count >= maxInFlight || inFlight.contains(key) {
+          guard let result = try await group.next() else { break }
+          inFlight.remove(result.key)
+          didStore(result.change)
         }
-        running.insert(key)
+        inFlight.insert(key)
         group.addTask { (key, try await store(key, value, in: cluster)) }
       }
-      for try await done in group { didStore(done.change) }
+      for try await result in group { didStore(result.change) }
     }
   }
 
@@ -216,9 +217,9 @@ enum ImportCommand {
     _ value: [UInt8],
     in cluster: Cluster
   ) async throws -> Change {
-    let found = try await cluster.get(key)
-    guard found?.value != value else { return .equal }
+    let existing = try await cluster.get(key)
+    guard existing?.value != value else { return .unchanged }
     try await cluster.put(key, value)
-    return found == nil ? .new : .changed
+    return existing == nil ? .new : .changed
   }
 }

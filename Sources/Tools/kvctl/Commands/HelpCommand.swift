@@ -3,7 +3,7 @@ import RoostBase
 
 /// Implements `kvctl help` and `kvctl version`.
 enum HelpCommand {
-  /// What somebody sees who types `kvctl` alone.
+  /// The text printed when kvctl is run without arguments.
   static let overview = """
       kvctl put orders/17 paid          write a key         get rm incr edit
       kvctl ls orders/                  list keys           tree
@@ -19,7 +19,7 @@ enum HelpCommand {
   static let command = CLICommand(
     name: "help",
     summary: "Show help for a command",
-    words: [.one([])],
+    argumentKinds: [.oneOf([])],
     help: """
       usage: kvctl help [COMMAND]
 
@@ -28,14 +28,14 @@ enum HelpCommand {
     usesCluster: false,
     ignoresUnknownOptions: true,
     run: { (arguments) async throws(UsageError) in
-      guard arguments.hasWord else {
-        Output.line(all)
+      guard arguments.hasPositional else {
+        Output.line(fullHelp)
         return ExitCode.success
       }
       let name = try arguments.next("COMMAND")
       guard let command = CLICommand.named(name) else {
-        let near = CLICommand.nearest(to: name).map { "kvctl help \($0)" }
-        throw UsageError("unknown command '\(name)'", hint: near ?? "kvctl help")
+        let suggestion = CLICommand.nearest(to: name).map { "kvctl help \($0)" }
+        throw UsageError("unknown command '\(name)'", hint: suggestion ?? "kvctl help")
       }
       Output.line(command.helpPage)
       return ExitCode.success
@@ -58,8 +58,8 @@ enum HelpCommand {
     }
   )
 
-  /// Every command, the options that all know, and the exit codes.
-  static var all: String {
+  /// The full help page, which lists all commands, the common options, and the exit codes.
+  static var fullHelp: String {
     let groups = CLICommand.groups.map { title, commands in
       Help.section(
         title,

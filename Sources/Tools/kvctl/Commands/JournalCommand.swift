@@ -2,12 +2,12 @@ import RoostCLI
 import RoostDisk
 import RoostPlatform
 
-/// Implements `kvctl journal`: a data directory as a start would find it, without a server and without changing it.
+/// Implements `kvctl journal`, which inspects a data directory offline without modifying it.
 enum JournalCommand {
   static let command = CLICommand(
     name: "journal",
     summary: "Inspect a stopped node's data directory",
-    words: [.one(["check", "dump"]), .file],
+    argumentKinds: [.oneOf(["check", "dump"]), .file],
     help: """
       usage: kvctl journal check PATH
              kvctl journal dump PATH
@@ -36,11 +36,11 @@ enum JournalCommand {
     case "dump":
       return exitCode(of: directory.dump(line: { Output.line($0) }, progress: reportProgress))
     default:
-      throw UsageError("journal knows check and dump, not \(action)", hint: "kvctl help journal")
+      throw UsageError("unknown subcommand 'journal \(action)'", hint: "kvctl help journal")
     }
   }
 
-  /// For somebody who waits at a terminal; standard error, so that the report can be piped.
+  /// Prints progress to standard error so that the report can be piped.
   private static func reportProgress(_ file: String) { Process.printError("reading \(file)") }
 
   private static func exitCode(of verdict: DataDirectory.Verdict) -> Int32 {

@@ -11,7 +11,7 @@ enum PutCommand {
     name: "put",
     aliases: ["set"],
     summary: "Set a key's value",
-    words: [.key, .file],
+    argumentKinds: [.key, .file],
     help: """
       usage: kvctl put KEY VALUE [OPTIONS]
 
@@ -28,19 +28,19 @@ enum PutCommand {
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    let write = try WriteFlags(&arguments, isRemoval: false)
+    let flags = try WriteFlags(&arguments, isRemoval: false)
     let key = try arguments.nextBytes("KEY")
-    let word = try arguments.nextBytes("VALUE")
+    let argument = try arguments.nextBytes("VALUE")
     try arguments.finish()
-    let value = try InputValue.read(word)
+    let value = try InputValue.read(argument)
     return await target.run { (cluster) async throws in
       do {
-        let result = try await cluster.put(key, value, write.options)
+        let result = try await cluster.put(key, value, flags.options)
         printResult(result, target.format)
         return ExitCode.success
       } catch let error as ClientError where error.code == .conditionFailed {
-        try await write.reportFailedCondition(of: key, cluster)
-        return ExitCode.no
+        try await flags.reportFailedCondition(of: key, cluster)
+        return ExitCode.checkFailed
       }
     }
   }
@@ -72,7 +72,7 @@ enum GetCommand {
   static let command = CLICommand(
     name: "get",
     summary: "Read a key or a range of keys",
-    words: [.key],
+    argumentKinds: [.key],
     help: """
       usage: kvctl get KEY [OPTIONS]
              kvctl get -r PREFIX [OPTIONS]
@@ -94,14 +94,14 @@ enum GetCommand {
     run: run
   )
 
-  /// How new what is read must be.
+  /// Parses the read consistency from `--local` and `--max-age`.
   static func consistency(_ arguments: inout Arguments) throws(UsageError) -> ReadConsistency {
-    let age = try arguments.time(of: "max-age")
+    let maxAge = try arguments.time(of: "max-age")
     guard arguments.flag("local") else {
-      guard age == nil else { throw UsageError("--max-age goes with --local") }
+      guard maxAge == nil else { throw UsageError("--max-age requires --local") }
       return .linearizable
     }
-    return age.map { .recent(within: $0) } ?? .local
+    return maxAge.map { .recent(within: $0) } ?? .local
   }
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
@@ -112,18 +112,18 @@ enum GetCommand {
     let key = try arguments.nextBytes("KEY")
     try arguments.finish()
     return await target.run { (cluster) async throws in
-      guard let found = try await cluster.get(key, consistency, at: revision) else {
-        Diagnostic.note("there is no key \(Escaping.field(key))")
+      guard let entry = try await cluster.get(key, consistency, at: revision) else {
+        Diagnostic.note("key not found: \(Escaping.field(key))")
         return ExitCode.notFound
       }
       switch target.format {
-      case .json, .jsonl: Output.line(found.wire.json)
+      case .json, .jsonl: Output.line(entry.wire.json)
       case .name: Output.line(Escaping.field(key))
       case .table, .tsv:
         if Process.outputIsTerminal {
-          Output.line(Escaping.printable(found.value))
+          Output.line(Escaping.printable(entry.value))
         } else {
-          Output.write(found.value)
+          Output.write(entry.value)
         }
       }
       return ExitCode.success
@@ -131,7 +131,7 @@ enum GetCommand {
   }
 }
 
-/// Implements `kvctl get -r`: many keys, page after page, all as they were at one revision.
+/// Implements `kvctl get -r`, which pages through a key range at a single revision.
 enum KeyRangeQuery {
   static func run(
     _ arguments: inout Arguments,
@@ -149,29 +149,31 @@ enum KeyRangeQuery {
     let prefix = arguments.nextIfAny() ?? []
     try arguments.finish()
     let keys = range(prefix, from: from, to: to)
-    return await target.run(isShort: false) { [query] (cluster) async throws in
+    return await target.run(reportsDelay: false) { [query] (cluster) async throws in
       if onlyCount {
         Output.line(try await cluster.count(keys, query.consistency))
         return ExitCode.success
       }
       var rows = Rows(["KEY", "VALUE"], target.format)
-      var read: UInt64 = 0
+      var readRevision: UInt64 = 0
       try await cluster.forEachPage(of: keys, query) { entries, revision in
-        read = revision
+        readRevision = revision
         for entry in entries {
           rows.add([.bytes(entry.key.bytes), .bytes(entry.value)], entry.wire.json)
         }
       }
-      rows.finish("keys", [.init("revision", .number(read))])
+      rows.finish("keys", [.init("revision", .number(readRevision))])
       return ExitCode.success
     }
   }
 
-  /// The keys that begin with a prefix, and lie between two others.
+  /// Returns the intersection of a prefix and the half-open range `from..<to`.
   static func range(_ prefix: [UInt8], from: [UInt8]?, to: [UInt8]?) -> Keys {
-    let all = KeyRange(prefix: prefix)
-    let start = from.map { $0.lexicographicallyPrecedes(all.start) ? all.start : $0 } ?? all.start
-    let ends = [to, all.end].compactMap(\.self)
+    let prefixRange = KeyRange(prefix: prefix)
+    let start =
+      from.map { $0.lexicographicallyPrecedes(prefixRange.start) ? prefixRange.start : $0 }
+      ?? prefixRange.start
+    let ends = [to, prefixRange.end].compactMap(\.self)
     let end = ends.min { $0.lexicographicallyPrecedes($1) }
     return .range(from: Key(bytes: start), to: end.map { Key(bytes: $0) })
   }
@@ -179,14 +181,16 @@ enum KeyRangeQuery {
 
 /// Implements `kvctl rm`.
 enum RemoveCommand {
-  /// How many keys one step removes under a lock; without one all go in a single step.
-  private static let guardedStep = 500
+  /// The number of keys deleted per request with `--lock`.
+  ///
+  /// Without a lock, a single request deletes the entire prefix.
+  private static let fencedBatchSize = 500
 
   static let command = CLICommand(
     name: "rm",
     aliases: ["del"],
     summary: "Delete a key or a prefix",
-    words: [.key],
+    argumentKinds: [.key],
     help: """
       usage: kvctl rm KEY [OPTIONS]
              kvctl rm -r PREFIX [-y]
@@ -204,107 +208,110 @@ enum RemoveCommand {
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
     let isPrefix = arguments.flag("prefix")
-    let isSure = arguments.flag("yes")
-    let write = try WriteFlags(&arguments, isRemoval: true)
+    let assumeYes = arguments.flag("yes")
+    let flags = try WriteFlags(&arguments, isRemoval: true)
     let key = try arguments.nextBytes("KEY")
     try arguments.finish()
-    guard isPrefix else { return await removeOne(key, write, target) }
-    guard write.options.condition == nil, !write.options.wantsPrevious else {
-      throw UsageError("conditions and --previous are about one key", hint: "kvctl help txn")
+    guard isPrefix else { return await removeOne(key, flags, target) }
+    guard flags.options.condition == nil, !flags.options.wantsPrevious else {
+      throw UsageError("conditions and --previous cannot be used with -r", hint: "kvctl help txn")
     }
     let count = await CountResult.count(.prefix(Key(bytes: key)), target)
     guard case .count(let count) = count else { return count.exitCode }
     guard count > 0 else {
-      Diagnostic.note("no key begins with \(Escaping.field(key))")
+      Diagnostic.note("no keys with prefix \(Escaping.field(key))")
       return ExitCode.notFound
     }
-    let what = key.isEmpty ? "all \(HumanFormat.count(UInt64(count))) keys" : described(count, key)
-    let question = "Delete \(what) in \(target.title)?"
-    guard try ConfirmationPrompt.confirm(question, assumeYes: isSure) else { return ExitCode.no }
-    return await removeAll(key, count, write, target)
+    let selection =
+      key.isEmpty ? "all \(HumanFormat.count(UInt64(count))) keys" : describeSelection(count, key)
+    let prompt = "Delete \(selection) in \(target.displayName)?"
+    guard try ConfirmationPrompt.confirm(prompt, assumeYes: assumeYes) else {
+      return ExitCode.checkFailed
+    }
+    return await removeAll(key, count, flags, target)
   }
 
-  private static func described(_ count: Int, _ prefix: [UInt8]) -> String {
-    let begin = Escaping.field(prefix)
+  private static func describeSelection(_ count: Int, _ prefix: [UInt8]) -> String {
+    let prefixText = Escaping.field(prefix)
     return count == 1
-      ? "the key that begins with \(begin)"
-      : "\(HumanFormat.count(UInt64(count))) keys that begin with \(begin)"
+      ? "1 key with prefix \(prefixText)"
+      : "\(HumanFormat.count(UInt64(count))) keys with prefix \(prefixText)"
   }
 
   private static func removeOne(
     _ key: [UInt8],
-    _ write: WriteFlags,
+    _ flags: WriteFlags,
     _ target: Target
   ) async -> Int32 {
     await target.run { (cluster) async throws in
-      let removed: RemovalResult
+      let result: RemovalResult
       do {
-        removed = try await cluster.delete(key, write.options)
+        result = try await cluster.delete(key, flags.options)
       } catch let error as ClientError where error.code == .conditionFailed {
-        try await write.reportFailedCondition(of: key, cluster)
-        return ExitCode.no
+        try await flags.reportFailedCondition(of: key, cluster)
+        return ExitCode.checkFailed
       }
-      guard removed.count > 0 else {
-        Diagnostic.note("there is no key \(Escaping.field(key))")
+      guard result.count > 0 else {
+        Diagnostic.note("key not found: \(Escaping.field(key))")
         return ExitCode.notFound
       }
-      printResult(removed, target.format)
+      printResult(result, target.format)
       return ExitCode.success
     }
   }
 
-  private static func printResult(_ removed: RemovalResult, _ format: Format) {
+  private static func printResult(_ result: RemovalResult, _ format: Format) {
     switch format {
     case .json, .jsonl:
       Output.line(
         JSON.members(
-          ("revision", .number(removed.revision)),
-          ("deleted", .number(removed.count)),
-          ("previous", removed.previous.first.map(\.wire.json))
+          ("revision", .number(result.revision)),
+          ("deleted", .number(result.count)),
+          ("previous", result.previous.first.map(\.wire.json))
         )
       )
-    case .name: Output.line(removed.revision)
+    case .name: Output.line(result.revision)
     case .table, .tsv:
-      let revision = Field.number(removed.revision)
+      let revision = Field.number(result.revision)
       Output.line("revision \(format == .table ? revision.displayText : revision.rawText)")
-      for value in removed.previous { Output.line("previous \(Escaping.field(value.value))") }
+      for value in result.previous { Output.line("previous \(Escaping.field(value.value))") }
     }
   }
 
   private static func removeAll(
     _ prefix: [UInt8],
     _ count: Int,
-    _ write: WriteFlags,
+    _ flags: WriteFlags,
     _ target: Target
   ) async -> Int32 {
-    await target.run(isShort: false) { (cluster) async throws in
+    await target.run(reportsDelay: false) { (cluster) async throws in
       var progress = ProgressMeter("keys", of: count)
       defer { progress.clear() }
-      var last: RemovalResult
+      var batch: RemovalResult
       repeat {
-        last = try await cluster.deleteRange(
+        batch = try await cluster.deleteRange(
           .prefix(Key(bytes: prefix)),
-          limit: write.options.guardedBy == nil ? nil : guardedStep,
-          guardedBy: write.options.guardedBy
+          limit: flags.options.guardedBy == nil ? nil : fencedBatchSize,
+          guardedBy: flags.options.guardedBy
         )
-        progress.add(last.count)
-      } while last.hasMore
+        progress.add(batch.count)
+      } while batch.hasMore
       progress.clear()
-      let gone = UInt64(progress.count)
+      let deletedCount = UInt64(progress.count)
       guard !target.format.isJSON else {
         Output.line(
-          JSON.members(("revision", .number(last.revision)), ("deleted", .number(gone)))
+          JSON.members(("revision", .number(batch.revision)), ("deleted", .number(deletedCount)))
         )
         return ExitCode.success
       }
-      let keys = gone == 1 ? "1 key" : "\(HumanFormat.count(gone)) keys"
-      Process.printError("\(keys) deleted, revision \(HumanFormat.count(last.revision))")
+      let keys = deletedCount == 1 ? "1 key" : "\(HumanFormat.count(deletedCount)) keys"
+      Process.printError("\(keys) deleted, revision \(HumanFormat.count(batch.revision))")
       return ExitCode.success
     }
   }
 }
 
-/// How many keys there are, or the exit code of a question that failed.
+/// A key count, or the exit code if the query failed.
 enum CountResult {
   case count(Int)
   case failed(Int32)
@@ -328,7 +335,7 @@ enum IncrementCommand {
   static let command = CLICommand(
     name: "incr",
     summary: "Increment a counter",
-    words: [.key],
+    argumentKinds: [.key],
     help: """
       usage: kvctl incr KEY [N]
 
@@ -344,20 +351,23 @@ enum IncrementCommand {
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
     let key = try arguments.nextBytes("KEY")
-    let text = arguments.hasWord ? try arguments.next("N") : "1"
+    let text = arguments.hasPositional ? try arguments.next("N") : "1"
     try arguments.finish()
-    guard let number = Int(text.filter { $0 != "," }) else {
-      throw UsageError("N is a number, not '\(text)'", hint: "kvctl incr KEY 5")
+    guard let delta = Int(text.filter { $0 != "," }) else {
+      throw UsageError(
+        "invalid value '\(text)' for N: expected an integer",
+        hint: "kvctl incr KEY 5"
+      )
     }
     return await target.run { (cluster) async throws in
       var request = TransactionRequest()
-      request.add(number, to: Key(bytes: key))
+      request.add(delta, to: Key(bytes: key))
       let result = try await cluster.perform(request)
-      guard case .written(let written) = result.steps.first, let sum = written.number else {
-        throw ClientError(.incompatible, "the cluster did not say what the sum is")
+      guard case .written(let writeResult) = result.steps.first, let sum = writeResult.number else {
+        throw ClientError(.incompatible, "increment response is missing the new value")
       }
       if target.format.isJSON {
-        PutCommand.printResult(written, target.format)
+        PutCommand.printResult(writeResult, target.format)
       } else {
         Output.line(sum)
       }

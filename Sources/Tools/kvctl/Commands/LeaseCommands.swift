@@ -9,7 +9,7 @@ enum LeasesCommand {
   static let command = CLICommand(
     name: "leases",
     summary: "List leases",
-    words: [.lease],
+    argumentKinds: [.lease],
     help: """
       usage: kvctl leases [ID]
 
@@ -21,16 +21,16 @@ enum LeasesCommand {
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    let id = arguments.hasWord ? try arguments.nextNumber("ID") : nil
+    let id = arguments.hasPositional ? try arguments.nextNumber("ID") : nil
     try arguments.finish()
     return await target.run { (cluster) async throws in
       if let id { return try await show(id, cluster, target.format) }
-      var rows = Rows(["LEASE", "LIVES", "LEFT", "KEYS"], target.format)
-      var last: UInt64 = 0
-      while case .leases(let page) = try await cluster.inspect(.leases(after: last, limit: 250)),
-        let end = page.last
+      var rows = Rows(["LEASE", "TTL", "REMAINING", "KEYS"], target.format)
+      var cursor: UInt64 = 0
+      while case .leases(let page) = try await cluster.inspect(.leases(after: cursor, limit: 250)),
+        let lastLease = page.last
       {
-        last = end.id
+        cursor = lastLease.id
         for lease in page {
           rows.add(
             [
@@ -42,7 +42,7 @@ enum LeasesCommand {
         }
       }
       rows.finish("leases")
-      if rows.count == 0, target.format == .table { Diagnostic.note("there are no leases") }
+      if rows.count == 0, target.format == .table { Diagnostic.note("no leases") }
       return ExitCode.success
     }
   }
@@ -54,7 +54,7 @@ enum LeasesCommand {
   ) async throws -> Int32 {
     do {
       guard case .lease(let lease, let keys) = try await cluster.inspect(.lease(id, limit: 250))
-      else { throw ClientError(.incompatible, "the answer does not fit the question") }
+      else { throw ClientError(.incompatible, "unexpected response to lease query") }
       guard format != .json else {
         Output.line(JSONReport.describe(lease, keys))
         return ExitCode.success
@@ -62,9 +62,9 @@ enum LeasesCommand {
       var rows = Rows(["KEY"], format)
       for key in keys { rows.add([.bytes(key)], JSON(bytes: key)) }
       rows.finish("keys")
-      let left = HumanFormat.time(lease.remaining * 1_000_000)
+      let remaining = HumanFormat.time(lease.remaining * 1_000_000)
       Diagnostic.note(
-        "lease \(id) ends in \(left), and with it \(ExportCommand.keysText(Int(clamping: lease.keyCount)))"
+        "lease \(id) expires in \(remaining) and has \(ExportCommand.formatKeyCount(Int(clamping: lease.keyCount)))"
       )
       return ExitCode.success
     } catch let error as ClientError where error.code == .leaseNotFound {
@@ -78,7 +78,7 @@ enum LeaseCommand {
   static let command = CLICommand(
     name: "lease",
     summary: "Grant, renew, keep alive, or revoke a lease",
-    words: [.one(["grant", "renew", "keep", "revoke"]), .lease],
+    argumentKinds: [.oneOf(["grant", "renew", "keep", "revoke"]), .lease],
     help: """
       usage: kvctl lease grant DURATION   Create a lease and print its ID
              kvctl lease renew ID ...     Renew leases once
@@ -92,7 +92,7 @@ enum LeaseCommand {
   )
 
   static func reportExpired(_ id: UInt64) -> Int32 {
-    Diagnostic.note("lease \(id) has ended, or never was")
+    Diagnostic.note("lease \(id) not found or expired")
     return ExitCode.notFound
   }
 
@@ -100,29 +100,29 @@ enum LeaseCommand {
     let target = try Target(&arguments)
     let action = try arguments.next("grant, renew, keep or revoke")
     if action == "grant" {
-      let time = try arguments.nextValue("DURATION")
+      let duration = try arguments.nextValue("DURATION")
         .duration(in: Option.Kind.timeRange, defaultUnit: "s")
       try arguments.finish()
       return await target.run { (cluster) async throws in
-        let lease = try await cluster.admin.grantLease(time)
+        let lease = try await cluster.admin.grantLease(duration)
         guard target.format.isJSON else {
           Output.line(lease.id)
           return ExitCode.success
         }
         let ttl = JSON.seconds(lease.lifetime.wholeNanoseconds)
-        Output.line(JSON.members(("lease", .text("\(lease.id)")), ("ttl", ttl)))
+        Output.line(JSON.members(("lease", .string("\(lease.id)")), ("ttl", ttl)))
         return ExitCode.success
       }
     }
     guard ["renew", "keep", "revoke"].contains(action) else {
-      throw UsageError("there is no kvctl lease \(action)", hint: "kvctl help lease")
+      throw UsageError("unknown subcommand 'lease \(action)'", hint: "kvctl help lease")
     }
     var ids = [try arguments.nextNumber("ID")]
-    while action == "renew", arguments.hasWord {
+    while action == "renew", arguments.hasPositional {
       ids.append(try arguments.nextNumber("ID"))
     }
     try arguments.finish()
-    return await target.run(isShort: action != "keep") { [ids] (cluster) async throws in
+    return await target.run(reportsDelay: action != "keep") { [ids] (cluster) async throws in
       switch action {
       case "renew": try await renew(ids, cluster)
       case "keep": try await keepAlive(ids[0], cluster)
@@ -132,9 +132,9 @@ enum LeaseCommand {
   }
 
   private static func renew(_ ids: [UInt64], _ cluster: Cluster) async throws -> Int32 {
-    let lives = try await cluster.admin.renew(ids)
+    let results = try await cluster.admin.renew(ids)
     var code = ExitCode.success
-    for (id, lives) in zip(ids, lives) where !lives { code = reportExpired(id) }
+    for (id, wasRenewed) in zip(ids, results) where !wasRenewed { code = reportExpired(id) }
     return code
   }
 
@@ -143,8 +143,9 @@ enum LeaseCommand {
       return reportExpired(id)
     }
     await cluster.admin.keepAlive(report.lease)
-    Diagnostic.note("keeping lease \(id) alive; Ctrl-C ends it")
-    return await cluster.admin.end(of: report.lease) ? reportExpired(id) : ExitCode.success
+    Diagnostic.note("keeping lease \(id) alive; press Ctrl-C to stop")
+    return await cluster.admin.waitForExpiration(of: report.lease)
+      ? reportExpired(id) : ExitCode.success
   }
 
   private static func revoke(_ id: UInt64, _ cluster: Cluster) async throws -> Int32 {

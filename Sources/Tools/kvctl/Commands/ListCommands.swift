@@ -10,7 +10,7 @@ enum ListCommand {
     name: "ls",
     aliases: ["list"],
     summary: "List keys one level at a time",
-    words: [.key],
+    argumentKinds: [.key],
     help: """
       usage: kvctl ls [PREFIX] [OPTIONS]
 
@@ -27,15 +27,15 @@ enum ListCommand {
     let prefix = arguments.nextIfAny() ?? []
     try arguments.finish()
     return await target.run { (cluster) async throws in
-      let folder = try await KeyFolder(below: prefix, in: cluster, consistency)
+      let listing = try await PrefixListing(below: prefix, in: cluster, consistency)
       guard target.format != .json else {
-        Output.line(json(folder))
+        Output.line(json(listing))
         return ExitCode.success
       }
       var rows = Rows(["NAME", "KEYS", "SIZE", "REVISION"], target.format)
-      for item in folder.items {
+      for item in listing.items {
         switch item {
-        case .folder(let prefix, let count):
+        case .directory(let prefix, let count):
           rows.add([.bytes(prefix), .number(UInt64(count)), .none, .none], describe(item))
         case .key(let entry):
           let size = Field.size(UInt64(entry.value.count))
@@ -46,31 +46,32 @@ enum ListCommand {
         }
       }
       rows.finish("keys")
-      if folder.items.isEmpty, target.format == .table {
+      if listing.items.isEmpty, target.format == .table {
         Diagnostic.note(
-          prefix.isEmpty ? "there are no keys yet" : "no key begins with \(Escaping.field(prefix))"
+          prefix.isEmpty ? "no keys" : "no keys with prefix \(Escaping.field(prefix))"
         )
       }
       return ExitCode.success
     }
   }
 
-  private static func describe(_ item: KeyFolder.Item) -> JSON {
+  private static func describe(_ item: PrefixListing.Item) -> JSON {
     switch item {
     case .key(let entry): entry.wire.describe(withValue: false)
-    case .folder(let prefix, let count):
+    case .directory(let prefix, let count):
       .members(("prefix", JSON(bytes: prefix)), ("count", .number(count)))
     }
   }
 
-  private static func json(_ folder: KeyFolder) -> JSON {
-    func list(_ isFolder: Bool) -> JSON {
-      .list(
-        folder.items.filter { if case .folder = $0 { isFolder } else { !isFolder } }.map(describe)
+  private static func json(_ listing: PrefixListing) -> JSON {
+    func list(_ wantsPrefixes: Bool) -> JSON {
+      .array(
+        listing.items.filter { if case .directory = $0 { wantsPrefixes } else { !wantsPrefixes } }
+          .map(describe)
       )
     }
     return .members(
-      ("revision", .number(folder.revision)),
+      ("revision", .number(listing.revision)),
       ("prefixes", list(true)),
       ("keys", list(false))
     )
@@ -79,13 +80,13 @@ enum ListCommand {
 
 /// Implements `kvctl tree`.
 enum TreeCommand {
-  /// Folders that are shown within each one.
-  private static let limit = 8
+  /// The maximum number of entries shown under each prefix.
+  private static let maxChildren = 8
 
   static let command = CLICommand(
     name: "tree",
     summary: "Summarize the key hierarchy",
-    words: [.key],
+    argumentKinds: [.key],
     help: """
       usage: kvctl tree [PREFIX]
 
@@ -108,21 +109,21 @@ enum TreeCommand {
     return await target.run { (cluster) async throws in
       var lines: [Line] = []
       try await add(below: prefix, 0, to: &lines, cluster)
-      let most = lines.map(\.count).max() ?? 1
+      let maxCount = lines.map(\.count).max() ?? 1
       let names = lines.map { line in
         String(repeating: "  ", count: line.depth) + Escaping.field(line.prefix)
       }
       let width = names.map(\.count).max() ?? 0
       let counts = lines.map { HumanFormat.count(UInt64($0.count)) }
       let countWidth = counts.map(\.count).max() ?? 0
-      for (place, line) in lines.enumerated() {
+      for (index, line) in lines.enumerated() {
         guard target.format == .table else {
           printLine(line, target.format)
           continue
         }
-        let name = names[place] + String(repeating: " ", count: width - names[place].count)
-        let count = String(repeating: " ", count: countWidth - counts[place].count) + counts[place]
-        let length = max(1, Int((Double(line.count) / Double(most) * 24).rounded()))
+        let name = names[index] + String(repeating: " ", count: width - names[index].count)
+        let count = String(repeating: " ", count: countWidth - counts[index].count) + counts[index]
+        let length = max(1, Int((Double(line.count) / Double(maxCount) * 24).rounded()))
         let bar = String(repeating: Process.supportsUTF8 ? "━" : "=", count: length)
         Output.line("\(name)  \(count) \(line.count == 1 ? "key " : "keys")  \(bar)")
       }
@@ -147,22 +148,24 @@ enum TreeCommand {
     to lines: inout [Line],
     _ cluster: Cluster
   ) async throws {
-    let folder = try await KeyFolder(below: prefix, in: cluster)
-    let items = folder.items.map { item in
+    let listing = try await PrefixListing(below: prefix, in: cluster)
+    let items = listing.items.map { item in
       switch item {
       case .key(let entry): Line(depth: depth, prefix: entry.key.bytes, count: 1)
-      case .folder(let prefix, let count): Line(depth: depth, prefix: prefix, count: count)
+      case .directory(let prefix, let count): Line(depth: depth, prefix: prefix, count: count)
       }
     }
-    let fullest = items.enumerated().sorted {
+    let largestFirst = items.enumerated().sorted {
       ($1.element.count, $0.offset) < ($0.element.count, $1.offset)
     }
-    for (_, line) in fullest.prefix(limit) {
+    for (_, line) in largestFirst.prefix(maxChildren) {
       lines.append(line)
       if depth == 0, line.count > 1 { try await add(below: line.prefix, 1, to: &lines, cluster) }
     }
-    if fullest.count > limit, depth == 0 {
-      Diagnostic.note("and \(HumanFormat.count(UInt64(fullest.count - limit))) more: kvctl ls")
+    if largestFirst.count > maxChildren, depth == 0 {
+      Diagnostic.note(
+        "and \(HumanFormat.count(UInt64(largestFirst.count - maxChildren))) more; see kvctl ls"
+      )
     }
   }
 }

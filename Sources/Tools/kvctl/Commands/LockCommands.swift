@@ -3,12 +3,12 @@ import RoostClient
 import RoostReports
 import RoostWire
 
-/// Implements `kvctl lock`; ``LockHolder`` does the work.
+/// Defines `kvctl lock`, which ``LockHolder`` implements.
 enum LockCommand {
   static let command = CLICommand(
     name: "lock",
     summary: "Run a command while holding a lock",
-    words: [.lock],
+    argumentKinds: [.lock],
     help: """
       usage: kvctl lock NAME[,NAME...] [OPTIONS] -- COMMAND ...
 
@@ -49,7 +49,7 @@ enum LockCommand {
       let target = try Target(&arguments)
       guard let command = arguments.takeCommand() else {
         let name = arguments.nextIfAny().map { Output.shellQuoted($0) } ?? "NAME"
-        throw UsageError("lock needs a command to run", hint: "kvctl lock \(name) -- COMMAND")
+        throw UsageError("missing command to run", hint: "kvctl lock \(name) -- COMMAND")
       }
       return try await LockHolder.run(&arguments, target, command)
     }
@@ -58,12 +58,12 @@ enum LockCommand {
 
 /// Implements `kvctl locks`.
 enum LocksCommand {
-  private static let claimLimit: UInt32 = 100
+  private static let maxQueueEntries: UInt32 = 100
 
   static let command = CLICommand(
     name: "locks",
     summary: "List lock holders and waiters",
-    words: [.lock],
+    argumentKinds: [.lock],
     help: """
       usage: kvctl locks [NAME]
 
@@ -83,35 +83,35 @@ enum LocksCommand {
     }
   }
 
-  static func lock(_ name: [UInt8], _ cluster: Cluster) async throws -> LockInfo {
-    let answer = try await cluster.inspect(.lock(name, limit: claimLimit))
-    guard case .lock(let lock) = answer else {
-      throw ClientError(.incompatible, "the answer does not fit the question")
+  static func fetchLock(_ name: [UInt8], _ cluster: Cluster) async throws -> LockInfo {
+    let response = try await cluster.inspect(.lock(name, limit: maxQueueEntries))
+    guard case .lock(let lock) = response else {
+      throw ClientError(.incompatible, "unexpected response to lock query")
     }
     return lock
   }
 
   private static func list(_ cluster: Cluster, _ format: Format) async throws -> Int32 {
-    var rows = Rows(["LOCK", "HELD BY", "FOR", "WAITING", "LONGEST", "NEXT"], format)
-    var (held, waiting) = (0, 0)
+    var rows = Rows(["LOCK", "HOLDER", "AGE", "WAITERS", "MAX WAIT", "NEXT"], format)
+    var (heldCount, waiterCount) = (0, 0)
     var start: [UInt8] = []
     while case .locks(let page) = try await cluster.inspect(.locks(from: start, limit: 250)),
       let last = page.last
     {
-      // The name behind the last one is that with one more byte.
+      // Appending a zero byte gives the next possible name.
       start = last.name + [0]
       for summary in page {
-        let lock = try await lock(summary.name, cluster)
-        held += lock.holderCount > 0 ? 1 : 0
-        waiting += Int(clamping: lock.waiterCount)
+        let lock = try await fetchLock(summary.name, cluster)
+        heldCount += lock.holderCount > 0 ? 1 : 0
+        waiterCount += Int(clamping: lock.waiterCount)
         rows.add(describe(summary.name, lock), JSONReport.describe(summary.name, lock))
       }
     }
     if format == .table {
       Output.line(
-        held + waiting == 0
-          ? "No lock is held."
-          : "\(held) \(held == 1 ? "lock" : "locks") held, \(waiting) waiting.\n"
+        heldCount + waiterCount == 0
+          ? "No locks held."
+          : "\(heldCount) \(heldCount == 1 ? "lock" : "locks") held, \(waiterCount) waiting.\n"
       )
     }
     rows.finish("locks")
@@ -119,12 +119,12 @@ enum LocksCommand {
   }
 
   private static func describe(_ name: [UInt8], _ lock: LockInfo) -> [Field] {
-    let more = lock.holderCount > 1 ? " and \(lock.holderCount - 1) more" : ""
-    let holder = lock.holders.first.map { Escaping.field($0.label) + more } ?? "nobody"
-    let longest = lock.waiters.map(\.age).max()
+    let suffix = lock.holderCount > 1 ? " and \(lock.holderCount - 1) more" : ""
+    let holder = lock.holders.first.map { Escaping.field($0.label) + suffix } ?? "nobody"
+    let longestWait = lock.waiters.map(\.age).max()
     return [
       .bytes(name), .text(holder), lock.holders.first.map { .milliseconds($0.age) } ?? .none,
-      .number(lock.waiterCount), longest.map { .milliseconds($0) } ?? .none,
+      .number(lock.waiterCount), longestWait.map { .milliseconds($0) } ?? .none,
       lock.waiters.first.map { .bytes($0.label) } ?? .none,
     ]
   }
@@ -134,31 +134,31 @@ enum LocksCommand {
     _ cluster: Cluster,
     _ format: Format
   ) async throws -> Int32 {
-    let lock = try await lock(name, cluster)
+    let lock = try await fetchLock(name, cluster)
     guard format != .json else {
       Output.line(JSONReport.describe(name, lock))
       return lock.holderCount + lock.waiterCount > 0 ? ExitCode.success : ExitCode.notFound
     }
-    var rows = Rows(["STATE", "WHO", "FOR", "TOKEN", "MODE", "SESSION"], format)
-    for claim in lock.holders + lock.waiters {
+    var rows = Rows(["STATE", "CLIENT", "AGE", "TOKEN", "MODE", "SESSION"], format)
+    for entry in lock.holders + lock.waiters {
       rows.add(
         [
-          .text(claim.token == 0 ? "waits" : "holds"), .bytes(claim.label),
-          .milliseconds(claim.age), claim.token == 0 ? .none : .number(claim.token),
-          .text(["exclusive", "shared", "permits"][Int(min(claim.mode, 2))]),
-          .text("\(claim.session)"),
+          .text(entry.token == 0 ? "waits" : "holds"), .bytes(entry.label),
+          .milliseconds(entry.age), entry.token == 0 ? .none : .number(entry.token),
+          .text(["exclusive", "shared", "permits"][Int(min(entry.mode, 2))]),
+          .text("\(entry.session)"),
         ],
-        JSONReport.describe(claim)
+        JSONReport.describe(entry)
       )
     }
     rows.finish("claims")
-    let more = lock.waiterCount - min(lock.waiterCount, UInt64(lock.waiters.count))
-    if more > 0 { Diagnostic.note("and \(HumanFormat.count(more)) more wait") }
+    let omittedCount = lock.waiterCount - min(lock.waiterCount, UInt64(lock.waiters.count))
+    if omittedCount > 0 { Diagnostic.note("and \(HumanFormat.count(omittedCount)) more waiting") }
     if lock.remainingLockDelay > 0 {
-      Diagnostic.note("it rests for \(HumanFormat.time(lock.remainingLockDelay * 1_000_000))")
+      Diagnostic.note("lock delay ends in \(HumanFormat.time(lock.remainingLockDelay * 1_000_000))")
     }
     guard rows.count == 0 else { return ExitCode.success }
-    Diagnostic.note("nobody holds \(Escaping.field(name))")
+    Diagnostic.note("lock \(Escaping.field(name)) is not held")
     return ExitCode.notFound
   }
 }
@@ -174,7 +174,7 @@ enum UnlockCommand {
   static let command = CLICommand(
     name: "unlock",
     summary: "Forcibly release a lock",
-    words: [.lock],
+    argumentKinds: [.lock],
     help: """
       usage: kvctl unlock NAME [-y]
 
@@ -188,32 +188,36 @@ enum UnlockCommand {
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
-    let isSure = arguments.flag("yes")
+    let assumeYes = arguments.flag("yes")
     let name = try arguments.nextBytes("NAME")
     try arguments.finish()
     var lock: LockInfo?
     let code = await target.run { (cluster) async throws in
-      lock = try await LocksCommand.lock(name, cluster)
+      lock = try await LocksCommand.fetchLock(name, cluster)
       return ExitCode.success
     }
     guard let lock else { return code }
     guard let holder = lock.holders.first else {
-      Diagnostic.note("nobody holds \(Escaping.field(name))")
+      Diagnostic.note("lock \(Escaping.field(name)) is not held")
       return ExitCode.notFound
     }
-    let who = Escaping.field(holder.label)
-    let time = HumanFormat.time(holder.age * 1_000_000)
-    let question = "Take it from \(who), which has held it for \(time)?"
-    guard try ConfirmationPrompt.confirm(question, assumeYes: isSure) else { return ExitCode.no }
+    let holderLabel = Escaping.field(holder.label)
+    let holdDuration = HumanFormat.time(holder.age * 1_000_000)
+    let prompt = "Revoke the lock from \(holderLabel) (held for \(holdDuration))?"
+    guard try ConfirmationPrompt.confirm(prompt, assumeYes: assumeYes) else {
+      return ExitCode.checkFailed
+    }
     return await target.run { (cluster) async throws in
       do {
         try await cluster.admin.forceRelease(Key(bytes: name))
       } catch let error as ClientError where error.code == .lockNotHeld {
-        Diagnostic.note("nobody holds \(Escaping.field(name)) any more")
+        Diagnostic.note("lock \(Escaping.field(name)) is no longer held")
         return ExitCode.notFound
       }
       let token = HumanFormat.count(holder.token)
-      Diagnostic.note("Free. What \(who) still writes under token \(token) is refused.")
+      Diagnostic.note(
+        "Lock revoked. Writes by \(holderLabel) with fencing token \(token) will be rejected."
+      )
       return ExitCode.success
     }
   }

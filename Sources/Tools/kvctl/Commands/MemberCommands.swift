@@ -22,23 +22,24 @@ enum MembersCommand {
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
     try arguments.finish()
-    return await target.run(isShort: false) { (cluster) async throws in
-      let answer = await cluster.status()
-      guard let status = answer.status else {
-        return target.report(.unreachable(answer.failures))
+    return await target.run(reportsDelay: false) { (cluster) async throws in
+      let response = await cluster.status()
+      guard let status = response.status else {
+        return target.report(.unreachable(response.failures))
       }
       guard target.format != .json else {
         Output.line(MemberList.json(status))
         return ExitCode.success
       }
       let leader = status.leader?.node
-      var rows = Rows(["NODE", "ADDRESS", "IS", "BECOMES", "PRIORITY", "ROLE"], target.format)
+      var rows = Rows(["NODE", "ADDRESS", "TYPE", "TARGET", "PRIORITY", "ROLE"], target.format)
       for member in status.members {
-        let role = status[member.id].map { ClusterReport.word(for: $0.role) } ?? "silent"
+        let role = status[member.id].map { ClusterReport.name(for: $0.role) } ?? "silent"
         rows.add(
           [
             .text("\(member.id)"), .text(member.address),
-            .text(member.isVoter ? "voter" : "learner"), .text(MemberList.word(for: member.goal)),
+            .text(member.isVoter ? "voter" : "learner"),
+            .text(MemberList.name(for: member.targetRole)),
             .number(UInt64(member.priority)), .text(member.id == leader ? "leader" : role),
           ],
           MemberList.json(member, status)
@@ -59,7 +60,7 @@ enum MemberCommand {
   static let command = CLICommand(
     name: "member",
     summary: "Change membership or transfer leadership",
-    words: [.one(actions), .member, .other],
+    argumentKinds: [.oneOf(actions), .member, .other],
     help: """
       usage: kvctl member add ADDRESS          Add a node started with 'kvd --join'
              kvctl member remove ID            Remove a member
@@ -85,11 +86,11 @@ enum MemberCommand {
     let hasTimeout = arguments.has("timeout")
     let target = try Target(&arguments)
     let isLearner = arguments.flag("learner")
-    let isSure = arguments.flag("yes")
-    let limit = hasTimeout ? target.configuration.timeout : .seconds(60)
+    let assumeYes = arguments.flag("yes")
+    let timeout = hasTimeout ? target.configuration.timeout : .seconds(60)
     let action = try arguments.next(HumanFormat.list(actions))
     guard actions.contains(action) else {
-      throw UsageError("there is no kvctl member \(action)", hint: "kvctl help member")
+      throw UsageError("unknown subcommand 'member \(action)'", hint: "kvctl help member")
     }
     if action == "lead" { return try await transferLeadership(&arguments, target) }
     let id = action == "add" ? nil : try arguments.nextNumber("ID")
@@ -98,24 +99,26 @@ enum MemberCommand {
       ? try arguments.next("ADDRESS") : nil
     let priority = action == "priority" ? try arguments.nextNumber("N") : nil
     try arguments.finish()
-    if let priority, priority > 254 { throw UsageError("a priority is 0 to 254") }
+    if let priority, priority > 254 { throw UsageError("priority \(priority) must be 0 to 254") }
     if action == "replace", let id {
-      let question = "Node \(id) can never come back with its old disk. Go on?"
-      guard try ConfirmationPrompt.confirm(question, assumeYes: isSure) else { return ExitCode.no }
+      let prompt = "Node \(id) will be unable to rejoin with its existing data. Continue?"
+      guard try ConfirmationPrompt.confirm(prompt, assumeYes: assumeYes) else {
+        return ExitCode.checkFailed
+      }
     }
-    return await target.run(isShort: false) { (cluster) async throws in
-      let change = MemberChange(cluster, limit, target)
+    return await target.run(reportsDelay: false) { (cluster) async throws in
+      let change = MemberChange(cluster, timeout, target)
       do {
         return try await change.perform(
           action,
           id: id,
           address: address,
           priority: priority.map { UInt8($0) },
-          goal: isLearner ? .learner : .voter
+          role: isLearner ? .learner : .voter
         )
       } catch let error as ClientError where error.code == .membershipRefused {
         Diagnostic.note("\(error); nothing was changed")
-        return ExitCode.no
+        return ExitCode.checkFailed
       }
     }
   }
@@ -124,27 +127,27 @@ enum MemberCommand {
     _ arguments: inout Arguments,
     _ target: Target
   ) async throws(UsageError) -> Int32 {
-    let id = arguments.hasWord ? try arguments.nextNumber("ID") : nil
+    let id = arguments.hasPositional ? try arguments.nextNumber("ID") : nil
     try arguments.finish()
     return await target.run { (cluster) async throws in
       try await cluster.admin.transferLeadership(to: id)
       let leader = await cluster.status().status?.leader
-      if let leader { Diagnostic.note("Node \(leader.node) leads, term \(leader.term).") }
+      if let leader { Diagnostic.note("Node \(leader.node) is the leader in term \(leader.term).") }
       return ExitCode.success
     }
   }
 }
 
-/// One change of the members, from finding out who is meant to the moment when it is complete.
+/// Performs a membership change and waits for it to complete.
 private struct MemberChange {
   let cluster: Cluster
-  let limit: Duration
+  let timeout: Duration
   let format: Format
   private let configuration: ClientConfiguration
 
-  init(_ cluster: Cluster, _ limit: Duration, _ target: Target) {
+  init(_ cluster: Cluster, _ timeout: Duration, _ target: Target) {
     self.cluster = cluster
-    self.limit = limit
+    self.timeout = timeout
     format = target.format
     configuration = target.configuration
   }
@@ -154,42 +157,45 @@ private struct MemberChange {
     id: UInt64?,
     address: String?,
     priority: UInt8?,
-    goal: MembershipGoal
+    role: MembershipGoal
   ) async throws -> Int32 {
-    var present: MemberSummary?
+    var existing: MemberSummary?
     if let id {
-      let answer = await cluster.status()
-      guard let status = answer.status else { throw ClientError.unreachable(answer.failures) }
-      present = status.members.first { $0.id.rawValue == id }
-      // A replacement that is asked for again finds its work done.
-      guard present != nil || action == "replace" else {
-        Diagnostic.note("there is no member \(id)")
+      let response = await cluster.status()
+      guard let status = response.status else { throw ClientError.unreachable(response.failures) }
+      existing = status.members.first { $0.id.rawValue == id }
+      // When a replacement is retried, the old member may already have been removed.
+      guard existing != nil || action == "replace" else {
+        Diagnostic.note("member \(id) not found")
         return ExitCode.notFound
       }
     }
-    let kept: MembershipGoal = present?.goal == .learner ? .learner : .voter
+    let currentRole: MembershipGoal = existing?.targetRole == .learner ? .learner : .voter
     switch (action, id, address) {
     case ("add", _, let address?):
-      let new = try await newMember(at: address, goal)
-      try await change([new.wish], new.id)
-      printResult(new.id, "Node \(new.id) has everything\(goal == .voter ? " and votes" : "").")
+      let member = try await resolveMember(at: address, role)
+      try await apply([member.update], member.id)
+      printResult(
+        member.id,
+        "Node \(member.id) has joined as a \(role == .voter ? "voter" : "learner")."
+      )
     case ("replace", let id?, let address?):
-      let new = try await newMember(at: address, .voter)
-      try await change([new.wish, MembershipUpdate(id, .gone)], new.id)
-      printResult(new.id, "Node \(new.id) has taken the place of node \(id).")
+      let member = try await resolveMember(at: address, .voter)
+      try await apply([member.update, MembershipUpdate(id, .gone)], member.id)
+      printResult(member.id, "Node \(member.id) has replaced node \(id).")
     case ("move", let id?, let address?):
-      let found = try await newMember(at: address, kept)
-      guard found.id == id else {
-        throw ClientError(.invalid, "at \(address) is node \(found.id), not \(id)")
+      let member = try await resolveMember(at: address, currentRole)
+      guard member.id == id else {
+        throw ClientError(.invalid, "expected node \(id) at \(address), found node \(member.id)")
       }
-      try await change([found.wish], id)
-      printResult(id, "Node \(id) lives at \(address).")
+      try await apply([member.update], id)
+      printResult(id, "Node \(id) has moved to \(address).")
     case ("priority", let id?, _):
-      try await change([MembershipUpdate(id, kept, priority: priority)], id)
-    case ("promote", let id?, _): try await change([MembershipUpdate(id, .voter)], id)
-    case ("demote", let id?, _): try await change([MembershipUpdate(id, .learner)], id)
-    case (_, let id?, _): try await change([MembershipUpdate(id, .gone)], id)
-    default: preconditionFailure("every action has its words")
+      try await apply([MembershipUpdate(id, currentRole, priority: priority)], id)
+    case ("promote", let id?, _): try await apply([MembershipUpdate(id, .voter)], id)
+    case ("demote", let id?, _): try await apply([MembershipUpdate(id, .learner)], id)
+    case (_, let id?, _): try await apply([MembershipUpdate(id, .gone)], id)
+    default: preconditionFailure("missing arguments for 'member \(action)'")
     }
     return ExitCode.success
   }
@@ -202,11 +208,11 @@ private struct MemberChange {
     }
   }
 
-  /// Makes a change, and shows at a terminal how far the new node has come.
-  private func change(_ wishes: [MembershipUpdate], _ id: UInt64) async throws {
-    let telling = Process.errorIsTerminal ? Task { await reportProgress(of: NodeID(id)) } : nil
-    defer { telling?.cancel() }
-    try await cluster.admin.change(wishes, within: limit)
+  /// Applies the updates, showing the node's catch-up progress if standard error is a terminal.
+  private func apply(_ updates: [MembershipUpdate], _ id: UInt64) async throws {
+    let progressTask = Process.errorIsTerminal ? Task { await reportProgress(of: NodeID(id)) } : nil
+    defer { progressTask?.cancel() }
+    try await cluster.admin.change(updates, within: timeout)
   }
 
   private func reportProgress(of id: NodeID) async {
@@ -216,16 +222,18 @@ private struct MemberChange {
       try? await Task.sleep(for: .milliseconds(600))
       guard let leader = await cluster.status().status?.leader, !Task.isCancelled else { continue }
       let member = leader.members.first { $0.id == id }
-      let has = HumanFormat.count(member?.matched.rawValue ?? 0)
-      line.show("node \(id) has \(has) of \(HumanFormat.count(leader.lastIndex.rawValue)) entries")
+      let replicatedCount = HumanFormat.count(member?.matchIndex.rawValue ?? 0)
+      line.show(
+        "node \(id) has \(replicatedCount) of \(HumanFormat.count(leader.lastIndex.rawValue)) entries"
+      )
     }
   }
 
-  /// Asks a server who it is.
-  private func newMember(
+  /// Queries the node at `address` for its identity and returns a membership update for it.
+  private func resolveMember(
     at address: String,
-    _ goal: MembershipGoal
-  ) async throws -> (id: UInt64, wish: MembershipUpdate) {
+    _ role: MembershipGoal
+  ) async throws -> (id: UInt64, update: MembershipUpdate) {
     var configuration = configuration
     configuration.endpoints = [address]
     configuration.failsFast = true
@@ -234,10 +242,10 @@ private struct MemberChange {
     let report = await cluster.admin.status().first
     await cluster.close()
     guard let state = report?.status else {
-      let reason = report?.failure ?? "no answer"
-      throw ClientError(.invalid, "no server answers at \(address): \(reason)")
+      let reason = report?.failure ?? "no response"
+      throw ClientError(.invalid, "cannot reach a node at \(address): \(reason)")
     }
-    let wish = MembershipUpdate(state.id, goal, address: address, incarnation: state.incarnation)
-    return (state.id, wish)
+    let update = MembershipUpdate(state.id, role, address: address, incarnation: state.incarnation)
+    return (state.id, update)
   }
 }

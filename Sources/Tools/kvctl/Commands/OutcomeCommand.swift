@@ -30,7 +30,7 @@ enum OutcomeCommand {
     return await target.run { (cluster) async throws in
       let request = RequestID(session: session, sequence: sequence)
       let outcome = try await cluster.outcome(of: request)
-      let word =
+      let outcomeName =
         switch outcome {
         case .executed: "executed"
         case .refused: "refused"
@@ -39,11 +39,11 @@ enum OutcomeCommand {
         case .forgotten: "forgotten"
         }
       if target.format.isJSON {
-        Output.line(JSON.members(("outcome", .text(word))))
+        Output.line(JSON.members(("outcome", .string(outcomeName))))
       } else {
-        Output.line(word)
+        Output.line(outcomeName)
       }
-      if case .refused(let refusal) = outcome { Diagnostic.note("\(refusal)") }
+      if case .refused(let rejection) = outcome { Diagnostic.note("\(rejection)") }
       return outcome == .forgotten ? ExitCode.unknownOutcome : ExitCode.success
     }
   }

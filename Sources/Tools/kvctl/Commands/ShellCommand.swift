@@ -1,7 +1,7 @@
 import RoostCLI
 import RoostPlatform
 
-/// Implements `kvctl shell`: the same commands without `kvctl`, one after another.
+/// Implements `kvctl shell`, an interactive prompt for kvctl commands.
 enum ShellCommand {
   private static let historyLimit = 1000
 
@@ -21,56 +21,57 @@ enum ShellCommand {
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
     try arguments.finish()
-    // What was said of the cluster here holds for every line.
-    let given = arguments.given([
+    // The shell's connection and output options apply to every command.
+    let inheritedOptions = arguments.forwardedOptions([
       "cluster", "endpoints", "timeout", "output", "tls-ca", "tls-certificate", "tls-key",
       "token-file",
     ])
     guard let terminal = LineTerminal(), Process.outputIsTerminal else {
-      return try await runLines(given)
+      return try await runLines(inheritedOptions)
     }
     Signals.ignoreInterrupts()
-    var earlier = readHistory()
+    var history = readHistory()
     while true {
-      let name = given.isEmpty ? try ClusterList.read().chosen?.name : target.name
-      var editor = LineEditor(terminal, prompt: "\(name ?? "kvctl")> ", earlier: earlier)
+      let name = inheritedOptions.isEmpty ? try ClusterList.read().current?.name : target.name
+      var editor = LineEditor(terminal, prompt: "\(name ?? "kvctl")> ", history: history)
       switch await editor.read() {
       case .end: return ExitCode.success
       case .cancelled: continue
       case .line(let line):
         guard let words = ShellWords.split(line) else {
-          Diagnostic("a quote is not closed").emit(asJSON: false)
+          Diagnostic("unterminated quote").emit(asJSON: false)
           continue
         }
         guard let first = words.first else { continue }
-        if earlier.last != line { earlier.append(line) }
-        writeHistory(earlier)
+        if history.last != line { history.append(line) }
+        writeHistory(history)
         if ["exit", "quit"].contains(first) { return ExitCode.success }
-        _ = try await perform(words, given)
+        _ = try await perform(words, inheritedOptions)
       }
     }
   }
 
-  private static func runLines(_ given: [[UInt8]]) async throws(UsageError) -> Int32 {
+  private static func runLines(_ inheritedOptions: [[UInt8]]) async throws(UsageError) -> Int32 {
     while let line = Process.readLine() {
       guard let words = ShellWords.split(line) else {
-        throw UsageError("a quote is not closed in: \(line)")
+        throw UsageError("unterminated quote in: \(line)")
       }
       guard let first = words.first, !first.hasPrefix("#") else { continue }
-      let code = try await perform(words, given)
+      let code = try await perform(words, inheritedOptions)
       guard code == ExitCode.success else { return code }
     }
     return ExitCode.success
   }
 
-  /// Runs a command as a process of its own: it may take over signals, the terminal, or end early.
+  /// Runs a command in a child process, since it may install signal handlers, take over the
+  /// terminal, or exit.
   private static func perform(
     _ words: [String],
-    _ given: [[UInt8]]
+    _ inheritedOptions: [[UInt8]]
   ) async throws(UsageError) -> Int32 {
     var words = words
     if words.first == "kvctl" { words.removeFirst() }
-    let line = [Process.program] + given + words.map { Array($0.utf8) }
+    let line = [Process.executablePath] + inheritedOptions + words.map { Array($0.utf8) }
     do throws(SystemError) {
       return await (try ChildProcess(line, inOwnGroup: false)).waitForExit()
     } catch {
@@ -78,9 +79,9 @@ enum ShellCommand {
     }
   }
 
-  // MARK: Earlier lines
+  // MARK: History
 
-  private static var historyPath: String? { ClusterList.folder.map { $0 + "/history" } }
+  private static var historyPath: String? { ClusterList.configDirectory.map { $0 + "/history" } }
 
   private static func readHistory() -> [String] {
     guard let path = historyPath,
@@ -90,10 +91,10 @@ enum ShellCommand {
   }
 
   private static func writeHistory(_ lines: [String]) {
-    guard let path = historyPath, let folder = ClusterList.folder else { return }
+    guard let path = historyPath, let directory = ClusterList.configDirectory else { return }
     let text = lines.suffix(historyLimit).joined(separator: "\n") + "\n"
-    // Without it the shell forgets, and works.
-    try? WholeFile.makeDirectory(folder)
+    // Saving the history is best effort.
+    try? WholeFile.makeDirectory(directory)
     try? WholeFile.write(Array(text.utf8), to: path)
   }
 }

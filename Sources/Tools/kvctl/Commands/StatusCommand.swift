@@ -28,18 +28,18 @@ enum StatusCommand {
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
     try arguments.finish()
-    return await target.run(isShort: false) { (cluster) async throws in
-      let answer = await cluster.status()
-      guard let status = answer.status else { return reportUnreachable(answer, target) }
+    return await target.run(reportsDelay: false) { (cluster) async throws in
+      let response = await cluster.status()
+      guard let status = response.status else { return reportUnreachable(response, target) }
       let verdict = ClusterVerdict(status)
       if target.format == .json {
         Output.line(ClusterReport(status).json)
       } else {
         if target.format == .table { printVerdict(verdict, status) }
-        printNodes(answer, status, target.format)
+        printNodes(response, status, target.format)
         if target.format == .table {
-          printContents(status)
-          if verdict.level != .fine { Diagnostic.hint(target.hint("doctor")) }
+          printTotals(status)
+          if verdict.level != .healthy { Diagnostic.hint(target.hint("doctor")) }
         }
       }
       if !status.divergentNodes.isEmpty { return ExitCode.failed }
@@ -47,12 +47,13 @@ enum StatusCommand {
     }
   }
 
-  private static func reportUnreachable(_ answer: ClusterStatusResult, _ target: Target) -> Int32 {
-    let error = ClientError.unreachable(answer.failures)
+  private static func reportUnreachable(_ response: ClusterStatusResult, _ target: Target) -> Int32
+  {
+    let error = ClientError.unreachable(response.failures)
     if target.format == .tsv {
       var rows = Rows([], target.format)
-      for failure in answer.failures {
-        let reason = failure.failure ?? "no answer"
+      for failure in response.failures {
+        let reason = failure.failure ?? "no response"
         rows.add([.text("-"), .text(failure.address), .text("down"), .text(reason)], .null)
       }
       rows.finish("nodes")
@@ -64,45 +65,50 @@ enum StatusCommand {
     let style = Style.standardOutput
     Output.line("\(style(verdict.level.color, verdict.finding)) \(verdict.outlook)")
     if let leader = status.leader {
-      let since = LocalTime.text(nanosecondsAgo: leader[.leaderNanoseconds])
-      // What the last seconds brought, not the night before.
-      let recent = status.nodes.flatMap(\.samples).filter { $0.ageMilliseconds < 5000 }
-      let writes = recent.map { UInt64($0.writes) }.reduce(0, +) / 5
-      let slowest = recent.map { UInt64($0.p99Microseconds) }.max() ?? 0
-      let pace =
-        writes == 0
+      let electionTime = LocalTime.text(nanosecondsAgo: leader[.leaderNanoseconds])
+      // Use only the last five seconds of samples, so that the rates reflect the current load.
+      let recentSamples = status.nodes.flatMap(\.samples).filter { $0.ageMilliseconds < 5000 }
+      let writesPerSecond = recentSamples.map { UInt64($0.writes) }.reduce(0, +) / 5
+      let p99Microseconds = recentSamples.map { UInt64($0.p99Microseconds) }.max() ?? 0
+      let loadSummary =
+        writesPerSecond == 0
         ? ""
-        : " \(HumanFormat.count(writes)) writes/s, 99 of 100 within \(HumanFormat.time(slowest * 1000))."
-      Output.line("Node \(leader.node) leads since \(since), term \(leader.term).\(pace)")
+        : " \(HumanFormat.count(writesPerSecond)) writes/s, p99 latency \(HumanFormat.time(p99Microseconds * 1000))."
+      Output.line(
+        "Node \(leader.node) has been leader since \(electionTime), term \(leader.term).\(loadSummary)"
+      )
     }
     Output.line("")
   }
 
   private static func printNodes(
-    _ answer: ClusterStatusResult,
+    _ response: ClusterStatusResult,
     _ status: ClusterStatus,
     _ format: Format
   ) {
-    let heads = ["NODE", "ADDRESS", "ROLE", "BEHIND", "SYNC", "MEMORY", "DISK FREE", "UP"]
-    var rows = Rows(heads, format)
+    let headers = ["NODE", "ADDRESS", "ROLE", "BEHIND", "SYNC", "MEMORY", "DISK FREE", "UP"]
+    var rows = Rows(headers, format)
     let descriptions = ClusterReport(status).nodes
     for (member, json) in zip(status.members, descriptions) {
       guard let node = status[member.id] else {
-        let reason = answer.failures.first { $0.address == member.address }?.failure
-        let silence = status.leader?.members.first { $0.id == member.id }?.nanosecondsSinceContact
-        let time = silence.flatMap { $0 == .max ? nil : " for \(HumanFormat.time($0))" } ?? ""
-        let text = format == .table ? "down\(time): \(reason ?? "no answer")" : "down"
-        let rest: [Field] = format == .table ? [] : [.text(reason ?? "no answer")]
-        rows.add([.text("\(member.id)"), .text(member.address), .text(text)] + rest, json)
+        let reason = response.failures.first { $0.address == member.address }?.failure
+        let timeSinceContact = status.leader?.members.first { $0.id == member.id }?
+          .nanosecondsSinceContact
+        let downtime =
+          timeSinceContact.flatMap { $0 == .max ? nil : " for \(HumanFormat.time($0))" } ?? ""
+        let text = format == .table ? "down\(downtime): \(reason ?? "no response")" : "down"
+        let reasonColumn: [Field] = format == .table ? [] : [.text(reason ?? "no response")]
+        rows.add([.text("\(member.id)"), .text(member.address), .text(text)] + reasonColumn, json)
         continue
       }
-      let sync = node.durations[.diskSync]?.quantile(permille: 500)
+      let syncLatency = node.durations[.diskSync]?.quantile(permille: 500)
       let fault = format == .tsv ? status.fault(of: member) : nil
       let faultColumn = fault.map { [Field.text($0.summary)] } ?? []
       rows.add(
         [
-          .text("\(member.id)"), .text(member.address), .text(ClusterReport.word(for: node.role)),
-          json["behind"]?.unsigned.map { .number($0) } ?? .none, sync.map { .time($0) } ?? .none,
+          .text("\(member.id)"), .text(member.address), .text(ClusterReport.name(for: node.role)),
+          json["behind"]?.unsigned.map { .number($0) } ?? .none,
+          syncLatency.map { .time($0) } ?? .none,
           size(.residentBytes, of: node), size(.diskFreeBytes, of: node),
           .time(node.uptimeNanoseconds),
         ] + faultColumn,
@@ -116,14 +122,14 @@ enum StatusCommand {
     node.fields[field.rawValue].map { .size($0) } ?? .none
   }
 
-  private static func printContents(_ status: ClusterStatus) {
+  private static func printTotals(_ status: ClusterStatus) {
     guard let node = status.leader ?? status.nodes.first else { return }
-    let held = node[.heldLocks]
-    let locks = "\(HumanFormat.count(held)) \(held == 1 ? "lock" : "locks") held"
+    let heldCount = node[.heldLocks]
+    let locks = "\(HumanFormat.count(heldCount)) \(heldCount == 1 ? "lock" : "locks") held"
     Output.line(
       """
 
-      \(ExportCommand.keysText(Int(clamping: node[.keys]))), \(HumanFormat.bytes(node[.stateBytes])). \
+      \(ExportCommand.formatKeyCount(Int(clamping: node[.keys]))), \(HumanFormat.bytes(node[.stateBytes])). \
       \(locks), \(HumanFormat.count(node[.waitingAcquires])) waiting.
       """
     )
@@ -149,16 +155,18 @@ enum ClientsCommand {
     let target = try Target(&arguments)
     try arguments.finish()
     return await target.run { (cluster) async throws in
-      var rows = Rows(["CLIENT", "LOCKS", "KEYS", "LEFT", "SESSION"], target.format)
-      var last: UInt64 = 0
-      while case .sessions(let page) = try await cluster.inspect(.sessions(after: last, limit: 250)),
-        let end = page.last
+      var rows = Rows(["CLIENT", "LOCKS", "KEYS", "EXPIRES IN", "SESSION"], target.format)
+      var cursor: UInt64 = 0
+      while case .sessions(let page) = try await cluster.inspect(
+        .sessions(after: cursor, limit: 250)
+      ),
+        let lastSession = page.last
       {
-        last = end.id.rawValue
+        cursor = lastSession.id.rawValue
         for session in page {
           rows.add(
             [
-              .bytes(session.label), .number(session.claimCount), .number(session.keyCount),
+              .bytes(session.label), .number(session.lockRequestCount), .number(session.keyCount),
               .milliseconds(session.remaining), .text("\(session.id)"),
             ],
             JSONReport.describe(session)
@@ -166,7 +174,7 @@ enum ClientsCommand {
         }
       }
       rows.finish("sessions")
-      if rows.count == 0, target.format == .table { Diagnostic.note("no client has a session") }
+      if rows.count == 0, target.format == .table { Diagnostic.note("no client sessions") }
       return ExitCode.success
     }
   }

@@ -4,7 +4,7 @@ import RoostBase
 import RoostClient
 import RoostPlatform
 
-/// Implements `kvctl txn`: lines of words become a transaction.
+/// Implements `kvctl txn`, which parses and runs a transaction.
 enum TransactionCommand {
   static let command = CLICommand(
     name: "txn",
@@ -45,10 +45,10 @@ enum TransactionCommand {
         result = try await cluster.perform(request)
       } catch let error as ClientError where error.code == .conditionFailed {
         Diagnostic.note("\(error); nothing was changed")
-        return ExitCode.no
+        return ExitCode.checkFailed
       }
       if target.format.isJSON { Output.line(result.json) } else { printResult(result) }
-      return result.succeeded ? ExitCode.success : ExitCode.no
+      return result.succeeded ? ExitCode.success : ExitCode.checkFailed
     }
   }
 
@@ -58,7 +58,7 @@ enum TransactionCommand {
       throw UsageError("\(error); nothing was sent")
     }
     guard let input else {
-      throw UsageError("a transaction is over the limit of 1.5 MiB; nothing was sent")
+      throw UsageError("transaction exceeds the limit of 1.5 MiB; nothing was sent")
     }
     return input.split(separator: UInt8(ascii: "\n")).map { Array($0) }
   }
@@ -67,11 +67,13 @@ enum TransactionCommand {
     Output.line("\(result.succeeded ? "then" : "else")\trevision \(result.revision)")
     for step in result.steps {
       switch step {
-      case .written(let written):
-        Output.line("written\t" + (written.number.map { "\($0)" } ?? "version \(written.version)"))
-      case .removed(let removed): Output.line("removed\t\(removed.count)")
-      case .value(let found):
-        Output.line(found.map { "value\t\(Escaping.field($0.value))" } ?? "none")
+      case .written(let writeResult):
+        Output.line(
+          "written\t" + (writeResult.number.map { "\($0)" } ?? "version \(writeResult.version)")
+        )
+      case .removed(let removal): Output.line("removed\t\(removal.count)")
+      case .value(let entry):
+        Output.line(entry.map { "value\t\(Escaping.field($0.value))" } ?? "none")
       case .page(let page):
         Output.line("list\t\(page.values.count)")
         for value in page.values {
@@ -82,94 +84,96 @@ enum TransactionCommand {
     }
   }
 
-  // MARK: Lines
+  // MARK: Parsing
 
   static func parse(_ lines: [[UInt8]]) throws(UsageError) -> TransactionRequest {
     var request = TransactionRequest()
     var isEmpty = true
     for line in lines {
-      var words = try Tokenizer(line)
-      guard let first = words.takeText(), !first.hasPrefix("#") else { continue }
+      var tokens = try Tokenizer(line)
+      guard let first = tokens.takeText(), !first.hasPrefix("#") else { continue }
       isEmpty = false
       switch first {
-      case "if": request.require(try check(&words))
-      case "then": try add(&words, to: &request)
+      case "if": request.require(try parseCondition(&tokens))
+      case "then": try parseOperation(&tokens, to: &request)
       case "else":
-        var other = TransactionRequest()
-        try add(&words, to: &other)
+        var scratchRequest = TransactionRequest()
+        try parseOperation(&tokens, to: &scratchRequest)
         var failure: UsageError?
-        var again = try Tokenizer(line)
-        _ = again.takeText()
+        var elseTokens = try Tokenizer(line)
+        _ = elseTokens.takeText()
         request.otherwise { alternative in
-          do throws(UsageError) { try add(&again, to: &alternative) } catch { failure = error }
+          do throws(UsageError) { try parseOperation(&elseTokens, to: &alternative) } catch {
+            failure = error
+          }
         }
         if let failure { throw failure }
       default:
         throw UsageError(
-          "a line begins with if, then or else, not '\(first)'",
+          "expected 'if', 'then', or 'else' at start of line, got '\(first)'",
           hint: "kvctl help txn"
         )
       }
     }
-    guard !isEmpty else { throw UsageError("txn needs a line", hint: "kvctl help txn") }
+    guard !isEmpty else { throw UsageError("transaction is empty", hint: "kvctl help txn") }
     return request
   }
 
-  private static func check(
-    _ words: inout Tokenizer
+  private static func parseCondition(
+    _ tokens: inout Tokenizer
   ) throws(UsageError) -> TransactionRequest.Check {
-    let subject = try words.next("what to compare")
-    let key = Key(bytes: try words.nextBytes("a key"))
+    let subject = try tokens.next("condition")
+    let key = Key(bytes: try tokens.nextBytes("key"))
     let check: TransactionRequest.Check
     switch subject {
     case "exists": check = .exists(key)
     case "absent": check = .absent(key)
     case "held":
-      check = .held(Grant(lock: key, token: try words.number("a token")))
+      check = .held(Grant(lock: key, token: try tokens.number("fencing token")))
     case "value":
-      check = .value(key, try words.relation(), try words.nextBytes("a value"))
+      check = .value(key, try tokens.relation(), try tokens.nextBytes("value"))
     case "count":
       check = .count(
         .prefix(key),
-        try words.relation(),
-        Int(clamping: try words.number("a number"))
+        try tokens.relation(),
+        Int(clamping: try tokens.number("number"))
       )
-    case "version": check = .version(key, try words.relation(), try words.number("a number"))
-    case "created": check = .created(key, try words.relation(), try words.number("a number"))
-    case "modified": check = .modified(key, try words.relation(), try words.number("a number"))
-    case "lease": check = .lease(key, try words.relation(), try words.number("a number"))
-    default: throw UsageError("txn can't compare '\(subject)'", hint: "kvctl help txn")
+    case "version": check = .version(key, try tokens.relation(), try tokens.number("number"))
+    case "created": check = .created(key, try tokens.relation(), try tokens.number("number"))
+    case "modified": check = .modified(key, try tokens.relation(), try tokens.number("number"))
+    case "lease": check = .lease(key, try tokens.relation(), try tokens.number("number"))
+    default: throw UsageError("unknown condition '\(subject)'", hint: "kvctl help txn")
     }
-    try words.finish()
+    try tokens.finish()
     return check
   }
 
-  private static func add(
-    _ words: inout Tokenizer,
+  private static func parseOperation(
+    _ tokens: inout Tokenizer,
     to request: inout TransactionRequest
   ) throws(UsageError) {
-    let action = try words.next("what to do")
-    let key = Key(bytes: try words.nextBytes("a key"))
+    let action = try tokens.next("operation")
+    let key = Key(bytes: try tokens.nextBytes("key"))
     switch action {
-    case "put": request.put(key, try words.nextBytes("a value"))
+    case "put": request.put(key, try tokens.nextBytes("value"))
     case "del": request.remove(key)
     case "delprefix": request.removeAll(.prefix(key))
     case "get": request.get(key)
     case "list": request.list(.prefix(key))
     case "add":
-      let text = try words.next("a number")
+      let text = try tokens.next("number")
       guard let number = Int(text) else { throw UsageError("'\(text)' is not a number") }
       request.add(number, to: key)
-    case "append": request.append(try words.nextBytes("a text"), to: key)
-    default: throw UsageError("txn can't do '\(action)'", hint: "kvctl help txn")
+    case "append": request.append(try tokens.nextBytes("text"), to: key)
+    default: throw UsageError("unknown operation '\(action)'", hint: "kvctl help txn")
     }
-    try words.finish()
+    try tokens.finish()
   }
 
-  /// The words of a line, to the byte.
+  /// Splits a line into byte-string tokens, handling quotes and escapes.
   private struct Tokenizer {
     private let line: [UInt8]
-    private var words: [[UInt8]] = []
+    private var tokens: [[UInt8]] = []
 
     private static let escapes: [UInt8: UInt8] = [
       UInt8(ascii: "n"): 10, UInt8(ascii: "t"): 9, UInt8(ascii: "r"): 13, UInt8(ascii: "0"): 0,
@@ -177,30 +181,30 @@ enum TransactionCommand {
 
     init(_ line: [UInt8]) throws(UsageError) {
       self.line = line
-      var word: [UInt8]?
+      var token: [UInt8]?
       var isQuoted = false
-      var rest = line[...]
-      while let byte = rest.popFirst() {
+      var remaining = line[...]
+      while let byte = remaining.popFirst() {
         switch byte {
         case UInt8(ascii: "\\") where isQuoted:
-          guard let next = rest.popFirst() else { break }
-          if next == UInt8(ascii: "x"), let byte = Self.hexadecimal(rest.prefix(2)) {
-            rest = rest.dropFirst(2)
-            word = (word ?? []) + [byte]
+          guard let next = remaining.popFirst() else { break }
+          if next == UInt8(ascii: "x"), let byte = Self.hexadecimal(remaining.prefix(2)) {
+            remaining = remaining.dropFirst(2)
+            token = (token ?? []) + [byte]
           } else {
-            word = (word ?? []) + [Self.escapes[next] ?? next]
+            token = (token ?? []) + [Self.escapes[next] ?? next]
           }
         case UInt8(ascii: "\""):
           isQuoted.toggle()
-          word = word ?? []
+          token = token ?? []
         case 9 where !isQuoted, 13 where !isQuoted, 32 where !isQuoted:
-          if let word { words.append(word) }
-          word = nil
-        default: word = (word ?? []) + [byte]
+          if let token { tokens.append(token) }
+          token = nil
+        default: token = (token ?? []) + [byte]
         }
       }
-      guard !isQuoted else { throw UsageError("a quote is not closed in: \(text)") }
-      if let word { words.append(word) }
+      guard !isQuoted else { throw UsageError("unterminated quote in: \(text)") }
+      if let token { tokens.append(token) }
     }
 
     private static func hexadecimal(_ digits: ArraySlice<UInt8>) -> UInt8? {
@@ -210,14 +214,14 @@ enum TransactionCommand {
     private var text: String { Escaping.printable(line) }
 
     mutating func takeText() -> String? {
-      words.isEmpty ? nil : String(decoding: words.removeFirst(), as: UTF8.self)
+      tokens.isEmpty ? nil : String(decoding: tokens.removeFirst(), as: UTF8.self)
     }
 
     mutating func nextBytes(_ name: String) throws(UsageError) -> [UInt8] {
-      guard !words.isEmpty else {
-        throw UsageError("\(name) is missing in: \(text)", hint: "kvctl help txn")
+      guard !tokens.isEmpty else {
+        throw UsageError("missing \(name) in: \(text)", hint: "kvctl help txn")
       }
-      return words.removeFirst()
+      return tokens.removeFirst()
     }
 
     mutating func next(_ name: String) throws(UsageError) -> String {
@@ -235,28 +239,28 @@ enum TransactionCommand {
         "=": .equal, "!=": .notEqual, "<": .less, "<=": .lessOrEqual, ">": .greater,
         ">=": .greaterOrEqual,
       ]
-      let text = try next("= or another relation")
+      let text = try next("comparison operator")
       guard let relation = relations[text] else {
-        throw UsageError("'\(text)' is none of = != < <= > >=")
+        throw UsageError("invalid operator '\(text)': expected one of = != < <= > >=")
       }
       return relation
     }
 
     func finish() throws(UsageError) {
-      if let word = words.first {
-        throw UsageError("'\(Escaping.printable(word))' is too much in: \(text)")
+      if let token = tokens.first {
+        throw UsageError("unexpected argument '\(Escaping.printable(token))' in: \(text)")
       }
     }
   }
 }
 
 extension TransactionResult {
-  /// As the HTTP API answers it.
+  /// The result in the JSON format of the HTTP API.
   var json: JSON {
     .members(
-      ("succeeded", .flag(succeeded)),
+      ("succeeded", .bool(succeeded)),
       ("revision", .number(revision)),
-      ("results", .list(steps.map(\.json)))
+      ("results", .array(steps.map(\.json)))
     )
   }
 }
@@ -264,17 +268,17 @@ extension TransactionResult {
 extension TransactionResult.Step {
   fileprivate var json: JSON {
     switch self {
-    case .written(let written):
+    case .written(let writeResult):
       .members(
-        ("version", .number(written.version)),
-        ("number", written.number.map { .number($0) })
+        ("version", .number(writeResult.version)),
+        ("number", writeResult.number.map { .number($0) })
       )
-    case .removed(let removed): .members(("deleted", .number(removed.count)))
-    case .value(let found): found?.wire.json ?? .null
+    case .removed(let removal): .members(("deleted", .number(removal.count)))
+    case .value(let entry): entry?.wire.json ?? .null
     case .page(let page):
       .members(
-        ("keys", .list(page.values.map(\.wire.json))),
-        ("more", page.next == nil ? nil : .flag(true))
+        ("keys", .array(page.values.map(\.wire.json))),
+        ("more", page.next == nil ? nil : .bool(true))
       )
     case .transaction(let inner): inner.json
     }

@@ -6,7 +6,7 @@ enum UpgradeCommand {
   static let command = CLICommand(
     name: "upgrade",
     summary: "Manage a rolling upgrade",
-    words: [.one(["status", "hold", "finish"])],
+    argumentKinds: [.oneOf(["status", "hold", "finish"])],
     help: """
       usage: kvctl upgrade status   Show the cluster's and each node's feature level
              kvctl upgrade hold     Keep the current level to allow rollback
@@ -25,54 +25,56 @@ enum UpgradeCommand {
     try arguments.finish()
     guard ["status", "hold", "finish"].contains(action) else {
       throw UsageError(
-        "upgrade knows status, hold and finish, not '\(action)'",
+        "unknown subcommand 'upgrade \(action)': expected status, hold, or finish",
         hint: "kvctl help upgrade"
       )
     }
     return await target.run { (cluster) async throws in
       if action != "status" { try await cluster.admin.holdLevel(action == "hold") }
       let reports = await cluster.admin.status()
-      guard let sentences = summaryLines(about: reports) else {
-        // The usual call says why nobody answers.
+      guard let lines = summaryLines(about: reports) else {
+        // Send a regular request so that its error explains why the cluster is unreachable.
         _ = try await cluster.revision()
         return ExitCode.unreachable
       }
-      for sentence in sentences { Output.line(sentence) }
+      for line in lines { Output.line(line) }
       return ExitCode.success
     }
   }
 
-  /// What there is to say; nil if nobody has answered.
+  /// Returns a summary of the upgrade status, or `nil` if no node responded.
   private static func summaryLines(about reports: [MemberReport]) -> [String]? {
     let states = reports.compactMap(\.status).sorted { $0.id < $1.id }
-    guard let newest = states.max(by: { $0.applied < $1.applied }),
-      let highest = states.map(\.supportedFeatureLevel).max()
+    guard let latestState = states.max(by: { $0.applied < $1.applied }),
+      let highestLevel = states.map(\.supportedFeatureLevel).max()
     else { return nil }
-    var sentences: [String] = []
-    let old = states.filter { $0.supportedFeatureLevel < highest }
-    if old.isEmpty {
-      sentences.append("All \(states.count) nodes that answer speak level \(highest).")
+    var lines: [String] = []
+    let outdatedNodes = states.filter { $0.supportedFeatureLevel < highestLevel }
+    if outdatedNodes.isEmpty {
+      lines.append("All \(states.count) reachable nodes support feature level \(highestLevel).")
     } else {
-      let names = old.map { "\($0.id) (level \($0.supportedFeatureLevel))" }.joined(separator: ", ")
-      sentences.append("Still to be upgraded: node \(names). The others speak level \(highest).")
+      let names = outdatedNodes.map { "\($0.id) (level \($0.supportedFeatureLevel))" }.joined(
+        separator: ", "
+      )
+      lines.append("Not yet upgraded: node \(names). The others support level \(highestLevel).")
     }
     for report in reports where report.status == nil {
-      sentences.append("\(report.address) does not answer: \(report.failure ?? "no answer")")
+      lines.append("\(report.address) is unreachable: \(report.failure ?? "no response")")
     }
-    if newest.isLevelHeld {
-      sentences.append(
-        "The cluster is held at level \(newest.logLevel): any node may go back to the program before."
+    if latestState.isLevelHeld {
+      lines.append(
+        "The cluster is held at level \(latestState.logLevel), so nodes can still be rolled back."
       )
-      if old.isEmpty { sentences.append("hint: kvctl upgrade finish") }
+      if outdatedNodes.isEmpty { lines.append("hint: kvctl upgrade finish") }
     } else {
-      sentences.append("The cluster uses level \(newest.logLevel).")
-      if !old.isEmpty, newest.logLevel < highest {
-        sentences.append(
-          "Once all are upgraded it uses level \(highest), and none can go back, unless you hold it."
+      lines.append("The cluster uses level \(latestState.logLevel).")
+      if !outdatedNodes.isEmpty, latestState.logLevel < highestLevel {
+        lines.append(
+          "Without a hold, upgrading the last node enables level \(highestLevel) and prevents rollback."
         )
-        sentences.append("hint: kvctl upgrade hold")
+        lines.append("hint: kvctl upgrade hold")
       }
     }
-    return sentences
+    return lines
   }
 }

@@ -22,18 +22,18 @@ enum UsersCommand {
     try arguments.finish()
     return await target.run { (cluster) async throws in
       var rows = Rows(["USER", "RULES", "TOKENS"], target.format)
-      var (last, areChecked): ([UInt8], Bool) = ([], false)
-      while case .users(let checked, let users) = try await cluster.inspect(
-        .users(after: last, limit: 100)
+      var (cursor, isAuthEnabled): ([UInt8], Bool) = ([], false)
+      while case .users(let isEnabled, let users) = try await cluster.inspect(
+        .users(after: cursor, limit: 100)
       ) {
-        areChecked = checked
+        isAuthEnabled = isEnabled
         for user in users { rows.add(row(user), user.json) }
         guard let next = users.last?.name else { break }
-        last = next
+        cursor = next
       }
-      rows.finish("users", [JSON.Member("rightsAreChecked", .flag(areChecked))])
-      if !areChecked, target.format == .table {
-        Diagnostic.note("Rights are not checked: everybody may do everything.")
+      rows.finish("users", [JSON.Member("rightsAreChecked", .bool(isAuthEnabled))])
+      if !isAuthEnabled, target.format == .table {
+        Diagnostic.note("Access control is disabled.")
         Diagnostic.hint(target.hint("auth on"))
       }
       return ExitCode.success
@@ -44,8 +44,8 @@ enum UsersCommand {
     let rules = user.rules.map { "\($0)" }.joined(separator: ", ")
     let tokens = user.tokens.map { token in
       let label = String(decoding: token.label, as: UTF8.self)
-      let left = Duration.milliseconds(Int64(clamping: token.remaining)).displayText
-      return token.remaining == .max ? label : "\(label) (\(left) left)"
+      let remaining = Duration.milliseconds(Int64(clamping: token.remaining)).displayText
+      return token.remaining == .max ? label : "\(label) (\(remaining) left)"
     }
     return [.bytes(user.name), .text(rules), .text(tokens.joined(separator: ", "))]
   }
@@ -55,10 +55,10 @@ extension UserInfo {
   fileprivate var json: JSON {
     .members(
       ("name", JSON(bytes: name)),
-      ("rules", .list(rules.map { .text("\($0)") })),
+      ("rules", .array(rules.map { .string("\($0)") })),
       (
         "tokens",
-        .list(
+        .array(
           tokens.map { token in
             .members(
               ("label", JSON(bytes: token.label)),
@@ -76,7 +76,7 @@ enum UserCommand {
   static let command = CLICommand(
     name: "user",
     summary: "Manage a user's permissions and tokens",
-    words: [.one(["set", "remove", "token", "revoke", "check"]), .other],
+    argumentKinds: [.oneOf(["set", "remove", "token", "revoke", "check"]), .other],
     help: """
       usage: kvctl user set NAME [RULE...]     Set a user's rules, keeping its tokens
              kvctl user remove NAME            Delete a user and its tokens
@@ -105,27 +105,27 @@ enum UserCommand {
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
     let label = try arguments.value(of: "label")
-    let life = try arguments.time(of: "expires")
+    let lifetime = try arguments.time(of: "expires")
     let action = try arguments.next("set, remove, token, revoke or check")
     guard ["set", "remove", "token", "revoke", "check"].contains(action) else {
       let hint = action == "list" ? "kvctl users" : "kvctl help user"
-      throw UsageError("there is no kvctl user \(action)", hint: hint)
+      throw UsageError("unknown subcommand 'user \(action)'", hint: hint)
     }
     let name = Array(try arguments.next("NAME").utf8)
     switch action {
     case "token":
       try arguments.finish()
-      let ttl = life.map { UInt64($0.milliseconds) } ?? 0
+      let ttl = lifetime.map { UInt64($0.milliseconds) } ?? 0
       return await addToken(to: name, label, ttl, target)
     case "check":
-      let rule = try rule(arguments.next("RULE"))
+      let rule = try parseRule(arguments.next("RULE"))
       try arguments.finish()
       return await check(rule, of: name, target)
     case "set":
       var rules: [UserRule] = []
-      while arguments.hasWord { rules.append(try rule(arguments.next("RULE"))) }
+      while arguments.hasPositional { rules.append(try parseRule(arguments.next("RULE"))) }
       guard rules.count <= CommandLimits.maxRulesPerUser else {
-        throw UsageError("a user has at most \(CommandLimits.maxRulesPerUser) rules")
+        throw UsageError("too many rules: \(rules.count) (limit: \(CommandLimits.maxRulesPerUser))")
       }
       return await change(.set(name, rules), target)
     case "revoke":
@@ -138,9 +138,9 @@ enum UserCommand {
     }
   }
 
-  private static func rule(_ text: String) throws(UsageError) -> UserRule {
+  private static func parseRule(_ text: String) throws(UsageError) -> UserRule {
     guard let rule = UserRule(text) else {
-      throw UsageError("'\(text)' is no rule, such as 'write orders/'", hint: "kvctl help user")
+      throw UsageError("invalid rule '\(text)' (example: 'write orders/')", hint: "kvctl help user")
     }
     return rule
   }
@@ -175,30 +175,32 @@ enum UserCommand {
     _ target: Target
   ) async -> Int32 {
     await target.run { (cluster) async throws in
-      guard case .permission(let right) = try await cluster.inspect(.permission(name, rule)) else {
-        throw ClientError(.incompatible, "the answer is not understood")
+      guard case .permission(let permission) = try await cluster.inspect(.permission(name, rule))
+      else {
+        throw ClientError(.incompatible, "unexpected response to access control query")
       }
       switch target.format {
       case .json, .jsonl:
         Output.line(
           JSON.members(
-            ("allowed", .flag(right != nil)),
-            ("rule", right.map { .text("\($0.rule)") }),
-            ("user", right.map { JSON(bytes: $0.owner) })
+            ("allowed", .bool(permission != nil)),
+            ("rule", permission.map { .string("\($0.rule)") }),
+            ("user", permission.map { JSON(bytes: $0.owner) })
           )
         )
       default:
-        let owner = right.map { $0.owner == name ? "" : ", of \(Escaping.field($0.owner))" } ?? ""
-        Output.line(right.map { "yes: \($0.rule)\(owner)" } ?? "no")
+        let owner =
+          permission.map { $0.owner == name ? "" : ", via \(Escaping.field($0.owner))" } ?? ""
+        Output.line(permission.map { "yes: \($0.rule)\(owner)" } ?? "no")
       }
-      return right == nil ? ExitCode.no : ExitCode.success
+      return permission == nil ? ExitCode.checkFailed : ExitCode.success
     }
   }
 }
 
-/// 256 random bits that make a connection a user's.
+/// A newly generated access token with 256 random bits.
 ///
-/// The cluster gets their hash alone.
+/// The cluster stores only the token's hash.
 struct NewToken {
   let text: String
 
@@ -212,7 +214,7 @@ struct NewToken {
   func printToken(_ label: String, _ format: Format) {
     switch format {
     case .json, .jsonl:
-      Output.line(JSON.members(("label", .text(label)), ("token", .text(text))))
+      Output.line(JSON.members(("label", .string(label)), ("token", .string(text))))
     default: Output.line(text)
     }
   }
@@ -223,7 +225,7 @@ enum AuthCommand {
   static let command = CLICommand(
     name: "auth",
     summary: "Enable or disable access control",
-    words: [.one(["on", "off", "status"])],
+    argumentKinds: [.oneOf(["on", "off", "status"])],
     help: """
       usage: kvctl auth status   Show the current setting and user
              kvctl auth on       Enable access control
@@ -245,7 +247,7 @@ enum AuthCommand {
     let action = try arguments.next("on, off or status")
     try arguments.finish()
     guard ["on", "off", "status"].contains(action) else {
-      throw UsageError("auth knows on, off and status, not '\(action)'", hint: "kvctl help auth")
+      throw UsageError("unknown subcommand 'auth \(action)'", hint: "kvctl help auth")
     }
     if action == "status" { return await printStatus(target) }
     let token = NewToken()
@@ -257,9 +259,9 @@ enum AuthCommand {
       token.printToken(label, target.format)
       do {
         guard let path = try target.saveToken(token.text) else { return ExitCode.success }
-        Diagnostic.note("You are admin now: kvctl finds the token in \(path).")
+        Diagnostic.note("Saved the admin token to \(path).")
       } catch {
-        Diagnostic.note("The token is kept nowhere (\(error)): put it into a file of your own.")
+        Diagnostic.note("Could not save the token (\(error)). Save it to a file for --token-file.")
       }
       return ExitCode.success
     }
@@ -267,23 +269,24 @@ enum AuthCommand {
 
   private static func printStatus(_ target: Target) async -> Int32 {
     await target.run { (cluster) async throws in
-      guard case .users(let areChecked, let users) = try await cluster.inspect(.me) else {
-        throw ClientError(.incompatible, "the answer is not understood")
+      guard case .users(let isAuthEnabled, let users) = try await cluster.inspect(.currentUser)
+      else {
+        throw ClientError(.incompatible, "unexpected response to access control query")
       }
       let user = users.first
       guard target.format != .json, target.format != .jsonl else {
         Output.line(
           JSON.members(
-            ("rightsAreChecked", .flag(areChecked)),
+            ("rightsAreChecked", .bool(isAuthEnabled)),
             ("user", user.map { JSON(bytes: $0.name) })
           )
         )
         return ExitCode.success
       }
-      let checks =
-        areChecked ? "Rights are checked." : "Rights are not checked: everybody may do everything."
+      let summary =
+        isAuthEnabled ? "Access control is enabled." : "Access control is disabled."
       let name = user.map { Escaping.field($0.name) }
-      Output.line(checks + (name.map { " You are \($0)." } ?? " You are no user."))
+      Output.line(summary + (name.map { " Authenticated as \($0)." } ?? " Not authenticated."))
       return ExitCode.success
     }
   }

@@ -7,7 +7,7 @@ enum WatchCommand {
   static let command = CLICommand(
     name: "watch",
     summary: "Stream changes to a key or prefix",
-    words: [.key],
+    argumentKinds: [.key],
     help: """
       usage: kvctl watch KEY [OPTIONS]
              kvctl watch -r PREFIX [OPTIONS]
@@ -29,45 +29,48 @@ enum WatchCommand {
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
     let isPrefix = arguments.flag("prefix")
-    let first = try arguments.number(of: "from")
+    let startRevision = try arguments.number(of: "from")
     let limit = try arguments.number(of: "limit") ?? .max
     var options = WatchOptions()
     options.wantsPrevious = arguments.flag("previous")
     let key = try arguments.nextBytes("KEY")
     try arguments.finish()
     let keys: Keys = isPrefix ? .prefix(Key(bytes: key)) : .key(Key(bytes: key))
-    return await target.run(isShort: false) { [options] (cluster) async throws in
+    return await target.run(reportsDelay: false) { [options] (cluster) async throws in
       try Signals.installHandlers()
-      let known = if let first { first - min(first, 1) } else { try await cluster.revision() }
-      let watch = try await cluster.watch(keys, as: [UInt8].self, after: known, options)
-      let seen = RevisionTracker(known)
-      let telling = Task {
+      let baseRevision =
+        if let startRevision { startRevision - min(startRevision, 1) } else {
+          try await cluster.revision()
+        }
+      let watch = try await cluster.watch(keys, as: [UInt8].self, after: baseRevision, options)
+      let tracker = RevisionTracker(baseRevision)
+      let printTask = Task {
         var count: UInt64 = 0
         var changes = watch.makeAsyncIterator()
         while count < limit, let change = try await changes.next() {
           printChange(change, target.format)
-          await seen.advance(to: change.revision)
+          await tracker.advance(to: change.revision)
           count += 1
         }
       }
-      let stopping = Task {
-        _ = await Signals.nextStop()
-        telling.cancel()
+      let signalTask = Task {
+        _ = await Signals.waitForTermination()
+        printTask.cancel()
       }
-      defer { stopping.cancel() }
+      defer { signalTask.cancel() }
       do {
-        try await telling.value
+        try await printTask.value
         return ExitCode.success
       } catch is CancellationError {
         let name = Output.shellQuoted(key)
-        let next = HumanFormat.count(await seen.revision + 1)
+        let next = HumanFormat.count(await tracker.revision + 1)
         Diagnostic.hint(target.hint("watch \(isPrefix ? "-r " : "")\(name) --from \(next)"))
         return 130
       }
     }
   }
 
-  /// The last revision that was told.
+  /// Tracks the last printed revision for the resume hint.
   private actor RevisionTracker {
     private(set) var revision: UInt64
 
@@ -88,8 +91,8 @@ enum WatchCommand {
     case .tsv: Output.line((["\(change.revision)"] + fields).joined(separator: "\t"))
     case .table:
       let time = LocalTime.text(nanosecondsAgo: 0)
-      let what = fields[0] == "rm" ? "rm " : "put"
-      Output.line(([time, what] + fields.dropFirst()).joined(separator: "  "))
+      let operation = fields[0] == "rm" ? "rm " : "put"
+      Output.line(([time, operation] + fields.dropFirst()).joined(separator: "  "))
     }
   }
 }

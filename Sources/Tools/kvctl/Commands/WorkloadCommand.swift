@@ -5,22 +5,24 @@ import RoostPlatform
 import RoostReports
 import RoostWire
 
-/// Implements `kvctl workload`, for `./cluster.sh demo` and `chaos`: money moves between accounts while somebody breaks the cluster, and
-/// every answer is checked.
+/// Implements `kvctl workload`, the load generator for `./cluster.sh demo` and `chaos`.
+///
+/// It transfers money between accounts while the script injects faults, and verifies every
+/// response.
 enum WorkloadCommand {
   private static let clientCount = 8
   private static let workersPerClient = 6
-  private static let settling = Duration.seconds(30)
+  private static let convergenceTimeout = Duration.seconds(30)
 
   static let command = CLICommand(
     name: "workload",
     summary: "",
     help: """
-      usage: kvctl workload FOLDER
+      usage: kvctl workload DIR
 
       Generates load for './cluster.sh demo' and 'chaos'. Transfers money between 100
-      accounts, reads them, and acquires a lock until FOLDER/stop exists.
-      FOLDER/numbers reports transfers, retried transfers, maximum latency in
+      accounts, reads them, and acquires a lock until DIR/stop exists.
+      DIR/numbers reports transfers, retried transfers, maximum latency in
       microseconds, reads, and lock acquisitions. Exits with 4 if a write was lost or
       duplicated, or a read was stale.
       """,
@@ -29,34 +31,34 @@ enum WorkloadCommand {
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments, sessionLifetime: .seconds(10))
-    let folder = try arguments.next("FOLDER")
+    let directory = try arguments.next("DIR")
     try arguments.finish()
-    let patient = target.with {
+    let retryingTarget = target.with {
       $0.timeout = .seconds(60)
       $0.failsFast = false
     }
-    return await patient.run(isShort: false) { (cluster) async throws in
-      let ledger = WorkloadTracker()
-      try await TransferWorker.open(cluster)
+    return await retryingTarget.run(reportsDelay: false) { (cluster) async throws in
+      let tracker = WorkloadTracker()
+      try await TransferWorker.createAccounts(cluster)
       try await withThrowingTaskGroup(of: Void.self) { group in
         for client in 0..<clientCount {
-          var configuration = patient.configuration
+          var configuration = retryingTarget.configuration
           configuration.label = "client-\(client)"
           configuration.hooks.call = { _ in
-            { end in if end.sendCount > 1 { Task { await ledger.didRetry() } } }
+            { call in if call.sendCount > 1 { Task { await tracker.didRetry() } } }
           }
-          let own = try Cluster(configuration)
-          for number in 0..<workersPerClient {
-            let worker = client * workersPerClient + number
-            let transfers = TransferWorker(own, ledger, worker: worker)
-            group.addTask { try await transfers.run() }
+          let connection = try Cluster(configuration)
+          for index in 0..<workersPerClient {
+            let worker = client * workersPerClient + index
+            let transferWorker = TransferWorker(connection, tracker, worker: worker)
+            group.addTask { try await transferWorker.run() }
           }
         }
-        group.addTask { try await report(ledger, folder) }
+        group.addTask { try await reportProgress(tracker, directory) }
         // Unlike waitForAll(), this cancels the other tasks as soon as one fails.
         for try await _ in group {}
       }
-      let code = try await check(ledger, cluster)
+      let code = try await check(tracker, cluster)
       // After a failed check, keep the keys for inspection.
       if code == ExitCode.success {
         try await cluster.deleteRange(.prefix(TransferWorker.prefix / ""))
@@ -65,51 +67,53 @@ enum WorkloadCommand {
     }
   }
 
-  /// Says how far it is, and ends the work once that is wanted.
-  private static func report(_ ledger: WorkloadTracker, _ folder: String) async throws {
-    while await !ledger.isFinished {
-      let numbers = await ledger.numbers.map { "\($0)" }.joined(separator: " ")
-      try WholeFile.write(Array((numbers + "\n").utf8), to: folder + "/numbers")
+  /// Writes statistics every 100 ms and stops the workload when the `stop` file appears.
+  private static func reportProgress(_ tracker: WorkloadTracker, _ directory: String) async throws {
+    while await !tracker.isFinished {
+      let statistics = await tracker.statistics.map { "\($0)" }.joined(separator: " ")
+      try WholeFile.write(Array((statistics + "\n").utf8), to: directory + "/numbers")
       try await Task.sleep(for: .milliseconds(100))
-      let stop = try? WholeFile.read(Array((folder + "/stop").utf8), limit: 1)
-      if stop != nil { await ledger.end() }
+      let stop = try? WholeFile.read(Array((directory + "/stop").utf8), limit: 1)
+      if stop != nil { await tracker.finish() }
     }
   }
 
-  private static func check(_ ledger: WorkloadTracker, _ cluster: Cluster) async throws -> Int32 {
-    let faults = try await ledger.faults(in: cluster)
-    let agreement = await agreement(of: cluster)
+  private static func check(_ tracker: WorkloadTracker, _ cluster: Cluster) async throws -> Int32 {
+    let violations = try await tracker.violations(in: cluster)
+    let convergence = await awaitConvergence(of: cluster)
     let style = Style.standardOutput
-    func printCheck(_ isFine: Bool, _ text: String) {
-      let level = isFine ? ClusterVerdict.Level.fine : .failed
-      Output.line("\(style(level.color, level.mark)) \(text)")
+    func printCheck(_ passed: Bool, _ text: String) {
+      let level = passed ? ClusterVerdict.Level.healthy : .failed
+      Output.line("\(style(level.color, level.symbol)) \(text)")
     }
-    for fault in faults.prefix(10) { printCheck(false, fault) }
-    let numbers = await ledger.numbers
-    if faults.isEmpty {
-      let sum = HumanFormat.count(UInt64(TransferWorker.total))
-      printCheck(true, "Every acknowledged transfer is there, and none ran twice. Sum: \(sum).")
+    for violation in violations.prefix(10) { printCheck(false, violation) }
+    let statistics = await tracker.statistics
+    if violations.isEmpty {
+      let sum = HumanFormat.count(UInt64(TransferWorker.totalBalance))
+      printCheck(true, "No acknowledged transfers were lost or duplicated. Total balance: \(sum).")
       printCheck(
         true,
-        "\(HumanFormat.count(numbers[3])) reads, and none was old. The lock never had two holders."
+        "\(HumanFormat.count(statistics[3])) reads, none stale. The lock never had two holders."
       )
     }
-    let longest = HumanFormat.time(numbers[2] * 1000)
+    let maxLatency = HumanFormat.time(statistics[2] * 1000)
     printCheck(
-      agreement != nil,
-      "\(agreement ?? "The nodes do not hold the same."). No transfer took longer than \(longest)."
+      convergence != nil,
+      "\(convergence ?? "The nodes did not converge"). No transfer took longer than \(maxLatency)."
     )
-    return faults.isEmpty && agreement != nil ? ExitCode.success : ExitCode.no
+    return violations.isEmpty && convergence != nil ? ExitCode.success : ExitCode.checkFailed
   }
 
-  /// Waits until all nodes have applied the same, and says so; nil if they never hold the same.
-  private static func agreement(of cluster: Cluster) async -> String? {
-    let end = ContinuousClock.now + settling
-    while ContinuousClock.now < end {
+  /// Waits for all nodes to reach the same applied index.
+  ///
+  /// Returns a success message, or `nil` if the nodes diverge or the wait times out.
+  private static func awaitConvergence(of cluster: Cluster) async -> String? {
+    let deadline = ContinuousClock.now + convergenceTimeout
+    while ContinuousClock.now < deadline {
       if let status = await cluster.status().status, status.nodes.count == status.members.count {
         guard status.divergentNodes.isEmpty else { return nil }
         if Set(status.nodes.map(\.applied)).count == 1 {
-          return "All \(HumanFormat.spelledOut(status.nodes.count)) nodes hold the same"
+          return "All \(HumanFormat.spelledOut(status.nodes.count)) nodes have the same state"
         }
       }
       try? await Task.sleep(for: .milliseconds(100))
@@ -118,113 +122,120 @@ enum WorkloadCommand {
   }
 }
 
-/// What the cluster has acknowledged, and what that demands of its later answers.
+/// Records acknowledged operations and checks later responses against them.
 actor WorkloadTracker {
   private(set) var isFinished = false
   private var transfers: UInt64 = 0
   private var retries: UInt64 = 0
-  private var longest: UInt64 = 0
+  private var maxLatencyMicroseconds: UInt64 = 0
   private var reads: UInt64 = 0
   private var locks: UInt64 = 0
-  /// By worker: transfers that were acknowledged, and those of which nobody knows.
-  private var done: [Int: (sure: Int, unknown: Int)] = [:]
-  /// The newest revision in which each account was seen or written.
-  private var seen: [Int: UInt64] = [:]
-  private var holder: UInt64?
-  private var found: [String] = []
+  /// The number of acknowledged and unknown-outcome transfers for each worker.
+  private var transferCounts: [Int: (acknowledged: Int, unknown: Int)] = [:]
+  /// The highest revision at which each account was read or written.
+  private var latestRevisions: [Int: UInt64] = [:]
+  private var holderToken: UInt64?
+  private var recordedViolations: [String] = []
 
-  var numbers: [UInt64] { [transfers, retries, longest, reads, locks] }
+  var statistics: [UInt64] { [transfers, retries, maxLatencyMicroseconds, reads, locks] }
 
-  func end() { isFinished = true }
+  func finish() { isFinished = true }
   func didRetry() { retries += 1 }
 
-  func didTransfer(by worker: Int, _ accounts: [Int], revision: UInt64, in time: Duration) {
+  func didTransfer(by worker: Int, _ accounts: [Int], revision: UInt64, in latency: Duration) {
     transfers += 1
-    longest = max(longest, time.wholeNanoseconds / 1000)
-    done[worker, default: (0, 0)].sure += 1
-    for account in accounts { seen[account] = max(seen[account] ?? 0, revision) }
+    maxLatencyMicroseconds = max(maxLatencyMicroseconds, latency.wholeNanoseconds / 1000)
+    transferCounts[worker, default: (0, 0)].acknowledged += 1
+    for account in accounts {
+      latestRevisions[account] = max(latestRevisions[account] ?? 0, revision)
+    }
   }
 
-  func mayHaveTransferred(by worker: Int) { done[worker, default: (0, 0)].unknown += 1 }
+  func recordUnknownOutcome(by worker: Int) { transferCounts[worker, default: (0, 0)].unknown += 1 }
 
-  /// What a read of an account that begins now must show at least.
-  func newest(of account: Int) -> UInt64 { seen[account] ?? 0 }
+  /// Returns the minimum revision that a linearizable read of `account` must observe if it starts
+  /// now.
+  func minimumRevision(of account: Int) -> UInt64 { latestRevisions[account] ?? 0 }
 
-  func didRead(_ account: Int, revision: UInt64, atLeast newest: UInt64) {
+  func didRead(_ account: Int, revision: UInt64, atLeast minimumRevision: UInt64) {
     reads += 1
-    if revision < newest {
-      found.append(
-        "A read was old: account \(account) had revision \(newest), and it said \(revision)."
+    if revision < minimumRevision {
+      recordedViolations.append(
+        "Stale read of account \(account): got revision \(revision), expected at least \(minimumRevision)."
       )
     }
-    seen[account] = max(seen[account] ?? 0, revision)
+    latestRevisions[account] = max(latestRevisions[account] ?? 0, revision)
   }
 
   func didEnter(_ token: UInt64) {
     locks += 1
-    if let holder {
-      found.append("The lock had two holders, with the tokens \(holder) and \(token).")
+    if let holderToken {
+      recordedViolations.append(
+        "The lock had two holders, with fencing tokens \(holderToken) and \(token)."
+      )
     }
-    holder = token
+    holderToken = token
   }
 
-  func didLeave(_ token: UInt64) { if holder == token { holder = nil } }
+  func didLeave(_ token: UInt64) { if holderToken == token { holderToken = nil } }
 
-  /// What is wrong with what the cluster has in the end.
-  func faults(in cluster: Cluster) async throws -> [String] {
-    var faults = found
+  /// Verifies the final cluster state and returns all violations found during the run.
+  func violations(in cluster: Cluster) async throws -> [String] {
+    var violations = recordedViolations
     var sum = 0
     for account in 0..<TransferWorker.accountCount {
       sum += try await cluster.get(TransferWorker.key(of: account), as: Int.self)?.value ?? 0
     }
-    if sum != TransferWorker.total {
-      faults.append("The sum is \(sum), not \(TransferWorker.total).")
+    if sum != TransferWorker.totalBalance {
+      violations.append("Total balance is \(sum), expected \(TransferWorker.totalBalance).")
     }
-    for (worker, counts) in done.sorted(by: { $0.key < $1.key }) {
+    for (worker, counts) in transferCounts.sorted(by: { $0.key < $1.key }) {
       let stored =
         try await cluster.get(TransferWorker.counter(of: worker), as: Int.self)?.value ?? 0
-      if stored < counts.sure {
-        faults.append(
-          "\(counts.sure - stored) acknowledged transfers of client \(worker) are lost."
+      if stored < counts.acknowledged {
+        violations.append(
+          "\(counts.acknowledged - stored) acknowledged transfers by worker \(worker) were lost."
         )
-      } else if stored > counts.sure + counts.unknown {
-        faults.append("\(stored - counts.sure) transfers of client \(worker) ran twice.")
+      } else if stored > counts.acknowledged + counts.unknown {
+        violations.append(
+          "\(stored - counts.acknowledged) transfers by worker \(worker) ran twice."
+        )
       }
     }
-    return faults
+    return violations
   }
 }
 
-/// One worker that moves money, reads, and takes the lock.
+/// A worker that transfers money, reads balances, and acquires the lock.
 struct TransferWorker: Sendable {
   static let accountCount = 100
-  static let total = 100_000
+  static let totalBalance = 100_000
   /// A prefix unique to this process, so that concurrent runs can't affect each other's checks.
   static let prefix = "demo" / Key(String(UInt64.random(in: 0 ... .max), radix: 36))
 
   private let cluster: Cluster
-  private let ledger: WorkloadTracker
+  private let tracker: WorkloadTracker
   private let worker: Int
 
-  init(_ cluster: Cluster, _ ledger: WorkloadTracker, worker: Int) {
+  init(_ cluster: Cluster, _ tracker: WorkloadTracker, worker: Int) {
     self.cluster = cluster
-    self.ledger = ledger
+    self.tracker = tracker
     self.worker = worker
   }
 
   static func key(of account: Int) -> Key { prefix / "accounts" / account }
   static func counter(of worker: Int) -> Key { prefix / "transfers" / worker }
 
-  /// Gives every account its money.
-  static func open(_ cluster: Cluster) async throws {
+  /// Creates all accounts with equal balances.
+  static func createAccounts(_ cluster: Cluster) async throws {
     var request = TransactionRequest()
-    for account in 0..<accountCount { request.put(key(of: account), total / accountCount) }
+    for account in 0..<accountCount { request.put(key(of: account), totalBalance / accountCount) }
     try await cluster.perform(request)
   }
 
   func run() async throws {
     var round = worker
-    while await !ledger.isFinished {
+    while await !tracker.isFinished {
       round += 1
       switch round % 8 {
       case 0 where worker.isMultiple(of: 16): try await runCriticalSection()
@@ -245,27 +256,29 @@ struct TransferWorker: Sendable {
     let start = ContinuousClock.now
     do {
       let result = try await cluster.perform(request)
-      let time = ContinuousClock.now - start
-      await ledger.didTransfer(by: worker, [from, to], revision: result.revision, in: time)
+      let latency = ContinuousClock.now - start
+      await tracker.didTransfer(by: worker, [from, to], revision: result.revision, in: latency)
     } catch let error as ClientError where error.isTransient {
-      if error.mayHaveHappened { try await settle(error, [from, to], since: start) }
+      if error.mayHaveHappened { try await resolveOutcome(error, [from, to], since: start) }
     }
   }
 
-  /// Finds out what became of a transfer that got no answer; the question itself keeps it from happening later.
-  private func settle(
+  /// Resolves a transfer whose outcome is unknown.
+  ///
+  /// If the transfer hasn't executed, the outcome query aborts it so that it can't execute later.
+  private func resolveOutcome(
     _ error: ClientError,
     _ accounts: [Int],
     since start: ContinuousClock.Instant
   ) async throws {
-    guard let request = error.request else { return await ledger.mayHaveTransferred(by: worker) }
+    guard let request = error.request else { return await tracker.recordUnknownOutcome(by: worker) }
     while true {
       do {
         switch try await cluster.outcome(of: request) {
         case .executed:
-          let time = ContinuousClock.now - start
-          await ledger.didTransfer(by: worker, accounts, revision: 0, in: time)
-        case .forgotten: await ledger.mayHaveTransferred(by: worker)
+          let latency = ContinuousClock.now - start
+          await tracker.didTransfer(by: worker, accounts, revision: 0, in: latency)
+        case .forgotten: await tracker.recordUnknownOutcome(by: worker)
         case .refused, .aborted, .waiting: break
         }
         return
@@ -276,20 +289,20 @@ struct TransferWorker: Sendable {
   }
 
   private func read(_ account: Int) async throws {
-    let newest = await ledger.newest(of: account)
+    let minimumRevision = await tracker.minimumRevision(of: account)
     do {
-      guard let found = try await cluster.get(Self.key(of: account), as: Int.self) else { return }
-      await ledger.didRead(account, revision: found.modified, atLeast: newest)
+      guard let entry = try await cluster.get(Self.key(of: account), as: Int.self) else { return }
+      await tracker.didRead(account, revision: entry.modified, atLeast: minimumRevision)
     } catch let error as ClientError where error.isTransient {}
   }
 
   private func runCriticalSection() async throws {
-    let ledger = ledger
+    let tracker = tracker
     do {
       try await cluster.withLock("demo/lock", timeout: .seconds(2)) { grant in
-        await ledger.didEnter(grant.token)
+        await tracker.didEnter(grant.token)
         try? await Task.sleep(for: .milliseconds(20))
-        await ledger.didLeave(grant.token)
+        await tracker.didLeave(grant.token)
       }
     } catch let error as ClientError
       where error.isTransient || [.lockBusy, .lockLost].contains(error.code)

@@ -1,16 +1,16 @@
 import RoostCLI
 import RoostPlatform
 
-/// Questions before what can't be taken back or hits many keys.
+/// Asks for confirmation before irreversible or bulk operations.
 enum ConfirmationPrompt {
-  /// Whether the user wants it.
+  /// Prompts the user and returns whether they confirmed, defaulting to no.
   ///
-  /// Enter means no; where nobody can answer, `--yes` must have been said.
+  /// In a noninteractive session, throws unless `assumeYes` is set.
   static func confirm(_ text: String, assumeYes: Bool) throws(UsageError) -> Bool {
     if assumeYes { return true }
     guard Process.isInteractive else {
       let line = Process.arguments.map { Output.shellQuoted($0) }.joined(separator: " ")
-      throw UsageError("nobody is there to be asked: \(text)", hint: "kvctl \(line) --yes")
+      throw UsageError("confirmation required: \(text)", hint: "kvctl \(line) --yes")
     }
     Process.prompt("\(text) [y/N] ")
     return ["y", "yes"].contains((Process.readLine() ?? "").lowercased())

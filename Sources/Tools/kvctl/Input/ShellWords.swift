@@ -1,14 +1,15 @@
-/// A line of `kvctl shell` as words, as a Unix shell would take it apart: quotes and backslashes, but nothing that a shell does beyond.
+/// Splits `kvctl shell` input into words, handling quotes and backslashes but no expansions.
 enum ShellWords {
-  /// The words; nil if a quote is not closed.
+  /// Returns the words of `line`, or `nil` if it has an unterminated quote.
   static func split(_ line: String) -> [String]? {
     var words: [String] = []
     var word: String?
     var quote: Character?
-    var rest = line[...]
-    while let character = rest.popFirst() {
+    var remaining = line[...]
+    while let character = remaining.popFirst() {
       switch character {
-      case "\\" where quote != "'": word = (word ?? "") + (rest.popFirst().map(String.init) ?? "")
+      case "\\" where quote != "'":
+        word = (word ?? "") + (remaining.popFirst().map(String.init) ?? "")
       case "'" where quote == nil, "\"" where quote == nil:
         quote = character
         word = word ?? ""
@@ -24,7 +25,7 @@ enum ShellWords {
     return words
   }
 
-  /// The same for a line that is being typed: its last word is the one at the cursor, and may be empty.
+  /// Splits a partially typed line, returning the possibly empty word at the cursor last.
   static func splitUnfinished(_ line: String) -> [String] {
     let words = split(line) ?? split(line + "\"") ?? split(line + "'") ?? []
     return line.last.map { $0 == " " || $0 == "\t" } ?? true ? words + [""] : words

@@ -1,7 +1,7 @@
 import RoostCLI
 import RoostClient
 
-/// What goes with a write, as the command line says it.
+/// The condition, fencing, and expiration options of `kvctl put` and `kvctl rm`.
 struct WriteFlags {
   static let commonOptions = [
     Option("if-absent", help: "Only if the key doesn't exist"),
@@ -22,52 +22,54 @@ struct WriteFlags {
 
   var options = PutOptions()
 
-  /// Takes the options of a write, or of a removal, for which there is no lifetime.
+  /// Parses the write options, skipping the expiration options if `isRemoval` is set.
   init(_ arguments: inout Arguments, isRemoval: Bool) throws(UsageError) {
     var conditions: [WriteCondition] = []
     if arguments.flag("if-absent") { conditions.append(.absent) }
     if arguments.flag("if-present") { conditions.append(.present) }
-    if let number = try arguments.number(of: "if-version") { conditions.append(.version(number)) }
-    if let number = try arguments.number(of: "if-revision") { conditions.append(.modified(number)) }
+    if let version = try arguments.number(of: "if-version") { conditions.append(.version(version)) }
+    if let revision = try arguments.number(of: "if-revision") {
+      conditions.append(.modified(revision))
+    }
     if let value = arguments.bytes(of: "if-value") { conditions.append(.value(value)) }
     guard conditions.count < 2 else {
-      throw UsageError("one condition at a time", hint: "kvctl help txn")
+      throw UsageError("only one --if-* condition is allowed", hint: "kvctl help txn")
     }
     options.condition = conditions.first
     options.wantsPrevious = arguments.flag("previous")
     let lock = arguments.bytes(of: "lock")
     let token = try arguments.number(of: "token")
     guard (lock == nil) == (token == nil) else {
-      throw UsageError("--lock and --token go together")
+      throw UsageError("--lock and --token must be used together")
     }
     if let lock, let token { options.guardedBy = Grant(lock: Key(bytes: lock), token: token) }
     guard !isRemoval else { return }
-    var lives: [Expiration] = []
-    if let time = try arguments.time(of: "ttl") { lives.append(.time(time)) }
-    if let id = try arguments.number(of: "lease") { lives.append(.lease(id)) }
-    if arguments.flag("keep-ttl") { lives.append(.kept) }
-    guard lives.count < 2 else {
+    var expirations: [Expiration] = []
+    if let ttl = try arguments.time(of: "ttl") { expirations.append(.time(ttl)) }
+    if let id = try arguments.number(of: "lease") { expirations.append(.lease(id)) }
+    if arguments.flag("keep-ttl") { expirations.append(.kept) }
+    guard expirations.count < 2 else {
       throw UsageError("--ttl, --lease, and --keep-ttl are mutually exclusive")
     }
-    options.expiration = lives.first ?? .unbounded
+    options.expiration = expirations.first ?? .unbounded
   }
 
-  /// Says why a write was not made, with what is there instead.
+  /// Reads the key's current state and prints why the condition failed.
   func reportFailedCondition(of key: [UInt8], _ cluster: Cluster) async throws {
-    let found = try await cluster.get(key)
+    let entry = try await cluster.get(key)
     let name = Escaping.field(key)
-    let state =
-      switch (options.condition, found) {
-      case (_, nil): "there is no key \(name)"
-      case (.value(let wanted), let found?):
-        "\(name) is \(Self.quoted(found.value)), not \(Self.quoted(wanted))"
-      case (.version(let wanted), let found?):
-        "\(name) has version \(found.version), not \(wanted)"
-      case (.modified(let wanted), let found?):
-        "\(name) was changed by revision \(found.modified), not \(wanted)"
-      case (_, _?): "there is a key \(name) already"
+    let reason =
+      switch (options.condition, entry) {
+      case (_, nil): "key not found: \(name)"
+      case (.value(let expected), let entry?):
+        "\(name) is \(Self.quoted(entry.value)), expected \(Self.quoted(expected))"
+      case (.version(let expected), let entry?):
+        "\(name) has version \(entry.version), expected \(expected)"
+      case (.modified(let expected), let entry?):
+        "\(name) was last modified at revision \(entry.modified), expected \(expected)"
+      case (_, _?): "key \(name) already exists"
       }
-    Diagnostic.note("\(state); nothing was changed")
+    Diagnostic.note("\(reason); nothing was changed")
   }
 
   private static func quoted(_ value: [UInt8]) -> String {

@@ -2,18 +2,20 @@ import RoostCLI
 import RoostClient
 import RoostPlatform
 
-/// Implements `kvctl lock NAME -- COMMAND`: takes the lock, renews it, and tells a ``LockWatchdog`` until when it is surely held.
+/// Implements `kvctl lock NAME -- COMMAND`.
+///
+/// It acquires and renews the lock, and sends each new validity deadline to a ``LockWatchdog``.
 actor LockHolder {
   private let cluster: Cluster
-  private let lead: Duration
+  private let gracePeriod: Duration
   private let pipe: NumberPipe
-  private var acquiring: Task<Grant?, any Error>?
-  /// The signal that asked for an end.
-  private var stop: Int32?
+  private var acquireTask: Task<Grant?, any Error>?
+  /// The termination signal that was received, if any.
+  private var stopSignal: Int32?
 
-  private init(_ cluster: Cluster, lead: Duration) throws(SystemError) {
+  private init(_ cluster: Cluster, gracePeriod: Duration) throws(SystemError) {
     self.cluster = cluster
-    self.lead = lead
+    self.gracePeriod = gracePeriod
     pipe = try NumberPipe()
   }
 
@@ -29,18 +31,18 @@ actor LockHolder {
     let names = try arguments.nextBytes("NAME").split(separator: UInt8(ascii: ","))
     try arguments.finish()
     guard !command.isEmpty, !names.isEmpty else {
-      throw UsageError("lock needs a name and a command", hint: "kvctl lock NAME -- COMMAND")
+      throw UsageError("missing lock name or command", hint: "kvctl lock NAME -- COMMAND")
     }
-    var wants: [Lock] = []
+    var locks: [Lock] = []
     for name in names {
-      wants.append(try parseLock(Key(bytes: Array(name)), isShared: isShared, permits: permits))
+      locks.append(try parseLock(Key(bytes: Array(name)), isShared: isShared, permits: permits))
     }
     let program = String(decoding: command[0], as: UTF8.self)
-    let holder = target.with {
+    let sessionTarget = target.with {
       $0.sessionLifetime = ttl
-      $0.label = "\(Process.host) \(Process.id) \(program)"
+      $0.label = "\(Process.hostName) \(Process.id) \(program)"
     }
-    return await hold(holder, wants, timeout, command, lead: ttl / 10)
+    return await hold(sessionTarget, locks, timeout, command, gracePeriod: ttl / 10)
   }
 
   private static func parseLock(
@@ -51,29 +53,31 @@ actor LockHolder {
     guard let permits else { return isShared ? .shared(name) : .exclusive(name) }
     let numbers = permits.split(separator: "/").compactMap { Int($0) }
     guard !isShared, numbers.count == 2, (1...max(1, numbers[1])).contains(numbers[0]) else {
-      throw UsageError("--permits takes K/N, such as 1/5: one of five; and no --shared")
+      throw UsageError(
+        "invalid --permits '\(permits)': expected K/N (such as 1/5) without --shared"
+      )
     }
     return .permits(numbers[0], of: numbers[1], name)
   }
 
   private static func hold(
     _ target: Target,
-    _ wants: [Lock],
+    _ locks: [Lock],
     _ timeout: Duration?,
     _ command: [[UInt8]],
-    lead: Duration
+    gracePeriod: Duration
   ) async -> Int32 {
     do {
       try Signals.installHandlers()
       let cluster = try Cluster(target.configuration)
-      let holder = try LockHolder(cluster, lead: lead)
-      let signals = Task { await holder.stop(by: await Signals.nextStop()) }
-      defer { signals.cancel() }
-      let code = try await holder.run(wants, timeout, command)
+      let holder = try LockHolder(cluster, gracePeriod: gracePeriod)
+      let signalTask = Task { await holder.handleSignal(named: await Signals.waitForTermination()) }
+      defer { signalTask.cancel() }
+      let code = try await holder.run(locks, timeout, command)
       await cluster.close()
       return code
     } catch let error as ClientError where error.code == .deadlock {
-      Diagnostic("this would wait for ever: \(error)", details: ["the command was not started"])
+      Diagnostic("cannot acquire the lock: \(error)", details: ["the command was not started"])
         .emit(asJSON: false)
       return ExitCode.lockBusy
     } catch let error as ClientError {
@@ -89,74 +93,74 @@ actor LockHolder {
     return code == ExitCode.usage ? code : ExitCode.notLocked
   }
 
-  private func stop(by name: String) {
-    let number: Int32 = name == "SIGINT" ? 2 : 15
-    stop = number
-    acquiring?.cancel()
-    pipe.send(UInt64(number))
+  private func handleSignal(named name: String) {
+    let signalNumber: Int32 = name == "SIGINT" ? 2 : 15
+    stopSignal = signalNumber
+    acquireTask?.cancel()
+    pipe.send(UInt64(signalNumber))
   }
 
   private func run(
-    _ wants: [Lock],
+    _ locks: [Lock],
     _ timeout: Duration?,
     _ command: [[UInt8]]
   ) async throws -> Int32 {
-    let queue = LockWaitReporter(cluster, wants.map(\.name))
-    let acquiring = Task { try await queue.acquire(wants, timeout) }
-    self.acquiring = acquiring
-    let answer: Grant?
+    let waiter = LockWaitReporter(cluster, locks.map(\.name))
+    let acquireTask = Task { try await waiter.acquire(locks, timeout) }
+    self.acquireTask = acquireTask
+    let result: Grant?
     do {
-      answer = try await acquiring.value
+      result = try await acquireTask.value
     } catch {
-      // Closing the session takes back whatever the cluster may have granted.
+      // Closing the session releases any lock that was granted in the meantime.
       await cluster.close()
-      if let stop { return 128 + stop }
+      if let stopSignal { return 128 + stopSignal }
       throw error
     }
-    if let stop { return 128 + stop }
-    guard let grant = answer else {
-      Diagnostic.note("others hold the lock; the command was not started")
+    if let stopSignal { return 128 + stopSignal }
+    guard let grant = result else {
+      Diagnostic.note("the lock is busy; the command was not started")
       return ExitCode.lockBusy
     }
-    let code = try await runGuarded(command, grant)
+    let code = try await runWithWatchdog(command, grant)
     let wasHeld = try? await cluster.release(grant)
     if code < ExitCode.lockLost, wasHeld == false {
-      Diagnostic("the lock was lost before the command had ended").emit(asJSON: false)
+      Diagnostic("the lock was lost before the command exited").emit(asJSON: false)
       return ExitCode.lockLost
     }
     return code
   }
 
-  private func runGuarded(_ command: [[UInt8]], _ grant: Grant) async throws -> Int32 {
-    guard let until = await cluster.validityDeadline(grant) else {
+  private func runWithWatchdog(_ command: [[UInt8]], _ grant: Grant) async throws -> Int32 {
+    guard let deadline = await cluster.validityDeadline(grant) else {
       Diagnostic("the lock was lost before the command was started").emit(asJSON: false)
       return ExitCode.lockLost
     }
     let name = grant.locks.map(\.bytes).joined(separator: [UInt8(ascii: ",")])
-    let numbers = [until, UInt64(lead.milliseconds)].map { Array("\($0)".utf8) }
-    let guardian = [Process.program, LockWatchdog.word] + numbers
+    let timingArguments = [deadline, UInt64(gracePeriod.milliseconds)].map { Array("\($0)".utf8) }
+    let watchdogArguments = [Process.executablePath, LockWatchdog.flag] + timingArguments
     let process = try ChildProcess(
-      guardian + [Array(name), Array("\(grant.token)".utf8), Array("--".utf8)] + command,
+      watchdogArguments + [Array(name), Array("\(grant.token)".utf8), Array("--".utf8)] + command,
       inOwnGroup: false,
       passing: pipe.readingDescriptor
     )
-    let feeding = Task { await sendDeadlines(grant, from: until) }
-    let watching = Task { await reportLoss(of: grant) }
+    let deadlineTask = Task { await sendDeadlines(grant, from: deadline) }
+    let lossTask = Task { await reportLoss(of: grant) }
     let code = await process.waitForExit()
-    feeding.cancel()
-    watching.cancel()
+    deadlineTask.cancel()
+    lossTask.cancel()
     return code
   }
 
-  /// Tells the guard each time that the lock is proven to be held longer.
-  private func sendDeadlines(_ grant: Grant, from first: UInt64) async {
-    var last = first
+  /// Sends the lock's validity deadline to the watchdog whenever a renewal extends it.
+  private func sendDeadlines(_ grant: Grant, from initialDeadline: UInt64) async {
+    var lastDeadline = initialDeadline
     while !Task.isCancelled {
-      if let until = await cluster.validityDeadline(grant), until > last {
-        last = until
-        pipe.send(until)
+      if let deadline = await cluster.validityDeadline(grant), deadline > lastDeadline {
+        lastDeadline = deadline
+        pipe.send(deadline)
       }
-      try? await Task.sleep(for: lead / 2)
+      try? await Task.sleep(for: gracePeriod / 2)
     }
   }
 

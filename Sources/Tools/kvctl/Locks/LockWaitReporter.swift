@@ -3,9 +3,9 @@ import RoostClient
 import RoostPlatform
 import RoostReports
 
-/// The wait of `kvctl lock`: for others that hold the lock, and for the cluster while it can't be asked.
+/// Acquires locks for `kvctl lock`, reporting progress during contention and outages.
 struct LockWaitReporter {
-  /// After how long somebody at a terminal wants to know what is going on.
+  /// The delay before the first progress message.
   private static let noticeDelay = Duration.milliseconds(600)
 
   private let cluster: Cluster
@@ -16,73 +16,76 @@ struct LockWaitReporter {
     self.names = names
   }
 
-  /// Takes the locks; nil if others held them until `patience` was over.
+  /// Acquires the locks, or returns `nil` if they are still busy after `timeout`.
   ///
-  /// A cluster that can't be asked at the beginning is told at once. An outage that comes later is waited for, however long it
-  /// takes: by then nobody may be watching.
-  func acquire(_ wants: [Lock], _ timeout: Duration?) async throws -> Grant? {
+  /// Throws immediately if the cluster is unreachable at the start. Later outages are retried until
+  /// the timeout, if any, because the command may be running unattended by then.
+  func acquire(_ locks: [Lock], _ timeout: Duration?) async throws -> Grant? {
     let clock = ContinuousClock()
     let start = clock.now
     _ = try await cluster.admin.lock(names[0], waiters: 1)
-    let telling = timeout == .zero ? nil : Task { await reportHolders(since: start) }
-    defer { telling?.cancel() }
+    let progressTask = timeout == .zero ? nil : Task { await reportHolders(since: start) }
+    defer { progressTask?.cancel() }
     while true {
-      let rest = timeout.map { max(.zero, $0 - (clock.now - start)) }
+      let remaining = timeout.map { max(.zero, $0 - (clock.now - start)) }
       do {
-        let grant = try await cluster.acquire(wants, timeout: rest)
+        let grant = try await cluster.acquire(locks, timeout: remaining)
         if let grant, await cluster.validityDeadline(grant) == nil {
-          // It came at the end of an outage, in which it may have been lost again: whoever waits next may have it.
+          // The grant was delayed by an outage and may already have expired and passed to the next
+          // waiter. Release it and retry.
           _ = try await cluster.release(grant)
           try await Task.sleep(for: .milliseconds(50))
           continue
         }
-        let waited = clock.now - start
-        if let grant, waited > Self.noticeDelay {
-          telling?.cancel()
+        let elapsed = clock.now - start
+        if let grant, elapsed > Self.noticeDelay {
+          progressTask?.cancel()
           Diagnostic.note(
-            "locked after \(waited.displayText), token \(HumanFormat.count(grant.token))"
+            "locked after \(elapsed.displayText), token \(HumanFormat.count(grant.token))"
           )
         }
         return grant
-      } catch let error as ClientError where error.isTransient && rest != .zero {
+      } catch let error as ClientError where error.isTransient && remaining != .zero {
         try await Task.sleep(for: .milliseconds(200))
       }
     }
   }
 
-  /// Says whom the lock is awaited from, once a second on a terminal, else when it changes.
+  /// Prints the current lock holder, every second on a terminal and otherwise whenever it changes.
   private func reportHolders(since start: ContinuousClock.Instant) async {
     let line = ProgressLine()
     defer { line.clear() }
-    var last: String?
+    var lastSummary: String?
     try? await Task.sleep(for: Self.noticeDelay)
     while !Task.isCancelled {
-      let waited = ContinuousClock.now - start
-      if let (who, rest) = await holder() {
+      let elapsed = ContinuousClock.now - start
+      if let (summary, detail) = await describeHolder() {
         if line.isVisible {
-          line.show("waiting for \(waited.displayText): \(who)\(rest)")
-        } else if who != last {
-          Process.printError("waiting for \(who)")
+          line.show("waiting for \(elapsed.displayText): \(summary)\(detail)")
+        } else if summary != lastSummary {
+          Process.printError("waiting for \(summary)")
         }
-        last = who
+        lastSummary = summary
       } else if line.isVisible {
-        line.show("waiting for \(waited.displayText): the cluster does not answer")
+        line.show("waiting for \(elapsed.displayText): no response from the cluster")
       }
       try? await Task.sleep(for: .seconds(1))
     }
   }
 
-  /// Who holds the first lock that is not free, and what else there is to say.
-  private func holder() async -> (who: String, rest: String)? {
+  /// Describes the holder of the first busy lock, its hold time, and this client's queue position.
+  private func describeHolder() async -> (summary: String, detail: String)? {
     for name in names {
       guard let lock = try? await cluster.admin.lock(name) else { return nil }
       guard let holder = lock.holders.first else { continue }
-      let own = await cluster.session()
-      let ahead = lock.waiters.prefix { $0.request.session != own }.count
-      let order = ahead == 0 ? "" : "; \(ahead) \(ahead == 1 ? "goes" : "go") before you"
+      let session = await cluster.session()
+      let waitersAhead = lock.waiters.prefix { $0.request.session != session }.count
+      let queuePosition =
+        waitersAhead == 0
+        ? "" : "; \(waitersAhead) \(waitersAhead == 1 ? "waiter" : "waiters") ahead"
       return (
         "\(Escaping.field(Array(holder.label.utf8))), which holds \(name)",
-        " for \(holder.age.displayText)\(order)"
+        " for \(holder.age.displayText)\(queuePosition)"
       )
     }
     return nil

@@ -1,100 +1,125 @@
 import RoostCLI
 import RoostPlatform
 
-/// The process beside `kvctl lock`: starts the command, and ends it before the lock can be another's.
+/// Runs the command for `kvctl lock` and stops it before another client can acquire the lock.
 ///
-/// It is a process of its own so that it does its work while kvctl is stopped or killed. All it knows comes through a pipe: a moment of the
-/// monotonic clock until which the lock is surely held; a small number, which is a signal to hand on; or 0: the lock is lost. If the pipe ends,
-/// nobody renews the lock any more.
+/// The watchdog is a separate process, so it keeps working if kvctl is suspended or killed. It
+/// receives integers from kvctl through a pipe:
 ///
-/// The command has ended when all that it has started has ended: until then the lock stays, since any of it may still be at work.
+/// - 0 means that the lock was lost.
+/// - 1 through 63 is a signal to forward to the command.
+/// - Any other value is the monotonic time, in nanoseconds, until which the lock is guaranteed to
+///   be held.
+///
+/// EOF means that the lock is no longer being renewed.
+///
+/// The lock is held until the command and all its descendants have exited, since any of them may
+/// still be using the protected resource.
 struct LockWatchdog {
-  /// What tells this start of the program from one by a person.
-  static let word = Array("--guard".utf8)
-  /// For how long processes that the command has left behind are not worth a word.
+  /// The internal flag that starts kvctl as a watchdog.
+  static let flag = Array("--guard".utf8)
+  /// The delay, in nanoseconds, before reporting that orphaned processes still hold the lock.
   private static let noticeDelay: UInt64 = 1_000_000_000
 
   private let command: ChildProcess
-  private let lead: UInt64
-  private var until: UInt64
-  private var hasTerminated = false
+  private let gracePeriod: UInt64
+  private var deadline: UInt64
+  private var didSendSIGTERM = false
   private var isLost = false
-  private var isListening = true
-  /// When it was seen that the command has ended and others go on; the greatest number once that was said.
+  private var isPipeOpen = true
+  /// The time at which orphans were first detected, or `.max` once they have been reported.
   private var orphansSince: UInt64?
 
-  /// Runs the guard with the words that `kvctl lock` gives it: until when the lock is held, how long before that moment the
-  /// command must end, the lock's name and its token, `--`, and the command.
-  static func run(_ words: [[UInt8]]) -> Int32 {
-    guard words.count > 5, var until = number(words[0]), let lead = number(words[1]) else {
-      Process.printError("error: --guard is for kvctl itself")
+  /// Runs the watchdog and returns its exit code.
+  ///
+  /// The arguments are the lock's validity deadline, the grace period in milliseconds, the lock
+  /// name, the fencing token, `--`, and the command.
+  static func run(_ arguments: [[UInt8]]) -> Int32 {
+    guard arguments.count > 5, var deadline = parseInteger(arguments[0]),
+      let graceMilliseconds = parseInteger(arguments[1])
+    else {
+      Process.printError("error: --guard is for internal use only")
       return ExitCode.usage
     }
-    Signals.ignoreStops()
+    Signals.ignoreTerminationSignals()
     NumberPipeReader.setCloseOnExec(ChildProcess.passedDescriptor)
-    Process.setEnvironment("ROOST_LOCK", words[2])
-    Process.setEnvironment("ROOST_TOKEN", words[3])
-    // Both processes may have been frozen since the lock was granted. What came through the pipe meanwhile counts.
+    Process.setEnvironment("ROOST_LOCK", arguments[2])
+    Process.setEnvironment("ROOST_TOKEN", arguments[3])
+    // Both processes may have been suspended since the lock was granted, so drain the pipe before
+    // starting the command.
     while Readable.wait(for: [ChildProcess.passedDescriptor], until: 0)[0] {
-      guard case .number(let moment) = NumberPipeReader.receive(from: ChildProcess.passedDescriptor)
+      guard
+        case .number(let message) = NumberPipeReader.receive(from: ChildProcess.passedDescriptor)
       else {
-        until = 0
+        deadline = 0
         break
       }
-      if (1..<64).contains(moment) { return 128 + Int32(moment) }
-      until = moment == 0 ? 0 : max(until, moment)
-      if moment == 0 { break }
+      if (1..<64).contains(message) { return 128 + Int32(message) }
+      deadline = message == 0 ? 0 : max(deadline, message)
+      if message == 0 { break }
     }
     do throws(SystemError) {
-      guard SystemClock.monotonicNanoseconds() + lead * 1_000_000 < until else {
+      guard SystemClock.monotonicNanoseconds() + graceMilliseconds * 1_000_000 < deadline else {
         Process.printError("error: the lock was lost before the command was started")
         return ExitCode.lockLost
       }
-      let command = try ChildProcess(Array(words[5...]), inOwnGroup: true, awaitingOrphans: true)
+      let command = try ChildProcess(
+        Array(arguments[5...]),
+        inOwnGroup: true,
+        awaitingOrphans: true
+      )
       let ownsTerminal = command.moveToForeground()
       defer { if ownsTerminal { command.reclaimTerminal() } }
-      var guardian = LockWatchdog(command: command, lead: lead * 1_000_000, until: until)
-      return guardian.watch()
+      var watchdog = LockWatchdog(
+        command: command,
+        gracePeriod: graceMilliseconds * 1_000_000,
+        deadline: deadline
+      )
+      return watchdog.supervise()
     } catch {
       Process.printError("error: \(error)")
       return ExitCode.notStarted
     }
   }
 
-  private static func number(_ word: [UInt8]) -> UInt64? {
-    UInt64(String(decoding: word, as: UTF8.self))
+  private static func parseInteger(_ argument: [UInt8]) -> UInt64? {
+    UInt64(String(decoding: argument, as: UTF8.self))
   }
 
-  private init(command: ChildProcess, lead: UInt64, until: UInt64) {
+  private init(command: ChildProcess, gracePeriod: UInt64, deadline: UInt64) {
     self.command = command
-    self.lead = lead
-    self.until = until
+    self.gracePeriod = gracePeriod
+    self.deadline = deadline
   }
 
-  private mutating func watch() -> Int32 {
+  private mutating func supervise() -> Int32 {
     while true {
-      // Between the two, the command has time to end by itself.
-      let next = hasTerminated ? until - min(lead / 4, until) : until - min(lead, until)
+      // Wake up for SIGTERM first and SIGKILL later, giving the command time to exit cleanly.
+      let nextSignalTime =
+        didSendSIGTERM
+        ? deadline - min(gracePeriod / 4, deadline) : deadline - min(gracePeriod, deadline)
       var descriptors = [command.descriptor]
-      if isListening { descriptors.append(ChildProcess.passedDescriptor) }
-      // Nothing tells that the command has ended and others go on, so it is looked at from time to time.
-      let look = SystemClock.monotonicNanoseconds() + Self.noticeDelay / 2
-      let ready = Readable.wait(for: descriptors, until: min(next, look))
+      if isPipeOpen { descriptors.append(ChildProcess.passedDescriptor) }
+      // There is no event for the command exiting while its descendants keep running, so poll.
+      let nextPollTime = SystemClock.monotonicNanoseconds() + Self.noticeDelay / 2
+      let ready = Readable.wait(for: descriptors, until: min(nextSignalTime, nextPollTime))
       if let code = command.exitCode { return isLost ? ExitCode.lockLost : code }
-      if isListening, ready[1] { listen() }
+      if isPipeOpen, ready[1] { handlePipeMessage() }
       let now = SystemClock.monotonicNanoseconds()
       reportOrphans(now)
-      if now >= until - min(lead / 4, until) {
+      if now >= deadline - min(gracePeriod / 4, deadline) {
         isLost = true
         killAll()
         return ExitCode.lockLost
-      } else if now >= until - min(lead, until) {
+      } else if now >= deadline - min(gracePeriod, deadline) {
         handleLockLoss()
       }
     }
   }
 
-  /// Ends the command and all that it has started: what a process has left behind is seen once that process has ended.
+  /// Kills the command and all its descendants.
+  ///
+  /// This loops because a process's children only become visible as orphans after it exits.
   private func killAll() {
     while command.exitCode == nil {
       command.kill()
@@ -106,28 +131,28 @@ struct LockWatchdog {
   }
 
   private mutating func reportOrphans(_ now: UInt64) {
-    guard command.hasLeftOrphans else { return }
+    guard command.hasRunningOrphans else { return }
     let since = orphansSince ?? now
     orphansSince = since
     guard since < now, now - since > Self.noticeDelay else { return }
     orphansSince = .max
-    Process.printError("the command has ended; what it has started still runs, and keeps the lock")
+    Process.printError("the command exited; holding the lock until its child processes exit")
   }
 
-  private mutating func listen() {
+  private mutating func handlePipeMessage() {
     switch NumberPipeReader.receive(from: ChildProcess.passedDescriptor) {
     case .number(0):
-      // Others may hold it already.
-      until = min(until, SystemClock.monotonicNanoseconds() + lead)
+      // Another client may already hold the lock.
+      deadline = min(deadline, SystemClock.monotonicNanoseconds() + gracePeriod)
       handleLockLoss()
     case .number(let signal) where signal < 64: command.signal(Int32(signal))
-    case .number(let moment):
-      // What was lost stays lost: the command has been told to end.
-      if !isLost { until = max(until, moment) }
+    case .number(let newDeadline):
+      // Ignore renewals after a loss, because the command has already been sent SIGTERM.
+      if !isLost { deadline = max(deadline, newDeadline) }
     case .end:
-      isListening = false
+      isPipeOpen = false
       Process.printError(
-        "error: kvctl has ended, so that nobody renews the lock; its command is stopped"
+        "error: kvctl exited and is no longer renewing the lock; stopping the command"
       )
       handleLockLoss()
     }
@@ -135,8 +160,8 @@ struct LockWatchdog {
 
   private mutating func handleLockLoss() {
     isLost = true
-    guard !hasTerminated else { return }
-    hasTerminated = true
+    guard !didSendSIGTERM else { return }
+    didSendSIGTERM = true
     command.terminate()
   }
 }

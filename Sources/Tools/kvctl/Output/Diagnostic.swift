@@ -2,16 +2,16 @@ import RoostBase
 import RoostClient
 import RoostPlatform
 
-/// What went wrong, for standard error: what, where, whether anything was changed, and what to type.
+/// An error message for standard error, with optional details and a suggested command.
 struct Diagnostic {
   let error: String
-  /// Lines between the error and the hint.
+  /// Additional lines printed between the error and the hint.
   var details: [String] = []
-  /// A command that works when it is pasted.
+  /// A suggested command that the user can copy and run.
   var hint: String?
-  /// The cluster's stable name for a refusal.
+  /// The stable name of the error code that the cluster returned.
   var code: String?
-  /// Whether it may have been done all the same.
+  /// Whether the operation may have taken effect despite the error.
   var isOutcomeUnknown = false
 
   init(_ error: String, details: [String] = [], hint: String? = nil) {
@@ -20,14 +20,14 @@ struct Diagnostic {
     self.hint = hint
   }
 
-  /// Tells it, to a program in the words of the HTTP API.
+  /// Prints the diagnostic as text or in the JSON error format of the HTTP API.
   func emit(asJSON: Bool) {
     guard !asJSON else {
       let json = JSON.members(
-        ("error", .text(error)),
-        ("hint", hint.map { .text($0) }),
-        ("code", code.map { .text($0) }),
-        ("done", .text(isOutcomeUnknown ? "maybe" : "no"))
+        ("error", .string(error)),
+        ("hint", hint.map { .string($0) }),
+        ("code", code.map { .string($0) }),
+        ("done", .string(isOutcomeUnknown ? "maybe" : "no"))
       )
       return Process.printError(String(decoding: json.encoded(), as: UTF8.self))
     }
@@ -36,10 +36,10 @@ struct Diagnostic {
     if let hint { Self.hint(hint) }
   }
 
-  /// Says an answer that is no error: that something is not there, or not so.
+  /// Prints an informational message to standard error.
   static func note(_ text: String) { Process.printError(text) }
 
-  /// Says what to type next.
+  /// Prints a suggested command to standard error.
   static func hint(_ command: String) {
     Process.printError(Style.standardError(.dim, "hint:") + " " + command)
   }

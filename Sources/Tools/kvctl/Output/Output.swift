@@ -3,57 +3,57 @@ import RoostBase
 import RoostPlatform
 import RoostReports
 
-/// What an answer looks like.
+/// An output format.
 enum Format: String, CaseIterable {
-  /// For people: heads, aligned columns, units.
+  /// A human-readable table with headers, aligned columns, and units.
   case table
-  /// For programs: a line for each row, tabs between the fields, bare numbers.
+  /// Tab-separated rows with unformatted numbers.
   case tsv
-  /// What the HTTP API answers to the same question.
+  /// The same JSON that the HTTP API returns.
   case json
-  /// The same, a line for each item.
+  /// One JSON value per line.
   case jsonl
-  /// The first column alone.
+  /// Only the first column.
   case name
 
   var isJSON: Bool { self == .json || self == .jsonl }
 }
 
-/// Standard output: answers, and nothing else.
+/// Writes to standard output, which is reserved for command results.
 enum Output {
-  /// Writes bytes.
-  ///
-  /// Where that fails the process ends: an answer that is cut must not look like a whole one.
+  /// Writes bytes, exiting on failure so that truncated output isn't mistaken for a complete
+  /// result.
   static func write(_ bytes: [UInt8]) {
     do throws(SystemError) {
       try Process.write(bytes)
     } catch {
-      // Whoever closed the pipe has read what they wanted.
+      // A reader such as `head` closed the pipe, which isn't an error.
       if error.isBrokenPipe { Process.exit(ExitCode.success) }
-      Process.printError("error: the answer is cut: \(error)")
+      Process.printError("error: failed to write output: \(error)")
       Process.exit(ExitCode.failed)
     }
   }
 
-  /// Writes a line.
   static func line(_ text: some CustomStringConvertible) { write(Array("\(text)\n".utf8)) }
 
   /// Writes a JSON value as one line.
   static func line(_ json: JSON) { write(json.encoded() + [10]) }
 
-  // MARK: Text
+  // MARK: Quoting
 
-  /// A word as it can be pasted into a shell.
+  /// Returns `word` quoted as needed for pasting into a shell.
   static func shellQuoted(_ word: [UInt8]) -> String {
-    let plain = Set("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:,=@%+".utf8)
-    guard word.isEmpty || !word.allSatisfy({ plain.contains($0) }) else {
+    let safeBytes = Set(
+      "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:,=@%+".utf8
+    )
+    guard word.isEmpty || !word.allSatisfy({ safeBytes.contains($0) }) else {
       return String(decoding: word, as: UTF8.self)
     }
     let text = Escaping.printable(word)
     guard text.utf8.elementsEqual(word) else {
       let bytes = word.map { byte in
-        let isQuoted = byte == UInt8(ascii: "'") || byte == UInt8(ascii: "\\")
-        return (0x20..<0x7F).contains(byte) && !isQuoted
+        let needsEscape = byte == UInt8(ascii: "'") || byte == UInt8(ascii: "\\")
+        return (0x20..<0x7F).contains(byte) && !needsEscape
           ? String(UnicodeScalar(byte)) : Escaping.escape(byte)
       }
       return "$'" + bytes.joined() + "'"
@@ -64,7 +64,9 @@ enum Output {
   }
 }
 
-/// Colours, where a person reads and wants them; they never are the only sign.
+/// Applies ANSI colors when writing to a terminal, unless they are disabled.
+///
+/// Output must remain understandable without color.
 struct Style {
   enum Color: String {
     case green = "32"
@@ -74,29 +76,27 @@ struct Style {
     case dim = "2"
   }
 
-  private let isOn: Bool
+  private let isEnabled: Bool
 
   private init(isTerminal: Bool) {
-    let isRefused = Process.environment("NO_COLOR").map { !$0.isEmpty } ?? false
-    isOn = isTerminal && !isRefused && Process.environment("TERM") != "dumb"
+    let isDisabled = Process.environment("NO_COLOR").map { !$0.isEmpty } ?? false
+    isEnabled = isTerminal && !isDisabled && Process.environment("TERM") != "dumb"
   }
 
-  /// For standard output.
   static var standardOutput: Style { Style(isTerminal: Process.outputIsTerminal) }
-  /// For standard error.
   static var standardError: Style { Style(isTerminal: Process.errorIsTerminal) }
 
   func callAsFunction(_ color: Color, _ text: String) -> String {
-    isOn ? "\u{1B}[\(color.rawValue)m\(text)\u{1B}[0m" : text
+    isEnabled ? "\u{1B}[\(color.rawValue)m\(text)\u{1B}[0m" : text
   }
 }
 
 extension ClusterVerdict.Level {
-  /// The sign and the colour of a level.
-  var mark: String {
+  /// The status symbol for this level.
+  var symbol: String {
     let isUnicode = Process.supportsUTF8
     return switch self {
-    case .fine: isUnicode ? "✓" : "ok"
+    case .healthy: isUnicode ? "✓" : "ok"
     case .attention: "!"
     case .failed: isUnicode ? "✕" : "x"
     }
@@ -104,7 +104,7 @@ extension ClusterVerdict.Level {
 
   var color: Style.Color {
     switch self {
-    case .fine: .green
+    case .healthy: .green
     case .attention: .yellow
     case .failed: .red
     }

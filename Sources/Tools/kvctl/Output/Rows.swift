@@ -3,7 +3,7 @@ import RoostBase
 import RoostPlatform
 import RoostReports
 
-/// One field of an answer: as people read it, and bare for programs.
+/// A table cell with both human-readable and machine-readable representations.
 enum Field {
   /// A key, a value or a label.
   case bytes([UInt8])
@@ -11,13 +11,13 @@ enum Field {
   case number(UInt64)
   /// A size in bytes.
   case size(UInt64)
-  /// A time in nanoseconds.
+  /// A duration in nanoseconds.
   case time(UInt64)
   case none
 
   static func text(_ key: String, _ isShown: Bool) -> Field { isShown ? .text(key) : .none }
 
-  /// With units and commas.
+  /// The human-readable text, with units and thousands separators.
   var displayText: String {
     switch self {
     case .bytes(let bytes): Escaping.field(bytes)
@@ -29,7 +29,7 @@ enum Field {
     }
   }
 
-  /// Bytes, seconds and digits.
+  /// The machine-readable text, with sizes in bytes and durations in seconds.
   var rawText: String {
     switch self {
     case .number(let number), .size(let number): "\(number)"
@@ -46,9 +46,10 @@ enum Field {
   }
 }
 
-/// An answer of many rows, in the format that is wanted.
+/// Prints rows in the selected output format.
 ///
-/// Lines leave as they are made, so that a pipe may read more than fits into memory; a table keeps its first hundred rows.
+/// Line-based formats are streamed, so the output can exceed available memory. A table shows only
+/// the first 100 rows.
 struct Rows {
   private static let maxTableRows = 100
   private static let bufferLimit = 1 << 16
@@ -57,7 +58,7 @@ struct Rows {
   private let headers: [String]
   private var table: [[Field]] = []
   private(set) var count = 0
-  /// Lines that have not left yet, or all items of a JSON list.
+  /// The unflushed lines, or all elements of the JSON array.
   private var buffer: [UInt8] = []
 
   init(_ headers: [String], _ format: Format) {
@@ -65,7 +66,7 @@ struct Rows {
     self.format = format
   }
 
-  /// Adds a row; `json` is what the HTTP API says of the same thing.
+  /// Adds a row, where `json` is the item's HTTP API representation.
   mutating func add(_ row: [Field], _ json: @autoclosure () -> JSON) {
     count += 1
     switch format {
@@ -88,11 +89,11 @@ struct Rows {
     buffer.removeAll(keepingCapacity: true)
   }
 
-  /// Ends the answer.
+  /// Writes any remaining output.
   ///
   /// - Parameters:
-  ///   - name: How the HTTP API calls the list.
-  ///   - members: What else stands in its object, before the list.
+  ///   - name: The JSON key of the array, matching the HTTP API.
+  ///   - members: Additional JSON members to write before the array.
   mutating func finish(_ name: String, _ members: [JSON.Member] = []) {
     switch format {
     case .table: printTable()
@@ -101,20 +102,21 @@ struct Rows {
       var head = JSON.object(members).encoded()
       head.removeLast()
       if !members.isEmpty { head.append(UInt8(ascii: ",")) }
-      head += JSON.text(name).encoded() + ":[".utf8
+      head += JSON.string(name).encoded() + ":[".utf8
       Output.write(head + buffer + "]}\n".utf8)
     }
   }
 
   // MARK: Tables
 
-  /// A row may end early: its last field then runs on over the columns behind it.
+  /// Prints the table, letting the last field of a short row span the remaining columns.
   private func printTable() {
     guard !table.isEmpty else { return }
     let style = Style.standardOutput
     let rows = table.map { $0.map(\.displayText) }
-    let whole = table.indices.filter { table[$0].count == headers.count }
-    let isNumber = headers.indices.map { column in whole.contains { table[$0][column].isNumber } }
+    let fullRows = table.indices.filter { table[$0].count == headers.count }
+    let isNumber = headers.indices.map { column in fullRows.contains { table[$0][column].isNumber }
+    }
     let widths = headers.indices.map { column in
       let cells = rows.filter { column < $0.count - 1 || $0.count == headers.count }
       return max(headers[column].count, cells.map { $0[column].count }.max() ?? 0)
@@ -124,20 +126,20 @@ struct Rows {
       var text = ""
       for (column, cell) in cells.enumerated() {
         let padding = String(repeating: " ", count: max(0, widths[column] - cell.count))
-        let isRight = isNumber[column] && cells.count == headers.count
-        text += (column > 0 ? "  " : "") + (isRight ? padding + cell : cell + padding)
+        let isRightAligned = isNumber[column] && cells.count == headers.count
+        text += (column > 0 ? "  " : "") + (isRightAligned ? padding + cell : cell + padding)
       }
       while text.last == " " { text.removeLast() }
-      let end = Process.supportsUTF8 ? "…" : "~"
-      return text.count > width ? text.prefix(width - 1) + end : text
+      let ellipsis = Process.supportsUTF8 ? "…" : "~"
+      return text.count > width ? text.prefix(width - 1) + ellipsis : text
     }
     var lines = [style(.dim, line(headers))]
     lines += rows.map { row in
       let text = line(row)
-      // The one word that a reader looks for.
-      guard let place = text.firstRange(of: "  leader ") else { return text }
+      // Highlight the leader.
+      guard let range = text.firstRange(of: "  leader ") else { return text }
       let leader = "  " + style(.bold, "leader") + " "
-      return text[..<place.lowerBound] + leader + text[place.upperBound...]
+      return text[..<range.lowerBound] + leader + text[range.upperBound...]
     }
     if count > table.count {
       lines.append("and \(HumanFormat.count(UInt64(count - table.count))) more")

@@ -1,36 +1,40 @@
 import RoostCLI
 
-/// What must be taken out of one text and put in to get another, by lines.
+/// Computes line-based diffs.
 enum TextDiff {
-  /// Lines with `-` or `+` before them, in the order of the texts; nil if one of them is no text.
+  /// Returns the changed lines in order, prefixed with `-` or `+`, or `nil` if either input is
+  /// binary.
   static func lines(from old: [UInt8], to new: [UInt8]) -> [String]? {
     guard let old = split(old), let new = split(new) else { return nil }
-    // What both begin and end with needs no search.
-    let head = zip(old, new).prefix { $0 == $1 }.count
-    let tail = zip(old.dropFirst(head).reversed(), new.dropFirst(head).reversed())
-      .prefix { $0 == $1 }.count
-    let before = Array(old[head..<(old.count - tail)])
-    let after = Array(new[head..<(new.count - tail)])
+    // Skip the common prefix and suffix.
+    let prefixCount = zip(old, new).prefix { $0 == $1 }.count
+    let suffixCount = zip(
+      old.dropFirst(prefixCount).reversed(),
+      new.dropFirst(prefixCount).reversed()
+    )
+    .prefix { $0 == $1 }.count
+    let oldLines = Array(old[prefixCount..<(old.count - suffixCount)])
+    let newLines = Array(new[prefixCount..<(new.count - suffixCount)])
     var removed: Set<Int> = []
     var inserted: Set<Int> = []
-    for change in after.difference(from: before) {
+    for change in newLines.difference(from: oldLines) {
       switch change {
-      case .remove(let place, _, _): removed.insert(place)
-      case .insert(let place, _, _): inserted.insert(place)
+      case .remove(let offset, _, _): removed.insert(offset)
+      case .insert(let offset, _, _): inserted.insert(offset)
       }
     }
     var lines: [String] = []
-    var (left, right) = (0, 0)
-    while left < before.count || right < after.count {
-      if removed.contains(left) {
-        lines.append("-" + before[left])
-        left += 1
-      } else if inserted.contains(right) {
-        lines.append("+" + after[right])
-        right += 1
+    var (oldIndex, newIndex) = (0, 0)
+    while oldIndex < oldLines.count || newIndex < newLines.count {
+      if removed.contains(oldIndex) {
+        lines.append("-" + oldLines[oldIndex])
+        oldIndex += 1
+      } else if inserted.contains(newIndex) {
+        lines.append("+" + newLines[newIndex])
+        newIndex += 1
       } else {
-        left += 1
-        right += 1
+        oldIndex += 1
+        newIndex += 1
       }
     }
     return lines
@@ -43,11 +47,11 @@ enum TextDiff {
     return text.split(separator: "\n", omittingEmptySubsequences: false).map(String.init)
   }
 
-  /// Prints the difference, and answers whether there is one.
+  /// Prints the diff and returns whether the values differ.
   static func printDiff(from old: [UInt8], to new: [UInt8]) -> Bool {
     guard old != new else { return false }
     guard let lines = lines(from: old, to: new) else {
-      Output.line("\(old.count) bytes became \(new.count); at least one of the two is no text")
+      Output.line("binary values differ (old: \(old.count) bytes, new: \(new.count) bytes)")
       return true
     }
     let style = Style.standardOutput

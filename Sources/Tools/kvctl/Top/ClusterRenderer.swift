@@ -1,9 +1,9 @@
 import RoostBase
 import RoostReports
 
-/// Text with colours, of which no more is shown than a line has room for.
+/// A line of styled text that can be truncated to the terminal width.
 struct StyledLine {
-  /// Codes of the terminal (SGR).
+  /// ANSI Select Graphic Rendition (SGR) codes.
   enum Style: String {
     case plain = "0"
     case bold = "1"
@@ -31,84 +31,84 @@ struct StyledLine {
     }
   }
 
-  /// Goes on at a column.
+  /// Appends spaces up to `column`.
   mutating func pad(to column: Int) { add(String(repeating: " ", count: max(0, column - count))) }
 
   func text(width: Int, hasColors: Bool) -> String {
-    var left = width
+    var remainingWidth = width
     var output = ""
-    for (text, style) in parts where left > 0 {
-      let shown = text.prefix(left)
-      left -= shown.count
+    for (text, style) in parts where remainingWidth > 0 {
+      let visibleText = text.prefix(remainingWidth)
+      remainingWidth -= visibleText.count
       let isPlain = !hasColors || style == .plain
-      output += isPlain ? String(shown) : "\u{1B}[\(style.rawValue)m\(shown)\u{1B}[0m"
+      output += isPlain ? String(visibleText) : "\u{1B}[\(style.rawValue)m\(visibleText)\u{1B}[0m"
     }
     return output
   }
 }
 
-/// The cluster on a terminal: a strip for each node on one time axis, as on the page.
+/// Renders a `kvctl top` frame, with one sparkline per node on a shared time axis.
 struct ClusterRenderer {
   let trace: ClusterTrace
-  /// On the clock that the trace was taken by.
+  /// The current time in nanoseconds, on the same clock as `trace`.
   let now: UInt64
   let columns: Int
   var showsUnicode = true
-  /// Tells the time of day so many nanoseconds ago.
-  let clock: (UInt64) -> String
-  /// How many places from the right the user looks back; nil: at the present.
+  /// Formats the time of day for an age in nanoseconds.
+  let formatTime: (UInt64) -> String
+  /// The cursor's distance from the newest column, or `nil` to show current values.
   var cursorOffset: Int?
 
   private static let nameWidth = 12
-  private static let phraseWidth = 18
+  private static let captionWidth = 18
   private var status: JSON { trace.status }
 
-  /// Nodes, each with its last entry as it is shown.
+  /// The nodes in the latest status report.
   private var nodes: [JSON] { status["nodes"]?.elements ?? [] }
   private var numberWidth: Int {
     max(9, nodes.map { HumanFormat.count($0["last"]?.unsigned ?? 0).count }.max() ?? 0)
   }
 
-  /// How many places a strip has.
-  var stripWidth: Int {
-    max(8, columns - Self.nameWidth - numberWidth - Self.phraseWidth - 4)
+  /// The number of columns in a sparkline.
+  var sparklineWidth: Int {
+    max(8, columns - Self.nameWidth - numberWidth - Self.captionWidth - 4)
   }
 
-  /// The lines of the picture, at most so many: what matters least is left out first.
+  /// Returns at most `limit` lines, dropping the least important sections first.
   func lines(atMost limit: Int) -> [StyledLine] {
-    let strips = nodes.map(strip) + [latency, requests, axis]
+    let sparklines = nodes.map(sparkline) + [latency, requests, axis]
     var lines = [verdict, summary]
     let checks = checks
     let history = history
-    let isRoomy = limit >= lines.count + strips.count + checks.count + 4
-    if isRoomy { lines.append(StyledLine()) }
-    lines += strips
-    for part in [checks, history] where !part.isEmpty && lines.count + 2 <= limit {
-      if isRoomy { lines.append(StyledLine()) }
-      lines += part.prefix(limit - lines.count)
+    let usesSpacing = limit >= lines.count + sparklines.count + checks.count + 4
+    if usesSpacing { lines.append(StyledLine()) }
+    lines += sparklines
+    for section in [checks, history] where !section.isEmpty && lines.count + 2 <= limit {
+      if usesSpacing { lines.append(StyledLine()) }
+      lines += section.prefix(limit - lines.count)
     }
     return Array(lines.prefix(limit))
   }
 
-  // MARK: Words
+  // MARK: Text sections
 
   private var verdict: StyledLine {
     var line: StyledLine
-    let silence = now - min(now, trace.lastUpdateTime)
-    if silence > ClusterTrace.staleThreshold {
-      line = StyledLine("No node answers for \(HumanFormat.time(silence)).", .red)
-      line.add(" What you see is old.")
+    let staleness = now - min(now, trace.lastUpdateTime)
+    if staleness > ClusterTrace.staleThreshold {
+      line = StyledLine("No response from any node for \(HumanFormat.time(staleness)).", .red)
+      line.add(" Showing stale data.")
     } else {
       let level = ClusterVerdict.Level(rawValue: status["state"]?.string ?? "")
-      let style: StyledLine.Style = level == .fine ? .green : level == .failed ? .red : .yellow
+      let style: StyledLine.Style = level == .healthy ? .green : level == .failed ? .red : .yellow
       line = StyledLine(status["finding"]?.string ?? "", style)
       line.add(" " + (status["outlook"]?.string ?? ""))
     }
     let cluster = (status["cluster"]?.string ?? "").drop { $0 == "0" }
-    let place = "\(cluster) \(clock(0))"
-    if line.count + place.count + 2 <= columns {
-      line.pad(to: columns - place.count)
-      line.add(place, .dim)
+    let label = "\(cluster) \(formatTime(0))"
+    if line.count + label.count + 2 <= columns {
+      line.pad(to: columns - label.count)
+      line.add(label, .dim)
     }
     return line
   }
@@ -120,16 +120,16 @@ struct ClusterRenderer {
     guard let leader = status["leader"]?.unsigned else {
       return StyledLine("T\(term.dropFirst()).")
     }
-    let since = (status["leaderFor"]?.nanoseconds ?? 0) + now - min(now, trace.lastUpdateTime)
-    var line = StyledLine("Node \(leader) leads", .bold)
-    line.add(" since \(clock(since)), \(term). ")
+    let leaderAge = (status["leaderFor"]?.nanoseconds ?? 0) + now - min(now, trace.lastUpdateTime)
+    var line = StyledLine("Leader: node \(leader)", .bold)
+    line.add(" since \(formatTime(leaderAge)), \(term). ")
     guard writes >= 1 else {
-      line.add("Nobody writes at the moment.")
+      line.add("No recent writes.")
       return line
     }
     line.add("\(HumanFormat.count(UInt64(writes))) writes/s")
-    let slowest = recent.compactMap(\.p99).max()
-    line.add(slowest.map { ", 99 of 100 within \(HumanFormat.time($0))." } ?? ".")
+    let p99 = recent.compactMap(\.p99).max()
+    line.add(p99.map { ", p99 \(HumanFormat.time($0))." } ?? ".")
     return line
   }
 
@@ -138,7 +138,7 @@ struct ClusterRenderer {
       let level = ClusterVerdict.Level(rawValue: check["state"]?.string ?? "")
       var line: StyledLine
       switch level {
-      case .fine: line = StyledLine(showsUnicode ? "✓" : "ok", .green)
+      case .healthy: line = StyledLine(showsUnicode ? "✓" : "ok", .green)
       case .failed: line = StyledLine(showsUnicode ? "✕" : "x", .red)
       default: line = StyledLine("!", .yellow)
       }
@@ -151,65 +151,68 @@ struct ClusterRenderer {
   }
 
   private var history: [StyledLine] {
-    let since = now - min(now, trace.lastUpdateTime)
+    let staleness = now - min(now, trace.lastUpdateTime)
     return (status["history"]?.elements ?? []).map { event in
-      var line = StyledLine(clock((event["ago"]?.nanoseconds ?? 0) + since), .dim)
+      var line = StyledLine(formatTime((event["ago"]?.nanoseconds ?? 0) + staleness), .dim)
       line.add("  \(event["what"]?.string ?? "").")
       line.add(event["more"]?.string.map { " " + $0 } ?? "", .dim)
       return line
     }
   }
 
-  // MARK: Strips
+  // MARK: Sparklines
 
-  /// The ticks of each place of a strip, the oldest first.
+  /// The ticks in each sparkline column, oldest first.
   ///
-  /// Places begin at fixed moments, so that a strip moves by whole places.
+  /// Buckets are aligned to fixed times so that the sparkline scrolls by whole columns.
   private var buckets: [ArraySlice<ClusterTrace.Tick>] {
-    let length = ClusterTrace.span / UInt64(stripWidth)
-    let last = now / length
-    var rest = trace.ticks[...]
-    return (0..<UInt64(stripWidth)).map { place in
-      let end = (last + 2 + place - UInt64(stripWidth)) * length
-      let first = end - length
-      rest = rest.drop { $0.at < first }
-      let part = rest.prefix { $0.at < end }
-      rest = rest.dropFirst(part.count)
-      return part
+    let bucketDuration = ClusterTrace.historyDuration / UInt64(sparklineWidth)
+    let last = now / bucketDuration
+    var remaining = trace.ticks[...]
+    return (0..<UInt64(sparklineWidth)).map { index in
+      let end = (last + 2 + index - UInt64(sparklineWidth)) * bucketDuration
+      let start = end - bucketDuration
+      remaining = remaining.drop { $0.timestamp < start }
+      let bucket = remaining.prefix { $0.timestamp < end }
+      remaining = remaining.dropFirst(bucket.count)
+      return bucket
     }
   }
 
-  private func bar(_ share: Double) -> String {
+  private func bar(_ fraction: Double) -> String {
     let bars = Array(showsUnicode ? "▁▂▃▄▅▆▇█" : "_.-=#")
-    let place = Int((min(max(share, 0), 1) * Double(bars.count - 1)).rounded())
-    return String(bars[place])
+    let index = Int((min(max(fraction, 0), 1) * Double(bars.count - 1)).rounded())
+    return String(bars[index])
   }
 
-  /// What a node wrote, coloured by term; a point where it was silent.
-  private func strip(of node: JSON) -> StyledLine {
+  /// Returns a node's write sparkline, colored by term, with dots where the node was unreachable.
+  private func sparkline(of node: JSON) -> StyledLine {
     let id = node["id"]?.unsigned ?? 0
     let role = node["role"]?.string ?? ""
     var line = StyledLine("\(id) ")
     line.add(role, role == "leader" ? .bold : role == "silent" ? .red : .plain)
     line.pad(to: Self.nameWidth)
-    let most = trace.ticks.flatMap { $0.marks.values.filter(\.isLeader).map(\.wrote) }.max() ?? 0
-    let top = Double(max(4, most)) * 1.5
+    let peak =
+      trace.ticks.flatMap { $0.nodeSamples.values.filter(\.isLeader).map(\.entriesWritten) }.max()
+      ?? 0
+    let scale = Double(max(4, peak)) * 1.5
     for ticks in buckets {
-      let marks = ticks.compactMap { $0.marks[id] }
-      let wrote = Double(marks.map(\.wrote).reduce(0, +)) / Double(max(1, marks.count))
+      let samples = ticks.compactMap { $0.nodeSamples[id] }
+      let averageWritten =
+        Double(samples.map(\.entriesWritten).reduce(0, +)) / Double(max(1, samples.count))
       if ticks.isEmpty {
         line.add(" ")
-      } else if marks.count * 2 <= ticks.count {
+      } else if samples.count * 2 <= ticks.count {
         line.add(showsUnicode ? "·" : " ", .red)
       } else {
-        line.add(bar(wrote / top), color(of: ticks.last?.term ?? 0))
+        line.add(bar(averageWritten / scale), color(of: ticks.last?.term ?? 0))
       }
     }
     line.add("  ")
-    let (number, phrase) = numbers(of: node, id)
+    let (number, caption) = labels(of: node, id)
     line.pad(to: line.count + numberWidth - number.count)
     line.add(number)
-    line.add("  " + phrase, .dim)
+    line.add("  " + caption, .dim)
     return line
   }
 
@@ -217,47 +220,50 @@ struct ClusterRenderer {
     [StyledLine.Style.blue, .magenta, .cyan, .yellow][Int(term % 4)]
   }
 
-  /// The place that the user looks at.
-  private var marked: Int? { cursorOffset.map { max(0, stripWidth - 1 - $0) } }
+  /// The index of the bucket under the cursor.
+  private var selectedBucket: Int? { cursorOffset.map { max(0, sparklineWidth - 1 - $0) } }
 
-  private func numbers(of node: JSON, _ id: UInt64) -> (String, String) {
-    if let marked {
-      let marks = buckets[marked].compactMap { $0.marks[id] }
-      guard let last = marks.last else { return ("-", "silent") }
+  private func labels(of node: JSON, _ id: UInt64) -> (String, String) {
+    if let selectedBucket {
+      let samples = buckets[selectedBucket].compactMap { $0.nodeSamples[id] }
+      guard let last = samples.last else { return ("-", "down") }
       return (
-        HumanFormat.count(last.last), "wrote \(HumanFormat.count(marks.map(\.wrote).reduce(0, +)))"
+        HumanFormat.count(last.lastIndex),
+        "wrote \(HumanFormat.count(samples.map(\.entriesWritten).reduce(0, +)))"
       )
     }
     let last = node["last"]?.unsigned.map(HumanFormat.count) ?? "-"
     if node["role"]?.string == "silent" {
       return (
-        last, node["silentFor"]?.nanoseconds.map { "silent for \(HumanFormat.time($0))" } ?? ""
+        last, node["silentFor"]?.nanoseconds.map { "down for \(HumanFormat.time($0))" } ?? ""
       )
     }
     if node["fault"] != nil { return (last, "unavailable") }
-    if let behind = node["behind"]?.unsigned, behind > 9 {
-      return (last, "\(HumanFormat.count(behind)) behind")
+    if let lag = node["behind"]?.unsigned, lag > 9 {
+      return (last, "\(HumanFormat.count(lag)) behind")
     }
-    return (last, node["sync"]?.nanoseconds.map { "synced in \(HumanFormat.time($0))" } ?? "")
+    return (last, node["sync"]?.nanoseconds.map { "fsync \(HumanFormat.time($0))" } ?? "")
   }
 
-  /// The time that 99 of 100 writes kept, from 0.1 ms to 1 s on a scale of powers of ten.
+  /// The p99 write latency sparkline, on a logarithmic scale from 0.1 ms to 1 s.
   private var latency: StyledLine {
-    let times = buckets.map { $0.compactMap(\.p99).max() }
-    let steps = times.map { time in time.map { Double(String($0).count) + Self.lead(of: $0) } }
-    let shares = steps.map { $0.map { ($0 - 6) / 4 } }
-    let shown = marked.map { times[$0] } ?? trace.ticks.last?.p99
-    let worst = times.compactMap(\.self).max()
-    return strip(
+    let latencies = buckets.map { $0.compactMap(\.p99).max() }
+    let magnitudes = latencies.map { time in
+      time.map { Double(String($0).count) + Self.leadingDigitLog(of: $0) }
+    }
+    let fractions = magnitudes.map { $0.map { ($0 - 6) / 4 } }
+    let displayedValue = selectedBucket.map { latencies[$0] } ?? trace.ticks.last?.p99
+    let worst = latencies.compactMap(\.self).max()
+    return sparkline(
       "p99",
-      shares,
-      number: shown.map(HumanFormat.time) ?? "-",
-      phrase: worst.map { "worst \(HumanFormat.time($0))" } ?? ""
+      fractions,
+      number: displayedValue.map(HumanFormat.time) ?? "-",
+      caption: worst.map { "worst \(HumanFormat.time($0))" } ?? ""
     )
   }
 
-  /// The first digit as a part of a power of ten.
-  private static func lead(of number: UInt64) -> Double {
+  /// Returns the approximate base-10 logarithm of the leading digit of `number`.
+  private static func leadingDigitLog(of number: UInt64) -> Double {
     [0, 0, 0.3, 0.48, 0.6, 0.7, 0.78, 0.85, 0.9, 0.95][String(number).first?.wholeNumberValue ?? 0]
   }
 
@@ -265,49 +271,53 @@ struct ClusterRenderer {
     let rates = buckets.map { ticks in
       (ticks.map { $0.reads + $0.writes }.reduce(0, +)) / Double(max(1, ticks.count))
     }
-    let most = max(10, rates.max() ?? 0)
-    let shown = marked.map { rates[$0] } ?? trace.ticks.last.map { $0.reads + $0.writes } ?? 0
-    return strip(
+    let peak = max(10, rates.max() ?? 0)
+    let displayedValue =
+      selectedBucket.map { rates[$0] } ?? trace.ticks.last.map { $0.reads + $0.writes } ?? 0
+    return sparkline(
       "requests",
-      zip(rates, buckets).map { $1.isEmpty ? nil : $0 / most },
-      number: HumanFormat.count(UInt64(shown)) + "/s",
-      phrase: "most \(HumanFormat.count(UInt64(rates.max() ?? 0)))/s"
+      zip(rates, buckets).map { $1.isEmpty ? nil : $0 / peak },
+      number: HumanFormat.count(UInt64(displayedValue)) + "/s",
+      caption: "peak \(HumanFormat.count(UInt64(rates.max() ?? 0)))/s"
     )
   }
 
-  private func strip(
+  private func sparkline(
     _ name: String,
-    _ shares: [Double?],
+    _ fractions: [Double?],
     number: String,
-    phrase: String
+    caption: String
   ) -> StyledLine {
     var line = StyledLine(name)
     line.pad(to: Self.nameWidth)
-    for share in shares { line.add(share.map(bar) ?? " ") }
-    line.pad(to: Self.nameWidth + stripWidth + 2 + numberWidth - number.count)
+    for fraction in fractions { line.add(fraction.map(bar) ?? " ") }
+    line.pad(to: Self.nameWidth + sparklineWidth + 2 + numberWidth - number.count)
     line.add(number)
-    line.add("  " + phrase, .dim)
+    line.add("  " + caption, .dim)
     return line
   }
 
   private var axis: StyledLine {
     var line = StyledLine()
     line.pad(to: Self.nameWidth)
-    guard let marked else {
+    guard let selectedBucket else {
       line.add("60 s ago", .dim)
-      line.pad(to: Self.nameWidth + stripWidth / 2 - 2)
-      if stripWidth >= 24 { line.add("30 s", .dim) }
-      line.pad(to: Self.nameWidth + stripWidth - 3)
+      line.pad(to: Self.nameWidth + sparklineWidth / 2 - 2)
+      if sparklineWidth >= 24 { line.add("30 s", .dim) }
+      line.pad(to: Self.nameWidth + sparklineWidth - 3)
       line.add("now", .dim)
       return line
     }
-    let moment = clock(UInt64(stripWidth - 1 - marked) * ClusterTrace.span / UInt64(stripWidth))
-    if marked > moment.count {
-      line.pad(to: Self.nameWidth + marked - moment.count - 1)
-      line.add("\(moment) " + (showsUnicode ? "▲" : "^"))
+    let timestamp = formatTime(
+      UInt64(sparklineWidth - 1 - selectedBucket) * ClusterTrace.historyDuration
+        / UInt64(sparklineWidth)
+    )
+    if selectedBucket > timestamp.count {
+      line.pad(to: Self.nameWidth + selectedBucket - timestamp.count - 1)
+      line.add("\(timestamp) " + (showsUnicode ? "▲" : "^"))
     } else {
-      line.pad(to: Self.nameWidth + marked)
-      line.add((showsUnicode ? "▲" : "^") + " \(moment)")
+      line.pad(to: Self.nameWidth + selectedBucket)
+      line.add((showsUnicode ? "▲" : "^") + " \(timestamp)")
     }
     return line
   }

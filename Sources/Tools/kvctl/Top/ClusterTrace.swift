@@ -1,56 +1,59 @@
 import RoostBase
 
-/// A cluster as `/v1/live` tells of it: how it is, and what it did in the last minute.
+/// The current status and last minute of activity of a cluster, as reported by `/v1/live`.
 struct ClusterTrace {
-  /// What a node had done by the end of a quarter of a second.
-  struct Mark: Equatable {
-    /// The last entry of its log.
-    var last: UInt64
-    /// Entries that it wrote since the tick before.
-    var wrote: UInt64 = 0
+  /// A node's state at the end of a tick.
+  struct NodeSample: Equatable {
+    /// The index of the node's last log entry.
+    var lastIndex: UInt64
+    /// The number of entries appended since the node's previous sample.
+    var entriesWritten: UInt64 = 0
     var isLeader = false
   }
 
-  /// A quarter of a second; a node that said nothing has no mark.
+  /// A 250 ms interval, with a sample for each node that responded.
   struct Tick {
-    let at: UInt64
+    let timestamp: UInt64
     var term: UInt64 = 0
-    var marks: [UInt64: Mark] = [:]
+    var nodeSamples: [UInt64: NodeSample] = [:]
     var writes = 0.0
     var reads = 0.0
-    /// Within what time 99 of 100 writes were done, nanoseconds; nil if there was none.
+    /// The p99 write latency in nanoseconds, or `nil` if there were no writes.
     var p99: UInt64?
   }
 
-  /// How much of the past is shown, and how long a tick lasts, nanoseconds.
-  static let span: UInt64 = 60_000_000_000
-  static let step: UInt64 = 250_000_000
-  /// After which silence what is shown is old, nanoseconds.
+  /// The length of the displayed history, in nanoseconds.
+  static let historyDuration: UInt64 = 60_000_000_000
+  static let tickInterval: UInt64 = 250_000_000
+  /// The time without updates after which the data is considered stale, in nanoseconds.
   static let staleThreshold: UInt64 = 1_200_000_000
 
-  /// The newest line; `null` before the first.
+  /// The latest status report, or `null` if none has arrived.
   private(set) var status = JSON.null
   private(set) var lastUpdateTime: UInt64 = 0
   private(set) var ticks: [Tick] = []
 
-  /// Takes a line of the stream that came at `now`, nanoseconds on any clock that never goes back.
-  mutating func record(_ line: JSON, at now: UInt64) {
-    status = line
+  /// Records a status report received at `now`, in nanoseconds on any monotonic clock.
+  mutating func record(_ report: JSON, at now: UInt64) {
+    status = report
     lastUpdateTime = now
-    var tick = Tick(at: now, term: line["term"]?.unsigned ?? 0)
-    for node in line["nodes"]?.elements ?? [] {
-      guard let id = node["id"]?.unsigned, let last = node["last"]?.unsigned else { continue }
-      tick.marks[id] = Mark(last: last, isLeader: line["leader"]?.unsigned == id)
+    var tick = Tick(timestamp: now, term: report["term"]?.unsigned ?? 0)
+    for node in report["nodes"]?.elements ?? [] {
+      guard let id = node["id"]?.unsigned, let lastIndex = node["last"]?.unsigned else { continue }
+      tick.nodeSamples[id] = NodeSample(
+        lastIndex: lastIndex,
+        isLeader: report["leader"]?.unsigned == id
+      )
     }
-    if let pace = line["pace"] {
-      tick.writes = Double(pace["writes"]?.unsigned ?? 0)
-      tick.reads = Double(pace["reads"]?.unsigned ?? 0)
-      tick.p99 = pace["write99"]?.nanoseconds
+    if let rates = report["pace"] {
+      tick.writes = Double(rates["writes"]?.unsigned ?? 0)
+      tick.reads = Double(rates["reads"]?.unsigned ?? 0)
+      tick.p99 = rates["write99"]?.nanoseconds
     }
     appendTick(tick)
   }
 
-  /// Takes what each node remembers of the last minute, and forgets what was known before.
+  /// Replaces the recorded ticks with each node's samples from the last minute.
   mutating func record(past nodes: JSON, at now: UInt64) {
     let histories = nodes.elements.compactMap { node -> (UInt64, [[UInt64]])? in
       guard let id = node["id"]?.unsigned else { return nil }
@@ -58,22 +61,26 @@ struct ClusterTrace {
       return (id, samples.filter { $0.count >= 8 })
     }
     ticks = []
-    for ago in stride(from: Self.span / 1_000_000, to: 0, by: -Int(Self.step / 1_000_000)) {
-      var tick = Tick(at: now - min(now, ago * 1_000_000))
-      for (id, samples) in histories { Self.add(samples, of: id, ago: ago, to: &tick) }
-      if !tick.marks.isEmpty { appendTick(tick) }
+    for age in stride(
+      from: Self.historyDuration / 1_000_000,
+      to: 0,
+      by: -Int(Self.tickInterval / 1_000_000)
+    ) {
+      var tick = Tick(timestamp: now - min(now, age * 1_000_000))
+      for (id, samples) in histories { Self.add(samples, of: id, age: age, to: &tick) }
+      if !tick.nodeSamples.isEmpty { appendTick(tick) }
     }
   }
 
-  private static func add(_ samples: [[UInt64]], of id: UInt64, ago: UInt64, to tick: inout Tick) {
-    let length = step / 1_000_000
-    let own = samples.first { $0[0] <= ago && $0[0] + length > ago }
-    // Samples come a little early or late: with a neighbour there was no silence.
-    let near = samples.first { $0[0] <= ago + length && $0[0] + 2 * length > ago }
-    guard let sample = own ?? near else { return }
-    tick.marks[id] = Mark(last: sample[3], isLeader: sample[1] == 1)
+  private static func add(_ samples: [[UInt64]], of id: UInt64, age: UInt64, to tick: inout Tick) {
+    let length = tickInterval / 1_000_000
+    let exactSample = samples.first { $0[0] <= age && $0[0] + length > age }
+    // Sample times jitter, so a sample in an adjacent interval also shows that the node was up.
+    let adjacentSample = samples.first { $0[0] <= age + length && $0[0] + 2 * length > age }
+    guard let sample = exactSample ?? adjacentSample else { return }
+    tick.nodeSamples[id] = NodeSample(lastIndex: sample[3], isLeader: sample[1] == 1)
     tick.term = max(tick.term, sample[2])
-    guard own != nil else { return }
+    guard exactSample != nil else { return }
     tick.writes += Double(sample[4]) * 1000 / Double(length)
     tick.reads += Double(sample[5]) * 1000 / Double(length)
     if sample[4] > 0 { tick.p99 = max(tick.p99 ?? 0, sample[7] * 1000) }
@@ -81,23 +88,26 @@ struct ClusterTrace {
 
   private mutating func appendTick(_ tick: Tick) {
     var tick = tick
-    for (id, mark) in tick.marks {
-      guard let then = ticks.last(where: { $0.marks[id] != nil })?.marks[id] else { continue }
-      tick.marks[id]?.wrote = mark.last - min(mark.last, then.last)
+    for (id, sample) in tick.nodeSamples {
+      guard let previous = ticks.last(where: { $0.nodeSamples[id] != nil })?.nodeSamples[id] else {
+        continue
+      }
+      tick.nodeSamples[id]?.entriesWritten =
+        sample.lastIndex - min(sample.lastIndex, previous.lastIndex)
     }
     ticks.append(tick)
-    let oldest = tick.at - min(tick.at, Self.span + 2 * Self.step)
-    ticks.removeAll { $0.at < oldest }
+    let cutoff = tick.timestamp - min(tick.timestamp, Self.historyDuration + 2 * Self.tickInterval)
+    ticks.removeAll { $0.timestamp < cutoff }
   }
 }
 
 extension JSON {
-  /// What a list holds; nothing if this is something else.
-  var elements: [JSON] { if case .list(let elements) = self { elements } else { [] } }
+  /// The array's elements, or an empty array if this value isn't an array.
+  var elements: [JSON] { if case .array(let elements) = self { elements } else { [] } }
 
-  var string: String? { if case .text(let text) = self { text } else { nil } }
+  var string: String? { if case .string(let text) = self { text } else { nil } }
 
-  /// A time, which JSON has in seconds.
+  /// The value converted from seconds to nanoseconds, or `nil` if it isn't a nonnegative number.
   var nanoseconds: UInt64? {
     guard case .number(let text) = self, let seconds = Double(text), seconds >= 0 else {
       return nil

@@ -1,37 +1,37 @@
 import RoostBase
 import RoostPlatform
 
-/// Follows how a cluster is, as `/v1/live` of a node tells it, and asks the next node when one ends or falls silent.
+/// Streams cluster status from a node's `/v1/live`, failing over on a disconnect or timeout.
 final class LiveReader {
   enum Event {
-    /// What the nodes did before; it comes first on each connection.
-    case past(JSON)
+    /// The nodes' recent samples, sent first on each connection.
+    case history(JSON)
     case status(JSON)
   }
 
-  /// How long a node may say nothing, nanoseconds.
+  /// The idle timeout, in nanoseconds.
   private static let timeout: UInt64 = 1_000_000_000
-  /// A line is longer only if what answers is no node.
+  /// The maximum line length, which no valid response exceeds.
   private static let lineLimit = 8 << 20
 
-  /// Nodes to ask: those that the user named, then those that the cluster named.
+  /// The configured node addresses, followed by those discovered from the cluster.
   private(set) var addresses: [String]
-  /// Why each of them gave no answer the last time.
+  /// The most recent failure for each address.
   private(set) var failures: [String: String] = [:]
   private let poller: Poller
-  /// nil: connections are not encrypted.
+  /// The TLS certificates, or `nil` for plaintext connections.
   private let certificates: TLSCertificates?
-  /// For addresses that were names: the host that certificates name.
+  /// The original host name of each resolved address, for certificate verification.
   private let hosts: [String: String]
   private var addressIndex = 0
   private var channel: SocketChannel?
-  private var unsent: [UInt8] = []
-  private var received: [UInt8] = []
+  private var outputBuffer: [UInt8] = []
+  private var inputBuffer: [UInt8] = []
   private var buffer = [UInt8](repeating: 0, count: 1 << 16)
-  private var hasHead = false
+  private var hasReceivedHeaders = false
   private var eventName = ""
   private var lastReceiveTime: UInt64 = 0
-  /// A connection that was refused at once is not tried again at once.
+  /// The earliest time of the next connection attempt, which prevents a busy loop.
   private var retryDeadline: UInt64 = 0
 
   init(
@@ -48,25 +48,26 @@ final class LiveReader {
     self.poller = poller
   }
 
-  /// Whether all nodes were asked, and none has answered.
+  /// Whether every known address has failed since the last event.
   var hasFailed: Bool { addresses.allSatisfy { failures[$0] != nil } }
 
-  /// Remembers further nodes.
-  func addAddresses(_ more: [String]) {
-    for address in more where !addresses.contains(address) && SocketAddress(address) != nil {
+  /// Adds failover addresses, skipping duplicates and invalid ones.
+  func addAddresses(_ newAddresses: [String]) {
+    for address in newAddresses where !addresses.contains(address) && SocketAddress(address) != nil
+    {
       addresses.append(address)
     }
   }
 
-  /// Does what can be done now, and answers what came.
+  /// Performs nonblocking I/O and returns any events received.
   func advance(now: UInt64) -> [Event] {
     if channel == nil, now >= retryDeadline { connect(now: now) }
     guard channel != nil else { return [] }
     do throws(SystemError) {
-      if !unsent.isEmpty { try send() }
-      // While a handshake is under way, what comes lets the request leave.
+      if !outputBuffer.isEmpty { try send() }
+      // Read even if the request is still unsent, because the TLS handshake needs input to proceed.
       let events = try receive(now: now)
-      if now - lastReceiveTime > Self.timeout { failOver("no answer", now: now) }
+      if now - lastReceiveTime > Self.timeout { failOver("no response", now: now) }
       return events
     } catch {
       failOver("\(error)", now: now)
@@ -76,26 +77,28 @@ final class LiveReader {
 
   private func connect(now: UInt64) {
     lastReceiveTime = now
-    hasHead = false
-    received = []
+    hasReceivedHeaders = false
+    inputBuffer = []
     guard let address = SocketAddress(addresses[addressIndex]) else {
-      return failOver("this is no address", now: now)
+      return failOver("invalid address", now: now)
     }
     do throws(SystemError) {
       let channel = try SocketChannel.connecting(
         to: address,
-        as: hosts[addresses[addressIndex]],
-        provedBy: certificates?.dialing
+        serverName: hosts[addresses[addressIndex]],
+        tls: certificates?.clientContext
       )
       try poller.register(channel.descriptor, token: 1, forWriting: true)
       self.channel = channel
     } catch {
       return failOver("\(error)", now: now)
     }
-    unsent = Array("GET /v1/live HTTP/1.1\r\nHost: localhost\r\nUser-Agent: kvctl\r\n\r\n".utf8)
+    outputBuffer = Array(
+      "GET /v1/live HTTP/1.1\r\nHost: localhost\r\nUser-Agent: kvctl\r\n\r\n".utf8
+    )
   }
 
-  /// Leaves a node for the next one; after a round there is a pause.
+  /// Switches to the next address, backing off once all of them have failed.
   private func failOver(_ reason: String, now: UInt64) {
     failures[addresses[addressIndex]] = reason
     channel = nil
@@ -106,52 +109,52 @@ final class LiveReader {
   private func send() throws(SystemError) {
     do throws(SystemError) {
       guard let channel else { return }
-      unsent.removeFirst(try channel.send(unsent, from: 0))
-      try poller.update(channel.descriptor, token: 1, forWriting: channel.isFull)
+      outputBuffer.removeFirst(try channel.send(outputBuffer, from: 0))
+      try poller.update(channel.descriptor, token: 1, forWriting: channel.isSendBufferFull)
     } catch {
-      // The connection is still being made.
+      // Ignore the error if the connection is still being established.
       guard error.isNotConnectedYet else { throw error }
     }
   }
 
   private func receive(now: UInt64) throws(SystemError) -> [Event] {
     while let channel, case let result = try channel.receive(into: &buffer),
-      result != .wouldBlock || channel.hasMore
+      result != .wouldBlock || channel.shouldReadAgain
     {
       if result == .wouldBlock { continue }
-      guard case .bytes(let count) = result, received.count < Self.lineLimit else {
+      guard case .bytes(let count) = result, inputBuffer.count < Self.lineLimit else {
         failOver("connection closed", now: now)
         break
       }
-      received += buffer[..<count]
+      inputBuffer += buffer[..<count]
     }
     return parseLines(now: now)
   }
 
   private func parseLines(now: UInt64) -> [Event] {
     var events: [Event] = []
-    var start = received.startIndex
-    while let end = received[start...].firstIndex(of: 10) {
-      let line = received[start..<end]
+    var start = inputBuffer.startIndex
+    while let end = inputBuffer[start...].firstIndex(of: 10) {
+      let line = inputBuffer[start..<end]
       start = end + 1
-      if !hasHead {
+      if !hasReceivedHeaders {
         if line.starts(with: "HTTP/1.1 ".utf8), !line.starts(with: "HTTP/1.1 200".utf8) {
           failOver(String(decoding: line.dropLast(), as: UTF8.self), now: now)
           return events
         }
-        hasHead = line.count <= 1
+        hasReceivedHeaders = line.count <= 1
       } else if line.starts(with: "event: ".utf8) {
         eventName = String(decoding: line.dropFirst(7), as: UTF8.self)
       } else if line.starts(with: "data: ".utf8),
         let data = try? JSON(decoding: Array(line.dropFirst(6)))
       {
-        events.append(eventName == "past" ? .past(data) : .status(data))
+        events.append(eventName == "past" ? .history(data) : .status(data))
         eventName = ""
         failures = [:]
         lastReceiveTime = now
       }
     }
-    received.removeSubrange(..<start)
+    inputBuffer.removeSubrange(..<start)
     return events
   }
 }

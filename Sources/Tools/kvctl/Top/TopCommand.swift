@@ -3,7 +3,7 @@ import RoostCLI
 import RoostClient
 import RoostPlatform
 
-/// Implements `kvctl top`: the page in a terminal.
+/// Implements `kvctl top`, the terminal version of the dashboard.
 struct TopCommand {
   static let command = CLICommand(
     name: "top",
@@ -26,8 +26,8 @@ struct TopCommand {
   private let poller: Poller
   private let reader: LiveReader
   private var trace = ClusterTrace()
-  /// What is shown instead of the present, and since when.
-  private var held: (trace: ClusterTrace, at: UInt64)?
+  /// The frozen trace and the time it was captured, while the display is paused.
+  private var pausedState: (trace: ClusterTrace, at: UInt64)?
   private var cursorOffset: Int?
   private var isFinished = false
 
@@ -40,7 +40,7 @@ struct TopCommand {
   private init(_ configuration: ClientConfiguration) throws {
     poller = try Poller()
     reader = LiveReader(
-      configuration.endpoints.flatMap(Self.numeric),
+      configuration.endpoints.flatMap(Self.resolve),
       try configuration.tls?.certificates(),
       poller
     )
@@ -58,68 +58,70 @@ struct TopCommand {
     }
   }
 
-  /// A name as its addresses; what is neither stays, so that the complaint names it.
-  private static func numeric(_ endpoint: String) -> [(address: String, host: String?)] {
+  /// Resolves a host name to its addresses.
+  ///
+  /// An unresolvable endpoint is returned unchanged so that it appears in the error message.
+  private static func resolve(_ endpoint: String) -> [(address: String, host: String?)] {
     guard SocketAddress(endpoint) == nil, let name = HostName(endpoint),
-      let found = try? name.addresses()
+      let addresses = try? name.addresses()
     else { return [(endpoint, nil)] }
-    return found.map { ("\($0)", name.host) }
+    return addresses.map { ("\($0)", name.host) }
   }
 
   private mutating func run() throws(SystemError) -> Int32 {
-    // The first line knows no rates yet.
+    // The first status report has no rates, so wait for one that does.
     while trace.status["pace"] == nil {
       guard !reader.hasFailed else { return reportFailure() }
-      listen(atMost: 20_000_000)
+      processEvents(atMost: 20_000_000)
     }
     guard Process.outputIsTerminal else {
       write(render(columns: 80, rows: .max).map { $0 + "\n" }.joined())
       return ExitCode.success
     }
-    try watch()
+    try runInteractively()
     return ExitCode.success
   }
 
   private func reportFailure() -> Int32 {
-    Process.printError("error: no node answered (\(reader.addresses.count) tried)")
+    Process.printError("error: no node responded (\(reader.addresses.count) tried)")
     for address in reader.addresses {
       Process.printError("  \(address)  \(reader.failures[address] ?? "")")
     }
     Process.printError("kvctl top requires a node that serves HTTP (see kvd --protocols)")
     Process.printError(
-      "hint: start a local cluster with ./cluster.sh start, or name others with --endpoints"
+      "hint: start a local cluster with ./cluster.sh start, or specify nodes with --endpoints"
     )
     return ExitCode.unreachable
   }
 
-  /// Draws until somebody has seen enough; then the last picture stays.
-  private mutating func watch() throws(SystemError) {
+  /// Redraws until the user quits, then prints the last frame to the main screen.
+  private mutating func runInteractively() throws(SystemError) {
     Terminal.enter()
     defer { Terminal.leave() }
     if Terminal.isInteractive { try poller.register(Terminal.keyDescriptor, token: 0) }
-    var drawAt: UInt64 = 0
+    var nextDrawTime: UInt64 = 0
     while !isFinished {
       let now = SystemClock.monotonicNanoseconds()
-      if now >= drawAt {
+      if now >= nextDrawTime {
         guard draw() else { return }
-        drawAt = now + ClusterTrace.step
+        nextDrawTime = now + ClusterTrace.tickInterval
       }
-      if listen(atMost: drawAt - min(drawAt, now)) { drawAt = 0 }
+      if processEvents(atMost: nextDrawTime - min(nextDrawTime, now)) { nextDrawTime = 0 }
     }
     cursorOffset = nil
     let size = Terminal.size
-    let last = render(columns: size.columns, rows: max(size.rows - 2, 1))
+    let lastFrame = render(columns: size.columns, rows: max(size.rows - 2, 1))
     Terminal.leave()
-    write(last.map { $0 + "\n" }.joined())
+    write(lastFrame.map { $0 + "\n" }.joined())
   }
 
-  /// Waits for news and keys; answers whether there is something new to show.
+  /// Waits for cluster events or key presses and returns whether a redraw is needed.
   @discardableResult
-  private mutating func listen(atMost nanoseconds: UInt64) -> Bool {
+  private mutating func processEvents(atMost nanoseconds: UInt64) -> Bool {
     let count = poller.wait(atMost: nanoseconds)
-    var isNew = false
-    for place in 0..<count where poller[place].token == 0 {
-      isNew = true
+    var needsRedraw = false
+    for index in 0..<count where poller[index].token == 0 {
+      needsRedraw = true
       guard let keys = Terminal.readKeys() else {
         isFinished = true
         return true
@@ -128,15 +130,15 @@ struct TopCommand {
     }
     let now = SystemClock.monotonicNanoseconds()
     for event in reader.advance(now: now) {
-      isNew = true
+      needsRedraw = true
       switch event {
-      case .past(let nodes): trace.record(past: nodes, at: now)
+      case .history(let nodes): trace.record(past: nodes, at: now)
       case .status(let line):
         trace.record(line, at: now)
         reader.addAddresses((line["nodes"]?.elements ?? []).compactMap { $0["address"]?.string })
       }
     }
-    return isNew
+    return needsRedraw
   }
 
   private mutating func handleKeys(_ keys: [UInt8]) {
@@ -150,44 +152,44 @@ struct TopCommand {
       cursorOffset = cursorOffset.flatMap { $0 > 0 ? $0 - 1 : nil }
     case [Key.suspend]: Terminal.suspend()
     case [UInt8(ascii: " ")]:
-      if held == nil { freeze() } else { (held, cursorOffset) = (nil, nil) }
+      if pausedState == nil { freeze() } else { (pausedState, cursorOffset) = (nil, nil) }
     default:
-      // Keys that were typed fast come together.
-      let ends = [UInt8(ascii: "q"), UInt8(ascii: "Q"), Key.interrupt]
-      isFinished = isFinished || keys.contains { ends.contains($0) } || keys == [Key.escape]
+      // A single read can contain several key presses.
+      let quitKeys = [UInt8(ascii: "q"), UInt8(ascii: "Q"), Key.interrupt]
+      isFinished = isFinished || keys.contains { quitKeys.contains($0) } || keys == [Key.escape]
     }
   }
 
   private mutating func freeze() {
-    if held == nil { held = (trace, SystemClock.monotonicNanoseconds()) }
+    if pausedState == nil { pausedState = (trace, SystemClock.monotonicNanoseconds()) }
   }
 
-  // MARK: Pictures
+  // MARK: Rendering
 
   private mutating func render(columns: Int, rows: Int) -> [String] {
     let now = SystemClock.monotonicNanoseconds()
-    let at = held?.at ?? now
-    var picture = ClusterRenderer(
-      trace: held?.trace ?? trace,
-      now: at,
+    let frameTime = pausedState?.at ?? now
+    var renderer = ClusterRenderer(
+      trace: pausedState?.trace ?? trace,
+      now: frameTime,
       columns: columns,
-      clock: { SystemClock.timeOfDay(ago: $0 + now - at) }
+      formatTime: { SystemClock.timeOfDay(ago: $0 + now - frameTime) }
     )
-    picture.showsUnicode = Process.supportsUTF8
-    cursorOffset = cursorOffset.map { min($0, picture.stripWidth - 1) }
-    picture.cursorOffset = cursorOffset
+    renderer.showsUnicode = Process.supportsUTF8
+    cursorOffset = cursorOffset.map { min($0, renderer.sparklineWidth - 1) }
+    renderer.cursorOffset = cursorOffset
     let hasColors = Terminal.showsColors
-    return picture.lines(atMost: rows).map { $0.text(width: columns, hasColors: hasColors) }
+    return renderer.lines(atMost: rows).map { $0.text(width: columns, hasColors: hasColors) }
   }
 
-  /// Draws over what was there; false if there is no terminal any more.
+  /// Redraws the screen, returning `false` if the terminal is no longer writable.
   private mutating func draw() -> Bool {
     let (columns, rows) = Terminal.size
     let lines = render(columns: columns, rows: max(rows - 1, 1))
     var text = "\u{1B}[H"
     for line in lines { text += line + "\u{1B}[K\r\n" }
-    let space = held == nil ? "space hold" : "space go on"
-    let keys = StyledLine("q quit   \(space)   arrows look back", .dim)
+    let pauseHint = pausedState == nil ? "space pause" : "space resume"
+    let keys = StyledLine("q quit   \(pauseHint)   arrows scroll", .dim)
     text += keys.text(width: columns - 1, hasColors: Terminal.showsColors) + "\u{1B}[J"
     return write(text)
   }

@@ -4,31 +4,31 @@ package import RoostRaft
 package import RoostReplica
 package import RoostStore
 
-/// A bug that a simulation must find: in one of the modules, in what drives a server, or in a client.
+/// A deliberate bug in a module, the server driver, or a client that the simulator must detect.
 package enum InjectedBug: Equatable, Sendable {
   case raft(ConsensusBug)
   case replica(ReplicaBug)
   case state(StateBug)
   case journal(JournalBug)
-  case shell(DriverBug)
+  case driver(DriverBug)
   case client(ClientBug)
 
-  /// Every bug, under a name of its own.
+  /// All injectable bugs, each with a unique name.
   package static var catalog: [(name: String, bug: InjectedBug)] {
     ConsensusBug.allCases.map { ("raft." + $0.rawValue, .raft($0)) }
       + ReplicaBug.allCases.map { ("replica." + $0.rawValue, .replica($0)) }
       + StateBug.allCases.map { ("state." + $0.rawValue, .state($0)) }
       + JournalBug.allCases.map { ("journal." + $0.rawValue, .journal($0)) }
-      + DriverBug.allCases.map { ("shell." + $0.rawValue, .shell($0)) }
+      + DriverBug.allCases.map { ("shell." + $0.rawValue, .driver($0)) }
       + ClientBug.allCases.map { ("client." + $0.rawValue, .client($0)) }
   }
 
   package init?(_ name: String) {
-    guard let found = Self.catalog.first(where: { $0.name == name }) else { return nil }
-    self = found.bug
+    guard let entry = Self.catalog.first(where: { $0.name == name }) else { return nil }
+    self = entry.bug
   }
 
-  /// Whether this build can plant bugs.
+  /// Whether this build supports bug injection.
   package static var canInject: Bool {
     #if INJECTED_BUGS
     true
@@ -37,14 +37,14 @@ package enum InjectedBug: Equatable, Sendable {
     #endif
   }
 
-  /// An empty state, with the bug if it is one of the state machine.
-  static func state(_ plan: SimulationPlan) -> ReplicatedState {
+  /// Returns an empty state, with the plan's bug injected if it is a state machine bug.
+  static func initialState(_ plan: SimulationPlan) -> ReplicatedState {
     var state = ReplicatedState(limits: plan.stateLimits)
     state.machine = plan.machine
     return injected(plan.bug, in: state)
   }
 
-  /// Settings of a journal, with the bug if it is one of the journal.
+  /// Returns `settings` with `bug` injected if it is a journal bug.
   static func settings(_ bug: InjectedBug?, _ settings: JournalSettings) -> JournalSettings {
     #if INJECTED_BUGS
     if case .journal(let bug) = bug { return settings.injecting(bug) }
@@ -52,7 +52,7 @@ package enum InjectedBug: Equatable, Sendable {
     return settings
   }
 
-  /// A state with the bug, if it is one of the state machine.
+  /// Returns `state` with `bug` injected if it is a state machine bug.
   static func injected(_ bug: InjectedBug?, in state: ReplicatedState) -> ReplicatedState {
     #if INJECTED_BUGS
     if case .state(let bug) = bug { return state.injecting(bug) }
@@ -63,8 +63,8 @@ package enum InjectedBug: Equatable, Sendable {
   /// Returns `work` without its term and vote if that bug is injected.
   static func apply(_ bug: InjectedBug?, to work: StorageRequest) -> StorageRequest {
     #if INJECTED_BUGS
-    if bug == .shell(.voteNotWritten), case .write(var write) = work {
-      write.forgetHardState()
+    if bug == .driver(.voteNotWritten), case .write(var write) = work {
+      write.dropHardState()
       return .write(write)
     }
     #endif
@@ -82,42 +82,42 @@ package enum InjectedBug: Equatable, Sendable {
   }
 }
 
-/// Mistakes in what a shell does between replica, disk and network.
+/// Bugs in the driver that connects a replica to the disk and network.
 package enum DriverBug: String, CaseIterable, Sendable {
-  /// Writes are reported as durable when they are handed over.
+  /// Reports writes as durable as soon as they are submitted.
   case reportBeforeSync
-  /// The completion of any write is taken for that of the newest.
+  /// Reports the newest write as durable when any write completes.
   case reportNewest
-  /// Term and vote are not written.
+  /// Doesn't persist the term and vote.
   case voteNotWritten
-  /// Term and vote are not read at a start.
+  /// Doesn't restore the term and vote at startup.
   case voteForgottenAtStart
-  /// The last entry is taken for a torn one at every start.
+  /// Discards the last entry at every startup, as if it were torn.
   case tailForgottenAtStart
-  /// After damage the node forgets that it had more.
+  /// Ignores that corruption truncated the log.
   case damageForgotten
-  /// A node whose disk was lost comes back under its old identity.
+  /// Reuses a node's old incarnation after its disk is replaced.
   case lostDiskKeepsIdentity
-  /// A copy of a data directory is taken for one that was moved.
+  /// Treats a copied data directory as one that was moved.
   case copyTakenForMoved
-  /// After a pause, what waited is looked at before the time is.
+  /// Processes pending input after a pause before advancing the clock.
   case noTickBeforeInput
-  /// Linearizable queries are answered as serializable ones.
+  /// Serves linearizable reads as serializable reads.
   case readsNotConfirmed
-  /// Replies of one turn on one connection go to each other's callers.
+  /// Swaps the correlation IDs of replies sent together on a connection.
   case repliesSwapped
-  /// What is handed on is sent twice, the second time under another name.
+  /// Forwards each request twice, the second time with a different identity.
   case handedOnTwice
-  /// Replies to what was handed on are dropped.
+  /// Drops replies to forwarded requests.
   case handedOnRepliesDropped
-  /// A lost link is not dialled again.
+  /// Doesn't reconnect after losing a peer connection.
   case linkNotRedialled
 }
 
-/// Mistakes that a client could make.
+/// Bugs that can be injected into a client.
 package enum ClientBug: String, CaseIterable, Sendable {
-  /// A request is sent again under another name.
+  /// Retries a request with a different identity.
   case newNameForRetry
-  /// Every request says that all replies before it have come.
+  /// Acknowledges all earlier replies, including those that haven't arrived.
   case acknowledgesUnheard
 }

@@ -1,9 +1,11 @@
 import RoostBase
 import RoostWire
 
-/// Changes request frames as a client with a planted bug would.
+/// Rewrites frames to simulate client and driver bugs.
 enum RequestForgery {
-  /// `wasSent` says whether a call of that number went out before.
+  /// Applies a client bug to the request frames in `bytes`.
+  ///
+  /// `wasSent` returns whether a request with the given correlation ID has been sent before.
   static func applyInjectedBug(
     _ bug: InjectedBug?,
     to bytes: [UInt8],
@@ -17,17 +19,17 @@ enum RequestForgery {
       input = input.extracting(droppingFirst: header.bodyByteCount)
       if header.kind == .request {
         switch bug {
-        case .newNameForRetry: if wasSent(header.correlationID) { body = renamed(body) }
-        case .acknowledgesUnheard: body = acknowledging(body)
+        case .newNameForRetry: if wasSent(header.correlationID) { body = withNewIdentity(body) }
+        case .acknowledgesUnheard: body = acknowledgingAllReplies(body)
         }
       }
       output.appendFrame(header.kind, correlationID: header.correlationID) { $0 += body }
     }
-    // What is no frame (a greeting) goes as it is.
+    // Pass the handshake through unchanged, since it isn't framed.
     return output.isEmpty ? bytes : output
   }
 
-  /// For each reply among the frames the correlation of another one.
+  /// Returns a mapping that reverses the order of the replies' correlation IDs.
   static func swappedReplies(in frames: borrowing Span<UInt8>) -> [UInt64: UInt64] {
     var input = frames.extracting(...)
     var replies: [UInt64] = []
@@ -38,8 +40,8 @@ enum RequestForgery {
     return Dictionary(zip(replies, replies.reversed())) { first, _ in first }
   }
 
-  /// A query that asks for no confirmation.
-  static func unconfirmed(_ body: ArraySlice<UInt8>) -> [UInt8] {
+  /// Downgrades a linearizable or lease query to a serializable one.
+  static func downgradingReadLevel(_ body: ArraySlice<UInt8>) -> [UInt8] {
     var body = Array(body)
     if let level = body.first, level <= ReadLevel.lease.rawValue {
       body[0] = ReadLevel.serializable.rawValue
@@ -47,22 +49,22 @@ enum RequestForgery {
     return body
   }
 
-  /// The same command under another name.
-  static func renamed(_ body: [UInt8]) -> [UInt8] {
+  /// Returns the same request with a different identity.
+  static func withNewIdentity(_ body: [UInt8]) -> [UInt8] {
     guard var request = try? Request(decodingAll: body) else { return body }
     switch request.identity {
     case .session(_, .zero, _): return body
-    case .session(let session, let sequence, let first):
+    case .session(let session, let sequence, let firstIncomplete):
       let next = SequenceNumber(sequence.rawValue + 1)
-      request = Request(.session(session, next, firstIncomplete: first), request.command)
+      request = Request(.session(session, next, firstIncomplete: firstIncomplete), request.command)
     case .oneShot(let id, let expiry):
-      let other = OneShotID(high: id.high ^ 1, low: id.low)
-      request = Request(.oneShot(other, expiry: expiry), request.command)
+      let newID = OneShotID(high: id.high ^ 1, low: id.low)
+      request = Request(.oneShot(newID, expiry: expiry), request.command)
     }
     return request.encoded()
   }
 
-  private static func acknowledging(_ body: [UInt8]) -> [UInt8] {
+  private static func acknowledgingAllReplies(_ body: [UInt8]) -> [UInt8] {
     guard let request = try? Request(decodingAll: body),
       case .session(let session, let sequence, _) = request.identity, sequence > .zero
     else { return body }

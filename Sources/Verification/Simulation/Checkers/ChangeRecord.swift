@@ -2,26 +2,27 @@ import RoostBase
 import RoostStore
 import RoostWire
 
-/// Every change of every key, as the log makes them: what watches must tell, and what reads at a revision must show.
+/// The history of all key changes in log order, used to verify watches and historical reads.
 ///
-/// It is taken from a watch on all keys beside the checker's own state, and each change must follow from what the key was
-/// before: a change that is left out or told twice does not go unseen.
+/// The changes come from a watch on the oracle's entire key space. Each one is validated against
+/// the key's previous state, which detects missing and duplicate changes.
 struct ChangeRecord {
   private var table: WatchTable
   private var output = WatchOutput()
   private static let id = WatcherID(connection: 1, watch: 1)
-  /// In the order of their revisions.
+  /// All changes in revision order.
   private(set) var changes: [WatchEvent.Change] = []
-  /// The places in ``changes`` of each key's own.
+  /// The indices into ``changes`` for each key.
   private var indicesByKey: [[UInt8]: [Int]] = [:]
 
-  init(beside state: ReplicatedState) {
-    table = WatchTable(beside: state)
-    let request = WatchRequest(watch: 1, range: .everything)
+  init(observing state: ReplicatedState) {
+    table = WatchTable(state: state)
+    let request = WatchRequest(watch: 1, range: .all)
     _ = try? table.start(request, as: Self.id, by: .owner, on: state)
   }
 
-  /// Takes in what an entry has changed; answers what is wrong about it.
+  /// Records the changes made by the last applied entry, returning the index of the first new
+  /// change and any violation.
   mutating func recordChanges(_ state: ReplicatedState) -> (first: Int, problem: String?) {
     output.removeAll()
     table.advance(on: state, into: &output)
@@ -29,9 +30,9 @@ struct ChangeRecord {
     for (_, _, range) in output.events {
       table.didSend(range.count, on: Self.id.connection)
       guard case .watch(let event)? = try? Event(decodingAll: [UInt8](output.bytes[range])) else {
-        return (first, "a watch event can't be read")
+        return (first, "failed to decode a watch event")
       }
-      if event.compactedBelow != nil { return (first, "a watch that keeps up is ended") }
+      if event.compactedBelow != nil { return (first, "compaction canceled an up-to-date watch") }
       for change in event.changes {
         if let problem = add(change) { return (first, problem) }
       }
@@ -41,20 +42,20 @@ struct ChangeRecord {
 
   private mutating func add(_ change: WatchEvent.Change) -> String? {
     let entry = change.entry
-    let before = latest(entry.key)
-    let last = changes.last?.entry.modified ?? .zero
-    guard entry.modified >= last else {
-      return "\(change.traceDescription) comes after revision \(last)"
+    let previous = latest(entry.key)
+    let lastRevision = changes.last?.entry.modified ?? .zero
+    guard entry.modified >= lastRevision else {
+      return "\(change.traceDescription) is out of order: it follows revision \(lastRevision)"
     }
     if change.isRemoval {
-      guard before != nil else { return "\(change.traceDescription), which was not there" }
+      guard previous != nil else { return "\(change.traceDescription): key did not exist" }
     } else {
-      let version = (before?.version ?? 0) + 1
+      let version = (previous?.version ?? 0) + 1
       guard entry.version == version else {
-        return "\(change.traceDescription) has version \(entry.version), and should have \(version)"
+        return "\(change.traceDescription) has version \(entry.version), expected \(version)"
       }
-      guard entry.created == before?.created ?? entry.modified else {
-        return "\(change.traceDescription) was created at \(entry.created)"
+      guard entry.created == previous?.created ?? entry.modified else {
+        return "\(change.traceDescription) has the wrong creation revision \(entry.created)"
       }
     }
     indicesByKey[entry.key, default: []].append(changes.count)
@@ -63,39 +64,45 @@ struct ChangeRecord {
   }
 
   private func latest(_ key: [UInt8]) -> KeyValue? {
-    guard let place = indicesByKey[key]?.last, !changes[place].isRemoval else { return nil }
-    return changes[place].entry
+    guard let index = indicesByKey[key]?.last, !changes[index].isRemoval else { return nil }
+    return changes[index].entry
   }
 
-  /// What a key held before the change at that place.
-  func entry(before place: Int) -> KeyValue? {
-    let own = indicesByKey[changes[place].entry.key] ?? []
-    guard let earlier = own.last(where: { $0 < place }), !changes[earlier].isRemoval else {
+  /// Returns the key's entry before the change at `index`, or `nil` if the key didn't exist.
+  func entry(before index: Int) -> KeyValue? {
+    let keyIndices = indicesByKey[changes[index].entry.key] ?? []
+    guard let previousIndex = keyIndices.last(where: { $0 < index }),
+      !changes[previousIndex].isRemoval
+    else {
       return nil
     }
-    return changes[earlier].entry
+    return changes[previousIndex].entry
   }
 
-  /// What a key held at a revision.
+  /// Returns the key's entry at `revision`, or `nil` if the key didn't exist.
   func entry(of key: [UInt8], at revision: Revision) -> KeyValue? {
-    let own = indicesByKey[key] ?? []
-    var (low, high) = (0, own.count)
+    let keyIndices = indicesByKey[key] ?? []
+    var (low, high) = (0, keyIndices.count)
     while low < high {
       let middle = (low + high) / 2
-      if changes[own[middle]].entry.modified <= revision { low = middle + 1 } else { high = middle }
+      if changes[keyIndices[middle]].entry.modified <= revision {
+        low = middle + 1
+      } else {
+        high = middle
+      }
     }
-    guard low > 0, !changes[own[low - 1]].isRemoval else { return nil }
-    return changes[own[low - 1]].entry
+    guard low > 0, !changes[keyIndices[low - 1]].isRemoval else { return nil }
+    return changes[keyIndices[low - 1]].entry
   }
 
-  /// What a range held at a revision, in the order of the keys.
+  /// Returns the entries in `range` at `revision`, sorted by key.
   func entries(in range: KeyRange, at revision: Revision) -> [KeyValue] {
     indicesByKey.keys.filter { range.contains($0) }
       .sorted { $0.lexicographicallyPrecedes($1) }
       .compactMap { entry(of: $0, at: revision) }
   }
 
-  /// The changes of a range from one revision on, through another.
+  /// Returns the changes to `range` with revisions in `first...last`.
   func changes(
     in range: KeyRange,
     from first: Revision,
@@ -119,7 +126,7 @@ extension WatchEvent.Change {
     "\(isRemoval ? "removal" : "change") of \(text(entry.key)) at \(entry.modified)"
   }
 
-  /// Whether both tell the same.
+  /// Returns whether both values describe the same change.
   func matches(_ other: WatchEvent.Change) -> Bool {
     guard isRemoval == other.isRemoval, entry.key == other.entry.key,
       entry.modified == other.entry.modified

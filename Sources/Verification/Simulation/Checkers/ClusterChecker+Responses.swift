@@ -3,21 +3,22 @@ import RoostClientCore
 import RoostStore
 import RoostWire
 
-/// What clients were told, beside what became of it in the log.
+/// Checks that compare client responses with the committed log.
 extension ClusterChecker {
-  /// Whether the result of a command is what the log says; answers what is wrong about it.
+  /// Returns a violation if the command's result contradicts the log.
   func check(_ call: RecordedCall) -> Finding? {
     if case .session(let session, .zero, _)? = call.identity {
-      return checkRepeatable(call, of: session)
+      return checkIdempotentCall(call, of: session)
     }
     let execution = call.identity.flatMap { self.execution(of: $0) }
     switch call.result {
     case .answered(let bytes): return check(call, bytes, execution)
     case .failed(let failure) where !failure.mayHaveExecuted:
-      guard let execution, !Self.isFailure(execution.reply), !holdsNothing(call, failure) else {
+      guard let execution, !Self.isFailure(execution.reply), !isAcquireInEndedSession(call, failure)
+      else {
         return nil
       }
-      return Finding(kind: "said not to have happened", text: "\(call), but it was executed")
+      return Finding(kind: "rejected but executed", text: "\(call), but it was executed")
     default: return nil
     }
   }
@@ -25,74 +26,80 @@ extension ClusterChecker {
   private func check(_ call: RecordedCall, _ bytes: [UInt8], _ execution: Execution?) -> Finding? {
     let failure = try? Failure(decodingAll: bytes)
     if failure?.code == .alreadyAcknowledged {
-      return Finding(kind: "forgotten", text: "\(call), and nobody said that it was answered")
+      return Finding(kind: "reply discarded", text: "\(call), but the client never acknowledged it")
     }
-    let isRefusal = Self.isNodeFailure(bytes) || Self.isTooLate(bytes)
+    let isRejection = Self.isNodeFailure(bytes) || Self.isAdmissionFailure(bytes)
     guard let execution else {
-      if isRefusal { return nil }
-      return Finding(kind: "acknowledged and lost", text: "\(call) is not in the log")
+      if isRejection { return nil }
+      return Finding(kind: "acknowledged write lost", text: "\(call) is not in the log")
     }
-    if execution.reply == bytes || isRefusal && Self.isFailure(execution.reply) { return nil }
-    // It waited, and its place is gone: it holds nothing.
+    if execution.reply == bytes || isRejection && Self.isFailure(execution.reply) { return nil }
+    // The acquire timed out in the queue, so it holds no lock.
     if failure?.code == .lockTimedOut, Self.isWaiting(execution.reply) { return nil }
-    let story = Self.describe(execution.reply)
-    return Finding(kind: "other reply", text: "\(call), but the log says \(story)")
+    let committedReply = Self.describe(execution.reply)
+    return Finding(
+      kind: "reply mismatch",
+      text: "\(call), but the committed reply is \(committedReply)"
+    )
   }
 
-  /// An acquire that waited holds nothing once its session is over.
-  private func holdsNothing(_ call: RecordedCall, _ failure: CallFailure) -> Bool {
+  /// Returns whether the call is a blocking acquire whose session has ended, so it holds no lock.
+  private func isAcquireInEndedSession(_ call: RecordedCall, _ failure: CallFailure) -> Bool {
     guard call.mayWait, failure.reason == .sessionEnded,
       case .session(let session, _, _)? = call.identity
     else { return false }
-    return !locks.lives(session.rawValue, at: oracle.time)
+    return !locks.isActive(session.rawValue, at: oracle.time)
   }
 
-  /// What does no harm when repeated has no name of its own: some execution must have been while the call was under way.
-  private func checkRepeatable(_ call: RecordedCall, of session: SessionID) -> Finding? {
+  /// Checks that a matching lease renewal was applied while the call was in flight.
+  ///
+  /// Renewals are idempotent, so they have no sequence number to look up.
+  private func checkIdempotentCall(_ call: RecordedCall, of session: SessionID) -> Finding? {
     guard case .command(.renewLeases(let leases)) = call.kind,
       case .answered(let bytes) = call.result,
       !Self.isFailure(bytes)
     else { return nil }
     let renewal = Renewal(session: session, leases: leases)
-    let isThere = renewals[renewal, default: []].contains { execution in
+    let wasApplied = renewals[renewal, default: []].contains { execution in
       execution.reply == bytes && execution.appliedAt >= call.startedAt
         && execution.appliedAt <= call.endedAt ?? .max
     }
-    guard !isThere else { return nil }
+    guard !wasApplied else { return nil }
     return Finding(
-      kind: "acknowledged and lost",
-      text: "\(call), and no such renewal is in the log"
+      kind: "acknowledged write lost",
+      text: "\(call), but the log has no matching renewal"
     )
   }
 
-  /// Whether an acquire ran out of time because it stood in a queue, as the log has it.
-  func waited(_ call: RecordedCall, _ failure: CallFailure) -> Bool {
+  /// Returns whether the log shows that an acquire timed out because it was queued for a lock.
+  func timedOutInQueue(_ call: RecordedCall, _ failure: CallFailure) -> Bool {
     guard call.mayWait, failure.reason == .timedOut, let end = call.endedAt,
       let execution = call.identity.flatMap({ self.execution(of: $0) })
     else { return false }
-    // News of what became of it may be on its way.
+    // The event that resolves the acquire may still have been in transit.
     return Self.isWaiting(execution.reply)
       || (execution.resolvedAt ?? execution.appliedAt) + Self.eventDeliveryTimeout > end
   }
 
   private static let eventDeliveryTimeout: UInt64 = 2_000_000_000
 
-  /// Whether somebody believes until then in a session or lease that is over by now; answers how wrong that is.
-  func checkAssumedValidity(in id: UInt64, until: Instant?, at local: Instant) -> String? {
-    guard let until, local < until, locks.hasExpired(id, at: oracle.time) else { return nil }
-    let left = until.nanoseconds(since: local) / 1000
-    return "\(id) is over, and is believed to live for \(left) us more"
+  /// Returns a violation if a client still considers an expired session or lease valid.
+  func checkAssumedValidity(in id: UInt64, until: Instant?, at localTime: Instant) -> String? {
+    guard let until, localTime < until, locks.hasExpired(id, at: oracle.time) else { return nil }
+    let remainingMicroseconds = until.nanoseconds(since: localTime) / 1000
+    return
+      "\(id) has expired, but the client considers it valid for another \(remainingMicroseconds) us"
   }
 
-  /// Whether a grant that somebody believes to hold is held by nobody; answers so.
-  func checkHold(of token: UInt64) -> String? {
+  /// Returns a violation if a fencing token that a client still uses belongs to an expired session.
+  func checkOwnership(of token: UInt64) -> String? {
     guard let session = locks.holder(of: token), locks.hasExpired(session, at: oracle.time) else {
       return nil
     }
-    return "believes to hold token \(token), whose session \(session) is over"
+    return "assumes it holds token \(token), but session \(session) has expired"
   }
 
-  // MARK: Codes
+  // MARK: Error codes
 
   static func isFailure(_ bytes: [UInt8]) -> Bool { (try? Failure(decodingAll: bytes)) != nil }
 
@@ -100,8 +107,8 @@ extension ClusterChecker {
     (try? Failure(decodingAll: bytes)).map { $0.code.rawValue >= 100 } ?? false
   }
 
-  /// The request was not let in, or its reply can't be repeated any more.
-  static func isTooLate(_ bytes: [UInt8]) -> Bool {
+  /// Returns whether the request wasn't admitted or its cached reply is no longer available.
+  static func isAdmissionFailure(_ bytes: [UInt8]) -> Bool {
     guard let failure = try? Failure(decodingAll: bytes) else { return false }
     switch failure.code {
     case .alreadyAcknowledged, .oneShotExpired, .sessionExpired, .windowExceeded, .storedReplyLimit,
@@ -113,14 +120,14 @@ extension ClusterChecker {
 }
 
 extension ChangeRecord {
-  /// Whether a read shows a state that was, at its revision; answers what is wrong about it.
+  /// Returns a violation if a read doesn't match the state at its revision.
   func check(_ call: RecordedCall) -> String? {
     switch (call.kind, call.reply) {
-    case (.query(_, .get(let get)), .value(let now, let entry)):
-      let revision = get.revision == .zero ? now : get.revision
+    case (.query(_, .get(let get)), .value(let currentRevision, let entry)):
+      let revision = get.revision == .zero ? currentRevision : get.revision
       let expected = self.entry(of: get.key, at: revision)
       guard entry != expected else { return nil }
-      return "\(call), but at that revision it was \(expected.register)"
+      return "\(call), but at that revision the value was \(expected.register)"
     case (.query(_, .range(let range)), .page(let page)):
       let revision = range.revision == .zero ? page.revision : range.revision
       let expected = entries(in: range.range, at: revision)
@@ -128,8 +135,8 @@ extension ChangeRecord {
         guard page.next == nil, page.count != UInt64(expected.count) else { return nil }
         return "\(call), but at that revision there were \(expected.count) keys"
       }
-      let part = page.next == nil ? expected : Array(expected.prefix(page.entries.count))
-      guard page.entries != part else { return nil }
+      let expectedPage = page.next == nil ? expected : Array(expected.prefix(page.entries.count))
+      guard page.entries != expectedPage else { return nil }
       return "\(call), but at that revision there were \(expected.count) keys"
     default: return nil
     }

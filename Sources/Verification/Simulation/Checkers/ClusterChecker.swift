@@ -3,21 +3,21 @@ import RoostRaft
 import RoostStore
 import RoostWire
 
-/// Sees into all nodes, as nobody could from outside: what they applied, what it meant, who led.
+/// Checks cluster-wide invariants using the internal state of every node.
 ///
-/// The first node that applies an entry says what the log holds there, and every other node (and every later
-/// start) must agree. A copy of the state machine, which never crashes, follows that log: its replies
-/// are the ones that each request may be answered with.
+/// The first node to apply an entry defines the log at that index. All other nodes, and the same
+/// node after a restart, must agree. An oracle state machine that never crashes applies this log
+/// and produces the expected reply to each request.
 struct ClusterChecker {
-  /// What became of one request in the log.
+  /// The result of applying a request.
   struct Execution {
     let appliedAt: UInt64
     let reply: [UInt8]
-    /// When a wait that it began was over.
+    /// The time at which a queued acquire was resolved.
     var resolvedAt: UInt64?
   }
 
-  /// A request's name, however often it was sent.
+  /// Identifies a request across retries.
   struct RequestKey: Hashable {
     let session: UInt64
     let first: UInt64
@@ -37,48 +37,48 @@ struct ClusterChecker {
     }
   }
 
-  /// A renewal of leases, by a session.
+  /// A session's request to renew a set of leases.
   struct Renewal: Hashable {
     let session: SessionID
     let leases: [UInt64]
   }
 
-  /// What a key held from a revision on.
+  /// The state of a key starting at a revision.
   struct KeyVersion {
     let revision: Revision
     let state: RegisterState
   }
 
-  /// From index 1 on.
+  /// The committed log, starting at index 1.
   private(set) var entries: [LogEntry] = []
   private(set) var executions: [RequestKey: Execution] = [:]
   private(set) var keys: [[UInt8]: [KeyVersion]] = [:]
   private(set) var oracle: ReplicatedState
   private(set) var locks = LockModel()
   private(set) var permissions = PermissionsModel()
-  /// What became of requests that do no harm when repeated, and so have no names of their own.
+  /// The executions of lease renewals, which are idempotent and have no sequence numbers.
   private(set) var renewals: [Renewal: [Execution]] = [:]
-  private var logs = LogChecker()
+  private var logChecker = LogChecker()
   private(set) var record: ChangeRecord
-  private var clock = TimeChecker()
-  /// Whether stamps are compared with the world's time; not where clocks jump.
+  private var timeChecker = TimeChecker()
+  /// Whether to compare entry timestamps with simulated time, which is invalid if clocks can jump.
   let checksTime: Bool
-  private var aborted: Set<RequestKey> = []
-  /// For each key and value under which names it was written; clients write each value of a key once.
-  private var writers: [[[UInt8]]: [RequestIdentity]] = [:]
+  private var abortedRequests: Set<RequestKey> = []
+  /// The identities of the puts for each `[key, value]` pair, which clients write only once.
+  private var putIdentities: [[[UInt8]]: [RequestIdentity]] = [:]
   private(set) var coverage = CoverageCounts()
   private var output = AppliedOutput()
-  /// The state's hash after each entry.
+  /// The state hash after each entry.
   private var hashes: [UInt64] = []
   private var leaders: [Term: NodeID] = [:]
 
   init(_ oracle: ReplicatedState, checksTime: Bool) {
     self.oracle = oracle
-    record = ChangeRecord(beside: oracle)
+    record = ChangeRecord(observing: oracle)
     self.checksTime = checksTime
   }
 
-  /// What is wrong.
+  /// An invariant violation.
   struct Finding {
     let kind: String
     let text: String
@@ -86,76 +86,78 @@ struct ClusterChecker {
 
   // MARK: Nodes
 
-  /// Takes in that a node is about to write entries behind one of that term; answers what is wrong about it.
-  mutating func willWrite(_ new: [LogEntry], behind term: Term?, at time: UInt64) -> String? {
+  /// Records entries that a node is about to append after an entry of `term`, returning any
+  /// violation.
+  mutating func willWrite(_ newEntries: [LogEntry], after term: Term?, at time: UInt64) -> String? {
     if checksTime {
-      for entry in new where Int(entry.index.rawValue) > entries.count {
-        clock.willWrite(entry.index, term: entry.term.rawValue, at: time)
+      for entry in newEntries where Int(entry.index.rawValue) > entries.count {
+        timeChecker.willWrite(entry.index, term: entry.term.rawValue, at: time)
       }
     }
-    return logs.willWrite(new, behind: term)
+    return logChecker.willWrite(newEntries, after: term)
   }
 
-  /// Takes in that a node of that term has applied an entry; answers what is wrong about it.
+  /// Records that a node in `term` applied an entry, returning any violation.
   mutating func didApply(_ entry: LogEntry, in term: Term, at time: UInt64) -> Finding? {
-    let place = Int(entry.index.rawValue) - 1
-    if place < entries.count {
-      guard entries[place] != entry else { return nil }
+    let index = Int(entry.index.rawValue) - 1
+    if index < entries.count {
+      guard entries[index] != entry else { return nil }
       let text = """
-        entry \(entry.index) is of term \(entry.term) with \(entry.payload.count) bytes here, \
-        and was of term \(entries[place].term) with \(entries[place].payload.count) bytes elsewhere
+        entry \(entry.index) has term \(entry.term) and \(entry.payload.count) bytes here, \
+        but term \(entries[index].term) and \(entries[index].payload.count) bytes elsewhere
         """
       return Finding(kind: "logs differ", text: text)
     }
-    guard place == entries.count else {
-      return Finding(kind: "gap", text: "entry \(entry.index) is applied after \(entries.count)")
+    guard index == entries.count else {
+      return Finding(kind: "log gap", text: "entry \(entry.index) applied after \(entries.count)")
     }
     if let last = entries.last, entry.term < last.term || entry.time < last.time {
-      let text = "entry \(entry.index) has a term or a time before that of the one before it"
-      return Finding(kind: "order", text: text)
+      let text = "entry \(entry.index) has a lower term or timestamp than the previous entry"
+      return Finding(kind: "entry out of order", text: text)
     }
     entries.append(entry)
-    logs.didCommit(in: term)
+    logChecker.didCommit(in: term)
     if checksTime,
-      let problem = clock.didApply(
+      let problem = timeChecker.didApply(
         entry.index,
         term: entry.term.rawValue,
-        stamp: entry.time,
+        timestamp: entry.time,
         at: time
       )
     {
-      return Finding(kind: "time runs ahead", text: problem)
+      return Finding(kind: "cluster time too fast", text: problem)
     }
-    return follow(entry, at: time).map { Finding(kind: "promise broken", text: $0) }
+    return applyToOracle(entry, at: time).map { Finding(kind: "invariant violated", text: $0) }
   }
 
-  /// Takes in a node's state after an entry; answers what is wrong about it.
+  /// Returns a violation if a node's state hash at `index` differs from the oracle's.
   func checkStateHash(_ hash: UInt64, at index: LogIndex) -> String? {
     guard index > .zero, hashes.count >= index.rawValue else { return nil }
     let expected = hashes[Int(index.rawValue) - 1]
-    return hash == expected ? nil : "its state at \(index) has hash \(hash) instead of \(expected)"
+    return hash == expected ? nil : "state hash at index \(index) is \(hash), expected \(expected)"
   }
 
-  /// Takes in that a node leads; answers what is wrong about it.
+  /// Records the leader of `term`, returning a violation if the term already has a different
+  /// leader.
   mutating func recordLeader(_ node: NodeID, in term: Term) -> String? {
-    let known = leaders[term]
+    let existingLeader = leaders[term]
     leaders[term] = node
-    guard let known, known != node else { return nil }
-    return "node \(known) and node \(node) both lead in term \(term)"
+    guard let existingLeader, existingLeader != node else { return nil }
+    return "node \(existingLeader) and node \(node) are both leaders in term \(term)"
   }
 
-  /// Whether a log from `first` on has what its node needs to lead in a term.
+  /// Checks the Leader Completeness property for a leader whose log starts at `first`.
   func checkLeader(
-    in leading: Term,
+    in leaderTerm: Term,
     from first: LogIndex,
     term: (LogIndex) -> Term?
   ) -> String? {
-    logs.checkLeader(in: leading, committed: entries, from: first, term: term)
+    logChecker.checkLeader(in: leaderTerm, committed: entries, from: first, term: term)
   }
 
-  // MARK: Meaning
+  // MARK: State machine semantics
 
-  private mutating func follow(_ entry: LogEntry, at time: UInt64) -> String? {
+  private mutating func applyToOracle(_ entry: LogEntry, at time: UInt64) -> String? {
     output.removeAll()
     let payload = entry.kind == .requests ? entry.payload : []
     if entry.kind == .level, let change = try? LevelChange(decodingAll: entry.payload) {
@@ -165,25 +167,25 @@ struct ClusterChecker {
     hashes.append(oracle.stateHash)
     locks.beginEntry(grantingLater: waiterTokens)
     var offset = 0
-    var number = 0
+    var requestIndex = 0
     while payload.count - offset >= 4 {
       let byteCount = (0..<4).reduce(0) { $0 | Int(payload[offset + $1]) << (8 * $1) }
       guard byteCount <= payload.count - offset - 4 else { break }
       let bytes = [UInt8](payload[(offset + 4)..<(offset + 4 + byteCount)])
       offset += 4 + byteCount
-      let reply = [UInt8](output.replyBytes[output.replyRange(number)])
-      number += 1
-      if let problem = follow(bytes, reply, of: entry, at: time) { return problem }
+      let reply = [UInt8](output.replyBytes[output.replyRange(requestIndex)])
+      requestIndex += 1
+      if let problem = checkRequest(bytes, reply, of: entry, at: time) { return problem }
     }
     return checkEvents(of: entry, at: time) ?? locks.endEntry() ?? checkChanges(of: entry)
       ?? locks.checkOrphans(at: entry.time)
   }
 
-  /// The tokens of those who wait no longer.
+  /// The fencing tokens that the current entry granted to waiters.
   private var waiterTokens: Set<UInt64> {
     var tokens: Set<UInt64> = []
-    for news in output.events {
-      let bytes = [UInt8](output.eventBytes[news.bytes])
+    for sessionEvent in output.events {
+      let bytes = [UInt8](output.eventBytes[sessionEvent.bytes])
       guard case .lockResolved(_, .lock(.granted(let token)))? = try? Event(decodingAll: bytes)
       else {
         continue
@@ -193,23 +195,26 @@ struct ClusterChecker {
     return tokens
   }
 
-  /// What those who wait were told.
-  private mutating func checkEvents(of entry: LogEntry, at moment: UInt64) -> String? {
-    for news in output.events {
-      guard let event = try? Event(decodingAll: [UInt8](output.eventBytes[news.bytes])) else {
-        return "an event can't be read"
+  /// Checks the lock events that the entry produced.
+  private mutating func checkEvents(of entry: LogEntry, at time: UInt64) -> String? {
+    for sessionEvent in output.events {
+      guard let event = try? Event(decodingAll: [UInt8](output.eventBytes[sessionEvent.bytes]))
+      else {
+        return "failed to decode an event"
       }
-      if case .lockLost(let token, let name) = event { locks.lose(token, name) }
+      if case .lockLost(let token, let name) = event { locks.revoke(token, name) }
       guard case .lockResolved(let sequence, let reply) = event else { continue }
-      let name = RequestKey(.session(news.session, sequence, firstIncomplete: sequence))
-      if let execution = executions[name] {
-        executions[name] = Execution(
+      let requestKey = RequestKey(
+        .session(sessionEvent.session, sequence, firstIncomplete: sequence)
+      )
+      if let execution = executions[requestKey] {
+        executions[requestKey] = Execution(
           appliedAt: execution.appliedAt,
           reply: reply.encoded(),
-          resolvedAt: moment
+          resolvedAt: time
         )
       }
-      if let problem = locks.follow(news.session, sequence, reply, at: entry.time) {
+      if let problem = locks.observe(sessionEvent.session, sequence, reply, at: entry.time) {
         return problem
       }
     }
@@ -219,18 +224,18 @@ struct ClusterChecker {
   private mutating func checkChanges(of entry: LogEntry) -> String? {
     let (first, problem) = record.recordChanges(oracle)
     if let problem { return problem }
-    for place in first..<max(first, record.changes.count) {
-      let (change, before) = (record.changes[place], record.entry(before: place))
-      if let problem = locks.follow(change, was: before, at: entry.time) { return problem }
+    for index in first..<max(first, record.changes.count) {
+      let (change, previous) = (record.changes[index], record.entry(before: index))
+      if let problem = locks.observe(change, previous: previous, at: entry.time) { return problem }
     }
     return nil
   }
 
-  /// Tokens that are held by dead sessions alone, and whose locks others have.
-  var superseded: [UInt64] { locks.superseded }
+  /// The fencing tokens of expired sessions whose locks have since been granted to other sessions.
+  var supersededTokens: [UInt64] { locks.supersededTokens }
   var lockCoverage: CoverageCounts { locks.coverage }
 
-  private mutating func follow(
+  private mutating func checkRequest(
     _ bytes: [UInt8],
     _ reply: [UInt8],
     of entry: LogEntry,
@@ -238,14 +243,14 @@ struct ClusterChecker {
   ) -> String? {
     guard let (request, credential) = Self.request(in: bytes),
       let decoded = try? Reply(decodingAll: reply)
-    else { return "a request or its reply can't be read: \(bytes), \(reply)" }
-    let name = RequestKey(request.identity)
+    else { return "failed to decode a request or its reply: \(bytes), \(reply)" }
+    let requestKey = RequestKey(request.identity)
     if let problem = checkPermissions(request, decoded, of: credential, at: time) { return problem }
-    let problem = locks.follow(
+    let problem = locks.observe(
       request,
       decoded,
       at: entry.time,
-      isFirst: executions[name] == nil
+      isFirst: executions[requestKey] == nil
     )
     if let problem { return problem }
     if case .session(let session, .zero, _) = request.identity {
@@ -255,33 +260,35 @@ struct ClusterChecker {
       }
       return nil
     }
-    if let earlier = executions[name] {
-      if Self.isWaiting(earlier.reply) {
-        // Where it stands in the queue changes, until news of it are final.
-        if !Self.isWaiting(reply) { executions[name] = Execution(appliedAt: time, reply: reply) }
+    if let firstExecution = executions[requestKey] {
+      if Self.isWaiting(firstExecution.reply) {
+        // The queue position may differ between retries, so record only the final reply.
+        if !Self.isWaiting(reply) {
+          executions[requestKey] = Execution(appliedAt: time, reply: reply)
+        }
         return nil
       }
-      guard earlier.reply != reply else {
-        coverage.hit(.retryAnswered)
+      guard firstExecution.reply != reply else {
+        coverage.hit(.retryDeduplicated)
         return nil
       }
       guard !Self.rejectsRetry(reply) else {
-        coverage.hit(.repetitionRefused)
+        coverage.hit(.lateRetryRejected)
         return nil
       }
       return """
-        \(request.command) was answered \(Self.describe(earlier.reply)), and when it was repeated \
+        \(request.command) returned \(Self.describe(firstExecution.reply)), but its retry returned \
         \(Self.describe(reply))
         """
     }
     guard !Self.isNotAdmitted(decoded) else { return nil }
-    executions[name] = Execution(appliedAt: time, reply: reply)
+    executions[requestKey] = Execution(appliedAt: time, reply: reply)
     if case .operation(.put(let put)) = request.command {
-      writers[[put.key, put.value], default: []].append(request.identity)
+      putIdentities[[put.key, put.value], default: []].append(request.identity)
     }
-    note(request.command, decoded)
-    if aborted.contains(name), decoded != .failure(Failure(.requestAborted)) {
-      return "\(request.command) was executed although its outcome was told as aborted"
+    recordVersion(request.command, decoded)
+    if abortedRequests.contains(requestKey), decoded != .failure(Failure(.requestAborted)) {
+      return "\(request.command) was executed after being reported as aborted"
     }
     guard case .outcome(let outcome) = request.command else { return nil }
     return check(outcome, decoded)
@@ -293,12 +300,15 @@ struct ClusterChecker {
     of credential: Credential,
     at time: UInt64
   ) -> String? {
-    // A repeated request gets the answer of its first time, whatever its user may by now; one that is aborted is told just that.
-    let name = RequestKey(request.identity)
-    guard executions[name] == nil, !aborted.contains(name), !Self.isNotAdmitted(reply) else {
+    // A retry gets its original reply even if permissions have changed since, and an aborted
+    // request always fails with `requestAborted`.
+    let requestKey = RequestKey(request.identity)
+    guard executions[requestKey] == nil, !abortedRequests.contains(requestKey),
+      !Self.isNotAdmitted(reply)
+    else {
       return nil
     }
-    return permissions.follow(
+    return permissions.observe(
       request.command,
       reply,
       of: credential,
@@ -307,7 +317,7 @@ struct ClusterChecker {
     )
   }
 
-  /// A request as the log has it: who sent it stands in its middle.
+  /// Decodes a logged request, which may have a credential between its identity and its command.
   private static func request(in bytes: [UInt8]) -> (Request, Credential)? {
     guard let start = Request.identityByteCount(in: bytes.span),
       let end = Request.commandOffset(in: bytes.span), end > start
@@ -318,29 +328,30 @@ struct ClusterChecker {
     return (request, credential)
   }
 
-  /// What is told of a request's outcome is what became of it.
+  /// Checks that the reported outcome of a request matches the log.
   private mutating func check(_ outcome: Outcome, _ reply: Reply) -> String? {
-    let name = RequestKey(
+    let requestKey = RequestKey(
       .session(outcome.session, outcome.sequence, firstIncomplete: outcome.sequence)
     )
     switch reply {
-    case .outcome(.executed(let told)):
-      guard let execution = executions[name],
-        execution.reply == told.encoded() || Self.isWaiting(execution.reply)
+    case .outcome(.executed(let reportedReply)):
+      guard let execution = executions[requestKey],
+        execution.reply == reportedReply.encoded() || Self.isWaiting(execution.reply)
       else {
-        return "the outcome of \(outcome) is told as \(told.traceDescription), which it was not"
+        return
+          "\(outcome) was reported as \(reportedReply.traceDescription), which contradicts the log"
       }
     case .outcome(.aborted):
-      aborted.insert(name)
-      guard let execution = executions[name] else { return nil }
+      abortedRequests.insert(requestKey)
+      guard let execution = executions[requestKey] else { return nil }
       guard execution.reply != Reply.failure(Failure(.requestAborted)).encoded() else { return nil }
-      return "the outcome of \(outcome) is told as aborted, but it was executed"
+      return "\(outcome) was reported as aborted, but it was executed"
     default: break
     }
     return nil
   }
 
-  /// The request was not let in: it may come again, and be executed then.
+  /// Returns whether the request was rejected before execution, so a retry may still execute it.
   private static func isNotAdmitted(_ reply: Reply) -> Bool {
     guard case .failure(let failure) = reply else { return false }
     switch failure.code {
@@ -355,49 +366,54 @@ struct ClusterChecker {
     if case .lock(.waiting) = try? Reply(decodingAll: reply) { true } else { false }
   }
 
-  /// A repeated request may be told that it is too late to repeat the reply.
+  /// Returns whether a retry was rejected at admission instead of receiving the cached reply.
   private static func rejectsRetry(_ reply: [UInt8]) -> Bool {
     (try? Reply(decodingAll: reply)).map(isNotAdmitted) ?? false
   }
 
   static func describe(_ reply: [UInt8]) -> String {
-    (try? Reply(decodingAll: reply))?.traceDescription ?? "bytes that are no reply"
+    (try? Reply(decodingAll: reply))?.traceDescription ?? "malformed reply"
   }
 
-  /// Writes down what a key holds since a revision.
-  private mutating func note(_ command: Command, _ reply: Reply) {
+  /// Records the key version that a successful write produced.
+  private mutating func recordVersion(_ command: Command, _ reply: Reply) {
     guard case .operation(let operation) = command else { return }
     switch (operation, reply) {
     case (.put(let put), .written(let written)):
-      let value = WorkloadPlan.number(in: put.value) ?? 0
-      note(put.key, written.revision, RegisterState(value: value, version: written.version))
+      let value = WorkloadPlan.integerPrefix(in: put.value) ?? 0
+      recordVersion(
+        put.key,
+        written.revision,
+        RegisterState(value: value, version: written.version)
+      )
     case (.update(let update), .written(let written)):
       let state = RegisterState(value: written.number ?? 0, version: written.version)
-      note(update.key, written.revision, state)
+      recordVersion(update.key, written.revision, state)
     case (.delete(let delete), .deleted(let deleted)) where deleted.count > 0:
-      note(delete.key, deleted.revision, .absent)
+      recordVersion(delete.key, deleted.revision, .absent)
     default: break
     }
   }
 
-  private mutating func note(_ key: [UInt8], _ revision: Revision, _ state: RegisterState) {
+  private mutating func recordVersion(_ key: [UInt8], _ revision: Revision, _ state: RegisterState)
+  {
     keys[key, default: []].append(KeyVersion(revision: revision, state: state))
   }
 
-  /// What a key held at a revision.
+  /// Returns the state of `key` at `revision`.
   func state(of key: [UInt8], at revision: Revision) -> RegisterState {
-    let moments = keys[key] ?? []
+    let versions = keys[key] ?? []
     var low = 0
-    var high = moments.count
+    var high = versions.count
     while low < high {
       let middle = (low + high) / 2
-      if moments[middle].revision <= revision { low = middle + 1 } else { high = middle }
+      if versions[middle].revision <= revision { low = middle + 1 } else { high = middle }
     }
-    return low == 0 ? .absent : moments[low - 1].state
+    return low == 0 ? .absent : versions[low - 1].state
   }
 
-  /// The names under which the log has a put of that value to that key.
-  func names(of put: Put) -> [RequestIdentity] { writers[[put.key, put.value]] ?? [] }
+  /// Returns the identities of all committed puts with the same key and value.
+  func identities(of put: Put) -> [RequestIdentity] { putIdentities[[put.key, put.value]] ?? [] }
 
   func execution(of identity: RequestIdentity) -> Execution? {
     executions[RequestKey(identity)]

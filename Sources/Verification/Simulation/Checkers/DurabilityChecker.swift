@@ -1,143 +1,152 @@
 import RoostBase
 import RoostRaft
 
-/// What one node has on its disk for good, by what its shell was told, and whether it goes back on what it told others.
+/// Checks that a node's messages are backed by durable state.
 ///
-/// It follows the node's writes and messages. A vote, an acknowledgement or a leadership that the disk does not bear out is
-/// found when it leaves the node, and not only when power is lost at the one bad moment; and at every start the
-/// node must have, or know that it lost, what it once had.
+/// The checker tracks the node's writes, their completions, and its outgoing messages. It detects
+/// an unsynced vote, acknowledgment, or leadership claim immediately, without needing a precisely
+/// timed power failure. After a restart, the node must either recover everything it had synced or
+/// detect the loss.
 struct DurabilityChecker {
-  /// A write that is under way, and what it makes true.
-  private struct Step {
+  /// An in-flight write and the state that it will make durable.
+  private struct InFlightWrite {
     let ticket: UInt64
     let hardState: HardState?
     let end: LogPosition
-    /// As far as entries may be claimed once it is durable; cuts that were asked for later lower it.
-    var claim: LogIndex
-    /// The first entry that it takes away.
-    let cut: LogIndex?
+    /// The highest index that may be acknowledged after this write, lowered by later truncations.
+    var maxAckIndex: LogIndex
+    /// The first index that this write truncates, if any.
+    let truncateFrom: LogIndex?
   }
 
-  /// What is durable.
+  /// The last durable hard state.
   private var hardState = HardState()
-  private var last = LogPosition.start
-  private var claimable = LogIndex.zero
-  /// What was last written, durable or not.
-  private var newest = HardState()
-  private var pendingWrites: [Step] = []
-  /// The most that it acknowledged to the leader of a term.
+  private var durableEnd = LogPosition.start
+  private var maxAckIndex = LogIndex.zero
+  /// The most recently written hard state, which may not be durable yet.
+  private var latestHardState = HardState()
+  private var pendingWrites: [InFlightWrite] = []
+  /// The highest acknowledged index, paired with the term of the leader that it was sent to.
   private var acknowledged = LogPosition.start
 
   init() {}
 
-  /// Takes in what a start found; answers what is wrong about it.
+  /// Records the state recovered at startup, returning any violation.
   mutating func didStart(_ restored: InitialState) -> String? {
-    var end = restored.mark.position
+    var end = restored.metadata.position
     if let entry = restored.entries.last { end = max(end, entry.position) }
-    // A newer snapshot says that what else was there is not committed.
-    let known =
-      restored.mark.index >= last.index ? last : max(end, restored.lastPositionBeforeCorruption)
-    let problem = checkStart(restored.hardState, knowing: known)
+    // A snapshot at or past the end of the synced log supersedes it, because any conflicting
+    // entries were uncommitted.
+    let knownEnd =
+      restored.metadata.index >= durableEnd.index
+      ? durableEnd : max(end, restored.lastPositionBeforeCorruption)
+    let problem = checkRecovery(restored.hardState, logEnd: knownEnd)
     hardState = restored.hardState
-    newest = restored.hardState
-    last = max(end, restored.lastPositionBeforeCorruption)
-    claimable = end.index
+    latestHardState = restored.hardState
+    durableEnd = max(end, restored.lastPositionBeforeCorruption)
+    maxAckIndex = end.index
     pendingWrites = []
-    // What it acknowledged and lost it knows by its promise alone. What is left may end with entries that a cut had taken
-    // away, if that was lost too: then they are cut again.
+    // After corruption, `lastPositionBeforeCorruption` is the only record of lost acknowledged
+    // entries. If a truncation was lost too, the truncated entries reappear and may legitimately be
+    // truncated again.
     if restored.lastPositionBeforeCorruption > end { acknowledged = .start }
     return problem
   }
 
-  private func checkStart(_ found: HardState, knowing end: LogPosition) -> String? {
-    let keepsVote =
-      found.term > hardState.term
-      || found.term == hardState.term
-        && (found.vote == hardState.vote || hardState.vote == .zero)
-    guard keepsVote else {
+  private func checkRecovery(_ recovered: HardState, logEnd end: LogPosition) -> String? {
+    let preservesVote =
+      recovered.term > hardState.term
+      || recovered.term == hardState.term
+        && (recovered.vote == hardState.vote || hardState.vote == .zero)
+    guard preservesVote else {
       return """
-        starts in term \(found.term) with a vote for \(found.vote), and had synced a vote for \
+        started in term \(recovered.term) with a vote for \(recovered.vote), but had synced a vote for \
         \(hardState.vote) in term \(hardState.term)
         """
     }
-    // A cut that was under way may have come as far as the disk, and not yet what followed it.
-    let isCut = pendingWrites.contains { step in
-      step.cut.map { $0.previous <= end.index } ?? false
+    // An in-flight truncation may have reached the disk without the entries that followed it.
+    let hasPendingTruncation = pendingWrites.contains { write in
+      write.truncateFrom.map { $0.previous <= end.index } ?? false
     }
-    guard end >= last || isCut else {
+    guard end >= durableEnd || hasPendingTruncation else {
       return
-        "starts with a log that ends at \(end.traceDescription), and had synced one to \(last.traceDescription)"
+        "recovered its log through \(end.traceDescription), but had synced \(durableEnd.traceDescription)"
     }
     return nil
   }
 
-  /// Takes in what is handed to the disk, after which the log ends at `end`; answers what is wrong about it.
+  /// Records a write that leaves the log ending at `end`, returning any violation.
   mutating func willWrite(_ write: Write, in term: Term, endingAt end: LogPosition) -> String? {
-    let before = newest
-    newest = write.hardState ?? newest
-    if newest.term < before.term { return "goes back to term \(newest.term)" }
-    if newest.term == before.term, before.vote != .zero, newest.vote != before.vote {
-      return "votes for \(newest.vote) in term \(term), in which it voted for \(before.vote)"
+    let previousState = latestHardState
+    latestHardState = write.hardState ?? latestHardState
+    if latestHardState.term < previousState.term {
+      return "regressed to term \(latestHardState.term)"
+    }
+    if latestHardState.term == previousState.term, previousState.vote != .zero,
+      latestHardState.vote != previousState.vote
+    {
+      return
+        "voted for \(latestHardState.vote) in term \(term) after already voting for \(previousState.vote)"
     }
     if let from = write.truncateFrom {
       if acknowledged.term == term, from <= acknowledged.index {
-        return "cuts its log at \(from), and acknowledged \(acknowledged.index) in this term"
+        return "truncated its log at \(from) after acknowledging \(acknowledged.index) in this term"
       }
-      lowerClaims(to: from.previous)
+      lowerMaxAckIndex(to: from.previous)
     }
-    if write.restart != nil { lowerClaims(to: .zero) }
+    if write.restart != nil { lowerMaxAckIndex(to: .zero) }
     pendingWrites.append(
-      Step(
+      InFlightWrite(
         ticket: write.ticket.rawValue,
         hardState: write.hardState,
         end: end,
-        claim: write.entries.last?.index ?? write.restart?.mark.index
-          ?? pendingWrites.last?.claim ?? claimable,
-        cut: write.truncateFrom
+        maxAckIndex: write.entries.last?.index ?? write.restart?.metadata.index
+          ?? pendingWrites.last?.maxAckIndex ?? maxAckIndex,
+        truncateFrom: write.truncateFrom
       )
     )
     return nil
   }
 
-  private mutating func lowerClaims(to index: LogIndex) {
-    claimable = min(claimable, index)
-    for place in pendingWrites.indices {
-      pendingWrites[place].claim = min(pendingWrites[place].claim, index)
+  private mutating func lowerMaxAckIndex(to index: LogIndex) {
+    maxAckIndex = min(maxAckIndex, index)
+    for offset in pendingWrites.indices {
+      pendingWrites[offset].maxAckIndex = min(pendingWrites[offset].maxAckIndex, index)
     }
   }
 
-  /// Takes in that the node is told that writes are durable.
+  /// Marks all writes through `ticket` as durable.
   mutating func didPersist(through ticket: UInt64) {
-    while let step = pendingWrites.first, step.ticket <= ticket {
+    while let write = pendingWrites.first, write.ticket <= ticket {
       pendingWrites.removeFirst()
-      hardState = step.hardState ?? hardState
-      last = step.end
-      claimable = step.claim
+      hardState = write.hardState ?? hardState
+      durableEnd = write.end
+      maxAckIndex = write.maxAckIndex
     }
   }
 
-  /// Takes in what the node says to another; answers what is wrong about it.
+  /// Records an outgoing message, returning a violation if it depends on unsynced state.
   mutating func willSend(_ message: Message, to recipient: NodeID) -> String? {
     switch message.body {
     case .accepted(let acceptance):
-      guard acceptance.match <= claimable else {
-        return "acknowledges \(acceptance.match), and has synced \(claimable)"
+      guard acceptance.match <= maxAckIndex else {
+        return "acknowledged index \(acceptance.match), but only synced through \(maxAckIndex)"
       }
       let index = acknowledged.term == message.term ? acknowledged.index : .zero
       acknowledged = LogPosition(term: message.term, index: max(index, acceptance.match))
     case .voteReply(granted: true):
       guard hardState == HardState(term: message.term, vote: recipient) else {
-        return "votes for \(recipient) in term \(message.term), and has not synced that"
+        return "voted for \(recipient) in term \(message.term) without syncing the vote"
       }
     default: break
     }
     return nil
   }
 
-  /// Whether a node may lead: its own vote is one of those that elected it.
+  /// Returns a violation if a leader hasn't synced its vote for itself.
   func checkLeadership(of id: NodeID, in term: Term) -> String? {
     hardState == HardState(term: term, vote: id)
-      ? nil : "leads in term \(term), and has not synced a vote for itself"
+      ? nil : "became leader in term \(term) without syncing its own vote"
   }
 }
 

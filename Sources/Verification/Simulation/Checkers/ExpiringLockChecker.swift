@@ -1,26 +1,31 @@
-/// Watches over locks that end by themselves, as programs take them from Redis: two holders may never overlap.
+/// Checks mutual exclusion for Redis-style locks that expire after a TTL.
 ///
-/// A holder may count on a lock from the moment at which it hears that it has it, until its time to live is over, counted from when
-/// it asked.
+/// A client holds a lock from the time it receives the reply until the TTL expires. The TTL is
+/// measured from when the client sent the request.
 struct ExpiringLockChecker {
   private struct Holder {
     let client: Int
-    let until: UInt64
+    let deadline: UInt64
   }
 
   private var holders: [Int: Holder] = [:]
 
-  /// A client hears that it has a lock; answers what is wrong with that.
-  mutating func acquire(_ lock: Int, by client: Int, until end: UInt64, at now: UInt64) -> String? {
-    guard now < end else { return nil }
-    if let other = holders[lock], now < other.until {
-      return "client \(client + 1) gets lock \(lock), which client \(other.client + 1) holds"
+  /// Records that a client acquired a lock, returning a violation if another client still holds it.
+  mutating func acquire(
+    _ lock: Int,
+    by client: Int,
+    until deadline: UInt64,
+    at now: UInt64
+  ) -> String? {
+    guard now < deadline else { return nil }
+    if let other = holders[lock], now < other.deadline {
+      return "client \(client + 1) acquired lock \(lock) while client \(other.client + 1) held it"
     }
-    holders[lock] = Holder(client: client, until: end)
+    holders[lock] = Holder(client: client, deadline: deadline)
     return nil
   }
 
-  /// A client is about to give a lock back, and counts on it no more.
+  /// Records that a client has stopped relying on a lock and is about to release it.
   mutating func release(_ lock: Int, by client: Int) {
     if holders[lock]?.client == client { holders[lock] = nil }
   }

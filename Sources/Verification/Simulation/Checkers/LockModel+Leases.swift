@@ -1,20 +1,22 @@
 import RoostBase
 import RoostWire
 
-/// Leases, and the keys that live as long as a lease, as a session, or as long as they were given.
+/// Tracking for leases and for keys that expire with a lease, a session, or their own TTL.
 extension LockModel {
-  /// How long after its lease a key may be there, in cluster time, and for how many entries: each clears away so many
-  /// things only, and under tiny limits one.
-  private static let grace: UInt64 = 2_000_000_000
+  /// The time that a key may outlive its lease, in nanoseconds of cluster time.
+  ///
+  /// A violation must also exceed `graceEntryCount` entries, because each entry does a bounded
+  /// amount of cleanup, as little as one item with small limits.
+  private static let gracePeriod: UInt64 = 2_000_000_000
   private static let graceEntryCount = 60
 
-  mutating func followLease(_ command: Command, _ reply: Reply, at now: UInt64) {
+  mutating func observeLease(_ command: Command, _ reply: Reply, at now: UInt64) {
     switch (command, reply) {
     case (.grantLease, .leaseGranted(let id, let ttl)):
       guard leases[id] == nil else { return }
       leases[id] = Expiry(ttl: ttl * 1_000_000, deadline: now + ttl * 1_000_000)
-    case (.renewLeases(let ids), .renewed(let lives)):
-      for (id, lives) in zip(ids, lives) where lives {
+    case (.renewLeases(let ids), .renewed(let results)):
+      for (id, wasRenewed) in zip(ids, results) where wasRenewed {
         guard let lease = leases[id] else { continue }
         leases[id]?.deadline = max(lease.deadline, now + lease.ttl)
       }
@@ -25,8 +27,8 @@ extension LockModel {
     }
   }
 
-  /// Takes note of what a request does to keys, for ``follow(_:was:at:)``.
-  mutating func followLifetimes(_ command: Command, _ reply: Reply) {
+  /// Records a request's TTLs and deletions for ``observe(_:previous:at:)``.
+  mutating func observeLifetimes(_ command: Command, _ reply: Reply) {
     guard case .operation(let operation) = command else { return }
     switch (operation, reply) {
     case (.put(let put), .written):
@@ -37,16 +39,17 @@ extension LockModel {
     }
   }
 
-  /// Takes in the change of a key that was something else before; answers what is wrong about it.
-  mutating func follow(
+  /// Records a key change, returning a violation if the key was removed unexpectedly.
+  mutating func observe(
     _ change: WatchEvent.Change,
-    was before: KeyValue?,
+    previous previousEntry: KeyValue?,
     at time: ClusterTime
   ) -> String? {
     let entry = change.entry
     guard change.isRemoval else {
-      attached[entry.key] = entry.lease == 0 ? nil : entry.lease
-      // One that was revoked later in the same entry is not the key's own.
+      leaseByKey[entry.key] = entry.lease == 0 ? nil : entry.lease
+      // An unknown lease ID stands for the key's own TTL, unless it belongs to a lease that was
+      // revoked later in the same entry.
       if entry.lease != 0, leases[entry.lease] == nil, sessions[entry.lease] == nil,
         explicitlyEnded[entry.lease] == nil, let ttl = keyTTLs[entry.key]?.first
       {
@@ -55,55 +58,59 @@ extension LockModel {
       }
       return nil
     }
-    attached[entry.key] = nil
-    guard let before else { return nil }
-    guard before.lease != 0 else {
+    leaseByKey[entry.key] = nil
+    guard let previousEntry else { return nil }
+    guard previousEntry.lease != 0 else {
       return removesKeys
-        ? nil : "\(change.traceDescription), which nobody asked for and no lease explains"
+        ? nil : "\(change.traceDescription) was not caused by a request or a lease"
     }
     coverage.hit(.leaseEnded)
-    return checkEnd(of: before.lease, at: time).map { "\(change.traceDescription): \($0)" }
+    return checkExpiration(of: previousEntry.lease, at: time).map {
+      "\(change.traceDescription): \($0)"
+    }
   }
 
-  /// Whether a key of that lease or session may have gone because of it by then; answers what is wrong if not.
-  func checkEnd(of lease: UInt64, at time: ClusterTime) -> String? {
+  /// Returns a violation if the lease or session is still live at `time`.
+  func checkExpiration(of lease: UInt64, at time: ClusterTime) -> String? {
     guard let deadline = (leases[lease] ?? sessions[lease])?.deadline,
       deadline > time.rawValue
     else { return nil }
-    return "lease \(lease) ended \((deadline - time.rawValue) / 1000) us early"
+    return "lease \(lease) expired \((deadline - time.rawValue) / 1000) us early"
   }
 
-  /// Takes in that an entry is through; answers whether some key has outlived what it was attached to.
+  /// Returns a violation if a key has outlived its lease or session by more than the grace period.
+  ///
+  /// Call this once after each entry.
   mutating func checkOrphans(at time: ClusterTime) -> String? {
-    var left: [UInt64: (since: UInt64, entries: Int)] = [:]
-    for lease in Set(attached.values) where end(of: lease) <= time.rawValue {
-      let known = overdue[lease] ?? (since: time.rawValue, entries: 0)
-      left[lease] = (known.since, known.entries + 1)
+    var stillOverdue: [UInt64: (since: UInt64, entries: Int)] = [:]
+    for lease in Set(leaseByKey.values) where endTime(of: lease) <= time.rawValue {
+      let previous = overdue[lease] ?? (since: time.rawValue, entries: 0)
+      stillOverdue[lease] = (previous.since, previous.entries + 1)
     }
-    overdue = left
-    let late = left.filter {
-      $0.value.entries > Self.graceEntryCount && time.rawValue - $0.value.since > Self.grace
+    overdue = stillOverdue
+    let pastGracePeriod = stillOverdue.filter {
+      $0.value.entries > Self.graceEntryCount && time.rawValue - $0.value.since > Self.gracePeriod
     }
-    guard let lease = late.keys.min() else { return nil }
-    let keys = attached.filter { $0.value == lease }.map { text($0.key) }.sorted()
-    let passed = (time.rawValue - end(of: lease)) / 1_000_000
-    return "keys \(keys) are there \(passed) ms after the end of lease \(lease)"
+    guard let lease = pastGracePeriod.keys.min() else { return nil }
+    let keys = leaseByKey.filter { $0.value == lease }.map { text($0.key) }.sorted()
+    let elapsedMilliseconds = (time.rawValue - endTime(of: lease)) / 1_000_000
+    return "keys \(keys) still exist \(elapsedMilliseconds) ms after lease \(lease) ended"
   }
 
-  /// When a lease or session ended or will end; never if it is not known.
-  private func end(of lease: UInt64) -> UInt64 {
+  /// Returns the time at which a lease or session ends, or `UInt64.max` if it is unknown.
+  private func endTime(of lease: UInt64) -> UInt64 {
     (leases[lease] ?? sessions[lease])?.deadline ?? explicitlyEnded[lease] ?? .max
   }
 
-  /// Whether a session or lease is over by itself: nobody ended it, and time has passed its end.
+  /// Returns whether a session or lease passed its deadline without being closed or revoked.
   func hasExpired(_ id: UInt64, at time: ClusterTime) -> Bool {
-    guard let life = sessions[id] ?? leases[id] else { return false }
-    return life.deadline <= time.rawValue
+    guard let expiry = sessions[id] ?? leases[id] else { return false }
+    return expiry.deadline <= time.rawValue
   }
 
-  /// Whether a session or lease is surely there.
-  func lives(_ id: UInt64, at time: ClusterTime) -> Bool {
-    guard let life = sessions[id] ?? leases[id] else { return false }
-    return life.deadline > time.rawValue
+  /// Returns whether a session or lease exists and hasn't expired.
+  func isActive(_ id: UInt64, at time: ClusterTime) -> Bool {
+    guard let expiry = sessions[id] ?? leases[id] else { return false }
+    return expiry.deadline > time.rawValue
   }
 }

@@ -1,9 +1,10 @@
 import RoostBase
 import RoostWire
 
-/// Sessions, leases, locks and guards as the promises have them, beside the shipped state machine: too simple to be fast or wrong.
+/// A reference model of sessions, leases, locks, and fences that favors simplicity over speed.
 ///
-/// It follows the log's requests, the replies that they got and the news that went out, and says which of them breaks a promise.
+/// It observes the real state machine's requests, replies, and events, and reports any that violate
+/// a guarantee.
 struct LockModel {
   struct Expiry {
     let ttl: UInt64
@@ -12,80 +13,84 @@ struct LockModel {
 
   private struct Grant {
     let session: UInt64
-    var wants: [Acquire.Target]
-    let delay: UInt64
+    var targets: [Acquire.Target]
+    let lockDelay: UInt64
   }
 
-  private struct Wait: Hashable {
+  private struct WaiterID: Hashable {
     let session: UInt64
     let sequence: UInt64
   }
 
-  private struct Waiting {
+  private struct QueuedAcquire {
     let acquire: Acquire
-    /// Its place in the order of all who ever waited.
+    /// The arrival order among all waiters.
     let order: Int
-    /// When it is over by itself.
-    let until: UInt64
+    /// The time at which the wait times out.
+    let deadline: UInt64
   }
 
-  /// A grant to somebody who came later than those, if one of them still waits when the entry is through.
-  private struct Pass {
+  /// A grant that skipped earlier waiters, which is a violation if any is still queued after the
+  /// entry.
+  private struct QueueBypass {
     let name: [UInt8]
-    let passed: [Wait]
+    let skippedWaiters: [WaiterID]
   }
 
   var sessions: [UInt64: Expiry] = [:]
   var leases: [UInt64: Expiry] = [:]
-  /// Leases and sessions that somebody ended, with the time.
+  /// The times at which leases were revoked and sessions were closed.
   var explicitlyEnded: [UInt64: UInt64] = [:]
-  /// The keys that live as long as something else, and as what.
-  var attached: [[UInt8]: UInt64] = [:]
-  /// Of those that are over and have keys all the same, since when, and how many entries came since.
+  /// The lease or session that each key is attached to.
+  var leaseByKey: [[UInt8]: UInt64] = [:]
+  /// The ended leases and sessions that still have keys, with the time this was first seen and the
+  /// number of entries since.
   var overdue: [UInt64: (since: UInt64, entries: Int)] = [:]
-  /// Times to live that this entry's writes gave to single keys, in their order.
+  /// The per-key TTLs set by the current entry, in write order.
   var keyTTLs: [[UInt8]: [UInt64]] = [:]
-  /// Whether a request of this entry removes keys.
+  /// Whether a request in the current entry may delete keys.
   var removesKeys = false
-  /// By token.
+  /// The grants, keyed by fencing token.
   private var grants: [UInt64: Grant] = [:]
-  private var waits: [Wait: Waiting] = [:]
-  private var waitCount = 0
-  private var passes: [Pass] = []
+  private var waiters: [WaiterID: QueuedAcquire] = [:]
+  private var totalWaiters = 0
+  private var bypasses: [QueueBypass] = []
   private var lastToken: UInt64 = 0
-  /// Tokens that this entry gives to those who waited.
+  /// The fencing tokens that the current entry grants to waiters.
   private var waiterTokens: Set<UInt64> = []
-  /// The greatest token of earlier entries.
-  private var oldestNewToken: UInt64 = 0
-  /// Tokens of dead sessions whose locks somebody else has by now.
-  private(set) var superseded: [UInt64] = []
+  /// The highest fencing token granted before the current entry.
+  private var lastTokenBeforeEntry: UInt64 = 0
+  /// The fencing tokens of expired sessions whose locks have since been granted to other sessions.
+  private(set) var supersededTokens: [UInt64] = []
   var coverage = CoverageCounts()
 
   init() {}
 
-  /// The session that was granted a token, unless its locks were given back or taken away since.
+  /// Returns the session that holds `token`, or `nil` if its locks were released or revoked.
   func holder(of token: UInt64) -> UInt64? { grants[token]?.session }
 
   func isAlive(_ session: UInt64, at time: UInt64) -> Bool {
     (sessions[session]?.deadline ?? 0) > time
   }
 
-  /// Takes in a request and its reply; `isFirst` is false if the request was executed before.
-  mutating func follow(
+  /// Records a request and its reply, returning any violation.
+  ///
+  /// `isFirst` is `false` for a retry of a request that has already executed.
+  mutating func observe(
     _ request: Request,
     _ reply: Reply,
     at time: ClusterTime,
     isFirst: Bool
   ) -> String? {
     let now = time.rawValue
-    var caller = Wait(session: 0, sequence: 0)
+    var caller = WaiterID(session: 0, sequence: 0)
     if case .session(let session, let sequence, _) = request.identity {
-      caller = Wait(session: session.rawValue, sequence: sequence.rawValue)
+      caller = WaiterID(session: session.rawValue, sequence: sequence.rawValue)
       if let problem = checkExpiry(of: caller.session, reply, at: now) { return problem }
     }
     guard isFirst else { return nil }
-    followLease(request.command, reply, at: now)
-    followLifetimes(request.command, reply)
+    observeLease(request.command, reply, at: now)
+    observeLifetimes(request.command, reply)
     switch (request.command, reply) {
     case (.openSession, .sessionOpened(let opened)):
       let ttl = opened.ttl * 1_000_000
@@ -101,66 +106,72 @@ struct LockModel {
     case (.acquire(let acquire), _): return check(acquire, reply, of: caller, at: now)
     case (.release(let release), _): return check(release, reply, of: caller.session, at: now)
     case (.cancelAcquire(let sequence), .done):
-      waits[Wait(session: caller.session, sequence: sequence.rawValue)] = nil
+      waiters[WaiterID(session: caller.session, sequence: sequence.rawValue)] = nil
     case (.forceRelease(let name), .done): drop(name) { _ in true }
     case (.forceRelease(let name), .released): drop(name) { _ in true }
     case (.operation(.put(let put)), _):
-      guard let lockGuard = put.options.fence else { return nil }
-      return check(lockGuard, reply, at: now)
+      guard let fence = put.options.fence else { return nil }
+      return check(fence, reply, at: now)
     default: break
     }
     return nil
   }
 
-  /// Takes in what a waiting acquire was told.
-  mutating func follow(
+  /// Records the result of a queued acquire, returning any violation.
+  mutating func observe(
     _ session: SessionID,
     _ sequence: SequenceNumber,
     _ reply: Reply,
     at time: ClusterTime
   ) -> String? {
-    let wait = Wait(session: session.rawValue, sequence: sequence.rawValue)
-    let waiting = waits.removeValue(forKey: wait)
+    let waiterID = WaiterID(session: session.rawValue, sequence: sequence.rawValue)
+    let waiter = waiters.removeValue(forKey: waiterID)
     guard case .lock(.granted(let token)) = reply else { return nil }
-    guard let waiting else { return "token \(token) is granted to nobody who waits" }
-    coverage.hit(.lockWaited)
+    guard let waiter else { return "token \(token) was granted to an unknown waiter" }
+    coverage.hit(.lockGrantedToWaiter)
     let now = time.rawValue
-    notePass(of: waiting.acquire, before: waiting.order, at: now)
-    return grant(token, waiting.acquire, to: wait.session, at: now)
+    recordBypass(of: waiter.acquire, before: waiter.order, at: now)
+    return grant(token, waiter.acquire, to: waiterID.session, at: now)
   }
 
-  /// Begins with another entry, which gives these tokens to those who waited.
+  /// Starts a new log entry that grants `tokens` to waiters.
   mutating func beginEntry(grantingLater tokens: Set<UInt64> = []) {
     waiterTokens = tokens
-    oldestNewToken = lastToken
-    passes = []
+    lastTokenBeforeEntry = lastToken
+    bypasses = []
     keyTTLs = [:]
     removesKeys = false
   }
 
-  /// Says whether somebody was passed in the queue, when everybody has been told what the entry changed.
+  /// Returns a violation if the entry granted a lock out of FIFO order.
+  ///
+  /// Call this after observing all of the entry's replies and events.
   func endEntry() -> String? {
-    for pass in passes {
-      guard let waiting = pass.passed.filter({ waits[$0] != nil }).map(\.session).min() else {
+    for bypass in bypasses {
+      guard
+        let skippedSession = bypass.skippedWaiters.filter({ waiters[$0] != nil }).map(\.session)
+          .min()
+      else {
         continue
       }
-      return "\(text(pass.name)) is granted although session \(waiting) has waited longer for it"
+      return
+        "\(text(bypass.name)) was granted out of order: session \(skippedSession) queued earlier"
     }
     return nil
   }
 
-  // MARK: Lives
+  // MARK: Session expiry
 
   private func checkExpiry(of session: UInt64, _ reply: Reply, at now: UInt64) -> String? {
-    guard let known = sessions[session] else { return nil }
-    var isRefused = false
-    if case .failure(let failure) = reply { isRefused = failure.code == .sessionExpired }
-    if isRefused, known.deadline > now {
-      return "session \(session) ended at \(now), \((known.deadline - now) / 1000) us early"
+    guard let expiry = sessions[session] else { return nil }
+    var isRejected = false
+    if case .failure(let failure) = reply { isRejected = failure.code == .sessionExpired }
+    if isRejected, expiry.deadline > now {
+      return "session \(session) expired at \(now), \((expiry.deadline - now) / 1000) us early"
     }
-    if !isRefused, known.deadline <= now {
+    if !isRejected, expiry.deadline <= now {
       return
-        "session \(session) is served at \(now), \((now - known.deadline) / 1000) us after its end"
+        "session \(session) was served at \(now), \((now - expiry.deadline) / 1000) us after expiry"
     }
     return nil
   }
@@ -170,41 +181,48 @@ struct LockModel {
   private mutating func check(
     _ acquire: Acquire,
     _ reply: Reply,
-    of caller: Wait,
+    of caller: WaiterID,
     at now: UInt64
   ) -> String? {
     switch reply {
     case .lock(.granted(let token)):
-      if let held = grants[token], acquire.isReentrant, held.session == caller.session {
+      if let existingGrant = grants[token], acquire.isReentrant,
+        existingGrant.session == caller.session
+      {
         return nil
       }
-      // It takes once more what another request of the same entry made its own; the news of that are told behind all replies.
+      // This reenters a lock that was granted to a waiter earlier in the same entry. The model
+      // hasn't seen that grant yet, because events are observed after all replies.
       if acquire.isReentrant, waiterTokens.contains(token) { return nil }
-      notePass(of: acquire, before: waitCount + 1, at: now)
+      recordBypass(of: acquire, before: totalWaiters + 1, at: now)
       return grant(token, acquire, to: caller.session, at: now)
     case .lock(.waiting):
-      waitCount += 1
-      let (until, isEndless) = now.addingReportingOverflow(acquire.wait.multipliedCapped(1_000_000))
-      waits[caller] = Waiting(
+      totalWaiters += 1
+      let (deadline, overflow) = now.addingReportingOverflow(
+        acquire.wait.saturatingMultiply(1_000_000)
+      )
+      waiters[caller] = QueuedAcquire(
         acquire: acquire,
-        order: waitCount,
-        until: isEndless ? .max : until
+        order: totalWaiters,
+        deadline: overflow ? .max : deadline
       )
       return nil
     default: return nil
     }
   }
 
-  /// Writes down which live sessions have waited longer for one of these locks.
-  private mutating func notePass(of acquire: Acquire, before order: Int, at now: UInt64) {
-    let passed = waits.filter { wait, other in
-      other.order < order && other.until > now && isAlive(wait.session, at: now)
-        && other.acquire.targets.contains { want in
-          acquire.targets.contains { $0.name == want.name }
+  /// Records the live waiters that queued earlier for any of the requested locks.
+  private mutating func recordBypass(of acquire: Acquire, before order: Int, at now: UInt64) {
+    let skippedWaiters = waiters.filter { waiterID, other in
+      other.order < order && other.deadline > now && isAlive(waiterID.session, at: now)
+        && other.acquire.targets.contains { target in
+          acquire.targets.contains { $0.name == target.name }
         }
     }
-    guard !passed.isEmpty else { return }
-    passes.append(Pass(name: acquire.targets[0].name, passed: Array(passed.keys)))
+    guard !skippedWaiters.isEmpty else { return }
+    bypasses.append(
+      QueueBypass(name: acquire.targets[0].name, skippedWaiters: Array(skippedWaiters.keys))
+    )
   }
 
   private mutating func grant(
@@ -213,44 +231,47 @@ struct LockModel {
     to session: UInt64,
     at now: UInt64
   ) -> String? {
-    guard token > oldestNewToken, grants[token] == nil else {
-      return "token \(token) is not above \(oldestNewToken), or is given twice"
+    guard token > lastTokenBeforeEntry, grants[token] == nil else {
+      return "token \(token) is a duplicate or is not greater than \(lastTokenBeforeEntry)"
     }
     lastToken = max(lastToken, token)
-    for want in acquire.targets {
-      var taken: UInt64 = 0
-      for (other, held) in grants.sorted(by: { $0.key < $1.key }) {
-        guard let its = held.wants.first(where: { $0.name == want.name }) else { continue }
-        // What a dead session had is held until it has rested.
-        let deadline = sessions[held.session]?.deadline ?? 0
-        let isDead = !isAlive(held.session, at: now)
-        if isDead, now >= deadline + held.delay {
-          grants[other]?.wants.removeAll { $0.name == want.name }
-          superseded.append(other)
+    for target in acquire.targets {
+      var usedPermits: UInt64 = 0
+      for (otherToken, existingGrant) in grants.sorted(by: { $0.key < $1.key }) {
+        guard let heldTarget = existingGrant.targets.first(where: { $0.name == target.name }) else {
+          continue
+        }
+        // An expired session's lock stays unavailable until its lock delay elapses.
+        let deadline = sessions[existingGrant.session]?.deadline ?? 0
+        let isExpired = !isAlive(existingGrant.session, at: now)
+        if isExpired, now >= deadline + existingGrant.lockDelay {
+          grants[otherToken]?.targets.removeAll { $0.name == target.name }
+          supersededTokens.append(otherToken)
           coverage.hit(.lockLostWithSession)
           continue
         }
-        if case .permits(let count, _) = its.mode { taken += UInt64(count) }
-        if !want.mode.isCompatible(its.mode, taken) {
-          if isDead { return "\(text(want.name)) is granted before it has rested" }
-          return "\(text(want.name)) is granted under token \(token) while token \(other) holds it"
+        if case .permits(let count, _) = heldTarget.mode { usedPermits += UInt64(count) }
+        if !target.mode.isCompatible(heldTarget.mode, usedPermits) {
+          if isExpired { return "\(text(target.name)) was granted during its lock delay" }
+          return
+            "\(text(target.name)) was granted to token \(token) while token \(otherToken) held it"
         }
-        if its.mode == .shared { coverage.hit(.lockShared) }
+        if heldTarget.mode == .shared { coverage.hit(.lockShared) }
       }
     }
-    if acquire.targets.count > 1 { coverage.hit(.locksTogether) }
-    let delay = acquire.delay * 1_000_000
-    grants[token] = Grant(session: session, wants: acquire.targets, delay: delay)
+    if acquire.targets.count > 1 { coverage.hit(.multipleLocksGranted) }
+    let lockDelay = acquire.delay * 1_000_000
+    grants[token] = Grant(session: session, targets: acquire.targets, lockDelay: lockDelay)
     return nil
   }
 
-  /// Takes in that an operator took a lock away; it may have been granted by the same entry.
-  mutating func lose(_ token: UInt64, _ name: [UInt8]) { drop(name) { $0 == token } }
+  /// Records the forced release of a lock, which may have been granted in the same entry.
+  mutating func revoke(_ token: UInt64, _ name: [UInt8]) { drop(name) { $0 == token } }
 
-  private mutating func drop(_ name: [UInt8], where isMeant: (UInt64) -> Bool) {
-    for token in grants.keys where isMeant(token) {
-      grants[token]?.wants.removeAll { $0.name == name || name.isEmpty }
-      if grants[token]?.wants.isEmpty == true { grants[token] = nil }
+  private mutating func drop(_ name: [UInt8], where matches: (UInt64) -> Bool) {
+    for token in grants.keys where matches(token) {
+      grants[token]?.targets.removeAll { $0.name == name || name.isEmpty }
+      if grants[token]?.targets.isEmpty == true { grants[token] = nil }
     }
   }
 
@@ -261,51 +282,51 @@ struct LockModel {
     at now: UInt64
   ) -> String? {
     let grant = grants[release.token]
-    let names = grant?.wants.map(\.name) ?? []
+    let names = grant?.targets.map(\.name) ?? []
     let isHeld =
       grant?.session == caller && (release.name.isEmpty || names.contains(release.name))
     switch reply {
     case .released(let depth):
       guard isHeld else {
-        return "token \(release.token) of somebody else gave back \(text(release.name))"
+        return "a non-holder released \(text(release.name)) with token \(release.token)"
       }
       if depth == 0 { drop(release.name) { $0 == release.token } }
       return nil
     case .failure(let failure) where failure.code == .lockNotHeld && isHeld:
-      return "token \(release.token) is said not to hold \(text(release.name)), and it does"
+      return "release of \(text(release.name)) was rejected, but token \(release.token) holds it"
     default: return nil
     }
   }
 
-  private func check(_ lockGuard: Fence, _ reply: Reply, at now: UInt64) -> String? {
-    let grant = grants[lockGuard.token]
-    let isNamed = grant?.wants.contains { $0.name == lockGuard.lock } ?? false
-    let isValid = isNamed && isAlive(grant?.session ?? 0, at: now)
+  private func check(_ fence: Fence, _ reply: Reply, at now: UInt64) -> String? {
+    let grant = grants[fence.token]
+    let coversLock = grant?.targets.contains { $0.name == fence.lock } ?? false
+    let isValid = coversLock && isAlive(grant?.session ?? 0, at: now)
     switch reply {
     case .written where !isValid:
       return
-        "a write passed under token \(lockGuard.token), which does not hold \(text(lockGuard.lock))"
+        "write accepted with token \(fence.token), which does not hold \(text(fence.lock))"
     case .failure(let failure) where failure.code == .fenced && isValid:
       return
-        "a write under token \(lockGuard.token) is refused, and it holds \(text(lockGuard.lock))"
+        "write rejected with token \(fence.token), which still holds \(text(fence.lock))"
     default: return nil
     }
   }
 }
 
 extension Acquire.Mode {
-  /// Whether one more in this mode can hold a lock of which others have so many permits.
-  fileprivate func isCompatible(_ other: Acquire.Mode, _ taken: UInt64) -> Bool {
+  /// Returns whether this mode can share a lock with `other`, given the permits already in use.
+  fileprivate func isCompatible(_ other: Acquire.Mode, _ usedPermits: UInt64) -> Bool {
     switch (self, other) {
     case (.shared, .shared): true
-    case (.permits(let count, let total), .permits): taken + UInt64(count) <= UInt64(total)
+    case (.permits(let count, let total), .permits): usedPermits + UInt64(count) <= UInt64(total)
     default: false
     }
   }
 }
 
 extension UInt64 {
-  fileprivate func multipliedCapped(_ factor: UInt64) -> UInt64 {
+  fileprivate func saturatingMultiply(_ factor: UInt64) -> UInt64 {
     let (product, overflow) = multipliedReportingOverflow(by: factor)
     return overflow ? .max : product
   }

@@ -1,56 +1,62 @@
 import RoostBase
 import RoostRaft
 
-/// Raft's own promises, seen in all logs at once: logs that agree at one place agree before it, and whoever leads has what
-/// was committed in earlier terms.
+/// Checks Raft's Log Matching and Leader Completeness properties across all nodes.
 struct LogChecker {
-  private struct Written {
+  private struct WrittenEntry {
     let entry: LogEntry
-    let previous: Term?
+    let previousTerm: Term?
   }
 
-  private var written: [LogPosition: Written] = [:]
-  /// For each entry the term in which it was first seen to be committed.
-  private var committedIn: [Term] = []
+  private var writtenEntries: [LogPosition: WrittenEntry] = [:]
+  /// The term in which each entry was first observed to be committed.
+  private var commitTerms: [Term] = []
 
   init() {}
 
-  /// Takes in entries that a node adds behind one of that term; answers what is wrong about it.
-  mutating func willWrite(_ entries: [LogEntry], behind term: Term?) -> String? {
-    var previous = term
+  /// Records entries appended after an entry of `term`, returning any Log Matching violation.
+  mutating func willWrite(_ entries: [LogEntry], after term: Term?) -> String? {
+    var previousTerm = term
     for entry in entries {
-      // The founding entry is written anew if power fails before anybody has it on a disk.
-      if entry.index == LogIndex(1), entry.kind == .membership { written[entry.position] = nil }
-      if let other = written[entry.position] {
+      // The bootstrap entry is recreated if power fails before any node has persisted it.
+      if entry.index == LogIndex(1), entry.kind == .membership {
+        writtenEntries[entry.position] = nil
+      }
+      if let other = writtenEntries[entry.position] {
         guard other.entry == entry else {
-          return "two entries are \(entry.position.traceDescription)"
+          return "found two different entries at \(entry.position.traceDescription)"
         }
-        if let one = other.previous, let two = previous, one != two {
+        if let expectedTerm = other.previousTerm, let actualTerm = previousTerm,
+          expectedTerm != actualTerm
+        {
           return
-            "\(entry.position.traceDescription) stands behind an entry of term \(two), elsewhere of \(one)"
+            "\(entry.position.traceDescription) follows term \(actualTerm) here, but term \(expectedTerm) elsewhere"
         }
       } else {
-        written[entry.position] = Written(entry: entry, previous: previous)
+        writtenEntries[entry.position] = WrittenEntry(entry: entry, previousTerm: previousTerm)
       }
-      previous = entry.term
+      previousTerm = entry.term
     }
     return nil
   }
 
-  /// Takes in that the next entry is committed, as a node of that term knows.
-  mutating func didCommit(in term: Term) { committedIn.append(term) }
+  /// Records that a node in `term` observed the next entry as committed.
+  mutating func didCommit(in term: Term) { commitTerms.append(term) }
 
-  /// Whether a log, of which `term` tells the terms of places that it holds, may lead in a term.
+  /// Returns a violation if a leader lacks the last entry committed in an earlier term.
+  ///
+  /// The leader's log starts at `first`, and `term` looks up the term at an index in that log.
   func checkLeader(
-    in leading: Term,
+    in leaderTerm: Term,
     committed: [LogEntry],
     from first: LogIndex,
     term: (LogIndex) -> Term?
   ) -> String? {
-    guard let place = committedIn.lastIndex(where: { $0 < leading }) else { return nil }
-    let entry = committed[place]
+    guard let offset = commitTerms.lastIndex(where: { $0 < leaderTerm }) else { return nil }
+    let entry = committed[offset]
     guard entry.index >= first, term(entry.index) != entry.term else { return nil }
     return
-      "leads in term \(leading) without \(entry.position.traceDescription), committed in term \(committedIn[place])"
+      "became leader in term \(leaderTerm) without \(entry.position.traceDescription), "
+      + "which was committed in term \(commitTerms[offset])"
   }
 }

@@ -1,41 +1,41 @@
-/// How much a node holds on to, beside what it may.
+/// Checks that a node's memory usage stays within its limits.
 struct MemoryChecker {
-  /// What a node has in memory for others.
-  struct Load {
-    /// Bytes of entries behind the commit index, of a leader that knows it.
+  /// The resources that a node holds for clients and peers.
+  struct Usage {
+    /// The size of the entries after the commit index, counted only on an established leader.
     var uncommittedBytes = 0
     var watches = 0
-    /// Bytes of events for one connection that have not left.
+    /// The size of the unsent events on a single connection.
     var unsentEventBytes = 0
-    /// Bytes of replies and events for one connection that the network has not taken.
+    /// The size of the unsent replies and events on a single connection.
     var unsentBytes = 0
-    /// Requests of one connection that have no answer.
+    /// The number of requests awaiting a response on a single connection.
     var pendingResponses = 0
   }
 
-  /// The most that there may be.
+  /// The upper limit for each resource.
   struct Bounds {
     var uncommittedBytes: Int
-    /// Watches that clients have altogether, and may have had a moment ago.
+    /// The maximum number of watches across all clients, including recently canceled ones.
     var watches: Int
     var unsentEventBytes = 4 << 20 + 1 << 20
     var unsentBytes = 16 << 20
-    /// A session's window, and the reads that may wait.
+    /// Allows for a full session window plus pending reads.
     var pendingResponses = 1024
   }
 
-  /// What is above its bound, if anything is.
-  static func check(_ load: Load, _ bounds: Bounds) -> String? {
+  /// Returns a description of the first exceeded limit, or `nil` if there is none.
+  static func check(_ usage: Usage, _ bounds: Bounds) -> String? {
     func excess(_ name: String, _ count: Int, _ bound: Int) -> String? {
-      count > bound ? "holds \(count) \(name), and may hold \(bound)" : nil
+      count > bound ? "holds \(count) \(name), exceeding the limit of \(bound)" : nil
     }
-    return excess("bytes of uncommitted entries", load.uncommittedBytes, bounds.uncommittedBytes)
-      ?? excess("watches", load.watches, bounds.watches)
-      ?? excess("unsent bytes of events", load.unsentEventBytes, bounds.unsentEventBytes)
-      ?? excess("unsent bytes", load.unsentBytes, bounds.unsentBytes)
+    return excess("bytes of uncommitted entries", usage.uncommittedBytes, bounds.uncommittedBytes)
+      ?? excess("watches", usage.watches, bounds.watches)
+      ?? excess("unsent bytes of events", usage.unsentEventBytes, bounds.unsentEventBytes)
+      ?? excess("unsent bytes", usage.unsentBytes, bounds.unsentBytes)
       ?? excess(
-        "unanswered requests of one connection",
-        load.pendingResponses,
+        "pending requests on one connection",
+        usage.pendingResponses,
         bounds.pendingResponses
       )
   }

@@ -2,15 +2,16 @@ import RoostBase
 import RoostClientCore
 import RoostWire
 
-/// Who may do what, said as plainly as it can be: one user, the guest, whose rules change.
+/// A reference model of access control with a single guest user whose rules change over time.
 ///
-/// It follows the log beside the state machine, and knows nothing of tables, places or sorted prefixes.
+/// It observes the same log as the state machine, but shares none of its lookup tables or sorted
+/// prefixes.
 struct PermissionsModel {
-  /// The guest's rules, from the entry that set them to the one that replaced them.
+  /// An interval during which one set of guest rules applied.
   struct Period {
     let rules: [UserRule]
-    let from: UInt64
-    /// When the next rules counted, and the newest revision then; nil: these are in force.
+    let start: UInt64
+    /// The time and revision at which the rules were replaced, or `nil` if they still apply.
     var end: (time: UInt64, revision: Revision)?
   }
 
@@ -20,7 +21,7 @@ struct PermissionsModel {
   private static let admin = Array("admin".utf8)
   private static let guest = Array("guest".utf8)
 
-  /// What an operator does before anybody else comes.
+  /// The changes that create the users and enable authentication before the workload starts.
   private static let setup: [UserChange] = [
     .set(admin, [.admin]),
     .addToken(user: admin, label: [49], ttl: 0, Credential(token: adminToken.span)),
@@ -32,16 +33,16 @@ struct PermissionsModel {
   private var setupCount = 0
   private(set) var periods: [Period] = []
 
-  /// What the operator has to do next; nil: rights are checked.
+  /// The next setup command, or `nil` once authentication is enabled.
   var nextSetupStep: Command? {
     setupCount < Self.setup.count ? .user(Self.setup[setupCount]) : nil
   }
 
-  /// Other rules for the guest, or for a time the same again.
-  static func draw(_ random: inout SplitMix64) -> Command {
+  /// Returns a command that gives the guest random rules, which may equal the current ones.
+  static func randomRuleChange(_ random: inout SplitMix64) -> Command {
     let prefixes = ["", "k", "k1", "a", "e", "n0", "d"].map { Array($0.utf8) }
     let locks = ["", "lock ", "lock 1", "pool"].map { Array($0.utf8) }
-    var rules: [UserRule] = random.chance(1, in: 4) ? [.look] : []
+    var rules: [UserRule] = random.chance(1, in: 4) ? [.monitor] : []
     for _ in 0..<random.below(4) {
       let prefix = prefixes[Int(random.below(UInt64(prefixes.count)))]
       rules.append(random.chance(1, in: 2) ? .read(prefix) : .write(prefix))
@@ -50,10 +51,10 @@ struct PermissionsModel {
     return .user(.set(guest, rules))
   }
 
-  // MARK: The log
+  // MARK: Committed requests
 
-  /// Takes in a request of the log and its reply; answers what is wrong about it.
-  mutating func follow(
+  /// Records a committed request, returning a violation if its reply contradicts the guest's rules.
+  mutating func observe(
     _ command: Command,
     _ reply: Reply,
     of credential: Credential,
@@ -64,91 +65,94 @@ struct PermissionsModel {
       if setupCount < Self.setup.count, change == Self.setup[setupCount] { setupCount += 1 }
       if case .set(Self.guest, let rules) = change {
         if let last = periods.indices.last { periods[last].end = (time, revision) }
-        periods.append(Period(rules: rules, from: time))
+        periods.append(Period(rules: rules, start: time))
       }
       return nil
     }
     guard nextSetupStep == nil, credential == Self.guestCredential,
       let isAllowed = periods.last?.allows(command)
     else { return nil }
-    let isRefused = reply.code == .permissionDenied
-    guard isAllowed == isRefused else { return nil }
+    let isDenied = reply.code == .permissionDenied
+    guard isAllowed == isDenied else { return nil }
     return
-      "the guest's \(command) is answered \(reply.traceDescription), and its rules are \(currentRules)"
+      "guest command \(command) returned \(reply.traceDescription) despite rules \(currentRules)"
   }
 
   private var currentRules: String { "\(periods.last?.rules.map(\.description) ?? [])" }
 
-  // MARK: What the guest was told
+  // MARK: Guest reads and watches
 
-  /// Whether the guest may have been answered so while it asked for a range.
-  func mayHaveRead(_ range: KeyRange, isRefused: Bool, from start: UInt64, to end: UInt64) -> Bool {
-    guard let first = periods.first, nextSetupStep == nil, start >= first.from else { return true }
+  /// Returns whether rules in effect between `start` and `end` explain why a read was allowed or
+  /// denied.
+  func mayHaveRead(_ range: KeyRange, isDenied: Bool, from start: UInt64, to end: UInt64) -> Bool {
+    guard let first = periods.first, nextSetupStep == nil, start >= first.start else { return true }
     return periods.contains { period in
-      period.from <= end && period.end?.time ?? .max >= start && period.reads(range) != isRefused
+      period.start <= end && period.end?.time ?? .max >= start && period.canRead(range) != isDenied
     }
   }
 
-  /// Whether the guest may have been told of a change in a range: it had the right once the change was made.
+  /// Returns whether the guest had permission to read `range` at or after `revision`.
   func mayHaveSeen(_ range: KeyRange, at revision: Revision) -> Bool {
     periods.isEmpty
-      || periods.contains { $0.end?.revision ?? revision >= revision && $0.reads(range) }
+      || periods.contains { $0.end?.revision ?? revision >= revision && $0.canRead(range) }
   }
 }
 
 extension PermissionsModel.Period {
-  /// Whether the rules allow a command; nil: it is not one of the plain ones.
+  /// Returns whether the rules allow a command, or `nil` if the model doesn't cover it.
   fileprivate func allows(_ command: Command) -> Bool? {
     switch command {
-    case .operation(.put(let put)): put.options.isPlain ? writes(put.key) : nil
-    case .operation(.delete(let delete)): delete.options.isPlain ? writes(delete.key) : nil
-    case .operation(.update(let update)): update.options.isPlain ? writes(update.key) : nil
+    case .operation(.put(let put)): put.options.needsOnlyKeyPermission ? canWrite(put.key) : nil
+    case .operation(.delete(let delete)):
+      delete.options.needsOnlyKeyPermission ? canWrite(delete.key) : nil
+    case .operation(.update(let update)):
+      update.options.needsOnlyKeyPermission ? canWrite(update.key) : nil
     case .operation(.deleteRange(let delete)):
-      rules.contains { $0.prefixOfWrites.map { delete.range.isWithin($0) } ?? false }
-    case .acquire(let acquire): acquire.targets.allSatisfy { locks($0.name) }
+      rules.contains { $0.writePrefix.map { delete.range.isWithin($0) } ?? false }
+    case .acquire(let acquire): acquire.targets.allSatisfy { canLock($0.name) }
     case .machine, .compact: rules.contains(.write([]))
     case .user: false
     default: nil
     }
   }
 
-  private func writes(_ key: [UInt8]) -> Bool {
-    rules.contains { $0.prefixOfWrites.map { key.starts(with: $0) } ?? false }
+  private func canWrite(_ key: [UInt8]) -> Bool {
+    rules.contains { $0.writePrefix.map { key.starts(with: $0) } ?? false }
   }
 
-  private func locks(_ name: [UInt8]) -> Bool {
+  private func canLock(_ name: [UInt8]) -> Bool {
     rules.contains { if case .lock(let prefix) = $0 { name.starts(with: prefix) } else { false } }
   }
 
-  fileprivate func reads(_ range: KeyRange) -> Bool {
+  fileprivate func canRead(_ range: KeyRange) -> Bool {
     rules.contains { rule in
       if case .read(let prefix) = rule { return range.isWithin(prefix) }
-      return rule.prefixOfWrites.map { range.isWithin($0) } ?? false
+      return rule.writePrefix.map { range.isWithin($0) } ?? false
     }
   }
 }
 
 extension UserRule {
-  fileprivate var prefixOfWrites: [UInt8]? {
+  fileprivate var writePrefix: [UInt8]? {
     if case .write(let prefix) = self { prefix } else { nil }
   }
 }
 
 extension WriteOptions {
-  /// Whether it needs no right but that to the key.
-  fileprivate var isPlain: Bool {
+  /// Whether the write requires only permission for its key.
+  fileprivate var needsOnlyKeyPermission: Bool {
     if case .lease = lifetime { false } else { fence == nil }
   }
 }
 
 extension KeyRange {
-  /// Whether every key in it begins so.
+  /// Returns whether every key in the range starts with `prefix`.
   fileprivate func isWithin(_ prefix: [UInt8]) -> Bool {
     guard !prefix.isEmpty else { return true }
-    guard start.starts(with: prefix), let end, let last = KeyRange(prefix: prefix).end else {
+    guard start.starts(with: prefix), let end, let prefixEnd = KeyRange(prefix: prefix).end else {
       return false
     }
-    return !last.lexicographicallyPrecedes(end)
+    return !prefixEnd.lexicographicallyPrecedes(end)
   }
 }
 
@@ -158,31 +162,31 @@ extension Reply {
   var code: ErrorCode? { if case .failure(let failure) = self { failure.code } else { nil } }
 }
 
-/// A cluster that checks rights: its clients are an admin's, but for the last one, who is the guest.
+/// Access control support, in which the last client is the guest and all others are admins.
 extension SimulatedCluster {
   func isGuest(_ client: SimulatedClient) -> Bool {
-    plan.hasUsers && client.number == plan.clients.count - 1
+    plan.hasUsers && client.index == plan.clients.count - 1
   }
 
-  /// Lets a client show who it is.
+  /// Authenticates a client if the plan has users.
   func logIn(_ client: SimulatedClient) {
     guard plan.hasUsers else { return }
     let token = isGuest(client) ? PermissionsModel.guestToken : PermissionsModel.adminToken
     client.machine.authenticate(token, into: &client.effects)
   }
 
-  /// Whether everybody can begin: rights are checked, if they are to be.
-  var isOpenForAll: Bool { !plan.hasUsers || checker.permissions.nextSetupStep == nil }
+  /// Whether the workload can start because authentication is either set up or unused.
+  var isAuthSetupComplete: Bool { !plan.hasUsers || checker.permissions.nextSetupStep == nil }
 
-  /// The call of an operator, when one is due.
+  /// Returns the next user management call, or `nil` if none is due.
   func operatorCall(_ client: SimulatedClient) -> CallKind? {
-    guard plan.hasUsers, client.number == 0 else { return nil }
+    guard plan.hasUsers, client.index == 0 else { return nil }
     if let command = checker.permissions.nextSetupStep { return .command(command) }
     guard client.random.chance(1, in: 15) else { return nil }
-    return .command(PermissionsModel.draw(&client.random))
+    return .command(PermissionsModel.randomRuleChange(&client.random))
   }
 
-  /// Whether the guest was told no more than it may know.
+  /// Checks that each guest read was allowed or denied according to the guest's rules.
   func checkGuest() {
     guard plan.hasUsers else { return }
     for call in history where call.client == clients.count - 1 {
@@ -195,12 +199,12 @@ extension SimulatedCluster {
       default: continue
       }
       guard let reply = call.reply, let end = call.endedAt else { continue }
-      let isRefused = reply.code == .permissionDenied
-      hit(isRefused ? .guestRefused : .guestServed)
+      let isDenied = reply.code == .permissionDenied
+      hit(isDenied ? .guestDenied : .guestServed)
       guard
-        !checker.permissions.mayHaveRead(range, isRefused: isRefused, from: call.startedAt, to: end)
+        !checker.permissions.mayHaveRead(range, isDenied: isDenied, from: call.startedAt, to: end)
       else { continue }
-      reportViolation("rights", "\(call) is not what the guest's rules say")
+      reportViolation("access control", "\(call) contradicts the guest's rules")
     }
   }
 }

@@ -2,19 +2,19 @@ import RoostBase
 import RoostClientCore
 import RoostWire
 
-/// One call of one client, as the application saw it.
+/// A client call as observed by the application.
 struct RecordedCall {
   let client: Int
   let kind: CallKind
   let startedAt: UInt64
-  /// The newest revision that the client had seen when it asked.
+  /// The highest revision that the client had seen when the call started.
   var knownRevision = Revision.zero
-  /// As the bytes on the wire named the request; nil if it was never sent.
+  /// The request identity sent on the wire, or `nil` if the request was never sent.
   var identity: RequestIdentity?
   var endedAt: UInt64?
-  /// Nil while it is under way, and for ever if the client died.
+  /// The result, or `nil` if the call is in flight or the client crashed.
   var result: CallResult?
-  /// Whether it was last refused since the cluster remembers as many requests as it may.
+  /// Whether the last attempt was rejected because the cluster's deduplication state was full.
   var wasRejectedAtCapacity = false
 
   init(client: Int, kind: CallKind, startedAt: UInt64) {
@@ -27,21 +27,21 @@ struct RecordedCall {
     if case .command = kind { true } else { false }
   }
 
-  /// Whether it does no harm when it is repeated, and so has no place in a session.
-  var isRepeatable: Bool {
+  /// Whether the call is idempotent and therefore needs no sequence number.
+  var isIdempotent: Bool {
     if case .command(.renewLeases) = kind { true } else { false }
   }
 
-  /// Whether it may wait for somebody else, for longer than anybody can say.
+  /// Whether the call can block on a lock that another client holds.
   var mayWait: Bool {
     if case .command(.acquire(let acquire)) = kind { acquire.wait > 0 } else { false }
   }
 
-  /// The reply, if there was one.
+  /// The decoded reply, or `nil` if none was received.
   var reply: Reply? {
     guard case .answered(let bytes) = result else { return nil }
     let reply = try? Reply(decodingAll: bytes)
-    if case .observed(_, let observed) = reply { return observed }
+    if case .boundedRead(_, let observed) = reply { return observed }
     return reply
   }
 }
@@ -54,25 +54,25 @@ extension RecordedCall: CustomStringConvertible {
 
   var outcome: String {
     switch result {
-    case .answered: reply.map(\.traceDescription) ?? "bytes that are no reply"
+    case .answered: reply.map(\.traceDescription) ?? "malformed reply"
     case .failed(let failure):
-      "\(failure.reason), \(failure.mayHaveExecuted ? "may have happened" : "did not happen")"
-    case nil: "no answer"
+      "\(failure.reason), \(failure.mayHaveExecuted ? "outcome unknown" : "not executed")"
+    case nil: "no reply"
     }
   }
 }
 
-/// How requests and replies are told in stories.
+/// Formatting for simulation traces.
 extension CallKind {
   var traceDescription: String {
     switch self {
     case .command(.operation(let operation)): operation.traceDescription
     case .command(let command): "\(command)"
-    case .recent(let query, let age): "\(query) of the last \(age / 1_000_000) ms"
+    case .recent(let query, let age): "\(query) with max staleness \(age / 1_000_000) ms"
     case .query(let level, .get(let get)): "\(level) get \(text(get.key))"
     case .query(let level, let query): "\(level) \(query)"
     case .status(let endpoint), .cluster(let endpoint): "status of endpoint \(endpoint)"
-    case .backup(let endpoint, let request): "\(request) of a backup of endpoint \(endpoint)"
+    case .backup(let endpoint, let request): "\(request) for a backup from endpoint \(endpoint)"
     case .admin(let request): "\(request)"
     }
   }
@@ -98,7 +98,7 @@ extension Reply {
     case .failure(let failure): "\(failure.code) \(failure.detail)"
     case .written(let written):
       "written at \(written.revision), version \(written.version)"
-        + (written.number.map { ", is \($0)" } ?? "")
+        + (written.number.map { ", value \($0)" } ?? "")
     case .deleted(let deleted): "deleted \(deleted.count) at \(deleted.revision)"
     case .value(let revision, let entry):
       "at \(revision): "
@@ -108,8 +108,8 @@ extension Reply {
   }
 }
 
-/// Bytes as short text.
+/// Decodes bytes as UTF-8 for display, truncating after 24 bytes.
 func text(_ bytes: [UInt8]) -> String {
-  let short = String(decoding: bytes.prefix(24), as: UTF8.self)
-  return bytes.count > 24 ? "\(short)... (\(bytes.count) bytes)" : short
+  let prefix = String(decoding: bytes.prefix(24), as: UTF8.self)
+  return bytes.count > 24 ? "\(prefix)... (\(bytes.count) bytes)" : prefix
 }

@@ -1,4 +1,4 @@
-/// What a key holds; version 0: it is not there.
+/// The value and version of a key, where version 0 means that the key doesn't exist.
 package struct RegisterState: Hashable, Sendable {
   package var value: Int64
   package var version: UInt64
@@ -11,36 +11,36 @@ package struct RegisterState: Hashable, Sendable {
   package static let absent = RegisterState(value: 0, version: 0)
 }
 
-/// One call on one key, and what was answered.
+/// An operation on a single key and its observed outcome.
 package struct RegisterCall: Sendable {
   package enum Action: Hashable, Sendable {
     case read
     case put(Int64)
-    case putIf(Test, Int64)
+    case putIf(Precondition, Int64)
     case delete
     case add(Int64)
   }
 
-  package enum Test: Hashable, Sendable {
+  package enum Precondition: Hashable, Sendable {
     case absent, present
     case version(UInt64)
   }
 
   package enum Outcome: Hashable, Sendable {
-    /// It may have happened until the call's end, or never.
+    /// The call either took effect before `end` or not at all.
     case unknown
-    case saw(RegisterState)
+    case observed(RegisterState)
     case written(version: UInt64, number: Int64?)
     case deleted(Bool)
     case rejected
   }
 
   package let start: UInt64
-  /// When the answer came; for an unknown outcome the moment after which it can't happen any more.
+  /// The time of the reply or, for an unknown outcome, the latest time the call could take effect.
   package let end: UInt64
   package let action: Action
   package let outcome: Outcome
-  /// What to call it when it is to blame.
+  /// The label used in violation reports.
   package let name: String
 
   package init(
@@ -56,24 +56,25 @@ package struct RegisterCall: Sendable {
     self.name = name
   }
 
-  /// The state that follows if the call takes effect in `state`; nil if its answer could not be this.
+  /// Returns the state after applying the call, or `nil` if its outcome is impossible in `state`.
   func apply(to state: RegisterState) -> RegisterState? {
     switch (action, outcome) {
-    case (.read, .saw(let seen)): return seen == state ? state : nil
+    case (.read, .observed(let observedState)): return observedState == state ? state : nil
     case (.read, _): return state
-    case (.putIf(let test, _), .rejected): return test.holds(in: state) ? nil : state
-    case (.putIf(let test, _), .unknown) where !test.holds(in: state): return state
-    case (.putIf(let test, _), _) where !test.holds(in: state): return nil
-    case (.delete, .deleted(let was)):
-      guard was == (state.version > 0) else { return nil }
+    case (.putIf(let condition, _), .rejected): return condition.holds(in: state) ? nil : state
+    case (.putIf(let condition, _), .unknown) where !condition.holds(in: state): return state
+    case (.putIf(let condition, _), _) where !condition.holds(in: state): return nil
+    case (.delete, .deleted(let existed)):
+      guard existed == (state.version > 0) else { return nil }
       return .absent
     case (.delete, _): return .absent
-    case (.put(let value), _), (.putIf(_, let value), _): return written(value, over: state)
-    case (.add(let change), _): return written(state.value + change, over: state)
+    case (.put(let value), _), (.putIf(_, let value), _):
+      return stateAfterWriting(value, over: state)
+    case (.add(let delta), _): return stateAfterWriting(state.value + delta, over: state)
     }
   }
 
-  private func written(_ value: Int64, over state: RegisterState) -> RegisterState? {
+  private func stateAfterWriting(_ value: Int64, over state: RegisterState) -> RegisterState? {
     let next = RegisterState(value: value, version: state.version + 1)
     switch outcome {
     case .unknown: return next
@@ -83,11 +84,11 @@ package struct RegisterCall: Sendable {
     }
   }
 
-  /// Whether it changes nothing wherever it takes effect.
-  var isPassive: Bool { action == .read || outcome == .rejected || outcome == .deleted(false) }
+  /// Whether the call leaves the state unchanged wherever it is linearized.
+  var isReadOnly: Bool { action == .read || outcome == .rejected || outcome == .deleted(false) }
 }
 
-extension RegisterCall.Test {
+extension RegisterCall.Precondition {
   func holds(in state: RegisterState) -> Bool {
     switch self {
     case .absent: state.version == 0
@@ -97,48 +98,48 @@ extension RegisterCall.Test {
   }
 }
 
-/// Decides whether what was seen of one key can be explained by calls that take effect one at a time.
+/// Checks whether the history of a single key is linearizable.
 ///
-/// It walks along the calls' starts and ends and keeps every state that the key can be in, each with the open calls that
-/// have taken effect by then ("just in time", Lowe 2017). An open call that changes nothing is taken as soon
-/// as it fits: waiting for a better moment gains nothing. At the end of a call only those explanations go on in
-/// which it has happened.
+/// This uses just-in-time linearization (Lowe 2017). It processes call starts and ends in time
+/// order and tracks every possible state of the key, together with the pending calls linearized to
+/// reach it. A read-only call is linearized as soon as it matches the state, since delaying it
+/// never helps. When a call ends, the candidates that haven't linearized it are discarded.
 package struct RegisterChecker {
-  /// What cannot be explained.
+  /// A call that can't be linearized.
   package struct Counterexample: Equatable, Sendable {
-    /// The place of the call in the history that was given.
+    /// The index of the call in the history.
     package let call: Int
-    /// What the key may have held just before, as far as earlier calls tell.
-    package let possible: [RegisterState]
+    /// The possible states of the key just before the call ended.
+    package let possibleStates: [RegisterState]
   }
 
   package enum Verdict: Equatable, Sendable {
     case linearizable
     case notLinearizable(Counterexample)
-    /// Too many calls were open at once to decide.
+    /// The search was abandoned because too many calls were concurrent.
     case undecided
   }
 
-  private struct Explanation: Hashable {
+  private struct Candidate: Hashable {
     var state: RegisterState
-    /// The open calls that have taken effect, by slot.
-    var done: UInt64 = 0
+    /// A bit mask of the pending calls that have been linearized, indexed by slot.
+    var linearizedMask: UInt64 = 0
   }
 
   private static let slotCount = 64
-  private static let explanationLimit = 50_000
+  private static let maxCandidates = 50_000
 
   private let calls: [RegisterCall]
-  /// The open calls, by slot.
-  private var open: [Int?] = Array(repeating: nil, count: slotCount)
-  private var explanations: Set<Explanation>
+  /// The index of the pending call in each slot.
+  private var pendingCalls: [Int?] = Array(repeating: nil, count: slotCount)
+  private var candidates: Set<Candidate>
 
   private init(_ calls: [RegisterCall], from state: RegisterState) {
     self.calls = calls
-    explanations = [Explanation(state: state)]
+    candidates = [Candidate(state: state)]
   }
 
-  /// Checks a history of one key, which held `state` at first.
+  /// Checks the history of a key whose initial state is `state`.
   package static func check(
     _ calls: [RegisterCall],
     from state: RegisterState = .absent
@@ -149,86 +150,90 @@ package struct RegisterChecker {
 
   private mutating func run() -> Verdict {
     var slots = [Int](repeating: 0, count: calls.count)
-    for (place, isEnd) in moments() {
+    for (index, isEnd) in sortedEvents() {
       if isEnd {
-        let before = explanations
-        guard finish(slots[place]) else { return .undecided }
-        if explanations.isEmpty {
-          let states = Set(before.map(\.state)).sorted {
+        let previousCandidates = candidates
+        guard finish(slots[index]) else { return .undecided }
+        if candidates.isEmpty {
+          let states = Set(previousCandidates.map(\.state)).sorted {
             ($0.version, $0.value) < ($1.version, $1.value)
           }
-          return .notLinearizable(Counterexample(call: place, possible: states))
+          return .notLinearizable(Counterexample(call: index, possibleStates: states))
         }
       } else {
-        guard let slot = open.firstIndex(where: { $0 == nil }) else { return .undecided }
-        slots[place] = slot
-        open[slot] = place
-        if calls[place].isPassive { explanations = Set(explanations.map(settled)) }
+        guard let slot = pendingCalls.firstIndex(where: { $0 == nil }) else { return .undecided }
+        slots[index] = slot
+        pendingCalls[slot] = index
+        if calls[index].isReadOnly { candidates = Set(candidates.map(linearizingReads)) }
       }
-      if explanations.count > Self.explanationLimit { return .undecided }
+      if candidates.count > Self.maxCandidates { return .undecided }
     }
     return .linearizable
   }
 
-  /// Starts and ends in the order of time; of what happens at once, starts come first, which forgives most.
-  private func moments() -> [(place: Int, isEnd: Bool)] {
-    var moments: [(time: UInt64, isEnd: Bool, place: Int)] = []
-    for (place, call) in calls.enumerated() {
-      moments.append((call.start, false, place))
-      moments.append((call.end, true, place))
+  /// Returns the start and end events of all calls in time order.
+  ///
+  /// Starts sort before simultaneous ends, which is the most permissive order.
+  private func sortedEvents() -> [(index: Int, isEnd: Bool)] {
+    var events: [(time: UInt64, isEnd: Bool, index: Int)] = []
+    for (index, call) in calls.enumerated() {
+      events.append((call.start, false, index))
+      events.append((call.end, true, index))
     }
-    moments.sort {
+    events.sort {
       $0.time != $1.time
-        ? $0.time < $1.time : $0.isEnd != $1.isEnd ? $1.isEnd : $0.place < $1.place
+        ? $0.time < $1.time : $0.isEnd != $1.isEnd ? $1.isEnd : $0.index < $1.index
     }
-    return moments.map { ($0.place, $0.isEnd) }
+    return events.map { ($0.index, $0.isEnd) }
   }
 
-  /// Ends the call in that slot; false if too much can be so.
+  /// Completes the call in `slot`, returning `false` if there are too many candidates.
   private mutating func finish(_ slot: Int) -> Bool {
-    guard let place = open[slot] else { return true }
+    guard let index = pendingCalls[slot] else { return true }
     let bit: UInt64 = 1 << UInt64(slot)
-    var next: Set<Explanation> = []
+    var next: Set<Candidate> = []
     let reachable = reachable(until: slot)
-    guard reachable.count <= Self.explanationLimit else { return false }
-    for var explanation in reachable {
-      guard explanation.done & bit != 0 || calls[place].outcome == .unknown else { continue }
-      explanation.done &= ~bit
-      next.insert(explanation)
+    guard reachable.count <= Self.maxCandidates else { return false }
+    for var candidate in reachable {
+      guard candidate.linearizedMask & bit != 0 || calls[index].outcome == .unknown else {
+        continue
+      }
+      candidate.linearizedMask &= ~bit
+      next.insert(candidate)
     }
-    open[slot] = nil
-    explanations = next
+    pendingCalls[slot] = nil
+    candidates = next
     return true
   }
 
-  /// Everything that can be so by the time at which the call in that slot ends.
-  private func reachable(until slot: Int) -> Set<Explanation> {
+  /// Returns all candidates that are reachable by the time the call in `slot` ends.
+  private func reachable(until slot: Int) -> Set<Candidate> {
     let bit: UInt64 = 1 << UInt64(slot)
-    var found = explanations
-    var rest = Array(explanations)
-    while let explanation = rest.popLast() {
-      // Once the call has happened, whatever else may happen can as well happen later.
-      if explanation.done & bit != 0 { continue }
-      for (other, place) in open.enumerated() {
-        guard let place, explanation.done & (1 << UInt64(other)) == 0 else { continue }
-        guard let state = calls[place].apply(to: explanation.state) else { continue }
-        var next = explanation
+    var visited = candidates
+    var stack = Array(candidates)
+    while let candidate = stack.popLast() {
+      // Once this call is linearized, the other pending calls can be deferred.
+      if candidate.linearizedMask & bit != 0 { continue }
+      for (otherSlot, index) in pendingCalls.enumerated() {
+        guard let index, candidate.linearizedMask & (1 << UInt64(otherSlot)) == 0 else { continue }
+        guard let state = calls[index].apply(to: candidate.state) else { continue }
+        var next = candidate
         next.state = state
-        next.done |= 1 << UInt64(other)
-        next = settled(next)
-        if found.insert(next).inserted { rest.append(next) }
+        next.linearizedMask |= 1 << UInt64(otherSlot)
+        next = linearizingReads(next)
+        if visited.insert(next).inserted { stack.append(next) }
       }
-      if found.count > Self.explanationLimit { break }
+      if visited.count > Self.maxCandidates { break }
     }
-    return found
+    return visited
   }
 
-  /// Takes every open call that fits and changes nothing.
-  private func settled(_ explanation: Explanation) -> Explanation {
-    var result = explanation
-    for (slot, place) in open.enumerated() {
-      guard let place, calls[place].isPassive else { continue }
-      if calls[place].apply(to: result.state) != nil { result.done |= 1 << UInt64(slot) }
+  /// Linearizes every pending read-only call that matches the candidate's state.
+  private func linearizingReads(_ candidate: Candidate) -> Candidate {
+    var result = candidate
+    for (slot, index) in pendingCalls.enumerated() {
+      guard let index, calls[index].isReadOnly else { continue }
+      if calls[index].apply(to: result.state) != nil { result.linearizedMask |= 1 << UInt64(slot) }
     }
     return result
   }

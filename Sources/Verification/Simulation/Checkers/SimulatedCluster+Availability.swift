@@ -2,35 +2,36 @@ import RoostBase
 import RoostRaft
 import RoostReplica
 
-/// How long a majority that could work has not.
+/// Tracks how long a healthy majority has gone without making progress.
 struct AvailabilityChecker {
-  /// Nodes that are well and reach each other both ways, and since when.
+  /// The healthy voters that can all reach each other.
   var group: [Int] = []
-  var since: UInt64 = 0
-  /// When a leader among them was last seen to get on with its work.
+  var healthySince: UInt64 = 0
+  /// The last time that a leader was observed making progress.
   var lastProgress: UInt64 = 0
-  /// What each leader had committed when it was last looked at.
-  var committed = LogIndex.zero
+  /// The leader's commit index when progress was last observed.
+  var commitIndex = LogIndex.zero
   var isInOutage = false
 }
 
-/// Checks *during* faults: writes go on while a majority can.
+/// Checks that the cluster stays writable during faults as long as a majority is healthy.
 extension SimulatedCluster {
   static let availabilityCheckInterval = 50 * SimulationPlan.millisecond
 
-  /// How long a majority may be without a leader that gets on: two seconds with the usual timeouts.
+  /// The longest allowed outage, which is two seconds with the default election timeout.
   private var outageLimit: UInt64 {
-    let usual = RaftConfiguration().electionTimeout.upperBound.wholeNanoseconds
-    let own = plan.settings.electionTimeout.upperBound.wholeNanoseconds
-    return 2 * SimulationPlan.second * max(usual, own) / usual
+    let defaultTimeout = RaftConfiguration().electionTimeout.upperBound.wholeNanoseconds
+    let configuredTimeout = plan.settings.electionTimeout.upperBound.wholeNanoseconds
+    return 2 * SimulationPlan.second * max(defaultTimeout, configuredTimeout) / defaultTimeout
   }
 
-  /// Whether the plan's usual conditions are such that elections are quick.
+  /// Whether the plan's baseline conditions allow fast elections.
   ///
-  /// Where messages travel by themselves, get lost or take seconds, or where some should not lead, there is no such promise.
+  /// Availability isn't guaranteed if messages are reordered, lost, or slow, or if nodes have
+  /// nondefault election priorities.
   private var isAvailabilityExpected: Bool {
     let conditions = plan.conditions
-    return !plan.hasLoosePackets && conditions.delay.upperBound <= 5 * SimulationPlan.millisecond
+    return !plan.usesDatagrams && conditions.delay.upperBound <= 5 * SimulationPlan.millisecond
       && conditions.slowPermille == 0 && conditions.lossPermille == 0
       && conditions.corruptionPermille == 0
       && conditions.bandwidth == nil && plan.turnDelay.upperBound <= SimulationPlan.millisecond
@@ -39,14 +40,14 @@ extension SimulatedCluster {
       && plan.settings.messageByteLimit >= RaftConfiguration().messageByteLimit
   }
 
-  /// Now and then: looks whether a majority that can work does.
+  /// Checks that a healthy majority is making progress and schedules the next check.
   func checkAvailability() {
     guard isAvailabilityExpected else { return }
     queue.add(.checkAvailability, at: now + Self.availabilityCheckInterval)
-    let group = workingGroup()
+    let group = healthyQuorum()
     if group != availability.group {
       endOutage()
-      availability = AvailabilityChecker(group: group, since: now, lastProgress: now)
+      availability = AvailabilityChecker(group: group, healthySince: now, lastProgress: now)
     }
     guard !group.isEmpty else { return }
     if isMakingProgress {
@@ -58,9 +59,9 @@ extension SimulatedCluster {
     let outage = now - availability.lastProgress
     guard outage > outageLimit else { return }
     reportViolation(
-      "out of service",
-      "nodes \(group.map { $0 + 1 }) are well and reach each other since \(timeText(availability.since)), and have had no leader"
-        + " that gets on for \(milliseconds(outage))"
+      "unavailable",
+      "nodes \(group.map { $0 + 1 }) have been healthy and connected since"
+        + " \(formatTimestamp(availability.healthySince)), but made no progress for \(milliseconds(outage))"
     )
   }
 
@@ -70,51 +71,57 @@ extension SimulatedCluster {
     hit(now - availability.lastProgress > SimulationPlan.second ? .longOutage : .shortOutage)
   }
 
-  /// Whether anybody leads who has committed in its term, and commits what it takes on: with those among them whom it reaches, if
-  /// it is not one of them.
+  /// Whether a leader has committed in its term and is either idle or advancing its commit index.
+  ///
+  /// The leader doesn't have to be in the healthy group.
   private var isMakingProgress: Bool {
     for node in nodes {
-      guard let life = node.process else { continue }
-      let (isEstablished, committed, isIdle) = life.withReplica {
+      guard let process = node.process else { continue }
+      let (isEstablished, commitIndex, isIdle) = process.withReplica {
         ($0.consensus.isEstablished, $0.consensus.commitIndex, $0.isIdle)
       }
-      guard isEstablished, isIdle || committed > availability.committed else { continue }
-      availability.committed = committed
+      guard isEstablished, isIdle || commitIndex > availability.commitIndex else { continue }
+      availability.commitIndex = commitIndex
       return true
     }
     return false
   }
 
-  /// Voters that are well and reach each other, if they are a majority of the settled membership.
-  private func workingGroup() -> [Int] {
-    let well = nodes.filter { isHealthy($0) }
+  /// Returns the healthy, fully connected voters, or an empty array unless they form a quorum of a
+  /// stable membership.
+  private func healthyQuorum() -> [Int] {
+    let healthyNodes = nodes.filter { isHealthy($0) }
     guard
-      let membership = well.compactMap({ $0.process?.withReplica { $0.consensus.membership } })
-        .max(by: { $0.version < $1.version }), membership.phase == .settled
+      let membership = healthyNodes.compactMap({
+        $0.process?.withReplica { $0.consensus.membership }
+      })
+      .max(by: { $0.version < $1.version }), membership.phase == .settled
     else { return [] }
-    let voters = well.filter { node in
+    let voters = healthyNodes.filter { node in
       membership.isVoter(node.id) && membership.contains(node.id, node.incarnation)
         && node.process?.withReplica { $0.consensus.membership == membership } == true
     }
-    // Everybody reaches everybody; who does not reach the first is left out.
+    // Exclude the nodes that can't reach the first voter, then require full connectivity.
     guard let first = voters.first else { return [] }
-    let group = voters.filter { $0 === first || network.isLinkHealthy(first.number, $0.number) }
-    let isWhole = group.allSatisfy { one in
-      group.allSatisfy { $0 === one || network.isLinkHealthy(one.number, $0.number) }
+    let group = voters.filter { $0 === first || network.isLinkHealthy(first.index, $0.index) }
+    let isFullyConnected = group.allSatisfy { node in
+      group.allSatisfy { $0 === node || network.isLinkHealthy(node.index, $0.index) }
     }
-    guard isWhole, membership.hasQuorum(where: { id in group.contains { $0.id == id } }) else {
+    guard isFullyConnected, membership.hasQuorum(where: { id in group.contains { $0.id == id } })
+    else {
       return []
     }
-    return group.map(\.number)
+    return group.map(\.index)
   }
 
   private func isHealthy(_ node: SimulatedNode) -> Bool {
-    guard let life = node.process, now >= node.pausedUntil, node.turnDelay == nil else {
+    guard let process = node.process, now >= node.pausedUntil, node.turnDelay == nil else {
       return false
     }
-    return node.disk.latency == node.usualLatency && !node.disk.isStalled
+    return node.disk.latency == node.baselineLatency && !node.disk.isStalled
       && node.disk.capacity == nil
-      && faults.impaired != node.number && life.withReplica { $0.admitsRequests && !$0.isNonMember }
+      && faults.impairedNode != node.index
+      && process.withReplica { $0.admitsRequests && !$0.isNonMember }
       && node.disk.nextWriteFailure == nil
   }
 }

@@ -7,30 +7,33 @@ import RoostStorage
 import RoostStore
 import RoostWire
 
-/// Checks: of each turn as it happens, of the whole when it is over.
+/// Checks that run after each turn and at the end of the simulation.
 extension SimulatedCluster {
-  /// Looks at what a node has done in its turn.
-  func checkTurn(_ node: SimulatedNode, _ life: NodeProcess) {
-    let (leadership, applied) = life.withReplica { ($0.leaderReport, $0.applied) }
+  /// Checks a node's leadership changes and newly applied entries after a turn.
+  func checkTurn(_ node: SimulatedNode, _ process: NodeProcess) {
+    let (leadership, applied) = process.withReplica { ($0.leaderReport, $0.applied) }
     let term = leadership.term
     report.highestTerm = max(report.highestTerm, term.rawValue)
-    if leadership != life.leadership {
-      life.leadership = leadership
-      recordCoverage(leadership, of: node, life)
+    if leadership != process.leadership {
+      process.leadership = leadership
+      recordCoverage(leadership, of: node, process)
     }
-    if leadership.role == .leader, life.ledIn != term { checkLeader(node, life, term) }
-    guard life.checked < applied else { return }
-    while life.checked < applied {
-      life.checked = life.checked.next
-      let index = life.checked
-      guard let entry = life.withReplica({ $0.consensus.entry(at: index) }) else { continue }
+    if leadership.role == .leader, process.checkedLeaderTerm != term {
+      checkLeader(node, process, term)
+    }
+    guard process.checkedIndex < applied else { return }
+    while process.checkedIndex < applied {
+      process.checkedIndex = process.checkedIndex.next
+      let index = process.checkedIndex
+      guard let entry = process.withReplica({ $0.consensus.entry(at: index) }) else { continue }
       if let problem = checker.didApply(entry, in: term, at: now) {
         reportViolation(problem.kind, "node \(node.id): \(problem.text)")
       }
     }
     report.committedCount = checker.entries.count
-    let hash = life.withReplica { $0.state.stateHash }
-    if life.storage.corruption == nil, let problem = checker.checkStateHash(hash, at: life.checked)
+    let hash = process.withReplica { $0.state.stateHash }
+    if process.storage.corruption == nil,
+      let problem = checker.checkStateHash(hash, at: process.checkedIndex)
     {
       reportViolation("states differ", "node \(node.id): \(problem)")
     }
@@ -39,68 +42,70 @@ extension SimulatedCluster {
 
   // MARK: Liveness
 
-  /// Whether no call is under way and every node has applied all that any has.
-  var isQuiet: Bool {
-    guard clients.allSatisfy({ $0.calls.isEmpty }), !watches.contains(where: isBehind),
+  /// Whether no calls are in flight and every node and watch has caught up.
+  var isQuiescent: Bool {
+    guard clients.allSatisfy({ $0.calls.isEmpty }), !watches.contains(where: isLagging),
       textDrivers.allSatisfy({ !$0.isBusy })
     else { return false }
     let committed = LogIndex(UInt64(checker.entries.count))
     return nodes.allSatisfy { node in
-      guard let life = node.process else { return false }
-      return life.withReplica({ $0.applied == committed && $0.isIdle }) && life.storage.isIdle
-        && life.connections.values.allSatisfy { $0.pendingResponses.isEmpty }
+      guard let process = node.process else { return false }
+      return process.withReplica({ $0.applied == committed && $0.isIdle }) && process.storage.isIdle
+        && process.connections.values.allSatisfy { $0.pendingResponses.isEmpty }
     }
   }
 
-  /// Finds out under which names the log has the puts that had none of their own.
-  private func nameHTTPCalls() {
-    for place in history.indices where history[place].client >= clients.count {
-      guard history[place].identity == nil, history[place].isCommand,
-        case .command(.operation(.put(let put))) = history[place].kind
+  /// Looks up the identities that the server assigned to puts sent without one.
+  private func resolveHTTPIdentities() {
+    for index in history.indices where history[index].client >= clients.count {
+      guard history[index].identity == nil, history[index].isCommand,
+        case .command(.operation(.put(let put))) = history[index].kind
       else { continue }
-      let names = checker.names(of: put)
-      history[place].identity = names.first
-      if names.count > 1 {
+      let identities = checker.identities(of: put)
+      history[index].identity = identities.first
+      if identities.count > 1 {
         reportViolation(
           "executed twice",
-          "\(history[place]) is in the log under \(names.count) names"
+          "\(history[index]) appears in the log with \(identities.count) different identities"
         )
       }
     }
   }
 
-  /// After everything was healed, calls succeed, and all nodes come to know the same.
-  func checkLiveness(isQuiet: Bool, probes: PartialRangeFrom<Int>) {
+  /// Checks that calls succeed and all nodes converge after the faults are healed.
+  func checkLiveness(isQuiescent: Bool, probes: PartialRangeFrom<Int>) {
     guard report.violations.isEmpty else { return }
-    if !isQuiet {
-      let busy =
-        clients.filter { !$0.calls.isEmpty }.map { $0.number + 1 }
-        + textDrivers.filter { $0.isBusy }.map { $0.client.number + 1 }
-      let places = nodes.map { node in
+    if !isQuiescent {
+      let busyClients =
+        clients.filter { !$0.calls.isEmpty }.map { $0.index + 1 }
+        + textDrivers.filter { $0.isBusy }.map { $0.client.index + 1 }
+      let nodeProgress = nodes.map { node in
         node.process.map {
-          let waits = $0.server.replica.isIdle ? "" : ", somebody waits"
-          let owed = $0.connections.values.reduce(0) { $0 + $1.pendingResponses.count }
-          let debt = owed == 0 ? "" : ", \(owed) answers owed"
-          return "\($0.server.replica.applied) of \($0.server.replica.consensus.lastIndex)" + waits
-            + debt
+          let idleSuffix = $0.server.replica.isIdle ? "" : ", not idle"
+          let pendingCount = $0.connections.values.reduce(0) { $0 + $1.pendingResponses.count }
+          let pendingSuffix = pendingCount == 0 ? "" : ", \(pendingCount) responses pending"
+          return "\($0.server.replica.applied) of \($0.server.replica.consensus.lastIndex)"
+            + idleSuffix
+            + pendingSuffix
         } ?? "down"
       }
-      let behind = watches.indices.filter { isBehind(watches[$0]) }
+      let laggingWatches = watches.indices.filter { isLagging(watches[$0]) }
       return reportViolation(
-        "not quiet",
-        "calls of clients \(busy) and watches \(behind) are under way; nodes have applied \(places) of \(checker.entries.count)"
+        "not quiescent",
+        "busy clients: \(busyClients); lagging watches: \(laggingWatches); applied entries: \(nodeProgress); "
+          + "commit index: \(checker.entries.count)"
       )
     }
     for call in history[probes.lowerBound...] {
       guard case .failed(let failure) = call.result, failure.reason != .sessionEnded,
-        !call.wasRejectedAtCapacity, !checker.waited(call, failure)
+        !call.wasRejectedAtCapacity, !checker.timedOutInQueue(call, failure)
       else { continue }
-      let word = call.identity.flatMap { checker.execution(of: $0) }.map {
-        "; the log says since \(timeText($0.appliedAt)): \(ClusterChecker.describe($0.reply))"
+      let detail = call.identity.flatMap { checker.execution(of: $0) }.map {
+        "; reply committed at \(formatTimestamp($0.appliedAt)): \(ClusterChecker.describe($0.reply))"
       }
       return reportViolation(
-        "not live",
-        "a call failed although all was well: \(call)\(word ?? "")"
+        "liveness",
+        "call failed on a healthy cluster: \(call)\(detail ?? "")"
       )
     }
   }
@@ -109,17 +114,17 @@ extension SimulatedCluster {
 
   func checkHistory() {
     guard report.violations.isEmpty else { return }
-    nameHTTPCalls()
+    resolveHTTPIdentities()
     checkReplies()
     checkRevisions()
     checkStaleReads()
     checkMonotonicReads()
-    checkKeys()
+    checkLinearizability()
     checkSums()
     checkGuest()
   }
 
-  /// Every reply to a request is the one that the log gave it, and what did not happen did not.
+  /// Checks that every reply matches the log and that rejected requests weren't executed.
   private func checkReplies() {
     for call in history where call.isCommand {
       guard let problem = checker.check(call) else { continue }
@@ -127,80 +132,82 @@ extension SimulatedCluster {
     }
   }
 
-  /// What a call saw is never older than what was known before it began.
+  /// Checks that no call observes an older revision than a call that completed before it started.
   private func checkRevisions() {
     var newest = Revision.zero
-    let ends = history.indices.filter { history[$0].revision != nil }
+    let completionOrder = history.indices.filter { history[$0].revision != nil }
       .sorted { (history[$0].endedAt ?? 0, $0) < (history[$1].endedAt ?? 0, $1) }
     var next = 0
-    for call in history where call.mustBeNew {
+    for call in history where call.requiresLatestRevision {
       guard let revision = call.revision else { continue }
-      while next < ends.count, let end = history[ends[next]].endedAt, end < call.startedAt {
-        newest = max(newest, history[ends[next]].revision ?? .zero)
+      while next < completionOrder.count, let end = history[completionOrder[next]].endedAt,
+        end < call.startedAt
+      {
+        newest = max(newest, history[completionOrder[next]].revision ?? .zero)
         next += 1
       }
       guard revision < newest || call.isWrite && revision == newest else { continue }
-      reportViolation("stale", "\(call) although revision \(newest) was known before")
+      reportViolation("stale read", "\(call), but revision \(newest) was already observed")
     }
   }
 
-  /// Nobody sees an older state than it has seen before, whichever node it asks.
+  /// Checks that a client never observes a decreasing revision, even across nodes.
   private func checkMonotonicReads() {
     for call in history {
       guard let revision = call.revision, revision < call.knownRevision else { continue }
       reportViolation(
-        "time runs back",
-        "\(call) although the client had seen revision \(call.knownRevision)"
+        "non-monotonic read",
+        "\(call), but the client had already seen revision \(call.knownRevision)"
       )
     }
   }
 
-  /// A read that may be old still shows a state that was.
+  /// Checks that every read, including stale ones, matches the state at its revision.
   private func checkStaleReads() {
     for call in history {
-      if let problem = checker.record.check(call) { reportViolation("never was", problem) }
+      if let problem = checker.record.check(call) { reportViolation("invalid read", problem) }
     }
   }
 
-  /// The history of each key can be explained by calls that take effect one at a time.
-  private func checkKeys() {
+  /// Checks that the history of each key is linearizable.
+  private func checkLinearizability() {
     var calls: [[UInt8]: [RegisterCall]] = [:]
     for call in history {
       guard let key = call.key, let register = registerCall(call) else { continue }
       calls[key, default: []].append(register)
     }
     for key in calls.keys.sorted(by: { $0.lexicographicallyPrecedes($1) }) {
-      guard let own = calls[key] else { continue }
-      switch RegisterChecker.check(own) {
+      guard let keyCalls = calls[key] else { continue }
+      switch RegisterChecker.check(keyCalls) {
       case .linearizable: continue
       case .undecided: report.undecidedKeys += 1
-      case .notLinearizable(let refusal):
-        let states = refusal.possible.prefix(4).map { "\($0.value) v\($0.version)" }
+      case .notLinearizable(let counterexample):
+        let states = counterexample.possibleStates.prefix(4).map { "\($0.value) v\($0.version)" }
         reportViolation(
           "not linearizable",
-          "\(own[refusal.call].name), but \(text(key)) can be \(states)"
+          "\(keyCalls[counterexample.call].name), but the possible states of \(text(key)) are \(states)"
         )
       }
     }
   }
 
-  /// Whoever reads all accounts at once finds that nothing was made or lost by moving it.
+  /// Checks that transfers are atomic by verifying that every read of all accounts sums to zero.
   private func checkSums() {
     for call in history {
       guard case .query(_, .range(let range)) = call.kind,
         range.range == KeyRange(prefix: Array("a".utf8)), case .page(let page) = call.reply
       else { continue }
-      let sum = page.entries.reduce(0) { $0 + (WorkloadPlan.number(in: $1.value) ?? 0) }
+      let sum = page.entries.reduce(0) { $0 + (WorkloadPlan.integerPrefix(in: $1.value) ?? 0) }
       guard sum != 0, page.next == nil else { continue }
-      reportViolation("not atomic", "\(call): the accounts' sum is \(sum)")
+      reportViolation("not atomic", "\(call): accounts sum to \(sum), expected 0")
     }
   }
 
-  /// A call as the register checker takes it; nil if it can't have had an effect and saw nothing.
+  /// Converts a call for the register checker, or returns `nil` if it neither read nor wrote.
   private func registerCall(_ call: RecordedCall) -> RegisterCall? {
     guard let action = call.registerAction else { return nil }
     if case .answered(let bytes) = call.result, let reply = call.reply,
-      !ClusterChecker.isTooLate(bytes)
+      !ClusterChecker.isAdmissionFailure(bytes)
     {
       guard let outcome = reply.registerOutcome else { return nil }
       return RegisterCall(
@@ -210,7 +217,8 @@ extension SimulatedCluster {
         name: "\(call)"
       )
     }
-    // Nobody heard the answer: the log knows what it was, and when it can't have happened any later.
+    // The client never learned the outcome, so take it from the log, using the apply time as the
+    // end of the call.
     guard call.isCommand, let execution = call.identity.flatMap({ checker.execution(of: $0) }),
       let outcome = (try? Reply(decodingAll: execution.reply))?.registerOutcome
     else { return nil }
@@ -224,7 +232,7 @@ extension SimulatedCluster {
 }
 
 extension RecordedCall {
-  /// The key of a call on one key, unless it may show an old state.
+  /// The key of a single-key call, or `nil` for other calls and for stale or historical reads.
   var key: [UInt8]? {
     switch kind {
     case .query(.serializable, _): nil
@@ -233,7 +241,7 @@ extension RecordedCall {
     case .command(.operation(.delete(let delete))): delete.key
     case .command(.operation(.update(let update))): update.key
     case .command(.machine(let command)): TallyMachine.key(in: command.bytes)
-    case .query(_, .machine(let question)): TallyMachine.key(in: question)
+    case .query(_, .machine(let query)): TallyMachine.key(in: query)
     default: nil
     }
   }
@@ -241,9 +249,9 @@ extension RecordedCall {
   var registerAction: RegisterCall.Action? {
     switch kind {
     case .query(_, .get), .query(_, .machine): return .read
-    case .command(.machine(let command)): return .add(TallyMachine.change(in: command.bytes))
+    case .command(.machine(let command)): return .add(TallyMachine.delta(in: command.bytes))
     case .command(.operation(.put(let put))):
-      let value = WorkloadPlan.number(in: put.value) ?? 0
+      let value = WorkloadPlan.integerPrefix(in: put.value) ?? 0
       switch put.options.condition {
       case nil: return .put(value)
       case .absent: return .putIf(.absent, value)
@@ -259,14 +267,14 @@ extension RecordedCall {
     }
   }
 
-  /// The store's revision that the answer names, unless an old one was asked for.
+  /// The store revision in the reply, or `nil` if there is none or the read was historical.
   var revision: Revision? {
     if case .query(_, .get(let get)) = kind, get.revision != .zero { return nil }
     if case .query(_, .range(let range)) = kind, range.revision != .zero { return nil }
-    return namedRevision
+    return replyRevision
   }
 
-  private var namedRevision: Revision? {
+  private var replyRevision: Revision? {
     switch reply {
     case .written(let written): written.revision
     case .deleted(let deleted): deleted.revision
@@ -277,7 +285,7 @@ extension RecordedCall {
     }
   }
 
-  /// Whether the answer shows a change that the call made.
+  /// Whether the reply indicates that the call modified the store.
   var isWrite: Bool {
     switch reply {
     case .written: true
@@ -287,13 +295,13 @@ extension RecordedCall {
     }
   }
 
-  var mustBeNew: Bool {
+  var requiresLatestRevision: Bool {
     if case .query(.serializable, _) = kind { false } else { true }
   }
 }
 
 extension Put {
-  /// Whether the key is one that only calls on it change.
+  /// Whether the key is modified only by single-key calls, so it can be modeled as a register.
   fileprivate var isRegister: Bool {
     options.lifetime == .unbounded && key.first != UInt8(ascii: "d")
   }
@@ -302,10 +310,10 @@ extension Put {
 extension Reply {
   var registerOutcome: RegisterCall.Outcome? {
     switch self {
-    case .value(_, let entry): .saw(entry.register)
+    case .value(_, let entry): .observed(entry.register)
     case .written(let written): .written(version: written.version, number: written.number)
     case .deleted(let deleted): .deleted(deleted.count > 0)
-    case .machine(.answered(let bytes)): TallyMachine.outcome(in: bytes)
+    case .machine(.response(let bytes)): TallyMachine.outcome(in: bytes)
     case .failure(let failure) where failure.code == .conditionFailed: .rejected
     default: nil
     }
@@ -313,9 +321,12 @@ extension Reply {
 }
 
 extension KeyValue? {
-  /// What the checkers look at.
+  /// The entry's value and version as a register state.
   var register: RegisterState {
     guard let self else { return .absent }
-    return RegisterState(value: WorkloadPlan.number(in: self.value) ?? -1, version: self.version)
+    return RegisterState(
+      value: WorkloadPlan.integerPrefix(in: self.value) ?? -1,
+      version: self.version
+    )
   }
 }

@@ -6,18 +6,21 @@ import RoostReplica
 import RoostStore
 import RoostWire
 
-/// Rare situations, noted where they show.
+/// Records coverage marks for restarts, role changes, writes, messages, and calls.
 extension SimulatedCluster {
-  func recordStartCoverage(_ node: SimulatedNode, _ life: NodeProcess, _ recovered: RecoveryResult)
-  {
-    let last = life.withReplica { $0.consensus.lastIndex }
-    life.lastStaged = last
+  func recordStartCoverage(
+    _ node: SimulatedNode,
+    _ process: NodeProcess,
+    _ recovered: RecoveryResult
+  ) {
+    let last = process.withReplica { $0.consensus.lastIndex }
+    process.lastStagedIndex = last
     if recovered.snapshot != nil { hit(.startFromSnapshot) }
-    life.begunBefore = recovered.incoming?.snapshot
-    if recovered.incoming != nil { hit(.startWithPartOfSnapshot) }
-    if last < node.lastIndexAtEnd { hit(.entriesLost) }
-    if recovered.hardState.vote != .zero { hit(.voteKept) }
-    if node.wasLeaderIn != .zero, node.wasLeaderIn == recovered.hardState.term {
+    process.partialSnapshot = recovered.incomingSnapshot?.snapshot
+    if recovered.incomingSnapshot != nil { hit(.startWithPartialSnapshot) }
+    if last < node.lastIndexAtCrash { hit(.entriesLost) }
+    if recovered.hardState.vote != .zero { hit(.voteRestored) }
+    if node.leaderTermAtCrash != .zero, node.leaderTermAtCrash == recovered.hardState.term {
       hit(.restartDuringTerm)
     }
     for finding in recovered.findings {
@@ -25,66 +28,66 @@ extension SimulatedCluster {
     }
   }
 
-  func recordCoverage(_ change: LeaderReport, of node: SimulatedNode, _ life: NodeProcess) {
-    switch (life.role, change.role) {
+  func recordCoverage(_ change: LeaderReport, of node: SimulatedNode, _ process: NodeProcess) {
+    switch (process.role, change.role) {
     case (_, .leader):
       hit(.leaderElected)
-      let next = life.withReplica { $0.consensus.entry(at: $0.consensus.commitIndex.next) }
-      if let next, next.term < change.term { hit(.openingOverOlderTerm) }
+      let next = process.withReplica { $0.consensus.entry(at: $0.consensus.commitIndex.next) }
+      if let next, next.term < change.term { hit(.leaderInheritsUncommitted) }
       let leaders = nodes.count { $0.process?.withReplica { $0.consensus.isLeader } == true }
       if leaders > 1 { hit(.concurrentLeaders) }
     case (.leader, _):
       hit(.leaderDeposed)
-      hit(change.term == life.term ? .leaderWithoutQuorum : .staleLeaderReturns)
+      hit(change.term == process.term ? .leaderWithoutQuorum : .staleLeaderReturns)
     case (.candidate, .candidate), (.candidate, .preCandidate): hit(.splitVote)
     default: break
     }
-    life.role = change.role
-    life.term = change.term
+    process.role = change.role
+    process.term = change.term
   }
 
-  func recordCoverage(_ write: Write, of node: SimulatedNode, _ life: NodeProcess) {
-    if let first = write.truncateFrom, first <= life.lastStaged {
+  func recordCoverage(_ write: Write, of node: SimulatedNode, _ process: NodeProcess) {
+    if let first = write.truncateFrom, first <= process.lastStagedIndex {
       hit(.logTruncated)
-      if life.lastStaged.rawValue - first.rawValue >= 2 { hit(.longLogTruncation) }
-      if first <= life.lastOwn { hit(.ownEntriesLost) }
+      if process.lastStagedIndex.rawValue - first.rawValue >= 2 { hit(.longLogTruncation) }
+      if first <= process.lastProposedIndex { hit(.ownEntriesLost) }
     }
     if let last = write.entries.last {
-      life.lastStaged = last.index
-      if life.withReplica({ $0.consensus.isLeader }) { life.lastOwn = last.index }
+      process.lastStagedIndex = last.index
+      if process.withReplica({ $0.consensus.isLeader }) { process.lastProposedIndex = last.index }
       if write.entries.contains(where: { $0.byteCount > plan.journal.groupByteLimit }) {
         hit(.largeEntry)
       }
     }
-    life.pendingWrites.append(write.ticket.rawValue)
-    if life.pendingWrites.count > 1 { hit(.concurrentWrites) }
+    process.pendingWrites.append(write.ticket.rawValue)
+    if process.pendingWrites.count > 1 { hit(.concurrentWrites) }
   }
 
   func recordCoverage(_ message: Message, isLost: Bool) {
     switch message.body {
     case .preVoteReply(_, let granted) where !granted: hit(.preVoteRejected)
     case .voteReply(let granted) where !granted: hit(.voteRejected)
-    case .newerTerm: hit(.termTold)
-    case .append(let request) where request.entries.count >= 10: hit(.manyEntriesAtOnce)
+    case .newerTerm: hit(.newerTermReported)
+    case .append(let request) where request.entries.count >= 10: hit(.largeAppend)
     case .rejected(let rejection):
       hit(.appendRejected)
-      if rejection.hint.index.rawValue + 20 < checker.entries.count { hit(.catchesUpFromNothing) }
-    case .readRequest: hit(.readAskedOfLeader)
-    case .readRefused: hit(.readRefused)
+      if rejection.hint.index.rawValue + 20 < checker.entries.count { hit(.laggingNodeCatchesUp) }
+    case .readRequest: hit(.readIndexRequested)
+    case .readRejected: hit(.readIndexRejected)
     case .snapshotChunk: hit(.snapshotSent)
     case .timeoutNow: hit(.leadershipTransferred)
     default: break
     }
   }
 
-  /// What the answers to calls show.
+  /// Records the coverage marks for a call's result.
   func recordCoverage(_ call: RecordedCall) {
     switch call.reply {
     case .failure(let failure):
       switch failure.code {
       case .conditionFailed: hit(.conditionFailed)
       case .sessionExpired: hit(.sessionExpired)
-      case .fenced: hit(.staleTokenRefused)
+      case .fenced: hit(.staleTokenRejected)
       default: break
       }
     case .transaction(let reply) where !reply.succeeded: hit(.transactionElse)
@@ -92,7 +95,7 @@ extension SimulatedCluster {
     case .outcome(.aborted): hit(.outcomeAborted)
     case .value(let revision, _):
       if case .query(.serializable, _) = call.kind, revision < checker.oracle.revision {
-        hit(.oldReadAnswered)
+        hit(.staleReadServed)
       }
     default: break
     }
@@ -100,7 +103,7 @@ extension SimulatedCluster {
     if failure.reason == .sessionEnded { hit(.sessionExpired) }
     if failure.reason == .noQuorum, !call.isCommand { hit(.readWithoutQuorum) }
     if let identity = call.identity, checker.execution(of: identity) != nil {
-      hit(.executedWithoutAnswer)
+      hit(.executedWithoutReply)
     }
   }
 }

@@ -7,30 +7,30 @@ import RoostReplica
 import RoostServer
 import RoostStore
 
-/// Checks of what is inside: disks behind words, logs of leaders, memory, and what clients believe.
+/// White-box checks of durability, leader logs, memory usage, and client state.
 extension SimulatedCluster {
-  func check(_ write: Write, of node: SimulatedNode, _ life: NodeProcess) {
-    let (term, end) = life.withReplica { ($0.consensus.term, $0.consensus.lastPosition) }
+  func check(_ write: Write, of node: SimulatedNode, _ process: NodeProcess) {
+    let (term, end) = process.withReplica { ($0.consensus.term, $0.consensus.lastPosition) }
     if let problem = node.durability.willWrite(write, in: term, endingAt: end) {
-      reportViolation("goes back on its word", "node \(node.id) \(problem)")
+      reportViolation("durable state reverted", "node \(node.id) \(problem)")
     }
     guard let first = write.entries.first?.index else { return }
-    let before = LogIndex(first.rawValue - 1)
-    let behind = life.withReplica { $0.consensus.term(at: before) }
-    if let problem = checker.willWrite(write.entries, behind: behind, at: now) {
+    let previousIndex = LogIndex(first.rawValue - 1)
+    let previousTerm = process.withReplica { $0.consensus.term(at: previousIndex) }
+    if let problem = checker.willWrite(write.entries, after: previousTerm, at: now) {
       reportViolation("logs do not match", "node \(node.id): \(problem)")
     }
   }
 
-  func checkLeader(_ node: SimulatedNode, _ life: NodeProcess, _ term: Term) {
-    life.ledIn = term
+  func checkLeader(_ node: SimulatedNode, _ process: NodeProcess, _ term: Term) {
+    process.checkedLeaderTerm = term
     if let problem = checker.recordLeader(node.id, in: term) {
       reportViolation("two leaders", problem)
     }
     if let problem = node.durability.checkLeadership(of: node.id, in: term) {
-      reportViolation("not on the disk", "node \(node.id) \(problem)")
+      reportViolation("not durable", "node \(node.id) \(problem)")
     }
-    let problem = life.withReplica { replica in
+    let problem = process.withReplica { replica in
       checker.checkLeader(in: term, from: replica.consensus.firstIndex) { index in
         replica.consensus.term(at: index)
       }
@@ -38,76 +38,80 @@ extension SimulatedCluster {
     if let problem { reportViolation("incomplete leader", "node \(node.id) \(problem)") }
   }
 
-  func checkMemory(_ node: SimulatedNode, _ life: NodeProcess) {
-    var load = life.withReplica {
-      MemoryChecker.Load(
+  func checkMemory(_ node: SimulatedNode, _ process: NodeProcess) {
+    var usage = process.withReplica {
+      MemoryChecker.Usage(
         uncommittedBytes: $0.consensus.isEstablished ? $0.consensus.uncommittedByteCount : 0,
         watches: $0.watchCount
       )
     }
-    var watched = 0
-    for (token, connection) in life.connections where connection.opener.place >= plan.nodeCount {
-      load.pendingResponses = max(load.pendingResponses, connection.pendingResponses.count)
-      let unsent = life.withServer { $0.pendingByteCount(on: ConnectionID(token: token)) }
-      load.unsentBytes = max(load.unsentBytes, unsent + connection.down.waitingByteCount)
+    var maxWatches = 0
+    for (token, connection) in process.connections where connection.initiator.host >= plan.nodeCount
+    {
+      usage.pendingResponses = max(usage.pendingResponses, connection.pendingResponses.count)
+      let unsent = process.withServer { $0.pendingByteCount(on: ConnectionID(token: token)) }
+      usage.unsentBytes = max(usage.unsentBytes, unsent + connection.downstream.pendingByteCount)
       if connection.hasWatches {
-        let client = connection.opener.place - plan.nodeCount
-        watched +=
-          client < clients.count ? clients[client].plan.watches * NativeClientDriver.readerLimit : 1
+        let client = connection.initiator.host - plan.nodeCount
+        maxWatches +=
+          client < clients.count
+          ? clients[client].plan.watchCount * NativeClientDriver.maxDuplicateWatches : 1
       }
     }
-    // A client that gave a watch up for another had both for a moment.
+    // A client that replaces a watch briefly has both the old and the new one.
     let bounds = MemoryChecker.Bounds(
       uncommittedBytes: plan.settings.uncommittedByteLimit + plan.journal.payloadLimit + 65_536,
-      watches: 2 * watched
+      watches: 2 * maxWatches
     )
-    if let problem = MemoryChecker.check(load, bounds) {
-      reportViolation("memory without bound", "node \(node.id) \(problem)")
+    if let problem = MemoryChecker.check(usage, bounds) {
+      reportViolation("memory limit exceeded", "node \(node.id) \(problem)")
     }
   }
 
-  /// What clients believe to have they have: sessions with their locks, and leases.
+  /// Checks that the sessions, locks, and leases that clients consider valid haven't expired.
   ///
-  /// It stands on the rates of clocks, so not where they leap.
+  /// This relies on bounded clock drift, so it is skipped if clocks can jump.
   func checkClientAssumptions() {
     guard checker.checksTime else { return }
     for client in clients {
       guard let problem = invalidAssumption(of: client, &client.machine, &checker) else { continue }
-      reportViolation("false belief", "client \(client.number + 1)\(problem)")
+      reportViolation("invalid client state", "client \(client.index + 1)\(problem)")
     }
   }
 
-  /// What a client believes to have and does not; machine and checker stay as they are, and are looked at where they lie.
+  /// Returns a violation if the client relies on an expired session, lock, or lease.
+  ///
+  /// `machine` and `checker` are `inout` only to avoid copies.
   private func invalidAssumption(
     of client: SimulatedClient,
     _ machine: inout ClientMachine,
     _ checker: inout ClusterChecker
   ) -> String? {
-    let local = client.now(now)
+    let localTime = client.now(now)
     if let session = machine.openSession,
       let problem = checker.checkAssumedValidity(
         in: session.rawValue,
         until: machine.validityDeadline,
-        at: local
+        at: localTime
       )
     {
       return ": session \(problem)"
     }
     for token in client.knownTokens where machine.holds(token) {
-      if let problem = checker.checkHold(of: token) { return " \(problem)" }
+      if let problem = checker.checkOwnership(of: token) { return " \(problem)" }
     }
-    for lease in client.keptLeases {
-      let until = machine.leaseValidityDeadline(lease)
-      if let problem = checker.checkAssumedValidity(in: lease, until: until, at: local) {
+    for lease in client.keepAliveLeases {
+      let deadline = machine.leaseValidityDeadline(lease)
+      if let problem = checker.checkAssumedValidity(in: lease, until: deadline, at: localTime) {
         return ": lease \(problem)"
       }
     }
     return nil
   }
 
-  /// What a client is told to have lost it has lost.
-  func checkLoss(of id: UInt64, _ what: String, _ client: SimulatedClient) {
-    guard checker.locks.lives(id, at: checker.oracle.time) else { return }
-    reportViolation("false loss", "client \(client.number + 1) is told that \(what) \(id) is over")
+  /// Checks that a session or lease reported as lost has really ended.
+  func checkLoss(of id: UInt64, _ kind: String, _ client: SimulatedClient) {
+    guard checker.locks.isActive(id, at: checker.oracle.time) else { return }
+    reportViolation("spurious loss", "client \(client.index + 1) lost unexpired \(kind) \(id)")
   }
 }

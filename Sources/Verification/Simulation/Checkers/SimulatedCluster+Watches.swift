@@ -3,83 +3,84 @@ import RoostClientCore
 import RoostStore
 import RoostWire
 
-/// One watch of a client, and how far it has been told.
+/// A client's watch and its delivery progress.
 struct RecordedWatch {
   let client: Int
   let generation: Int
   let request: WatchRequest
-  /// The newest revision that anybody had heard of when it was asked for.
-  let known: Revision
-  /// Whether a node has begun it.
+  /// The highest revision that had been observed when the watch was requested.
+  let knownRevision: Revision
+  /// Whether a node has confirmed the watch.
   var isStarted = false
-  /// The place in the record of changes of what it must be told next, or later.
-  var place = 0
+  /// The index in the change record at which to search for the next expected change.
+  var nextIndex = 0
   var isFinished = false
 
-  func wants(_ change: WatchEvent.Change) -> Bool {
+  func matches(_ change: WatchEvent.Change) -> Bool {
     guard request.range.contains(change.entry.key) else { return false }
-    return change.isRemoval ? !request.withoutRemovals : !request.withoutPuts
+    return change.isRemoval ? !request.excludesDeletes : !request.excludesPuts
   }
 
-  /// Takes in from where it is told; answers what is wrong about that.
+  /// Records the watch's start revision, returning a violation if it is incorrect.
   mutating func didStart(at revision: Revision, in record: ChangeRecord) -> String? {
     isStarted = true
-    place = record.place(of: revision)
-    if request.start == .zero, revision <= known {
-      return "begins at \(revision), and \(known) was known"
+    nextIndex = record.firstIndex(atOrAfter: revision)
+    if request.start == .zero, revision <= knownRevision {
+      return "started at revision \(revision), but revision \(knownRevision) was already observed"
     }
     if request.start != .zero, revision != request.start {
-      return "was wanted from \(request.start) and begins at \(revision)"
+      return "started at revision \(revision), expected \(request.start)"
     }
     return nil
   }
 
-  /// Takes in what it is told, and that this is everything up to a revision; answers what is wrong about it.
+  /// Records delivered changes that are complete through revision `end`, returning any violation.
   ///
-  /// It must be what comes next, all of it, and nothing else.
+  /// The changes must be exactly the next matching changes in the record, in order.
   mutating func didReceive(
-    _ told: [WatchEvent.Change],
+    _ receivedChanges: [WatchEvent.Change],
     through end: Revision?,
     in record: ChangeRecord
   ) -> String? {
     let changes = record.changes
-    for change in told {
-      while place < changes.count, !wants(changes[place]) { place += 1 }
-      guard place < changes.count, changes[place].matches(change) else {
-        let expected = place < changes.count ? changes[place].traceDescription : "nothing"
-        return "is told of a \(change.traceDescription) instead of \(expected)"
+    for change in receivedChanges {
+      while nextIndex < changes.count, !matches(changes[nextIndex]) { nextIndex += 1 }
+      guard nextIndex < changes.count, changes[nextIndex].matches(change) else {
+        let expected = nextIndex < changes.count ? changes[nextIndex].traceDescription : "nothing"
+        return "received \(change.traceDescription), expected \(expected)"
       }
-      place += 1
+      nextIndex += 1
     }
     guard let end else { return nil }
-    while place < changes.count, changes[place].entry.modified <= end {
-      guard !wants(changes[place]) else {
-        return "is at \(end) without a \(changes[place].traceDescription)"
+    while nextIndex < changes.count, changes[nextIndex].entry.modified <= end {
+      guard !matches(changes[nextIndex]) else {
+        return "reached revision \(end) without receiving \(changes[nextIndex].traceDescription)"
       }
-      place += 1
+      nextIndex += 1
     }
     return nil
   }
 }
 
 extension SimulatedCluster {
-  /// Whether a watch whose client lives has something to be told.
-  func isBehind(_ watch: RecordedWatch) -> Bool {
+  /// Returns whether a live client's watch hasn't started yet or has undelivered changes.
+  func isLagging(_ watch: RecordedWatch) -> Bool {
     let isAlive =
       watch.client >= clients.count || clients[watch.client].generation == watch.generation
     guard !watch.isFinished, isAlive else { return false }
-    return !watch.isStarted || checker.record.changes[watch.place...].contains { watch.wants($0) }
+    return !watch.isStarted
+      || checker.record.changes[watch.nextIndex...].contains { watch.matches($0) }
   }
 }
 
 extension WatchRequest {
-  /// Whether the client's machine has asked for the same watch before, as its number tells.
+  /// Whether this request resumes an earlier watch, based on the attempt count in its ID.
   var isResumed: Bool { watch & 0xFF_FFFF > 1 }
 }
 
 extension ChangeRecord {
-  /// The place of the first change at that revision or later.
-  func place(of revision: Revision) -> Int {
+  /// Returns the index of the first change at or after `revision`.
+  func firstIndex(atOrAfter revision: Revision) -> Int {
     var (low, high) = (0, changes.count)
     while low < high {
       let middle = (low + high) / 2

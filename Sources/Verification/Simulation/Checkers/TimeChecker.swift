@@ -1,44 +1,50 @@
 import RoostBase
 
-/// Whether cluster time runs ahead of the world's, which would end leases early.
+/// Checks that cluster time doesn't advance faster than simulated time, which would expire leases
+/// early.
 ///
-/// The stamp of an entry was made after the entry was first written (or before, by less than a turn) and before it was
-/// first applied. So between two stamps cluster time may pass by what passed between the earlier entry's first write and the
-/// later one's first application, and by the margin of the clocks' rates.
+/// An entry's timestamp is taken no earlier than one turn before its first write, and before it is
+/// first applied. The difference between two timestamps is therefore at most the time from the
+/// earlier entry's first write to the later entry's first application, plus a margin for clock
+/// drift.
 struct TimeChecker {
-  private static let margin = 1.011
+  private static let maxClockRate = 1.011
   private static let slack = 3_000_000.0
 
-  private struct Place: Hashable {
+  private struct EntryKey: Hashable {
     let index: LogIndex
     let term: UInt64
   }
 
-  /// By term too: a leader of old that wakes up may write at an index once more, and others again what was there first.
-  private var firstWrites: [Place: UInt64] = [:]
-  private var bound: Double?
+  /// The time at which each entry was first written.
+  ///
+  /// The key includes the term because a stale leader may write a different entry at the same
+  /// index, after which other nodes may write the original again.
+  private var firstWrites: [EntryKey: UInt64] = [:]
+  private var maxSkew: Double?
 
   mutating func willWrite(_ index: LogIndex, term: UInt64, at time: UInt64) {
-    let place = Place(index: index, term: term)
-    firstWrites[place] = firstWrites[place] ?? time
+    let key = EntryKey(index: index, term: term)
+    firstWrites[key] = firstWrites[key] ?? time
   }
 
-  /// Takes in that an entry is applied for the first time; answers what is wrong with its stamp.
+  /// Records the first application of an entry, returning a violation if its timestamp is too far
+  /// ahead.
   mutating func didApply(
     _ index: LogIndex,
     term: UInt64,
-    stamp: ClusterTime,
+    timestamp: ClusterTime,
     at time: UInt64
   ) -> String? {
-    let stamp = Double(stamp.rawValue)
-    let ahead = stamp - Self.margin * Double(time)
-    if let bound, ahead > bound + Self.slack {
+    let timestamp = Double(timestamp.rawValue)
+    let skew = timestamp - Self.maxClockRate * Double(time)
+    if let maxSkew, skew > maxSkew + Self.slack {
       return
-        "entry \(index) has a cluster time \(Int((ahead - bound) / 1000)) us ahead of the world's"
+        "timestamp of entry \(index) is \(Int((skew - maxSkew) / 1000)) us ahead of simulated time"
     }
-    guard let first = firstWrites[Place(index: index, term: term)] else { return nil }
-    let least = stamp - Self.margin * Double(first)
-    bound = min(bound ?? least, least)
+    guard let firstWriteTime = firstWrites[EntryKey(index: index, term: term)] else { return nil }
+    let skewAtWrite = timestamp - Self.maxClockRate * Double(firstWriteTime)
+    maxSkew = min(maxSkew ?? skewAtWrite, skewAtWrite)
     return nil
   }
 }

@@ -1,43 +1,43 @@
 import RoostBase
 
-/// What will happen, by the time at which it does; what was put in first comes out first among equals.
+/// A priority queue of events ordered by time, with ties broken by insertion order.
 struct EventQueue<Event> {
-  /// Plain numbers alone are moved about; the event itself stays in its slot.
+  /// A heap entry that refers to its event by slot, so that heap operations move only integers.
   private struct Item: Comparable {
     let time: UInt64
-    let number: UInt64
+    let sequence: UInt64
     let slot: Int
 
     static func < (left: Item, right: Item) -> Bool {
-      left.time != right.time ? left.time < right.time : left.number < right.number
+      left.time != right.time ? left.time < right.time : left.sequence < right.sequence
     }
   }
 
   private var items = Heap<[Item]>()
   private var events: [Event?] = []
-  private var free: [Int] = []
-  private var lastNumber: UInt64 = 0
+  private var freeSlots: [Int] = []
+  private var lastSequence: UInt64 = 0
 
   var isEmpty: Bool { items.isEmpty }
   var count: Int { items.count }
   var nextTime: UInt64? { items.first?.time }
 
   mutating func add(_ event: Event, at time: UInt64) {
-    lastNumber += 1
+    lastSequence += 1
     let slot: Int
-    if let last = free.popLast() {
-      slot = last
+    if let freeSlot = freeSlots.popLast() {
+      slot = freeSlot
       events[slot] = event
     } else {
       slot = events.count
       events.append(event)
     }
-    items.insert(Item(time: time, number: lastNumber, slot: slot))
+    items.insert(Item(time: time, sequence: lastSequence, slot: slot))
   }
 
   mutating func removeFirst() -> (time: UInt64, event: Event)? {
     guard let first = items.popFirst() else { return nil }
-    free.append(first.slot)
+    freeSlots.append(first.slot)
     guard let event = events[first.slot].take() else { return nil }
     return (first.time, event)
   }

@@ -1,35 +1,38 @@
 import RoostRaft
 
 extension Message {
-  /// What the message says, for stories.
+  /// A one-line summary of the message for traces.
   var traceDescription: String {
-    let what =
+    let summary =
       switch body {
       case .preVoteRequest(let request):
-        "would you vote for me in term \(request.proposed)? my log ends at \(request.last.traceDescription)"
+        "pre-vote request for term \(request.proposedTerm), last entry \(request.last.traceDescription)"
       case .preVoteReply(_, let granted):
-        granted ? "I would vote for you" : "I would not vote for you"
-      case .voteRequest(let request): "vote for me; my log ends at \(request.last.traceDescription)"
-      case .voteReply(let granted): granted ? "you have my vote" : "you do not have my vote"
+        granted ? "pre-vote granted" : "pre-vote rejected"
+      case .voteRequest(let request): "vote request, last entry \(request.last.traceDescription)"
+      case .voteReply(let granted): granted ? "vote granted" : "vote rejected"
       case .append(let request):
-        "after \(request.previous.traceDescription) come \(request.entries.count) entries; commit \(request.commit)"
-      case .heartbeat(let heartbeat): "I lead; commit \(heartbeat.commit), round \(heartbeat.round)"
+        "append \(request.entries.count) entries after \(request.previous.traceDescription),"
+          + " commit \(request.commit)"
+      case .heartbeat(let heartbeat):
+        "heartbeat, commit \(heartbeat.commit), round \(heartbeat.round)"
       case .accepted(let acceptance):
-        "I have \(acceptance.match), round \(acceptance.round)"
+        "append accepted, match index \(acceptance.match), round \(acceptance.round)"
       case .rejected(let rejection):
-        "I lack \(rejection.previous); perhaps \(rejection.hint.traceDescription) fits"
-      case .newerTerm: "your term is over"
-      case .readRequest: "what is the read index?"
-      case .readReply(_, let index): "the read index is \(index)"
-      case .readRefused: "I can't tell the read index"
-      case .timeoutNow: "campaign now"
+        "append rejected at index \(rejection.previous), hint \(rejection.hint.traceDescription)"
+      case .newerTerm: "rejected: stale term"
+      case .readRequest: "read index request"
+      case .readReply(_, let index): "read index reply: \(index)"
+      case .readRejected: "read index request rejected"
+      case .timeoutNow: "TimeoutNow (leadership transfer)"
       case .snapshotChunk(let chunk):
-        "snapshot at \(chunk.snapshot.mark.index), \(chunk.bytes.count) bytes from \(chunk.offset)"
+        "snapshot \(chunk.snapshot.metadata.index): \(chunk.bytes.count) bytes"
+          + " at offset \(chunk.offset)"
       case .snapshotReceived(let receipt):
-        "of snapshot at \(receipt.index) I have \(receipt.byteCount) bytes"
-      case .stateCheck(let check): "\(check.step) about the state at \(check.index)"
+        "snapshot \(receipt.index): received \(receipt.byteCount) bytes"
+      case .stateCheck(let check): "state check (\(check.step)) at index \(check.index)"
       }
-    return "[term \(term)] \(what)"
+    return "[term \(term)] \(summary)"
   }
 }
 

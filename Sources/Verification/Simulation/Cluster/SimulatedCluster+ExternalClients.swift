@@ -3,40 +3,40 @@ import RoostRaft
 import RoostReplica
 import RoostWire
 
-/// A program outside the simulation that has a connection into it.
+/// A client that runs outside the simulation and connects to a simulated node.
 package protocol ExternalClient: AnyObject {
-  /// Something may be sent now.
+  /// Called when the connection is established.
   func didConnect()
   func didReceive(_ bytes: [UInt8])
-  /// The connection is no more, or never was.
-  func didEnd()
+  /// Called when the connection closes or is refused.
+  func didDisconnect()
 }
 
-/// A guest's connection.
+/// A handle to an external client's connection.
 package struct ExternalConnection {
   fileprivate let connection: SimulatedConnection
 }
 
-/// Clients of tests: real programs whose nodes are simulated.
+/// Support for tests that run real clients against simulated nodes.
 extension SimulatedCluster {
-  /// Where guests are: with the first client of the plan.
+  /// The host of all external clients, which they share with the plan's first client.
   private var externalClientHost: Int { plan.nodeCount }
 
-  /// Asks for a connection to a node, counted from 0.
-  package func connect(_ guest: any ExternalClient, to node: Int) -> ExternalConnection {
-    let end = SimulatedConnection.End(place: externalClientHost, life: 0)
+  /// Starts connecting to the node with the given zero-based index.
+  package func connect(_ client: any ExternalClient, to node: Int) -> ExternalConnection {
+    let end = SimulatedConnection.End(host: externalClientHost, generation: 0)
     let connection = open(from: end, to: node)
-    connection.externalClient = guest
-    connection.up.isUnbounded = true
+    connection.externalClient = client
+    connection.upstream.isUnbounded = true
     return ExternalConnection(connection: connection)
   }
 
-  /// Sends whole frames.
+  /// Sends `bytes`, which must consist of complete frames.
   package func send(_ bytes: [UInt8], on link: ExternalConnection) {
     _ = write(bytes, from: 0, on: link.connection, at: externalClientHost) { header, body in
       var frame: [UInt8] = []
       frame.appendFrame(header.kind, correlationID: header.correlationID) { $0 += body }
-      return [Flow.Piece(bytes: frame)]
+      return [Flow.Chunk(bytes: frame)]
     }
   }
 
@@ -45,31 +45,31 @@ extension SimulatedCluster {
     close(link.connection, at: externalClientHost)
   }
 
-  /// Hands a guest what has come.
-  func receive(on connection: SimulatedConnection, for guest: any ExternalClient) {
-    let flow = connection.down
-    if flow.arrivedByteCount > 0 { guest.didReceive(flow.read(flow.arrivedByteCount).bytes) }
-    if flow.hasArrivedEnd { didBreak(connection, of: guest) }
+  /// Delivers received bytes to an external client.
+  func receive(on connection: SimulatedConnection, for client: any ExternalClient) {
+    let flow = connection.downstream
+    if flow.readableByteCount > 0 { client.didReceive(flow.read(flow.readableByteCount).bytes) }
+    if flow.hasReceivedEOF { connectionDidClose(connection, of: client) }
   }
 
-  func didBreak(_ connection: SimulatedConnection, of guest: any ExternalClient) {
+  func connectionDidClose(_ connection: SimulatedConnection, of client: any ExternalClient) {
     connection.externalClient = nil
     close(connection, at: externalClientHost)
-    guest.didEnd()
+    client.didDisconnect()
   }
 
-  // MARK: What tests ask and do
+  // MARK: Test controls
 
-  /// When something happens next, in the world's time.
-  package var nextTime: UInt64? { queue.nextTime }
+  /// The global time of the next event.
+  package var nextEventTime: UInt64? { queue.nextTime }
 
-  /// Lets a fault strike now.
+  /// Injects a fault immediately.
   package func injectNow(_ action: FaultAction) { faults.inject(action) }
 
-  /// Who leads and can work, counted from 0.
+  /// The index of the established leader, or `nil` if there is none or it is paused.
   package var leader: Int? {
     nodes.filter { node in
       node.pausedUntil <= now && node.process?.withReplica { $0.consensus.isEstablished } == true
-    }.max { $0.process?.term ?? .zero < $1.process?.term ?? .zero }?.number
+    }.max { $0.process?.term ?? .zero < $1.process?.term ?? .zero }?.index
   }
 }

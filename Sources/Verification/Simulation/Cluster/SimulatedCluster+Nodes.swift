@@ -6,225 +6,228 @@ import RoostServer
 import RoostStorage
 import RoostStore
 
-/// Nodes: how their machines start them and how they end.
+/// Node startup and termination.
 extension SimulatedCluster {
-  static let cluster = ClusterID(77)
+  static let clusterID = ClusterID(77)
 
-  /// Starts a node as its operator does each time: with the same command line.
-  func start(_ node: SimulatedNode, after life: UInt64) {
-    guard node.process == nil, node.startCount == life else { return }
+  /// Starts a node with its usual settings, unless it has restarted since `generation`.
+  func start(_ node: SimulatedNode, after generation: UInt64) {
+    guard node.process == nil, node.startCount == generation else { return }
     node.startCount += 1
     node.hasPower = true
     report.startCount += 1
     node.disk.advance(to: Instant(nanoseconds: now))
-    // Moments of two starts can't be compared.
+    // Use a new clock origin, because monotonic times aren't comparable across restarts.
     node.clock = VirtualClock(
       start: node.random.draw(from: 1_000_000_000...1_000_000_000_000),
       drift: node.clock.drift,
-      world: now
+      globalTime: now
     )
-    if let fuse = node.startFuse {
+    if let powerLoss = node.startupPowerLoss {
       node.disk.nextOperationFailure = .failed
-      node.disk.operationsBeforeFailure = fuse.operations
+      node.disk.operationsBeforeFailure = powerLoss.operations
     }
-    let loader = StateLoader(machine: plan.machine, memory: plan.memory)
+    let loader = StateLoader(machine: plan.machine, memoryLimits: plan.memory)
     do throws(JournalError) {
-      let (journal, recovered, state) = try loader.openJournal(
+      let (journal, recovery, state) = try loader.openJournal(
         on: node.disk,
-        as: JournalIdentity(cluster: Self.cluster, node: node.id),
+        as: JournalIdentity(cluster: Self.clusterID, node: node.id),
         incarnation: incarnationForNewJournal(of: node),
         settings: InjectedBug.settings(plan.bug, plan.journal),
-        wasMoved: plan.bug == .shell(.copyTakenForMoved)
+        wasMoved: plan.bug == .driver(.copyTakenForMoved)
       )
-      if node.startFuse != nil {
-        node.startFuse = nil
+      if node.startupPowerLoss != nil {
+        node.startupPowerLoss = nil
         node.disk.nextOperationFailure = nil
         node.disk.operationsBeforeFailure = 0
       }
       faults.restoreHiddenFile(of: node)
-      adopt(Storage(journal, loader), recovered, state, on: node)
+      launchProcess(Storage(journal, loader), recovery, state, on: node)
     } catch {
-      didNotStart(node, because: error)
+      handleStartFailure(node, error: error)
     }
   }
 
   private func incarnationForNewJournal(of node: SimulatedNode) -> Incarnation {
-    if plan.bug == .shell(.lostDiskKeepsIdentity), node.incarnation != .zero {
+    if plan.bug == .driver(.lostDiskKeepsIdentity), node.incarnation != .zero {
       return node.incarnation
     }
     return Incarnation(node.random.next() | 1)
   }
 
-  /// A start that the disk refused is tried again; a node that must be replaced is.
-  private func didNotStart(_ node: SimulatedNode, because error: JournalError) {
-    trace("node \(node.id)", "does not start: \(error)")
-    let again = SimulationEvent.start(node: node.number, life: node.startCount)
-    if let fuse = node.startFuse {
-      node.startFuse = nil
+  /// Schedules a retry after an expected startup failure, replacing the disk if it is
+  /// unrecoverable.
+  private func handleStartFailure(_ node: SimulatedNode, error: JournalError) {
+    trace("node \(node.id)", "failed to start: \(error)")
+    let restartEvent = SimulationEvent.start(node: node.index, generation: node.startCount)
+    if let powerLoss = node.startupPowerLoss {
+      node.startupPowerLoss = nil
       hit(.powerLostAtStart)
       node.disk.crash()
-      return queue.add(again, at: now + max(fuse.down, 1))
+      return queue.add(restartEvent, at: now + max(powerLoss.downtime, 1))
     }
-    if error == .copied, let original = node.original.take() {
-      hit(.copyRefused)
+    if error == .copiedDirectory, let original = node.originalFiles.take() {
+      hit(.staleDirectoryRejected)
       node.disk.moveBack(original)
-      return queue.add(again, at: now + 500 * SimulationPlan.millisecond)
+      return queue.add(restartEvent, at: now + 500 * SimulationPlan.millisecond)
     }
     switch error {
     case .disk(let failure) where failure.reason == .failed || failure.reason == .noSpace:
-      hit(.startRefusedByDisk)
-      queue.add(again, at: now + 500 * SimulationPlan.millisecond)
-    case .mustBeReplaced where faults.impaired == node.number,
-      .unreadable where faults.impaired == node.number:
-      hit(.damagedBeyondHealing)
+      hit(.diskErrorAtStartup)
+      queue.add(restartEvent, at: now + 500 * SimulationPlan.millisecond)
+    case .unrecoverableCorruption where faults.impairedNode == node.index,
+      .corruptIdentity where faults.impairedNode == node.index:
+      hit(.unrepairableCorruption)
       node.replaceDisk()
-      queue.add(again, at: now + 500 * SimulationPlan.millisecond)
-    default: reportViolation("start refused", "node \(node.id) can't open its journal: \(error)")
+      queue.add(restartEvent, at: now + 500 * SimulationPlan.millisecond)
+    default: reportViolation("startup failed", "node \(node.id) can't open its journal: \(error)")
     }
   }
 
-  private func adopt(
+  private func launchProcess(
     _ storage: Storage,
-    _ recovered: RecoveryResult,
+    _ recovery: RecoveryResult,
     _ state: consuming ReplicatedState?,
     on node: SimulatedNode
   ) {
-    node.incarnation = recovered.incarnation
-    let restored = restored(from: recovered)
-    let local = node.clock.local(at: now)
+    node.incarnation = recovery.incarnation
+    let initialState = makeInitialState(from: recovery)
+    let localTime = node.clock.localTime(at: now)
     var replica = Replica(
       id: node.id,
       settings: plan.settings,
-      restored: restored,
-      state: state.map { InjectedBug.injected(plan.bug, in: $0) } ?? InjectedBug.state(plan),
+      initialState: initialState,
+      state: state.map { InjectedBug.injected(plan.bug, in: $0) } ?? InjectedBug.initialState(plan),
       random: node.random.split(),
-      now: local,
+      now: localTime,
       snapshotByteCount: plan.snapshotByteCount
     )
-    replica.didStart(from: recovered)
+    replica.didStart(from: recovery)
     replica.memory = plan.memory
     InjectedBug.inject(plan.bug, into: &replica)
-    if let problem = replica.setSupportedFeatures(plan.features) {
-      reportViolation("outdated", "node \(node.id) can't start: \(problem)")
+    if let reason = replica.setSupportedFeatures(plan.features) {
+      reportViolation("outdated", "node \(node.id) can't start: \(reason)")
     }
-    let life = NodeProcess(
-      number: node.startCount,
+    let process = NodeProcess(
+      generation: node.startCount,
       server: Server(
         serverSettings(of: node),
         replica: replica,
         random: node.random.split(),
-        now: local
+        now: localTime
       ),
       storage: storage,
-      lastPositionBeforeCorruption: recovered.lastPositionBeforeCorruption ?? .start,
-      now: local
+      lastPositionBeforeCorruption: recovery.lastPositionBeforeCorruption ?? .start,
+      now: localTime
     )
-    node.process = life
-    if let problem = node.durability.didStart(restored) {
-      reportViolation("forgotten", "node \(node.id) \(problem)")
-    } else if node.original != nil {
-      reportViolation("copy taken", "node \(node.id) starts on an old copy of its directory")
+    node.process = process
+    if let reason = node.durability.didStart(initialState) {
+      reportViolation("durable state lost", "node \(node.id) \(reason)")
+    } else if node.originalFiles != nil {
+      reportViolation("stale backup", "node \(node.id) started from a stale data directory")
     }
     trace(
       "node \(node.id)",
-      "starts in term \(recovered.hardState.term) with a snapshot at \(restored.mark.index) and entries"
-        + " up to \(replica.consensus.lastIndex)"
-        + recovered.findings.map { "; \($0)" }.joined()
+      "started in term \(recovery.hardState.term), snapshot index \(initialState.metadata.index),"
+        + " last index \(replica.consensus.lastIndex)"
+        + recovery.findings.map { "; \($0)" }.joined()
     )
-    mark(UInt64(node.number) << 8 | 1)
-    record("start", node, "\"incarnation\":\(recovered.incarnation)")
-    recordState(node, life)
-    recordStartCoverage(node, life, recovered)
+    updateFingerprint(UInt64(node.index) << 8 | 1)
+    record("start", node, "\"incarnation\":\(recovery.incarnation)")
+    recordState(node, process)
+    recordStartCoverage(node, process, recovery)
     wake(node)
   }
 
-  private func restored(from recovered: RecoveryResult) -> InitialState {
-    var restored = InitialState(recovered, founders: [])
+  private func makeInitialState(from recovery: RecoveryResult) -> InitialState {
+    var initialState = InitialState(recovery, bootstrapMembers: [])
     switch plan.bug {
-    case .shell(.voteForgottenAtStart): restored.hardState = HardState()
-    case .shell(.tailForgottenAtStart):
-      if recovered.entries.last?.index ?? .zero > restored.mark.index {
-        restored.entries = recovered.entries.dropLast()
+    case .driver(.voteForgottenAtStart): initialState.hardState = HardState()
+    case .driver(.tailForgottenAtStart):
+      if recovery.entries.last?.index ?? .zero > initialState.metadata.index {
+        initialState.entries = recovery.entries.dropLast()
       }
-    case .shell(.damageForgotten): restored.lastPositionBeforeCorruption = .start
+    case .driver(.damageForgotten): initialState.lastPositionBeforeCorruption = .start
     default: break
     }
-    return restored
+    return initialState
   }
 
-  /// A node's command line: founders name each other, and are told to found whenever they start.
+  /// Returns a node's settings, in which initial members list each other and allow bootstrap.
   ///
-  /// But one that founded its cluster alone has nobody to ask whether there is one: as the manual says, it must not be told to found
-  /// with an empty disk.
+  /// A node that bootstrapped alone has no peers to ask whether the cluster already exists. As the
+  /// documentation requires, it doesn't bootstrap again after its disk is replaced.
   private func serverSettings(of node: SimulatedNode) -> ServerSettings {
-    var settings = ServerSettings(id: node.id, cluster: Self.cluster) { text in
+    var settings = ServerSettings(id: node.id, cluster: Self.clusterID) { text in
       UInt64(text).flatMap { $0 < 1000 ? text : nil }
     }
     settings.frontends = frontends
-    if node.number < plan.bootstrapMemberCount {
+    if node.index < plan.bootstrapMemberCount {
       settings.allowsBootstrap = plan.bootstrapMemberCount > 1 || !node.hasNewDisk
       settings.peers = (0..<plan.bootstrapMemberCount).map {
         ServerSettings.Peer(id: nodes[$0].id, address: address(of: $0))
       }
     }
-    let longest = plan.settings.electionTimeout.upperBound
-    settings.probeTimeout = longest
-    settings.dialTimeout = max(settings.dialTimeout, longest)
-    settings.shutdownGracePeriod = longest
+    let maxElectionTimeout = plan.settings.electionTimeout.upperBound
+    settings.probeTimeout = maxElectionTimeout
+    settings.dialTimeout = max(settings.dialTimeout, maxElectionTimeout)
+    settings.shutdownGracePeriod = maxElectionTimeout
     settings.frameTimeout = .seconds(10)
     return settings
   }
 
   func address(of node: Int) -> String { "\(node)" }
 
-  // MARK: Ends
+  // MARK: Crashes
 
-  /// A place in a turn at which the power may go; false if it did.
-  func step(_ node: SimulatedNode) -> Bool {
-    guard let fuse = node.fuse else { return true }
-    guard fuse.steps <= 1 else {
-      node.fuse?.steps -= 1
+  /// Counts down to a scheduled power failure, and returns `false` if it occurs at this step.
+  func passCrashPoint(_ node: SimulatedNode) -> Bool {
+    guard let powerLoss = node.pendingPowerLoss else { return true }
+    guard powerLoss.steps <= 1 else {
+      node.pendingPowerLoss?.steps -= 1
       return true
     }
-    node.fuse = nil
+    node.pendingPowerLoss = nil
     hit(.powerLostInTurn)
-    losePower(node, down: fuse.down)
+    losePower(node, downtime: powerLoss.downtime)
     return false
   }
 
-  func losePower(_ node: SimulatedNode, down: UInt64) {
+  func losePower(_ node: SimulatedNode, downtime: UInt64) {
     guard node.process != nil else { return }
-    trace("node \(node.id)", "loses power")
+    trace("node \(node.id)", "lost power")
     node.disk.advance(to: Instant(nanoseconds: now))
     node.disk.crash()
     node.hasPower = false
-    end(node, down: down)
+    terminate(node, downtime: downtime)
   }
 
-  func kill(_ node: SimulatedNode, down: UInt64) {
+  func kill(_ node: SimulatedNode, downtime: UInt64) {
     guard node.process != nil else { return }
-    trace("node \(node.id)", "is killed")
+    trace("node \(node.id)", "killed")
     node.disk.advance(to: Instant(nanoseconds: now))
     node.disk.kill()
-    end(node, down: down)
+    terminate(node, downtime: downtime)
   }
 
-  private func end(_ node: SimulatedNode, down: UInt64) {
-    guard let life = node.process else { return }
-    mark(UInt64(node.number) << 8 | 2)
+  private func terminate(_ node: SimulatedNode, downtime: UInt64) {
+    guard let process = node.process else { return }
+    updateFingerprint(UInt64(node.index) << 8 | 2)
     record("end", node)
-    node.lastIndexAtEnd = life.withReplica { $0.consensus.lastIndex }
-    node.wasLeaderIn = life.withReplica { $0.consensus.isLeader ? $0.consensus.term : .zero }
-    if nodes.allSatisfy({ $0.process == nil || $0 === node }) { hit(.wholeClusterDown) }
-    node.fuse = nil
+    node.lastIndexAtCrash = process.withReplica { $0.consensus.lastIndex }
+    node.leaderTermAtCrash = process.withReplica {
+      $0.consensus.isLeader ? $0.consensus.term : .zero
+    }
+    if nodes.allSatisfy({ $0.process == nil || $0 === node }) { hit(.allNodesDown) }
+    node.pendingPowerLoss = nil
     node.pausedUntil = 0
     node.process = nil
     if node.hasPower {
-      // The system closes what the program had.
-      for token in life.connections.keys.sorted() {
-        if let connection = life.connections[token] { close(connection, at: node.number) }
+      // The kernel closes the process's sockets.
+      for token in process.connections.keys.sorted() {
+        if let connection = process.connections[token] { close(connection, at: node.index) }
       }
     }
-    queue.add(.start(node: node.number, life: node.startCount), at: now + max(down, 1))
+    queue.add(.start(node: node.index, generation: node.startCount), at: now + max(downtime, 1))
   }
 }

@@ -3,126 +3,130 @@ import RoostRaft
 import RoostReplica
 import RoostServer
 
-/// Whoever looks after the cluster: says who is to belong to it, and to whom leadership goes.
+/// The simulated operator, which requests membership changes and leadership transfers.
 extension SimulatedCluster {
-  private func member(_ number: Int, goal: TargetRole, _ incarnation: Incarnation) -> Member {
+  private func member(_ index: Int, targetRole: TargetRole, _ incarnation: Incarnation) -> Member {
     Member(
-      NodeID(UInt64(number + 1)),
-      goal: goal,
+      NodeID(UInt64(index + 1)),
+      targetRole: targetRole,
       incarnation: incarnation,
-      priority: plan.priorities[number],
-      contact: Array(address(of: number).utf8)
+      priority: plan.priorities[index],
+      contact: Array(address(of: index).utf8)
     )
   }
 
   func injectOperatorAction(_ action: FaultAction) {
     switch action {
-    case .members(let voters, let learners):
+    case .membershipChange(let voters, let learners):
       targetRoles = nodes.indices.map { node in
         voters.contains(node) ? .voter : learners.contains(node) ? .learner : nil
       }
-      // Somebody must be able to lead.
+      // At least one voter must be eligible for leadership.
       for node in voters where !voters.contains(where: { plan.priorities[$0] > 0 }) {
         targetRoles[node] = nil
       }
       if targetRoles.allSatisfy({ $0 != .voter }) { targetRoles = nodes.map { _ in .voter } }
     default:
       for node in nodes {
-        guard let life = node.process, now >= node.pausedUntil,
-          life.withReplica({ $0.consensus.isLeader })
+        guard let process = node.process, now >= node.pausedUntil,
+          process.withReplica({ $0.consensus.isLeader })
         else { continue }
-        life.arrivals.append(.handOver)
+        process.pendingEvents.append(.leadershipTransfer)
         wake(node)
       }
     }
   }
 
-  /// Now and then: asks every node that leads for the membership that is wanted.
-  func operate() {
+  /// Asks each leader to move to the target membership, and schedules the next check.
+  func reconcileMembership() {
     queue.add(
-      .operate,
+      .reconcileMembership,
       at: now + (plan.theme == .membership ? 60 : 500) * SimulationPlan.millisecond
     )
     for node in nodes {
-      guard let life = node.process, now >= node.pausedUntil,
-        life.withReplica({ $0.consensus.isLeader })
+      guard let process = node.process, now >= node.pausedUntil,
+        process.withReplica({ $0.consensus.isLeader })
       else { continue }
-      let (membership, isCommitted) = life.withReplica {
+      let (membership, isCommitted) = process.withReplica {
         ($0.consensus.membership, $0.consensus.isMembershipCommitted)
       }
-      let members = desiredMembers(beside: membership)
+      let members = desiredMembers(current: membership)
       if membership.phase == .settled, membership.hasSameMembers(members) {
-        if isCommitted { reviewImpaired(membership) }
+        if isCommitted { checkImpairedNodeRecovery(membership) }
         continue
       }
-      life.arrivals.append(.change(members))
+      process.pendingEvents.append(.membershipChange(members))
       wake(node)
     }
   }
 
-  /// A node that leads takes in what its operator wants of it.
-  func begin(_ members: [Member], on node: SimulatedNode, _ life: NodeProcess) {
+  /// Proposes the operator's membership change on a leader.
+  func beginMembershipChange(_ members: [Member], on node: SimulatedNode, _ process: NodeProcess) {
     do throws(MembershipChangeError) {
-      try life.server.replica.change(to: members, now: life.server.now)
-      trace("node \(node.id)", "begins a change to \(members.map { $0.traceDescription })")
+      try process.server.replica.changeMembership(to: members, now: process.server.now)
+      trace("node \(node.id)", "changing membership to \(members.map { $0.traceDescription })")
       hit(.membershipChanged)
     } catch {
-      if error == .wouldLoseQuorum { hit(.changeRefusedForQuorum) }
+      if error == .wouldLoseQuorum { hit(.changeRejectedForQuorum) }
       if error != .nothingToChange, error != .changeInProgress {
-        trace("node \(node.id)", "refuses a change: \(error)")
+        trace("node \(node.id)", "rejected membership change: \(error)")
       }
     }
   }
 
-  /// Who is wanted; whoever came back with another disk first has to go.
-  private func desiredMembers(beside membership: Membership) -> [Member] {
+  /// Returns the membership to request next.
+  ///
+  /// A node whose disk was replaced is omitted until its old incarnation has been removed.
+  private func desiredMembers(current membership: Membership) -> [Member] {
     var members: [Member] = []
     for node in nodes {
-      guard let goal = targetRoles[node.number] else { continue }
-      if let present = membership[node.id], present.incarnation != node.incarnation { continue }
-      members.append(member(node.number, goal: goal, node.incarnation))
+      guard let targetRole = targetRoles[node.index] else { continue }
+      if let existing = membership[node.id], existing.incarnation != node.incarnation { continue }
+      members.append(member(node.index, targetRole: targetRole, node.incarnation))
     }
-    // While those who should lead are gone, somebody else must be able to.
-    if !members.contains(where: { $0.goal == .voter && $0.priority > 0 }),
-      let place = members.firstIndex(where: { $0.goal == .voter })
+    // Keep one voter eligible for leadership while the preferred leaders are absent.
+    if !members.contains(where: { $0.targetRole == .voter && $0.priority > 0 }),
+      let index = members.firstIndex(where: { $0.targetRole == .voter })
     {
-      members[place].priority = 1
+      members[index].priority = 1
     }
     return members
   }
 
-  /// What a node had lost it has again.
-  private func reviewImpaired(_ membership: Membership) {
-    guard let impaired = faults.impaired, let life = nodes[impaired].process,
-      nodes[impaired].startFuse == nil
+  /// Notifies the fault injector once the impaired node has recovered its lost data.
+  private func checkImpairedNodeRecovery(_ membership: Membership) {
+    guard let impairedNode = faults.impairedNode, let process = nodes[impairedNode].process,
+      nodes[impairedNode].startupPowerLoss == nil
     else {
       return
     }
-    let node = nodes[impaired]
+    let node = nodes[impairedNode]
     let isMember = membership.contains(node.id, node.incarnation)
-    let (last, applied) = life.withReplica { ($0.consensus.lastPosition, $0.applied) }
-    guard isMember || targetRoles[impaired] == nil, Int(applied.rawValue) >= checker.entries.count,
+    let (last, applied) = process.withReplica { ($0.consensus.lastPosition, $0.applied) }
+    guard isMember || targetRoles[impairedNode] == nil,
+      Int(applied.rawValue) >= checker.entries.count,
       (last.term, last.index) >= (
-        life.lastPositionBeforeCorruption.term, life.lastPositionBeforeCorruption.index
+        process.lastPositionBeforeCorruption.term, process.lastPositionBeforeCorruption.index
       )
     else { return }
-    if life.lastPositionBeforeCorruption != .start { hit(.corruptionRepaired) }
+    if process.lastPositionBeforeCorruption != .start { hit(.corruptionRepaired) }
     faults.impairedNodeDidRecover()
   }
 }
 
 extension Membership {
-  /// Whether these are the members, with these goals.
-  fileprivate func hasSameMembers(_ asked: [Member]) -> Bool {
-    members.count == asked.count
-      && zip(members, asked).allSatisfy {
-        $0.id == $1.id && $0.incarnation == $1.incarnation && $0.goal == $1.goal
+  /// Returns whether the members' IDs, incarnations, and target roles match `requested`.
+  fileprivate func hasSameMembers(_ requested: [Member]) -> Bool {
+    members.count == requested.count
+      && zip(members, requested).allSatisfy {
+        $0.id == $1.id && $0.incarnation == $1.incarnation && $0.targetRole == $1.targetRole
       }
   }
 }
 
 extension Member {
   fileprivate var traceDescription: String {
-    goal == .voter ? "voter \(id)" : goal == .learner ? "learner \(id)" : "nobody \(id)"
+    targetRole == .voter
+      ? "voter \(id)" : targetRole == .learner ? "learner \(id)" : "leaving \(id)"
   }
 }

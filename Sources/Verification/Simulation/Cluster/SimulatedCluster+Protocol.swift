@@ -1,22 +1,23 @@
 import RoostRaft
 import RoostReplica
 
-/// Steps of the protocol as lines of JSON, for a checker outside.
+/// Protocol tracing in newline-delimited JSON, for external checkers.
 extension SimulatedCluster {
-  /// Writes a line, if anybody reads; each begins with the moment, the node and what happened to it.
+  /// Emits a JSON line with the time, node, step name, and `fields`, if protocol tracing is
+  /// enabled.
   func record(_ step: String, _ node: SimulatedNode, _ fields: @autoclosure () -> String = "") {
-    guard let recorder else { return }
-    let rest = fields()
-    recorder(
-      "{\"at\":\(now),\"node\":\(node.number + 1),\"step\":\"\(step)\""
-        + (rest.isEmpty ? "" : "," + rest) + "}"
+    guard let protocolTraceHandler else { return }
+    let extraFields = fields()
+    protocolTraceHandler(
+      "{\"at\":\(now),\"node\":\(node.index + 1),\"step\":\"\(step)\""
+        + (extraFields.isEmpty ? "" : "," + extraFields) + "}"
     )
   }
 
-  /// Writes what a node is like, if that has changed.
-  func recordState(_ node: SimulatedNode, _ life: NodeProcess) {
-    guard recorder != nil else { return }
-    let state = life.withReplica { replica in
+  /// Emits the node's Raft state if it has changed.
+  func recordState(_ node: SimulatedNode, _ process: NodeProcess) {
+    guard protocolTraceHandler != nil else { return }
+    let state = process.withReplica { replica in
       let core = replica.consensus
       return """
         "term":\(core.term),"role":"\(core.role)","vote":\(core.vote),"leader":\(core.leader),\
@@ -26,20 +27,20 @@ extension SimulatedCluster {
           .map { "\($0.id)" }.joined(separator: ","))],"phase":"\(core.membership.phase)"
         """
     }
-    guard state != life.recorded else { return }
-    life.recorded = state
+    guard state != process.lastTracedState else { return }
+    process.lastTracedState = state
     record("state", node, state)
   }
 }
 
 extension Write {
-  /// As fields of a line.
-  var fields: String {
+  /// The write formatted as JSON fields for the protocol trace.
+  var jsonFields: String {
     var fields = ["\"ticket\":\(ticket)"]
     if let hardState {
       fields.append("\"term\":\(hardState.term),\"vote\":\(hardState.vote)")
     }
-    if let restart { fields.append("\"after\":\(restart.mark.index)") }
+    if let restart { fields.append("\"after\":\(restart.metadata.index)") }
     if let truncateFrom { fields.append("\"cutFrom\":\(truncateFrom)") }
     fields.append("\"entries\":[\(entries.positions)]")
     return fields.joined(separator: ",")
@@ -47,66 +48,70 @@ extension Write {
 }
 
 extension [LogEntry] {
-  /// Index and term of each.
+  /// The entries formatted as comma-separated `[index,term]` pairs.
   fileprivate var positions: String {
     map { "[\($0.index),\($0.term)]" }.joined(separator: ",")
   }
 }
 
 extension Message {
-  /// As fields of a line.
-  var fields: String {
-    let rest =
+  /// The message formatted as JSON fields for the protocol trace.
+  var jsonFields: String {
+    let bodyFields =
       switch body {
       case .preVoteRequest(let request):
-        named("preVoteRequest", ("proposed", "\(request.proposed)"), ("last", request.last.pair))
+        format(
+          "preVoteRequest",
+          ("proposed", "\(request.proposedTerm)"),
+          ("last", request.last.jsonPair)
+        )
       case .preVoteReply(let proposed, let granted):
-        named("preVoteReply", ("proposed", "\(proposed)"), ("granted", "\(granted)"))
-      case .voteRequest(let request): named("voteRequest", ("last", request.last.pair))
-      case .voteReply(let granted): named("voteReply", ("granted", "\(granted)"))
+        format("preVoteReply", ("proposed", "\(proposed)"), ("granted", "\(granted)"))
+      case .voteRequest(let request): format("voteRequest", ("last", request.last.jsonPair))
+      case .voteReply(let granted): format("voteReply", ("granted", "\(granted)"))
       case .append(let request):
-        named(
+        format(
           "append",
-          ("previous", request.previous.pair),
+          ("previous", request.previous.jsonPair),
           ("commit", "\(request.commit)"),
           ("entries", "[\(request.entries.positions)]")
         )
       case .heartbeat(let heartbeat):
-        named("heartbeat", ("commit", "\(heartbeat.commit)"), ("round", "\(heartbeat.round)"))
+        format("heartbeat", ("commit", "\(heartbeat.commit)"), ("round", "\(heartbeat.round)"))
       case .accepted(let acceptance):
-        named("accepted", ("match", "\(acceptance.match)"), ("round", "\(acceptance.round)"))
+        format("accepted", ("match", "\(acceptance.match)"), ("round", "\(acceptance.round)"))
       case .rejected(let rejection):
-        named("rejected", ("previous", "\(rejection.previous)"), ("hint", rejection.hint.pair))
-      case .newerTerm: named("newerTerm")
-      case .readRequest(let id): named("readRequest", ("read", id.pair))
+        format("rejected", ("previous", "\(rejection.previous)"), ("hint", rejection.hint.jsonPair))
+      case .newerTerm: format("newerTerm")
+      case .readRequest(let id): format("readRequest", ("read", id.jsonPair))
       case .readReply(let id, let index):
-        named("readReply", ("read", id.pair), ("index", "\(index)"))
-      case .readRefused(let id): named("readRefused", ("read", id.pair))
-      case .timeoutNow: named("timeoutNow")
+        format("readReply", ("read", id.jsonPair), ("index", "\(index)"))
+      case .readRejected(let id): format("readRefused", ("read", id.jsonPair))
+      case .timeoutNow: format("timeoutNow")
       case .snapshotChunk(let chunk):
-        named(
+        format(
           "snapshotChunk",
-          ("index", "\(chunk.snapshot.mark.index)"),
+          ("index", "\(chunk.snapshot.metadata.index)"),
           ("offset", "\(chunk.offset)"),
           ("bytes", "\(chunk.bytes.count)")
         )
       case .snapshotReceived(let receipt):
-        named("snapshotReceived", ("index", "\(receipt.index)"), ("bytes", "\(receipt.byteCount)"))
+        format("snapshotReceived", ("index", "\(receipt.index)"), ("bytes", "\(receipt.byteCount)"))
       case .stateCheck(let check):
-        named("stateCheck", ("step", "\"\(check.step)\""), ("index", "\(check.index)"))
+        format("stateCheck", ("step", "\"\(check.step)\""), ("index", "\(check.index)"))
       }
-    return "\"term\":\(term),\"incarnation\":\(incarnation),\(rest)"
+    return "\"term\":\(term),\"incarnation\":\(incarnation),\(bodyFields)"
   }
 
-  private func named(_ kind: String, _ fields: (name: String, value: String)...) -> String {
+  private func format(_ kind: String, _ fields: (name: String, value: String)...) -> String {
     "\"message\":\"\(kind)\"" + fields.map { ",\"\($0.name)\":\($0.value)" }.joined()
   }
 }
 
 extension ReadTicket {
-  fileprivate var pair: String { "[\(boot),\(sequence)]" }
+  fileprivate var jsonPair: String { "[\(bootID),\(sequence)]" }
 }
 
 extension LogPosition {
-  fileprivate var pair: String { "[\(index),\(term)]" }
+  fileprivate var jsonPair: String { "[\(index),\(term)]" }
 }

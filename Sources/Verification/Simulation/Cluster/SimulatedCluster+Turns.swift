@@ -5,112 +5,114 @@ import RoostServer
 import RoostStorage
 import RoostWire
 
-/// Turns of nodes: the shipped `Server`, driven as `Node` drives it.
+/// The event loop that drives the production `Server`, mirroring `Node`.
 ///
-/// Checkers look at each step before it is performed, and the power may go between any two. Bugs that a driver could have are
-/// planted here, as changes of what goes in and of what comes out.
+/// Checkers inspect each step before it executes, and power can fail between any two steps. Driver
+/// bugs are injected here by modifying the server's inputs and outputs.
 extension SimulatedCluster {
-  /// Sees to it that the node takes a turn soon.
+  /// Schedules a turn after a random wakeup delay.
   func wake(_ node: SimulatedNode) {
     scheduleTurn(node, at: now + node.random.draw(from: node.turnDelay ?? plan.turnDelay))
   }
 
   func scheduleTurn(_ node: SimulatedNode, at time: UInt64) {
-    guard let life = node.process else { return }
-    let time = max(time, now + Self.turnCost, node.pausedUntil)
-    guard time < life.nextTurn else { return }
-    life.nextTurn = time
-    queue.add(.turn(node: node.number, life: life.number), at: time)
+    guard let process = node.process else { return }
+    let time = max(time, now + Self.minTurnDuration, node.pausedUntil)
+    guard time < process.nextTurn else { return }
+    process.nextTurn = time
+    queue.add(.turn(node: node.index, generation: process.generation), at: time)
   }
 
-  func turn(_ node: SimulatedNode, _ lifeNumber: UInt64) {
-    guard let life = node.process, life.number == lifeNumber, life.nextTurn <= now else { return }
-    life.nextTurn = .max
+  func turn(_ node: SimulatedNode, _ generation: UInt64) {
+    guard let process = node.process, process.generation == generation, process.nextTurn <= now
+    else { return }
+    process.nextTurn = .max
     guard now >= node.pausedUntil else { return scheduleTurn(node, at: node.pausedUntil) }
     report.turnCount += 1
     node.disk.advance(to: Instant(nanoseconds: now))
-    let local = max(life.lastNow, node.clock.local(at: now))
-    if local.nanoseconds(since: life.lastNow)
+    let localTime = max(process.lastTurnTime, node.clock.localTime(at: now))
+    if localTime.nanoseconds(since: process.lastTurnTime)
       > plan.settings.electionTimeout.upperBound.wholeNanoseconds
     {
       hit(.tickAfterLongSleep)
-      if plan.bug == .shell(.noTickBeforeInput) {
-        guard runTurn(life.lastNow, node, life) else { return }
+      if plan.bug == .driver(.noTickBeforeInput) {
+        guard runTurn(process.lastTurnTime, node, process) else { return }
       }
     }
-    life.lastNow = local
-    guard runTurn(local, node, life) else { return }
-    recordState(node, life)
-    mark(UInt64(node.number) << 32 | life.withReplica { $0.applied.rawValue })
-    let next = min(
-      node.clock.world(at: life.withServer { $0.nextDeadline }),
+    process.lastTurnTime = localTime
+    guard runTurn(localTime, node, process) else { return }
+    recordState(node, process)
+    updateFingerprint(UInt64(node.index) << 32 | process.withReplica { $0.applied.rawValue })
+    let deadline = min(
+      node.clock.globalTime(at: process.withServer { $0.nextDeadline }),
       node.disk.nextDeadline.nanoseconds
     )
-    scheduleTurn(node, at: next)
+    scheduleTurn(node, at: deadline)
   }
 
-  /// One turn at a moment of the node's clock; false if the node did not survive it.
-  private func runTurn(_ local: Instant, _ node: SimulatedNode, _ life: NodeProcess) -> Bool {
-    life.server.beginTurn(now: local)
-    let arrivals = life.arrivals
-    life.arrivals.removeAll(keepingCapacity: true)
-    for arrival in arrivals { handleArrival(arrival, node, life) }
-    while let next = life.server.next() {
-      guard step(node), perform(next, node, life) else { return false }
-      if case .pollStorage = next { checkTurn(node, life) }
+  /// Runs one turn at the given local time, and returns `false` if the node crashed.
+  private func runTurn(_ localTime: Instant, _ node: SimulatedNode, _ process: NodeProcess) -> Bool
+  {
+    process.server.beginTurn(now: localTime)
+    let events = process.pendingEvents
+    process.pendingEvents.removeAll(keepingCapacity: true)
+    for event in events { handleEvent(event, node, process) }
+    while let step = process.server.next() {
+      guard passCrashPoint(node), perform(step, node, process) else { return false }
+      if case .pollStorage = step { checkTurn(node, process) }
     }
-    checkTurn(node, life)
-    checkMemory(node, life)
+    checkTurn(node, process)
+    checkMemory(node, process)
     return true
   }
 
-  private func handleArrival(
-    _ arrival: NodeProcess.Arrival,
+  private func handleEvent(
+    _ event: NodeProcess.Event,
     _ node: SimulatedNode,
-    _ life: NodeProcess
+    _ process: NodeProcess
   ) {
     func id(_ connection: SimulatedConnection) -> ConnectionID? {
-      guard let token = connection.end(at: node.number)?.token,
-        life.connections[token] === connection
+      guard let token = connection.end(at: node.index)?.token,
+        process.connections[token] === connection
       else { return nil }
       return ConnectionID(token: token)
     }
-    switch arrival {
+    switch event {
     case .accepted(let connection):
-      guard let id = life.server.didAccept(from: .loopback) else {
-        return close(connection, at: node.number)
+      guard let id = process.server.didAccept(from: .loopback) else {
+        return close(connection, at: node.index)
       }
       connection.acceptor?.token = id.token
-      life.connections[id.token] = connection
-    case .connected(let connection): if let id = id(connection) { life.server.didConnect(id) }
-    case .readable(let connection): if let id = id(connection) { life.server.markReadable(id) }
-    case .writable(let connection): if let id = id(connection) { life.server.markWritable(id) }
-    case .ended(let connection):
-      if connection.up.hasForwards { hit(.forwardedAndLost) }
-      if let id = id(connection) { life.server.didDisconnect(id, because: "it broke") }
-    case .change(let members): begin(members, on: node, life)
-    case .handOver:
-      let isTaken = life.server.replica.transferLeadership(now: life.server.now)
-      if isTaken { trace("node \(node.id)", "is to hand over") }
+      process.connections[id.token] = connection
+    case .connected(let connection): if let id = id(connection) { process.server.didConnect(id) }
+    case .readable(let connection): if let id = id(connection) { process.server.markReadable(id) }
+    case .writable(let connection): if let id = id(connection) { process.server.markWritable(id) }
+    case .closed(let connection):
+      if connection.upstream.hasForwardedRequests { hit(.forwardedAndLost) }
+      if let id = id(connection) { process.server.didDisconnect(id, because: "connection reset") }
+    case .membershipChange(let members): beginMembershipChange(members, on: node, process)
+    case .leadershipTransfer:
+      let didStart = process.server.replica.transferLeadership(now: process.server.now)
+      if didStart { trace("node \(node.id)", "started leadership transfer") }
     }
   }
 
-  /// Does what the server asks; false if the node did not survive it.
-  private func perform(_ step: Step, _ node: SimulatedNode, _ life: NodeProcess) -> Bool {
+  /// Executes a server step, and returns `false` if the node crashed.
+  private func perform(_ step: Step, _ node: SimulatedNode, _ process: NodeProcess) -> Bool {
     switch step {
-    case .receive(let id, let byteLimit): receive(id, byteLimit, node, life)
-    case .send(let id): send(id, node, life)
-    case .connect(let id, let address): dial(id, address, node, life)
+    case .receive(let id, let byteLimit): receive(id, byteLimit, node, process)
+    case .send(let id): send(id, node, process)
+    case .connect(let id, let address): dial(id, address, node, process)
     case .close(let id):
-      guard let connection = life.connections.removeValue(forKey: id.token) else { break }
-      close(connection, at: node.number)
-    case .store(let work): store(work, node, life)
-    case .pollStorage: return pollStorage(node, life)
+      guard let connection = process.connections.removeValue(forKey: id.token) else { break }
+      close(connection, at: node.index)
+    case .store(let request): store(request, node, process)
+    case .pollStorage: return pollStorage(node, process)
     case .log(let line): trace("node \(node.id)", line.text)
     case .inspect(let id):
-      let count = life.connections[id.token]?.outgoing(at: node.number).waitingByteCount ?? 0
-      life.server.didInspect(id, unacknowledgedByteCount: count)
-    case .exitOutdated(let reason): reportViolation("outdated", "node \(node.id) ends: \(reason)")
+      let count = process.connections[id.token]?.outgoing(at: node.index).pendingByteCount ?? 0
+      process.server.didInspect(id, unacknowledgedByteCount: count)
+    case .exitOutdated(let reason): reportViolation("outdated", "node \(node.id) exited: \(reason)")
     case .listen, .notify, .yield, .audit, .returnMemory: break
     }
     return true
@@ -122,179 +124,187 @@ extension SimulatedCluster {
     _ id: ConnectionID,
     _ address: String,
     _ node: SimulatedNode,
-    _ life: NodeProcess
+    _ process: NodeProcess
   ) {
-    guard let place = Int(address), place < plan.nodeCount else {
-      return life.server.didDisconnect(id, because: "there is no such address")
+    guard let host = Int(address), host < plan.nodeCount else {
+      return process.server.didDisconnect(id, because: "unknown address")
     }
-    // The planted bug: each address is dialled once, and then never again.
-    if plan.bug == .shell(.linkNotRedialled), !life.dialed.insert("\(place)").inserted { return }
-    let end = SimulatedConnection.End(place: node.number, life: life.number, token: id.token)
-    life.connections[id.token] = open(from: end, to: place)
+    // Injected bug: dial each address only once.
+    if plan.bug == .driver(.linkNotRedialled), !process.dialedAddresses.insert("\(host)").inserted {
+      return
+    }
+    let end = SimulatedConnection.End(
+      host: node.index,
+      generation: process.generation,
+      token: id.token
+    )
+    process.connections[id.token] = open(from: end, to: host)
   }
 
   private func receive(
     _ id: ConnectionID,
     _ byteLimit: Int,
     _ node: SimulatedNode,
-    _ life: NodeProcess
+    _ process: NodeProcess
   ) {
-    guard let connection = life.connections[id.token] else { return }
-    let flow = connection.incoming(at: node.number)
-    let whole = min(flow.arrivedByteCount, byteLimit)
-    let (bytes, meanings) = flow.read(network.firstPiece(of: whole))
-    for meaning in meanings { note(meaning, on: connection, node) }
+    guard let connection = process.connections[id.token] else { return }
+    let flow = connection.incoming(at: node.index)
+    let availableBytes = min(flow.readableByteCount, byteLimit)
+    let (bytes, annotations) = flow.read(network.readLength(available: availableBytes))
+    for annotation in annotations { recordIncoming(annotation, on: connection, node) }
     if !bytes.isEmpty {
-      if bytes.count < whole { hit(.frameInPieces) }
-      let isRefused = life.withServer { server in
-        let malformed = server.counters.malformed
+      if bytes.count < availableBytes { hit(.fragmentedFrame) }
+      let isMalformed = process.withServer { server in
+        let previousCount = server.counters.malformedFrames
         server.didReceive(bytes.span, on: id)
-        return server.counters.malformed > malformed
+        return server.counters.malformedFrames > previousCount
       }
-      if isRefused { hit(.damagedFrame) }
+      if isMalformed { hit(.corruptFrame) }
     }
-    if flow.arrivedByteCount > 0 {
-      life.server.markReadable(id)
-    } else if flow.hasArrivedEnd {
-      life.server.didDisconnect(id, because: nil)
+    if flow.readableByteCount > 0 {
+      process.server.markReadable(id)
+    } else if flow.hasReceivedEOF {
+      process.server.didDisconnect(id, because: nil)
     }
   }
 
-  private func note(
-    _ meaning: Flow.Meaning,
+  private func recordIncoming(
+    _ annotation: Flow.Annotation,
     on connection: SimulatedConnection,
     _ node: SimulatedNode
   ) {
-    switch meaning {
+    switch annotation {
     case .message(let message):
-      record("receive", node, "\"from\":\(connection.sender(to: node.number)),\(message.fields)")
-    case .request(let correlation, let kind, let isConfirmed):
+      record("receive", node, "\"from\":\(connection.peer(of: node.index)),\(message.jsonFields)")
+    case .request(let correlationID, let kind, let isConfirmed):
       if kind == .watch { connection.hasWatches = true }
-      // One to a confirmed read shows all that anybody has applied by now.
-      let least = isConfirmed ? LogIndex(UInt64(checker.entries.count)) : .zero
-      if kind != .status { connection.pendingResponses[correlation] = least }
+      // A confirmed read must reflect every entry that any node has applied so far.
+      let minIndex = isConfirmed ? LogIndex(UInt64(checker.entries.count)) : .zero
+      if kind != .status { connection.pendingResponses[correlationID] = minIndex }
     }
   }
 
-  private func send(_ id: ConnectionID, _ node: SimulatedNode, _ life: NodeProcess) {
-    guard let connection = life.connections[id.token] else { return }
-    // The server is being changed while it sends.
-    let applied = life.withReplica { $0.applied }
-    // Where a greeting was lost, what follows it may look like another protocol.
-    let isText = connection.speaksHTTP || life.withServer { $0.isTranslated(id) }
-    life.server.send(on: id) { bytes, offset in
+  private func send(_ id: ConnectionID, _ node: SimulatedNode, _ process: NodeProcess) {
+    guard let connection = process.connections[id.token] else { return }
+    // Read this first, because `send` holds exclusive access to the server.
+    let applied = process.withReplica { $0.applied }
+    // If the handshake was lost, the server may have detected a different protocol.
+    let isText = connection.usesTextProtocol || process.withServer { $0.isTranslated(id) }
+    process.server.send(on: id) { bytes, offset in
       if isText {
-        return write(text: bytes[offset...], on: connection, at: node.number)
+        return write(text: bytes[offset...], on: connection, at: node.index)
       }
-      let askers =
-        plan.bug == .shell(.repliesSwapped)
+      let swappedIDs =
+        plan.bug == .driver(.repliesSwapped)
         ? RequestForgery.swappedReplies(in: bytes.span.extracting(offset...)) : [:]
-      return write(bytes, from: offset, on: connection, at: node.number) { header, body in
-        let asker = askers[header.correlationID] ?? header.correlationID
-        return pieces(header.kind, asker, body, on: connection, node, applied)
+      return write(bytes, from: offset, on: connection, at: node.index) { header, body in
+        let correlationID = swappedIDs[header.correlationID] ?? header.correlationID
+        return makeChunks(header.kind, correlationID, body, on: connection, node, applied)
       }
     }
   }
 
-  /// What leaves of one frame, and what checkers have to say about it.
-  private func pieces(
+  /// Checks an outgoing frame and returns the chunks to transmit for it.
+  private func makeChunks(
     _ kind: FrameKind,
-    _ correlation: UInt64,
+    _ correlationID: UInt64,
     _ body: ArraySlice<UInt8>,
     on connection: SimulatedConnection,
     _ node: SimulatedNode,
     _ applied: LogIndex
-  ) -> [Flow.Piece] {
+  ) -> [Flow.Chunk] {
     var bytes: [UInt8] = []
-    bytes.appendFrame(kind, correlationID: correlation) { $0 += body }
+    bytes.appendFrame(kind, correlationID: correlationID) { $0 += body }
     switch kind {
     case .consensus:
       guard let message = try? Message(decodingAll: Array(body)) else {
-        reportViolation("broken frame", "node \(node.id) sends a message that can't be read")
+        reportViolation("malformed frame", "node \(node.id) sent an undecodable Raft message")
         return []
       }
-      note(message, from: node, on: connection)
-      return [Flow.Piece(bytes: bytes, meaning: .message(message))]
-    case .reply: checkResponse(correlation, body, on: connection, applied)
+      recordOutgoing(message, from: node, on: connection)
+      return [Flow.Chunk(bytes: bytes, annotation: .message(message))]
+    case .reply: checkResponse(correlationID, body, on: connection, applied)
     case .forward:
       hit(.forwarded)
-      connection.outgoing(at: node.number).hasForwards = true
-      if plan.bug == .shell(.handedOnTwice) {
-        let other = RequestForgery.renamed(Array(body))
-        var second: [UInt8] = []
-        second.appendFrame(kind, correlationID: correlation) { $0 += other }
-        return [Flow.Piece(bytes: bytes), Flow.Piece(bytes: second)]
+      connection.outgoing(at: node.index).hasForwardedRequests = true
+      if plan.bug == .driver(.handedOnTwice) {
+        let forgedBody = RequestForgery.withNewIdentity(Array(body))
+        var duplicate: [UInt8] = []
+        duplicate.appendFrame(kind, correlationID: correlationID) { $0 += forgedBody }
+        return [Flow.Chunk(bytes: bytes), Flow.Chunk(bytes: duplicate)]
       }
     case .event:
-      // Which watches an event is for stands behind its first byte.
-      if body.count > 4, correlation == 0, body[body.startIndex + 1] > 1 {
-        hit(.watchesToldTogether)
+      // The number of watches that share the event follows its first byte.
+      if body.count > 4, correlationID == 0, body[body.startIndex + 1] > 1 {
+        hit(.watchEventShared)
       }
     case .forwardReply:
-      if plan.bug == .shell(.handedOnRepliesDropped) { return [] }
+      if plan.bug == .driver(.handedOnRepliesDropped) { return [] }
     default: break
     }
-    return [Flow.Piece(bytes: bytes)]
+    return [Flow.Chunk(bytes: bytes)]
   }
 
-  private func note(
+  private func recordOutgoing(
     _ message: Message,
     from node: SimulatedNode,
     on connection: SimulatedConnection
   ) {
     report.packetCount += 1
-    let recipient = connection.sender(to: node.number)
-    if let problem = node.durability.willSend(message, to: recipient) {
-      reportViolation("not on the disk", "node \(node.id) \(problem)")
+    let recipient = connection.peer(of: node.index)
+    if let violation = node.durability.willSend(message, to: recipient) {
+      reportViolation("not durable", "node \(node.id) \(violation)")
     }
     trace("node \(node.id)", "to \(recipient): \(message.traceDescription)")
-    record("send", node, "\"to\":\(recipient),\(message.fields)")
-    if !plan.hasLoosePackets { recordCoverage(message, isLost: false) }
+    record("send", node, "\"to\":\(recipient),\(message.jsonFields)")
+    if !plan.usesDatagrams { recordCoverage(message, isLost: false) }
   }
 
   private func checkResponse(
-    _ correlation: UInt64,
+    _ correlationID: UInt64,
     _ reply: ArraySlice<UInt8>,
     on connection: SimulatedConnection,
     _ applied: LogIndex
   ) {
     if reply.prefix(2).elementsEqual([UInt8(ErrorCode.busy.rawValue), 0]) { hit(.busy) }
-    guard let least = connection.pendingResponses.removeValue(forKey: correlation),
+    guard let minIndex = connection.pendingResponses.removeValue(forKey: correlationID),
       reply.prefix(2).elementsEqual([0, 0])
     else { return }
-    guard applied < least else { return }
-    let text = "has applied \(applied), and \(least) was committed when it was asked"
-    reportViolation("stale", "node \(connection.down.from + 1) answers a client, \(text)")
+    guard applied < minIndex else { return }
+    let text = "applied index \(applied), but index \(minIndex) was committed before the request"
+    reportViolation("stale read", "node \(connection.downstream.from + 1) served a read at \(text)")
   }
 
-  // MARK: The disk
+  // MARK: Storage
 
-  private func store(_ work: StorageRequest, _ node: SimulatedNode, _ life: NodeProcess) {
-    switch work {
+  private func store(_ request: StorageRequest, _ node: SimulatedNode, _ process: NodeProcess) {
+    switch request {
     case .write(let write):
       trace("node \(node.id)", write.traceDescription)
-      record("write", node, write.fields)
-      recordCoverage(write, of: node, life)
-      check(write, of: node, life)
-      if plan.bug == .shell(.reportBeforeSync) { didPersist(write.ticket, node, life) }
+      record("write", node, write.jsonFields)
+      recordCoverage(write, of: node, process)
+      check(write, of: node, process)
+      if plan.bug == .driver(.reportBeforeSync) { didPersist(write.ticket, node, process) }
     case .save(let snapshot):
-      trace("node \(node.id)", "begins a snapshot at \(snapshot.mark.index)")
-      if nodes.contains(where: { $0.process?.isSaving == true }) { hit(.snapshotsTogether) }
-      life.isSaving = true
+      trace("node \(node.id)", "saving snapshot at index \(snapshot.mark.index)")
+      if nodes.contains(where: { $0.process?.isSavingSnapshot == true }) {
+        hit(.concurrentSnapshots)
+      }
+      process.isSavingSnapshot = true
     default: break
     }
-    life.storage.perform(InjectedBug.apply(plan.bug, to: work))
+    process.storage.perform(InjectedBug.apply(plan.bug, to: request))
   }
 
-  private func pollStorage(_ node: SimulatedNode, _ life: NodeProcess) -> Bool {
+  private func pollStorage(_ node: SimulatedNode, _ process: NodeProcess) -> Bool {
     do throws(StorageFailure) {
-      let results = try life.storage.takeResults()
-      for result in results { handleCompletion(result, node, life) }
+      let results = try process.storage.takeResults()
+      for result in results { handleCompletion(result, node, process) }
       return true
     } catch {
-      trace("node \(node.id)", "ends itself: \(error)")
+      trace("node \(node.id)", "exiting after storage failure: \(error)")
       hit(.writeFailed)
-      kill(node, down: 500_000_000)
+      kill(node, downtime: 500_000_000)
       return false
     }
   }
@@ -302,68 +312,68 @@ extension SimulatedCluster {
   private func handleCompletion(
     _ result: StorageCompletion,
     _ node: SimulatedNode,
-    _ life: NodeProcess
+    _ process: NodeProcess
   ) {
     switch result {
     case .persisted(var ticket):
-      if plan.bug == .shell(.reportNewest) {
-        ticket = WriteTicket(life.pendingWrites.last ?? ticket.rawValue)
+      if plan.bug == .driver(.reportNewest) {
+        ticket = WriteTicket(process.pendingWrites.last ?? ticket.rawValue)
       }
-      trace("node \(node.id)", "has synced write \(ticket)")
+      trace("node \(node.id)", "synced write \(ticket)")
       record("synced", node, "\"ticket\":\(ticket)")
-      life.pendingWrites.removeAll { $0 <= ticket.rawValue }
-      return didPersist(ticket, node, life)
-    case .saved(_, let isWhole):
-      life.isSaving = false
-      hit(isWhole ? .snapshotSaved : .incrementalSnapshot)
+      process.pendingWrites.removeAll { $0 <= ticket.rawValue }
+      return didPersist(ticket, node, process)
+    case .saved(_, let isSelfContained):
+      process.isSavingSnapshot = false
+      hit(isSelfContained ? .snapshotSaved : .incrementalSnapshot)
     case .saveFailed:
-      life.isSaving = false
+      process.isSavingSnapshot = false
       hit(.snapshotFailed)
     case .received(let snapshot):
       hit(.snapshotReceived)
-      if snapshot == life.begunBefore { hit(.snapshotResumed) }
+      if snapshot == process.partialSnapshot { hit(.snapshotResumed) }
     case .rejected: hit(.snapshotFailed)
     case .loaded(let snapshot, let state):
-      trace("node \(node.id)", "goes on from the snapshot at \(snapshot.mark.index)")
+      trace("node \(node.id)", "loaded snapshot at index \(snapshot.metadata.index)")
       hit(.snapshotLoaded)
-      life.server.handleStorageCompletions([
+      process.server.handleStorageCompletions([
         .loaded(snapshot, InjectedBug.injected(plan.bug, in: state))
       ])
-      life.checked = life.withReplica { $0.applied }
-      return checkTurn(node, life)
-    case .diskSpace(let hasRoom): if !hasRoom { hit(.diskFull) }
-    case .readEntries(_, let found): hit(found == nil ? .entriesNotOnDisk : .entriesFromDisk)
-    case .foundValues(let found, let sought):
-      if found != nil { hit(sought.isReload ? .valuesReloaded : .valuesEvicted) }
+      process.checkedIndex = process.withReplica { $0.applied }
+      return checkTurn(node, process)
+    case .diskSpace(let hasSpace): if !hasSpace { hit(.diskFull) }
+    case .readEntries(_, let entries): hit(entries == nil ? .entriesNotOnDisk : .entriesFromDisk)
+    case .foundValues(let values, let request):
+      if values != nil { hit(request.isReload ? .valuesReloaded : .valuesEvicted) }
     case .readValues: hit(.valuesReadFromFile)
     case .read, .wrotePart: break
     }
-    life.server.handleStorageCompletions([result])
+    process.server.handleStorageCompletions([result])
   }
 
-  private func didPersist(_ ticket: WriteTicket, _ node: SimulatedNode, _ life: NodeProcess) {
+  private func didPersist(_ ticket: WriteTicket, _ node: SimulatedNode, _ process: NodeProcess) {
     node.durability.didPersist(through: ticket.rawValue)
-    life.server.handleStorageCompletions([.persisted(ticket)])
+    process.server.handleStorageCompletions([.persisted(ticket)])
   }
 }
 
 extension SimulatedConnection {
-  /// The member at the other end.
-  func sender(to place: Int) -> NodeID {
-    NodeID(UInt64((place == up.from ? up.to : up.from) + 1))
+  /// Returns the ID of the node at the opposite end from `host`.
+  func peer(of host: Int) -> NodeID {
+    NodeID(UInt64((host == upstream.from ? upstream.to : upstream.from) + 1))
   }
 }
 
 extension Write {
-  /// What is written, for stories.
+  /// A one-line summary of the write for traces.
   var traceDescription: String {
     var parts: [String] = []
     if let hardState { parts.append("term \(hardState.term) and vote \(hardState.vote)") }
-    if let restart { parts.append("a log that begins anew after \(restart.mark.index)") }
-    if let truncateFrom { parts.append("a cut from \(truncateFrom) on") }
+    if let restart { parts.append("log reset after index \(restart.metadata.index)") }
+    if let truncateFrom { parts.append("truncation from index \(truncateFrom)") }
     if let first = entries.first, let last = entries.last {
       parts.append("entries \(first.index)...\(last.index) of term \(last.term)")
     }
-    return "writes " + parts.joined(separator: ", ") + " as write \(ticket)"
+    return "write \(ticket): " + parts.joined(separator: ", ")
   }
 }

@@ -4,127 +4,127 @@ import RoostReplica
 import RoostServer
 import RoostStorage
 
-/// A machine with its disk and clock, whether a node runs on it or not.
+/// A simulated host with a disk and a clock, which outlives the server processes that run on it.
 final class SimulatedNode {
-  let number: Int
+  let index: Int
   private(set) var disk: SimulatedDisk
-  /// Which journal it has.
+  /// The incarnation of the node's current journal.
   var incarnation = Incarnation.zero
   var clock: VirtualClock
   var random: SplitMix64
-  /// What the node had when it went down.
-  var lastIndexAtEnd = LogIndex.zero
-  var wasLeaderIn = Term.zero
-  /// Whether the disk is not the first one any more.
+  /// The node's last log index when its previous process terminated.
+  var lastIndexAtCrash = LogIndex.zero
+  var leaderTermAtCrash = Term.zero
+  /// Whether the original disk has been replaced.
   private(set) var hasNewDisk = false
-  /// What it said of its disk to others.
+  /// Tracks the state that the node has reported to its peers as durable.
   var durability = DurabilityChecker()
   var process: NodeProcess?
   var startCount: UInt64 = 0
-  /// Whether the machine is on; a program can have ended on one that is.
+  /// Whether the host is powered on, even if no process is running.
   var hasPower = true
-  /// The machine stands still until then.
+  /// The time until which the process is suspended.
   var pausedUntil: UInt64 = 0
-  /// After so many more steps of a turn the power goes.
-  var fuse: (steps: Int, down: UInt64)?
-  /// How long it takes to look at what has come, while others keep its processor busy.
+  /// A power failure scheduled to occur after a number of server steps.
+  var pendingPowerLoss: (steps: Int, downtime: UInt64)?
+  /// The wakeup delay under CPU contention, or `nil` to use the plan's delay.
   var turnDelay: ClosedRange<UInt64>?
-  var usualLatency: SimulatedDisk.Latency
-  /// After so many operations of the disk at the next start the power goes.
-  var startFuse: (operations: Int, down: UInt64)?
+  var baselineLatency: SimulatedDisk.Latency
+  /// A power failure scheduled to occur after a number of disk operations during the next startup.
+  var startupPowerLoss: (operations: Int, downtime: UInt64)?
   /// The file that is missing until the next start.
   var hiddenFile: String?
-  /// What its operator has copied of its directory.
-  var copy: SimulatedDisk.Backup?
-  /// The directory itself, while the copy is in its place.
-  var original: SimulatedDisk.MovedFiles?
+  /// The operator's backup of the data directory.
+  var backup: SimulatedDisk.Backup?
+  /// The original data directory, kept while the backup is in its place.
+  var originalFiles: SimulatedDisk.MovedFiles?
 
-  init(number: Int, disk: SimulatedDisk, clock: VirtualClock, random: SplitMix64) {
-    self.number = number
+  init(index: Int, disk: SimulatedDisk, clock: VirtualClock, random: SplitMix64) {
+    self.index = index
     self.disk = disk
     self.clock = clock
     self.random = random
-    usualLatency = disk.latency
+    baselineLatency = disk.latency
   }
 
-  /// An empty disk takes the place of the one that was.
+  /// Replaces the disk with an empty one.
   func replaceDisk() {
     hasNewDisk = true
     hiddenFile = nil
     durability = DurabilityChecker()
-    disk = SimulatedDisk(random: random.split(), latency: usualLatency)
+    disk = SimulatedDisk(random: random.split(), latency: baselineLatency)
   }
 
-  var id: NodeID { NodeID(UInt64(number + 1)) }
+  var id: NodeID { NodeID(UInt64(index + 1)) }
 
-  func isRunning(_ life: UInt64) -> Bool { self.process?.number == life }
+  func isRunning(_ generation: UInt64) -> Bool { self.process?.generation == generation }
 }
 
-/// A node from one start to its end: what a crash takes away.
+/// The volatile state of a running node, which is lost in a crash.
 final class NodeProcess {
-  /// Something that waits for the node's next turn.
-  enum Arrival {
+  /// An event queued for the node's next turn.
+  enum Event {
     case accepted(SimulatedConnection)
     case connected(SimulatedConnection)
     case readable(SimulatedConnection)
     case writable(SimulatedConnection)
-    case ended(SimulatedConnection)
-    /// What its operator wants.
-    case change([Member])
-    case handOver
+    case closed(SimulatedConnection)
+    /// A membership change requested by the operator.
+    case membershipChange([Member])
+    case leadershipTransfer
   }
 
-  let number: UInt64
+  let generation: UInt64
   var server: Server
   let storage: Storage
-  /// By the server's names for them.
+  /// The open connections, keyed by the server's connection tokens.
   var connections: [UInt64: SimulatedConnection] = [:]
-  var arrivals: [Arrival] = []
-  var lastNow: Instant
+  var pendingEvents: [Event] = []
+  var lastTurnTime: Instant
   var nextTurn: UInt64 = .max
-  /// Where the log once ended, if damage has taken a part of it.
+  /// The end of the log before corruption truncated it, or `.start` if it wasn't truncated.
   let lastPositionBeforeCorruption: LogPosition
-  /// A snapshot of which a part had come before the start.
-  var begunBefore: SnapshotDescriptor?
-  /// Whether it writes a snapshot of its state.
-  var isSaving = false
-  /// What was last recorded of it.
-  var recorded = ""
-  /// How far the checker has seen it apply.
-  var checked: LogIndex
-  /// Who leads, as it was seen last.
+  /// The snapshot that was partially received before this process started, if any.
+  var partialSnapshot: SnapshotDescriptor?
+  /// Whether a snapshot is being saved.
+  var isSavingSnapshot = false
+  /// The state most recently written to the protocol trace.
+  var lastTracedState = ""
+  /// The highest applied index that the checker has verified.
+  var checkedIndex: LogIndex
+  /// The most recently observed leadership status.
   var leadership = LeaderReport()
   var role = RoostRaft.Role.follower
   var term = Term.zero
-  /// The term of its newest leadership that was checked.
-  var ledIn = Term.zero
-  /// The newest entry that was handed to the disk, and the newest of those that this node proposed.
-  var lastStaged = LogIndex.zero
-  var lastOwn = LogIndex.zero
-  /// Tickets of writes that are not durable, oldest first.
+  /// The latest term in which this node's leadership was checked.
+  var checkedLeaderTerm = Term.zero
+  /// The index of the last entry submitted to storage.
+  var lastStagedIndex = LogIndex.zero
+  var lastProposedIndex = LogIndex.zero
+  /// The tickets of writes that aren't durable yet, oldest first.
   var pendingWrites: [UInt64] = []
-  /// Members that it has dialled, for a planted bug.
-  var dialed: Set<String> = []
+  /// The addresses dialed so far, used by the `linkNotRedialled` injected bug.
+  var dialedAddresses: Set<String> = []
 
   init(
-    number: UInt64,
+    generation: UInt64,
     server: Server,
     storage: Storage,
     lastPositionBeforeCorruption: LogPosition,
     now: Instant
   ) {
     self.lastPositionBeforeCorruption = lastPositionBeforeCorruption
-    self.number = number
+    self.generation = generation
     self.server = server
     self.storage = storage
-    lastNow = now
-    checked = server.replica.applied
+    lastTurnTime = now
+    checkedIndex = server.replica.applied
   }
 
-  /// Looks at the server where it lies: a copy would count every reference in it.
+  /// Accesses the server in place, avoiding the reference counting overhead of a copy.
   @inline(__always)
-  func withServer<Answer>(_ body: (inout Server) -> Answer) -> Answer { body(&server) }
+  func withServer<Result>(_ body: (inout Server) -> Result) -> Result { body(&server) }
 
   @inline(__always)
-  func withReplica<Answer>(_ body: (inout Replica) -> Answer) -> Answer { body(&server.replica) }
+  func withReplica<Result>(_ body: (inout Replica) -> Result) -> Result { body(&server.replica) }
 }

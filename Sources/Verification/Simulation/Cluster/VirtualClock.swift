@@ -1,44 +1,45 @@
 import RoostBase
 
-/// One machine's monotonic clock over the world's time: it has its own start and its own rate, and may leap.
+/// A host's monotonic clock, which has its own origin and rate relative to global time and can
+/// jump.
 struct VirtualClock: Equatable {
-  private var worldAnchor: UInt64
+  private var globalAnchor: UInt64
   private var localAnchor: UInt64
-  /// How much faster than the world's it runs, in millionths; less than 0: slower.
+  /// The drift from global time in parts per million, which is negative if the clock runs slow.
   private(set) var drift: Int64
 
-  init(start: UInt64, drift: Int64, world: UInt64) {
+  init(start: UInt64, drift: Int64, globalTime: UInt64) {
     localAnchor = start
     self.drift = drift
-    worldAnchor = world
+    globalAnchor = globalTime
   }
 
-  func local(at world: UInt64) -> Instant {
-    let passed = Int64(world - worldAnchor)
+  func localTime(at globalTime: UInt64) -> Instant {
+    let elapsed = Int64(globalTime - globalAnchor)
     let million: Int64 = 1_000_000
-    let extra = passed / million * drift + passed % million * drift / million
-    return Instant(nanoseconds: localAnchor + UInt64(passed + extra))
+    let skew = elapsed / million * drift + elapsed % million * drift / million
+    return Instant(nanoseconds: localAnchor + UInt64(elapsed + skew))
   }
 
-  /// The first moment of the world at which this clock shows at least `local`.
-  func world(at local: Instant) -> UInt64 {
-    guard local.nanoseconds > localAnchor else { return worldAnchor }
+  /// Returns the earliest global time at which this clock reads at least `localTime`.
+  func globalTime(at localTime: Instant) -> UInt64 {
+    guard localTime.nanoseconds > localAnchor else { return globalAnchor }
     let rate = UInt64(1_000_000 + drift)
-    let passed = local.nanoseconds - localAnchor
-    guard passed < 1 << 60 else { return .max }
-    var world = worldAnchor + passed / rate * 1_000_000 + passed % rate * 1_000_000 / rate
-    while self.local(at: world) < local { world += 1 }
-    return world
+    let elapsed = localTime.nanoseconds - localAnchor
+    guard elapsed < 1 << 60 else { return .max }
+    var globalTime = globalAnchor + elapsed / rate * 1_000_000 + elapsed % rate * 1_000_000 / rate
+    while self.localTime(at: globalTime) < localTime { globalTime += 1 }
+    return globalTime
   }
 
-  mutating func setDrift(_ drift: Int64, at world: UInt64) {
-    localAnchor = local(at: world).nanoseconds
-    worldAnchor = world
+  mutating func setDrift(_ drift: Int64, at globalTime: UInt64) {
+    localAnchor = localTime(at: globalTime).nanoseconds
+    globalAnchor = globalTime
     self.drift = drift
   }
 
-  mutating func jump(by nanoseconds: UInt64, at world: UInt64) {
-    localAnchor = local(at: world).nanoseconds + nanoseconds
-    worldAnchor = world
+  mutating func jump(by nanoseconds: UInt64, at globalTime: UInt64) {
+    localAnchor = localTime(at: globalTime).nanoseconds + nanoseconds
+    globalAnchor = globalTime
   }
 }

@@ -1,7 +1,7 @@
 import RoostBase
 import RoostJournal
 
-/// The files of a simulated disk under their names, and what a crash would make of both.
+/// The directory of a simulated disk, which tracks unsynced changes to both names and contents.
 struct SimulatedDirectory: Equatable {
   private enum NameChange: Equatable {
     case link(String, Int)
@@ -10,7 +10,7 @@ struct SimulatedDirectory: Equatable {
   }
 
   private var files: [Int: SimulatedFile] = [:]
-  private var nextFile = 1
+  private var nextFileID = 1
   private var current: [String: Int] = [:]
   private var durable: [String: Int] = [:]
   private var unsynced: [NameChange] = []
@@ -20,105 +20,105 @@ struct SimulatedDirectory: Equatable {
   var names: [String] { current.keys.sorted() }
 
   func file(_ name: String) throws(DiskError) -> SimulatedFile {
-    guard let number = current[name], let file = files[number] else {
-      throw DiskError(operation: "read", file: name, reason: .missing, code: 0)
+    guard let id = current[name], let file = files[id] else {
+      throw DiskError(operation: "read", file: name, reason: .notFound, code: 0)
     }
     return file
   }
 
   mutating func write(_ bytes: [UInt8], to name: String, at offset: Int) throws(DiskError) {
-    let number = try number(of: name)
-    files[number]?.write(bytes, at: offset)
+    let id = try fileID(of: name)
+    files[id]?.write(bytes, at: offset)
   }
 
-  /// Writes to a file whatever its name is now, and syncs it; one that is gone takes nothing.
-  mutating func land(_ bytes: [UInt8], in file: Int, at offset: Int) {
+  /// Writes to a file by ID and syncs it, or does nothing if the file no longer exists.
+  mutating func completeLateWrite(_ bytes: [UInt8], in file: Int, at offset: Int) {
     files[file]?.writeThrough(bytes, at: offset)
   }
 
-  /// Writes to a file whatever its name is now.
+  /// Writes to a file by ID, regardless of its current name.
   mutating func write(_ bytes: [UInt8], in file: Int, at offset: Int) {
     files[file]?.write(bytes, at: offset)
   }
 
-  /// Writes, and syncs the file.
+  /// Writes to a file and syncs it.
   mutating func writeThrough(
     _ bytes: [UInt8],
     to name: String,
     at offset: Int
   ) throws(DiskError) {
-    let number = try number(of: name)
-    files[number]?.writeThrough(bytes, at: offset)
+    let id = try fileID(of: name)
+    files[id]?.writeThrough(bytes, at: offset)
   }
 
   mutating func perform(_ operation: DiskOperation, capacity: Int?) throws(DiskError) {
     switch operation {
     case .fill(let name, let byteCount):
       do throws(DiskError) {
-        try reserve(byteCount, for: name, capacity: capacity)
+        try checkCapacity(byteCount, for: name, capacity: capacity)
       } catch {
-        // It takes what there is before it finds that there is no more.
-        let number = open(name)
-        let own = files[number]?.current.count ?? 0
-        let room = max(0, (capacity ?? 0) - self.byteCount)
-        files[number]?.fill(byteCount: own + room)
+        // A failed allocation still consumes all remaining space.
+        let id = open(name)
+        let currentSize = files[id]?.current.count ?? 0
+        let freeBytes = max(0, (capacity ?? 0) - self.byteCount)
+        files[id]?.fill(byteCount: currentSize + freeBytes)
         throw error
       }
       files[open(name)]?.fill(byteCount: byteCount)
     case .write(let name, let offset, let bytes):
-      try reserve(offset + bytes.count, for: name, capacity: capacity)
+      try checkCapacity(offset + bytes.count, for: name, capacity: capacity)
       files[open(name)]?.write(bytes, at: offset)
-    case .sync(let name): files[try number(of: name)]?.sync()
+    case .sync(let name): files[try fileID(of: name)]?.sync()
     case .rename(let name, let newName):
-      _ = try number(of: name)
+      _ = try fileID(of: name)
       change(.rename(name, newName))
     case .remove(let name): change(.remove(name))
     case .syncDirectory:
       durable = current
       unsynced = []
-      collect()
+      removeUnlinkedFiles()
     case .pause: break
     case .verify(let name, let offset, let byteCount, let checksum):
       let content = try file(name).durable.dropFirst(offset).prefix(byteCount)
       guard CRC32C(of: [UInt8](content).span).value == checksum else {
-        throw DiskError(operation: "verify", file: name, reason: .mismatch, code: 0)
+        throw DiskError(operation: "verify", file: name, reason: .checksumMismatch, code: 0)
       }
     }
   }
 
-  mutating func crash(keeping keeps: () -> Bool) {
+  mutating func crash(keeping shouldKeep: () -> Bool) {
     current = durable
-    for change in unsynced where keeps() { Self.apply(change, to: &current) }
+    for change in unsynced where shouldKeep() { Self.apply(change, to: &current) }
     durable = current
     unsynced = []
-    for number in files.keys.sorted() { files[number]?.crash(keeping: keeps) }
-    collect()
+    for id in files.keys.sorted() { files[id]?.crash(keeping: shouldKeep) }
+    removeUnlinkedFiles()
   }
 
-  mutating func damage(
+  mutating func corrupt(
     _ name: String,
     _ range: Range<Int>,
     _ body: (UInt8) -> UInt8
   ) throws(DiskError) {
-    files[try number(of: name)]?.damage(range, body)
+    files[try fileID(of: name)]?.corrupt(range, body)
   }
 
-  // MARK: Names
+  // MARK: Directory entries
 
-  func number(of name: String) throws(DiskError) -> Int {
-    guard let number = current[name] else {
-      throw DiskError(operation: "open", file: name, reason: .missing, code: 0)
+  func fileID(of name: String) throws(DiskError) -> Int {
+    guard let id = current[name] else {
+      throw DiskError(operation: "open", file: name, reason: .notFound, code: 0)
     }
-    return number
+    return id
   }
 
   private mutating func open(_ name: String) -> Int {
-    if let number = current[name] { return number }
-    let number = nextFile
-    nextFile += 1
-    files[number] = SimulatedFile()
-    change(.link(name, number))
-    return number
+    if let id = current[name] { return id }
+    let id = nextFileID
+    nextFileID += 1
+    files[id] = SimulatedFile()
+    change(.link(name, id))
+    return id
   }
 
   private mutating func change(_ change: NameChange) {
@@ -128,23 +128,23 @@ struct SimulatedDirectory: Equatable {
 
   private static func apply(_ change: NameChange, to names: inout [String: Int]) {
     switch change {
-    case .link(let name, let number): names[name] = number
+    case .link(let name, let id): names[name] = id
     case .rename(let name, let newName):
-      if let number = names.removeValue(forKey: name) { names[newName] = number }
+      if let id = names.removeValue(forKey: name) { names[newName] = id }
     case .remove(let name): names[name] = nil
     }
   }
 
-  /// Files without a name, now or after a crash, are gone.
-  private mutating func collect() {
-    let named = Set(current.values).union(durable.values)
-    if files.count > named.count { files = files.filter { named.contains($0.key) } }
+  /// Removes files that have neither a current nor a durable directory entry.
+  private mutating func removeUnlinkedFiles() {
+    let linkedIDs = Set(current.values).union(durable.values)
+    if files.count > linkedIDs.count { files = files.filter { linkedIDs.contains($0.key) } }
   }
 
-  private func reserve(_ byteCount: Int, for name: String, capacity: Int?) throws(DiskError) {
+  private func checkCapacity(_ byteCount: Int, for name: String, capacity: Int?) throws(DiskError) {
     guard let capacity else { return }
-    let own = current[name].flatMap { files[$0]?.current.count } ?? 0
-    guard self.byteCount - own + max(own, byteCount) <= capacity else {
+    let currentSize = current[name].flatMap { files[$0]?.current.count } ?? 0
+    guard self.byteCount - currentSize + max(currentSize, byteCount) <= capacity else {
       throw DiskError(operation: "write", file: name, reason: .noSpace, code: 0)
     }
   }

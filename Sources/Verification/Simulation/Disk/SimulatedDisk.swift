@@ -1,14 +1,17 @@
 package import RoostBase
 package import RoostJournal
 
-/// A disk in memory that knows what was synced, and that can do what disks do to those who trust them.
+/// An in-memory disk that tracks unsynced data and supports fault injection.
 ///
-/// What is submitted waits until its virtual time has come (``advance(to:)``) or until it is asked for
-/// (``step(_:)``). A crash loses the unsynced changes in any choice, sector by sector and name by
-/// name; writes that are under way land in part. After a kill they land at once, later or never.
-/// Beyond that it fails calls, runs full, is slow, stalls, flips bits and loses sectors as it is told.
+/// Submitted work runs when virtual time reaches its deadline (``advance(to:)``) or on demand
+/// (``step(_:)``). A crash independently keeps or loses each unsynced sector and directory entry,
+/// so in-flight writes can be torn. After a process is killed, its in-flight writes complete
+/// immediately, later, or never.
+///
+/// The disk can also simulate I/O errors, running out of space, high latency, stalls, bit flips,
+/// and lost sectors.
 package final class SimulatedDisk: Disk {
-  /// How long operations take, in nanoseconds.
+  /// Operation latencies, in nanoseconds.
   package struct Latency: Equatable, Sendable {
     package var write: ClosedRange<UInt64>
     package var background: ClosedRange<UInt64>
@@ -22,12 +25,12 @@ package final class SimulatedDisk: Disk {
     }
   }
 
-  /// What was submitted and is not complete.
+  /// Submitted work that hasn't completed.
   private struct Job {
-    let number: UInt64
+    let id: UInt64
     var work: Work
-    /// When the first of the steps is done.
-    var due: Instant
+    /// The time at which the job's next step completes.
+    var deadline: Instant
   }
 
   private enum Work {
@@ -35,17 +38,17 @@ package final class SimulatedDisk: Disk {
     case write(String, offset: Int, bytes: [UInt8])
   }
 
-  /// A write of a process that was killed, which the kernel still has.
+  /// A write that is still pending in the kernel after its process was killed.
   private struct LateWrite {
-    /// The file's number: it may have another name when the write lands.
-    let file: Int
+    /// The file's ID, used because the file may be renamed before the write completes.
+    let fileID: Int
     let offset: Int
     let bytes: [UInt8]
-    let due: Instant
+    let deadline: Instant
   }
 
-  /// How long after a kill the last writes land, in nanoseconds.
-  private static let lateness: ClosedRange<UInt64> = 0...2_000_000_000
+  /// The delay before a killed process's pending writes complete, in nanoseconds.
+  private static let lateWriteDelay: ClosedRange<UInt64> = 0...2_000_000_000
 
   private var contents = SimulatedDirectory()
   private var jobs: [Job] = []
@@ -54,26 +57,28 @@ package final class SimulatedDisk: Disk {
   private var random: SplitMix64
   private var now = Instant(nanoseconds: 0)
   package var latency: Latency
-  /// While time passes, nothing completes before this moment.
+  /// The time before which ``advance(to:)`` completes no work.
   private var stalledUntil = Instant(nanoseconds: 0)
 
-  /// The most bytes that all files may have together.
+  /// The maximum total size of all files in bytes, or `nil` if unlimited.
   package var capacity: Int?
-  /// The next write or sync of the log fails like this.
+  /// The error to inject into the next log write or sync.
   package var nextWriteFailure: DiskError.Reason?
-  /// An operation beside the log fails like this: the next one, or a later one.
+  /// The error to inject into a background operation, after `operationsBeforeFailure` successes.
   package var nextOperationFailure: DiskError.Reason?
-  /// How many operations still succeed before the one that fails.
+  /// The number of operations that succeed before `nextOperationFailure` is injected.
   package var operationsBeforeFailure = 0
-  /// How many of the next syncs of new snapshots do nothing and say that they are done.
-  package var lyingSyncs = 0
-  /// How many of the next reads of the log, while the node runs, find damage or nothing; or of the next files that it keeps open find
-  /// damage in some places.
-  package var badReads = 0
-  private var isWorking = false
-  /// The longest of the writes that went past the page cache, which are those of the log.
-  package private(set) var longestWrite = 0
-  /// What was done so far, for tests that count crash points.
+  /// The number of upcoming snapshot fsyncs that report success without persisting anything.
+  package var syncsToDrop = 0
+  /// The number of read faults left to inject into background work.
+  ///
+  /// Each fault either corrupts or fails one log read, or makes a newly opened file return corrupt
+  /// data at some offsets.
+  package var readFaultCount = 0
+  private var isRunningJob = false
+  /// The size of the largest direct I/O write, which only the log uses.
+  package private(set) var maxWriteSize = 0
+  /// The number of operations performed, for tests that enumerate crash points.
   package private(set) var stepCount = 0
 
   package init(random: SplitMix64 = SplitMix64(seed: 1), latency: Latency = Latency()) {
@@ -81,10 +86,10 @@ package final class SimulatedDisk: Disk {
     self.latency = latency
   }
 
-  /// Bytes in all files.
+  /// The total size of all files.
   package var usedByteCount: Int { contents.byteCount }
 
-  /// A disk with the same content and nothing under way: to try something on.
+  /// Returns an independent copy of the disk's contents and in-flight work.
   package func copy() -> SimulatedDisk {
     let copy = SimulatedDisk(random: random, latency: latency)
     copy.contents = contents
@@ -103,9 +108,9 @@ package final class SimulatedDisk: Disk {
     try contents.file(name).current.count
   }
 
-  /// Every file has the same inode, as if each had taken the place of one that is gone.
+  /// Returns a file's identity, using the same inode for every file to simulate inode reuse.
   package func identity(of name: String) throws(DiskError) -> FileIdentity {
-    FileIdentity(inode: 12, birth: UInt64(try contents.number(of: name)))
+    FileIdentity(inode: 12, birthTime: UInt64(try contents.fileID(of: name)))
   }
 
   package func read(
@@ -116,10 +121,10 @@ package final class SimulatedDisk: Disk {
     let content = try contents.file(name).current
     guard offset < content.count else { return [] }
     var bytes = [UInt8](content[offset..<min(content.count, offset + byteCount)])
-    guard isWorking, badReads > 0, name.hasSuffix(".log") else { return bytes }
-    badReads -= 1
+    guard isRunningJob, readFaultCount > 0, name.hasSuffix(".log") else { return bytes }
+    readFaultCount -= 1
     guard random.chance(2, in: 3) else {
-      throw DiskError(operation: "read", file: name, reason: .missing, code: 0)
+      throw DiskError(operation: "read", file: name, reason: .notFound, code: 0)
     }
     bytes[Int(random.below(UInt64(bytes.count)))] ^= 1 << UInt8(random.below(8))
     return bytes
@@ -127,13 +132,14 @@ package final class SimulatedDisk: Disk {
 
   package func open(_ name: String) throws(DiskError) -> any OpenFile {
     let content = try contents.file(name).current
-    guard isWorking, badReads > 0 else { return SimulatedOpenFile(content) }
-    badReads -= 1
+    guard isRunningJob, readFaultCount > 0 else { return SimulatedOpenFile(content) }
+    readFaultCount -= 1
     return SimulatedOpenFile(content, isFailing: true)
   }
 
-  /// Time stands still for who waits: all of them land now.
-  package func waitForEarlierWrites(to names: [String]) throws(DiskError) { landLateWrites() }
+  /// Completes all late writes immediately, since virtual time can't advance during a blocking
+  /// call.
+  package func waitForEarlierWrites(to names: [String]) throws(DiskError) { completeLateWrites() }
 
   package func perform(_ operation: DiskOperation) throws(DiskError) {
     stepCount += 1
@@ -146,14 +152,14 @@ package final class SimulatedDisk: Disk {
     try contents.perform(operation, capacity: capacity)
   }
 
-  package func submit(_ work: any DiskWork, number: UInt64) {
-    start(number, .operations(work), latency.background)
+  package func submit(_ work: any DiskWork, id: UInt64) {
+    start(id, .operations(work), latency.background)
   }
 
-  package func write(_ buffer: DiskBuffer, to name: String, at offset: Int, number: UInt64) {
+  package func write(_ buffer: DiskBuffer, to name: String, at offset: Int, id: UInt64) {
     let bytes = buffer.withSpan { $0.copied() }
-    longestWrite = max(longestWrite, bytes.count)
-    start(number, .write(name, offset: offset, bytes: bytes), latency.write)
+    maxWriteSize = max(maxWriteSize, bytes.count)
+    start(id, .write(name, offset: offset, bytes: bytes), latency.write)
   }
 
   package func takeCompletions() -> [DiskCompletion] {
@@ -161,113 +167,113 @@ package final class SimulatedDisk: Disk {
     return completions
   }
 
-  private func start(_ number: UInt64, _ work: Work, _ latency: ClosedRange<UInt64>) {
-    let due = now.advanced(byNanoseconds: random.draw(from: latency))
-    jobs.append(Job(number: number, work: work, due: due))
+  private func start(_ jobID: UInt64, _ work: Work, _ latency: ClosedRange<UInt64>) {
+    let deadline = now.advanced(byNanoseconds: random.draw(from: latency))
+    jobs.append(Job(id: jobID, work: work, deadline: deadline))
   }
 }
 
 // MARK: Time
 
 extension SimulatedDisk {
-  /// When the next completion, or a step on the way to one, is due.
+  /// The time of the next job step, or `distantFuture` if the disk is idle.
   package var nextDeadline: Instant {
-    guard let next = jobs.map(\.due).min() else { return .distantFuture }
+    guard let next = jobs.map(\.deadline).min() else { return .distantFuture }
     return max(next, stalledUntil)
   }
 
-  /// Whether the disk stalls: who starts now would wait until it goes on.
+  /// Whether I/O is currently stalled.
   package var isStalled: Bool { now < stalledUntil }
 
-  /// Lets nothing complete until a moment, or until ``release()``, however much time passes.
+  /// Stalls all I/O until `end` or until ``resume()`` is called.
   package func stall(until end: Instant = .distantFuture) { stalledUntil = end }
 
-  /// Ends a stall: what was due meanwhile completes with the next ``advance(to:)``.
-  package func release() { stalledUntil = now }
+  /// Ends a stall, so that overdue work completes on the next call to ``advance(to:)``.
+  package func resume() { stalledUntil = now }
 
-  /// What is under way, in the order in which it was submitted.
-  package var pending: [UInt64] { jobs.map(\.number) }
+  /// The IDs of in-flight jobs, in submission order.
+  package var pendingJobIDs: [UInt64] { jobs.map(\.id) }
 
-  /// Performs everything that is due by then, in the order of its time.
+  /// Advances the clock and performs all work that is due, in deadline order.
   package func advance(to time: Instant) {
     now = max(now, time)
     guard !isStalled else { return }
-    while let place = nextJob {
-      landLateWrites(dueBy: jobs[place].due)
-      step(at: place)
+    while let jobIndex = nextJobIndex {
+      completeLateWrites(dueBy: jobs[jobIndex].deadline)
+      step(at: jobIndex)
     }
-    landLateWrites(dueBy: now)
+    completeLateWrites(dueBy: now)
   }
 
-  /// Lets writes land that processes left behind when they were killed.
-  package func landLateWrites(dueBy time: Instant = .distantFuture) {
+  /// Completes the writes left by killed processes that are due by `time`.
+  package func completeLateWrites(dueBy time: Instant = .distantFuture) {
     guard !lateWrites.isEmpty else { return }
-    for write in lateWrites where write.due <= time {
-      contents.land(write.bytes, in: write.file, at: write.offset)
+    for write in lateWrites where write.deadline <= time {
+      contents.completeLateWrite(write.bytes, in: write.fileID, at: write.offset)
     }
-    lateWrites.removeAll { $0.due <= time }
+    lateWrites.removeAll { $0.deadline <= time }
   }
 
-  /// The place of the job that is due first, if any is.
-  private var nextJob: Int? {
-    var place: Int?
-    var due = now
-    for index in jobs.indices where jobs[index].due <= due {
-      if place != nil, jobs[index].due == due { continue }
-      place = index
-      due = jobs[index].due
+  /// The index of the earliest job that is due, or `nil` if none is.
+  private var nextJobIndex: Int? {
+    var jobIndex: Int?
+    var deadline = now
+    for index in jobs.indices where jobs[index].deadline <= deadline {
+      if jobIndex != nil, jobs[index].deadline == deadline { continue }
+      jobIndex = index
+      deadline = jobs[index].deadline
     }
-    return place
+    return jobIndex
   }
 
-  /// Performs the next step of what was submitted under a number.
-  package func step(_ number: UInt64) {
-    guard let index = jobs.firstIndex(where: { $0.number == number }) else { return }
+  /// Performs the next step of the given job.
+  package func step(_ jobID: UInt64) {
+    guard let index = jobs.firstIndex(where: { $0.id == jobID }) else { return }
     step(at: index)
   }
 
   private func step(at index: Int) {
-    let number = jobs[index].number
+    let jobID = jobs[index].id
     do throws(DiskError) {
       guard try performNextOperation(&jobs[index].work) else {
         let delay = random.draw(from: latency.background)
-        jobs[index].due = jobs[index].due.advanced(byNanoseconds: delay)
+        jobs[index].deadline = jobs[index].deadline.advanced(byNanoseconds: delay)
         return
       }
       var work: (any DiskWork)?
-      if case .operations(var rest) = jobs[index].work {
-        rest.releaseResources()
-        work = rest
+      if case .operations(var remainingWork) = jobs[index].work {
+        remainingWork.releaseResources()
+        work = remainingWork
       }
-      completions.append(DiskCompletion(number: number, work: work, error: nil))
+      completions.append(DiskCompletion(id: jobID, work: work, error: nil))
     } catch {
-      completions.append(DiskCompletion(number: number, error: error))
+      completions.append(DiskCompletion(id: jobID, error: error))
     }
     jobs.remove(at: index)
   }
 
-  /// Performs everything that is under way.
+  /// Runs all in-flight jobs to completion.
   package func finish() {
-    while let job = jobs.first { step(job.number) }
+    while let job = jobs.first { step(job.id) }
   }
 
-  /// Performs the next operation; answers whether it was the last.
+  /// Performs the next operation and returns whether the work is complete.
   private func performNextOperation(_ work: inout Work) throws(DiskError) -> Bool {
     switch work {
-    case .operations(var rest):
-      // Not two owners of what it holds: that would be copied.
+    case .operations(var remainingWork):
+      // Drop the second reference to avoid a copy-on-write.
       work = .operations(OperationList([]))
-      isWorking = true
+      isRunningJob = true
       defer {
-        work = .operations(rest)
-        isWorking = false
+        work = .operations(remainingWork)
+        isRunningJob = false
       }
-      guard let operation = rest.next(reading: self) else { return true }
+      guard let operation = remainingWork.next(reading: self) else { return true }
       if operation == .pause { return false }
-      if case .sync(let name) = operation, lyingSyncs > 0,
+      if case .sync(let name) = operation, syncsToDrop > 0,
         name.hasSuffix(".snapshot.new") || name.hasSuffix(".partial")
       {
-        lyingSyncs -= 1
+        syncsToDrop -= 1
       } else {
         try perform(operation)
       }
@@ -287,44 +293,48 @@ extension SimulatedDisk {
 // MARK: Faults
 
 extension SimulatedDisk {
-  /// Loses power: what is under way ends, and each unsynced change is kept or lost as `keeps` says.
-  package func crash(keeping keeps: () -> Bool) {
-    for write in lateWrites { contents.write(write.bytes, in: write.file, at: write.offset) }
+  /// Simulates a power failure, calling `shouldKeep` to decide whether each unsynced change
+  /// survives.
+  package func crash(keeping shouldKeep: () -> Bool) {
+    for write in lateWrites { contents.write(write.bytes, in: write.fileID, at: write.offset) }
     lateWrites = []
     for job in jobs {
       guard case .write(let name, let offset, let bytes) = job.work else { continue }
       try? contents.write(bytes, to: name, at: offset)
     }
     endProcess()
-    contents.crash(keeping: keeps)
+    contents.crash(keeping: shouldKeep)
   }
 
-  /// What belonged to the process is gone, with the faults that were to meet it.
+  /// Discards the process's jobs, completions, and pending faults.
   private func endProcess() {
     jobs = []
     completions = []
     nextWriteFailure = nil
     nextOperationFailure = nil
     operationsBeforeFailure = 0
-    lyingSyncs = 0
-    badReads = 0
+    syncsToDrop = 0
+    readFaultCount = 0
   }
 
-  /// Loses power; the disk's own dice say what is kept.
+  /// Simulates a power failure that keeps a random subset of unsynced changes.
   package func crash() {
     let numerator = random.below(5)
     crash { random.chance(numerator, in: 4) }
   }
 
-  /// The process ends and the machine goes on.
+  /// Simulates killing the process while the host keeps running.
   ///
-  /// Each write of the log that is under way lands now, with its sync or without; or later, when another process may
-  /// have the files; or never. The work beside the log ends after one operation more, or none.
+  /// Each in-flight log write is dropped, completes immediately (synced or not), or completes
+  /// later, when another process may have opened the files. At most one more background operation
+  /// runs.
   package func kill() {
-    let working = jobs.indices.filter {
+    let backgroundJobs = jobs.indices.filter {
       if case .operations = jobs[$0].work { true } else { false }
     }
-    if let next = working.min(by: { jobs[$0].due < jobs[$1].due }), random.chance(1, in: 2) {
+    if let next = backgroundJobs.min(by: { jobs[$0].deadline < jobs[$1].deadline }),
+      random.chance(1, in: 2)
+    {
       step(at: next)
     }
     for job in jobs {
@@ -334,16 +344,18 @@ extension SimulatedDisk {
       case 1: try? contents.write(bytes, to: name, at: offset)
       case 2: try? contents.writeThrough(bytes, to: name, at: offset)
       default:
-        guard let file = try? contents.number(of: name) else { continue }
-        let due = now.advanced(byNanoseconds: random.draw(from: Self.lateness))
-        lateWrites.append(LateWrite(file: file, offset: offset, bytes: bytes, due: due))
+        guard let fileID = try? contents.fileID(of: name) else { continue }
+        let deadline = now.advanced(byNanoseconds: random.draw(from: Self.lateWriteDelay))
+        lateWrites.append(
+          LateWrite(fileID: fileID, offset: offset, bytes: bytes, deadline: deadline)
+        )
       }
     }
     endProcess()
   }
 
-  /// How many choices a crash would make now.
-  package var crashChoices: Int {
+  /// The number of unsynced changes that a crash could independently keep or lose.
+  package var unsyncedChangeCount: Int {
     var count = 0
     copy().crash {
       count += 1
@@ -352,35 +364,35 @@ extension SimulatedDisk {
     return count
   }
 
-  /// Turns one bit of a file over.
+  /// Flips one bit of a file.
   package func flipBit(_ bit: Int, of name: String) throws(DiskError) {
-    try contents.damage(name, bit / 8..<bit / 8 + 1) { $0 ^ 1 << (bit % 8) }
+    try contents.corrupt(name, bit / 8..<bit / 8 + 1) { $0 ^ 1 << (bit % 8) }
   }
 
-  /// Puts other bytes in a place, as damage to the medium does.
-  package func damage(
+  /// Simulates media corruption by transforming each byte in `range`.
+  package func corrupt(
     _ name: String,
     _ range: Range<Int>,
     _ body: (UInt8) -> UInt8
   ) throws(DiskError) {
-    try contents.damage(name, range, body)
+    try contents.corrupt(name, range, body)
   }
 
-  /// The names and bytes of all files, as an operator copies them.
+  /// A copy of the names and contents of all files.
   package struct Backup: Sendable {
     fileprivate let files: [(name: String, bytes: [UInt8])]
   }
 
-  /// Copies all files, as an operator does while no node runs here.
+  /// Copies all files, like an offline backup.
   package func backUp() throws(DiskError) -> Backup {
     var files: [(String, [UInt8])] = []
     for name in contents.names { files.append((name, try contents.file(name).current)) }
     return Backup(files: files)
   }
 
-  /// Puts copies in the place of all files, as an operator does while no node runs here.
+  /// Replaces all files with copies from `backup`, like an offline restore.
   ///
-  /// They have the old names and bytes; that they are other files can be seen by ``identity(of:)`` alone.
+  /// Only ``identity(of:)`` can distinguish the copies from the files that were backed up.
   package func restore(_ backup: Backup) throws(DiskError) {
     for name in contents.names { try tamper(.remove(name)) }
     for file in backup.files {
@@ -389,20 +401,20 @@ extension SimulatedDisk {
     }
   }
 
-  /// Files that were moved to another place, and stay the files that they are.
+  /// Files that were moved out of the directory and retain their identities.
   package struct MovedFiles: Sendable { fileprivate let contents: SimulatedDirectory }
 
-  /// Moves all files aside and puts copies in their place.
-  package func moveAside(putting backup: Backup) throws(DiskError) -> MovedFiles {
+  /// Moves all files aside and restores `backup` in their place.
+  package func moveAside(restoring backup: Backup) throws(DiskError) -> MovedFiles {
     let files = MovedFiles(contents: contents)
     try restore(backup)
     return files
   }
 
-  /// Puts files that were moved aside in the place of those that are there.
+  /// Replaces the current files with those previously moved aside.
   package func moveBack(_ files: MovedFiles) { contents = files.contents }
 
-  /// Changes the directory behind the journal's back: what an operator may do to it.
+  /// Modifies the directory without going through the journal, as an operator might.
   package func tamper(_ operation: DiskOperation) throws(DiskError) {
     try contents.perform(operation, capacity: nil)
     try contents.perform(.syncDirectory, capacity: nil)

@@ -1,10 +1,10 @@
 import RoostJournal
 
-/// The content of a file on a simulated disk: what was synced, and what was written since.
+/// A file on a simulated disk, consisting of durable contents and unsynced changes.
 struct SimulatedFile: Equatable {
   static let sectorByteCount = 512
 
-  /// A change that a crash keeps or loses as a whole.
+  /// A change that a crash keeps or loses atomically.
   enum Change: Equatable {
     case resize(Int)
     case sector(offset: Int, bytes: [UInt8])
@@ -14,7 +14,7 @@ struct SimulatedFile: Equatable {
   private(set) var durable: [UInt8] = []
   private(set) var unsynced: [Change] = []
 
-  /// Writes bytes, one change a sector.
+  /// Writes bytes, recording one unsynced change per sector.
   mutating func write(_ bytes: [UInt8], at offset: Int) {
     if offset + bytes.count > current.count { resize(to: offset + bytes.count) }
     for change in Self.sectors(of: bytes, at: offset) {
@@ -23,7 +23,7 @@ struct SimulatedFile: Equatable {
     }
   }
 
-  /// Writes bytes and syncs: nothing is left for a crash to choose from.
+  /// Writes bytes and syncs the file.
   mutating func writeThrough(_ bytes: [UInt8], at offset: Int) {
     sync()
     let end = offset + bytes.count
@@ -40,12 +40,12 @@ struct SimulatedFile: Equatable {
     unsynced.append(change)
   }
 
-  /// Writes zeros over a file of this length.
+  /// Resizes the file and fills it with zeros.
   mutating func fill(byteCount: Int) {
-    // What is new is empty already.
-    let used = min(current.count, byteCount)
+    // Bytes added by resizing are already zero.
+    let existingSize = min(current.count, byteCount)
     resize(to: byteCount)
-    for offset in stride(from: 0, to: used, by: Self.sectorByteCount) {
+    for offset in stride(from: 0, to: existingSize, by: Self.sectorByteCount) {
       let end = min(byteCount, offset + Self.sectorByteCount)
       guard current[offset..<end].contains(where: { $0 != 0 }) else { continue }
       write([UInt8](repeating: 0, count: end - offset), at: offset)
@@ -57,29 +57,29 @@ struct SimulatedFile: Equatable {
     unsynced = []
   }
 
-  /// What power loss leaves: the durable content, and those of the changes that `keeps` says yes to.
-  mutating func crash(keeping keeps: () -> Bool) {
-    for change in unsynced where keeps() { Self.apply(change, to: &durable) }
+  /// Simulates a power failure, keeping the unsynced changes for which `shouldKeep` returns `true`.
+  mutating func crash(keeping shouldKeep: () -> Bool) {
+    for change in unsynced where shouldKeep() { Self.apply(change, to: &durable) }
     unsynced = []
     current = durable
   }
 
-  /// Damages the medium.
-  mutating func damage(_ range: Range<Int>, _ body: (UInt8) -> UInt8) {
+  /// Corrupts a range of both the cached and the durable contents.
+  mutating func corrupt(_ range: Range<Int>, _ body: (UInt8) -> UInt8) {
     for index in range.clamped(to: 0..<current.count) { current[index] = body(current[index]) }
     for index in range.clamped(to: 0..<durable.count) { durable[index] = body(durable[index]) }
   }
 
-  /// The sectors that a write touches, each with its part of the bytes.
+  /// Splits a write at sector boundaries.
   static func sectors(of bytes: [UInt8], at offset: Int) -> [Change] {
     var changes: [Change] = []
-    var done = 0
-    while done < bytes.count {
-      let position = offset + done
+    var consumed = 0
+    while consumed < bytes.count {
+      let position = offset + consumed
       let end = (position / sectorByteCount + 1) * sectorByteCount
-      let count = min(end - position, bytes.count - done)
-      changes.append(.sector(offset: position, bytes: [UInt8](bytes[done..<done + count])))
-      done += count
+      let count = min(end - position, bytes.count - consumed)
+      changes.append(.sector(offset: position, bytes: [UInt8](bytes[consumed..<consumed + count])))
+      consumed += count
     }
     return changes
   }
@@ -99,9 +99,10 @@ struct SimulatedFile: Equatable {
   }
 }
 
-/// A file that a node keeps open, as it was then: nobody changes it any more.
+/// A read handle for an immutable file, holding its contents as of the time it was opened.
 ///
-/// For some places the medium always has to be waited for. If it fails, it has other bytes for some of them.
+/// Nonblocking reads at some offsets always miss the page cache. If `isFailing` is set, reads at
+/// some offsets return corrupt data.
 final class SimulatedOpenFile: OpenFile {
   private let content: [UInt8]
   private let isFailing: Bool
@@ -113,8 +114,8 @@ final class SimulatedOpenFile: OpenFile {
 
   var byteCount: Int { content.count }
 
-  func read(at offset: Int, byteCount: Int, waits: Bool) -> [UInt8]? {
-    if !waits, offset / 64 % 4 == 0 { return nil }
+  func read(at offset: Int, byteCount: Int, blocking: Bool) -> [UInt8]? {
+    if !blocking, offset / 64 % 4 == 0 { return nil }
     guard offset < content.count else { return [] }
     var bytes = [UInt8](content[offset..<min(content.count, offset + byteCount)])
     if isFailing, offset / 64 % 8 == 4, !bytes.isEmpty { bytes[bytes.count / 2] ^= 4 }

@@ -1,6 +1,6 @@
-/// One thing that goes wrong, at one moment of the run.
+/// A fault scheduled at a specific time in a run.
 package struct Fault: Equatable, Sendable {
-  /// When, in nanoseconds of the world's time.
+  /// The injection time, in nanoseconds of global simulation time.
   package let time: UInt64
   package let action: FaultAction
 
@@ -10,89 +10,89 @@ package struct Fault: Equatable, Sendable {
   }
 }
 
-/// What goes wrong.
+/// A fault that the simulator can inject.
 ///
-/// Nodes are counted from 0; durations are nanoseconds.
+/// Node indexes are zero-based, and durations are in nanoseconds.
 package enum FaultAction: Equatable, Sendable {
-  /// The machine loses power, and what was not synced with it, in any choice.
-  case powerLoss(node: Int, down: UInt64)
-  /// The process ends; what it handed to the system still reaches the disk.
-  case kill(node: Int, down: UInt64)
-  /// Power is lost in the middle of a turn, so many steps of its effects from now.
-  case powerLossInTurn(node: Int, steps: Int, down: UInt64)
-  /// The process stops and goes on as if nothing had been.
-  case pause(node: Int, length: UInt64)
-  /// Some nodes are parted from the others, and from the clients of the other side.
-  case partition(side: [Int], length: UInt64)
-  /// Whoever leads is parted from the others, alone with these nodes and with half of the clients.
-  case leaderCut(with: [Int], length: UInt64)
-  /// Whoever leads stops and goes on as if nothing had been.
-  case leaderPause(length: UInt64)
-  /// Nothing gets from one node to another; the way back is open.
-  case oneWay(from: Int, to: Int, length: UInt64)
-  /// Two nodes do not hear each other, and everybody else does.
-  case partial(node: Int, other: Int, length: UInt64)
-  /// Nothing reaches or leaves a node, and all is well again, over and over.
+  /// Cuts power to a node, losing an arbitrary subset of its unsynced writes.
+  case powerLoss(node: Int, downtime: UInt64)
+  /// Kills a node's process, while writes already submitted to the kernel can still reach the disk.
+  case kill(node: Int, downtime: UInt64)
+  /// Cuts power in the middle of a turn, after the given number of server steps.
+  case powerLossInTurn(node: Int, steps: Int, downtime: UInt64)
+  /// Suspends a node's process and later resumes it.
+  case pause(node: Int, duration: UInt64)
+  /// Partitions some nodes from the rest, placing each client on a random side.
+  case partition(side: [Int], duration: UInt64)
+  /// Partitions the leader, the given nodes, and about half of the clients from the rest.
+  case leaderPartition(with: [Int], duration: UInt64)
+  /// Suspends the leader's process and later resumes it.
+  case leaderPause(duration: UInt64)
+  /// Blocks traffic between two nodes in one direction only.
+  case oneWayPartition(from: Int, to: Int, duration: UInt64)
+  /// Blocks traffic between two nodes, which can both still reach all other hosts.
+  case partialPartition(node: Int, other: Int, duration: UInt64)
+  /// Repeatedly isolates and reconnects a node.
   case flapping(node: Int, times: Int, period: UInt64)
-  /// The network loses, delays and repeats more than it usually does.
-  case badNetwork(NetworkConditions, length: UInt64)
-  /// Every connection of a node breaks.
+  /// Temporarily overrides the network's loss, delay, and duplication settings.
+  case badNetwork(NetworkConditions, duration: UInt64)
+  /// Resets all of a node's connections.
   case resetConnections(node: Int)
-  /// A node's clock goes forward.
+  /// Moves a node's clock forward.
   case clockJump(node: Int, by: UInt64)
-  /// A node's clock runs at another rate from now on, in millionths.
+  /// Sets a node's clock drift, in parts per million.
   case clockDrift(node: Int, drift: Int64)
-  /// Writes and syncs take so many times as long.
-  case slowDisk(node: Int, factor: UInt64, length: UInt64)
-  /// The next write of the log fails.
+  /// Multiplies write and sync latency by `factor`.
+  case slowDisk(node: Int, factor: UInt64, duration: UInt64)
+  /// Fails the next log write.
   case writeFailure(node: Int)
-  /// Something beside the log fails on the disk, so many operations from now.
+  /// Fails a background disk operation after the given number of operations succeed.
   case operationFailure(node: Int, after: Int)
-  /// The disk has room for so many bytes more, and then for none.
-  case fullDisk(node: Int, room: Int, length: UInt64)
-  /// The next sync of a new snapshot says that it is done and does nothing.
-  case lyingSync(node: Int)
-  /// So many of the next reads of the log, for members that lack it, find damage or no file.
+  /// Limits the disk's free space to `freeBytes`.
+  case fullDisk(node: Int, freeBytes: Int, duration: UInt64)
+  /// Makes the next fsync of a new snapshot report success without persisting anything.
+  case droppedSync(node: Int)
+  /// Makes the next `count` log reads for lagging followers return corrupt data or fail.
   case badReads(node: Int, count: Int)
-  /// Power is lost, and what the disk holds is damaged when it comes back; the number says where and how.
-  case bitRot(node: Int, draw: UInt64, down: UInt64)
+  /// Cuts power and corrupts the disk in a way that `seed` determines.
+  case bitRot(node: Int, seed: UInt64, downtime: UInt64)
   /// The node restarts without a snapshot or segment, and again after the file has been put back.
-  case missingFile(node: Int, draw: UInt64, down: UInt64)
-  /// The disk is lost with all that is on it; an empty one takes its place.
-  case diskLoss(node: Int, down: UInt64)
-  /// The node is stopped and its directory copied; some time later it is stopped again, and the copy takes the directory's place.
-  case oldCopy(node: Int, down: UInt64)
-  /// Power is lost, and again in the middle of the next start, so many operations of the disk into it.
-  case powerLossAtStart(node: Int, operations: Int, down: UInt64)
-  /// What gets from one node to another takes so much longer.
-  case slowLink(from: Int, to: Int, delay: UInt64, length: UInt64)
-  /// Bytes that are no message reach one node from another.
-  case garbage(from: Int, to: Int, draw: UInt64)
-  /// Whoever leads is asked to let another lead.
-  case handOver
-  /// The cluster is to have these voters and these learners, and nobody else.
-  case members(voters: [Int], learners: [Int])
-  /// A client's process ends and another takes its place.
-  case clientDeath(client: Int)
-  /// A node's disk does nothing for a while, and then goes on; nil: that of whoever leads.
-  case diskStall(node: Int?, length: UInt64)
-  /// Others keep a node's processor busy: up to so long passes until it looks at what has come.
-  case busyProcessor(node: Int, delay: UInt64, length: UInt64)
+  case missingFile(node: Int, seed: UInt64, downtime: UInt64)
+  /// Replaces a node's disk with an empty one.
+  case diskLoss(node: Int, downtime: UInt64)
+  /// Stops a node to back up its data directory, and later stops it again to restore the backup.
+  case staleBackup(node: Int, downtime: UInt64)
+  /// Cuts power, then cuts it again after the given number of disk operations during startup.
+  case powerLossAtStart(node: Int, operations: Int, downtime: UInt64)
+  /// Adds latency to the link from one node to another.
+  case slowLink(from: Int, to: Int, delay: UInt64, duration: UInt64)
+  /// Injects random bytes into the connection from one node to another.
+  case garbage(from: Int, to: Int, seed: UInt64)
+  /// Asks the leader to transfer leadership.
+  case leadershipTransfer
+  /// Changes the target membership to exactly these voters and learners.
+  case membershipChange(voters: [Int], learners: [Int])
+  /// Kills and restarts a client process.
+  case clientCrash(client: Int)
+  /// Stalls all disk I/O on a node, or on the leader if `node` is `nil`.
+  case diskStall(node: Int?, duration: UInt64)
+  /// Simulates CPU contention by delaying a node's wakeups by up to `delay`.
+  case cpuContention(node: Int, delay: UInt64, duration: UInt64)
 }
 
 extension FaultAction {
-  /// The name under which faults of a kind are counted.
+  /// The name used for this kind of fault in reports.
   package var kind: String {
     switch self {
     case .powerLoss: "power loss"
     case .kill: "kill"
-    case .powerLossInTurn: "power loss in a turn"
+    case .powerLossInTurn: "power loss mid-turn"
     case .pause: "pause"
     case .partition: "partition"
-    case .leaderCut: "leader cut off"
+    case .leaderPartition: "leader partition"
     case .leaderPause: "leader paused"
-    case .oneWay: "one-way partition"
-    case .partial: "partial partition"
+    case .oneWayPartition: "one-way partition"
+    case .partialPartition: "partial partition"
     case .flapping: "flapping"
     case .badNetwork: "bad network"
     case .resetConnections: "connection reset"
@@ -102,20 +102,20 @@ extension FaultAction {
     case .writeFailure: "write failure"
     case .operationFailure: "disk operation failure"
     case .fullDisk: "full disk"
-    case .lyingSync: "lying sync"
+    case .droppedSync: "dropped fsync"
     case .badReads: "bad reads"
     case .bitRot: "bit rot"
     case .missingFile: "missing file"
     case .diskLoss: "disk loss"
-    case .oldCopy: "old copy of a directory"
-    case .powerLossAtStart: "power loss at a start"
+    case .staleBackup: "stale backup"
+    case .powerLossAtStart: "power loss during startup"
     case .slowLink: "slow link"
     case .garbage: "garbage"
-    case .handOver: "hand-over"
-    case .members: "membership change"
-    case .clientDeath: "client death"
+    case .leadershipTransfer: "leadership transfer"
+    case .membershipChange: "membership change"
+    case .clientCrash: "client crash"
     case .diskStall: "disk stall"
-    case .busyProcessor: "busy processor"
+    case .cpuContention: "CPU contention"
     }
   }
 }
@@ -123,91 +123,96 @@ extension FaultAction {
 extension FaultAction: CustomStringConvertible {
   package var description: String {
     switch self {
-    case .powerLoss(let node, let down): "node \(node + 1) loses power for \(milliseconds(down))"
-    case .kill(let node, let down): "node \(node + 1) is killed for \(milliseconds(down))"
-    case .powerLossInTurn(let node, let steps, let down):
-      "node \(node + 1) will lose power \(steps) steps from now, for \(milliseconds(down))"
-    case .pause(let node, let length): "node \(node + 1) stops for \(milliseconds(length))"
-    case .partition(let side, let length):
-      "nodes \(side.map { $0 + 1 }) are parted from the others for \(milliseconds(length))"
-    case .oneWay(let from, let to, let length):
-      "nothing gets from node \(from + 1) to node \(to + 1) for \(milliseconds(length))"
-    case .partial(let node, let other, let length):
-      "nodes \(node + 1) and \(other + 1) do not hear each other for \(milliseconds(length))"
+    case .powerLoss(let node, let downtime):
+      "node \(node + 1) loses power for \(milliseconds(downtime))"
+    case .kill(let node, let downtime):
+      "node \(node + 1) is killed and restarts after \(milliseconds(downtime))"
+    case .powerLossInTurn(let node, let steps, let downtime):
+      "node \(node + 1) will lose power \(steps) steps from now, for \(milliseconds(downtime))"
+    case .pause(let node, let duration): "node \(node + 1) is paused for \(milliseconds(duration))"
+    case .partition(let side, let duration):
+      "nodes \(side.map { $0 + 1 }) are partitioned from the rest for \(milliseconds(duration))"
+    case .oneWayPartition(let from, let to, let duration):
+      "traffic from node \(from + 1) to node \(to + 1) is blocked for \(milliseconds(duration))"
+    case .partialPartition(let node, let other, let duration):
+      "nodes \(node + 1) and \(other + 1) can't reach each other for \(milliseconds(duration))"
     case .flapping(let node, let times, let period):
-      "node \(node + 1) is cut off \(times) times for \(milliseconds(period))"
-    case .badNetwork(let conditions, let length):
-      "the network is bad for \(milliseconds(length)): \(conditions)"
-    case .resetConnections(let node): "all connections of node \(node + 1) break"
-    case .clockJump(let node, let by): "the clock of node \(node + 1) jumps \(milliseconds(by))"
-    case .clockDrift(let node, let drift): "the clock of node \(node + 1) drifts by \(drift) ppm"
-    case .slowDisk(let node, let factor, let length):
-      "the disk of node \(node + 1) is \(factor) times as slow for \(milliseconds(length))"
-    case .writeFailure(let node): "the next write of node \(node + 1) fails"
-    case .clientDeath(let client): "client \(client + 1) dies and another takes its place"
-    default: restOfDescription
+      "node \(node + 1) is isolated \(times) times for \(milliseconds(period)) each"
+    case .badNetwork(let conditions, let duration):
+      "network is degraded for \(milliseconds(duration)): \(conditions)"
+    case .resetConnections(let node): "all connections on node \(node + 1) are reset"
+    case .clockJump(let node, let offset):
+      "clock on node \(node + 1) jumps by \(milliseconds(offset))"
+    case .clockDrift(let node, let drift): "clock on node \(node + 1) drifts by \(drift) ppm"
+    case .slowDisk(let node, let factor, let duration):
+      "disk on node \(node + 1) is \(factor) times slower for \(milliseconds(duration))"
+    case .writeFailure(let node): "next log write on node \(node + 1) fails"
+    case .clientCrash(let client): "client \(client + 1) crashes and restarts"
+    default: remainingCaseDescription
     }
   }
 }
 
 extension FaultAction {
-  fileprivate var restOfDescription: String {
+  fileprivate var remainingCaseDescription: String {
     switch self {
-    case .operationFailure(let node, let after):
-      "on the disk of node \(node + 1) an operation fails, \(after) from now"
-    case .fullDisk(let node, let room, let length):
-      "the disk of node \(node + 1) has \(room) bytes left for \(milliseconds(length))"
-    case .lyingSync(let node): "the next sync of a snapshot on node \(node + 1) does nothing"
+    case .operationFailure(let node, let operationCount):
+      "disk I/O on node \(node + 1) fails after \(operationCount) more operations"
+    case .fullDisk(let node, let freeBytes, let duration):
+      "disk on node \(node + 1) has \(freeBytes) bytes left for \(milliseconds(duration))"
+    case .droppedSync(let node): "next snapshot fsync on node \(node + 1) is silently dropped"
     case .badReads(let node, let count):
-      "node \(node + 1) can't read its log the next \(count) times that another lacks it"
-    case .bitRot(let node, _, let down):
-      "node \(node + 1) loses power for \(milliseconds(down)), and its disk rots"
-    case .missingFile(let node, _, let down):
-      "node \(node + 1) loses power for \(milliseconds(down)), and starts once without a file"
-    case .diskLoss(let node, let down):
-      "node \(node + 1) loses its disk, and has an empty one after \(milliseconds(down))"
-    case .oldCopy(let node, _):
-      "the operator of node \(node + 1) copies its directory, or puts the copy back"
-    case .powerLossAtStart(let node, let operations, let down):
-      "node \(node + 1) loses power for \(milliseconds(down)), and again \(operations) operations into its start"
-    case .slowLink(let from, let to, let delay, let length):
-      "from node \(from + 1) to node \(to + 1) everything takes \(milliseconds(delay)) longer"
-        + " for \(milliseconds(length))"
+      "next \(count) log reads on node \(node + 1) fail or return corrupt data"
+    case .bitRot(let node, _, let downtime):
+      "node \(node + 1) loses power for \(milliseconds(downtime)), and its disk is corrupted"
+    case .missingFile(let node, _, let downtime):
+      "node \(node + 1) loses power for \(milliseconds(downtime)) and restarts with a file missing"
+    case .diskLoss(let node, let downtime):
+      "node \(node + 1) loses its disk and restarts with an empty one after \(milliseconds(downtime))"
+    case .staleBackup(let node, _):
+      "data directory on node \(node + 1) is backed up, or restored from a stale backup"
+    case .powerLossAtStart(let node, let operations, let downtime):
+      "node \(node + 1) loses power for \(milliseconds(downtime)), and again after"
+        + " \(operations) disk operations during startup"
+    case .slowLink(let from, let to, let delay, let duration):
+      "latency from node \(from + 1) to node \(to + 1) increases by \(milliseconds(delay))"
+        + " for \(milliseconds(duration))"
     case .garbage(let from, let to, _):
-      "garbage reaches node \(to + 1) from node \(from + 1)"
-    case .leaderCut(let companions, let length):
-      "whoever leads is parted from all but \(companions.map { $0 + 1 }) for \(milliseconds(length))"
-    case .leaderPause(let length): "whoever leads stops for \(milliseconds(length))"
-    case .handOver: "the leader is asked to hand over"
-    case .diskStall(let node, let length):
-      "the disk of \(node.map { "node \($0 + 1)" } ?? "whoever leads") stands still for \(milliseconds(length))"
-    case .busyProcessor(let node, let delay, let length):
-      "node \(node + 1) waits up to \(milliseconds(delay)) for its processor, for \(milliseconds(length))"
-    case .members(let voters, let learners):
-      "nodes \(voters.map { $0 + 1 }) are to vote, \(learners.map { $0 + 1 }) to learn"
+      "node \(to + 1) receives random bytes from node \(from + 1)"
+    case .leaderPartition(let reachableNodes, let duration):
+      "leader can reach only nodes \(reachableNodes.map { $0 + 1 }) for \(milliseconds(duration))"
+    case .leaderPause(let duration): "leader is paused for \(milliseconds(duration))"
+    case .leadershipTransfer: "leadership transfer is requested"
+    case .diskStall(let node, let duration):
+      "disk on \(node.map { "node \($0 + 1)" } ?? "leader") stalls for \(milliseconds(duration))"
+    case .cpuContention(let node, let delay, let duration):
+      "node \(node + 1) has scheduling delays of up to \(milliseconds(delay))"
+        + " for \(milliseconds(duration))"
+    case .membershipChange(let voters, let learners):
+      "target membership: voters \(voters.map { $0 + 1 }), learners \(learners.map { $0 + 1 })"
     default: kind
     }
   }
 }
 
-/// A length of time for people.
+/// Formats a duration in whole milliseconds.
 func milliseconds(_ nanoseconds: UInt64) -> String { "\(nanoseconds / 1_000_000) ms" }
 
-/// How the network treats what is sent.
+/// The latency, bandwidth, and error rates of the simulated network.
 package struct NetworkConditions: Equatable, Sendable, CustomStringConvertible {
-  /// How long a packet takes, in nanoseconds.
+  /// The one-way packet latency, in nanoseconds.
   package var delay: ClosedRange<UInt64> = 100_000...1_000_000
-  /// How many of a thousand packets are lost.
+  /// The packet loss rate, per thousand packets.
   package var lossPermille: UInt64 = 0
   package var duplicationPermille: UInt64 = 0
-  /// How many of a thousand packets take up to ``slowDelay``, and are overtaken by others.
+  /// The number of packets per thousand that take up to ``slowDelay`` and arrive out of order.
   package var slowPermille: UInt64 = 0
   package var slowDelay: UInt64 = 1_000_000_000
-  /// How many of a thousand chunks arrive with a bit turned over.
+  /// The number of chunks per thousand that arrive with a flipped bit.
   package var corruptionPermille: UInt64 = 0
-  /// Whether packets overtake each other by the difference of their delays alone.
-  package var reorders = false
-  /// How many bytes a second get through each way; nil: as many as come.
+  /// Whether ordinary latency jitter can reorder packets.
+  package var allowsReordering = false
+  /// The bandwidth in each direction, in bytes per second, or `nil` if unlimited.
   package var bandwidth: UInt64?
 
   package init() {}
@@ -215,8 +220,8 @@ package struct NetworkConditions: Equatable, Sendable, CustomStringConvertible {
   package var description: String {
     """
     delay \(delay.lowerBound / 1000)-\(delay.upperBound / 1000) us, \
-    of 1000 \(lossPermille) lost, \(duplicationPermille) repeated, \(slowPermille) late, \
-    \(corruptionPermille) spoilt
+    per 1000 packets: \(lossPermille) lost, \(duplicationPermille) duplicated, \
+    \(slowPermille) delayed, \(corruptionPermille) corrupted
     """
   }
 }

@@ -5,21 +5,21 @@ import RoostReplica
 
 /// Applies faults to a simulated cluster and reverts them when they expire.
 final class FaultInjector {
-  /// What is well again.
-  enum FaultEnd {
-    case open([(from: Int, to: Int)])
-    case conditions
-    case disk(Int)
-    case slowLink(from: Int, to: Int, delay: UInt64)
-    case room(Int)
-    case processor(Int)
+  /// An action that reverts a fault when it expires.
+  enum Recovery {
+    case unblockLinks([(from: Int, to: Int)])
+    case restoreNetwork
+    case restoreDiskLatency(Int)
+    case restoreLinkLatency(from: Int, to: Int, delay: UInt64)
+    case restoreDiskSpace(Int)
+    case restoreCPU(Int)
   }
 
   private unowned let cluster: SimulatedCluster
   /// Whether the fault phase is over, after which new faults are ignored.
   private(set) var isHealed = false
   /// The node that has lost durable data and not yet recovered it; there is at most one.
-  private(set) var impaired: Int?
+  private(set) var impairedNode: Int?
 
   private var now: UInt64 { cluster.now }
   private var plan: SimulationPlan { cluster.plan }
@@ -28,77 +28,88 @@ final class FaultInjector {
   init(cluster: SimulatedCluster) { self.cluster = cluster }
 
   /// Allows another node to lose data, now that the impaired node has caught up.
-  func impairedNodeDidRecover() { impaired = nil }
+  func impairedNodeDidRecover() { impairedNode = nil }
 
   func inject(_ action: FaultAction) {
     guard !isHealed else { return }
     cluster.report.faults[action.kind, default: 0] += 1
-    cluster.trace("fate", "\(action)")
+    cluster.trace("fault", "\(action)")
     switch action {
-    case .powerLoss(let node, let down): cluster.losePower(nodes[node], down: down)
-    case .kill(let node, let down): cluster.kill(nodes[node], down: down)
-    case .powerLossInTurn(let node, let steps, let down):
-      if nodes[node].process != nil { nodes[node].fuse = (steps, down) }
-    case .pause(let node, let length):
-      if nodes[node].process != nil { nodes[node].pausedUntil = now + length }
-    case .leaderPause(let length): newestLeader?.pausedUntil = now + length
-    case .clockJump(let node, let by): nodes[node].clock.jump(by: by, at: now)
+    case .powerLoss(let node, let downtime): cluster.losePower(nodes[node], downtime: downtime)
+    case .kill(let node, let downtime): cluster.kill(nodes[node], downtime: downtime)
+    case .powerLossInTurn(let node, let steps, let downtime):
+      if nodes[node].process != nil { nodes[node].pendingPowerLoss = (steps, downtime) }
+    case .pause(let node, let duration):
+      if nodes[node].process != nil { nodes[node].pausedUntil = now + duration }
+    case .leaderPause(let duration): newestLeader?.pausedUntil = now + duration
+    case .clockJump(let node, let offset): nodes[node].clock.jump(by: offset, at: now)
     case .clockDrift(let node, let drift): nodes[node].clock.setDrift(drift, at: now)
-    case .slowDisk(let node, let factor, let length):
+    case .slowDisk(let node, let factor, let duration):
       slowDown(nodes[node], factor)
-      cluster.queue.add(.end(.disk(node)), at: now + length)
-    case .busyProcessor(let node, let delay, let length):
+      cluster.queue.add(.faultExpired(.restoreDiskLatency(node)), at: now + duration)
+    case .cpuContention(let node, let delay, let duration):
       nodes[node].turnDelay = SimulationPlan.millisecond...delay
-      cluster.queue.add(.end(.processor(node)), at: now + length)
-    case .diskStall(let node, let length):
+      cluster.queue.add(.faultExpired(.restoreCPU(node)), at: now + duration)
+    case .diskStall(let node, let duration):
       guard let node = node.map({ nodes[$0] }) ?? newestLeader else { return }
       cluster.hit(.diskStalled)
-      node.disk.stall(until: Instant(nanoseconds: now + length))
+      node.disk.stall(until: Instant(nanoseconds: now + duration))
       cluster.wake(node)
-    case .writeFailure, .operationFailure, .fullDisk, .lyingSync, .badReads, .bitRot, .diskLoss,
-      .powerLossAtStart, .oldCopy, .missingFile:
+    case .writeFailure, .operationFailure, .fullDisk, .droppedSync, .badReads, .bitRot, .diskLoss,
+      .powerLossAtStart, .staleBackup, .missingFile:
       injectDiskFault(action)
-    case .handOver, .members: cluster.injectOperatorAction(action)
-    case .garbage(let from, let to, let draw): sendGarbage(from: from, to: to, draw)
-    case .slowLink(let from, let to, let delay, let length):
+    case .leadershipTransfer, .membershipChange: cluster.injectOperatorAction(action)
+    case .garbage(let from, let to, let seed): sendGarbage(from: from, to: to, seed)
+    case .slowLink(let from, let to, let delay, let duration):
       cluster.network.slowDown(from: from, to: to, by: Int64(delay))
-      cluster.queue.add(.end(.slowLink(from: from, to: to, delay: delay)), at: now + length)
-    case .clientDeath(let client): cluster.nativeDriver.restart(client: client)
+      cluster.queue.add(
+        .faultExpired(.restoreLinkLatency(from: from, to: to, delay: delay)),
+        at: now + duration
+      )
+    case .clientCrash(let client): cluster.nativeDriver.restart(client: client)
     case .resetConnections(let node): resetConnections(of: nodes[node])
-    case .badNetwork(let conditions, let length):
-      cluster.network.disturbances.append(conditions)
-      cluster.queue.add(.end(.conditions), at: now + length)
-    case .partition, .oneWay, .partial, .flapping, .leaderCut: injectPartition(action)
+    case .badNetwork(let conditions, let duration):
+      cluster.network.overrides.append(conditions)
+      cluster.queue.add(.faultExpired(.restoreNetwork), at: now + duration)
+    case .partition, .oneWayPartition, .partialPartition, .flapping, .leaderPartition:
+      injectPartition(action)
     }
     if case .clockJump(let node, _) = action { cluster.wake(nodes[node]) }
   }
 
   private func injectPartition(_ action: FaultAction) {
-    let others = Array(0..<plan.nodeCount)
+    let allNodes = Array(0..<plan.nodeCount)
     switch action {
-    case .partition(let side, let length):
-      var here = side
-      var there = others.filter { !side.contains($0) }
-      // Each client finds itself on one side.
-      for place in plan.nodeCount..<cluster.network.hostCount {
-        if cluster.network.chance(1, in: 2) { here.append(place) } else { there.append(place) }
+    case .partition(let side, let duration):
+      var firstSide = side
+      var secondSide = allNodes.filter { !side.contains($0) }
+      // Assign each client to a random side.
+      for host in plan.nodeCount..<cluster.network.hostCount {
+        if cluster.network.chance(1, in: 2) {
+          firstSide.append(host)
+        } else {
+          secondSide.append(host)
+        }
       }
-      blockLinks(here.flatMap { one in there.flatMap { [(one, $0), ($0, one)] } }, for: length)
-    case .leaderCut(let companions, let length):
-      guard let leader = newestLeader?.number else { return }
-      injectPartition(
-        .partition(side: companions.filter { $0 != leader } + [leader], length: length)
+      blockLinks(
+        firstSide.flatMap { host in secondSide.flatMap { [(host, $0), ($0, host)] } },
+        for: duration
       )
-    case .oneWay(let from, let to, let length): blockLinks([(from, to)], for: length)
-    case .partial(let node, let other, let length):
-      blockLinks([(node, other), (other, node)], for: length)
+    case .leaderPartition(let reachableNodes, let duration):
+      guard let leader = newestLeader?.index else { return }
+      injectPartition(
+        .partition(side: reachableNodes.filter { $0 != leader } + [leader], duration: duration)
+      )
+    case .oneWayPartition(let from, let to, let duration): blockLinks([(from, to)], for: duration)
+    case .partialPartition(let node, let other, let duration):
+      blockLinks([(node, other), (other, node)], for: duration)
     case .flapping(let node, let times, let period):
-      for time in 1..<max(2, times) {
-        let one = FaultAction.flapping(node: node, times: 1, period: period)
-        if times > 1 { cluster.queue.add(.fault(one), at: now + 2 * period * UInt64(time)) }
+      for cycle in 1..<max(2, times) {
+        let singleFlap = FaultAction.flapping(node: node, times: 1, period: period)
+        if times > 1 { cluster.queue.add(.fault(singleFlap), at: now + 2 * period * UInt64(cycle)) }
       }
-      let everybody = 0..<cluster.network.hostCount
-      blockLinks(everybody.filter { $0 != node }.flatMap { [($0, node), (node, $0)] }, for: period)
+      let allHosts = 0..<cluster.network.hostCount
+      blockLinks(allHosts.filter { $0 != node }.flatMap { [($0, node), (node, $0)] }, for: period)
     default: break
     }
   }
@@ -108,63 +119,63 @@ final class FaultInjector {
       .max { $0.process?.term ?? .zero < $1.process?.term ?? .zero }
   }
 
-  private func blockLinks(_ ways: [(from: Int, to: Int)], for length: UInt64) {
-    for way in ways { cluster.network.block(from: way.from, to: way.to, by: 1) }
-    cluster.queue.add(.end(.open(ways)), at: now + length)
+  private func blockLinks(_ links: [(from: Int, to: Int)], for duration: UInt64) {
+    for link in links { cluster.network.block(from: link.from, to: link.to, by: 1) }
+    cluster.queue.add(.faultExpired(.unblockLinks(links)), at: now + duration)
   }
 
   private func slowDown(_ node: SimulatedNode, _ factor: UInt64) {
-    let usual = node.usualLatency
+    let baseline = node.baselineLatency
     node.disk.latency = SimulatedDisk.Latency(
-      write: usual.write.lowerBound * factor...usual.write.upperBound * factor,
-      background: usual.background.lowerBound * factor...usual.background.upperBound * factor
+      write: baseline.write.lowerBound * factor...baseline.write.upperBound * factor,
+      background: baseline.background.lowerBound * factor...baseline.background.upperBound * factor
     )
   }
 
   private func resetConnections(of node: SimulatedNode) {
-    guard let life = node.process else { return }
-    for token in life.connections.keys.sorted() {
-      if let connection = life.connections[token] { cluster.reset(connection) }
+    guard let process = node.process else { return }
+    for token in process.connections.keys.sorted() {
+      if let connection = process.connections[token] { cluster.reset(connection) }
     }
   }
 
-  func finish(_ end: FaultEnd) {
+  func apply(_ recovery: Recovery) {
     guard !isHealed else { return }
-    switch end {
-    case .open(let ways):
-      for way in ways { cluster.network.block(from: way.from, to: way.to, by: -1) }
-    case .conditions: cluster.network.disturbances.removeFirst()
-    case .slowLink(let from, let to, let delay):
+    switch recovery {
+    case .unblockLinks(let links):
+      for link in links { cluster.network.block(from: link.from, to: link.to, by: -1) }
+    case .restoreNetwork: cluster.network.overrides.removeFirst()
+    case .restoreLinkLatency(let from, let to, let delay):
       cluster.network.slowDown(from: from, to: to, by: -Int64(delay))
-    case .room(let node):
+    case .restoreDiskSpace(let node):
       nodes[node].disk.capacity = nil
       cluster.wake(nodes[node])
-    case .disk(let node): nodes[node].disk.latency = nodes[node].usualLatency
-    case .processor(let node): nodes[node].turnDelay = nil
+    case .restoreDiskLatency(let node): nodes[node].disk.latency = nodes[node].baselineLatency
+    case .restoreCPU(let node): nodes[node].turnDelay = nil
     }
   }
 
-  /// Everything is well again, from now on.
+  /// Ends the fault phase, reverting active faults and restarting stopped nodes.
   func heal() {
-    cluster.trace("fate", "everything is healed")
+    cluster.trace("fault", "all faults healed")
     isHealed = true
     cluster.network.heal()
     cluster.targetRoles = nodes.map { _ in TargetRole.voter }
     for node in nodes {
-      node.fuse = nil
+      node.pendingPowerLoss = nil
       node.disk.nextWriteFailure = nil
       node.disk.nextOperationFailure = nil
       node.disk.operationsBeforeFailure = 0
-      node.disk.lyingSyncs = 0
-      node.disk.badReads = 0
-      node.startFuse = nil
+      node.disk.syncsToDrop = 0
+      node.disk.readFaultCount = 0
+      node.startupPowerLoss = nil
       node.disk.capacity = nil
-      node.disk.latency = node.usualLatency
-      node.disk.release()
+      node.disk.latency = node.baselineLatency
+      node.disk.resume()
       node.turnDelay = nil
       if node.pausedUntil > now { node.pausedUntil = now }
       if node.process == nil {
-        cluster.queue.add(.start(node: node.number, life: node.startCount), at: now + 1)
+        cluster.queue.add(.start(node: node.index, generation: node.startCount), at: now + 1)
       } else {
         cluster.wake(node)
       }
@@ -176,98 +187,105 @@ final class FaultInjector {
   private func injectDiskFault(_ action: FaultAction) {
     switch action {
     case .writeFailure(let node): nodes[node].disk.nextWriteFailure = .failed
-    case .operationFailure(let node, let after):
+    case .operationFailure(let node, let operationCount):
       guard nodes[node].process != nil else { return }
       nodes[node].disk.nextOperationFailure = .failed
-      nodes[node].disk.operationsBeforeFailure = after
-    case .fullDisk(let node, let room, let length):
-      nodes[node].disk.capacity = nodes[node].disk.usedByteCount + room
-      cluster.queue.add(.end(.room(node)), at: now + length)
-    case .lyingSync(let node): nodes[node].disk.lyingSyncs = 1
-    case .badReads(let node, let count): nodes[node].disk.badReads = count
-    case .powerLossAtStart(let node, let operations, let down):
+      nodes[node].disk.operationsBeforeFailure = operationCount
+    case .fullDisk(let node, let freeBytes, let duration):
+      nodes[node].disk.capacity = nodes[node].disk.usedByteCount + freeBytes
+      cluster.queue.add(.faultExpired(.restoreDiskSpace(node)), at: now + duration)
+    case .droppedSync(let node): nodes[node].disk.syncsToDrop = 1
+    case .badReads(let node, let count): nodes[node].disk.readFaultCount = count
+    case .powerLossAtStart(let node, let operations, let downtime):
       guard nodes[node].process != nil else { return }
-      cluster.losePower(nodes[node], down: down)
-      nodes[node].startFuse = (operations, down)
-    case .bitRot(let node, let draw, let down):
-      guard mayLoseDisk(of: nodes[node]) else { return }
-      impaired = node
-      cluster.losePower(nodes[node], down: down)
-      corruptFile(nodes[node], SplitMix64(seed: draw))
-    case .missingFile(let node, let draw, let down):
-      guard mayLoseDisk(of: nodes[node]) else { return }
-      impaired = node
-      cluster.losePower(nodes[node], down: down)
-      hideFile(of: nodes[node], draw)
-    case .diskLoss(let node, let down):
-      guard mayLoseDisk(of: nodes[node]) else { return }
-      impaired = node
+      cluster.losePower(nodes[node], downtime: downtime)
+      nodes[node].startupPowerLoss = (operations, downtime)
+    case .bitRot(let node, let seed, let downtime):
+      guard canTolerateDataLoss(on: nodes[node]) else { return }
+      impairedNode = node
+      cluster.losePower(nodes[node], downtime: downtime)
+      corruptFile(nodes[node], SplitMix64(seed: seed))
+    case .missingFile(let node, let seed, let downtime):
+      guard canTolerateDataLoss(on: nodes[node]) else { return }
+      impairedNode = node
+      cluster.losePower(nodes[node], downtime: downtime)
+      hideFile(of: nodes[node], seed)
+    case .diskLoss(let node, let downtime):
+      guard canTolerateDataLoss(on: nodes[node]) else { return }
+      impairedNode = node
       cluster.hit(.diskLost)
-      cluster.losePower(nodes[node], down: down)
+      cluster.losePower(nodes[node], downtime: downtime)
       nodes[node].replaceDisk()
-    case .oldCopy(let node, let down):
+    case .staleBackup(let node, let downtime):
       guard nodes[node].process != nil else { return }
-      cluster.kill(nodes[node], down: down)
-      copyDirectory(of: nodes[node], action, down)
+      cluster.kill(nodes[node], downtime: downtime)
+      backUpOrRestoreDirectory(of: nodes[node], action, downtime)
     default: break
     }
   }
 
   /// Renames a snapshot or a segment so that the next start doesn't find it.
-  private func hideFile(of node: SimulatedNode, _ draw: UInt64) {
+  private func hideFile(of node: SimulatedNode, _ seed: UInt64) {
     let names = (try? node.disk.list()) ?? []
     // A node can't start without its last segment, which may be followed by a spare.
     let candidates =
       names.filter { $0.hasSuffix(".snapshot") } + names.filter { $0.hasSuffix(".log") }.dropLast(2)
     guard !candidates.isEmpty else { return }
-    let name = candidates[Int(draw % UInt64(candidates.count))]
+    let name = candidates[Int(seed % UInt64(candidates.count))]
     try? node.disk.tamper(.rename(name, to: "hidden"))
     node.hiddenFile = name
-    cluster.trace("node \(node.id)", "will not find \(name)")
+    cluster.trace("node \(node.id)", "\(name) hidden until the next start")
   }
 
   /// Puts a hidden file back and schedules a restart that races with the leader's repair.
   func restoreHiddenFile(of node: SimulatedNode) {
     guard let name = node.hiddenFile.take() else { return }
     try? node.disk.tamper(.rename("hidden", to: name))
-    let restart = FaultAction.powerLoss(node: node.number, down: SimulationPlan.millisecond)
+    let restart = FaultAction.powerLoss(node: node.index, downtime: SimulationPlan.millisecond)
     cluster.queue.add(
       .fault(restart),
       at: now + 1 + node.random.below(200 * SimulationPlan.millisecond)
     )
   }
 
-  /// Copies the directory of a node that was stopped; if there is a copy, puts that in the directory's place.
+  /// Backs up a stopped node's data directory, or restores the backup if one exists.
   ///
-  /// The node must refuse to start on it: it would have forgotten what it promised since.
-  private func copyDirectory(of node: SimulatedNode, _ action: FaultAction, _ down: UInt64) {
-    if let copy = node.copy.take() {
-      node.original = try? node.disk.moveAside(putting: copy)
-      cluster.trace("node \(node.id)", "has an old copy of its directory")
+  /// The node must refuse to start from the backup, which lacks its later votes and acknowledged
+  /// entries.
+  private func backUpOrRestoreDirectory(
+    of node: SimulatedNode,
+    _ action: FaultAction,
+    _ downtime: UInt64
+  ) {
+    if let backup = node.backup.take() {
+      node.originalFiles = try? node.disk.moveAside(restoring: backup)
+      cluster.trace("node \(node.id)", "data directory replaced with a stale backup")
     } else {
-      node.copy = try? node.disk.backUp()
-      cluster.queue.add(.fault(action), at: now + 2 * down + SimulationPlan.second)
+      node.backup = try? node.disk.backUp()
+      cluster.queue.add(.fault(action), at: now + 2 * downtime + SimulationPlan.second)
     }
   }
 
-  /// Whether the others have everything and can go on alone: all are up, agree on who belongs to the cluster, and none of
-  /// them has lost anything.
-  private func mayLoseDisk(of node: SimulatedNode) -> Bool {
-    guard impaired == nil, node.process != nil else { return false }
+  /// Returns whether the cluster can tolerate data loss on `node`.
+  ///
+  /// All nodes must be running with their data intact and agree on the membership, and the others
+  /// must form a quorum.
+  private func canTolerateDataLoss(on node: SimulatedNode) -> Bool {
+    guard impairedNode == nil, node.process != nil else { return false }
     var memberships: [NodeID: Membership] = [:]
     for other in nodes {
-      guard let life = other.process else { return false }
-      memberships[other.id] = life.withReplica { $0.consensus.membership }
+      guard let process = other.process else { return false }
+      memberships[other.id] = process.withReplica { $0.consensus.membership }
     }
-    let known = memberships.values.filter { !$0.members.isEmpty }
-    guard let first = known.first, first.phase == .settled,
-      known.allSatisfy({ $0 == first })
+    let knownMemberships = memberships.values.filter { !$0.members.isEmpty }
+    guard let first = knownMemberships.first, first.phase == .settled,
+      knownMemberships.allSatisfy({ $0 == first })
     else { return false }
-    // Of a cluster that is being founded one disk alone may know.
+    // During bootstrap, the membership may be stored on only one disk.
     return first.hasQuorum { $0 != node.id && memberships[$0] == first }
   }
 
-  /// Damages a file: single bits, or a sector that holds something else.
+  /// Corrupts a random file by flipping bits or overwriting a sector.
   private func corruptFile(_ node: SimulatedNode, _ random: SplitMix64) {
     var random = random
     guard let names = try? node.disk.list(), !names.isEmpty else { return }
@@ -276,73 +294,76 @@ final class FaultInjector {
     if name.hasSuffix(".log"), random.chance(1, in: 2), corruptLog(name, of: node, &random) {
       return
     }
-    // Most of a segment is empty as yet.
-    let part = random.chance(1, in: 2) ? UInt64(byteCount) : min(UInt64(byteCount), 4096)
+    // Favor the start of the file, because most of a segment is still unwritten.
+    let offsetLimit = random.chance(1, in: 2) ? UInt64(byteCount) : min(UInt64(byteCount), 4096)
     var offsets: [Int] = []
-    for _ in 0...random.below(3) { offsets.append(Int(random.below(part))) }
+    for _ in 0...random.below(3) { offsets.append(Int(random.below(offsetLimit))) }
     if random.chance(1, in: 3) {
       let start = offsets[0] / SimulatedFile.sectorByteCount * SimulatedFile.sectorByteCount
-      try? node.disk.damage(name, start..<start + SimulatedFile.sectorByteCount) { _ in
+      try? node.disk.corrupt(name, start..<start + SimulatedFile.sectorByteCount) { _ in
         UInt8(truncatingIfNeeded: random.next())
       }
-      cluster.trace("node \(node.id)", "will find other bytes in \(name) from \(start) on")
+      cluster.trace("node \(node.id)", "corrupted sector in \(name) at offset \(start)")
     } else {
       let bit = UInt8(random.below(8))
-      for offset in offsets { try? node.disk.damage(name, offset..<offset + 1) { $0 ^ 1 << bit } }
-      cluster.trace("node \(node.id)", "will find bits of \(name) turned over at \(offsets)")
+      for offset in offsets { try? node.disk.corrupt(name, offset..<offset + 1) { $0 ^ 1 << bit } }
+      cluster.trace("node \(node.id)", "flipped bits in \(name) at offsets \(offsets)")
     }
   }
 
-  /// Damages what was written last, or takes out a block of which later ones know; false if there is too little.
+  /// Flips a bit near the end of a segment, or zeroes a block that later writes record as durable.
+  ///
+  /// Returns `false` if the segment has too little data.
   private func corruptLog(
     _ name: String,
     of node: SimulatedNode,
     _ random: inout SplitMix64
   ) -> Bool {
-    let unit = plan.journal.unit
+    let unit = plan.journal.blockSize
     guard let byteCount = try? node.disk.byteCount(of: name),
       let bytes = try? node.disk.read(name, at: 0, byteCount: byteCount),
       let last = bytes.lastIndex(where: { $0 != 0 })
     else { return false }
     let count = last / unit + 1
-    // So far from the end that later writes were begun when it was known to be durable, and say so. A block that is
-    // gone from the last write is what an unfinished write looks like, and no log could tell them apart.
-    let distance = max(12, 4 * (node.disk.longestWrite / unit + 1))
+    // Stay far enough from the end that later writes record the block as durable. A block missing
+    // from the last write is indistinguishable from a torn write.
+    let distance = max(12, 4 * (node.disk.maxWriteSize / unit + 1))
     guard count > 24 else { return false }
     if random.chance(1, in: 2) {
       let sector = SimulatedFile.sectorByteCount
-      let written = stride(from: 0, through: last, by: sector).filter { start in
+      let writtenSectors = stride(from: 0, through: last, by: sector).filter { start in
         bytes[start..<min(start + sector, byteCount)].contains { $0 != 0 }
       }
-      let offset = written[written.count - 1 - Int(random.below(4))] + Int(random.below(24))
-      try? node.disk.damage(name, offset..<offset + 1) { $0 ^ 1 << UInt8(random.below(8)) }
+      let offset =
+        writtenSectors[writtenSectors.count - 1 - Int(random.below(4))] + Int(random.below(24))
+      try? node.disk.corrupt(name, offset..<offset + 1) { $0 ^ 1 << UInt8(random.below(8)) }
       cluster.trace(
         "node \(node.id)",
-        "will find a bit of \(name) turned over at \(offset), near its end"
+        "flipped a bit near the end of \(name) at offset \(offset)"
       )
     } else {
       let block = count - distance - Int(random.below(8))
       guard block > 8 else { return false }
-      try? node.disk.damage(name, block * unit..<(block + 1) * unit) { _ in 0 }
-      cluster.trace("node \(node.id)", "will find nothing in \(name) from \(block * unit) on")
+      try? node.disk.corrupt(name, block * unit..<(block + 1) * unit) { _ in 0 }
+      cluster.trace("node \(node.id)", "zeroed block in \(name) at offset \(block * unit)")
     }
     return true
   }
 
-  /// Bytes that no member sent: a length beyond all limits, or nothing that makes sense.
-  private func sendGarbage(from: Int, to: Int, _ draw: UInt64) {
-    var random = SplitMix64(seed: draw)
+  /// Injects random bytes into a peer connection, sometimes with an oversized frame length.
+  private func sendGarbage(from: Int, to: Int, _ seed: UInt64) {
+    var random = SplitMix64(seed: seed)
     var bytes = (0..<random.draw(from: 8...80)).map { _ in UInt8(truncatingIfNeeded: random.next())
     }
     if random.chance(1, in: 2) {
-      for place in 4..<8 { bytes[place] = 0xFF }
+      for index in 4..<8 { bytes[index] = 0xFF }
       cluster.hit(.oversizedFrame)
     }
     let connection = nodes[to].process?.connections.values
-      .filter { $0.up.from == from && $0.up.hasGreeted }.min { $0.number < $1.number }
+      .filter { $0.upstream.from == from && $0.upstream.hasSentHandshake }.min { $0.id < $1.id }
     guard let connection else { return }
-    connection.up.arrive(Flow.Piece(bytes: bytes))
-    nodes[to].process?.arrivals.append(.readable(connection))
+    connection.upstream.deliver(Flow.Chunk(bytes: bytes))
+    nodes[to].process?.pendingEvents.append(.readable(connection))
     cluster.wake(nodes[to])
   }
 }

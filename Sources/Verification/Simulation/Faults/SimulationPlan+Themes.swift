@@ -2,60 +2,70 @@ import RoostBase
 import RoostJournal
 import RoostRaft
 
-/// What a heavy run is heavy in: one seed in three has faults of a kind that follow each other so fast that one meets
-/// the consequences of another.
+/// The area that a stress run focuses on.
+///
+/// About one seed in three has a theme. Such runs inject related faults frequently enough that
+/// their effects overlap.
 package enum SimulationTheme: String, CaseIterable, Sendable {
-  /// Leaders come and go, with short timeouts, slow disks and power that fails meanwhile.
+  /// Frequent leader changes, with short timeouts, slow disks, and power failures.
   case elections
-  /// Members come and go while nodes are cut off.
+  /// Membership changes during network partitions.
   case membership
-  /// Disks rot, fail, fill up and are lost, and power fails again and again.
+  /// Disk corruption, I/O errors, disk loss, and repeated power failures.
   case disks
-  /// Sessions are short, clients die, locks rest, leases end.
+  /// Short sessions, client crashes, lock delays, and lease expiration.
   case locks
-  /// Leaders are paused and cut off while everybody reads, within leases too.
+  /// Paused and partitioned leaders under a read-heavy workload that includes lease reads.
   case reads
 
-  /// The kinds of faults that it is heavy in.
-  var kinds: [SimulationPlan.Kind] {
+  /// The kinds of faults that the theme injects most often.
+  var faultKinds: [SimulationPlan.FaultKind] {
     switch self {
     case .elections:
       [
-        .powerLoss, .kill, .powerLossInTurn, .partition, .oneWay, .partial, .flapping,
-        .badNetwork, .handOver, .slowDisk, .blackout, .leaderCut,
+        .powerLoss, .kill, .powerLossInTurn, .partition, .oneWayPartition, .partialPartition,
+        .flapping,
+        .badNetwork, .leadershipTransfer, .slowDisk, .blackout, .leaderPartition,
       ]
     case .membership:
       [
-        .members, .powerLossInTurn, .partition, .oneWay, .handOver, .kill, .diskLoss, .flapping,
-        .leaderCut,
+        .membershipChange, .powerLossInTurn, .partition, .oneWayPartition, .leadershipTransfer,
+        .kill, .diskLoss, .flapping,
+        .leaderPartition,
       ]
     case .disks:
       [
-        .bitRot, .diskLoss, .powerLoss, .powerLossInTurn, .powerLossAtStart, .lyingSync,
+        .bitRot, .diskLoss, .powerLoss, .powerLossInTurn, .powerLossAtStart, .droppedSync,
         .writeFailure, .operationFailure, .blackout, .kill, .partition,
       ]
     case .locks:
-      [.leaderCut, .clientDeath, .kill, .pause, .resetConnections, .partition, .handOver]
+      [
+        .leaderPartition, .clientCrash, .kill, .pause, .resetConnections, .partition,
+        .leadershipTransfer,
+      ]
     case .reads:
-      [.pause, .partition, .oneWay, .partial, .flapping, .slowLink, .handOver, .kill, .leaderCut]
+      [
+        .pause, .partition, .oneWayPartition, .partialPartition, .flapping, .slowLink,
+        .leadershipTransfer, .kill, .leaderPartition,
+      ]
     }
   }
 }
 
 extension SimulationPlan {
-  /// Makes the cluster fit the theme.
-  mutating func drawThemeOfCluster(_ random: inout SplitMix64) {
+  /// Adjusts the cluster configuration for the theme.
+  mutating func applyThemeToCluster(_ random: inout SplitMix64) {
     switch theme {
     case .elections:
-      let shortest = random.draw(from: 60...200)
-      settings.heartbeatInterval = .milliseconds(Int64(shortest / 3))
+      let minTimeout = random.draw(from: 60...200)
+      settings.heartbeatInterval = .milliseconds(Int64(minTimeout / 3))
       settings.electionTimeout =
-        .milliseconds(Int64(shortest)) ... .milliseconds(Int64(shortest * 3 / 2))
+        .milliseconds(Int64(minTimeout)) ... .milliseconds(Int64(minTimeout * 3 / 2))
       diskLatency = SimulatedDisk.Latency(write: 500_000...random.draw(from: 1...30) * 1_000_000)
       conditions.delay = 50_000...random.draw(from: 1_000_000...40_000_000)
       conditions.slowPermille = 20
       conditions.duplicationPermille = 100
-      conditions.reorders = true
+      conditions.allowsReordering = true
       if random.chance(1, in: 2) {
         settings.messageByteLimit = Int(random.draw(from: 60...300))
         settings.inFlightMessageLimit = Int(random.draw(from: 1...3))
@@ -73,34 +83,34 @@ extension SimulationPlan {
       settings.leaseReads = true
       conditions.slowPermille = 30
       conditions.slowDelay = random.draw(from: 200...2000) * Self.millisecond
-      conditions.reorders = true
+      conditions.allowsReordering = true
     case .locks, nil: break
     }
   }
 
-  /// Makes the clients fit the theme.
-  mutating func drawThemeOfClients(_ random: inout SplitMix64) {
+  /// Adjusts the clients and workload for the theme.
+  mutating func applyThemeToClients(_ random: inout SplitMix64) {
     switch theme {
     case .locks:
-      for place in clients.indices {
-        clients[place].hasSession = true
-        clients[place].sessionTTL = random.draw(from: 300...2500) * Self.millisecond
+      for index in clients.indices {
+        clients[index].hasSession = true
+        clients[index].sessionTTL = random.draw(from: 300...2500) * Self.millisecond
       }
       workload.locks = 8
       workload.leases = 5
       workload.maxLockDelay = random.draw(from: 400...6000)
-      workload.keptGrants = 20
+      workload.unreleasedGrantPercentage = 20
     case .reads:
       workload.reads = 12
-      workload.leaseReads = random.draw(from: 30...90)
-      for place in clients.indices { clients[place].lanes = 4 }
+      workload.leaseReadPercentage = random.draw(from: 30...90)
+      for index in clients.indices { clients[index].concurrency = 4 }
     case .elections, .membership, .disks, nil: break
     }
   }
 
-  /// Lets a fault meet another one: alone many do no harm.
-  mutating func addConsequences(
-    of kind: Kind,
+  /// Adds faults that overlap with the given one, since many faults are harmless in isolation.
+  mutating func addOverlappingFaults(
+    for kind: FaultKind,
     at time: UInt64,
     on node: Int,
     _ random: inout SplitMix64
@@ -108,30 +118,36 @@ extension SimulationPlan {
     guard theme != nil, nodeCount > 2, random.chance(2, in: 3) else { return }
     let other = (node + 1 + Int(random.below(UInt64(nodeCount - 1)))) % nodeCount
     switch (theme, kind) {
-    case (.membership, .members):
-      // The change is decided while the leader has the new members with it, and the old ones are parted from them.
-      var companions: [Int] = []
-      if case .members(let voters, _)? = faults.last?.action { companions = voters }
-      companions.removeAll { _ in random.chance(1, in: 4) }
-      let length = random.draw(from: 300...2500) * Self.millisecond
-      add(.leaderCut(with: companions, length: length), &random)
+    case (.membership, .membershipChange):
+      // During the change, partition the leader and most of the new voters from the old members.
+      var reachableNodes: [Int] = []
+      if case .membershipChange(let voters, _)? = faults.last?.action { reachableNodes = voters }
+      reachableNodes.removeAll { _ in random.chance(1, in: 4) }
+      let duration = random.draw(from: 300...2500) * Self.millisecond
+      add(.leaderPartition(with: reachableNodes, duration: duration), &random)
     case (.reads, .pause):
-      // For about as long as it takes the others to find another leader.
+      // Pause for about as long as it takes to elect a new leader.
       let timeout = settings.electionTimeout.lowerBound.wholeNanoseconds
-      add(.leaderPause(length: random.draw(from: timeout...2 * timeout)), &random)
+      add(.leaderPause(duration: random.draw(from: timeout...2 * timeout)), &random)
     case (_, .diskLoss), (_, .bitRot):
-      // A third node lags behind, and the one that has everything goes down.
-      let third = (0..<nodeCount).first { $0 != node && $0 != other } ?? other
+      // Make a third node lag, then take down a node that has the complete log.
+      let laggingNode = (0..<nodeCount).first { $0 != node && $0 != other } ?? other
       let lag = random.draw(from: 200...900) * Self.millisecond
       let start = time > lag ? time - lag : 0
       faults.append(
-        Fault(time: start, action: .partition(side: [third], length: time - start + 20_000_000))
+        Fault(
+          time: start,
+          action: .partition(side: [laggingNode], duration: time - start + 20_000_000)
+        )
       )
-      add(.powerLoss(node: other, down: random.draw(from: 200...3000) * Self.millisecond), &random)
+      add(
+        .powerLoss(node: other, downtime: random.draw(from: 200...3000) * Self.millisecond),
+        &random
+      )
     default: break
     }
     func add(_ action: FaultAction, _ random: inout SplitMix64) {
-      let delay = random.below(kind == .members ? 400 : 120) * Self.millisecond
+      let delay = random.below(kind == .membershipChange ? 400 : 120) * Self.millisecond
       faults.append(Fault(time: time + delay, action: action))
     }
   }

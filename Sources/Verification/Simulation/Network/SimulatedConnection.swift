@@ -2,158 +2,160 @@ import RoostBase
 import RoostRaft
 import RoostWire
 
-/// A TCP connection between two programs: a flow of bytes in each direction, with buffers that end and timers that grow.
+/// A simulated TCP connection, with bounded send buffers and retransmission backoff.
 ///
-/// A program that ends without its machine closes its connections, and the other side learns of it. A machine without power says
-/// nothing: only who sends to it, once it is up again, hears that nobody knows the connection.
+/// When a process is killed, its connections close and the peers are notified. When a host loses
+/// power, a peer isn't notified until it sends data to the restarted host and gets a reset.
 final class SimulatedConnection {
-  /// A program at one end.
+  /// One endpoint of a connection.
   struct End {
-    /// Its place in the network: nodes first, then clients.
-    let place: Int
-    /// Which start of the program it was.
-    let life: UInt64
-    /// The program's own name for the connection.
+    /// The host index, where nodes come before clients.
+    let host: Int
+    /// The generation of the owning process, which increases on each restart.
+    let generation: UInt64
+    /// The owning process's identifier for the connection.
     var token: UInt64 = 0
-    /// Whether the program still has it.
+    /// Whether the owning process still has the socket open.
     var isOpen = true
   }
 
-  let number: UInt64
-  var opener: End
+  let id: UInt64
+  var initiator: End
   var acceptor: End?
-  /// From the opener to the acceptor, and back.
-  let up: Flow
-  let down: Flow
-  /// How often the opener has asked for it in vain.
+  /// The flow from the initiator to the acceptor.
+  let upstream: Flow
+  let downstream: Flow
+  /// The number of failed connection attempts.
   var attempts: UInt64 = 0
 
-  /// Who opened it, if that is a program outside the simulation.
+  /// The client that opened the connection, if it runs outside the simulation.
   var externalClient: (any ExternalClient)?
 
-  // What checkers know of it, if a client opened it.
+  // Checker state for client connections.
 
-  /// What the node was asked and has not answered: for each correlation what the answer must contain at least.
+  /// The log index that the node must apply before responding, for each pending correlation ID.
   var pendingResponses: [UInt64: LogIndex] = [:]
   var hasWatches = false
-  /// Whether it carries text instead of frames.
-  var speaksHTTP = false
+  /// Whether the connection carries HTTP or Redis traffic instead of native frames.
+  var usesTextProtocol = false
 
-  init(_ number: UInt64, from opener: End, to place: Int) {
-    self.number = number
-    self.opener = opener
-    up = Flow(from: opener.place, to: place)
-    down = Flow(from: place, to: opener.place)
+  init(_ id: UInt64, from initiator: End, to host: Int) {
+    self.id = id
+    self.initiator = initiator
+    upstream = Flow(from: initiator.host, to: host)
+    downstream = Flow(from: host, to: initiator.host)
   }
 
-  /// What a program at that place writes to.
-  func outgoing(at place: Int) -> Flow { place == opener.place ? up : down }
-  /// What a program at that place reads from.
-  func incoming(at place: Int) -> Flow { place == opener.place ? down : up }
+  /// Returns the flow that `host` writes to.
+  func outgoing(at host: Int) -> Flow { host == initiator.host ? upstream : downstream }
+  /// Returns the flow that `host` reads from.
+  func incoming(at host: Int) -> Flow { host == initiator.host ? downstream : upstream }
 
-  func end(at place: Int) -> End? { place == opener.place ? opener : acceptor }
+  func end(at host: Int) -> End? { host == initiator.host ? initiator : acceptor }
 
-  func close(at place: Int) {
-    if place == opener.place { opener.isOpen = false } else { acceptor?.isOpen = false }
+  func close(at host: Int) {
+    if host == initiator.host { initiator.isOpen = false } else { acceptor?.isOpen = false }
   }
 }
 
 /// One direction of a connection.
 ///
-/// Bytes are written in pieces that are whole frames, so that checkers can see what is said; they arrive in order, together or cut
-/// anywhere.
+/// Native traffic is written one frame per chunk so that checkers can inspect it. The receiver
+/// reads the bytes in order, but they may be coalesced or split at any offset.
 final class Flow {
-  /// What a piece says, for checkers and records.
-  enum Meaning {
+  /// The decoded contents of a chunk, for checkers and traces.
+  enum Annotation {
     case message(Message)
-    /// A client's request, and what must be applied when it is answered.
-    case request(correlation: UInt64, kind: FrameKind, isConfirmedRead: Bool)
+    /// A client request, with the details needed to check its response for staleness.
+    case request(correlationID: UInt64, kind: FrameKind, isConfirmedRead: Bool)
   }
 
-  struct Piece {
+  struct Chunk {
     var bytes: [UInt8]
-    var meaning: Meaning?
+    var annotation: Annotation?
   }
 
-  /// How long TCP waits before it sends again what was not acknowledged; each time twice as long.
+  /// The initial retransmission timeout, which doubles after each attempt.
   static let initialTimeout: UInt64 = 200_000_000
   static let maxTimeout: UInt64 = 120_000_000_000
 
   let from: Int
   let to: Int
-  /// Written by the sender and not arrived.
-  private(set) var waiting: [Piece] = []
-  private(set) var waitingByteCount = 0
-  var isMoving = false
+  /// The chunks that have been written but not yet delivered.
+  private(set) var pendingChunks: [Chunk] = []
+  private(set) var pendingByteCount = 0
+  var isTransmitting = false
   var timeout = Flow.initialTimeout
-  /// In the receiver's system, and not read by the program.
-  private var arrived: [UInt8] = []
-  /// Where in ``arrived`` pieces end that mean something.
-  private var meanings: [(end: Int, meaning: Meaning)] = []
-  /// The sender has closed: the end follows the last piece.
-  var isEnded = false
-  var hasArrivedEnd = false
-  /// The sender was told that there is no room, and waits to hear of some.
+  /// The bytes that have been delivered but not yet read.
+  private var receiveBuffer: [UInt8] = []
+  /// The annotations of unread chunks, each with its end offset in `receiveBuffer`.
+  private var annotations: [(end: Int, annotation: Annotation)] = []
+  /// Whether the sender has closed its end, so that EOF follows the last chunk.
+  var isWriteClosed = false
+  var hasReceivedEOF = false
+  /// Whether the sender has filled the buffer and is waiting for a writable event.
   var isFull = false
-  /// Whether requests of clients were forwarded on it.
-  var hasForwards = false
-  /// Whether the sender's system has room for everything.
+  /// Whether the flow has carried forwarded client requests.
+  var hasForwardedRequests = false
+  /// Whether the send buffer has unlimited capacity.
   var isUnbounded = false
-  /// Whether the greeting was written, before any frame.
-  var hasGreeted = false
+  /// Whether the handshake, which precedes all frames, has been written.
+  var hasSentHandshake = false
 
   init(from: Int, to: Int) {
     self.from = from
     self.to = to
   }
 
-  func write(_ piece: Piece) {
-    waiting.append(piece)
-    waitingByteCount += piece.bytes.count
+  func write(_ chunk: Chunk) {
+    pendingChunks.append(chunk)
+    pendingByteCount += chunk.bytes.count
   }
 
-  /// Takes what arrives next: whole pieces, as many as fit into so many bytes, and at least one.
-  func takePieces(upTo byteLimit: Int) -> [Piece] {
+  /// Removes and returns as many chunks as fit in `byteLimit`, but at least one if any are pending.
+  func takeChunks(upTo byteLimit: Int) -> [Chunk] {
     var count = 0
     var byteCount = 0
-    while count < waiting.count, count == 0 || byteCount + waiting[count].bytes.count <= byteLimit {
-      byteCount += waiting[count].bytes.count
+    while count < pendingChunks.count,
+      count == 0 || byteCount + pendingChunks[count].bytes.count <= byteLimit
+    {
+      byteCount += pendingChunks[count].bytes.count
       count += 1
     }
-    let taken = Array(waiting.prefix(count))
-    waiting.removeFirst(count)
-    waitingByteCount -= byteCount
-    return taken
+    let chunks = Array(pendingChunks.prefix(count))
+    pendingChunks.removeFirst(count)
+    pendingByteCount -= byteCount
+    return chunks
   }
 
-  func arrive(_ piece: Piece) {
-    arrived += piece.bytes
-    if let meaning = piece.meaning { meanings.append((arrived.count, meaning)) }
+  func deliver(_ chunk: Chunk) {
+    receiveBuffer += chunk.bytes
+    if let annotation = chunk.annotation { annotations.append((receiveBuffer.count, annotation)) }
   }
 
-  var arrivedByteCount: Int { arrived.count }
+  var readableByteCount: Int { receiveBuffer.count }
 
-  /// Reads so many bytes; answers also what is complete with them.
-  func read(_ byteCount: Int) -> (bytes: [UInt8], meanings: [Meaning]) {
+  /// Reads up to `byteCount` bytes, and returns them with the annotations of fully read chunks.
+  func read(_ byteCount: Int) -> (bytes: [UInt8], annotations: [Annotation]) {
     var bytes: [UInt8] = []
-    if byteCount >= arrived.count {
-      swap(&bytes, &arrived)
+    if byteCount >= receiveBuffer.count {
+      swap(&bytes, &receiveBuffer)
     } else {
-      bytes = Array(arrived.prefix(byteCount))
-      arrived.removeFirst(byteCount)
+      bytes = Array(receiveBuffer.prefix(byteCount))
+      receiveBuffer.removeFirst(byteCount)
     }
-    guard !meanings.isEmpty else { return (bytes, []) }
-    let complete = meanings.prefix { $0.end <= bytes.count }
-    meanings.removeFirst(complete.count)
-    for place in meanings.indices { meanings[place].end -= bytes.count }
-    return (bytes, complete.map(\.meaning))
+    guard !annotations.isEmpty else { return (bytes, []) }
+    let complete = annotations.prefix { $0.end <= bytes.count }
+    annotations.removeFirst(complete.count)
+    for index in annotations.indices { annotations[index].end -= bytes.count }
+    return (bytes, complete.map(\.annotation))
   }
 
-  /// Nothing more arrives.
+  /// Discards undelivered data and signals EOF to the receiver.
   func clear() {
-    waiting = []
-    waitingByteCount = 0
-    isEnded = true
-    hasArrivedEnd = true
+    pendingChunks = []
+    pendingByteCount = 0
+    isWriteClosed = true
+    hasReceivedEOF = true
   }
 }

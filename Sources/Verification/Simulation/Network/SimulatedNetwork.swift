@@ -1,26 +1,26 @@
 import RoostBase
 
-/// Who can reach whom, and how long it takes: the virtual cables between nodes and clients.
+/// A model of reachability and latency between simulated hosts.
 ///
-/// Places are counted through: first the nodes, then the clients.
+/// Hosts are indexed consecutively, with nodes first and then clients.
 struct SimulatedNetwork {
-  /// What becomes of one packet.
+  /// The outcome of sending a packet.
   struct Delivery {
-    /// When copies of it arrive; none: it is lost.
-    var arrivals: [UInt64]
+    /// The arrival time of each copy, or an empty array if the packet is lost.
+    var arrivalTimes: [UInt64]
     var isCorrupted: Bool
   }
 
   let hostCount: Int
   var conditions: NetworkConditions
-  /// What is in force over the usual conditions, newest last.
-  var disturbances: [NetworkConditions] = []
+  /// Temporary overrides of `conditions`, of which the last takes effect.
+  var overrides: [NetworkConditions] = []
   private var random: SplitMix64
-  /// By how many faults the way from one place to another is shut.
+  /// The number of active faults blocking each directed link.
   private var blockCounts: [Int]
-  /// How much longer each way takes.
+  /// The additional latency of each directed link, in nanoseconds.
   private var extraDelays: [UInt64]
-  /// When the last packet on each way arrives.
+  /// The arrival time of the last packet on each directed link.
   private var lastArrival: [UInt64]
 
   init(hostCount: Int, conditions: NetworkConditions, random: SplitMix64) {
@@ -34,58 +34,60 @@ struct SimulatedNetwork {
 
   func isBlocked(from: Int, to: Int) -> Bool { blockCounts[from * hostCount + to] > 0 }
 
-  mutating func block(from: Int, to: Int, by change: Int) {
-    blockCounts[from * hostCount + to] += change
-    precondition(blockCounts[from * hostCount + to] >= 0, "a way is opened as often as it was shut")
+  mutating func block(from: Int, to: Int, by delta: Int) {
+    blockCounts[from * hostCount + to] += delta
+    precondition(blockCounts[from * hostCount + to] >= 0, "link was not blocked")
   }
 
-  /// Makes a way slower by so many nanoseconds, or, if they are less than 0, faster again.
-  mutating func slowDown(from: Int, to: Int, by change: Int64) {
-    let place = from * hostCount + to
-    extraDelays[place] = UInt64(Int64(extraDelays[place]) + change)
+  /// Adds `delta` nanoseconds, which may be negative, to a link's latency.
+  mutating func slowDown(from: Int, to: Int, by delta: Int64) {
+    let linkIndex = from * hostCount + to
+    extraDelays[linkIndex] = UInt64(Int64(extraDelays[linkIndex]) + delta)
   }
 
-  /// Shuts (or, by -1, opens) every way between two groups of places.
-  mutating func partition(_ side: [Int], from others: [Int], by change: Int) {
-    for one in side {
-      for other in others where one != other {
-        block(from: one, to: other, by: change)
-        block(from: other, to: one, by: change)
+  /// Blocks all links between two groups of hosts if `delta` is 1, or unblocks them if it is -1.
+  mutating func partition(_ side: [Int], from others: [Int], by delta: Int) {
+    for host in side {
+      for other in others where host != other {
+        block(from: host, to: other, by: delta)
+        block(from: other, to: host, by: delta)
       }
     }
   }
 
   mutating func heal() {
-    disturbances = []
+    overrides = []
     conditions = NetworkConditions()
     blockCounts = [Int](repeating: 0, count: hostCount * hostCount)
     extraDelays = [UInt64](repeating: 0, count: hostCount * hostCount)
   }
 
-  /// Whether two places reach each other both ways as quickly as they usually do.
-  func isLinkHealthy(_ one: Int, _ other: Int) -> Bool {
-    disturbances.isEmpty && !isBlocked(from: one, to: other) && !isBlocked(from: other, to: one)
-      && extraDelays[one * hostCount + other] == 0 && extraDelays[other * hostCount + one] == 0
+  /// Returns whether two hosts can reach each other in both directions with normal latency.
+  func isLinkHealthy(_ host: Int, _ other: Int) -> Bool {
+    overrides.isEmpty && !isBlocked(from: host, to: other) && !isBlocked(from: other, to: host)
+      && extraDelays[host * hostCount + other] == 0 && extraDelays[other * hostCount + host] == 0
   }
 
-  private var current: NetworkConditions { disturbances.last ?? conditions }
+  private var currentConditions: NetworkConditions { overrides.last ?? conditions }
 
-  /// Sends a packet that may be lost, repeated, delayed and overtaken.
+  /// Sends a packet that may be lost, duplicated, delayed, reordered, or corrupted.
   mutating func send(from: Int, to: Int, at now: UInt64) -> Delivery {
-    let conditions = current
-    var fate = Delivery(arrivals: [], isCorrupted: false)
-    if conditions.lossPermille > 0, random.chance(conditions.lossPermille, in: 1000) { return fate }
-    fate.arrivals.append(arrival(from, to, now, conditions))
+    let conditions = currentConditions
+    var delivery = Delivery(arrivalTimes: [], isCorrupted: false)
+    if conditions.lossPermille > 0, random.chance(conditions.lossPermille, in: 1000) {
+      return delivery
+    }
+    delivery.arrivalTimes.append(arrivalTime(from, to, now, conditions))
     if conditions.duplicationPermille > 0, random.chance(conditions.duplicationPermille, in: 1000) {
-      fate.arrivals.append(arrival(from, to, now, conditions))
+      delivery.arrivalTimes.append(arrivalTime(from, to, now, conditions))
     }
     if conditions.corruptionPermille > 0 {
-      fate.isCorrupted = random.chance(conditions.corruptionPermille, in: 1000)
+      delivery.isCorrupted = random.chance(conditions.corruptionPermille, in: 1000)
     }
-    return fate
+    return delivery
   }
 
-  private mutating func arrival(
+  private mutating func arrivalTime(
     _ from: Int,
     _ to: Int,
     _ now: UInt64,
@@ -94,16 +96,18 @@ struct SimulatedNetwork {
     if conditions.slowPermille > 0, random.chance(conditions.slowPermille, in: 1000) {
       return now + random.draw(from: conditions.delay.lowerBound...conditions.slowDelay)
     }
-    let place = from * hostCount + to
-    let time = now + random.draw(from: conditions.delay) + extraDelays[place]
-    if conditions.reorders { return time }
-    lastArrival[place] = max(time, lastArrival[place] + 1)
-    return lastArrival[place]
+    let linkIndex = from * hostCount + to
+    let time = now + random.draw(from: conditions.delay) + extraDelays[linkIndex]
+    if conditions.allowsReordering { return time }
+    lastArrival[linkIndex] = max(time, lastArrival[linkIndex] + 1)
+    return lastArrival[linkIndex]
   }
 
-  /// How long the next bytes of a stream take; what is lost below it is sent again.
+  /// Returns the delivery delay for the next bytes of a stream.
+  ///
+  /// Packet loss is modeled as a retransmission delay.
   mutating func streamDelay(from: Int, to: Int, byteCount: Int) -> UInt64 {
-    let conditions = current
+    let conditions = currentConditions
     var delay = random.draw(from: conditions.delay) + extraDelays[from * hostCount + to]
     if let bandwidth = conditions.bandwidth {
       delay += UInt64(byteCount) * 1_000_000_000 / bandwidth
@@ -117,14 +121,14 @@ struct SimulatedNetwork {
     return delay
   }
 
-  /// Whether a chunk of a byte stream is spoilt on its way.
-  mutating func corruptsChunk() -> Bool {
-    let permille = current.corruptionPermille
+  /// Randomly decides whether to corrupt a chunk of a stream.
+  mutating func shouldCorruptChunk() -> Bool {
+    let permille = currentConditions.corruptionPermille
     return permille > 0 && random.chance(permille, in: 1000)
   }
 
-  /// How much of a chunk arrives in the first piece.
-  mutating func firstPiece(of byteCount: Int) -> Int {
+  /// Returns the number of available bytes to read, occasionally simulating a short read.
+  mutating func readLength(available byteCount: Int) -> Int {
     guard byteCount > 1, random.chance(1, in: 8) else { return byteCount }
     return 1 + Int(random.below(UInt64(byteCount - 1)))
   }

@@ -4,7 +4,7 @@ import RoostBase
 protocol ClientDriver: AnyObject {
   func didConnect(_ connection: SimulatedConnection)
   func receive(on connection: SimulatedConnection)
-  func didBreak(_ connection: SimulatedConnection)
+  func connectionDidClose(_ connection: SimulatedConnection)
 }
 
 /// An action that a ``TextClientDriver`` has scheduled.
@@ -35,7 +35,7 @@ extension TextClientDriver {
   // MARK: Timers
 
   func schedule(_ timer: TextClientTimer, after delay: UInt64) {
-    let index = client.number - cluster.clients.count
+    let index = client.index - cluster.clients.count
     cluster.queue.add(.http(client: index, step: client.step, timer), at: cluster.now + delay)
   }
 
@@ -43,47 +43,47 @@ extension TextClientDriver {
   func fire(_ timer: TextClientTimer, step: UInt64) {
     guard client.step == step else { return }
     switch timer {
-    case .begin: if cluster.isOpenForAll { begin() } else { scheduleNextOperation() }
+    case .begin: if cluster.isAuthSetupComplete { begin() } else { scheduleNextOperation() }
     case .sendMore: sendMore()
-    case .timeout: failConnection("no answer in time")
+    case .timeout: failConnection("timed out")
     }
   }
 
-  /// Thinks, and begins the next thing then.
+  /// Schedules the next operation after a random think time.
   func scheduleNextOperation() {
     client.step += 1
-    var pause = client.random.draw(from: client.plan.thinkTime)
-    if cluster.faults.isHealed { pause += client.random.draw(from: 100_000_000...500_000_000) }
-    schedule(.begin, after: pause)
+    var delay = client.random.draw(from: client.plan.thinkTime)
+    if cluster.faults.isHealed { delay += client.random.draw(from: 100_000_000...500_000_000) }
+    schedule(.begin, after: delay)
   }
 
   // MARK: Connections
 
   func send(_ bytes: [UInt8]) {
-    client.unsent = cluster.plan.hasUsers ? authenticated(bytes)[...] : bytes[...]
-    client.received = []
+    client.sendBuffer = cluster.plan.hasUsers ? authenticated(bytes)[...] : bytes[...]
+    client.receiveBuffer = []
     if client.connection != nil { return sendMore() }
-    let place = cluster.plan.nodeCount + client.number
+    let host = cluster.plan.nodeCount + client.index
     let connection = cluster.open(
-      from: SimulatedConnection.End(place: place, life: 0),
+      from: SimulatedConnection.End(host: host, generation: 0),
       to: client.node
     )
-    connection.speaksHTTP = true
-    connection.up.isUnbounded = true
+    connection.usesTextProtocol = true
+    connection.upstream.isUnbounded = true
     connection.hasWatches = client.plan.behavior == .watches
     client.connection = connection
   }
 
   private func sendMore() {
-    guard client.isConnected, let connection = client.connection, !client.unsent.isEmpty else {
+    guard client.isConnected, let connection = client.connection, !client.sendBuffer.isEmpty else {
       return
     }
-    let isSlow = client.plan.isSlow || client.unsent.count > 8000
-    let count = isSlow ? Int(client.random.draw(from: 1...200)) : client.unsent.count
-    let piece = client.unsent.prefix(count)
-    client.unsent = client.unsent.dropFirst(count)
-    _ = cluster.write(text: piece, on: connection, at: connection.opener.place)
-    guard !client.unsent.isEmpty else { return }
+    let isSlow = client.plan.isSlow || client.sendBuffer.count > 8000
+    let count = isSlow ? Int(client.random.draw(from: 1...200)) : client.sendBuffer.count
+    let chunk = client.sendBuffer.prefix(count)
+    client.sendBuffer = client.sendBuffer.dropFirst(count)
+    _ = cluster.write(text: chunk, on: connection, at: connection.initiator.host)
+    guard !client.sendBuffer.isEmpty else { return }
     schedule(.sendMore, after: client.random.draw(from: 1_000_000...50_000_000))
   }
 
@@ -97,28 +97,28 @@ extension TextClientDriver {
 
   func receive(on connection: SimulatedConnection) {
     guard client.connection === connection else { return }
-    let flow = connection.down
-    client.received += flow.read(flow.arrivedByteCount).bytes
+    let flow = connection.downstream
+    client.receiveBuffer += flow.read(flow.readableByteCount).bytes
     processInput()
-    if flow.hasArrivedEnd { didBreak(connection) }
+    if flow.hasReceivedEOF { connectionDidClose(connection) }
   }
 
-  func didBreak(_ connection: SimulatedConnection) {
-    if client.connection === connection { failConnection("the connection broke") }
+  func connectionDidClose(_ connection: SimulatedConnection) {
+    if client.connection === connection { failConnection("connection reset") }
   }
 
   /// Closes the connection, then retries or abandons the current operation.
   func failConnection(_ reason: String) {
-    cluster.trace("client \(client.number + 1)", "gives up a connection: \(reason)")
+    cluster.trace("client \(client.index + 1)", "closing connection: \(reason)")
     disconnect()
     didDisconnect()
   }
 
   func disconnect() {
     client.isConnected = false
-    client.unsent = []
+    client.sendBuffer = []
     guard let connection = client.connection else { return }
     client.connection = nil
-    cluster.close(connection, at: connection.opener.place)
+    cluster.close(connection, at: connection.initiator.host)
   }
 }

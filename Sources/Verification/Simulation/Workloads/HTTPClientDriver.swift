@@ -4,38 +4,38 @@ import RoostWire
 
 /// Drives one HTTP client and records its calls and watches in the cluster's history.
 final class HTTPClientDriver: TextClientDriver {
-  /// A call from its first sending until it is answered or given up.
+  /// The state of an in-flight call, kept across retries.
   private struct Call {
-    let place: Int
-    let text: [UInt8]
-    /// Whether it may be sent again: it reads, or has an `Idempotency-Key`.
-    let isRepeatable: Bool
+    let historyIndex: Int
+    let requestBytes: [UInt8]
+    /// Whether the call is safe to retry because it is a read or has an `Idempotency-Key`.
+    let isRetryable: Bool
     let deadline: UInt64
-    /// A copy was sent whose outcome is open.
-    var mayHaveRun = false
+    /// Whether an earlier attempt ended with an unknown outcome.
+    var mayHaveExecuted = false
   }
 
-  /// How long a response may take; the server itself gives up sooner.
+  /// The timeout for one attempt, which is longer than the server's own timeout.
   private static let responseTimeout = 7 * SimulationPlan.second
-  /// How long a call is sent again.
+  /// The total time allowed for a call, including retries.
   private static let callTimeout = 9 * SimulationPlan.second
-  /// Servers say something to a watch at least every five seconds.
+  /// The watch idle timeout, which exceeds the server's five-second keepalive interval.
   private static let idleTimeout = 8 * SimulationPlan.second
 
   unowned let cluster: SimulatedCluster
   let client: SimulatedHTTPClient
   private var currentCall: Call?
-  /// Whether it waits to be told that it made a mistake.
+  /// Whether the client has sent a malformed request and is waiting for the error response.
   private var expectsRejection = false
 
-  // As a browser's `EventSource` has it.
+  // Watch state, modeled on a browser's `EventSource`.
 
-  /// The place of its watch in the record of watches.
+  /// The index of the current watch in `cluster.watches`.
   private var watchIndex: Int?
   private var lastEventID: Revision?
-  /// Changes of a revision that is not complete.
-  private var pending: [WatchEvent.Change] = []
-  private var hasHead = false
+  /// The changes of a revision that has only partly arrived.
+  private var pendingChanges: [WatchEvent.Change] = []
+  private var hasResponseHead = false
 
   init(_ client: SimulatedHTTPClient, cluster: SimulatedCluster) {
     self.client = client
@@ -46,42 +46,44 @@ final class HTTPClientDriver: TextClientDriver {
 
   func begin() {
     if currentCall != nil { return sendCall() }
-    if client.plan.behavior == .watches { return watch() }
-    guard cluster.isWorking else { return }
+    if client.plan.behavior == .watches { return startWatch() }
+    guard cluster.isWorkloadRunning else { return }
     if client.plan.behavior == .requests { return makeCall() }
     expectsRejection = true
-    let isEndless = !cluster.faults.isHealed && client.random.chance(1, in: 12)
-    let text = HTTPText.malformed[Int(client.random.below(UInt64(HTTPText.malformed.count)))]
-    send(Array((isEndless ? HTTPText.endless : text).utf8))
-    // A machine without power says nothing, not even that the connection is gone.
+    let isUnterminated = !cluster.faults.isHealed && client.random.chance(1, in: 12)
+    let text = HTTPText.malformedRequests[
+      Int(client.random.below(UInt64(HTTPText.malformedRequests.count)))
+    ]
+    send(Array((isUnterminated ? HTTPText.unterminatedRequest : text).utf8))
+    // A timeout is needed because a host that loses power doesn't close its connections.
     schedule(.timeout, after: Self.responseTimeout)
   }
 
   // MARK: Calls
 
   private func makeCall() {
-    let kind = client.draw(cluster.plan.workload, number: UInt64(cluster.history.count + 1))
-    var call = RecordedCall(client: client.number, kind: kind, startedAt: cluster.now)
-    var isNamed = call.isCommand
-    // A put without a name is found in the log by its value, which no other has.
+    let kind = client.randomCall(cluster.plan.workload, uniqueID: UInt64(cluster.history.count + 1))
+    var call = RecordedCall(client: client.index, kind: kind, startedAt: cluster.now)
+    var hasIdempotencyKey = call.isCommand
+    // Puts can omit the idempotency key, because checkers can identify them by their unique values.
     if case .command(.operation(.put)) = kind, !cluster.faults.isHealed {
-      isNamed = client.random.chance(2, in: 3)
+      hasIdempotencyKey = client.random.chance(2, in: 3)
     }
-    let name = client.newUUID()
-    if isNamed { call.identity = .oneShot(name.id, expiry: .zero) }
-    let text = HTTPText.request(
+    let uuid = client.newUUID()
+    if hasIdempotencyKey { call.identity = .oneShot(uuid.id, expiry: .zero) }
+    let requestBytes = HTTPText.request(
       for: kind,
-      key: isNamed ? name.text : nil,
+      key: hasIdempotencyKey ? uuid.text : nil,
       isChunked: client.random.chance(1, in: 4)
     )
-    guard let text else { preconditionFailure("clients of HTTP draw what it has paths for") }
+    guard let requestBytes else { preconditionFailure("generated call has no HTTP endpoint") }
     cluster.history.append(call)
     cluster.report.callCount += 1
-    cluster.trace("client \(client.number + 1)", "wants \(kind.traceDescription) over HTTP")
+    cluster.trace("client \(client.index + 1)", "requested \(kind.traceDescription) over HTTP")
     currentCall = Call(
-      place: cluster.history.count - 1,
-      text: text,
-      isRepeatable: isNamed || !call.isCommand,
+      historyIndex: cluster.history.count - 1,
+      requestBytes: requestBytes,
+      isRetryable: hasIdempotencyKey || !call.isCommand,
       deadline: cluster.now + Self.callTimeout
     )
     sendCall()
@@ -89,63 +91,69 @@ final class HTTPClientDriver: TextClientDriver {
 
   private func sendCall() {
     guard let call = currentCall else { return }
-    send(call.text)
+    send(call.requestBytes)
     schedule(.timeout, after: Self.responseTimeout)
   }
 
-  private func handle(_ answer: ParsedHTTPResponse) {
-    if answer.fields["connection"] == "close" { disconnect() }
+  private func handle(_ response: ParsedHTTPResponse) {
+    if response.headers["connection"] == "close" { disconnect() }
     if expectsRejection {
       cluster.hit(.malformedRequestRejected)
       expectsRejection = false
-      if answer.status < 400 {
+      if response.status < 400 {
         cluster.reportViolation(
           "http",
-          "client \(client.number + 1): nonsense is answered with \(answer.status)"
+          "client \(client.index + 1): malformed request returned status \(response.status)"
         )
       }
       return scheduleNextOperation()
     }
     guard let call = currentCall else {
       return cluster.reportViolation(
-        "stray answer",
-        "client \(client.number + 1) has asked nothing over HTTP"
+        "unexpected response",
+        "client \(client.index + 1) received an HTTP response with no request pending"
       )
     }
-    if let reply = answer.reply(to: cluster.history[call.place].kind) {
-      if call.mayHaveRun, cluster.history[call.place].isCommand { cluster.hit(.httpRetryAnswered) }
+    if let reply = response.reply(to: cluster.history[call.historyIndex].kind) {
+      if call.mayHaveExecuted, cluster.history[call.historyIndex].isCommand {
+        cluster.hit(.httpRetryCompleted)
+      }
       return finish(.answered(reply.encoded()))
     }
-    guard [503, 504, 507].contains(answer.status) || answer.json["code"] == .text("futureRevision")
+    guard
+      [503, 504, 507].contains(response.status)
+        || response.json["code"] == .string("futureRevision")
     else {
-      let body = String(decoding: answer.body, as: UTF8.self)
+      let body = String(decoding: response.body, as: UTF8.self)
       return cluster.reportViolation(
         "http",
-        "\(cluster.history[call.place]) is answered \(answer.status): \(body)"
+        "\(cluster.history[call.historyIndex]) returned unexpected status \(response.status): \(body)"
       )
     }
-    // Where the cluster may remember few requests, it can refuse for as long as its clock was ahead.
-    let isFull = answer.json["code"] == .text("overloaded")
-    cluster.history[call.place].wasRejectedAtCapacity = isFull
-    if isFull, cluster.now >= call.deadline, !call.mayHaveRun {
+    // With a small deduplication table, the cluster can keep rejecting requests after a clock jump,
+    // for as long as its clock was ahead.
+    let isOverloaded = response.json["code"] == .string("overloaded")
+    cluster.history[call.historyIndex].wasRejectedAtCapacity = isOverloaded
+    if isOverloaded, cluster.now >= call.deadline, !call.mayHaveExecuted {
       return finish(.answered(Failure(.overloaded).encoded()))
     }
-    let body = String(decoding: answer.body, as: UTF8.self)
+    let body = String(decoding: response.body, as: UTF8.self)
     cluster.trace(
-      "client \(client.number + 1)",
-      "asks again, answered \(answer.status) by node \(client.node + 1): \(body)"
+      "client \(client.index + 1)",
+      "received retryable status \(response.status) from node \(client.node + 1): \(body)"
     )
-    retry(mayHaveRun: answer.mayHaveHappened)
+    retry(mayHaveExecuted: response.mayHaveExecuted)
   }
 
-  /// Sends a call again, if it may be and there is time; else its caller learns what is known.
-  private func retry(mayHaveRun: Bool) {
+  /// Retries the current call on the next node, or fails it if it has expired or isn't retryable.
+  private func retry(mayHaveExecuted: Bool) {
     guard let call = currentCall else { return }
-    if mayHaveRun { currentCall?.mayHaveRun = true }
-    guard call.isRepeatable, cluster.now < call.deadline else {
+    if mayHaveExecuted { currentCall?.mayHaveExecuted = true }
+    guard call.isRetryable, cluster.now < call.deadline else {
       let failure = CallFailure(
         reason: .timedOut,
-        mayHaveExecuted: (call.mayHaveRun || mayHaveRun) && cluster.history[call.place].isCommand
+        mayHaveExecuted: (call.mayHaveExecuted || mayHaveExecuted)
+          && cluster.history[call.historyIndex].isCommand
       )
       return finish(.failed(failure))
     }
@@ -158,63 +166,63 @@ final class HTTPClientDriver: TextClientDriver {
   private func finish(_ result: CallResult) {
     guard let call = currentCall else { return }
     currentCall = nil
-    cluster.record(result, at: call.place)
+    cluster.record(result, at: call.historyIndex)
     scheduleNextOperation()
   }
 
   // MARK: Watches
 
-  private func watch() {
+  private func startWatch() {
     if watchIndex == nil {
       let prefix = ["", "k", "n", "e"][Int(client.random.below(4))]
-      let range = prefix.isEmpty ? KeyRange.everything : KeyRange(prefix: Array(prefix.utf8))
+      let range = prefix.isEmpty ? KeyRange.all : KeyRange(prefix: Array(prefix.utf8))
       let request = WatchRequest(watch: 0, range: range, start: lastEventID ?? .zero)
       watchIndex = cluster.watches.count
       cluster.watches.append(
         RecordedWatch(
-          client: client.number,
+          client: client.index,
           generation: 0,
           request: request,
-          known: cluster.knownRevision
+          knownRevision: cluster.highestObservedRevision
         )
       )
       lastEventID = nil
     } else if lastEventID != nil {
       cluster.hit(.httpWatchResumed)
     }
-    guard let place = watchIndex else { return }
-    let request = cluster.watches[place].request
+    guard let index = watchIndex else { return }
+    let request = cluster.watches[index].request
     let target = "/v1/watch/" + String(decoding: request.range.start, as: UTF8.self)
-    let from = request.start == .zero ? "" : "?from=\(request.start)"
-    let fields = lastEventID.map { ["Last-Event-ID: \($0)"] } ?? []
-    hasHead = false
-    pending = []
-    send(HTTPText.head("GET", target + from, fields))
+    let queryString = request.start == .zero ? "" : "?from=\(request.start)"
+    let headers = lastEventID.map { ["Last-Event-ID: \($0)"] } ?? []
+    hasResponseHead = false
+    pendingChanges = []
+    send(HTTPText.serialize("GET", target + queryString, headers))
     schedule(.timeout, after: Self.idleTimeout)
   }
 
   private func processEvents() {
-    if !hasHead {
-      guard let head = ParsedHTTPResponse.head(in: &client.received) else { return }
+    if !hasResponseHead {
+      guard let head = ParsedHTTPResponse.parseHead(in: &client.receiveBuffer) else { return }
       guard head.status == 200 else {
-        // The history is gone, or the node does not serve.
-        let oldest = (try? JSON(decoding: client.received))?["oldestRevision"]?.unsigned
+        // The start revision was compacted, or the node is unavailable.
+        let oldest = (try? JSON(decoding: client.receiveBuffer))?["oldestRevision"]?.unsigned
         return endWatch(oldest: oldest)
       }
-      hasHead = true
+      hasResponseHead = true
     }
-    // Something came, so the node is there.
+    // Any input shows that the node is alive, so restart the idle timer.
     client.step += 1
     schedule(.timeout, after: Self.idleTimeout)
-    while hasHead, let end = client.received.firstRange(of: [10, 10]) {
-      let lines = client.received[..<end.lowerBound].split(separator: 10).map { Array($0) }
-      client.received.removeSubrange(..<end.upperBound)
+    while hasResponseHead, let end = client.receiveBuffer.firstRange(of: [10, 10]) {
+      let lines = client.receiveBuffer[..<end.lowerBound].split(separator: 10).map { Array($0) }
+      client.receiveBuffer.removeSubrange(..<end.upperBound)
       handle(event: lines)
     }
   }
 
   private func handle(event lines: [[UInt8]]) {
-    guard let place = watchIndex else { return }
+    guard let index = watchIndex else { return }
     func value(_ name: String) -> [UInt8]? {
       lines.first { $0.starts(with: name.utf8) }.map { Array($0.dropFirst(name.utf8.count)) }
     }
@@ -223,58 +231,58 @@ final class HTTPClientDriver: TextClientDriver {
       return endWatch(oldest: data?["oldestRevision"]?.unsigned)
     }
     if let data {
-      guard let change = change(data) else {
+      guard let change = decodeChange(data) else {
         return cluster.reportViolation(
           "watch",
-          "client \(client.number + 1) is told of what never was: \(data)"
+          "client \(client.index + 1) received a change that was never committed: \(data)"
         )
       }
-      pending.append(change)
+      pendingChanges.append(change)
     }
     guard let id = value("id: ").flatMap({ UInt64(digits: $0) }).map({ Revision($0) }) else {
       return
     }
-    let problem =
-      cluster.watches[place].isStarted
-      ? cluster.watches[place].didReceive(pending, through: id, in: cluster.checker.record)
-      : cluster.watches[place].didStart(at: Revision(id.rawValue + 1), in: cluster.checker.record)
-    pending = []
+    let violation =
+      cluster.watches[index].isStarted
+      ? cluster.watches[index].didReceive(pendingChanges, through: id, in: cluster.checker.record)
+      : cluster.watches[index].didStart(at: Revision(id.rawValue + 1), in: cluster.checker.record)
+    pendingChanges = []
     lastEventID = id
-    if let problem {
-      cluster.reportViolation("watch", "the watch of client \(client.number + 1) \(problem)")
+    if let violation {
+      cluster.reportViolation("watch", "client \(client.index + 1)'s watch \(violation)")
     }
   }
 
-  /// A change as JSON tells it; what JSON leaves out is taken from the record.
-  private func change(_ json: JSON) -> WatchEvent.Change? {
+  /// Decodes a change event, filling in fields that JSON omits from the checker's history.
+  private func decodeChange(_ json: JSON) -> WatchEvent.Change? {
     guard let key = json["key"]?.bytes, let revision = json["revision"]?.unsigned else {
       return nil
     }
-    let place = cluster.checker.record.place(of: Revision(revision))
-    let known = cluster.checker.record.changes[place...].prefix {
+    let index = cluster.checker.record.firstIndex(atOrAfter: Revision(revision))
+    let recordedChange = cluster.checker.record.changes[index...].prefix {
       $0.entry.modified.rawValue == revision
     }
     .first { $0.entry.key == key }
-    guard let known else { return nil }
+    guard let recordedChange else { return nil }
     let entry = KeyValue(
       key: key,
       value: json["value"]?.bytes ?? [],
-      revisions: (known.entry.created, Revision(revision)),
+      revisions: (recordedChange.entry.created, Revision(revision)),
       version: json["version"]?.unsigned ?? 0,
-      lease: known.entry.lease
+      lease: recordedChange.entry.lease
     )
-    return WatchEvent.Change(isRemoval: json["change"] == .text("delete"), entry: entry)
+    return WatchEvent.Change(isRemoval: json["change"] == .string("delete"), entry: entry)
   }
 
-  /// Begins anew where history still goes to, or asks another node.
+  /// Ends the stream so that the watch reconnects, restarting at `oldest` after a compaction.
   private func endWatch(oldest: UInt64?) {
-    if let oldest, let place = watchIndex {
+    if let oldest, let index = watchIndex {
       cluster.hit(.watchCompacted)
-      cluster.watches[place].isFinished = true
+      cluster.watches[index].isFinished = true
       watchIndex = nil
       lastEventID = Revision(oldest)
     }
-    failConnection("the watch ended")
+    failConnection("watch ended")
   }
 
   // MARK: Connections
@@ -288,14 +296,14 @@ final class HTTPClientDriver: TextClientDriver {
   func processInput() {
     if client.plan.behavior == .watches {
       processEvents()
-    } else if let answer = ParsedHTTPResponse.next(in: &client.received) {
-      handle(answer)
+    } else if let response = ParsedHTTPResponse.next(in: &client.receiveBuffer) {
+      handle(response)
     }
   }
 
   func didDisconnect() {
     if currentCall != nil {
-      retry(mayHaveRun: true)
+      retry(mayHaveExecuted: true)
     } else if client.plan.behavior == .watches {
       selectNextNode()
       scheduleNextOperation()

@@ -2,62 +2,65 @@ import RoostBase
 import RoostClientCore
 import RoostWire
 
-/// A response of HTTP/1.1, as a client without a library takes it apart.
+/// An HTTP/1.1 response, with a minimal parser for simulated clients.
 struct ParsedHTTPResponse {
   let status: Int
-  /// Header fields by their names in small letters.
-  let fields: [String: String]
+  /// The header fields, keyed by lowercase name.
+  let headers: [String: String]
   var body: [UInt8] = []
 
-  /// Takes a whole response from the front of what has come; nil while a part is missing.
+  /// Consumes one response from `input`, or returns `nil` if the response is incomplete.
   static func next(in input: inout [UInt8]) -> ParsedHTTPResponse? {
-    var rest = input
-    guard var answer = head(in: &rest) else { return nil }
-    let length = answer.fields["content-length"].flatMap { Int($0) } ?? 0
-    guard rest.count >= length else { return nil }
-    answer.body = Array(rest.prefix(length))
-    input = Array(rest.dropFirst(length))
-    return answer
+    var remaining = input
+    guard var response = parseHead(in: &remaining) else { return nil }
+    let length = response.headers["content-length"].flatMap { Int($0) } ?? 0
+    guard remaining.count >= length else { return nil }
+    response.body = Array(remaining.prefix(length))
+    input = Array(remaining.dropFirst(length))
+    return response
   }
 
-  /// Takes the head of a response from the front.
-  static func head(in input: inout [UInt8]) -> ParsedHTTPResponse? {
+  /// Consumes the status line and headers from `input`, or returns `nil` if they are incomplete.
+  static func parseHead(in input: inout [UInt8]) -> ParsedHTTPResponse? {
     guard let end = input.firstRange(of: Array("\r\n\r\n".utf8)) else { return nil }
     let lines = String(decoding: input[..<end.lowerBound], as: UTF8.self).split(separator: "\r\n")
     input.removeSubrange(..<end.upperBound)
-    var fields: [String: String] = [:]
+    var headers: [String: String] = [:]
     for line in lines.dropFirst() {
       guard let colon = line.firstIndex(of: ":") else { continue }
-      fields[line[..<colon].lowercased()] = String(line[colon...].dropFirst(2))
+      headers[line[..<colon].lowercased()] = String(line[colon...].dropFirst(2))
     }
-    let words = (lines.first ?? "").split(separator: " ")
-    return ParsedHTTPResponse(status: words.count > 1 ? Int(words[1]) ?? 0 : 0, fields: fields)
+    let statusLine = (lines.first ?? "").split(separator: " ")
+    return ParsedHTTPResponse(
+      status: statusLine.count > 1 ? Int(statusLine[1]) ?? 0 : 0,
+      headers: headers
+    )
   }
 
   var json: JSON { (try? JSON(decoding: body)) ?? .null }
 
-  /// What the response says of a call; nil if it says that the call was not done, or maybe not.
+  /// Converts the response to a native reply, or returns `nil` if the call may not have executed.
   func reply(to kind: CallKind) -> Reply? {
     let json = json
     let revision = Revision(json["revision"]?.unsigned ?? 0)
     switch (kind, status) {
     case (.query, 200):
-      guard let entry = KeyValue(json), let read = fields["roost-store-revision"] else {
+      guard let entry = KeyValue(json), let storeRevision = headers["roost-store-revision"] else {
         return nil
       }
-      return .value(revision: Revision(UInt64(read) ?? 0), entry)
+      return .value(revision: Revision(UInt64(storeRevision) ?? 0), entry)
     case (.query, 404) where json["revision"] != nil: return .value(revision: revision, nil)
     case (.command(.operation(.put)), 200):
-      return .written(Written(revision: revision, version: json["version"]?.unsigned ?? 0))
+      return .written(WriteReply(revision: revision, version: json["version"]?.unsigned ?? 0))
     case (.command(.operation(.delete)), 200):
-      return .deleted(Deleted(revision: revision, count: json["deleted"]?.unsigned ?? 0))
+      return .deleted(DeleteReply(revision: revision, count: json["deleted"]?.unsigned ?? 0))
     case (.command, 412): return .failure(Failure(.conditionFailed, detail: revision.rawValue))
     default: return nil
     }
   }
 
-  /// Whether the request may have had an effect; true also if the response does not say.
-  var mayHaveHappened: Bool { json["done"] != .text("no") }
+  /// Whether the request may have taken effect, which is assumed unless the response rules it out.
+  var mayHaveExecuted: Bool { json["done"] != .string("no") }
 }
 
 extension KeyValue {
@@ -76,21 +79,27 @@ extension KeyValue {
   }
 }
 
-/// Requests as text.
+/// Serializes HTTP/1.1 requests.
 enum HTTPText {
-  static let end = "\r\n"
+  static let crlf = "\r\n"
 
-  /// A call on one key; nil if HTTP has no path for it.
+  /// Serializes a single-key call, or returns `nil` if it has no HTTP equivalent.
   static func request(for kind: CallKind, key uuid: String?, isChunked: Bool) -> [UInt8]? {
     switch kind {
     case .query(let level, .get(let get)):
       let local = level == .serializable ? "&local" : ""
-      return head("GET", "\(path(of: get.key))?json\(local)", [])
+      return serialize("GET", "\(path(of: get.key))?json\(local)", [])
     case .command(.operation(.put(let put))):
-      guard let fields = fields(for: put.options.condition) else { return nil }
-      return head("PUT", path(of: put.key), fields + name(uuid), body: put.value, isChunked)
+      guard let headers = headers(for: put.options.condition) else { return nil }
+      return serialize(
+        "PUT",
+        path(of: put.key),
+        headers + idempotencyHeaders(uuid),
+        body: put.value,
+        isChunked
+      )
     case .command(.operation(.delete(let delete))):
-      return head("DELETE", path(of: delete.key), name(uuid))
+      return serialize("DELETE", path(of: delete.key), idempotencyHeaders(uuid))
     default: return nil
     }
   }
@@ -99,11 +108,11 @@ enum HTTPText {
     "/v1/keys/" + String(decoding: key, as: UTF8.self)
   }
 
-  private static func name(_ uuid: String?) -> [String] {
+  private static func idempotencyHeaders(_ uuid: String?) -> [String] {
     uuid.map { ["Idempotency-Key: \($0)"] } ?? []
   }
 
-  private static func fields(for condition: Condition?) -> [String]? {
+  private static func headers(for condition: Condition?) -> [String]? {
     switch condition {
     case nil: []
     case .absent: ["If-None-Match: *"]
@@ -113,28 +122,28 @@ enum HTTPText {
     }
   }
 
-  static func head(
+  static func serialize(
     _ method: String,
     _ target: String,
-    _ fields: [String],
+    _ headers: [String],
     body: [UInt8]? = nil,
     _ isChunked: Bool = false
   ) -> [UInt8] {
-    var lines = ["\(method) \(target) HTTP/1.1", "Host: localhost"] + fields
-    guard let body else { return Array((lines.joined(separator: end) + end + end).utf8) }
+    var lines = ["\(method) \(target) HTTP/1.1", "Host: localhost"] + headers
+    guard let body else { return Array((lines.joined(separator: crlf) + crlf + crlf).utf8) }
     lines.append(isChunked ? "Transfer-Encoding: chunked" : "Content-Length: \(body.count)")
-    let head = Array((lines.joined(separator: end) + end + end).utf8)
+    let head = Array((lines.joined(separator: crlf) + crlf + crlf).utf8)
     guard isChunked else { return head + body }
     let half = body.count / 2
     let chunks = [body[..<half], body[half...]].filter { !$0.isEmpty }.map { chunk in
-      let size = [UInt8]("\(String(chunk.count, radix: 16))\(end)".utf8)
-      return size + [UInt8](chunk) + [UInt8](end.utf8)
+      let size = [UInt8]("\(String(chunk.count, radix: 16))\(crlf)".utf8)
+      return size + [UInt8](chunk) + [UInt8](crlf.utf8)
     }
     return head + chunks.joined() + Array("0\r\n\r\n".utf8)
   }
 
-  /// What no server can make sense of, or what two could read in two ways.
-  static let malformed: [String] = [
+  /// Invalid or ambiguous requests that the server must reject.
+  static let malformedRequests: [String] = [
     "GET / HTTP/9.9\r\nHost: localhost\r\n\r\n", "GET  /\r\n\r\n", "HEAD\r\n\r\n",
     "PUT /v1/keys/x HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nab",
     "PUT /v1/keys/x HTTP/1.1\r\nHost : localhost\r\n\r\n",
@@ -147,7 +156,7 @@ enum HTTPText {
     "GET /\(String(repeating: "a", count: 20_000)) HTTP/1.1\r\nHost: localhost\r\n\r\n",
   ]
 
-  /// A request whose head never ends.
-  static let endless =
+  /// A request whose header section is never terminated.
+  static let unterminatedRequest =
     "GET / HTTP/1.1\r\nHost: localhost\r\nX: " + String(repeating: "a", count: 9000)
 }

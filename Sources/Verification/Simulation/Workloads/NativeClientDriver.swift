@@ -17,13 +17,13 @@ final class NativeClientDriver: ClientDriver {
     workloadRandom = workloadSeed
   }
 
-  func addClient(_ number: Int, _ random: SplitMix64) {
+  func addClient(_ index: Int, _ random: SplitMix64) {
     var random = random
-    let clock = VirtualClock(start: random.below(1_000_000_000_000), drift: 0, world: 0)
+    let clock = VirtualClock(start: random.below(1_000_000_000_000), drift: 0, globalTime: 0)
     let client = SimulatedClient(
-      number: number,
-      plan: plan.clients[number],
-      endpoints: endpoints(of: number),
+      index: index,
+      plan: plan.clients[index],
+      endpoints: endpoints(of: index),
       clock: clock,
       random: random
     )
@@ -33,93 +33,97 @@ final class NativeClientDriver: ClientDriver {
     startWatches(of: client)
   }
 
-  /// The nodes that a client knows; an endpoint's name is the node's number.
+  /// Returns a client's endpoint addresses, which are node indexes formatted as strings.
   private func endpoints(of client: Int) -> [String] {
-    let all = (0..<plan.nodeCount).map { "\(($0 + client) % plan.nodeCount)" }
-    return plan.clients[client].knowsOneEndpoint ? [all[0]] : all
+    let addresses = (0..<plan.nodeCount).map { "\(($0 + client) % plan.nodeCount)" }
+    return plan.clients[client].usesSingleEndpoint ? [addresses[0]] : addresses
   }
 
-  private func place(of client: Int) -> Int { plan.nodeCount + client }
+  private func hostIndex(of client: Int) -> Int { plan.nodeCount + client }
 
   // MARK: Calls
 
   private func startLanes(of client: SimulatedClient) {
-    for lane in 0..<client.plan.lanes { scheduleLane(client, lane) }
+    for lane in 0..<client.plan.concurrency { scheduleLane(client, lane) }
   }
 
   private func scheduleLane(_ client: SimulatedClient, _ lane: Int) {
-    var pause = client.random.draw(from: client.plan.thinkTime)
-    // After the faults a few calls are enough to see that all is well.
-    if cluster.faults.isHealed { pause += client.random.draw(from: 100_000_000...500_000_000) }
+    var delay = client.random.draw(from: client.plan.thinkTime)
+    // Once faults are healed, a low request rate is enough to check liveness.
+    if cluster.faults.isHealed { delay += client.random.draw(from: 100_000_000...500_000_000) }
     let event = SimulatedCluster.SimulationEvent.lane(
-      client: client.number,
+      client: client.index,
       generation: client.generation,
       lane: lane
     )
-    cluster.queue.add(event, at: now + pause)
+    cluster.queue.add(event, at: now + delay)
   }
 
   func makeCall(_ client: SimulatedClient, _ generation: Int, _ lane: Int) {
-    guard client.generation == generation, cluster.isWorking else { return }
-    guard cluster.isOpenForAll || client.number == 0 && lane == 0 else {
+    guard client.generation == generation, cluster.isWorkloadRunning else { return }
+    guard cluster.isAuthSetupComplete || client.index == 0 && lane == 0 else {
       return scheduleLane(client, lane)
     }
-    startRefusedWatches(of: client)
+    retryRejectedWatches(of: client)
     let kind =
-      cluster.operatorCall(client) ?? client.takeNext(lane: lane)
-      ?? plan.workload.draw(&workloadRandom, number: UInt64(cluster.history.count + 1), for: client)
-    var call = RecordedCall(client: client.number, kind: kind, startedAt: now)
-    call.knownRevision = client.newestRevision
+      cluster.operatorCall(client) ?? client.takeFollowUpCall(lane: lane)
+      ?? plan.workload.randomCall(
+        &workloadRandom,
+        uniqueID: UInt64(cluster.history.count + 1),
+        for: client
+      )
+    var call = RecordedCall(client: client.index, kind: kind, startedAt: now)
+    call.knownRevision = client.highestRevision
     cluster.history.append(call)
     cluster.report.callCount += 1
-    cluster.trace("client \(client.number + 1)", "wants \(kind.traceDescription)")
-    client.call(kind, lane: lane, place: cluster.history.count - 1, at: now)
-    perform(client)
+    cluster.trace("client \(client.index + 1)", "requested \(kind.traceDescription)")
+    client.call(kind, lane: lane, historyIndex: cluster.history.count - 1, at: now)
+    performEffects(client)
   }
 
   func tick(_ client: SimulatedClient) {
     guard client.nextTick <= now else { return }
     client.nextTick = .max
     client.tick(at: now)
-    perform(client)
+    performEffects(client)
   }
 
-  /// Does what the client's machine asks, as `ClientEngine` does.
-  private func perform(_ client: SimulatedClient) {
+  /// Executes the client state machine's effects, mirroring `ClientEngine`.
+  private func performEffects(_ client: SimulatedClient) {
     while client.effects != ClientEffects() {
-      let asked = client.effects
+      let effects = client.effects
       client.effects = ClientEffects()
-      for link in asked.closes { close(link.rawValue, of: client) }
-      for connect in asked.connects { dial(client, connect.link.rawValue, connect.endpoint) }
-      for send in asked.sends { self.send(send.bytes, on: send.link.rawValue, of: client) }
-      for answer in asked.results { finish(answer.call, answer.result, of: client) }
-      for notice in asked.notices { handle(notice, client) }
+      for link in effects.closes { close(link.rawValue, of: client) }
+      for connect in effects.connects { dial(client, connect.link.rawValue, connect.endpoint) }
+      for send in effects.sends { self.send(send.bytes, on: send.link.rawValue, of: client) }
+      for completion in effects.results { finish(completion.call, completion.result, of: client) }
+      for notice in effects.notices { handle(notice, client) }
     }
-    let next = client.clock.world(at: client.machine.nextDeadline)
-    guard next < client.nextTick else { return }
-    client.nextTick = max(next, now + 1000)
-    cluster.queue.add(.client(client.number), at: client.nextTick)
+    let deadline = client.clock.globalTime(at: client.machine.nextDeadline)
+    guard deadline < client.nextTick else { return }
+    client.nextTick = max(deadline, now + 1000)
+    cluster.queue.add(.client(client.index), at: client.nextTick)
   }
 
   private func finish(_ id: CallID, _ result: CallResult, of client: SimulatedClient) {
     guard let call = client.calls.removeValue(forKey: id) else {
       return cluster.reportViolation(
-        "stray answer",
-        "client \(client.number + 1) got an answer to no call: \(id)"
+        "unexpected response",
+        "client \(client.index + 1) received a response for unknown call \(id)"
       )
     }
-    cluster.record(result, at: call.place)
-    client.learn(cluster.history[call.place], lane: call.lane, plan.workload, at: now)
+    cluster.record(result, at: call.historyIndex)
+    client.didComplete(cluster.history[call.historyIndex], lane: call.lane, plan.workload, at: now)
     scheduleLane(client, call.lane)
   }
 
   /// Kills a client process and starts a replacement.
-  func restart(client number: Int) {
-    let client = clients[number]
-    cluster.trace("client \(client.number + 1)", "dies")
+  func restart(client index: Int) {
+    let client = clients[index]
+    cluster.trace("client \(client.index + 1)", "crashed")
     if !client.calls.isEmpty { cluster.hit(.clientDied) }
     for link in client.connections.keys.sorted() { close(link, of: client) }
-    client.replace(endpoints: endpoints(of: client.number))
+    client.restart(endpoints: endpoints(of: client.index))
     cluster.logIn(client)
     startLanes(of: client)
     startWatches(of: client)
@@ -130,37 +134,37 @@ final class NativeClientDriver: ClientDriver {
   private func dial(_ client: SimulatedClient, _ link: UInt64, _ endpoint: Int) {
     let node = Int(client.machine.endpoints[endpoint].address) ?? 0
     let end = SimulatedConnection.End(
-      place: place(of: client.number),
-      life: UInt64(client.generation),
+      host: hostIndex(of: client.index),
+      generation: UInt64(client.generation),
       token: link
     )
     client.connections[link] = cluster.open(from: end, to: node)
   }
 
-  /// The client that opened a connection, if it still has it.
+  /// Returns the client that opened `connection`, or `nil` if that client has closed it.
   private func owner(of connection: SimulatedConnection) -> SimulatedClient? {
-    let client = clients[connection.opener.place - plan.nodeCount]
-    return client.connections[connection.opener.token] === connection ? client : nil
+    let client = clients[connection.initiator.host - plan.nodeCount]
+    return client.connections[connection.initiator.token] === connection ? client : nil
   }
 
   func didConnect(_ connection: SimulatedConnection) {
-    if let guest = connection.externalClient { return guest.didConnect() }
+    if let externalClient = connection.externalClient { return externalClient.didConnect() }
     guard let client = owner(of: connection) else { return }
-    client.didConnect(connection.opener.token, at: now)
-    perform(client)
+    client.didConnect(connection.initiator.token, at: now)
+    performEffects(client)
   }
 
   private func send(_ bytes: [UInt8], on link: UInt64, of client: SimulatedClient) {
     let bytes = RequestForgery.applyInjectedBug(plan.bug, to: bytes) {
-      [history = cluster.history] correlation in
-      client.calls[CallID(correlation)].map { history[$0.place].identity != nil } ?? false
+      [history = cluster.history] correlationID in
+      client.calls[CallID(correlationID)].map { history[$0.historyIndex].identity != nil } ?? false
     }
     recordIdentities(in: bytes, of: client)
     guard let connection = client.connections[link] else { return }
-    let place = place(of: client.number)
-    // A client's system has room for all that it asks at once.
-    connection.up.isUnbounded = true
-    _ = cluster.write(bytes, from: 0, on: connection, at: place) { header, body in
+    let host = hostIndex(of: client.index)
+    // Clients have unbounded send buffers.
+    connection.upstream.isUnbounded = true
+    _ = cluster.write(bytes, from: 0, on: connection, at: host) { header, body in
       let isConfirmed =
         header.kind == .query && (body.first ?? .max) <= ReadLevel.lease.rawValue
       if header.kind == .watch,
@@ -168,21 +172,21 @@ final class NativeClientDriver: ClientDriver {
       {
         cluster.hit(.watchResumed)
       }
-      let isForged = plan.bug == .shell(.readsNotConfirmed) && header.kind == .query
+      let isForged = plan.bug == .driver(.readsNotConfirmed) && header.kind == .query
       var frame: [UInt8] = []
       frame.appendFrame(header.kind, correlationID: header.correlationID) {
-        $0 += isForged ? RequestForgery.unconfirmed(body)[...] : body
+        $0 += isForged ? RequestForgery.downgradingReadLevel(body)[...] : body
       }
-      let meaning = Flow.Meaning.request(
-        correlation: header.correlationID,
+      let annotation = Flow.Annotation.request(
+        correlationID: header.correlationID,
         kind: header.kind,
         isConfirmedRead: isConfirmed
       )
-      return [Flow.Piece(bytes: frame, meaning: meaning)]
+      return [Flow.Chunk(bytes: frame, annotation: annotation)]
     }
   }
 
-  /// Writes down under which names requests go out, so that the log can be asked about them.
+  /// Records the identity of each outgoing request so that checkers can find it in the log.
   private func recordIdentities(in bytes: [UInt8], of client: SimulatedClient) {
     var input = bytes.span
     while let header = try? FrameHeader.next(in: &input, bodyLimit: FrameHeader.bodyLimit) {
@@ -191,92 +195,97 @@ final class NativeClientDriver: ClientDriver {
       guard header.kind == .request, let call = client.calls[CallID(header.correlationID)] else {
         continue
       }
-      var rest = body.extracting(...)
-      guard let identity = try? RequestIdentity(decoding: &rest) else { continue }
-      // A name that nothing was executed under is given up for another; any other keeps its first.
-      let isNew =
-        cluster.history[call.place].identity.map { cluster.checker.execution(of: $0) == nil }
+      var remaining = body.extracting(...)
+      guard let identity = try? RequestIdentity(decoding: &remaining) else { continue }
+      // A retry may use a new identity. Keep the previous one only if it was executed.
+      let shouldReplace =
+        cluster.history[call.historyIndex].identity.map { cluster.checker.execution(of: $0) == nil }
         ?? true
-      if isNew { cluster.history[call.place].identity = identity }
+      if shouldReplace { cluster.history[call.historyIndex].identity = identity }
     }
   }
 
-  /// Something has come for a client, which reads at once.
+  /// Delivers all received bytes to the client immediately.
   func receive(on connection: SimulatedConnection) {
-    if let guest = connection.externalClient { return cluster.receive(on: connection, for: guest) }
-    let flow = connection.down
+    if let externalClient = connection.externalClient {
+      return cluster.receive(on: connection, for: externalClient)
+    }
+    let flow = connection.downstream
     guard let client = owner(of: connection) else { return }
-    while flow.arrivedByteCount > 0 {
-      let (bytes, _) = flow.read(cluster.network.firstPiece(of: flow.arrivedByteCount))
-      client.didReceive(bytes, on: connection.opener.token, at: now)
-      perform(client)
+    while flow.readableByteCount > 0 {
+      let (bytes, _) = flow.read(cluster.network.readLength(available: flow.readableByteCount))
+      client.didReceive(bytes, on: connection.initiator.token, at: now)
+      performEffects(client)
       guard owner(of: connection) != nil else { return }
     }
-    if flow.hasArrivedEnd { didBreak(connection) }
+    if flow.hasReceivedEOF { connectionDidClose(connection) }
   }
 
-  /// The client closes.
+  /// Closes a connection from the client side.
   private func close(_ link: UInt64, of client: SimulatedClient) {
     guard let connection = client.connections.removeValue(forKey: link) else { return }
-    cluster.close(connection, at: place(of: client.number))
+    cluster.close(connection, at: hostIndex(of: client.index))
   }
 
-  func didBreak(_ connection: SimulatedConnection) {
-    if let guest = connection.externalClient { return cluster.didBreak(connection, of: guest) }
+  func connectionDidClose(_ connection: SimulatedConnection) {
+    if let externalClient = connection.externalClient {
+      return cluster.connectionDidClose(connection, of: externalClient)
+    }
     guard let client = owner(of: connection) else { return }
-    client.connections[connection.opener.token] = nil
-    cluster.close(connection, at: place(of: client.number))
-    client.didBreak(connection.opener.token, because: "it broke", at: now)
-    perform(client)
+    client.connections[connection.initiator.token] = nil
+    cluster.close(connection, at: hostIndex(of: client.index))
+    client.didDisconnect(connection.initiator.token, reason: "connection reset", at: now)
+    performEffects(client)
   }
 
   // MARK: Watches
 
-  /// How many watches of a client may want the same.
-  static let readerLimit = 3
+  /// The maximum number of identical watches that a client starts together.
+  static let maxDuplicateWatches = 3
 
   private func startWatches(of client: SimulatedClient) {
-    for _ in 0..<client.plan.watches {
+    for _ in 0..<client.plan.watchCount {
       var random = client.random.split()
-      let request = drawWatch(client, from: nil, &random)
-      // Several readers of the same share what the connection brings.
-      let readers = random.chance(1, in: 2) ? 1 + random.below(UInt64(Self.readerLimit)) : 1
-      for _ in 0..<readers { startWatch(request, client) }
+      let request = randomWatchRequest(client, from: nil, &random)
+      // Start duplicate watches to exercise event sharing on a connection.
+      let watchCount =
+        random.chance(1, in: 2) ? 1 + random.below(UInt64(Self.maxDuplicateWatches)) : 1
+      for _ in 0..<watchCount { startWatch(request, client) }
     }
   }
 
-  private func startRefusedWatches(of client: SimulatedClient) {
-    while client.refusedWatchCount > 0 {
-      client.refusedWatchCount -= 1
+  private func retryRejectedWatches(of client: SimulatedClient) {
+    while client.rejectedWatchCount > 0 {
+      client.rejectedWatchCount -= 1
       startWatch(client, from: .zero)
     }
   }
 
   private func startWatch(_ client: SimulatedClient, from start: Revision) {
     var random = client.random.split()
-    startWatch(drawWatch(client, from: start, &random), client)
+    startWatch(randomWatchRequest(client, from: start, &random), client)
   }
 
-  /// Some of the keys, from now on or from some time ago.
-  private func drawWatch(
+  /// Returns a watch request for a random prefix, starting at the current or an earlier revision.
+  private func randomWatchRequest(
     _ client: SimulatedClient,
     from start: Revision?,
     _ random: inout SplitMix64
   ) -> WatchRequest {
     let prefix = ["", "k", "n", "e", "a"][Int(random.below(5))]
-    var first = start ?? .zero
-    let newest = cluster.checker.oracle.revision.rawValue
-    if start == nil, newest > 0, random.chance(1, in: 3) {
-      first = Revision(newest - random.below(min(newest, 60)))
+    var startRevision = start ?? .zero
+    let latestRevision = cluster.checker.oracle.revision.rawValue
+    if start == nil, latestRevision > 0, random.chance(1, in: 3) {
+      startRevision = Revision(latestRevision - random.below(min(latestRevision, 60)))
       cluster.hit(.watchReplayed)
     }
     var request = WatchRequest(
       watch: 0,
-      range: prefix.isEmpty ? .everything : KeyRange(prefix: Array(prefix.utf8)),
-      start: first
+      range: prefix.isEmpty ? .all : KeyRange(prefix: Array(prefix.utf8)),
+      start: startRevision
     )
-    request.withoutPuts = random.chance(1, in: 10)
-    request.withoutRemovals = !request.withoutPuts && random.chance(1, in: 10)
+    request.excludesPuts = random.chance(1, in: 10)
+    request.excludesDeletes = !request.excludesPuts && random.chance(1, in: 10)
     request.wantsProgress = random.chance(1, in: 2)
     return request
   }
@@ -286,88 +295,91 @@ final class NativeClientDriver: ClientDriver {
     client.watches[id] = cluster.watches.count
     cluster.watches.append(
       RecordedWatch(
-        client: client.number,
+        client: client.index,
         generation: client.generation,
         request: request,
-        known: cluster.knownRevision
+        knownRevision: cluster.highestObservedRevision
       )
     )
     let prefix = String(decoding: request.range.start, as: UTF8.self)
     cluster.trace(
-      "client \(client.number + 1)",
-      "watches '\(prefix)' from \(request.start) as watch \(id)"
+      "client \(client.index + 1)",
+      "started watch \(id) on prefix '\(prefix)' from revision \(request.start)"
     )
-    perform(client)
+    performEffects(client)
   }
 
   private func handle(_ notice: ClientNotice, _ client: SimulatedClient) {
     switch notice {
-    case .watch(let id, let news):
-      guard let number = client.watches[id] else {
+    case .watch(let id, let update):
+      guard let index = client.watches[id] else {
         return cluster.reportViolation(
-          "stray news",
-          "client \(client.number + 1) has no watch \(id)"
+          "unexpected event",
+          "client \(client.index + 1) received an event for unknown watch \(id)"
         )
       }
-      handle(news, of: number, id, client)
-    case .lockLost: cluster.hit(.clientToldOfLoss)
+      handle(update, of: index, id, client)
+    case .lockLost: cluster.hit(.lockLossReported)
     case .sessionEnded(let session): cluster.checkLoss(of: session.rawValue, "session", client)
     case .leaseEnded(let lease):
       cluster.checkLoss(of: lease, "lease", client)
-      client.keptLeases.removeAll { $0 == lease }
+      client.keepAliveLeases.removeAll { $0 == lease }
     }
   }
 
   private func handle(
-    _ news: ClientWatchUpdate,
-    of number: Int,
+    _ update: ClientWatchUpdate,
+    of index: Int,
     _ id: WatchID,
     _ client: SimulatedClient
   ) {
-    switch news {
-    case .started(let from):
-      if let problem = cluster.watches[number].didStart(at: from, in: cluster.checker.record) {
-        cluster.reportViolation("watch", "watch \(id) \(problem)")
+    switch update {
+    case .started(let startRevision):
+      if let violation = cluster.watches[index].didStart(
+        at: startRevision,
+        in: cluster.checker.record
+      ) {
+        cluster.reportViolation("watch", "watch \(id) \(violation)")
       }
-    case .changes(let changes, let revision, let isWhole):
+    case .changes(let changes, let revision, let isComplete):
       cluster.trace(
-        "client \(client.number + 1)",
-        "is told of \(changes.count) changes to \(revision)"
+        "client \(client.index + 1)",
+        "received \(changes.count) changes through revision \(revision)"
       )
-      let range = cluster.watches[number].request.range
+      let range = cluster.watches[index].request.range
       if cluster.isGuest(client),
         let change = changes.first(where: {
           !cluster.checker.permissions.mayHaveSeen(range, at: $0.entry.modified)
         })
       {
         cluster.reportViolation(
-          "rights",
-          "the guest's watch \(id) is told of a \(change.traceDescription)"
+          "access control",
+          "guest watch \(id) received an event without permission: \(change.traceDescription)"
         )
       }
-      let end = isWhole ? revision : nil
-      if let problem = cluster.watches[number].didReceive(
+      let end = isComplete ? revision : nil
+      if let violation = cluster.watches[index].didReceive(
         changes,
         through: end,
         in: cluster.checker.record
       ) {
-        cluster.reportViolation("watch", "watch \(id) \(problem)")
+        cluster.reportViolation("watch", "watch \(id) \(violation)")
       }
       let byteCount = changes.reduce(0) { $0 + $1.byteCount }
       client.machine.didRead(byteCount, of: id, now: client.now(now), into: &client.effects)
     case .compacted(let oldest):
       cluster.hit(.watchCompacted)
-      cluster.watches[number].isFinished = true
+      cluster.watches[index].isFinished = true
       client.watches[id] = nil
-      cluster.trace("client \(client.number + 1)", "can watch from \(oldest) on only")
+      cluster.trace("client \(client.index + 1)", "watch compacted; oldest revision is \(oldest)")
       startWatch(client, from: oldest)
     case .refused(let failure):
-      cluster.watches[number].isFinished = true
+      cluster.watches[index].isFinished = true
       client.watches[id] = nil
-      cluster.trace("client \(client.number + 1)", "is refused a watch: \(failure.code)")
+      cluster.trace("client \(client.index + 1)", "watch rejected: \(failure.code)")
       guard failure.code != .permissionDenied else {
-        cluster.hit(.guestRefusedWatch)
-        client.refusedWatchCount += 1
+        cluster.hit(.guestWatchRevoked)
+        client.rejectedWatchCount += 1
         return
       }
       startWatch(client, from: .zero)

@@ -1,7 +1,7 @@
 import RoostBase
 
-/// What a client of Redis does with a lock.
-private struct RedisLockUse {
+/// The state of one acquire, hold, and release cycle.
+private struct RedisLockAttempt {
   enum Phase {
     case acquiring
     case holding
@@ -10,129 +10,135 @@ private struct RedisLockUse {
 
   let lock: Int
   let token: String
-  /// Until when the client may count on the lock, if it gets it.
-  let until: UInt64
+  /// The time until which the client may assume that it holds the lock, if granted.
+  let validUntil: UInt64
   var phase = Phase.acquiring
 }
 
-/// Clients that lock as most programs do: `SET` with `NX` and `PX`, and a script that gives the lock back.
+/// Drives a client that uses the standard Redis lock pattern: `SET NX PX` and a release script.
 final class RedisClientDriver: TextClientDriver {
-  /// A node repeats a command for ten seconds before it says that it can't.
+  /// The response timeout, which exceeds the ten seconds that a node spends retrying a command.
   private static let responseTimeout = 12 * SimulationPlan.second
-  private static let release =
+  private static let releaseScript =
     "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end"
 
   unowned let cluster: SimulatedCluster
   let client: SimulatedHTTPClient
-  private var lockUse: RedisLockUse?
-  /// Whether the next answer is that to its password.
-  private var awaitsLogin = false
+  private var currentAttempt: RedisLockAttempt?
+  /// Whether the next reply is for `AUTH`.
+  private var isAwaitingAuth = false
 
   init(_ client: SimulatedHTTPClient, cluster: SimulatedCluster) {
     self.client = client
     self.cluster = cluster
   }
 
-  var isBusy: Bool { lockUse != nil }
+  var isBusy: Bool { currentAttempt != nil }
 
   func begin() {
-    guard var use = lockUse else {
-      if cluster.isWorking { acquireLock() }
+    guard var attempt = currentAttempt else {
+      if cluster.isWorkloadRunning { acquireLock() }
       return
     }
-    cluster.lockChecker.release(use.lock, by: client.number)
-    use.phase = .releasing
-    lockUse = use
-    sendCommand(["EVAL", Self.release, "1", "lock\(use.lock)", use.token])
+    cluster.lockChecker.release(attempt.lock, by: client.index)
+    attempt.phase = .releasing
+    currentAttempt = attempt
+    sendCommand(["EVAL", Self.releaseScript, "1", "lock\(attempt.lock)", attempt.token])
   }
 
   private func acquireLock() {
-    let time = client.random.draw(from: 300...4000)
-    // Clocks of machines differ by less than a hundredth.
-    let use = RedisLockUse(
+    let ttlMilliseconds = client.random.draw(from: 300...4000)
+    // Count only 99% of the TTL, because clock rates differ by less than 1%.
+    let attempt = RedisLockAttempt(
       lock: Int(client.random.below(2)),
-      token: "\(client.number).\(client.step)",
-      until: cluster.now + time * 990_000
+      token: "\(client.index).\(client.step)",
+      validUntil: cluster.now + ttlMilliseconds * 990_000
     )
-    lockUse = use
-    sendCommand(["SET", "lock\(use.lock)", use.token, "NX", "PX", "\(time)"])
+    currentAttempt = attempt
+    sendCommand(["SET", "lock\(attempt.lock)", attempt.token, "NX", "PX", "\(ttlMilliseconds)"])
   }
 
-  private func sendCommand(_ words: [String]) {
-    let text = "*\(words.count)\r\n" + words.map { "$\($0.utf8.count)\r\n\($0)\r\n" }.joined()
+  private func sendCommand(_ arguments: [String]) {
+    let text =
+      "*\(arguments.count)\r\n" + arguments.map { "$\($0.utf8.count)\r\n\($0)\r\n" }.joined()
     send(Array(text.utf8))
     schedule(.timeout, after: Self.responseTimeout)
   }
 
   func processInput() {
-    guard let end = client.received.firstRange(of: [13, 10]), let use = lockUse else {
+    guard let end = client.receiveBuffer.firstRange(of: [13, 10]), let attempt = currentAttempt
+    else {
       return
     }
-    let answer = String(decoding: client.received[..<end.lowerBound], as: UTF8.self)
-    client.received.removeSubrange(..<end.upperBound)
-    cluster.trace("client \(client.number + 1)", "hears \(answer) about lock \(use.lock) of Redis")
-    if awaitsLogin {
-      awaitsLogin = false
-      return answer == "+OK" ? processInput() : failConnection("it is refused")
+    let reply = String(decoding: client.receiveBuffer[..<end.lowerBound], as: UTF8.self)
+    client.receiveBuffer.removeSubrange(..<end.upperBound)
+    cluster.trace("client \(client.index + 1)", "Redis lock \(attempt.lock): received \(reply)")
+    if isAwaitingAuth {
+      isAwaitingAuth = false
+      return reply == "+OK" ? processInput() : failConnection("authentication failed")
     }
-    switch (use.phase, answer) {
-    case (.acquiring, "+OK"): hold(use)
+    switch (attempt.phase, reply) {
+    case (.acquiring, "+OK"): hold(attempt)
     case (.releasing, ":0"):
-      if cluster.now < use.until, cluster.checker.checksTime {
+      if cluster.now < attempt.validUntil, cluster.checker.checksTime {
         cluster.reportViolation(
           "lost lock",
-          "client \(client.number + 1) held lock \(use.lock), and it was gone"
+          "client \(client.index + 1) lost lock \(attempt.lock) before its TTL expired"
         )
       }
       fallthrough
     case (.acquiring, "$-1"), (.releasing, ":1"):
-      if use.phase == .acquiring { cluster.hit(.redisLockRefused) }
-      endLockUse()
+      if attempt.phase == .acquiring { cluster.hit(.redisLockContended) }
+      finishAttempt()
     default:
-      // Without a majority a node says so, and when the cluster can't remember more requests, which tiny limits cause.
-      guard answer.hasPrefix("-"), !cluster.hasSettled || answer.hasSuffix("try again later") else {
-        return cluster.reportViolation("redis", "client \(client.number + 1) is answered \(answer)")
+      // Errors are expected until the cluster settles, since it may have no quorum. With small
+      // limits, the deduplication table can also fill up at any time.
+      guard reply.hasPrefix("-"), !cluster.hasSettled || reply.hasSuffix("try again later") else {
+        return cluster.reportViolation(
+          "redis",
+          "client \(client.index + 1) received unexpected reply \(reply)"
+        )
       }
-      endLockUse()
+      finishAttempt()
     }
   }
 
-  private func hold(_ use: RedisLockUse) {
+  private func hold(_ attempt: RedisLockAttempt) {
     if cluster.checker.checksTime,
-      let problem = cluster.lockChecker.acquire(
-        use.lock,
-        by: client.number,
-        until: use.until,
+      let violation = cluster.lockChecker.acquire(
+        attempt.lock,
+        by: client.index,
+        until: attempt.validUntil,
         at: cluster.now
       )
     {
-      return cluster.reportViolation("two holders", problem)
+      return cluster.reportViolation("multiple lock holders", violation)
     }
-    cluster.hit(.redisLockTaken)
-    lockUse?.phase = .holding
+    cluster.hit(.redisLockAcquired)
+    currentAttempt?.phase = .holding
     client.step += 1
-    // Some work longer than they may, and find the lock gone.
-    let rest = use.until > cluster.now ? use.until - cluster.now : 0
-    schedule(.begin, after: client.random.below(rest + rest / 4 + 1))
+    // Sometimes hold the lock past its TTL, so that it expires before the release.
+    let remainingTime = attempt.validUntil > cluster.now ? attempt.validUntil - cluster.now : 0
+    schedule(.begin, after: client.random.below(remainingTime + remainingTime / 4 + 1))
   }
 
-  private func endLockUse() {
-    lockUse = nil
+  private func finishAttempt() {
+    currentAttempt = nil
     scheduleNextOperation()
   }
 
   /// Prepends `AUTH` to the first request on a connection.
   func authenticated(_ request: [UInt8]) -> [UInt8] {
     guard client.connection == nil else { return request }
-    awaitsLogin = true
+    isAwaitingAuth = true
     return Array("*2\r\n$4\r\nAUTH\r\n$\(adminToken.utf8.count)\r\n\(adminToken)\r\n".utf8)
       + request
   }
 
   func didDisconnect() {
-    guard let lockUse else { return }
+    guard let currentAttempt else { return }
     selectNextNode()
     // A holder releases its lock over the next connection.
-    if lockUse.phase != .holding { endLockUse() }
+    if currentAttempt.phase != .holding { finishAttempt() }
   }
 }

@@ -2,103 +2,103 @@ import RoostBase
 import RoostClientCore
 import RoostWire
 
-/// A program that uses the shipped client: its calls, its clock, its connections.
+/// A simulated process that runs the production client state machine.
 final class SimulatedClient {
-  let number: Int
+  let index: Int
   let plan: ClientPlan
-  /// How many processes were this client before.
+  /// The number of times this client has restarted.
   private(set) var generation = 0
   var machine: ClientMachine
-  /// The watches that it has, with their places in the record of watches.
+  /// Maps each active watch to its index in `SimulatedCluster.watches`.
   var watches: [WatchID: Int] = [:]
   var clock: VirtualClock
   var random: SplitMix64
   var effects = ClientEffects()
   var connections: [UInt64: SimulatedConnection] = [:]
-  /// The calls that are under way: their places in the history, and their lanes.
-  var calls: [CallID: (place: Int, lane: Int)] = [:]
+  /// The in-flight calls.
+  var calls: [CallID: (historyIndex: Int, lane: Int)] = [:]
   var nextTick: UInt64 = .max
-  /// What lanes do next, because of what they did last.
-  var next: [Int: CallKind] = [:]
-  /// Tokens of locks that it was granted.
+  /// The follow-up call queued for each lane.
+  var followUpCalls: [Int: CallKind] = [:]
+  /// The fencing tokens of recent lock grants.
   var knownTokens: [UInt64] = []
   var knownLeases: [UInt64] = []
-  /// Leases that its machine keeps alive, oldest first.
-  var keptLeases: [UInt64] = []
+  /// The leases being kept alive, oldest first.
+  var keepAliveLeases: [UInt64] = []
   var lastRevision: Revision?
-  /// The newest that any answer has shown to this process.
-  var newestRevision = Revision.zero
-  /// Watches to which it had no right; it tries again later.
-  var refusedWatchCount = 0
-  /// Requests whose outcome it does not know.
+  /// The highest revision that this process has seen in a response.
+  var highestRevision = Revision.zero
+  /// The number of watches that failed with `permissionDenied` and will be retried.
+  var rejectedWatchCount = 0
+  /// The requests that failed with an unknown outcome.
   var unknownOutcomes: [Outcome] = []
 
   init(
-    number: Int,
+    index: Int,
     plan: ClientPlan,
     endpoints: [String],
     clock: VirtualClock,
     random: SplitMix64
   ) {
-    self.number = number
+    self.index = index
     self.plan = plan
     self.clock = clock
     self.random = random
-    machine = Self.machine(plan, number, endpoints, self.random.split())
+    machine = Self.makeMachine(plan, index, endpoints, self.random.split())
   }
 
-  private static func machine(
+  private static func makeMachine(
     _ plan: ClientPlan,
-    _ number: Int,
+    _ index: Int,
     _ endpoints: [String],
     _ random: SplitMix64
   ) -> ClientMachine {
     var settings = ClientSettings()
     if plan.hasSession { settings.identity = .session(ttl: nanoseconds(plan.sessionTTL)) }
-    settings.label = Array("client \(number + 1)".utf8)
+    settings.label = Array("client \(index + 1)".utf8)
     return ClientMachine(endpoints: endpoints, settings: settings, random: random)
   }
 
-  /// The process ends, with all that it knew, and another begins.
-  func replace(endpoints: [String]) {
+  /// Discards the per-process state to simulate a restart.
+  func restart(endpoints: [String]) {
     generation += 1
     calls = [:]
     watches = [:]
     connections = [:]
     effects = ClientEffects()
     nextTick = .max
-    next = [:]
-    newestRevision = .zero
-    refusedWatchCount = 0
+    followUpCalls = [:]
+    highestRevision = .zero
+    rejectedWatchCount = 0
     knownTokens = []
-    keptLeases = []
-    machine = Self.machine(plan, number, endpoints, random.split())
+    keepAliveLeases = []
+    machine = Self.makeMachine(plan, index, endpoints, random.split())
   }
 
-  func now(_ world: UInt64) -> Instant { clock.local(at: world) }
+  func now(_ globalTime: UInt64) -> Instant { clock.localTime(at: globalTime) }
 
-  func call(_ kind: CallKind, lane: Int, place: Int, at world: UInt64) {
-    let now = now(world)
+  func call(_ kind: CallKind, lane: Int, historyIndex: Int, at globalTime: UInt64) {
+    let now = now(globalTime)
     let deadline = now.advanced(byNanoseconds: plan.timeout)
     let id = machine.call(kind, deadline: deadline, now: now, into: &effects)
-    calls[id] = (place, lane)
+    calls[id] = (historyIndex, lane)
   }
 
-  func tick(at world: UInt64) {
-    let now = now(world)
+  func tick(at globalTime: UInt64) {
+    let now = now(globalTime)
     if now >= machine.nextDeadline { machine.tick(now: now, into: &effects) }
   }
 
-  func didConnect(_ link: UInt64, at world: UInt64) {
-    machine.didConnect(LinkID(link), now: now(world), into: &effects)
+  func didConnect(_ link: UInt64, at globalTime: UInt64) {
+    machine.didConnect(LinkID(link), now: now(globalTime), into: &effects)
   }
 
-  func didReceive(_ bytes: [UInt8], on link: UInt64, at world: UInt64) {
-    machine.didReceive(bytes.span, on: LinkID(link), now: now(world), into: &effects)
+  func didReceive(_ bytes: [UInt8], on link: UInt64, at globalTime: UInt64) {
+    machine.didReceive(bytes.span, on: LinkID(link), now: now(globalTime), into: &effects)
   }
 
-  func didBreak(_ link: UInt64, because reason: String, at world: UInt64) {
-    machine.didDisconnect(LinkID(link), because: reason, now: now(world), into: &effects)
+  func didDisconnect(_ link: UInt64, reason: String, at globalTime: UInt64) {
+    machine.didDisconnect(LinkID(link), because: reason, now: now(globalTime), into: &effects)
   }
 }
 

@@ -2,22 +2,22 @@ import RoostBase
 import RoostClientCore
 import RoostWire
 
-/// One program that speaks HTTP, or Redis' protocol.
+/// The configuration of a simulated HTTP or Redis client.
 package struct HTTPClientPlan: Equatable, Sendable {
   package enum Behavior: UInt64, CaseIterable, Sendable {
-    /// Reads and writes keys over a connection that it keeps.
+    /// Reads and writes keys over a persistent connection.
     case requests
-    /// Follows changes as server-sent events.
+    /// Watches keys using server-sent events.
     case watches
-    /// Sends what makes no sense, or never ends.
-    case nonsense
-    /// Locks with Redis' commands.
+    /// Sends malformed or unterminated requests.
+    case malformedRequests
+    /// Acquires and releases locks using Redis commands.
     case locks
   }
 
   package var behavior: Behavior
   package var thinkTime: ClosedRange<UInt64> = 1_000_000...200_000_000
-  /// Whether its requests leave in small pieces, with pauses.
+  /// Whether the client sends requests in small chunks with delays between them.
   package var isSlow = false
 
   package init(_ behavior: Behavior) { self.behavior = behavior }
@@ -25,37 +25,37 @@ package struct HTTPClientPlan: Equatable, Sendable {
 
 /// The connection state and random number generator of an HTTP or Redis client.
 final class SimulatedHTTPClient {
-  /// Among all clients; those with the shipped client come first.
-  let number: Int
+  /// The index among all clients, where native clients come first.
+  let index: Int
   let plan: HTTPClientPlan
   var random: SplitMix64
   var connection: SimulatedConnection?
   var isConnected = false
-  /// The node that it asks.
+  /// The index of the node that the client connects to.
   var node: Int
-  var received: [UInt8] = []
-  var unsent: ArraySlice<UInt8> = []
-  /// Counts what it has done: what was planned for an earlier step is void.
+  var receiveBuffer: [UInt8] = []
+  var sendBuffer: ArraySlice<UInt8> = []
+  /// A counter that is incremented to invalidate pending timers.
   var step: UInt64 = 0
 
-  init(number: Int, plan: HTTPClientPlan, node: Int, random: SplitMix64) {
-    self.number = number
+  init(index: Int, plan: HTTPClientPlan, node: Int, random: SplitMix64) {
+    self.index = index
     self.plan = plan
     self.node = node
     self.random = random
   }
 
-  /// Thirty-two digits that no other request has.
+  /// Returns a random idempotency key as 32 hex digits, along with its request ID.
   func newUUID() -> (text: String, id: OneShotID) {
     let halves = [random.next(), random.next()]
     let text = halves.map { String(hexadecimal: $0) }.joined()
     return (text, OneShotID(high: halves[0], low: halves[1]).standalone)
   }
 
-  /// What it asks next: calls on one key, which is what HTTP has paths for.
-  func draw(_ workload: WorkloadPlan, number: UInt64) -> CallKind {
+  /// Returns a random single-key call that maps to an HTTP endpoint.
+  func randomCall(_ workload: WorkloadPlan, uniqueID: UInt64) -> CallKind {
     let key = Array("k\(random.below(workload.keyCount))".utf8)
-    let value = WorkloadPlan.value(number, fill: random.below(workload.fillLimit + 1))
+    let value = WorkloadPlan.value(uniqueID, padding: random.below(workload.maxPadding + 1))
     switch random.below(8) {
     case 0...2: return .query(.linearizable, .get(Get(key: key)))
     case 3: return .query(.serializable, .get(Get(key: key)))

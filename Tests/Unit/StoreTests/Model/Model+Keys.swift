@@ -2,25 +2,25 @@ import RoostBase
 @testable import RoostStore
 import RoostWire
 
-/// Keys: every state of every key is found by reading the log from its end.
+/// Key operations, which look up versions by scanning the change log backward.
 extension Model {
-  func current(_ key: [UInt8]) -> Version? { at(key, .max) }
+  func current(_ key: [UInt8]) -> Version? { lookUp(key, .max) }
 
-  func at(_ key: [UInt8], _ revision: UInt64) -> Version? {
+  func lookUp(_ key: [UInt8], _ revision: UInt64) -> Version? {
     log.last { $0.key == key && $0.revision <= revision }?.new
   }
 
-  /// Keys that are there at a revision, in order.
+  /// Returns the keys in `range` that exist at `revision`, in ascending order.
   func keys(in range: KeyRange, at revision: UInt64 = .max) -> [Version] {
-    Set(log.map { $0.key }).filter { $0.lies(in: range) }
+    Set(log.map { $0.key }).filter { $0.isContained(in: range) }
       .sorted { $0.lexicographicallyPrecedes($1) }
-      .compactMap { at($0, revision) }
+      .compactMap { lookUp($0, revision) }
   }
 
   private mutating func set(_ key: [UInt8], _ new: Version?) {
-    // A second change of one transaction to a key is not one of its own.
-    if let place = log.lastIndex(where: { $0.key == key }), log[place].revision == revision + 1 {
-      log[place].new = new
+    // Multiple writes to a key in one transaction collapse into a single change.
+    if let index = log.lastIndex(where: { $0.key == key }), log[index].revision == revision + 1 {
+      log[index].new = new
     } else {
       log.append(
         Change(revision: revision + 1, time: time, key: key, new: new, old: current(key))
@@ -30,32 +30,34 @@ extension Model {
 
   private mutating func put(_ key: [UInt8], _ value: [UInt8], lease: UInt64) -> Version {
     let old = current(key)
-    let isSecond = old?.modified == revision + 1
+    let isRewrite = old?.modified == revision + 1
     let new = Version(
       key: key,
       value: value,
       created: old?.created ?? revision + 1,
       modified: revision + 1,
-      version: old.map { $0.version + (isSecond ? 0 : 1) } ?? 1,
+      version: old.map { $0.version + (isRewrite ? 0 : 1) } ?? 1,
       lease: lease
     )
     set(key, new)
     return new
   }
 
-  private var visible: UInt64 { log.last?.revision == revision + 1 ? revision + 1 : revision }
+  private var visibleRevision: UInt64 {
+    log.last?.revision == revision + 1 ? revision + 1 : revision
+  }
 
-  /// What the operations of one command have in common.
-  struct Running {
+  /// State shared by all operations of a command.
+  struct CommandContext {
     var session: UInt64
-    var stepsLeft: Int
-    /// Eighths of keys that may still be looked at.
-    var looksLeft: Int
-    var made: [UInt64] = []
+    var remainingSteps: Int
+    /// The remaining scan budget, where a live key costs 8 and a tombstone costs 1.
+    var scanBudget: Int
+    var createdLeases: [UInt64] = []
 
-    mutating func count(_ steps: Int = 1) throws(Failure) {
-      guard steps <= stepsLeft else { throw Failure(.tooManyOperations) }
-      stepsLeft -= steps
+    mutating func charge(_ steps: Int = 1) throws(Failure) {
+      guard steps <= remainingSteps else { throw Failure(.tooManyOperations) }
+      remainingSteps -= steps
     }
   }
 
@@ -63,33 +65,34 @@ extension Model {
     if case .deleteRange(let delete) = operation, delete.limit == nil, !delete.wantsPrevious,
       delete.fence == nil, bindings.isEmpty
     {
-      let found = keys(in: delete.range)
-      for version in found { set(version.key, nil) }
-      let revision = Revision(visible)
+      let matches = keys(in: delete.range)
+      for version in matches { set(version.key, nil) }
+      let revision = Revision(visibleRevision)
       commit()
-      return .deleted(Deleted(revision: revision, count: UInt64(found.count)))
+      return .deleted(DeleteReply(revision: revision, count: UInt64(matches.count)))
     }
-    var running = Running(
+    var context = CommandContext(
       session: session,
-      stepsLeft: limits.operations,
-      looksLeft: 8 * limits.operations
+      remainingSteps: limits.operations,
+      scanBudget: 8 * limits.operations
     )
-    let saved = self
+    let checkpoint = self
     do throws(Failure) {
-      let reply = try run(operation, &running)
+      let reply = try run(operation, &context)
       guard reply.encoded().count <= limits.replyBytes else {
         throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
       }
       commit()
-      for id in running.made where !log.contains(where: { isCurrent($0) && $0.new?.lease == id }) {
+      for id in context.createdLeases
+      where !log.contains(where: { isCurrent($0) && $0.new?.lease == id }) {
         removeLease(id)
       }
       return reply
     } catch {
-      self = saved
-      // Ids are used up although nothing came of them.
-      for _ in running.made { _ = leaseIDs.next() }
-      for id in running.made { leaseIDs.end(id) }
+      self = checkpoint
+      // A failed command still consumes the lease IDs that it allocated.
+      for _ in context.createdLeases { _ = leaseIDs.next() }
+      for id in context.createdLeases { leaseIDs.release(id) }
       throw error
     }
   }
@@ -99,63 +102,67 @@ extension Model {
   }
 
   private mutating func commit() {
-    guard visible > revision else { return }
+    guard visibleRevision > revision else { return }
     for change in log where change.revision == revision + 1 {
       guard let old = change.old, old.lease != 0, old.lease != change.new?.lease ?? 0 else {
         continue
       }
-      if leases.contains(where: { $0.id == old.lease && $0.isOfOneKey }) { removeLease(old.lease) }
+      if leases.contains(where: { $0.id == old.lease && $0.isImplicit }) { removeLease(old.lease) }
     }
     revision += 1
   }
 
   mutating func removeKeys(of owner: UInt64) {
-    for version in keys(in: .everything) where version.lease == owner { set(version.key, nil) }
+    for version in keys(in: .all) where version.lease == owner { set(version.key, nil) }
     commit()
   }
 
   private mutating func run(
     _ operation: Operation,
-    _ running: inout Running
+    _ context: inout CommandContext
   ) throws(Failure) -> Reply {
     switch operation {
     case .put(let put):
-      try running.count()
+      try context.charge()
       let old = current(put.key)
-      let lease = try admit(put.key, put.options, &running)
+      let lease = try validateWrite(put.key, put.options, &context)
       let new = self.put(put.key, put.value, lease: lease)
-      return written(new, nil, put.options.wantsPrevious ? old : nil)
+      return writeReply(new, nil, put.options.wantsPrevious ? old : nil)
     case .update(let update):
-      try running.count()
+      try context.charge()
       let old = current(update.key)
-      let lease = try admit(update.key, update.options, &running)
-      let (value, number) = try change(old?.value, update.change)
+      let lease = try validateWrite(update.key, update.options, &context)
+      let (value, number) = try updatedValue(old?.value, update.change)
       let new = put(update.key, value, lease: lease)
-      return written(new, number, update.options.wantsPrevious ? old : nil)
+      return writeReply(new, number, update.options.wantsPrevious ? old : nil)
     case .delete(let delete):
-      try running.count()
-      _ = try admit(delete.key, delete.options, &running)
+      try context.charge()
+      _ = try validateWrite(delete.key, delete.options, &context)
       let old = current(delete.key)
       if old != nil { set(delete.key, nil) }
       let previous = delete.options.wantsPrevious ? [old].compactMap { $0?.keyValue } : []
       return .deleted(
-        Deleted(revision: Revision(visible), count: old == nil ? 0 : 1, previous: previous)
+        DeleteReply(
+          revision: Revision(visibleRevision),
+          count: old == nil ? 0 : 1,
+          previous: previous
+        )
       )
-    case .deleteRange(let delete): return try run(delete, &running)
+    case .deleteRange(let delete): return try run(delete, &context)
     case .get(let get):
-      try running.count()
-      return try answer(get)
+      try context.charge()
+      return try read(get)
     case .range(let range):
-      try running.count()
-      guard running.looksLeft > 0 else { throw Failure(.tooManyOperations) }
-      return try answer(range, &running.looksLeft)
-    case .transaction(let transaction): return try run(transaction, &running)
+      try context.charge()
+      guard context.scanBudget > 0 else { throw Failure(.tooManyOperations) }
+      return try read(range, &context.scanBudget)
+    case .transaction(let transaction): return try run(transaction, &context)
     }
   }
 
-  private func written(_ new: Version, _ number: Int64?, _ old: Version?) -> Reply {
+  private func writeReply(_ new: Version, _ number: Int64?, _ old: Version?) -> Reply {
     .written(
-      Written(
+      WriteReply(
         revision: Revision(new.modified),
         version: new.version,
         number: number,
@@ -164,7 +171,7 @@ extension Model {
     )
   }
 
-  private func change(
+  private func updatedValue(
     _ old: [UInt8]?,
     _ change: Update.Change
   ) throws(Failure) -> ([UInt8], Int64) {
@@ -181,8 +188,8 @@ extension Model {
     }
     let new: Int64
     switch change {
-    case .add(let summand):
-      let (sum, overflow) = (number ?? 0).addingReportingOverflow(summand)
+    case .add(let delta):
+      let (sum, overflow) = (number ?? 0).addingReportingOverflow(delta)
       guard !overflow else { throw Failure(.numberOverflow) }
       new = sum
     case .min(let bound): new = min(number ?? bound, bound)
@@ -192,14 +199,14 @@ extension Model {
     return (Array("\(new)".utf8), new)
   }
 
-  private mutating func admit(
+  private mutating func validateWrite(
     _ key: [UInt8],
     _ options: WriteOptions,
-    _ running: inout Running
+    _ context: inout CommandContext
   ) throws(Failure) -> UInt64 {
-    try checkGuard(options.fence, key)
+    try checkFence(options.fence, key)
     let old = current(key)
-    let isMet =
+    let isSatisfied =
       switch options.condition {
       case nil: true
       case .absent: old == nil
@@ -208,61 +215,62 @@ extension Model {
       case .modified(let revision): old?.modified ?? 0 == revision.rawValue
       case .value(let value): old?.value == value
       }
-    guard isMet else { throw Failure(.conditionFailed, detail: old?.modified ?? 0) }
+    guard isSatisfied else { throw Failure(.conditionFailed, detail: old?.modified ?? 0) }
     switch options.lifetime {
     case .unbounded: return 0
-    case .kept: return old?.lease ?? 0
+    case .keepExisting: return old?.lease ?? 0
     case .lease(let id):
-      let isLease = lease(id).map { !leases[$0].isOfOneKey } ?? false
+      let isLease = lease(id).map { !leases[$0].isImplicit } ?? false
       guard isLease || session(id) != nil else { throw Failure(.leaseNotFound, detail: id) }
       return id
     case .milliseconds(let ttl):
-      let id = try makeLease(ttl, owner: running.session, isOfOneKey: true)
-      running.made.append(id)
+      let id = try makeLease(ttl, owner: context.session, isImplicit: true)
+      context.createdLeases.append(id)
       return id
     }
   }
 
-  private func checkGuard(_ lockGuard: Fence?, _ key: [UInt8]) throws(Failure) {
-    if let lockGuard, !holds(lockGuard) { throw Failure(.fenced, bytes: lockGuard.lock) }
-    let bound = bindings.filter { key.starts(with: $0.prefix) }
+  private func checkFence(_ fence: Fence?, _ key: [UInt8]) throws(Failure) {
+    if let fence, !isFenceValid(fence) { throw Failure(.fenced, bytes: fence.lock) }
+    let binding = bindings.filter { key.starts(with: $0.prefix) }
       .max { $0.prefix.count < $1.prefix.count }
-    guard let bound else { return }
-    guard lockGuard?.lock == bound.lock else {
-      throw Failure(.fencingTokenRequired, bytes: bound.lock)
+    guard let binding else { return }
+    guard fence?.lock == binding.lock else {
+      throw Failure(.fencingTokenRequired, bytes: binding.lock)
     }
   }
 
   private mutating func run(
     _ delete: DeleteRange,
-    _ running: inout Running
+    _ context: inout CommandContext
   ) throws(Failure) -> Reply {
-    let found = keys(in: delete.range)
-    let wanted = delete.limit.map { min(found.count, Int($0), running.stepsLeft) } ?? found.count
-    guard wanted <= running.stepsLeft else {
-      throw Failure(.tooManyOperations, detail: UInt64(found.count))
+    let matches = keys(in: delete.range)
+    let deleteCount =
+      delete.limit.map { min(matches.count, Int($0), context.remainingSteps) } ?? matches.count
+    guard deleteCount <= context.remainingSteps else {
+      throw Failure(.tooManyOperations, detail: UInt64(matches.count))
     }
-    try running.count(max(wanted, 1))
+    try context.charge(max(deleteCount, 1))
     var removed: [Version] = []
-    for (_, version) in places(in: delete.range, at: .max)
-    where removed.count < wanted && running.looksLeft > 0 {
-      running.looksLeft -= version == nil ? 1 : 8
+    for (_, version) in treeEntries(in: delete.range, at: .max)
+    where removed.count < deleteCount && context.scanBudget > 0 {
+      context.scanBudget -= version == nil ? 1 : 8
       if let version { removed.append(version) }
     }
-    guard removed.count == wanted || (delete.limit != nil && !removed.isEmpty) else {
-      throw Failure(.tooManyOperations, detail: UInt64(found.count))
+    guard removed.count == deleteCount || (delete.limit != nil && !removed.isEmpty) else {
+      throw Failure(.tooManyOperations, detail: UInt64(matches.count))
     }
     let previous = delete.wantsPrevious ? removed.map { $0.keyValue } : []
     guard previous.reduce(0, { $0 + $1.encoded().count }) <= limits.replyBytes else {
       throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
     }
-    for version in removed { try checkGuard(delete.fence, version.key) }
+    for version in removed { try checkFence(delete.fence, version.key) }
     for version in removed { set(version.key, nil) }
     return .deleted(
-      Deleted(
-        revision: Revision(visible),
+      DeleteReply(
+        revision: Revision(visibleRevision),
         count: UInt64(removed.count),
-        more: removed.count < found.count,
+        hasMore: removed.count < matches.count,
         previous: previous
       )
     )
@@ -270,142 +278,146 @@ extension Model {
 
   private mutating func run(
     _ transaction: TransactionOperation,
-    _ running: inout Running
+    _ context: inout CommandContext
   ) throws(Failure) -> Reply {
     var succeeded = true
     for compare in transaction.compares where succeeded {
-      try running.count()
-      succeeded = try holds(compare, &running)
+      try context.charge()
+      succeeded = try evaluate(compare, &context)
     }
     var results: [Reply] = []
     for operation in succeeded ? transaction.then : transaction.otherwise {
-      results.append(try run(operation, &running))
-      let soFar = Reply.transaction(
+      results.append(try run(operation, &context))
+      let partialReply = Reply.transaction(
         TransactionReply(revision: .zero, succeeded: true, results: results)
       )
-      guard soFar.encoded().count <= limits.replyBytes else {
+      guard partialReply.encoded().count <= limits.replyBytes else {
         throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
       }
     }
     return .transaction(
-      TransactionReply(revision: Revision(visible), succeeded: succeeded, results: results)
+      TransactionReply(revision: Revision(visibleRevision), succeeded: succeeded, results: results)
     )
   }
 
-  private func holds(_ compare: Compare, _ running: inout Running) throws(Failure) -> Bool {
-    func test<Value: Comparable>(_ left: Value, _ right: Value) -> Bool {
+  private func evaluate(_ compare: Compare, _ context: inout CommandContext) throws(Failure) -> Bool
+  {
+    func test<Value: Comparable>(_ lhs: Value, _ rhs: Value) -> Bool {
       switch compare.relation {
-      case .equal: left == right
-      case .notEqual: left != right
-      case .less: left < right
-      case .lessOrEqual: left <= right
-      case .greater: left > right
-      case .greaterOrEqual: left >= right
+      case .equal: lhs == rhs
+      case .notEqual: lhs != rhs
+      case .less: lhs < rhs
+      case .lessOrEqual: lhs <= rhs
+      case .greater: lhs > rhs
+      case .greaterOrEqual: lhs >= rhs
       }
     }
     switch compare.subject {
-    case .created(let key, let number): return test(current(key)?.created ?? 0, number)
-    case .modified(let key, let number): return test(current(key)?.modified ?? 0, number)
-    case .version(let key, let number): return test(current(key)?.version ?? 0, number)
-    case .lease(let key, let number): return test(current(key)?.lease ?? 0, number)
+    case .created(let key, let operand): return test(current(key)?.created ?? 0, operand)
+    case .modified(let key, let operand): return test(current(key)?.modified ?? 0, operand)
+    case .version(let key, let operand): return test(current(key)?.version ?? 0, operand)
+    case .lease(let key, let operand): return test(current(key)?.lease ?? 0, operand)
     case .value(let key, let value):
-      let own = current(key)?.value ?? []
-      let order = own == value ? 0 : (own.lexicographicallyPrecedes(value) ? -1 : 1)
+      let actual = current(key)?.value ?? []
+      let order = actual == value ? 0 : (actual.lexicographicallyPrecedes(value) ? -1 : 1)
       return test(order, 0)
     case .exists(let key, let exists): return test(current(key) == nil ? 0 : 1, exists ? 1 : 0)
-    case .count(let range, let number): return test(UInt64(keys(in: range).count), number)
-    case .lockHeld(let lockGuard): return test(holds(lockGuard) ? 1 : 0, 1)
-    case .every(let range, let trait):
-      func holds(_ version: Version?) -> Bool {
-        switch trait {
-        case .created(let number): return test(version?.created ?? 0, number)
-        case .modified(let number): return test(version?.modified ?? 0, number)
-        case .version(let number): return test(version?.version ?? 0, number)
-        case .lease(let number): return test(version?.lease ?? 0, number)
+    case .count(let range, let operand): return test(UInt64(keys(in: range).count), operand)
+    case .lockHeld(let fence): return test(isFenceValid(fence) ? 1 : 0, 1)
+    case .allKeys(let range, let attribute):
+      func matches(_ version: Version?) -> Bool {
+        switch attribute {
+        case .created(let operand): return test(version?.created ?? 0, operand)
+        case .modified(let operand): return test(version?.modified ?? 0, operand)
+        case .version(let operand): return test(version?.version ?? 0, operand)
+        case .lease(let operand): return test(version?.lease ?? 0, operand)
         case .value(let value):
-          guard let own = version?.value else { return false }
-          return test(own == value ? 0 : (own.lexicographicallyPrecedes(value) ? -1 : 1), 0)
+          guard let actual = version?.value else { return false }
+          return test(actual == value ? 0 : (actual.lexicographicallyPrecedes(value) ? -1 : 1), 0)
         }
       }
       var isEmpty = true
-      for (_, version) in places(in: range, at: .max) {
-        guard running.looksLeft > 0 else { throw Failure(.tooManyOperations) }
-        running.looksLeft -= version == nil ? 1 : 8
+      for (_, version) in treeEntries(in: range, at: .max) {
+        guard context.scanBudget > 0 else { throw Failure(.tooManyOperations) }
+        context.scanBudget -= version == nil ? 1 : 8
         guard let version else { continue }
         isEmpty = false
-        guard holds(version) else { return false }
+        guard matches(version) else { return false }
       }
-      return isEmpty ? holds(nil) : true
+      return isEmpty ? matches(nil) : true
     }
   }
 
   // MARK: Reading
 
-  private func readable(_ asked: Revision) throws(Failure) -> UInt64 {
-    guard asked > .zero else { return visible }
-    let lowest = max(oldest, compacted)
-    guard asked.rawValue >= lowest else { throw Failure(.compacted, detail: lowest) }
-    guard asked.rawValue <= revision else { throw Failure(.futureRevision, detail: revision) }
-    return asked.rawValue
+  private func resolveRevision(_ requested: Revision) throws(Failure) -> UInt64 {
+    guard requested > .zero else { return visibleRevision }
+    let minRevision = max(oldestRevision, compactedRevision)
+    guard requested.rawValue >= minRevision else { throw Failure(.compacted, detail: minRevision) }
+    guard requested.rawValue <= revision else { throw Failure(.futureRevision, detail: revision) }
+    return requested.rawValue
   }
 
-  func answer(_ get: Get) throws(Failure) -> Reply {
-    let revision = try readable(get.revision)
-    return .value(revision: Revision(revision), at(get.key, revision)?.keyValue)
+  func read(_ get: Get) throws(Failure) -> Reply {
+    let revision = try resolveRevision(get.revision)
+    return .value(revision: Revision(revision), lookUp(get.key, revision)?.keyValue)
   }
 
-  /// The keys that the real one has in its tree, as they were at a revision: removed ones too, while history has them.
-  private func places(
+  /// Returns the keys that a scan of the real store's tree would visit, with their versions at
+  /// `revision`.
+  ///
+  /// This includes deleted keys whose tombstones haven't been compacted yet.
+  private func treeEntries(
     in range: KeyRange,
     at revision: UInt64
   ) -> [(key: [UInt8], version: Version?)] {
     var seen: [[UInt8]] = []
-    for change in log where !seen.contains(change.key) && change.key.lies(in: range) {
+    for change in log where !seen.contains(change.key) && change.key.isContained(in: range) {
       seen.append(change.key)
     }
     return seen.filter { key in
-      current(key) != nil || log.lastIndex { $0.key == key } ?? -1 >= forgotten
-    }.sorted { $0.lexicographicallyPrecedes($1) }.map { ($0, at($0, revision)) }
+      current(key) != nil || log.lastIndex { $0.key == key } ?? -1 >= discardedCount
+    }.sorted { $0.lexicographicallyPrecedes($1) }.map { ($0, lookUp($0, revision)) }
   }
 
-  func answer(_ query: RangeQuery) throws(Failure) -> Reply {
-    var looksLeft = 8 * limits.operations
-    return try answer(query, &looksLeft)
+  func read(_ query: RangeQuery) throws(Failure) -> Reply {
+    var scanBudget = 8 * limits.operations
+    return try read(query, &scanBudget)
   }
 
-  private func passes(_ version: Version, _ query: RangeQuery) -> Bool {
+  private func matchesFilter(_ version: Version, _ query: RangeQuery) -> Bool {
     guard let filter = query.filter else { return true }
     return filter.modified.contains(Revision(version.modified))
       && filter.created.contains(Revision(version.created))
   }
 
-  func answer(_ query: RangeQuery, _ looksLeft: inout Int) throws(Failure) -> Reply {
-    let revision = try readable(query.revision)
+  func read(_ query: RangeQuery, _ scanBudget: inout Int) throws(Failure) -> Reply {
+    let revision = try resolveRevision(query.revision)
     var count: UInt64 = 0
-    var next: [UInt8]?
+    var nextKey: [UInt8]?
     if query.countOnly, query.revision == .zero, query.filter == nil {
       count = UInt64(keys(in: query.range).count)
       return .page(Page(revision: Revision(revision), count: count, next: nil, entries: []))
     }
     let isPinned = query.revision > .zero
-    var places = places(in: query.range, at: isPinned ? revision : .max)
-    if query.isReverse { places.reverse() }
+    var candidates = treeEntries(in: query.range, at: isPinned ? revision : .max)
+    if query.isReverse { candidates.reverse() }
     let keyLimit = min(query.limit == 0 ? .max : Int(query.limit), limits.pageKeys)
     let byteLimit = min(query.byteLimit == 0 ? .max : Int(query.byteLimit), limits.pageBytes)
     var entries: [KeyValue] = []
     var byteCount = 0
-    for (key, version) in places {
-      next = query.isReverse ? key + [0] : key
-      guard looksLeft > 0 else { break }
-      looksLeft -= version == nil ? 1 : 8
-      next = nil
-      guard let version, passes(version, query) else { continue }
+    for (key, version) in candidates {
+      nextKey = query.isReverse ? key + [0] : key
+      guard scanBudget > 0 else { break }
+      scanBudget -= version == nil ? 1 : 8
+      nextKey = nil
+      guard let version, matchesFilter(version, query) else { continue }
       count += 1
       if query.countOnly { continue }
       let entry = query.keysOnly ? version.keyValue.withoutValue : version.keyValue
       let size = entry.encoded().count
       if entries.count >= keyLimit || (!entries.isEmpty && byteCount + size > byteLimit) {
-        next = query.isReverse ? key + [0] : key
+        nextKey = query.isReverse ? key + [0] : key
         count -= 1
         break
       }
@@ -413,42 +425,43 @@ extension Model {
       entries.append(entry)
     }
     return .page(
-      Page(revision: Revision(revision), count: count, next: next, entries: entries)
+      Page(revision: Revision(revision), count: count, next: nextKey, entries: entries)
     )
   }
 
   // MARK: History and hash
 
-  /// Forgets what history may not keep, but nothing of the entry that made the changes from `end` on.
-  mutating func forget(before end: Int) {
-    while forgotten < end {
-      let change = log[forgotten]
+  /// Discards history that exceeds the retention limits, stopping at `end`, the index of the
+  /// current entry's first change.
+  mutating func compactHistory(before end: Int) {
+    while discardedCount < end {
+      let change = log[discardedCount]
       let isNeeded =
-        change.revision > oldest && !hasTooMuchHistory
+        change.revision > oldestRevision && !isHistoryOverLimit
         && (revision - change.revision < limits.historyRevisions
           || time - min(time, change.time) <= limits.historyAge)
       guard !isNeeded else { return }
-      forgotten += 1
-      oldest = max(oldest, change.revision)
+      discardedCount += 1
+      oldestRevision = max(oldestRevision, change.revision)
     }
   }
 
-  var hasTooMuchHistory: Bool {
-    let live = keys(in: .everything).reduce(0) { $0 + $1.key.count + $1.value.count }
-    return historyBytes > max(limits.historyBytes, UInt64(live / 10))
+  var isHistoryOverLimit: Bool {
+    let liveBytes = keys(in: .all).reduce(0) { $0 + $1.key.count + $1.value.count }
+    return historyBytes > max(limits.historyBytes, UInt64(liveBytes / 10))
   }
 
   private var historyBytes: UInt64 {
-    log[forgotten...].reduce(0) { sum, change in
+    log[discardedCount...].reduce(0) { sum, change in
       sum + 128 + UInt64(change.old.map { $0.key.count + $0.value.count } ?? 0)
     }
   }
 
   var stateHash: UInt64 {
     var sum: UInt64 = 0
-    let memory = RecordAllocator()
-    for version in keys(in: .everything) {
-      let record = memory.make(
+    let allocator = RecordAllocator()
+    for version in keys(in: .all) {
+      let record = allocator.make(
         version.key.span,
         version.value.span,
         KeyRecord.Metadata(
@@ -459,11 +472,11 @@ extension Model {
           position: 0
         )
       )
-      sum &+= withExtendedLifetime(memory) { record.hash }
+      sum &+= withExtendedLifetime(allocator) { record.hash }
     }
-    var hash = StateHash.mix(sum ^ StateHash.mix(transcript))
-    for number in [revision, oldest, time, index] { hash = StateHash.mix(hash ^ number) }
-    if compacted > 0 { hash = StateHash.mix(hash ^ compacted) }
+    var hash = StateHash.mix(sum ^ StateHash.mix(outputHash))
+    for field in [revision, oldestRevision, time, index] { hash = StateHash.mix(hash ^ field) }
+    if compactedRevision > 0 { hash = StateHash.mix(hash ^ compactedRevision) }
     return hash
   }
 }
@@ -487,7 +500,7 @@ extension KeyValue {
 }
 
 extension [UInt8] {
-  func lies(in range: KeyRange) -> Bool {
+  func isContained(in range: KeyRange) -> Bool {
     !lexicographicallyPrecedes(range.start)
       && range.end.map { lexicographicallyPrecedes($0) } ?? true
   }

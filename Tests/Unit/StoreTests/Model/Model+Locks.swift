@@ -2,9 +2,9 @@ import RoostBase
 @testable import RoostStore
 import RoostWire
 
-/// Locks: one list of claims in the order of the log, looked through from the front each time.
+/// Lock operations, implemented as linear scans over a single list of requests in log order.
 extension Model {
-  mutating func executeOnLocks(
+  mutating func executeLockCommand(
     _ command: Command,
     _ session: UInt64?,
     _ sequence: UInt64
@@ -12,8 +12,8 @@ extension Model {
     switch command {
     case .acquire(let acquire): return try self.acquire(acquire, session, sequence)
     case .release(let release): return try self.release(release, session)
-    case .cancelAcquire(let wanted): return try cancel(wanted.rawValue, session)
-    case .forceRelease(let name): return try force(name)
+    case .cancelAcquire(let acquireSequence): return try cancel(acquireSequence.rawValue, session)
+    case .forceRelease(let name): return try forceRelease(name)
     case .bindPrefix(let bind):
       guard bindings.count < limits.bindings else {
         throw Failure(.limitReached, detail: UInt64(limits.bindings))
@@ -28,37 +28,37 @@ extension Model {
     }
   }
 
-  func holds(_ lockGuard: Fence) -> Bool {
-    claims.contains { claim in
-      claim.token == lockGuard.token && claim.token != 0 && session(claim.session) != nil
-        && claim.wants.contains { $0.name == lockGuard.lock }
+  func isFenceValid(_ fence: Fence) -> Bool {
+    lockRequests.contains { request in
+      request.token == fence.token && request.token != 0 && session(request.session) != nil
+        && request.targets.contains { $0.name == fence.lock }
     }
   }
 
-  private func holders(of name: [UInt8]) -> [Claim] {
-    claims.filter { $0.token != 0 && $0.wants.contains { $0.name == name } }
+  private func holders(of name: [UInt8]) -> [ModelLockRequest] {
+    lockRequests.filter { $0.token != 0 && $0.targets.contains { $0.name == name } }
       .sorted { $0.token < $1.token }
   }
 
-  private func waiters(of name: [UInt8]) -> [Claim] {
-    claims.filter { $0.token == 0 && $0.wants.contains { $0.name == name } }
+  private func waiters(of name: [UInt8]) -> [ModelLockRequest] {
+    lockRequests.filter { $0.token == 0 && $0.targets.contains { $0.name == name } }
   }
 
-  /// Whether a lock would take in another holder, were nobody waiting.
-  private func admits(_ want: Acquire.Target) -> Bool {
-    let holders = holders(of: want.name)
-    if let lock = locks.first(where: { $0.name == want.name }), lock.restsUntil > time {
+  /// Returns whether the lock can accept another holder, ignoring any waiters.
+  private func isAvailable(_ target: Acquire.Target) -> Bool {
+    let holders = holders(of: target.name)
+    if let lock = locks.first(where: { $0.name == target.name }), lock.delayDeadline > time {
       return false
     }
-    let modes = holders.compactMap { $0.wants.first { $0.name == want.name }?.mode }
-    switch want.mode {
+    let modes = holders.compactMap { $0.targets.first { $0.name == target.name }?.mode }
+    switch target.mode {
     case .exclusive: return modes.isEmpty
     case .shared: return !modes.contains(.exclusive)
-    case .permits(let taken, let total):
+    case .permits(let permits, let total):
       let used = modes.reduce(UInt64(0)) { sum, mode in
-        if case .permits(let taken, _) = mode { sum + UInt64(taken) } else { sum }
+        if case .permits(let permits, _) = mode { sum + UInt64(permits) } else { sum }
       }
-      return used + UInt64(taken) <= UInt64(total)
+      return used + UInt64(permits) <= UInt64(total)
     }
   }
 
@@ -69,39 +69,39 @@ extension Model {
   ) throws(Failure) -> Reply {
     guard let session else { throw Failure(.sessionRequired) }
     if acquire.isReentrant,
-      let place = claims.firstIndex(where: { claim in
-        claim.token != 0 && claim.session == session && claim.owner == acquire.owner
-          && claim.wants.contains(acquire.targets[0])
+      let index = lockRequests.firstIndex(where: { request in
+        request.token != 0 && request.session == session && request.owner == acquire.owner
+          && request.targets.contains(acquire.targets[0])
       })
     {
-      // A claim of several locks counts each by itself; the workload re-enters single ones alone.
-      let newest = claims.indices.filter { place in
-        let claim = claims[place]
-        return claim.token != 0 && claim.session == session && claim.owner == acquire.owner
-          && claim.wants.contains(acquire.targets[0])
-      }.max { claims[$0].token < claims[$1].token }
+      // Reentrancy depth is tracked per lock. The workload only reenters one lock at a time.
+      let newest = lockRequests.indices.filter { index in
+        let request = lockRequests[index]
+        return request.token != 0 && request.session == session && request.owner == acquire.owner
+          && request.targets.contains(acquire.targets[0])
+      }.max { lockRequests[$0].token < lockRequests[$1].token }
       depths[
-        Depth(claim: claims[newest ?? place].number, lock: acquire.targets[0].name),
+        DepthKey(requestID: lockRequests[newest ?? index].id, lock: acquire.targets[0].name),
         default: 1
       ] += 1
-      return .lock(.granted(token: claims[newest ?? place].token))
+      return .lock(.granted(token: lockRequests[newest ?? index].token))
     }
-    for (index, want) in acquire.targets.enumerated() {
+    for (index, target) in acquire.targets.enumerated() {
       var total: UInt32 = 0
-      if case .permits(_, let permits) = want.mode { total = permits }
-      if let lock = locks.first(where: { $0.name == want.name }), lock.total != total {
-        throw Failure(.lockModeMismatch, bytes: want.name)
+      if case .permits(_, let permits) = target.mode { total = permits }
+      if let lock = locks.first(where: { $0.name == target.name }), lock.total != total {
+        throw Failure(.lockModeMismatch, bytes: target.name)
       }
-      if acquire.targets[..<index].contains(where: { $0.name == want.name }) {
-        throw Failure(.lockAlreadyHeld, bytes: want.name)
+      if acquire.targets[..<index].contains(where: { $0.name == target.name }) {
+        throw Failure(.lockAlreadyHeld, bytes: target.name)
       }
     }
-    let parts = claims.reduce(0) { $0 + $1.wants.count }
-    guard claims.count < limits.claims, parts < limits.claims * 2 else {
-      throw Failure(.limitReached, detail: UInt64(limits.claims))
+    let entryCount = lockRequests.reduce(0) { $0 + $1.targets.count }
+    guard lockRequests.count < limits.lockRequests, entryCount < limits.lockRequests * 2 else {
+      throw Failure(.limitReached, detail: UInt64(limits.lockRequests))
     }
-    let isFree = acquire.targets.allSatisfy { waiters(of: $0.name).isEmpty && admits($0) }
-    if !isFree { try mayWait(acquire, session) }
+    let isFree = acquire.targets.allSatisfy { waiters(of: $0.name).isEmpty && isAvailable($0) }
+    if !isFree { try validateWait(acquire, session) }
     return add(acquire, session, sequence, isFree: isFree)
   }
 
@@ -112,232 +112,241 @@ extension Model {
     isFree: Bool
   ) -> Reply {
     let wait = acquire.wait > UInt64.max / 1_000_000 ? .max : acquire.wait * 1_000_000
-    var claim = Claim(
-      number: nextClaim,
+    var request = ModelLockRequest(
+      id: nextRequestID,
       session: session,
       sequence: sequence,
       owner: acquire.owner,
-      wants: acquire.targets,
+      targets: acquire.targets,
       delay: min(acquire.delay, 60_000) * 1_000_000,
       deadline: wait > UInt64.max - time ? .max : time + wait,
-      since: time
+      startTime: time
     )
-    claim.hasWaited = !isFree
-    nextClaim += 1
-    claimIDOf[claim.number] = claimIDs.next()
-    for want in acquire.targets where !locks.contains(where: { $0.name == want.name }) {
+    request.hasWaited = !isFree
+    nextRequestID += 1
+    slotIDByRequest[request.id] = requestSlotIDs.next()
+    for target in acquire.targets where !locks.contains(where: { $0.name == target.name }) {
       var total: UInt32 = 0
-      if case .permits(_, let permits) = want.mode { total = permits }
-      locks.append((want.name, lockIDs.next(), total, 0))
+      if case .permits(_, let permits) = target.mode { total = permits }
+      locks.append((target.name, lockIDs.next(), total, 0))
     }
-    claims.append(claim)
+    lockRequests.append(request)
     guard isFree else {
-      let ahead = acquire.targets.map { waiters(of: $0.name).count - 1 }.max() ?? 0
-      return .lock(.waiting(ahead: UInt64(ahead)))
+      let queuePosition = acquire.targets.map { waiters(of: $0.name).count - 1 }.max() ?? 0
+      return .lock(.waiting(ahead: UInt64(queuePosition)))
     }
-    grant(claims.count - 1)
+    grant(lockRequests.count - 1)
     return .lock(.granted(token: lastToken))
   }
 
-  func state(of claim: Claim) -> LockState {
-    guard claim.token == 0 else { return .granted(token: claim.token) }
-    let ahead = claim.wants.map { waiters(of: $0.name).count - 1 }.max() ?? 0
-    return .waiting(ahead: UInt64(ahead))
+  func state(of request: ModelLockRequest) -> LockState {
+    guard request.token == 0 else { return .granted(token: request.token) }
+    let queuePosition = request.targets.map { waiters(of: $0.name).count - 1 }.max() ?? 0
+    return .waiting(ahead: UInt64(queuePosition))
   }
 
-  private mutating func grant(_ place: Int) {
+  private mutating func grant(_ index: Int) {
     lastToken += 1
-    claims[place].token = lastToken
-    claims[place].since = time
+    lockRequests[index].token = lastToken
+    lockRequests[index].startTime = time
   }
 
-  /// Refuses to wait when the asker will not, or when some holder waits, over others, for the asker.
-  private func mayWait(_ acquire: Acquire, _ session: UInt64) throws(Failure) {
-    func isAsker(_ claim: Claim) -> Bool {
-      claim.session == session && claim.owner == acquire.owner
+  /// Throws if the requester already holds one of the locks, has a zero timeout, or would deadlock.
+  private func validateWait(_ acquire: Acquire, _ session: UInt64) throws(Failure) {
+    func isRequester(_ request: ModelLockRequest) -> Bool {
+      request.session == session && request.owner == acquire.owner
     }
-    for want in acquire.targets where holders(of: want.name).contains(where: isAsker) {
-      throw Failure(.lockAlreadyHeld, bytes: want.name)
+    for target in acquire.targets where holders(of: target.name).contains(where: isRequester) {
+      throw Failure(.lockAlreadyHeld, bytes: target.name)
     }
     guard acquire.wait > 0 else { throw Failure(.lockBusy, bytes: acquire.targets[0].name) }
-    var reached: [Int] = []
-    var open = blockers(acquire.targets, before: .max)
-    while let claim = open.popLast() {
-      guard !reached.contains(claim.number) else { continue }
-      reached.append(claim.number)
-      if claim.token == 0 {
-        open += blockers(claim.wants, before: claim.number)
+    var visited: [Int] = []
+    var pending = blockers(acquire.targets, before: .max)
+    while let request = pending.popLast() {
+      guard !visited.contains(request.id) else { continue }
+      visited.append(request.id)
+      if request.token == 0 {
+        pending += blockers(request.targets, before: request.id)
         continue
       }
-      if isAsker(claim) { throw Failure(.deadlock, bytes: circle(acquire, session)) }
-      for other in claims
-      where other.token == 0 && other.session == claim.session && other.owner == claim.owner {
-        open += blockers(other.wants, before: other.number)
+      if isRequester(request) { throw Failure(.deadlock, bytes: validatedCycle(acquire, session)) }
+      for other in lockRequests
+      where other.token == 0 && other.session == request.session && other.owner == request.owner {
+        pending += blockers(other.targets, before: other.id)
       }
     }
   }
 
-  /// The circle that the hint names, if it is one: from a wanted lock, holder by holder, to the asker.
-  private func circle(_ acquire: Acquire, _ session: UInt64) -> [UInt8] {
+  /// Returns the deadlock cycle in `hint`, or an empty array if it isn't valid.
+  ///
+  /// A valid cycle starts at a requested lock and leads through its holders back to the requester.
+  private func validatedCycle(_ acquire: Acquire, _ session: UInt64) -> [UInt8] {
     guard case .failure(let failure) = hint else { return [] }
     var input = failure.bytes.span
-    var links: [(lock: [UInt8], holder: UInt64)] = []
+    var edges: [(lock: [UInt8], holder: UInt64)] = []
     do throws(WireError) {
-      while !input.isEmpty { links.append((try input.readLockName(), try input.read())) }
+      while !input.isEmpty { edges.append((try input.readLockName(), try input.read())) }
     } catch { return [] }
-    let isCircle =
-      acquire.targets.contains { $0.name == links.first?.lock } && links.last?.holder == session
-      && links.allSatisfy { link in
-        claims.contains { claim in
-          claim.session == link.holder && claim.wants.contains { $0.name == link.lock }
+    let isCycle =
+      acquire.targets.contains { $0.name == edges.first?.lock } && edges.last?.holder == session
+      && edges.allSatisfy { edge in
+        lockRequests.contains { request in
+          request.session == edge.holder && request.targets.contains { $0.name == edge.lock }
         }
       }
-    return isCircle ? failure.bytes : []
+    return isCycle ? failure.bytes : []
   }
 
-  private func blockers(_ wants: [Acquire.Target], before number: Int) -> [Claim] {
-    wants.flatMap { want in
-      holders(of: want.name)
-        + waiters(of: want.name).filter { $0.number < number && $0.wants.count > 1 }
+  private func blockers(_ targets: [Acquire.Target], before requestID: Int) -> [ModelLockRequest] {
+    targets.flatMap { target in
+      holders(of: target.name)
+        + waiters(of: target.name).filter { $0.id < requestID && $0.targets.count > 1 }
     }
   }
 
   private mutating func release(_ release: Release, _ session: UInt64?) throws(Failure) -> Reply {
-    let place = claims.firstIndex { $0.token == release.token && $0.token != 0 }
-    guard let session, let place, claims[place].session == session else {
+    let index = lockRequests.firstIndex { $0.token == release.token && $0.token != 0 }
+    guard let session, let index, lockRequests[index].session == session else {
       throw Failure(.lockNotHeld, bytes: release.name)
     }
-    let number = claims[place].number
+    let requestID = lockRequests[index].id
     guard !release.name.isEmpty else {
-      removeClaim(number, rests: false)
+      removeLockRequest(requestID, appliesDelay: false)
       return .released(depth: 0)
     }
-    guard claims[place].wants.contains(where: { $0.name == release.name }) else {
+    guard lockRequests[index].targets.contains(where: { $0.name == release.name }) else {
       throw Failure(.lockNotHeld, bytes: release.name)
     }
-    let key = Depth(claim: number, lock: release.name)
+    let key = DepthKey(requestID: requestID, lock: release.name)
     let depth = depths[key, default: 1] - 1
     depths[key] = depth
     if depth == 0 {
-      removePart(number, release.name)
-      advance([release.name])
+      removeTarget(requestID, release.name)
+      grantWaiters([release.name])
     }
     return .released(depth: depth)
   }
 
-  private mutating func removePart(_ number: Int, _ name: [UInt8]) {
-    guard let place = claims.firstIndex(where: { $0.number == number }) else { return }
-    claims[place].wants.removeAll { $0.name == name }
-    depths[Depth(claim: number, lock: name)] = nil
-    guard claims[place].wants.isEmpty else { return }
-    claims.remove(at: place)
-    if let id = claimIDOf.removeValue(forKey: number) { claimIDs.end(id) }
+  private mutating func removeTarget(_ requestID: Int, _ name: [UInt8]) {
+    guard let index = lockRequests.firstIndex(where: { $0.id == requestID }) else { return }
+    lockRequests[index].targets.removeAll { $0.name == name }
+    depths[DepthKey(requestID: requestID, lock: name)] = nil
+    guard lockRequests[index].targets.isEmpty else { return }
+    lockRequests.remove(at: index)
+    if let id = slotIDByRequest.removeValue(forKey: requestID) { requestSlotIDs.release(id) }
   }
 
-  mutating func removeClaim(_ number: Int, rests: Bool) {
-    guard let claim = claims.first(where: { $0.number == number }) else { return }
-    for want in claim.wants {
-      if rests, claim.token != 0, claim.delay > 0,
-        let lock = locks.firstIndex(where: { $0.name == want.name })
+  mutating func removeLockRequest(_ requestID: Int, appliesDelay: Bool) {
+    guard let request = lockRequests.first(where: { $0.id == requestID }) else { return }
+    for target in request.targets {
+      if appliesDelay, request.token != 0, request.delay > 0,
+        let lock = locks.firstIndex(where: { $0.name == target.name })
       {
-        locks[lock].restsUntil = max(locks[lock].restsUntil, time + claim.delay)
+        locks[lock].delayDeadline = max(locks[lock].delayDeadline, time + request.delay)
       }
-      removePart(number, want.name)
+      removeTarget(requestID, target.name)
     }
-    advance(claim.wants.map { $0.name })
+    grantWaiters(request.targets.map { $0.name })
   }
 
   private mutating func cancel(_ sequence: UInt64, _ session: UInt64?) throws(Failure) -> Reply {
     guard let session else { throw Failure(.sessionRequired) }
-    let claim = claims.last { $0.session == session && $0.sequence == sequence }
-    guard let claim, claim.hasWaited || isStored(sequence, session) else {
+    let request = lockRequests.last { $0.session == session && $0.sequence == sequence }
+    guard let request, request.hasWaited || hasStoredReply(sequence, session) else {
       throw Failure(.lockNotHeld)
     }
-    guard claim.token == 0 else { return .lock(.granted(token: claim.token)) }
-    resolve(claim.number, .failure(Failure(.lockCancelled)))
-    removeClaim(claim.number, rests: false)
+    guard request.token == 0 else { return .lock(.granted(token: request.token)) }
+    resolve(request.id, .failure(Failure(.lockCancelled)))
+    removeLockRequest(request.id, appliesDelay: false)
     return .done
   }
 
-  private func isStored(_ sequence: UInt64, _ session: UInt64) -> Bool {
-    self.session(session).map { place in
-      sessions[place].stored.contains { $0.sequence == sequence }
+  private func hasStoredReply(_ sequence: UInt64, _ session: UInt64) -> Bool {
+    self.session(session).map { index in
+      sessions[index].storedReplies.contains { $0.sequence == sequence }
     } ?? false
   }
 
-  private mutating func force(_ name: [UInt8]) throws(Failure) -> Reply {
+  private mutating func forceRelease(_ name: [UInt8]) throws(Failure) -> Reply {
     let holders = holders(of: name)
     guard !holders.isEmpty else { throw Failure(.lockNotHeld, bytes: name) }
-    for claim in holders {
-      events.append((claim.session, claim.sequence, .lockLost(token: claim.token, name: name)))
-      removePart(claim.number, name)
+    for request in holders {
+      events.append(
+        (request.session, request.sequence, .lockLost(token: request.token, name: name))
+      )
+      removeTarget(request.id, name)
     }
-    advance([name])
+    grantWaiters([name])
     return .done
   }
 
-  mutating func resolve(_ number: Int, _ reply: Reply) {
-    guard let claim = claims.first(where: { $0.number == number }) else { return }
-    if let place = sessions.firstIndex(where: { $0.id == claim.session }),
-      let stored = sessions[place].stored.firstIndex(where: { $0.sequence == claim.sequence })
+  mutating func resolve(_ requestID: Int, _ reply: Reply) {
+    guard let request = lockRequests.first(where: { $0.id == requestID }) else { return }
+    if let index = sessions.firstIndex(where: { $0.id == request.session }),
+      let replyIndex = sessions[index].storedReplies.firstIndex(where: {
+        $0.sequence == request.sequence
+      })
     {
-      sessions[place].stored[stored].sequence = 0
-      sessions[place].stored.append((claim.sequence, reply.encoded()))
+      sessions[index].storedReplies[replyIndex].sequence = 0
+      sessions[index].storedReplies.append((request.sequence, reply.encoded()))
     }
     events.append(
-      (claim.session, claim.sequence, .lockResolved(SequenceNumber(claim.sequence), reply))
+      (request.session, request.sequence, .lockResolved(SequenceNumber(request.sequence), reply))
     )
   }
 
-  /// Grants what can be granted in the named locks, the last first, and in those that this opens.
-  mutating func advance(_ names: [[UInt8]]) {
-    var open = names
+  /// Grants eligible waiters of the given locks, last lock first, and of any locks that those
+  /// grants unblock.
+  mutating func grantWaiters(_ names: [[UInt8]]) {
+    var pending = names
     var granted: [Int] = []
-    while let name = open.last {
+    while let name = pending.last {
       let first = waiters(of: name).first
       if let first, canGrant(first),
-        let place = claims.firstIndex(where: { $0.number == first.number })
+        let index = lockRequests.firstIndex(where: { $0.id == first.id })
       {
-        grant(place)
-        granted.append(first.number)
-        if first.wants.count > 1 { open.insert(contentsOf: first.wants.map { $0.name }, at: 0) }
+        grant(index)
+        granted.append(first.id)
+        if first.targets.count > 1 {
+          pending.insert(contentsOf: first.targets.map { $0.name }, at: 0)
+        }
       } else {
-        open.removeLast()
+        pending.removeLast()
         removeIfUnused(name)
       }
     }
-    for number in granted {
-      let token = claims.first { $0.number == number }?.token ?? 0
-      resolve(number, .lock(.granted(token: token)))
+    for requestID in granted {
+      let token = lockRequests.first { $0.id == requestID }?.token ?? 0
+      resolve(requestID, .lock(.granted(token: token)))
     }
   }
 
-  private func canGrant(_ claim: Claim) -> Bool {
-    session(claim.session) != nil
-      && claim.wants.allSatisfy { want in
-        waiters(of: want.name).first?.number == claim.number && admits(want)
+  private func canGrant(_ request: ModelLockRequest) -> Bool {
+    session(request.session) != nil
+      && request.targets.allSatisfy { target in
+        waiters(of: target.name).first?.id == request.id && isAvailable(target)
       }
   }
 
   private mutating func removeIfUnused(_ name: [UInt8]) {
     guard holders(of: name).isEmpty, waiters(of: name).isEmpty,
-      let place = locks.firstIndex(where: { $0.name == name }), locks[place].restsUntil <= time
+      let index = locks.firstIndex(where: { $0.name == name }), locks[index].delayDeadline <= time
     else { return }
-    lockIDs.end(locks[place].id)
-    locks.remove(at: place)
+    lockIDs.release(locks[index].id)
+    locks.remove(at: index)
   }
 
   // MARK: Inspection
 
-  func answer(lock name: [UInt8], _ limit: UInt32) -> Reply {
+  func read(lock name: [UInt8], _ limit: UInt32) -> Reply {
     let (holders, waiters) = (holders(of: name), waiters(of: name))
-    let rests = locks.first { $0.name == name }?.restsUntil ?? 0
-    let limit = min(Int(limit), limits.listed)
+    let delayDeadline = locks.first { $0.name == name }?.delayDeadline ?? 0
+    let limit = min(Int(limit), limits.maxListItems)
     return .inspection(
       .lock(
         LockInfo(
           counts: (UInt64(holders.count), UInt64(waiters.count)),
-          remainingLockDelay: (rests - min(rests, time)) / 1_000_000,
+          remainingLockDelay: (delayDeadline - min(delayDeadline, time)) / 1_000_000,
           holders: holders.prefix(limit).map { describe($0, name) },
           waiters: waiters.prefix(limit).map { describe($0, name) }
         )
@@ -345,25 +354,26 @@ extension Model {
     )
   }
 
-  private func describe(_ claim: Claim, _ name: [UInt8]) -> ClaimInfo {
-    var info = ClaimInfo()
-    info.session = SessionID(claim.session)
-    info.sequence = SequenceNumber(claim.sequence)
-    info.owner = claim.owner
-    info.token = claim.token
-    info.age = (time - claim.since) / 1_000_000
-    let (mode, taken, _) =
-      claim.wants.first { $0.name == name }?.mode.fields ?? (kind: 0, taken: 0, total: 0)
+  private func describe(_ request: ModelLockRequest, _ name: [UInt8]) -> LockRequestInfo {
+    var info = LockRequestInfo()
+    info.session = SessionID(request.session)
+    info.sequence = SequenceNumber(request.sequence)
+    info.owner = request.owner
+    info.token = request.token
+    info.age = (time - request.startTime) / 1_000_000
+    let (mode, permits, _) =
+      request.targets.first { $0.name == name }?.mode.fields ?? (kind: 0, taken: 0, total: 0)
     info.mode = mode
-    info.depth = mode == 2 ? taken : depths[Depth(claim: claim.number, lock: name), default: 1]
-    info.label = sessions.first { $0.id == claim.session }?.label ?? []
+    info.depth =
+      mode == 2 ? permits : depths[DepthKey(requestID: request.id, lock: name), default: 1]
+    info.label = sessions.first { $0.id == request.session }?.label ?? []
     return info
   }
 
-  func answer(locksFrom name: [UInt8], _ limit: UInt32) -> Reply {
+  func read(locksFrom name: [UInt8], _ limit: UInt32) -> Reply {
     let names = locks.map { $0.name }.filter { !$0.lexicographicallyPrecedes(name) }
       .sorted { $0.lexicographicallyPrecedes($1) }
-    let list = names.prefix(min(Int(limit), limits.listed)).map { name in
+    let list = names.prefix(min(Int(limit), limits.maxListItems)).map { name in
       LockSummary(
         name: name,
         holders: UInt64(holders(of: name).count),
@@ -373,43 +383,44 @@ extension Model {
     return .inspection(.locks(list))
   }
 
-  private func answer(
+  private func read(
     lease id: UInt64,
-    keysFrom first: [UInt8],
+    keysFrom startKey: [UInt8],
     _ limit: UInt32
   ) throws(Failure) -> Reply {
     let info = lease(id).map { describe(leases[$0]) }
     guard let info = info ?? session(id).map({ describe(asLease: sessions[$0]) }) else {
       throw Failure(.leaseNotFound, detail: id)
     }
-    let keys = keys(in: KeyRange(from: first, to: nil)).filter { $0.lease == id }.map { $0.key }
-    return .inspection(.lease(info, keys: Array(keys.prefix(min(Int(limit), limits.listed)))))
+    let keys = keys(in: KeyRange(from: startKey, to: nil)).filter { $0.lease == id }.map { $0.key }
+    return .inspection(.lease(info, keys: Array(keys.prefix(min(Int(limit), limits.maxListItems)))))
   }
 
-  func answer(_ query: Query) -> Reply {
+  func read(_ query: Query) -> Reply {
     do throws(Failure) {
       switch query {
-      case .get(let get): return try answer(get)
-      case .range(let range): return try answer(range)
-      case .lock(let name, let limit): return answer(lock: name, limit)
-      case .locks(let name, let limit): return answer(locksFrom: name, limit)
-      case .lease(let id, let limit): return try answer(lease: id, keysFrom: [], limit)
+      case .get(let get): return try read(get)
+      case .range(let range): return try read(range)
+      case .lock(let name, let limit): return read(lock: name, limit)
+      case .locks(let name, let limit): return read(locksFrom: name, limit)
+      case .lease(let id, let limit): return try read(lease: id, keysFrom: [], limit)
       case .leaseKeys(let id, let key, let limit):
-        return try answer(lease: id, keysFrom: key, limit)
+        return try read(lease: id, keysFrom: key, limit)
       case .leases(_, let limit):
         let sorted = leases.sorted {
-          IDs.place(leasePlaces[$0.id] ?? $0.id) < IDs.place(leasePlaces[$1.id] ?? $1.id)
+          IDAllocator.slot(assignedLeaseIDs[$0.id] ?? $0.id)
+            < IDAllocator.slot(assignedLeaseIDs[$1.id] ?? $1.id)
         }
         return .inspection(
-          .leases(sorted.prefix(min(Int(limit), limits.listed)).map { describe($0) })
+          .leases(sorted.prefix(min(Int(limit), limits.maxListItems)).map { describe($0) })
         )
       case .sessions(_, let limit):
-        let sorted = sessions.sorted { IDs.place($0.id) < IDs.place($1.id) }
+        let sorted = sessions.sorted { IDAllocator.slot($0.id) < IDAllocator.slot($1.id) }
         return .inspection(
-          .sessions(sorted.prefix(min(Int(limit), limits.listed)).map { describe($0) })
+          .sessions(sorted.prefix(min(Int(limit), limits.maxListItems)).map { describe($0) })
         )
       case .status: return .done
-      case .machine, .me, .users, .permission: throw Failure(.unsupported)
+      case .machine, .currentUser, .users, .permission: throw Failure(.unsupported)
       }
     } catch {
       return .failure(error)
@@ -427,7 +438,7 @@ extension Model {
   }
 
   private func keyCount(of id: UInt64) -> UInt64 {
-    UInt64(keys(in: .everything).filter { $0.lease == id }.count)
+    UInt64(keys(in: .all).filter { $0.lease == id }.count)
   }
 
   private func describe(asLease session: Session) -> LeaseInfo {
@@ -447,7 +458,7 @@ extension Model {
       remaining: (session.deadline - min(session.deadline, time)) / 1_000_000,
       storedBytes: UInt64(session.storedBytes),
       attached: (
-        keyCount(of: session.id), UInt64(claims.filter { $0.session == session.id }.count)
+        keyCount(of: session.id), UInt64(lockRequests.filter { $0.session == session.id }.count)
       ),
       label: session.label
     )

@@ -2,10 +2,10 @@ import RoostBase
 @testable import RoostStore
 import RoostWire
 
-/// The whole state machine once more, slow and obvious: arrays, loops, and copies to take things back.
+/// A simple, slow reference implementation of the state machine.
 ///
-/// It keeps every change for ever, searches from the front, and builds replies as values. Where the real one
-/// has an index, a list through slots or a timer, this one looks at everything there is.
+/// The model keeps every change, builds replies as values, and rolls back by restoring a copy. It
+/// uses linear scans wherever the real implementation has an index, a linked list, or a timer.
 struct Model {
   struct Version {
     var key: [UInt8]
@@ -20,7 +20,7 @@ struct Model {
     var revision: UInt64
     var time: UInt64
     var key: [UInt8]
-    /// Nil: the key was removed.
+    /// The new version, or `nil` if the key was deleted.
     var new: Version?
     var old: Version?
   }
@@ -31,132 +31,135 @@ struct Model {
     var label: [UInt8]
     var deadline: UInt64
     var firstIncomplete: UInt64 = 1
-    /// Replies in the order of their making; one that was replaced stays under 0.
-    var stored: [(sequence: UInt64, reply: [UInt8])] = []
+    /// Cached replies in creation order, where a replaced reply remains with sequence number 0.
+    var storedReplies: [(sequence: UInt64, reply: [UInt8])] = []
 
-    var storedBytes: Int { stored.reduce(0) { $0 + 12 + $1.reply.count } }
+    var storedBytes: Int { storedReplies.reduce(0) { $0 + 12 + $1.reply.count } }
   }
 
   struct Lease {
     var id: UInt64
     var ttl: UInt64
     var owner: UInt64
-    var isOfOneKey: Bool
+    var isImplicit: Bool
     var deadline: UInt64
   }
 
-  struct Claim {
-    var number: Int
+  struct ModelLockRequest {
+    var id: Int
     var session: UInt64
     var sequence: UInt64
     var owner: UInt64
-    var wants: [Acquire.Target]
+    var targets: [Acquire.Target]
     var delay: UInt64
     var deadline: UInt64
-    var since: UInt64
+    var startTime: UInt64
     var token: UInt64 = 0
     var hasWaited = false
   }
 
-  struct Depth: Hashable {
-    var claim: Int
+  struct DepthKey: Hashable {
+    var requestID: Int
     var lock: [UInt8]
   }
 
-  /// Gives out ids as the real tables do: a place, and how often it was used.
-  struct IDs {
+  /// Builds IDs from a slot index and a generation, as the real slot tables do.
+  struct IDAllocator {
     let kind: UInt64
     var epoch: UInt64 = 0
     var generations: [UInt64] = []
-    var free: [Int] = []
+    var freeSlots: [Int] = []
 
     mutating func next() -> UInt64 {
-      if let place = free.popLast() { return id(place) }
+      if let slot = freeSlots.popLast() { return id(slot) }
       generations.append(1)
       return id(generations.count - 1)
     }
 
-    private func id(_ place: Int) -> UInt64 {
-      epoch << 56 | generations[place] << 25 | UInt64(place) << 1 | kind
+    private func id(_ slot: Int) -> UInt64 {
+      epoch << 56 | generations[slot] << 25 | UInt64(slot) << 1 | kind
     }
 
-    mutating func end(_ id: UInt64) {
-      let place = Int(id >> 1 & 0xFF_FFFF)
-      generations[place] += 1
-      free.append(place)
+    mutating func release(_ id: UInt64) {
+      let slot = Int(id >> 1 & 0xFF_FFFF)
+      generations[slot] += 1
+      freeSlots.append(slot)
     }
 
-    static func place(_ id: UInt64) -> UInt64 { id >> 1 & 0xFF_FFFF }
+    static func slot(_ id: UInt64) -> UInt64 { id >> 1 & 0xFF_FFFF }
   }
 
   let limits: StateLimits
   var time: UInt64 = 0
   var index: UInt64 = 0
-  var transcript: UInt64 = 0
+  var outputHash: UInt64 = 0
   var revision: UInt64 = 0
-  var oldest: UInt64 = 0
-  var compacted: UInt64 = 0
-  /// Every change there ever was, and how many of them the real one has forgotten.
+  var oldestRevision: UInt64 = 0
+  var compactedRevision: UInt64 = 0
+  /// Every change ever made, including the first `discardedCount` that the real store has
+  /// compacted.
   var log: [Change] = []
-  var forgotten = 0
+  var discardedCount = 0
   var sessions: [Session] = []
-  var sessionIDs = IDs(kind: 0)
+  var sessionIDs = IDAllocator(kind: 0)
   var leases: [Lease] = []
-  var leaseIDs = IDs(kind: 1)
-  /// For ids that clients chose, those that the leases would have had.
-  var leasePlaces: [UInt64: UInt64] = [:]
+  var leaseIDs = IDAllocator(kind: 1)
+  /// Maps client-chosen lease IDs to the IDs that the store would have assigned.
+  var assignedLeaseIDs: [UInt64: UInt64] = [:]
   var oneShots: [(id: OneShotID, expiry: UInt64, reply: [UInt8])] = []
-  /// In the order of the log, which is the order of every queue.
-  var claims: [Claim] = []
-  var nextClaim = 0
-  /// How often an owner has taken a lock under a claim, where it is not once.
-  var depths: [Depth: UInt32] = [:]
-  var claimIDs = IDs(kind: 1)
-  var claimIDOf: [Int: UInt64] = [:]
-  var lockIDs = IDs(kind: 0)
-  /// Locks in use: their permits, and until when they rest.
-  var locks: [(name: [UInt8], id: UInt64, total: UInt32, restsUntil: UInt64)] = []
+  /// Lock requests in log order, which is also the order of every wait queue.
+  var lockRequests: [ModelLockRequest] = []
+  var nextRequestID = 0
+  /// The reentrancy depth for each request and lock, which is 1 if absent.
+  var depths: [DepthKey: UInt32] = [:]
+  var requestSlotIDs = IDAllocator(kind: 1)
+  var slotIDByRequest: [Int: UInt64] = [:]
+  var lockIDs = IDAllocator(kind: 0)
+  /// The locks in use, with their total permits and lock delay deadlines.
+  var locks: [(name: [UInt8], id: UInt64, total: UInt32, delayDeadline: UInt64)] = []
   var lastToken: UInt64 = 0
   var bindings: [(prefix: [UInt8], lock: [UInt8])] = []
   var events: [(session: UInt64, sequence: UInt64, event: Event)] = []
 
   var hint: Reply?
 
-  /// Begins where a state stands that has no key, session, lease or lock yet.
-  init(like state: ReplicatedState) {
+  /// Creates a model that matches `state`, which must have no keys, sessions, leases, or locks.
+  init(matching state: ReplicatedState) {
     limits = state.limits
     (time, index) = (state.time.rawValue, state.appliedIndex.rawValue)
-    (revision, oldest) = (state.revision.rawValue, state.oldestRevision.rawValue)
+    (revision, oldestRevision) = (state.revision.rawValue, state.oldestRevision.rawValue)
     (sessionIDs.epoch, leaseIDs.epoch) = (state.epoch, state.epoch)
-    (claimIDs.epoch, lockIDs.epoch) = (state.epoch, state.epoch)
+    (requestSlotIDs.epoch, lockIDs.epoch) = (state.epoch, state.epoch)
     lastToken = state.epoch << 56
   }
 
   // MARK: Entries
 
-  /// Applies an entry; of several circles that a deadlock closes, `hints` says which one to name.
+  /// Applies a log entry and returns its replies.
+  ///
+  /// A deadlock can have several cycles, so `hints` supplies the real replies to choose among them.
   mutating func apply(
     _ requests: [Request],
-    time stamp: UInt64,
+    time timestamp: UInt64,
     hints: [Reply] = []
   ) -> [Reply] {
     index += 1
-    time = max(time, stamp)
+    time = max(time, timestamp)
     events = []
     let firstChange = log.count
-    clear()
+    fireTimers()
     var replies: [Reply] = []
     for (index, request) in requests.enumerated() {
       hint = index < hints.count ? hints[index] : nil
       replies.append(apply(request))
     }
-    forget(before: firstChange)
+    compactHistory(before: firstChange)
     let replyBytes = replies.flatMap { $0.encoded() }
     let eventBytes = events.flatMap { $0.event.encoded() }
     if !replyBytes.isEmpty || !eventBytes.isEmpty {
-      let sums =
+      let checksums =
         UInt64(CRC32C(of: replyBytes.span).value) | UInt64(CRC32C(of: eventBytes.span).value) << 32
-      transcript = StateHash.mix(transcript ^ sums)
+      outputHash = StateHash.mix(outputHash ^ checksums)
     }
     return replies
   }
@@ -176,20 +179,20 @@ struct Model {
 
   private mutating func apply(_ command: Command, _ id: OneShotID, _ expiry: UInt64) -> Reply {
     guard expiry >= time else { return .failure(Failure(.oneShotExpired, detail: time)) }
-    guard expiry - time <= limits.oneShotAhead else {
+    guard expiry - time <= limits.maxOneShotTTL else {
       return .failure(Failure(.oneShotTooFarAhead, detail: time))
     }
-    if let earlier = oneShots.first(where: { $0.id == id && $0.expiry == expiry }) {
-      return Self.decoded(earlier.reply)
+    if let cached = oneShots.first(where: { $0.id == id && $0.expiry == expiry }) {
+      return Self.decoded(cached.reply)
     }
-    // An id that stands alone names the request whatever its expiry, and is kept until the latest.
-    let place = oneShots.firstIndex { $0.id == id && id.isStandalone && $0.expiry >= time }
-    if let place {
-      oneShots[place].expiry = max(oneShots[place].expiry, expiry)
-      return Self.decoded(oneShots[place].reply)
+    // A standalone ID matches regardless of expiry, and is retained until the latest expiry seen.
+    let cacheIndex = oneShots.firstIndex { $0.id == id && id.isStandalone && $0.expiry >= time }
+    if let cacheIndex {
+      oneShots[cacheIndex].expiry = max(oneShots[cacheIndex].expiry, expiry)
+      return Self.decoded(oneShots[cacheIndex].reply)
     }
-    let remembered = oneShots.reduce(0) { $0 + 24 + $1.reply.count }
-    guard oneShots.count < limits.oneShots, remembered < limits.oneShotBytes else {
+    let cachedBytes = oneShots.reduce(0) { $0 + 24 + $1.reply.count }
+    guard oneShots.count < limits.oneShots, cachedBytes < limits.oneShotBytes else {
       return .failure(Failure(.overloaded))
     }
     let reply = run(command, nil, 0)
@@ -203,43 +206,49 @@ struct Model {
     _ sequence: UInt64,
     acked: UInt64
   ) -> Reply {
-    guard let place = session(id) else { return .failure(Failure(.sessionExpired)) }
+    guard let sessionIndex = session(id) else { return .failure(Failure(.sessionExpired)) }
     guard sequence > 0 else {
       switch command {
       case .keepAlive, .renewLeases: return run(command, id, 0)
       default: return .failure(Failure(.malformed))
       }
     }
-    guard sequence >= sessions[place].firstIncomplete else {
-      // The reply is acknowledged, but while its claim lives a retry finds its place.
-      let claim = claims.last { $0.session == id && $0.sequence == sequence && $0.hasWaited }
-      return claim.map { .lock(state(of: $0)) } ?? .failure(Failure(.alreadyAcknowledged))
+    guard sequence >= sessions[sessionIndex].firstIncomplete else {
+      // The reply was acknowledged, but a retry still returns the state of a live lock request.
+      let request = lockRequests.last {
+        $0.session == id && $0.sequence == sequence && $0.hasWaited
+      }
+      return request.map { .lock(state(of: $0)) } ?? .failure(Failure(.alreadyAcknowledged))
     }
-    if let stored = sessions[place].stored.first(where: { $0.sequence == sequence }) {
+    if let stored = sessions[sessionIndex].storedReplies.first(where: { $0.sequence == sequence }) {
       return Self.decoded(stored.reply)
     }
-    let crowd = sessions.reduce(0) { $0 + $1.storedBytes }
-    if acked > sessions[place].firstIncomplete {
-      sessions[place].firstIncomplete = acked
-      trim(place)
+    let totalStoredBytes = sessions.reduce(0) { $0 + $1.storedBytes }
+    if acked > sessions[sessionIndex].firstIncomplete {
+      sessions[sessionIndex].firstIncomplete = acked
+      discardAcknowledgedReplies(sessionIndex)
     }
-    guard sequence < sessions[place].firstIncomplete + limits.requestWindow else {
+    guard sequence < sessions[sessionIndex].firstIncomplete + limits.requestWindow else {
       return .failure(Failure(.windowExceeded))
     }
-    guard sessions[place].storedBytes < limits.storedReplyBytes else {
+    guard sessions[sessionIndex].storedBytes < limits.storedReplyBytes else {
       return .failure(Failure(.storedReplyLimit))
     }
-    guard crowd < limits.allStoredReplyBytes else { return .failure(Failure(.overloaded)) }
+    guard totalStoredBytes < limits.totalStoredReplyBytes else {
+      return .failure(Failure(.overloaded))
+    }
     let reply = run(command, id, sequence)
-    if let place = session(id) { sessions[place].stored.append((sequence, reply.encoded())) }
+    if let sessionIndex = session(id) {
+      sessions[sessionIndex].storedReplies.append((sequence, reply.encoded()))
+    }
     return reply
   }
 
-  private mutating func trim(_ place: Int) {
-    while let first = sessions[place].stored.first,
-      first.sequence < sessions[place].firstIncomplete
+  private mutating func discardAcknowledgedReplies(_ sessionIndex: Int) {
+    while let first = sessions[sessionIndex].storedReplies.first,
+      first.sequence < sessions[sessionIndex].firstIncomplete
     {
-      sessions[place].stored.removeFirst()
+      sessions[sessionIndex].storedReplies.removeFirst()
     }
   }
 
@@ -272,30 +281,30 @@ struct Model {
     case .operation(let operation): return try execute(operation, session ?? 0)
     case .openSession(let open): return try self.open(open)
     case .keepAlive:
-      guard let session, let place = self.session(session) else {
+      guard let session, let sessionIndex = self.session(session) else {
         throw Failure(.sessionRequired)
       }
-      sessions[place].deadline = max(
-        sessions[place].deadline,
-        time + sessions[place].ttl
+      sessions[sessionIndex].deadline = max(
+        sessions[sessionIndex].deadline,
+        time + sessions[sessionIndex].ttl
       )
       return .done
     case .closeSession:
       guard let session else { throw Failure(.sessionRequired) }
       endSession(session, isClean: true)
       return .done
-    case .outcome(let outcome): return .outcome(try tell(outcome))
+    case .outcome(let outcome): return .outcome(try resolveOutcome(outcome))
     case .grantLease(let ttl):
-      let id = try makeLease(ttl, owner: session ?? 0, isOfOneKey: false)
+      let id = try makeLease(ttl, owner: session ?? 0, isImplicit: false)
       return .leaseGranted(id: id, ttl: ttl)
     case .grantNamedLease(let id, let ttl):
       guard !leases.contains(where: { $0.id == id }), !sessions.contains(where: { $0.id == id })
       else { throw Failure(.leaseExists, detail: id) }
-      _ = try makeLease(ttl, named: id, owner: session ?? 0, isOfOneKey: false)
+      _ = try makeLease(ttl, customID: id, owner: session ?? 0, isImplicit: false)
       return .leaseGranted(id: id, ttl: ttl)
     case .renewLeases(let ids): return .renewed(ids.map { renew($0) })
     case .revokeLease(let id):
-      guard let place = lease(id), !leases[place].isOfOneKey else {
+      guard let leaseIndex = lease(id), !leases[leaseIndex].isImplicit else {
         throw Failure(.leaseNotFound, detail: id)
       }
       endLease(id)
@@ -304,17 +313,19 @@ struct Model {
       guard revision.rawValue <= self.revision else {
         throw Failure(.futureRevision, detail: self.revision)
       }
-      oldest = max(oldest, revision.rawValue)
+      oldestRevision = max(oldestRevision, revision.rawValue)
       return .done
     case .compactOnce(let revision):
-      guard revision.rawValue > compacted else { throw Failure(.compacted, detail: compacted) }
+      guard revision.rawValue > compactedRevision else {
+        throw Failure(.compacted, detail: compactedRevision)
+      }
       guard revision.rawValue <= self.revision else {
         throw Failure(.futureRevision, detail: self.revision)
       }
-      compacted = revision.rawValue
-      oldest = max(oldest, compacted - 1)
+      compactedRevision = revision.rawValue
+      oldestRevision = max(oldestRevision, compactedRevision - 1)
       return .done
-    default: return try executeOnLocks(command, session, sequence)
+    default: return try executeLockCommand(command, session, sequence)
     }
   }
 
@@ -329,22 +340,22 @@ struct Model {
     let id = sessionIDs.next()
     sessions.append(Session(id: id, ttl: ttl, label: open.label, deadline: time + ttl))
     return .sessionOpened(
-      SessionOpened(session: SessionID(id), ttl: open.ttl, time: ClusterTime(time))
+      OpenSessionReply(session: SessionID(id), ttl: open.ttl, time: ClusterTime(time))
     )
   }
 
-  private mutating func tell(_ outcome: Outcome) throws(Failure) -> OutcomeReply {
+  private mutating func resolveOutcome(_ outcome: Outcome) throws(Failure) -> OutcomeReply {
     let sequence = outcome.sequence.rawValue
-    guard let place = session(outcome.session.rawValue),
-      sequence >= sessions[place].firstIncomplete
-    else { return .forgotten }
-    guard sequence < sessions[place].firstIncomplete + limits.requestWindow else {
+    guard let sessionIndex = session(outcome.session.rawValue),
+      sequence >= sessions[sessionIndex].firstIncomplete
+    else { return .discarded }
+    guard sequence < sessions[sessionIndex].firstIncomplete + limits.requestWindow else {
       throw Failure(.windowExceeded)
     }
-    let stored = sessions[place].stored.first { $0.sequence == sequence }
+    let stored = sessions[sessionIndex].storedReplies.first { $0.sequence == sequence }
     guard let stored else {
       let reply = Reply.failure(Failure(.requestAborted)).encoded()
-      sessions[place].stored.append((sequence, reply))
+      sessions[sessionIndex].storedReplies.append((sequence, reply))
       return .aborted
     }
     switch Self.decoded(stored.reply) {
@@ -358,9 +369,9 @@ struct Model {
 
   mutating func makeLease(
     _ ttl: UInt64,
-    named name: UInt64? = nil,
+    customID: UInt64? = nil,
     owner: UInt64,
-    isOfOneKey: Bool
+    isImplicit: Bool
   ) throws(Failure) -> UInt64 {
     guard (100...366 * 86_400_000).contains(ttl) else {
       throw Failure(.invalidTTL, detail: ttl)
@@ -368,16 +379,16 @@ struct Model {
     guard leases.count < limits.leases else {
       throw Failure(.limitReached, detail: UInt64(limits.leases))
     }
-    // A lease under a client's id takes up a place all the same.
-    let place = leaseIDs.next()
-    let id = name ?? place
-    if name != nil { leasePlaces[id] = place }
+    // A lease with a client-chosen ID still occupies a slot.
+    let assignedID = leaseIDs.next()
+    let id = customID ?? assignedID
+    if customID != nil { assignedLeaseIDs[id] = assignedID }
     leases.append(
       Lease(
         id: id,
         ttl: ttl * 1_000_000,
         owner: owner,
-        isOfOneKey: isOfOneKey,
+        isImplicit: isImplicit,
         deadline: time + ttl * 1_000_000
       )
     )
@@ -385,15 +396,15 @@ struct Model {
   }
 
   private mutating func renew(_ id: UInt64) -> Bool {
-    guard let place = lease(id), !leases[place].isOfOneKey else { return false }
-    leases[place].deadline = max(leases[place].deadline, time + leases[place].ttl)
+    guard let leaseIndex = lease(id), !leases[leaseIndex].isImplicit else { return false }
+    leases[leaseIndex].deadline = max(leases[leaseIndex].deadline, time + leases[leaseIndex].ttl)
     return true
   }
 
   mutating func removeLease(_ id: UInt64) {
     guard leases.contains(where: { $0.id == id }) else { return }
     leases.removeAll { $0.id == id }
-    leaseIDs.end(leasePlaces.removeValue(forKey: id) ?? id)
+    leaseIDs.release(assignedLeaseIDs.removeValue(forKey: id) ?? id)
   }
 
   private mutating func endLease(_ id: UInt64) {
@@ -402,53 +413,57 @@ struct Model {
   }
 
   mutating func endSession(_ id: UInt64, isClean: Bool) {
-    guard let place = sessions.firstIndex(where: { $0.id == id }) else { return }
-    // No reply finds the session from here on, but locks still name it.
-    sessions[place].stored = []
-    sessions[place].deadline = 0
-    for claim in claims.filter({ $0.session == id }).reversed() {
-      removeClaim(claim.number, rests: !isClean)
+    guard let sessionIndex = sessions.firstIndex(where: { $0.id == id }) else { return }
+    // Hide the session from lookups, but keep it until its locks no longer refer to it.
+    sessions[sessionIndex].storedReplies = []
+    sessions[sessionIndex].deadline = 0
+    for request in lockRequests.filter({ $0.session == id }).reversed() {
+      removeLockRequest(request.id, appliesDelay: !isClean)
     }
     removeKeys(of: id)
     sessions.removeAll { $0.id == id }
-    sessionIDs.end(id)
+    sessionIDs.release(id)
   }
 
-  /// Does what is due, the earliest first, and of what is due together in the order of kinds and ids.
-  private mutating func clear() {
+  /// Fires all due timers, ordered by deadline, then kind, then ID.
+  private mutating func fireTimers() {
     oneShots.removeAll { $0.expiry < time }
-    var reaps: [UInt64] = []
+    var expiredSessions: [UInt64] = []
     while true {
       var due: [(time: UInt64, kind: Int, id: UInt64)] = []
-      due += sessions.filter { !reaps.contains($0.id) }.map { ($0.deadline, 0, $0.id) }
+      due += sessions.filter { !expiredSessions.contains($0.id) }.map { ($0.deadline, 0, $0.id) }
       due += leases.map { ($0.deadline, 1, $0.id) }
-      due += claims.filter { $0.token == 0 }.map { ($0.deadline, 2, claimIDOf[$0.number] ?? 0) }
-      due += locks.filter { $0.restsUntil > 0 }.map { ($0.restsUntil, 3, $0.id) }
-      due += reaps.map { (time, 4, $0) }
+      due += lockRequests.filter { $0.token == 0 }.map {
+        ($0.deadline, 2, slotIDByRequest[$0.id] ?? 0)
+      }
+      due += locks.filter { $0.delayDeadline > 0 }.map { ($0.delayDeadline, 3, $0.id) }
+      due += expiredSessions.map { (time, 4, $0) }
       guard let next = due.filter({ $0.time <= time }).min(by: <) else { return }
       switch next.kind {
-      case 0: reaps.append(next.id)
+      case 0: expiredSessions.append(next.id)
       case 1: endLease(next.id)
       case 2:
-        guard let claim = claims.first(where: { claimIDOf[$0.number] == next.id }) else { return }
-        resolve(claim.number, .failure(Failure(.lockTimedOut)))
-        removeClaim(claim.number, rests: false)
+        guard let request = lockRequests.first(where: { slotIDByRequest[$0.id] == next.id }) else {
+          return
+        }
+        resolve(request.id, .failure(Failure(.lockTimedOut)))
+        removeLockRequest(request.id, appliesDelay: false)
       case 3:
-        guard let place = locks.firstIndex(where: { $0.id == next.id }) else { return }
-        locks[place].restsUntil = 0
-        advance([locks[place].name])
+        guard let lockIndex = locks.firstIndex(where: { $0.id == next.id }) else { return }
+        locks[lockIndex].delayDeadline = 0
+        grantWaiters([locks[lockIndex].name])
       default:
-        reaps.removeAll { $0 == next.id }
+        expiredSessions.removeAll { $0 == next.id }
         endSession(next.id, isClean: false)
       }
     }
   }
 
   var nextDeadline: UInt64? {
-    let times =
+    let deadlines =
       sessions.map { $0.deadline } + leases.map { $0.deadline }
-      + claims.filter { $0.token == 0 && $0.deadline < .max }.map { $0.deadline }
-      + locks.map { $0.restsUntil }.filter { $0 > time } + oneShots.map { $0.expiry + 1 }
-    return (hasTooMuchHistory ? times + [time] : times).min()
+      + lockRequests.filter { $0.token == 0 && $0.deadline < .max }.map { $0.deadline }
+      + locks.map { $0.delayDeadline }.filter { $0 > time } + oneShots.map { $0.expiry + 1 }
+    return (isHistoryOverLimit ? deadlines + [time] : deadlines).min()
   }
 }

@@ -1,0 +1,192 @@
+import RoostCLI
+import RoostPlatform
+import RoostSimulation
+
+/// Starts a swarm's worker processes and aggregates their results.
+struct SwarmCoordinator {
+  private let job: SwarmJob
+  private let jobs: Int
+  private(set) var seedCount = 0
+  private var virtualTime: UInt64 = 0
+  private var callCount = 0
+  private var undecidedKeyCount = 0
+  private var faults: [String: Int] = [:]
+  private var marks: [String: Int] = [:]
+  private var failureCount = 0
+  private var nextReportTime = 10.0
+  private var isQuiet = false
+  private(set) var firstFailure: String?
+  /// The first seed that crashed a worker during a quiet run.
+  private(set) var firstCrash: String?
+  private(set) var changedCount = 0
+
+  init(_ job: SwarmJob, jobs: Int) {
+    self.job = job
+    self.jobs = jobs
+  }
+
+  /// A worker process and the seed that it is currently running.
+  private struct Child {
+    let output: ShellOutput
+    let workerIndex: Int
+    var seed = ""
+  }
+
+  func run() -> Int32 {
+    var copy = self
+    return copy.runWorkers()
+  }
+
+  /// Runs the swarm without printing, and returns a copy that holds the results.
+  ///
+  /// Only checker violations count as failures. Seeds that crash a worker are skipped, because the
+  /// crash may be in the simulator itself.
+  func runQuietly() -> SwarmCoordinator {
+    var copy = self
+    copy.isQuiet = true
+    copy.superviseWorkers(since: HostEnvironment.elapsedSeconds)
+    return copy
+  }
+
+  private mutating func runWorkers() -> Int32 {
+    let startTime = HostEnvironment.elapsedSeconds
+    superviseWorkers(since: startTime)
+    printSummary(since: startTime)
+    return failureCount > 0 ? 1 : 0
+  }
+
+  private mutating func superviseWorkers(since startTime: Double) {
+    var children: [Child] = []
+    for workerIndex in 0..<jobs {
+      if let child = startWorker(workerIndex, from: job.firstSeed, limit: job.seedLimit) {
+        children.append(child)
+      }
+    }
+    while !children.isEmpty {
+      for index in children.indices.reversed() {
+        guard let line = children[index].output.readLine() else {
+          let child = children.remove(at: index)
+          if let next = handleExit(child) { children.append(next) }
+          continue
+        }
+        handleLine(line, &children[index])
+      }
+      reportProgress(since: startTime)
+      if failureCount > 0, !job.continuesAfterFailure { break }
+    }
+    for child in children { reap(child) }
+  }
+
+  private func startWorker(_ workerIndex: Int, from firstSeed: UInt64, limit: Int) -> Child? {
+    let minutes = max(0, Int((job.deadline - HostEnvironment.elapsedSeconds) / 60 + 0.5))
+    var command = "exec '\(String(decoding: Process.executablePath, as: UTF8.self))' swarm"
+    command += " --part \(workerIndex) --jobs \(jobs) --from \(firstSeed)"
+    command += " --minutes \(max(minutes, 1)) --seconds \(job.seconds)"
+    if limit < Int.max { command += " --seeds \((limit + jobs - 1) / jobs)" }
+    if job.continuesAfterFailure { command += " --keep-going" }
+    if job.comparesWithBaseline { command += " --compare" }
+    if job.requiresStateMachine { command += " --machine" }
+    if let bug = job.bug { command += " --bug \(bug)" }
+    if isQuiet { command += " 2>/dev/null" }
+    return ShellOutput(of: command).map { Child(output: $0, workerIndex: workerIndex) }
+  }
+
+  private mutating func handleLine(_ line: String, _ child: inout Child) {
+    let fields = line.split(separator: "\t").map(String.init)
+    switch fields.first {
+    case "seed" where fields.count > 1: child.seed = fields[1]
+    case "done": handleDone(fields)
+    case "changed": changedCount += 1
+    case "found" where fields.count > 2:
+      recordFailure("seed \(child.seed) FOUND \(fields[1]): \(fields[2])")
+    default: break
+    }
+  }
+
+  private mutating func handleDone(_ fields: [String]) {
+    guard fields.count > 3 else { return }
+    seedCount += 1
+    virtualTime += UInt64(fields[1]) ?? 0
+    callCount += Int(fields[2]) ?? 0
+    undecidedKeyCount += Int(fields[3]) ?? 0
+    for field in fields.dropFirst(4) {
+      let parts = field.split(separator: "=").map(String.init)
+      guard parts.count == 3, let count = Int(parts[2]) else { continue }
+      if parts[0] == "fault" {
+        faults[parts[1], default: 0] += count
+      } else {
+        marks[parts[1], default: 0] += count
+      }
+    }
+  }
+
+  private mutating func recordFailure(_ text: String) {
+    failureCount += 1
+    firstFailure = firstFailure ?? text
+    if !isQuiet { print(text) }
+  }
+
+  /// Waits for a worker whose output is no longer needed to exit.
+  private func reap(_ child: Child) { _ = child.output.waitForExit() }
+
+  /// Reaps a worker, records a crash if there was one, and returns a replacement if one is needed.
+  ///
+  /// The replacement resumes after the seed that crashed.
+  private mutating func handleExit(_ child: Child) -> Child? {
+    let status = child.output.waitForExit()
+    guard status & 0x7F != 0 || status >> 8 > 1, let seed = UInt64(child.seed) else { return nil }
+    let text = "seed \(child.seed) FOUND crash: worker terminated with wait status \(status)"
+    if isQuiet { firstCrash = firstCrash ?? "seed \(child.seed)" } else { recordFailure(text) }
+    guard job.continuesAfterFailure || isQuiet, HostEnvironment.elapsedSeconds < job.deadline else {
+      return nil
+    }
+    return startWorker(
+      child.workerIndex,
+      from: seed + UInt64(jobs) - UInt64(child.workerIndex),
+      limit: .max
+    )
+  }
+
+  private mutating func reportProgress(since startTime: Double) {
+    guard !isQuiet, HostEnvironment.elapsedSeconds - startTime > nextReportTime else { return }
+    nextReportTime += 30
+    let seconds = max(HostEnvironment.elapsedSeconds - startTime, 0.001)
+    let faultCount = faults.values.reduce(0, +)
+    HostEnvironment.printError(
+      "\(seedCount) seeds, \(formatDecimal(Double(seedCount) / seconds)) seeds/s, "
+        + "\(virtualHours) virtual hours, \(faultCount) faults of \(faults.count) kinds, "
+        + "coverage \(marks.count)/\(CoverageMark.allCases.count), \(failureCount) failures"
+    )
+  }
+
+  private var virtualHours: String { formatDecimal(Double(virtualTime) / 3.6e12) }
+
+  private func formatDecimal(_ number: Double) -> String {
+    let tenths = Int((number * 10).rounded())
+    return "\(tenths / 10).\(tenths % 10)"
+  }
+
+  private func printSummary(since startTime: Double) {
+    let seconds = max(HostEnvironment.elapsedSeconds - startTime, 0.001)
+    let rate = Double(virtualTime) / 1e9 / seconds
+    print(
+      "\(seedCount) seeds from \(job.firstSeed), \(virtualHours) virtual hours, \(callCount) calls"
+    )
+    print(
+      "\(formatDecimal(Double(seedCount) / seconds)) seeds/s, \(formatDecimal(rate))x real time"
+    )
+    print("failures \(failureCount), undecided keys \(undecidedKeyCount)")
+    print(
+      "faults: "
+        + faults.sorted { $0.key < $1.key }.map { "\($0.key) \($0.value)" }.joined(separator: ", ")
+    )
+    let allMarks = CoverageMark.allCases.map(\.rawValue)
+    print(
+      "covered: "
+        + allMarks.filter { marks[$0] != nil }.map { "\($0) \(marks[$0] ?? 0)" }.joined(
+          separator: ", "
+        )
+    )
+    print("not covered: " + allMarks.filter { marks[$0] == nil }.joined(separator: ", "))
+  }
+}

@@ -1,0 +1,83 @@
+import RoostPlatform
+import Foundation
+
+/// A certificate authority that uses the `openssl` command to issue test certificates.
+///
+/// Its files are stored in a temporary directory, which is deleted on deinitialization.
+package final class TestCertificateAuthority: Sendable {
+  /// The reason to skip TLS tests, or `nil` if they can run.
+  package static let skipReason: String? = {
+    if case .failure(let error) = TLSLibrary.shared { return "\(error)" }
+    return opensslPath == nil ? "openssl not found; run: apt-get install openssl" : nil
+  }()
+
+  private static let opensslPath = ["/usr/bin/openssl", "/usr/local/bin/openssl"].first {
+    FileManager.default.isExecutableFile(atPath: $0)
+  }
+
+  package struct Identity: Sendable {
+    package let certificate: String
+    package let key: String
+
+    package init(certificate: String, key: String) {
+      self.certificate = certificate
+      self.key = key
+    }
+  }
+
+  package struct Failure: Error {
+    let message: String
+  }
+
+  package let directory: String
+  /// The path of the CA certificate.
+  package var certificate: String { "\(directory)/ca.pem" }
+
+  package init(named name: String = "test authority") throws {
+    directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
+    try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
+    try run(
+      ["req", "-x509"] + keyGenerationArguments("ca") + ["-subj", "/CN=\(name)", "-out", "ca.pem"]
+    )
+  }
+
+  deinit { try? FileManager.default.removeItem(atPath: directory) }
+
+  private func keyGenerationArguments(_ name: String) -> [String] {
+    ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "\(name).key"]
+  }
+
+  /// Issues a certificate, which is already expired if `days` is negative.
+  package func issueCertificate(
+    _ name: String,
+    hosts: [String] = ["IP:127.0.0.1"],
+    extendedKeyUsage: String? = nil,
+    days: Int = 30,
+    file: String? = nil
+  ) throws -> Identity {
+    let file = file ?? name
+    var extensions: [String] = []
+    if !hosts.isEmpty {
+      extensions += ["-addext", "subjectAltName=" + hosts.joined(separator: ",")]
+    }
+    if let extendedKeyUsage { extensions += ["-addext", "extendedKeyUsage=" + extendedKeyUsage] }
+    let subject = ["-subj", "/CN=\(name)"]
+    try run(
+      ["req", "-new"] + keyGenerationArguments(file) + subject + extensions + [
+        "-out", "\(file).csr",
+      ]
+    )
+    try run([
+      "x509", "-req", "-in", "\(file).csr", "-CA", "ca.pem", "-CAkey", "ca.key", "-days", "\(days)",
+      "-copy_extensions", "copyall", "-out", "\(file).pem",
+    ])
+    return Identity(certificate: "\(directory)/\(file).pem", key: "\(directory)/\(file).key")
+  }
+
+  /// Runs `openssl` in the temporary directory.
+  package func run(_ arguments: [String]) throws {
+    guard let opensslPath = Self.opensslPath else { throw Failure(message: "openssl not found") }
+    let result = try TestProcess.run(opensslPath, arguments, directory: directory)
+    guard result.code == 0 else { throw Failure(message: result.output + result.standardError) }
+  }
+}

@@ -1,0 +1,79 @@
+import RoostBase
+import RoostClientCore
+import RoostWire
+import Testing
+
+/// Tests that abandoning an acquire never leaks a lock.
+@Suite struct AbandonedAcquireTests {
+  private static let acquire = Command.acquire(Acquire([Acquire.Target([108])]))
+  private static let sequence = SequenceNumber(2)
+
+  /// Returns a harness in which an acquire was sent and then cancelled.
+  private static func makeAbandonedAcquire() throws -> (ClientMachineHarness, LinkID) {
+    var (harness, link, first) = try ClientSessionTests.makeSession()
+    harness.deliverReply(first, .done, on: link)
+    let id = harness.call(.command(acquire))
+    _ = try harness.takeFrames()
+    harness.machine.cancel(id, now: harness.now, into: &harness.effects)
+    #expect(harness.failure(of: id)?.mayHaveExecuted == true)
+    return (harness, link)
+  }
+
+  /// Replies to the client's most recent command and returns that command.
+  private static func exchange(
+    _ harness: inout ClientMachineHarness,
+    _ link: LinkID,
+    _ reply: Reply
+  ) throws -> Command {
+    let frame = try #require(try harness.takeFrames().last)
+    harness.deliverReply(CallID(frame.correlation), reply, on: link)
+    return try Request(decodingAll: frame.body).command
+  }
+
+  // Invariants: E16.
+  @Test func abortsUnexecutedAcquire() throws {
+    var (harness, link) = try Self.makeAbandonedAcquire()
+    let requestID = Outcome(session: SessionID(9), sequence: Self.sequence)
+    #expect(try Self.exchange(&harness, link, .outcome(.aborted)) == .outcome(requestID))
+    #expect(try harness.takeFrames().isEmpty)
+  }
+
+  @Test func releasesLockGrantedToAbandonedAcquire() throws {
+    var (harness, link) = try Self.makeAbandonedAcquire()
+    _ = try Self.exchange(&harness, link, .outcome(.executed(.lock(.granted(token: 41)))))
+    let release = Command.release(Release(token: 41, name: [108]))
+    #expect(try Self.exchange(&harness, link, .released(depth: 0)) == release)
+    #expect(try harness.takeFrames().isEmpty)
+  }
+
+  @Test func releasesLockWhenGrantRacesWithCancellation() throws {
+    var (harness, link) = try Self.makeAbandonedAcquire()
+    _ = try Self.exchange(&harness, link, .outcome(.waiting))
+    let cancel = Command.cancelAcquire(Self.sequence)
+    #expect(try Self.exchange(&harness, link, .lock(.granted(token: 41))) == cancel)
+    let release = Command.release(Release(token: 41, name: [108]))
+    #expect(try Self.exchange(&harness, link, .released(depth: 0)) == release)
+    #expect(harness.effects.results.count == 2, "cleanup requests must not produce results")
+  }
+
+  /// Without retries, the lock would stay held for as long as the client renews its session.
+  // Invariants: F24.
+  @Test func retriesReleaseAfterCallTimesOut() throws {
+    var (harness, link, first) = try ClientSessionTests.makeSession()
+    harness.deliverReply(first, .done, on: link)
+    let acquireCall = harness.call(.command(Self.acquire))
+    _ = try harness.takeFrames()
+    harness.deliverReply(acquireCall, .lock(.granted(token: 41)), on: link)
+    let release = Command.release(Release(token: 41))
+    let id = harness.call(.command(release), within: .milliseconds(300))
+    _ = try harness.takeFrames()
+    harness.deliverReply(id, .failure(Failure(.diskFull)), on: link)
+    harness.advanceTime(.milliseconds(301))
+    #expect(harness.failure(of: id)?.reason == .timedOut)
+    #expect(!harness.machine.holds(41))
+    let retry = try #require(try harness.takeFrames().last { $0.kind == .request })
+    #expect(try Request(decodingAll: retry.body).command == release)
+    harness.deliverReply(CallID(retry.correlation), .released(depth: 0), on: link)
+    #expect(try harness.takeFrames().isEmpty)
+  }
+}

@@ -1,0 +1,206 @@
+import RoostBase
+import RoostClientCore
+import RoostWire
+import Testing
+
+/// Tests how the client acquires locks, renews leases, and detects that either may have expired.
+@Suite struct ClientLockTests {
+  private static let ttl = Duration.seconds(10)
+
+  private static func acquire(_ name: UInt8 = 108) -> CallKind {
+    .command(.acquire(Acquire([Acquire.Target([name])])))
+  }
+
+  /// Returns a harness with session 9 open, whose 10-second TTL counts from the start of the test.
+  private static func makeSession(endpoints: Int = 1) throws -> (ClientMachineHarness, LinkID) {
+    var harness = ClientMachineHarness(endpoints: endpoints) { $0.identity = .session(ttl: ttl) }
+    let id = harness.put()
+    let link = try harness.accept()
+    let openFrame = try #require(try harness.takeFrames().first)
+    let reply = OpenSessionReply(session: SessionID(9), ttl: 10_000, time: .zero)
+    harness.deliverReply(CallID(openFrame.correlation), .sessionOpened(reply), on: link)
+    harness.deliverReply(id, .done, on: link)
+    _ = try harness.takeFrames()
+    return (harness, link)
+  }
+
+  private static func makeLockHolder() throws -> (ClientMachineHarness, LinkID) {
+    var (harness, link) = try makeSession()
+    let id = harness.call(acquire())
+    harness.deliverReply(id, .lock(.granted(token: 41)), on: link)
+    #expect(harness.machine.holds(41))
+    _ = try harness.takeFrames()
+    return (harness, link)
+  }
+
+  // Invariants: F13.
+  @Test func queuedAcquireCompletesOnGrantEvent() throws {
+    var (harness, link) = try Self.makeSession()
+    let id = harness.call(Self.acquire(), within: .seconds(60))
+    harness.deliverReply(id, .lock(.waiting(ahead: 3)), on: link)
+    #expect(harness.result(of: id) == nil)
+    let granted = Reply.lock(.granted(token: 41))
+    harness.deliverEvent(.lockResolved(SequenceNumber(2), granted), forSession: 8, on: link)
+    #expect(harness.result(of: id) == nil, "events for other sessions must be ignored")
+    harness.deliverEvent(.lockResolved(SequenceNumber(2), granted), forSession: 9, on: link)
+    #expect(harness.result(of: id) == .answered(granted.encoded()) && harness.machine.holds(41))
+  }
+
+  // Invariants: F14.
+  @Test func resendsQueuedAcquireAfterReconnect() throws {
+    var (harness, link) = try Self.makeSession(endpoints: 2)
+    let id = harness.call(Self.acquire(), within: .seconds(60))
+    let sent = try #require(try harness.takeFrames().first)
+    harness.deliverReply(id, .lock(.waiting(ahead: 3)), on: link)
+    harness.machine.didDisconnect(link, because: "reset", now: harness.now, into: &harness.effects)
+    let newLink = try harness.accept()
+    let retry = try #require(try harness.takeFrames().first)
+    #expect(retry.body == sent.body, "the retry must be identical to the original request")
+    harness.deliverReply(id, .lock(.granted(token: 41)), on: newLink)
+    #expect(harness.result(of: id) == .answered(Reply.lock(.granted(token: 41)).encoded()))
+  }
+
+  /// Regression test: the client reported a rejection, although the request was still queued and
+  /// later acquired the lock.
+  // Invariants: E1.
+  @Test func retriesQueuedAcquireOnDiskFull() throws {
+    var (harness, link) = try Self.makeSession(endpoints: 2)
+    let id = harness.call(Self.acquire(), within: .seconds(60))
+    harness.deliverReply(id, .lock(.waiting(ahead: 3)), on: link)
+    harness.machine.didDisconnect(link, because: "reset", now: harness.now, into: &harness.effects)
+    let newLink = try harness.accept()
+    _ = try harness.takeFrames()
+    harness.deliverReply(id, .failure(Failure(.diskFull)), on: newLink)
+    #expect(harness.result(of: id) == nil)
+    harness.advanceTime(.milliseconds(50))
+    #expect(try harness.takeFrames().contains { $0.kind == .request })
+    harness.deliverReply(id, .lock(.granted(token: 41)), on: newLink)
+    #expect(harness.result(of: id) == .answered(Reply.lock(.granted(token: 41)).encoded()))
+  }
+
+  @Test func reportsTimeoutWhenAcquireIsNoLongerQueued() throws {
+    var (harness, link) = try Self.makeSession(endpoints: 2)
+    let id = harness.call(Self.acquire(), within: .seconds(60))
+    harness.deliverReply(id, .lock(.waiting(ahead: 3)), on: link)
+    harness.machine.didDisconnect(link, because: "reset", now: harness.now, into: &harness.effects)
+    let newLink = try harness.accept()
+    harness.deliverReply(id, .failure(Failure(.alreadyAcknowledged)), on: newLink)
+    let timeoutReply = Reply.failure(Failure(.lockTimedOut)).encoded()
+    #expect(harness.result(of: id) == .answered(timeoutReply))
+  }
+
+  // Invariants: F17.
+  @Test func reportsLockLossBeforeSessionCanExpire() throws {
+    var (harness, _) = try Self.makeLockHolder()
+    let startTime = Instant(nanoseconds: 1_000_000_000)
+    harness.effects.notices = []
+    var iterations = 0
+    while harness.effects.notices.isEmpty, iterations < 1000 {
+      harness.advanceTime(.milliseconds(10))
+      iterations += 1
+    }
+    #expect(harness.effects.notices == [.lockLost(token: 41, .unproven)])
+    let elapsed = harness.now.nanoseconds(since: startTime)
+    #expect(
+      elapsed >= 8_900_000_000 && elapsed < 9_000_000_000,
+      "expected 90% of 9.9 s: \(elapsed)"
+    )
+    #expect(!harness.machine.holds(41))
+    harness.advanceTime(.seconds(5))
+    #expect(harness.effects.notices.count == 1, "the loss must be reported only once")
+  }
+
+  @Test func renewalExtendsLockValidity() throws {
+    var (harness, link) = try Self.makeLockHolder()
+    for _ in 0..<20 {
+      harness.advanceTime(.milliseconds(1700))
+      for frame in try harness.takeFrames() where frame.kind == .request {
+        harness.deliverReply(CallID(frame.correlation), .done, on: link)
+      }
+      // Simulate activity from the node to satisfy the client's liveness check.
+      harness.receive([], on: link)
+    }
+    #expect(harness.machine.holds(41) && harness.effects.notices.isEmpty)
+    let remaining = try #require(harness.machine.validityDeadline).nanoseconds(since: harness.now)
+    #expect(remaining > 4_900_000_000, "\(remaining)")
+  }
+
+  @Test func rejectedRenewalDoesNotExtendLockValidity() throws {
+    var (harness, link) = try Self.makeLockHolder()
+    harness.effects.notices = []
+    for _ in 0..<100 where harness.effects.notices.isEmpty {
+      harness.advanceTime(.milliseconds(100))
+      for frame in try harness.takeFrames() where frame.kind == .request {
+        harness.deliverReply(CallID(frame.correlation), .failure(Failure(.diskFull)), on: link)
+      }
+      harness.receive([], on: link)
+    }
+    #expect(harness.effects.notices == [.lockLost(token: 41, .unproven)])
+  }
+
+  @Test func sessionExpiryDropsLocksAndFailsQueuedAcquires() throws {
+    var (harness, link) = try Self.makeLockHolder()
+    let queuedAcquire = harness.call(Self.acquire(109), within: .seconds(60))
+    harness.deliverReply(queuedAcquire, .lock(.waiting(ahead: 1)), on: link)
+    let put = harness.put()
+    harness.deliverReply(put, .failure(Failure(.sessionExpired)), on: link)
+    #expect(
+      harness.effects.notices == [
+        .lockLost(token: 41, .sessionEnded), .sessionEnded(SessionID(9)),
+      ]
+    )
+    #expect(harness.failure(of: queuedAcquire)?.reason == .sessionEnded)
+    #expect(harness.failure(of: queuedAcquire)?.mayHaveExecuted == false)
+  }
+
+  @Test func reportsLockRevokedByOperator() throws {
+    var (harness, link) = try Self.makeLockHolder()
+    harness.deliverEvent(.lockLost(token: 41, name: [108]), forSession: 9, on: link)
+    #expect(harness.effects.notices == [.lockLost(token: 41, .forced)])
+    #expect(!harness.machine.holds(41))
+  }
+
+  @Test func releasedLockIsNotReportedAsLost() throws {
+    var (harness, link) = try Self.makeLockHolder()
+    let id = harness.call(.command(.release(Release(token: 41))))
+    harness.deliverReply(id, .released(depth: 0), on: link)
+    #expect(!harness.machine.holds(41))
+    let close = harness.call(.command(.closeSession))
+    harness.deliverReply(close, .done, on: link)
+    #expect(harness.effects.notices == [.sessionEnded(SessionID(9))])
+  }
+
+  @Test func batchesLeaseRenewalsAndReportsExpiry() throws {
+    var harness = ClientMachineHarness(endpoints: 1)
+    for lease: UInt64 in [7, 5, 6] {
+      harness.machine.keepLeaseAlive(
+        lease,
+        ttl: .seconds(9),
+        now: harness.now,
+        into: &harness.effects
+      )
+    }
+    let link = try harness.accept()
+    _ = try harness.takeFrames()
+    harness.advanceTime(.milliseconds(700))
+    // The initial renewals are still in flight, so the leases have no validity deadline yet.
+    harness.deliverReply(CallID(0), .done, on: link)
+    #expect(harness.machine.leaseValidityDeadline(5) == nil)
+    let frames = harness.sentRequests
+    for frame in frames {
+      let request = try Request(decodingAll: frame.body)
+      guard case .renewLeases(let ids) = request.command else { continue }
+      let results = ids.map { _ in true }
+      harness.deliverReply(CallID(frame.correlation), .renewed(results), on: link)
+    }
+    #expect(harness.machine.leaseValidityDeadline(5) != nil)
+    harness.sentRequests = []
+    harness.advanceTime(.milliseconds(2900))
+    _ = try harness.takeFrames()
+    let renewal = try #require(harness.sentRequests.first)
+    let request = try Request(decodingAll: renewal.body)
+    #expect(request.command == .renewLeases([5, 6, 7]), "renewals must be batched")
+    harness.deliverReply(CallID(renewal.correlation), .renewed([true, false, true]), on: link)
+    #expect(harness.effects.notices == [.leaseEnded(6)])
+  }
+}

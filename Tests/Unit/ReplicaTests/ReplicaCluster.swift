@@ -1,0 +1,289 @@
+import RoostBase
+import RoostRaft
+import RoostReplica
+import RoostStore
+import RoostWire
+import Testing
+
+/// An in-memory cluster of replicas whose network, disks, and clock are controlled by the test.
+struct ReplicaCluster {
+  var replicas: [Replica] = []
+  var effects: [ReplicaEffects]
+  var now = Instant(nanoseconds: 1_000_000_000)
+  var replies: [ClientTicket: Reply] = [:]
+  /// Members whose inbound and outbound messages are dropped.
+  var isolated: Set<Int> = []
+  /// Whether replies to forwarded requests are dropped.
+  var dropsForwardReplies = false
+  /// Members that receive heartbeats but no log entries.
+  var heartbeatOnlyMembers: Set<Int> = []
+  /// Members whose disk writes never complete.
+  var stalled: Set<Int> = []
+  /// Whether saving a snapshot succeeds instead of failing with a disk-full error.
+  var savesSnapshots = false
+  /// Members that reject the leader's snapshots with a disk-full error.
+  var membersRejectingSnapshots: Set<Int> = []
+  private var savedStates: [SnapshotDescriptor: ReplicatedState] = [:]
+  /// The exit message of each member that stopped because its binary is too old.
+  var exitReasons: [Int: String] = [:]
+  /// The warnings logged by each member.
+  var warnings: [[String]]
+  /// The number of failed snapshot saves per member.
+  var failedSnapshots: [Int]
+  /// The number of snapshot chunks that each member rejected for lack of disk space.
+  var rejectedChunks: [Int]
+  /// The disks with simulated latency.
+  ///
+  /// A replica that isn't assigned to one of them persists its writes immediately.
+  var disks: [SlowDisk] = []
+
+  /// Creates a cluster.
+  ///
+  /// Joining members are indexed after the initial voters and start with an empty membership. Pass
+  /// a different `seed` to model a different process run.
+  init(
+    _ voterCount: Int = 3,
+    joining: Int = 0,
+    seed: UInt64 = 0,
+    snapshotByteCount: Int = Replica.defaultSnapshotByteCount,
+    states: [Int: ReplicatedState] = [:]
+  ) {
+    let count = voterCount + joining
+    let ids = (1...count).map { NodeID(UInt64($0)) }
+    let initialMembership = Membership(voters: Array(ids.prefix(voterCount)))
+    failedSnapshots = Array(repeating: 0, count: count)
+    rejectedChunks = Array(repeating: 0, count: count)
+    warnings = Array(repeating: [], count: count)
+    effects = Array(repeating: ReplicaEffects(), count: count)
+    for id in ids {
+      let isInitialVoter = replicas.count < voterCount
+      replicas.append(
+        Replica(
+          id: id,
+          settings: RaftConfiguration(),
+          initialState: InitialState(
+            incarnation: isInitialVoter ? .zero : Self.joinerIncarnation,
+            metadata: SnapshotMetadata(bootstrap: isInitialVoter ? initialMembership : .none)
+          ),
+          state: states[Int(id.rawValue) - 1] ?? ReplicatedState(),
+          random: SplitMix64(seed: id.rawValue + seed),
+          now: now,
+          snapshotByteCount: snapshotByteCount
+        )
+      )
+    }
+  }
+
+  static let joinerIncarnation = Incarnation(7)
+
+  /// Runs turns, delivers messages, and completes writes until no effects remain.
+  mutating func settle() {
+    var isIdle = false
+    while !isIdle {
+      isIdle = true
+      for index in replicas.indices {
+        replicas[index].finishTurn(now: now, into: &effects[index])
+        replicas[index].applyCommitted(now: now, into: &effects[index])
+        if !effects[index].isEmpty { isIdle = false }
+        performEffects(index)
+      }
+    }
+  }
+
+  private mutating func performEffects(_ index: Int) {
+    let pending = effects[index]
+    effects[index] = ReplicaEffects()
+    for reply in pending.replies {
+      let bytes = [UInt8](pending.replyBytes[reply.range])
+      replies[reply.ticket] = try? Reply(decodingAll: bytes)
+    }
+    if let ticket = pending.lastWriteTicket, !stalled.contains(index) {
+      if let disk = disks.firstIndex(where: { $0.members.contains(index) }) {
+        disks[disk].pendingWrites[index] = ticket
+      } else {
+        replicas[index].handle(.persisted(ticket), now: now)
+      }
+    }
+    for request in pending.storageRequests {
+      if let result = complete(request, at: index) { replicas[index].handle(result, now: now) }
+    }
+    warnings[index] += pending.warnings
+    exitReasons[index] = pending.outdatedReason ?? exitReasons[index]
+    let sender = replicas[index].id
+    for envelope in pending.messages {
+      let target = Int(envelope.recipient.rawValue) - 1
+      guard isolated.isDisjoint(with: [index, target]) else { continue }
+      if case .append = envelope.message.body, heartbeatOnlyMembers.contains(target) { continue }
+      replicas[target].receive(envelope.message, from: sender, now: now)
+    }
+    for forward in pending.forwards {
+      let target = Int(forward.ticket.member.rawValue) - 1
+      guard isolated.isDisjoint(with: [index, target]) else { continue }
+      let ticket = ForwardTicket(member: sender, correlationID: forward.ticket.correlationID)
+      if forward.isReply, dropsForwardReplies { continue }
+      if forward.isReply {
+        replicas[target].receiveForwardReply(
+          forward.bytes.span,
+          for: ticket,
+          into: &effects[target]
+        )
+      } else {
+        replicas[target].receiveForward(
+          forward.bytes.span,
+          from: ticket,
+          now: now,
+          into: &effects[target]
+        )
+      }
+    }
+  }
+
+  /// Performs a request for a snapshot or for old entries.
+  ///
+  /// Returns `nil` for any other request.
+  private mutating func complete(_ request: StorageRequest, at index: Int) -> StorageCompletion? {
+    switch request {
+    case .save(let snapshot) where savesSnapshots:
+      let checksum = snapshot.state.stateHash
+      let descriptor = SnapshotDescriptor(
+        metadata: snapshot.mark,
+        byteCount: 64,
+        checksum: checksum
+      )
+      savedStates[descriptor] = snapshot.state
+      return .saved(descriptor, isSelfContained: true)
+    case .save:
+      failedSnapshots[index] += 1
+      return .saveFailed(reason: "disk full")
+    // The test disks don't store log entries.
+    case .readEntries(let read): return .readEntries(read, found: nil)
+    case .read(let read): return .read(read, bytes: [UInt8](repeating: 0, count: read.byteCount))
+    case .receive(let chunk):
+      let hasSpace = !membersRejectingSnapshots.contains(index)
+      if !hasSpace { rejectedChunks[index] += 1 }
+      // Prevent an infinite loop if the leader resends without backing off.
+      if rejectedChunks[index] > 1000 { isolated.insert(index) }
+      return hasSpace ? .received(chunk.snapshot) : .rejected(chunk.snapshot, reason: "disk full")
+    case .load(let snapshot): return savedStates[snapshot].map { .loaded(snapshot, $0) }
+    default: return nil
+    }
+  }
+
+  /// Restarts a member with an empty disk.
+  mutating func wipeAndRestart(_ index: Int) {
+    let ids = replicas.map(\.id)
+    replicas[index] = Replica(
+      id: ids[index],
+      settings: RaftConfiguration(),
+      initialState: InitialState(metadata: SnapshotMetadata(bootstrap: Membership(voters: ids))),
+      state: ReplicatedState(),
+      random: SplitMix64(seed: 99),
+      now: now
+    )
+    effects[index] = ReplicaEffects()
+  }
+
+  mutating func run(for duration: Duration) {
+    let end = now.advanced(by: duration)
+    while now < end {
+      now = now.advanced(by: .milliseconds(10))
+      for disk in disks.indices {
+        guard let (member, ticket) = disks[disk].advance(to: now) else { continue }
+        replicas[member].handle(.persisted(ticket), now: now)
+      }
+      for index in replicas.indices { replicas[index].tick(now: now) }
+      settle()
+    }
+  }
+
+  /// Runs the cluster long enough to elect a leader and returns the leader's index.
+  mutating func elect() throws -> Int {
+    run(for: .seconds(2))
+    let leaders = replicas.indices.filter {
+      !isolated.contains($0) && replicas[$0].consensus.isEstablished
+    }
+    #expect(leaders.count == 1)
+    return try #require(leaders.first)
+  }
+
+  mutating func request(_ bytes: [UInt8], at index: Int, _ correlationID: UInt64) -> ClientTicket {
+    let ticket = ClientTicket(connection: UInt64(index), correlationID: correlationID)
+    replicas[index].handleRequest(bytes.span, from: ticket, now: now, into: &effects[index])
+    return ticket
+  }
+
+  mutating func query(
+    _ key: String,
+    _ level: ReadLevel,
+    at index: Int,
+    _ correlationID: UInt64
+  ) -> ClientTicket {
+    let ticket = ClientTicket(connection: UInt64(index), correlationID: correlationID)
+    var bytes = [level.rawValue]
+    Query.get(Get(key: Array(key.utf8))).encode(into: &bytes)
+    replicas[index].handleQuery(bytes.span, from: ticket, now: now, into: &effects[index])
+    return ticket
+  }
+}
+
+extension ReplicaCluster {
+  /// Returns an encoded one-shot put, which the cluster deduplicates by `requestID`.
+  static func put(_ key: String, _ value: String, requestID: UInt64) -> [UInt8] {
+    let put = Put(key: Array(key.utf8), value: Array(value.utf8))
+    let id = OneShotID(high: 1, low: requestID)
+    let expiry = ClusterTime(30_000_000_000)
+    return Request(.oneShot(id, expiry: expiry), .operation(.put(put))).encoded()
+  }
+
+  mutating func boundedRead(
+    _ key: String,
+    _ bound: ReadBound,
+    at index: Int,
+    _ correlationID: UInt64
+  ) -> ClientTicket {
+    let ticket = ClientTicket(connection: UInt64(index), correlationID: correlationID)
+    var bytes = [ReadLevel.bounded.rawValue]
+    bound.encode(into: &bytes)
+    Query.get(Get(key: Array(key.utf8))).encode(into: &bytes)
+    replicas[index].handleQuery(bytes.span, from: ticket, now: now, into: &effects[index])
+    return ticket
+  }
+}
+
+/// A simulated disk that performs one write at a time for the replicas that share it.
+struct SlowDisk {
+  var members: [Int]
+  /// The duration of each write, or `nil` if writes never complete.
+  var latency: Duration?
+  /// The latest pending write of each replica, which also covers its earlier writes.
+  var pendingWrites: [Int: WriteTicket] = [:]
+  private var current: (member: Int, ticket: WriteTicket, startedAt: Instant)?
+
+  init(of members: [Int], latency: Duration?) {
+    self.members = members
+    self.latency = latency
+  }
+
+  /// Returns the write that completed by `now`, if any, and starts the next in round-robin order.
+  mutating func advance(to now: Instant) -> (member: Int, ticket: WriteTicket)? {
+    var completed: (member: Int, ticket: WriteTicket)?
+    if let current, let latency, now >= current.startedAt.advanced(by: latency) {
+      completed = (current.member, current.ticket)
+      self.current = nil
+      members = members.filter { $0 != current.member } + [current.member]
+    }
+    if current == nil, let next = members.first(where: { pendingWrites[$0] != nil }),
+      let ticket = pendingWrites.removeValue(forKey: next)
+    {
+      current = (next, ticket, now)
+    }
+    return completed
+  }
+}
+
+extension ReplicaEffects {
+  var lastWriteTicket: WriteTicket? {
+    for case .write(let write) in storageRequests.reversed() { return write.ticket }
+    return nil
+  }
+}

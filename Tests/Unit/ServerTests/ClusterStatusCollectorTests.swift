@@ -1,0 +1,36 @@
+import RoostBase
+import RoostReplica
+import RoostWire
+@testable import RoostServer
+import Testing
+
+@Suite struct ClusterStatusCollectorTests {
+  private var collector = ClusterStatusCollector()
+  private let member = NodeID(2)
+
+  @Test mutating func concurrentClientsShareOneCachedResult() {
+    let clients = [1, 2].map { ClientTicket(connection: $0, correlationID: 0) }
+    #expect(collector.enqueue(clients[0]) == true)
+    collector.begin(awaiting: [member], now: .ms(0))
+    #expect(collector.enqueue(clients[1]) == false)
+    var status = NodeStatus()
+    status.node = member
+    collector.record(status, from: member)
+    #expect(collector.isComplete)
+    let finished = collector.finish(localStatus: NodeStatus(), now: .ms(0))
+    #expect(finished.clients == clients)
+    #expect(collector.cachedResult(now: .ms(99)) == finished.result)
+    #expect(collector.cachedResult(now: .ms(100)) == nil)
+  }
+
+  @Test mutating func doesNotWaitForMemberThatTimedOutLastTime() {
+    collector.begin(awaiting: [member], now: .ms(0))
+    collector.expire(now: .ms(149))
+    #expect(!collector.isComplete)
+    collector.expire(now: .ms(150))
+    #expect(collector.isComplete)
+    _ = collector.finish(localStatus: NodeStatus(), now: .ms(150))
+    collector.begin(awaiting: [member], now: .ms(300))
+    #expect(collector.isComplete)
+  }
+}

@@ -1,0 +1,230 @@
+import RoostBase
+import RoostStore
+import RoostWire
+import TestSupport
+import Testing
+
+/// A simple reference implementation of the permission checks.
+private struct PermissionModel {
+  var users: [[UInt8]: [UserRule]] = [:]
+  /// The user that owns each lease or session, keyed by ID.
+  var owners: [UInt64: [UInt8]] = [:]
+  var liveIDs: Set<UInt64> = []
+
+  /// Returns the user's own and inherited rules.
+  private func rules(_ name: [UInt8]) -> [UserRule] {
+    let ownRules = users[name] ?? []
+    return ownRules
+      + ownRules.flatMap { rule -> [UserRule] in
+        if case .inherit(let role) = rule { users[role] ?? [] } else { [] }
+      }
+  }
+
+  func isAdmin(_ name: [UInt8]) -> Bool { rules(name).contains(.admin) }
+
+  private func hasRule(_ name: [UInt8], _ predicate: (UserRule) -> Bool) -> Bool {
+    isAdmin(name) || rules(name).contains(where: predicate)
+  }
+
+  private func canRead(_ name: [UInt8], _ range: KeyRange) -> Bool {
+    hasRule(name) { rule in
+      switch rule {
+      case .read(let prefix), .write(let prefix): Self.covers(prefix, range)
+      default: false
+      }
+    }
+  }
+
+  private func canWrite(_ name: [UInt8], _ range: KeyRange) -> Bool {
+    hasRule(name) { if case .write(let prefix) = $0 { Self.covers(prefix, range) } else { false } }
+  }
+
+  private func canLock(_ name: [UInt8], _ lock: [UInt8]) -> Bool {
+    hasRule(name) { if case .lock(let prefix) = $0 { lock.starts(with: prefix) } else { false } }
+  }
+
+  /// Returns whether every possible key in `range` starts with `prefix`.
+  private static func covers(_ prefix: [UInt8], _ range: KeyRange) -> Bool {
+    guard !prefix.isEmpty else { return true }
+    guard range.start.starts(with: prefix), let end = range.end else { return false }
+    return end.starts(with: prefix) || end == prefix.dropLast() + [(prefix.last ?? 0) + 1]
+      || end.lexicographicallyPrecedes(range.start)
+  }
+
+  private func owns(_ name: [UInt8], _ id: UInt64) -> Bool {
+    isAdmin(name) || !liveIDs.contains(id) || owners[id] == name
+  }
+
+  func allows(_ name: [UInt8], _ command: Command) -> Bool {
+    switch command {
+    case .operation(let operation): return allows(name, operation)
+    case .outcome(let outcome): return owns(name, outcome.session.rawValue)
+    case .renewLeases(let ids): return ids.allSatisfy { owns(name, $0) }
+    case .revokeLease(let id): return owns(name, id)
+    case .acquire(let acquire): return acquire.targets.allSatisfy { canLock(name, $0.name) }
+    case .compact, .compactOnce: return canWrite(name, .all)
+    case .forceRelease, .bindPrefix, .unbindPrefix, .user: return isAdmin(name)
+    case .openSession, .keepAlive, .closeSession, .grantLease, .grantNamedLease, .release,
+      .cancelAcquire:
+      return true
+    case .machine: return canWrite(name, .all)
+    }
+  }
+
+  private func allows(_ name: [UInt8], _ operation: Operation) -> Bool {
+    func singleKeyRange(_ key: [UInt8]) -> KeyRange { KeyRange(from: key, to: key + [0]) }
+    func allows(_ fence: Fence?) -> Bool {
+      fence.map { canLock(name, $0.lock) } ?? true
+    }
+    func allows(_ key: [UInt8], _ options: WriteOptions) -> Bool {
+      guard canWrite(name, singleKeyRange(key)), allows(options.fence) else { return false }
+      guard case .lease(let id) = options.lifetime else { return true }
+      return owns(name, id)
+    }
+    switch operation {
+    case .put(let put): return allows(put.key, put.options)
+    case .delete(let delete): return allows(delete.key, delete.options)
+    case .update(let update): return allows(update.key, update.options)
+    case .deleteRange(let delete): return canWrite(name, delete.range) && allows(delete.fence)
+    case .get(let get): return canRead(name, singleKeyRange(get.key))
+    case .range(let range): return canRead(name, range.range)
+    case .transaction(let transaction):
+      return transaction.compares.allSatisfy { compare in
+        switch compare.subject {
+        case .created(let key, _), .modified(let key, _), .version(let key, _),
+          .lease(let key, _), .value(let key, _), .exists(let key, _):
+          canRead(name, singleKeyRange(key))
+        case .count(let range, _), .allKeys(let range, _): canRead(name, range)
+        case .lockHeld(let fence): allows(fence)
+        }
+      } && (transaction.then + transaction.otherwise).allSatisfy { self.allows(name, $0) }
+    }
+  }
+
+  func allows(_ name: [UInt8], _ query: Query) -> Bool {
+    switch query {
+    case .get(let get): allows(name, Operation.get(get))
+    case .range(let range): canRead(name, range.range)
+    case .sessions, .leases, .locks: hasRule(name) { $0 == .monitor }
+    case .lease(let id, _), .leaseKeys(let id, _, _): owns(name, id)
+    case .lock(let lock, _): canLock(name, lock) || hasRule(name) { $0 == .monitor }
+    case .status, .currentUser: true
+    case .machine: canWrite(name, .all)
+    case .users: isAdmin(name)
+    case .permission(let other, _): other == name || isAdmin(name)
+    }
+  }
+}
+
+/// Tests random requests while permissions keep changing.
+///
+/// A request must be denied if `PermissionModel` denies it, and otherwise must match `Model`.
+@Suite struct PermissionModelTests {
+  private static let names = ["anna", "bert", "carl", "dora"].map { Array($0.utf8) }
+
+  private static func rules(_ workload: inout RandomWorkload, for name: [UInt8]) -> [UserRule] {
+    (0..<workload.random.below(4)).map { _ in
+      let key = workload.random.chance(1, in: 4) ? [] : Array(workload.key().prefix(2))
+      let lock = workload.random.chance(1, in: 3) ? [] : [UInt8(76 + workload.random.below(3))]
+      switch workload.random.below(12) {
+      case 0...2: return .read(key)
+      case 3...6: return .write(key)
+      case 7...8: return .lock(lock)
+      case 9: return .monitor
+      case 10: return workload.random.chance(1, in: 3) ? .admin : .limit(.bytes, 5)
+      // The last user acts as a role, so it can't inherit from anyone.
+      default: return name == names[3] ? .monitor : .inherit(names[3])
+      }
+    }
+  }
+
+  /// Returns a request with a new identity.
+  ///
+  /// Retries are avoided because the store caches permission errors, which `Model` never sees.
+  private static func request(
+    _ step: UInt64,
+    _ workload: inout RandomWorkload,
+    _ sequences: inout [SessionID: UInt64],
+    time: UInt64
+  ) -> Request {
+    let opensSession = workload.random.chance(1, in: 8)
+    let command: Command = opensSession ? .openSession(OpenSession(ttl: 9000)) : workload.command()
+    guard !workload.sessions.isEmpty, workload.random.chance(2, in: 3) else {
+      let id = OneShotID(high: 3, low: step)
+      return Request(.oneShot(id, expiry: ClusterTime(time + 1)), command)
+    }
+    let session = workload.sessions[Int(workload.random.below(UInt64(workload.sessions.count)))]
+    sequences[session, default: 0] += 1
+    let sequence = SequenceNumber(sequences[session] ?? 1)
+    return Request(.session(session, sequence, firstIncomplete: sequence), command)
+  }
+
+  // Invariants: U1, U3, S1.
+  @Test(arguments: UInt64(1)...scaled(3, full: 20))
+  func repliesMatchPermissionModel(seed: UInt64) throws {
+    var limits = StateLimits()
+    limits.cleanupSteps = 10_000
+    var driver = Driver(limits: limits)
+    var workload = RandomWorkload(seed: seed, on: driver.state)
+    var model = Model(matching: driver.state)
+    var permissions = PermissionModel()
+    _ = try driver.applyOneShot(.user(.setAuthEnabled(true, first: .admin)), as: .none)
+    _ = model.apply([], time: driver.time)
+    for name in Self.names.reversed() { permissions.users[name] = [] }
+    for name in Self.names { _ = try driver.setUser(String(decoding: name, as: UTF8.self), []) }
+    for _ in Self.names { _ = model.apply([], time: driver.time) }
+    var sequences: [SessionID: UInt64] = [:]
+    var denialCount = 0
+    for step in UInt64(0)..<600 {
+      if workload.random.chance(1, in: 4) { driver.time += workload.random.below(300_000_000) }
+      let name = Self.names[Int(workload.random.below(4))]
+      if workload.random.chance(1, in: 10) {
+        let rules = Self.rules(&workload, for: name)
+        let reply = try driver.applyOneShot(.user(.set(name, rules)), as: .admin)
+        _ = model.apply([], time: driver.time)
+        #expect(reply == .done)
+        permissions.users[name] = rules
+        continue
+      }
+      let credential = Credential(commonName: name.span)
+      let request = Self.request(step, &workload, &sequences, time: driver.time)
+      // `Model` doesn't know the outcome of denied requests.
+      if case .outcome = request.command { continue }
+      _ = model.apply([], time: driver.time)
+      permissions.liveIDs = Set(model.leases.map(\.id) + model.sessions.map(\.id))
+      var isOwner = true
+      if case .session(let session, _, _) = request.identity {
+        isOwner = permissions.owners[session.rawValue] == name
+      }
+      let reply = try driver.apply(request.identity, request.command, as: credential)
+      // Session expiry takes precedence over permission errors.
+      guard isOwner && permissions.allows(name, request.command) || reply.code == .sessionExpired
+      else {
+        #expect(reply.code == .permissionDenied, "seed \(seed), step \(step): \(request)")
+        denialCount += 1
+        continue
+      }
+      let expected = model.apply([request], time: driver.time, hints: [reply])
+      try #require([reply] == expected, "seed \(seed), step \(step): \(request) by \(name)")
+      workload.observe(reply)
+      if case .sessionOpened(let opened) = reply {
+        permissions.owners[opened.session.rawValue] = name
+      }
+      if case .leaseGranted(let id, _) = reply { permissions.owners[id] = name }
+      permissions.liveIDs = Set(model.leases.map(\.id) + model.sessions.map(\.id))
+      let query = workload.query()
+      let response = try driver.read(query, as: credential)
+      if permissions.allows(name, query) {
+        // Session sizes include cached permission errors, which `Model` never sees.
+        if case .sessions = query { continue }
+        #expect(response == model.read(query), "seed \(seed), step \(step): \(query)")
+      } else {
+        #expect(response.code == .permissionDenied, "seed \(seed), step \(step): \(query)")
+      }
+    }
+    #expect(
+      (50...450).contains(denialCount),
+      "expected a mix of outcomes, got \(denialCount) denials"
+    )
+  }
+}
