@@ -168,7 +168,7 @@ let package = Package(
       "Lint",
       ["Node", "Redis"],
       path: "Lint",
-      exclude: ["MacOS", "docc.sh", "examples.sh", "macos.sh", "promises.txt"]
+      exclude: ["MacOS", "docc.sh", "examples.sh", "macos.sh", "invariants.txt"]
     ),
   ]
 )

@@ -114,37 +114,22 @@ import Testing
     await loadTask.value
     let acknowledged = await writes.keys
     let path = "\(servers.directory)/d\(survivor)"
-    let whileRunning = try Self.kvd([
-      "--force-new-cluster", "--cluster-id", "e2e2", "--data-dir", path, "--yes",
-    ])
-    #expect(
-      whileRunning.code == 65 && whileRunning.standardError.contains("still running"),
-      "\(whileRunning)"
-    )
+    let recover = ["--force-new-cluster", "--data-dir", path, "--cluster-id"]
+    let whileRunning = try Self.kvd(recover + ["e2e2", "--yes"])
+    #expect(whileRunning.code == 65, "\(whileRunning)")
+    #expect(whileRunning.standardError.contains("still running"), "\(whileRunning)")
     servers.crash(survivor)
     try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(leader)")
 
-    let unconfirmed = try Self.kvd([
-      "--force-new-cluster", "--cluster-id", "e2e2", "--data-dir", path,
-    ])
-    #expect(
-      unconfirmed.code == 64 && unconfirmed.standardError.contains("Nothing was changed"),
-      "\(unconfirmed)"
-    )
-    let sameClusterID = try Self.kvd([
-      "--force-new-cluster", "--cluster-id", "e2e0", "--data-dir", path, "--yes",
-    ])
-    #expect(
-      sameClusterID.code == 64 && sameClusterID.standardError.contains("differ from the old"),
-      "\(sameClusterID)"
-    )
-    let recovery = try Self.kvd([
-      "--force-new-cluster", "--cluster-id", "e2e2", "--data-dir", path, "--yes",
-    ])
-    #expect(
-      recovery.code == 0 && recovery.standardError.contains("\(path)/before-e2e2"),
-      "\(recovery)"
-    )
+    let unconfirmed = try Self.kvd(recover + ["e2e2"])
+    #expect(unconfirmed.code == 64, "\(unconfirmed)")
+    #expect(unconfirmed.standardError.contains("Nothing was changed"), "\(unconfirmed)")
+    let sameClusterID = try Self.kvd(recover + ["e2e0", "--yes"])
+    #expect(sameClusterID.code == 64, "\(sameClusterID)")
+    #expect(sameClusterID.standardError.contains("differ from the old"), "\(sameClusterID)")
+    let recovery = try Self.kvd(recover + ["e2e2", "--yes"])
+    #expect(recovery.code == 0, "\(recovery)")
+    #expect(recovery.standardError.contains("\(path)/before-e2e2"), "\(recovery)")
     #expect(recovery.standardError.contains("missing from this log will be lost"), "\(recovery)")
 
     servers.clusterID = "e2e2"
@@ -155,10 +140,8 @@ import Testing
     try await Self.expectOldMemberIsRejected(firstVictim, survivor, servers)
     // The original files are preserved as a data directory of the old cluster.
     let journalCheck = try Kvctl(["journal", "check", "\(path)/before-e2e2"], endpoints: [])
-    #expect(
-      [0, 8].contains(journalCheck.code) && journalCheck.output.contains("of cluster e2e0"),
-      "\(journalCheck)"
-    )
+    #expect([0, 8].contains(journalCheck.code), "\(journalCheck)")
+    #expect(journalCheck.output.contains("of cluster e2e0"), "\(journalCheck)")
     // The recovered cluster can add new members.
     try servers.join(4)
     try await servers.waitForStatus(of: 4)

@@ -86,7 +86,7 @@ final class RecordedClients: Sendable {
     let end = SystemClock.monotonicNanoseconds()
     let outcome: RegisterCall.Outcome
     switch result {
-    case .answered(let bytes):
+    case .replied(let bytes):
       guard let reply = try? Reply(decodingAll: bytes), let replyOutcome = action.outcome(of: reply)
       else {
         return  // Skip unexecuted writes and failed reads.

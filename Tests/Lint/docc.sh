@@ -17,7 +17,8 @@ for module in $modules; do
   swift symbolgraph-extract -module-name "$module" -I "$build/Modules" "${maps[@]}" -target "$target" \
     -minimum-access-level public -output-dir "$work/$module"
   output=${1:-$work}/$module.doccarchive
-  docc convert --additional-symbol-graph-dir "$work/$module" --fallback-display-name "$module" \
+  docc convert Sources/*/"${module#Roost}"/Documentation.docc \
+    --additional-symbol-graph-dir "$work/$module" --fallback-display-name "$module" \
     --fallback-bundle-identifier "roost.$module" --output-path "$output" --warnings-as-errors
   pages=$(find "$output/data" -name '*.json' | wc -l)
   ((pages > 2)) || { echo "$module has no pages" >&2; exit 1; }

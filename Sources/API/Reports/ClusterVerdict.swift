@@ -98,7 +98,10 @@ package struct ClusterVerdict: Equatable, Sendable {
     let quorum = voterCount / 2 + 1
     let outlook =
       if voterCount - faulty.count < quorum {
-        "\(describe(faulty)) Writes are rejected until \(quorum) of \(voterCount) voters are available."
+        """
+        \(describe(faulty)) Writes are rejected until \(quorum) of \(voterCount) voters are \
+        available.
+        """
       } else {
         (faulty.isEmpty ? "" : describe(faulty) + " ") + "Writes resume once a leader is elected."
       }

@@ -10,7 +10,7 @@ package struct Revision: WireNumber {
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 }
 
-/// A client session ID assigned through the log, where 0 means no session.
+/// A client session ID assigned by the cluster, or 0 for no session.
 @usableFromInline
 package struct SessionID: WireNumber {
   @usableFromInline

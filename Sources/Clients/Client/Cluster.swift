@@ -163,7 +163,7 @@ public final class Cluster: Sendable {
   private static func reply(from result: CallResult) throws -> Reply {
     switch result {
     case .failed(let failure): throw ClientError.error(for: failure)
-    case .answered(let bytes):
+    case .replied(let bytes):
       guard let reply = try? Reply(decodingAll: bytes) else { throw ClientError.unexpectedReply }
       if case .failure(let failure) = reply { throw ClientError(failure) }
       if case .boundedRead(_, .failure(let failure)) = reply { throw ClientError(failure) }

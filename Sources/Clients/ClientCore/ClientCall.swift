@@ -42,7 +42,7 @@ package enum CallKind: Hashable, Sendable {
 /// The response to a call, or the reason it didn't get one.
 package enum CallResult: Equatable, Sendable {
   /// An encoded `Reply`, `NodeStatus`, `ClusterStatus`, or `BackupReply`, depending on the call.
-  case answered([UInt8])
+  case replied([UInt8])
   case failed(CallFailure)
 }
 

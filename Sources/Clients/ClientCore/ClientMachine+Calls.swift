@@ -121,7 +121,7 @@ extension ClientMachine {
     guard let call = calls[id] else { return }
     // Responses to pinned calls aren't encoded as `Reply`, so pass them through unparsed.
     if call.pinnedEndpoint != nil {
-      return finish(id, with: .answered(body), now: now, into: &effects)
+      return finish(id, with: .replied(body), now: now, into: &effects)
     }
     guard let failure = Self.failure(in: body) else {
       return didSucceed(id, body, from: index, now: now, into: &effects)
@@ -143,8 +143,7 @@ extension ClientMachine {
       calls[id]?.identity = nil
       scheduleRetry(id, now: now)
     case .oneShotTooFarAhead:
-      // Keep the identity. An earlier attempt may still be in flight and could be accepted once
-      // cluster time catches up.
+      // Keep the identity: an in-flight attempt could be accepted once cluster time catches up.
       scheduleRetry(id, now: now)
     case .oneShotExpired:
       // An earlier attempt may have been executed, but its deduplication record has expired.
@@ -156,8 +155,7 @@ extension ClientMachine {
       finish(id, .sessionEnded, now: now, into: &effects)
     case .diskFull where call.mayBeInLog, .overloaded where call.mayBeInLog,
       .windowExceeded where call.mayBeInLog:
-      // This attempt was rejected, but an earlier one may be in the log. Retry to learn its
-      // outcome.
+      // An earlier attempt may be in the log, so retry to learn its outcome.
       scheduleRetry(id, now: now)
     case .diskFull where call.release != nil, .overloaded where call.release != nil:
       // Keep retrying, or the lock would block waiters for the rest of the session.
@@ -169,9 +167,8 @@ extension ClientMachine {
     case .alreadyAcknowledged where call.queuedEndpoint != nil:
       // The request left the lock's wait queue without acquiring the lock.
       let timeoutReply = Reply.failure(Failure(.lockTimedOut)).encoded()
-      finish(id, with: .answered(timeoutReply), now: now, into: &effects)
-    default:
-      finish(id, with: .answered(body), now: now, into: &effects)
+      finish(id, with: .replied(timeoutReply), now: now, into: &effects)
+    default: finish(id, with: .replied(body), now: now, into: &effects)
     }
   }
 
@@ -189,7 +186,7 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     guard calls[id]?.acquire != nil, case .lock(.waiting) = try? Reply(decodingAll: body) else {
-      return finish(id, with: .answered(body), now: now, into: &effects)
+      return finish(id, with: .replied(body), now: now, into: &effects)
     }
     park(id, at: index, now: now)
   }

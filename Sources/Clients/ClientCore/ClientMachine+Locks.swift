@@ -54,7 +54,7 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     guard let id = parkedCalls[sequence] else { return }
-    finish(id, with: .answered(reply.encoded()), now: now, into: &effects)
+    finish(id, with: .replied(reply.encoded()), now: now, into: &effects)
   }
 
   // MARK: Abandoned acquires
@@ -92,7 +92,7 @@ extension ClientMachine {
     now: Instant
   ) {
     guard case .command(let command) = call.kind else { return }
-    guard case .answered(let body) = result else {
+    guard case .replied(let body) = result else {
       // The request may hold the lock until the session ends, so keep retrying.
       return cleanUp(acquire, with: command, now: now)
     }
@@ -131,7 +131,7 @@ extension ClientMachine {
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    guard case .answered(let body) = result, call.pinnedEndpoint == nil else { return }
+    guard case .replied(let body) = result, call.pinnedEndpoint == nil else { return }
     if let revision = Reply.revision(in: body) { newestRevision = max(newestRevision, revision) }
     guard case .command(let command) = call.kind else { return }
     switch command {

@@ -109,7 +109,7 @@ extension ClientMachine {
   mutating func releaseSequenceNumber(of call: PendingCall, _ result: CallResult, now: Instant) {
     guard let request = call.request else { return }
     parkedCalls[request.sequence] = nil
-    if case .answered = result {
+    if case .replied = result {
       updateWindow(of: request.session) { $0.acknowledge(request.sequence) }
       return
     }
@@ -129,7 +129,7 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     session = .none
-    guard case .answered(let body) = result, case .session = settings.identity else { return }
+    guard case .replied(let body) = result, case .session = settings.identity else { return }
     guard case .sessionOpened(let reply) = try? Reply(decodingAll: body) else {
       // The cluster refused to open a session. Pass its error to every call waiting for one.
       while let id = calls.first(of: awaitingSequence) {
@@ -153,7 +153,7 @@ extension ClientMachine {
   mutating func didRenew(_ call: PendingCall, _ result: CallResult, now: Instant) {
     guard case .open(var state) = session else { return }
     state.renewal = nil
-    if case .answered(let body) = result, case .done = try? Reply(decodingAll: body) {
+    if case .replied(let body) = result, case .done = try? Reply(decodingAll: body) {
       let sentAt = call.sentAt ?? now
       state.renewAt = sentAt.advanced(by: state.ttl / 3)
       state.validUntil = max(state.validUntil, Self.conservativeExpiry(state.ttl, from: sentAt))

@@ -90,7 +90,7 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     var isAlive: [Bool] = []
-    if case .answered(let body) = result, case .renewed(let renewed) = try? Reply(decodingAll: body)
+    if case .replied(let body) = result, case .renewed(let renewed) = try? Reply(decodingAll: body)
     {
       isAlive = renewed
     }

@@ -1,6 +1,6 @@
 public import RoostClient
 
-/// A permanent, first-come claim on a name, for one-time tasks such as running a migration.
+/// A permanent, first-come, first-served claim on a name, for one-time tasks such as migrations.
 ///
 /// **Guarantee:** All claimants see the same owner until the claim is withdrawn. The claim persists
 /// if its owner crashes. A claimant that didn't receive the response can retry with the same

@@ -1,6 +1,6 @@
 public import RoostClient
 
-/// A leader election whose current leader any client can observe.
+/// A leader election that any client can observe.
 ///
 ///     let election = Election<String>("scheduler", in: cluster)
 ///     try await election.lead(as: hostName) { grant in

@@ -2,8 +2,8 @@ public import RoostClient
 
 /// A sliding-window rate limiter shared by many processes.
 ///
-/// **Guarantee:** At most `limit` callers are admitted in any period as long as the window,
-/// measured on the cluster's clock.
+/// **Guarantee:** At most `limit` calls are admitted in any sliding window, measured in cluster
+/// time.
 public struct SlidingWindow: Sendable {
   private let permits: ExpiringPermits
 
@@ -32,8 +32,8 @@ public struct SlidingWindow: Sendable {
 
 /// A token-bucket rate limiter that allows bursts and is shared by many processes.
 ///
-/// **Guarantee:** At most `capacity + t / interval` callers are admitted in any period `t`,
-/// measured on the cluster's clock.
+/// **Guarantee:** At most `capacity + t / interval` calls are admitted in any period `t` of cluster
+/// time.
 public struct TokenBucket: Sendable {
   private let permits: ExpiringPermits
 

@@ -2,9 +2,9 @@ public import RoostClient
 
 /// A lock that can be held by multiple readers or one writer.
 ///
-/// **Guarantee:** No other closure runs at the same time as a writer's, provided that closures stop
-/// when they are cancelled. Writes fenced by a lost grant are always rejected. New readers queue
-/// after a waiting writer, so neither side starves.
+/// **Guarantee:** A writer's closure runs exclusively, provided that all closures stop when they
+/// are cancelled. Writes fenced by a lost grant are always rejected. New readers queue behind
+/// waiting writers, so neither side starves.
 public struct ReadWriteLock: Sendable {
   fileprivate let space: any Keyspace
   fileprivate let name: Key
@@ -58,8 +58,8 @@ public struct ReadWriteLock: Sendable {
 
 /// A counting semaphore that limits concurrency across processes.
 ///
-/// **Guarantee:** There are never more holders than permits. A crashed client's permits are
-/// released when its session expires. Waiters are served in FIFO order.
+/// **Guarantee:** The number of holders never exceeds the number of permits. A crashed client's
+/// permits are released when its session expires. Waiters are served in FIFO order.
 public struct Semaphore: Sendable {
   private let space: any Keyspace
   private let name: Key

@@ -2,7 +2,7 @@ import RoostBase
 public import RoostClient
 import RoostWire
 
-/// A lock replicated across independent clusters, which survives the loss of an entire cluster.
+/// A lock that spans independent clusters and survives the loss of an entire cluster.
 ///
 ///     let lock = MajorityLock("billing", on: [berlin, oslo, madrid])
 ///     try await lock.withLock { token in try await bill(fencedBy: token) }

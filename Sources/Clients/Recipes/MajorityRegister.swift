@@ -1,7 +1,7 @@
 public import RoostClient
 import RoostWire
 
-/// A value replicated across independent clusters, which survives the loss of an entire cluster.
+/// A value that spans independent clusters and survives the loss of an entire cluster.
 ///
 ///     let region = MajorityRegister<String>("active-region", on: [berlin, oslo, madrid])
 ///     try await region.update { $0 == nil || $0 == "berlin" ? "oslo" : $0 }

@@ -73,8 +73,8 @@ public struct PriorityQueue<Element: Storable>: Sendable {
 
 /// A queue that delivers each element to one of many consumers after a per-element delay.
 ///
-/// **Guarantee:** Each element is delivered at most once, and never before its delay has elapsed on
-/// the cluster's clock, which pauses while there is no leader.
+/// **Guarantee:** Each element is delivered at most once, and only after its delay elapses in
+/// cluster time, which doesn't advance without a leader.
 public struct DelayQueue<Element: Storable>: Sendable {
   private let space: Namespace
 

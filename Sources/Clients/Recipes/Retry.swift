@@ -7,8 +7,8 @@ public import RoostClient
 /// The client already retries each request until its timeout. Use a policy to keep trying after
 /// that.
 ///
-/// **Guarantee:** By default, an operation is retried only after a transient error that shows the
-/// request had no effect. Any other error is rethrown immediately.
+/// **Guarantee:** By default, an operation is retried only if the error is transient and the
+/// request is known to have had no effect. Any other error is rethrown immediately.
 public struct RetryPolicy: Sendable {
   /// The maximum number of attempts, including the first.
   public var attempts = 5

@@ -15,7 +15,9 @@ package struct JournalSettings: Equatable, Sendable {
   package var blockSize: Int
   /// The maximum number of in-flight log writes, or `nil` to use the disk's preferred limit.
   package var inFlightLimit: Int?
-  /// The maximum number of record bytes per write, which only a single large record may exceed.
+  /// The maximum number of record bytes per write.
+  ///
+  /// A single large record may exceed this limit.
   package var groupByteLimit: Int
   /// The maximum payload size of an appended entry.
   package var payloadLimit: Int

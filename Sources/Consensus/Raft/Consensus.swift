@@ -343,7 +343,7 @@ extension Message {
   var isReply: Bool {
     switch body {
     case .preVoteReply, .voteReply, .accepted, .rejected, .newerTerm, .snapshotReceived: true
-    case .stateCheck(let check): check.step == .answer
+    case .stateCheck(let check): check.step == .response
     case .preVoteRequest, .voteRequest, .append, .heartbeat, .timeoutNow, .snapshotChunk,
       .readRequest, .readReply, .readRejected:
       false

@@ -76,7 +76,7 @@ struct LeaderState: Hashable, Sendable {
 struct PendingRead: Hashable, Sendable {
   var source: Source
   let index: LogIndex
-  /// The lowest heartbeat round that can have started after the read arrived.
+  /// The first heartbeat round that starts after the read arrives and can therefore confirm it.
   let round: UInt64
 
   enum Source: Hashable, Sendable {

@@ -11,7 +11,9 @@ import RoostWire
 ///
 /// Each backup streams a copy of the state as a snapshot file, which the client fetches in chunks.
 struct Backups: Sendable {
-  /// The maximum number of concurrent backups, each of which keeps overwritten data in memory.
+  /// The maximum number of concurrent backups.
+  ///
+  /// A running backup keeps overwritten values in memory.
   static let maxConcurrentBackups = 2
   /// The period of inactivity after which a backup is abandoned.
   static let idleTimeout = Duration.seconds(60)

@@ -9,7 +9,7 @@ extension Server {
     maintainLinks()
     closeExpiredLinks()
     updateLogRetention()
-    if timers.fireInspection(now: now) { closeTimedOutConnections() }
+    if timers.fireInspection(now: now) { checkTimeouts() }
     if timers.fireProgress(now: now) {
       replica.broadcastWatchProgress(into: &effects)
       routeWatchEvents()
@@ -18,7 +18,7 @@ extension Server {
   }
 
   /// Closes timed-out connections, discards idle state, and retries stalled storage requests.
-  private mutating func closeTimedOutConnections() {
+  private mutating func checkTimeouts() {
     steps.append(.store(.retry))
     backups.expireIdle(now: now)
     steps.logSuppressedCounts(now: now)

@@ -193,8 +193,9 @@ extension Server {
     }
   }
 
-  /// Returns an error if an admin request contains an invalid address, which the replica can't
-  /// check.
+  /// Returns an error if an admin request contains an invalid address.
+  ///
+  /// The server checks this because the replica can't parse addresses.
   private func validationError(forAdminRequest body: borrowing Span<UInt8>) -> Failure? {
     var input = body.extracting(...)
     guard case .change(let change)? = try? AdminRequest(decoding: &input) else { return nil }

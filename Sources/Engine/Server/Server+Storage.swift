@@ -20,7 +20,9 @@ extension Server {
     returnFreedMemory()
   }
 
-  /// Returns memory that eviction freed to the operating system, before any load allocates more.
+  /// Releases the memory freed by eviction to the operating system.
+  ///
+  /// Call this before loading more data, to limit peak memory usage.
   private mutating func returnFreedMemory() {
     guard effects.hasFreedMemory else { return }
     effects.hasFreedMemory = false
@@ -57,7 +59,7 @@ extension Server {
       log(.info, "received a snapshot through index \(snapshot.metadata.index)")
       recordEvent(.snapshotReceived, number: UInt64(snapshot.byteCount))
     case .rejected(let snapshot, let reason) where !replica.wasLastSnapshotRejected:
-      log(.warning, "a snapshot through index \(snapshot.metadata.index) is not used: \(reason)")
+      log(.warning, "rejected snapshot at index \(snapshot.metadata.index): \(reason)")
     case .diskSpace(true) where !replica.admitsRequests:
       log(.warning, "disk space is available again; resuming writes")
     case .diskSpace(false) where replica.admitsRequests:

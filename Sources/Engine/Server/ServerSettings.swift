@@ -36,7 +36,9 @@ package struct ServerSettings: Sendable {
   ///
   /// The connection is closed at four times this size.
   package var outboxByteLimit = 4 << 20
-  /// The total buffer limit for all clients, above which the largest consumer is disconnected.
+  /// The maximum number of bytes buffered for all clients combined.
+  ///
+  /// Above this limit, the server disconnects the client that uses the most memory.
   package var heldByteLimit = 64 << 20
   /// The maximum number of bytes read from all clients in one turn.
   package var maxClientBytesPerTurn = 1 << 20

@@ -7,21 +7,21 @@ struct ServerTimers: Sendable {
   /// The interval between periodic tasks, such as redialing links and checking timeouts.
   static let housekeepingInterval = Duration.milliseconds(50)
 
-  private let inspectionInterval: Duration
+  private let timeoutCheckInterval: Duration
   private let progressInterval: Duration
   private(set) var nextHousekeeping: Instant
   /// A lower bound on the deadlines of all frontend codecs.
   private(set) var nextCodecDeadline = Instant.distantFuture
-  private var nextInspection: Instant
+  private var nextTimeoutCheck: Instant
   private var nextProgressNotification: Instant
   private var nextAcceptRetry = Instant.distantFuture
 
   init(_ settings: ServerSettings, now: Instant) {
-    inspectionInterval =
+    timeoutCheckInterval =
       min(settings.handshakeTimeout, settings.frameTimeout, settings.dialTimeout, .seconds(1)) / 2
     progressInterval = settings.progressInterval
     nextHousekeeping = now
-    nextInspection = now
+    nextTimeoutCheck = now
     nextProgressNotification = now.advanced(by: progressInterval)
   }
 
@@ -42,7 +42,7 @@ struct ServerTimers: Sendable {
   }
 
   mutating func fireInspection(now: Instant) -> Bool {
-    Self.fire(&nextInspection, now: now, every: inspectionInterval)
+    Self.fire(&nextTimeoutCheck, now: now, every: timeoutCheckInterval)
   }
 
   mutating func fireProgress(now: Instant) -> Bool {

@@ -84,7 +84,10 @@ struct RedisTurn: Sendable {
     }
     guard !session.isInSubscriberMode || spec.isAllowedWhileSubscribed else {
       throw .failure(
-        "ERR Can't execute '\(name.lowercased())': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+        """
+        ERR Can't execute '\(name.lowercased())': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT \
+        / RESET are allowed in this context
+        """
       )
     }
     if session.queue != nil, !spec.runsImmediately {

@@ -88,8 +88,9 @@ private final class ArchiveFiles: ReadableFiles {
     try file.write(line, at: try file.byteCount())
   }
 
-  /// Deletes the files that aren't needed to restore to a time after `cutoff`, then deletes the
-  /// oldest remaining files while the disk is nearly full.
+  /// Deletes the files that are only needed for restore points before `cutoff`.
+  ///
+  /// While free disk space is below `freeBytes`, this also deletes the oldest remaining files.
   func prune(
     before cutoff: Int,
     leaving freeBytes: UInt64,

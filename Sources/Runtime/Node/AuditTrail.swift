@@ -6,7 +6,9 @@ import Synchronization
 /// A dedicated thread writes the file so that a slow disk doesn't delay requests. Pending lines are
 /// flushed when the node shuts down.
 struct AuditTrail {
-  /// The maximum number of bytes queued for writing, above which new lines are dropped.
+  /// The maximum number of bytes queued for writing.
+  ///
+  /// New lines are dropped while the queue exceeds this limit.
   private static let maxPendingBytes = 16 << 20
 
   private let file: AuditFile

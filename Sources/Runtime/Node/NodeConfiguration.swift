@@ -25,7 +25,7 @@ public struct NodeConfiguration: Sendable {
   /// By default, an empty directory is an error. A member that has lost its data could vote twice
   /// in one term, so it must be replaced instead of restarting with the same ID.
   public var allowsBootstrap = false
-  /// The retention period for old log segments and snapshots, which enables point-in-time restores.
+  /// The time to retain old log segments and snapshots for point-in-time restores.
   ///
   /// The files are kept in the `archive` subdirectory of the data directory. If this is `nil`, they
   /// are discarded as soon as the node no longer needs them.
@@ -97,7 +97,9 @@ public struct NodeConfiguration: Sendable {
     features.level = features.level.with(machine: UInt8(Machine.version))
   }
 
-  /// The log features this node supports, which tests override to simulate mixed-version clusters.
+  /// The log features that this node supports.
+  ///
+  /// Tests override this to simulate mixed-version clusters.
   package var features = Features.current
   /// The path of a file that lists faults to inject for testing, or `nil` to disable fault
   /// injection.
@@ -279,7 +281,10 @@ extension NodeConfiguration {
     guard let address = SocketAddress(listenAddress) else {
       guard HostName(listenAddress) != nil else { throw .invalidAddress(listenAddress) }
       throw .configuration(
-        "cannot listen on host name \(listenAddress); set --listen to a local IP address or 0.0.0.0:PORT"
+        """
+        cannot listen on host name \(listenAddress); set --listen to a local IP address or \
+        0.0.0.0:PORT
+        """
       )
     }
     if !address.isLoopback, !allowsRemote { try checkRemoteAccess(at: listenAddress) }

@@ -27,11 +27,13 @@ final class NodeDriver {
     var isConnecting: Bool
     /// The peer's configured address, or `nil` for an inbound connection.
     let peer: String?
-    /// Whether the connection comes from a member's host, which has a separate TLS handshake
-    /// budget.
+    /// Whether the connection comes from a member's host.
+    ///
+    /// These connections have a separate TLS handshake budget.
     var isFromMemberHost = false
-    /// Whether a hangup or socket error was reported, in which case reading continues until EOF or
-    /// an error.
+    /// Whether a hangup or socket error was reported.
+    ///
+    /// If so, the driver keeps reading until it reaches EOF or a read fails.
     var sawHangup = false
 
     init(
@@ -134,7 +136,9 @@ final class NodeDriver {
     } catch {
       throw .listen(
         error.isAddressInUse
-          ? "address \(validated.listen) is already in use; stop the other process or change --listen"
+          ? """
+          address \(validated.listen) is already in use; stop the other process or change --listen
+          """
           : "\(error)"
       )
     }
@@ -225,8 +229,9 @@ final class NodeDriver {
     for work in faults?.takeDue(now: now) ?? [] { storage.perform(work) }
   }
 
-  /// Reports resource usage to the server, which happens only once per second because it takes
-  /// several system calls.
+  /// Reports resource usage to the server.
+  ///
+  /// This takes several system calls, so it runs only once per second.
   private func sampleResourceUsage(now: UInt64) {
     nextMeasurement = now + 1_000_000_000
     server.didMeasure(.cpuNanoseconds, ResourceUsage.cpuNanoseconds)

@@ -73,7 +73,9 @@ actor NodeEngine: LoopDriver {
   /// Stops the event loop thread when the owning `ClusterNode` is deinitialized.
   nonisolated func abandon() { loop.stop() }
 
-  /// Runs one turn, and must be called on the event loop thread.
+  /// Runs one event loop turn.
+  ///
+  /// This method must be called on the event loop thread.
   nonisolated func turn(ready: [Readiness]) -> UInt64? {
     assumeIsolated { $0.runTurn(ready) }
   }

@@ -1,5 +1,6 @@
-/// The exit codes of a node process, which follow `sysexits.h` and are stable for use by service
-/// managers.
+/// The exit codes of a node process.
+///
+/// The values follow `sysexits.h` and are stable, so service managers can rely on them.
 public enum NodeExitCode {
   /// The command-line arguments are invalid.
   public static let usage: Int32 = 64

@@ -88,8 +88,8 @@ extension NodeStart {
     guard sourceCluster.rawValue == configuration.cluster else { return }
     throw .configuration(
       """
-      \(path) is a backup of cluster \(sourceCluster). Choose a different --cluster-id so that the old \
-      cluster's members and clients cannot mistake the new cluster for their own
+      \(path) is a backup of cluster \(sourceCluster). Choose a different --cluster-id so that the \
+      old cluster's members and clients cannot mistake the new cluster for their own
       """
     )
   }

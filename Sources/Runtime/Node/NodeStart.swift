@@ -71,8 +71,9 @@ enum NodeStart {
     return max(limit / 4, limit / 2 - 64 << 20)
   }
 
-  /// Opens the journal and loads its snapshot, creating the journal if it is missing and the node
-  /// may bootstrap or join.
+  /// Opens the journal and loads its snapshot.
+  ///
+  /// Creates the journal if it doesn't exist and the node is allowed to bootstrap or join.
   private static func open(
     _ disk: FileDisk,
     _ configuration: NodeConfiguration,
@@ -152,8 +153,9 @@ enum NodeStart {
     configuration.log?(
       .info,
       """
-      starting member \(configuration.id) in term \(initialState.hardState.term) with snapshot index \
-      \(initialState.metadata.index) and \(initialState.entries.count) log entries, using \(disk.backend)
+      starting member \(configuration.id) in term \(initialState.hardState.term) with snapshot \
+      index \(initialState.metadata.index) and \(initialState.entries.count) log entries, using \
+      \(disk.backend)
       """
     )
     guard let partial = initialState.incoming else { return }
@@ -161,8 +163,8 @@ enum NodeStart {
     configuration.log?(
       .info,
       """
-      recovered \(partial.byteCount) of \(snapshot.byteCount) bytes of a partially received snapshot \
-      at index \(snapshot.metadata.index)
+      recovered \(partial.byteCount) of \(snapshot.byteCount) bytes of a partially received \
+      snapshot at index \(snapshot.metadata.index)
       """
     )
   }
@@ -208,8 +210,9 @@ enum NodeStart {
     return settings
   }
 
-  /// Returns the connection limit, reserving file descriptors for the log, snapshots, and rejecting
-  /// excess connections.
+  /// Returns the connection limit, capped by the number of available file descriptors.
+  ///
+  /// Some descriptors are reserved for the log, for snapshots, and for rejecting connections.
   private static func connectionLimit(of configuration: NodeConfiguration) -> Int {
     let requested = configuration.limits.connections
     let available = max(16, Process.descriptorLimit - 64 - Server.rejectionHeadroom)
@@ -217,8 +220,8 @@ enum NodeStart {
     configuration.log?(
       .info,
       """
-      reducing the connection limit from \(requested) to \(available) because the open file limit is \
-      \(Process.descriptorLimit) (ulimit -n)
+      reducing the connection limit from \(requested) to \(available) because the open file limit \
+      is \(Process.descriptorLimit) (ulimit -n)
       """
     )
     return available

@@ -11,8 +11,9 @@ public struct NodeTLS: Sendable, Equatable {
   public var certificate: String
   /// The path of the certificate's private key, which must not be world-readable.
   public var key: String
-  /// The path of the CA certificates used to verify clients, and also members unless
-  /// ``memberAuthority`` is set.
+  /// The path of the CA certificates used to verify clients.
+  ///
+  /// They are also used to verify members, unless ``memberAuthority`` is set.
   public var authority: String
   /// The path of the CA certificates used to verify members, or `nil` to use ``authority``.
   public var memberAuthority: String?

@@ -9,7 +9,7 @@ package final class ChildProcess: Sendable {
   package static let passedDescriptor: Int32 = 3
 
   private let id: Int32
-  private let hasItsOwnGroup: Bool
+  private let isGroupLeader: Bool
   private let awaitsOrphans: Bool
   /// Whether the child has exited but some of its descendants are still running.
   private let hasOrphans = Atomic<Bool>(false)
@@ -35,7 +35,7 @@ package final class ChildProcess: Sendable {
   ) throws(SystemError) {
     precondition(!command.isEmpty, "command must not be empty")
     exitEvent = try Signal()
-    hasItsOwnGroup = inOwnGroup
+    isGroupLeader = inOwnGroup
     self.awaitsOrphans = awaitsOrphans
     if awaitsOrphans, roost_adopt_orphans() != 0 { throw SystemError("adopt orphans") }
     id = try Self.spawn(command, inOwnGroup: inOwnGroup, passing: inheritedDescriptor)
@@ -107,7 +107,7 @@ package final class ChildProcess: Sendable {
   #if canImport(Darwin)
   /// Polls until the process group is empty, because macOS reparents orphans to PID 1.
   private func waitForProcessGroup() {
-    while hasItsOwnGroup, RoostLibc.kill(-id, 0) == 0 { usleep(50_000) }
+    while isGroupLeader, RoostLibc.kill(-id, 0) == 0 { usleep(50_000) }
   }
   #else
   /// Does nothing, because Linux reparents orphans to this process, which has already reaped them.
@@ -144,7 +144,7 @@ package final class ChildProcess: Sendable {
 
   /// Sends a signal to the child, or to its entire process group if it has its own.
   package func signal(_ signalNumber: Int32) {
-    RoostLibc.kill(hasItsOwnGroup ? -id : id, signalNumber)
+    RoostLibc.kill(isGroupLeader ? -id : id, signalNumber)
   }
 
   /// Sends SIGTERM, followed by SIGCONT in case the child is stopped.
@@ -176,7 +176,7 @@ package final class ChildProcess: Sendable {
   ///
   /// Does nothing unless this process is in the foreground.
   package func moveToForeground() -> Bool {
-    guard hasItsOwnGroup, isatty(STDIN_FILENO) == 1, tcgetpgrp(STDIN_FILENO) == getpgrp() else {
+    guard isGroupLeader, isatty(STDIN_FILENO) == 1, tcgetpgrp(STDIN_FILENO) == getpgrp() else {
       return false
     }
     RoostLibc.signal(SIGTTOU, SIG_IGN)

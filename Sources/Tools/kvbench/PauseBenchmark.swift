@@ -100,7 +100,10 @@ final class PauseBenchmark {
     body()
     while let due = state.nextDeadline, due <= ClusterTime(time) { apply([]) }
     print(
-      "\(name): longest \(longest / 1000) us (\(slowestStep)), entries \(entries), over 1 ms \(slowEntryCount)"
+      """
+      \(name): longest \(longest / 1000) us (\(slowestStep)), entries \(entries), over 1 ms \
+      \(slowEntryCount)
+      """
     )
   }
 
@@ -302,7 +305,10 @@ extension PauseBenchmark {
 
   private func report(_ name: String, _ result: (longest: UInt64, calls: Int, events: Int)) {
     print(
-      "\(name): longest \(result.longest / 1000) us (\(slowestStep)), calls \(result.calls), events \(result.events)"
+      """
+      \(name): longest \(result.longest / 1000) us (\(slowestStep)), calls \(result.calls), events \
+      \(result.events)
+      """
     )
   }
 
@@ -367,13 +373,17 @@ extension PauseBenchmark {
       for event in output.events { table.didSend(event.bytes.count, on: event.connection) }
     }
     report("notify \(count) watches of a 1 MiB value (first 300 calls)", largeValueResult)
+    measureWatchCleanup(&table, &output)
+  }
+
+  private func measureWatchCleanup(_ table: inout WatchTable, _ output: inout WatchOutput) {
     let closeStopwatch = Stopwatch()
     table.cancelAll(of: 0)
     print("close a connection with \(count / 2) watches: \(closeStopwatch.nanoseconds / 1000) us")
     var drainingTable = WatchTable(state: state)
     swap(&drainingTable, &table)
     var calls = 0
-    longest = 0
+    var longest: UInt64 = 0
     while drainingTable.count > count / 2 {
       output.removeAll()
       let stopwatch = Stopwatch()

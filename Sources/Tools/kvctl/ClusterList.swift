@@ -117,7 +117,10 @@ struct ClusterList {
       throw UsageError("cannot save the cluster list: set HOME or ROOST_HOME")
     }
     let lines = items.map { item in
-      "\(item.isCurrent ? "*" : " ") \(item.name) \(item.endpoints.joined(separator: ","))\(Self.tlsFields(for: item.tls))\n"
+      """
+      \(item.isCurrent ? "*" : " ") \(item.name) \(item.endpoints.joined(separator: ","))\
+      \(Self.tlsFields(for: item.tls))\n
+      """
     }
     do throws(SystemError) {
       try WholeFile.makeDirectory(directory)

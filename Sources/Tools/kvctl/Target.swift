@@ -16,7 +16,7 @@ struct Target {
     Option(
       "timeout",
       .time,
-      help: "How long to retry. By default, an unreachable cluster fails immediately"
+      help: "How long to retry (default: fail immediately if the cluster is unreachable)"
     ),
   ]
 

@@ -30,7 +30,10 @@ enum QuorumRecoveryCommand {
     }
     let oldFilesPath = try recovery.perform(as: cluster)
     printMessage(
-      "Member \(recovery.finding.member) now forms cluster \(hex(cluster)). Old files: \(oldFilesPath)"
+      """
+      Member \(recovery.finding.member) now forms cluster \(hex(cluster)). Old files: \
+      \(oldFilesPath)
+      """
     )
     printNextSteps(path, cluster)
     return 0

@@ -179,7 +179,10 @@ enum TraceFormatter {
       "vote request, last \(describe(request.last))\(request.isTransfer ? ", transfer" : "")"
     case .voteReply(let granted): "vote \(granted ? "granted" : "rejected")"
     case .append(let request):
-      "append [\(describe(request.entries))] after \(describe(request.previous)), commit \(request.commit)"
+      """
+      append [\(describe(request.entries))] after \(describe(request.previous)), commit \
+      \(request.commit)
+      """
     case .heartbeat(let heartbeat):
       "heartbeat, commit \(heartbeat.commit), round \(relativeRound(heartbeat.round))"
     case .accepted(let ack):

@@ -46,7 +46,9 @@ package struct SimulationPlan: Sendable {
   package var memory = MemoryLimits()
   /// The leadership priority of each node.
   package var priorities: [UInt8] = []
-  /// The number of nodes that bootstrap the cluster, which the others join later.
+  /// The number of nodes that bootstrap the cluster.
+  ///
+  /// The remaining nodes join later.
   package var bootstrapMemberCount = 3
   package var clients: [ClientPlan] = []
   package var httpClients: [HTTPClientPlan] = []

@@ -81,7 +81,7 @@ package struct SimulationRecipe: Equatable, Sendable {
     }
     plan.duration = min(endTime ?? plan.duration, plan.duration)
     plan.faults.removeAll { $0.time > plan.duration }
-    if let clientCount { plan.keepClients(clientCount) }
+    if let clientCount { plan.limitClients(to: clientCount) }
     for group in omittedSettings { plan.omit(group) }
     plan.bug = bug.flatMap { InjectedBug($0) }
     return plan
@@ -92,7 +92,7 @@ package struct SimulationRecipe: Equatable, Sendable {
 }
 
 extension SimulationPlan {
-  fileprivate mutating func keepClients(_ count: Int) {
+  fileprivate mutating func limitClients(to count: Int) {
     clients = Array(clients.prefix(max(1, count)))
     faults.removeAll { fault in
       if case .clientCrash(let client) = fault.action { client >= clients.count } else { false }

@@ -43,7 +43,7 @@ import Testing
     harness.deliverEvent(.lockResolved(SequenceNumber(2), granted), forSession: 8, on: link)
     #expect(harness.result(of: id) == nil, "events for other sessions must be ignored")
     harness.deliverEvent(.lockResolved(SequenceNumber(2), granted), forSession: 9, on: link)
-    #expect(harness.result(of: id) == .answered(granted.encoded()) && harness.machine.holds(41))
+    #expect(harness.result(of: id) == .replied(granted.encoded()) && harness.machine.holds(41))
   }
 
   // Invariants: F14.
@@ -57,7 +57,7 @@ import Testing
     let retry = try #require(try harness.takeFrames().first)
     #expect(retry.body == sent.body, "the retry must be identical to the original request")
     harness.deliverReply(id, .lock(.granted(token: 41)), on: newLink)
-    #expect(harness.result(of: id) == .answered(Reply.lock(.granted(token: 41)).encoded()))
+    #expect(harness.result(of: id) == .replied(Reply.lock(.granted(token: 41)).encoded()))
   }
 
   /// Regression test: the client reported a rejection, although the request was still queued and
@@ -75,7 +75,7 @@ import Testing
     harness.advanceTime(.milliseconds(50))
     #expect(try harness.takeFrames().contains { $0.kind == .request })
     harness.deliverReply(id, .lock(.granted(token: 41)), on: newLink)
-    #expect(harness.result(of: id) == .answered(Reply.lock(.granted(token: 41)).encoded()))
+    #expect(harness.result(of: id) == .replied(Reply.lock(.granted(token: 41)).encoded()))
   }
 
   @Test func reportsTimeoutWhenAcquireIsNoLongerQueued() throws {
@@ -86,7 +86,7 @@ import Testing
     let newLink = try harness.accept()
     harness.deliverReply(id, .failure(Failure(.alreadyAcknowledged)), on: newLink)
     let timeoutReply = Reply.failure(Failure(.lockTimedOut)).encoded()
-    #expect(harness.result(of: id) == .answered(timeoutReply))
+    #expect(harness.result(of: id) == .replied(timeoutReply))
   }
 
   // Invariants: F17.

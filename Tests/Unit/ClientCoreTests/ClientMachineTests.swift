@@ -134,7 +134,7 @@ struct ClientMachineHarness {
     let retries = try harness.takeFrames()
     #expect(retries.first?.body == sent.first?.body)
     harness.deliverReply(id, Self.writeReply, on: secondLink)
-    #expect(harness.result(of: id) == .answered(Self.writeReply.encoded()))
+    #expect(harness.result(of: id) == .replied(Self.writeReply.encoded()))
     #expect(harness.effects.results.count == 1)
   }
 
@@ -159,7 +159,7 @@ struct ClientMachineHarness {
     #expect(try harness.takeFrames().last?.body == Self.encodeBoundedRead(9, query))
     let reply = Reply.boundedRead(age: 5, .value(revision: Revision(12), nil))
     harness.deliverReply(read, reply, on: secondLink)
-    #expect(harness.result(of: read) == .answered(reply.encoded()))
+    #expect(harness.result(of: read) == .replied(reply.encoded()))
     let recent = harness.call(.recent(query, age: 77))
     #expect(try harness.takeFrames().last?.body == Self.encodeBoundedRead(12, query, age: 77))
     // If every replica is too stale, the call fails before its deadline.
@@ -202,7 +202,7 @@ struct ClientMachineHarness {
     harness.advanceTime(.milliseconds(50))
     #expect(try harness.takeFrames().contains { $0.kind == .request })
     harness.deliverReply(id, Self.writeReply, on: secondLink)
-    #expect(harness.result(of: id) == .answered(Self.writeReply.encoded()))
+    #expect(harness.result(of: id) == .replied(Self.writeReply.encoded()))
   }
 
   @Test func retriesAfterLeadershipLoss() throws {

@@ -154,7 +154,7 @@ import Testing
     let retries = try Self.sequenceNumbers(in: harness.takeFrames())
     #expect(retries.count == 1 && retries.first?.number == 2 && retries.first?.first == 2)
     harness.deliverReply(id, Self.writeReply, on: link)
-    #expect(harness.result(of: id) == .answered(Self.writeReply.encoded()))
+    #expect(harness.result(of: id) == .replied(Self.writeReply.encoded()))
   }
 
   @Test func propagatesSessionOpenFailureToCaller() throws {
@@ -164,7 +164,7 @@ import Testing
     let openRequest = try #require(try harness.takeFrames().first)
     let rejection = Reply.failure(Failure(.tooManySessions, detail: 100_000))
     harness.deliverReply(CallID(openRequest.correlation), rejection, on: link)
-    #expect(harness.result(of: id) == .answered(rejection.encoded()))
+    #expect(harness.result(of: id) == .replied(rejection.encoded()))
     #expect(try harness.takeFrames().isEmpty)
   }
 

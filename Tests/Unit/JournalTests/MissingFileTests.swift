@@ -61,7 +61,7 @@ import Testing
   }
 
   @Test(arguments: Fault.allCases, [1, 3])
-  func recoversLogWhenFileReturns(fault: Fault, restartCount: Int) throws {
+  func recoversLogWhenMissingFileIsRestored(fault: Fault, restartCount: Int) throws {
     for _ in 0..<2 {
       try toggle(fault)
       for _ in 0..<restartCount {
@@ -85,7 +85,7 @@ import Testing
   }
 
   @Test(arguments: Fault.allCases)
-  func survivesPowerLossWhileRevokingCut(fault: Fault) throws {
+  func survivesPowerLossWhileUndoingTruncation(fault: Fault) throws {
     try toggle(fault)
     try restartAndVote()
     try toggle(fault)
@@ -132,7 +132,7 @@ import Testing
     #expect(harness.recovered.lastPositionBeforeCorruption == nil)
   }
 
-  @Test func keepsEntriesFromNewLeaderWhenFileReturns() throws {
+  @Test func keepsNewLeaderEntriesWhenMissingSegmentIsRestored() throws {
     try toggle(.missingSegment)
     try restartAndVote()
     let last = try #require(harness.recovered.entries.last).index.rawValue

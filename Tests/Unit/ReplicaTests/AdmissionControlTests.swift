@@ -15,7 +15,7 @@ import Testing
     #expect(admission.rejection == .shuttingDown)
   }
 
-  @Test mutating func timesFullQuorumFromFirstReport() {
+  @Test mutating func measuresQuorumDiskFullDurationFromFirstReport() {
     let changes = [0, 500].map { admission.updateQuorum(isFull: true, now: .ms($0)) }
     #expect(changes == [true, false])
     #expect(admission.hasQuorumBeenFull(for: .seconds(1), now: .ms(1000)))

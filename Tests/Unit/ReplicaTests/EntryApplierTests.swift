@@ -24,14 +24,14 @@ import Testing
     #expect(!applier.canApply && state.appliedIndex == entry.index)
   }
 
-  @Test mutating func publishesLongEntryOnlyWhenComplete() {
+  @Test mutating func advancesAppliedIndexOnlyAfterLongEntryCompletes() {
     applier.beginLongEntry(entry, on: state)
     #expect(applier.applied == .zero)
     #expect(applier.resumeLongEntry(on: &state)?.index == entry.index)
     #expect(applier.applied == entry.index && state.appliedIndex == entry.index)
   }
 
-  @Test mutating func latestSnapshotSupersedesEarlierWork() {
+  @Test mutating func latestSnapshotSupersedesPendingSnapshotAndEntry() {
     applier.commit(through: LogIndex(9))
     applier.beginLongEntry(entry, on: state)
     applier.awaitSnapshot(.fixture(at: 3))

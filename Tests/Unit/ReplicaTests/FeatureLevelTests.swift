@@ -105,14 +105,14 @@ import Testing
     cluster.setFeatures(3, to: Self.oldRelease)
     let leader = try cluster.elect()
     cluster.run(for: .milliseconds(500))
-    for goal in [MemberTargetRole.voter, .learner] {
+    for role in [MemberTargetRole.voter, .learner] {
       let update = MemberUpdate(
         NodeID(4),
-        goal,
+        role,
         incarnation: ReplicaCluster.joinerIncarnation.rawValue,
         address: Array("here".utf8)
       )
-      let ticket = ClientTicket(connection: 1, correlationID: UInt64(goal.rawValue))
+      let ticket = ClientTicket(connection: 1, correlationID: UInt64(role.rawValue))
       cluster.replicas[leader].handleAdminRequest(
         AdminRequest.change(MembershipChange([update])).encoded().span,
         from: ticket,
@@ -123,7 +123,7 @@ import Testing
       let message = Array("the member supports feature levels up to 1, but the log is at 2".utf8)
       // A learner is added immediately, so the request completes before the learner reports its
       // feature level.
-      if goal == .voter {
+      if role == .voter {
         #expect(
           cluster.replies[ticket]
             == .failure(Failure(.memberUpgradeRequired, detail: 4, bytes: message))

@@ -4,7 +4,7 @@ import RoostStore
 import RoostWire
 import Testing
 
-/// Application commands in a cluster whose members run different decoders.
+/// Tests application commands in a cluster whose members run different decoders.
 @Suite struct MachineCommandTests {
   private struct Recorder: ReplicatedMachine {
     let validCommands: Set<[UInt8]>

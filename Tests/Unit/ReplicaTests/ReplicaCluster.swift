@@ -24,7 +24,7 @@ struct ReplicaCluster {
   /// Members that reject the leader's snapshots with a disk-full error.
   var membersRejectingSnapshots: Set<Int> = []
   private var savedStates: [SnapshotDescriptor: ReplicatedState] = [:]
-  /// The exit message of each member that stopped because its binary is too old.
+  /// The exit message of each member that stopped because it can't apply a log entry.
   var exitReasons: [Int: String] = [:]
   /// The warnings logged by each member.
   var warnings: [[String]]
@@ -255,7 +255,9 @@ struct SlowDisk {
   var members: [Int]
   /// The duration of each write, or `nil` if writes never complete.
   var latency: Duration?
-  /// The latest pending write of each replica, which also covers its earlier writes.
+  /// The latest pending write of each replica.
+  ///
+  /// Completing a write also completes that replica's earlier writes.
   var pendingWrites: [Int: WriteTicket] = [:]
   private var current: (member: Int, ticket: WriteTicket, startedAt: Instant)?
 

@@ -28,12 +28,12 @@ import Testing
     #expect(writers == [2, 2, 3, 0, 1])
   }
 
-  @Test mutating func rotatesWhenFollowerDoesNotStart() {
+  @Test mutating func picksNextFollowerWhenSnapshotDoesNotStart() {
     let writers = [0, 9, 10, 20].map { choose(waiting: [2, 3], at: $0) }
     #expect(writers == [2, 2, 3, 2])
   }
 
-  @Test mutating func revokesPermissionWhenAnotherMemberStarts() {
+  @Test mutating func revokesPermissionWhenAnotherMemberStartsSnapshot() {
     let writers = [choose(waiting: [2, 3], at: 0), choose(saving: [3], waiting: [2], at: 1)]
     #expect(writers == [2, 0])
   }

@@ -5,7 +5,7 @@ import Testing
 @testable import RoostReplica
 
 @Suite struct StorageRequestTests {
-  @Test func startsWritesFirstAndKeepsOrderWithinKind() {
+  @Test func queuesWritesFirstAndPreservesScanOrder() {
     let scans = [2, 1].map { ValueScanRequest(snapshot: LogIndex($0), isReload: false) }
     var effects = ReplicaEffects()
     for scan in scans { effects.enqueue(.findValues(scan)) }

@@ -131,16 +131,16 @@ import Testing
     let checker = Self.log().checker
     let kind = CallKind.command(.operation(Self.put("a", 2)))
     let reply = try #require(checker.execution(of: Self.oneShotIdentity(2))).reply
-    #expect(checker.check(Self.call(kind, .answered(reply), as: Self.oneShotIdentity(2))) == nil)
+    #expect(checker.check(Self.call(kind, .replied(reply), as: Self.oneShotIdentity(2))) == nil)
     let wrongReply = try #require(checker.execution(of: Self.oneShotIdentity(3))).reply
     #expect(
-      checker.check(Self.call(kind, .answered(wrongReply), as: Self.oneShotIdentity(2)))?.kind
+      checker.check(Self.call(kind, .replied(wrongReply), as: Self.oneShotIdentity(2)))?.kind
         == "reply mismatch"
     )
-    let lost = checker.check(Self.call(kind, .answered(reply), as: Self.oneShotIdentity(9)))
+    let lost = checker.check(Self.call(kind, .replied(reply), as: Self.oneShotIdentity(9)))
     #expect(lost?.kind == "acknowledged write lost")
     let rejection = Reply.failure(Failure(.busy)).encoded()
-    let mismatch = checker.check(Self.call(kind, .answered(rejection), as: Self.oneShotIdentity(2)))
+    let mismatch = checker.check(Self.call(kind, .replied(rejection), as: Self.oneShotIdentity(2)))
     #expect(mismatch?.kind == "reply mismatch", "an executed request was reported as rejected")
   }
 
@@ -148,7 +148,7 @@ import Testing
     let stale = Reply.failure(Failure(.alreadyAcknowledged)).encoded()
     let call = Self.call(
       .command(.operation(Self.put("a", 2))),
-      .answered(stale),
+      .replied(stale),
       as: Self.oneShotIdentity(2)
     )
     #expect(Self.log().checker.check(call)?.kind == "reply discarded")
@@ -228,7 +228,7 @@ import Testing
     let get = CallKind.query(.serializable, .get(Get(key: Array("a".utf8))))
     func checkRead(_ entry: KeyValue?, at revision: UInt64) -> String? {
       let reply = Reply.value(revision: Revision(revision), entry).encoded()
-      return record.check(Self.call(get, .answered(reply)))
+      return record.check(Self.call(get, .replied(reply)))
     }
     let (first, second) = (record.changes[0].entry, record.changes[1].entry)
     #expect(checkRead(first, at: 1) == nil, "a stale but consistent read is valid")
@@ -243,7 +243,7 @@ import Testing
     func checkRead(_ entries: [KeyValue], _ count: UInt64, at revision: UInt64) -> String? {
       let page = Page(revision: Revision(revision), count: count, next: nil, entries: entries)
       let kind = CallKind.query(.serializable, .range(query))
-      return record.check(Self.call(kind, .answered(Reply.page(page).encoded())))
+      return record.check(Self.call(kind, .replied(Reply.page(page).encoded())))
     }
     let (a, b) = (record.changes[2].entry, record.changes[3].entry)
     #expect(checkRead([a, b], 2, at: 4) == nil)

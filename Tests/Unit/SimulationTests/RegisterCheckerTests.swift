@@ -42,7 +42,7 @@ import Testing
     _ delta: Int64,
     _ times: ClosedRange<UInt64>,
     version: UInt64,
-    is result: Int64
+    result: Int64
   ) -> RegisterCall {
     RegisterCall(.add(delta), .written(version: version, number: result), during: times)
   }
@@ -123,7 +123,7 @@ import Testing
     )
     #expect(
       Self.isRejected(
-        Self.add(5, 1...2, version: 1, is: 5),
+        Self.add(5, 1...2, version: 1, result: 5),
         Self.read(10, version: 2, 3...4),
         at: 1
       )
@@ -213,7 +213,7 @@ import Testing
     #expect(RegisterChecker.check(calls) == .linearizable)
   }
 
-  /// At full size, this history matches the longest that a simulation produces, with four
+  /// In a full test run, this history is as long as the longest simulated history and has four
   /// concurrent calls.
   @Test func detectsStaleReadAtEndOfLongHistory() {
     var calls: [RegisterCall] = []

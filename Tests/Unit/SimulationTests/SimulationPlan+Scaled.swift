@@ -4,7 +4,7 @@ import TestSupport
 extension SimulationPlan {
   /// Returns the plan with a shorter recovery phase, or unchanged in a full test run.
   ///
-  /// The faults are the same, and the cluster has less time to recover from them.
+  /// The faults are the same, but the cluster has less time to recover from them.
   func shortened(settlingSeconds: UInt64 = 1) -> SimulationPlan {
     var plan = self
     plan.settlingTime = scaled(settlingSeconds * 1_000_000_000, full: settlingTime)

@@ -44,9 +44,9 @@ import Testing
     #expect(report.marks[CoverageMark.guestServed.rawValue, default: 0] > 0)
   }
 
-  /// A missing segment rewound the group numbers, and the next start replayed a stale group from a
-  /// recycled segment.
-  @Test func recycledSegmentIsNotReusedAfterCorruption() {
+  /// A missing segment caused write group numbers to be reused, so the next restart replayed a
+  /// stale group from a recycled segment.
+  @Test func doesNotReplayStaleWritesFromRecycledSegment() {
     Self.expectNoViolations(19_617_700_014, seconds: 60)
   }
 
@@ -165,8 +165,8 @@ import Testing
     Self.expectNoViolations(1_500_005_304)
   }
 
-  /// An outcome query aborted a request before it arrived, but the checker expected a permission
-  /// error.
+  /// The checker expected a permission error for a request that an outcome query had already
+  /// aborted.
   @Test func abortedRequestSkipsPermissionCheck() {
     Self.expectNoViolations(1_500_004_325)
   }
@@ -188,7 +188,7 @@ import Testing
     Self.expectNoViolations(990_001_911, seconds: 20)
   }
 
-  /// Covers an initial member that loses its disk before bootstrap, or restarts during it.
+  /// Tests an initial member that loses its disk before bootstrap or restarts during bootstrap.
   ///
   /// A peer that had seen only the member's old incarnation never accepted the new one. The first
   /// attempt at a fix allowed the restarted node to bootstrap a second cluster.
@@ -215,8 +215,10 @@ import Testing
     Self.expectNoViolations(1_700_000_538)
   }
 
-  /// The latest snapshot was corrupt and the log started after the previous one, so the next
-  /// segment wrongly appeared to contain a write group.
+  /// Recovery mishandled a fallback from a corrupt snapshot to an older one.
+  ///
+  /// The log started after the older snapshot, so the next segment wrongly appeared to contain a
+  /// write group.
   // Invariants: D2.
   @Test func restartsAfterFallbackToOlderSnapshot() {
     Self.expectNoViolations(2_600_015_788)

@@ -88,7 +88,7 @@ enum CommandExamples {
       .user(.addToken(user: bytes("billing"), label: bytes("prod"), ttl: 86_400_000, token))
     ),
     ("remove token", .user(.removeToken(user: bytes("billing"), label: bytes("prod")))),
-    ("check rights", .user(.setAuthEnabled(true, first: token))),
+    ("enable auth", .user(.setAuthEnabled(true, first: token))),
   ]
 
   static let queries: [(name: String, query: Query)] = [
@@ -116,9 +116,9 @@ enum CommandExamples {
     ("locks", .locks(from: bytes("d"), limit: 100)),
     ("lock", .lock(bytes("deploy"), limit: 10)),
     ("machine query", .machine(bytes("balance"))),
-    ("me", .currentUser),
+    ("current user", .currentUser),
     ("users", .users(after: [], limit: 100)),
-    ("right", .permission(bytes("billing"), .write(bytes("orders/17")))),
+    ("permission", .permission(bytes("billing"), .write(bytes("orders/17")))),
   ]
 
   static let replies: [(name: String, reply: Reply)] = [
@@ -165,7 +165,7 @@ enum CommandExamples {
     ("outcome executed", .outcome(.executed(.done))),
     ("outcome aborted", .outcome(.aborted)),
     ("watching", .watching(from: Revision(8))),
-    ("observed", .boundedRead(age: 40_000_000, .value(revision: Revision(9), nil))),
+    ("bounded read", .boundedRead(age: 40_000_000, .value(revision: Revision(9), nil))),
     ("machine reply", .machine(.response(bytes("5")))),
     ("status", .inspection(.status(StateStatus()))),
     (

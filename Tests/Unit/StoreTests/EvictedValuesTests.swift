@@ -5,8 +5,7 @@ import Synchronization
 import TestSupport
 import Testing
 
-/// Tests that a state that evicts values to snapshot files behaves like one that keeps them in
-/// memory.
+/// Tests that evicting values to snapshot files doesn't change the store's behavior.
 @Suite struct EvictedValuesTests {
   /// An in-memory stand-in for a node's snapshot files.
   private struct FakeSnapshotFiles {

@@ -6,8 +6,9 @@ import Testing
 
 /// Compares all observable behavior of the state machine with the reference model.
 @Suite struct ModelTests {
-  /// Limits that are small enough for the workload to reach, except for step limits that the model
-  /// doesn't track.
+  /// Limits that are small enough for the workload to reach.
+  ///
+  /// The cleanup step limit is high because the model doesn't implement incremental cleanup.
   static var limits: StateLimits {
     var limits = StateLimits.tiny
     limits.cleanupSteps = 10_000
@@ -16,7 +17,9 @@ import Testing
     return limits
   }
 
-  /// The number of entries per seed, which `ROOST_STEPS=100000` overrides for longer runs.
+  /// The number of entries per seed.
+  ///
+  /// Set `ROOST_STEPS` for a longer run.
   static let steps = Environment.integer("ROOST_STEPS") ?? 250
   static let seeds = UInt64(1)...UInt64(Environment.integer("ROOST_SEEDS") ?? scaled(3, full: 10))
 
@@ -51,7 +54,7 @@ import Testing
   }
 
   #if INJECTED_BUGS
-  /// Validates the comparison itself, which must detect each injected bug within 20 seeds.
+  /// The model comparison must detect each injected bug within 20 seeds.
   // Invariants: S1.
   @Test(arguments: StateBug.allCases)
   func detectsInjectedBug(bug: StateBug) throws {

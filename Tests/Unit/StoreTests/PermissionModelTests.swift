@@ -173,8 +173,7 @@ private struct PermissionModel {
     for name in Self.names.reversed() { permissions.users[name] = [] }
     for name in Self.names { _ = try driver.setUser(String(decoding: name, as: UTF8.self), []) }
     for _ in Self.names { _ = model.apply([], time: driver.time) }
-    var sequences: [SessionID: UInt64] = [:]
-    var denialCount = 0
+    var (sequences, denialCount) = ([SessionID: UInt64](), 0)
     for step in UInt64(0)..<600 {
       if workload.random.chance(1, in: 4) { driver.time += workload.random.below(300_000_000) }
       let name = Self.names[Int(workload.random.below(4))]
@@ -207,9 +206,7 @@ private struct PermissionModel {
       let expected = model.apply([request], time: driver.time, hints: [reply])
       try #require([reply] == expected, "seed \(seed), step \(step): \(request) by \(name)")
       workload.observe(reply)
-      if case .sessionOpened(let opened) = reply {
-        permissions.owners[opened.session.rawValue] = name
-      }
+      if case .sessionOpened(let new) = reply { permissions.owners[new.session.rawValue] = name }
       if case .leaseGranted(let id, _) = reply { permissions.owners[id] = name }
       permissions.liveIDs = Set(model.leases.map(\.id) + model.sessions.map(\.id))
       let query = workload.query()
@@ -222,9 +219,6 @@ private struct PermissionModel {
         #expect(response.code == .permissionDenied, "seed \(seed), step \(step): \(query)")
       }
     }
-    #expect(
-      (50...450).contains(denialCount),
-      "expected a mix of outcomes, got \(denialCount) denials"
-    )
+    #expect((50...450).contains(denialCount), "expected a mix of allowed and denied requests")
   }
 }

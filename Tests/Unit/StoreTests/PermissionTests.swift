@@ -93,7 +93,7 @@ extension Reply {
     "remove user": ["admin"],
     "add token": ["admin"],
     "remove token": ["admin"],
-    "check rights": ["admin"],
+    "enable auth": ["admin"],
   ]
 
   static let queries: [String: [String]] = [
@@ -108,9 +108,9 @@ extension Reply {
     // Permission to acquire the lock also allows inspecting it.
     "lock": ["look"],
     "machine query": ["write"],
-    "me": [],
+    "current user": [],
     "users": ["admin"],
-    "right": ["admin"],
+    "permission": ["admin"],
   ]
 
   /// One rule of each kind, none of which can substitute for a missing rule.

@@ -82,7 +82,7 @@ import Testing
     #expect(try ReplicatedState(chunks: state.snapshotChunks()).stateHash == state.stateHash)
   }
 
-  @Test func deletionIsNotLongRunningWhenSmallOrUsingOptions() throws {
+  @Test func deletionIsNotLongRunningWithSmallRangeOrOptions() throws {
     let (driver, session, sequence) = try Self.makeStore(keyCount: 600)
     let deletions = [
       DeleteRange(KeyRange(from: [], to: Self.key(512))), DeleteRange(.all, limit: 5),

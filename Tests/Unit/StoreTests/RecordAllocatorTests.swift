@@ -37,27 +37,27 @@ import Testing
   @Test(arguments: UInt64(0)...scaled(0, full: 7))
   func copiesHaveValueSemantics(seed: UInt64) {
     var random = SplitMix64(seed: seed)
-    var trees: [(map: RecordTree, contents: Contents)] = [(RecordTree(), [:])]
+    var trees: [(tree: RecordTree, contents: Contents)] = [(RecordTree(), [:])]
     for step in 0..<6000 {
       let index = Int(random.below(UInt64(trees.count)))
       let key = random.below(300).bigEndianBytes
       switch random.below(100) {
       case 0 where trees.count < 6: trees.append(trees[index])
       case 1 where trees.count > 1: trees.remove(at: index)
-      case 2: trees[index].map.trimMemory()
+      case 2: trees[index].tree.trimMemory()
       case 3...30:
         // Return the slot to a free list, as history compaction does.
-        let record = trees[index].map.take(key.span)
+        let record = trees[index].tree.take(key.span)
         #expect(record?.value == trees[index].contents.removeValue(forKey: key))
         guard let record else { break }
-        trees[index].map.uniqueAllocator().deallocate(record, byteCount: record.byteCount)
+        trees[index].tree.uniqueAllocator().deallocate(record, byteCount: record.byteCount)
       case 31...50:
-        let byteCount = trees[index].map.remove(key.span)
+        let byteCount = trees[index].tree.remove(key.span)
         let removed = trees[index].contents.removeValue(forKey: key)
         #expect(byteCount == removed.map { $0.count + key.count })
       default:
         let value = Self.value(&random)
-        trees[index].map.set(key.span, value.span, Self.metadata)
+        trees[index].tree.set(key.span, value.span, Self.metadata)
         trees[index].contents[key] = value
       }
       guard step % 500 == 0 else { continue }
@@ -98,8 +98,9 @@ import Testing
     #expect(try #require(tree.allocator).byteCount <= 1 << 16, "expected at most one segment")
   }
 
-  /// Repeated copies, such as snapshots, only need extra memory for the writes made while a copy
-  /// exists, and that overhead doesn't accumulate.
+  /// Taking repeated copies, as snapshots do, must not increase memory usage over time.
+  ///
+  /// Only the writes made while a copy exists need extra memory.
   @Test func reusesMemoryAfterCopyIsReleased() throws {
     var random = SplitMix64(seed: 1)
     var tree = RecordTree()

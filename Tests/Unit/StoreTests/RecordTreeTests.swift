@@ -231,7 +231,7 @@ import Testing
     #expect(tree.liveCount == 10_000)
   }
 
-  /// Streaming a copy frees the nodes that it no longer shares with the original as it goes.
+  /// Streaming a copy frees each visited node unless the original tree still shares it.
   // Invariants: D25.
   @Test func streamReleasesVisitedNodes() {
     var tree = RecordTree()

@@ -17,7 +17,9 @@ import Testing
     bert = try driver.setUser("bert", ["write"])
   }
 
-  /// Sends one attempt; standalone IDs get a later expiry each time, as they do over HTTP.
+  /// Sends one attempt of a one-shot request.
+  ///
+  /// Standalone IDs get a later expiry on each attempt, as they do over HTTP.
   private mutating func send(
     _ id: OneShotID,
     _ command: Command = increment,
@@ -39,7 +41,7 @@ import Testing
       .operation(.deleteRange(DeleteRange(.all))),
     ]
   )
-  mutating func usersGetOwnRepliesAcrossSnapshot(id: OneShotID, command: Command) throws {
+  mutating func cachedRepliesStayPerUserAfterSnapshot(id: OneShotID, command: Command) throws {
     _ = try driver.applyOneShot(Self.increment, as: anna)
     let first = try send(id, command, as: anna)
     let second = try send(id, command, as: bert)

@@ -32,7 +32,7 @@ final class ScenarioInterpreter {
       case "restore":
         driver.state = try ReplicatedState(chunks: driver.state.snapshotChunks())
         return ["restored from snapshot"]
-      case "anew":
+      case "new-epoch":
         driver.state = driver.state.restoredInNewEpoch()
         driver.time = driver.state.time.rawValue
         return ["revision \(driver.state.revision), readable from \(driver.state.oldestRevision)"]

@@ -47,7 +47,7 @@ extension StateLimits {
 }
 
 @Suite struct SnapshotTests {
-  /// Both states must produce identical replies, events, and snapshots for all later entries.
+  /// The original and restored states must produce identical replies, events, and snapshots.
   // Invariants: E4, A13, D11.
   @Test(arguments: UInt64(1)...scaled(2, full: 12))
   func restoredStateBehavesLikeOriginal(seed: UInt64) throws {

@@ -156,7 +156,7 @@ import Testing
   }
 
   // Invariants: G10.
-  @Test func watchCancelledMidRoundReceivesNoEvents() throws {
+  @Test func watchCancelledDuringDeliveryReceivesNoEvents() throws {
     var fixture = try Fixture()
     for watchID in UInt64(0)..<40 { try fixture.watch(watchID, on: watchID / 4) }
     try fixture.run(put(1, [1]))
@@ -168,7 +168,7 @@ import Testing
     for watchID in cancelled {
       fixture.table.cancel(WatcherID(connection: watchID / 4, watch: watchID))
     }
-    // A new watch reuses the slot of one whose group was removed.
+    // The new watch reuses a slot that was freed when a group was removed.
     try fixture.watch(77, start: 2, on: unnotified[0] / 4)
     repeat { notifiedCount += try fixture.advance(steps: 3) } while fixture.table.hasWork
     #expect(notifiedCount == 40 - cancelled.count)
@@ -193,7 +193,7 @@ import Testing
   }
 
   // Invariants: G4.
-  @Test func compactionMidRoundCancelsWatchesWithOldestRevision() throws {
+  @Test func compactionDuringDeliveryCancelsWatchesAndReportsOldestRevision() throws {
     var fixture = try Fixture()
     for watchID in UInt64(0)..<100 { try fixture.watch(watchID) }
     try fixture.run(put(1, [1]))

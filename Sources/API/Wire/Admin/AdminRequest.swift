@@ -130,7 +130,7 @@ extension MemberUpdate: WireCodable {
     id = try NodeID(decoding: &input)
     guard id > .zero else { throw .invalid("member id") }
     guard let targetRole = MemberTargetRole(rawValue: try input.read()) else {
-      throw .invalid("member goal")
+      throw .invalid("member target role")
     }
     self.targetRole = targetRole
     priority = try input.read()

@@ -17,7 +17,9 @@ package struct Features: Hashable, Sendable {
 
   /// The highest feature level that the binary supports.
   package var level: FeatureLevel
-  /// The kinds added after the first level, none of which may exceed `level` in a real release.
+  /// The command and operation kinds added after the first feature level.
+  ///
+  /// In a real release, none of them requires a level higher than `level`.
   package var additions: [Addition]
 
   package init(level: FeatureLevel = .first, additions: [Addition] = []) {

@@ -157,7 +157,7 @@ extension HelloReply: WireCodable {
     guard try input.read(UInt64.self) == Hello.magic else { throw .invalid("magic") }
     version = try input.read()
     guard let result = HandshakeResult(rawValue: try input.read()) else {
-      throw .invalid("verdict")
+      throw .invalid("handshake result")
     }
     self.result = result
     guard try input.readBytes(5) == [0, 0, 0, 0, 0] else { throw .invalid("reserved bytes") }

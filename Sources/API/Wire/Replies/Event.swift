@@ -50,7 +50,7 @@ package struct WatchEvent: Hashable, Sendable {
     }
   }
 
-  /// The IDs of the watches that receive this event, which must not be empty.
+  /// The IDs of one or more watches that receive this event.
   package let watches: [UInt64]
   package let revision: Revision
   package let hasMore: Bool
@@ -114,7 +114,7 @@ extension WatchEvent: WireCodable {
     guard flags < 4 else { throw .invalid("watch flags") }
     hasMore = flags & 1 != 0
     let oldest = try Revision(decoding: &input)
-    guard flags & 2 != 0 || oldest == .zero else { throw .invalid("watch end") }
+    guard flags & 2 != 0 || oldest == .zero else { throw .invalid("oldest revision") }
     compactedBelow = flags & 2 == 0 ? nil : oldest
     changes = try input.readList()
   }

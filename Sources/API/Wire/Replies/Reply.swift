@@ -213,7 +213,7 @@ package enum OutcomeReply: Hashable, Sendable {
   indirect case executed(Reply)
   /// The request wasn't executed and never will be.
   case aborted
-  /// The outcome is no longer stored, because the session ended or acknowledged the reply.
+  /// The outcome is no longer stored: the session ended, or the client acknowledged the reply.
   case discarded
   /// The request was executed and is waiting for a lock.
   case waiting

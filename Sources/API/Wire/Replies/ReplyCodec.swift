@@ -111,7 +111,9 @@ extension Reply {
   private static let boundedReadKind: UInt8 = 13
   private static let boundedReadHeaderSize = 11
 
-  /// Appends the header of a bounded read reply, which the caller follows with the query's reply.
+  /// Appends the header of a bounded read reply.
+  ///
+  /// The caller must then append the query's reply and call ``endBoundedRead(at:in:)``.
   package static func beginBoundedRead(age: UInt64, in output: inout [UInt8]) {
     output.append(littleEndian: UInt16(0))
     output.append(boundedReadKind)
@@ -126,7 +128,9 @@ extension Reply {
     output.removeSubrange(start..<replyOffset)
   }
 
-  /// Returns the store revision in an encoded reply, if any, without decoding the entire reply.
+  /// Returns the store revision in an encoded reply, or `nil` if the reply doesn't contain one.
+  ///
+  /// This avoids decoding the entire reply.
   package static func revision(in bytes: [UInt8]) -> Revision? {
     var input = bytes.span
     return try? revision(in: &input)
@@ -170,7 +174,7 @@ extension KeyValue: WireCodable {
 extension WriteReply: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     let flags = try input.read(UInt8.self)
-    guard flags < 4 else { throw .invalid("written flags") }
+    guard flags < 4 else { throw .invalid("write reply flags") }
     revision = try Revision(decoding: &input)
     version = try input.read()
     number = flags & 2 == 0 ? nil : try input.read()

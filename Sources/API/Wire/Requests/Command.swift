@@ -58,7 +58,9 @@ package enum Command: Hashable, Sendable {
   case user(UserChange)
 }
 
-/// A command that opens a session, which expires unless the client renews it (kind 16).
+/// A command that opens a session (kind 16).
+///
+/// The session expires unless the client renews it within its TTL.
 ///
 ///     size  field
 ///     8     TTL     milliseconds

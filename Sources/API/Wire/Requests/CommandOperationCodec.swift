@@ -217,7 +217,7 @@ struct TransactionDecodingBudget {
   var depth = CommandLimits.nestingDepth
   private var remainingSteps = CommandLimits.maxStepsPerTransaction
 
-  /// Charges one comparison or operation to the budget, which all branches share.
+  /// Charges one comparison or operation to the budget shared by all branches.
   mutating func consumeStep() throws(WireError) {
     guard remainingSteps > 0 else {
       throw .tooLarge(

@@ -28,7 +28,9 @@ package struct SequenceWindow: Sendable {
   @inlinable
   package var hasCapacity: Bool { next - firstIncomplete < Self.size }
 
-  /// Allocates the next sequence number, which requires `hasCapacity` to be true.
+  /// Allocates the next sequence number.
+  ///
+  /// - Precondition: `hasCapacity` is `true`.
   package mutating func allocate() -> SequenceNumber {
     precondition(hasCapacity, "sequence window is full")
     let sequence = next

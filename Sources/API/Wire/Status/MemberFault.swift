@@ -2,13 +2,13 @@ package import RoostBase
 
 /// A reason why a member doesn't count toward the cluster's fault tolerance.
 package enum MemberFault: UInt8, CaseIterable, Sendable {
-  /// The member responds neither to the leader nor to status requests.
+  /// The member isn't responding to the leader or to status requests.
   case unreachable = 1
   /// The leader has had no valid Raft response from the member for an election timeout.
   case notReplicating = 2
-  /// The node runs on a different data directory than the one the membership names.
+  /// The node's incarnation doesn't match the one recorded in the membership.
   case lostData = 3
-  /// The member's log lacks entries that it once acknowledged.
+  /// The member's log is missing entries that it previously acknowledged.
   case incompleteLog = 4
   case diskFull = 5
   /// The member's state differs from the majority's, so it can't lead or serve clients.
@@ -16,7 +16,7 @@ package enum MemberFault: UInt8, CaseIterable, Sendable {
   /// The member needs a snapshot, or hasn't persisted an entry that is several seconds old.
   case lagging = 7
 
-  /// A description that follows "Node 3".
+  /// A phrase to append to a node's name, as in "Node 3 is unreachable".
   package var summary: String {
     switch self {
     case .unreachable: "is unreachable"
@@ -43,7 +43,9 @@ extension NodeStatus {
 }
 
 extension ClusterStatus {
-  /// The time that a new leader gets to learn its followers' progress, in nanoseconds.
+  /// The time after an election during which leader-reported faults are ignored, in nanoseconds.
+  ///
+  /// A new leader needs this time to learn its followers' progress.
   private static let newLeaderGracePeriod: UInt64 = 1_000_000_000
 
   /// The voters that can't currently vote and replicate.
@@ -51,7 +53,7 @@ extension ClusterStatus {
     members.filter(\.isVoter).compactMap { member in fault(of: member).map { (member.id, $0) } }
   }
 
-  /// Returns a member's fault according to its own status and the leader's, if any.
+  /// Returns the fault reported by the member or the leader, or `nil` if the member is healthy.
   package func fault(of member: MemberSummary) -> MemberFault? {
     let observed = leader?.members.first { $0.id == member.id }?.fault
     guard let node = self[member.id] else {

@@ -15,7 +15,7 @@ package import RoostBase
 ///     4     p99         99th percentile write latency in microseconds
 package struct NodeSample: Equatable, Sendable {
   package static let intervalNanoseconds: UInt64 = 250_000_000
-  /// The number of samples to retain, which covers one minute.
+  /// The number of samples in one minute of history.
   package static let maxCount = 240
 
   package var ageMilliseconds: UInt32 = 0

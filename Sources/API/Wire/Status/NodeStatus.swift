@@ -80,8 +80,9 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case failedBusy = 50
   case failedNoSpace = 51
 
-  /// The number of keys in the store, whose total size with values is `stateBytes`.
+  /// The number of keys in the store.
   case keys = 64
+  /// The total size of all keys and values.
   case stateBytes = 65
   case sessions = 66
   /// The number of locks currently held.
@@ -97,12 +98,11 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case diskFreeBytes = 80
   case logBytes = 81
   case snapshotFileBytes = 82
-  /// The time of the latest snapshot.
-  ///
-  /// This, `backupTime`, and `certificateExpiry` (the earliest among the certificates in use) are
-  /// in seconds since the Unix epoch.
+  /// The time of the latest snapshot, in seconds since the Unix epoch.
   case snapshotTime = 83
+  /// The time of the latest backup, in seconds since the Unix epoch.
   case backupTime = 84
+  /// The earliest expiry time of the certificates in use, in seconds since the Unix epoch.
   case certificateExpiry = 85
   /// 1 if reloading the certificates failed and the previous ones are still in use.
   case certificateFault = 86
@@ -335,7 +335,7 @@ extension NodeStatus: WireCodable {
   private mutating func decodeMemberDetails(_ input: inout Span<UInt8>) throws(WireError) {
     for index in members.indices {
       guard let targetRole = MemberTargetRole(rawValue: try input.read()) else {
-        throw .invalid("member goal")
+        throw .invalid("member target role")
       }
       members[index].targetRole = targetRole
       members[index].priority = try input.read()

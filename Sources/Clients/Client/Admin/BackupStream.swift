@@ -98,7 +98,7 @@ extension Cluster {
     let completion = await engine.call(.backup(endpoint: endpoint, request), within: timeout)
     switch completion.result {
     case .failed(let failure): throw ClientError.error(for: failure)
-    case .answered(let bytes):
+    case .replied(let bytes):
       guard let reply = try? BackupReply(decodingAll: bytes) else {
         throw ClientError.unexpectedReply
       }

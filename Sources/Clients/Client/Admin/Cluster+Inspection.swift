@@ -22,8 +22,8 @@ extension Cluster {
   }
 
   /// Applies a user change and returns the auth status or token report, if the reply has one.
-  package func change(_ users: UserChange) async throws -> Inspection? {
-    guard case .inspection(let inspection) = try await run(.user(users)) else { return nil }
+  package func applyUserChange(_ change: UserChange) async throws -> Inspection? {
+    guard case .inspection(let inspection) = try await run(.user(change)) else { return nil }
     return inspection
   }
 
@@ -55,14 +55,14 @@ extension Cluster {
         failures.append(.init(address: address, failure: reason ?? "timed out"))
         continue
       }
-      guard case .answered(let bytes) = nodeResult, let node = try? NodeStatus(decodingAll: bytes)
+      guard case .replied(let bytes) = nodeResult, let node = try? NodeStatus(decodingAll: bytes)
       else {
         failures.append(.init(address: address, failure: nodeResult.failureMessage))
         continue
       }
       nodes[node.node] = node
       firstResponder = firstResponder ?? node.node
-      guard case .answered(let bytes) = clusterResult,
+      guard case .replied(let bytes) = clusterResult,
         let cluster = try? ClusterStatus(decodingAll: bytes)
       else { continue }
       for peer in cluster.nodes where nodes[peer.node] == nil { nodes[peer.node] = peer }
@@ -131,7 +131,7 @@ extension Entry where Value == [UInt8] {
 extension CallResult {
   /// The error message for a response that couldn't be decoded as a node status.
   var failureMessage: String {
-    guard case .answered(let bytes) = self, let reply = try? Reply(decodingAll: bytes),
+    guard case .replied(let bytes) = self, let reply = try? Reply(decodingAll: bytes),
       case .failure(let failure) = reply
     else { return "invalid response; check that the client and server versions match" }
     return failure.code.message

@@ -14,7 +14,7 @@ public struct MemberReport: Sendable, Equatable {
   init(address: String, _ result: CallResult) {
     self.address = address
     switch result {
-    case .answered(let bytes):
+    case .replied(let bytes):
       let decoded = try? NodeStatus(decodingAll: bytes)
       status = decoded.map { MemberState($0) }
       failure = decoded == nil ? result.failureMessage : nil

@@ -125,13 +125,16 @@ package struct JournalInspection {
     let packedSuffix = header.packed.map { ", packed through \($0.lastGroup)" } ?? ""
     let reuseSuffix = header.reuse.map { ", recycled from segment \($0.originalNumber)" } ?? ""
     emit(
-      "\(file.name): first group \(header.firstGroup)\(packedSuffix)\(reuseSuffix), \(header.summary)"
+      """
+      \(file.name): first group \(header.firstGroup)\(packedSuffix)\(reuseSuffix), \
+      \(header.summary)
+      """
     )
     if let start = header.voidStart {
       emit("  void: from \(FileName.segment(start.segment)) byte \(start.offset) to this segment")
     }
     if let first = header.revokesCutsFrom {
-      emit("  revokes earlier cuts, starting with \(FileName.segment(first))")
+      emit("  undoes earlier log truncations, starting with \(FileName.segment(first))")
     }
     let image = try file.read(from: disk, as: identity)
     var nextOffset = SegmentHeader.areaByteCount

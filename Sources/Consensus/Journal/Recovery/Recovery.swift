@@ -149,7 +149,7 @@ struct Recovery {
     candidate.segments.removeAll { $0.number >= number }
     guard !candidate.segments.isEmpty else { return }
     candidate.applyEntry = nil
-    // The latest vote is already known, so corruption in these segments can't hide one.
+    // The latest vote is already known, so even a corrupt segment can't contain a newer vote.
     candidate.toleratesLostVote = true
     try candidate.readLog()
     let last = replay.summary.last

@@ -258,7 +258,7 @@ extension StateCheck: WireCodable {
     self.step = step
     index = try LogIndex(validating: &input)
     hash = try input.read()
-    guard step != .question || hash == 0 else { throw .invalid("state check") }
+    guard step != .request || hash == 0 else { throw .invalid("state check") }
   }
 
   package func encode(into output: inout [UInt8]) {

@@ -179,8 +179,8 @@ package struct PeerReport: Hashable, Sendable {
 package struct StateCheck: Hashable, Sendable {
   package enum Step: UInt8, Sendable {
     /// The leader requests the hash of the state at the index.
-    case question = 1
-    case answer = 2
+    case request = 1
+    case response = 2
     /// The leader sends the majority's hash to a member that reported a different one.
     case verdict = 3
   }

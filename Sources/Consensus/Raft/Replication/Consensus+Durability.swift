@@ -60,7 +60,7 @@ extension Consensus {
   // MARK: Staging
 
   mutating func stageHardState(into effects: inout Effects) {
-    openWrite(in: &effects)
+    beginWriteIfNeeded(in: &effects)
     effects.write.hardState = hardState
     durability.didStageHardState()
   }
@@ -68,7 +68,7 @@ extension Consensus {
   /// Appends `entry` to the in-memory log and the pending write.
   mutating func stage(_ entry: LogEntry, into effects: inout Effects) {
     log.append(entry)
-    openWrite(in: &effects)
+    beginWriteIfNeeded(in: &effects)
     effects.write.entries.append(entry)
     durability.didStage(through: entry.index)
     if let membership = entry.membership {
@@ -84,7 +84,7 @@ extension Consensus {
       return
     }
     log.truncate(from: index)
-    openWrite(in: &effects)
+    beginWriteIfNeeded(in: &effects)
     durability.didTruncate(from: index)
     effects.write.entries.removeAll { $0.index >= index }
     effects.write.truncateFrom = min(effects.write.truncateFrom ?? index, index)
@@ -99,7 +99,7 @@ extension Consensus {
     let metadata = snapshot.metadata
     log = Log(base: metadata.position, time: metadata.time)
     memberships = [IndexedMembership(index: metadata.index, membership: metadata.membership)]
-    openWrite(in: &effects)
+    beginWriteIfNeeded(in: &effects)
     effects.write.restart = snapshot
     effects.write.truncateFrom = nil
     effects.write.entries.removeAll(keepingCapacity: true)
@@ -107,7 +107,7 @@ extension Consensus {
     didChangeMembership(into: &effects)
   }
 
-  private mutating func openWrite(in effects: inout Effects) {
+  private mutating func beginWriteIfNeeded(in effects: inout Effects) {
     if effects.write.isEmpty { effects.write.ticket = durability.beginWrite() }
     precondition(
       effects.write.ticket == durability.newestTicket,

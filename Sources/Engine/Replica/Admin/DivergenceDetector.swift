@@ -70,8 +70,8 @@ extension Replica {
   /// Handles a state hash request, response, or verdict.
   mutating func handleStateCheck(_ check: StateCheck, from member: NodeID, now: Instant) {
     switch check.step {
-    case .question: if !consensus.isLeader { recordStateHash(after: check.index) }
-    case .answer: if consensus.isLeader { recordHashResponse(check, from: member, now: now) }
+    case .request: if !consensus.isLeader { recordStateHash(after: check.index) }
+    case .response: if consensus.isLeader { recordHashResponse(check, from: member, now: now) }
     case .verdict:
       guard let recordedCheck = divergenceDetector.recordedCheck,
         recordedCheck.index == check.index,
@@ -92,7 +92,7 @@ extension Replica {
   mutating func recordPendingStateHash() {
     guard divergenceDetector.pendingHashIndex == applied else { return }
     divergenceDetector.pendingHashIndex = nil
-    divergenceDetector.recordedCheck = StateCheck(.answer, at: applied, hash: state.stateHash)
+    divergenceDetector.recordedCheck = StateCheck(.response, at: applied, hash: state.stateHash)
     divergenceDetector.wasReported = false
   }
 
@@ -117,8 +117,9 @@ extension Replica {
     divergenceDetector.comparison = nil
     divergenceDetector.warnings.append(
       """
-      state diverged from the majority at index \(divergenceDetector.recordedCheck?.index ?? applied); \
-      rejecting requests until it is repaired by a snapshot from the leader
+      state diverged from the majority at index \
+      \(divergenceDetector.recordedCheck?.index ?? applied); rejecting requests until it is \
+      repaired by a snapshot from the leader
       """
     )
     consensus.stepDown(now: now, into: &raftEffects)
@@ -170,7 +171,7 @@ extension Replica {
       responseDeadline: now.advanced(by: timeout)
     )
     recordStateHash(after: committed)
-    let request = StateCheck(.question, at: committed)
+    let request = StateCheck(.request, at: committed)
     for member in members where member.id != id {
       consensus.sendStateCheck(request, to: member.id, into: &raftEffects)
     }

@@ -22,8 +22,8 @@ extension Replica {
   private func upgradeMessage(for level: FeatureLevel) -> String {
     guard level.machine == 0 || features.level.machine > 0 else {
       return """
-        the data includes version \(level.machine) of an application state machine that this binary \
-        doesn't contain. The data directory is intact; start the application on it instead
+        the data includes version \(level.machine) of an application state machine that this \
+        binary doesn't contain. The data directory is intact; start the application on it instead
         """
     }
     return """

@@ -1,4 +1,4 @@
-/// The origin of a connection, which determines whether its plaintext could be intercepted.
+/// The origin of a connection, used to decide whether unencrypted traffic could be intercepted.
 package enum ConnectionSource: Equatable, Sendable {
   /// An in-process client.
   case thisProcess

@@ -6,8 +6,8 @@ import RoostWire
 
 /// An initial member's view of the cluster bootstrap protocol.
 ///
-/// Whatever its flags say, a node with an empty disk can't tell whether it is new or has lost its
-/// data, so it checks with its peers:
+/// A node with an empty disk can't tell whether it is new or has lost its data, regardless of its
+/// command-line flags, so it checks with its peers:
 ///
 /// 1. Each initial member starts with an empty log, no membership, and a unique incarnation.
 /// 2. The members periodically exchange incarnations. A member acknowledges each peer's incarnation
@@ -41,8 +41,8 @@ struct BootstrapState: Sendable {
 
   /// Returns `false` if a message doesn't match the sender's last announced incarnation.
   ///
-  /// A node that lost its disk can't bootstrap, so it accepts all messages in order to be added
-  /// again.
+  /// A node that lost its disk accepts all messages, so that an operator can add it back to the
+  /// cluster.
   func accepts(_ message: Message, from member: NodeID) -> Bool {
     guard !hasLostDisk, let peer = peers[member] else { return true }
     return peer.incarnation == message.incarnation
@@ -155,17 +155,8 @@ extension Server {
         self.bootstrap?.peers[member] = peer
         return
       }
-      guard !bootstrap.hasLostDisk else { return }
-      self.bootstrap?.hasLostDisk = true
-      replica.admission.isBootstrapping = false
-      return log(
-        .error,
-        """
-        this node's log is empty, but member \(member) reports that the cluster already exists. \
-        The disk was lost or replaced, so this node can't vote or replicate. To rejoin, run \
-        kvctl member remove \(settings.id), then kvctl member add ADDRESS
-        """
-      )
+      if !bootstrap.hasLostDisk { handleLostDisk(reportedBy: member) }
+      return
     }
     guard notice.initialMembers == settings.peers.map(\.id) else {
       return logThrottled(
@@ -195,5 +186,18 @@ extension Server {
       sendBootstrapNotice(on: peers.connection(to: member, .consensus) ?? id)
     }
     advanceBootstrap()
+  }
+
+  private mutating func handleLostDisk(reportedBy member: NodeID) {
+    bootstrap?.hasLostDisk = true
+    replica.admission.isBootstrapping = false
+    log(
+      .error,
+      """
+      this node's log is empty, but member \(member) reports that the cluster already exists. \
+      The disk was lost or replaced, so this node can't vote or replicate. To rejoin, run \
+      kvctl member remove \(settings.id), then kvctl member add ADDRESS
+      """
+    )
   }
 }

@@ -7,7 +7,9 @@ struct ConnectionTable: Sendable {
   /// The destination of a session's lock events.
   typealias SessionRoute = (connection: ConnectionID, credential: Credential)
 
-  /// The maximum number of session routes per connection, beyond which the oldest is dropped.
+  /// The maximum number of session routes per connection.
+  ///
+  /// Adding a route beyond this limit evicts the oldest one.
   static let maxSessionsPerConnection = 4096
   /// The maximum number of connections that send watch events in one turn.
   static let eventSendLimit = 3
@@ -21,7 +23,7 @@ struct ConnectionTable: Sendable {
 
   // These lists are in insertion order. Closed connections are skipped when a list is read.
   private var pendingHandshakes = FIFOQueue<ConnectionID>()
-  private var translatedConnections: [ConnectionID] = []
+  private var frontendConnections: [ConnectionID] = []
   private var dirtyClients: [ConnectionID] = []
   private var dirtyMembers: [ConnectionID] = []
   private var eventQueue = FIFOQueue<ConnectionID>()
@@ -95,17 +97,17 @@ struct ConnectionTable: Sendable {
     return nil
   }
 
-  /// Marks a connection as an open client of a frontend.
+  /// Marks a connection as open and registers it as a frontend client.
   mutating func openFrontendClient(_ id: ConnectionID) {
     self[id].phase = .open
     self[id].peer = .client
-    translatedConnections.append(id)
+    frontendConnections.append(id)
   }
 
   /// Returns the frontend clients that are still connected, oldest first.
   mutating func frontendClients() -> [ConnectionID] {
-    translatedConnections = translatedConnections.filter { contains($0) }
-    return translatedConnections
+    frontendConnections = frontendConnections.filter { contains($0) }
+    return frontendConnections
   }
 
   // MARK: Sending

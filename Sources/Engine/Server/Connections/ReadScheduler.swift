@@ -6,11 +6,10 @@ import RoostBase
 struct ReadScheduler: Sendable {
   static let maxReadSize = 1 << 18
   private static let minReadSize = 1 << 13
-  /// The threshold for a slow turn in nanoseconds, which is a third of the default election
-  /// timeout.
+  /// The duration above which a turn is considered slow, in nanoseconds.
   ///
-  /// A lower value would reduce throughput on CPU-bound nodes, where renewals already queue behind
-  /// other requests.
+  /// This is a third of the default election timeout. A lower value would reduce throughput on
+  /// CPU-bound nodes, where renewals already queue behind other requests.
   private static let slowTurnThreshold: UInt64 = 100_000_000
 
   private let maxBytesPerTurn: Int
@@ -18,31 +17,31 @@ struct ReadScheduler: Sendable {
   private var readableClients = FIFOQueue<ConnectionID>()
   private var connectionsToResume = FIFOQueue<ConnectionID>()
   /// The client byte budget at the start of this turn.
-  private var clientShare: Int
-  /// The unused part of `clientShare`.
-  private var clientBudget = 0
+  private var turnBudget: Int
+  /// The unused part of `turnBudget`.
+  private var remainingBudget = 0
 
   init(maxBytesPerTurn: Int) {
     self.maxBytesPerTurn = maxBytesPerTurn
-    clientShare = maxBytesPerTurn
+    turnBudget = maxBytesPerTurn
   }
 
   var hasPendingClients: Bool { !readableClients.isEmpty || !connectionsToResume.isEmpty }
 
   /// The byte limit for the client that was just dequeued: an equal share of the turn's budget.
   var clientReadLimit: Int {
-    min(Self.maxReadSize, max(Self.minReadSize, clientShare / (readableClients.count + 1)))
+    min(Self.maxReadSize, max(Self.minReadSize, turnBudget / (readableClients.count + 1)))
   }
 
   /// Refills the client budget, shrinking it after a slow turn so that heartbeats aren't starved.
   mutating func beginTurn(now: Instant, previousTurn: Instant) {
     // The driver doesn't sleep while clients are pending, so all of the elapsed time was work.
     if hasPendingClients, now.nanoseconds(since: previousTurn) > Self.slowTurnThreshold {
-      clientShare = max(clientShare / 2, maxBytesPerTurn / 16)
+      turnBudget = max(turnBudget / 2, maxBytesPerTurn / 16)
     } else {
-      clientShare = min(clientShare * 2, maxBytesPerTurn)
+      turnBudget = min(turnBudget * 2, maxBytesPerTurn)
     }
-    clientBudget = clientShare
+    remainingBudget = turnBudget
   }
 
   mutating func enqueue(_ id: ConnectionID, isMember: Bool) {
@@ -56,13 +55,13 @@ struct ReadScheduler: Sendable {
 
   /// Dequeues a resumed client, unless the turn's budget is spent.
   mutating func nextResumedClient() -> ConnectionID? {
-    clientBudget > 0 ? connectionsToResume.popFirst() : nil
+    remainingBudget > 0 ? connectionsToResume.popFirst() : nil
   }
 
   /// Dequeues a readable client, unless the turn's budget is spent.
   mutating func nextClient() -> ConnectionID? {
-    clientBudget > 0 ? readableClients.popFirst() : nil
+    remainingBudget > 0 ? readableClients.popFirst() : nil
   }
 
-  mutating func didReadFromClient(byteCount: Int) { clientBudget -= byteCount }
+  mutating func didReadFromClient(byteCount: Int) { remainingBudget -= byteCount }
 }

@@ -17,15 +17,17 @@ struct RetryQueue: Sendable {
 
   private struct Slot: Sendable {
     var owner: ConnectionID?
-    /// Unanswered requests by correlation ID.
+    /// Pending requests, keyed by correlation ID.
     var requests: [UInt64: RetryableRequest] = [:]
     var byteCount = 0
   }
 
-  /// The delay between attempts, which must be constant to keep `scheduledRetries` sorted.
+  /// The delay between attempts.
+  ///
+  /// A constant delay keeps `scheduledRetries` sorted by deadline.
   private static let retryDelay = Duration.milliseconds(50)
 
-  /// Indexed by connection slot, to avoid a second hash lookup per request.
+  /// Pending requests, indexed by connection slot to avoid a second hash lookup per request.
   private var slots: [Slot] = []
   private var scheduledRetries = FIFOQueue<ScheduledRetry>()
 

@@ -15,7 +15,9 @@ package struct LogLine: Equatable, Sendable {
 /// line with a count.
 struct LogThrottle: Sendable {
   static let interval = Duration.seconds(30)
-  /// The maximum number of distinct messages tracked, beyond which messages aren't throttled.
+  /// The maximum number of distinct messages to track.
+  ///
+  /// Additional messages are logged without throttling.
   static let maxTrackedLines = 256
 
   private struct SuppressedLine: Sendable {

@@ -78,7 +78,7 @@ package struct NodeMetrics: Sendable {
     contacts[index].time = now
   }
 
-  /// Returns the nanoseconds since the last contact with an unreachable member, or `nil` otherwise.
+  /// Returns how long a member has been unreachable in nanoseconds, or `nil` if it is reachable.
   ///
   /// Only the leader tracks reachability, because followers don't normally contact each other.
   private func unreachableDuration(

@@ -48,7 +48,7 @@ struct Link: Sendable {
   let member: NodeID
   /// The addresses to try in rotation: the one from the membership, then the configured one.
   var addresses: [String]
-  /// The end of the grace period for notifying a removed member, or `nil` if it is still a member.
+  /// The time at which to close the link to a removed member, or `nil` for a current member.
   var expiresAt: Instant?
   var consensus = LaneState()
   var bulk = LaneState()
@@ -66,7 +66,7 @@ struct Link: Sendable {
 
   /// Returns the address for the lane's current attempt.
   ///
-  /// Each failure advances to the next one.
+  /// Each failed attempt advances to the next address.
   func address(for lane: Lane) -> String { addresses[self[lane].failures % addresses.count] }
 }
 
@@ -139,15 +139,15 @@ extension Server {
     if bootstrap != nil { sendBootstrapNotice(on: id) }
   }
 
-  private func reason(for verdict: HandshakeResult) -> String {
-    switch verdict {
+  private func reason(for result: HandshakeResult) -> String {
+    switch result {
     case .unknownMember:
       "the peer doesn't recognize member \(settings.id); stop this node if it was removed"
     case .notEncrypted:
       "the peer requires TLS; start this node with --tls-certificate, --tls-key, and --tls-ca"
     case .wrongCertificate:
       "the peer rejected the certificate for member \(settings.id); see the peer's log for details"
-    default: "handshake rejected: \(verdict)"
+    default: "handshake rejected: \(result)"
     }
   }
 

@@ -16,6 +16,8 @@ struct PeerTransport: Sendable {
   enum Loss: Equatable {
     /// Replies to requests that were forwarded to the member may be lost.
     case bulk(NodeID)
+    /// The consensus lane was lost and will be redialed at `retryAt`.
+    ///
     /// `warning` is `nil` if the previous attempt failed for the same reason.
     case consensus(retryAt: Instant, warning: String?)
   }
@@ -38,7 +40,7 @@ struct PeerTransport: Sendable {
 
   func isKnown(_ member: NodeID) -> Bool { linkIndex(to: member) != nil || inbound[member] != nil }
 
-  /// Returns at least one address, or `nil` if there is no link to the member.
+  /// Returns the member's addresses (at least one), or `nil` if there is no link to the member.
   func addresses(of member: NodeID) -> [String]? {
     linkIndex(to: member).map { links[$0].addresses }
   }
@@ -169,7 +171,7 @@ struct PeerTransport: Sendable {
     return .probe(id)
   }
 
-  /// Returns when an overdue probe was sent, or `nil` if the connection should stay open.
+  /// Returns the send time of a timed-out probe, or `nil` if the connection should stay open.
   ///
   /// A peer whose kernel acknowledged the probe is probably just busy, so it gets more time.
   func failedProbe(on id: ConnectionID, isAcknowledged: Bool, now: Instant) -> Instant? {

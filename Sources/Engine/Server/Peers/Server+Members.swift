@@ -17,32 +17,32 @@ extension Server {
   private mutating func handleHello(_ hello: Hello, on id: ConnectionID) {
     // Mark the connection open first so that it can't be evicted as a pending handshake.
     connections[id].phase = .open
-    let verdict = validate(hello, on: id)
+    let result = validate(hello, on: id)
     let reply = HelloReply(
-      result: verdict,
+      result: result,
       cluster: settings.cluster,
       node: settings.id,
       leader: replica.leader,
       clusterTime: context.clusterTime
     )
-    if verdict == .accepted {
+    if result == .accepted {
       connections[id].peer = hello.role == .member ? .member(hello.sender) : .client
       if hello.role == .member { connections[id].codec.useMemberFrameLimit() }
     } else {
       connections[id].isClosing = true
-      if verdict == .busy {
+      if result == .busy {
         metrics.increment(\.rejectedAtConnectionLimit)
       } else {
         metrics.increment(\.rejectedHandshakes)
       }
       if hello.role == .member {
-        let isTLSError = [.notEncrypted, .wrongCertificate].contains(verdict)
+        let isTLSError = [.notEncrypted, .wrongCertificate].contains(result)
         let reason = isTLSError ? certificateError(on: id, for: hello.sender) : nil
-        logThrottled(.warning, "rejected member \(hello.sender): \(reason ?? "\(verdict)")")
+        logThrottled(.warning, "rejected member \(hello.sender): \(reason ?? "\(result)")")
       }
     }
     append(to: id) { reply.encode(into: &$0) }
-    if hello.role == .member, verdict == .accepted { peers.didAccept(id, from: hello.sender) }
+    if hello.role == .member, result == .accepted { peers.didAccept(id, from: hello.sender) }
   }
 
   private mutating func validate(_ hello: Hello, on id: ConnectionID) -> HandshakeResult {

@@ -32,7 +32,7 @@ package struct TypedMachine<Machine: StateMachine>: ReplicatedMachine {
     (try? value.encoded()).map { .response($0) } ?? .encodingFailed
   }
 
-  package func makeParts() -> any MachineParts { TypedParts(machine: machine) }
+  package func makeParts() -> any MachineParts { TypedPartIterator(machine: machine) }
 
   package mutating func restore(_ part: [UInt8]) throws(WireError) {
     let value: Machine.Parts.Element
@@ -40,7 +40,8 @@ package struct TypedMachine<Machine: StateMachine>: ReplicatedMachine {
       throw .incompatible(
         """
         \(Machine.self) version \(Machine.version) cannot decode its snapshot (\(error)). Run the \
-        previous version of the application, or make \(Machine.Parts.Element.self) decode that format
+        previous version of the application, or make \(Machine.Parts.Element.self) decode that \
+        format
         """
       )
     }
@@ -54,7 +55,7 @@ extension StateMachine {
 }
 
 /// An iterator that accesses a machine's `parts` lazily, so the work runs on the snapshot thread.
-private struct TypedParts<Machine: StateMachine>: MachineParts {
+private struct TypedPartIterator<Machine: StateMachine>: MachineParts {
   private var machine: Machine?
   private var iterator: Machine.Parts.Iterator?
 

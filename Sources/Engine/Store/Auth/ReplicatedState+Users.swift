@@ -194,6 +194,7 @@ extension ReplicatedState {
     of name: [UInt8],
     into output: inout [UInt8]
   ) throws(Failure) {
-    Reply.inspection(.permission(try users.rule(of: name, for: rule))).encode(into: &output)
+    let match = try users.matchingRule(forUser: name, allowing: rule)
+    Reply.inspection(.permission(match)).encode(into: &output)
   }
 }

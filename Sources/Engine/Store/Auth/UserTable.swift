@@ -202,7 +202,10 @@ struct UserTable: Sendable {
 
   /// Returns the rule that grants the requested permission and the user that defines it, or `nil`
   /// if no rule does.
-  func rule(of name: [UInt8], for requested: UserRule) throws(Failure) -> UserPermission? {
+  func matchingRule(
+    forUser name: [UInt8],
+    allowing requested: UserRule
+  ) throws(Failure) -> UserPermission? {
     guard let index = userIndex(named: name) else { throw Self.userNotFound(name) }
     for role in [index] + users[index].inheritedRoles {
       for rule in users[role].rules where rule.allows(requested) {

@@ -2,7 +2,9 @@ package import RoostCodec
 
 /// Response framing and outbound flow control.
 extension HTTP2Connection {
-  /// The outbox size above which response data stays in its stream so that PING acks aren't
+  /// The outbox high-water mark.
+  ///
+  /// Above it, response data is buffered per stream so that PING acks aren't
   /// delayed.
   private static let outboxByteLimit = 256 << 10
 

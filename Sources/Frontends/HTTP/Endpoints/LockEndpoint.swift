@@ -15,7 +15,10 @@ enum LockEndpoint {
     guard (1...CommandLimits.lockNameByteCount).contains(name.count) else {
       throw HTTPError(
         .badRequest,
-        "invalid lock name length \(name.count): expected 1 to \(CommandLimits.lockNameByteCount) bytes"
+        """
+        invalid lock name length \(name.count): expected 1 to \(CommandLimits.lockNameByteCount) \
+        bytes
+        """
       )
     }
     switch call.method {

@@ -99,7 +99,10 @@ enum ConnectionCommands {
     }
     guard name == nil else { return nil }
     throw .failure(
-      "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?"
+      """
+      ERR AUTH <password> called without any password configured for the default user. Are you \
+      sure your configuration is correct?
+      """
     )
   }
 
@@ -166,7 +169,10 @@ enum ConnectionCommands {
     case ("INFO", 2), ("LIST", _):
       let name = String(decoding: turn.session.name, as: UTF8.self)
       return .text(
-        "id=\(turn.session.id) name=\(name) db=\(turn.session.database) resp=\(turn.session.version)\n"
+        """
+        id=\(turn.session.id) name=\(name) db=\(turn.session.database) \
+        resp=\(turn.session.version)\n
+        """
       )
     default:
       throw .failure(

@@ -137,7 +137,10 @@ enum ScriptCommands {
         let code = message.split(separator: " ").first ?? ""
         let hasCode = code.allSatisfy { $0.isUppercase } && !code.isEmpty
         throw .failure(
-          "\(hasCode ? "" : "ERR ")\(message) script: \(String(decoding: digest, as: UTF8.self)), on @user_script:\(line)."
+          """
+          \(hasCode ? "" : "ERR ")\(message) script: \(String(decoding: digest, as: UTF8.self)), \
+          on @user_script:\(line).
+          """
         )
       }
     }
@@ -178,7 +181,10 @@ enum ScriptCommands {
       return .ok
     default:
       throw .failure(
-        "ERR unknown subcommand or wrong number of arguments for '\(command.keyword(1))'. Try SCRIPT HELP."
+        """
+        ERR unknown subcommand or wrong number of arguments for '\(command.keyword(1))'. Try \
+        SCRIPT HELP.
+        """
       )
     }
   }

@@ -93,7 +93,10 @@ final class Load {
       try turn(until: now + 10_000_000)
       guard now < deadline else {
         throw LoadError(
-          "connection to \(pendingLink.address) timed out after \(Int(seconds)) s \(statistics.lastError)"
+          """
+          connection to \(pendingLink.address) timed out after \(Int(seconds)) s \
+          \(statistics.lastError)
+          """
         )
       }
     }

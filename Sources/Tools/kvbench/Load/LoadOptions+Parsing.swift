@@ -138,8 +138,8 @@ extension LoadOptions {
     let requestsPerConnection = (clients + connections - 1) / connections
     guard system != .roost || requestsPerConnection <= RoostLink.window else {
       throw LoadError(
-        "\(requestsPerConnection) requests per connection exceed the session window of \(RoostLink.window); "
-          + "increase --connections"
+        "\(requestsPerConnection) requests per connection exceed the session window of "
+          + "\(RoostLink.window); increase --connections"
       )
     }
     guard verb != .watch || valueBytes >= 16 else {

@@ -20,7 +20,8 @@ enum BackupCommand {
       An existing FILE is replaced only after the new backup has been verified.
 
       'check' verifies a backup and summarizes its contents. Exits with 9 if the file
-      is corrupt. To restore a backup, use 'kvd --restore FILE' (Docs/operations/OPERATING.md).
+      is corrupt. To restore a backup, use 'kvd --restore FILE'.
+      See Docs/operations/OPERATING.md.
       """,
     options: [
       Option(
@@ -140,8 +141,9 @@ enum BackupCommand {
       progress.clear()
       Output.line(
         """
-        \(HumanFormat.bytes(UInt64(content.bytes))), valid: \(ExportCommand.formatKeyCount(content.keys)) from cluster \
-        \(ClusterID(content.cluster)) at revision \(HumanFormat.count(content.revision))
+        \(HumanFormat.bytes(UInt64(content.bytes))), valid: \
+        \(ExportCommand.formatKeyCount(content.keys)) from cluster \(ClusterID(content.cluster)) \
+        at revision \(HumanFormat.count(content.revision))
         """
       )
       return ExitCode.success
@@ -169,8 +171,10 @@ private struct ByteProgress {
     let remainingSeconds = rate > 0 ? Double(total - completed) / rate : 0
     line.show(
       """
-      \(ProgressMeter.bar(fraction, width: 20))  \(Int(fraction * 100)) %  \(HumanFormat.bytes(UInt64(completed))) of \
-      \(HumanFormat.bytes(UInt64(total)))  \(HumanFormat.bytes(UInt64(rate)))/s  \(HumanFormat.time(UInt64(remainingSeconds * 1e9))) left
+      \(ProgressMeter.bar(fraction, width: 20))  \(Int(fraction * 100)) %  \
+      \(HumanFormat.bytes(UInt64(completed))) of \(HumanFormat.bytes(UInt64(total)))  \
+      \(HumanFormat.bytes(UInt64(rate)))/s  \(HumanFormat.time(UInt64(remainingSeconds * 1e9))) \
+      left
       """
     )
   }

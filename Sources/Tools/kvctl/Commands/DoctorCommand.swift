@@ -223,7 +223,10 @@ private struct HealthChecks {
     return Finding(
       title: "Node \(node.node)'s disk is slow: p99 fsync latency is \(HumanFormat.time(latency)).",
       detail: isOutlier
-        ? "The fastest node's p99 is \(HumanFormat.time(bestLatency ?? 0)). Prefer it as leader."
+        ? """
+        The fastest node's p99 is \(HumanFormat.time(bestLatency ?? 0)). Consider making that node \
+        the leader.
+        """
         : nil,
       hint: isOutlier ? target.hint("member priority \(node.node) 0") : nil
     )
@@ -268,7 +271,10 @@ private struct HealthChecks {
       level: remainingSeconds == 0 ? .failed : .attention,
       title: remainingSeconds == 0
         ? "The certificate of node \(node.node) has expired."
-        : "The certificate of node \(node.node) expires in \(HumanFormat.time(remainingSeconds * 1_000_000_000))."
+        : """
+        The certificate of node \(node.node) expires in \
+        \(HumanFormat.time(remainingSeconds * 1_000_000_000)).
+        """
     )
   }
 }

@@ -53,11 +53,17 @@ enum ExportCommand {
       progress.clear()
       let size = HumanFormat.bytes(UInt64(progress.byteCount))
       Diagnostic.note(
-        "\(formatKeyCount(progress.count)), \(size) in \(progress.elapsed.displayText), at revision \(HumanFormat.count(revision))"
+        """
+        \(formatKeyCount(progress.count)), \(size) in \(progress.elapsed.displayText), at revision \
+        \(HumanFormat.count(revision))
+        """
       )
       if leasedCount > 0 {
         Diagnostic.note(
-          "leases are not exported, so \(formatKeyCount(leasedCount)) will not expire after an import"
+          """
+          leases are not exported, so \(formatKeyCount(leasedCount)) will not expire after an \
+          import
+          """
         )
       }
       return ExitCode.success

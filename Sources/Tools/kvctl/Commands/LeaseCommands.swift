@@ -64,7 +64,10 @@ enum LeasesCommand {
       rows.finish("keys")
       let remaining = HumanFormat.time(lease.remaining * 1_000_000)
       Diagnostic.note(
-        "lease \(id) expires in \(remaining) and has \(ExportCommand.formatKeyCount(Int(clamping: lease.keyCount)))"
+        """
+        lease \(id) expires in \(remaining) and has \
+        \(ExportCommand.formatKeyCount(Int(clamping: lease.keyCount)))
+        """
       )
       return ExitCode.success
     } catch let error as ClientError where error.code == .leaseNotFound {

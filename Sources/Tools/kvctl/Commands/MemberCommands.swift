@@ -224,7 +224,10 @@ private struct MemberChange {
       let member = leader.members.first { $0.id == id }
       let replicatedCount = HumanFormat.count(member?.matchIndex.rawValue ?? 0)
       line.show(
-        "node \(id) has \(replicatedCount) of \(HumanFormat.count(leader.lastIndex.rawValue)) entries"
+        """
+        node \(id) has \(replicatedCount) of \(HumanFormat.count(leader.lastIndex.rawValue)) \
+        entries
+        """
       )
     }
   }

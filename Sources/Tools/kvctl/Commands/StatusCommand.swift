@@ -73,9 +73,15 @@ enum StatusCommand {
       let loadSummary =
         writesPerSecond == 0
         ? ""
-        : " \(HumanFormat.count(writesPerSecond)) writes/s, p99 latency \(HumanFormat.time(p99Microseconds * 1000))."
+        : """
+         \(HumanFormat.count(writesPerSecond)) writes/s, p99 latency \
+        \(HumanFormat.time(p99Microseconds * 1000)).
+        """
       Output.line(
-        "Node \(leader.node) has been leader since \(electionTime), term \(leader.term).\(loadSummary)"
+        """
+        Node \(leader.node) has been leader since \(electionTime), term \
+        \(leader.term).\(loadSummary)
+        """
       )
     }
     Output.line("")
@@ -129,8 +135,9 @@ enum StatusCommand {
     Output.line(
       """
 
-      \(ExportCommand.formatKeyCount(Int(clamping: node[.keys]))), \(HumanFormat.bytes(node[.stateBytes])). \
-      \(locks), \(HumanFormat.count(node[.waitingAcquires])) waiting.
+      \(ExportCommand.formatKeyCount(Int(clamping: node[.keys]))), \
+      \(HumanFormat.bytes(node[.stateBytes])). \(locks), \
+      \(HumanFormat.count(node[.waitingAcquires])) waiting.
       """
     )
   }

@@ -70,7 +70,10 @@ enum UpgradeCommand {
       lines.append("The cluster uses level \(latestState.logLevel).")
       if !outdatedNodes.isEmpty, latestState.logLevel < highestLevel {
         lines.append(
-          "Without a hold, upgrading the last node enables level \(highestLevel) and prevents rollback."
+          """
+          Without a hold, upgrading the last node enables level \(highestLevel) and prevents \
+          rollback.
+          """
         )
         lines.append("hint: kvctl upgrade hold")
       }

@@ -147,7 +147,7 @@ enum UserCommand {
 
   private static func change(_ change: UserChange, _ target: Target) async -> Int32 {
     await target.run { (cluster) async throws in
-      _ = try await cluster.change(change)
+      _ = try await cluster.applyUserChange(change)
       return ExitCode.success
     }
   }
@@ -161,7 +161,7 @@ enum UserCommand {
     let token = NewToken()
     let label = label ?? token.text.suffix(6)[...].description
     return await target.run { (cluster) async throws in
-      _ = try await cluster.change(
+      _ = try await cluster.applyUserChange(
         .addToken(user: name, label: Array(label.utf8), ttl: ttl, token.credential)
       )
       token.printToken(label, target.format)
@@ -253,7 +253,8 @@ enum AuthCommand {
     let token = NewToken()
     return await target.run { (cluster) async throws in
       let change = UserChange.setAuthEnabled(action == "on", first: token.credential)
-      guard case .users(_, let admins) = try await cluster.change(change), let admin = admins.first
+      guard case .users(_, let admins) = try await cluster.applyUserChange(change),
+        let admin = admins.first
       else { return ExitCode.success }
       let label = String(decoding: admin.tokens.last?.label ?? [], as: UTF8.self)
       token.printToken(label, target.format)

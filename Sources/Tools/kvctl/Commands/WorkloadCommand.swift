@@ -161,7 +161,10 @@ actor WorkloadTracker {
     reads += 1
     if revision < minimumRevision {
       recordedViolations.append(
-        "Stale read of account \(account): got revision \(revision), expected at least \(minimumRevision)."
+        """
+        Stale read of account \(account): got revision \(revision), expected at least \
+        \(minimumRevision).
+        """
       )
     }
     latestRevisions[account] = max(latestRevisions[account] ?? 0, revision)

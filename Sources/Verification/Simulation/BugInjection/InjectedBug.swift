@@ -19,7 +19,7 @@ package enum InjectedBug: Equatable, Sendable {
       + ReplicaBug.allCases.map { ("replica." + $0.rawValue, .replica($0)) }
       + StateBug.allCases.map { ("state." + $0.rawValue, .state($0)) }
       + JournalBug.allCases.map { ("journal." + $0.rawValue, .journal($0)) }
-      + DriverBug.allCases.map { ("shell." + $0.rawValue, .driver($0)) }
+      + DriverBug.allCases.map { ("driver." + $0.rawValue, .driver($0)) }
       + ClientBug.allCases.map { ("client." + $0.rawValue, .client($0)) }
   }
 
@@ -60,7 +60,7 @@ package enum InjectedBug: Equatable, Sendable {
     return state
   }
 
-  /// Returns `work` without its term and vote if that bug is injected.
+  /// Returns `work` without its term and vote if `bug` is `voteNotWritten`.
   static func apply(_ bug: InjectedBug?, to work: StorageRequest) -> StorageRequest {
     #if INJECTED_BUGS
     if bug == .driver(.voteNotWritten), case .write(var write) = work {

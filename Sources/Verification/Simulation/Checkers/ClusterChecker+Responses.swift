@@ -12,7 +12,7 @@ extension ClusterChecker {
     }
     let execution = call.identity.flatMap { self.execution(of: $0) }
     switch call.result {
-    case .answered(let bytes): return check(call, bytes, execution)
+    case .replied(let bytes): return check(call, bytes, execution)
     case .failed(let failure) where !failure.mayHaveExecuted:
       guard let execution, !Self.isFailure(execution.reply), !isAcquireInEndedSession(call, failure)
       else {
@@ -56,7 +56,7 @@ extension ClusterChecker {
   /// Renewals are idempotent, so they have no sequence number to look up.
   private func checkIdempotentCall(_ call: RecordedCall, of session: SessionID) -> Finding? {
     guard case .command(.renewLeases(let leases)) = call.kind,
-      case .answered(let bytes) = call.result,
+      case .replied(let bytes) = call.result,
       !Self.isFailure(bytes)
     else { return nil }
     let renewal = Renewal(session: session, leases: leases)

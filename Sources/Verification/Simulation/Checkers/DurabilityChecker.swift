@@ -60,8 +60,8 @@ struct DurabilityChecker {
         && (recovered.vote == hardState.vote || hardState.vote == .zero)
     guard preservesVote else {
       return """
-        started in term \(recovered.term) with a vote for \(recovered.vote), but had synced a vote for \
-        \(hardState.vote) in term \(hardState.term)
+        started in term \(recovered.term) with a vote for \(recovered.vote), but had synced a vote \
+        for \(hardState.vote) in term \(hardState.term)
         """
     }
     // An in-flight truncation may have reached the disk without the entries that followed it.
@@ -70,7 +70,10 @@ struct DurabilityChecker {
     }
     guard end >= durableEnd || hasPendingTruncation else {
       return
-        "recovered its log through \(end.traceDescription), but had synced \(durableEnd.traceDescription)"
+        """
+        recovered its log through \(end.traceDescription), but had synced \
+        \(durableEnd.traceDescription)
+        """
     }
     return nil
   }
@@ -86,7 +89,10 @@ struct DurabilityChecker {
       latestHardState.vote != previousState.vote
     {
       return
-        "voted for \(latestHardState.vote) in term \(term) after already voting for \(previousState.vote)"
+        """
+        voted for \(latestHardState.vote) in term \(term) after already voting for \
+        \(previousState.vote)
+        """
     }
     if let from = write.truncateFrom {
       if acknowledged.term == term, from <= acknowledged.index {

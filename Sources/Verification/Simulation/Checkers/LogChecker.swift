@@ -30,7 +30,10 @@ struct LogChecker {
           expectedTerm != actualTerm
         {
           return
-            "\(entry.position.traceDescription) follows term \(actualTerm) here, but term \(expectedTerm) elsewhere"
+            """
+            \(entry.position.traceDescription) follows term \(actualTerm) here, but term \
+            \(expectedTerm) elsewhere
+            """
         }
       } else {
         writtenEntries[entry.position] = WrittenEntry(entry: entry, previousTerm: previousTerm)

@@ -92,7 +92,7 @@ struct PermissionsModel {
   }
 
   /// Returns whether the guest had permission to read `range` at or after `revision`.
-  func mayHaveSeen(_ range: KeyRange, at revision: Revision) -> Bool {
+  func hadReadPermission(for range: KeyRange, since revision: Revision) -> Bool {
     periods.isEmpty
       || periods.contains { $0.end?.revision ?? revision >= revision && $0.canRead(range) }
   }

@@ -39,7 +39,7 @@ struct RecordedCall {
 
   /// The decoded reply, or `nil` if none was received.
   var reply: Reply? {
-    guard case .answered(let bytes) = result else { return nil }
+    guard case .replied(let bytes) = result else { return nil }
     let reply = try? Reply(decodingAll: bytes)
     if case .boundedRead(_, let observed) = reply { return observed }
     return reply
@@ -54,7 +54,7 @@ extension RecordedCall: CustomStringConvertible {
 
   var outcome: String {
     switch result {
-    case .answered: reply.map(\.traceDescription) ?? "malformed reply"
+    case .replied: reply.map(\.traceDescription) ?? "malformed reply"
     case .failed(let failure):
       "\(failure.reason), \(failure.mayHaveExecuted ? "outcome unknown" : "not executed")"
     case nil: "no reply"

@@ -61,7 +61,10 @@ extension SimulatedCluster {
     reportViolation(
       "unavailable",
       "nodes \(group.map { $0 + 1 }) have been healthy and connected since"
-        + " \(formatTimestamp(availability.healthySince)), but made no progress for \(milliseconds(outage))"
+        + """
+         \(formatTimestamp(availability.healthySince)), but made no progress for \
+        \(milliseconds(outage))
+        """
     )
   }
 

@@ -92,8 +92,8 @@ extension SimulatedCluster {
       let laggingWatches = watches.indices.filter { isLagging(watches[$0]) }
       return reportViolation(
         "not quiescent",
-        "busy clients: \(busyClients); lagging watches: \(laggingWatches); applied entries: \(nodeProgress); "
-          + "commit index: \(checker.entries.count)"
+        "busy clients: \(busyClients); lagging watches: \(laggingWatches); "
+          + "applied entries: \(nodeProgress); commit index: \(checker.entries.count)"
       )
     }
     for call in history[probes.lowerBound...] {
@@ -101,7 +101,9 @@ extension SimulatedCluster {
         !call.wasRejectedAtCapacity, !checker.timedOutInQueue(call, failure)
       else { continue }
       let detail = call.identity.flatMap { checker.execution(of: $0) }.map {
-        "; reply committed at \(formatTimestamp($0.appliedAt)): \(ClusterChecker.describe($0.reply))"
+        """
+        ; reply committed at \(formatTimestamp($0.appliedAt)): \(ClusterChecker.describe($0.reply))
+        """
       }
       return reportViolation(
         "liveness",
@@ -185,7 +187,10 @@ extension SimulatedCluster {
         let states = counterexample.possibleStates.prefix(4).map { "\($0.value) v\($0.version)" }
         reportViolation(
           "not linearizable",
-          "\(keyCalls[counterexample.call].name), but the possible states of \(text(key)) are \(states)"
+          """
+          \(keyCalls[counterexample.call].name), but the possible states of \(text(key)) are \
+          \(states)
+          """
         )
       }
     }
@@ -206,7 +211,7 @@ extension SimulatedCluster {
   /// Converts a call for the register checker, or returns `nil` if it neither read nor wrote.
   private func registerCall(_ call: RecordedCall) -> RegisterCall? {
     guard let action = call.registerAction else { return nil }
-    if case .answered(let bytes) = call.result, let reply = call.reply,
+    if case .replied(let bytes) = call.result, let reply = call.reply,
       !ClusterChecker.isAdmissionFailure(bytes)
     {
       guard let outcome = reply.registerOutcome else { return nil }

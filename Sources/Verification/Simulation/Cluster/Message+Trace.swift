@@ -6,7 +6,10 @@ extension Message {
     let summary =
       switch body {
       case .preVoteRequest(let request):
-        "pre-vote request for term \(request.proposedTerm), last entry \(request.last.traceDescription)"
+        """
+        pre-vote request for term \(request.proposedTerm), last entry \
+        \(request.last.traceDescription)
+        """
       case .preVoteReply(_, let granted):
         granted ? "pre-vote granted" : "pre-vote rejected"
       case .voteRequest(let request): "vote request, last entry \(request.last.traceDescription)"

@@ -196,7 +196,7 @@ package final class SimulatedCluster {
     history[index].endedAt = now
     history[index].result = result
     switch result {
-    case .answered: report.completedCount += 1
+    case .replied: report.completedCount += 1
     case .failed(let failure): report.unknownOutcomeCount += failure.mayHaveExecuted ? 1 : 0
     }
     recordCoverage(history[index])

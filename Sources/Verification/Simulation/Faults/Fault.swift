@@ -168,7 +168,10 @@ extension FaultAction {
     case .missingFile(let node, _, let downtime):
       "node \(node + 1) loses power for \(milliseconds(downtime)) and restarts with a file missing"
     case .diskLoss(let node, let downtime):
-      "node \(node + 1) loses its disk and restarts with an empty one after \(milliseconds(downtime))"
+      """
+      node \(node + 1) loses its disk and restarts with an empty one after \
+      \(milliseconds(downtime))
+      """
     case .staleBackup(let node, _):
       "data directory on node \(node + 1) is backed up, or restored from a stale backup"
     case .powerLossAtStart(let node, let operations, let downtime):

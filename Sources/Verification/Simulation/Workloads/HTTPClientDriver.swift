@@ -118,7 +118,7 @@ final class HTTPClientDriver: TextClientDriver {
       if call.mayHaveExecuted, cluster.history[call.historyIndex].isCommand {
         cluster.hit(.httpRetryCompleted)
       }
-      return finish(.answered(reply.encoded()))
+      return finish(.replied(reply.encoded()))
     }
     guard
       [503, 504, 507].contains(response.status)
@@ -127,7 +127,10 @@ final class HTTPClientDriver: TextClientDriver {
       let body = String(decoding: response.body, as: UTF8.self)
       return cluster.reportViolation(
         "http",
-        "\(cluster.history[call.historyIndex]) returned unexpected status \(response.status): \(body)"
+        """
+        \(cluster.history[call.historyIndex]) returned unexpected status \(response.status): \
+        \(body)
+        """
       )
     }
     // With a small deduplication table, the cluster can keep rejecting requests after a clock jump,
@@ -135,7 +138,7 @@ final class HTTPClientDriver: TextClientDriver {
     let isOverloaded = response.json["code"] == .string("overloaded")
     cluster.history[call.historyIndex].wasRejectedAtCapacity = isOverloaded
     if isOverloaded, cluster.now >= call.deadline, !call.mayHaveExecuted {
-      return finish(.answered(Failure(.overloaded).encoded()))
+      return finish(.replied(Failure(.overloaded).encoded()))
     }
     let body = String(decoding: response.body, as: UTF8.self)
     cluster.trace(

@@ -145,7 +145,9 @@ enum HTTPText {
   /// Invalid or ambiguous requests that the server must reject.
   static let malformedRequests: [String] = [
     "GET / HTTP/9.9\r\nHost: localhost\r\n\r\n", "GET  /\r\n\r\n", "HEAD\r\n\r\n",
-    "PUT /v1/keys/x HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nab",
+    """
+    PUT /v1/keys/x HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nab
+    """,
     "PUT /v1/keys/x HTTP/1.1\r\nHost : localhost\r\n\r\n",
     "PUT /v1/keys/x HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n",
     "PUT /v1/keys/x HTTP/1.1\r\nHost: localhost\r\nContent-Length: 99999999999\r\n\r\n",

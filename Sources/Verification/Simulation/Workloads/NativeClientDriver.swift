@@ -349,7 +349,7 @@ final class NativeClientDriver: ClientDriver {
       let range = cluster.watches[index].request.range
       if cluster.isGuest(client),
         let change = changes.first(where: {
-          !cluster.checker.permissions.mayHaveSeen(range, at: $0.entry.modified)
+          !cluster.checker.permissions.hadReadPermission(for: range, since: $0.entry.modified)
         })
       {
         cluster.reportViolation(

@@ -20,7 +20,9 @@ final class RedisClientDriver: TextClientDriver {
   /// The response timeout, which exceeds the ten seconds that a node spends retrying a command.
   private static let responseTimeout = 12 * SimulationPlan.second
   private static let releaseScript =
-    "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end"
+    """
+    if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end
+    """
 
   unowned let cluster: SimulatedCluster
   let client: SimulatedHTTPClient

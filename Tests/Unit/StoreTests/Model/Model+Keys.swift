@@ -431,8 +431,9 @@ extension Model {
 
   // MARK: History and hash
 
-  /// Discards history that exceeds the retention limits, stopping at `end`, the index of the
-  /// current entry's first change.
+  /// Discards history that exceeds the retention limits.
+  ///
+  /// `end` is the index of the current entry's first change. Only earlier changes are discarded.
   mutating func compactHistory(before end: Int) {
     while discardedCount < end {
       let change = log[discardedCount]

@@ -295,8 +295,10 @@ extension Model {
     )
   }
 
-  /// Grants eligible waiters of the given locks, last lock first, and of any locks that those
-  /// grants unblock.
+  /// Grants the given locks to eligible waiters, processing `names` in reverse order.
+  ///
+  /// Granting a multi-lock request can unblock waiters on its other locks, so those locks are
+  /// processed too.
   mutating func grantWaiters(_ names: [[UInt8]]) {
     var pending = names
     var granted: [Int] = []

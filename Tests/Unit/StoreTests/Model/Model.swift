@@ -31,7 +31,9 @@ struct Model {
     var label: [UInt8]
     var deadline: UInt64
     var firstIncomplete: UInt64 = 1
-    /// Cached replies in creation order, where a replaced reply remains with sequence number 0.
+    /// The cached replies in creation order.
+    ///
+    /// A replaced reply stays in the array with its sequence number set to 0.
     var storedReplies: [(sequence: UInt64, reply: [UInt8])] = []
 
     var storedBytes: Int { storedReplies.reduce(0) { $0 + 12 + $1.reply.count } }
@@ -96,8 +98,9 @@ struct Model {
   var revision: UInt64 = 0
   var oldestRevision: UInt64 = 0
   var compactedRevision: UInt64 = 0
-  /// Every change ever made, including the first `discardedCount` that the real store has
-  /// compacted.
+  /// Every change ever made.
+  ///
+  /// The real store has already compacted the first `discardedCount` changes.
   var log: [Change] = []
   var discardedCount = 0
   var sessions: [Session] = []
@@ -110,7 +113,9 @@ struct Model {
   /// Lock requests in log order, which is also the order of every wait queue.
   var lockRequests: [ModelLockRequest] = []
   var nextRequestID = 0
-  /// The reentrancy depth for each request and lock, which is 1 if absent.
+  /// The reentrancy depth for each request and lock.
+  ///
+  /// A missing entry means a depth of 1.
   var depths: [DepthKey: UInt32] = [:]
   var requestSlotIDs = IDAllocator(kind: 1)
   var slotIDByRequest: [Int: UInt64] = [:]
@@ -121,6 +126,7 @@ struct Model {
   var bindings: [(prefix: [UInt8], lock: [UInt8])] = []
   var events: [(session: UInt64, sequence: UInt64, event: Event)] = []
 
+  /// The real store's reply to the current request, used to choose a deadlock cycle.
   var hint: Reply?
 
   /// Creates a model that matches `state`, which must have no keys, sessions, leases, or locks.
@@ -137,7 +143,8 @@ struct Model {
 
   /// Applies a log entry and returns its replies.
   ///
-  /// A deadlock can have several cycles, so `hints` supplies the real replies to choose among them.
+  /// A deadlock can involve several cycles. `hints` holds the real store's replies so that the
+  /// model reports the same cycle.
   mutating func apply(
     _ requests: [Request],
     time timestamp: UInt64,
