@@ -171,4 +171,19 @@ import Testing
     let result = await waiter.waitForExit()
     #expect(result.code == 0 && result.output == "mine\n", "\(result)")
   }
+
+  @Test func clusterListReadsCurrentAndLegacyTLSFields() async throws {
+    let script = """
+      set -e
+      export ROOST_HOME=$(mktemp -d)
+      trap 'rm -r "$ROOST_HOME"' EXIT
+      echo '* old a:1 tls-authority=/old.pem' > "$ROOST_HOME/clusters"
+      kvctl cluster add new b:1 --tls-ca /new.pem >&2
+      kvctl cluster add plain c:1 >&2
+      cat "$ROOST_HOME/clusters"
+      """
+    let result = try ShellCommand(script, endpoints: [])
+    let expected = "* old a:1 tls-ca=/old.pem\n  new b:1 tls-ca=/new.pem\n  plain c:1\n"
+    #expect(result.output == expected, "\(result)")
+  }
 }
