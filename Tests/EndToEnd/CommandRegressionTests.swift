@@ -186,4 +186,21 @@ import Testing
     let expected = "* old a:1 tls-ca=/old.pem\n  new b:1 tls-ca=/new.pem\n  plain c:1\n"
     #expect(result.output == expected, "\(result)")
   }
+
+  @Test func countsKeysAtPastRevision() async throws {
+    let servers = try Servers(1)
+    defer { servers.shutDown() }
+    _ = try await servers.leader()
+    let cluster = try Cluster(ClientConfiguration(endpoints: servers.endpoints))
+    // Write more keys than one request can scan.
+    for batch in 0..<6 {
+      var request = TransactionRequest()
+      for index in 0..<100 { request.put("n" / UInt64(batch * 100 + index), 1) }
+      try await cluster.perform(request)
+    }
+    let revision = try await cluster.revision()
+    try await cluster.put("n/last", 1)
+    let script = "kvctl get -r n/ --count --at \(revision); kvctl get -r n/ --count"
+    #expect(try ShellCommand(script, endpoints: servers.endpoints).output == "600\n601\n")
+  }
 }

@@ -351,11 +351,28 @@ extension Cluster {
     _ keys: Keys,
     _ consistency: ReadConsistency = .linearizable
   ) async throws -> Int {
-    var range = RangeQuery(keys.range)
-    range.countOnly = true
-    let reply = try await send(consistency.call(.range(range)))
-    guard case .page(let page) = reply else { throw ClientError.unexpectedReply }
-    return Int(clamping: page.count)
+    try await count(keys, consistency, at: 0)
+  }
+
+  /// Counts the keys in a range at a revision, or at the latest revision if `revision` is 0.
+  package func count(
+    _ keys: Keys,
+    _ consistency: ReadConsistency,
+    at revision: UInt64
+  ) async throws -> Int {
+    var start = keys.range.start
+    var count = 0
+    // Counting at a past revision scans the range, which can take several requests.
+    while true {
+      var range = RangeQuery(KeyRange(from: start, to: keys.range.end))
+      range.countOnly = true
+      range.revision = Revision(revision)
+      let reply = try await send(consistency.call(.range(range)))
+      guard case .page(let page) = reply else { throw ClientError.unexpectedReply }
+      count += Int(clamping: page.count)
+      guard let next = page.next else { return count }
+      start = next
+    }
   }
 
   /// Returns the current store revision.

@@ -151,7 +151,7 @@ enum KeyRangeQuery {
     let keys = range(prefix, from: from, to: to)
     return await target.run(reportsDelay: false) { [query] (cluster) async throws in
       if onlyCount {
-        Output.line(try await cluster.count(keys, query.consistency))
+        Output.line(try await cluster.count(keys, query.consistency, at: query.revision))
         return ExitCode.success
       }
       var rows = Rows(["KEY", "VALUE"], target.format)
