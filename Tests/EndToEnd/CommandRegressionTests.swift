@@ -203,4 +203,9 @@ import Testing
     let script = "kvctl get -r n/ --count --at \(revision); kvctl get -r n/ --count"
     #expect(try ShellCommand(script, endpoints: servers.endpoints).output == "600\n601\n")
   }
+
+  @Test func jsonFlagAppliesToUsageErrors() async throws {
+    let result = try ShellCommand("kvctl get --json 2>&1", endpoints: ["a:1"])
+    #expect(result.code == 2 && result.output.hasPrefix("{"), "\(result)")
+  }
 }

@@ -73,10 +73,9 @@ extension CommandLine {
     return "kvctl " + rawArguments.map { Output.shellQuoted($0) }.joined(separator: " ")
   }
 
-  /// Returns whether `--output` selects JSON, in which case errors are also printed as JSON.
+  /// Returns whether the arguments select JSON output, which also applies to errors.
   private static func requestsJSON(_ rawArguments: [[UInt8]]) -> Bool {
     var arguments = Arguments(bytes: rawArguments, options: CLICommand.allOptions)
-    guard let format = try? arguments.value(of: "output") else { return false }
-    return Format(rawValue: format)?.isJSON ?? false
+    return (try? Target.format(&arguments))?.isJSON ?? false
   }
 }
