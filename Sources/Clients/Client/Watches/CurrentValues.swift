@@ -10,12 +10,12 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
 
   private let cluster: Cluster
   private let prefix: Key
-  private let path: Key
+  private let key: Key
 
-  init(_ cluster: Cluster, below prefix: Key, _ path: Key) {
+  init(_ cluster: Cluster, below prefix: Key, _ key: Key) {
     self.cluster = cluster
     self.prefix = prefix
-    self.path = path
+    self.key = key
   }
 
   /// Creates an iterator whose first element is the key's value when iteration starts.
@@ -47,11 +47,12 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
         }
       }
       let cluster = sequence.cluster
-      let page = try await cluster.page(.key(sequence.path))
+      let namespace = Namespace(cluster: cluster, prefix: sequence.prefix)
+      let page = try await cluster.page(.key(namespace.path(sequence.key)))
       var options = WatchOptions()
       options.newestOnly = true
-      let keys = Keys.key(sequence.path)
-      let watch = try await cluster.watch(keys, as: Value.self, after: page.revision, options)
+      let keys = Keys.key(sequence.key)
+      let watch = try await namespace.watch(keys, as: Value.self, after: page.revision, options)
       changes = watch.makeAsyncIterator()
       return .some(try page.values.first?.decoded(as: Value.self, below: sequence.prefix))
     }
@@ -72,5 +73,5 @@ extension Keyspace {
   public func values<Value: Storable>(
     of key: Key,
     as type: Value.Type = Value.self
-  ) -> CurrentValues<Value> { CurrentValues(cluster, below: prefix, path(key)) }
+  ) -> CurrentValues<Value> { CurrentValues(cluster, below: prefix, key) }
 }

@@ -1,0 +1,30 @@
+import RoostRecipes
+import Synchronization
+import TestSupport
+import Testing
+
+@testable import RoostClient
+
+/// Regression tests for the client library and recipes.
+@Suite(.realTime, .timeLimit(.minutes(5))) struct ClientRegressionTests {
+  private func withCluster(_ body: (Cluster) async throws -> Void) async throws {
+    let servers = try Servers(1)
+    defer { servers.shutDown() }
+    _ = try await servers.leader()
+    var configuration = ClientConfiguration(endpoints: servers.endpoints)
+    configuration.timeout = .seconds(30)
+    try await body(try Cluster(configuration))
+  }
+
+  @Test func currentValuesYieldsRelativeKeysInNamespace() async throws {
+    try await withCluster { cluster in
+      let namespace = cluster.namespace("app")
+      var values = namespace.values(of: "k", as: Int.self).makeAsyncIterator()
+      for value in 1...2 {
+        try await namespace.put("k", value)
+        let entry = try await values.next() ?? nil
+        #expect(entry?.key == "k" && entry?.value == value)
+      }
+    }
+  }
+}
