@@ -27,4 +27,11 @@ import Testing
       }
     }
   }
+
+  @Test func wholeMillisecondsRoundsUpWithoutWrapping() {
+    #expect(Duration.zero.wholeMilliseconds == 0)
+    #expect(Duration.nanoseconds(1).wholeMilliseconds == 1)
+    #expect(Duration.milliseconds(1).wholeMilliseconds == 1)
+    #expect(Duration.seconds(1 << 40).wholeMilliseconds == UInt64.max / 1_000_000 + 1)
+  }
 }

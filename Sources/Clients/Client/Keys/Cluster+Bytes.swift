@@ -385,5 +385,8 @@ extension Cluster {
 
 extension Duration {
   /// The duration in milliseconds, rounded up so that a TTL is never shorter than requested.
-  var wholeMilliseconds: UInt64 { (wholeNanoseconds &+ 999_999) / 1_000_000 }
+  var wholeMilliseconds: UInt64 {
+    let (milliseconds, remainder) = wholeNanoseconds.quotientAndRemainder(dividingBy: 1_000_000)
+    return remainder == 0 ? milliseconds : milliseconds + 1
+  }
 }
