@@ -34,4 +34,28 @@ import Testing
     #expect(Duration.milliseconds(1).wholeMilliseconds == 1)
     #expect(Duration.seconds(1 << 40).wholeMilliseconds == UInt64.max / 1_000_000 + 1)
   }
+
+  @Test func releaseRemovesOnlyKeysStillAttachedToGrant() async throws {
+    try await withCluster { cluster in
+      try await cluster.put("client", 1, expiration: .client)
+      try await cluster.withLock("lock") { grant in
+        for key in ["kept", "skipped", "detached"] as [Key] {
+          try await cluster.put(key, 1, expiration: .grant(grant))
+        }
+        try await cluster.add(1, to: "kept")
+        try await cluster.add(1, to: "created", expiration: .grant(grant))
+        try await cluster.add(1, to: "client", expiration: .grant(grant))
+        var inner = TransactionRequest()
+        inner.require(.exists("missing"))
+        inner.remove("skipped")
+        inner.otherwise { $0.put("detached", 2, expiration: .client) }
+        var request = TransactionRequest()
+        request.get("kept")
+        request.perform(inner)
+        try await cluster.perform(request)
+      }
+      let keys = try await cluster.entries(as: Int.self).all().map(\.key)
+      #expect(keys == ["client", "detached"])
+    }
+  }
 }

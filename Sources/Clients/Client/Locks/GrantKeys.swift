@@ -6,10 +6,14 @@ import Synchronization
 /// The cluster attaches these keys to the session, so they expire if the client crashes. Before
 /// releasing a grant, the client deletes the grant's keys unless they have been overwritten.
 final class GrantKeys: Sendable {
-  /// A map from each key to the revision that wrote it, or to 0 if the revision is unknown.
-  private typealias KeyRevisions = [[UInt8]: UInt64]
+  private struct TrackedKeys {
+    /// A map from each key to the revision that wrote it, or to 0 if the revision is unknown.
+    var revisions: [[UInt8]: UInt64] = [:]
+    /// The number of writes to each key that are in flight or have an unknown outcome.
+    var pendingWrites: [[UInt8]: Int] = [:]
+  }
 
-  private let grants = Mutex<[UInt64: KeyRevisions]>([:])
+  private let grants = Mutex<[UInt64: TrackedKeys]>([:])
 
   /// Runs a write and tracks the key if it expires with a grant.
   func trackWrite(
@@ -18,41 +22,65 @@ final class GrantKeys: Sendable {
     _ write: () async throws -> Reply,
     revision: (Reply) -> UInt64?
   ) async throws -> Reply {
-    guard case .grant(let grant) = expiration else {
-      let reply = try await write()
-      // Overwriting the key detaches it from any earlier grant.
-      untrack(key)
-      return reply
-    }
-    let token = grant.token
-    let previousRevision = grants.withLock { $0[token, default: [:]].updateValue(0, forKey: key) }
+    beginWrite(key, expiration)
     do {
       let reply = try await write()
-      grants.withLock { $0[token]?[key] = revision(reply) ?? 0 }
+      didWrite(key, expiration, revision: revision(reply) ?? 0)
+      endWrite(key, expiration)
       return reply
     } catch let error as ClientError where !error.mayHaveHappened {
-      grants.withLock { $0[token]?[key] = previousRevision }
+      endWrite(key, expiration)
       throw error
     }
   }
 
-  /// Tracks a key that is about to be written with `Expiration.grant`.
-  func track(_ key: [UInt8], of grant: Grant) {
-    grants.withLock { $0[grant.token, default: [:]][key] = 0 }
+  /// Records a write that is about to be sent. Call `endWrite` once its outcome is known.
+  func beginWrite(_ key: [UInt8], _ expiration: Expiration) {
+    switch expiration {
+    case .grant(let grant):
+      grants.withLock {
+        $0[grant.token, default: TrackedKeys()].pendingWrites[key, default: 0] += 1
+      }
+    case .kept: invalidateRevision(of: key)
+    default: break
+    }
   }
 
-  /// Stops tracking a key that was deleted or overwritten with a different expiration.
-  func untrack(_ key: [UInt8]) {
+  /// Records that a write or deletion was applied.
+  func didWrite(_ key: [UInt8], _ expiration: Expiration, revision: UInt64 = 0) {
+    guard expiration != .kept else { return invalidateRevision(of: key) }
     grants.withLock { grants in
-      for token in grants.keys { grants[token]?.removeValue(forKey: key) }
+      // A new expiration detaches the key from any earlier grant.
+      for token in Array(grants.keys) { grants[token]?.revisions[key] = nil }
+      if case .grant(let grant) = expiration { grants[grant.token]?.revisions[key] = revision }
+    }
+  }
+
+  /// Records that a write is no longer pending, whether or not it was applied.
+  func endWrite(_ key: [UInt8], _ expiration: Expiration) {
+    guard case .grant(let grant) = expiration else { return }
+    grants.withLock { grants in
+      guard let count = grants[grant.token]?.pendingWrites[key] else { return }
+      grants[grant.token]?.pendingWrites[key] = count > 1 ? count - 1 : nil
+    }
+  }
+
+  /// Marks a key's revision as unknown, leaving the key attached to its grant.
+  private func invalidateRevision(of key: [UInt8]) {
+    grants.withLock { grants in
+      for token in Array(grants.keys) where grants[token]?.revisions[key] != nil {
+        grants[token]?.revisions[key] = 0
+      }
     }
   }
 
   /// Stops tracking a grant's keys and returns the transactions that delete them.
   func takeRemovals(of grant: Grant) -> [RoostWire.TransactionOperation] {
     guard let session = grant.session,
-      let revisions = grants.withLock({ $0.removeValue(forKey: grant.token) })
+      let keys = grants.withLock({ $0.removeValue(forKey: grant.token) })
     else { return [] }
+    var revisions = keys.revisions
+    for key in keys.pendingWrites.keys { revisions[key] = 0 }
     let removals = revisions.map { key, revision in
       var compares = [Compare(.lease(key: key, session))]
       if revision > 0 { compares.append(Compare(.modified(key: key, revision))) }

@@ -134,9 +134,17 @@ public struct TransactionRequest: Sendable {
 
   private typealias Step = @Sendable (Context) throws -> Operation
 
+  /// A step that can change the expiration of keys.
+  private enum Write {
+    case key(Key, Expiration)
+    case nested(TransactionRequest, stepIndex: Int)
+  }
+
   private var checks: [Check] = []
   private var steps: [Step] = []
   private var elseSteps: [Step] = []
+  private var writes: [Write] = []
+  private var elseWrites: [Write] = []
   /// The keys that either branch writes or removes, with their expiration policies.
   private(set) var expirations: [(key: Key, expiration: Expiration)] = []
 
@@ -179,6 +187,7 @@ public struct TransactionRequest: Sendable {
   ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   public mutating func remove(_ key: Key, under grant: Grant? = nil) {
     expirations.append((key, .unbounded))
+    writes.append(.key(key, .unbounded))
     let options = PutOptions(guardedBy: grant)
     steps.append { .delete(Delete(key: $0.path(key), options: try options.wire(session: 0))) }
   }
@@ -233,6 +242,7 @@ public struct TransactionRequest: Sendable {
     _ operation: @escaping @Sendable ([UInt8], WriteOptions) throws -> Operation
   ) {
     expirations.append((key, expiration))
+    writes.append(.key(key, expiration))
     let options = PutOptions(expiration: expiration, guardedBy: grant)
     steps.append { context in
       try operation(context.path(key), try options.wire(session: context.session))
@@ -262,6 +272,7 @@ public struct TransactionRequest: Sendable {
   /// - Parameter inner: The transaction to nest.
   public mutating func perform(_ inner: TransactionRequest) {
     expirations += inner.expirations
+    writes.append(.nested(inner, stepIndex: steps.count))
     steps.append { .transaction(try inner.transaction(at: $0)) }
   }
 
@@ -274,7 +285,25 @@ public struct TransactionRequest: Sendable {
     build(&elseBranch)
     precondition(elseBranch.checks.isEmpty, "otherwise(_:) must not add checks; nest a transaction")
     expirations += elseBranch.expirations
+    elseWrites += elseBranch.writes.map { write in
+      guard case .nested(let inner, let index) = write else { return write }
+      return .nested(inner, stepIndex: elseSteps.count + index)
+    }
     elseSteps += elseBranch.steps
+  }
+
+  /// Calls `body` for each key written or removed by the branches that ran, in order.
+  func forEachAppliedWrite(in result: TransactionResult, _ body: (Key, Expiration) -> Void) {
+    for write in result.succeeded ? writes : elseWrites {
+      switch write {
+      case .key(let key, let expiration): body(key, expiration)
+      case .nested(let inner, let index):
+        guard case .transaction(let innerResult) = result.steps.dropFirst(index).first else {
+          continue
+        }
+        inner.forEachAppliedWrite(in: innerResult, body)
+      }
+    }
   }
 
   func transaction(at context: Context) throws -> RoostWire.TransactionOperation {
@@ -341,19 +370,16 @@ extension Keyspace {
     }
     let transaction = try request.transaction(at: .init(prefix: prefix, session: session))
     try cluster.validate(transaction)
+    let grantKeys = cluster.grantKeys
     for (key, expiration) in request.expirations {
-      guard case .grant(let grant) = expiration else { continue }
-      cluster.grantKeys.track(path(key).bytes, of: grant)
+      grantKeys.beginWrite(path(key).bytes, expiration)
     }
     let reply = try await cluster.run(.operation(.transaction(transaction)))
-    guard case .transaction(let result) = reply else { throw ClientError.unexpectedReply }
-    for (key, expiration) in request.expirations {
-      guard case .grant = expiration else {
-        cluster.grantKeys.untrack(path(key).bytes)
-        continue
-      }
-    }
-    return try TransactionResult(result)
+    guard case .transaction(let outcome) = reply else { throw ClientError.unexpectedReply }
+    let result = try TransactionResult(outcome)
+    request.forEachAppliedWrite(in: result) { grantKeys.didWrite(path($0).bytes, $1) }
+    for (key, expiration) in request.expirations { grantKeys.endWrite(path(key).bytes, expiration) }
+    return result
   }
 }
 
