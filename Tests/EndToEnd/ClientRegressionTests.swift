@@ -58,4 +58,25 @@ import Testing
       #expect(keys == ["client", "detached"])
     }
   }
+
+  @Test func releaseResumesLossWaiter() async throws {
+    try await withCluster { cluster in
+      let grant = try #require(try await cluster.acquire([.exclusive("lock")], timeout: nil))
+      async let loss = cluster.loss(of: grant)
+      try await eventually { await cluster.engine.dispatcher.waiterCount == 1 }
+      try await cluster.release(grant)
+      #expect(await loss == nil)
+    }
+  }
+
+  @Test func stopKeepAliveResumesExpirationWaiter() async throws {
+    try await withCluster { cluster in
+      let lease = try await cluster.admin.grantLease(.seconds(600))
+      await cluster.admin.keepAlive(lease)
+      async let didExpire = cluster.admin.waitForExpiration(of: lease)
+      try await eventually { await cluster.engine.dispatcher.waiterCount == 1 }
+      await cluster.admin.stopKeepAlive(lease)
+      #expect(await didExpire == false)
+    }
+  }
 }

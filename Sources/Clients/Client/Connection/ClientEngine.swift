@@ -28,7 +28,7 @@ actor ClientEngine: LoopDriver {
   /// The effects of the current turn, deferred to its end to batch the writes to each connection.
   private var effects = ClientEffects()
   private var readBuffer = [UInt8](repeating: 0, count: 1 << 16)
-  private var dispatcher = NoticeDispatcher()
+  private(set) var dispatcher = NoticeDispatcher()
   private let names: [String]
   private var addressBook: AddressBook
   private let lookUp: HostResolver
@@ -132,7 +132,7 @@ actor ClientEngine: LoopDriver {
 
   /// Waits until a grant is lost and returns the reason.
   ///
-  /// Returns `nil` if the grant was already released, the task is canceled, or the client is
+  /// Returns `nil` if the grant is released, the task is canceled, or the client is
   /// closed.
   func waitForLoss(of token: UInt64) async -> ClientNotice.Loss? {
     guard !isClosed, !Task.isCancelled else { return nil }
@@ -143,6 +143,14 @@ actor ClientEngine: LoopDriver {
     } onCancel: {
       Task { await self.stopWaiting(at: waiterID) }
     }
+  }
+
+  /// Resumes a grant's loss waiters after a release, unless the grant is still held.
+  func didRelease(_ token: UInt64) {
+    guard !machine.holds(token) else { return }
+    // If a loss notice is pending, let it resume the waiters with the reason.
+    for case .lockLost(token, _) in effects.notices { return }
+    dispatcher.didRelease(token)
   }
 
   func keepAlive(_ lease: UInt64, ttl: Duration) {

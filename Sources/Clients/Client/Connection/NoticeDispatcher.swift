@@ -29,6 +29,9 @@ struct NoticeDispatcher {
   private var leases: [UInt64: Bool] = [:]
   private var lastWaiterID: UInt64 = 0
 
+  /// The number of tasks waiting for a lock loss or lease expiration.
+  var waiterCount: Int { lossWaiters.count + leaseWaiters.count }
+
   mutating func nextWaiterID() -> UInt64 {
     lastWaiterID += 1
     return lastWaiterID
@@ -94,8 +97,18 @@ struct NoticeDispatcher {
     lossWaiters[waiterID] = LossWaiter(token: token, continuation: continuation)
   }
 
+  /// Resumes the tasks waiting for the loss of a grant that was released.
+  mutating func didRelease(_ token: UInt64) {
+    for (waiterID, waiter) in lossWaiters where waiter.token == token { stopWaiting(at: waiterID) }
+  }
+
   mutating func trackLease(_ lease: UInt64) { leases[lease] = false }
-  mutating func untrackLease(_ lease: UInt64) { leases[lease] = nil }
+
+  /// Stops tracking a lease and resumes the tasks waiting for it to expire.
+  mutating func untrackLease(_ lease: UInt64) {
+    leases[lease] = nil
+    for (waiterID, waiter) in leaseWaiters where waiter.lease == lease { stopWaiting(at: waiterID) }
+  }
 
   /// Returns `true` if a lease has expired, `false` if it isn't tracked, or `nil` if it is active.
   func hasEnded(_ lease: UInt64) -> Bool? {

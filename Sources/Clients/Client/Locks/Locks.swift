@@ -193,7 +193,9 @@ extension Keyspace {
   @discardableResult
   public func release(_ grant: Grant) async throws -> Bool {
     let cluster = cluster
-    return try await Task { try await cluster.releaseGrant(grant) }.value
+    let result = await Task { try await cluster.releaseGrant(grant) }.result
+    await cluster.engine.didRelease(grant.token)
+    return try result.get()
   }
 
   /// Returns the time until which a grant is known to be valid, or `nil` if it isn't held.
@@ -206,7 +208,7 @@ extension Keyspace {
   /// Waits until a grant is lost.
   ///
   /// - Parameter grant: A grant acquired by this client.
-  /// - Returns: The reason for the loss, or `nil` if the grant was already released, the task is
+  /// - Returns: The reason for the loss, or `nil` if the grant is released, the task is
   ///   canceled, or the client is closed.
   public func loss(of grant: Grant) async -> LockLoss? {
     await cluster.engine.waitForLoss(of: grant.token).map { LockLoss($0) }
