@@ -79,4 +79,23 @@ import Testing
       #expect(await didExpire == false)
     }
   }
+
+  @Test func workQueueBacksOffAfterPermanentError() async throws {
+    try await withCluster { cluster in
+      try await WorkQueue<String>("jobs", in: cluster).add("not a number")
+      let listCount = Mutex(0)
+      var configuration = cluster.configuration
+      configuration.hooks.call = { operation in
+        if operation == "list" { listCount.withLock { $0 += 1 } }
+        return { _ in }
+      }
+      let queue = WorkQueue<Int>("jobs", in: try Cluster(configuration))
+      let start = ContinuousClock.now
+      let worker = Task { try await queue.run(workers: 1) { _ in } }
+      defer { worker.cancel() }
+      // Each attempt lists the claims and the jobs, so the ninth call follows four backoffs.
+      try await eventually { listCount.withLock { $0 >= 9 } }
+      #expect(ContinuousClock.now - start >= .milliseconds(400))
+    }
+  }
 }

@@ -70,8 +70,8 @@ public struct WorkQueue<Job: Storable>: Sendable {
               try await next(work)
             } catch {
               try Task.checkCancellation()
-              // Failed jobs have their own backoff, so sleep only if the cluster is unavailable.
-              if let error = error as? ClientError, error.isTransient {
+              // Failed jobs have their own backoff, so sleep only after a failed request.
+              if error is ClientError {
                 try await Task.sleep(for: .milliseconds(100))
               }
             }
