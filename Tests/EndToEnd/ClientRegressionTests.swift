@@ -98,4 +98,25 @@ import Testing
       #expect(ContinuousClock.now - start >= .milliseconds(400))
     }
   }
+
+  @Test func canceledCircuitBreakerTrialDoesNotRestartCooldown() async throws {
+    try await withCluster { cluster in
+      struct ServiceError: Error {}
+      let tripper = try await CircuitBreaker(
+        "b",
+        limit: 1,
+        cooldown: .milliseconds(100),
+        in: cluster
+      )
+      await #expect(throws: ServiceError.self) { try await tripper.run { throw ServiceError() } }
+      let breaker = try await CircuitBreaker("b", cooldown: .seconds(600), in: cluster)
+      try await eventually {
+        do { return try await breaker.run { throw CancellationError() } } catch {
+          return error is CancellationError
+        }
+      }
+      let value = try await breaker.run { 1 }
+      #expect(value == 1)
+    }
+  }
 }

@@ -66,7 +66,7 @@ public struct CircuitBreaker: Sendable {
       // cooldown.
       guard try await space.get("rest", as: Int.self) == nil else { throw Open() }
       let value: Value
-      do { value = try await call() } catch {
+      do { value = try await call() } catch let error where !(error is CancellationError) {
         try await space.put("rest", 1, expiration: .time(cooldown))
         throw error
       }
