@@ -50,6 +50,7 @@ struct ValueChecks {
     Tour.check(initial == 7 && cached == 7, "value should be computed once")
     let flight = try await SingleFlight("flight", in: namespace).value { 9 }
     Tour.check(flight == 9, "a single caller should get its own value")
+    try await namespace.put("n", sum)
     let newest = try await RetryPolicy().run {
       try await namespace.getNewest(
         "n",
