@@ -35,6 +35,11 @@ enum PlantCommand: Subcommand {
       (bug ?? name) == name
         && (module.map { name.hasPrefix($0 + ".") } ?? true)
     }
+    if selectedBugs.isEmpty, bug != nil || module != nil {
+      let filters = [bug.map { "--bug \($0)" }, module.map { "--module \($0)" }]
+      let selection = filters.compactMap(\.self).joined(separator: " ")
+      throw UsageError("no bug matches '\(selection)'; see 'kvsim plant --list'")
+    }
     if options.has("list") {
       for name in selectedBugs { print(name) }
       return 0

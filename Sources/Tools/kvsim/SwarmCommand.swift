@@ -46,7 +46,7 @@ enum SwarmCommand: Subcommand {
     if options.has("seeds") { job.seedLimit = try options.integer("seeds") }
     job.continuesAfterFailure = options.has("keep-going")
     job.comparesWithBaseline = options.has("compare")
-    job.bug = try options.value(of: "bug")
+    job.bug = try options.bug
     job.requiresStateMachine = options.has("machine")
     job.deadline = HostEnvironment.elapsedSeconds + Double(minutes) * 60
     guard let workerIndex = try options.number(of: "part") else {
