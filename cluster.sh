@@ -336,7 +336,7 @@ start() {
   mkdir -p "$state" || die "can't create $state"
   build
   if load_cluster; then
-    count=$(nodes | wc -l)
+    count=$(($(nodes | wc -l))) # macOS pads the count with spaces.
     if [ -n "$requested_size" ] && [ "$requested_size" != "$count" ]; then
       die "cluster '$name' already exists with $count nodes" "$program add$(cluster_flags), or $program clean$(cluster_flags), which deletes its data"
     fi
