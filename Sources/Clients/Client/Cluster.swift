@@ -206,9 +206,9 @@ extension CallKind {
     case .query(_, let query), .recent(let query, _): query.name
     case .status, .cluster: "status"
     case .backup: "backup"
-    case .admin(.change): "change members"
-    case .admin(.transferLeadership): "transfer leadership"
-    case .admin(.holdLevel): "hold the feature level"
+    case .admin(.change): "change_membership"
+    case .admin(.transferLeadership): "transfer_leadership"
+    case .admin(.holdLevel): "pin_feature_level"
     }
   }
 }
@@ -225,17 +225,17 @@ extension Command {
       case .range: "list"
       case .transaction: "transaction"
       }
-    case .openSession: "open session"
-    case .keepAlive: "keep alive"
-    case .closeSession: "close session"
+    case .openSession: "open_session"
+    case .keepAlive: "keep_alive"
+    case .closeSession: "close_session"
     case .outcome: "outcome"
     case .grantLease, .grantNamedLease, .renewLeases, .revokeLease: "lease"
     case .acquire, .cancelAcquire: "acquire"
     case .release: "release"
     case .forceRelease, .bindPrefix, .unbindPrefix, .compact, .compactOnce:
-      "administration"
+      "admin"
     case .machine: "apply"
-    case .user: "change users"
+    case .user: "update_users"
     }
   }
 }
@@ -245,9 +245,9 @@ extension Query {
     switch self {
     case .get: "get"
     case .range: "list"
-    case .status, .sessions, .leases, .lease, .leaseKeys, .locks, .lock: "inspection"
-    case .machine: "ask"
-    case .currentUser, .users, .permission: "users"
+    case .status, .sessions, .leases, .lease, .leaseKeys, .locks, .lock: "inspect"
+    case .machine: "query"
+    case .currentUser, .users, .permission: "get_users"
     }
   }
 }
