@@ -119,4 +119,15 @@ import Testing
       #expect(value == 1)
     }
   }
+
+  @Test func releaseRemovesMoreKeysThanFitInOneCommand() async throws {
+    try await withCluster { cluster in
+      try await cluster.withLock("lock") { grant in
+        var request = TransactionRequest()
+        for index in 0..<UInt64(300) { request.put("k" / index, 1, expiration: .grant(grant)) }
+        try await cluster.perform(request)
+      }
+      #expect(try await cluster.count(.prefix("k/")) == 0)
+    }
+  }
 }

@@ -89,10 +89,11 @@ final class GrantKeys: Sendable {
         RoostWire.TransactionOperation(compares: compares, then: [delete])
       )
     }
-    // A transaction has at most 4096 steps, and each key takes up to four.
-    return stride(from: 0, to: removals.count, by: 1000).map { start in
+    // The server allows 512 steps per command, and each key takes up to four.
+    let batchSize = 100
+    return stride(from: 0, to: removals.count, by: batchSize).map { start in
       RoostWire.TransactionOperation(
-        then: Array(removals[start..<min(start + 1000, removals.count)])
+        then: Array(removals[start..<min(start + batchSize, removals.count)])
       )
     }
   }
