@@ -418,8 +418,11 @@ package struct Replica: Sendable {
     }
   }
 
-  /// Whether no client reads or writes are in flight.
-  package var isIdle: Bool {
+  /// Whether no client requests are in flight, including admin requests.
+  package var isIdle: Bool { isDataPathIdle && pendingAdminRequests.isEmpty }
+
+  /// Whether no reads, writes, or forwarded requests are in flight.
+  package var isDataPathIdle: Bool {
     proposals.isEmpty && forwards.isEmpty && reads.isEmpty && coldQueries.isEmpty
   }
 

@@ -128,6 +128,23 @@ import Testing
     #expect(result.revision == Revision(1), "the write must be applied exactly once")
   }
 
+  @Test func isNotIdleWhileAdminRequestIsPending() throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
+    let body = AdminRequest.transferLeadership(cluster.replicas[(leader + 1) % 3].id).encoded()
+    let ticket = ClientTicket(connection: UInt64(leader), correlationID: 1)
+    cluster.replicas[leader].handleAdminRequest(
+      body.span,
+      from: ticket,
+      now: cluster.now,
+      into: &cluster.effects[leader]
+    )
+    #expect(!cluster.replicas[leader].isIdle)
+    cluster.run(for: .seconds(1))
+    #expect(cluster.replies[ticket] == .done)
+    #expect(cluster.replicas[leader].isIdle)
+  }
+
   @Test func forwardedAdminRequestTimesOutWhenReplyIsLost() throws {
     var cluster = ReplicaCluster()
     let leader = try cluster.elect()

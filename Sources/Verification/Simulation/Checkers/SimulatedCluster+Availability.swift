@@ -81,7 +81,7 @@ extension SimulatedCluster {
     for node in nodes {
       guard let process = node.process else { continue }
       let (isEstablished, commitIndex, isIdle) = process.withReplica {
-        ($0.consensus.isEstablished, $0.consensus.commitIndex, $0.isIdle)
+        ($0.consensus.isEstablished, $0.consensus.commitIndex, $0.isDataPathIdle)
       }
       guard isEstablished, isIdle || commitIndex > availability.commitIndex else { continue }
       availability.commitIndex = commitIndex

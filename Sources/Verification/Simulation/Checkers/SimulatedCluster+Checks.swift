@@ -50,7 +50,8 @@ extension SimulatedCluster {
     let committed = LogIndex(UInt64(checker.entries.count))
     return nodes.allSatisfy { node in
       guard let process = node.process else { return false }
-      return process.withReplica({ $0.applied == committed && $0.isIdle }) && process.storage.isIdle
+      return process.withReplica({ $0.applied == committed && $0.isDataPathIdle })
+        && process.storage.isIdle
         && process.connections.values.allSatisfy { $0.pendingResponses.isEmpty }
     }
   }
@@ -81,7 +82,7 @@ extension SimulatedCluster {
         + textDrivers.filter { $0.isBusy }.map { $0.client.index + 1 }
       let nodeProgress = nodes.map { node in
         node.process.map {
-          let idleSuffix = $0.server.replica.isIdle ? "" : ", not idle"
+          let idleSuffix = $0.server.replica.isDataPathIdle ? "" : ", not idle"
           let pendingCount = $0.connections.values.reduce(0) { $0 + $1.pendingResponses.count }
           let pendingSuffix = pendingCount == 0 ? "" : ", \(pendingCount) responses pending"
           return "\($0.server.replica.applied) of \($0.server.replica.consensus.lastIndex)"
