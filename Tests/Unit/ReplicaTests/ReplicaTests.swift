@@ -145,6 +145,24 @@ import Testing
     #expect(cluster.replicas[leader].isIdle)
   }
 
+  @Test func timeSinceLeaderContactGrowsAfterIsolatedLeaderStepsDown() throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
+    let timeout = RaftConfiguration().electionTimeout
+    func timeSinceContact() -> UInt64 {
+      cluster.replicas[leader].nanosecondsSinceLeaderContact(now: cluster.now)
+    }
+    cluster.isolated = [leader]
+    cluster.run(for: timeout.lowerBound / 2)
+    #expect(cluster.replicas[leader].consensus.isLeader)
+    #expect(timeSinceContact() == 0)
+    cluster.run(for: timeout.upperBound - timeout.lowerBound / 2)
+    #expect(!cluster.replicas[leader].consensus.isLeader)
+    let afterStepDown = timeSinceContact()
+    cluster.run(for: .seconds(1))
+    #expect(timeSinceContact() == afterStepDown + 1_000_000_000)
+  }
+
   @Test func forwardedAdminRequestTimesOutWhenReplyIsLost() throws {
     var cluster = ReplicaCluster()
     let leader = try cluster.elect()

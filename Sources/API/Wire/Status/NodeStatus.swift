@@ -198,6 +198,10 @@ package struct NodeStatus: Equatable, Sendable {
   package var applied: LogIndex = .zero
   package var revision: Revision = .zero
   package var clusterTime: ClusterTime = .zero
+  /// The time since the node last heard from a leader or was the leader itself.
+  ///
+  /// A leader resets this value every turn, even without quorum contact. An isolated leader steps
+  /// down after about one election timeout, and the value grows from then on.
   package var nanosecondsSinceContact: UInt64 = 0
   package var uptimeNanoseconds: UInt64 = 0
   package var journal: String = ""

@@ -74,7 +74,10 @@ public struct MemberState: Sendable, Equatable {
   public let logLevel: UInt64
   /// Whether the feature level is pinned so that members can be downgraded.
   public let isLevelHeld: Bool
-  /// The time since the node last heard from the leader or, if it is the leader, from a quorum.
+  /// The time since the node last heard from a leader or was the leader itself.
+  ///
+  /// A leader resets this value every turn, even without quorum contact. An isolated leader steps
+  /// down after about one election timeout, and the value grows from then on.
   public let timeSinceLeaderContact: Duration
   /// The time since the node started.
   public let uptime: Duration
