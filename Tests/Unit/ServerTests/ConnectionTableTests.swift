@@ -45,6 +45,19 @@ import Testing
     #expect(table.popOldestHandshake() == nil)
   }
 
+  @Test mutating func queuesStayBoundedUnderConnectionChurn() {
+    let longLived = add()
+    table.openFrontendClient(longLived)
+    for _ in 0..<100 {
+      let id = add()
+      table.openFrontendClient(id)
+      table.remove(id)
+    }
+    #expect(table.pendingHandshakes.count <= 1)
+    #expect(table.frontendConnections.count <= 4)
+    #expect(table.frontendClients() == [longLived])
+  }
+
   @Test mutating func flushesEachConnectionOnceWithMembersFirst() {
     let (client, closed, member) = (add(), add(), add(.member(NodeID(2))))
     for id in [client, closed, member, client] { table.scheduleFlush(id) }

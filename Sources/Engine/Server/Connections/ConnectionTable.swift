@@ -22,8 +22,8 @@ struct ConnectionTable: Sendable {
   private var heldByteCount = 0
 
   // These lists are in insertion order. Closed connections are skipped when a list is read.
-  private var pendingHandshakes = FIFOQueue<ConnectionID>()
-  private var frontendConnections: [ConnectionID] = []
+  private(set) var pendingHandshakes = FIFOQueue<ConnectionID>()
+  private(set) var frontendConnections: [ConnectionID] = []
   private var dirtyClients: [ConnectionID] = []
   private var dirtyMembers: [ConnectionID] = []
   private var eventQueue = FIFOQueue<ConnectionID>()
@@ -69,8 +69,16 @@ struct ConnectionTable: Sendable {
       slots.append(connection)
     }
     self[id].generation = id.generation
-    if case .handshaking = connection.phase { pendingHandshakes.append(id) }
+    // The handshake timeout limits how long the first entry can keep stale ones in the queue.
+    while let oldest = pendingHandshakes.first, !isHandshaking(oldest) {
+      _ = pendingHandshakes.popFirst()
+    }
+    if isHandshaking(id) { pendingHandshakes.append(id) }
     return id
+  }
+
+  private func isHandshaking(_ id: ConnectionID) -> Bool {
+    if contains(id), case .handshaking = self[id].phase { true } else { false }
   }
 
   /// Removes an existing connection and releases its buffers and session routes.
@@ -92,7 +100,7 @@ struct ConnectionTable: Sendable {
   /// Dequeues the oldest accepted connection that hasn't completed its handshake.
   mutating func popOldestHandshake() -> ConnectionID? {
     while let id = pendingHandshakes.popFirst() {
-      if contains(id), case .handshaking = self[id].phase { return id }
+      if isHandshaking(id) { return id }
     }
     return nil
   }
@@ -102,6 +110,10 @@ struct ConnectionTable: Sendable {
     self[id].phase = .open
     self[id].peer = .client
     frontendConnections.append(id)
+    // Prune only when most entries are stale, which takes amortized constant time.
+    if frontendConnections.count > 2 * count {
+      frontendConnections = frontendConnections.filter { contains($0) }
+    }
   }
 
   /// Returns the frontend clients that are still connected, oldest first.
