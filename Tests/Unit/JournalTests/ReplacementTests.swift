@@ -75,6 +75,14 @@ import Testing
     try Self.verifyNewJournal(harness.disk)
   }
 
+  @Test func movesOldKeyIndexToBackupDirectory() throws {
+    let disk = try Self.makeHarness().disk
+    let name = "0000000000000001-0000000000000002-0000000000000003.keys"
+    try disk.perform([.fill(name, byteCount: 4096), .sync(name), .syncDirectory])
+    try Journal.replace(on: disk, with: Self.seed(), settings: .tiny)
+    #expect(try disk.list().filter { $0.hasSuffix(name) } == ["before-beef/\(name)"])
+  }
+
   /// After a crash, either the old journal is intact or repeating the call completes the
   /// replacement.
   // Invariants: K11.

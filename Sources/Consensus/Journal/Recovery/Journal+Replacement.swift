@@ -181,7 +181,7 @@ extension FileName {
   static func isJournalFile(_ name: String) -> Bool {
     guard !name.contains("/") else { return false }
     return name == identity || segmentNumber(name) != nil || snapshotIndex(name) != nil
-      || isPartial(name)
+      || isPartial(name) || isKeyIndex(name)
       || isTemporary(name) || markedSegment(name) != nil
   }
 }
