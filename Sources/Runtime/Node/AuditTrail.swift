@@ -54,7 +54,7 @@ struct AuditTrail {
 /// The audit log file, which is rotated when it exceeds its size limit.
 ///
 /// Only the most recently rotated file is kept.
-private final class AuditFile: Sendable {
+final class AuditFile: Sendable {
   private struct State: ~Copyable {
     var file: File?
     var byteCount = 0
@@ -62,7 +62,7 @@ private final class AuditFile: Sendable {
     var hasFailed = false
   }
 
-  private static let byteLimit = 64 << 20
+  static let byteLimit = 64 << 20
   private static let name = "audit.jsonl"
   private static let rotatedName = "audit.1.jsonl"
 
@@ -79,14 +79,12 @@ private final class AuditFile: Sendable {
   func append(_ lines: [UInt8]) {
     state.withLock { state in
       do throws(SystemError) {
+        // Reopen first, because `byteCount` may describe a file that has already been rotated.
+        if state.file == nil { try open(&state) }
         if state.byteCount > Self.byteLimit {
           state.file = nil
           try directory.rename(Self.name, to: Self.rotatedName)
-        }
-        if state.file == nil {
-          let opened = try directory.open(Self.name, for: .creating)
-          state.byteCount = try opened.byteCount()
-          state.file = consume opened
+          try open(&state)
         }
         try state.file?.write(lines, at: state.byteCount)
         state.byteCount += lines.count
@@ -104,6 +102,12 @@ private final class AuditFile: Sendable {
     state.withLock {
       reportFailure(&$0, reason: "records were dropped because the disk is too slow")
     }
+  }
+
+  private func open(_ state: inout State) throws(SystemError) {
+    let opened = try directory.open(Self.name, for: .creating)
+    state.byteCount = try opened.byteCount()
+    state.file = consume opened
   }
 
   private func reportFailure(_ state: inout State, reason: String) {
