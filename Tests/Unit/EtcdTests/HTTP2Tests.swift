@@ -201,6 +201,15 @@ import Testing
     #expect(client.connection.failure == .enhanceYourCalm)
   }
 
+  @Test func ignoresResetOfStreamOpenedAfterGoAway() {
+    var client = Client()
+    client.send(Client.request(1))
+    client.connection.beginGracefulShutdown(into: &client.outbox)
+    client.send(Client.request(3) + Client.frame(3, stream: 3, [0, 0, 0, 8]))
+    #expect(client.connection.failure == nil)
+    #expect(client.takeEvents() == ["1 begins with 3 fields and ends"])
+  }
+
   @Test func openStreamsCompleteAfterGoAway() {
     var client = Client()
     client.send(Client.request(1))

@@ -179,7 +179,7 @@ package struct HTTP2Connection: Sendable {
       return try handleHeaders(header, payload, in: input, &outbox)
     case .reset:
       guard header.stream != 0, payload.count == 4 else { throw .protocol }
-      guard header.stream <= lastStreamID else { throw .protocol }
+      guard header.stream <= lastStreamID || isShuttingDown else { throw .protocol }
       try chargeOverheadFrame(now)
       guard removeStream(header.stream) else { return nil }
       // Release the stream's undelivered event bytes so that other watches can make progress.
