@@ -225,6 +225,8 @@ import Testing
     ("local i = 0; while true do i = i + 1; if i > 4 then break end end; return i", ":5"),
     ("local i = 0; repeat local j = i; i = i + 1 until j == 3; return i", ":4"),
     ("local f = function(...) return select('#', ...) end; return f(1, 2, 3)", ":3"),
+    ("local nan = 0 / 0; return {nan <= 1, nan >= 1, nan <= nan}", "*3 $-1 $-1 $-1"),
+    ("return {1 <= 1, 1 <= 2, 2 <= 1, 'a' >= 'a', 'a' >= 'b'}", "*5 :1 :1 $-1 :1 $-1"),
     ("return (not nil) == true and 1 < 2 and 'b' > 'a'", ":1"),
     ("local ok, text = pcall(function() error('x y') end); return {ok, text}", "*2 $-1 $3 x y"),
     ("return redis.pcall('incr')['err']", "$48 ERR wrong number of arguments for 'incr' command"),

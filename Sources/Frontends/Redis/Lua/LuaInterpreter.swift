@@ -404,8 +404,8 @@ struct LuaInterpreter {
     case "~=": return .boolean(!left.equals(right))
     case "<": return .boolean(try Self.precedes(left, right, line))
     case ">": return .boolean(try Self.precedes(right, left, line))
-    case "<=": return .boolean(try !Self.precedes(right, left, line))
-    case ">=": return .boolean(try !Self.precedes(left, right, line))
+    case "<=": return .boolean(try Self.precedes(left, right, line) || left.equals(right))
+    case ">=": return .boolean(try Self.precedes(right, left, line) || left.equals(right))
     case "..":
       guard let first = left.string, let second = right.string else {
         let invalidOperand = left.string == nil ? left : right
