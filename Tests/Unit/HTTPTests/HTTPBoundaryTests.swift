@@ -62,6 +62,18 @@ extension CodecTestServer {
     return Int(status.prefix(3)) ?? 0
   }
 
+  @Test func paginatesLocksWithMaximumLengthNames() {
+    var server = CodecTestServer(routes: [])
+    let names = ["a", "b", "c"].map {
+      String(repeating: $0, count: CommandLimits.lockNameByteCount)
+    }
+    for name in names { #expect(server.sendRequest("POST /v1/locks/\(name)").status == "200 OK") }
+    for (cursor, expected) in zip(["a"] + names, names) {
+      let page = server.sendRequest("GET /v1/locks?limit=1&after=\(cursor)")
+      #expect(names.filter { page.body.contains($0) } == [expected])
+    }
+  }
+
   @Test(arguments: [false, true]) func handlesBoundaryNumbers(isRestored: Bool) {
     let server = CodecTestServer.withExtremeValues(isRestored: isRestored)
     for request in Self.numericRequests {

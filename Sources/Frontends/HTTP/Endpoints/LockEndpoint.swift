@@ -279,24 +279,31 @@ struct HeldLockExchange: HTTPExchange {
 struct LockList: HTTPExchange {
   private static let maxRequestsPerLock: UInt32 = 8
 
-  private let startName: [UInt8]
+  /// The name to list after, or empty to start with the first lock.
+  private let cursor: [UInt8]
   private let limit: UInt32
   private let level: ReadLevel
   private var names: [[UInt8]] = []
   private var details: [JSON?] = []
 
   init(_ call: inout HTTPCall) throws(HTTPError) {
-    startName = try call.target.take("after").map { $0 + [0] } ?? []
+    cursor = try call.target.take("after") ?? []
     limit = min(try KeyList.limit(&call), 100)
     level = try call.target.takeFlag("local") ? .serializable : .linearizable
-    guard startName.count <= CommandLimits.lockNameByteCount else {
-      throw HTTPError(.badRequest, "'after' must not exceed 1023 bytes")
+    guard cursor.count <= CommandLimits.lockNameByteCount else {
+      throw HTTPError(
+        .badRequest,
+        "'after' must not exceed \(CommandLimits.lockNameByteCount) bytes"
+      )
     }
   }
 
   var heldByteCount: Int { names.count * 512 }
 
-  func begin(_ turn: inout HTTPTurn) { turn.submit(.locks(from: startName, limit: limit), level) }
+  func begin(_ turn: inout HTTPTurn) {
+    // The query's lower bound is inclusive, so the first result may be the cursor itself.
+    turn.submit(.locks(from: cursor, limit: limit + 1), level)
+  }
 
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
@@ -305,7 +312,7 @@ struct LockList: HTTPExchange {
   ) throws(HTTPError) {
     switch try Reply(reply) {
     case .inspection(.locks(let locks)) where step == 0:
-      names = locks.map(\.name)
+      names = locks.filter { $0.name != cursor }.prefix(Int(limit)).map(\.name)
       details = Array(repeating: nil, count: names.count)
       for (index, name) in names.enumerated() {
         turn.submit(.lock(name, limit: Self.maxRequestsPerLock), .serializable, step: index + 1)
