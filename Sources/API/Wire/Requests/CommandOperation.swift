@@ -357,7 +357,7 @@ package struct Compare: Hashable, Sendable {
 
   /// The attribute to compare for each key in a range.
   ///
-  /// The value of a missing key is unequal to every operand.
+  /// Every comparison with the value of a missing key is false, including inequality.
   package enum Attribute: Hashable, Sendable {
     case created(UInt64)
     case modified(UInt64)

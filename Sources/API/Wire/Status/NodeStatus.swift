@@ -85,7 +85,7 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   /// The total size of all keys and values.
   case stateBytes = 65
   case sessions = 66
-  /// The number of locks currently held.
+  /// The number of granted lock requests.
   case heldLocks = 67
   case waitingAcquires = 68
   /// The memory used by keys, values, and history.
