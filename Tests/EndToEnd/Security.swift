@@ -43,7 +43,7 @@ enum Security {
   static func enableAuthentication(through socket: String) throws {
     let start = ContinuousClock.now
     while ContinuousClock.now - start < .seconds(30) {
-      let change = UserChange.setAuthEnabled(true, first: Credential(token: token))
+      let change = UserChange.setAuthEnabled(true, initialAdmin: Credential(token: token))
       if let adminClient = try? WireClient(to: socket),
         case .inspection? = try? adminClient.runOneShot(.user(change))
       {

@@ -95,14 +95,14 @@ import Testing
   private static var nodeRows: [(String, String)] {
     let limits = NodeLimits()
     return [
-      ("Connections", formatCount(limits.connections)),
+      ("Connections", formatCount(limits.maxConnections)),
       (
         "Watches",
-        "\(formatCount(limits.watches)) (\(formatCount(limits.maxWatchesPerConnection)) per connection)"
+        "\(formatCount(limits.maxWatches)) (\(formatCount(limits.maxWatchesPerConnection)) per connection)"
       ),
       ("Handshake timeout", formatDuration(limits.handshakeTimeout)),
       ("Frame timeout", formatDuration(limits.frameTimeout)),
-      ("Send buffer per connection", formatBytes(limits.outboxBytes)),
+      ("Send buffer per connection", formatBytes(limits.maxSendBufferBytes)),
     ]
   }
 

@@ -33,7 +33,7 @@ package struct ClientMachine: Sendable {
   /// The grants that the application holds, sorted by fencing token.
   var heldGrants: [HeldGrant] = []
   /// The leases being kept alive, sorted by ID.
-  var leases: [KeptLease] = []
+  var leases: [LeaseKeepAliveState] = []
   var leaseRenewalAt = Instant.distantFuture
   var preferredIndex: Int
   /// The highest revision seen in any reply or watch event, used to keep reads monotonic.

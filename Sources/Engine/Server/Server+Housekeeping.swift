@@ -9,7 +9,7 @@ extension Server {
     maintainLinks()
     closeExpiredLinks()
     updateLogRetention()
-    if timers.fireInspection(now: now) { checkTimeouts() }
+    if timers.fireTimeoutCheck(now: now) { checkTimeouts() }
     if timers.fireProgress(now: now) {
       replica.broadcastWatchProgress(into: &effects)
       routeWatchEvents()

@@ -121,7 +121,7 @@ package struct Server: Sendable {
     return min(
       replica.nextDeadline,
       timers.nextHousekeeping,
-      nextTranslationDeadline,
+      nextFrontendDeadline,
       statusCollector.deadline
     )
   }
@@ -134,7 +134,7 @@ package struct Server: Sendable {
       case .reading:
         if let id = nextToRead() { return .receive(id, byteLimit: readByteLimit(of: id)) }
         replica.tick(now: now)
-        if now >= nextTranslationDeadline { runTranslationTimers() }
+        if now >= nextFrontendDeadline { runFrontendTimers() }
         expireStatusCollection()
         stage = .settling(applyByteLimit: Replica.applyByteLimit)
         return .pollStorage

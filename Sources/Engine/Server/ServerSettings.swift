@@ -39,7 +39,7 @@ package struct ServerSettings: Sendable {
   /// The maximum number of bytes buffered for all clients combined.
   ///
   /// Above this limit, the server disconnects the client that uses the most memory.
-  package var heldByteLimit = 64 << 20
+  package var maxClientBufferBytes = 64 << 20
   /// The maximum number of bytes read from all clients in one turn.
   package var maxClientBytesPerTurn = 1 << 20
   /// The number of buffered reply bytes at which a turn stops reading requests.

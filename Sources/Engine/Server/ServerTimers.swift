@@ -31,7 +31,7 @@ struct ServerTimers: Sendable {
     nextHousekeeping = min(nextHousekeeping, deadline)
   }
 
-  mutating func scheduleCodecs(noLaterThan deadline: Instant) {
+  mutating func scheduleCodecTimer(noLaterThan deadline: Instant) {
     nextCodecDeadline = min(nextCodecDeadline, deadline)
   }
 
@@ -41,7 +41,7 @@ struct ServerTimers: Sendable {
     Self.fire(&nextHousekeeping, now: now, every: Self.housekeepingInterval)
   }
 
-  mutating func fireInspection(now: Instant) -> Bool {
+  mutating func fireTimeoutCheck(now: Instant) -> Bool {
     Self.fire(&nextTimeoutCheck, now: now, every: timeoutCheckInterval)
   }
 
@@ -49,7 +49,7 @@ struct ServerTimers: Sendable {
     Self.fire(&nextProgressNotification, now: now, every: progressInterval)
   }
 
-  mutating func fireCodecs(now: Instant) -> Bool { Self.fire(&nextCodecDeadline, now: now) }
+  mutating func fireCodecTimer(now: Instant) -> Bool { Self.fire(&nextCodecDeadline, now: now) }
 
   mutating func fireAcceptRetry(now: Instant) -> Bool { Self.fire(&nextAcceptRetry, now: now) }
 

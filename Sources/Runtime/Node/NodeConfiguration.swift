@@ -157,7 +157,7 @@ public struct NodeTiming: Sendable, Equatable {
 /// Work that exceeds a limit is rejected instead of being queued indefinitely.
 public struct NodeLimits: Sendable, Equatable {
   /// The maximum number of client and peer connections combined.
-  public var connections = 20_000
+  public var maxConnections = 20_000
   /// The time limit for an accepted connection to complete its handshake.
   public var handshakeTimeout: Duration = .seconds(5)
   /// The time limit for receiving a complete frame after its first byte arrives.
@@ -166,12 +166,12 @@ public struct NodeLimits: Sendable, Equatable {
   ///
   /// The node stops reading from a connection that exceeds this limit, and closes it at four times
   /// the limit.
-  public var outboxBytes = 4 << 20
+  public var maxSendBufferBytes = 4 << 20
 
   /// The interval between progress notifications for idle watches that request them.
   public var progressInterval: Duration = .seconds(5)
   /// The maximum number of watches across all of this node's clients.
-  public var watches = 100_000
+  public var maxWatches = 100_000
   /// The maximum number of watches on one connection.
   public var maxWatchesPerConnection = 10_000
 
@@ -189,7 +189,7 @@ public struct NodeLimits: Sendable, Equatable {
   /// Above this limit, values of 128 bytes or more are evicted and read from snapshot files on
   /// demand. If `nil`, the budget is about half of the memory available to the process, or less on
   /// small machines.
-  public var memoryBytes: Int?
+  public var maxMemoryBytes: Int?
 
   /// The time a busy node polls for more work before sleeping, or zero to disable busy polling.
   ///

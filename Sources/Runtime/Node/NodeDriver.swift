@@ -82,7 +82,7 @@ final class NodeDriver {
   /// The Unix socket that gives the data directory's owner full access, or `nil` if its path is too
   /// long.
   private let adminSocket: Socket?
-  private var audit: AuditTrail
+  private var audit: AuditLog
   /// The in-process client connections, keyed by connection token.
   private var pipes: [UInt64: MemoryPipe] = [:]
   private let inProcessClients: InProcessClients
@@ -109,7 +109,7 @@ final class NodeDriver {
     self.inProcessClients = inProcessClients
     self.events = events
     faults = configuration.faultFile.map { NodeFaultInjector(in: $0) }
-    (server, storage, disk) = try NodeStart.recover(configuration, validated)
+    (server, storage, disk) = try NodeStartup.recover(configuration, validated)
     do throws(SystemError) {
       archive = try configuration.logRetention.map { (duration) throws(SystemError) in
         try ArchiveManager(
@@ -122,7 +122,7 @@ final class NodeDriver {
       throw .system("\(error)")
     }
     do throws(SystemError) {
-      audit = try AuditTrail(in: configuration.dataDirectory, log: configuration.log)
+      audit = try AuditLog(in: configuration.dataDirectory, log: configuration.log)
       adminSocket = try Self.openAdminSocket(configuration, loop)
     } catch {
       throw .system("\(error)")

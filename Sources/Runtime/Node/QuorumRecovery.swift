@@ -27,7 +27,7 @@ public struct QuorumRecovery {
     /// The IDs of the other members, which won't be part of the new cluster.
     public let otherMembers: [UInt64]
     /// The number of keys recovered.
-    public let keys: Int
+    public let keyCount: Int
     /// Human-readable descriptions of any corruption found.
     public let corruptions: [String]
   }
@@ -76,7 +76,7 @@ public struct QuorumRecovery {
       lastIndex: survivor.last.index.rawValue,
       lastTerm: survivor.last.term.rawValue,
       otherMembers: survivor.membership.members.map(\.id).filter { $0 != nodeID }.map(\.rawValue),
-      keys: Int(clamping: survivor.state.status.keys),
+      keyCount: Int(clamping: survivor.state.status.keys),
       corruptions: survivor.findings.map { "\($0)" }
     )
   }

@@ -106,7 +106,7 @@ final class StateBenchmark {
     sequence = 0
     for round in 1...5 {
       for isAuthEnabled in [false, true] {
-        change(.setAuthEnabled(isAuthEnabled, first: Credential(token: "\(round)")))
+        change(.setAuthEnabled(isAuthEnabled, initialAdmin: Credential(token: "\(round)")))
         credential = isAuthEnabled ? user : .none
         let name = isAuthEnabled ? "auth enabled" : "auth disabled"
         measure("put, \(name)", 200_000) { _ in
@@ -115,7 +115,7 @@ final class StateBenchmark {
         measureRead("get, \(name)", 200_000) { .get(Get(key: self.randomKey())) }
       }
     }
-    change(.setAuthEnabled(false, first: .none))
+    change(.setAuthEnabled(false, initialAdmin: .none))
     credential = .none
   }
 

@@ -43,7 +43,7 @@ enum QuorumRecoveryCommand {
     for corruption in finding.corruptions { printMessage(corruption) }
     printMessage(
       """
-      Member \(finding.member) of cluster \(finding.cluster) has \(finding.keys) keys. Its log \
+      Member \(finding.member) of cluster \(finding.cluster) has \(finding.keyCount) keys. Its log \
       ends at index \(finding.lastIndex) in term \(finding.lastTerm).
       """
     )

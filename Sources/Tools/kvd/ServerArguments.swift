@@ -128,16 +128,16 @@ enum ServerArguments {
   private static func readLimits(_ arguments: inout Arguments) throws(UsageError) -> NodeLimits {
     var limits = NodeLimits()
     if arguments.flag("no-busy-poll") { limits.busyPollDuration = .zero }
-    if arguments.has("max-memory") { limits.memoryBytes = try arguments.size("max-memory") }
+    if arguments.has("max-memory") { limits.maxMemoryBytes = try arguments.size("max-memory") }
     limits.snapshotBytes = try arguments.size("snapshot-threshold")
     limits.segmentBytes = try arguments.size("segment-size")
     guard limits.segmentBytes.isMultiple(of: 1 << 20) else {
       throw ArgumentValue(try arguments.string("segment-size"), for: "--segment-size")
         .invalid(expected: "a multiple of 1MiB")
     }
-    limits.connections = try arguments.integer("max-connections")
-    limits.watches = try arguments.integer("max-watches")
-    limits.outboxBytes = try arguments.size("max-send-buffer")
+    limits.maxConnections = try arguments.integer("max-connections")
+    limits.maxWatches = try arguments.integer("max-watches")
+    limits.maxSendBufferBytes = try arguments.size("max-send-buffer")
     limits.handshakeTimeout = try arguments.duration("handshake-timeout")
     limits.frameTimeout = try arguments.duration("frame-timeout")
     return limits

@@ -228,21 +228,21 @@ enum ServerOptions {
       "max-connections",
       .integer(1...1_000_000),
       aliases: ["connections"],
-      default: "\(limits.connections)",
+      default: "\(limits.maxConnections)",
       help: "Maximum open connections, also limited by 'ulimit -n'"
     ),
     Option(
       "max-watches",
       .integer(1...10_000_000),
       aliases: ["watches"],
-      default: "\(limits.watches)",
+      default: "\(limits.maxWatches)",
       help: "Maximum active watches"
     ),
     Option(
       "max-send-buffer",
       .size(1024...(1 << 30)),
       aliases: [.init("outbox-kb", unit: "KiB")],
-      default: format(bytes: limits.outboxBytes),
+      default: format(bytes: limits.maxSendBufferBytes),
       help: "Maximum output buffered for a slow client"
     ),
     Option(

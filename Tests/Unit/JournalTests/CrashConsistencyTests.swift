@@ -157,9 +157,11 @@ import Testing
     }
   }
 
-  /// The seeds to run, which `ROOST_LIVES` overrides with a range such as `1-3000`.
+  /// The seeds to run, which `ROOST_RANDOM_SEEDS` overrides with a range such as `1-3000`.
   static var seeds: ClosedRange<UInt64> {
-    let bounds = (ProcessInfo.processInfo.environment["ROOST_LIVES"] ?? "").split(separator: "-")
+    let bounds = (ProcessInfo.processInfo.environment["ROOST_RANDOM_SEEDS"] ?? "").split(
+      separator: "-"
+    )
     guard let first = bounds.first.flatMap({ UInt64($0) }),
       let last = bounds.last.flatMap({ UInt64($0) }), first <= last
     else { return 1...scaled(3, full: 40) }

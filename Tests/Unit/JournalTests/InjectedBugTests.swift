@@ -8,12 +8,13 @@ import Testing
   @Test(arguments: JournalBug.allCases)
   func detectsInjectedBug(bug: JournalBug) throws {
     switch bug {
-    case .acknowledgeBeforeSync, .acknowledgeOutOfOrder, .forgetCut, .removeBeforeSnapshot,
-      .ignoreEarlierWrites:
+    case .acknowledgeBeforeSync, .acknowledgeOutOfOrder, .omitTruncationPoint,
+      .deleteOldSnapshotEarly,
+      .ignoreInFlightWrites:
       #expect(try Self.isDetectedByCrashTest(bug))
-    case .cutDamage, .forgetLaterGroups, .ignoreDurableThrough:
+    case .corruptionTreatedAsTornTail, .ignoreLaterGroups, .ignoreDurableThrough:
       #expect(try Self.isDetectedByCorruptionTest(bug))
-    case .packWithoutProof:
+    case .replaceSegmentBeforeSync:
       #expect(try Self.isDetectedByCrashTest(bug, entries: 0..<60))
     }
   }

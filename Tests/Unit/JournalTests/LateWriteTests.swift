@@ -46,7 +46,7 @@ import Testing
       #expect(try Self.survivesLateWrites(seed: seed, settings), "seed \(seed)")
     }
     #if INJECTED_BUGS
-    let buggySettings = settings.injecting(.ignoreEarlierWrites)
+    let buggySettings = settings.injecting(.ignoreInFlightWrites)
     let failingSeeds = try (UInt64(1)...50).filter {
       try !Self.survivesLateWrites(seed: $0, buggySettings)
     }

@@ -27,7 +27,7 @@ import Testing
     BugCase(.voteBeforeSync) { _ in },
     BugCase(.campaignBeforeSync) { _ in },
     BugCase(.acknowledgeBeforeSync) { _ in },
-    BugCase(.forgetTruncationInLedger) {
+    BugCase(.staleWriteMarkedDurable) {
       $0.entryLimit = 1
       $0.crashLimit = 0
     },
@@ -45,7 +45,7 @@ import Testing
     BugCase(.voteBeforeSync) { $0.termLimit = 1 },
     BugCase(.campaignBeforeSync) { $0.termLimit = 1 },
     BugCase(.acknowledgeBeforeSync) { $0.termLimit = 1 },
-    BugCase(.countOwnBeforeSync) { $0.termLimit = 1 },
+    BugCase(.countLeaderBeforeSync) { $0.termLimit = 1 },
     BugCase(.voteTwice) {
       $0.termLimit = 1
       $0.hasSlowDisks = false
@@ -84,7 +84,7 @@ import Testing
         .delay([2, 3]),
       ]
     },
-    BugCase(.skipPreviousCheck) {
+    BugCase(.skipPreviousTermCheck) {
       $0.hasSlowDisks = false
       $0.crashLimit = 0
       $0.entryLimit = 3
@@ -99,7 +99,7 @@ import Testing
       $0.entryLimit = 3
       $0.prologue = [.elect(1)]
     },
-    BugCase(.forgetTruncationInLedger) {
+    BugCase(.staleWriteMarkedDurable) {
       $0.entryLimit = 0
       $0.crashLimit = 0
     },
@@ -110,7 +110,7 @@ import Testing
       $0.crashLimit = 0
       $0.prologue = [.elect(1)]
     },
-    BugCase(.readBeforeOpening) {
+    BugCase(.readBeforeNoOpCommit) {
       $0.hasSlowDisks = false
       $0.readLimit = 1
       $0.crashLimit = 0
@@ -131,14 +131,14 @@ import Testing
 
   /// Bugs that the model checker can't detect, with the reason for each.
   static let undetectableBugs: [ConsensusBug: String] = [
-    .ignoreTermOfReplies: "a stale leader has no quorum, so only liveness is affected",
-    .changeBeforeCommit: "joint quorums overlap; only single-server changes need this rule",
-    .overstayLease: "the model has no clock; the Raft scenario tests cover this bug",
+    .ignoreReplyTerm: "a stale leader has no quorum, so only liveness is affected",
+    .commitMembershipEarly: "joint quorums overlap; only single-server changes need this rule",
+    .readLeaseTooLong: "the model has no clock; the Raft scenario tests cover this bug",
   ]
 
   /// The bugs in `clusterCases` that take longest to find, which only a full test run covers.
   static let slowToFind: Set<ConsensusBug> = [
-    .commitOlderTerm, .forgetTruncationInLedger, .reuseReadRound,
+    .commitOlderTerm, .staleWriteMarkedDurable, .reuseReadRound,
   ]
 
   @Test func coversEveryInjectedBug() {

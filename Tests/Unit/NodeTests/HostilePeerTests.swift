@@ -197,7 +197,7 @@ import Testing
   @Test(.timeLimit(.minutes(5)))
   func rejectsClientsOverConnectionLimit() async throws {
     try await Self.withNode {
-      $0.limits.connections = 2
+      $0.limits.maxConnections = 2
     } _: { node in
       var accepted: [WireClient] = []
       // Retry, because earlier connections may not have closed yet.

@@ -11,7 +11,7 @@ import Testing
   @Test(.timeLimit(.minutes(5)))
   func evictsPendingHandshakesDuringConnectionFlood() async throws {
     try await withSingleNode {
-      $0.limits.connections = 50
+      $0.limits.maxConnections = 50
     } _: { node in
       var flood: [IdleSocket] = []
       for _ in 0..<300 { flood.append(try IdleSocket(to: node.address)) }
@@ -74,7 +74,7 @@ import Testing
   @Test(.timeLimit(.minutes(5)))
   func boundsSendBufferWhenClientStopsReading() async throws {
     try await withSingleNode {
-      $0.limits.outboxBytes = 1 << 20
+      $0.limits.maxSendBufferBytes = 1 << 20
     } _: { node in
       let writer = try WireClient(to: node.address)
       _ = try writer.put("k", [UInt8](repeating: 1, count: 200_000))

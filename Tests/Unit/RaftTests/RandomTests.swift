@@ -9,11 +9,13 @@ import Testing
 
   /// Runs the seeds in blocks so that they execute in parallel.
   ///
-  /// To run more seeds, use `ROOST_LIVES=20000 swift test --filter RandomTests`.
+  /// To run more seeds, use `ROOST_RANDOM_SEEDS=20000 swift test --filter RandomTests`.
   // Invariants: B6, D21.
   @Test(arguments: 0..<blockCount)
   func randomSchedulesPreserveInvariants(block: UInt64) {
-    let requestedCount = ProcessInfo.processInfo.environment["ROOST_LIVES"].flatMap { UInt64($0) }
+    let requestedCount = ProcessInfo.processInfo.environment["ROOST_RANDOM_SEEDS"].flatMap {
+      UInt64($0)
+    }
     let count = requestedCount.map { $0 / Self.blockCount } ?? 100
     var coverage = Coverage()
     for seed in block * count..<(block + 1) * count {
@@ -33,15 +35,15 @@ import Testing
   /// Covers the bugs that random schedules find quickly, leaving the others to the model checker.
   @Test(
     arguments: [
-      .voteBeforeSync, .campaignBeforeSync, .countOwnBeforeSync, .acknowledgeBeforeSync,
-      .countLearner, .ignoreTermOfReplies, .skipPreviousCheck, .forgetTruncationInLedger,
-      .readBeforeOpening, .ignoreIncarnation,
+      .voteBeforeSync, .campaignBeforeSync, .countLeaderBeforeSync, .acknowledgeBeforeSync,
+      .countLearner, .ignoreReplyTerm, .skipPreviousTermCheck, .staleWriteMarkedDurable,
+      .readBeforeNoOpCommit, .ignoreIncarnation,
     ] as [ConsensusBug]
   )
   func randomSchedulesDetectInjectedBug(_ bug: ConsensusBug) {
     // Start at a seed known to find the bug. The search continues if the schedules change.
     let knownSeeds: [ConsensusBug: UInt64] = [
-      .ignoreTermOfReplies: 90, .skipPreviousCheck: 115, .readBeforeOpening: 76,
+      .ignoreReplyTerm: 90, .skipPreviousTermCheck: 115, .readBeforeNoOpCommit: 76,
       .ignoreIncarnation: 27,
     ]
     for seed in knownSeeds[bug, default: 0]..<400 {

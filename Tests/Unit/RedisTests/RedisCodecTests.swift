@@ -50,7 +50,7 @@ import Testing
       AUTH default any -> +OK
       """
     )
-    client.server.run(.user(.setAuthEnabled(true, first: Credential(token: "admin"))))
+    client.server.run(.user(.setAuthEnabled(true, initialAdmin: Credential(token: "admin"))))
     let noAuthError =
       "-NOAUTH Authentication required: use a Roost user token as the password"
     let wrongPasswordError = "-WRONGPASS invalid username-password pair or user is disabled."

@@ -21,7 +21,7 @@ import Testing
       client.server.run(.user(.set(user, rules.compactMap { UserRule($0) })))
       client.server.run(.user(.addToken(user: user, label: user, ttl: 0, Credential(token: name))))
     }
-    client.server.run(.user(.setAuthEnabled(true, first: Credential(token: "admin"))))
+    client.server.run(.user(.setAuthEnabled(true, initialAdmin: Credential(token: "admin"))))
     client.expectTranscript("AUTH app -> +OK")
   }
 

@@ -25,7 +25,7 @@ import Testing
     }
 
     func executeQuery(_ query: [UInt8]) -> MachineReply { .response(applied) }
-    func makeParts() -> any MachineParts { OpaqueMachine().makeParts() }
+    func makeParts() -> any SnapshotPartIterator { OpaqueMachine().makeParts() }
     mutating func restore(_ part: [UInt8]) { applied = part }
   }
 
@@ -104,7 +104,7 @@ import Testing
 
   @Test mutating func decodesCommandsOnlyForPermittedCallers() {
     let (admin, user) = (Credential(token: "admin"), Credential(token: "user"))
-    _ = submit(.user(.setAuthEnabled(true, first: admin)), id: 1)
+    _ = submit(.user(.setAuthEnabled(true, initialAdmin: admin)), id: 1)
     _ = submit(.user(.set([117], [.read([])])), id: 2, as: admin)
     _ = submit(.user(.addToken(user: [117], label: [116], ttl: 0, user)), id: 3, as: admin)
     cluster.run(for: .milliseconds(200))

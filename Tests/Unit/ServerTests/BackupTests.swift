@@ -176,14 +176,14 @@ import Testing
     for reply in replies { EncodingChecks.expectRoundTrip(reply) }
   }
 
-  /// Set `ROOST_PLACES` to change the number of offsets tested, which defaults to 300.
+  /// Set `ROOST_BACKUP_OFFSETS` to change the number of offsets tested, which defaults to 300.
   // Invariants: K8.
   @Test func rejectsTruncatedOrCorruptedBackup() throws {
     let (server, client) = try Self.makeServer()
     var node = server
     let bytes = try Self.download(try Self.begin(on: client, of: &node), on: client, of: &node)
     let iterationCount =
-      ProcessInfo.processInfo.environment["ROOST_PLACES"].flatMap { Int($0) } ?? 300
+      ProcessInfo.processInfo.environment["ROOST_BACKUP_OFFSETS"].flatMap { Int($0) } ?? 300
     var random = SplitMix64(seed: 11)
     for iteration in 0..<iterationCount {
       // Test each of the first 100 and last 50 bytes, then random offsets.

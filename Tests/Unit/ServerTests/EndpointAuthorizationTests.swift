@@ -32,7 +32,7 @@ import Testing
       owner = try #require(id)
       node.receive(Hello(role: .client, cluster: .zero).encoded(), on: owner)
       for _ in 0..<20 { node.turn(after: .milliseconds(100)) }
-      try apply(.setAuthEnabled(true, first: Credential(token: "first")))
+      try apply(.setAuthEnabled(true, initialAdmin: Credential(token: "first")))
     }
 
     private var lastRequestID: UInt64 = 0

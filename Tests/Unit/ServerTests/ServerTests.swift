@@ -90,7 +90,7 @@ import Testing
   /// Each client stays within its own buffer limit, but together they exceed the global limit.
   // Invariants: I5.
   @Test func enforcesGlobalClientBufferLimit() {
-    var node = ServerDriver { $0.heldByteLimit = 1 << 20 }
+    var node = ServerDriver { $0.maxClientBufferBytes = 1 << 20 }
     let clients = (0..<20).compactMap { _ in node.connectClient() }
     #expect(clients.count == 20)
     node.blockedConnections = Set(clients)

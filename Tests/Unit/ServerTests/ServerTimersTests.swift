@@ -14,8 +14,8 @@ import Testing
   }
 
   @Test mutating func codecTimerFiresOnceAtEarliestDeadline() {
-    for time: UInt64 in [30, 10, 20] { timers.scheduleCodecs(noLaterThan: .ms(time)) }
-    let fired = [9, 10, 30].filter { timers.fireCodecs(now: .ms($0)) }
+    for time: UInt64 in [30, 10, 20] { timers.scheduleCodecTimer(noLaterThan: .ms(time)) }
+    let fired = [9, 10, 30].filter { timers.fireCodecTimer(now: .ms($0)) }
     #expect(fired == [10])
   }
 }

@@ -24,7 +24,7 @@ import Testing
     for _ in 0..<100 { node.turn(after: .milliseconds(50)) }
     let clients = (node.connectClient(from: .loopback), node.connectClient())
     let (holder, attacker) = (try #require(clients.0), try #require(clients.1))
-    send(.user(.setAuthEnabled(true, first: Credential(token: "secret"))), on: holder)
+    send(.user(.setAuthEnabled(true, initialAdmin: Credential(token: "secret"))), on: holder)
     node.receive(.frame(.authenticate, 100, Array("secret".utf8)), on: holder)
     send(.openSession(OpenSession(ttl: 10_000)), on: holder)
     send(

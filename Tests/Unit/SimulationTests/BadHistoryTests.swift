@@ -176,7 +176,7 @@ import Testing
   #if INJECTED_BUGS
   @Test func detectsDuplicateExecution() {
     var log = Log(
-      checker: ClusterChecker(ReplicatedState().injecting(.oneShotRunsTwice), checksTime: false)
+      checker: ClusterChecker(ReplicatedState().injecting(.oneShotExecutedTwice), checksTime: false)
     )
     #expect(log.add(Self.request("a", 1)) == nil)
     #expect(log.add(Self.request("a", 1)) != nil, "the duplicate execution must be detected")

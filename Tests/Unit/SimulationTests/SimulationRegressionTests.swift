@@ -90,7 +90,7 @@ import Testing
     #expect(report.marks["stale data directory rejected", default: 0] == 1)
     var plan = SimulationPlan(faultFreeSeed: 1, duration: 3 * Self.second)
     plan.faults = [Fault(time: Self.second, action: copy)]
-    plan.bug = .driver(.copyTakenForMoved)
+    plan.bug = .driver(.copyTreatedAsMove)
     #expect(
       !Self.run(plan).passed,
       "starting from a stale copy must cause a violation"

@@ -16,7 +16,7 @@ import Testing
   /// the faults stop.
   // Invariants: E13, M1, F16, A10, A15, B15, C7, C8, D21.
   @Test(arguments: scaled([1, 3], full: [1, 2, 3]))
-  func staysSafeThenConverges(seed: UInt64) {
+  func preservesSafetyAndConvergesAfterFaults(seed: UInt64) {
     let report = Self.run(SimulationPlan(seed: seed, duration: 3 * Self.second))
     #expect(report.passed, "kvsim run --seed \(seed) --seconds 3: \(report)")
     #expect(report.completedCount > 0)

@@ -88,7 +88,7 @@ enum CommandExamples {
       .user(.addToken(user: bytes("billing"), label: bytes("prod"), ttl: 86_400_000, token))
     ),
     ("remove token", .user(.removeToken(user: bytes("billing"), label: bytes("prod")))),
-    ("enable auth", .user(.setAuthEnabled(true, first: token))),
+    ("enable auth", .user(.setAuthEnabled(true, initialAdmin: token))),
   ]
 
   static let queries: [(name: String, query: Query)] = [
@@ -177,7 +177,7 @@ enum CommandExamples {
             ttl: 10_000,
             remaining: 9000,
             storedBytes: 64,
-            attached: (keys: 3, claims: 1),
+            attached: (keys: 3, lockRequests: 1),
             label: bytes("worker 7")
           )
         ])

@@ -168,7 +168,7 @@ private struct PermissionModel {
     var workload = RandomWorkload(seed: seed, on: driver.state)
     var model = Model(matching: driver.state)
     var permissions = PermissionModel()
-    _ = try driver.applyOneShot(.user(.setAuthEnabled(true, first: .admin)), as: .none)
+    _ = try driver.applyOneShot(.user(.setAuthEnabled(true, initialAdmin: .admin)), as: .none)
     _ = model.apply([], time: driver.time)
     for name in Self.names.reversed() { permissions.users[name] = [] }
     for name in Self.names { _ = try driver.setUser(String(decoding: name, as: UTF8.self), []) }

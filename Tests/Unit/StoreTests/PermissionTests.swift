@@ -31,7 +31,7 @@ extension Driver {
   /// Returns a driver with auth enabled and a single admin user.
   static func withAuthEnabled(limits: StateLimits = StateLimits()) throws -> Driver {
     var driver = Driver(limits: limits)
-    _ = try driver.applyOneShot(.user(.setAuthEnabled(true, first: .admin)), as: .none)
+    _ = try driver.applyOneShot(.user(.setAuthEnabled(true, initialAdmin: .admin)), as: .none)
     return driver
   }
 

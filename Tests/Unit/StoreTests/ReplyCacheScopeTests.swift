@@ -65,7 +65,7 @@ import Testing
     try change(.addToken(user: name, label: [98], ttl: 0, new))
     try change(.removeToken(user: name, label: [97]))
     for isEnabled in [false, true] {
-      try change(.setAuthEnabled(isEnabled, first: .admin))
+      try change(.setAuthEnabled(isEnabled, initialAdmin: .admin))
       #expect(try send(id, as: new) == first)
     }
   }
@@ -79,10 +79,10 @@ import Testing
 
   @Test(arguments: ids, [Credential.none, .owner])
   mutating func unownedReplyIsNeitherLeakedNorRerun(id: OneShotID, sender: Credential) throws {
-    try change(.setAuthEnabled(false, first: .admin))
+    try change(.setAuthEnabled(false, initialAdmin: .admin))
     let first = try send(id, as: sender)
     #expect(try send(id, as: anna) == first)
-    try change(.setAuthEnabled(true, first: .admin))
+    try change(.setAuthEnabled(true, initialAdmin: .admin))
     #expect(try send(id, as: anna).code == .alreadyAcknowledged)
     #expect(try send(id, as: .admin) == first)
     #expect(driver.state.revision == Revision(1))
@@ -90,7 +90,7 @@ import Testing
 
   @Test(arguments: ids) mutating func anonymousRetryReportsUnknownOutcome(id: OneShotID) throws {
     _ = try send(id, as: anna)
-    try change(.setAuthEnabled(false, first: .admin))
+    try change(.setAuthEnabled(false, initialAdmin: .admin))
     #expect(try send(id, as: .none).code == .alreadyAcknowledged)
     #expect(driver.state.revision == Revision(1))
   }

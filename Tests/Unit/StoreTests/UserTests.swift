@@ -10,7 +10,10 @@ import Testing
   // Invariants: U2.
   @Test func enablingAuthCreatesAdminToken() throws {
     var driver = Driver()
-    let reply = try driver.applyOneShot(.user(.setAuthEnabled(true, first: .admin)), as: .none)
+    let reply = try driver.applyOneShot(
+      .user(.setAuthEnabled(true, initialAdmin: .admin)),
+      as: .none
+    )
     guard case .inspection(.users(true, let admins)) = reply else {
       return #expect(Bool(false), "\(reply)")
     }
@@ -19,7 +22,7 @@ import Testing
     #expect(try driver.applyOneShot(put("a", "1"), as: .admin).code == nil)
     // No new token is created if the caller is already an admin.
     let secondReply = try driver.applyOneShot(
-      .user(.setAuthEnabled(true, first: Credential(token: "x"))),
+      .user(.setAuthEnabled(true, initialAdmin: Credential(token: "x"))),
       as: .admin
     )
     #expect(secondReply == .inspection(.users(isAuthEnabled: true, [])))
@@ -49,7 +52,8 @@ import Testing
     #expect(try driver.applyOneShot(put("a", "1"), as: .admin).code == .notAuthenticated)
     // With auth disabled, removing the last admin can't lock anyone out.
     #expect(
-      try driver.applyOneShot(.user(.setAuthEnabled(false, first: token)), as: token).code == nil
+      try driver.applyOneShot(.user(.setAuthEnabled(false, initialAdmin: token)), as: token).code
+        == nil
     )
     #expect(try driver.applyOneShot(.user(.remove(bytes("anna"))), as: .none) == .done)
   }

@@ -290,7 +290,10 @@ import Testing
   // Invariants: G11, U3.
   @Test func revokingPermissionCancelsWatchWithoutLeakingChanges() throws {
     var fixture = try Fixture()
-    _ = try fixture.driver.applyOneShot(.user(.setAuthEnabled(true, first: .admin)), as: .none)
+    _ = try fixture.driver.applyOneShot(
+      .user(.setAuthEnabled(true, initialAdmin: .admin)),
+      as: .none
+    )
     fixture.credential = try fixture.driver.setUser("anna", ["read"])
     let bert = try fixture.driver.setUser("bert", ["write"])
     try fixture.watch(1)

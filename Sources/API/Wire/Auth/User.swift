@@ -199,7 +199,7 @@ package enum UserChange: Hashable, Sendable {
   ///
   /// The body is a 1-byte flag and a ``Credential``. If the caller enabling access control isn't an
   /// admin, an `admin` user is created with that credential to prevent a lockout.
-  case setAuthEnabled(Bool, first: Credential)
+  case setAuthEnabled(Bool, initialAdmin: Credential)
 }
 
 extension UserChange {
@@ -217,7 +217,10 @@ extension UserChange {
 
   init(kind: CommandKind, decoding input: inout Span<UInt8>) throws(WireError) {
     guard kind != .setAuthEnabled else {
-      self = .setAuthEnabled(try input.readFlag("auth"), first: try Credential(decoding: &input))
+      self = .setAuthEnabled(
+        try input.readFlag("auth"),
+        initialAdmin: try Credential(decoding: &input)
+      )
       return
     }
     let name = try input.readUserName()

@@ -71,7 +71,7 @@ package struct SessionInfo: Hashable, Sendable {
     ttl: UInt64,
     remaining: UInt64,
     storedBytes: UInt64,
-    attached: (keys: UInt64, claims: UInt64),
+    attached: (keys: UInt64, lockRequests: UInt64),
     label: [UInt8]
   ) {
     self.id = id
@@ -79,7 +79,7 @@ package struct SessionInfo: Hashable, Sendable {
     self.remaining = remaining
     self.storedBytes = storedBytes
     keyCount = attached.keys
-    lockRequestCount = attached.claims
+    lockRequestCount = attached.lockRequests
     self.label = label
   }
 }

@@ -9,19 +9,19 @@ package enum JournalBug: String, CaseIterable, Sendable {
   /// Reports a write as durable while an earlier write is still in flight.
   case acknowledgeOutOfOrder
   /// Truncates corruption as if it were a torn tail.
-  case cutDamage
+  case corruptionTreatedAsTornTail
   /// Ignores the summaries of groups that follow the corruption.
-  case forgetLaterGroups
+  case ignoreLaterGroups
   /// Ignores a missing group even though a later group records it as durable.
   case ignoreDurableThrough
   /// Omits the log's cut point from the header of the next segment.
-  case forgetCut
+  case omitTruncationPoint
   /// Deletes the previous snapshot before the new one is written.
-  case removeBeforeSnapshot
+  case deleteOldSnapshotEarly
   /// Replaces a segment with its repacked copy before the copy is durable.
-  case packWithoutProof
+  case replaceSegmentBeforeSync
   /// Reads the log while writes from a killed process are still in flight.
-  case ignoreEarlierWrites
+  case ignoreInFlightWrites
 }
 
 #if INJECTED_BUGS
@@ -42,11 +42,11 @@ extension JournalSettings {
   /// Discards the recovery evidence that the injected bug would overlook.
   func applyInjectedBug(to evidence: inout Evidence, after summary: DurableSummary) {
     switch injectedBug {
-    case .cutDamage where evidence.corruption != nil,
+    case .corruptionTreatedAsTornTail where evidence.corruption != nil,
       .ignoreDurableThrough where evidence.lastCorruptOffset == LogOffset(segment: 0, offset: 0):
       evidence.hasContent = evidence.hasContent || evidence.corruption != nil
       evidence.corruption = nil
-    case .forgetLaterGroups: evidence.summary = summary
+    case .ignoreLaterGroups: evidence.summary = summary
     default: break
     }
   }
@@ -78,11 +78,11 @@ private final class BugInjectingDisk: Disk {
   }
 
   func waitForEarlierWrites(to names: [String]) throws(DiskError) {
-    if bug != .ignoreEarlierWrites { try disk.waitForEarlierWrites(to: names) }
+    if bug != .ignoreInFlightWrites { try disk.waitForEarlierWrites(to: names) }
   }
 
   func perform(_ operation: DiskOperation) throws(DiskError) {
-    guard bug == .forgetCut, case .write(let name, offset: 0, let bytes) = operation,
+    guard bug == .omitTruncationPoint, case .write(let name, offset: 0, let bytes) = operation,
       var header = try? SegmentHeader(decoding: bytes.span)
     else { return try disk.perform(operation) }
     header.voidStart = nil
@@ -90,10 +90,10 @@ private final class BugInjectingDisk: Disk {
   }
 
   func submit(_ work: any DiskWork, id: UInt64) {
-    if bug == .packWithoutProof, let repackJob = work as? RepackSegmentJob {
+    if bug == .replaceSegmentBeforeSync, let repackJob = work as? RepackSegmentJob {
       return disk.submit(UnverifiedRepackJob(repackJob: repackJob), id: id)
     }
-    if bug == .removeBeforeSnapshot, work is SaveSnapshotJob {
+    if bug == .deleteOldSnapshotEarly, work is SaveSnapshotJob {
       for name in (try? disk.list()) ?? [] where FileName.snapshotIndex(name) != nil {
         try? disk.perform(.remove(name))
       }

@@ -13,7 +13,7 @@ package enum ConsensusBug: String, CaseIterable, Sendable {
   /// A follower acknowledges entries that aren't durable yet.
   case acknowledgeBeforeSync
   /// The leader counts its own copy of an entry before it is durable.
-  case countOwnBeforeSync
+  case countLeaderBeforeSync
   /// A node votes for a candidate whose log is out of date.
   case voteWithoutLogCheck
   /// A node votes for two candidates in the same term.
@@ -29,25 +29,25 @@ package enum ConsensusBug: String, CaseIterable, Sendable {
   /// The leader leaves joint consensus before the joint membership is committed.
   case leaveJointEarly
   /// A node ignores a higher term in a reply.
-  case ignoreTermOfReplies
+  case ignoreReplyTerm
   /// A follower accepts entries without checking the term of the previous entry.
-  case skipPreviousCheck
+  case skipPreviousTermCheck
   /// A follower truncates its log on an append that doesn't conflict with it.
   case truncateWithoutConflict
   /// A write issued before a truncation marks the replacement entries as durable.
-  case forgetTruncationInLedger
+  case staleWriteMarkedDurable
   /// The leader confirms reads with a heartbeat round that started before they arrived.
   case reuseReadRound
   /// The leader serves reads before committing an entry in its term.
-  case readBeforeOpening
+  case readBeforeNoOpCommit
   /// The leader serves reads without confirming its leadership with a quorum.
   case readWithoutQuorum
   /// The leader's read lease lasts two election timeouts.
-  case overstayLease
+  case readLeaseTooLong
   /// Replies from a member that lost its journal are attributed to its previous incarnation.
   case ignoreIncarnation
   /// The leader treats a membership as committed as soon as it is appended.
-  case changeBeforeCommit
+  case commitMembershipEarly
 }
 
 #if INJECTED_BUGS
@@ -67,9 +67,9 @@ extension Consensus {
     into effects: inout Effects
   ) -> Message {
     guard let bug = injectedBug else { return message }
-    if bug == .forgetTruncationInLedger { previousDurability = durability }
+    if bug == .staleWriteMarkedDurable { previousDurability = durability }
     switch (bug, message.body) {
-    case (.ignoreTermOfReplies, _) where message.isReply && message.term > term:
+    case (.ignoreReplyTerm, _) where message.isReply && message.term > term:
       return Message(term: term, incarnation: message.incarnation, body: .newerTerm)
     case (.ignoreIncarnation, _) where message.isReply:
       let trackedIncarnation = leaderState?.progress.first { $0.id == sender }?.incarnation
@@ -83,7 +83,7 @@ extension Consensus {
     case (.voteTwice, .voteRequest(let request))
     where message.term == term && !isLeader && request.last.isAtLeastAsUpToDate(as: log.last):
       hardState.vote = .zero
-    case (.skipPreviousCheck, .append(let request)):
+    case (.skipPreviousTermCheck, .append(let request)):
       guard let term = log.term(at: request.previous.index) else { break }
       let previous = LogPosition(term: term, index: request.previous.index)
       return message.withBody(
@@ -115,8 +115,8 @@ extension Consensus {
     case .voteBeforeSync: if hasPendingVoteReply { didPersistVote(now: now, into: &effects) }
     case .campaignBeforeSync: if !hasPendingVoteReply { didPersistVote(now: now, into: &effects) }
     case .acknowledgeBeforeSync: acknowledgeUnsyncedEntries(into: &effects)
-    case .forgetTruncationInLedger: ignoreTruncation(effects)
-    case .changeBeforeCommit: markMembershipCommitted()
+    case .staleWriteMarkedDurable: ignoreTruncation(effects)
+    case .commitMembershipEarly: markMembershipCommitted()
     default: if isLeader { applyInjectedLeaderBug(now: now, into: &effects) }
     }
   }
@@ -157,7 +157,7 @@ extension Consensus {
   private mutating func applyInjectedLeaderBug(now: Instant, into effects: inout Effects) {
     guard let leaderState else { return }
     switch injectedBug {
-    case .countOwnBeforeSync:
+    case .countLeaderBeforeSync:
       guard let slot = leaderState.slot(of: id) else { return }
       self.leaderState?.progress[slot].didMatch(log.lastIndex)
       advanceCommit(now: now, into: &effects)
@@ -185,13 +185,13 @@ extension Consensus {
       }
       releaseReads(now: now, into: &effects)
       previousReadCount = self.leaderState?.reads.count ?? 0
-    case .readBeforeOpening:
+    case .readBeforeNoOpCommit:
       updateReads { [commitIndex] in
         PendingRead(source: $0.source, index: min($0.index, commitIndex), round: $0.round)
       }
     case .readWithoutQuorum:
       releaseAllReads(now: now, into: &effects)
-    case .overstayLease:
+    case .readLeaseTooLong:
       guard settings.leaseReads, isEstablished, !leaderState.hasForfeitedLease,
         now
           < Instant(nanoseconds: leaderState.quorumRound).advanced(

@@ -15,19 +15,19 @@ package enum ReplicaBug: String, CaseIterable, Sendable {
   /// Skips one in every 100 entries.
   case entrySkipped
   /// Applies entries with a node-specific timestamp.
-  case ownTimeApplied
+  case localTimestampApplied
   /// Serves confirmed reads without waiting for the read index to be applied.
   case readBeforeApplying
   /// Sends the replies for a batch to the wrong clients.
-  case repliesRotated
+  case repliesMisrouted
   /// Drops pending requests without a reply when leadership is lost.
-  case waitersForgotten
+  case pendingRequestsDropped
   /// Ignores the minimum revision of a bounded read.
-  case boundIgnored
+  case minRevisionIgnored
   /// Reuses an earlier read index for later reads.
-  case readsJoinOldGroup
+  case readIndexReused
   /// Serves reads without checking permissions.
-  case rightsOfReadersIgnored
+  case readPermissionsIgnored
 }
 
 #if INJECTED_BUGS
@@ -39,17 +39,18 @@ extension Replica {
   /// Corrupts the replica's state for the injected bug before the turn is processed.
   mutating func applyInjectedBug() {
     switch injectedBug {
-    case .waitersForgotten where !consensus.isLeader: proposals.proposedForBugInjection.removeAll()
+    case .pendingRequestsDropped where !consensus.isLeader:
+      proposals.proposedForBugInjection.removeAll()
     case .readBeforeApplying:
       for groupIndex in reads.groups.indices where reads.groups[groupIndex].index != nil {
         reads.groups[groupIndex].index = .zero
       }
-    case .readsJoinOldGroup:
+    case .readIndexReused:
       guard let confirmed = reads.groups.lazy.compactMap(\.index).first else { return }
       for groupIndex in reads.groups.indices where reads.groups[groupIndex].index == nil {
         reads.groups[groupIndex].index = confirmed
       }
-    case .rightsOfReadersIgnored:
+    case .readPermissionsIgnored:
       for groupIndex in reads.groups.indices {
         reads.groups[groupIndex].pending.queries = reads.groups[groupIndex].pending.queries.map {
           query in
@@ -86,7 +87,7 @@ extension Replica {
         kind: .opening,
         payload: []
       )
-    case .ownTimeApplied:
+    case .localTimestampApplied:
       return LogEntry(
         term: entry.term,
         index: entry.index,
@@ -94,7 +95,7 @@ extension Replica {
         kind: entry.kind,
         payload: entry.payload
       )
-    case .repliesRotated:
+    case .repliesMisrouted:
       guard let first = proposals.proposedForBugInjection.first, first.position == entry.position
       else { return entry }
       let waiters = Array(first.waiters.dropFirst() + first.waiters.prefix(1))
@@ -108,7 +109,7 @@ extension Replica {
   }
 
   func applyInjectedBug(to bound: ReadBound) -> ReadBound {
-    injectedBug == .boundIgnored ? ReadBound(revision: .zero, age: bound.age) : bound
+    injectedBug == .minRevisionIgnored ? ReadBound(revision: .zero, age: bound.age) : bound
   }
 }
 

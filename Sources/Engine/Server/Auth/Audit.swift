@@ -130,7 +130,7 @@ struct AuditTracker: Sendable {
     let json = JSON.members(
       (
         "user",
-        user.map { JSON(bytes: $0) } ?? (isOwner ? .string("(owner of the directory)") : .null)
+        user.map { JSON(bytes: $0) } ?? (isOwner ? .string("(data directory owner)") : .null)
       ),
       ("action", .string(request.action)),
       ("what", .array(request.subjects.prefix(Self.subjectLimit).map { .string($0) })),
@@ -179,7 +179,7 @@ extension Command {
       case .remove: "remove user"
       case .addToken: "add token"
       case .removeToken: "revoke token"
-      case .setAuthEnabled(let isEnabled, _): isEnabled ? "check rights" : "check no rights"
+      case .setAuthEnabled(let isEnabled, _): isEnabled ? "enable auth" : "disable auth"
       }
     case .openSession, .keepAlive, .closeSession, .outcome, .grantLease, .grantNamedLease,
       .renewLeases, .revokeLease, .release, .cancelAcquire:

@@ -219,7 +219,7 @@ extension Server {
       closeMalformed(id, error)
       return false
     }
-    if connections[id].codec.isTranslated { admitTranslatedClient(id) }
+    if connections[id].codec.isTranslated { admitFrontendClient(id) }
     return !connections[id].isClosing
   }
 
@@ -352,8 +352,9 @@ extension Server {
   private mutating func updateMemoryUsage(_ id: ConnectionID) {
     guard !connections[id].isMember else { return }
     connections.updateMemoryUsage(of: id, retryByteCount: retries.byteCount(on: id))
-    while let largestConsumer = connections.largestConsumer(ifTotalExceeds: settings.heldByteLimit)
-    {
+    while let largestConsumer = connections.largestConsumer(
+      ifTotalExceeds: settings.maxClientBufferBytes
+    ) {
       metrics.increment(\.slowConsumers)
       close(largestConsumer, because: "total client buffer limit exceeded")
     }

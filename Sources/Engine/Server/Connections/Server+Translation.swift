@@ -14,7 +14,7 @@ extension Server {
   }
 
   /// Admits a frontend client, or rejects it if it lacks required TLS or the server is full.
-  mutating func admitTranslatedClient(_ id: ConnectionID) {
+  mutating func admitFrontendClient(_ id: ConnectionID) {
     connections.openFrontendClient(id)
     if isMissingRequiredTLS(id) {
       metrics.increment(\.rejectedHandshakes)
@@ -39,7 +39,7 @@ extension Server {
     }
     guard hasConnection(id) else { return }
     if output.shouldClose { connections[id].isClosing = true }
-    timers.scheduleCodecs(noLaterThan: connections[id].codec.nextDeadline)
+    timers.scheduleCodecTimer(noLaterThan: connections[id].codec.nextDeadline)
     connections.scheduleFlush(id)
     // Resume reading any input that arrived while the codec was paused or under backpressure.
     let hasPendingInput = !connections[id].inputBuffer.isEmpty || connections[id].isReadPaused
@@ -122,16 +122,16 @@ extension Server {
   // MARK: Timers
 
   /// The time of the next retry or codec timeout, or `distantFuture` if there is none.
-  var nextTranslationDeadline: Instant {
+  var nextFrontendDeadline: Instant {
     min(timers.nextCodecDeadline, retries.nextDeadline)
   }
 
   /// Resubmits the requests that are due for a retry and fires expired codec timers.
-  mutating func runTranslationTimers() {
+  mutating func runFrontendTimers() {
     while let (id, retry) = retries.popDue(now: now) {
       dispatch(retry.request, retry.body.span, from: id, arrivedAt: retry.arrivedAt)
     }
-    guard timers.fireCodecs(now: now) else { return }
+    guard timers.fireCodecTimer(now: now) else { return }
     for id in connections.frontendClients() {
       guard hasConnection(id), !connections[id].isClosing else { continue }
       if connections[id].codec.nextDeadline <= now {
@@ -139,7 +139,7 @@ extension Server {
         connections[id].tick(&context, &output)
         processCodecOutput(output, from: id)
       } else {
-        timers.scheduleCodecs(noLaterThan: connections[id].codec.nextDeadline)
+        timers.scheduleCodecTimer(noLaterThan: connections[id].codec.nextDeadline)
       }
     }
   }

@@ -7,7 +7,7 @@ package import RoostWire
 /// commands replayed from the log. Both are written to the new snapshot, and the application
 /// applies the deferred commands when it loads that snapshot.
 package struct OpaqueMachine: ReplicatedMachine {
-  private struct Parts: MachineParts {
+  private struct Parts: SnapshotPartIterator {
     var remaining: ArraySlice<[UInt8]>
 
     mutating func next() -> [UInt8]? { remaining.popFirst() }
@@ -32,7 +32,7 @@ package struct OpaqueMachine: ReplicatedMachine {
 
   package func executeQuery(_ query: [UInt8]) -> MachineReply { .decodingFailed }
 
-  package func makeParts() -> any MachineParts { Parts(remaining: parts[...]) }
+  package func makeParts() -> any SnapshotPartIterator { Parts(remaining: parts[...]) }
 
   package mutating func restore(_ part: [UInt8]) { parts.append(part) }
 }

@@ -15,7 +15,7 @@ package protocol ReplicatedMachine: Sendable {
   /// Executes a read-only query against the current state.
   func executeQuery(_ query: [UInt8]) -> MachineReply
   /// Returns an iterator over the snapshot's parts, which is consumed on another thread.
-  func makeParts() -> any MachineParts
+  func makeParts() -> any SnapshotPartIterator
   /// Restores one snapshot part.
   ///
   /// Parts are passed in order to a newly created machine.
@@ -31,7 +31,7 @@ package struct MachineContext: Sendable {
 }
 
 /// An iterator over the encoded parts of a state machine's snapshot.
-package protocol MachineParts: Sendable {
+package protocol SnapshotPartIterator: Sendable {
   /// Encodes the next part.
   ///
   /// - Returns: The encoded part, or `nil` if there are no more parts.

@@ -32,7 +32,7 @@ package struct TypedMachine<Machine: StateMachine>: ReplicatedMachine {
     (try? value.encoded()).map { .response($0) } ?? .encodingFailed
   }
 
-  package func makeParts() -> any MachineParts { TypedPartIterator(machine: machine) }
+  package func makeParts() -> any SnapshotPartIterator { TypedPartIterator(machine: machine) }
 
   package mutating func restore(_ part: [UInt8]) throws(WireError) {
     let value: Machine.Parts.Element
@@ -55,7 +55,7 @@ extension StateMachine {
 }
 
 /// An iterator that accesses a machine's `parts` lazily, so the work runs on the snapshot thread.
-private struct TypedPartIterator<Machine: StateMachine>: MachineParts {
+private struct TypedPartIterator<Machine: StateMachine>: SnapshotPartIterator {
   private var machine: Machine?
   private var iterator: Machine.Parts.Iterator?
 

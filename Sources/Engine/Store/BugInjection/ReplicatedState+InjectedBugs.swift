@@ -7,43 +7,43 @@ import RoostWire
 /// and by altering state between entries. They are compiled out of regular release builds.
 package enum StateBug: String, CaseIterable, Sendable {
   /// A retried session request is executed again.
-  case runsTwice
+  case retryExecutedTwice
   /// A retried one-shot request is executed again.
-  case oneShotRunsTwice
+  case oneShotExecutedTwice
   /// A retried request receives `done` instead of its original reply.
-  case replyNotKept
+  case replyNotCached
   /// An executed request is reported as aborted.
-  case outcomeForgotten
+  case executedReportedAsAborted
   /// A keep-alive extends a session by nine times its TTL.
-  case sessionOutlivesItsTime
+  case sessionExpiresLate
   /// A keep-alive extends a session by only 30% of its TTL.
-  case sessionEndsEarly
+  case sessionExpiresEarly
   /// A keep-alive is acknowledged but doesn't extend the session.
-  case forgetsRenewals
+  case keepAliveIgnored
   /// A session's keys aren't deleted when it ends.
-  case leavesOrphans
+  case sessionKeysNotDeleted
   /// Write conditions are ignored.
   case conditionIgnored
   /// A failed transaction isn't rolled back.
-  case noRollBack
+  case rollbackSkipped
   /// The last operation of a transaction is skipped.
-  case lastOperationForgotten
+  case lastOperationSkipped
   /// Count queries omit the first key in the range.
-  case countsShort
+  case countOmitsFirstKey
   /// A lock is granted to every waiter, even while it is held.
   case lockGrantedTwice
   /// A new lock request can overtake earlier waiters.
-  case letsPass
+  case lockQueueBypassed
   /// The lock delay isn't applied when the holder's session expires.
-  case neverRests
+  case lockDelayIgnored
   /// Any session can release another session's lock.
-  case releasesForAnybody
+  case nonOwnerReleasesLock
   /// Writes with a stale fencing token are accepted.
-  case fencesNothing
+  case staleTokenAccepted
   /// Fencing tokens are reused.
   case tokenReused
   /// Cluster time runs fast, so sessions expire and lose their locks too early.
-  case timeAhead
+  case clusterClockFast
 }
 
 #if INJECTED_BUGS
@@ -61,9 +61,9 @@ extension ReplicatedState {
   /// Applies the injected bug at the start of an entry and returns the timestamp to use.
   mutating func applyInjectedBugBeforeEntry(at timestamp: ClusterTime) -> ClusterTime {
     switch injectedBug {
-    case .timeAhead: return ClusterTime(timestamp.rawValue &* 2)
-    case .runsTwice: forEachSession { $0.replies = StoredReplies() }
-    case .oneShotRunsTwice: replyCache = ReplyCache()
+    case .clusterClockFast: return ClusterTime(timestamp.rawValue &* 2)
+    case .retryExecutedTwice: forEachSession { $0.replies = StoredReplies() }
+    case .oneShotExecutedTwice: replyCache = ReplyCache()
     default: break
     }
     return timestamp
@@ -71,9 +71,9 @@ extension ReplicatedState {
 
   mutating func applyInjectedBugAfterEntry(into output: inout AppliedOutput) {
     switch injectedBug {
-    case .replyNotKept: forEachSession { $0.overwriteReplies() }
+    case .replyNotCached: forEachSession { $0.overwriteReplies() }
     case .lockGrantedTwice: grantWaiters(into: &output) { _, _ in true }
-    case .letsPass:
+    case .lockQueueBypassed:
       grantWaiters(into: &output) { state, requestSlot in
         state.locks.entrySlots(requestSlot).allSatisfy { entrySlot in
           guard let entry = state.locks.entries[entrySlot] else { return false }
@@ -126,7 +126,7 @@ extension ReplicatedState {
         into: &output
       )
     } catch {
-      if injectedBug == .noRollBack { redo(command, by: caller) }
+      if injectedBug == .rollbackSkipped { redo(command, by: caller) }
       throw error
     }
     if case .keepAlive = command, let slot = caller.slot {
@@ -135,7 +135,7 @@ extension ReplicatedState {
   }
 
   private func applyInjectedBug(to caller: Caller, of command: Command) -> Caller {
-    guard injectedBug == .releasesForAnybody, case .release(let release) = command,
+    guard injectedBug == .nonOwnerReleasesLock, case .release(let release) = command,
       let request = locks.findRequest(withToken: release.token).flatMap({ locks.lockRequests[$0] })
     else { return caller }
     return Caller(
@@ -148,13 +148,13 @@ extension ReplicatedState {
   private mutating func applyInjectedBug(to command: Command) -> Command {
     switch (injectedBug, command) {
     case (_, .operation(let operation)): return .operation(applyInjectedBug(to: operation))
-    case (.outcomeForgotten, .outcome(let outcome)):
+    case (.executedReportedAsAborted, .outcome(let outcome)):
       guard let slot = liveSession(outcome.session) else { break }
       _ = updateReplies(of: slot) { $0.replies.remove(outcome.sequence.rawValue) }
     case (.tokenReused, .acquire(let acquire))
     where locks.lastToken > 1 && locks.isFree(acquire.targets, at: time.rawValue):
       locks.lastToken -= 1
-    case (.neverRests, .acquire(let acquire)):
+    case (.lockDelayIgnored, .acquire(let acquire)):
       return .acquire(
         Acquire(
           acquire.targets,
@@ -191,7 +191,7 @@ extension ReplicatedState {
   }
 
   private func applyInjectedBug(to operations: [Operation]) -> [Operation] {
-    let skipsLast = injectedBug == .lastOperationForgotten && operations.count > 1
+    let skipsLast = injectedBug == .lastOperationSkipped && operations.count > 1
     return operations.dropLast(skipsLast ? 1 : 0).map { applyInjectedBug(to: $0) }
   }
 
@@ -199,9 +199,9 @@ extension ReplicatedState {
     var options = options
     switch (injectedBug, options.lifetime) {
     case (.conditionIgnored, _): options.condition = nil
-    case (.fencesNothing, _):
+    case (.staleTokenAccepted, _):
       if let token = options.fence?.token, token <= locks.lastToken { options.fence = nil }
-    case (.leavesOrphans, .lease(let id)) where liveSession(SessionID(id)) != nil:
+    case (.sessionKeysNotDeleted, .lease(let id)) where liveSession(SessionID(id)) != nil:
       options.lifetime = .unbounded
     default: break
     }
@@ -229,9 +229,9 @@ extension ReplicatedState {
     let now = time.rawValue
     _ = sessions.update(slot) { [injectedBug] session in
       switch injectedBug {
-      case .forgetsRenewals: session.deadline = deadline
-      case .sessionEndsEarly: session.deadline = max(deadline, now + session.ttl / 10 * 3)
-      case .sessionOutlivesItsTime: session.deadline = now + session.ttl * 9
+      case .keepAliveIgnored: session.deadline = deadline
+      case .sessionExpiresEarly: session.deadline = max(deadline, now + session.ttl / 10 * 3)
+      case .sessionExpiresLate: session.deadline = now + session.ttl * 9
       default: break
       }
     }
@@ -241,7 +241,7 @@ extension ReplicatedState {
 
   /// Returns the range query as modified by the injected bug.
   func applyInjectedBug(to query: RangeQuery) -> RangeQuery {
-    guard injectedBug == .countsShort, query.countOnly else { return query }
+    guard injectedBug == .countOmitsFirstKey, query.countOnly else { return query }
     var firstKey: [UInt8]?
     keyspace.tree.visit(from: query.range.start.span, to: query.range.end, liveOnly: true) {
       record in

@@ -40,7 +40,7 @@ package struct StateEncoder: Sendable {
   /// section.
   private var supersededFlags: [Bool] = []
   /// An iterator over the remaining parts of the application's state machine.
-  private var machineParts: (any MachineParts)?
+  private var machineParts: (any SnapshotPartIterator)?
   /// The unwritten bytes of the current state machine part.
   private var pendingPart: ArraySlice<UInt8> = []
   /// The reason that encoding failed, or `nil` if it hasn't failed.

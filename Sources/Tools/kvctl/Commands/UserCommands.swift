@@ -252,7 +252,7 @@ enum AuthCommand {
     if action == "status" { return await printStatus(target) }
     let token = NewToken()
     return await target.run { (cluster) async throws in
-      let change = UserChange.setAuthEnabled(action == "on", first: token.credential)
+      let change = UserChange.setAuthEnabled(action == "on", initialAdmin: token.credential)
       guard case .users(_, let admins) = try await cluster.applyUserChange(change),
         let admin = admins.first
       else { return ExitCode.success }

@@ -91,15 +91,15 @@ package enum DriverBug: String, CaseIterable, Sendable {
   /// Doesn't persist the term and vote.
   case voteNotWritten
   /// Doesn't restore the term and vote at startup.
-  case voteForgottenAtStart
+  case voteNotRestored
   /// Discards the last entry at every startup, as if it were torn.
-  case tailForgottenAtStart
+  case lastEntryNotRestored
   /// Ignores that corruption truncated the log.
-  case damageForgotten
+  case corruptionIgnored
   /// Reuses a node's old incarnation after its disk is replaced.
   case lostDiskKeepsIdentity
   /// Treats a copied data directory as one that was moved.
-  case copyTakenForMoved
+  case copyTreatedAsMove
   /// Processes pending input after a pause before advancing the clock.
   case noTickBeforeInput
   /// Serves linearizable reads as serializable reads.
@@ -107,17 +107,17 @@ package enum DriverBug: String, CaseIterable, Sendable {
   /// Swaps the correlation IDs of replies sent together on a connection.
   case repliesSwapped
   /// Forwards each request twice, the second time with a different identity.
-  case handedOnTwice
+  case forwardedTwice
   /// Drops replies to forwarded requests.
-  case handedOnRepliesDropped
+  case forwardedRepliesDropped
   /// Doesn't reconnect after losing a peer connection.
-  case linkNotRedialled
+  case peerNotReconnected
 }
 
 /// Bugs that can be injected into a client.
 package enum ClientBug: String, CaseIterable, Sendable {
   /// Retries a request with a different identity.
-  case newNameForRetry
+  case retryWithNewIdentity
   /// Acknowledges all earlier replies, including those that haven't arrived.
-  case acknowledgesUnheard
+  case acknowledgeUnreceivedReplies
 }

@@ -19,8 +19,9 @@ enum RequestForgery {
       input = input.extracting(droppingFirst: header.bodyByteCount)
       if header.kind == .request {
         switch bug {
-        case .newNameForRetry: if wasSent(header.correlationID) { body = withNewIdentity(body) }
-        case .acknowledgesUnheard: body = acknowledgingAllReplies(body)
+        case .retryWithNewIdentity:
+          if wasSent(header.correlationID) { body = withNewIdentity(body) }
+        case .acknowledgeUnreceivedReplies: body = acknowledgingAllReplies(body)
         }
       }
       output.appendFrame(header.kind, correlationID: header.correlationID) { $0 += body }

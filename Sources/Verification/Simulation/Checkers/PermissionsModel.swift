@@ -27,7 +27,7 @@ struct PermissionsModel {
     .addToken(user: admin, label: [49], ttl: 0, Credential(token: adminToken.span)),
     .set(guest, [.write([]), .lock([])]),
     .addToken(user: guest, label: [49], ttl: 0, guestCredential),
-    .setAuthEnabled(true, first: Credential(token: adminToken.span)),
+    .setAuthEnabled(true, initialAdmin: Credential(token: adminToken.span)),
   ]
 
   private var setupCount = 0
@@ -84,7 +84,12 @@ struct PermissionsModel {
 
   /// Returns whether rules in effect between `start` and `end` explain why a read was allowed or
   /// denied.
-  func mayHaveRead(_ range: KeyRange, isDenied: Bool, from start: UInt64, to end: UInt64) -> Bool {
+  func isValidReadOutcome(
+    _ range: KeyRange,
+    isDenied: Bool,
+    from start: UInt64,
+    to end: UInt64
+  ) -> Bool {
     guard let first = periods.first, nextSetupStep == nil, start >= first.start else { return true }
     return periods.contains { period in
       period.start <= end && period.end?.time ?? .max >= start && period.canRead(range) != isDenied
@@ -202,7 +207,12 @@ extension SimulatedCluster {
       let isDenied = reply.code == .permissionDenied
       hit(isDenied ? .guestDenied : .guestServed)
       guard
-        !checker.permissions.mayHaveRead(range, isDenied: isDenied, from: call.startedAt, to: end)
+        !checker.permissions.isValidReadOutcome(
+          range,
+          isDenied: isDenied,
+          from: call.startedAt,
+          to: end
+        )
       else { continue }
       reportViolation("access control", "\(call) contradicts the guest's rules")
     }

@@ -34,7 +34,7 @@ extension SimulatedCluster {
         as: JournalIdentity(cluster: Self.clusterID, node: node.id),
         incarnation: incarnationForNewJournal(of: node),
         settings: InjectedBug.settings(plan.bug, plan.journal),
-        wasMoved: plan.bug == .driver(.copyTakenForMoved)
+        wasMoved: plan.bug == .driver(.copyTreatedAsMove)
       )
       if node.startupPowerLoss != nil {
         node.startupPowerLoss = nil
@@ -142,12 +142,12 @@ extension SimulatedCluster {
   private func makeInitialState(from recovery: RecoveryResult) -> InitialState {
     var initialState = InitialState(recovery, bootstrapMembers: [])
     switch plan.bug {
-    case .driver(.voteForgottenAtStart): initialState.hardState = HardState()
-    case .driver(.tailForgottenAtStart):
+    case .driver(.voteNotRestored): initialState.hardState = HardState()
+    case .driver(.lastEntryNotRestored):
       if recovery.entries.last?.index ?? .zero > initialState.metadata.index {
         initialState.entries = recovery.entries.dropLast()
       }
-    case .driver(.damageForgotten): initialState.lastPositionBeforeCorruption = .start
+    case .driver(.corruptionIgnored): initialState.lastPositionBeforeCorruption = .start
     default: break
     }
     return initialState

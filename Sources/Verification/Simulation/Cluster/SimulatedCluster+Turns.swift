@@ -130,7 +130,8 @@ extension SimulatedCluster {
       return process.server.didDisconnect(id, because: "unknown address")
     }
     // Injected bug: dial each address only once.
-    if plan.bug == .driver(.linkNotRedialled), !process.dialedAddresses.insert("\(host)").inserted {
+    if plan.bug == .driver(.peerNotReconnected), !process.dialedAddresses.insert("\(host)").inserted
+    {
       return
     }
     let end = SimulatedConnection.End(
@@ -227,7 +228,7 @@ extension SimulatedCluster {
     case .forward:
       hit(.forwarded)
       connection.outgoing(at: node.index).hasForwardedRequests = true
-      if plan.bug == .driver(.handedOnTwice) {
+      if plan.bug == .driver(.forwardedTwice) {
         let forgedBody = RequestForgery.withNewIdentity(Array(body))
         var duplicate: [UInt8] = []
         duplicate.appendFrame(kind, correlationID: correlationID) { $0 += forgedBody }
@@ -239,7 +240,7 @@ extension SimulatedCluster {
         hit(.watchEventShared)
       }
     case .forwardReply:
-      if plan.bug == .driver(.handedOnRepliesDropped) { return [] }
+      if plan.bug == .driver(.forwardedRepliesDropped) { return [] }
     default: break
     }
     return [Flow.Chunk(bytes: bytes)]

@@ -103,7 +103,7 @@ final class NodeProcess {
   var lastProposedIndex = LogIndex.zero
   /// The tickets of writes that aren't durable yet, oldest first.
   var pendingWrites: [UInt64] = []
-  /// The addresses dialed so far, used by the `linkNotRedialled` injected bug.
+  /// The addresses dialed so far, used by the `peerNotReconnected` injected bug.
   var dialedAddresses: Set<String> = []
 
   init(

@@ -81,7 +81,7 @@ extension Model {
           && request.targets.contains(acquire.targets[0])
       }.max { lockRequests[$0].token < lockRequests[$1].token }
       depths[
-        DepthKey(requestID: lockRequests[newest ?? index].id, lock: acquire.targets[0].name),
+        RequestLockKey(requestID: lockRequests[newest ?? index].id, lock: acquire.targets[0].name),
         default: 1
       ] += 1
       return .lock(.granted(token: lockRequests[newest ?? index].token))
@@ -217,7 +217,7 @@ extension Model {
     guard lockRequests[index].targets.contains(where: { $0.name == release.name }) else {
       throw Failure(.lockNotHeld, bytes: release.name)
     }
-    let key = DepthKey(requestID: requestID, lock: release.name)
+    let key = RequestLockKey(requestID: requestID, lock: release.name)
     let depth = depths[key, default: 1] - 1
     depths[key] = depth
     if depth == 0 {
@@ -230,7 +230,7 @@ extension Model {
   private mutating func removeTarget(_ requestID: Int, _ name: [UInt8]) {
     guard let index = lockRequests.firstIndex(where: { $0.id == requestID }) else { return }
     lockRequests[index].targets.removeAll { $0.name == name }
-    depths[DepthKey(requestID: requestID, lock: name)] = nil
+    depths[RequestLockKey(requestID: requestID, lock: name)] = nil
     guard lockRequests[index].targets.isEmpty else { return }
     lockRequests.remove(at: index)
     if let id = slotIDByRequest.removeValue(forKey: requestID) { requestSlotIDs.release(id) }
@@ -367,7 +367,7 @@ extension Model {
       request.targets.first { $0.name == name }?.mode.fields ?? (kind: 0, taken: 0, total: 0)
     info.mode = mode
     info.depth =
-      mode == 2 ? permits : depths[DepthKey(requestID: request.id, lock: name), default: 1]
+      mode == 2 ? permits : depths[RequestLockKey(requestID: request.id, lock: name), default: 1]
     info.label = sessions.first { $0.id == request.session }?.label ?? []
     return info
   }

@@ -60,7 +60,7 @@ struct Model {
     var hasWaited = false
   }
 
-  struct DepthKey: Hashable {
+  struct RequestLockKey: Hashable {
     var requestID: Int
     var lock: [UInt8]
   }
@@ -116,7 +116,7 @@ struct Model {
   /// The reentrancy depth for each request and lock.
   ///
   /// A missing entry means a depth of 1.
-  var depths: [DepthKey: UInt32] = [:]
+  var depths: [RequestLockKey: UInt32] = [:]
   var requestSlotIDs = IDAllocator(kind: 1)
   var slotIDByRequest: [Int: UInt64] = [:]
   var lockIDs = IDAllocator(kind: 0)

@@ -5,7 +5,7 @@ import Synchronization
 ///
 /// A dedicated thread writes the file so that a slow disk doesn't delay requests. Pending lines are
 /// flushed when the node shuts down.
-struct AuditTrail {
+struct AuditLog {
   /// The maximum number of bytes queued for writing.
   ///
   /// New lines are dropped while the queue exceeds this limit.

@@ -2,7 +2,7 @@ package import RoostBase
 import RoostWire
 
 /// A lease that the client renews automatically.
-struct KeptLease: Sendable {
+struct LeaseKeepAliveState: Sendable {
   let id: UInt64
   let ttl: Duration
   var renewAt: Instant
@@ -23,7 +23,7 @@ extension ClientMachine {
     guard leaseIndex(ofLease: id) == nil else { return }
     let index = leases.firstIndex { $0.id > id } ?? leases.count
     // The lease's remaining TTL is unknown, so renew it immediately.
-    leases.insert(KeptLease(id: id, ttl: ttl, renewAt: now), at: index)
+    leases.insert(LeaseKeepAliveState(id: id, ttl: ttl, renewAt: now), at: index)
     leaseRenewalAt = min(leaseRenewalAt, now)
     advance(now: now, into: &effects)
   }

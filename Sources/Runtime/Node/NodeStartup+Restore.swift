@@ -8,7 +8,7 @@ import RoostStore
 import RoostWire
 
 /// Bootstrapping a new cluster from a backup.
-extension NodeStart {
+extension NodeStartup {
   /// Creates a journal from a backup, unless the data directory already contains a journal.
   static func restore(
     _ path: String,
@@ -48,7 +48,7 @@ extension NodeStart {
       throw .storage("failed to restore \(path) into \(directory): \(error)")
     }
     do throws(SystemError) {
-      var audit = try AuditTrail(in: directory, log: configuration.log)
+      var audit = try AuditLog(in: directory, log: configuration.log)
       audit.add(Array(#""user":null,"action":"restore","outcome":"done""#.utf8), from: nil)
       audit.flush()
     } catch {
@@ -116,7 +116,7 @@ extension NodeStart {
 }
 
 /// Point-in-time restore from an archive.
-extension NodeStart {
+extension NodeStartup {
   /// Rebuilds the state from an archive as of the requested restore time.
   private static func seed(
     fromArchive path: String,

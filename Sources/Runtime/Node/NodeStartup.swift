@@ -9,7 +9,7 @@ import RoostStorage
 import RoostStore
 
 /// The startup and recovery sequence of a node.
-enum NodeStart {
+enum NodeStartup {
   /// Recovers the state in the data directory and creates a server that resumes from it.
   static func recover(
     _ configuration: NodeConfiguration,
@@ -31,7 +31,7 @@ enum NodeStart {
       throw .storage("\(error)")
     }
     var memory = MemoryLimits()
-    memory.byteCount = configuration.limits.memoryBytes ?? Self.defaultMemoryBudget
+    memory.byteCount = configuration.limits.maxMemoryBytes ?? Self.defaultMemoryBudget
     let loader = StateLoader(machine: configuration.machine, memoryLimits: memory)
     let (journal, recovered, snapshotState) = try open(disk, configuration, loader)
     // Return the large buffers used during log replay to the OS.
@@ -57,7 +57,7 @@ enum NodeStart {
       throw .configuration(reason)
     }
     replica.memory = memory
-    replica.admission.limits.maxWatches = configuration.limits.watches
+    replica.admission.limits.maxWatches = configuration.limits.maxWatches
     replica.admission.limits.maxWatchesPerConnection = configuration.limits.maxWatchesPerConnection
     let random = SplitMix64(seed: SystemRandom.next())
     let server = Server(settings, replica: replica, random: random, now: now)
@@ -204,8 +204,11 @@ enum NodeStart {
     settings.handshakeTimeout = limits.handshakeTimeout
     settings.frameTimeout = limits.frameTimeout
     settings.progressInterval = limits.progressInterval
-    settings.outboxByteLimit = limits.outboxBytes
-    settings.heldByteLimit = max(settings.heldByteLimit, 16 * limits.outboxBytes)
+    settings.outboxByteLimit = limits.maxSendBufferBytes
+    settings.maxClientBufferBytes = max(
+      settings.maxClientBufferBytes,
+      16 * limits.maxSendBufferBytes
+    )
     settings.connectionLimit = connectionLimit(of: configuration)
     return settings
   }
@@ -214,7 +217,7 @@ enum NodeStart {
   ///
   /// Some descriptors are reserved for the log, for snapshots, and for rejecting connections.
   private static func connectionLimit(of configuration: NodeConfiguration) -> Int {
-    let requested = configuration.limits.connections
+    let requested = configuration.limits.maxConnections
     let available = max(16, Process.descriptorLimit - 64 - Server.rejectionHeadroom)
     guard available < requested else { return requested }
     configuration.log?(
