@@ -16,7 +16,7 @@ import Testing
   }
 
   @Test(.timeLimit(.minutes(2)))
-  func hooksReportConnectionsSessionsLocksAndCalls() async throws {
+  func invokesHooksForLifecycleEventsAndCalls() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -50,7 +50,7 @@ import Testing
   }
 
   @Test(.timeLimit(.minutes(2)))
-  func runClosesClientWhenCancelled() async throws {
+  func cancellingRunTaskClosesClient() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let (cluster, observer) = (try servers.client(), try servers.client())

@@ -218,7 +218,7 @@ import Testing
   }
 
   @Test(.timeLimit(.minutes(2)))
-  func addPreservesExistingTTL() async throws {
+  func incrementingKeyPreservesExistingTTL() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()

@@ -59,7 +59,7 @@ import Testing
     }
   }
 
-  @Test func releaseResumesLossWaiter() async throws {
+  @Test func releasingLockResumesTaskAwaitingLockLoss() async throws {
     try await withCluster { cluster in
       let grant = try #require(try await cluster.acquire([.exclusive("lock")], timeout: nil))
       async let loss = cluster.loss(of: grant)
@@ -69,7 +69,7 @@ import Testing
     }
   }
 
-  @Test func stopKeepAliveResumesExpirationWaiter() async throws {
+  @Test func stoppingKeepAliveResumesTaskAwaitingLeaseExpiry() async throws {
     try await withCluster { cluster in
       let lease = try await cluster.admin.grantLease(.seconds(600))
       await cluster.admin.keepAlive(lease)

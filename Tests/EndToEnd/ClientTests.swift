@@ -11,7 +11,7 @@ import Testing
   }
 
   @Test(.timeLimit(.minutes(5)))
-  func writesUpdatesListsAndRemovesKeys() async throws {
+  func supportsBasicKeyValueOperations() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -135,7 +135,7 @@ import Testing
 
   // Invariants: L1.
   @Test(.timeLimit(.minutes(5)))
-  func atomicallyPreventsLostUpdatesDuringLeaderCrashes() async throws {
+  func transactionsPreventLostUpdatesDuringLeaderCrashes() async throws {
     let transfers = scaled(12, full: 50)
     let servers = try Servers(3)
     defer { servers.shutDown() }
@@ -192,7 +192,7 @@ import Testing
 
   // Invariants: L1.
   @Test(.timeLimit(.minutes(5)))
-  func atomicallyRetriesOnReadConflict() async throws {
+  func retriesTransactionOnReadConflict() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()

@@ -172,7 +172,7 @@ import Testing
     #expect(result.code == 0 && result.output == "mine\n", "\(result)")
   }
 
-  @Test func clusterListReadsCurrentAndLegacyTLSFields() async throws {
+  @Test func addingClusterUpgradesLegacyTLSFieldInClustersFile() async throws {
     let script = """
       set -e
       export ROOST_HOME=$(mktemp -d)

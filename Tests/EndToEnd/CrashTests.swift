@@ -99,7 +99,7 @@ import Testing
 
   // Invariants: E1.
   @Test(.timeLimit(.minutes(2)))
-  func minorityRejectsWritesAsNotExecuted() async throws {
+  func reportsWriteAsNotExecutedAfterQuorumLoss() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()

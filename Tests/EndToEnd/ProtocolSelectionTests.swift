@@ -4,7 +4,7 @@ import Testing
 
 @Suite(.realTime) struct ProtocolSelectionTests {
   @Test(.timeLimit(.minutes(5)), arguments: ["native", "http,redis", "http,etcd"])
-  func servesOnlyListedProtocolsAndNative(list: String) async throws {
+  func servesOnlyNativeAndListedProtocols(list: String) async throws {
     let servers = try Servers(1, ["--protocols", list])
     defer { servers.shutDown() }
     _ = try await servers.leader()

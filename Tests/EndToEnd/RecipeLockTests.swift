@@ -264,7 +264,7 @@ import Testing
 
   // Invariants: R9.
   @Test(.timeLimit(.minutes(2)))
-  func groupListsLiveMembers() async throws {
+  func groupContainsOnlyLiveMembers() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let clients = try servers.clients(3)

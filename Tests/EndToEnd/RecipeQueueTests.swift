@@ -188,7 +188,7 @@ import Testing
 
   // Invariants: R8.
   @Test(.timeLimit(.minutes(2)))
-  func onceAndSingleFlightDeduplicateComputation() async throws {
+  func singleFlightAndOnceRecipesDeduplicateComputation() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let clients = try servers.clients(4)

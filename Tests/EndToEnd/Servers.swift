@@ -59,7 +59,8 @@ final class Servers {
     // Tests that use the wire protocol directly connect without TLS.
     self.tlsMode = usesAuthentication ? "accept" : tlsMode
     self.clusterID = clusterID
-    // Every node preallocates two segments, and spinning takes CPU time from concurrent tests.
+    // Use small segments to save disk space, because every node preallocates two of them.
+    // Except in full-scale runs, disable busy polling to leave CPU time for concurrent tests.
     self.options = options + ["--segment-size", "16MiB"] + scaled(["--no-busy-poll"], full: [])
     ulimitOption = openFiles.map { "-n \($0)" }
     // Keep the path short, because Unix socket paths have a length limit.

@@ -91,6 +91,6 @@ package struct Option: Sendable {
 }
 
 extension [Option] {
-  /// The long names, with their dashes, of the options that aren't hidden.
+  /// The names of the options shown in help, each formatted as `--name`.
   package var visibleNames: [String] { filter { $0.summary != nil }.map { "--\($0.name)" } }
 }

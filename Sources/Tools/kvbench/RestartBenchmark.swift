@@ -45,18 +45,20 @@ struct RestartBenchmark {
     let (journal, _) = try Journal.open(on: disk, as: identity, settings: settings)
     let payload = [UInt8](repeating: 7, count: 300)
     var ticket: UInt64 = 0
-    var durable: UInt64 = 0
+    var lastDurableTicket: UInt64 = 0
     for first in stride(from: 1, through: count, by: batch) {
       let entries = (first..<min(count + 1, first + UInt64(batch))).map { index in
         JournalBenchmark.entry(index, payload)
       }
       ticket += 1
       journal.append(ticket: ticket, entries: entries)
-      while ticket - durable >= 32 {
-        durable = try JournalBenchmark.waitForDisk(journal, disk) ?? durable
+      while ticket - lastDurableTicket >= 32 {
+        lastDurableTicket = try JournalBenchmark.waitForDisk(journal, disk) ?? lastDurableTicket
       }
     }
-    while durable < ticket { durable = try JournalBenchmark.waitForDisk(journal, disk) ?? durable }
+    while lastDurableTicket < ticket {
+      lastDurableTicket = try JournalBenchmark.waitForDisk(journal, disk) ?? lastDurableTicket
+    }
     var byteCount = 0
     for name in try disk.list() where name.hasSuffix(".log") {
       byteCount += try disk.byteCount(of: name)

@@ -162,7 +162,7 @@ extension ExplorationModel {
   package static var replacementMidway: ExplorationModel {
     var model = replacement
     model.name = "replacement-midway"
-    model.summary = "three voters, a replacement starting in joint consensus, a crash"
+    model.summary = "three voters, starts midway through replacing one (joint consensus), one crash"
     model.crashLimit = 1
     model.prologue = [
       .elect(1), .heartbeat(1), .delay([4]), .change(1, 0), .delay([2, 3, 4]), .propose(1),

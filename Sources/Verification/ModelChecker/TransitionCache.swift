@@ -122,7 +122,7 @@ struct TransitionCache {
   ]
   private var deliveries = ExploredTable(capacity: 1 << 16)
   /// The offset of each node state's first move in `moves`, or `nil` if not yet computed.
-  private var firstMoves: [UInt32?] = []
+  private var moveOffsets: [UInt32?] = []
   private var moveCounts: [Int] = []
   private(set) var moves: [(move: ExploredMove, transition: UInt32)] = []
 
@@ -140,7 +140,7 @@ struct TransitionCache {
     nodeIDs.add(hash, id)
     nodes.append(node)
     nodeSummaries.append(NodeSummary(node, &logs))
-    firstMoves.append(nil)
+    moveOffsets.append(nil)
     moveCounts.append(0)
     for permutation in symmetries {
       nodeHashes.append(
@@ -199,11 +199,11 @@ struct TransitionCache {
   /// Returns the range of the node's moves in ``moves``, computing them on first use.
   mutating func moves(of node: UInt32) -> Range<Int> {
     let index = Int(node)
-    if let first = firstMoves[index] { return Int(first)..<(Int(first) + moveCounts[index]) }
+    if let first = moveOffsets[index] { return Int(first)..<(Int(first) + moveCounts[index]) }
     let enabledMoves = nodes[index].moves(in: model)
     let first = moves.count
     for move in enabledMoves { moves.append((move, outcome(of: move, at: node))) }
-    firstMoves[index] = UInt32(first)
+    moveOffsets[index] = UInt32(first)
     moveCounts[index] = enabledMoves.count
     return first..<moves.count
   }

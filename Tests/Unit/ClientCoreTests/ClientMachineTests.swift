@@ -218,7 +218,7 @@ struct ClientMachineHarness {
     #expect(retries.first?.body == sent.first?.body && harness.result(of: id) == nil)
   }
 
-  @Test func failsFastWhenAllEndpointsRefuseTwice() throws {
+  @Test func failsFastAfterTwoRefusedConnectionsPerEndpoint() throws {
     var harness = ClientMachineHarness()
     let startTime = harness.now
     let id = harness.put()
@@ -361,7 +361,7 @@ struct ClientMachineHarness {
   ///
   /// Cluster time stopped during a minute without a leader, but the estimate kept advancing. Every
   /// later request on that connection was rejected.
-  @Test func reissuesOneShotTooFarAheadOfClusterTime() throws {
+  @Test func reissuesOneShotRequestWhenExpiryIsTooFarInFuture() throws {
     var harness = ClientMachineHarness(endpoints: 1)
     let id = harness.put()
     let link = try harness.accept()

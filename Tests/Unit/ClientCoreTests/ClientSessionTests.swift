@@ -125,7 +125,7 @@ import Testing
   }
 
   // Invariants: E16.
-  @Test func retainsCancelledOutcomeUntilWindowIsHalfFull() throws {
+  @Test func defersAckOfCancelledRequestUntilWindowIsHalfFull() throws {
     var (harness, link, firstCall) = try Self.makeSession()
     _ = try harness.takeFrames()
     harness.machine.cancel(firstCall, now: harness.now, into: &harness.effects)

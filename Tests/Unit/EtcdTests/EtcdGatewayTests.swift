@@ -59,7 +59,7 @@ import Testing
 
   /// Regression test for a read at compacted revision 1 returning no keys instead of an error.
   // Invariants: I10.
-  @Test mutating func firstRevisionIsEmptyUntilCompacted() {
+  @Test mutating func readAtRevisionOneIsEmptyAndFailsAfterCompaction() {
     let request = "{\"key\":\"AA==\",\"range_end\":\"AA==\",\"revision\":1}"
     #expect(call("kv/range", request) == "1 }")
     for value in ["1", "2", "3"] { server.put("a", value) }

@@ -134,7 +134,7 @@ extension CodecTestServer {
     }
   }
 
-  @Test func rejectsReleaseOfNativeLockWithMaximumSequence() {
+  @Test func rejectsLockReleaseWhenSequenceNumbersAreExhausted() {
     var server = CodecTestServer()
     server.run(.openSession(OpenSession(ttl: 10_000)))
     let last = SequenceNumber(.max)

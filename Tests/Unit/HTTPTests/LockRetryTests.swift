@@ -2,7 +2,7 @@ import TestSupport
 import Testing
 
 @Suite struct LockRetryTests {
-  @Test func reusedIdempotencyKeyForceReleasesEachLock() {
+  @Test func forcedReleaseSucceedsWithIdempotencyKeyFromAnotherLock() {
     var server = CodecTestServer()
     let header = "Idempotency-Key: " + String(repeating: "a", count: 32)
     for lock in ["first", "second"] {

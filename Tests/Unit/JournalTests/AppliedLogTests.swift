@@ -84,7 +84,7 @@ import Testing
   }
 
   /// If the log restarts after a received snapshot that is now missing, its entries are unusable.
-  @Test func discardsAppliedEntriesWhenLogRestarts() throws {
+  @Test func recoveryDiscardsEntriesAppliedBeforeLogReset() throws {
     let harness = try Self.makeHarness()
     harness.journal.append(
       ticket: 100,

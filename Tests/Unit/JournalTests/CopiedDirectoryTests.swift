@@ -23,7 +23,7 @@ import Testing
   }
 
   // Invariants: D23.
-  @Test func movedDirectoryOpensNormallyAfterFirstStart() throws {
+  @Test func movedDirectoryNeedsOverrideOnlyOnFirstStart() throws {
     let harness = try JournalHarness()
     harness.append([10])
     harness.runUntilIdle()

@@ -104,7 +104,7 @@ import Testing
 
   /// The header that revokes a cut holds the only valid copy of the vote until the next write.
   @Test(arguments: Fault.allCases)
-  func keepsVoteWhenFaultRecursBeforeNextWrite(fault: Fault) throws {
+  func voteSurvivesRepeatedFileFaults(fault: Fault) throws {
     try toggle(fault)
     try restartAndVote()
     for _ in 0..<3 {
@@ -116,7 +116,7 @@ import Testing
     expectCompleteLog(harness.recovered)
   }
 
-  @Test func snapshotOfTruncatedLogKeepsLaterSegments() throws {
+  @Test func snapshottingRetainsSegmentsAfterMissingSegment() throws {
     try toggle(.missingSegment)
     try restartAndVote()
     let last = try #require(harness.recovered.entries.last).index.rawValue
@@ -159,7 +159,7 @@ import Testing
     )
   }
 
-  @Test func retriesLastSegmentMarkerAfterFullDisk() throws {
+  @Test func writesLastSegmentMarkerOnceDiskHasSpace() throws {
     // Start a new segment, so that the writes below do not cause a rollover.
     harness.append([1000])
     harness.runUntilIdle()
@@ -175,7 +175,7 @@ import Testing
     }
   }
 
-  @Test func releasesOldFilesWhenDiskFillsUpDuringRepair() throws {
+  @Test func reclaimsSpaceWhenDiskFillsUpDuringRepair() throws {
     try toggle(.missingSnapshot)
     try restartAndVote()
     harness.disk.capacity = harness.disk.usedByteCount

@@ -152,7 +152,7 @@ import Testing
     #expect(crashCount > 100 && resumeOffsets.count > 10, "\(crashCount), \(resumeOffsets)")
   }
 
-  @Test func resumesBeforeCorruptChunk() throws {
+  @Test func resumedTransferRefetchesCorruptChunk() throws {
     let sender = try Self.makeSender()
     for bit in stride(from: 3, to: 40_000 * 8, by: 7919) {
       let receiver = try Self.makeReceiver(with: 40_000, of: sender)

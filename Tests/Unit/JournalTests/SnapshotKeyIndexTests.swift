@@ -120,7 +120,7 @@ import Testing
     #expect(try Self.keyIndexFiles(of: harness.disk).isEmpty)
   }
 
-  @Test func skipsKeyIndexAsLargeAsSnapshot() throws {
+  @Test func omitsKeyIndexUnlessSmallerThanSnapshot() throws {
     let harness = try Self.makeHarness([[1], [2], [3]])
     #expect(harness.journal.newestSnapshot != nil)
     #expect(try harness.disk.list().allSatisfy { !$0.contains("keys") })

@@ -69,7 +69,7 @@ import Testing
   ///
   /// The other nodes had committed the replacement entries, so this node saved a snapshot of them
   /// before writing the truncation to its own disk.
-  @Test func snapshotCanOvertakePendingTruncation() throws {
+  @Test func recoversWhenSnapshotCompletesBeforePendingTruncation() throws {
     let harness = try JournalHarness()
     harness.append([10, 10, 10, 10, 10])
     harness.runUntilIdle()
@@ -153,7 +153,7 @@ import Testing
   }
 
   // Invariants: D9.
-  @Test func logRestartsAfterReceivedSnapshot() throws {
+  @Test func logResumesFromReceivedSnapshotIndex() throws {
     let sender = try Self.makeSender()
     let receiver = try JournalHarness()
     receiver.append([5, 5])

@@ -4,7 +4,7 @@ import Testing
 
 /// Tests that the model checker is exhaustive and finds no violations in the Raft core.
 @Suite struct ExplorerTests {
-  @Test func exhaustsTwoVoterStateSpace() {
+  @Test func exploresEntireStateSpaceWithTwoVoters() {
     var model = ExplorationModel("two voters")
     model.voterCount = 2
     model.entryLimit = 2

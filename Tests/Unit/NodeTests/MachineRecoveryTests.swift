@@ -132,7 +132,7 @@ import Testing
     try await expectContents(contents, configuration(cluster: 3))
   }
 
-  @Test func quorumRecoveryWithMachineRejectsUndecodableCommand() async throws {
+  @Test func quorumRecoveryFailsWhenMachineCannotDecodeCommand() async throws {
     let contents = try await populate(withSnapshot: true)
     let path = root + "/original"
     #expect(throws: NodeError.self) { try QuorumRecovery(of: path, running: ChangedCommand.self) }

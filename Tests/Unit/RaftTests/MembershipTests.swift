@@ -112,7 +112,7 @@ import Testing
   }
 
   /// A node that lost its entire log to corruption must not bootstrap again.
-  @Test func nodeWithLostLogIsNotNewCluster() {
+  @Test func doesNotMistakeLostLogForNewCluster() {
     for previousEnd in [LogPosition.start, LogPosition(term: Term(5), index: LogIndex(251))] {
       let core = Consensus(
         id: NodeID(1),

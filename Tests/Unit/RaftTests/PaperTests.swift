@@ -293,7 +293,7 @@ import Testing
   }
 
   // Invariants: A1.
-  @Test func leaderCommitsOnlyCurrentTermEntriesByMajority() {
+  @Test func commitRequiresCurrentTermEntryOnMajority() {
     var node = NodeHarness(log: [1, 1])
     node.becomeLeader()
     node.receive(

@@ -54,7 +54,7 @@ import Testing
     #expect(reply.suffix(2) == [13, 10], "\(arguments.map { $0.prefix(30) })")
   }
 
-  @Test func sweepCoversEveryCommand() {
+  @Test func boundaryTestsCoverEveryCommand() {
     #expect(Set(Self.calls.map { $0[0] }) == Set(CommandSpec.all.keys))
   }
 

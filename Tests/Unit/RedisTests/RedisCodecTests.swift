@@ -99,7 +99,7 @@ import Testing
     #expect(client.send("HELLO 2").hasPrefix("*14 $6 server"))
   }
 
-  @Test mutating func waitReturnsFollowerCountInQuorum() {
+  @Test mutating func waitCommandCountsFollowersNeededForQuorum() {
     #expect(client.send("WAIT 1 0") == ":0")
     var status = NodeStatus()
     status.node = NodeID(1)

@@ -33,14 +33,14 @@ import Testing
     #expect(client.send("EXEC").hasSuffix(" :2"))
   }
 
-  @Test mutating func returningErrorReplyCommits() {
+  @Test mutating func scriptThatReturnsErrorReplyKeepsItsWrites() {
     #expect(
       client.call("EVAL", "redis.call('incr', 'n') return {err = 'NO way'}", "0") == "-NO way"
     )
     client.expectTranscript("GET n -> $1 1")
   }
 
-  @Test mutating func watchDetectsWriteEarlierInPipeline() {
+  @Test mutating func execAbortsWhenSamePipelineModifiesWatchedKey() {
     #expect(client.send("WATCH a\nSET a 1\nMULTI\nSET a 2\nEXEC\nGET a").hasSuffix("*-1 $1 1"))
   }
 
@@ -58,7 +58,7 @@ import Testing
     #expect(client.server.requestCount == requestCount)
   }
 
-  @Test mutating func readOnlyModeEndsWithScript() {
+  @Test mutating func readOnlyScriptDoesNotBlockLaterWrites() {
     let digest = client.call("SCRIPT", "LOAD", "return redis.pcall(ARGV[1], 'n')").suffix(40)
     let commands = "EVALSHA_RO \(digest) 0 del\nINCR n\nEVALSHA_RO \(digest) 0 get"
     let error = "-ERR Write commands are not allowed from read-only scripts."

@@ -52,7 +52,7 @@ import Testing
     )
   }
 
-  @Test mutating func leaseTTLRequiresReadableKey() throws {
+  @Test mutating func readingLeaseTTLRequiresAccessToAttachedKey() throws {
     client.expectTranscript("SET app:lock me EX 30 -> +OK")
     func read(_ query: Query, as token: String) throws -> Reply {
       var bytes: [UInt8] = []
@@ -124,7 +124,7 @@ import Testing
     #expect(client.send("GET app:k") + client.server.wait(.milliseconds(50)) == "$-1\r\n")
   }
 
-  @Test mutating func forgedScriptIsIgnoredAndReplacedByLoad() {
+  @Test mutating func treatsForgedScriptAsMissingUntilOriginalIsLoaded() {
     client.server.put("redis/scripts/" + digest, "return 2")
     #expect(client.send("EVALSHA \(digest) 0").hasPrefix("-NOSCRIPT"))
     let exists = "SCRIPT EXISTS \(digest)"

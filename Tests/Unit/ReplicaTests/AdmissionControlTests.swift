@@ -7,7 +7,7 @@ import Testing
 @Suite struct AdmissionControlTests {
   private var admission = AdmissionControl()
 
-  @Test mutating func shutdownTakesPrecedenceOverBootstrap() {
+  @Test mutating func reportsShutdownErrorEvenWhileBootstrapping() {
     #expect(admission.rejection == nil)
     admission.isBootstrapping = true
     #expect(admission.rejection == .noQuorum)
@@ -15,7 +15,7 @@ import Testing
     #expect(admission.rejection == .shuttingDown)
   }
 
-  @Test mutating func measuresQuorumDiskFullDurationFromFirstReport() {
+  @Test mutating func tracksHowLongQuorumHasLackedDiskSpace() {
     let changes = [0, 500].map { admission.updateQuorum(isFull: true, now: .ms($0)) }
     #expect(changes == [true, false])
     #expect(admission.hasQuorumBeenFull(for: .seconds(1), now: .ms(1000)))

@@ -39,7 +39,7 @@ import Testing
     return try decoder.finish()
   }
 
-  @Test func queryRepliesAfterBackgroundReadsOfEvictedValue() throws {
+  @Test func defersQueryReplyUntilEvictedValueIsRead() throws {
     let now = Instant(nanoseconds: 1_000_000_000)
     let metadata = SnapshotMetadata(
       index: LogIndex(1),

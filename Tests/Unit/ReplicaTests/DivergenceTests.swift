@@ -114,7 +114,7 @@ import Testing
   }
 
   // Invariants: A15.
-  @Test func rejectsWritesWithoutMajorityStateUntilMemberIsRemoved() throws {
+  @Test func twoNodeDivergenceBlocksWritesUntilMemberIsRemoved() throws {
     var cluster = Self.makeCluster(2)
     try Self.makeLeader(1, in: &cluster)
     Self.causeDivergence(&cluster, from: 1)

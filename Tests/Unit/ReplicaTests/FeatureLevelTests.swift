@@ -59,7 +59,7 @@ import Testing
   /// While the log is at the first feature level, a newer binary must produce the same result as an
   /// older one, even if an entry contains a newer command.
   // Invariants: H10.
-  @Test func releasesBehaveIdenticallyAtSameFeatureLevel() {
+  @Test func oldAndNewVersionsBehaveIdenticallyAtSameFeatureLevel() {
     var payload: [UInt8] = []
     RequestBatch.append(Self.compact(1).span, to: &payload)
     var hashes: Set<UInt64> = []
@@ -136,7 +136,7 @@ import Testing
   }
 
   // Invariants: H10.
-  @Test func heldFeatureLevelDoesNotAdvanceUntilReleased() throws {
+  @Test func featureLevelDoesNotAdvanceWhileOnHold() throws {
     var cluster = Self.makeCluster([Self.newRelease, Self.newRelease, Self.oldRelease])
     let leader = try cluster.elect()
     try #require(leader != 2)

@@ -92,7 +92,7 @@ import Testing
     #expect(Set(cluster.replicas.map(\.state.stateHash)).count == 1)
   }
 
-  @Test mutating func rejectsNewerCommandDeclaredAsCurrentVersion() {
+  @Test mutating func rejectsNewerCommandMislabeledAsCurrentVersion() {
     #expect(apply(Self.newerCommand, id: 1) == .machine(.decodingFailed))
     #expect(appliedCommands == [[], [], []])
   }

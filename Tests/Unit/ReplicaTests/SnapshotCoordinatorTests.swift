@@ -20,7 +20,7 @@ import Testing
     return writer.rawValue
   }
 
-  @Test mutating func choosesFollowersBeforeLeader() {
+  @Test mutating func schedulesSnapshotsOnFollowersBeforeLeader() {
     let writers = [
       choose(waiting: [1, 2, 3], at: 0), choose(saving: [2], waiting: [1, 3], at: 20),
       choose(waiting: [1, 3], at: 21), choose(waiting: [1], at: 22), choose(waiting: [1], at: 32),

@@ -8,7 +8,7 @@ import Testing
   private var evictor = ValueEvictor(reloading: [7, 3])
   private var state = ReplicatedState()
 
-  @Test mutating func reloadsOldestFileFirstWithOneScanInFlight() {
+  @Test mutating func reloadsFilesSeriallyFromOldestToNewest() {
     var order: [UInt64] = []
     while let scan = evictor.nextReloadScan(totalByteCount: 0) {
       #expect(!evictor.isReadyToReload)

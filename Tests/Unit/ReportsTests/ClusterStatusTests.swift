@@ -92,7 +92,7 @@ import Testing
     #expect(ClusterVerdict(ClusterStatus(responder: NodeID(1), nodes: nodes)).level == .failed)
   }
 
-  @Test func verdictNamesVoterThatLostItsDataWithoutLeader() {
+  @Test func verdictIdentifiesWipedVoterWhenClusterHasNoLeader() {
     var nodes = Self.cluster([1, 3], leader: nil).nodes
     nodes[1][.incarnation] = 9
     let outlook = ClusterVerdict(ClusterStatus(responder: NodeID(1), nodes: nodes)).outlook
@@ -118,7 +118,7 @@ import Testing
     #expect(verdict.finding == "Nodes 1, 2 and 3 have diverged.")
   }
 
-  @Test func formatsCountsDurationsAndSizes() {
+  @Test func formatsIntegersDurationsAndSizes() {
     #expect([0, 999, 84_120_331].map(HumanFormat.count) == ["0", "999", "84,120,331"])
     let times: [UInt64] = [407_000, 12_000_000, 4_200_000_000, 41_000_000_000, 86_400_000_000_000]
     #expect(times.map(HumanFormat.time) == ["0.4 ms", "12 ms", "4.2 s", "41 s", "24 h"])

@@ -7,7 +7,8 @@ import Testing
 @Suite struct AuditTrackerTests {
   private let client = ClientTicket(connection: 1, correlationID: 2)
 
-  @Test(arguments: [false, true]) func tracksWritesOnlyWhenEnabled(auditsWrites: Bool) {
+  @Test(arguments: [false, true])
+  func ignoresWritesUnlessWriteAuditingIsEnabled(auditsWrites: Bool) {
     var audits = AuditTracker(auditsWrites: auditsWrites)
     let put = Request(
       .oneShot(OneShotID(high: 1, low: 1), expiry: .zero),
@@ -25,7 +26,7 @@ import Testing
     #expect(audits.takeRequest(for: client) == nil)
   }
 
-  @Test func lineReportsFailureAndTruncatesSubjects() {
+  @Test func auditRecordIncludesErrorAndTruncatedKeyList() {
     let request = AuditedRequest(action: "put", subjects: (1...10).map { "\($0)" })
     let line = AuditTracker.line(
       for: request,

@@ -55,7 +55,7 @@ import Testing
     )
   }
 
-  @Test func rejectsMemberWithClientOrMissingCertificate() throws {
+  @Test func rejectsPeerWithoutMemberCertificate() throws {
     for encryption in [Encryption.accepted, .required] {
       let clientCertificate = Self.certificate(["m2"], canBeMember: false)
       #expect(

@@ -37,7 +37,7 @@ import Testing
     #expect(table.frontendClients() == [])
   }
 
-  @Test mutating func oldestHandshakeSkipsOpenAndClosedConnections() {
+  @Test mutating func handshakeQueueSkipsEstablishedAndClosedConnections() {
     let (open, closed, silent) = (add(), add(), add())
     table[open].phase = .open
     table.remove(closed)
@@ -69,7 +69,7 @@ import Testing
     #expect(sends() == [client])
   }
 
-  @Test mutating func limitsWatchSendsPerTurn() {
+  @Test mutating func limitsConnectionsReceivingWatchEventsPerTurn() {
     let ids = (0...ConnectionTable.eventSendLimit).map { _ in add(unsentBytes: 1) }
     for id in ids + ids { table.markEventsPending(id) }
     table.sendEvents(into: &steps)
@@ -79,7 +79,7 @@ import Testing
     #expect(!table.hasPendingEvents)
   }
 
-  @Test mutating func selectsLargestConsumerOnlyOverBudget() {
+  @Test mutating func selectsLargestMemoryConsumerOnlyWhenBudgetIsExceeded() {
     let (small, large) = (add(unsentBytes: 40), add(unsentBytes: 10))
     for _ in 0..<2 { table.updateMemoryUsage(of: small, retryByteCount: 0) }
     table.updateMemoryUsage(of: large, retryByteCount: 50)
@@ -98,7 +98,7 @@ import Testing
     #expect(table.route(for: session)?.connection == nil)
   }
 
-  @Test mutating func evictsOldestSessionRouteOverLimit() {
+  @Test mutating func evictsOldestSessionRouteWhenLimitIsExceeded() {
     let id = add()
     for number in 1...UInt64(ConnectionTable.maxSessionsPerConnection + 1) {
       table.route(SessionID(number), to: id, credential: .none)

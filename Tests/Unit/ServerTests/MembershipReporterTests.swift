@@ -4,7 +4,8 @@ import RoostRaft
 import Testing
 
 @Suite struct MembershipReporterTests {
-  @Test(arguments: [false, true]) func reportsOnceAndWarnsOnlyFormerMembers(wasMember: Bool) {
+  @Test(arguments: [false, true])
+  func logsNonMembershipOnceAndWarnsOnlyIfNodeWasRemoved(wasMember: Bool) {
     var reporter = MembershipReporter(isMember: wasMember)
     let membership = Membership(bootstrap: [Member(NodeID(2), contact: [])])
     let line = reporter.report(membership, isNonMember: true)

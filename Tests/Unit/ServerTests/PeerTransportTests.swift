@@ -17,7 +17,7 @@ import Testing
     #expect(peers.didOpen(id, now: .ms(0)) == lane)
   }
 
-  @Test mutating func bulkTrafficWaitsForItsOwnLane() {
+  @Test mutating func bulkTrafficRequiresDedicatedConnection() {
     let inbound = ConnectionID(token: 9)
     peers.didAccept(inbound, from: member)
     #expect(peers.connection(to: member, .consensus) == inbound)
@@ -29,7 +29,7 @@ import Testing
     #expect(peers.didLose(bulk, because: nil, now: .ms(1)) == .bulk(member))
   }
 
-  @Test mutating func failedDialsBackOffRotateAddressesAndWarnOnce() {
+  @Test mutating func redialsNextAddressWithBackoffAndWarnsOnce() {
     #expect(peers.beginDial(to: member, .consensus, on: consensus) == "a")
     let first = peers.didLose(consensus, because: "refused", now: .ms(0))
     #expect(

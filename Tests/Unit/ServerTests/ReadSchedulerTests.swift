@@ -6,7 +6,7 @@ import Testing
   private var reads = ReadScheduler(maxBytesPerTurn: 320_000)
   private let ids = (0..<3).map { ConnectionID(token: $0) }
 
-  @Test mutating func spentBudgetDefersClientsButNotMembers() {
+  @Test mutating func defersOnlyClientReadsWhenBudgetIsExhausted() {
     reads.beginTurn(now: .ms(0), previousTurn: .ms(0))
     reads.enqueue(ids[0], isMember: true)
     reads.enqueue(ids[1], isMember: false)

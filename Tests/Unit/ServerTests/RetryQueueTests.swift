@@ -41,7 +41,7 @@ import Testing
     #expect(reply(.notLeader, at: 1000) == .outcomeUnknown)
   }
 
-  @Test mutating func countsOnlyRetainedBodies() {
+  @Test mutating func byteCountIncludesOnlyRequestsRetainedForRetry() {
     track([1], on: id, timeout: .zero)
     #expect(retries.byteCount(on: id) == 0)
     track([1, 2, 3], on: id)

@@ -13,7 +13,7 @@ import Testing
     return status
   }
 
-  @Test mutating func syncRecordsEachCoveredWriteOnce() {
+  @Test mutating func recordsOneLatencySamplePerSyncedWrite() {
     for ticket: UInt64 in 1...3 { metrics.didBeginWrite(ticket, now: .ms(2)) }
     metrics.didSync(through: 2, now: .ms(3))
     #expect(status.durations[.diskSync]?.count == 2)
@@ -21,7 +21,7 @@ import Testing
     #expect(status.durations[.diskSync]?.count == 3)
   }
 
-  @Test mutating func reportsCountersRepliesAndUptime() {
+  @Test mutating func statusIncludesCountersLatencyAndUptime() {
     metrics.increment(\.watchEvents)
     metrics.increment(\.watchEvents, by: 4)
     metrics.recordReply(

@@ -71,7 +71,7 @@ import Testing
   }
 
   // Invariants: I4.
-  @Test func readsFromMembersBeforeClients() throws {
+  @Test func prioritizesMemberInputOverClientInput() throws {
     var node = ServerDriver(voters: [1, 2])
     let clients = (0..<10).compactMap { _ in node.connectClient() }
     let accepted = node.server.didAccept()

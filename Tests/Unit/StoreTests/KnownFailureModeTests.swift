@@ -160,7 +160,7 @@ import Testing
   }
 
   // Invariants: F21.
-  @Test func retriedReentrantAcquireCountsOnceAcrossSnapshot() throws {
+  @Test func deduplicatesReentrantAcquireAfterSnapshotRestore() throws {
     var driver = Driver()
     let session = try driver.openSession()
     _ = try driver.apply(requestID(session, 1), acquire(isReentrant: true))

@@ -141,7 +141,7 @@ extension Reply {
 
   // Invariants: U1.
   @Test(arguments: CommandExamples.commands.map(\.name))
-  func commandRequiresExactlyListedRules(name: String) throws {
+  func commandPermissionsMatchTable(name: String) throws {
     let command = try #require(CommandExamples.commands.first { $0.name == name }).command
     let requiredRules = try #require(Self.commands[name])
     try check(requiredRules) { driver, credential in
@@ -151,7 +151,7 @@ extension Reply {
 
   // Invariants: U1.
   @Test(arguments: CommandExamples.queries.map(\.name))
-  func queryRequiresExactlyListedRules(name: String) throws {
+  func queryPermissionsMatchTable(name: String) throws {
     let query = try #require(CommandExamples.queries.first { $0.name == name }).query
     let requiredRules = try #require(Self.queries[name])
     try check(requiredRules) { driver, credential in

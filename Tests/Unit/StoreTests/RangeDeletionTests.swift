@@ -82,7 +82,7 @@ import Testing
     #expect(try ReplicatedState(chunks: state.snapshotChunks()).stateHash == state.stateHash)
   }
 
-  @Test func deletionIsNotLongRunningWithSmallRangeOrOptions() throws {
+  @Test func deletesInOneStepWhenRangeIsSmallOrOptionsAreSet() throws {
     let (driver, session, sequence) = try Self.makeStore(keyCount: 600)
     let deletions = [
       DeleteRange(KeyRange(from: [], to: Self.key(512))), DeleteRange(.all, limit: 5),
@@ -217,7 +217,7 @@ import Testing
   }
 
   // Invariants: I10.
-  @Test func compactOnceRejectsRepeatedAndFutureRevisions() throws {
+  @Test func clientCompactionRejectsRepeatedAndFutureRevisions() throws {
     var driver = Driver()
     let session = try driver.openSession()
     for sequence in UInt64(1)...9 {

@@ -233,7 +233,7 @@ import Testing
 
   /// Streaming a copy frees each visited node unless the original tree still shares it.
   // Invariants: D25.
-  @Test func streamReleasesVisitedNodes() {
+  @Test func drainingTreeFreesVisitedNodes() {
     var tree = RecordTree()
     for position in 0..<5000 as Range<UInt64> {
       let key = position.bigEndianBytes

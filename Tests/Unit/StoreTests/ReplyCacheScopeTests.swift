@@ -41,7 +41,7 @@ import Testing
       .operation(.deleteRange(DeleteRange(.all))),
     ]
   )
-  mutating func cachedRepliesStayPerUserAfterSnapshot(id: OneShotID, command: Command) throws {
+  mutating func snapshotPreservesOwnersOfCachedReplies(id: OneShotID, command: Command) throws {
     _ = try driver.applyOneShot(Self.increment, as: anna)
     let first = try send(id, command, as: anna)
     let second = try send(id, command, as: bert)
@@ -78,7 +78,10 @@ import Testing
   }
 
   @Test(arguments: ids, [Credential.none, .owner])
-  mutating func unownedReplyIsNeitherLeakedNorRerun(id: OneShotID, sender: Credential) throws {
+  mutating func retryAfterEnablingAuthDoesNotLeakReplyOrExecuteTwice(
+    id: OneShotID,
+    sender: Credential
+  ) throws {
     try change(.setAuthEnabled(false, initialAdmin: .admin))
     let first = try send(id, as: sender)
     #expect(try send(id, as: anna) == first)
@@ -95,7 +98,7 @@ import Testing
     #expect(driver.state.revision == Revision(1))
   }
 
-  @Test mutating func otherUserCannotReadAcknowledgeOrAbortSessionRequest() throws {
+  @Test mutating func deniesAccessToSessionRequestsOfAnotherUser() throws {
     let reply = try driver.applyOneShot(.openSession(OpenSession(ttl: 10_000)), as: anna)
     guard case .sessionOpened(let opened) = reply else { return #expect(Bool(false), "\(reply)") }
     let session = opened.session

@@ -13,7 +13,7 @@ import Testing
   }
 
   @Test(arguments: [false, true])
-  func retryWithLaterExpiryHitsCacheOnlyForStandaloneID(isStandalone: Bool) {
+  func cacheKeyOmitsExpiryOnlyForStandaloneIDs(isStandalone: Bool) {
     var cache = ReplyCache()
     cache.insert(reply.span, for: key(expiry: 10, isStandalone: isStandalone))
     let found = cache.reply(for: key(expiry: 20, isStandalone: isStandalone), at: .zero)

@@ -148,7 +148,7 @@ func requestID(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> R
     }
   }
 
-  @Test func rejectsExpiryTooFarAhead() throws {
+  @Test func rejectsOneShotRequestWhenExpiryIsTooFarInFuture() throws {
     var driver = Driver()
     let reply = try driver.apply(oneShot(1, expiry: driver.time + 60_000_000_001), put("a", "1"))
     #expect(reply == .failure(Failure(.oneShotTooFarAhead, detail: driver.time)))

@@ -91,7 +91,7 @@ import Testing
     )
   }
 
-  @Test func identicalWatchesOnConnectionShareEvent() throws {
+  @Test func sendsOneEventForIdenticalWatchesOnSameConnection() throws {
     var fixture = try Fixture()
     for watchID in UInt64(1)...9 { try fixture.watch(watchID, on: watchID % 3) }
     var request = WatchRequest(watch: 12, range: .all)

@@ -51,7 +51,7 @@ import Testing
     #expect(bytes == expected)
   }
 
-  @Test func lockEncodesNonblockingAcquire() throws {
+  @Test func encodesLockOperationAsNonblockingAcquire() throws {
     let bytes = try Self.encodedRequest(.roost, .lock) {
       ($0 as? RoostLink)?.session = SessionID(7)
     }

@@ -63,7 +63,7 @@ import Testing
     #expect(histogram.percentile(0.999) == 123_456_789)
   }
 
-  @Test func worstSecondDetectsPause() {
+  @Test func perSecondStatisticsRevealPause() {
     var tracker = WorstSecond(start: 0)
     let second: UInt64 = 1_000_000_000
     for index in 0..<100 as Range<UInt64> { tracker.add(1000, now: index * second / 50) }

@@ -44,7 +44,7 @@ import Testing
     "tls-authority=a": "tls-ca=a",
     "tls-member-authority=a": "tls-peer-ca=a",
   ])
-  func aliasMatchesNewSpelling(old: String, new: String) throws {
+  func legacyFlagBehavesLikeItsReplacement(old: String, new: String) throws {
     let expected = try describe(new)
     #expect(try describe() != expected)
     for spelling in [old, new] {
@@ -71,7 +71,7 @@ import Testing
   @Test(arguments: [
     "": "http etcd redis", "protocols = native": "", "protocols = redis , http": "http redis",
   ])
-  func protocolsSelectFrontends(file: String, expected: String) throws {
+  func protocolsOptionSelectsFrontends(file: String, expected: String) throws {
     let names = try parse([], file: file).frontends.map(\.signature.rawValue)
     #expect(names.joined(separator: " ") == expected)
   }

@@ -115,7 +115,7 @@ actor ClientEngine: LoopDriver {
     await withTaskCancellationHandler {
       await withCheckedContinuation { dispatcher.waitForClose(at: waiterID, $0) }
     } onCancel: {
-      Task { await self.stopWaiting(at: waiterID) }
+      Task { await self.cancelWaiter(id: waiterID) }
     }
   }
 
@@ -141,7 +141,7 @@ actor ClientEngine: LoopDriver {
     return await withTaskCancellationHandler {
       await withCheckedContinuation { dispatcher.waitForLoss(of: token, at: waiterID, $0) }
     } onCancel: {
-      Task { await self.stopWaiting(at: waiterID) }
+      Task { await self.cancelWaiter(id: waiterID) }
     }
   }
 
@@ -175,11 +175,11 @@ actor ClientEngine: LoopDriver {
     return await withTaskCancellationHandler {
       await withCheckedContinuation { dispatcher.waitForExpiration(of: lease, at: waiterID, $0) }
     } onCancel: {
-      Task { await self.stopWaiting(at: waiterID) }
+      Task { await self.cancelWaiter(id: waiterID) }
     }
   }
 
-  private func stopWaiting(at waiterID: UInt64) { dispatcher.stopWaiting(at: waiterID) }
+  private func cancelWaiter(id waiterID: UInt64) { dispatcher.cancelWaiter(id: waiterID) }
 
   func watch(_ request: WatchRequest) -> WatchID? {
     guard !isClosed else { return nil }

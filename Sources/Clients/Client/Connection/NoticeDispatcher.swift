@@ -69,7 +69,7 @@ struct NoticeDispatcher {
     mailboxes = [:]
   }
 
-  mutating func stopWaiting(at waiterID: UInt64) {
+  mutating func cancelWaiter(id waiterID: UInt64) {
     lossWaiters.removeValue(forKey: waiterID)?.continuation.resume(returning: nil)
     leaseWaiters.removeValue(forKey: waiterID)?.continuation.resume(returning: false)
     closeWaiters.removeValue(forKey: waiterID)?.resume()
@@ -99,7 +99,7 @@ struct NoticeDispatcher {
 
   /// Resumes the tasks waiting for the loss of a grant that was released.
   mutating func didRelease(_ token: UInt64) {
-    for (waiterID, waiter) in lossWaiters where waiter.token == token { stopWaiting(at: waiterID) }
+    for (waiterID, waiter) in lossWaiters where waiter.token == token { cancelWaiter(id: waiterID) }
   }
 
   mutating func trackLease(_ lease: UInt64) { leases[lease] = false }
@@ -107,7 +107,9 @@ struct NoticeDispatcher {
   /// Stops tracking a lease and resumes the tasks waiting for it to expire.
   mutating func untrackLease(_ lease: UInt64) {
     leases[lease] = nil
-    for (waiterID, waiter) in leaseWaiters where waiter.lease == lease { stopWaiting(at: waiterID) }
+    for (waiterID, waiter) in leaseWaiters where waiter.lease == lease {
+      cancelWaiter(id: waiterID)
+    }
   }
 
   /// Returns `true` if a lease has expired, `false` if it isn't tracked, or `nil` if it is active.

@@ -34,7 +34,9 @@ final class GrantKeys: Sendable {
     }
   }
 
-  /// Records a write that is about to be sent. Call `endWrite` once its outcome is known.
+  /// Records a write that is about to be sent.
+  ///
+  /// Call `endWrite` once its outcome is known.
   func beginWrite(_ key: [UInt8], _ expiration: Expiration) {
     switch expiration {
     case .grant(let grant):

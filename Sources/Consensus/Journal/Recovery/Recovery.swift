@@ -56,7 +56,9 @@ struct Recovery {
   /// A newer snapshot that was partially received before the restart.
   private(set) var partialSnapshot: PartialSnapshot?
   private(set) var segments: [SegmentFile] = []
-  /// The segments named by marker files, in ascending order.
+  /// The segment numbers from the `last-segment-*` marker files, in ascending order.
+  ///
+  /// A marker records that the log reached a segment, so recovery can detect a missing segment.
   private(set) var markers: [UInt64] = []
   /// The segment headers that void an earlier range of the log.
   private var cutHeaders: [SegmentHeader] = []

@@ -75,7 +75,7 @@ extension Consensus {
   /// Rejects an append, with a hint that lets the leader backtrack a whole term at a time.
   private func reject(_ request: AppendRequest, into effects: inout Effects) {
     guard let followerState else { return }
-    let hint = log.lastPosition(upTo: request.previous.index, term: request.previous.term)
+    let hint = log.lastPosition(atOrBefore: request.previous.index, maxTerm: request.previous.term)
     let rejection = AppendRejection(previous: request.previous.index, hint: hint)
     send(.rejected(rejection), to: followerState.leader, into: &effects)
   }

@@ -198,7 +198,7 @@ extension Consensus {
     let limit = min(rejection.hint.index, rejection.previous.previous)
     let probeIndex =
       limit < log.base.index
-      ? limit : log.lastPosition(upTo: limit, term: rejection.hint.term).index
+      ? limit : log.lastPosition(atOrBefore: limit, maxTerm: rejection.hint.term).index
     // A follower that lacks entries it acknowledged has restarted after corruption in this term. It
     // votes as if it still had them until it catches up, so earlier commits remain safe. If the
     // rejection is merely stale, lowering the match index costs one extra message.

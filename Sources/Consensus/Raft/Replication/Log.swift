@@ -112,15 +112,15 @@ struct Log: Sendable {
     }
   }
 
-  /// Returns the last position at or before `index` whose term is at most `term`.
+  /// Returns the last position at or before `index` whose term is at most `maxTerm`.
   ///
   /// Uses binary search, since terms never decrease within a log.
-  func lastPosition(upTo index: LogIndex, term: Term) -> LogPosition {
+  func lastPosition(atOrBefore index: LogIndex, maxTerm: Term) -> LogPosition {
     var low = base.index.rawValue
     var high = max(min(index, lastIndex), base.index).rawValue
     while low < high {
       let middle = high - (high - low) / 2
-      if let middleTerm = self.term(at: LogIndex(middle)), middleTerm <= term {
+      if let middleTerm = self.term(at: LogIndex(middle)), middleTerm <= maxTerm {
         low = middle
       } else {
         high = middle - 1

@@ -29,7 +29,7 @@ struct SnapshotTransfer: Hashable, Sendable {
   /// Whether another chunk can be sent.
   var canSend: Bool {
     guard let acknowledgedOffset, nextOffset < snapshot.byteCount else { return false }
-    return window.hasCapacity(Int(clamping: nextOffset - acknowledgedOffset))
+    return window.canSendChunk(Int(clamping: nextOffset - acknowledgedOffset))
   }
 
   mutating func didSend(_ byteCount: Int, now: Instant) {
@@ -97,7 +97,7 @@ struct SnapshotWindow: Hashable, Sendable {
   }
 
   /// Returns whether another chunk fits in the window.
-  func hasCapacity(_ bytesInFlight: Int) -> Bool { bytesInFlight + chunkByteCount <= byteCount }
+  func canSendChunk(_ bytesInFlight: Int) -> Bool { bytesInFlight + chunkByteCount <= byteCount }
 
   mutating func didSend(through end: UInt64, now: Instant) {
     chunks.append(InFlightChunk(end: end, sentAt: now))

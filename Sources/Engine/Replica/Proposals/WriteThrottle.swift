@@ -47,8 +47,8 @@ struct WriteThrottle: Sendable {
 
   /// Returns the range of memory use from the start of throttling to the hard limit.
   private func throttledRange(_ limits: MemoryLimits) -> Range<Int> {
-    let growth = max(limits.byteCount / 2, limits.minHeadroom)
-    let (start, overflow) = max(limits.byteCount, baseline).addingReportingOverflow(growth)
-    return overflow ? Int.max..<Int.max : start..<start + min(growth, Int.max - start)
+    let headroom = max(limits.byteCount / 2, limits.minHeadroom)
+    let (start, overflow) = max(limits.byteCount, baseline).addingReportingOverflow(headroom)
+    return overflow ? Int.max..<Int.max : start..<start + min(headroom, Int.max - start)
   }
 }

@@ -37,7 +37,7 @@ struct MVCCStore: Sendable {
 
   private var transactionStart: UInt64 = 0
   private var time: UInt64 = 0
-  /// Records that the current transaction both wrote and overwrote.
+  /// The records created by the current transaction that it later replaced or rolled back.
   ///
   /// They aren't freed until the transaction ends, because its reply may include them.
   private var replacedRecords: [KeyRecord] = []

@@ -1,7 +1,9 @@
 import RoostCLI
 import RoostPlatform
 
-/// Runs the command for `kvctl lock` and stops it before another client can acquire the lock.
+/// A supervisor for the command passed to `kvctl lock`.
+///
+/// If the lock can't be renewed, the watchdog terminates the command before the lock expires.
 ///
 /// The watchdog is a separate process, so it keeps working if kvctl is suspended or killed. It
 /// receives integers from kvctl through a pipe:
