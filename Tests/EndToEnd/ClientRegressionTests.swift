@@ -93,7 +93,8 @@ import Testing
       let start = ContinuousClock.now
       let worker = Task { try await queue.run(workers: 1) { _ in } }
       defer { worker.cancel() }
-      // Each attempt lists the claims and the jobs, so the ninth call follows four backoffs.
+      // Each attempt makes two `list` calls, one for claims and one for jobs. By the ninth call,
+      // the worker has therefore backed off four times.
       try await eventually { listCount.withLock { $0 >= 9 } }
       #expect(ContinuousClock.now - start >= .milliseconds(400))
     }

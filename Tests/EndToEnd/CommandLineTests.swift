@@ -99,8 +99,8 @@ import Testing
         $0.contains(text)
       }
     }
-    // The second server logs the PID that holds the directory lock and starts once that process
-    // exits.
+    // The second server logs the PID of the process that holds the directory lock. It finishes
+    // starting once that process exits.
     try await waitForLine("for process \(try servers.processID(of: 1)) to unlock")
     #expect(!(try String(contentsOfFile: log, encoding: .utf8)).contains("listening on"))
     servers.crash(1)

@@ -16,7 +16,7 @@ extension Servers {
     }
     for kills in 0..<scaled(3, full: 20) {
       let leader = try await leader()
-      // Each leader serves longer than the last, so the work progresses on a slow machine too.
+      // Wait longer before each kill, so that `work` makes progress even on a slow machine.
       try await Task.sleep(for: .milliseconds(100) * kills)
       if kills > 0, completions.count > 0 { break }
       crash(leader)

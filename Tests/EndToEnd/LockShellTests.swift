@@ -133,8 +133,8 @@ import Testing
     let path = servers.directory + "/command"
     let process = try Self.lock(servers, ["--ttl", "10"], "echo $$ > \(path); sleep 60")
     _ = try await Self.waitForPID(in: path)
-    // kvctl's safety margin is a tenth of the 10 s TTL, which is enough even when all suites run in
-    // parallel.
+    // kvctl stops the command a tenth of the TTL before the lock can expire. The 10 s TTL gives a
+    // margin of 1 s, which is enough even when all suites run in parallel.
     let clock = ContinuousClock()
     let pausedAt = clock.now
     try servers.pause(1)

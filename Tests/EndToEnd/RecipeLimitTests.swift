@@ -5,7 +5,8 @@ import Testing
 
 /// Tests the rate limiting, circuit breaker, fallback read, and retry recipes against real servers.
 @Suite(.realTime) struct RecipeLimitTests {
-  /// Calls `take` repeatedly, and returns the time spans of the admitted calls in completion order.
+  /// Calls `take` repeatedly and returns the start and end time of each admitted call, in
+  /// completion order.
   private static func measureAdmissions(
     _ clients: [Cluster],
     for duration: Duration,
@@ -46,7 +47,7 @@ import Testing
     }
     // The exact number of admitted calls depends on the machine's speed.
     #expect(admissions.count >= 1, "\(admissions)")
-    // A call is admitted at an unknown point in its span, so count only spans inside the window.
+    // Admission can happen at any time during a call, so count only calls fully inside the window.
     for start in admissions.map(\.lowerBound) {
       let admitted = admissions.count {
         $0.lowerBound >= start && $0.upperBound <= start + window * 0.8
@@ -120,7 +121,7 @@ import Testing
         return await group.reduce(into: []) { $0.append($1) }.sorted()
       }
     }
-    /// Ends the cooldown early, and returns the results of the first round with a trial call.
+    /// Ends the cooldown early and repeats `tryAll` until a breaker allows a trial call.
     func runTrial() async throws -> [String] {
       let cooldown = try await clients[0].get("_roost/circuit-breaker/s/rest", as: Int.self)
       #expect(cooldown?.lease != nil)

@@ -218,7 +218,7 @@ import Testing
     #expect(first == [1] && second == [1] && once.total == 1)
     let flight = try await collectValues {
       try await SingleFlight("f", in: $0).value {
-        // A caller that arrived after this flight would start another one.
+        // Wait for all other callers, because a late caller would compute the value again.
         try await eventually {
           try await clients[0].admin.lock("_roost/single-flight/f/making").waiters.count
         } satisfies: {

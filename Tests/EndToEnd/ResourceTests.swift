@@ -55,7 +55,8 @@ import Testing
     defer { servers.shutDown() }
     _ = try await servers.leader()
     #expect(servers.log(1).contains("reducing the connection limit from 20000 to 72"))
-    // A leftover connection would free a slot after the first refusal.
+    // Wait for earlier connections to close. Otherwise, one could close during the loop below and
+    // let the node accept a client after it has started rejecting them.
     try await servers.waitForStatus(of: 1) { $0[.connections] == 1 }
     var (accepted, rejected): ([WireClient], Int) = ([], 0)
     for _ in 0..<150 {
@@ -163,8 +164,9 @@ import Testing
     #expect(try await servers.term() == term)
   }
 
-  /// A node replies to every request it accepted before shutdown, and acknowledged writes are
-  /// durable.
+  /// A node that is shutting down must reply to every request it has accepted.
+  ///
+  /// The writes that it acknowledges must be durable.
   // Invariants: H7.
   @Test(.timeLimit(.minutes(2)))
   func gracefulShutdownDrainsAcceptedRequests() async throws {

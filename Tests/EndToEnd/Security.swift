@@ -14,8 +14,9 @@ enum Security {
   /// The token of every cluster's first admin.
   static let token = "the-token-of-all-tests"
 
-  /// A trait that skips suites with their own TLS and authentication setup when `ROOST_SECURE` is
-  /// set.
+  /// A trait that skips a suite when `ROOST_SECURE` is set.
+  ///
+  /// Use it for suites that set up TLS and authentication themselves.
   static let skipInSecureMode = ConditionTrait.disabled(
     if: isEnabled,
     "incompatible with ROOST_SECURE"

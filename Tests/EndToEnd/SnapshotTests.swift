@@ -135,8 +135,10 @@ import Testing
     #expect(servers.log(wipedNode).contains("could vote twice"))
   }
 
-  /// Regression test: a member restored from a stale copy used to start, so writes acknowledged
-  /// after the copy were lost if the leader failed.
+  /// Regression test: a member was allowed to start from a stale copy of its data directory.
+  ///
+  /// If the leader then failed, the cluster lost writes that were acknowledged after the copy was
+  /// made.
   // Invariants: D23.
   @Test(.timeLimit(.minutes(2)))
   func memberRefusesToStartFromCopiedDirectory() async throws {

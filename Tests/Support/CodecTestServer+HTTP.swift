@@ -16,7 +16,10 @@ extension CodecTestServer {
     reconnect(codec: HTTPCodec(HTTPConfiguration(routes: routes)))
   }
 
-  /// Creates a store with extreme values, optionally with the IDs and revisions of the last epoch.
+  /// Creates a server whose store holds extreme integers, lease IDs, and TTLs.
+  ///
+  /// If `isRestored` is true, the store also issues very large IDs and revisions, as if it had been
+  /// restored from a backup the maximum number of times.
   package static func withExtremeValues(
     isRestored: Bool,
     routes: [HTTPRoute] = []

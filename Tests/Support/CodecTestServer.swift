@@ -19,11 +19,12 @@ package struct CodecTestServer {
   package var dropsRequests = false
   /// A write that another client performs just before this connection's next command.
   package var concurrentWrite: (key: String, value: String)?
-  /// A command that runs under the next request's identity, so that the request gets its reply.
+  /// A command that runs with the next request's ID, so that the request receives this command's
+  /// reply instead of its own.
   package var nextCommandOverride: Command?
   /// A command that another client applies right after the next read.
   package var commandAfterNextRead: Command?
-  /// Whether to simulate a node whose local state lags the revision already reported to clients.
+  /// Whether to simulate a node that hasn't yet applied a revision that clients have already seen.
   package var isLagging = false
   /// The consistency level of each read received so far.
   package private(set) var readLevels: [ReadLevel] = []
@@ -143,7 +144,7 @@ package struct CodecTestServer {
   }
 
   private mutating func perform(_ output: CodecOutput) {
-    // An explicit stack, because each reply can trigger another request.
+    // Use a stack instead of recursion, because each reply can trigger another request.
     var pending: [(CodecRequest, [UInt8])] = []
     func push(_ output: CodecOutput) {
       if output.shouldClose { isClosed = true }

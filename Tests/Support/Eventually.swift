@@ -2,8 +2,8 @@ package import Testing
 
 /// Polls `observe` until its result satisfies `condition`, and returns that result.
 ///
-/// The timeout only turns a hang into a failure, so it is long enough for an overloaded machine.
-/// The failure reports the last observed value.
+/// The timeout exists only to turn a hang into a test failure, so it allows plenty of time for an
+/// overloaded machine. The failure reports the last observed value.
 @discardableResult
 package func eventually<Value>(
   sourceLocation: SourceLocation = #_sourceLocation,

@@ -1,4 +1,4 @@
 /// The pause between the requests of a background writer.
 ///
-/// Without one, the writer would use a whole core for as long as its test waits for something else.
+/// Without the pause, the writer would keep a core busy for as long as the test runs it.
 package let loadPacing: Duration = scaled(.milliseconds(30), full: .zero)

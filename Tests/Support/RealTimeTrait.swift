@@ -18,7 +18,9 @@ package struct RealTimeTrait: SuiteTrait, TestTrait, TestScoping {
 
   package var isRecursive: Bool { true }
 
-  /// Scopes whole test functions, because the scope of a test case runs inside its time limit.
+  /// Applies the trait to whole test functions instead of individual test cases.
+  ///
+  /// If a test case waited for its turn to run, the wait would count toward its time limit.
   package func scopeProvider(for test: Test, testCase: Test.Case?) -> Self? {
     test.isSuite || testCase != nil ? nil : self
   }
@@ -66,7 +68,8 @@ package struct RealTimeTrait: SuiteTrait, TestTrait, TestScoping {
 
   /// Completes when this process has stopped using the CPU.
   ///
-  /// Unlike wake-up latency, the CPU time of an idle process doesn't depend on other processes.
+  /// This task measures CPU time instead of wake-up latency, because load from other processes
+  /// affects only the latter.
   private static let poolDrained = Task {
     var idleIntervals = 0
     // The deadline keeps a thread leaked by a unit test from blocking the run forever.

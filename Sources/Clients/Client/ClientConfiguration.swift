@@ -67,7 +67,9 @@ public struct ClientConfiguration: Sendable {
 public struct ClientTLS: Sendable, Equatable {
   /// The path of the CA bundle used to verify server certificates.
   public var authority: String
-  /// The path of the client certificate for mutual TLS, whose common name identifies the user.
+  /// The path of the client certificate for mutual TLS.
+  ///
+  /// The certificate's common name identifies the user.
   public var certificate: String?
   /// The path of the client's private key, which must not be world-readable.
   public var key: String?

@@ -51,7 +51,9 @@ public struct ClientHooks: Sendable {
   /// It runs on the client's event loop thread and must not block.
   public var event: (@Sendable (Event) -> Void)?
 
-  /// A callback that runs in the calling task when a call starts and returns a completion handler.
+  /// A callback that runs in the calling task at the start of each call.
+  ///
+  /// The callback returns a completion handler, which the client invokes when the call ends.
   ///
   /// The operation name, such as `put` or `acquire`, comes from a small fixed set, so it is safe to
   /// use as a metric label.

@@ -9,8 +9,8 @@ package struct LinkID: WireNumber {
 
 /// The identifier of a call, which is never reused.
 ///
-/// Every attempt uses it as the correlation ID, because a response to any attempt completes the
-/// call.
+/// Every attempt to send the call uses this value as its correlation ID, so that a response to any
+/// attempt completes the call.
 package struct CallID: WireNumber {
   package let rawValue: UInt64
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
@@ -18,14 +18,14 @@ package struct CallID: WireNumber {
 
 /// The request that a call sends.
 package enum CallKind: Hashable, Sendable {
-  /// A mutation, which is retried with the same request identity until it gets a reply.
+  /// A mutation, which is retried with the same request ID until it gets a reply.
   ///
   /// A queued `acquire` completes only when it leaves the lock's wait queue.
   case command(Command)
   /// A read.
   ///
   /// A serializable read never returns a revision older than one this client has seen. Its result
-  /// is wrapped in `Reply.observed`.
+  /// is wrapped in `Reply.boundedRead`.
   case query(ReadLevel, Query)
   /// A serializable read with a maximum staleness of `age` nanoseconds.
   case recent(Query, age: UInt64)
@@ -66,7 +66,8 @@ package struct CallFailure: Error, Equatable, Sendable {
   package let mayHaveExecuted: Bool
   /// The most recent failure of each endpoint, in configuration order.
   package let endpoints: [EndpointReport]
-  /// The session and sequence number for looking up the outcome, if the call was assigned them.
+  /// The request ID for looking up the call's outcome, or `nil` if the call has no session sequence
+  /// number.
   package let request: Outcome?
 
   package init(

@@ -99,8 +99,8 @@ extension ClientMachine {
     }
     let oneShot = OneShotID(random: &random)
     let remainingNanoseconds = calls[id]?.deadline.nanoseconds(since: now) ?? 0
-    // Expire two seconds after the call's deadline so that a last-moment retry is still
-    // deduplicated.
+    // Keep the request ID valid for two seconds past the call's deadline, so that the cluster still
+    // deduplicates a last-moment retry.
     let paddedLifetime = remainingNanoseconds.addingReportingOverflow(2_000_000_000)
     let limit = settings.oneShotLifetime.wholeNanoseconds
     let lifetime = paddedLifetime.overflow ? limit : min(paddedLifetime.partialValue, limit)
@@ -119,7 +119,7 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     guard let call = calls[id] else { return }
-    // Responses to pinned calls aren't encoded as `Reply`, so pass them through unparsed.
+    // Status and backup responses aren't encoded as `Reply`, so pass them through unparsed.
     if call.pinnedEndpoint != nil {
       return finish(id, with: .replied(body), now: now, into: &effects)
     }
@@ -131,19 +131,19 @@ extension ClientMachine {
       .replicaTooStale:
       retry(id, after: failure, from: index, now: now)
     case .timedOut:
-      // The request is in the log of a node whose disk is full and may still commit at any time.
+      // The node's disk is full, but the request is in its log and may still commit at any time.
       calls[id]?.hasUnknownOutcome = true
       finish(id, .timedOut, now: now, into: &effects)
     case .oneShotExpired where !call.hasUnknownOutcome,
       .oneShotTooFarAhead where !call.hasUnknownOutcome:
-      // The cluster time estimate was wrong, because the node was stale or the clock paused while
-      // there was no leader. Nothing was executed under this identity, so retry with a new one.
+      // The client misjudged cluster time: the node was stale, or the clock paused while there was
+      // no leader. Nothing was executed under this request ID, so retry with a new ID.
       endpoints[index].clusterTime = ClusterTime(failure.detail)
       endpoints[index].openedAt = now
       calls[id]?.identity = nil
       scheduleRetry(id, now: now)
     case .oneShotTooFarAhead:
-      // Keep the identity: an in-flight attempt could be accepted once cluster time catches up.
+      // Keep the request ID: an in-flight attempt could be accepted once cluster time catches up.
       scheduleRetry(id, now: now)
     case .oneShotExpired:
       // An earlier attempt may have been executed, but its deduplication record has expired.
@@ -246,8 +246,10 @@ extension ClientMachine {
     }
   }
 
-  /// Fails the calls pinned to a failed endpoint and any that have exhausted their connection
-  /// attempts.
+  /// Fails the calls that can't be delivered after the endpoint at `index` has failed.
+  ///
+  /// These are the calls that must go to that endpoint, plus any queued calls that have used up
+  /// their connection attempts.
   mutating func failUnreachableCalls(_ index: Int, now: Instant, into effects: inout ClientEffects)
   {
     while let id = calls.first(of: endpoints[index].pinned) {

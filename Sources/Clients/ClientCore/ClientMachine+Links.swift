@@ -203,7 +203,8 @@ extension ClientMachine {
       }
       if endpoints[index].isOpen, !endpoints[index].isProbePending {
         endpoints[index].isProbePending = true
-        // Send a liveness probe. No call uses correlation ID 0, and any response counts.
+        // Send a liveness probe with correlation ID 0, which no call uses. Any data received from
+        // the node proves that it is alive.
         effects.send(on: link) { $0.appendFrame(.status, correlationID: 0) { _ in } }
       } else {
         effects.closes.append(link)

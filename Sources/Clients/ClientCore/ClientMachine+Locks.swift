@@ -3,8 +3,8 @@ import RoostWire
 
 /// A lock request that the client must clean up in the background.
 ///
-/// This is either a failed or canceled acquire that the cluster may still execute, or a grant whose
-/// release got no reply.
+/// Cleanup is needed in two cases. An acquire may have failed or been canceled on the client while
+/// the cluster can still execute it. Or a release may have received no reply.
 struct AbandonedAcquire: Equatable, Sendable {
   let sequence: SequenceNumber
   /// The lock's name, or empty if the request covers several locks.
@@ -22,7 +22,9 @@ struct HeldGrant: Sendable {
 extension ClientMachine {
   // MARK: Queued acquires
 
-  /// Parks a queued acquire until its result arrives as an event on the same connection.
+  /// Sets aside an acquire that the server has added to a lock's wait queue.
+  ///
+  /// The call stays parked until its result arrives as an event on the same connection.
   mutating func park(_ id: CallID, at index: Int, now: Instant) {
     guard let request = calls[id]?.request else { return }
     calls[id]?.queuedEndpoint = index

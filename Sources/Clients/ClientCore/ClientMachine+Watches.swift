@@ -5,7 +5,9 @@ package import RoostWire
 extension ClientMachine {
   /// The correlation ID bit that distinguishes watch responses from call responses.
   static let watchCorrelationBit: UInt64 = 1 << 63
-  /// The number of low bits in a wire ID that count attempts; the high bits hold the `WatchID`.
+  /// The number of low bits in `ClientWatch.wireID` that count registration attempts.
+  ///
+  /// The remaining high bits hold the `WatchID`.
   private static let attemptBits: UInt64 = 24
 
   /// Starts a watch that runs until it is canceled, compacted, or rejected.
@@ -102,7 +104,8 @@ extension ClientMachine {
     let mask: UInt64 = 1 << Self.attemptBits - 1
     watches[slot].wireID = id << Self.attemptBits | (watches[slot].wireID + 1) & mask
     watches[slot].state = .running(index)
-    // A coalescing watch may replay a different list of changes, so it can't skip them by count.
+    // When resuming partway through a revision, skip the changes that were already delivered. A
+    // `newestOnly` watch can't skip by count, because the node may replay a different list.
     watches[slot].skipCount =
       watches[slot].originalRequest.newestOnly ? 0 : watches[slot].deliveredCount
     if !endpoints[index].isBusy { endpoints[index].lastReceivedAt = now }

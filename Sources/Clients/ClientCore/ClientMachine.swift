@@ -4,8 +4,8 @@ import RoostWire
 /// The client's I/O-free state machine, which turns calls and connection events into effects.
 ///
 /// Calls go to the preferred endpoint until it fails or redirects to the leader. In-flight calls
-/// are then resent with the same request identity, so that each takes effect at most once. The cost
-/// of handling an event depends on the calls it affects, not on the total number pending.
+/// are then resent with the same request ID, so that each takes effect at most once. The cost of
+/// handling an event depends on the calls it affects, not on the total number pending.
 package struct ClientMachine: Sendable {
   package let settings: ClientSettings
   package internal(set) var endpoints: [Endpoint]
@@ -17,7 +17,9 @@ package struct ClientMachine: Sendable {
   var sendQueue = CallTable.Queue()
   /// Commands waiting for a session sequence number.
   var awaitingSequence = CallTable.Queue()
-  /// Calls waiting to be retried, which stay sorted by retry time because the delay is constant.
+  /// Calls waiting to be retried.
+  ///
+  /// The retry delay is constant, so appending keeps the queue sorted by retry time.
   var retryQueue = CallTable.Queue()
   /// Acquires that are waiting in a lock's queue on the server.
   var parkedQueue = CallTable.Queue()
@@ -157,7 +159,9 @@ package struct ClientMachine: Sendable {
     deadlines.removeStale(calls)
   }
 
-  /// The number of failed connection rounds, which is the lowest failure count of any endpoint.
+  /// The number of times that the client has tried every endpoint and seen each one fail.
+  ///
+  /// This is the lowest failure count of any endpoint.
   var completedRounds: Int {
     var rounds = Int.max
     for endpoint in endpoints { rounds = min(rounds, endpoint.failureCount) }

@@ -13,7 +13,9 @@ package enum ClientNotice: Equatable, Sendable {
     case unproven
   }
 
-  /// A grant was lost, which is reported once per grant.
+  /// A grant was lost.
+  ///
+  /// This notice is sent only once per grant.
   case lockLost(token: UInt64, Loss)
   /// The session ended, and the next command will open a new one.
   case sessionEnded(SessionID)

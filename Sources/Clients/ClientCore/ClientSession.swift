@@ -43,7 +43,8 @@ extension ClientMachine {
     case .open(var state):
       expireUnconfirmedGrants(state, now: now, into: &effects)
       guard now >= state.renewAt, state.renewal == nil else { return }
-      // Validity is measured from the first send, so time out a slow renewal and start a new one.
+      // A renewal extends the session from the time it was first sent, so a late reply gains
+      // little. Time out a slow renewal and start a new one instead.
       let deadline = now.advanced(by: max(ttl / 3, .milliseconds(100)))
       state.renewal = add(.command(.keepAlive), for: .renewal, deadline: deadline, now: now)
       session = .open(state)
@@ -87,7 +88,10 @@ extension ClientMachine {
     return true
   }
 
-  /// Updates a request to acknowledge as many replies as possible after a `storedReplyLimit` error.
+  /// Prepares a request for a retry after a `storedReplyLimit` error.
+  ///
+  /// The updated request acknowledges as many earlier replies as possible, so that the cluster can
+  /// discard its stored copies of them.
   mutating func refreshAcknowledgment(_ id: CallID) {
     guard let request = calls[id]?.request else { return }
     updateWindow(of: request.session) { $0.reclaimSkippable() }
@@ -105,7 +109,9 @@ extension ClientMachine {
     session = .open(state)
   }
 
-  /// Releases a completed call's sequence number and starts lock cleanup if it got no reply.
+  /// Releases a completed call's sequence number.
+  ///
+  /// If the call was an acquire or release that got no reply, this also starts lock cleanup.
   mutating func releaseSequenceNumber(of call: PendingCall, _ result: CallResult, now: Instant) {
     guard let request = call.request else { return }
     parkedCalls[request.sequence] = nil

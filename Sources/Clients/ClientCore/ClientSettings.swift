@@ -9,7 +9,9 @@ package struct ClientSettings: Hashable, Sendable {
   }
 
   package var identity = Identity.oneShot
-  /// The timeout for connecting to an endpoint, and separately for the handshake.
+  /// The timeout for connecting to an endpoint.
+  ///
+  /// The handshake that follows has its own timeout of the same length.
   package var connectTimeout = Duration.milliseconds(500)
   /// The time to wait for data from a node before sending a liveness probe.
   ///
@@ -25,8 +27,9 @@ package struct ClientSettings: Hashable, Sendable {
   package var retryDelay = Duration.milliseconds(20)
   /// The maximum lifetime of a one-shot request ID, which the cluster limits to one minute.
   package var oneShotLifetime = Duration.seconds(45)
-  /// The advance warning that lock holders get before the session can expire, or `nil` for one
-  /// tenth of the session TTL.
+  /// The time between reporting locks as lost and the earliest possible expiry of the session.
+  ///
+  /// If `nil`, the margin is one tenth of the session TTL.
   package var lockLossMargin: Duration?
   /// The maximum number of unread bytes per watch.
   ///

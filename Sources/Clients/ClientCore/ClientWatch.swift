@@ -31,7 +31,7 @@ struct ClientWatch: Sendable {
   var deliveredCount = 0
   /// The number of duplicate changes in `nextRevision` left to skip after resuming.
   var skipCount = 0
-  /// The size of the changes that were delivered but that the application hasn't consumed.
+  /// The size in bytes of the delivered changes that the application hasn't consumed yet.
   var unreadByteCount = 0
   /// Whether any node has confirmed the watch.
   var isStarted = false
@@ -55,7 +55,8 @@ struct ClientWatch: Sendable {
 
   /// Advances past an event and returns the changes that haven't been delivered before.
   mutating func accept(_ event: WatchEvent) -> [WatchEvent.Change] {
-    // Fast path: if the event is complete and has no duplicates, all its watches share one array.
+    // Fast path: if the event is complete and has no duplicates, reuse its array of changes. All
+    // watches that receive the event then share that array instead of copying it.
     let changes = !event.hasMore && isNew(event) ? event.changes : undeliveredChanges(event)
     if !event.hasMore, event.revision >= nextRevision {
       nextRevision = Revision(event.revision.rawValue + 1)

@@ -49,8 +49,10 @@ extension ClientMachine {
     return low < leases.count && leases[low].id == id ? low : nil
   }
 
-  /// Renews the leases that are due or nearly due, since a batch costs little more than one
-  /// renewal.
+  /// Renews the leases that are due.
+  ///
+  /// Leases that are nearly due are included, because renewing a batch costs little more than
+  /// renewing one lease.
   mutating func renewLeases(now: Instant) {
     guard now >= leaseRenewalAt else { return }
     var dueIDs: [UInt64] = []

@@ -35,7 +35,7 @@ struct PendingCall: Sendable {
   /// The value of `ClientMachine.completedRounds` when the call was created.
   let rounds: Int
   var location = Location.none
-  /// The deduplication identity, assigned on the first attempt and reused for retries.
+  /// The request ID that the cluster uses to deduplicate retries, assigned on the first attempt.
   var identity: RequestIdentity?
   /// The time of the first attempt.
   var sentAt: Instant?

@@ -59,7 +59,8 @@ public struct Election<Candidate: Storable>: Sendable {
   /// Returns the current leader, or `nil` if there is none.
   public func leader() async throws -> Candidate? { try await space.get("leader")?.value }
 
-  /// A sequence of the current leader and each later one, which yields `nil` when there is no
-  /// leader.
+  /// A sequence that yields the current leader and then each new leader.
+  ///
+  /// The element is `nil` while there is no leader.
   public var leaders: CurrentValues<Candidate> { space.values(of: "leader") }
 }

@@ -206,8 +206,8 @@ struct Rendezvous: Sendable {
       }
       return participant
     } catch {
-      // If the round has just filled, the other parties have already counted this one and continue
-      // anyway.
+      // Withdraw from the round. If it has just filled, the other parties have already counted this
+      // participant and will continue without it.
       _ = try? await withoutCancellation { try await space.remove(participant.key) }
       throw error
     }

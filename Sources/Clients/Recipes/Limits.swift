@@ -48,7 +48,8 @@ public struct TokenBucket: Sendable {
   ///   - interval: The time it takes to replenish one token.
   ///   - space: The keyspace in which to store the shared state.
   public init(_ name: Key, capacity: Int, interval: Duration, in space: some Keyspace) {
-    // Tokens are replenished one at a time, so each one waits for all those taken before it.
+    // Tokens are replenished one per interval, so a token returns to the bucket only after all the
+    // tokens that were taken before it.
     permits = ExpiringPermits(
       space: space.namespace(.recipe("token-bucket", name)),
       limit: capacity

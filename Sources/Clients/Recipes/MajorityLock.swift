@@ -82,7 +82,7 @@ public struct MajorityLock: Sendable {
 private actor MajorityLockDriver {
   private let clusters: [Cluster]
   private let startTime = ContinuousClock.now
-  /// The remaining validity at which the lock is reported as lost.
+  /// The time between reporting the lock as lost and the end of its validity.
   private let lossMargin: Duration
   /// The time limit for retrying a release, after which the lock is left to expire.
   private let releaseTimeout: Duration

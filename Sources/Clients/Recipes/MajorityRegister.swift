@@ -44,8 +44,8 @@ public struct MajorityRegister<Value: Storable>: Sendable {
       try? Self.encode(change(try Self.decode(state.value)))
     }
     let value = try Self.decode(state.value)
-    // The change is rejected only if decoding or encoding failed. Repeat the encoding to throw its
-    // error.
+    // The change is rejected only if decoding or encoding failed. Decoding succeeded above, so
+    // encode again to throw the encoding error to the caller.
     if !wasApplied { _ = try Self.encode(change(value)) }
     return value
   }

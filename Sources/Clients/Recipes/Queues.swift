@@ -144,7 +144,9 @@ public struct DelayQueue<Element: Storable>: Sendable {
     throw CancellationError()
   }
 
-  /// Dequeues a due element by scanning, for when its expiration event has been compacted.
+  /// Scans the queue for a due element and dequeues it.
+  ///
+  /// This is the fallback when timer expirations can't be watched because they were compacted.
   ///
   /// If no element is due, advances the cursor to `revision` and returns `nil`.
   private func dequeueOverdue(orAdvanceCursorTo revision: UInt64) async throws -> Element? {

@@ -27,7 +27,9 @@ package struct QuorumLock: Sendable {
     case finished
   }
 
-  /// A transaction to send to every cluster, whose replies must be passed to `handleReply`.
+  /// A transaction to send to every cluster.
+  ///
+  /// The caller must pass each cluster's reply to `handleReply`.
   package struct Request: Sendable {
     package let id: UInt64
     package let transaction: RoostWire.TransactionOperation

@@ -134,8 +134,8 @@ package struct QuorumChange: Sendable {
 
   /// Starts an attempt and returns the prepare transaction to send to every cluster.
   package mutating func begin() -> RoostWire.TransactionOperation {
-    // Other writers advance the counter while this one backs off. A growing step lets it overtake
-    // them instead of starving.
+    // Other proposers raise the ballot counter during a backoff. Double the increment with each
+    // attempt so that this proposer eventually overtakes them instead of starving.
     let step: UInt64 = 1 << min(attemptCount, 16)
     attemptCount += 1
     ballot = Ballot(counter: max(ballot.counter, highestCounter) + step, proposer: proposer)

@@ -12,7 +12,9 @@ public import RoostClient
 public struct RetryPolicy: Sendable {
   /// The maximum number of attempts, including the first.
   public var attempts = 5
-  /// The maximum delay before the first retry, which doubles with each later retry.
+  /// The maximum delay before the first retry.
+  ///
+  /// The maximum doubles with each later retry.
   public var initialBackoff = Duration.milliseconds(100)
   /// The upper bound on the delay between attempts.
   public var maxBackoff = Duration.seconds(10)

@@ -17,7 +17,9 @@ public struct WorkQueue<Job: Storable>: Sendable {
     ///
     /// Use this to set aside jobs that fail repeatedly.
     public let attempt: Int
-    /// The grant for fencing the worker's writes, which are rejected once the worker loses the job.
+    /// The grant for the job's lock.
+    ///
+    /// Writes fenced by this grant are rejected once the worker loses the job.
     public let grant: Grant
   }
 

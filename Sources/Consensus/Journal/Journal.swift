@@ -37,15 +37,18 @@ package final class Journal {
   var spare: Spare = .none
   /// Whether the next segment is unavailable because the disk ran out of space.
   var isDiskFull = false
-  /// Whether entries lost to a missing or corrupt file have yet to be durably replaced.
+  /// Whether the log is waiting for repair after losing entries to a missing or corrupt file.
   ///
-  /// No segment or snapshot is deleted or recycled until then, because it may hold the only copy.
+  /// Until the replacement entries are durable, no segment or snapshot is deleted or recycled,
+  /// because any of those files may hold the only copy of some data.
   private(set) var isRepairing: Bool
   /// The end of the log when the journal was opened.
   let lastPositionAtStart: LogPosition
-  /// The newest segment whose header is durable; no write to an earlier one is in flight.
+  /// The number of the newest segment whose header is durable.
+  ///
+  /// All writes to earlier segments have completed.
   var durableSegment: UInt64
-  /// The segments named by marker files, in ascending order.
+  /// The segment numbers from the `last-segment-*` marker files, in ascending order.
   var markers: [UInt64]
   /// The live segments, from the oldest to the active one.
   var segments: [SegmentStart]
@@ -87,7 +90,9 @@ package final class Journal {
   /// A segment and the point in the log at which it starts.
   struct SegmentStart: Equatable {
     let number: UInt64
-    /// The last index before the segment, or the maximum index if reads must never start here.
+    /// The log's last index when this segment was started.
+    ///
+    /// The value is `LogIndex(.max)` if reads must never start in this segment.
     let previousIndex: LogIndex
     /// The file's original segment number, or `nil` if the file must be zero-filled before reuse.
     let originalNumber: UInt64?
@@ -112,7 +117,7 @@ package final class Journal {
     /// The number of the destination segment.
     let segment: UInt64
     let buffer: DiskBuffer
-    /// The latest ticket that this group completes.
+    /// The latest ticket whose changes are all durable once this group is durable.
     let ticket: UInt64?
     /// Whether the log needs no repair once this group is durable.
     let isLogComplete: Bool

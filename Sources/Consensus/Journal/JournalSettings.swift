@@ -34,17 +34,20 @@ package struct JournalSettings: Equatable, Sendable {
   package var repackDivisor = 2
   /// The number of snapshot bytes written between fsyncs.
   var snapshotSyncInterval: Int { snapshotChunkByteCount * 32 }
-  /// The maximum number of log bytes before the newest snapshot to retain for lagging members.
+  /// The maximum size, in bytes, of the old segments that are retained for lagging members even
+  /// though the newest snapshot covers them.
   ///
   /// The effective limit is at least twice the size of that snapshot.
   package var maxRetainedLogBytes = 1 << 30
   /// The maximum number of old segments retained for reuse.
   ///
-  /// If this covers the segments written between two snapshots, no new files need to be created.
+  /// No new files need to be created if this limit is at least the number of segments written
+  /// between two snapshots.
   package var maxRecycledSegments = 4
-  /// The maximum age, in segment numbers, at which a file can be recycled without zero-filling it.
+  /// The maximum age at which a file can be recycled without being zero-filled.
   ///
-  /// Sectors store only 30 bits of the group number, so the groups in a file must be close enough
+  /// A file's age is its new segment number minus its original one. Sectors store only the low 30
+  /// bits of the group number, so the numbers of a file's stale and new groups must be close enough
   /// to compare despite wraparound.
   package var reuseLimit: UInt64
   #if INJECTED_BUGS

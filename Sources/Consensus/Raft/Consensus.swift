@@ -38,8 +38,10 @@ package struct Consensus: Hashable, Sendable {
   /// The term in which `lastLeaderTime` was received.
   var lastLeaderTimeTerm: Term
   var electionDeadline: Instant
-  /// The time until which vote requests are ignored, because a leader's lease may depend on a
-  /// heartbeat that this node acknowledged before restarting or changing terms.
+  /// The time until which this node ignores vote requests.
+  ///
+  /// A leader's lease may still depend on a heartbeat that this node acknowledged before restarting
+  /// or changing terms.
   var rejectsVotesUntil: Instant
   var bootID: UInt64
   var readSequence: UInt64 = 0
@@ -155,8 +157,7 @@ extension Consensus {
   /// The index of the last entry that is durable on this node.
   package var durableIndex: LogIndex { durability.durableIndex }
   package func entry(at index: LogIndex) -> LogEntry? { log.entry(at: index) }
-  /// Returns the term at `index`, or `nil` unless the entry is in memory or immediately precedes
-  /// `firstIndex`.
+  /// Returns the term at `index`, or `nil` if `index` is outside `(firstIndex - 1)...lastIndex`.
   package func term(at index: LogIndex) -> Term? { log.term(at: index) }
   /// The total size of the entries after the commit index.
   package var uncommittedByteCount: Int { log.byteCount(after: commitIndex) }
@@ -324,8 +325,9 @@ extension Consensus {
     send(.stateCheck(check), to: recipient, into: &effects)
   }
 
-  /// Returns whether `message` has the current term and comes from the leader or, if this node is
-  /// the leader, from a member.
+  /// Returns whether `message` has the current term and comes from an expected sender.
+  ///
+  /// The leader expects messages from any member. Other nodes expect them only from the leader.
   package func isFromCurrentPeer(_ message: Message, from sender: NodeID) -> Bool {
     guard message.term == term else { return false }
     guard isLeader else { return sender == leader }

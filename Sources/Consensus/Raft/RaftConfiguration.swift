@@ -7,7 +7,9 @@ package struct RaftConfiguration: Hashable, Sendable {
   /// The time the leader waits to piggyback a new commit index on an append before sending it
   /// separately.
   package var commitNoticeDelay: Duration = .milliseconds(1)
-  /// The maximum total size of the entries in a message, unless it has only one entry.
+  /// The maximum total size of the entries in a message, in bytes.
+  ///
+  /// A message with a single entry may exceed this limit.
   package var messageByteLimit = 1 << 20
   /// The maximum number of unacknowledged appends per follower.
   package var inFlightMessageLimit = 64
@@ -25,8 +27,9 @@ package struct RaftConfiguration: Hashable, Sendable {
   /// The number of received but unwritten snapshot bytes above which a follower applies
   /// backpressure.
   package var unwrittenByteLimit = 16 << 20
-  /// The maximum number of heartbeat rounds in flight for reads, after which new reads share the
-  /// next round.
+  /// The maximum number of heartbeat rounds that can be in flight to confirm reads.
+  ///
+  /// Once the limit is reached, new reads wait and share the next round.
   package var readRoundLimit = 4
   /// The maximum number of reads waiting for a quorum or for the leader's reply.
   package var maxPendingReads = 65_536

@@ -4,8 +4,9 @@ import RoostBase
 struct LeaderState: Hashable, Sendable {
   /// The progress of each member, sorted by ID and including the leader if it is a member.
   var progress: [Progress] = []
-  /// The index of this term's no-op entry, which must commit before the commit index is known to be
-  /// current (Raft §5.4.2).
+  /// The index of this term's no-op entry.
+  ///
+  /// The leader's commit index may be stale until this entry commits (Raft §5.4.2).
   let noOpIndex: LogIndex
   var clock: ClusterClock
   /// The latest heartbeat round, numbered by its start time in nanoseconds and strictly increasing.
@@ -22,8 +23,10 @@ struct LeaderState: Hashable, Sendable {
   var transfer: LeadershipTransfer?
   /// The local write being monitored for stalls, or `nil` if all entries are durable.
   var localWrite: LocalWrite?
-  /// Whether lease reads are disabled for the rest of the term because `timeoutNow` was sent,
-  /// letting its recipient bypass leader stickiness.
+  /// Whether lease reads are disabled for the rest of the term.
+  ///
+  /// Sending `timeoutNow` sets this flag, because the recipient can bypass leader stickiness and be
+  /// elected before the lease expires.
   var hasForfeitedLease = false
   /// The member currently allowed to write a snapshot, or 0 if there is none.
   var snapshotWriter = NodeID.zero
@@ -100,11 +103,11 @@ struct LocalWrite: Hashable, Sendable {
   /// Restarts the measurement after a process pause, during which the write may have completed.
   mutating func restart(_ now: Instant) { self = LocalWrite(last: last, startedAt: now) }
 
-  /// Returns whether the write has taken at least `minDuration` and five times as long as the
-  /// quorum took.
+  /// Returns whether the local write is taking long enough to count as stalled.
   ///
-  /// The relative check avoids repeated leadership transfers when all disks are slow or the nodes
-  /// share a disk.
+  /// The elapsed time must be at least `minDuration`, and at least five times what the quorum
+  /// needed to commit the same entries. The second condition avoids repeated leadership transfers
+  /// when all disks are slow or the nodes share a disk.
   func isStalled(_ now: Instant, for minDuration: Duration) -> Bool {
     guard let committedAt else { return false }
     let quorumLatency = committedAt.nanoseconds(since: startedAt)

@@ -24,10 +24,12 @@ package struct CodecContext: Sendable {
   package var now: Instant
   /// This node's estimate of the cluster time, used to set the expiry of one-shot requests.
   package var clusterTime: ClusterTime
-  /// The generator of request identities for clients that don't supply their own.
+  /// The random number generator that creates request IDs for clients that don't supply their own.
   package var random: SplitMix64
   package var node = NodeInfo()
-  /// The local Unix time in milliseconds, to be used only for clients' absolute timestamps.
+  /// The local Unix time in milliseconds.
+  ///
+  /// Use it only for client commands that involve absolute timestamps.
   package var wallTime: Int64 = 0
   package var shared = SharedCodecState()
 
@@ -44,14 +46,19 @@ package struct CodecRequest: Equatable, Sendable {
   package var kind: FrameKind
   /// The ID that the codec uses to match the reply to this request.
   package var correlationID: UInt64
-  /// The body's range in ``CodecOutput/requestBodies`` if translated, or in the input otherwise.
+  /// The byte range of the request body.
+  ///
+  /// If the codec converted the request from another protocol (`isTranslated`), the range refers to
+  /// ``CodecOutput/requestBodies``. Otherwise, it refers to the connection's input.
   package var body: Range<Int>
   package var isTranslated: Bool
   /// The timeout for server-side retries, or zero if the client handles retries.
   package var retryTimeout: Duration
   /// The request's credential, or `nil` to use the connection's.
   package var credential: Credential?
-  /// Whether a write skips permission checks, while rate limits and auditing still apply.
+  /// Whether a write skips permission checks.
+  ///
+  /// Rate limits and auditing still apply.
   package var runsAsOwner = false
 
   package init(
@@ -81,7 +88,7 @@ package struct CodecOutput: Sendable {
 
   package var handshake: Handshake?
   package var requests: [CodecRequest] = []
-  /// The concatenated bodies of the translated requests.
+  /// The concatenated bodies of the requests that the codec converted to the native protocol.
   package var requestBodies: [UInt8] = []
   /// A fatal protocol error, which doesn't invalidate the requests parsed before it.
   package var failure: WireError?
@@ -92,7 +99,8 @@ package struct CodecOutput: Sendable {
 
   package init() {}
 
-  /// Appends a translated request, calling `encode` to write its body.
+  /// Appends a request that was converted to the native protocol, calling `encode` to write its
+  /// body.
   package mutating func appendRequest(
     _ kind: FrameKind,
     correlationID: UInt64,
@@ -147,7 +155,9 @@ package protocol ConnectionCodec: Sendable {
   /// Notifies the client to send new requests to another node, if the protocol supports it.
   mutating func beginGracefulShutdown(_ outbox: inout Outbox)
 
-  /// Appends cleanup requests for a closed connection, whose replies are discarded.
+  /// Appends the requests that clean up after a closed connection.
+  ///
+  /// The server discards the replies to these requests.
   mutating func handleDisconnect(context: inout CodecContext, into output: inout CodecOutput)
 
   /// Returns the error response to send before closing a rejected connection.

@@ -20,8 +20,9 @@ public struct Frontend: Sendable {
 
 /// The protocol indicated by the first bytes of a connection.
 ///
-/// Detection doesn't depend on which frontends are enabled. An HTTP request is also a valid series
-/// of Redis inline commands, so a web page could otherwise write to a node that only serves Redis.
+/// Every protocol is detected, even if its frontend is disabled. An HTTP request is also a valid
+/// series of Redis inline commands. If a node that serves only Redis didn't recognize HTTP, a web
+/// page could write to that node.
 package enum ProtocolSignature: String, Sendable {
   case native, tls, http, etcd, redis, unknown
 

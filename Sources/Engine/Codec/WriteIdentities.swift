@@ -1,17 +1,19 @@
 package import RoostBase
 package import RoostWire
 
-/// Assigns request identities to a connection's writes so that each executes at most once.
+/// Assigns request IDs to a connection's writes so that each write executes at most once.
 ///
-/// The first writes use random one-shot IDs, which the cluster retains until no retry can arrive.
-/// That is too expensive for frequent writers, so the connection then opens a session, which lets
-/// the cluster discard replies as soon as they are acknowledged.
+/// A connection's first writes use random one-shot IDs. The cluster must retain each of these IDs
+/// until no retry can arrive, which is too expensive for frequent writers. A connection that keeps
+/// writing therefore opens a session, so that the cluster can discard replies as soon as they are
+/// acknowledged.
 package struct WriteIdentities: Sendable {
   /// The number of writes after which a session is opened.
   private static let sessionThreshold = 64
   private static let timeToLive: UInt64 = 30_000
-  /// The nanoseconds that a one-shot request stays valid after its last retry, to allow for clock
-  /// skew.
+  /// The extra time for which a one-shot request stays valid after its last retry, in nanoseconds.
+  ///
+  /// The margin allows for clock skew.
   private static let expiryMargin: UInt64 = 10_000_000_000
 
   /// The correlation IDs of session management requests.
@@ -19,7 +21,9 @@ package struct WriteIdentities: Sendable {
   /// Codecs must not use IDs below 65,536.
   private enum SessionOperation: UInt64 { case open = 1, renew, close }
 
-  /// A placeholder to swap in while a call uses the real value, shared to avoid an allocation.
+  /// A placeholder that a codec stores while it has moved its real `WriteIdentities` value out.
+  ///
+  /// All codecs share this instance to avoid an allocation.
   package static let placeholder = WriteIdentities(label: "")
 
   private enum Phase: Equatable, Sendable {
@@ -31,8 +35,10 @@ package struct WriteIdentities: Sendable {
   /// The label shown in session listings.
   private let label: StaticString
   private var phase = Phase.none
-  /// The credential that opened the session, since a connection may carry requests from several
-  /// users.
+  /// The credential that opened the session.
+  ///
+  /// A connection may carry requests from several users, but only writes with this credential use
+  /// the session.
   private var credential: Credential?
   private var writeCount = 0
   private var window = SequenceWindow(from: 1)
@@ -43,7 +49,9 @@ package struct WriteIdentities: Sendable {
 
   package init(label: StaticString) { self.label = label }
 
-  /// Returns the identity for the next write, opening a session if the threshold has been reached.
+  /// Returns the request ID for the next write.
+  ///
+  /// Also opens a session once the connection has made more than `sessionThreshold` writes.
   package mutating func next(
     for correlationID: UInt64,
     retryTimeout: Duration,
@@ -71,7 +79,7 @@ package struct WriteIdentities: Sendable {
     return makeOneShot(retryTimeout: retryTimeout, &context)
   }
 
-  /// Creates a one-shot request identity that outlasts the retry timeout.
+  /// Creates a one-shot request ID that stays valid for longer than the retry timeout.
   package func makeOneShot(retryTimeout: Duration, _ context: inout CodecContext) -> RequestIdentity
   {
     let lifetime = retryTimeout.wholeNanoseconds + Self.expiryMargin

@@ -46,7 +46,7 @@ struct EntryApplier: Sendable {
     longEntry = LongEntry(entry: entry, progress: progress, state: workingState, output: output)
   }
 
-  /// Runs one step of the long entry.
+  /// Runs one step of the entry that is being applied over several turns.
   ///
   /// After the last step, replaces `state` and returns the entry.
   mutating func resumeLongEntry(on state: inout ReplicatedState) -> LogEntry? {

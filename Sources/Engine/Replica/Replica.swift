@@ -27,7 +27,9 @@ package struct ReplicaLimits: Sendable {
 /// issues one ReadIndex request for the reads. ``applyCommitted(now:byteLimit:into:)`` then applies
 /// committed entries and produces the replies.
 package struct Replica: Sendable {
-  /// The number of entry bytes to apply per turn, which the last entry may exceed.
+  /// The number of entry bytes to apply per turn.
+  ///
+  /// This is a soft limit: the entry that crosses it is still applied in full.
   ///
   /// The limit lets the node process acknowledgments, replies, and new requests while it applies a
   /// large batch.
@@ -43,8 +45,8 @@ package struct Replica: Sendable {
   static let catchUpSteps = 1000
   /// The per-turn work budget for delivering events to up-to-date watches.
   ///
-  /// An event costs about five steps for all identical watches on a connection, so one turn can
-  /// notify about 1,000 connections.
+  /// Delivering an event to a connection costs about five steps, no matter how many identical
+  /// watches the connection has. One turn can therefore notify about 1,000 connections.
   static let watchDeliverySteps = 5000
   /// The backlog of committed but unapplied bytes at which replication to this node pauses.
   ///
@@ -331,7 +333,10 @@ package struct Replica: Sendable {
     consensus.isEstablished && !consensus.isTransferring && proposals.isEmpty && hasSpaceToCommit
   }
 
-  /// Whether overdue work remains in the state and no pending request will trigger it.
+  /// Whether the leader must propose an empty entry so that the state can finish overdue work, such
+  /// as expiring leases.
+  ///
+  /// This is false while a request is pending, because applying any entry triggers that work.
   private var needsTimeAdvance: Bool {
     guard canProposeTimeAdvance, let deadline = state.nextDeadline else { return false }
     return deadline <= state.time
@@ -400,9 +405,10 @@ package struct Replica: Sendable {
 
   // MARK: Leadership
 
-  /// Fails the proposed and forwarded requests whose outcome is unknown after a leader change.
+  /// Fails the pending requests whose outcome is unknown after a leader change, whether this node
+  /// proposed or forwarded them.
   ///
-  /// They may still commit. A retry with the same request identity receives the original reply.
+  /// These requests may still commit. A retry with the same request ID receives the original reply.
   private mutating func leadershipChanged(into effects: inout ReplicaEffects) {
     let report = leaderReport
     guard leaderTracker.update(report) else { return }

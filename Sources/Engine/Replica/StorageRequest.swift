@@ -4,7 +4,8 @@ package import RoostStore
 
 /// A disk operation for the driver to perform.
 ///
-/// Payloads are boxed: a step that held a state inline would make every step 870 bytes long.
+/// Large payloads are boxed with `indirect` because the server's `Step` enum contains this type.
+/// Storing a `ReplicatedState` inline would make every `Step` 870 bytes long.
 package enum StorageRequest: Sendable {
   indirect case write(Write)
   indirect case save(SnapshotToSave)

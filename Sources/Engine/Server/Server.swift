@@ -220,7 +220,7 @@ package enum Step: Sendable {
   case exitOutdated(String)
   /// Return freed memory to the operating system.
   case returnMemory
-  /// Yield the CPU to other threads, which may be needed for the next write.
+  /// Yield the CPU, because the next write may depend on another thread getting to run.
   case yield
 }
 

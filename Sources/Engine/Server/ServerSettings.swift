@@ -28,7 +28,8 @@ package struct ServerSettings: Sendable {
   package var handshakeTimeout = Duration.seconds(5)
   package var frameTimeout = Duration.seconds(30)
   package var progressInterval = Duration.seconds(5)
-  /// The timeout for each of the draining and leadership transfer phases of a shutdown.
+  /// The timeout that applies separately to two shutdown phases: draining requests and transferring
+  /// leadership.
   package var shutdownGracePeriod = Duration.milliseconds(600)
 
   package var connectionLimit = 20_000

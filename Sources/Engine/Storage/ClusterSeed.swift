@@ -9,15 +9,18 @@ import RoostWire
 package struct ClusterSeed: Sendable {
   /// An error that prevents a state from being restored.
   package enum SeedError: Error, Equatable, Sendable {
-    /// The restore epoch that is embedded in IDs has reached its maximum.
+    /// The data has been restored too many times. Each restore increments an epoch that is embedded
+    /// in IDs, and that epoch has reached its maximum.
     case restoreLimitReached
     /// The data requires a feature level that this binary doesn't support.
     case unsupportedFeatureLevel(FeatureLevel)
     case journal(JournalError)
   }
 
-  /// The restored state, in which sessions and leases have ended and new IDs exceed all earlier
-  /// ones.
+  /// The restored state.
+  ///
+  /// All sessions and leases have ended, and any ID issued from now on exceeds those of the old
+  /// cluster.
   package let state: ReplicatedState
   /// The last entry included in the state, after which the new log starts.
   package let position: LogPosition
@@ -118,7 +121,8 @@ package struct BackupContent: Sendable {
   }
 }
 
-/// A member's state for quorum recovery, including any uncommitted entries in its log.
+/// The state of a surviving member, rebuilt for quorum recovery by applying its log, including any
+/// uncommitted entries.
 package struct SurvivingMember: Sendable {
   package let identity: JournalIdentity
   package let state: ReplicatedState
@@ -128,7 +132,8 @@ package struct SurvivingMember: Sendable {
   package let membership: Membership
   /// The problems detected while reading the journal.
   package let findings: [RecoveryFinding]
-  /// Whether requested entries after ``last`` were lost to corruption.
+  /// Whether corruption stopped the replay at ``last``, before all of the requested entries were
+  /// applied.
   package let isTruncated: Bool
 
   /// Reads a journal without modifying it and applies its log.

@@ -336,8 +336,8 @@ struct StateSink: SnapshotSink {
   }
 
   mutating func begin(_ fileSet: SnapshotFileSet) {
-    // Leave values on disk if the snapshot exceeds the memory limit, or when loading from a key
-    // index, which omits them.
+    // Leave the values on disk if the snapshot exceeds the memory limit. Do the same when loading
+    // from a key index, because the index omits the values.
     let byteCount = fileSet.files.values.reduce(0) { $0 + $1.byteCount }
     let keepsValuesOnDisk = fileSet.primaryIndex == nil || byteCount > memoryLimits.byteCount
     let minEvictedSize = keepsValuesOnDisk ? memoryLimits.minValueSize : nil

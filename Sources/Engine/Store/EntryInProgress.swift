@@ -53,7 +53,8 @@ extension ReplicatedState {
     return false
   }
 
-  /// Returns the offset of the command if its tag identifies a range deletion, or `nil` otherwise.
+  /// Returns the command's offset in `payload` if the request is a range deletion, or `nil`
+  /// otherwise.
   private static func deleteRangeOffset(in payload: [UInt8], _ request: Range<Int>) -> Int? {
     guard let relativeOffset = Request.commandOffset(in: payload.span.extracting(request)) else {
       return nil

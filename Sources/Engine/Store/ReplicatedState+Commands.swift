@@ -15,7 +15,8 @@ extension ReplicatedState {
       if try putFastPath(&input, by: caller.principal, into: &output.replyBytes) { return }
       let command = try Command(decoding: &input)
       try input.expectEnd()
-      // Older binaries can't decode this command, so reject it with the same error that they would.
+      // Older binaries can't decode a command above the cluster's feature level, so reject such a
+      // command with the same error that they would return.
       guard supports(command, kind: bytes[0]) else { throw .invalid("command kind") }
       do throws(Failure) {
         try authorize(command, for: caller.principal)

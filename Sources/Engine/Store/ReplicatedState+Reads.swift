@@ -33,8 +33,10 @@ extension ReplicatedState {
     }
   }
 
-  /// Returns the byte range of the key if the query is a get at the latest revision, which is the
-  /// most common query.
+  /// Returns the byte range of the key, or `nil` unless the query is a `get` at the latest
+  /// revision.
+  ///
+  /// This is the most common kind of query.
   static func fastPathKeyRange(_ query: borrowing Span<UInt8>) -> Range<Int>? {
     guard query.count > 11, query[0] == 5 else { return nil }
     let keyEnd = query.count - 8

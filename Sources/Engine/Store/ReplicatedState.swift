@@ -46,8 +46,8 @@ package struct ReplicatedState: Sendable {
   package var machine: (any ReplicatedMachine)?
   /// A running hash of all replies, events, and user changes.
   var outputHash: UInt64 = 0
-  /// The remaining budget for cleanup and lock grants, after which work is deferred to a later
-  /// entry.
+  /// The number of steps of cleanup and lock granting that may still run before the remaining work
+  /// is deferred to a later entry.
   ///
   /// The budget is reset for each command and before timers are processed.
   var stepsLeft = 0
@@ -143,7 +143,7 @@ package struct ReplicatedState: Sendable {
     outputHash = StateHash.mix(outputHash ^ checksums)
   }
 
-  /// The minimum number of value bytes that history compaction may free per entry.
+  /// The lower bound of the byte budget that each log entry gets for compacting history.
   ///
   /// Compaction has a byte budget because returning memory to the system takes time.
   static let minCompactionBytes = 1 << 20

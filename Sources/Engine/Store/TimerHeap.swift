@@ -2,7 +2,9 @@ import RoostBase
 
 /// A scheduled action on a session, lease, lock, or lock request.
 struct Timer: Comparable, Sendable {
-  /// The action to perform, whose raw value orders timers that are due at the same time.
+  /// The action to perform.
+  ///
+  /// Timers that are due at the same time fire in order of raw value.
   enum Kind: UInt8, Sendable {
     case sessionExpiry = 0
     case leaseExpiry = 1

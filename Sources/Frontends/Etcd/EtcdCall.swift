@@ -2,8 +2,9 @@ import RoostBase
 
 /// The state machine for a single etcd RPC, from its first message to the end of its response.
 ///
-/// A call submits native requests and handles their replies, which may trigger further requests.
-/// Throwing an error fails the RPC.
+/// A call translates the RPC into native requests, which are requests in Roost's own protocol. It
+/// tags each one with a step number so that it can recognize the reply. A reply may trigger further
+/// requests. Throwing an error fails the RPC.
 protocol EtcdCall: Sendable {
   /// Handles the end of the client's request stream.
   mutating func handleEndOfStream(_ turn: inout EtcdTurn)

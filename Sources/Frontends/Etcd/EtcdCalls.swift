@@ -10,7 +10,9 @@ package enum EtcdResponse: Equatable, Sendable {
   case response(call: UInt64, [UInt8])
   /// The end of the call, with a `nil` error on success.
   case end(call: UInt64, EtcdError?)
-  /// A flow-control marker for the number of watch event bytes that the preceding messages cover.
+  /// A flow-control marker that follows the messages generated from a watch event.
+  ///
+  /// `byteCount` is the size of the event in Roost's native encoding.
   case eventsSent(byteCount: Int)
 }
 
@@ -19,7 +21,9 @@ package struct EtcdCalls: Sendable {
   /// The retry timeout for calls that don't specify their own timeout.
   private static let retryTimeout = Duration.seconds(10)
   private static let maxRetryTimeout = Duration.seconds(30)
-  /// The time without a leader (three election timeouts) after which calls that require one fail.
+  /// The time that the node can be without a leader before it fails calls that set `needsLeader`.
+  ///
+  /// This is three election timeouts.
   private static let leaderlessTimeout = Duration.milliseconds(1800)
   /// The interval between leader checks while any call requires a leader.
   private static let leaderCheckInterval = Duration.milliseconds(500)
@@ -88,7 +92,9 @@ package struct EtcdCalls: Sendable {
     if needsLeader { nextDeadline = min(nextDeadline, now.advanced(by: Self.leaderCheckInterval)) }
   }
 
-  /// Delivers a request message to a call, ignoring extra messages unless it is client-streaming.
+  /// Delivers a request message to a call.
+  ///
+  /// Unless the call is client-streaming, messages after the first are ignored.
   package mutating func handle(
     message: borrowing Span<UInt8>,
     for callID: UInt64,
@@ -224,7 +230,10 @@ package struct EtcdCalls: Sendable {
     }
   }
 
-  /// Removes a call from the table and moves the shared buffers into a new turn to avoid copies.
+  /// Removes a call from `activeCalls` and returns it with a new turn.
+  ///
+  /// The connection's buffers are moved into the turn to avoid copying them. `endTurn` moves them
+  /// back.
   private mutating func beginTurn(
     _ callID: UInt64,
     _ context: CodecContext,

@@ -6,7 +6,7 @@ import RoostWire
 struct EtcdTurn: Sendable {
   var context: CodecContext
   var output: CodecOutput
-  /// The source of request identities, which the cluster uses to deduplicate writes.
+  /// The source of request IDs, which the cluster uses to deduplicate writes.
   var identities = WriteIdentities.placeholder
   /// The queued responses of all calls on the connection.
   var responses: [EtcdResponse] = []
@@ -28,7 +28,7 @@ struct EtcdTurn: Sendable {
 
   // MARK: Native requests
 
-  /// Whether this node has reported a revision to a client that it hasn't applied yet.
+  /// Whether this node's applied revision is behind a revision that it has reported to a client.
   ///
   /// An etcd member applies a write before acknowledging it, so clients expect to read their own
   /// writes from that member.

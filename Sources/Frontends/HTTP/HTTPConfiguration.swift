@@ -9,9 +9,9 @@ package struct HTTPConfiguration: Sendable {
   /// Routes registered by other modules.
   package var routes: [HTTPRoute]
 
-  /// The maximum combined size of the request line and headers.
+  /// The maximum combined size of the request line and headers, in bytes.
   package var headByteLimit = 16 << 10
-  /// The maximum body size, which matches the request size limit of the native protocol.
+  /// The maximum body size in bytes, which matches the request size limit of the native protocol.
   package var bodyByteLimit = Request.byteLimit
   /// The time allowed to receive a complete request, measured from its first byte.
   package var requestReadTimeout = Duration.seconds(30)

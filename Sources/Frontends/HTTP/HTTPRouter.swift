@@ -78,7 +78,9 @@ enum HTTPRouter {
   }
 }
 
-/// A request being routed, whose query parameters are removed as the endpoint parses them.
+/// A request that is being routed to an endpoint.
+///
+/// The endpoint removes each query parameter from `target` as it parses it.
 package struct HTTPCall: Sendable {
   let head: HTTPHead
   package let body: [UInt8]

@@ -112,9 +112,10 @@ struct RedisBatch: Sendable {
     )
   }
 
-  /// Returns whether the results fit the pending operations.
+  /// Returns whether each pending operation has a result of the expected kind.
   ///
-  /// They don't if a native client used the same request identity first.
+  /// A mismatch can occur if a native client already used the same request ID, because the store
+  /// then returns the cached reply to that client's request.
   func matches(_ results: [Reply]) -> Bool {
     pendingOperations.elementsEqual(results) { operation, result in
       switch (operation, result) {

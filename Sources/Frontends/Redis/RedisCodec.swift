@@ -14,9 +14,11 @@ package struct RedisCodec: ConnectionCodec {
   /// The maximum number of commands per batch.
   private static let maxBatchCommands = 128
   private static let maxBatchBytes = 1 << 20
-  /// The amount of unsent output above which no new batch starts.
+  /// The number of unsent output bytes above which no new batch starts.
   private static let maxUnreadBytes = 4 << 20
-  /// The number of low correlation bits that identify a request within its round.
+  /// The bit position of `round` in a correlation ID.
+  ///
+  /// The lower bits distinguish the requests that one attempt submits.
   private static let roundShift: UInt64 = 24
 
   private var parser = RedisParser()
@@ -127,7 +129,8 @@ package struct RedisCodec: ConnectionCodec {
     guard var current = batch.take() else { return true }
     var turn = RedisTurn(session, current, &context)
     current.run(on: &turn)
-    // An incomplete attempt runs again and must not see scripts that its later commands loaded.
+    // Save the script cache only if no queries are pending. Otherwise, the batch will run again,
+    // and its earlier commands would see scripts that its later commands loaded.
     if turn.transaction.pendingQueries.isEmpty { context.shared[ScriptCache.self] = turn.scripts }
     current.flushesScripts = turn.flushesScripts
     round += 1
@@ -263,7 +266,7 @@ package struct RedisCodec: ConnectionCodec {
       current.restart(context.now < current.deadline ? nil : .contentionTimeout)
     case .failure(let failure)?:
       if current.canDefer, [.notANumber, .numberOverflow].contains(failure.code) {
-        // Retry without blind increments to find out which command failed.
+        // Retry, reading each counter before incrementing it, to find out which command failed.
         current.canDefer = false
         current.restart()
       } else if current.commands.count > 1, failure.code.execution == .notExecuted,

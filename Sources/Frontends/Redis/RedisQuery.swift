@@ -2,7 +2,7 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// A request to the node whose result a command needs before it can reply.
+/// A request that the node must answer before a command can produce its reply.
 enum RedisQuery: Hashable, Sendable {
   case key([UInt8])
   /// The remaining TTL of a key's lease.
@@ -129,7 +129,8 @@ struct PendingRedisQuery: Sendable {
         watch.encode(into: &$0)
       }
     }
-    // This node already returned the lease's key, so its local state is recent enough.
+    // A lease's TTL can be read locally. This node just returned a key attached to that lease, so
+    // its state is recent enough.
     var level = ReadLevel.linearizable
     if case .remainingTTL = query { level = .serializable }
     output.appendRequest(.query, correlationID: correlationID, retryTimeout: retryTimeout) {
@@ -150,7 +151,8 @@ struct PendingRedisQuery: Sendable {
     }
     switch (query, try? Reply(decodingAll: reply)) {
     case (.remainingTTL, .failure(let failure)?) where failure.code == .permissionDenied:
-      // The key that made the lease's TTL readable was detached after it was read.
+      // The user could read the lease's TTL only because a readable key was attached to it. That
+      // key has been detached since it was read.
       return .stale
     case (_, .failure(let failure)?):
       // A missing lease means that the key was deleted or attached to another lease after the read.
@@ -161,7 +163,7 @@ struct PendingRedisQuery: Sendable {
     case (.remainingTTL, .inspection(.lease(let lease, _))?):
       return .completed(.milliseconds(lease.remaining))
     case (.script(let digest), .value(_, let entry)?):
-      // Other protocols can write this key, so verify its content.
+      // Verify the script's digest, because clients of other protocols can overwrite this key.
       guard let text = entry?.value, text.count <= RedisLimits.maxScriptBytes,
         SHA1.hexDigest(of: text) == digest
       else { return .completed(.script(nil)) }

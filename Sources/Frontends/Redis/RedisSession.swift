@@ -26,7 +26,9 @@ struct RedisSession: Sendable {
 
   init(id: Int64) { self.id = id }
 
-  /// Whether commands are restricted because RESP2 can't distinguish messages from replies.
+  /// Whether the client is limited to the commands that are allowed while subscribed.
+  ///
+  /// This applies only to RESP2, which can't distinguish published messages from replies.
   var isInSubscriberMode: Bool { version == 2 && !subscriptions.isEmpty }
 
   mutating func beginTransaction() { queue = [] }

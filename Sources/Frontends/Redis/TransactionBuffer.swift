@@ -111,7 +111,9 @@ struct TransactionBuffer: Sendable {
     if failure == nil, queryResults[query] == nil { enqueue(query) }
   }
 
-  /// Requests all unfetched keys in one round trip, interrupting the command if it adds a query.
+  /// Adds the keys that haven't been fetched to the next round trip.
+  ///
+  /// If this adds any query, the command is interrupted with `needsQuery`.
   mutating func fetch(_ keys: some Sequence<[UInt8]>) throws(CommandInterruption) {
     try throwIfFailed()
     let count = pendingQueries.count
@@ -230,7 +232,10 @@ struct TransactionBuffer: Sendable {
       ? .integer(count) : .deferredInteger(operations: deferredIndices, base: count)
   }
 
-  /// Buffers a blind increment and returns its operation index, or `nil` if it can't be deferred.
+  /// Buffers an increment without reading the key and returns the operation's index.
+  ///
+  /// Returns `nil` if the reply can't be deferred until the commit. The caller must then compute
+  /// the new value itself.
   mutating func addWithoutReading(
     _ delta: Int64,
     to key: [UInt8]
@@ -244,7 +249,9 @@ struct TransactionBuffer: Sendable {
     return operations.count - 1
   }
 
-  /// Deletes every key in `range`, which must be the only operation in the commit.
+  /// Deletes every key in `range`.
+  ///
+  /// A range deletion must be the only operation in its commit.
   mutating func removeAll(in range: KeyRange) throws(CommandInterruption) {
     guard operations.isEmpty, readSet.isEmpty, pendingQueries.isEmpty else { throw .needsOwnBatch }
     try add(.deleteRange(DeleteRange(range)))
@@ -255,7 +262,8 @@ struct TransactionBuffer: Sendable {
 
   /// The highest revision in the read set, or `nil` if all keys were read at the same revision.
   ///
-  /// A read-only batch rereads its older keys at this revision to get a consistent snapshot.
+  /// To get a consistent snapshot, a read-only batch takes the keys that it read at earlier
+  /// revisions and reads them again at this one.
   var rereadRevision: Revision? {
     guard let newest = readSet.map(\.revision).max() else { return nil }
     return readSet.contains { $0.revision < newest } ? newest : nil

@@ -8,8 +8,9 @@ public struct DataDirectory {
   public enum Verdict: Equatable, Sendable {
     /// No problems were found.
     case valid
-    /// A crash interrupted the last write, which was never acknowledged and is truncated at
-    /// startup.
+    /// A crash interrupted the last write.
+    ///
+    /// That write was never acknowledged, and startup truncates it.
     case tornTail
     /// The directory contains corrupt data, and the report explains how startup would handle it.
     case damaged

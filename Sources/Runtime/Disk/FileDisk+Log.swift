@@ -23,10 +23,12 @@ private struct OpenFiles {
   private var entries: [(name: String, file: OpenLogFile)] = []
   /// Whether the files are written through io_uring.
   ///
-  /// The kernel can complete io_uring writes after this process exits, so each file gets a shared
-  /// lock that the next process waits for in ``DataFiles/waitForEarlierWrites(to:)``. Writes from a
-  /// thread can't outlive the process and need no lock. They also fall back to buffered I/O if the
-  /// file system doesn't support direct I/O.
+  /// The kernel can complete io_uring writes after this process exits. Each file therefore gets a
+  /// shared lock, and the next process waits for that lock in
+  /// ``DataFiles/waitForEarlierWrites(to:)``.
+  ///
+  /// The thread backend needs no lock, because its writes can't outlive the process. Unlike
+  /// io_uring, it falls back to buffered I/O if the file system doesn't support direct I/O.
   let usesIOUring: Bool
 
   init(forRing usesIOUring: Bool) { self.usesIOUring = usesIOUring }

@@ -4,10 +4,12 @@ import Synchronization
 
 /// A `Disk` backed by a directory, which stays locked for the lifetime of this object.
 ///
-/// Log writes use direct I/O through io_uring if the kernel and file system support it, and
-/// otherwise `write` and `fdatasync` on a dedicated thread. Two more threads run all other jobs,
-/// interleaving them one operation at a time: one handles jobs that the log may be waiting for, and
-/// a low-priority one handles snapshots. Submitting a write or a job never blocks the caller.
+/// Log writes use direct I/O through io_uring if the kernel and file system support it. Otherwise,
+/// a dedicated thread calls `write` and `fdatasync`.
+///
+/// Two more threads run all other jobs. One handles jobs that the log may be waiting for, and the
+/// other handles snapshots at low priority. Each thread interleaves its jobs one operation at a
+/// time. Submitting a write or a job never blocks the caller.
 package final class FileDisk: Disk {
   /// The mechanism used to write the log.
   package enum Backend: Equatable, Sendable {
@@ -25,9 +27,9 @@ package final class FileDisk: Disk {
 
   /// The maximum number of log writes in flight.
   ///
-  /// io_uring writes overlap on the disk, and four are faster than two. The thread backend writes
-  /// serially, so it is faster to allow one write and batch the entries that arrive in the
-  /// meantime.
+  /// With io_uring, writes run concurrently, and allowing four is faster than allowing two. The
+  /// thread backend writes serially, so it is fastest with one write in flight while new entries
+  /// accumulate in the next batch.
   package var maxConcurrentWrites: Int { backend == .ring ? 4 : 1 }
 
   /// The number of submitted writes and jobs whose completions haven't been collected.
@@ -112,8 +114,9 @@ package final class FileDisk: Disk {
     FileDisk.advance(on: work, number: id, on: queue, files: files, into: completions)
   }
 
-  /// Performs a job's next operation, or one chunk of a fill, then moves the job to the back of the
-  /// queue.
+  /// Performs a job's next operation, then moves the job to the back of the queue.
+  ///
+  /// An operation that zero-fills a file advances by only one chunk per call.
   private static func advance(
     on work: InFlightWork,
     filling: (operation: DiskOperation, fill: FillProgress)? = nil,
@@ -155,9 +158,10 @@ package final class FileDisk: Disk {
 
   /// Resets ``notificationDescriptor``.
   ///
-  /// Call this when the descriptor is readable, before ``takeCompletions()``. The two are separate
-  /// because completions are also polled without a notification, which needs no system call, and
-  /// the kernel may signal a write whose completion has already been collected.
+  /// Call this when the descriptor is readable, before ``takeCompletions()``. The methods are
+  /// separate for two reasons. Polling for completions without a notification then needs no system
+  /// call. Also, the kernel may signal the descriptor after a write's completion has already been
+  /// collected.
   package func clearNotification() { completions.clearSignal() }
 
   package func takeCompletions() -> [DiskCompletion] {

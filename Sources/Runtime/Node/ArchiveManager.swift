@@ -12,7 +12,8 @@ final class ArchiveManager {
   /// The drift between cluster time and wall-clock time that triggers an early sample, in
   /// nanoseconds.
   ///
-  /// Cluster time stops while there is no leader or the leader's process is paused.
+  /// Cluster time stops in two cases: while there is no leader, and while the leader's process is
+  /// paused.
   private static let driftTolerance: UInt64 = 200_000_000
   /// The free disk space below which archived files are deleted before they expire.
   private static let minFreeBytes: UInt64 = 1 << 30
@@ -35,7 +36,7 @@ final class ArchiveManager {
     worker = try Worker(named: "archive")
   }
 
-  /// Records a clock sample and prunes the archive if a sample is due, without blocking.
+  /// Records a clock sample and prunes the archive in the background, unless no sample is due yet.
   ///
   /// `wallTime` is in milliseconds since the Unix epoch.
   func recordClockSample(_ time: ClusterTime, at wallTime: Int, now: UInt64) {

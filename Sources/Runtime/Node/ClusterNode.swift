@@ -32,7 +32,9 @@ public final class ClusterNode: Sendable {
 
   deinit { engine.abandon() }
 
-  /// Waits until the node exits, and stops the node if the calling task is cancelled.
+  /// Waits until the node exits.
+  ///
+  /// Cancelling the calling task stops the node.
   ///
   /// This method follows the conventions of a ServiceLifecycle service. Calling it is optional: the
   /// node runs as soon as it is initialized.

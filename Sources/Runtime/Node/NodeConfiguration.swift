@@ -36,8 +36,8 @@ public struct NodeConfiguration: Sendable {
   /// Every initial member must use the same backup and set ``allowsBootstrap``. The backup is
   /// ignored if the data directory is already initialized.
   public var backup: String?
-  /// The time to restore an archive to, such as `2026-12-17T13:59:00Z`, or `nil` to restore all of
-  /// it.
+  /// The target time for a point-in-time restore, such as `2026-12-17T13:59:00Z`, or `nil` to
+  /// restore the entire archive.
   public var restoresUntil: String?
   /// Whether the node may join a running cluster if its data directory is empty.
   ///
@@ -66,7 +66,9 @@ public struct NodeConfiguration: Sendable {
   /// Whether the audit log, `audit.jsonl` in the data directory, records writes in addition to
   /// admin operations.
   public var auditsWrites = false
-  /// The name of the Unix socket in the data directory whose clients bypass access control.
+  /// The name of the admin socket, a Unix socket in the data directory.
+  ///
+  /// Clients that connect through this socket bypass access control.
   package static let adminSocketName = "admin.socket"
   /// The heartbeat and election timing, which must be the same on every member.
   public var timing = NodeTiming()
@@ -78,8 +80,8 @@ public struct NodeConfiguration: Sendable {
   public var usesIOUring = true
   /// The time to wait at startup for a previous process to unlock the data directory.
   ///
-  /// This timeout also applies to that process's in-flight writes. A killed process can take a
-  /// while to exit.
+  /// A killed process can take a while to exit. The same timeout applies to waiting for that
+  /// process's in-flight writes to finish.
   public var directoryLockTimeout: Duration = .seconds(60)
   /// The handler for log messages, or `nil` to discard them.
   public var log: (@Sendable (LogLevel, String) -> Void)?

@@ -165,7 +165,8 @@ final class NodeDriver {
   }
 
   deinit {
-    // Remove the socket while the directory is still locked, leaving only files that can be copied.
+    // Remove the admin socket while the directory is still locked. A stopped node's directory
+    // should contain only files that can be copied.
     if adminSocket != nil {
       WholeFile.remove("\(configuration.dataDirectory)/\(NodeConfiguration.adminSocketName)")
     }

@@ -49,7 +49,8 @@ actor NodeEngine: LoopDriver {
   }
 
   func stop() async {
-    // Don't bind the driver to a local: its resources must be released before any waiter resumes.
+    // Don't bind the driver to a local variable, which would keep it alive across the `await`. Its
+    // resources must be released before any waiter resumes.
     guard driver != nil else { return }
     driver?.beginShutdown()
     loop.wakeUp()

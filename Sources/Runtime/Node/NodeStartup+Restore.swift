@@ -78,8 +78,10 @@ extension NodeStartup {
     }
   }
 
-  /// Throws if the cluster ID is reused, since the old cluster's members and clients could mistake
-  /// the new cluster for their own.
+  /// Throws if the new cluster has the same ID as the cluster that was backed up.
+  ///
+  /// With the same ID, the old cluster's members and clients could mistake the new cluster for
+  /// their own.
   private static func requireNewClusterID(
     of sourceCluster: ClusterID,
     _ path: String,

@@ -64,7 +64,9 @@ enum NodeStartup {
     return (server, Storage(journal, loader), disk)
   }
 
-  /// The default memory budget: half of the process's limit minus 64 MiB of overhead, but at least
+  /// The default memory budget in bytes.
+  ///
+  /// The budget is half of the process's memory limit, less 64 MiB for overhead. It is never below
   /// a quarter of the limit.
   private static var defaultMemoryBudget: Int {
     let limit = Int(clamping: ResourceUsage.memoryByteLimit)

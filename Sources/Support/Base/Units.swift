@@ -41,7 +41,9 @@ package struct Units: Sendable {
     return integerPart * unit + fraction
   }
 
-  /// Formats `amount` in the first unit that divides it, dropping any part of the smallest unit.
+  /// Formats `amount` using the first of `units` that divides it evenly.
+  ///
+  /// The amount is first truncated to a whole number of the smallest unit.
   package func format(_ amount: Int128) -> String {
     let count = amount / scale
     guard count != 0, let unit = units.first(where: { count.isMultiple(of: $0.value) }) else {

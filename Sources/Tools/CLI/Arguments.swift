@@ -122,7 +122,7 @@ package struct Arguments {
     }
   }
 
-  /// Adds the options of `other` that weren't given here under any spelling.
+  /// Copies the options of `other`, except those already given by name or by alias.
   package mutating func addDefaults(from other: Arguments) {
     occurrences = other.occurrences.filter { !has($0.name) } + occurrences
   }
@@ -279,7 +279,10 @@ package struct Arguments {
     return try value.size(in: range, defaultUnit: aliasUnit ?? unit)
   }
 
-  /// Converts the option's text with `transform`, which returns `nil` if it isn't as `expected`.
+  /// Converts the option's text with `transform`.
+  ///
+  /// If `transform` returns `nil`, throws a usage error that uses `expected` to describe the valid
+  /// values.
   package mutating func parse<Value>(
     _ name: String,
     expected: String,

@@ -83,8 +83,8 @@ package final class ChildProcess: Sendable {
       let result = unsafe waitpid(id, &status, WUNTRACED)
       if result < 0, errno == EINTR { continue }
       guard result == id, status & 0xFF == 0x7F else { break }
-      // After Ctrl-Z, the stopped child would still own the terminal, leaving the user no way to
-      // resume it.
+      // Resume a child that was stopped by Ctrl-Z. The child still owns the terminal, so the user
+      // would have no way to resume it.
       if status >> 8 == SIGTSTP { signal(SIGCONT) }
     }
     if awaitsOrphans { waitForOrphans() }
@@ -120,7 +120,9 @@ package final class ChildProcess: Sendable {
   /// A descriptor that becomes readable when the child exits.
   package var descriptor: Int32 { exitEvent.descriptor }
 
-  /// The exit code, 128 plus the number of the terminating signal, or `nil` if still running.
+  /// The child's exit code, or `nil` if it is still running.
+  ///
+  /// If a signal terminated the child, the code is 128 plus the signal number.
   package var exitCode: Int32? {
     let status = status.load(ordering: .acquiring)
     guard status >> 63 == 1 else { return nil }

@@ -1,7 +1,9 @@
 /// Formats help text for an 80-column terminal.
 package enum Help {
   private static let width = 80
-  /// A longer term gets a line of its own.
+  /// The maximum width of a list's first column, in characters.
+  ///
+  /// A term that doesn't fit is printed on a line of its own.
   private static let maxTermWidth = 26
 
   /// Returns `text` followed by a list of the options that aren't hidden.

@@ -12,9 +12,13 @@ package struct Option: Sendable {
     case number(String)
     case integer(ClosedRange<UInt64>)
     case decimal(ClosedRange<Double>)
-    /// A duration, rounded up to milliseconds. The unit is required unless there is a default.
+    /// A duration, rounded up to milliseconds.
+    ///
+    /// The value must include a unit unless `defaultUnit` is set.
     case duration(ClosedRange<Duration>, defaultUnit: String? = nil)
-    /// A byte count. The unit is required unless there is a default.
+    /// A byte count.
+    ///
+    /// The value must include a unit unless `defaultUnit` is set.
     case size(ClosedRange<Int>, defaultUnit: String? = nil)
   }
 

@@ -10,9 +10,9 @@ import Synchronization
 package enum Signals {
   /// The termination signal that was received, or 0 if there was none.
   private static let receivedSignal = Atomic<Int32>(0)
-  /// The event descriptor that the SIGTERM and SIGINT handler signals.
+  /// The event descriptor that becomes readable when SIGTERM or SIGINT arrives.
   private static let terminationEvent = Atomic<Int32>(-1)
-  /// The event descriptor that the SIGHUP handler signals.
+  /// The event descriptor that becomes readable when SIGHUP arrives.
   private static let hangUpEvent = Atomic<Int32>(-1)
 
   /// Ignores SIGPIPE, so that writes to a closed pipe or socket fail with `EPIPE`.

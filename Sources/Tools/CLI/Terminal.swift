@@ -67,7 +67,7 @@ package enum Terminal {
 
   /// Restores the terminal and suspends the process group, as Ctrl-Z does.
   ///
-  /// Returns on a blank alternate screen after the process resumes.
+  /// This method returns after the process resumes. The alternate screen is then active and blank.
   package static func suspend() {
     leave()
     kill(0, SIGTSTP)

@@ -42,7 +42,7 @@ enum BenchMember {
   ]
 
   static func run(_ commandLine: [String]) async throws {
-    // Not validated, because the arguments include kvd options that this member ignores.
+    // Skip `validate()`, because the command line includes kvd options that this member ignores.
     var arguments = Arguments(commandLine, options: optionTable)
     var configuration = NodeConfiguration(
       id: try arguments.unsigned("id"),

@@ -2,7 +2,9 @@ import RoostBase
 import RoostClientCore
 import RoostWire
 
-/// Measures the client state machine's cost per call against a mock server at several concurrency
+/// Measures the CPU time that the client state machine spends per call.
+///
+/// The client talks to a mock server, and the measurement is repeated at several concurrency
 /// levels.
 struct ClientBenchmark {
   private let calls: Int
@@ -114,7 +116,8 @@ struct ClientBenchmark {
 
   private static func reply(_ kind: FrameKind, _ body: borrowing Span<UInt8>) -> Reply {
     guard kind == .request else { return .value(revision: Revision(1), nil) }
-    // The command kind follows the identity, which is 24 bytes for a session and 32 for a one-shot.
+    // The command kind follows the request ID. The ID takes 24 bytes in a session request and 32
+    // bytes in a one-shot request.
     let isOneShot = (0..<8).allSatisfy { body[$0] == 0 }
     switch body[isOneShot ? 32 : 24] {
     case 16:

@@ -7,9 +7,10 @@ import Glibc
 
 /// Compares journal throughput with a raw `write` and `fdatasync` loop.
 ///
-/// The baseline sequentially overwrites full blocks of a zero-filled, synced file, which is the
-/// best case for those calls. Both write the same number of blocks. Because a shared disk's
-/// performance fluctuates, the two run in alternating trials and their medians are compared.
+/// The baseline sequentially overwrites full blocks of a file that was already zero-filled and
+/// synced. That is the best case for `write` and `fdatasync`. The baseline and the journal write
+/// the same number of blocks. Because a shared disk's performance fluctuates, they run in
+/// alternating trials and their medians are compared.
 struct JournalBenchmark {
   private let directory: String
   private let shapes: [Shape]
@@ -160,7 +161,9 @@ struct JournalBenchmark {
     )
   }
 
-  /// Waits for a disk completion and returns the new durable ticket, or `nil` if it didn't change.
+  /// Waits for a disk completion and returns the ticket of the newest durable write.
+  ///
+  /// Returns `nil` if no additional write became durable.
   static func waitForDisk(_ journal: Journal, _ disk: FileDisk) throws -> UInt64? {
     var pollDescriptor = pollfd(fd: disk.notificationDescriptor, events: Int16(POLLIN), revents: 0)
     // SAFETY: The pointer refers to a single `pollfd`, matching the count of 1.

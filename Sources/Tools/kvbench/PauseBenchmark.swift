@@ -20,7 +20,7 @@ final class PauseBenchmark {
   private var entries = 0
   /// The number of entries that took over 1 ms since the last report.
   ///
-  /// One in several thousand is system noise.
+  /// System noise alone makes about one entry in several thousand this slow.
   private var slowEntryCount = 0
 
   init(count: Int) { self.count = count }
@@ -94,7 +94,9 @@ final class PauseBenchmark {
     }
   }
 
-  /// Measures the entries that `body` applies and those needed to finish any deferred work.
+  /// Measures the entries that `body` applies.
+  ///
+  /// The measurement includes the empty entries that are applied afterward to finish deferred work.
   private func measure(_ name: String, _ body: () -> Void) {
     (longest, slowEntryCount, entries) = (0, 0, 0)
     body()
@@ -275,7 +277,10 @@ final class PauseBenchmark {
 
 /// Watch scenarios.
 extension PauseBenchmark {
-  /// Advances the table until it is idle, returning the longest call and the call and event counts.
+  /// Calls `advance` on the watch table until it has no work left.
+  ///
+  /// Returns the duration of the longest call in nanoseconds, the number of calls, and the number
+  /// of events.
   private func drain(
     _ table: inout WatchTable,
     _ output: inout WatchOutput

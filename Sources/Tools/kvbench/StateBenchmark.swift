@@ -199,8 +199,9 @@ final class StateBenchmark {
     report(name, elapsed, count)
   }
 
-  /// Measures acquire and release pairs, relying on sequential fencing tokens to build releases in
-  /// advance.
+  /// Measures the cost of acquiring and releasing a lock.
+  ///
+  /// Fencing tokens are sequential, so each release can be encoded before its lock is granted.
   private func measureLocks() {
     let count = 300_000
     var token: UInt64 = 0

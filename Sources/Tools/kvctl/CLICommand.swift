@@ -17,7 +17,9 @@ struct CLICommand: Sendable {
   var aliases: [String] = []
   /// A one-line description for the command list, or an empty string to hide the command.
   let summary: String
-  /// The kinds of the positional arguments, where the last also applies to any extra arguments.
+  /// The kind of each positional argument, in order.
+  ///
+  /// The last kind also applies to any further arguments.
   var argumentKinds: [ArgumentKind] = []
   /// The usage lines and description, to which `helpPage` appends the options.
   let help: String

@@ -26,7 +26,8 @@ extension CommandLine {
   /// Runs the command line and returns the exit code.
   static func run(_ rawArguments: [[UInt8]]) async -> Int32 {
     do throws(UsageError) {
-      // Options may precede the command, so find its name before applying its own table.
+      // Options may precede the command name, so first parse with the options of all commands to
+      // find the name. The arguments are parsed again below with that command's options.
       var arguments = Arguments(
         bytes: rawArguments,
         options: CLICommand.allOptions,

@@ -3,9 +3,9 @@ import RoostWire
 
 /// A directory-style listing of the keys under a prefix, using `/` as the separator.
 ///
-/// Keys that contain another slash are grouped into a directory with a key count. Each directory is
-/// counted and skipped with a separate request, regardless of its size, so the counts may come from
-/// different revisions.
+/// Keys that contain another slash after the prefix are grouped into directories. The listing
+/// counts each directory's keys with one request, regardless of their number, and then skips past
+/// them. Because the requests are separate, the counts may come from different revisions.
 struct PrefixListing {
   enum Item {
     case key(Entry<[UInt8]>)
@@ -54,7 +54,8 @@ struct PrefixListing {
     }
   }
 
-  /// Returns `key` through the first slash after the prefix, or `nil` if there is no such slash.
+  /// Returns the start of `key` up to and including the first slash after the prefix, or `nil` if
+  /// there is no such slash.
   private static func directory(of key: [UInt8], below prefixLength: Int) -> [UInt8]? {
     key[prefixLength...].firstIndex(of: slash).map { Array(key[...$0]) }
   }

@@ -91,7 +91,7 @@ struct Target {
       configuration.timeout = timeout
       configuration.failsFast = false
     }
-    // Most commands skip the session, which would cost an extra round trip and an fsync.
+    // Most commands run without a session, because opening one costs a round trip and an fsync.
     configuration.sessionLifetime = sessionLifetime
     configuration.label = "\(Process.hostName) \(Process.id) kvctl"
     self.configuration = configuration

@@ -28,8 +28,8 @@ var hasStarted = false
 do throws(NodeError) {
   guard let configuration = try ServerArguments.parse(commandLine)
   else { Process.exit(0) }
-  // Startup can block for a minute on the directory lock, so exit immediately if signaled before it
-  // finishes.
+  // Startup can wait up to a minute for the data directory lock. If a signal arrives during
+  // startup, exit immediately.
   Task {
     let signal = await Signals.waitForTermination()
     guard !hasStarted else { return }

@@ -80,7 +80,10 @@ enum ExploreCommand: Subcommand {
   }
 }
 
-/// A search of one model that stops on completion, a violation, or a time or memory limit.
+/// A search of one model's state space.
+///
+/// The search stops when it has visited every state, finds a violation, or reaches its time or
+/// memory limit.
 struct ExploreRun {
   private var explorer: Explorer
   private let seconds: Double

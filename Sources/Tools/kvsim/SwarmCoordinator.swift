@@ -126,12 +126,13 @@ struct SwarmCoordinator {
     if !isQuiet { print(text) }
   }
 
-  /// Waits for a worker whose output is no longer needed to exit.
+  /// Waits for a worker to exit, ignoring its remaining output.
   private func reap(_ child: Child) { _ = child.output.waitForExit() }
 
-  /// Reaps a worker, records a crash if there was one, and returns a replacement if one is needed.
+  /// Reaps a worker and checks whether it crashed.
   ///
-  /// The replacement resumes after the seed that crashed.
+  /// After a crash, this method records the seed and, if the swarm should continue, returns a
+  /// replacement worker. The replacement resumes after the seed that crashed.
   private mutating func handleExit(_ child: Child) -> Child? {
     let status = child.output.waitForExit()
     guard status & 0x7F != 0 || status >> 8 > 1, let seed = UInt64(child.seed) else { return nil }

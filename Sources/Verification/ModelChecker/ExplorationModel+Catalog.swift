@@ -1,7 +1,7 @@
 /// The models that `kvsim explore` checks.
 ///
-/// Each targets one part of the protocol and is sized to finish in about a minute, except `deep`,
-/// which isn't expected to finish.
+/// Each model targets one part of the protocol and is sized to finish in about a minute. The
+/// exception is `deep`, which isn't expected to finish.
 extension ExplorationModel {
   package static var catalog: [ExplorationModel] {
     [
@@ -53,7 +53,7 @@ extension ExplorationModel {
     return model
   }
 
-  /// Two voters with unlimited crashes, each of which may lose unreplicated entries.
+  /// Two voters that can crash any number of times, possibly losing unreplicated entries each time.
   package static var pair: ExplorationModel {
     var model = ExplorationModel("pair")
     model.summary = "two voters, three terms, two entries, torn writes, unlimited crashes"

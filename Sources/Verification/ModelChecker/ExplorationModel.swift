@@ -20,7 +20,9 @@ package struct ExplorationModel: Sendable {
   package var termLimit: UInt64 = 2
   /// The log length at which the leader stops receiving proposals.
   package var entryLimit: UInt64 = 2
-  /// The number of in-flight messages above which a state is checked but not expanded.
+  /// The limit on the number of in-flight messages.
+  ///
+  /// A state that exceeds the limit is still checked, but its successors aren't explored.
   package var messageLimit = 24
 
   // Fault and event budgets.

@@ -19,8 +19,9 @@ struct ExploredDisk: Hashable {
 
   var lastIndex: LogIndex { entries.last?.index ?? metadata.index }
 
-  /// Returns only the first requested entry, or `nil` if it or its predecessor's position isn't on
-  /// disk.
+  /// Returns the first requested entry and ignores the rest of the request.
+  ///
+  /// Returns `nil` unless the disk has both that entry and the position of the preceding entry.
   func readEntries(_ read: EntryRead) -> EntryReadResult? {
     guard let offset = entries.firstIndex(where: { $0.index == read.first }) else { return nil }
     let previous = offset > 0 ? entries[offset - 1].position : metadata.position
@@ -74,8 +75,10 @@ struct PendingWrite: Hashable {
 /// A local event on a node, as opposed to a message delivery.
 enum ExploredMove: Hashable {
   case sync
-  /// The node crashes and restarts after persisting `writes` pending writes and optionally part of
-  /// the next.
+  /// The node crashes and restarts.
+  ///
+  /// `writes` is the number of pending writes that reach the disk before the crash. If
+  /// `tornEntryCount` isn't `nil`, that many entries of the next write also reach the disk.
   case crash(writes: Int, tornEntryCount: Int?)
   /// The node restarts after losing the entries past the given index to corruption.
   case corruptLog(after: LogIndex)
@@ -102,7 +105,9 @@ struct ExploredNode: Hashable {
   var unverifiedSnapshot: SnapshotDescriptor?
   /// The number of timer-driven heartbeat rounds since this node became leader.
   var heartbeatCount = 0
-  /// The number of restarts, tracked only in models with reads, where the boot ID matters.
+  /// The number of restarts, which determines the boot ID.
+  ///
+  /// Only reads depend on the boot ID, so models without reads leave this count at 0.
   var startCount: UInt64 = 0
 
   init(_ id: NodeID, in model: ExplorationModel) {

@@ -112,8 +112,10 @@ struct ExploredStep {
     )
   }
 
-  /// Fires the election timer, offsetting the frozen clock by the term so that each term's pre-vote
-  /// has a distinct round.
+  /// Fires the election timer.
+  ///
+  /// A pre-vote round is identified by its start time, but the model's clock is frozen. Adding the
+  /// term to the time gives each term a distinct round.
   private mutating func timeOut() {
     let now = ExplorationModel.baseTime.advanced(byNanoseconds: node.core.term.rawValue)
     runInput { $0.expireTimer(now: now, into: &$1) }
@@ -134,7 +136,9 @@ struct ExploredStep {
     }
   }
 
-  /// Saves a snapshot, using the ID of the log prefix that it covers as its checksum.
+  /// Saves a snapshot at the commit index.
+  ///
+  /// The checksum field stores the ID of the log prefix that the snapshot covers.
   private mutating func saveSnapshot(_ logs: inout ExploredLogs) {
     guard let metadata = node.core.snapshotMetadata(at: node.core.commitIndex) else { return }
     let history = logs.prefix(of: logs.memoryLog(of: node), length: metadata.index.rawValue)
@@ -201,7 +205,7 @@ struct ExploredStep {
     }
   }
 
-  /// Checks that the state a message depends on is durable before the message is sent.
+  /// Checks that an outgoing vote, vote request, or acknowledgment is backed by durable state.
   private mutating func checkDurability(_ envelope: Envelope) {
     let message = envelope.message
     let disk = node.disk

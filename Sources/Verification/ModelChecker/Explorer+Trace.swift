@@ -137,8 +137,9 @@ enum TraceFormatter {
     }.joined(separator: " ")
   }
 
-  /// Formats a membership as, for example, `{1 2+ 3- 4l}`, marking incoming voters, outgoing
-  /// voters, and learners.
+  /// Formats a membership in the form `{1 2+ 3- 4l}`.
+  ///
+  /// `+` marks an incoming voter, `-` an outgoing voter, and `l` a learner.
   private static func describe(_ membership: Membership) -> String {
     let members = membership.members.map { member in
       let suffix =

@@ -256,8 +256,10 @@ package struct Explorer {
     return id
   }
 
-  /// Returns a state hash that is invariant under node ID permutations if state reduction is
-  /// enabled.
+  /// Returns the hash of a global state.
+  ///
+  /// If state reduction is enabled, states that differ only by a permutation of node IDs have the
+  /// same hash.
   private func hash(of cluster: ExploredCluster) -> UInt64 {
     hash(of: cluster, symmetryCount: model.usesStateReduction ? cache.symmetries.count : 1)
   }

@@ -63,8 +63,8 @@ struct PacketSummary {
 
   /// Returns whether the message can no longer affect the search.
   ///
-  /// This includes a request from a term that both nodes have durably left, which could only
-  /// trigger a `newerTerm` reply.
+  /// For example, a request is obsolete once its sender and recipient have both persisted a later
+  /// term. Delivering the request could then only trigger a `newerTerm` reply.
   func isObsolete(_ sender: NodeSummary, _ recipient: NodeSummary) -> Bool {
     switch kind {
     case .response:

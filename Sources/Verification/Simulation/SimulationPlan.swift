@@ -55,7 +55,9 @@ package struct SimulationPlan: Sendable {
   package var workload = WorkloadPlan()
   /// Whether access control is enabled, with permissions that change during the run.
   package var hasUsers = false
-  /// The application state machine and its version, or `nil` to use the workload's, if any.
+  /// The application state machine and its version.
+  ///
+  /// If this is `nil` and the workload makes application calls, the nodes run `TallyMachine`.
   package var application: (machine: any ReplicatedMachine, version: UInt8)?
   /// The bug to inject, if any.
   package var bug: InjectedBug?
@@ -243,8 +245,8 @@ package struct SimulationPlan: Sendable {
     if random.chance(1, in: 4) {
       stateLimits.historyBytes = random.draw(from: 1000...100_000)
       // Retain more revisions than one entry can create. Otherwise an entry could compact its own
-      // changes and cancel an up-to-date watch. Production nodes retain ten times as many as fit in
-      // an entry.
+      // changes and cancel an up-to-date watch. Production nodes retain ten times as many revisions
+      // as one entry can create.
       stateLimits.historyRevisions = max(stateLimits.historyRevisions, 64)
     }
     if random.chance(1, in: 4) {

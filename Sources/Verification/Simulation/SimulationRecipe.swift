@@ -117,7 +117,9 @@ extension SimulationPlan {
 package struct PlanShrinker {
   /// The smallest failing recipe found so far.
   package private(set) var recipe: SimulationRecipe
-  /// The current recipe's violation, whose kind a smaller recipe must reproduce.
+  /// The violation that the current recipe produces.
+  ///
+  /// A smaller recipe is accepted only if it produces a violation of the same kind.
   package private(set) var violation: Violation
   package private(set) var runCount = 0
   private let frontends: [Frontend]

@@ -181,7 +181,9 @@ private final class InProcessListener: InProcessNodes {
 
 /// The clock shared by members and clients, which adds skipped time to the real elapsed time.
 private final class TestClusterClock: Sendable {
-  /// The offset from the system's monotonic clock, which wraps around if negative.
+  /// The offset from the system's monotonic clock, in nanoseconds.
+  ///
+  /// A negative offset is stored in two's complement, so all arithmetic on it must wrap.
   private let offset: Atomic<UInt64>
 
   init() { offset = Atomic(0 &- SystemClock.monotonicNanoseconds()) }

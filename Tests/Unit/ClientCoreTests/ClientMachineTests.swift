@@ -340,8 +340,8 @@ struct ClientMachineHarness {
     #expect(expiry.rawValue > time && expiry.rawValue < time + 60_000_000_000)
   }
 
-  /// Checks that a rejected one-shot request is reissued with a new identity, and returns its
-  /// expiry.
+  /// Checks that a rejected one-shot request is reissued with a new request ID, and returns the new
+  /// request's expiry.
   private static func reissuedRequestExpiry(
     _ rejectedBody: [UInt8]?,
     in harness: inout ClientMachineHarness

@@ -113,7 +113,7 @@ import Testing
     let newLink = try harness.accept()
     let request = try #require(try Self.takeWatchRequests(&harness).first?.1)
     #expect(request.start == Revision(6))
-    // The second node splits the revision at a different point.
+    // The second node divides the same revision's changes into events differently.
     Self.sendChanges(
       &harness,
       request.watch,

@@ -3,8 +3,10 @@ import Testing
 
 /// Tests a connection's send buffer and its accounting of event bytes.
 @Suite struct OutboxTests {
-  /// Simulates a partial socket write of at most `limit` bytes, and returns the bytes written and
-  /// the total size of the events that were completed.
+  /// Simulates a partial socket write of at most `limit` bytes.
+  ///
+  /// Returns the bytes written and the total size in bytes of the events that this write finished
+  /// sending.
   private func send(_ outbox: inout Outbox, _ limit: Int) -> (bytes: [UInt8], events: Int) {
     var written: [UInt8] = []
     let events = outbox.send { bytes, offset in

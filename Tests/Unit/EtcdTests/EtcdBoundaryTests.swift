@@ -148,7 +148,10 @@ import Testing
     }
   }
 
-  /// A native client can cache a reply under the next sequence number of an etcd connection.
+  /// An etcd call must fail if it receives a cached reply to a different kind of command.
+  ///
+  /// This can happen if a native client has already sent a request with the sequence number that
+  /// the etcd connection uses next.
   @Test(arguments: [
     EtcdMethod.put, .deleteRange, .transaction, .compact, .grantLease, .revokeLease, .lock, .unlock,
     .campaign, .proclaim, .resign,

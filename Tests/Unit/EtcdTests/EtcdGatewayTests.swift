@@ -218,7 +218,7 @@ import Testing
     #expect(!events.contains("\"mod_revision\":\"2\""))
   }
 
-  /// Regression test for a follower reporting only the first of two writes it had acknowledged.
+  /// Regression test: a follower acknowledged two writes, but a later read saw only the first.
   @Test mutating func clientReadsOwnWritesOnLaggingNode() {
     let readRequest = "{\"key\":'a',\"serializable\":true}"
     _ = call("kv/put", "{\"key\":'a'}")

@@ -68,7 +68,8 @@ import Testing
     client.send(Client.frame(8, Client.bigEndianBytes(1 << 20)) + Client.request(1))
     client.connection.send([UInt8](repeating: 1, count: 65_535), on: 1, into: &client.outbox)
     _ = client.takeFrames()
-    // Shrinking the initial window leaves the stream's window at -65,435. Growing it leaves 65.
+    // The stream has already sent 65,535 bytes, so an initial window of 100 bytes makes its window
+    // -65,435. Raising the initial window to 65,600 then lets the stream send 65 bytes.
     client.send(Client.frame(4, [0, 4] + Client.bigEndianBytes(100)))
     client.connection.send([UInt8](repeating: 1, count: 100), on: 1, into: &client.outbox)
     #expect(client.takeFrames() == ["0 settings 0 end"])

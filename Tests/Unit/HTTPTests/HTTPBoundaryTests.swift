@@ -5,7 +5,7 @@ import TestSupport
 import Testing
 
 extension CodecTestServer {
-  /// Applies a native request with a chosen identity.
+  /// Applies a native protocol request, using `identity` as its request ID.
   mutating func applyNativeRequest(_ command: Command, as identity: RequestIdentity) {
     var payload: [UInt8] = []
     RequestBatch.append(Request(identity, command), to: &payload)
@@ -27,7 +27,9 @@ extension CodecTestServer {
   ]
   private static let numbers = validNumbers + invalidNumbers + ["", "-1", "\(Int64.min)"]
 
-  /// Requests in which `$` stands for a number and a header field follows `|`.
+  /// Request templates in which `$` is a placeholder for a number.
+  ///
+  /// Any text after `|` is a header field.
   private static let numericRequests = [
     "GET /v1/keys/a?at=$", "GET /v1/keys/?list&at=$", "GET /v1/keys/?list&limit=$",
     "GET /v1/keys/?list&delimiter=/&limit=$", "PUT /v1/keys/a?lease=$",
@@ -42,7 +44,10 @@ extension CodecTestServer {
     "if count a < $", "if held held $", "then add a $", "then add a/b $",
   ]
 
-  /// Sends a request, or a transaction with one step, to a copy of `server`; returns the status.
+  /// Replaces `$` in `template` with `value`, sends the request, and returns the HTTP status code.
+  ///
+  /// The request goes to a copy of `server`. A template that starts with a lowercase letter is sent
+  /// as a transaction with one step.
   private func status(_ template: String, _ value: String, _ server: CodecTestServer) -> Int {
     var server = server
     let request = template.split(separator: "$", omittingEmptySubsequences: false)
@@ -128,7 +133,7 @@ extension CodecTestServer {
         let status = server.sendRequest(second, Self.key, body: "{}").status
         #expect(status.hasPrefix(first == second ? "200" : "500"), "\(first), \(second)")
       }
-      // Lock requests have their own scopes, so they run.
+      // Lock requests are deduplicated separately, so they run despite the reused idempotency key.
       #expect(server.sendRequest("DELETE /v1/locks/held?force", Self.key).status == "200 OK")
       #expect(server.sendRequest("POST /v1/locks/a", Self.key).status == "200 OK")
     }

@@ -83,7 +83,7 @@ import Testing
     #expect(startup.recovered?.entries == harness.latest.entries)
   }
 
-  /// If the log restarts after a received snapshot that is now missing, its entries are unusable.
+  /// Entries that follow a snapshot from the leader are unusable if that snapshot is missing.
   @Test func recoveryDiscardsEntriesAppliedBeforeLogReset() throws {
     let harness = try Self.makeHarness()
     harness.journal.append(

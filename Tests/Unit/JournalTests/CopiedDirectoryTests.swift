@@ -39,7 +39,8 @@ import Testing
     #expect(!harness.recovered.wasCopied && harness.recoveredState == harness.latest)
   }
 
-  /// Older releases didn't record the file's own identity, so the first startup adds it.
+  /// An `identity` file from an older release lacks the file metadata that reveals a copy, so the
+  /// first startup adds that metadata.
   @Test func upgradesLegacyIdentityFileOnFirstStart() throws {
     let harness = try JournalHarness()
     harness.append([10])
@@ -69,7 +70,8 @@ import Testing
     #expect(corruption.file == "identity" && corruption.offset == byte / 512 * 512)
     try harness.reopen()
     #expect(harness.recovered.findings.isEmpty)
-    // Now that this copy is repaired, the journal must survive corruption of the other.
+    // The file stores the identity twice. Recovery has repaired the corrupt copy, so the journal
+    // must now survive corruption of the other copy.
     try harness.disk.corrupt("identity", (512 - byte / 512 * 512)..<(1024 - byte / 512 * 512)) {
       ~$0
     }

@@ -98,9 +98,11 @@ import Testing
     return recovered.lastPositionBeforeCorruption == nil ? nil : "complete log is marked for repair"
   }
 
-  /// A single bit flip may lose entries, which peers resend, but never requires replacing the node.
+  /// A single bit flip must never require replacing the node, although the node may lose entries
+  /// that its peers then resend.
   ///
-  /// Samples sector headers densely and other bytes sparsely. `ROOST_EVERY_BIT=1` flips every bit.
+  /// By default, the test flips only a sample of the bits, favoring those in sector headers. Set
+  /// `ROOST_EVERY_BIT=1` to flip every bit.
   // Invariants: D4.
   @Test(arguments: Kind.allCases)
   func recoversSafelyFromBitFlips(kind: Kind) throws {

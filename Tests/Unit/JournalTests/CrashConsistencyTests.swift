@@ -371,8 +371,10 @@ struct JournalWorkload {
 }
 
 extension CrashConsistencyTests {
-  /// A voided segment's header can suggest that it starts early enough to follow a later snapshot,
-  /// even though the required entries are in earlier segments.
+  /// Replay must not start in a void segment, whose contents an earlier recovery discarded.
+  ///
+  /// Judging by its header, such a segment can appear to hold all the entries after a snapshot that
+  /// was saved later. Those entries actually begin in an earlier segment.
   // Invariants: D17.
   @Test func replayDoesNotStartFromVoidedSegment() throws {
     let harness = try JournalHarness(settings: Self.variants[1])

@@ -58,7 +58,8 @@ import Testing
     #expect(try Self.snapshots(harness.disk) == [8])
   }
 
-  /// Peers need a self-contained snapshot, so one can be saved even if the index hasn't advanced.
+  /// A full snapshot can replace an incremental one at the same index, because only self-contained
+  /// snapshots can be sent to peers.
   @Test func fullSnapshotReplacesIncrementalSnapshot() throws {
     let harness = try Self.makeHarness()
     harness.journal.saveSnapshot(

@@ -21,7 +21,9 @@ final class JournalHarness {
     var last: LogPosition { entries.last?.position ?? .start }
   }
 
-  /// The state after each individual change, one of which a crash must recover.
+  /// The state after each individual change.
+  ///
+  /// Recovery from a crash must produce one of these states.
   private(set) var states: [State] = [State()]
   /// Maps each ticket to the index in ``states`` of its last change.
   private var stateIndexByTicket: [UInt64: Int] = [0: 0]

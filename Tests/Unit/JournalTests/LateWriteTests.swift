@@ -89,7 +89,7 @@ import Testing
     )
     runOtherJobs()
     #expect(harness.journal.newestSnapshot?.header.index == LogIndex(15))
-    // Starting the third segment preallocates a fourth, which recycles the first if it's unused.
+    // Starting segment 3 preallocates segment 4, which reuses segment 1's file if that is free.
     harness.append([1400])
     runOtherJobs()
     #expect(try harness.disk.list().filter { $0.hasSuffix(".log") }.count == 4)

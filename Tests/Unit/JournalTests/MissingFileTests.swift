@@ -4,7 +4,7 @@ import RoostRaft
 import RoostSimulation
 import Testing
 
-/// Tests that starting with a missing or corrupt file preserves the data that depends on it.
+/// Tests that when a file is missing or corrupt, startup keeps the data that depends on that file.
 @Suite struct MissingFileTests {
   enum Fault: CaseIterable {
     case missingSnapshot, corruptSnapshot, missingSegment, corruptSegment
@@ -102,7 +102,10 @@ import Testing
     }
   }
 
-  /// The header that revokes a cut holds the only valid copy of the vote until the next write.
+  /// The vote must survive when a file repeatedly becomes unreadable and then readable again.
+  ///
+  /// Once the file is readable, recovery undoes its earlier log truncation by writing a new segment
+  /// header. Until the next write, that header holds the only valid copy of the vote.
   @Test(arguments: Fault.allCases)
   func voteSurvivesRepeatedFileFaults(fault: Fault) throws {
     try toggle(fault)

@@ -262,7 +262,8 @@ import Testing
     try Self.completeTransfer(receiver, from: sender, at: 0)
   }
 
-  /// Regression test: writes from an aborted transfer were attributed to the next, which then hung.
+  /// Regression test: a snapshot transfer hung because it counted writes from an earlier, aborted
+  /// transfer as its own.
   ///
   /// One of several in-flight writes failed on a full disk, and the transfer restarted before the
   /// others completed.

@@ -72,7 +72,8 @@ import Testing
     let harness = try Self.makeHarness()
     let first = try #require(harness.journal.newestSnapshot).descriptor
     harness.journal.startReading(first, at: 0, byteCount: 10, tag: 1)
-    // A snapshot that is being sent outlives the next snapshot, but is deleted after later ones.
+    // A snapshot that is being sent is kept when one newer snapshot is saved, and deleted when a
+    // second is saved.
     for (index, isAvailable) in [(2, true), (3, false)] as [(UInt64, Bool)] {
       Self.save(index, on: harness)
       if index == 3 { Self.save(4, on: harness) }

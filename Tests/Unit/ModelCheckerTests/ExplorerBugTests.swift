@@ -22,7 +22,8 @@ import Testing
     var testDescription: String { "\(bug)" }
   }
 
-  /// Bugs detected by per-node checks: internal invariants, and syncing before sending.
+  /// Bugs detected by checking that each node maintains its internal invariants and syncs its state
+  /// before sending messages.
   static let nodeCases: [BugCase] = [
     BugCase(.voteBeforeSync) { _ in },
     BugCase(.campaignBeforeSync) { _ in },

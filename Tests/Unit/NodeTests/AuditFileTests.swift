@@ -12,7 +12,7 @@ import Testing
     try directory.open("audit.jsonl", for: .creating).write([0], at: AuditFile.byteLimit - 1)
     let file = AuditFile(in: try Directory(at: path), log: nil)
     file.append([1])
-    // Make the rotation fail with the full file renamed and no new file, as a failed open does.
+    // Simulate a rotation that renamed the full file but then failed to open a new one.
     try directory.rename("audit.jsonl", to: "audit.1.jsonl")
     file.append([2])
     file.append([3])

@@ -5,8 +5,10 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Tests that the node limits and counts connection floods, slow senders, and slow readers while it
-/// keeps serving other clients.
+/// Tests that the node keeps serving other clients despite connection floods, slow senders, and
+/// slow readers.
+///
+/// The node must also limit the offending connections and count them in its metrics.
 @Suite(.realTime) struct LimitTests {
   @Test(.timeLimit(.minutes(5)))
   func evictsPendingHandshakesDuringConnectionFlood() async throws {

@@ -115,7 +115,7 @@ import Testing
     restored.backup = "\(root)/\(source)"
     try await expectContents(contents, restored)
 
-    // A binary without the machine restores the directory, but can't serve it.
+    // A binary that lacks the state machine can restore the backup, but can't serve the data.
     var tool = configuration(nil, directory: "by-tool", cluster: 3)
     tool.backup = restored.backup
     #expect(await startupError(tool).contains("application state machine"))
@@ -151,7 +151,8 @@ import Testing
 
   @Test func quorumRecoveryRejectsOlderMachineVersion() async throws {
     let node = try await ClusterNode(configuration(ChangedCommand.self))
-    // The leader rejects this command only after the cluster has adopted the machine's version.
+    // Wait for the cluster to adopt the state machine's version by sending an invalid command. The
+    // leader doesn't reject the command until the version has been adopted.
     let cluster = try node.client()
     await #expect(throws: ClientError.self) {
       try await Replicated<Notes>(on: cluster).apply(.init(text: "invalid"))

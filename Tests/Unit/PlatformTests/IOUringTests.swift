@@ -16,8 +16,9 @@ import Testing
     }
   }
 
-  /// Regression test: a rejected write stayed in the submission queue and was submitted in place of
-  /// the next write, after its buffer had been released.
+  /// Regression test: a rejected write stayed in the submission queue.
+  ///
+  /// It was later submitted in place of the next write, although its buffer had been released.
   // Invariants: D30.
   @Test func rejectedWriteIsRemovedFromSubmissionQueue() throws {
     let path = NSTemporaryDirectory() + "/roost-" + UUID().uuidString

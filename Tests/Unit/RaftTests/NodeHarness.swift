@@ -58,7 +58,8 @@ struct NodeHarness {
     receive(.voteReply(granted: true), from: 2)
   }
 
-  /// Delivers node 2's response to the latest message for which `reply` returns one.
+  /// Finds the latest sent message for which `reply` returns a response, and delivers that response
+  /// from node 2.
   private mutating func respond(_ reply: (Message.Body) -> Message.Body?) {
     for envelope in effects.messages.reversed() {
       guard let body = reply(envelope.message.body) else { continue }

@@ -315,7 +315,7 @@ struct RaftCluster {
     if let snapshot = effects.snapshotToLoad { nodes[slot].applied = snapshot.metadata.index }
     guard let core = nodes[slot].core else { return }
     coverage.record(core, effects)
-    // Allow for the node with the fastest clock having been leader the entire time.
+    // Assume the worst case, in which the node with the fastest clock was always the leader.
     let elapsed = now.nanoseconds(since: start) / 1000 * 1006
     if let newViolation = checker.check(core, effects, disk: nodes[slot].disk, elapsed: elapsed) {
       violation = violation ?? newViolation
@@ -354,7 +354,8 @@ struct RaftCluster {
     }
   }
 
-  /// Saves a snapshot at the commit index and compacts all but `retainedCount` covered entries.
+  /// Saves a snapshot at the commit index and compacts the log, keeping the last `retainedCount`
+  /// entries that the snapshot covers.
   mutating func saveSnapshot(_ id: NodeID, keeping retainedCount: UInt64 = 0) {
     guard let slot = slot(id), let core = nodes[slot].core, core.durableIndex >= core.commitIndex,
       !nodes[slot].isWriting, core.commitIndex > core.snapshot?.metadata.index ?? .zero,

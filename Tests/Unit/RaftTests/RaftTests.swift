@@ -33,7 +33,8 @@ import Testing
     #expect(cluster.violation == nil)
   }
 
-  /// Regression test: a late chunk of an older snapshot replaced one that was being verified.
+  /// Regression test: a delayed chunk of an older snapshot overwrote a newer snapshot that was
+  /// being verified.
   ///
   /// The disk then held a snapshot unknown to the Raft core, so the node either rejected all later
   /// snapshots or loaded the wrong state.

@@ -35,7 +35,9 @@ import Testing
     return reply
   }
 
-  /// Sends a round to the given clusters in order, until the update decides how to continue.
+  /// Runs `transaction` on each target cluster in order and passes the replies to `change`.
+  ///
+  /// Stops as soon as `change` returns an action other than `.wait`, and returns that action.
   private mutating func send(
     _ transaction: RoostWire.TransactionOperation,
     of change: inout QuorumChange,
@@ -48,7 +50,9 @@ import Testing
     return .wait
   }
 
-  /// Runs an update while cluster 2 is down, and returns the new value, or `nil` if it is unknown.
+  /// Runs an update while cluster 2 is down.
+  ///
+  /// Returns the register's new value, or `nil` if the update's outcome is unknown.
   private mutating func finish(_ change: QuorumChange) -> [UInt8]? {
     var change = change
     var transaction = change.begin()

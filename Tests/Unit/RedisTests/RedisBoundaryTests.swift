@@ -159,7 +159,8 @@ import Testing
   @Test func rejectsTransactionWhoseReadsOverflowWireFormat() {
     var client = RedisTestClient()
     _ = client.send("MULTI\nSET k 1")
-    // One group exceeds the transaction limit. Eight also overflow the 16-bit count on the wire.
+    // A single EXISTS command with 8,193 keys exceeds the transaction limit. Eight such commands
+    // also overflow the 16-bit count in the wire format.
     for group in 0..<scaled(1, full: 8) {
       _ = client.server.send(
         RedisTestClient.encode(["EXISTS"] + (0...8192).map { "\(group):\($0)" })

@@ -266,7 +266,9 @@ struct SlowDisk {
     self.latency = latency
   }
 
-  /// Returns the write that completed by `now`, if any, and starts the next in round-robin order.
+  /// Returns the write that completed by `now`, if any, and starts the next write.
+  ///
+  /// The replicas take turns in round-robin order.
   mutating func advance(to now: Instant) -> (member: Int, ticket: WriteTicket)? {
     var completed: (member: Int, ticket: WriteTicket)?
     if let current, let latency, now >= current.startedAt.advanced(by: latency) {

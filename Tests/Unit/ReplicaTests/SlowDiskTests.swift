@@ -97,7 +97,8 @@ import Testing
     #expect(workload.terms.count == 2)
   }
 
-  /// A new leader would be just as slow and would transfer leadership again.
+  /// Transferring leadership wouldn't help, because the new leader would use the same slow disk and
+  /// start another transfer.
   // Invariants: D13.
   @Test(arguments: [50, 200, 1000])
   func keepsLeaderWhenSharedDiskIsSlow(milliseconds: Int) throws {

@@ -68,7 +68,8 @@ import Testing
     #expect(output(of: &node, on: client) == "$-1\r\n+OK\r\n")
   }
 
-  /// The Redis script cache used to overwrite the previous sample, which the rates depend on.
+  /// Regression test: the Redis script cache overwrote the previous metrics sample, which
+  /// `/v1/live` needs to compute rates.
   @Test func liveRatesStayNonzeroUnderRedisTraffic() throws {
     var node = start()
     let live = try connect(to: &node, sending: "GET /v1/live HTTP/1.1\r\nHost: localhost\r\n\r\n")

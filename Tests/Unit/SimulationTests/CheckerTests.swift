@@ -348,8 +348,10 @@ import Testing
     #expect(check(1600) != nil)
   }
 
-  /// Regression test: after a stale leader wrote to the same index, the checker mistook a later
-  /// copy of the entry for its first write.
+  /// Regression test: the checker lost track of when an entry was first written.
+  ///
+  /// A stale leader wrote a different entry at the same index. When the original entry was written
+  /// again, the checker treated that write as the first.
   @Test func tracksFirstWriteTimePerIndexAndTerm() {
     var checker = TimeChecker()
     let second = 1000 * Self.millisecond

@@ -35,7 +35,8 @@ import Testing
     return Self.run(plan)
   }
 
-  /// Every client used to log in as the guest, so auth setup never finished and no workload ran.
+  /// Regression test: all clients logged in as the guest, so auth setup never finished and no
+  /// workload ran.
   @Test func workloadRunsWithAuthEnabled() {
     var plan = SimulationPlan(faultFreeSeed: 1, duration: 3 * Self.second)
     plan.hasUsers = true
@@ -63,7 +64,7 @@ import Testing
 
   /// The leader retried forever because it never probed below the follower's previous match index.
   @Test func repairsCorruptFollowerWithinSameTerm() {
-    // Try several seeds, because most corrupt only data that is no longer needed.
+    // Try several seeds, because the corruption usually hits data that is no longer needed.
     for seed in scaled(11, full: 7)...30 as ClosedRange<UInt64> {
       let report = Self.run(seed, .bitRot(node: Int(seed % 3), seed: seed, downtime: 300_000_000))
       #expect(report.passed, "seed \(seed): \(report)")
@@ -150,13 +151,14 @@ import Testing
     #expect(report.marks["catch-up entries read from disk", default: 0] > 0)
   }
 
-  /// The checker confused a put whose reply was lost with a put of the same value to another key.
+  /// After the reply to a put was lost, the checker confused that put with one that wrote the same
+  /// value to another key.
   @Test func checkerMatchesPutsByKeyAndValue() {
     Self.expectNoViolations(75, seconds: 60)
   }
 
-  /// A leader that started from its key index used to defer snapshots until its values were
-  /// reloaded.
+  /// Regression test: a leader that had loaded only its key index at startup deferred snapshots
+  /// until it had reloaded the values.
   ///
   /// This deadlocked: reloading needed a committed entry, and committing needed the follower that
   /// was waiting for the snapshot.

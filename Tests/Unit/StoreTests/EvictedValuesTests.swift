@@ -15,7 +15,8 @@ import Testing
     /// The latest snapshot and its base snapshots.
     var retainedSnapshots: Set<LogIndex> = []
     let fault = ValueFault()
-    /// The offsets that were read before and can now be read without blocking.
+    /// A simulated page cache, in which an offset can be read without blocking after its first
+    /// read.
     let pageCache = FakePageCache()
 
     final class FakePageCache: Sendable { let offsets = Mutex<Set<UInt64>>([]) }

@@ -130,8 +130,9 @@ import Testing
     #expect(try readRanges(3) == .failure(Failure(.tooManyOperations)))
   }
 
-  /// Regression test: a key that was overwritten with 1 MB values 800 times and then deleted still
-  /// used 840 MB 11 minutes later.
+  /// Regression test: the history of a deleted key still used 840 MB after 11 minutes.
+  ///
+  /// The key had been overwritten 800 times with 1 MB values.
   // Invariants: S5.
   @Test func largeOverwritesRespectHistoryByteLimit() throws {
     var limits = StateLimits()

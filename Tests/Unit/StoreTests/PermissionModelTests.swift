@@ -138,7 +138,7 @@ private struct PermissionModel {
     }
   }
 
-  /// Returns a request with a new identity.
+  /// Returns a request with a new request ID.
   ///
   /// Retries are avoided because the store caches permission errors, which `Model` never sees.
   private static func request(

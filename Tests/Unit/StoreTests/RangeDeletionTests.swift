@@ -194,7 +194,8 @@ import Testing
     #expect(driver.state.leases.slot(of: lease) != driver.state.leases.slot(of: second))
   }
 
-  /// One client-chosen ID equals the ID that the store would assign to the other lease's slot.
+  /// The client chooses an ID for the first lease that collides with the ID that the store would
+  /// derive from the second lease's slot.
   @Test func customIDTakesPrecedenceOverSlotID() throws {
     var driver = Driver()
     let session = try driver.openSession(ttl: 1_000_000)

@@ -62,8 +62,9 @@ import Testing
     )
   }
 
-  /// Returns a random key from one of several distributions that stress key head and shared prefix
-  /// comparisons.
+  /// Returns a random key from the distribution that `kind` selects.
+  ///
+  /// The distributions stress how the tree compares shared prefixes and the leading bytes of keys.
   private static func key(_ random: inout SplitMix64, _ kind: UInt64) -> [UInt8] {
     switch kind {
     case 0: (0..<random.below(4)).map { _ in UInt8(random.below(3)) }
@@ -231,7 +232,7 @@ import Testing
     #expect(tree.liveCount == 10_000)
   }
 
-  /// Streaming a copy frees each visited node unless the original tree still shares it.
+  /// Draining a copy of a tree frees each visited node unless the original tree still shares it.
   // Invariants: D25.
   @Test func drainingTreeFreesVisitedNodes() {
     var tree = RecordTree()

@@ -141,8 +141,8 @@ import Testing
     )
     let writePermission = try driver.read(.permission(bytes("anna"), .write(bytes("x"))), as: anna)
     #expect(writePermission == .inspection(.permission(nil)))
-    // A role that is in use can't be removed or inherit from others, and an inherited role must
-    // exist.
+    // Each change is invalid: removing a role that is in use, making that role inherit from another
+    // user, inheriting from a user who already inherits, or inheriting from an unknown role.
     let changes: [UserChange] = [
       .remove(bytes("reader")), .set(bytes("reader"), [.inherit(bytes("anna"))]),
       .set(bytes("bert"), [.inherit(bytes("anna"))]),

@@ -3,8 +3,9 @@ import RoostBase
 import RoostWire
 import Testing
 
-/// Tests that no events are lost or duplicated when delivery spans several calls because there are
-/// many watches or large changes.
+/// Tests that no events are lost or duplicated when delivery takes several calls.
+///
+/// Delivery is split across calls when there are many watches or the changes are large.
 @Suite struct WatchRoundTests {
   private struct Fixture {
     var driver = Driver()

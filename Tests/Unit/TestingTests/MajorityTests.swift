@@ -74,7 +74,7 @@ import Testing
             for _ in 0..<3 {
               try await lock.withLock { token in
                 await section.enter(token)
-                // A round trip gives the other tasks a chance to enter.
+                // If the lock were broken, other tasks could enter the section during this write.
                 try await clusters[1].cluster.put("holder", worker)
                 await section.leave()
               }

@@ -24,7 +24,7 @@ import Testing
 
   @Test func rejectsDuplicateOrEmptyMemberUpdates() {
     var duplicate = Self.change.encoded()
-    // Overwrite the second update's member ID, which is its first field, to duplicate the first.
+    // Give the second update the same member ID as the first. Each update starts with its ID.
     duplicate[11 + 20 + 0] = 1
     #expect(throws: WireError.self) { try MembershipChange(decodingAll: duplicate) }
     var empty = [UInt8](Self.change.encoded().prefix(9))

@@ -42,7 +42,8 @@ import Testing
   @Test func rejectsSingleBitErrors() {
     let body: [UInt8] = [1, 2, 3, 4, 5, 6, 7]
     EncodingChecks.flipEveryBit(of: Self.frame(body)) { flipped, bitIndex in
-      // A flip that increases the length makes the frame incomplete, so it yields no body or error.
+      // If the flip increases the length field, the frame looks incomplete. The parser then waits
+      // for more bytes instead of reporting an error.
       let bodies = Self.bodies(in: flipped) ?? []
       #expect(bodies.isEmpty, "bit \(bitIndex)")
     }

@@ -7,8 +7,9 @@ import Testing
 @Suite struct ClusterRendererTests {
   private static let second: UInt64 = 1_000_000_000
 
-  /// Returns a one-minute trace in which the leader, node 1, crashed 20 s ago and node 2 took over
-  /// a second later.
+  /// Returns a one-minute trace of a failover.
+  ///
+  /// Node 1 was the leader until it crashed 20 s ago. Node 2 took over one second later.
   private static func trace(isKnown: Bool = true) throws -> ClusterTrace {
     func samples(of id: Int) -> String {
       (0..<240).reversed().compactMap { index -> String? in

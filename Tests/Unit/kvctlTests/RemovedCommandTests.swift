@@ -3,7 +3,9 @@ import Testing
 @testable import kvctl
 
 @Suite struct RemovedCommandTests {
-  /// Copying keys from etcd reset their revisions, which granted one lock to two clients.
+  /// The `migrate` command was removed because it reset the revisions of keys copied from etcd.
+  ///
+  /// As a result, two clients could hold the same lock.
   @Test func migrateCommandIsUnavailable() {
     #expect(!CLICommand.all.contains { ([$0.name] + $0.aliases).contains("migrate") })
   }

@@ -7,7 +7,9 @@ import Testing
 @testable import kvd
 
 @Suite struct ServerArgumentsTests {
-  /// Parses options, written without dashes, after adding any required ones that are missing.
+  /// Parses `options` after adding any required options that are missing.
+  ///
+  /// Write each option without its leading dashes.
   private func parse(_ options: [String], file: String = "") throws -> NodeConfiguration {
     let path = "/tmp/roost-\(UUID().uuidString).conf"
     try file.write(toFile: path, atomically: false, encoding: .utf8)

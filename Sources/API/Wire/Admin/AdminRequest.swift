@@ -68,8 +68,8 @@ package struct MemberUpdate: Hashable, Sendable {
 
 /// A set of member updates that take effect atomically (admin request kind 1).
 ///
-/// New voters gain their votes in the same step in which outgoing voters lose theirs. Members that
-/// aren't listed are unaffected.
+/// New voters are added and outgoing voters are removed in the same step. Members that aren't
+/// listed are unaffected.
 ///
 ///     size  field
 ///     1     flags    bit 0: reply when the change starts instead of when it completes

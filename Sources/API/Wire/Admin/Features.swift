@@ -19,7 +19,7 @@ package struct Features: Hashable, Sendable {
   package var level: FeatureLevel
   /// The command and operation kinds added after the first feature level.
   ///
-  /// In a real release, none of them requires a level higher than `level`.
+  /// In a real release, no addition requires a level higher than `level`.
   package var additions: [Addition]
 
   package init(level: FeatureLevel = .first, additions: [Addition] = []) {
@@ -70,8 +70,9 @@ extension LevelChange: WireCodable {
 }
 
 extension Command {
-  /// Returns whether the command kind renews or closes a session, renews leases, or releases a
-  /// lock.
+  /// Returns whether commands of this kind bypass the user's rate limit.
+  ///
+  /// Renewing or closing a session, renewing leases, and releasing a lock are exempt.
   package static func isExemptFromRateLimit(kind: UInt8) -> Bool {
     switch CommandKind(rawValue: kind) {
     case .keepAlive, .closeSession, .renewLeases, .release: true

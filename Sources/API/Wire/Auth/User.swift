@@ -2,9 +2,9 @@ package import RoostBase
 
 /// The identity presented by a connection, stored as the first 16 bytes of a SHA-256 hash.
 ///
-/// The replicated state stores only these hashes, so neither it nor a backup contains a usable
-/// token. Lookups don't need to be constant-time, because a timing attack would reveal only the
-/// hash and not a token that produces it.
+/// The replicated state and its backups contain only these hashes, never a usable token. Lookups
+/// don't need to be constant-time, because a timing attack would reveal only the hash, not the
+/// token.
 ///
 ///     size  field
 ///     16    hash of 0x00 + token, or of 0x01 + the certificate's common name;

@@ -48,7 +48,9 @@ package enum FrameKind: UInt8, Sendable {
   case probeReply = 22
   /// An empty request for a peer's status, sent while collecting the cluster status for a client.
   case memberStatus = 23
-  /// A peer's `NodeStatus`, sent on its own connection in response to `memberStatus`.
+  /// The reply to `memberStatus`, containing the peer's `NodeStatus`.
+  ///
+  /// The peer sends the reply over the connection that it dialed.
   case memberStatusReply = 24
 }
 

@@ -19,8 +19,8 @@ package enum ConnectionRole: UInt8, Sendable {
 ///     32      8     receiver      expected member ID, or 0 to accept any
 ///     40      4     checksum      CRC-32C of bytes 0..<40
 ///
-/// The first byte of the magic number distinguishes it from text protocols, and the trailing CRLF
-/// detects transports that convert line endings.
+/// The first byte of the magic number distinguishes this protocol from text protocols. The CRLF at
+/// the end of the magic number detects transports that convert line endings.
 package struct Hello: Equatable, Sendable {
   package static let byteCount = 44
   package static let magic: UInt64 = 0x0A0D_5453_4F4F_5289

@@ -75,7 +75,7 @@ extension ErrorCode {
     case notExecuted
     /// The request may have taken effect, or may do so later.
     ///
-    /// To find out, send an `outcome` command or retry with the same request identity.
+    /// To find out, send an `outcome` command or retry with the same request ID.
     case unknown
   }
 

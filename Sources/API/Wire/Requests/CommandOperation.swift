@@ -181,8 +181,8 @@ package struct Delete: Hashable, Sendable {
 
 /// An operation that deletes the keys in a range (kind 3).
 ///
-/// Outside a transaction and with no flags set, it can delete any number of keys. Otherwise, it
-/// fails if it would delete too many keys in one step.
+/// A range delete that has no flags set and isn't part of a transaction can delete any number of
+/// keys. Any other range delete must finish in one step, so it fails if it would delete too many.
 ///
 ///     size  field
 ///     1     flags    bits 0 and 4 as in `WriteOptions`; bit 6: delete at most `limit` keys

@@ -15,7 +15,8 @@ package struct MachineCommand: Hashable, Sendable {
   package let bytes: [UInt8]
   /// Whether the leader rejected the command before proposing it.
   ///
-  /// Recording the decision in the log makes it independent of the version that replays the entry.
+  /// The decision is stored in the log so that every version of the application gets the same
+  /// result when it replays the entry.
   package var isRejected = false
 
   package init(version: UInt8 = 1, fence: Fence? = nil, _ bytes: [UInt8]) {

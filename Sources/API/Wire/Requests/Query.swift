@@ -12,15 +12,21 @@ package enum Query: Hashable, Sendable {
   case range(RangeQuery)
   /// Returns the size and revision bounds of the state (kind 128, empty body).
   case status
-  /// Lists sessions after an 8-byte ID, up to a 4-byte limit (kind 129).
+  /// Lists sessions (kind 129).
+  ///
+  /// The body is the ID to continue after (8 bytes) and the maximum number of sessions (4).
   case sessions(after: UInt64, limit: UInt32)
-  /// Lists leases after an 8-byte ID, up to a 4-byte limit (kind 130).
+  /// Lists leases (kind 130).
+  ///
+  /// The body is the ID to continue after (8 bytes) and the maximum number of leases (4).
   case leases(after: UInt64, limit: UInt32)
   /// Returns a lease and its keys (kind 131).
   ///
   /// The body is the lease ID (8 bytes) and the maximum number of keys (4).
   case lease(UInt64, limit: UInt32)
-  /// Lists active locks starting at the given name, up to a 4-byte limit (kind 132).
+  /// Lists active locks (kind 132).
+  ///
+  /// The body is the name to start at (2+n bytes) and the maximum number of locks (4).
   case locks(from: [UInt8], limit: UInt32)
   /// Returns a lock with its holders and waiters (kind 133).
   ///

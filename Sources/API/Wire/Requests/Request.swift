@@ -1,6 +1,6 @@
 package import RoostBase
 
-/// The identity used to deduplicate retries of a request.
+/// The request ID that the cluster uses to deduplicate retries.
 package enum RequestIdentity: Hashable, Sendable {
   /// A sequence number within a session.
   ///
@@ -13,9 +13,9 @@ package enum RequestIdentity: Hashable, Sendable {
 
 /// A random 128-bit ID for a request without a session.
 ///
-/// Normally, the ID and the expiry together identify the request. If the top bit is set, the ID is
-/// sufficient, so a client that doesn't know the original expiry can retry with a later one. This
-/// costs an extra entry in the deduplication state.
+/// Normally, the ID and the expiry together identify the request. If the top bit is set, the ID
+/// alone identifies it, so a client that doesn't know the original expiry can retry with a later
+/// expiry. Such a standalone ID costs an extra entry in the deduplication state.
 package struct OneShotID: Hashable, Sendable {
   package let high: UInt64
   package let low: UInt64
@@ -69,7 +69,8 @@ extension RequestIdentity: WireCodable {
   }
 }
 
-/// A command with an identity that ensures it runs at most once, even if it is retried.
+/// A command paired with a request ID, which ensures that the command runs at most once even if it
+/// is retried.
 ///
 /// With a session:
 ///
@@ -123,7 +124,8 @@ extension Request: WireCodable {
 }
 
 extension Request {
-  /// Returns the size of an encoded request's identity, or `nil` if no bytes follow the identity.
+  /// Returns the size in bytes of the request ID at the start of an encoded request, or `nil` if no
+  /// bytes follow the ID.
   @inlinable
   package static func identityByteCount(in request: borrowing Span<UInt8>) -> Int? {
     guard request.count > 24 else { return nil }
@@ -155,8 +157,9 @@ extension Request {
     return try? Credential(decoding: &input)
   }
 
-  /// Returns the offset of the command after the identity and any credential, or `nil` if the
-  /// request is truncated.
+  /// Returns the offset of the command in an encoded request, or `nil` if the request is truncated.
+  ///
+  /// The command follows the request ID and the optional credential.
   @inlinable
   package static func commandOffset(in request: borrowing Span<UInt8>) -> Int? {
     guard let offset = identityByteCount(in: request) else { return nil }

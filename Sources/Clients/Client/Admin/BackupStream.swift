@@ -77,7 +77,9 @@ extension Admin {
     throw ClientError(.unreachable, "no member is available to serve a backup; retry later")
   }
 
-  /// Returns the endpoints to try: followers by descending applied index, then the leader.
+  /// Returns the indexes of the endpoints to request a backup from, in order of preference.
+  ///
+  /// Followers come first, starting with the highest applied index. The leader comes last.
   private func backupEndpoints() async -> [Int] {
     let states = await status().enumerated().compactMap { index, report in
       report.status.map { (index: index, state: $0) }

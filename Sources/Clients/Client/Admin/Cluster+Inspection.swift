@@ -21,7 +21,9 @@ extension Cluster {
     return inspection
   }
 
-  /// Applies a user change and returns the auth status or token report, if the reply has one.
+  /// Applies a change to the cluster's users or auth settings.
+  ///
+  /// Returns the auth status or token report from the reply, or `nil` if the reply has neither.
   package func applyUserChange(_ change: UserChange) async throws -> Inspection? {
     guard case .inspection(let inspection) = try await run(.user(change)) else { return nil }
     return inspection

@@ -25,7 +25,8 @@ public struct LockReport: Sendable, Equatable {
     public let age: Duration
     /// The lock mode: `exclusive`, `shared`, or `permits`.
     public let mode: String
-    /// The number of permits, or the reentrancy count in the other modes.
+    /// The number of permits if the mode is `permits`, or the reentrancy count for an exclusive or
+    /// shared lock.
     public let depth: Int
     /// The label of the requesting session.
     public let label: String

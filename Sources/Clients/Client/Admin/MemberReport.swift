@@ -76,8 +76,8 @@ public struct MemberState: Sendable, Equatable {
   public let isLevelHeld: Bool
   /// The time since the node last heard from a leader or was the leader itself.
   ///
-  /// A leader resets this value every turn, even without quorum contact. An isolated leader steps
-  /// down after about one election timeout, and the value grows from then on.
+  /// A leader resets this value on every event loop iteration, even if it can't reach a quorum. An
+  /// isolated leader steps down after about one election timeout, and the value grows from then on.
   public let timeSinceLeaderContact: Duration
   /// The time since the node started.
   public let uptime: Duration
@@ -87,7 +87,9 @@ public struct MemberState: Sendable, Equatable {
   public let membershipVersion: UInt64
   /// Whether a membership change is in progress.
   public let isChanging: Bool
-  /// The ID of the node's data directory, which is required to add the node to a cluster.
+  /// The ID of the node's data directory.
+  ///
+  /// Pass this ID in the membership update that adds the node to a cluster.
   public let incarnation: UInt64
   /// The members in the node's membership configuration.
   public let members: [Member]

@@ -33,7 +33,8 @@ public enum RequestOutcome: Sendable, Equatable {
   case aborted
   /// The request is waiting for a lock.
   case waiting
-  /// The outcome is no longer stored because the session ended or acknowledged the reply.
+  /// The outcome is no longer stored, because the session ended or the client acknowledged the
+  /// reply.
   case forgotten
 }
 
@@ -47,7 +48,7 @@ public struct SessionReport: Sendable, Equatable {
   public let remaining: Duration
   /// The number of keys attached to the session.
   public let keys: UInt64
-  /// The number of the session's acquire requests that hold or are waiting for locks.
+  /// The number of lock requests in this session, counting both holders and waiters.
   public let locks: UInt64
   /// The human-readable label that identifies the client.
   public let label: String

@@ -25,7 +25,9 @@ actor ClientEngine: LoopDriver {
   private let inProcessNodes: (any InProcessNodes)?
   private var pipes: [LinkID: (pipe: MemoryPipe, endpoint: Int)] = [:]
   private var continuations: [CallID: CheckedContinuation<CallCompletion, Never>] = [:]
-  /// The effects of the current turn, deferred to its end to batch the writes to each connection.
+  /// The effects produced during the current event loop turn.
+  ///
+  /// They are performed at the end of the turn so that writes to each connection are batched.
   private var effects = ClientEffects()
   private var readBuffer = [UInt8](repeating: 0, count: 1 << 16)
   private(set) var dispatcher = NoticeDispatcher()
@@ -145,7 +147,9 @@ actor ClientEngine: LoopDriver {
     }
   }
 
-  /// Resumes a grant's loss waiters after a release, unless the grant is still held.
+  /// Resumes the tasks waiting in `waitForLoss(of:)` after a grant is released.
+  ///
+  /// Does nothing if the grant is still held.
   func didRelease(_ token: UInt64) {
     guard !machine.holds(token) else { return }
     // If a loss notice is pending, let it resume the waiters with the reason.
@@ -308,7 +312,7 @@ actor ClientEngine: LoopDriver {
     onEvent?(.disconnected(names[link.endpoint], reason: failure ?? "closed by client"))
   }
 
-  /// Performs pending effects, including any that they produce in turn.
+  /// Performs pending effects until none remain, since performing an effect can produce more.
   private func performEffects() {
     while !effects.isEmpty {
       let batch = effects

@@ -97,7 +97,7 @@ struct NoticeDispatcher {
     lossWaiters[waiterID] = LossWaiter(token: token, continuation: continuation)
   }
 
-  /// Resumes the tasks waiting for the loss of a grant that was released.
+  /// Handles the release of a grant by returning `nil` to every task that is waiting for its loss.
   mutating func didRelease(_ token: UInt64) {
     for (waiterID, waiter) in lossWaiters where waiter.token == token { cancelWaiter(id: waiterID) }
   }

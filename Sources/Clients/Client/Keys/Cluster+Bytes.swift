@@ -235,8 +235,8 @@ extension Cluster {
 
   /// Atomically deletes the keys in a range, up to an optional limit.
   ///
-  /// Without a limit, the range can be any size. The exception is a request that is fenced or
-  /// returns previous values, which deletes nothing if the range has more than 512 keys.
+  /// Without a limit, the range can normally be any size. However, if such a request is fenced or
+  /// asks for previous values, it deletes nothing when the range has more than 512 keys.
   @discardableResult
   package func deleteRange(
     _ keys: Keys,
@@ -261,7 +261,9 @@ extension Cluster {
 }
 
 extension PutOptions {
-  /// Returns the wire representation, attaching keys with `.client` expiration to `session`.
+  /// Returns the wire representation of the options.
+  ///
+  /// If the expiration is `.client`, the write attaches the key to `session`.
   func wire(session: UInt64) throws(ClientError) -> WriteOptions {
     var fence = guardedBy?.fence
     let lifetime: KeyLifetime

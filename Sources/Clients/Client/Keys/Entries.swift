@@ -1,7 +1,8 @@
 public import RoostValues
 import RoostWire
 
-/// A paginated range reader that reads every page at the revision of the first.
+/// A reader that fetches a key range page by page, using the first page's revision for all later
+/// pages.
 struct PageReader {
   private let cluster: Cluster
   private var keys: Keys

@@ -64,7 +64,9 @@ public enum Expiration: Sendable, Hashable {
   case time(Duration)
   /// The key is deleted when this client's session is closed or expires.
   case client
-  /// The key is deleted when this client releases the grant, which also fences the write.
+  /// The key is deleted when this client releases the grant.
+  ///
+  /// The write is also fenced, so it fails if the grant is no longer held.
   ///
   /// The client deletes the key before releasing the lock. If the client crashes, the key and the
   /// lock both expire with its session.

@@ -91,7 +91,7 @@ final class GrantKeys: Sendable {
         RoostWire.TransactionOperation(compares: compares, then: [delete])
       )
     }
-    // The server allows 512 steps per command, and each key takes up to four.
+    // The server allows 512 transaction steps per command, and deleting a key takes up to four.
     let batchSize = 100
     return stride(from: 0, to: removals.count, by: batchSize).map { start in
       RoostWire.TransactionOperation(

@@ -97,7 +97,9 @@ public struct Grant: Sendable, Hashable {
     self.session = session
   }
 
-  /// The fence for writes, which names only the first lock because they all share one token.
+  /// The fence to attach to writes made under this grant.
+  ///
+  /// Naming the first lock is enough, because all locks in a grant share one token.
   var fence: Fence { Fence(lock: locks.first?.bytes ?? [], token: token) }
 }
 
@@ -173,8 +175,8 @@ extension Keyspace {
     do {
       let reply = try await cluster.send(.command(.acquire(acquire)), within: callTimeout)
       guard case .lock(.granted(let token)) = reply else { throw ClientError.unexpectedReply }
-      // If the session has just ended, the grant is already invalid, whichever session is recorded
-      // here.
+      // The session may have ended since the reply arrived. Recording the wrong session ID is
+      // harmless in that case, because the grant is already invalid.
       let session = await cluster.session()
       return Grant(locks: targets.map { Key(bytes: $0.name) }, token: token, session: session)
     } catch let error as ClientError where error.code == .lockBusy {
@@ -236,7 +238,9 @@ extension Cluster {
     _ = try await run(.operation(.transaction(removal)))
   }
 
-  /// Retries a deletion until it succeeds or the session ends, which also deletes the keys.
+  /// Retries deleting a grant's keys until the deletion succeeds or the session ends.
+  ///
+  /// When the session ends, the cluster deletes the keys itself.
   private func retryRemoval(_ removal: RoostWire.TransactionOperation, of grant: Grant) async {
     while await session() == grant.session {
       do { return try await remove(removal) } catch {
@@ -251,11 +255,12 @@ extension Cluster {
 extension Keyspace {
   /// Acquires one or more locks, runs a closure, and releases the locks.
   ///
-  /// The session is renewed in the background. If renewal fails, `body` is canceled one tenth of
-  /// the session TTL before the session can expire, and therefore before another client can acquire
-  /// the locks. If `body` ignores cancellation, writes fenced by its grant are rejected once the
-  /// locks are lost. Locks acquired inside `body` share the same owner, which enables deadlock
-  /// detection.
+  /// The session is renewed in the background. If renewal fails, `body` is canceled while one tenth
+  /// of the session TTL still remains, so no other client can have acquired the locks yet. If
+  /// `body` ignores cancellation, writes fenced by its grant are rejected once the locks are lost.
+  ///
+  /// Locks acquired inside `body` have the same owner as the outer locks, so the cluster can detect
+  /// deadlocks.
   ///
   /// - Parameters:
   ///   - locks: The locks to acquire atomically.

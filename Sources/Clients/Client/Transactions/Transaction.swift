@@ -169,7 +169,10 @@ public struct Transaction: Sendable {
     }
   }
 
-  /// Returns the number of keys in a range that exist in the read set and have a buffered write.
+  /// Returns the number of stored keys in a range that `first(_:as:)` skips.
+  ///
+  /// A key counts if this transaction has read it, found that it exists, and buffered a write to
+  /// it.
   private func skippedCount(_ keys: Keys) -> Int {
     pendingWrites.keys.count { key in keys.contains(key) && readSet[key].flatMap { $0 } != nil }
   }

@@ -53,7 +53,9 @@ public struct TransactionRequest: Sendable {
     public static func value(_ key: Key, _ relation: Relation, _ value: [UInt8]) -> Check {
       Check(key, relation) { .value(key: $0, value) }
     }
-    /// Compares the number of writes since a key was created, which is 0 for a missing key.
+    /// Compares a key's version, which is the number of writes since the key was created.
+    ///
+    /// A missing key has version 0.
     ///
     /// - Parameters:
     ///   - key: The key to check.
@@ -83,7 +85,9 @@ public struct TransactionRequest: Sendable {
     public static func modified(_ key: Key, _ relation: Relation, _ revision: UInt64) -> Check {
       Check(key, relation) { .modified(key: $0, revision) }
     }
-    /// Compares the ID of the lease or session that a key is attached to, or 0 if there is none.
+    /// Compares the ID of the lease or session that a key is attached to.
+    ///
+    /// The ID is 0 if the key isn't attached to either.
     ///
     /// - Parameters:
     ///   - key: The key to check.

@@ -63,7 +63,9 @@ public final class Mirror<Value: Storable>: Sendable {
   }
 }
 
-/// The state shared by a mirror and its background task, so the task doesn't retain the mirror.
+/// The state shared by a mirror and its background task.
+///
+/// This is a separate object so that the task doesn't retain the mirror.
 final class MirrorCore<Value: Storable>: Sendable {
   struct State {
     var entries: [Key: Entry<Value>] = [:]

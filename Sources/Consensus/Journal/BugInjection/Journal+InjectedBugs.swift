@@ -14,7 +14,7 @@ package enum JournalBug: String, CaseIterable, Sendable {
   case ignoreLaterGroups
   /// Ignores a missing group even though a later group records it as durable.
   case ignoreDurableThrough
-  /// Omits the log's cut point from the header of the next segment.
+  /// Doesn't record in the next segment's header where recovery truncated the log.
   case omitTruncationPoint
   /// Deletes the previous snapshot before the new one is written.
   case deleteOldSnapshotEarly

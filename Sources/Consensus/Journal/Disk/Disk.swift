@@ -84,7 +84,9 @@ package protocol DiskWork: Sendable {
   /// Reads from `files` reflect all of the job's previous operations.
   mutating func next(reading files: any ReadableFiles) -> DiskOperation?
 
-  /// Whether individual operations are slow, so work that the log needs must not queue behind them.
+  /// Whether the job's individual operations are slow.
+  ///
+  /// Jobs that log writes depend on must not be queued behind a slow job.
   var isLongRunning: Bool { get }
 
   /// Releases the job's resources after it finishes or fails.

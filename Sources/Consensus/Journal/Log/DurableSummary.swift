@@ -40,7 +40,10 @@ package struct DurableSummary: Hashable, Sendable {
     if last >= lastPositionBeforeCorruption { lastPositionBeforeCorruption = .start }
   }
 
-  /// Merges another summary from the same node, recording its log end as the position to repair to.
+  /// Merges another summary from the same node into this one.
+  ///
+  /// The node may have acknowledged entries through `other.last`, so `lastPositionBeforeCorruption`
+  /// is raised to at least that position.
   mutating func merge(_ other: DurableSummary) {
     if other.hardState.term > hardState.term
       || (other.hardState.term == hardState.term && hardState.vote == .zero)

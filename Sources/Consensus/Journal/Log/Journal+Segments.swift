@@ -100,8 +100,8 @@ extension Journal {
 
   /// Returns the placeholder header that a recycled segment has until its first group is written.
   ///
-  /// All stale groups in the file are at most `durableThrough`, because only durable segments are
-  /// recycled.
+  /// No stale group in the file has a number above `durableThrough`, because only durable segments
+  /// are recycled.
   private func unusedHeader(_ number: UInt64, _ reuse: SegmentHeader.ReuseInfo?) -> SegmentHeader {
     SegmentHeader(
       blockSize: settings.blockSize,
@@ -114,7 +114,8 @@ extension Journal {
     )
   }
 
-  /// Records outside the log that a segment is in use, so that a start can detect its loss.
+  /// Creates a marker file for a segment that is in use, so that recovery can tell if the segment
+  /// goes missing.
   func markLastSegment(_ number: UInt64) {
     var operations: [DiskOperation] = [
       .write(FileName.marker(number), offset: 0, bytes: []), .syncDirectory,
@@ -152,8 +153,9 @@ extension Journal {
         isDiskFull = false
       case .noSpace:
         isDiskFull = true
-        // The log has advanced, so a leader has all committed entries. Keeping the old files would
-        // leave no room to receive them.
+        // Release the files that were retained for repair, or there would be no room to receive the
+        // missing entries. This is safe because the log has advanced since startup, which means
+        // that a leader exists and has all committed entries.
         if isRepairing, summary.last != lastPositionAtStart { finishRepair() }
         // Stop retaining log for lagging members. They will receive a snapshot instead.
         if let newest = snapshots.newest {

@@ -38,7 +38,7 @@ struct PendingWrites {
   private static let initialCapacity = 1 << 16
   /// The capacity above which an empty staging buffer is replaced with a small one.
   private static let maxIdleCapacity = 16 << 20
-  /// The number of consumed items above which `items` is compacted even if others are pending.
+  /// The number of consumed elements that `items` can accumulate while the queue isn't empty.
   private static let compactionThreshold = 1 << 10
 
   private var items: [Item] = []
@@ -79,7 +79,10 @@ struct PendingWrites {
     items.append(.record(record, byteCount: bytes.count))
   }
 
-  /// Adds entries in bulk, so that encoding a thousand small entries is cheaper than writing them.
+  /// Encodes entries directly into the staging buffer and queues them as runs.
+  ///
+  /// Working in bulk keeps the cost of encoding a thousand small entries below that of the disk
+  /// write.
   mutating func add(_ entries: [LogEntry]) {
     guard !entries.isEmpty else { return }
     var run = takeLastRun()

@@ -55,7 +55,7 @@ struct ReadLogJob: DiskWork {
     previous = journal.terms.term(at: previousIndex).map {
       LogPosition(term: $0, index: previousIndex)
     }
-    // Skip segments that recovery voided.
+    // Skip segments whose contents were discarded by recovery.
     let validSegments = journal.segments.filter { $0.previousIndex < LogIndex(.max) }
     let start = validSegments.lastIndex { $0.previousIndex < range.lowerBound }
     segments = start.map { validSegments[$0...].map(\.number)[...] } ?? []

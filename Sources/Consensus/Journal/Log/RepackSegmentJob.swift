@@ -39,7 +39,9 @@ struct RepackSegmentJob: DiskWork {
   /// Whether every group was repacked successfully.
   private(set) var isDone = false
 
-  /// Creates a job for a segment whose last group and the following group are both durable.
+  /// Creates a job that repacks segment `number`.
+  ///
+  /// Both `lastGroup` and the group after it must already be durable.
   init(
     _ number: UInt64,
     through lastGroup: UInt64,

@@ -50,9 +50,10 @@ package struct SegmentHeader: Equatable, Sendable {
   var firstGroup: UInt64
   var summary: DurableSummary
   var voidStart: LogOffset?
-  /// The first segment whose cut no longer applies.
+  /// The number of the first segment whose `voidStart` must be ignored, or `nil` if there is none.
   ///
-  /// Later cuts before this segment are revoked too.
+  /// Recovery sets this field to undo earlier log truncations when the discarded entries become
+  /// readable again. It applies to every segment in `revokesCutsFrom..<number`.
   var revokesCutsFrom: UInt64?
   var packed: PackInfo?
   /// The file's origin if it was recycled, or `nil` if it was zero-filled.

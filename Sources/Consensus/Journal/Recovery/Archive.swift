@@ -125,7 +125,7 @@ extension JournalInspection {
     let logStart = headers.map(\.1.summary.last.index).min() ?? .zero
     guard baseIndex != nil || logStart == .zero else { throw .timeBeforeArchiveStart }
     var hiddenFiles = headers.filter { $0.1.summary.last.index >= nextSnapshotIndex }.map(\.0)
-    // The marker would report the segments that this view hides as missing.
+    // Hide the marker files too, or recovery would report the hidden segments as missing.
     if !hiddenFiles.isEmpty { hiddenFiles += names.filter { FileName.markedSegment($0) != nil } }
     hiddenFiles += snapshots.filter { $0.index != baseIndex }.map(\.name)
     self.init(

@@ -249,7 +249,8 @@ extension Journal {
     _ reuse: SegmentHeader.ReuseInfo?,
     after recovery: Recovery
   ) throws(DiskError) {
-    // Everything after the end of the recovered log is now void.
+    // The data after the end of the recovered log is being discarded. Reads must skip it, and the
+    // files that contain it must be zero-filled before reuse.
     segments = recovery.segmentStarts.filter { $0.number < number }.map { start in
       guard start.number >= recovery.end.segment else { return start }
       let previousIndex =

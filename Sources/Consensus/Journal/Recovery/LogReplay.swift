@@ -3,7 +3,9 @@ import RoostRaft
 
 /// The in-memory log that recovery rebuilds by replaying records.
 struct LogReplay {
-  /// The position before the first entry, with term 0 if a truncation went below the previous base.
+  /// The position before the first entry.
+  ///
+  /// If a truncation moves the base backward, the new base's term is unknown and is set to 0.
   private(set) var base: LogPosition { didSet { terms = LogTerms(after: base) } }
   /// The terms of discarded entries, up to ``base``.
   private(set) var terms: LogTerms
@@ -94,7 +96,7 @@ struct LogReplay {
     summary.clearCorruptionIfRepaired()
   }
 
-  /// Resumes replay from the summary in a segment header that cut the log.
+  /// Resumes replay from the summary that an earlier recovery saved when it truncated the log.
   mutating func resume(from summary: DurableSummary) {
     if summary.last.index < self.summary.last.index {
       truncate(from: LogIndex(summary.last.index.rawValue + 1))

@@ -60,16 +60,18 @@ struct Recovery {
   ///
   /// A marker records that the log reached a segment, so recovery can detect a missing segment.
   private(set) var markers: [UInt64] = []
-  /// The segment headers that void an earlier range of the log.
+  /// The headers in which earlier recoveries marked a range of the log as void (discarded).
   private var cutHeaders: [SegmentHeader] = []
   private(set) var replay = LogReplay(after: DurableSummary())
   private(set) var findings: [RecoveryFinding] = []
   /// The offset at which the next group is expected.
   private(set) var end = LogOffset(segment: 0, offset: 0)
   private(set) var expectedGroup: UInt64 = 1
-  /// The reason the log must be cut at `end`, or `nil` if it ends cleanly.
+  /// The reason the log must be truncated at `end`, or `nil` if the log ends cleanly.
   private(set) var cut: CutReason?
-  /// The first segment whose cut is ignored because the entries it discarded are readable again.
+  /// The number of the segment whose header records the earliest truncation to undo, if any.
+  ///
+  /// Recovery undoes a truncation when the discarded entries have become readable again.
   private(set) var revokesCutsFrom: UInt64?
   /// Whether the log is contiguous with the snapshot and so doesn't need to be reset.
   private(set) var continuesSnapshot = true
@@ -80,7 +82,8 @@ struct Recovery {
   /// The number of record bytes in each replayed segment.
   private(set) var recordByteCounts: [UInt64: Int] = [:]
   private var image: SegmentImage?
-  /// The checkpoint through which applied entries are discarded once enough newer ones are applied.
+  /// The last index of the next batch of applied entries to discard from memory, and the total
+  /// number of bytes applied through that index.
   private var discardCheckpoint = (index: LogIndex.zero, byteCount: 0)
 
   enum CutReason: Equatable {
@@ -139,10 +142,11 @@ struct Recovery {
   /// Whether the log lacks entries that this node may have acknowledged.
   var needsRepair: Bool { replay.summary.lastPositionBeforeCorruption != .start }
 
-  /// Rereads the segments before `number`, and adopts that log if it extends the current one.
+  /// Tries to undo earlier truncations by replaying only the segments before `number`.
   ///
-  /// The result contains every entry acknowledged since the cut, and keeps the latest term, vote,
-  /// and pre-corruption position, so it is consistent with this node's votes and acknowledgments.
+  /// The resulting log is adopted only if it extends the current log, so it contains every entry
+  /// acknowledged since the truncation. The latest term, vote, and pre-corruption position are
+  /// carried over, to stay consistent with this node's votes and acknowledgments.
   private mutating func revokeCutsIfPossible(
     from number: UInt64,
     rereading initialRecovery: Recovery
@@ -167,7 +171,7 @@ struct Recovery {
     self = candidate
   }
 
-  /// Returns the headers that cut the log, excluding those that a later header revoked.
+  /// Returns the segment headers that record a log truncation that hasn't since been undone.
   private func activeCutHeaders() -> [SegmentHeader] {
     var active: [SegmentHeader] = []
     var limit = UInt64.max
@@ -202,8 +206,8 @@ struct Recovery {
     segments.map { file in
       let isVoid = isVoid(LogOffset(segment: file.number, offset: 0))
       let previousIndex = isVoid ? nil : file.header?.summary.last.index
-      // The numbers of void groups may be assigned again, so a file that contains them must be
-      // zero-filled before reuse.
+      // New groups may get the same numbers as discarded groups, so a file that contains discarded
+      // groups must be zero-filled before reuse.
       let isReusable = !isCut(file.number) && file.byteCount == settings.segmentByteCount
       let header = file.header.flatMap { isReusable && $0.packed == nil ? $0 : nil }
       return Journal.SegmentStart(
@@ -222,7 +226,8 @@ struct Recovery {
 
   /// The full segments that can be repacked, oldest first.
   ///
-  /// This excludes segments affected by a cut, because repacking would invalidate the cut's offset.
+  /// Segments affected by a truncation are excluded, because repacking would invalidate the
+  /// recorded truncation offset.
   var repackCandidates: [Journal.RepackCandidate] {
     zip(segments, segments.dropFirst()).compactMap { file, next in
       guard next.number <= end.segment, let header = file.header, let nextHeader = next.header,
@@ -349,7 +354,7 @@ struct Recovery {
 
   /// Whether the applied entries are invalid, so recovery must run again without applying any.
   ///
-  /// This happens if a snapshot from another node is missing, or if a cut was revoked.
+  /// This happens if a snapshot from another node is missing, or if a truncation was undone.
   var mustReloadSnapshot: Bool {
     replay.hasTruncatedAppliedEntries || revokesCutsFrom != nil && appliedLog != nil
   }
@@ -371,8 +376,8 @@ struct Recovery {
 
   /// Discards a log that isn't contiguous with the snapshot.
   ///
-  /// If the log starts after the snapshot, the newer snapshot that it depended on is lost. Its
-  /// entries may have been acknowledged, so this case is treated as corruption.
+  /// A gap between the snapshot and the log means that a newer snapshot has been lost. The node may
+  /// have acknowledged the log's entries, so this case is treated as corruption.
   private mutating func discardLog() {
     var latestSummary = replay.summary
     let startsAfterSnapshot = replay.base.index > snapshotPosition.index
@@ -482,7 +487,7 @@ extension Recovery {
     return true
   }
 
-  /// Returns the header at which replay resumes if the current offset is void.
+  /// Returns the header at which replay resumes, or `nil` if `end` isn't in a discarded range.
   private func headerAfterVoidRange() -> SegmentHeader? {
     cutHeaders.last { header in
       guard let voidStart = header.voidStart else { return false }
@@ -573,7 +578,7 @@ extension Recovery {
       !isVoid(LogOffset(segment: file.number, offset: 0))
     {
       evidence.hasContent = true
-      // The groups that recorded the latest vote may lie in the range that this header cut off.
+      // This header records a truncation, which may have discarded the groups with the latest vote.
       if header.voidStart != nil { evidence.summary.merge(header.summary) }
     }
     for offset in writtenOffsets
@@ -605,7 +610,7 @@ extension Recovery {
     )
   }
 
-  /// Returns whether a cut voids all or part of a segment.
+  /// Returns whether an earlier recovery discarded all or part of a segment.
   private func isCut(_ number: UInt64) -> Bool {
     cutHeaders.contains { header in
       header.voidStart.map { $0.segment <= number && number < header.number } ?? false

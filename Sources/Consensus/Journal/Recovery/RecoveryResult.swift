@@ -23,9 +23,10 @@ package struct RecoveryResult: Equatable, Sendable {
   package let commitHint: LogIndex
   /// The end of the log before corruption truncated it, or `nil` if no repair is pending.
   ///
-  /// The node may have acknowledged every entry up to this position. Until its log is at least that
-  /// up to date again, it must not campaign and must vote only for candidates whose logs are. With
-  /// these two rules, ordinary replication from the leader repairs the log safely.
+  /// The node may have acknowledged every entry up to this position. Until its log catches up, it
+  /// must not campaign, and it must vote only for candidates whose logs are at least as up to date
+  /// as this position. With these two rules, ordinary replication from the leader repairs the log
+  /// safely.
   package let lastPositionBeforeCorruption: LogPosition?
   package let findings: [RecoveryFinding]
   /// Whether the directory was a copy, which now replaces the original.

@@ -11,7 +11,9 @@ struct SnapshotInventory {
   var receiving: SnapshotReceiveState?
   /// The indexes of all snapshot files on disk.
   var files: Set<LogIndex> = []
-  /// The snapshot most recently read for a peer since the newest snapshot was saved.
+  /// The index of the snapshot that was last read for sending to a peer.
+  ///
+  /// The value is reset to `nil` whenever the journal gets a new snapshot.
   var lastSent: LogIndex?
   /// The previous value of `lastSent`, whose file is retained until the next snapshot is saved.
   var previousLastSent: LogIndex?
@@ -188,7 +190,7 @@ extension Journal {
     removeFiles(takeExcessRecycledSegments())
   }
 
-  /// Removes the recycled segments over the limit from the pool and returns their file names.
+  /// Shrinks the pool of recycled segments to its limit and returns the surplus files' names.
   func takeExcessRecycledSegments(keeping count: Int? = nil) -> [String] {
     let surplus = recycledSegments.dropLast(count ?? settings.maxRecycledSegments)
     recycledSegments.removeFirst(surplus.count)

@@ -1,7 +1,7 @@
 package import RoostBase
 package import RoostRaft
 
-/// A snapshot's metadata, state hash, and base snapshots.
+/// The header of a snapshot file, which holds its metadata, state hash, and list of base snapshots.
 package struct SnapshotFileHeader: Hashable, Sendable {
   package let metadata: SnapshotMetadata
   /// The hash of the state after the last entry.

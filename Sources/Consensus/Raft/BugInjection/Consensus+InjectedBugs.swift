@@ -135,8 +135,7 @@ extension Consensus {
     send(.accepted(acceptance), to: followerState.leader, into: &effects)
   }
 
-  /// Restores the durability tracker to its state before the truncation, then reapplies the changes
-  /// staged since.
+  /// Makes the durability tracker overlook a truncation while keeping the changes staged after it.
   private mutating func ignoreTruncation(_ effects: Effects) {
     guard var tracker = previousDurability.take() else { return }
     guard effects.write.truncateFrom != nil else { return }

@@ -8,9 +8,9 @@ extension Consensus {
   mutating func handleElectionTimeout(now: Instant, into effects: inout Effects) {
     clearLeader(into: &effects)
     resetElectionTimer(now)
-    // Don't campaign with writes in flight. A node with a stalled disk can't lead, and one whose
-    // fsync outlasts the election timeout would keep starting new terms without persisting its vote
-    // in time.
+    // Don't campaign with writes in flight, because a node with a stalled disk can't lead. Also, if
+    // an fsync takes longer than the election timeout, the node would keep starting new terms
+    // without ever persisting its vote in time.
     guard canCampaign, durability.isIdle else { return }
 
     candidateState = CandidateState(.preVote, round: now.nanoseconds)
@@ -27,8 +27,10 @@ extension Consensus {
   ///
   /// Its log must be complete and its state must not have diverged. It must also be a voter, a
   /// departing voter whose removal isn't known to be committed (thesis §4.2.2), or a future voter.
-  /// When nodes disagree on the membership, the last two may hold entries that no other node has,
-  /// and would reject every other candidate. A node's own vote counts only if it is a voter.
+  ///
+  /// Departing and future voters are eligible because, when nodes disagree on the membership, they
+  /// may hold entries that no other node has. They would then reject every other candidate. A
+  /// candidate counts its own vote only if the candidate is a voter.
   var canCampaign: Bool {
     guard isLogComplete, report.minRepairIndex == nil else { return false }
     return possibleMemberships.contains { indexed in
@@ -39,8 +41,10 @@ extension Consensus {
     }
   }
 
-  /// The position to compare with a candidate's log, which accounts for entries that this node may
-  /// have acknowledged and then lost to corruption.
+  /// The position that a candidate's log must reach to get this node's vote.
+  ///
+  /// The position includes entries that this node may have acknowledged and then lost to
+  /// corruption.
   private var lastPositionForVoting: LogPosition {
     isLogComplete ? log.last : lastPositionBeforeCorruption
   }

@@ -331,8 +331,8 @@ extension Consensus {
 extension Membership {
   /// Returns the initial phase of a change to `members`.
   ///
-  /// Any change to the voters starts in `catchingUp`, even if none is added, to confirm that the
-  /// future voters are reachable.
+  /// Any change to the voters starts in `catchingUp`, even if it adds no voter. That phase lets the
+  /// leader confirm that the future voters are reachable.
   static func initialPhase(for members: [Member]) -> MembershipPhase {
     members.contains { $0.isCurrentVoter != ($0.targetRole == .voter) } ? .catchingUp : .settled
   }

@@ -61,14 +61,17 @@ package struct Member: Hashable, Sendable {
 package enum MembershipPhase: UInt8, Sendable {
   /// No change is in progress.
   case settled = 0
-  /// Future voters are catching up, only the old voters count toward a quorum, and the change can
-  /// still be canceled.
+  /// Future voters are catching up on the log.
+  ///
+  /// Only the old voters count toward a quorum, and the change can still be canceled.
   case catchingUp = 1
   /// A quorum requires majorities of both the old and new voters (thesis §4.3).
   case joint = 2
 }
 
-/// The cluster's members and their roles, effective on a node as soon as it is appended to the log.
+/// The cluster's members and their roles.
+///
+/// A node starts using a membership as soon as it appends the membership to its log.
 ///
 /// A change to the voters moves through `catchingUp`, `joint`, and `settled`. Any other change is
 /// settled immediately. Each phase is one log entry containing the complete membership, so

@@ -249,9 +249,9 @@ extension PeerReport: WireCodable {
 /// The wire format of a state check.
 ///
 ///     size  field
-///     1     step    1 `question`, 2 `answer`, 3 `verdict`
+///     1     step    1 `request`, 2 `response`, 3 `verdict`
 ///     8     index
-///     8     hash    0 for `question`
+///     8     hash    0 for `request`
 extension StateCheck: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     guard let step = Step(rawValue: try input.read()) else { throw .invalid("state check") }

@@ -100,8 +100,9 @@ package struct AppendRequest: Hashable, Sendable {
 
 package struct Heartbeat: Hashable, Sendable {
   package let commit: LogIndex
-  /// The heartbeat round, which increases within a term and is at least the round's start time in
-  /// nanoseconds.
+  /// The number of the heartbeat round, which increases within a term.
+  ///
+  /// The number is also a timestamp: it is at least the round's start time in nanoseconds.
   package let round: UInt64
   /// The leader's cluster time, from which the next leader resumes.
   package let time: ClusterTime

@@ -57,8 +57,9 @@ extension Consensus {
 
   /// The latest cluster time known to this node.
   ///
-  /// A heartbeat's time is ignored once the log has entries from a later term. That term's leader
-  /// may never have seen the time, so resuming from it would expire that leader's leases early.
+  /// The time from the last heartbeat is ignored once the log has entries from a later term. The
+  /// later term's leader may never have seen that heartbeat, so its cluster time may be lower.
+  /// Resuming from the heartbeat's time would then make that leader's leases expire early.
   private var lastKnownTime: ClusterTime {
     lastLeaderTimeTerm >= log.lastTerm ? max(lastLeaderTime, log.lastTime) : log.lastTime
   }
@@ -102,7 +103,7 @@ extension Consensus {
     return entry.position
   }
 
-  /// Advances the leader's own match index, which like a follower's covers only durable entries.
+  /// Advances the leader's own match index to its last durable entry.
   mutating func didPersistOwnEntries(now: Instant, into effects: inout Effects) {
     if let write = leaderState?.localWrite, write.last <= durability.durableIndex {
       let isDone = log.lastIndex == durability.durableIndex
@@ -199,9 +200,10 @@ extension Consensus {
     let probeIndex =
       limit < log.base.index
       ? limit : log.lastPosition(atOrBefore: limit, maxTerm: rejection.hint.term).index
-    // A follower that lacks entries it acknowledged has restarted after corruption in this term. It
-    // votes as if it still had them until it catches up, so earlier commits remain safe. If the
-    // rejection is merely stale, lowering the match index costs one extra message.
+    // If the follower lacks entries that it acknowledged in this term, it lost them to corruption
+    // and restarted. Earlier commits remain safe, because the follower votes as if it still had
+    // those entries until it catches up. If the rejection is merely stale, lowering the match index
+    // costs one extra message.
     leaderState?.progress[slot].didLoseEntries(after: probeIndex)
     leaderState?.progress[slot].becomeProbe(next: probeIndex.next)
     replicate(to: slot, now: now, into: &effects)
@@ -293,7 +295,7 @@ extension Consensus {
 
   // MARK: Reading entries from disk
 
-  /// Requests a disk read for entries that the follower needs but are no longer in memory.
+  /// Requests a disk read of the follower's next entries, which are no longer in memory.
   private mutating func readEntries(for slot: Int, into effects: inout Effects) {
     guard let progress = leaderState?.progress[slot], progress.pendingReadIndex == nil else {
       return

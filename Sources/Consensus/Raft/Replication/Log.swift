@@ -8,8 +8,10 @@ struct Log: Sendable {
   /// The position immediately before the first in-memory entry.
   private(set) var base: LogPosition
   private(set) var baseTime: ClusterTime
-  /// The entry storage, in which compacted slots are cleared immediately and removed once they
-  /// exceed half of the array.
+  /// The storage for the entries.
+  ///
+  /// Compaction releases entries immediately but leaves their slots in place. The empty slots are
+  /// removed once they make up more than half of the array.
   private var slots: [Slot] = []
   private var droppedCount = 0
 

@@ -105,7 +105,8 @@ struct Progress: Hashable, Sendable {
   /// Lowers the match index after the member reports having no matching entries past `index`.
   mutating func didLoseEntries(after index: LogIndex) { match = min(match, index) }
 
-  /// Returns whether the member acknowledged `round` without having the entries sent before it.
+  /// Returns whether the member lacks entries that were sent before the heartbeat `round` that it
+  /// just acknowledged.
   ///
   /// Either the network dropped an append, or the member lost track of which entries match this
   /// leader's log.

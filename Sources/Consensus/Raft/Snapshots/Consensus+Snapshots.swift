@@ -30,8 +30,8 @@ extension Consensus {
 
   /// Records that a snapshot of this node's state is durable.
   ///
-  /// Only a self-contained snapshot can be sent to followers. Any other snapshot still supersedes
-  /// the previous one, leaving none to send.
+  /// Only a self-contained snapshot can be sent to followers. An incremental snapshot still
+  /// supersedes the previous snapshot, so the node then has no snapshot to send.
   package mutating func didSaveSnapshot(
     _ descriptor: SnapshotDescriptor,
     isSelfContained: Bool = true
@@ -68,8 +68,10 @@ extension Consensus {
     checkInvariants()
   }
 
-  /// Returns the last index that no active follower still needs, or `nil` if this node isn't the
-  /// leader.
+  /// Returns the index through which all active followers have the log, or `nil` if this node isn't
+  /// the leader.
+  ///
+  /// A follower that is catching up from a snapshot counts as having the entries in that snapshot.
   package func minFollowerIndex(_ now: Instant) -> LogIndex? {
     guard let leaderState else { return nil }
     var minIndex = log.lastIndex

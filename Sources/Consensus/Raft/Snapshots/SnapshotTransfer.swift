@@ -43,7 +43,8 @@ struct SnapshotTransfer: Hashable, Sendable {
       window.didAcknowledge(through: byteCount, now: now)
       nextOffset = max(nextOffset, byteCount)
     } else {
-      // This is a reply to an offer, or the follower restarted and lost data.
+      // Either the follower is answering the leader's query for its offset, or it restarted and
+      // lost data. Resume from the reported offset.
       window.clearChunks()
       nextOffset = byteCount
     }
@@ -68,10 +69,10 @@ struct SnapshotTransfer: Hashable, Sendable {
 
 /// A delay-based congestion window for snapshot transfers.
 ///
-/// The window aims to fill a high-latency link without building a queue on a slow one, which would
-/// delay other traffic. It grows by one chunk when the round-trip time is near the minimum, and
-/// halves when it is much higher. It changes at most once per round trip, because only chunks sent
-/// after a change reflect its effect.
+/// The window aims to keep a high-latency link busy without building a queue on a slow link, where
+/// the queue would delay other traffic. The window grows by one chunk when the round-trip time is
+/// near the minimum, and halves when the round-trip time is much higher. The size changes at most
+/// once per round trip, because only chunks sent after a change reflect its effect.
 struct SnapshotWindow: Hashable, Sendable {
   private struct InFlightChunk: Hashable {
     let end: UInt64

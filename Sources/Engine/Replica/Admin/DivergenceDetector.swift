@@ -43,7 +43,8 @@ struct DivergenceDetector: Sendable {
   var lastIndex = LogIndex.zero
   var wasUnanimous = true
   var nextComparison = Instant(nanoseconds: 0)
-  /// Whether this leader found differing states with no majority for any of them.
+  /// Whether this leader found that the members' states differ and that no majority shares one
+  /// state.
   var isSplit = false
 
   /// The index at which this node must record its state hash, or `nil` if none is pending.

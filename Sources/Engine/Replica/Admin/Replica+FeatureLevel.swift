@@ -41,9 +41,13 @@ extension Replica {
     return state.incompatibility(with: entry.requests, at: entry.index)
   }
 
-  /// Checks the unapplied entries before the node joins the cluster and can raise its level.
+  /// Returns the reason why this binary can't apply the rest of its log, or `nil` if it can.
   ///
-  /// This includes entries not known to be committed, because the stored commit index lags.
+  /// This check runs at startup, before the node contacts its peers and could cause the cluster's
+  /// feature level to rise.
+  ///
+  /// Entries that aren't known to be committed are checked too, because the stored commit index may
+  /// be out of date.
   private func incompatibilityInLog() -> String? {
     var index = applied
     while let entry = consensus.entry(at: LogIndex(index.rawValue + 1)) {

@@ -45,13 +45,15 @@ struct ColdQueries: Sendable {
     let content: Content
     /// The number of disk reads so far.
     ///
-    /// A query may need several, because the kernel can evict the pages before it is retried.
+    /// A query may need several reads, because the kernel can drop the values from the page cache
+    /// before the query is retried.
     var attempts = 0
   }
 
   /// The index of the last entry that had to wait for evicted values.
   private(set) var lastBlockedIndex = LogIndex.zero
-  /// Whether that entry is still waiting, in which case no entries can be applied.
+  /// Whether the entry at `lastBlockedIndex` is still waiting, in which case no entries can be
+  /// applied.
   private(set) var isEntryBlocked = false
   private var pendingQueries: [UInt64: ColdQuery] = [:]
   private var lastID: UInt64 = 0

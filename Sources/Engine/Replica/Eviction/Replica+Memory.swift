@@ -22,7 +22,8 @@ extension Replica {
       throttle.resetBaseline(to: state.memoryByteCount)
     }
     if let scan = evictor.nextEvictionScan() { effects.enqueue(.findValues(scan)) }
-    // Replay the log before reloading, because clients wait until an entry of this term is applied.
+    // Finish replaying the log before reloading values into memory. Replay is more urgent, because
+    // clients can't be served until an entry from the current term is applied.
     guard evictor.isReadyToReload,
       consensus.snapshotMetadata(at: applied)?.position.term == consensus.term
     else { return }

@@ -10,13 +10,14 @@ import RoostStore
 /// stays open, so it remains readable and takes up disk space even after the journal deletes it.
 struct ValueEvictor: Sendable {
   private enum Phase {
-    /// No new file is being pinned. Reloading or discarding a file's last value unpins it.
+    /// No eviction or relocation is running. A file stays pinned until the last of its values is
+    /// reloaded or discarded.
     case idle
-    /// Values move from memory to this snapshot's file, which becomes pinned. Older files stay
-    /// pinned for the values that it doesn't contain.
+    /// Values are moving from memory to this snapshot's file, which becomes pinned. An older file
+    /// stays pinned if it holds values that the new file lacks.
     case evicting(to: LogIndex)
-    /// Values that were already evicted are being redirected to this self-contained snapshot. It is
-    /// pinned along with the older files, which are unpinned as their values move.
+    /// References to evicted values are being updated to point to this self-contained snapshot. The
+    /// new file is pinned, and each older file stays pinned until no value refers to it.
     case relocating(to: LogIndex)
   }
 
@@ -33,12 +34,15 @@ struct ValueEvictor: Sendable {
   /// Defragmentation can overlap the next eviction.
   private var defragmentationCursor: UInt64?
 
-  /// Creates an evictor that reloads the values that startup left in the given snapshots' files.
+  /// Creates an evictor that reloads values from the given snapshots.
+  ///
+  /// These are the values that were left on disk when the state was loaded at startup.
   init(reloading snapshots: Set<UInt64>) { snapshotsToReload = Self.oldestFirst(snapshots) }
 
   /// Whether values are being evicted or relocated.
   ///
-  /// No snapshot may start until this is false, because it could delete the file being scanned.
+  /// No snapshot may start while values are moving, because saving a snapshot could delete the file
+  /// being scanned.
   var isMovingValues: Bool { destination != nil }
   var isDefragmenting: Bool { defragmentationCursor != nil }
   var isReadyToReload: Bool { !snapshotsToReload.isEmpty && !isScanInFlight }
@@ -104,7 +108,8 @@ struct ValueEvictor: Sendable {
     if isEvicting { defragmentationCursor = 0 }
   }
 
-  /// Moves some history out of the memory that eviction vacated.
+  /// Runs one step of defragmentation, which moves history entries out of memory that eviction has
+  /// left mostly empty.
   ///
   /// - Returns: Whether this call finished the defragmentation.
   mutating func defragment(_ state: inout ReplicatedState) -> Bool {

@@ -1,7 +1,8 @@
 import RoostBase
 import RoostWire
 
-/// The conditions outside Raft and the state machine under which a replica rejects client work.
+/// Tracks the operational conditions that make a replica reject client work, such as shutdown,
+/// bootstrap, and full disks.
 package struct AdmissionControl: Sendable {
   package var limits = ReplicaLimits()
   /// Whether the cluster is still bootstrapping and can't serve requests yet.
@@ -9,7 +10,8 @@ package struct AdmissionControl: Sendable {
   /// Whether this node's disk has space for entries, and not just for votes and terms.
   package private(set) var hasDiskSpace = true
   private(set) var isStopping = false
-  /// On a leader, the time since which no quorum has had disk space, or `nil` if one has.
+  /// The time at which this leader found that too few members have disk space to form a quorum, or
+  /// `nil` if enough members have space.
   private var quorumFullSince: Instant?
 
   /// The error for all new client work, or `nil` if the node is serving.
@@ -35,7 +37,8 @@ package struct AdmissionControl: Sendable {
     return hasSpace != hasDiskSpace
   }
 
-  /// Records whether full disks block this leader's commits, and returns whether that changed.
+  /// Records whether this leader can't commit because too many disks are full, and returns whether
+  /// that status changed.
   mutating func updateQuorum(isFull: Bool, now: Instant) -> Bool {
     guard isFull != (quorumFullSince != nil) else { return false }
     quorumFullSince = isFull ? now : nil

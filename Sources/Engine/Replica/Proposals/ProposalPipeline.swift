@@ -48,8 +48,8 @@ struct ProposalPipeline: Sendable {
 
   /// Returns whether this node's disk is keeping up well enough to propose another batch.
   ///
-  /// A slow disk doesn't block proposals that the followers commit without it, until its backlog
-  /// reaches the memory limit.
+  /// If the followers keep committing, the leader continues to propose even though its own disk is
+  /// slow. It stops when its unsynced proposals reach `unsyncedByteLimit`.
   func canPropose(commitIndex: LogIndex, now: Instant) -> Bool {
     guard unsyncedWrites.count >= Self.unsyncedProposalLimit, let oldest = unsyncedWrites.first
     else {
@@ -97,7 +97,9 @@ struct ProposalPipeline: Sendable {
     return proposedBatches.removeFirst()
   }
 
-  /// Removes and returns the waiters of all proposals, which remain in flight.
+  /// Removes and returns the waiters of all proposals.
+  ///
+  /// The proposals themselves remain in flight.
   mutating func takeWaiters() -> [Waiter] {
     var waiters: [Waiter] = []
     for index in proposedBatches.indices where !proposedBatches[index].waiters.isEmpty {
@@ -151,14 +153,15 @@ struct OpenBatch: Sendable {
 
   /// The maximum size of a chunk that contains more than one request.
   ///
-  /// Applying an entry blocks the event loop. This size takes a fraction of a millisecond.
+  /// Applying an entry blocks the event loop. An entry of this size takes a fraction of a
+  /// millisecond to apply.
   static let maxChunkByteCount = 64 << 10
 
   private var chunks: [Chunk] = []
   private var byteCount = 0
   /// Whether a request changes users or permissions.
   ///
-  /// Tracked only with an application machine.
+  /// This flag is set only if the node runs an application-defined state machine.
   var hasAuthChange = false
 
   var isEmpty: Bool { chunks.isEmpty }

@@ -26,7 +26,9 @@ extension Replica {
 
   private var hasPeers: Bool { consensus.membership.members.count > 1 }
 
-  /// Times out the proposals blocked by full disks, whose outcome is unknown.
+  /// Replies with a timeout to the requests that can't commit because disks are full.
+  ///
+  /// These requests are already in the log, so they may still commit later.
   private mutating func failStalledRequests(into effects: inout ReplicaEffects) {
     for waiter in proposals.takeWaiters() { respond(waiter, Failure(.timedOut), into: &effects) }
   }

@@ -203,8 +203,8 @@ extension Replica {
 
   /// Adds a request to the batch, marking an application command as rejected if it is invalid.
   ///
-  /// A rejected command still goes through the log, so that a retry of a request that an earlier
-  /// leader accepted gets its cached reply.
+  /// A rejected command still goes through the log, because it may be a retry of a request that an
+  /// earlier leader accepted. In that case, applying it returns the cached reply.
   private mutating func validateAndAdd(
     _ request: borrowing Span<UInt8>,
     of credential: Credential,
@@ -227,7 +227,8 @@ extension Replica {
     } else if let version = try? state.machine?.version(of: command.bytes),
       version <= state.level.machine
     {
-      // This checks the decoded version, because the one that the client declared may be wrong.
+      // The version above comes from decoding the command, because the version that the client
+      // declared may be wrong.
       return proposals.add(request, of: credential, from: waiter)
     }
     command.isRejected = true

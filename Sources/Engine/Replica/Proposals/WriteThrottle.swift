@@ -8,14 +8,15 @@ import RoostStore
 struct WriteThrottle: Sendable {
   /// The minimum rate in bytes per second.
   ///
-  /// Memory may be full of data that can't be evicted.
+  /// Throttling never stops writes completely, because memory may be full of data that can't be
+  /// evicted.
   private static let minByteRate = 1 << 20
 
   /// The time before which the leader must not propose, or `nil` if it isn't paused.
   private(set) var pausedUntil: Instant?
   /// The memory in use after the last eviction.
   ///
-  /// Throttling wouldn't help to free it.
+  /// Eviction couldn't free this memory, so throttling starts only above this level.
   private var baseline: Int
 
   init(baseline: Int) { self.baseline = baseline }

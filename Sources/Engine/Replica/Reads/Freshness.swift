@@ -2,9 +2,9 @@ import RoostBase
 
 /// Tracks the last time at which the local state was known to include every committed entry.
 ///
-/// Under steady load, the latest commit index may always be ahead of the applied index. To
-/// guarantee progress, this type waits for one observation to be applied before replacing it with
-/// the latest one.
+/// Under steady load, the applied index may never catch up with the latest commit index. This type
+/// therefore keeps one observed commit index as a fixed target. Once that index is applied, the
+/// timestamp advances and the latest observation becomes the next target.
 struct Freshness: Sendable {
   private struct CommitObservation: Sendable {
     let committed: LogIndex

@@ -263,7 +263,9 @@ extension Replica {
     }
   }
 
-  /// Serves a query, or defers it without blocking others if it needs evicted values from disk.
+  /// Serves a query, or defers it if it needs evicted values from disk.
+  ///
+  /// A deferred query doesn't block other queries.
   private mutating func serveQuery(
     _ client: ClientTicket,
     attempts: Int = 0,

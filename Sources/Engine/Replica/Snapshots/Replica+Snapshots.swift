@@ -9,8 +9,8 @@ package struct SnapshotToSave: Sendable {
   package let state: ReplicatedState
   /// Whether the file must not depend on base snapshots.
   ///
-  /// This is required to send it to a follower, or when the base snapshots are mostly obsolete
-  /// data.
+  /// A snapshot must be self-contained to be sent to a follower. A self-contained snapshot is also
+  /// saved when the base snapshots hold mostly obsolete data.
   package var isSelfContained = true
 }
 
@@ -35,8 +35,8 @@ struct SnapshotBackoff: Sendable {
 extension Replica {
   /// Starts saving a snapshot if one is due or a follower needs one.
   ///
-  /// A follower's request doesn't wait for more entries, because committing them may require that
-  /// follower.
+  /// If a follower needs a snapshot, the save starts without waiting for more entries. The cluster
+  /// may be unable to commit any until that follower has caught up.
   mutating func saveSnapshotIfNeeded(now: Instant, into effects: inout ReplicaEffects) {
     snapshotScheduler.tick(now: now)
     guard snapshotScheduler.canSave(at: applied), !evictor.isMovingValues,
@@ -119,8 +119,8 @@ extension Replica {
     snapshotScheduler.didApply(byteCount: appliedByteCount)
   }
 
-  /// Returns the first on-disk index that reachable followers need, or `nil` if the in-memory log
-  /// covers them.
+  /// Returns the first log index that must stay on disk for reachable followers, or `nil` if every
+  /// entry that they need is in memory.
   package func logRetentionIndex(now: Instant) -> LogIndex? {
     guard let matchIndex = consensus.minFollowerIndex(now),
       matchIndex.rawValue + 1 < consensus.firstIndex.rawValue

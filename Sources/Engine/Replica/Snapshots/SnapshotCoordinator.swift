@@ -9,7 +9,8 @@ struct SnapshotCoordinator: Sendable {
   /// The follower that was chosen last.
   private var lastFollower = NodeID.zero
   private var chosenAt = Instant(nanoseconds: 0)
-  /// The time since which the leader has been the only member waiting, or `nil` if it isn't.
+  /// The time at which the leader became the only member waiting to save a snapshot, or `nil` if
+  /// that isn't currently the case.
   private var leaderWaitingSince: Instant?
   private var nextReview = Instant(nanoseconds: 0)
 
@@ -22,8 +23,8 @@ struct SnapshotCoordinator: Sendable {
 
   /// Returns the member that may save a snapshot, or zero if none may.
   ///
-  /// `saving` and `waiting` list only reachable members, so a member that fails loses its slot. So
-  /// does a follower that hasn't started within `timeout`.
+  /// `saving` and `waiting` list only reachable members, so a member that fails loses its
+  /// permission to save. A follower also loses permission if it hasn't started within `timeout`.
   mutating func chooseWriter(
     current: NodeID,
     leader: NodeID,
@@ -44,7 +45,8 @@ struct SnapshotCoordinator: Sendable {
       chosenAt = now
       return next
     }
-    // Followers reach the same log size slightly later, so give them time to report it.
+    // The followers' snapshots become due slightly after the leader's, so give the followers time
+    // to report that they are waiting.
     guard let since = leaderWaitingSince, now >= since.advanced(by: timeout) else { return .zero }
     return leader
   }

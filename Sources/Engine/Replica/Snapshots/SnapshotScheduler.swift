@@ -41,9 +41,10 @@ struct SnapshotScheduler: Sendable {
     max(threshold, min(4 * newest.byteCount, newest.byteCount / 2 + (256 << 20)))
   }
 
-  /// Returns whether enough of the log has been applied since the last snapshot.
+  /// Returns whether enough log bytes have been applied since the last snapshot to justify a new
+  /// one.
   ///
-  /// Less is needed while memory is full, because only values in a snapshot can be evicted.
+  /// The threshold is lower while memory is full, because only values in a snapshot can be evicted.
   func isDue(memoryUsed: Int, limit: Int) -> Bool {
     let requiredBytes =
       memoryUsed > limit ? max(min(threshold / 4, limit / 2), newest.byteCount / 4) : interval
@@ -55,8 +56,9 @@ struct SnapshotScheduler: Sendable {
 
   /// Returns whether no save is running and a snapshot at `index` would improve on the newest one.
   ///
-  /// An incremental snapshot can't be sent, so a request may replace it at the same index. Waiting
-  /// for another entry could deadlock, because committing one may need the requesting follower.
+  /// An incremental snapshot can't be sent to a follower. If a follower needs a snapshot, a
+  /// self-contained one may therefore replace the incremental one at the same index. Waiting for a
+  /// new entry could deadlock, because committing that entry may require the same follower.
   func canSave(at index: LogIndex) -> Bool {
     guard !isSaving else { return false }
     return index > newest.index

@@ -36,7 +36,10 @@ struct BootstrapState: Sendable {
 
   var peers: [NodeID: Peer] = [:]
   var nextNoticeAt = Instant(nanoseconds: 0)
-  /// Whether a peer's membership lacks this node's current incarnation, which indicates data loss.
+  /// Whether this node has lost its data.
+  ///
+  /// The loss is detected when a peer has a membership that doesn't list this node's current
+  /// incarnation.
   var hasLostDisk = false
 
   /// Returns `false` if a message doesn't match the sender's last announced incarnation.

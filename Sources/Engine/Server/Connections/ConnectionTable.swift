@@ -69,7 +69,8 @@ struct ConnectionTable: Sendable {
       slots.append(connection)
     }
     self[id].generation = id.generation
-    // The handshake timeout limits how long the first entry can keep stale ones in the queue.
+    // Drop finished handshakes from the front of the queue. Those behind a pending handshake stay
+    // queued, but for no longer than the handshake timeout.
     while let oldest = pendingHandshakes.first, !isHandshaking(oldest) {
       _ = pendingHandshakes.popFirst()
     }

@@ -8,8 +8,8 @@ struct ReadScheduler: Sendable {
   private static let minReadSize = 1 << 13
   /// The duration above which a turn is considered slow, in nanoseconds.
   ///
-  /// This is a third of the default election timeout. A lower value would reduce throughput on
-  /// CPU-bound nodes, where renewals already queue behind other requests.
+  /// This is a third of the default election timeout. A lower threshold would reduce throughput on
+  /// CPU-bound nodes, where session and lease renewals already wait behind other requests.
   private static let slowTurnThreshold: UInt64 = 100_000_000
 
   private let maxBytesPerTurn: Int

@@ -4,9 +4,9 @@ import RoostWire
 
 /// Request handling for HTTP, etcd, and Redis connections.
 ///
-/// A codec translates each request into the native protocol. Unlike native clients, these clients
-/// don't retry with the same request identity during a leader election, so the server retries on
-/// their behalf.
+/// A codec translates each request into the native protocol. Native clients retry with the same
+/// request ID during a leader election. Clients of the other protocols don't, so the server retries
+/// on their behalf.
 extension Server {
   /// Returns whether the connection exists and uses a non-native protocol.
   package func isTranslated(_ id: ConnectionID) -> Bool {

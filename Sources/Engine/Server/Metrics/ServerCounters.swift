@@ -57,8 +57,8 @@ extension Server {
 
   /// Records the turn's duration and returns the next deadline, or `nil` if the server has stopped.
   ///
-  /// These are combined in one mutating method because calling a getter makes the compiler copy the
-  /// entire server.
+  /// One mutating method does both jobs, because calling a separate getter for the deadline makes
+  /// the compiler copy the entire server.
   package mutating func endTurn(nanoseconds: UInt64) -> Instant? {
     metrics.recordTurn(nanoseconds: nanoseconds)
     return isStopped ? nil : nextDeadline
@@ -99,7 +99,7 @@ extension OperationKind {
       self = .read
       return
     }
-    // The command follows the request identity, which is longer for one-shot requests.
+    // The command follows the request ID, which is longer for one-shot requests.
     let isOneShot = body.count >= 8 && (0..<8).allSatisfy { body[$0] == 0 }
     let commandOffset = isOneShot ? 32 : 24
     self = body.count > commandOffset && (48...50).contains(body[commandOffset]) ? .lock : .write

@@ -10,13 +10,14 @@ import RoostWire
 /// replies, and snapshots. The peer sends its own messages over the connections that it dialed.
 /// Messages are dropped while disconnected, which is safe because Raft retransmits.
 ///
-/// TCP's exponential backoff can stall a connection after an outage for about as long as the outage
-/// lasted, even while the peer is reachable over another connection. Active connections are
-/// therefore *probed*, and are redialed if the peer doesn't reply on the same connection. If the
-/// peer's kernel acknowledged the data, the peer is probably just busy and gets a longer timeout.
+/// After a network outage, TCP's exponential backoff can stall a connection for about as long again
+/// as the outage lasted, even if the peer is reachable over another connection. The node therefore
+/// sends *probes* on active connections and redials if the peer doesn't reply on the same
+/// connection. If the peer's kernel acknowledged the data, the peer is probably just busy and gets
+/// a longer timeout.
 ///
-/// Idle connections are probed less often. This keeps firewalls from dropping their state, which
-/// would lose the next request.
+/// Idle connections are probed too, but less often. Without these probes, a firewall could silently
+/// drop an idle connection, and the next request on it would be lost.
 struct Link: Sendable {
   enum Lane: Sendable { case consensus, bulk }
 

@@ -22,7 +22,7 @@ struct PeerTransport: Sendable {
     case consensus(retryAt: Instant, warning: String?)
   }
 
-  /// The time to keep a link to a removed member, so that it can learn of its removal.
+  /// The time to keep a link to a removed member, so that the member can learn of its removal.
   static let removalGracePeriod = Duration.seconds(2)
 
   private let probeTimeout: Duration

@@ -106,16 +106,18 @@ extension Server {
     return connections.count <= limit
   }
 
-  /// The capacity reserved for peers: two lanes in each direction, doubled for half-open
-  /// connections.
+  /// The number of connections reserved for peers.
+  ///
+  /// Each peer needs four connections: two lanes in each direction. That number is doubled to allow
+  /// for half-open connections.
   private var reservedPeerConnections: Int { 8 * peers.linkCount }
 
   /// Returns whether to accept a handshake from a node that claims to be a member.
   ///
-  /// The local membership may be stale, so without an active leader this node accepts any peer that
-  /// addresses it by node and cluster ID. Raft still validates the peer's messages. With an active
-  /// leader, unknown peers must have been removed. A peer that is already connected may always open
-  /// its second lane.
+  /// Without an active leader, the local membership may be stale, so this node accepts any peer
+  /// whose handshake has this node's ID and cluster ID. Raft still validates the peer's messages.
+  /// With an active leader, an unknown peer is rejected, because it must have been removed. A peer
+  /// that is already connected may always open its second lane.
   private func isAcceptedPeer(_ hello: Hello) -> Bool {
     if peers.isKnown(hello.sender) { return true }
     guard hello.receiver == settings.id, hello.sender != hello.receiver else { return false }

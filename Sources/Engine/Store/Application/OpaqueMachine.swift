@@ -1,11 +1,13 @@
 import RoostBase
 package import RoostWire
 
-/// Preserves an application state machine's data in a binary that doesn't contain its code.
+/// A stand-in that preserves an application state machine's data in a binary that lacks the
+/// application's code.
 ///
-/// Backup checks, restores, and quorum recovery use it. It keeps snapshot parts as bytes and defers
-/// commands replayed from the log. Both are written to the new snapshot, and the application
-/// applies the deferred commands when it loads that snapshot.
+/// Backup checks, restores, and quorum recovery use this type. It keeps snapshot parts as bytes,
+/// and it saves the commands replayed from the log instead of applying them. The parts and these
+/// deferred commands are written to the new snapshot. The application applies the commands when it
+/// loads that snapshot.
 package struct OpaqueMachine: ReplicatedMachine {
   private struct Parts: SnapshotPartIterator {
     var remaining: ArraySlice<[UInt8]>

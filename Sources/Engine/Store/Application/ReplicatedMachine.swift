@@ -14,7 +14,9 @@ package protocol ReplicatedMachine: Sendable {
   mutating func apply(_ command: [UInt8], at context: MachineContext) -> MachineReply
   /// Executes a read-only query against the current state.
   func executeQuery(_ query: [UInt8]) -> MachineReply
-  /// Returns an iterator over the snapshot's parts, which is consumed on another thread.
+  /// Returns an iterator over the snapshot's parts.
+  ///
+  /// The caller consumes the iterator on another thread.
   func makeParts() -> any SnapshotPartIterator
   /// Restores one snapshot part.
   ///
@@ -93,7 +95,7 @@ extension ReplicatedState {
 }
 
 extension MachineReply {
-  /// This reply, or `unsendable` if it exceeds the maximum reply size.
+  /// This reply, or `encodingFailed` if it exceeds the maximum reply size.
   fileprivate var sizeChecked: MachineReply {
     if case .response(let bytes) = self, bytes.count > CommandLimits.valueByteCount {
       return .encodingFailed

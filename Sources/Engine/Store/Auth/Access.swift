@@ -1,7 +1,7 @@
 import RoostBase
 package import RoostWire
 
-/// A single access by a command or query that requires authorization.
+/// An action that a command or query needs permission to perform.
 package enum Access: Hashable, Sendable {
   case read(KeyRange)
   case write(KeyRange)

@@ -39,8 +39,10 @@ extension ReplicatedState {
     return isOwner ? nil : .permissionDenied
   }
 
-  /// Returns whether `credential` may receive a session's events, or `nil` if permissions are
-  /// checked and this replica doesn't know the session.
+  /// Returns whether the client with `credential` may receive a session's events.
+  ///
+  /// The result is `nil` if the client is subject to permission checks and this replica doesn't
+  /// know the session.
   package func canReceiveEvents(of session: SessionID, with credential: Credential) -> Bool? {
     let principal = users.principal(with: credential, at: time.rawValue)
     guard !principal.isUnrestricted else { return true }
@@ -63,7 +65,8 @@ extension ReplicatedState {
     guard let userIndex = principal.userIndex else { throw Failure(.notAuthenticated) }
     var isPermitted = true
     Access.forEach(in: query) { if !allows($0, userIndex) { isPermitted = false } }
-    // Permission to read a key includes its TTL, but not the names of the lease's other keys.
+    // A user who can read one of the lease's keys may also read the lease's TTL, but may not list
+    // its other keys.
     if !isPermitted, case .lease(let id, limit: 0) = query {
       isPermitted = hasReadableKey(onLease: id, userIndex)
     }

@@ -19,7 +19,8 @@ struct UserTable: Sendable {
     /// A unique ID that is never reused, so a new user can't take over a deleted user's resources.
     let id: UInt64
     let name: [UInt8]
-    /// The credential of a client certificate whose common name is the user's name.
+    /// The credential that a client gets by presenting a certificate with this user's name as its
+    /// common name.
     let certificate: Credential
     var rules: [UserRule] = []
     var tokens: [Token] = []
@@ -377,7 +378,7 @@ struct UserTable: Sendable {
     let index = insertionIndex(of: name)
     if index == users.count || users[index].name != name { insertUser(name, at: index) }
     if !users[index].rules.contains(.admin) { users[index].rules.append(.admin) }
-    // Auth can be enabled repeatedly, and each time can add a token, so find an unused label.
+    // Find an unused label, because enabling auth earlier may already have added a token.
     let suffixes = 1...(users[index].tokens.count + 1)
     let labels = suffixes.map { Array("first \($0)".utf8) }
     let label = labels.first { label in !users[index].tokens.contains { $0.label == label } }

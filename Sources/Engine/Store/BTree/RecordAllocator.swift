@@ -21,9 +21,10 @@ import Synchronization
 ///     0       192   ``Segment``
 ///     192     ...   slots, each a multiple of 16 bytes
 ///
-/// A record over 8 KiB gets a dedicated segment with ordinary alignment, because aligning each one
-/// to 64 KiB would waste the gaps between them. It starts at offset 200, so bit 3 of a record's
-/// address indicates which kind of segment holds it.
+/// A record over 8 KiB gets a dedicated segment. Dedicated segments have ordinary alignment,
+/// because aligning each one to 64 KiB would waste the gaps between them. The record starts at
+/// offset 200, an odd multiple of 8, so bit 3 of a record's address is set only if its segment is
+/// dedicated.
 ///
 /// SAFETY: Only the allocator that owns a segment, or has claimed its free slots, writes to it, and
 /// only one tree mutates each allocator. A record's address identifies its segment: shared segments
@@ -112,7 +113,9 @@ import Synchronization
   /// The total size of the segments that this allocator owns.
   private var ownedByteCount = 0
   private var nextSegmentID: UInt64
-  /// The lowest ID of a segment that accepts new records; older segments are retired.
+  /// The lowest segment ID that can receive new records.
+  ///
+  /// Segments with lower IDs are retired: they are never allocated from again.
   private var firstActiveID: UInt64
   /// The size class of the most recent allocation.
   private var lastSizeClass = 0
@@ -266,7 +269,9 @@ import Synchronization
     for sizeClass in 0..<Self.sizeClassCount { unsafe openSegments[sizeClass] = SegmentList() }
   }
 
-  /// Returns whether the record is pinning a retired multi-slot segment.
+  /// Returns whether the record is in a retired segment that has multiple slots.
+  ///
+  /// Such a record prevents the entire segment from being released.
   func isInRetiredSegment(_ record: KeyRecord) -> Bool {
     // SAFETY: A segment outlives its records.
     let segment = unsafe Self.segment(of: UnsafeMutableRawPointer(mutating: record.start))
@@ -636,7 +641,9 @@ import Synchronization
     other = SegmentList()
   }
 
-  /// Frees a small batch of deferred records to avoid a long pause, scaling it with the backlog.
+  /// Frees a batch of deferred records.
+  ///
+  /// The batch grows with the backlog, but stays small to avoid a long pause.
   private func reclaimDeferred() {
     for _ in 0..<min(4 + reclaimable.count / 8, 64) {
       guard let last = reclaimable.indices.last, let record = reclaimable[last].popLast() else {

@@ -285,8 +285,10 @@ final class RecordTreeRoot: Sendable {
   }
 }
 
-/// Mutations, which copy shared nodes on the way down and update counts and rebalance on the way
-/// up.
+/// Mutations of the tree.
+///
+/// A mutation copies shared nodes on the way down. On the way back up, it updates counts and
+/// rebalances.
 extension RecordTree {
   private typealias Split = (right: RecordTreeNode, separator: [UInt8])
 
@@ -326,7 +328,9 @@ extension RecordTree {
     return parentSplit
   }
 
-  /// Extends the prefix of each half of a split to the common prefix of its bounding separators.
+  /// Lengthens the key prefixes of the two nodes that result from a split.
+  ///
+  /// Each node's new prefix is the common prefix of the separators on either side of that node.
   private static func refinePrefixes(
     of left: RecordTreeNode,
     at index: Int,

@@ -11,10 +11,10 @@ import RoostBase
 ///     56..     records    separators
 ///     112..    -          children
 ///
-/// The prefix is derived from the node's bounding separators, so every key routed to the node has
-/// it. It may be shorter than the longest common prefix of the stored keys, but never longer. The
-/// root can receive any key, so it checks the prefix on each search: a key without it sorts before
-/// or after all separators.
+/// The prefix is derived from the separators on either side of the node, so every key routed to the
+/// node starts with the prefix. The prefix may be shorter than the longest common prefix of the
+/// stored keys, but never longer. The root can receive any key, so each search of the root checks
+/// for the prefix. A key that lacks the prefix sorts before or after all separators.
 ///
 /// Every method keeps the counts consistent with the initialized slots. ``RecordTree`` never
 /// mutates a shared node, so different threads can use different copies of a tree.
@@ -34,8 +34,8 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
 
   /// The maximum number of children or records per node.
   ///
-  /// This value makes the heads a multiple of the cache line size and keeps a leaf under 1 KiB, the
-  /// size at which malloc starts scanning all previously freed chunks.
+  /// With this capacity, the heads fill a whole number of cache lines. A leaf also stays under 1
+  /// KiB, the allocation size at which malloc starts scanning all previously freed chunks.
   static let capacity = 56
 
   static func make(level: Int, prefixLength: Int) -> RecordTreeNode {
@@ -332,7 +332,8 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
     liveCount = child.liveCount
   }
 
-  /// Prepares the node to be the root by recomputing its prefix and checking it on every search.
+  /// Prepares the node to be the root by recomputing its prefix and enabling the prefix check for
+  /// later searches.
   func promoteToRoot() {
     guard !isLeaf else { return setPrefix(0) }
     unsafe headerPointer.pointee.checksPrefix = true
@@ -433,7 +434,7 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
     recomputeHeads()
   }
 
-  /// Sets the prefix length, unless it's shorter than the current one.
+  /// Sets the prefix length, unless doing so would shorten the prefix.
   ///
   /// Every key that can be routed to this node must have the new prefix.
   func extendPrefix(_ prefixLength: Int) {

@@ -3,14 +3,21 @@ import Synchronization
 
 /// The thresholds that control the eviction of values from memory.
 package struct MemoryLimits: Equatable, Sendable {
-  /// The memory usage of keys and values above which values are evicted to snapshot files.
+  /// The number of bytes that keys and values may use before values are evicted to snapshot files.
   package var byteCount = Int.max
-  /// The minimum size of an evictable value, below which eviction would save too little memory.
+  /// The minimum size in bytes of a value that can be evicted.
+  ///
+  /// Evicting a smaller value would save too little memory.
   package var minValueSize = 128
-  /// The ratio of file size to referenced data at which the next snapshot is written in full.
+  /// The space amplification at which the next snapshot is written in full instead of
+  /// incrementally.
+  ///
+  /// Space amplification is the size of the snapshot files divided by the size of the data that is
+  /// still referenced in them.
   package var spaceAmplification = 2
-  /// The minimum number of bytes by which memory may grow during eviction before writes are
-  /// throttled.
+  /// The minimum headroom, in bytes.
+  ///
+  /// Headroom is how much memory usage may grow during an eviction before writes are throttled.
   package var minHeadroom = 16 << 20
 
   package init() {}
@@ -198,7 +205,7 @@ struct EvictedValues: Sendable {
     if !missingValues.isEmpty { missingValues = MissingValues() }
   }
 
-  /// Restores blocking reads and returns the values that would have blocked, if any.
+  /// Restores blocking reads and returns any values that couldn't be read without blocking.
   mutating func endNonblockingReads() -> MissingValues? {
     defer { isBlocking = true }
     return isBlocking || missingValues.isEmpty ? nil : missingValues
@@ -393,7 +400,7 @@ extension ReplicatedState {
   /// The indices of the snapshots that hold evicted values.
   package var snapshotsInUse: Set<UInt64> { keyspace.evictedValues.snapshots }
 
-  /// The ratio of the referenced snapshot files' size to the size of the data still used in them.
+  /// The total size of the referenced snapshot files divided by the size of their still-used data.
   package var spaceAmplification: Int {
     // The approximate number of bytes that a snapshot stores alongside each value.
     let overhead = 80
@@ -405,7 +412,7 @@ extension ReplicatedState {
   /// Makes reads nonblocking until ``endNonblockingReads()`` is called.
   package mutating func beginNonblockingReads() { keyspace.evictedValues.beginNonblockingReads() }
 
-  /// Restores blocking reads and returns the values that would have blocked, if any.
+  /// Restores blocking reads and returns any values that couldn't be read without blocking.
   ///
   /// If the result isn't `nil`, discard the results of all reads since ``beginNonblockingReads()``.
   package mutating func endNonblockingReads() -> MissingValues? {

@@ -3,8 +3,8 @@ import RoostWire
 
 /// Preloading of the evicted values that commands will read.
 extension ReplicatedState {
-  /// Returns the evicted values that applying an entry is expected to block on, or `nil` if there
-  /// are none.
+  /// Returns the evicted values that the entry is expected to need and that can't be read without
+  /// blocking, or `nil` if there are none.
   ///
   /// Ranges aren't scanned, so a range operation can still block on values that aren't in the page
   /// cache.

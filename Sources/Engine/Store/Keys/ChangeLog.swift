@@ -22,8 +22,9 @@ struct KeyChange: Sendable {
   fileprivate(set) var isOwned = false
   /// The number of earlier changes in this key's version chain.
   fileprivate(set) var depth: UInt32 = 0
-  /// A skip pointer to an earlier change of this key, as a distance in positions, or 0 if there is
-  /// none.
+  /// A skip pointer to an earlier change of this key, or 0 if there is none.
+  ///
+  /// The pointer is stored as the number of positions to go back.
   fileprivate(set) var jump: UInt32 = 0
 
   @inline(__always)
@@ -236,8 +237,9 @@ struct ChangeLog: Sendable {
 extension ChangeLog {
   /// Sets the depth and skip pointer of a change that is about to be appended.
   ///
-  /// Jumps span 1, 3, 7, 15, ... versions, following the skew-binary representation of the depth.
-  /// Each jump leads either to the previous change or two jumps beyond it.
+  /// Skip pointers span 1, 3, 7, 15, ... versions, following the skew-binary representation of the
+  /// depth. The target is either the key's previous change or the change reached by following two
+  /// skip pointers from there.
   private func linkToHistory(_ change: inout KeyChange) {
     guard let previous = change.previous?.position, previous >= firstPosition else { return }
     let (depth, jump) = link(of: previous)

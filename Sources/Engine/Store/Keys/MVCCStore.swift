@@ -27,8 +27,9 @@ struct MVCCStore: Sendable {
   static let changeByteCount: UInt64 = 128
   /// The size of the history: a fixed overhead per change, plus the superseded keys and values.
   private(set) var historyBytes: UInt64 = 0
-  /// An index of the keys attached to each lease or session, keyed by the big-endian owner ID
-  /// followed by the key.
+  /// An index of the keys attached to each lease or session.
+  ///
+  /// Each index key is the big-endian lease or session ID followed by the attached key.
   private(set) var attachments = RecordTree()
 
   /// A running total of key and value bytes written, used to measure the work done within a log
@@ -37,7 +38,7 @@ struct MVCCStore: Sendable {
 
   private var transactionStart: UInt64 = 0
   private var time: UInt64 = 0
-  /// The records created by the current transaction that it later replaced or rolled back.
+  /// The records that the current transaction created and then replaced or rolled back.
   ///
   /// They aren't freed until the transaction ends, because its reply may include them.
   private var replacedRecords: [KeyRecord] = []
@@ -287,14 +288,15 @@ struct MVCCStore: Sendable {
   /// The lowest revision that a watch can start from.
   var minWatchableRevision: UInt64 { max(oldestRevision + 1, compactedRevision) }
 
-  /// Returns the key's version at `revision`, or `nil` if it didn't exist, and the number of
-  /// changes visited.
+  /// Returns the key's version at `revision` and the number of changes visited to find it.
+  ///
+  /// The record is `nil` if the key didn't exist at that revision.
   func version(of newest: KeyRecord, at revision: UInt64) -> (record: KeyRecord?, steps: Int) {
     let (record, steps) = changes.version(of: newest, at: revision)
     return (record?.isTombstone == true ? nil : record, steps)
   }
 
-  /// Discards the oldest change and frees the records that only it referenced.
+  /// Discards the oldest change and frees any records that are no longer referenced.
   ///
   /// Returns the key and value size of the record that the change replaced.
   mutating func discardOldestChange() -> Int {

@@ -122,7 +122,8 @@ extension ReplicatedState {
   ) throws(Failure) {
     if let fence, !isFenceValid(fence) { throw Failure(.fenced, bytes: fence.lock) }
     let (lock, probeCount) = binding(of: key)
-    // A typical binding lookup takes two or three probes, so charge only for unusually long ones.
+    // Finding the lock bound to a key's prefix typically takes two or three tree lookups, so charge
+    // only for unusually long searches.
     try context.charge(max(probeCount - 4, 0))
     guard let lock else { return }
     guard fence?.lock == lock else { throw Failure(.fencingTokenRequired, bytes: lock) }

@@ -87,8 +87,9 @@ extension ReplicatedState {
     output.reply(.done)
   }
 
-  /// Deletes the keys attached to a lease or session, at one step per key, and returns whether all
-  /// of them were deleted.
+  /// Deletes the keys attached to a lease or session and returns whether all of them were deleted.
+  ///
+  /// Each key costs one step of `stepsLeft`, and deletion stops when that budget runs out.
   mutating func removeKeys(of owner: UInt64) -> Bool {
     let limit = max(stepsLeft, 1)
     let start = MVCCStore.attachmentKey(owner)

@@ -21,7 +21,9 @@ extension LockTable {
 
   /// The state of a breadth-first search of the wait-for graph.
   private struct Search {
-    /// The number of requests to visit before giving up, which leaves any deadlock to time out.
+    /// The number of requests that the search may still visit before it gives up.
+    ///
+    /// If the search misses a deadlock, the requests involved wait until they time out.
     var remainingVisits = 1500
     var steps: [Step] = []
     var visited: Set<UInt32> = []

@@ -72,7 +72,9 @@ struct LockQueueEntry: SlotElement {
 /// when it is at the head of every queue and every lock admits it.
 struct LockTable: Sendable {
   static var none: UInt32 { .max }
-  /// The cost of granting or releasing one lock, where deleting a key costs one step.
+  /// The number of budget steps charged for granting or releasing one lock.
+  ///
+  /// For comparison, deleting a key costs one step.
   static var stepsPerLock: Int { 2 }
 
   var locks: SlotTable<LockRecord>

@@ -101,8 +101,9 @@ extension ReplicatedState {
     return true
   }
 
-  /// Returns the current state of a lock request that had to wait, so that a retry can learn it
-  /// even after the original reply was acknowledged.
+  /// Returns the current state of a lock request that had to wait.
+  ///
+  /// This lets a retry learn the state even after the client has acknowledged the original reply.
   func lockRequestState(of caller: Caller) -> LockState? {
     guard
       let requestSlot = locks.findRequest(
@@ -230,7 +231,9 @@ extension ReplicatedState {
     return liveSession(SessionID(session)) != nil
   }
 
-  /// The maximum number of binding lookups per key, which only adversarial prefixes can reach.
+  /// The maximum number of tree lookups used to find a key's prefix binding.
+  ///
+  /// Only an adversarial set of prefixes can reach this limit.
   private static let maxBindingLookups = 64
 
   /// Returns the lock bound to the longest matching prefix of `key`, if any, and the number of

@@ -10,8 +10,9 @@ import RoostWire
 struct OneShotKey: Sendable {
   /// The size of a key without a user.
   ///
-  /// Every key counts this much toward `StateLimits.oneShotBytes`, so a log written before keys
-  /// included the user reaches the limit at the same entry when it is replayed.
+  /// Every key counts as this many bytes toward `StateLimits.oneShotBytes`, even if it has a user.
+  /// Keys didn't always include the user, and replaying a log from that time must reach the limit
+  /// at the same entry as it originally did.
   static let baseByteCount = 24
 
   let id: OneShotID

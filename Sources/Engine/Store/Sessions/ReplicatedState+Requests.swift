@@ -167,8 +167,9 @@ extension ReplicatedState {
       return cachedReply.withValue { reply in output.replyBytes.append(contentsOf: reply) }
     }
     if !users.isUnused, let cachedReply = replyCache.ambiguousReply(for: key, at: time) {
-      // Executing could apply the request twice, and replying could leak another caller's data.
-      // Report an unknown outcome, unless no user owns the reply and the caller may read anything.
+      // The cached reply may or may not belong to this caller. Executing could apply the request
+      // twice, and returning the reply could leak another caller's data. Return the reply only if
+      // no user owns it and the caller may read anything. Otherwise, report an unknown outcome.
       guard key.user != 0, authorizationError(of: .administer, by: credential) == nil else {
         return output.fail(.alreadyAcknowledged)
       }

@@ -7,7 +7,10 @@ struct ReplyCache: Sendable {
   ///
   /// Snapshots store only this map.
   private(set) var replies = RecordTree()
-  /// The expiry under which each standalone ID's reply is stored, by ``OneShotKey/indexBytes``.
+  /// An index from ``OneShotKey/indexBytes`` to the expiry under which the reply is stored.
+  ///
+  /// Only standalone IDs are indexed. A standalone ID identifies a request by itself, even if a
+  /// retry has a different expiry.
   private var expiries = RecordTree()
   private var byteCount = 0
 
@@ -38,7 +41,7 @@ struct ReplyCache: Sendable {
   /// Returns the reply to an earlier attempt by the same user, or `nil` if there is none.
   ///
   /// A standalone ID also matches an attempt with a different expiry. The reply is then kept until
-  /// the later of the two, because a copy of either attempt may still be in flight.
+  /// the later of the two expiries, because a copy of either attempt may still be in flight.
   mutating func reply(for key: OneShotKey, at time: ClusterTime) -> KeyRecord? {
     if let record = replies.find(key.bytes.span) { return record }
     guard key.id.isStandalone, let indexedExpiry = expiries.find(key.indexBytes.span)?.modified,
@@ -53,10 +56,11 @@ struct ReplyCache: Sendable {
     return replies.find(key.bytes.span)
   }
 
-  /// Returns the reply to an earlier request with the same ID if exactly one of the two has a user.
+  /// Returns the reply to an earlier request with the same ID, provided that one request came from
+  /// a user and the other didn't.
   ///
-  /// They may be attempts by one client that gained or lost its credential in between, for example
-  /// because auth was turned on or off.
+  /// The two requests may be attempts by one client that gained or lost its credential in between,
+  /// for example because auth was turned on or off.
   mutating func ambiguousReply(for key: OneShotKey, at time: ClusterTime) -> KeyRecord? {
     var otherKey = key
     otherKey.user = 0

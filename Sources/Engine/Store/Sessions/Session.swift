@@ -84,8 +84,10 @@ extension SlotTable<Session> {
 package struct StateLimits: Hashable, Sendable {
   /// The maximum span of a session's unacknowledged sequence numbers.
   package var requestWindow: UInt64 = 512
-  /// The size of a session's cached replies at which new requests are rejected until it
-  /// acknowledges some.
+  /// The limit on the size of one session's cached replies, in bytes.
+  ///
+  /// At the limit, the session's new requests are rejected until the client acknowledges some
+  /// replies.
   package var storedReplyBytes = 1 << 20
   package var sessions = 100_000
   package var leases = 4_000_000

@@ -3,11 +3,13 @@ import RoostWire
 
 /// Seeding a new cluster from a backup or from a surviving member of an old cluster.
 extension ReplicatedState {
-  /// The nanoseconds added to cluster time, enough to pass every expiration the old cluster
-  /// granted.
+  /// The number of nanoseconds that a restore adds to cluster time.
+  ///
+  /// The jump passes every expiration time that the old cluster granted.
   private static let timeJump: UInt64 = 400 * 86_400 * 1_000_000_000
-  /// The amount added to the revision, more than the old cluster could have advanced since the
-  /// backup.
+  /// The amount that a restore adds to the revision.
+  ///
+  /// It exceeds the number of revisions that the old cluster could have created since the backup.
   private static let revisionJump: UInt64 = 1 << 32
   /// The largest epoch that fits in the 8 bits reserved for it in IDs and fencing tokens.
   private static let maxEpoch: UInt64 = 255

@@ -12,9 +12,9 @@ import RoostWire
 ///     4     body length
 ///     ...   body
 ///
-/// A chunk holds about ``chunkByteCount`` bytes of complete items, which bounds the buffering on
-/// both sides. Records overwritten in the live state stay in memory until all versions have been
-/// encoded.
+/// A chunk holds about ``chunkByteCount`` bytes of complete items, which bounds the buffering in
+/// both the encoder and the decoder. If the live state overwrites a record during encoding, the old
+/// record stays in memory until all key versions have been encoded.
 ///
 /// An incremental snapshot refers to values in earlier snapshot files instead of copying them (see
 /// ``RecordImage``). It has a different format version, and its bytes depend on which values are
@@ -36,8 +36,9 @@ package struct StateEncoder: Sendable {
   /// The last key written, used to resume a section that is stored as a tree.
   private var lastKey: [UInt8]?
   private var checksum = CRC32C()
-  /// One flag per change, set if a later change supersedes it, cached while writing the changes
-  /// section.
+  /// One flag per change, set if a later change modifies the same key.
+  ///
+  /// The flags are kept only while the changes section is being written.
   private var supersededFlags: [Bool] = []
   /// An iterator over the remaining parts of the application's state machine.
   private var machineParts: (any SnapshotPartIterator)?

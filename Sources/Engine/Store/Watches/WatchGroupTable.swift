@@ -2,7 +2,8 @@ import RoostBase
 import RoostWire
 
 extension WatchTable {
-  /// Synced watchers with the same connection, range, and options, which share a single event.
+  /// A set of synced watchers that can share a single event because they have the same connection,
+  /// range, and options.
   struct WatchGroup: Sendable {
     struct Member: Sendable {
       let watch: UInt64

@@ -54,8 +54,8 @@ extension WatchTable {
     state.authorizationError(of: .read(range), by: credential) == nil
   }
 
-  /// Encodes a batch as events of roughly `fragmentByteCount` bytes at most, and returns their
-  /// total size.
+  /// Encodes a batch as events, splitting it at about `fragmentByteCount` bytes, and returns the
+  /// total number of bytes encoded.
   ///
   /// The connection must still be open.
   @discardableResult

@@ -12,8 +12,10 @@ extension WatchTable {
     let positions: Range<UInt64>
     /// The revision of the last change in ``positions``.
     let revision: UInt64
-    /// The groups to notify, each with its range in ``matchedPositions`` if its changes were
-    /// recorded.
+    /// The groups to notify.
+    ///
+    /// `range` locates the group's matching changes in ``matchedPositions``. It is `nil` if the
+    /// revision had too many changes or matches to record them.
     var matches: [(group: Int, range: Range<Int>?)] = []
     var matchedPositions: [UInt64] = []
     /// The number of ``matches`` that have been processed.
@@ -46,7 +48,7 @@ extension WatchTable {
     if nextPosition == changes.nextPosition { revision = max(revision, state.keyspace.revision) }
   }
 
-  /// The maximum number of changes in a revision that a round delivers directly.
+  /// The size of the largest revision that a round delivers directly, in changes.
   ///
   /// Larger revisions are delivered by history replay, which can pause at any change.
   private static let maxChangesPerRevision = 4096

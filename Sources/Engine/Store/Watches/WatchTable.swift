@@ -26,10 +26,13 @@ package struct WatchOutput: Sendable {
   }
 }
 
-/// The watches of one node's clients, which follow the replicated state but aren't part of it.
+/// The watches that clients have started on this node.
 ///
-/// Synced watchers are indexed by key range, so a write doesn't pay for watches on other keys.
-/// Identical watches on a connection are grouped and notified together.
+/// The table observes the replicated state but isn't part of it.
+///
+/// A watcher is synced if it has caught up with the history and only needs new changes. Synced
+/// watchers are indexed by key range, so a write doesn't pay for watches on other keys. Identical
+/// watches on a connection are grouped and notified together.
 ///
 /// When a connection exceeds its budget of unsent bytes, its watchers become unsynced. Nothing is
 /// buffered for them, and they catch up later from the retained history. Either way, a watcher
@@ -88,8 +91,9 @@ package struct WatchTable: Sendable {
   private var watchCountsByUser: [UInt64: Int] = [:]
   /// The state of each connection that has started a watch, keyed by connection ID.
   var connections: [UInt64: ConnectionState] = [:]
-  /// The connections that are ready for replay in round-robin order, possibly including closed
-  /// ones.
+  /// A round-robin queue of the connections that are ready for replay.
+  ///
+  /// It may include connections that have since closed.
   var replayQueue = FIFOQueue<UInt64>()
   /// The most recently encoded changes, which the next group in the round can often reuse.
   var cachedBody = CachedEventBody()
@@ -99,7 +103,8 @@ package struct WatchTable: Sendable {
   private var progressCursor: Int?
   /// The next group to reauthorize after a user change or token expiration.
   private var permissionCheckCursor: Int?
-  /// The user table's log index at the last permission check, and the next token expiration.
+  /// The log index of the latest user change and the time of the next token expiration, both as of
+  /// the last permission check.
   private var lastPermissionCheck = (entry: LogIndex.zero, until: ClusterTime(.max))
   /// The position of the first change that hasn't been delivered to synced watchers.
   var nextPosition: UInt64

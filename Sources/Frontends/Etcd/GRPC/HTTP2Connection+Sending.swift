@@ -2,10 +2,10 @@ package import RoostCodec
 
 /// Response framing and outbound flow control.
 extension HTTP2Connection {
-  /// The outbox high-water mark.
+  /// The outbox's high-water mark in bytes.
   ///
-  /// Above it, response data is buffered per stream so that PING acks aren't
-  /// delayed.
+  /// When the outbox reaches this size, further response data is buffered per stream so that PING
+  /// acks don't have to wait behind it.
   private static let outboxByteLimit = 256 << 10
 
   /// Sends the header block that begins a response.

@@ -65,7 +65,9 @@ package struct HTTP2Connection: Sendable {
   var readyStreams: [UInt32] = []
   /// The total number of unsent bytes buffered in all streams.
   package internal(set) var pendingByteCount = 0
-  /// Watch event bytes discarded with closed streams, which the next flush reports as sent.
+  /// The total size of the watch events that were still buffered when their streams closed.
+  ///
+  /// The next flush reports these bytes as sent, so that they don't hold up other watches.
   var discardedEventByteCount = 0
 
   private var overheadFrameBudget: Int
@@ -200,7 +202,7 @@ package struct HTTP2Connection: Sendable {
     return nil
   }
 
-  /// Charges a frame that carries no request data against the flood limit.
+  /// Counts a frame without request data toward the rate limit for such frames.
   ///
   /// These frames cost the server more than the client, which makes them a denial-of-service risk.
   private mutating func chargeOverheadFrame(_ now: Instant) throws(HTTP2Error) {
@@ -390,7 +392,7 @@ package struct HTTP2Connection: Sendable {
       }
     }
     guard window != initialSendWindow else { return }
-    // Resizing the window visits every open stream, so charge in proportion to the stream count.
+    // Resizing visits every open stream, so it counts as one overhead frame per 64 streams.
     overheadFrameBudget -= streams.count / 64
     guard overheadFrameBudget >= 0 else { throw .enhanceYourCalm }
     try adjustSendWindows(by: window - initialSendWindow)

@@ -1,6 +1,8 @@
 /// Resource limits for an HTTP/2 connection.
 package struct HTTP2Limits: Sendable {
-  /// The maximum inbound frame size, which defaults to the protocol minimum, as in etcd.
+  /// The maximum inbound frame size in bytes.
+  ///
+  /// As in etcd, the default is the lowest limit that HTTP/2 allows.
   package var maxFrameSize = 16_384
   /// The maximum size of a header block in bytes, both before and after decompression.
   package var maxHeaderListSize = 64 << 10
@@ -10,7 +12,7 @@ package struct HTTP2Limits: Sendable {
   package var connectionWindow = 4 << 20
   /// The number of frames without request data that a client may send per second.
   ///
-  /// Each completed response allows a few more.
+  /// Each completed response allows the client a few more such frames.
   package var overheadFramesPerSecond = 10_000
 
   package init() {}

@@ -10,7 +10,8 @@ struct HTTP2Stream: Sendable {
   /// Buffered body data, of which the first ``sentByteCount`` bytes have already been sent.
   var pending: [UInt8] = []
   var sentByteCount = 0
-  /// The end offset in ``pending`` and the accounted size of each buffered watch event.
+  /// The buffered watch events, each with its end offset in ``pending`` and the number of bytes
+  /// that it counts for in watch flow control.
   var events: [(end: Int, byteCount: Int)] = []
   /// The trailers to send after the buffered data.
   var trailers: [UInt8]?

@@ -1,6 +1,8 @@
 import RoostBase
 
-/// An HPACK decoder (RFC 7541), which must be given header blocks in the order they arrive.
+/// An HPACK decoder (RFC 7541).
+///
+/// Header blocks must be decoded in the order they arrive.
 package struct HeaderDecoder: Sendable {
   /// A malformed header block, which is fatal because later blocks depend on the decoder's state.
   package struct CompressionError: Error, Equatable, Sendable {
@@ -61,7 +63,7 @@ package struct HeaderDecoder: Sendable {
       }
       return nil
     }
-    // A literal with prefix 01 is added to the dynamic table. Prefixes 0000 and 0001 are not.
+    // Add a literal to the dynamic table if its leading bits are 01, but not 0000 or 0001.
     let shouldIndex = firstByte & 0x40 != 0
     let nameIndex = try Self.readInteger(prefixBits: shouldIndex ? 6 : 4, &input)
     let name: [UInt8]

@@ -3,7 +3,9 @@
 /// The code is canonical: codes of equal length are consecutive in symbol order, and longer codes
 /// follow shorter ones. The code lengths are therefore enough to reconstruct it.
 enum HuffmanCode {
-  /// The code length in bits for each symbol, ending with EOS, which must not appear in a string.
+  /// The code length in bits for each symbol.
+  ///
+  /// The last symbol is the end-of-string marker (EOS), which must not appear in a string.
   private static let lengths: [UInt8] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28,
     28, 28, 28, 28, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 28,

@@ -4,7 +4,9 @@ import RoostHTTP
 
 /// The handler for `/v3/` requests, which exposes the etcd API as JSON over HTTP.
 struct EtcdGateway: HTTPExchange {
-  /// The timeout for non-blocking calls, which allows for up to 10 seconds of server-side retries.
+  /// The response timeout for all calls except streaming, lock, and campaign calls.
+  ///
+  /// It leaves time for up to 10 seconds of server-side retries.
   private static let responseTimeout = Duration.seconds(20)
 
   /// The `/version` response, which etcd clients use for feature detection.

@@ -40,7 +40,7 @@ struct RangeReader: Sendable {
   /// A query is still needed to find out whether that revision has been compacted.
   private var isAtEmptyRevision: Bool { request.revision == 1 }
 
-  /// Whether the native query can apply the limit, which requires sorting by key.
+  /// Whether the store can apply the request's limit, which is possible only when sorting by key.
   private var canPushDownLimit: Bool { request.limit > 0 && request.sortTarget == .key }
 
   /// The next read to perform, or `nil` if the result is complete.

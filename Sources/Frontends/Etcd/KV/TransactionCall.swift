@@ -214,7 +214,8 @@ struct EtcdCompare: Sendable {
 
   /// Translates an integer comparison.
   ///
-  /// Stored values are never negative, so a negative operand makes it always true or always false.
+  /// Stored values are never negative, so a comparison with a negative operand is either always
+  /// true or always false.
   private func compare(_ operand: Int64, _ subject: (UInt64) -> Compare.Subject) -> [Compare] {
     guard operand < 0 else { return [Compare(subject(UInt64(operand)), relation)] }
     return relation == .greater || relation == .notEqual
@@ -229,8 +230,8 @@ struct EtcdCompare: Sendable {
 
   /// Translates a revision comparison from etcd's numbering.
   ///
-  /// Revision 1 is a special case: missing keys have revision 0, and existing keys have 2 or
-  /// higher.
+  /// Revision 1 is a special case because no key has it: in etcd, missing keys have revision 0, and
+  /// existing keys have 2 or higher.
   private func compare(
     revision: Int64,
     _ subject: (UInt64) -> Compare.Subject
@@ -249,7 +250,9 @@ struct EtcdCompare: Sendable {
 struct TransactionCall: EtcdCall {
   private var request: TxnRequest?
   private var result: TransactionReply?
-  /// One reader per executed range operation, in response order, to fetch any additional pages.
+  /// One reader for each range operation that the transaction executed, in response order.
+  ///
+  /// The readers fetch any pages that didn't fit in the transaction's reply.
   private var readers: [RangeReader] = []
   private var readerIndex = 0
 
@@ -283,7 +286,8 @@ struct TransactionCall: EtcdCall {
       self.result = result
       try createReaders(request, result)
     } else {
-      // The cached reply to a different command arrives here before there are any readers.
+      // If a different command already used this request ID, the store returns that command's
+      // cached reply. No readers exist in that case.
       guard readerIndex < readers.count else { throw .unexpectedReply }
       try readers[readerIndex].handle(reply)
       guard heldByteCount <= RangeReader.byteLimit else { throw .responseTooLarge }
@@ -295,7 +299,9 @@ struct TransactionCall: EtcdCall {
     respond(&turn)
   }
 
-  /// Creates a reader for each executed range operation, using its result as the first page.
+  /// Creates a reader for each executed range operation.
+  ///
+  /// The operation's result becomes the reader's first page.
   private mutating func createReaders(
     _ request: TxnRequest,
     _ result: TransactionReply

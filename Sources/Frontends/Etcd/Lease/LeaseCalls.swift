@@ -3,7 +3,9 @@ import RoostWire
 
 /// The `LeaseGrant` and `LeaseRevoke` RPCs, along with helpers for the other lease calls.
 enum LeaseCalls {
-  /// The minimum TTL that etcd grants, in seconds like the limits below.
+  /// The minimum TTL that etcd grants, in seconds.
+  ///
+  /// The two maximums below are also in seconds.
   private static let minTTL: Int64 = 2
   private static let maxEtcdTTL: Int64 = 9_000_000_000
   private static let maxTTL: Int64 = 366 * 86_400

@@ -34,7 +34,9 @@ struct AcquireCall: EtcdCall {
   /// The TTL of an implicitly granted lease, in milliseconds.
   private static let implicitLeaseTTL: UInt64 = 60_000
   private static let renewalInterval = Duration.seconds(20)
-  /// The first of the lease steps, which must not overlap the steps that `LockContender` uses.
+  /// The step number that tags the request to grant a lease.
+  ///
+  /// This number and the two below must differ from the step numbers that `LockContender` uses.
   private static let grantStep = 9
   private static let renewStep = 10
   private static let revokeStep = 11

@@ -3,9 +3,9 @@ import RoostWire
 
 /// A server-side implementation of the lock and election recipe in etcd's client library.
 ///
-/// Each contender creates the key `NAME/LEASE`, with the lease ID in hexadecimal, and holds the
-/// lock once no key under `NAME/` is older. The client library uses the same keys, so the two
-/// implementations exclude each other.
+/// Each contender creates the key `NAME/LEASE`, with the lease ID in hexadecimal. The contender
+/// with the oldest key under `NAME/` holds the lock. The client library uses the same keys, so
+/// mutual exclusion also holds between its users and callers of this service.
 struct LockContender: Sendable {
   /// A tag that identifies the native request a reply belongs to.
   private enum Step: Int {

@@ -3,8 +3,8 @@ import RoostWire
 
 /// Implements the `Alarm` RPC, which lists, activates, and deactivates alarms.
 ///
-/// Each alarm is stored as a lease with a reserved ID, which replicates it to all nodes. Alarms
-/// don't block writes. A node with a full disk rejects writes regardless of alarms.
+/// To replicate an alarm to all nodes, Roost stores it as a lease with a reserved ID. Alarms don't
+/// block writes. A node with a full disk rejects writes regardless of alarms.
 struct AlarmCall: EtcdCall {
   private enum Action: UInt64 { case get, activate, deactivate }
 

@@ -79,7 +79,9 @@ struct BoltFile: Sendable {
     rootPageIDs.append(pages[pages.count - 1].pageID)
   }
 
-  /// Groups elements of the given sizes into at least one page and calls `body` for each page.
+  /// Groups elements of the given sizes into pages and calls `body` for each page.
+  ///
+  /// If there are no elements, `body` is called once with an empty page.
   private mutating func paginate(
     _ sizes: [Int],
     _ body: (Range<Int>, Int, inout BoltFile) -> Void

@@ -167,7 +167,7 @@ struct WatchCall: EtcdCall {
     watches[lastInternalID] = watch
     internalIDs[watch.id] = lastInternalID
     if watch.isAwaitingBarrier {
-      // Use a linearizable read as a barrier until this node catches up. Its result is ignored.
+      // Wait for this node to catch up by submitting a linearizable read and ignoring the result.
       turn.submit(
         .get(Get(key: [0])),
         step: registerStep(.readBarrier(lastInternalID, range, createRequest))
@@ -277,7 +277,7 @@ struct WatchCall: EtcdCall {
     guard let id = watches[internalID]?.id else { return }
     removeWatch(internalID)
     var header = turn.header()
-    // Clients use revision 0 to distinguish this from a cancellation that they requested.
+    // Revision 0 in the header tells the client that the server initiated the cancellation.
     header.revision = 0
     turn.send { output in
       header.encode(into: &output)

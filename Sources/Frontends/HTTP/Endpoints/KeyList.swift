@@ -42,7 +42,7 @@ struct KeyList: HTTPExchange {
   ) throws(HTTPError) {
     guard case .page(let page) = try Reply(reply) else { throw .unexpectedReply }
     if page.entries.isEmpty, let next = page.next {
-      // The scan used up its budget on deleted keys, so continue from where it stopped.
+      // The scan hit its work limit after finding only deleted keys. Resume where it stopped.
       query = query.resuming(from: next, at: page.revision)
       return turn.submit(.range(query), .serializable)
     }
@@ -72,9 +72,10 @@ extension RangeQuery {
 
 /// The handler for `GET /v1/keys/PREFIX?list&delimiter=/`, which lists keys like a directory.
 ///
-/// Keys that contain the delimiter after the prefix are grouped into a common prefix and a count.
-/// Skipping a group takes one query regardless of its size. The counts come from separate queries,
-/// so they may reflect different revisions.
+/// Keys that contain the delimiter after the prefix are grouped like files in a subdirectory. The
+/// response lists each group's common prefix and key count. Skipping past a group takes one query,
+/// however many keys it has. The counts come from separate queries, so they may reflect different
+/// revisions.
 struct KeyGroups: HTTPExchange {
   private static let pageByteLimit: UInt32 = 64 << 10
   private static let countStep = 1

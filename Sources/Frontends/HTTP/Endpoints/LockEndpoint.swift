@@ -82,7 +82,9 @@ struct LockAcquireExchange: HTTPExchange {
   private let label: [UInt8]
   private var session: SessionID?
   private var deadline = Instant.distantFuture
-  /// The acquire error, deferred until the lock's current holders have been added to it.
+  /// The error from a failed acquire, saved while the lock's current holders are looked up.
+  ///
+  /// The error response lists those holders.
   private var rejection: HTTPError?
 
   init(_ call: inout HTTPCall, name: [UInt8]) throws(HTTPError) {
@@ -120,7 +122,8 @@ struct LockAcquireExchange: HTTPExchange {
     switch Step(rawValue: step) {
     case .open:
       guard case .sessionOpened(let opened) = try Reply(reply) else { throw .unexpectedReply }
-      // The store doesn't validate a retry, so `ttl` is only known to be in range if it matches.
+      // For a reused Idempotency-Key, the store returns the original reply without validating the
+      // new request. `ttl` is therefore known to be in range only if it equals the original TTL.
       guard opened.ttl == ttl else {
         throw HTTPError(
           .badRequest,
@@ -257,7 +260,8 @@ struct HeldLockExchange: HTTPExchange {
     guard let holder = lock.holders.first(where: { $0.token == token }) else {
       throw HTTPError(Failure(.lockNotHeld, bytes: name))
     }
-    // A native client can choose any owner and sequence number.
+    // Check that the lock was acquired over HTTP. The owner ID alone isn't enough, because a native
+    // client can choose any owner ID and any sequence number.
     guard holder.owner == LockEndpoint.owner, holder.sequence == LockAcquireExchange.sequence else {
       throw HTTPError(
         .conflict,
@@ -265,7 +269,7 @@ struct HeldLockExchange: HTTPExchange {
         hint: "use DELETE with ?force to revoke the lock"
       )
     }
-    // The acquire is the session's only sequenced request, so the close uses the next number.
+    // Only the acquire has used a sequence number in this session, so closing it uses the next one.
     let sequence = shouldRelease ? SequenceNumber(holder.sequence.rawValue + 1) : .zero
     turn.submit(
       shouldRelease ? .closeSession : .keepAlive,
@@ -279,7 +283,7 @@ struct HeldLockExchange: HTTPExchange {
 struct LockList: HTTPExchange {
   private static let maxRequestsPerLock: UInt32 = 8
 
-  /// The name to list after, or empty to start with the first lock.
+  /// The lock name after which the page starts, or empty to start with the first lock.
   private let cursor: [UInt8]
   private let limit: UInt32
   private let level: ReadLevel

@@ -5,9 +5,9 @@ import RoostWire
 
 /// The handler for `GET /v1/watch/PREFIX`, which streams key changes as server-sent events.
 ///
-/// Each change is one message. Only the last message of a revision has an event ID, which is that
-/// revision. A client that reconnects with `Last-Event-ID`, as browsers do automatically, misses no
-/// changes, and a partially delivered revision is resent in full.
+/// Each change is one message. The last message of each revision carries the revision number as its
+/// event ID, and the others have no ID. A client misses no changes if it reconnects with
+/// `Last-Event-ID`, as browsers do automatically. A partially delivered revision is resent in full.
 struct WatchStream: HTTPExchange {
   private let request: WatchRequest
 

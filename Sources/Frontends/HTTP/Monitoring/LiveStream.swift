@@ -5,8 +5,8 @@ import RoostWire
 
 /// The handler for `/v1/live`, which streams cluster status until the client disconnects.
 ///
-/// The first event has the type `past` and contains each node's samples from the last minute, so a
-/// dashboard opened after a failure still shows it.
+/// The first event has the type `past` and contains each node's samples from the last minute. This
+/// lets a dashboard show a failure that happened just before it was opened.
 ///
 /// Slow clients skip updates instead of accumulating a backlog.
 struct LiveStream: HTTPExchange {

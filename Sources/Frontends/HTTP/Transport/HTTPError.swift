@@ -78,8 +78,8 @@ package struct HTTPError: Error, Equatable, Sendable {
   init(_ failure: Failure) {
     self.init(failure.code.httpStatus, failure.code.message)
     code = failure.code.name
-    // The server retries with the same identity, so an earlier attempt may have committed before
-    // the identity expired.
+    // The server retries with the same request ID. If that ID has expired, an earlier attempt may
+    // still have committed.
     isOutcomeUnknown = failure.code.execution == .unknown || failure.code == .oneShotExpired
     details = Self.details(of: failure)
   }

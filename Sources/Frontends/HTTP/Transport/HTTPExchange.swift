@@ -4,8 +4,9 @@ import RoostWire
 
 /// A handler for one HTTP request, which exists until the response is complete.
 ///
-/// An exchange submits native requests to the node and handles their replies, possibly over several
-/// steps. A thrown error becomes the response.
+/// An exchange submits requests to the node in Roost's native protocol and handles the replies. It
+/// tags each request with a step number so that it can recognize the reply. A thrown error becomes
+/// the response.
 package protocol HTTPExchange: Sendable {
   mutating func begin(_ turn: inout HTTPTurn) throws(HTTPError)
 

@@ -2,20 +2,20 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// Request identities, which ensure that a retried write applies at most once.
+/// Request IDs, which ensure that a retried write applies at most once.
 extension HTTPTurn {
-  /// The time that a generated identity stays valid beyond the retry timeout, in nanoseconds.
+  /// The time that a generated request ID stays valid beyond the retry timeout, in nanoseconds.
   private static let clockSkewMargin: UInt64 = 10_000_000_000
-  /// The time that the reply to a request with an `Idempotency-Key` is retained, in nanoseconds.
+  /// The retention period for replies to requests that have an `Idempotency-Key`, in nanoseconds.
   ///
   /// The state machine allows at most one minute. This value leaves a margin because the node's
   /// estimate of cluster time may be a few seconds ahead.
   private static let replyRetention: UInt64 = 45_000_000_000
 
-  /// Returns an identity derived from the `Idempotency-Key` header, or a random one if it is
-  /// absent.
+  /// Returns a request ID derived from the `Idempotency-Key` header, or a random ID if the header
+  /// is absent.
   ///
-  /// Requests that have the same key but different scopes get different identities.
+  /// Requests with the same `Idempotency-Key` get different IDs if their `scope` differs.
   mutating func identity(scope: [UInt8] = []) throws(HTTPError) -> RequestIdentity {
     guard let key = head.idempotencyKey else { return newIdentity() }
     guard var id = OneShotID(uuid: key) else {

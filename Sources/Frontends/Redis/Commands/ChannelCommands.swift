@@ -121,7 +121,9 @@ struct RedisChannel: Hashable, Sendable {
   let name: [UInt8]
   let isPattern: Bool
 
-  /// The key range to watch, which for a pattern may include channels that don't match.
+  /// The key range to watch for messages.
+  ///
+  /// For a pattern, the range may also cover channels that don't match.
   var range: KeyRange {
     KeyRange(prefix: RedisKeys.channelPrefix + (isPattern ? Glob(name).prefix : name + [0]))
   }

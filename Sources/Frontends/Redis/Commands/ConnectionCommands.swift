@@ -81,8 +81,8 @@ enum ConnectionCommands {
 
   /// Validates a password, which is a Roost user's token, and returns its credential.
   ///
-  /// While auth is disabled, any password is accepted for the user `default`, as on a Redis server
-  /// without a password. Returns `nil` in that case, unless the password is a valid token.
+  /// While auth is disabled, the user `default` can log in with any password, as on a Redis server
+  /// without a password. Such a login returns `nil` unless the password is a valid token.
   private static func credential(
     of name: [UInt8]?,
     _ password: [UInt8],

@@ -193,7 +193,7 @@ enum KeyCommands {
     guard case .key(_, let entry?) = try turn.transaction.result(of: .key(key)) else {
       throw .failure("ERR cursor not found or expired after 10 minutes: restart at cursor 0")
     }
-    // Other protocols can write cursor records.
+    // Validate the stored cursor, because clients of other protocols can overwrite it.
     guard entry.value.count <= CommandLimits.keyByteCount else {
       throw .failure("ERR invalid cursor")
     }

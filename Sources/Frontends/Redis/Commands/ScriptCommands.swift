@@ -24,8 +24,10 @@ struct ScriptCache: Sendable {
 /// Scripting commands: EVAL, its variants, and SCRIPT.
 ///
 /// Scripts are shared by all users and need no key permissions. The node reads and stores them with
-/// its own credential, so every command here must call `requireAuthentication` first. A script's
-/// key is derived from its text, and the commands it calls run as the client.
+/// its own credential, so every command here must call `requireAuthentication` first.
+///
+/// A script is stored under a key derived from its text. The commands that a script calls run with
+/// the client's permissions.
 enum ScriptCommands {
   static let specs: [String: CommandSpec] = [
     "EVAL": .control(-3, runsImmediately: false, evaluate),

@@ -67,7 +67,8 @@ enum TransactionCommands {
     do throws(CommandInterruption) {
       return try run(queue, watching: session.watches, &turn)
     } catch {
-      // A postponed EXEC needs its queue again, and a failed one must undo commands like SELECT.
+      // Restore the session. If EXEC was postponed to the next batch, it needs its queue again. If
+      // it failed, session changes made by commands such as SELECT must be undone.
       if error != .needsQuery { turn.session = session }
       if case .failure = error { turn.session.endTransaction() }
       throw error

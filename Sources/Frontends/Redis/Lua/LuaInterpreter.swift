@@ -470,7 +470,8 @@ struct LuaInterpreter {
   ) throws(ExecutionError) -> [LuaValue] {
     switch function {
     case .builtIn(let name):
-      // `pcall(pcall, pcall, ...)` recurses without evaluating an expression.
+      // Count the call toward the depth limit here, because `pcall(pcall, pcall, ...)` recurses
+      // without evaluating an expression.
       defer { depth -= 1 }
       try incrementDepth()
       return try callLibrary(name, arguments, line)

@@ -141,8 +141,8 @@ extension LuaInterpreter {
 
   /// Returns an integer argument, or `nil` if it is missing or nil.
   ///
-  /// The result is clamped to 32 bits, which exceeds every valid length and keeps index arithmetic
-  /// from overflowing.
+  /// The result is clamped to the range of `Int32` so that index arithmetic can't overflow. Every
+  /// valid length fits in that range.
   private func integer(
     at index: Int,
     of arguments: [LuaValue],

@@ -80,7 +80,8 @@ struct ScriptParser {
 
   /// Records that the current subtree became the child of a new node.
   ///
-  /// Chains such as `a + b + c` and `a.b.c` are parsed iteratively but deallocated recursively.
+  /// Chains such as `a + b + c` and `a.b.c` are parsed in a loop, but the resulting tree is
+  /// deallocated recursively. Limiting its depth prevents a stack overflow.
   private mutating func extendChain() throws(ScriptError) {
     treeDepth += 1
     guard treeDepth <= RedisLimits.maxSyntaxTreeDepth else {

@@ -84,7 +84,8 @@ struct RedisParser: Sendable {
 
   /// Parses an array of bulk strings.
   ///
-  /// If the array is incomplete, returns `nil` and sets `offset` to a lower bound on its end.
+  /// If the array is incomplete, returns `nil` and sets `offset` to a position that the input must
+  /// reach before the array can be complete.
   private func parseArray(
     in input: borrowing Span<UInt8>,
     from offset: inout Int

@@ -14,7 +14,7 @@ package struct BusyPollPolicy: Sendable {
 
   /// The maximum time to busy-poll per wait, in nanoseconds, or 0 to disable busy polling.
   package let limit: UInt64
-  /// An exponentially weighted moving average of recent wait times.
+  /// An exponentially weighted moving average of recent wait times, in nanoseconds.
   private var averageWait: UInt64
   private var resumesAt: UInt64 = 0
   private var backoff = BusyPollPolicy.initialBackoff

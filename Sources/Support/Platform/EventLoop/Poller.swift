@@ -15,7 +15,9 @@ package final class Poller {
     poller = Descriptor(adopting: fd)
   }
 
-  /// Registers a descriptor for read events and, optionally, write events until it's closed.
+  /// Registers a descriptor for read events and, optionally, write events.
+  ///
+  /// The registration lasts until the descriptor is closed.
   package func register(
     _ descriptor: Int32,
     token: UInt64,

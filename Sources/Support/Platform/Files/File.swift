@@ -142,7 +142,7 @@ package struct File: ~Copyable, Sendable {
     return result == byteCount ? bytes : nil
   }
 
-  /// Frees an unlinked file's disk space on a background thread, because doing so can be slow.
+  /// Frees an unlinked file's disk space, using a background thread because freeing can be slow.
   ///
   /// This has no effect if the file is still linked or is open elsewhere.
   package func freeInBackground() {
@@ -184,7 +184,9 @@ package struct File: ~Copyable, Sendable {
     guard code == 0 else { throw SystemError("write \(name)", errno: code) }
   }
 
-  /// Writes all of `bytes`, which must remain valid during the call, at `offset`.
+  /// Writes all of `bytes` at `offset`.
+  ///
+  /// The buffer must remain valid during the call.
   package func write(_ bytes: UnsafeRawBufferPointer, at offset: Int) throws(SystemError) {
     let code = unsafe Self.write(bytes, to: fd, at: offset)
     guard code == 0 else { throw SystemError("write \(name)", errno: code) }

@@ -29,7 +29,9 @@ import RoostLibc
     unsafe ring.deallocate()
   }
 
-  /// Submits a direct write of `bytes`, which must stay valid and unmodified until it completes.
+  /// Submits a direct I/O write of `bytes`.
+  ///
+  /// The buffer must stay valid and unmodified until the write completes.
   package func write(
     _ bytes: UnsafeRawBufferPointer,
     to file: borrowing File,
@@ -53,7 +55,9 @@ import RoostLibc
     guard result == 0 else { throw SystemError("io_uring_enter") }
   }
 
-  /// Dequeues a completion, returning the write's ID and its byte count or negated `errno`.
+  /// Dequeues a completed write and returns its ID and result.
+  ///
+  /// The result is the number of bytes written, or a negated `errno` on failure.
   package func reap(blocking: Bool = false) -> (id: UInt64, result: Int32)? {
     guard isEnabled else { return nil }
     var id: UInt64 = 0

@@ -5,9 +5,9 @@ package enum Memory {
   /// Configures the allocator to retain freed memory, use a single arena, and request huge pages.
   ///
   /// A busy node constantly allocates and frees buffers of a few hundred kilobytes. By default,
-  /// each one is a new mapping that the kernel must zero, which was measured at a third of a
-  /// leader's time. Huge pages speed up random access to the state, saving 10% per put and 20% when
-  /// loading a snapshot.
+  /// each buffer is a new mapping that the kernel must zero. In measurements, this overhead took a
+  /// third of a leader's time. Huge pages speed up random access to the state, saving 10% of the
+  /// time per put and 20% of the time to load a snapshot.
   ///
   /// Call this only in a dedicated server process. Applications that embed a node manage their own
   /// allocator settings.

@@ -10,13 +10,15 @@ package final class SocketChannel {
     case encrypted(TLSSession)
   }
 
-  /// The first byte of a TLS handshake, which no other supported protocol starts with.
+  /// The first byte of a TLS handshake.
+  ///
+  /// No other supported protocol starts with this byte.
   private static let handshakeRecordType: UInt8 = 22
   /// The maximum number of bytes to encrypt at a time.
   ///
   /// This keeps a slow peer's backlog in the caller's buffer, where it counts toward backpressure.
   private static let maxEncryptionBatchSize = 1 << 16
-  /// The maximum output buffer capacity that an idle connection retains.
+  /// The maximum output buffer capacity that an idle connection retains, in bytes.
   private static let maxIdleBufferCapacity = 1 << 13
 
   private let socket: Socket

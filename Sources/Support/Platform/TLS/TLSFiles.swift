@@ -33,7 +33,7 @@ package struct TLSFiles: Equatable, Sendable {
     }
   }
 
-  /// The maximum file size, which is large enough for a full system CA bundle.
+  /// The maximum file size in bytes, which is large enough for a full system CA bundle.
   private static let byteLimit = 4 << 20
 
   let authority: File

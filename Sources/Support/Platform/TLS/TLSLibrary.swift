@@ -262,7 +262,9 @@ private struct LibraryFunctions {
     }
   }
 
-  /// Looks up a function, whose type the caller must declare to match its C signature.
+  /// Looks up a function by name.
+  ///
+  /// The caller must ensure that `Function` matches the function's C signature.
   func callAsFunction<Function>(_ function: String) throws(TLSError) -> Function {
     guard let address = unsafe dlsym(UnsafeMutableRawPointer(bitPattern: handle), function) else {
       throw TLSError("symbol \(function) not found in \(name); OpenSSL 3 is required")

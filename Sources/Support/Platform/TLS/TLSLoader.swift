@@ -26,7 +26,9 @@ struct TLSLoader {
     return try result.get()
   }
 
-  /// Returns all certificates in a file, which the caller must free.
+  /// Returns all certificates in a file.
+  ///
+  /// The caller must free the certificates.
   func certificates(in file: TLSFiles.File) throws(TLSError) -> [TLSObject] {
     try withBuffer(of: file) { (buffer) throws(TLSError) in
       var results: [TLSObject] = []

@@ -103,7 +103,9 @@ class BenchLink {
     try load.didDisconnect(self, cause: reason)
   }
 
-  /// Handles a poller event, closing the connection and reporting the disconnect on a system error.
+  /// Handles a poller event.
+  ///
+  /// If a system call fails, this method closes the connection and reports the disconnect.
   final func handle(_ ready: Readiness) throws(LoadError) {
     guard descriptor >= 0 else { return }
     do throws(SystemError) {

@@ -19,8 +19,9 @@ import Glibc
   var count: Int { end - start }
   var isEmpty: Bool { start == end }
 
-  /// Reserves `byteCount` bytes at the end and returns a cursor to write with and pass to
-  /// ``commit(_:)``.
+  /// Reserves `byteCount` bytes at the end of the queue and returns a cursor for writing them.
+  ///
+  /// After writing, pass the cursor to ``commit(_:)``.
   @inline(__always)
   func grow(by byteCount: Int) -> Cursor {
     if capacity - end < byteCount { reserveCapacity(for: byteCount) }

@@ -36,7 +36,10 @@ struct Histogram: Equatable, Sendable {
     return maximum
   }
 
-  /// Returns the bucket for a value, selected by the seven bits after its leading one.
+  /// Returns the index of the bucket that contains `value`.
+  ///
+  /// The highest set bit selects the power of two, and the next seven bits select a bucket within
+  /// it.
   ///
   /// Each value below 128 has its own bucket.
   private static func bucketIndex(of value: UInt64) -> Int {

@@ -48,8 +48,9 @@ struct KeyRun {
     return measurement
   }
 
-  /// Returns the next poll deadline, which is 100 ms away unless an idle slot has a request due
-  /// sooner.
+  /// Returns the deadline for the next poll, which is at most 100 ms away.
+  ///
+  /// The deadline is earlier if an open-loop request is due sooner and a slot is free to send it.
   private static func nextWakeUp(_ load: Load) -> UInt64 {
     let pollDeadline = load.now + 100_000_000
     guard case .openLoop(let schedule) = load.mode, !load.idleSlots.isEmpty else {

@@ -23,7 +23,9 @@ final class Load {
   var buffer = [UInt8](repeating: 0, count: 1 << 17)
   let poller: Poller
   private(set) var links: [BenchLink] = []
-  /// The number of links that send requests, which precede the watchers in `links`.
+  /// The number of links that send requests.
+  ///
+  /// These links come first in `links`, followed by the links that only watch.
   private(set) var workLinkCount = 0
   let slots: InFlightTable
   let slotCount: Int
@@ -33,7 +35,8 @@ final class Load {
   let values: ValueSource
 
   var mode = Mode.stopped
-  /// The slots that are waiting for a scheduled request or have finished filling.
+  /// The slots that are waiting for a scheduled request or, in fill mode, have no keys left to
+  /// write.
   var idleSlots: [Int] = []
   private var nextKey: UInt64 = 0
   private var linksToFlush: [BenchLink] = []
@@ -189,7 +192,9 @@ final class Load {
     try flushPending()
   }
 
-  /// Records a completed request and issues the slot's next one on `link`, which must own the slot.
+  /// Records a completed request and issues the slot's next request.
+  ///
+  /// `link` must be the connection that the slot is assigned to.
   func finish(_ slot: Int, _ succeeded: Bool, on link: BenchLink) throws(LoadError) {
     slots[slot].isBusy = false
     if succeeded {
@@ -244,7 +249,9 @@ final class Load {
     scheduleFlush(link)
   }
 
-  /// Records the delivery latency of a value that `times` watchers received.
+  /// Records the delivery latency of a watched value.
+  ///
+  /// `times` is the number of watchers that received the value.
   ///
   /// The value starts with the write's start time, encoded as 16 hexadecimal digits.
   func recordWatchEvent(_ value: Span<UInt8>, times: UInt64 = 1) {

@@ -18,8 +18,10 @@ struct LoadProgress {
     nextUpdateTime = now + 100_000_000
   }
 
-  /// Blocks `SIGINT` and `SIGTERM` so that ``update(_:now:)`` can detect them and local servers get
-  /// shut down.
+  /// Blocks `SIGINT` and `SIGTERM` so that they don't kill the process immediately.
+  ///
+  /// ``update(_:now:)`` detects the pending signal and throws, which lets the benchmark shut down
+  /// its local servers before exiting.
   static func blockSignals() {
     var set = sigset_t()
     // SAFETY: `set` is a local variable that outlives the calls.

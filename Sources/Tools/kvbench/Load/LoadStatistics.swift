@@ -39,7 +39,9 @@ struct LoadStatistics: Sendable {
     isMeasuring = true
   }
 
-  /// Stops recording latencies, excluding any requests that are still in flight.
+  /// Stops recording latencies.
+  ///
+  /// Requests that are still in flight are left out of the results.
   mutating func endMeasuring(now: UInt64) {
     isMeasuring = false
     worstSecond.advance(to: now)

@@ -123,8 +123,10 @@ final class LocalCluster {
     }
   }
 
-  /// Returns currently unused ports, keeping each bound until the last is found so that all are
-  /// distinct.
+  /// Returns `count` distinct ports that are currently unused.
+  ///
+  /// Each port stays bound until all have been found, so the kernel can't assign the same port
+  /// twice.
   private static func ports(
     _ count: Int,
     at loopback: SocketAddress

@@ -17,8 +17,8 @@ struct ServerMeter {
     guard let text = read("/proc/\(process)/stat"), let end = text.lastIndex(of: ")") else {
       return 0
     }
-    // The parenthesized command name may contain spaces, so split after it, starting at field 3.
-    // Fields 14 and 15 are `utime` and `stime`.
+    // The command name is in parentheses and may contain spaces, so split only the text after it.
+    // That text starts at field 3. Fields 14 and 15 are `utime` and `stime`.
     let fields = text[text.index(after: end)...].split(separator: " ")
     guard fields.count > 12, let user = Double(fields[11]), let system = Double(fields[12]) else {
       return 0

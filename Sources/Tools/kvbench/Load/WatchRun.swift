@@ -48,8 +48,9 @@ struct WatchRun {
     return line
   }
 
-  /// Waits until every server accepts connections, since one may still be starting after a leader
-  /// is elected.
+  /// Waits until every server accepts connections.
+  ///
+  /// A server may still be starting even though the others have elected a leader.
   private func waitForServers(within seconds: UInt64) throws(LoadError) {
     let load = try Load(options)
     load.toleratesDisconnects = true

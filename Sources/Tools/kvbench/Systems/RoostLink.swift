@@ -3,9 +3,9 @@ import RoostWire
 
 /// A minimal client for Roost's native protocol.
 ///
-/// Like a real client, it opens a session and sends an at-most-once identity and the first
-/// incomplete sequence number with every write. A request's correlation ID is the index of its slot
-/// on this connection.
+/// Like a real client, it opens a session. Every write carries a request ID for at-most-once
+/// execution, along with the lowest sequence number that is still awaiting a reply. A request's
+/// correlation ID is the index of its slot on this connection.
 final class RoostLink: BenchLink {
   /// The maximum number of outstanding requests per session.
   static let window = 512
@@ -135,7 +135,7 @@ final class RoostLink: BenchLink {
     cursor.write(correlationID)
   }
 
-  /// Stores the checksum of the rest of the frame in its first four bytes.
+  /// Fills in the frame's first four bytes with the checksum of the remaining bytes.
   private static func writeChecksum(_ start: UnsafeMutableRawPointer, byteCount: Int) {
     // SAFETY: The caller has just written `byteCount` bytes at `start`.
     let contents = unsafe UnsafeBufferPointer(

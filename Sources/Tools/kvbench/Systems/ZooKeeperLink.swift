@@ -94,7 +94,9 @@ final class ZooKeeperLink: BenchLink {
     return Array(("/" + name + (isUncontended ? "-\(slot)" : "")).utf8)
   }
 
-  /// Creates a node with an open ACL, where flag 1 is ephemeral and flag 2 is sequential.
+  /// Creates a znode with an open ACL.
+  ///
+  /// `flags` is a bit mask in which 1 means ephemeral and 2 means sequential.
   private func create(
     _ path: [UInt8],
     _ data: [UInt8],

@@ -63,8 +63,10 @@ enum ShellCommand {
     return ExitCode.success
   }
 
-  /// Runs a command in a child process, since it may install signal handlers, take over the
-  /// terminal, or exit.
+  /// Runs a kvctl command in a child process.
+  ///
+  /// A command can't share the shell's process, because it may install signal handlers, take over
+  /// the terminal, or exit.
   private static func perform(
     _ words: [String],
     _ inheritedOptions: [[UInt8]]

@@ -130,7 +130,7 @@ actor WorkloadTracker {
   private var maxLatencyMicroseconds: UInt64 = 0
   private var reads: UInt64 = 0
   private var locks: UInt64 = 0
-  /// The number of acknowledged and unknown-outcome transfers for each worker.
+  /// For each worker, the number of acknowledged transfers and the number with an unknown outcome.
   private var transferCounts: [Int: (acknowledged: Int, unknown: Int)] = [:]
   /// The highest revision at which each account was read or written.
   private var latestRevisions: [Int: UInt64] = [:]

@@ -3,8 +3,8 @@ import RoostPlatform
 
 /// A line editor with readline-style key bindings.
 ///
-/// It shows a dimmed suggestion from the history, which the right arrow accepts, and the command's
-/// usage on the line below.
+/// The editor shows a dimmed suggestion from the history, which the user can accept with the right
+/// arrow key. It also shows the command's usage below the input line.
 struct LineEditor {
   enum ReadResult {
     case line(String)

@@ -25,7 +25,9 @@ enum ShellWords {
     return words
   }
 
-  /// Splits a partially typed line, returning the possibly empty word at the cursor last.
+  /// Splits a partially typed line into words.
+  ///
+  /// The last element is the word at the cursor, which may be empty.
   static func splitUnfinished(_ line: String) -> [String] {
     let words = split(line) ?? split(line + "\"") ?? split(line + "'") ?? []
     return line.last.map { $0 == " " || $0 == "\t" } ?? true ? words + [""] : words

@@ -51,7 +51,10 @@ struct LockWaitReporter {
     }
   }
 
-  /// Prints the current lock holder, every second on a terminal and otherwise whenever it changes.
+  /// Reports the current lock holder until the task is canceled.
+  ///
+  /// On a terminal, the status line is updated every second. Otherwise, a line is printed whenever
+  /// the holder changes.
   private func reportHolders(since start: ContinuousClock.Instant) async {
     let line = ProgressLine()
     defer { line.clear() }

@@ -47,8 +47,8 @@ struct LockWatchdog {
     NumberPipeReader.setCloseOnExec(ChildProcess.passedDescriptor)
     Process.setEnvironment("ROOST_LOCK", arguments[2])
     Process.setEnvironment("ROOST_TOKEN", arguments[3])
-    // Both processes may have been suspended since the lock was granted, so drain the pipe before
-    // starting the command.
+    // Both kvctl and the watchdog may have been suspended since the lock was granted. Read all
+    // pending messages to learn whether the lock is still held before starting the command.
     while Readable.wait(for: [ChildProcess.passedDescriptor], until: 0)[0] {
       guard
         case .number(let message) = NumberPipeReader.receive(from: ChildProcess.passedDescriptor)
@@ -102,7 +102,8 @@ struct LockWatchdog {
         ? deadline - min(gracePeriod / 4, deadline) : deadline - min(gracePeriod, deadline)
       var descriptors = [command.descriptor]
       if isPipeOpen { descriptors.append(ChildProcess.passedDescriptor) }
-      // There is no event for the command exiting while its descendants keep running, so poll.
+      // No descriptor becomes readable if the command exits but leaves descendants running, so poll
+      // to detect that case.
       let nextPollTime = SystemClock.monotonicNanoseconds() + Self.noticeDelay / 2
       let ready = Readable.wait(for: descriptors, until: min(nextSignalTime, nextPollTime))
       if let code = command.exitCode { return isLost ? ExitCode.lockLost : code }

@@ -48,7 +48,7 @@ enum Field {
 
 /// Prints rows in the selected output format.
 ///
-/// Line-based formats are streamed, so the output can exceed available memory. A table shows only
+/// Line-based formats are streamed, so the output doesn't need to fit in memory. A table shows only
 /// the first 100 rows.
 struct Rows {
   private static let maxTableRows = 100
@@ -58,7 +58,9 @@ struct Rows {
   private let headers: [String]
   private var table: [[Field]] = []
   private(set) var count = 0
-  /// The unflushed lines, or all elements of the JSON array.
+  /// The output that hasn't been written yet.
+  ///
+  /// In JSON format, the buffer holds all array elements until `finish` is called.
   private var buffer: [UInt8] = []
 
   init(_ headers: [String], _ format: Format) {

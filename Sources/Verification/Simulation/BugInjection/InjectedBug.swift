@@ -4,7 +4,9 @@ package import RoostRaft
 package import RoostReplica
 package import RoostStore
 
-/// A deliberate bug in a module, the server driver, or a client that the simulator must detect.
+/// A deliberate bug that the simulator must detect.
+///
+/// The bug can be in a production module, the server driver, or a client.
 package enum InjectedBug: Equatable, Sendable {
   case raft(ConsensusBug)
   case replica(ReplicaBug)
@@ -100,13 +102,13 @@ package enum DriverBug: String, CaseIterable, Sendable {
   case lostDiskKeepsIdentity
   /// Treats a copied data directory as one that was moved.
   case copyTreatedAsMove
-  /// Processes pending input after a pause before advancing the clock.
+  /// Resumes from a pause by processing pending input without first advancing the clock.
   case noTickBeforeInput
   /// Serves linearizable reads as serializable reads.
   case readsNotConfirmed
   /// Swaps the correlation IDs of replies sent together on a connection.
   case repliesSwapped
-  /// Forwards each request twice, the second time with a different identity.
+  /// Forwards each request twice, the second time with a different request ID.
   case forwardedTwice
   /// Drops replies to forwarded requests.
   case forwardedRepliesDropped
@@ -116,7 +118,7 @@ package enum DriverBug: String, CaseIterable, Sendable {
 
 /// Bugs that can be injected into a client.
 package enum ClientBug: String, CaseIterable, Sendable {
-  /// Retries a request with a different identity.
+  /// Retries a request with a different request ID.
   case retryWithNewIdentity
   /// Acknowledges all earlier replies, including those that haven't arrived.
   case acknowledgeUnreceivedReplies

@@ -50,7 +50,7 @@ enum RequestForgery {
     return body
   }
 
-  /// Returns the same request with a different identity.
+  /// Returns the same request with a different request ID.
   static func withNewIdentity(_ body: [UInt8]) -> [UInt8] {
     guard var request = try? Request(decodingAll: body) else { return body }
     switch request.identity {

@@ -4,8 +4,9 @@ import RoostWire
 
 /// The history of all key changes in log order, used to verify watches and historical reads.
 ///
-/// The changes come from a watch on the oracle's entire key space. Each one is validated against
-/// the key's previous state, which detects missing and duplicate changes.
+/// The changes come from a watch on all keys of the oracle, the checker's reference state machine.
+/// Each change is validated against the key's previous state to detect missing and duplicate
+/// changes.
 struct ChangeRecord {
   private var table: WatchTable
   private var output = WatchOutput()
@@ -21,8 +22,10 @@ struct ChangeRecord {
     _ = try? table.start(request, as: Self.id, by: .owner, on: state)
   }
 
-  /// Records the changes made by the last applied entry, returning the index of the first new
-  /// change and any violation.
+  /// Records the changes made by the last applied entry.
+  ///
+  /// Returns the index of the first new change, along with a description of the violation if one
+  /// was found.
   mutating func recordChanges(_ state: ReplicatedState) -> (first: Int, problem: String?) {
     output.removeAll()
     table.advance(on: state, into: &output)

@@ -43,7 +43,9 @@ extension ClusterChecker {
     )
   }
 
-  /// Returns whether the call is a blocking acquire whose session has ended, so it holds no lock.
+  /// Returns whether the call is a blocking acquire whose session has ended.
+  ///
+  /// Such a call holds no lock, even if it was executed.
   private func isAcquireInEndedSession(_ call: RecordedCall, _ failure: CallFailure) -> Bool {
     guard call.mayWait, failure.reason == .sessionEnded,
       case .session(let session, _, _)? = call.identity
@@ -91,7 +93,9 @@ extension ClusterChecker {
       "\(id) has expired, but the client considers it valid for another \(remainingMicroseconds) us"
   }
 
-  /// Returns a violation if a fencing token that a client still uses belongs to an expired session.
+  /// Returns a violation if `token` belongs to an expired session.
+  ///
+  /// `token` is the fencing token of a lock that a client still considers held.
   func checkOwnership(of token: UInt64) -> String? {
     guard let session = locks.holder(of: token), locks.hasExpired(session, at: oracle.time) else {
       return nil

@@ -61,10 +61,14 @@ struct ClusterChecker {
   private var logChecker = LogChecker()
   private(set) var record: ChangeRecord
   private var timeChecker = TimeChecker()
-  /// Whether to compare entry timestamps with simulated time, which is invalid if clocks can jump.
+  /// Whether to compare entry timestamps with simulated time.
+  ///
+  /// The comparison is valid only in runs without clock jumps.
   let checksTime: Bool
   private var abortedRequests: Set<RequestKey> = []
-  /// The identities of the puts for each `[key, value]` pair, which clients write only once.
+  /// The request IDs of the committed puts, keyed by `[key, value]`.
+  ///
+  /// Clients write each such pair only once.
   private var putIdentities: [[[UInt8]]: [RequestIdentity]] = [:]
   private(set) var coverage = CoverageCounts()
   private var output = AppliedOutput()
@@ -86,8 +90,9 @@ struct ClusterChecker {
 
   // MARK: Nodes
 
-  /// Records entries that a node is about to append after an entry of `term`, returning any
-  /// violation.
+  /// Records entries that a node is about to append, returning any violation.
+  ///
+  /// `term` is the term of the entry that precedes them.
   mutating func willWrite(_ newEntries: [LogEntry], after term: Term?, at time: UInt64) -> String? {
     if checksTime {
       for entry in newEntries where Int(entry.index.rawValue) > entries.count {
@@ -317,7 +322,7 @@ struct ClusterChecker {
     )
   }
 
-  /// Decodes a logged request, which may have a credential between its identity and its command.
+  /// Decodes a logged request, which may have a credential between its request ID and its command.
   private static func request(in bytes: [UInt8]) -> (Request, Credential)? {
     guard let start = Request.identityByteCount(in: bytes.span),
       let end = Request.commandOffset(in: bytes.span), end > start
@@ -412,7 +417,7 @@ struct ClusterChecker {
     return low == 0 ? .absent : versions[low - 1].state
   }
 
-  /// Returns the identities of all committed puts with the same key and value.
+  /// Returns the request IDs of all committed puts that have the same key and value as `put`.
   func identities(of put: Put) -> [RequestIdentity] { putIdentities[[put.key, put.value]] ?? [] }
 
   func execution(of identity: RequestIdentity) -> Execution? {

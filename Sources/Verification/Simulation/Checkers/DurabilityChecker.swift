@@ -13,7 +13,9 @@ struct DurabilityChecker {
     let ticket: UInt64
     let hardState: HardState?
     let end: LogPosition
-    /// The highest index that may be acknowledged after this write, lowered by later truncations.
+    /// The highest index that the node may acknowledge once this write is durable.
+    ///
+    /// A later truncation lowers this index.
     var maxAckIndex: LogIndex
     /// The first index that this write truncates, if any.
     let truncateFrom: LogIndex?
@@ -26,7 +28,7 @@ struct DurabilityChecker {
   /// The most recently written hard state, which may not be durable yet.
   private var latestHardState = HardState()
   private var pendingWrites: [InFlightWrite] = []
-  /// The highest acknowledged index, paired with the term of the leader that it was sent to.
+  /// The highest index that the node has acknowledged, and the term in which it did so.
   private var acknowledged = LogPosition.start
 
   init() {}
@@ -35,8 +37,8 @@ struct DurabilityChecker {
   mutating func didStart(_ restored: InitialState) -> String? {
     var end = restored.metadata.position
     if let entry = restored.entries.last { end = max(end, entry.position) }
-    // A snapshot at or past the end of the synced log supersedes it, because any conflicting
-    // entries were uncommitted.
+    // If the snapshot reaches the end of the synced log, nothing counts as lost. Any synced entries
+    // that conflict with the snapshot were uncommitted.
     let knownEnd =
       restored.metadata.index >= durableEnd.index
       ? durableEnd : max(end, restored.lastPositionBeforeCorruption)

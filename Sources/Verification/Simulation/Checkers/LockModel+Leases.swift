@@ -5,8 +5,9 @@ import RoostWire
 extension LockModel {
   /// The time that a key may outlive its lease, in nanoseconds of cluster time.
   ///
-  /// A violation must also exceed `graceEntryCount` entries, because each entry does a bounded
-  /// amount of cleanup, as little as one item with small limits.
+  /// A leftover key is a violation only after it has also survived more than `graceEntryCount` log
+  /// entries. Each entry does a bounded amount of cleanup, which can be a single item in runs with
+  /// small limits.
   private static let gracePeriod: UInt64 = 2_000_000_000
   private static let graceEntryCount = 60
 
@@ -48,8 +49,9 @@ extension LockModel {
     let entry = change.entry
     guard change.isRemoval else {
       leaseByKey[entry.key] = entry.lease == 0 ? nil : entry.lease
-      // An unknown lease ID stands for the key's own TTL, unless it belongs to a lease that was
-      // revoked later in the same entry.
+      // A key with its own TTL has a lease ID that the model hasn't seen, so start tracking that
+      // ID. A lease that was revoked later in the same entry is also missing from `leases`, but it
+      // appears in `explicitlyEnded`.
       if entry.lease != 0, leases[entry.lease] == nil, sessions[entry.lease] == nil,
         explicitlyEnded[entry.lease] == nil, let ttl = keyTTLs[entry.key]?.first
       {

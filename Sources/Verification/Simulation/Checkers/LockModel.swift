@@ -30,8 +30,9 @@ struct LockModel {
     let deadline: UInt64
   }
 
-  /// A grant that skipped earlier waiters, which is a violation if any is still queued after the
-  /// entry.
+  /// A lock grant that skipped earlier waiters.
+  ///
+  /// The grant is a violation if any of those waiters is still queued at the end of the log entry.
   private struct QueueBypass {
     let name: [UInt8]
     let skippedWaiters: [WaiterID]
@@ -43,8 +44,10 @@ struct LockModel {
   var explicitlyEnded: [UInt64: UInt64] = [:]
   /// The lease or session that each key is attached to.
   var leaseByKey: [[UInt8]: UInt64] = [:]
-  /// The ended leases and sessions that still have keys, with the time this was first seen and the
-  /// number of entries since.
+  /// The leases and sessions that have ended but still have keys attached.
+  ///
+  /// Each value holds the time when the leftover keys were first seen and the number of entries
+  /// applied since then.
   var overdue: [UInt64: (since: UInt64, entries: Int)] = [:]
   /// The per-key TTLs set by the current entry, in write order.
   var keyTTLs: [[UInt8]: [UInt64]] = [:]

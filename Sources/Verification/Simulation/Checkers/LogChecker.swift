@@ -14,7 +14,9 @@ struct LogChecker {
 
   init() {}
 
-  /// Records entries appended after an entry of `term`, returning any Log Matching violation.
+  /// Records appended entries, returning any Log Matching violation.
+  ///
+  /// `term` is the term of the entry that precedes them.
   mutating func willWrite(_ entries: [LogEntry], after term: Term?) -> String? {
     var previousTerm = term
     for entry in entries {

@@ -20,7 +20,8 @@ struct MemoryChecker {
     var watches: Int
     var unsentEventBytes = 4 << 20 + 1 << 20
     var unsentBytes = 16 << 20
-    /// Allows for a full session window plus pending reads.
+    /// The limit on pending responses, which leaves room for a session's full request window plus
+    /// pending reads.
     var pendingResponses = 1024
   }
 

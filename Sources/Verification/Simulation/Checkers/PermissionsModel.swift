@@ -82,8 +82,9 @@ struct PermissionsModel {
 
   // MARK: Guest reads and watches
 
-  /// Returns whether rules in effect between `start` and `end` explain why a read was allowed or
-  /// denied.
+  /// Returns whether the decision to allow or deny a read was correct.
+  ///
+  /// The decision must match the guest's rules at some point between `start` and `end`.
   func isValidReadOutcome(
     _ range: KeyRange,
     isDenied: Bool,

@@ -9,7 +9,7 @@ struct RecordedCall {
   let startedAt: UInt64
   /// The highest revision that the client had seen when the call started.
   var knownRevision = Revision.zero
-  /// The request identity sent on the wire, or `nil` if the request was never sent.
+  /// The request ID sent on the wire, or `nil` if the request was never sent.
   var identity: RequestIdentity?
   var endedAt: UInt64?
   /// The result, or `nil` if the call is in flight or the client crashed.

@@ -36,7 +36,9 @@ package struct RegisterCall: Sendable {
   }
 
   package let start: UInt64
-  /// The time of the reply or, for an unknown outcome, the latest time the call could take effect.
+  /// The time of the reply.
+  ///
+  /// If the outcome is unknown, this is the latest time at which the call could take effect.
   package let end: UInt64
   package let action: Action
   package let outcome: Outcome
@@ -100,10 +102,12 @@ extension RegisterCall.Precondition {
 
 /// Checks whether the history of a single key is linearizable.
 ///
-/// This uses just-in-time linearization (Lowe 2017). It processes call starts and ends in time
-/// order and tracks every possible state of the key, together with the pending calls linearized to
-/// reach it. A read-only call is linearized as soon as it matches the state, since delaying it
-/// never helps. When a call ends, the candidates that haven't linearized it are discarded.
+/// The checker uses just-in-time linearization (Lowe 2017). It processes the start and end of each
+/// call in time order and maintains a set of candidates. A candidate is a possible state of the
+/// key, together with the pending calls that were linearized to reach that state.
+///
+/// A read-only call is linearized as soon as it matches the state, since delaying it never helps.
+/// When a call ends, the candidates that haven't linearized that call are discarded.
 package struct RegisterChecker {
   /// A call that can't be linearized.
   package struct Counterexample: Equatable, Sendable {
@@ -173,7 +177,8 @@ package struct RegisterChecker {
 
   /// Returns the start and end events of all calls in time order.
   ///
-  /// Starts sort before simultaneous ends, which is the most permissive order.
+  /// If one call starts at the instant another ends, the start comes first. The calls then count as
+  /// concurrent, which is the most permissive interpretation.
   private func sortedEvents() -> [(index: Int, isEnd: Bool)] {
     var events: [(time: UInt64, isEnd: Bool, index: Int)] = []
     for (index, call) in calls.enumerated() {

@@ -90,8 +90,9 @@ extension SimulatedCluster {
     return false
   }
 
-  /// Returns the healthy, fully connected voters, or an empty array unless they form a quorum of a
-  /// stable membership.
+  /// Returns the healthy voters that can all reach each other.
+  ///
+  /// Returns an empty array if they don't form a quorum or a membership change is in progress.
   private func healthyQuorum() -> [Int] {
     let healthyNodes = nodes.filter { isHealthy($0) }
     guard

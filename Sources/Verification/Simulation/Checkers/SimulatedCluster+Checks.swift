@@ -56,7 +56,7 @@ extension SimulatedCluster {
     }
   }
 
-  /// Looks up the identities that the server assigned to puts sent without one.
+  /// Fills in the server-assigned request ID of each put that was sent without an ID.
   private func resolveHTTPIdentities() {
     for index in history.indices where history[index].client >= clients.count {
       guard history[index].identity == nil, history[index].isCommand,
@@ -135,7 +135,9 @@ extension SimulatedCluster {
     }
   }
 
-  /// Checks that no call observes an older revision than a call that completed before it started.
+  /// Checks that revisions respect the real-time order of calls.
+  ///
+  /// If call A completes before call B starts, B must not observe an older revision than A.
   private func checkRevisions() {
     var newest = Revision.zero
     let completionOrder = history.indices.filter { history[$0].revision != nil }
@@ -223,8 +225,8 @@ extension SimulatedCluster {
         name: "\(call)"
       )
     }
-    // The client never learned the outcome, so take it from the log, using the apply time as the
-    // end of the call.
+    // The client never learned the outcome, so look it up in the log. Treat the call as ending when
+    // its entry was applied.
     guard call.isCommand, let execution = call.identity.flatMap({ checker.execution(of: $0) }),
       let outcome = (try? Reply(decodingAll: execution.reply))?.registerOutcome
     else { return nil }

@@ -34,7 +34,10 @@ struct RecordedWatch {
     return nil
   }
 
-  /// Records delivered changes that are complete through revision `end`, returning any violation.
+  /// Records changes that were delivered to the watch, returning any violation.
+  ///
+  /// If `end` isn't `nil`, the watch must now have received every matching change through that
+  /// revision.
   ///
   /// The changes must be exactly the next matching changes in the record, in order.
   mutating func didReceive(

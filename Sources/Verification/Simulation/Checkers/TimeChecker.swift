@@ -3,9 +3,9 @@ import RoostBase
 /// Checks that cluster time doesn't advance faster than simulated time, which would expire leases
 /// early.
 ///
-/// An entry's timestamp is taken no earlier than one turn before its first write, and before it is
-/// first applied. The difference between two timestamps is therefore at most the time from the
-/// earlier entry's first write to the later entry's first application, plus a margin for clock
+/// The leader timestamps an entry at most one turn before the entry is first written, and always
+/// before it is first applied. For an entry A and a later entry B, the timestamps therefore differ
+/// by at most the time from A's first write to B's first application, plus a margin for clock
 /// drift.
 struct TimeChecker {
   private static let maxClockRate = 1.011

@@ -153,7 +153,9 @@ extension SimulatedCluster {
     return initialState
   }
 
-  /// Returns a node's settings, in which initial members list each other and allow bootstrap.
+  /// Returns a node's server settings.
+  ///
+  /// The initial members list each other as peers and are allowed to bootstrap the cluster.
   ///
   /// A node that bootstrapped alone has no peers to ask whether the cluster already exists. As the
   /// documentation requires, it doesn't bootstrap again after its disk is replaced.

@@ -179,7 +179,7 @@ extension SimulatedCluster {
       record("receive", node, "\"from\":\(connection.peer(of: node.index)),\(message.jsonFields)")
     case .request(let correlationID, let kind, let isConfirmed):
       if kind == .watch { connection.hasWatches = true }
-      // A confirmed read must reflect every entry that any node has applied so far.
+      // A linearizable or lease read must reflect every entry that any node has applied so far.
       let minIndex = isConfirmed ? LogIndex(UInt64(checker.entries.count)) : .zero
       if kind != .status { connection.pendingResponses[correlationID] = minIndex }
     }
@@ -235,7 +235,7 @@ extension SimulatedCluster {
         return [Flow.Chunk(bytes: bytes), Flow.Chunk(bytes: duplicate)]
       }
     case .event:
-      // The number of watches that share the event follows its first byte.
+      // The field at offset 1 is the number of watches that share the event.
       if body.count > 4, correlationID == 0, body[body.startIndex + 1] > 1 {
         hit(.watchEventShared)
       }

@@ -153,7 +153,7 @@ package final class SimulatedCluster {
     return total
   }
 
-  /// The base timeout for calls and queues to drain at the end of a run.
+  /// The base timeout for calls and queues to drain at the end of a run, in nanoseconds.
   static let drainTimeout = 20 * SimulationPlan.second
 
   /// Processes events until time `end`, until `isDone` returns `true`, or until a violation occurs.

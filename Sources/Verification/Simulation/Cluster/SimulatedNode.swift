@@ -4,7 +4,9 @@ import RoostReplica
 import RoostServer
 import RoostStorage
 
-/// A simulated host with a disk and a clock, which outlives the server processes that run on it.
+/// A simulated host with a disk and a clock.
+///
+/// The host outlives the server processes that run on it.
 final class SimulatedNode {
   let index: Int
   private(set) var disk: SimulatedDisk
@@ -36,7 +38,7 @@ final class SimulatedNode {
   var hiddenFile: String?
   /// The operator's backup of the data directory.
   var backup: SimulatedDisk.Backup?
-  /// The original data directory, kept while the backup is in its place.
+  /// The original data directory, set aside while a restored backup replaces it.
   var originalFiles: SimulatedDisk.MovedFiles?
 
   init(index: Int, disk: SimulatedDisk, clock: VirtualClock, random: SplitMix64) {

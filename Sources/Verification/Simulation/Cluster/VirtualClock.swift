@@ -1,7 +1,9 @@
 import RoostBase
 
-/// A host's monotonic clock, which has its own origin and rate relative to global time and can
-/// jump.
+/// A host's monotonic clock.
+///
+/// Each clock has its own origin and rate relative to the simulation's global time. A fault can
+/// make the clock jump forward.
 struct VirtualClock: Equatable {
   private var globalAnchor: UInt64
   private var localAnchor: UInt64

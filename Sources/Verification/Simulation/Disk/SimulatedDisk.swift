@@ -72,11 +72,13 @@ package final class SimulatedDisk: Disk {
   package var syncsToDrop = 0
   /// The number of read faults left to inject into background work.
   ///
-  /// Each fault either corrupts or fails one log read, or makes a newly opened file return corrupt
-  /// data at some offsets.
+  /// Each fault affects either one log read or one newly opened file. An affected read fails or
+  /// returns corrupt data. An affected file returns corrupt data at some offsets.
   package var readFaultCount = 0
   private var isRunningJob = false
-  /// The size of the largest direct I/O write, which only the log uses.
+  /// The size of the largest direct I/O write so far, in bytes.
+  ///
+  /// Only the log uses direct I/O.
   package private(set) var maxWriteSize = 0
   /// The number of operations performed, for tests that enumerate crash points.
   package private(set) var stepCount = 0
@@ -137,8 +139,9 @@ package final class SimulatedDisk: Disk {
     return SimulatedOpenFile(content, isFailing: true)
   }
 
-  /// Completes all late writes immediately, since virtual time can't advance during a blocking
-  /// call.
+  /// Immediately completes all writes that killed processes left pending.
+  ///
+  /// This method can't wait for them, because virtual time doesn't advance during a blocking call.
   package func waitForEarlierWrites(to names: [String]) throws(DiskError) { completeLateWrites() }
 
   package func perform(_ operation: DiskOperation) throws(DiskError) {
@@ -205,7 +208,7 @@ extension SimulatedDisk {
     completeLateWrites(dueBy: now)
   }
 
-  /// Completes the writes left by killed processes that are due by `time`.
+  /// Completes each write that a killed process left pending, if the write is due by `time`.
   package func completeLateWrites(dueBy time: Instant = .distantFuture) {
     guard !lateWrites.isEmpty else { return }
     for write in lateWrites where write.deadline <= time {

@@ -16,7 +16,9 @@ package struct Fault: Equatable, Sendable {
 package enum FaultAction: Equatable, Sendable {
   /// Cuts power to a node, losing an arbitrary subset of its unsynced writes.
   case powerLoss(node: Int, downtime: UInt64)
-  /// Kills a node's process, while writes already submitted to the kernel can still reach the disk.
+  /// Kills a node's process.
+  ///
+  /// Writes that were already submitted to the kernel can still reach the disk.
   case kill(node: Int, downtime: UInt64)
   /// Cuts power in the middle of a turn, after the given number of server steps.
   case powerLossInTurn(node: Int, steps: Int, downtime: UInt64)
@@ -56,7 +58,9 @@ package enum FaultAction: Equatable, Sendable {
   case badReads(node: Int, count: Int)
   /// Cuts power and corrupts the disk in a way that `seed` determines.
   case bitRot(node: Int, seed: UInt64, downtime: UInt64)
-  /// The node restarts without a snapshot or segment, and again after the file has been put back.
+  /// Restarts a node with one snapshot or segment file missing.
+  ///
+  /// The file is then put back, and the node restarts a second time.
   case missingFile(node: Int, seed: UInt64, downtime: UInt64)
   /// Replaces a node's disk with an empty one.
   case diskLoss(node: Int, downtime: UInt64)

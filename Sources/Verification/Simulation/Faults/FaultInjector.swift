@@ -227,7 +227,8 @@ final class FaultInjector {
   /// Renames a snapshot or a segment so that the next start doesn't find it.
   private func hideFile(of node: SimulatedNode, _ seed: UInt64) {
     let names = (try? node.disk.list()) ?? []
-    // A node can't start without its last segment, which may be followed by a spare.
+    // A node can't start without its last segment. Exclude the last two log files, because the
+    // final one may be an unused spare.
     let candidates =
       names.filter { $0.hasSuffix(".snapshot") } + names.filter { $0.hasSuffix(".log") }.dropLast(2)
     guard !candidates.isEmpty else { return }
@@ -268,8 +269,8 @@ final class FaultInjector {
 
   /// Returns whether the cluster can tolerate data loss on `node`.
   ///
-  /// All nodes must be running with their data intact and agree on the membership, and the others
-  /// must form a quorum.
+  /// All nodes must be running, have their data intact, and agree on the membership. The nodes
+  /// other than `node` must also form a quorum.
   private func canTolerateDataLoss(on node: SimulatedNode) -> Bool {
     guard impairedNode == nil, node.process != nil else { return false }
     var memberships: [NodeID: Membership] = [:]
@@ -311,7 +312,7 @@ final class FaultInjector {
     }
   }
 
-  /// Flips a bit near the end of a segment, or zeroes a block that later writes record as durable.
+  /// Corrupts a segment by flipping a bit near its end or by zeroing an earlier block.
   ///
   /// Returns `false` if the segment has too little data.
   private func corruptLog(
@@ -325,8 +326,8 @@ final class FaultInjector {
       let last = bytes.lastIndex(where: { $0 != 0 })
     else { return false }
     let count = last / unit + 1
-    // Stay far enough from the end that later writes record the block as durable. A block missing
-    // from the last write is indistinguishable from a torn write.
+    // A zeroed block in the last write is indistinguishable from a torn write. Choose a block far
+    // enough from the end that a later write proves the block was durable.
     let distance = max(12, 4 * (node.disk.maxWriteSize / unit + 1))
     guard count > 24 else { return false }
     if random.chance(1, in: 2) {

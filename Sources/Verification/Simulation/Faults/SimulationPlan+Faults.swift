@@ -41,7 +41,7 @@ extension SimulationPlan {
     }.map(\.element)
   }
 
-  /// Turns permanent corruption into temporarily missing files, keeping the surrounding faults.
+  /// Replaces each `bitRot` fault with a `missingFile` fault, leaving all other faults unchanged.
   mutating func replaceBitRotWithMissingFiles() {
     faults = faults.map { fault in
       guard case .bitRot(let node, let seed, let downtime) = fault.action else { return fault }

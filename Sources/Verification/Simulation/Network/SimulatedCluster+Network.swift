@@ -136,8 +136,10 @@ extension SimulatedCluster {
     return acceptedBytes.count
   }
 
-  /// Sends a chunk in stream order, or as a datagram if it is a Raft message and the plan allows
-  /// it.
+  /// Sends a chunk over a connection.
+  ///
+  /// If the plan uses datagrams, Raft messages are sent as datagrams. All other chunks are sent in
+  /// stream order.
   ///
   /// Datagrams expose Raft to loss, duplication, and reordering that TCP would hide.
   private func send(_ chunk: Flow.Chunk, on connection: SimulatedConnection, _ flow: Flow) {
@@ -191,7 +193,9 @@ extension SimulatedCluster {
     queue.add(.flow(connection, flow), at: now + delay)
   }
 
-  /// Delivers a flow's next bytes if possible, and schedules a retransmission if unacknowledged.
+  /// Delivers a flow's next bytes if the receiver is reachable.
+  ///
+  /// If the sender gets no acknowledgment, this method schedules a retransmission.
   func finishTransmission(_ flow: Flow, of connection: SimulatedConnection) {
     flow.isTransmitting = false
     let isReachable = !network.isBlocked(from: flow.from, to: flow.to) && hasPower(flow.to)

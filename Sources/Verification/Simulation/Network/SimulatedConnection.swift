@@ -75,7 +75,9 @@ final class Flow {
     var annotation: Annotation?
   }
 
-  /// The initial retransmission timeout, which doubles after each attempt.
+  /// The initial retransmission timeout, in nanoseconds.
+  ///
+  /// The timeout doubles after each attempt.
   static let initialTimeout: UInt64 = 200_000_000
   static let maxTimeout: UInt64 = 120_000_000_000
 

@@ -13,7 +13,9 @@ struct SimulatedNetwork {
 
   let hostCount: Int
   var conditions: NetworkConditions
-  /// Temporary overrides of `conditions`, of which the last takes effect.
+  /// Temporary overrides of `conditions`.
+  ///
+  /// Only the last override in the array is in effect.
   var overrides: [NetworkConditions] = []
   private var random: SplitMix64
   /// The number of active faults blocking each directed link.

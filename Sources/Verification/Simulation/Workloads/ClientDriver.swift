@@ -1,6 +1,6 @@
 import RoostBase
 
-/// The client side of a protocol, which the simulated network notifies of connection events.
+/// A simulated client's handler for connection events from the network.
 protocol ClientDriver: AnyObject {
   func didConnect(_ connection: SimulatedConnection)
   func receive(on connection: SimulatedConnection)
@@ -12,7 +12,9 @@ enum TextClientTimer {
   case begin, sendMore, timeout
 }
 
-/// Drives one client of a text protocol, which sends one request at a time on one connection.
+/// Drives one HTTP or Redis client.
+///
+/// The client sends one request at a time on a single connection.
 protocol TextClientDriver: ClientDriver {
   var cluster: SimulatedCluster { get }
   var client: SimulatedHTTPClient { get }

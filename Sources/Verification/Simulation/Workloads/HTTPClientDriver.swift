@@ -133,8 +133,8 @@ final class HTTPClientDriver: TextClientDriver {
         """
       )
     }
-    // With a small deduplication table, the cluster can keep rejecting requests after a clock jump,
-    // for as long as its clock was ahead.
+    // After a clock jump, a cluster with a small deduplication table can keep rejecting requests.
+    // The rejections can last as long as the amount by which the clock was ahead.
     let isOverloaded = response.json["code"] == .string("overloaded")
     cluster.history[call.historyIndex].wasRejectedAtCapacity = isOverloaded
     if isOverloaded, cluster.now >= call.deadline, !call.mayHaveExecuted {
@@ -256,7 +256,10 @@ final class HTTPClientDriver: TextClientDriver {
     }
   }
 
-  /// Decodes a change event, filling in fields that JSON omits from the checker's history.
+  /// Decodes a change event.
+  ///
+  /// The JSON omits the creation revision and the lease, so they are copied from the checker's
+  /// history.
   private func decodeChange(_ json: JSON) -> WatchEvent.Change? {
     guard let key = json["key"]?.bytes, let revision = json["revision"]?.unsigned else {
       return nil

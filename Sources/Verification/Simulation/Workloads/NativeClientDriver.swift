@@ -197,7 +197,7 @@ final class NativeClientDriver: ClientDriver {
       }
       var remaining = body.extracting(...)
       guard let identity = try? RequestIdentity(decoding: &remaining) else { continue }
-      // A retry may use a new identity. Keep the previous one only if it was executed.
+      // A retry may use a new request ID. Keep the previous ID only if that attempt was executed.
       let shouldReplace =
         cluster.history[call.historyIndex].identity.map { cluster.checker.execution(of: $0) == nil }
         ?? true

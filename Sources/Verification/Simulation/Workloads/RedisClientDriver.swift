@@ -93,8 +93,8 @@ final class RedisClientDriver: TextClientDriver {
       if attempt.phase == .acquiring { cluster.hit(.redisLockContended) }
       finishAttempt()
     default:
-      // Errors are expected until the cluster settles, since it may have no quorum. With small
-      // limits, the deduplication table can also fill up at any time.
+      // Errors are expected until the cluster has had time to recover from the faults, since it may
+      // have no quorum. With small limits, the deduplication table can also fill up at any time.
       guard reply.hasPrefix("-"), !cluster.hasSettled || reply.hasSuffix("try again later") else {
         return cluster.reportViolation(
           "redis",

@@ -19,6 +19,8 @@ final class SimulatedClient {
   var calls: [CallID: (historyIndex: Int, lane: Int)] = [:]
   var nextTick: UInt64 = .max
   /// The follow-up call queued for each lane.
+  ///
+  /// A lane issues one call at a time. A client runs several lanes to make concurrent calls.
   var followUpCalls: [Int: CallKind] = [:]
   /// The fencing tokens of recent lock grants.
   var knownTokens: [UInt64] = []

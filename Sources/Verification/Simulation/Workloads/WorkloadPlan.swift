@@ -156,7 +156,9 @@ package struct WorkloadPlan: Equatable, Sendable {
 
   static func lockName(_ index: UInt64) -> [UInt8] { Array("lock \(index)".utf8) }
 
-  /// Returns a call that acquires a lock or tries to release one, possibly another client's.
+  /// Returns a call that acquires or releases a lock.
+  ///
+  /// A release may target a lock that another client holds.
   private func lockCall(_ random: inout SplitMix64, _ client: SimulatedClient) -> CallKind {
     let lock = random.below(Self.lockCount)
     if random.chance(1, in: 6) {

@@ -177,7 +177,8 @@ extension Model {
     }
   }
 
-  /// Returns the deadlock cycle in `hint`, or an empty array if it isn't valid.
+  /// Returns the deadlock cycle that the real store reported in `hint`, or an empty array if that
+  /// cycle isn't valid.
   ///
   /// A valid cycle starts at a requested lock and leads through its holders back to the requester.
   private func validatedCycle(_ acquire: Acquire, _ session: UInt64) -> [UInt8] {
