@@ -35,6 +35,22 @@ import Testing
     #expect(Duration.seconds(1 << 40).wholeMilliseconds == UInt64.max / 1_000_000 + 1)
   }
 
+  @Test func rejectedTransactionDoesNotAttachKeyToGrant() async throws {
+    try await withCluster { cluster in
+      try await cluster.withLock("lock") { grant in
+        var request = TransactionRequest()
+        request.put("key", 1, expiration: .grant(grant))
+        // Exceed the server's limit on steps per command.
+        for _ in 0..<600 { request.get("other") }
+        let result = try? await cluster.perform(request)
+        #expect(result == nil)
+        try await cluster.put("key", 2, expiration: .client)
+      }
+      let keys = try await cluster.entries(as: Int.self).all().map(\.key)
+      #expect(keys == ["key"])
+    }
+  }
+
   @Test func releaseRemovesOnlyKeysStillAttachedToGrant() async throws {
     try await withCluster { cluster in
       try await cluster.put("client", 1, expiration: .client)

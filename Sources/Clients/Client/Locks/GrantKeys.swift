@@ -9,7 +9,7 @@ final class GrantKeys: Sendable {
   private struct TrackedKeys {
     /// A map from each key to the revision that wrote it, or to 0 if the revision is unknown.
     var revisions: [[UInt8]: UInt64] = [:]
-    /// The number of writes to each key that are in flight or have an unknown outcome.
+    /// The number of writes to each key that are in flight.
     var pendingWrites: [[UInt8]: Int] = [:]
   }
 
@@ -28,15 +28,15 @@ final class GrantKeys: Sendable {
       didWrite(key, expiration, revision: revision(reply) ?? 0)
       endWrite(key, expiration)
       return reply
-    } catch let error as ClientError where !error.mayHaveHappened {
-      endWrite(key, expiration)
+    } catch {
+      failWrite(key, expiration, error: error)
       throw error
     }
   }
 
   /// Records a write that is about to be sent.
   ///
-  /// Call `endWrite` once its outcome is known.
+  /// Balance each call with `endWrite` or `failWrite`.
   func beginWrite(_ key: [UInt8], _ expiration: Expiration) {
     switch expiration {
     case .grant(let grant):
@@ -65,6 +65,14 @@ final class GrantKeys: Sendable {
       guard let count = grants[grant.token]?.pendingWrites[key] else { return }
       grants[grant.token]?.pendingWrites[key] = count > 1 ? count - 1 : nil
     }
+  }
+
+  /// Ends a failed write, attaching the key to its grant if the write may have been applied.
+  func failWrite(_ key: [UInt8], _ expiration: Expiration, error: any Error) {
+    if case .grant(let grant) = expiration, (error as? ClientError)?.mayHaveHappened ?? true {
+      grants.withLock { $0[grant.token]?.revisions[key] = 0 }
+    }
+    endWrite(key, expiration)
   }
 
   /// Marks a key's revision as unknown, leaving the key attached to its grant.

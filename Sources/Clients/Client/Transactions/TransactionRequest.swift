@@ -378,9 +378,17 @@ extension Keyspace {
     for (key, expiration) in request.expirations {
       grantKeys.beginWrite(path(key).bytes, expiration)
     }
-    let reply = try await cluster.run(.operation(.transaction(transaction)))
-    guard case .transaction(let outcome) = reply else { throw ClientError.unexpectedReply }
-    let result = try TransactionResult(outcome)
+    let result: TransactionResult
+    do {
+      let reply = try await cluster.run(.operation(.transaction(transaction)))
+      guard case .transaction(let outcome) = reply else { throw ClientError.unexpectedReply }
+      result = try TransactionResult(outcome)
+    } catch {
+      for (key, expiration) in request.expirations {
+        grantKeys.failWrite(path(key).bytes, expiration, error: error)
+      }
+      throw error
+    }
     request.forEachAppliedWrite(in: result) { grantKeys.didWrite(path($0).bytes, $1) }
     for (key, expiration) in request.expirations { grantKeys.endWrite(path(key).bytes, expiration) }
     return result
