@@ -1,4 +1,5 @@
 import RoostBase
+import RoostWire
 
 /// The state of one acquire, hold, and release cycle.
 private struct RedisLockAttempt {
@@ -95,7 +96,8 @@ final class RedisClientDriver: TextClientDriver {
     default:
       // Errors are expected until the cluster has had time to recover from the faults, since it may
       // have no quorum. With small limits, the deduplication table can also fill up at any time.
-      guard reply.hasPrefix("-"), !cluster.hasSettled || reply.hasSuffix("try again later") else {
+      let isOverloaded = [ErrorCode.overloaded, .busy].contains { reply.hasSuffix($0.message) }
+      guard reply.hasPrefix("-"), !cluster.hasSettled || isOverloaded else {
         return cluster.reportViolation(
           "redis",
           "client \(client.index + 1) received unexpected reply \(reply)"
