@@ -42,7 +42,7 @@ package struct Consensus: Hashable, Sendable {
   ///
   /// A leader's lease may still depend on a heartbeat that this node acknowledged before restarting
   /// or changing terms.
-  var rejectsVotesUntil: Instant
+  var ignoresVoteRequestsUntil: Instant
   var bootID: UInt64
   var readSequence: UInt64 = 0
   var random: SplitMix64
@@ -105,7 +105,7 @@ package struct Consensus: Hashable, Sendable {
     lastLeaderTime = log.lastTime
     lastLeaderTimeTerm = log.lastTerm
     electionDeadline = now
-    rejectsVotesUntil =
+    ignoresVoteRequestsUntil =
       settings.leaseReads ? now.advanced(by: settings.minElectionTimeout) : now
     self.random = random
     bootID = self.random.next()
@@ -259,7 +259,7 @@ extension Consensus {
     switch message.body {
     case .preVoteRequest:
       return true
-    case .voteRequest(let request) where rejectsVotes(now) && !request.isTransfer:
+    case .voteRequest(let request) where ignoresVoteRequests(at: now) && !request.isTransfer:
       // Ignore disruptive candidates while the leader is active (thesis §4.2.3).
       return false
     default: break

@@ -59,7 +59,8 @@ extension Server {
       log(.info, "received a snapshot through index \(snapshot.metadata.index)")
       recordEvent(.snapshotReceived, number: UInt64(snapshot.byteCount))
     case .rejected(let snapshot, let reason) where !replica.wasLastSnapshotRejected:
-      log(.warning, "rejected snapshot at index \(snapshot.metadata.index): \(reason)")
+      // Scripts match "is not used" here and "received a snapshot" above.
+      log(.warning, "the snapshot at index \(snapshot.metadata.index) is not used: \(reason)")
     case .diskSpace(true) where !replica.admitsRequests:
       log(.warning, "disk space is available again; resuming writes")
     case .diskSpace(false) where replica.admitsRequests:

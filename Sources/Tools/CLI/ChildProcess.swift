@@ -71,7 +71,7 @@ package final class ChildProcess: Sendable {
       &id
     )
     guard code == 0 else {
-      throw SystemError("start \(String(decoding: command[0], as: UTF8.self))", errno: code)
+      throw SystemError("cannot run \(String(decoding: command[0], as: UTF8.self))", errno: code)
     }
     return id
   }

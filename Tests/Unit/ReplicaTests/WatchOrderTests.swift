@@ -157,7 +157,7 @@ private struct SingleReplica {
   }
 
   // Invariants: G10.
-  @Test func cancelledWatchSendsNoEventsAfterReply() throws {
+  @Test func sendsNoEventsAfterCancellationIsAcknowledged() throws {
     var node = try SingleReplica()
     for _ in 0..<3000 { node.put("r") }
     try node.turn()

@@ -80,7 +80,7 @@ import Testing
   }
 
   @Test(arguments: MemberFault.allCases)
-  func verdictExcludesVoterWithFaultObservedByLeader(fault: MemberFault) throws {
+  func voterCountsAsUnavailableWhenLeaderReportsFault(fault: MemberFault) throws {
     var nodes = Self.cluster([1, 2, 3]).nodes
     nodes[1][.leaderNanoseconds] = 5_000_000_000
     nodes[1].members[2].fault = fault

@@ -42,7 +42,9 @@ extension RequestIdentity: WireCodable {
     let first = try input.read(UInt64.self)
     let second = try input.read(UInt64.self)
     guard session == 0 else {
-      guard first == 0 || second <= first else { throw .invalid("first incomplete sequence") }
+      guard first == 0 || second <= first else {
+        throw .invalid("first incomplete sequence number")
+      }
       self = .session(
         SessionID(session),
         SequenceNumber(first),

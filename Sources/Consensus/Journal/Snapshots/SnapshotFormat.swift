@@ -135,7 +135,7 @@ package struct SnapshotDecoder: Sendable {
     case header
     case chunks
     case footer
-    case offset
+    case done
   }
 
   private let cluster: ClusterID?
@@ -153,7 +153,7 @@ package struct SnapshotDecoder: Sendable {
   package init(of cluster: ClusterID?) { self.cluster = cluster }
 
   /// Whether the entire snapshot has been decoded and verified.
-  package var isComplete: Bool { stage == .offset }
+  package var isComplete: Bool { stage == .done }
 
   /// The number of buffered bytes that belong to an incomplete item.
   var bufferedByteCount: Int { buffer.count }
@@ -165,7 +165,7 @@ package struct SnapshotDecoder: Sendable {
     var offset = 0
     while let byteCount = try decodeItem(from: offset, into: &chunks) { offset += byteCount }
     if offset == buffer.count { buffer = [] } else { buffer.removeFirst(offset) }
-    if stage == .offset, !buffer.isEmpty { throw .trailing(byteCount: buffer.count) }
+    if stage == .done, !buffer.isEmpty { throw .trailing(byteCount: buffer.count) }
     return chunks
   }
 
@@ -194,7 +194,7 @@ package struct SnapshotDecoder: Sendable {
     case .header: return try decodeHeader(from: start, available)
     case .chunks: return try decodeChunk(from: start, available, into: &chunks)
     case .footer: return try decodeFooter(from: start, available)
-    case .offset: return nil
+    case .done: return nil
     }
   }
 
@@ -279,7 +279,7 @@ package struct SnapshotDecoder: Sendable {
     else { throw .checksum }
     guard counts == (chunkCount, contentByteCount) else { throw .invalid("chunk count") }
     fileChecksum.update(with: footer)
-    stage = .offset
+    stage = .done
     return SnapshotFormat.footerByteCount
   }
 }

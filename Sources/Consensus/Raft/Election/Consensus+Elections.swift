@@ -50,8 +50,8 @@ extension Consensus {
   }
 
   /// Returns whether vote requests must be ignored because a leader was recently active.
-  func rejectsVotes(_ now: Instant) -> Bool {
-    if isLeader || now < rejectsVotesUntil { return true }
+  func ignoresVoteRequests(at now: Instant) -> Bool {
+    if isLeader || now < ignoresVoteRequestsUntil { return true }
     guard let followerState else { return false }
     return now < followerState.lastContact.advanced(by: settings.minElectionTimeout)
   }
@@ -62,7 +62,7 @@ extension Consensus {
     now: Instant,
     into effects: inout Effects
   ) {
-    guard !rejectsVotes(now) else { return }
+    guard !ignoresVoteRequests(at: now) else { return }
     let granted =
       request.proposedTerm > term && request.last.isAtLeastAsUpToDate(as: lastPositionForVoting)
     send(.preVoteReply(round: request.round, granted: granted), to: sender, into: &effects)
@@ -198,8 +198,8 @@ extension Consensus {
     for read in followerState.reads { effects.readsFailed.append(read.id) }
     if settings.leaseReads {
       // The old leader's lease relies on this node withholding its vote, even in a later term.
-      rejectsVotesUntil = max(
-        rejectsVotesUntil,
+      ignoresVoteRequestsUntil = max(
+        ignoresVoteRequestsUntil,
         followerState.lastContact.advanced(by: settings.minElectionTimeout)
       )
     }

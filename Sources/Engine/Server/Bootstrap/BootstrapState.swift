@@ -61,7 +61,7 @@ extension Server {
     else { return }
     bootstrap = BootstrapState()
     replica.admission.isBootstrapping = true
-    log(.info, "waiting for all \(settings.peers.count) initial members before bootstrapping")
+    log(.info, "waiting for all initial members (\(settings.peers.count)) before bootstrapping")
   }
 
   /// Advances the bootstrap protocol, which ends once this node has a membership.

@@ -151,7 +151,7 @@ extension Session: SnapshotElement {
     firstIncomplete = try input.read()
     highestSequence = try input.read()
     isTerminating = try input.readFlag("closing flag")
-    didExpire = try input.readFlag("unclean close flag")
+    didExpire = try input.readFlag("expired flag")
     firstLockRequest = try input.read()
     replies = try StoredReplies(decoding: &input, limit: 16 << 20)
     user = input.isEmpty ? 0 : try input.read()

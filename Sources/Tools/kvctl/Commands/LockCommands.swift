@@ -120,7 +120,7 @@ enum LocksCommand {
 
   private static func describe(_ name: [UInt8], _ lock: LockInfo) -> [Field] {
     let suffix = lock.holderCount > 1 ? " and \(lock.holderCount - 1) more" : ""
-    let holder = lock.holders.first.map { Escaping.field($0.label) + suffix } ?? "nobody"
+    let holder = lock.holders.first.map { Escaping.field($0.label) + suffix } ?? "(none)"
     let longestWait = lock.waiters.map(\.age).max()
     return [
       .bytes(name), .text(holder), lock.holders.first.map { .milliseconds($0.age) } ?? .none,

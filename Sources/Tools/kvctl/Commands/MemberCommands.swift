@@ -34,7 +34,7 @@ enum MembersCommand {
       let leader = status.leader?.node
       var rows = Rows(["NODE", "ADDRESS", "TYPE", "TARGET", "PRIORITY", "ROLE"], target.format)
       for member in status.members {
-        let role = status[member.id].map { ClusterReport.name(for: $0.role) } ?? "silent"
+        let role = status[member.id].map { ClusterReport.name(for: $0.role) } ?? "down"
         rows.add(
           [
             .text("\(member.id)"), .text(member.address),

@@ -67,7 +67,7 @@ extension SimulatedCluster {
       if identities.count > 1 {
         reportViolation(
           "executed twice",
-          "\(history[index]) appears in the log with \(identities.count) different identities"
+          "\(history[index]) appears in the log with \(identities.count) different request IDs"
         )
       }
     }
