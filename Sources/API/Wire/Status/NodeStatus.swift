@@ -98,7 +98,11 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case diskFreeBytes = 80
   case logBytes = 81
   case snapshotFileBytes = 82
-  /// The earliest expiry among the certificates in use, in seconds since the Unix epoch.
+  /// The time of the latest snapshot, in seconds since the Unix epoch.
+  case snapshotTime = 83
+  /// The time of the latest backup, in seconds since the Unix epoch.
+  case backupTime = 84
+  /// The earliest expiry time of the certificates in use, in seconds since the Unix epoch.
   case certificateExpiry = 85
   /// 1 if reloading the certificates failed and the previous ones are still in use.
   case certificateFault = 86

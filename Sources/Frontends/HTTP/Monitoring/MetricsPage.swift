@@ -273,6 +273,18 @@ struct MetricsPage {
       "of",
       ["log": .logBytes, "snapshots": .snapshotFileBytes]
     )
+    appendMetric(
+      "roost_snapshot_time_seconds",
+      .gauge,
+      "Unix time of the latest snapshot.",
+      .snapshotTime
+    )
+    appendMetric(
+      "roost_backup_time_seconds",
+      .gauge,
+      "Unix time of the cluster's latest backup, or 0 if there is none.",
+      .backupTime
+    )
     appendLabeledMetric(
       "roost_certificate_expiry_seconds",
       .gauge,
