@@ -175,7 +175,7 @@ extension ClientError {
 
   package static let registerContention = ClientError(
     .timedOut,
-    "concurrent updates prevented a definite result; read the register before retrying",
+    "outcome unknown because of concurrent updates; read the register before retrying",
     mayHaveHappened: true
   )
 

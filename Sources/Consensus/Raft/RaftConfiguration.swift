@@ -114,7 +114,7 @@ extension RaftConfigurationError: CustomStringConvertible {
     case .invalidCommitNoticeDelay:
       "the commit notice delay must be between 0 and the heartbeat interval"
     case .chunkTooLarge: "the snapshot chunk limit must be at most \(SnapshotChunk.byteLimit) bytes"
-    case .clockErrorTooLarge: "the clock error must be between 0 and 499 parts per thousand"
+    case .clockErrorTooLarge: "the clock drift must be between 0 and 499 parts per thousand"
     }
   }
 }

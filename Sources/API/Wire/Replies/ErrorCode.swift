@@ -122,7 +122,7 @@ extension ErrorCode {
     case .tooManyOperations: "too many operations or keys in one transaction; split it"
     case .nestedTooDeep: "transactions are nested too deeply"
     case .requestAborted:
-      "request aborted because its outcome was queried before it arrived"
+      "request aborted by an earlier outcome query and not applied"
     case .permissionDenied: "permission denied"
     case .limitReached: "cluster resource limit reached"
     case .storedReplyLimit: "session reply cache is full; acknowledge earlier replies"
