@@ -11,9 +11,7 @@ import Testing
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
-    var configuration = ClientConfiguration(endpoints: servers.endpoints)
-    configuration.timeout = .seconds(30)
-    try await body(try Cluster(configuration))
+    try await body(try servers.client())
   }
 
   @Test func currentValuesYieldsRelativeKeysInNamespace() async throws {

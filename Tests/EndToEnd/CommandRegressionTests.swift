@@ -191,7 +191,7 @@ import Testing
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
-    let cluster = try Cluster(ClientConfiguration(endpoints: servers.endpoints))
+    let cluster = try servers.client()
     // Write more keys than one request can scan.
     for batch in 0..<6 {
       var request = TransactionRequest()
