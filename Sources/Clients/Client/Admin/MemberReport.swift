@@ -102,8 +102,8 @@ public struct MemberState: Sendable, Equatable {
     public let address: String
     /// Whether the member is a voter.
     public let isVoter: Bool
-    /// The member's role after any pending membership change: `learner`, `voter`, or `gone`.
-    public let goal: String
+    /// The member's role after any pending membership change: `learner`, `voter`, or `removed`.
+    public let targetRole: String
     /// The member's leadership priority.
     ///
     /// The healthy voter with the highest priority is preferred as leader.
@@ -144,7 +144,7 @@ public struct MemberState: Sendable, Equatable {
         id: $0.id.rawValue,
         address: $0.address,
         isVoter: $0.isVoter,
-        goal: ["learner", "voter", "gone"][Int($0.targetRole.rawValue)],
+        targetRole: ["learner", "voter", "removed"][Int($0.targetRole.rawValue)],
         priority: Int($0.priority),
         matched: $0.matchIndex.rawValue
       )

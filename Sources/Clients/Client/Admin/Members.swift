@@ -3,13 +3,13 @@ import RoostClientCore
 import RoostWire
 
 /// The target role of a member in a membership change.
-public enum MembershipGoal: Sendable, Hashable {
+public enum MembershipRole: Sendable, Hashable {
   /// The member replicates the log but doesn't vote.
   case learner
   /// The member votes, after first catching up as a learner if it is new.
   case voter
   /// The member is removed from the cluster.
-  case gone
+  case removed
 }
 
 /// The desired configuration of one member in a membership change.
@@ -20,23 +20,26 @@ public struct MembershipUpdate: Sendable, Hashable {
   ///
   /// - Parameters:
   ///   - id: The member ID.
-  ///   - goal: The target role.
+  ///   - targetRole: The role that the member will have after the change.
   ///   - priority: The leadership priority, or `nil` to leave it unchanged.
   ///   - address: The member's address. Required for a new member.
   ///   - incarnation: The node's ``MemberState/incarnation``. Required for a new member.
   public init(
     _ id: UInt64,
-    _ goal: MembershipGoal,
+    _ targetRole: MembershipRole,
     priority: UInt8? = nil,
     address: String = "",
     incarnation: UInt64 = 0
   ) {
-    let goals: [MembershipGoal: MemberTargetRole] = [
-      .learner: .learner, .voter: .voter, .gone: .gone,
-    ]
+    let wireRole: MemberTargetRole =
+      switch targetRole {
+      case .learner: .learner
+      case .voter: .voter
+      case .removed: .gone
+      }
     update = MemberUpdate(
       NodeID(max(id, 1)),
-      goals[goal] ?? .learner,
+      wireRole,
       priority: priority ?? MemberUpdate.unchangedPriority,
       incarnation: incarnation,
       address: Array(address.utf8.prefix(MemberUpdate.maxAddressLength))

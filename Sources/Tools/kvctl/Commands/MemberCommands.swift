@@ -157,7 +157,7 @@ private struct MemberChange {
     id: UInt64?,
     address: String?,
     priority: UInt8?,
-    role: MembershipGoal
+    role: MembershipRole
   ) async throws -> Int32 {
     var existing: MemberSummary?
     if let id {
@@ -170,7 +170,7 @@ private struct MemberChange {
         return ExitCode.notFound
       }
     }
-    let currentRole: MembershipGoal = existing?.targetRole == .learner ? .learner : .voter
+    let currentRole: MembershipRole = existing?.targetRole == .learner ? .learner : .voter
     switch (action, id, address) {
     case ("add", _, let address?):
       let member = try await resolveMember(at: address, role)
@@ -181,7 +181,7 @@ private struct MemberChange {
       )
     case ("replace", let id?, let address?):
       let member = try await resolveMember(at: address, .voter)
-      try await apply([member.update, MembershipUpdate(id, .gone)], member.id)
+      try await apply([member.update, MembershipUpdate(id, .removed)], member.id)
       printResult(member.id, "Node \(member.id) has replaced node \(id).")
     case ("move", let id?, let address?):
       let member = try await resolveMember(at: address, currentRole)
@@ -194,7 +194,7 @@ private struct MemberChange {
       try await apply([MembershipUpdate(id, currentRole, priority: priority)], id)
     case ("promote", let id?, _): try await apply([MembershipUpdate(id, .voter)], id)
     case ("demote", let id?, _): try await apply([MembershipUpdate(id, .learner)], id)
-    case (_, let id?, _): try await apply([MembershipUpdate(id, .gone)], id)
+    case (_, let id?, _): try await apply([MembershipUpdate(id, .removed)], id)
     default: preconditionFailure("missing arguments for 'member \(action)'")
     }
     return ExitCode.success
@@ -235,7 +235,7 @@ private struct MemberChange {
   /// Queries the node at `address` for its identity and returns a membership update for it.
   private func resolveMember(
     at address: String,
-    _ role: MembershipGoal
+    _ role: MembershipRole
   ) async throws -> (id: UInt64, update: MembershipUpdate) {
     var configuration = configuration
     configuration.endpoints = [address]
