@@ -32,7 +32,11 @@ package struct CodecTestServer {
   /// The number of commands applied for this connection, including unsuccessful ones.
   package private(set) var requestCount = 0
 
+  /// The most work that a codec has charged for in a single call.
+  package private(set) var maxWorkPerCall = 0
+
   private var outbox = Outbox()
+  private var gate = AuthenticationGate.ConnectionState()
   private var watches: WatchTable
   private var input: [UInt8] = []
   private var index: UInt64 = 0
@@ -63,6 +67,7 @@ package struct CodecTestServer {
   /// Sends raw bytes and returns the response.
   package mutating func exchange(_ bytes: [UInt8]) -> [UInt8] {
     input += bytes
+    gate.rejection = nil
     parse()
     return takeOutputBytes()
   }
@@ -71,6 +76,7 @@ package struct CodecTestServer {
   package mutating func reconnect(codec: any ConnectionCodec) {
     self.codec = codec
     outbox = Outbox()
+    gate = AuthenticationGate.ConnectionState()
     watches = WatchTable(state: state)
     input = []
     isClosed = false
@@ -118,6 +124,9 @@ package struct CodecTestServer {
       random: random
     )
     context.shared = shared
+    context.budget = WorkBudget(limit: 1 << 18)
+    context.gate.connection = gate
+    context.gate.isValid = state.credentialValidator
     context.wallTime = 1_800_000_000_000 + Int64(now.nanoseconds / 1_000_000)
     context.node.revision = isLagging ? .zero : state.revision
     context.node.reportedRevision = reportedRevision
@@ -127,10 +136,13 @@ package struct CodecTestServer {
   private mutating func saveContext(_ context: CodecContext) {
     random = context.random
     shared = context.shared
+    gate = context.gate.connection
+    maxWorkPerCall = max(maxWorkPerCall, context.budget.spent)
     reportedRevision = context.node.reportedRevision
   }
 
   private mutating func parse() {
+    resume()
     while !isClosed, !codec.isPaused {
       var output = CodecOutput()
       var context = context
@@ -139,8 +151,24 @@ package struct CodecTestServer {
       saveContext(context)
       input.removeFirst(count)
       perform(output)
-      if count == 0 { break }
+      if !resume(), count == 0 { break }
     }
+  }
+
+  /// Runs the codec's deferred work until the outbox is full, and returns whether there was any.
+  @discardableResult
+  private mutating func resume() -> Bool {
+    var didResume = false
+    while !isClosed, gate.isPending || codec.hasPendingWork && !outbox.isFull {
+      if gate.isPending { (gate.isPending, gate.rejection) = (false, Failure(.notAuthenticated)) }
+      var output = CodecOutput()
+      var context = context
+      codec.resume(context: &context, outbox: &outbox, into: &output)
+      saveContext(context)
+      perform(output)
+      didResume = true
+    }
+    return didResume
   }
 
   private mutating func perform(_ output: CodecOutput) {
@@ -186,6 +214,7 @@ package struct CodecTestServer {
     switch request.kind {
     case .request:
       requestCount += 1
+      let body = assigningIdentity(to: body)
       if let write = concurrentWrite.take() { put(write.key, write.value) }
       if let command = nextCommandOverride.take(), let original = try? Request(decodingAll: body) {
         apply(Request(original.identity, command).encoded(), of: request.credential ?? .none)
@@ -218,6 +247,15 @@ package struct CodecTestServer {
         return Reply.failure(error).encoded()
       }
     }
+  }
+
+  /// Replaces the placeholder ID of a frontend's write with a unique one.
+  private mutating func assigningIdentity(to body: [UInt8]) -> [UInt8] {
+    let placeholder = RequestIdentity.node.encoded()
+    guard body.starts(with: placeholder) else { return body }
+    let expiry = ClusterTime(now.nanoseconds + 1_000_000_000)
+    let identity = RequestIdentity.oneShot(OneShotID(random: &random), expiry: expiry)
+    return identity.encoded() + body.dropFirst(placeholder.count)
   }
 
   /// Applies a log entry containing `request` and returns the reply.
@@ -268,11 +306,14 @@ package struct CodecTestServer {
 
   private mutating func takeOutputBytes() -> [UInt8] {
     var bytes: [UInt8] = []
-    let events = outbox.send { buffered, offset in
-      bytes += buffered[offset...]
-      return buffered.count - offset
-    }
-    watches.didSend(events, on: 1)
+    repeat {
+      let events = outbox.send { buffered, offset in
+        bytes += buffered[offset...]
+        return buffered.count - offset
+      }
+      watches.didSend(events, on: 1)
+      parse()
+    } while outbox.pendingByteCount > 0
     return bytes
   }
 }

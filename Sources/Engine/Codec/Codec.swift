@@ -32,6 +32,12 @@ package struct CodecContext: Sendable {
   /// Use it only for client commands that involve absolute timestamps.
   package var wallTime: Int64 = 0
   package var shared = SharedCodecState()
+  package var gate = AuthenticationGate()
+  /// The work that the current call may do before it must yield.
+  ///
+  /// The server charges for the bytes that a codec consumes and produces. The codec charges for any
+  /// work that isn't proportional to those bytes.
+  package var budget = WorkBudget.unlimited
 
   package init(now: Instant, clusterTime: ClusterTime, random: SplitMix64) {
     self.now = now
@@ -122,6 +128,21 @@ package struct CodecOutput: Sendable {
     requests.append(request)
   }
 
+  /// Appends a write that executes at most once, under a request ID that the server assigns.
+  package mutating func appendWrite(
+    _ command: Command,
+    correlationID: UInt64,
+    retryTimeout: Duration,
+    runsAsOwner: Bool = false
+  ) {
+    appendRequest(
+      .request,
+      correlationID: correlationID,
+      retryTimeout: retryTimeout,
+      runsAsOwner: runsAsOwner
+    ) { Request(.node, command).encode(into: &$0) }
+  }
+
   /// Resets the output, keeping the allocated capacity.
   package mutating func removeAll() {
     handshake = nil
@@ -146,11 +167,28 @@ package enum RejectionReason: Sendable {
 /// The server calls the codec with input bytes, replies, events, and timer ticks. The codec writes
 /// client responses to the outbox and appends native requests to the output. Handling a reply may
 /// produce further requests.
+///
+/// A codec must not start another request or produce more of a large response while
+/// ``CodecContext/budget`` is exhausted or the outbox is full. It leaves the input unconsumed, or
+/// reports ``hasPendingWork``, and the server calls it again in a later turn.
 package protocol ConnectionCodec: Sendable {
   var nextDeadline: Instant { get }
 
-  /// Writes output that was deferred by backpressure, after the outbox has drained.
-  mutating func refill(_ outbox: inout Outbox)
+  /// Whether ``resume(context:outbox:into:)`` would make progress, given budget and outbox space.
+  ///
+  /// This must be `false` while the codec is only waiting for a reply, a timer, or the client.
+  var hasPendingWork: Bool { get }
+
+  /// Continues the work that the codec deferred because of the budget, a full outbox, or a pending
+  /// authentication decision.
+  mutating func resume(
+    context: inout CodecContext,
+    outbox: inout Outbox,
+    into output: inout CodecOutput
+  )
+
+  /// The part of ``heldByteCount`` that is waiting for the client to open a flow control window.
+  var unsentByteCount: Int { get }
 
   /// Notifies the client to send new requests to another node, if the protocol supports it.
   mutating func beginGracefulShutdown(_ outbox: inout Outbox)
@@ -212,7 +250,14 @@ package protocol ConnectionCodec: Sendable {
 }
 
 extension ConnectionCodec {
-  package mutating func refill(_ outbox: inout Outbox) {}
+  package var hasPendingWork: Bool { false }
+  package var unsentByteCount: Int { 0 }
+
+  package mutating func resume(
+    context: inout CodecContext,
+    outbox: inout Outbox,
+    into output: inout CodecOutput
+  ) {}
   package mutating func beginGracefulShutdown(_ outbox: inout Outbox) {}
   package mutating func handleDisconnect(
     context: inout CodecContext,

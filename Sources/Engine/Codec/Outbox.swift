@@ -6,6 +6,11 @@ package import RoostWire
 /// The driver writes directly from this buffer without copying. The outbox also tracks which bytes
 /// are watch events, so that sending them releases flow control credit.
 package struct Outbox: Sendable {
+  /// The number of unsent bytes at which producers stop and wait for the client to read.
+  ///
+  /// This can be small, because the kernel's send buffer keeps the connection busy in the meantime.
+  package static let highWaterMark = 256 << 10
+
   private var bytes: [UInt8] = []
   /// The number of bytes at the start of ``bytes`` that have been sent.
   private var sentByteCount = 0
@@ -18,6 +23,7 @@ package struct Outbox: Sendable {
   package init() {}
 
   package var pendingByteCount: Int { bytes.count - sentByteCount }
+  package var isFull: Bool { pendingByteCount >= Self.highWaterMark }
 
   /// Calls `body` to append bytes to the buffer.
   @inline(__always)

@@ -44,7 +44,6 @@ package struct EtcdCalls: Sendable {
 
   private var activeCalls: [UInt64: ActiveCall] = [:]
   private var responses: [EtcdResponse] = []
-  private var identities = WriteIdentities(label: "etcd client")
   private var leaderlessSince: Instant?
   package private(set) var nextDeadline = Instant.distantFuture
   package private(set) var heldByteCount = 0
@@ -139,10 +138,9 @@ package struct EtcdCalls: Sendable {
     responses.removeAll { if case .end(callID, _) = $0 { true } else { false } }
   }
 
-  /// Cancels all calls and closes the connection's session after the client disconnects.
+  /// Cancels all calls after the client disconnects.
   package mutating func cancelAll(_ context: inout CodecContext, _ output: inout CodecOutput) {
     for callID in activeCalls.keys.sorted() { cancel(callID, &context, &output) }
-    identities.closeSession(&output)
   }
 
   // MARK: Replies, events, and timers
@@ -154,12 +152,7 @@ package struct EtcdCalls: Sendable {
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    identities.didReply(to: correlationID)
     let callID = correlationID >> 16
-    guard callID != 0 else {
-      identities.handleReply(reply, to: correlationID, now: context.now)
-      return nextDeadline = min(nextDeadline, identities.nextRenewal)
-    }
     withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
       try activeCall.call.handleReply(reply, to: Int(correlationID & 0xFFFF), &turn)
     }
@@ -186,14 +179,13 @@ package struct EtcdCalls: Sendable {
     responses.append(.eventsSent(byteCount: event.count))
   }
 
-  /// Fires expired timers, renews the session, and checks for leader loss.
+  /// Fires expired timers and checks for leader loss.
   package mutating func tick(_ context: inout CodecContext, _ output: inout CodecOutput) {
     let now = context.now
     leaderlessSince = context.node.hasLeader ? nil : leaderlessSince ?? now
     let isLeaderless =
       leaderlessSince.map { now >= $0.advanced(by: Self.leaderlessTimeout) } ?? false
-    identities.renew(now: now, &output)
-    nextDeadline = identities.nextRenewal
+    nextDeadline = .distantFuture
     for callID in activeCalls.keys.sorted() {
       guard let activeCall = activeCalls[callID] else { continue }
       if activeCall.needsLeader, isLeaderless {
@@ -242,7 +234,6 @@ package struct EtcdCalls: Sendable {
     guard let activeCall = activeCalls.removeValue(forKey: callID) else { return nil }
     var turn = EtcdTurn(context, callID: callID, retryTimeout: activeCall.retryTimeout)
     swap(&turn.output, &output)
-    swap(&turn.identities, &identities)
     swap(&turn.responses, &responses)
     turn.output.credential = activeCall.credential
     return (activeCall, turn)
@@ -258,7 +249,6 @@ package struct EtcdCalls: Sendable {
   ) {
     if failure != nil { activeCall.call.cancel(&turn) }
     swap(&turn.output, &output)
-    swap(&turn.identities, &identities)
     swap(&turn.responses, &responses)
     context = turn.context
     let isFinished = turn.isFinished || failure != nil

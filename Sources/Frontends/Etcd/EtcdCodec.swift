@@ -38,8 +38,15 @@ package struct EtcdCodec: ConnectionCodec {
     HTTP2Connection.goAway(reason == .tooManyConnections ? .none : .inadequateSecurity)
   }
 
-  package mutating func refill(_ outbox: inout Outbox) {
-    if connection.hasSendableData { connection.flush(into: &outbox) }
+  package var hasPendingWork: Bool { connection.hasSendableData }
+  package var unsentByteCount: Int { connection.pendingByteCount }
+
+  package mutating func resume(
+    context: inout CodecContext,
+    outbox: inout Outbox,
+    into output: inout CodecOutput
+  ) {
+    connection.flush(into: &outbox)
   }
 
   package mutating func beginGracefulShutdown(_ outbox: inout Outbox) {

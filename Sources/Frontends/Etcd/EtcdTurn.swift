@@ -6,8 +6,6 @@ import RoostWire
 struct EtcdTurn: Sendable {
   var context: CodecContext
   var output: CodecOutput
-  /// The source of request IDs, which the cluster uses to deduplicate writes.
-  var identities = WriteIdentities.placeholder
   /// The queued responses of all calls on the connection.
   var responses: [EtcdResponse] = []
   /// The call's ID, which is unique within the connection.
@@ -49,12 +47,7 @@ struct EtcdTurn: Sendable {
 
   /// Submits a write that takes effect at most once, even if the server retries it.
   mutating func submit(_ command: Command, step: Int = 0) {
-    let requestID = correlationID(step)
-    let identity = identities.next(for: requestID, retryTimeout: retryTimeout, &context, &output)
-    output.appendRequest(.request, correlationID: requestID, retryTimeout: retryTimeout) {
-      bytes in
-      Request(identity, command).encode(into: &bytes)
-    }
+    output.appendWrite(command, correlationID: correlationID(step), retryTimeout: retryTimeout)
   }
 
   mutating func submit(_ request: AdminRequest, step: Int = 0) {

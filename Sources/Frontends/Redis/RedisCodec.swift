@@ -23,7 +23,6 @@ package struct RedisCodec: ConnectionCodec {
 
   private var parser = RedisParser()
   private var session = RedisSession(id: 0)
-  private var identities = WriteIdentities(label: "redis client")
   /// The parsed commands that are awaiting a reply.
   private var pendingCommands: [RedisCommand] = []
   private var pendingByteCount = 0
@@ -39,7 +38,7 @@ package struct RedisCodec: ConnectionCodec {
 
   package init() {}
 
-  package var nextDeadline: Instant { min(identities.nextRenewal, resumeDeadline) }
+  package var nextDeadline: Instant { resumeDeadline }
 
   package var isPaused: Bool {
     batch != nil || !pendingCommands.isEmpty || session.hasQuit || protocolError != nil
@@ -82,13 +81,6 @@ package struct RedisCodec: ConnectionCodec {
     }
     processCommands(&context, &outbox, &output)
     return offset
-  }
-
-  package mutating func handleDisconnect(
-    context: inout CodecContext,
-    into output: inout CodecOutput
-  ) {
-    identities.closeSession(&output)
   }
 
   // MARK: Running commands
@@ -136,28 +128,15 @@ package struct RedisCodec: ConnectionCodec {
     round += 1
     switch current.nextStep(turn) {
     case .reply: sendReplies(current, [], &outbox, &output)
-    case .submit(var queries):
+    case .submit(let queries):
       let retryTimeout = current.retryTimeout(at: context.now)
-      for index in queries.indices {
-        guard case .storeScript = queries[index].query else { continue }
-        queries[index].identity = identities.makeOneShot(retryTimeout: retryTimeout, &context)
-      }
       current.submit(queries, as: round << Self.roundShift, retryTimeout: retryTimeout, &output)
       batch = current
     case .commit(let command):
       current.pendingOperations = turn.transaction.operations
       let retryTimeout = current.retryTimeout(at: context.now)
       let correlationID = round << Self.roundShift
-      let identity = identities.next(
-        for: correlationID,
-        retryTimeout: retryTimeout,
-        &context,
-        &output
-      )
-      output.appendRequest(.request, correlationID: correlationID, retryTimeout: retryTimeout) {
-        bytes in
-        Request(identity, command).encode(into: &bytes)
-      }
+      output.appendWrite(command, correlationID: correlationID, retryTimeout: retryTimeout)
       batch = current
     case .reject(let failure):
       if current.commands.count > 1 {
@@ -223,10 +202,6 @@ package struct RedisCodec: ConnectionCodec {
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) {
-    identities.didReply(to: correlationID)
-    guard correlationID >> Self.roundShift != 0 else {
-      return identities.handleReply(reply, to: correlationID, now: context.now)
-    }
     guard correlationID >> Self.roundShift == round, var current = batch.take() else { return }
     output.credential = session.credential
     if current.isReading {
@@ -317,7 +292,6 @@ package struct RedisCodec: ConnectionCodec {
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) {
-    identities.renew(now: context.now, &output)
     guard context.now >= resumeDeadline else { return }
     resumeDeadline = .distantFuture
     output.credential = session.credential

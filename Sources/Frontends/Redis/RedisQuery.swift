@@ -76,8 +76,6 @@ struct PendingRedisQuery: Sendable {
   let query: RedisQuery
   /// The revision at which to read the key, or 0 for the latest.
   var revision = Revision.zero
-  /// The request identity, which only `storeScript` needs.
-  var identity: RequestIdentity?
   // Pagination state for key listings.
   private var names: [[UInt8]] = []
   private var byteCount = 0
@@ -109,16 +107,12 @@ struct PendingRedisQuery: Sendable {
       output.credential = .owner
       storeQuery = .get(Get(key: RedisKeys.scriptPrefix + digest))
     case .storeScript(let digest, let text):
-      guard let identity else { preconditionFailure("storeScript has no request identity") }
-      let put = Put(key: RedisKeys.scriptPrefix + digest, value: text)
-      return output.appendRequest(
-        .request,
+      return output.appendWrite(
+        .operation(.put(Put(key: RedisKeys.scriptPrefix + digest, value: text))),
         correlationID: correlationID,
         retryTimeout: retryTimeout,
         runsAsOwner: true
-      ) {
-        Request(identity, .operation(.put(put))).encode(into: &$0)
-      }
+      )
     case .voterCount:
       return output.appendRequest(.clusterStatus, correlationID: correlationID) { _ in }
     case .subscribe(let channel):

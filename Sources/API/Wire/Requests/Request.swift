@@ -9,6 +9,12 @@ package enum RequestIdentity: Hashable, Sendable {
   case session(SessionID, SequenceNumber, firstIncomplete: SequenceNumber)
   /// A random 128-bit ID for a sessionless request, valid until cluster time passes `expiry`.
   case oneShot(OneShotID, expiry: ClusterTime)
+
+  /// The ID of a request that a node sends on behalf of a frontend client.
+  ///
+  /// The server replaces it with an ID from one of the node's own sessions, unless the command is
+  /// safe to repeat.
+  package static let node = RequestIdentity.session(SessionID(1), .zero, firstIncomplete: .zero)
 }
 
 /// A random 128-bit ID for a request without a session.

@@ -131,7 +131,11 @@ extension Connection {
   }
 
   /// Lets the codec write more output after the outbox drains.
-  mutating func refill() { withCodec { codec, outbox in codec.refill(&outbox) } }
+  mutating func resume(_ context: inout CodecContext, _ output: inout CodecOutput) {
+    withCodec { codec, outbox in
+      if codec.hasPendingWork { codec.resume(context: &context, outbox: &outbox, into: &output) }
+    }
+  }
 
   mutating func beginGracefulShutdown() {
     withCodec { codec, outbox in codec.beginGracefulShutdown(&outbox) }

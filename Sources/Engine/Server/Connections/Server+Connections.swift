@@ -291,7 +291,8 @@ extension Server {
     while connections[id].outbox.pendingByteCount == 0,
       connections[id].codec.isTranslated
     {
-      connections[id].refill()
+      var output = CodecOutput()
+      connections[id].resume(&context, &output)
       guard connections[id].outbox.pendingByteCount > 0 else { break }
       eventBytes += connections[id].outbox.send(send)
     }

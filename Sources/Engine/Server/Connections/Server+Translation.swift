@@ -65,8 +65,15 @@ extension Server {
     _ body: borrowing Span<UInt8>,
     from id: ConnectionID
   ) {
-    retries.track(request, body, on: id, now: now)
-    dispatch(request, body, from: id, arrivedAt: now)
+    var bytes = body.copied()
+    let placeholder = RequestIdentity.node.encoded()
+    if request.kind == .request, bytes.starts(with: placeholder) {
+      let expiry = ClusterTime(context.clusterTime.rawValue &+ 45_000_000_000)
+      let identity = RequestIdentity.oneShot(OneShotID(random: &context.random), expiry: expiry)
+      bytes = identity.encoded() + bytes.dropFirst(placeholder.count)
+    }
+    retries.track(request, bytes.span, on: id, now: now)
+    dispatch(request, bytes.span, from: id, arrivedAt: now)
   }
 
   private mutating func dispatch(

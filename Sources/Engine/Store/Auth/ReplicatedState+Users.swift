@@ -17,11 +17,18 @@ extension ReplicatedState {
   /// Whether permissions are enforced.
   package var isAuthEnabled: Bool { users.isAuthEnabled }
 
+  /// A function that returns whether a credential is currently valid, or `nil` if auth is disabled.
+  ///
+  /// The function doesn't see later changes to the user table or later token expirations.
+  package var credentialValidator: (@Sendable (Credential) -> Bool)? {
+    guard users.isAuthEnabled else { return nil }
+    return { [users, time] in $0 == .owner || users.userIndex(of: $0, at: time.rawValue) != nil }
+  }
   /// The index of the last entry that changed the user table.
   package var lastUserChangeIndex: LogIndex { LogIndex(users.lastChangeIndex) }
 
   /// The time at which the next token expires.
-  var nextTokenExpiry: ClusterTime { ClusterTime(users.nextExpiry(after: time.rawValue)) }
+  package var nextTokenExpiry: ClusterTime { ClusterTime(users.nextExpiry(after: time.rawValue)) }
 
   /// Returns the ID of the credential's user, or 0 if there is none.
   ///

@@ -4,20 +4,19 @@ import RoostWire
 
 /// Request IDs, which ensure that a retried write applies at most once.
 extension HTTPTurn {
-  /// The time that a generated request ID stays valid beyond the retry timeout, in nanoseconds.
-  private static let clockSkewMargin: UInt64 = 10_000_000_000
   /// The retention period for replies to requests that have an `Idempotency-Key`, in nanoseconds.
   ///
   /// The state machine allows at most one minute. This value leaves a margin because the node's
   /// estimate of cluster time may be a few seconds ahead.
   private static let replyRetention: UInt64 = 45_000_000_000
 
-  /// Returns a request ID derived from the `Idempotency-Key` header, or a random ID if the header
-  /// is absent.
+  /// Returns a request ID derived from the `Idempotency-Key` header.
+  ///
+  /// Without the header, the server assigns the ID.
   ///
   /// Requests with the same `Idempotency-Key` get different IDs if their `scope` differs.
-  mutating func identity(scope: [UInt8] = []) throws(HTTPError) -> RequestIdentity {
-    guard let key = head.idempotencyKey else { return newIdentity() }
+  func identity(scope: [UInt8] = []) throws(HTTPError) -> RequestIdentity {
+    guard let key = head.idempotencyKey else { return .node }
     guard var id = OneShotID(uuid: key) else {
       throw HTTPError(.badRequest, "Idempotency-Key is not a UUID", hint: "create one with uuidgen")
     }
@@ -25,17 +24,8 @@ extension HTTPTurn {
       let digest = SHA256.hash(scope[...]).prefix(8).reduce(0) { $0 << 8 | UInt64($1) }
       id = OneShotID(high: id.high, low: id.low ^ digest)
     }
-    return .oneShot(id.standalone, expiry: expiry(after: Self.replyRetention))
-  }
-
-  mutating func newIdentity() -> RequestIdentity {
-    let id = OneShotID(random: &context.random)
-    let retryWindow = configuration.retryTimeout.wholeNanoseconds
-    return .oneShot(id, expiry: expiry(after: retryWindow + Self.clockSkewMargin))
-  }
-
-  private func expiry(after nanoseconds: UInt64) -> ClusterTime {
-    ClusterTime(context.clusterTime.rawValue &+ nanoseconds)
+    let expiry = ClusterTime(context.clusterTime.rawValue &+ Self.replyRetention)
+    return .oneShot(id.standalone, expiry: expiry)
   }
 }
 

@@ -1,0 +1,85 @@
+package import RoostWire
+
+/// Decides whether a connection's request may proceed past its header.
+///
+/// The server prepares the gate before each call to a codec. The codec calls
+/// ``authenticate(_:)`` as soon as it knows a request's credential, before it buffers the body or
+/// does any other work. Until a connection passes the gate, the server closes it if it buffers
+/// more than ``maxUnauthenticatedBytes`` or misses the handshake timeout. The server also rejects
+/// every unauthenticated native request that isn't public, whether or not the codec asked.
+package struct AuthenticationGate: Sendable {
+  package enum Decision: Equatable, Sendable {
+    case accepted
+    /// The codec must send the error and discard the rest of the request without buffering it.
+    case rejected(Failure)
+    /// The credential is unknown, but this node's copy of the user table may be out of date.
+    ///
+    /// The codec must stop parsing, keep the request's header, and ask again when the server calls
+    /// ``ConnectionCodec/resume(context:outbox:into:)``.
+    case pending
+  }
+
+  /// The gate's state for one connection.
+  package struct ConnectionState: Sendable {
+    /// The credential from the client's certificate, login frame, or local socket.
+    package var credential = Credential.none
+    /// Whether the connection is encrypted or local, so that it can carry a token.
+    package var isPrivate = true
+    /// Whether the client has sent a token over an unencrypted network connection.
+    package var sentTokenInPlaintext = false
+    /// The last credential that was accepted while auth was enabled.
+    package var acceptedCredential: Credential?
+    /// The error for unknown credentials, or `nil` if input has arrived since the server last
+    /// confirmed that its user table is current.
+    package var rejection: Failure?
+    /// Whether a decision is waiting for that confirmation.
+    package var isPending = false
+
+    package init() {}
+  }
+
+  /// The maximum number of request bytes buffered for an unauthenticated connection.
+  package static let maxUnauthenticatedBytes = 8 << 10
+
+  /// Returns whether a credential belongs to a user. This is `nil` if auth is disabled.
+  package var isValid: (@Sendable (Credential) -> Bool)?
+  package var connection = ConnectionState()
+  /// The credentials rejected during the current call, which the server records.
+  package var rejectedCredentials: [Credential] = []
+  /// Whether the codec served a health check, a version check, or a static file during the current
+  /// call, which restarts an unauthenticated connection's timeout.
+  package var didServePublicRequest = false
+
+  package init() {}
+
+  /// Checks a request's credential, or the connection's if `token` is `nil`.
+  package mutating func authenticate(_ token: Credential?) -> Decision {
+    if token != nil, !connection.isPrivate { connection.sentTokenInPlaintext = true }
+    let credential = token ?? connection.credential
+    guard !connection.sentTokenInPlaintext else { return reject(credential, .tokenExposed) }
+    guard let isValid else { return .accepted }
+    if isValid(credential) {
+      connection.acceptedCredential = credential
+      return .accepted
+    }
+    if let failure = connection.rejection { return reject(credential, failure) }
+    connection.isPending = true
+    return .pending
+  }
+
+  private mutating func reject(_ credential: Credential, _ failure: Failure) -> Decision {
+    if failure.code == .notAuthenticated { rejectedCredentials.append(credential) }
+    return .rejected(failure)
+  }
+}
+
+extension Failure {
+  /// The error for a client that sent its token where an eavesdropper could read it.
+  package static let tokenExposed = Failure(
+    .notAuthenticated,
+    bytes: Array(
+      "tokens require TLS, a Unix socket, or loopback; revoke this token because it was exposed"
+        .utf8
+    )
+  )
+}
