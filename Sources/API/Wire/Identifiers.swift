@@ -18,6 +18,12 @@ package struct SessionID: WireNumber {
 
   @inlinable
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
+
+  /// Whether a node owns the session and uses it for its frontend clients' writes.
+  ///
+  /// These IDs are odd. Nodes reject client requests that use one.
+  @inlinable
+  package var isNodeOwned: Bool { rawValue & 1 == 1 }
 }
 
 /// The sequence number of a request within its session, starting at 1.

@@ -4,9 +4,9 @@ package import RoostWire
 ///
 /// The server prepares the gate before each call to a codec. The codec calls
 /// ``authenticate(_:)`` as soon as it knows a request's credential, before it buffers the body or
-/// does any other work. Until a connection passes the gate, the server closes it if it buffers
-/// more than ``maxUnauthenticatedBytes`` or misses the handshake timeout. The server also rejects
-/// every unauthenticated native request that isn't public, whether or not the codec asked.
+/// does any other work. Until a connection passes the gate, the server buffers only a few KB
+/// for it and closes it after a timeout. The server also rejects every
+/// unauthenticated native request that isn't public, whether or not the codec asked.
 package struct AuthenticationGate: Sendable {
   package enum Decision: Equatable, Sendable {
     case accepted
@@ -38,7 +38,7 @@ package struct AuthenticationGate: Sendable {
     package init() {}
   }
 
-  /// The maximum number of request bytes buffered for an unauthenticated connection.
+  /// The size above which a request must pass the gate before the rest of it is buffered.
   package static let maxUnauthenticatedBytes = 8 << 10
 
   /// Returns whether a credential belongs to a user. This is `nil` if auth is disabled.

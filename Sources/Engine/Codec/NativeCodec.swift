@@ -14,6 +14,9 @@ package struct NativeCodec: Sendable {
     case frames
   }
 
+  /// The maximum number of frames per call, since the server may not get to all of them this turn.
+  private static let maxFramesPerCall = 64
+
   package private(set) var expectedInput: ExpectedInput
   /// The maximum size of a frame body in bytes.
   package var bodyLimit: Int
@@ -41,7 +44,9 @@ package struct NativeCodec: Sendable {
         // first.
         return input.count - remaining.count
       }
-      while let header = try FrameHeader.next(in: &remaining, bodyLimit: bodyLimit) {
+      while output.requests.count < Self.maxFramesPerCall,
+        let header = try FrameHeader.next(in: &remaining, bodyLimit: bodyLimit)
+      {
         let start = input.count - remaining.count
         remaining = remaining.extracting(droppingFirst: header.bodyByteCount)
         output.requests.append(

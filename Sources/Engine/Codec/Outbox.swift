@@ -23,6 +23,8 @@ package struct Outbox: Sendable {
   package init() {}
 
   package var pendingByteCount: Int { bytes.count - sentByteCount }
+  /// The size of the buffer, including sent bytes that haven't been released.
+  package var heldByteCount: Int { bytes.count }
   package var isFull: Bool { pendingByteCount >= Self.highWaterMark }
 
   /// Calls `body` to append bytes to the buffer.
@@ -58,10 +60,10 @@ package struct Outbox: Sendable {
     }
     if pendingByteCount == 0 {
       // Release the storage if the buffer has grown large.
-      bytes.removeAll(keepingCapacity: bytes.capacity <= 1 << 18)
+      bytes.removeAll(keepingCapacity: bytes.capacity <= 1 << 15)
       sentByteCount = 0
-    } else if sentByteCount > 1 << 20 {
-      bytes.removeFirst(sentByteCount)
+    } else if sentByteCount > max(pendingByteCount, 1 << 15) {
+      bytes = Array(bytes[sentByteCount...])
       sentByteCount = 0
     }
     return firstEvent < events.count ? takeSentEvents() : 0

@@ -4,14 +4,11 @@ import RoostStore
 
 /// Applies committed entries to a state and tracks the state's position in the log.
 struct EntryApplier: Sendable {
-  /// The maximum number of keys that a large delete removes per turn.
-  private static let deletionSteps = 512
-
   private(set) var applied: LogIndex
   private(set) var committed: LogIndex
-  /// The replies and events of the last applied entry.
+  /// The replies and events of the last step.
   private(set) var output = AppliedOutput()
-  private var longEntry: LongEntry?
+  private var partialEntry: PartialEntry?
   /// The snapshot that must be loaded before any more entries are applied.
   private var pendingSnapshot: SnapshotDescriptor?
 
@@ -22,51 +19,49 @@ struct EntryApplier: Sendable {
 
   var canApply: Bool { applied < committed && !isAwaitingSnapshot }
   var isAwaitingSnapshot: Bool { pendingSnapshot != nil }
-  var hasLongEntry: Bool { longEntry != nil }
+  /// The entry that has been started but not finished, if any.
+  var currentEntry: LogEntry? { partialEntry?.entry }
+  /// The state hash at ``applied``, or `nil` unless an entry is partially applied.
+  var hashBeforeCurrentEntry: UInt64? { partialEntry?.previousHash }
 
   mutating func commit(through index: LogIndex) { committed = max(committed, index) }
 
-  /// Applies an entry in one step.
-  mutating func apply(_ entry: LogEntry, to state: inout ReplicatedState) {
-    output.removeAll()
-    state.apply(entry.requests, at: entry.index, time: entry.time, into: &output)
-    applied = entry.index
-  }
-
-  /// Starts applying an entry to a copy of `state`, so that reads never see it partly applied.
-  mutating func beginLongEntry(_ entry: LogEntry, on state: ReplicatedState) {
-    output.removeAll()
-    var workingState = state
-    let progress = workingState.begin(
-      entry.requests,
-      at: entry.index,
-      time: entry.time,
-      into: &output
-    )
-    longEntry = LongEntry(entry: entry, progress: progress, state: workingState, output: output)
-  }
-
-  /// Runs one step of the entry that is being applied over several turns.
+  /// Starts or continues applying the entry after ``applied``, and returns whether it finished.
   ///
-  /// After the last step, replaces `state` and returns the entry.
-  mutating func resumeLongEntry(on state: inout ReplicatedState) -> LogEntry? {
-    guard var pendingEntry = longEntry.take() else {
-      preconditionFailure("no long entry is in progress")
-    }
-    guard
-      pendingEntry.state.resume(
-        with: &pendingEntry.progress,
-        steps: Self.deletionSteps,
-        into: &pendingEntry.output
+  /// Reads may use `state` between steps, because each request is atomic. A large range deletion
+  /// runs on a copy, which replaces `state` once all of its keys are removed.
+  mutating func step(
+    _ entry: LogEntry,
+    on state: inout ReplicatedState,
+    budget: inout WorkBudget
+  )
+    -> Bool
+  {
+    output.removeAll()
+    var partial =
+      partialEntry.take()
+      ?? PartialEntry(
+        entry: entry,
+        previousHash: state.stateHash,
+        progress: state.begin(entry.requests, at: entry.index, time: entry.time, into: &output)
       )
-    else {
-      longEntry = pendingEntry
-      return nil
+    let progress: ApplyProgress
+    if var copy = partial.workingState.take() {
+      progress = copy.resume(with: &partial.progress, budget: &budget, into: &output)
+      // The replies of earlier requests must not be sent before reads can see their effects. If
+      // the copy has reached the next deletion, it hasn't removed any of its keys yet.
+      if progress != .deleting || output.replyCount > 0 { state = copy }
+      if progress == .deleting { partial.workingState = copy }
+    } else {
+      progress = state.resume(with: &partial.progress, budget: &budget, into: &output)
+      if progress == .deleting { partial.workingState = state }
     }
-    state = pendingEntry.state
-    output = pendingEntry.output
-    applied = pendingEntry.entry.index
-    return pendingEntry.entry
+    guard progress == .finished else {
+      partialEntry = partial
+      return false
+    }
+    applied = entry.index
+    return true
   }
 
   /// Suspends applying until `snapshot` is loaded.
@@ -77,17 +72,17 @@ struct EntryApplier: Sendable {
     guard pendingSnapshot == snapshot else { return false }
     precondition(snapshot.metadata.index > applied, "snapshot index must exceed the applied index")
     pendingSnapshot = nil
-    longEntry = nil
+    partialEntry = nil
     applied = snapshot.metadata.index
     return true
   }
 }
 
-/// An entry with a large delete that is applied over several turns.
-private struct LongEntry: Sendable {
+/// An entry that is applied over several turns.
+private struct PartialEntry: Sendable {
   let entry: LogEntry
+  let previousHash: UInt64
   var progress: EntryInProgress
-  /// A working copy of the state, which is published once the entry is fully applied.
-  var state: ReplicatedState
-  var output: AppliedOutput
+  /// The copy of the state on which a large range deletion is running, if any.
+  var workingState: ReplicatedState?
 }

@@ -24,16 +24,9 @@ package struct ReplicaLimits: Sendable {
 /// A sans-I/O replica that consumes inputs and produces ``ReplicaEffects``.
 ///
 /// Inputs are buffered until ``finishTurn(now:into:)``, which proposes the writes as one batch and
-/// issues one ReadIndex request for the reads. ``applyCommitted(now:byteLimit:into:)`` then applies
+/// issues one ReadIndex request for the reads. ``applyCommitted(now:budget:into:)`` then applies
 /// committed entries and produces the replies.
 package struct Replica: Sendable {
-  /// The number of entry bytes to apply per turn.
-  ///
-  /// This is a soft limit: the entry that crosses it is still applied in full.
-  ///
-  /// The limit lets the node process acknowledgments, replies, and new requests while it applies a
-  /// large batch.
-  package static let applyByteLimit = 64 << 10
   /// The default minimum number of log bytes between snapshots.
   ///
   /// The actual interval grows with the snapshot size. Replaying this much log takes about a
@@ -143,10 +136,10 @@ package struct Replica: Sendable {
     let hasWork = canApply || watches.hasWork || needsTimeAdvance || evictor.isDefragmenting
     if hasWork, !isDiverged, !isOutdated { return Instant(nanoseconds: 0) }
     let next = min(consensus.nextDeadline, forwards.nextExpiry)
-    guard let resumeTime = throttle.pausedUntil, proposals.hasBatch, consensus.isLeader else {
-      return next
-    }
-    return min(next, resumeTime)
+    guard proposals.hasBatch, consensus.isLeader else { return next }
+    if let resumeTime = throttle.pausedUntil { return min(next, resumeTime) }
+    // If Raft rejected the previous batch, no write completion will start the next turn.
+    return proposals.oldestUnsyncedWriteTime == nil ? Instant(nanoseconds: 0) : next
   }
 
   /// Fires any Raft timers that are due.
@@ -173,7 +166,7 @@ package struct Replica: Sendable {
   /// Submits the turn's input to Raft and emits the resulting messages and writes.
   ///
   /// The driver should send the messages and start the writes before calling
-  /// ``applyCommitted(now:byteLimit:into:)``, so that I/O overlaps with applying entries.
+  /// ``applyCommitted(now:budget:into:)``, so that I/O overlaps with applying entries.
   package mutating func finishTurn(now: Instant, into effects: inout ReplicaEffects) {
     applyInjectedBug()
     let retainedBytes = min(
@@ -210,22 +203,23 @@ package struct Replica: Sendable {
     }
   }
 
-  /// Applies committed entries up to `byteLimit` and replies to their waiters.
+  /// Applies committed entries until the budget is exhausted, and replies to their waiters.
   ///
-  /// If entries remain, ``nextDeadline`` requests another turn immediately.
+  /// If entries remain, ``nextDeadline`` requests another turn immediately. The queries that can
+  /// now be served are added to ``ReplicaEffects/readyQueries``.
   package mutating func applyCommitted(
     now: Instant,
-    byteLimit: Int = Replica.applyByteLimit,
+    budget: inout WorkBudget,
     into effects: inout ReplicaEffects
   ) {
-    if !isDiverged { applyEntries(byteLimit: byteLimit, into: &effects) }
+    if !isDiverged { applyEntries(budget: &budget, into: &effects) }
     reportStateHash(now: now)
     leaderTracker.didApply(through: applied)
     advanceEviction(into: &effects)
-    saveSnapshotIfNeeded(now: now, into: &effects)
+    if applier.currentEntry == nil { saveSnapshotIfNeeded(now: now, into: &effects) }
     advanceWatches(now: now, into: &effects)
-    // Serve reads after emitting events, because a read may start a watch that replaces another.
-    serveReads(now: now, into: &effects)
+    // Release reads after emitting events, because a read may start a watch that replaces another.
+    releaseReads(into: &effects)
     completeAdminRequests(into: &effects)
   }
 
@@ -304,8 +298,10 @@ package struct Replica: Sendable {
   }
 
   private mutating func failBatch(_ failure: Failure, into effects: inout ReplicaEffects) {
-    for chunk in proposals.takeBatch().chunks {
-      for waiter in chunk.waiters { respond(waiter, failure, into: &effects) }
+    while proposals.hasBatch {
+      for waiter in proposals.takeBatch().chunks.flatMap(\.waiters) {
+        respond(waiter, failure, into: &effects)
+      }
     }
   }
 
@@ -344,63 +340,72 @@ package struct Replica: Sendable {
 
   // MARK: Applying
 
-  private mutating func applyEntries(byteLimit: Int, into effects: inout ReplicaEffects) {
-    var byteCount = 0
+  private mutating func applyEntries(budget: inout WorkBudget, into effects: inout ReplicaEffects) {
     defer { recordPendingStateHash() }
-    while applier.canApply, !coldQueries.isEntryBlocked, byteCount < byteLimit {
+    while applier.canApply, !coldQueries.isEntryBlocked, !budget.isExhausted {
       recordPendingStateHash()
-      if applier.hasLongEntry {
-        guard let entry = applier.resumeLongEntry(on: &state) else { return }
-        didApply(entry, into: &effects)
-        if shouldYieldToWatches { return }
-        continue
-      }
-      let index = LogIndex(applied.rawValue + 1)
-      guard let storedEntry = consensus.entry(at: index) else {
-        preconditionFailure("committed entry \(index) is missing from the log")
-      }
-      let entry = applyInjectedBug(to: storedEntry)
-      if entry.kind == .level, !adoptLevel(of: entry, into: &effects) { return }
-      if let reason = incompatibility(with: entry) {
-        effects.outdatedReason = reason
-        return
-      }
-      let payload = entry.requests
-      if state.isLongRunning(payload) {
-        applier.beginLongEntry(entry, on: state)
-        continue
-      }
-      if coldQueries.lastBlockedIndex != index, let values = state.valuesToAwait(for: payload) {
-        return effects.enqueue(.readValues(coldQueries.blockEntry(index, values)))
-      }
-      applier.apply(entry, to: &state)
-      byteCount += entry.byteCount
-      didApply(entry, into: &effects)
+      let resumedEntry = applier.currentEntry
+      guard let entry = resumedEntry ?? prepareNextEntry(into: &effects) else { return }
+      // Allow twice the budget, so that an ordinary entry finishes without pausing.
+      var stepBudget = WorkBudget(
+        limit: budget.remaining + min(budget.limit, .max - budget.remaining)
+      )
+      let isFinished = applier.step(entry, on: &state, budget: &stepBudget)
+      budget.charge(requests: 1)
+      budget.spent += stepBudget.spent
+      routeReplies(to: entry, isFinished: isFinished, into: &effects)
+      if !applier.output.events.isEmpty { emitLockEvents(into: &effects) }
+      guard isFinished else { return }
+      snapshotScheduler.didApply(byteCount: entry.byteCount)
+      // Snapshots and backups need a turn that ends between two entries.
+      if resumedEntry != nil { budget.spent = max(budget.spent, budget.limit) }
       if shouldYieldToWatches { return }
     }
   }
 
+  /// Returns the entry after ``applied``, or `nil` if it can't be applied yet.
+  private mutating func prepareNextEntry(into effects: inout ReplicaEffects) -> LogEntry? {
+    let index = LogIndex(applied.rawValue + 1)
+    guard let storedEntry = consensus.entry(at: index) else {
+      preconditionFailure("committed entry \(index) is missing from the log")
+    }
+    let entry = applyInjectedBug(to: storedEntry)
+    if entry.kind == .level, !adoptLevel(of: entry, into: &effects) { return nil }
+    if let reason = incompatibility(with: entry) {
+      effects.outdatedReason = reason
+      return nil
+    }
+    if coldQueries.lastBlockedIndex != index, let values = state.valuesToAwait(for: entry.requests)
+    {
+      effects.enqueue(.readValues(coldQueries.blockEntry(index, values)))
+      return nil
+    }
+    return entry
+  }
+
+  /// The state hash at ``applied``, which ignores a partially applied entry.
+  package var appliedStateHash: UInt64 { applier.hashBeforeCurrentEntry ?? state.stateHash }
+
   /// Whether watches must be advanced before the next entry compacts the history.
   private var shouldYieldToWatches: Bool { state.isHistoryOverLimit && watches.count > 0 }
 
-  private mutating func didApply(_ entry: LogEntry, into effects: inout ReplicaEffects) {
-    snapshotScheduler.didApply(byteCount: entry.byteCount)
-    routeReplies(to: entry, into: &effects)
-    if !applier.output.events.isEmpty { emitLockEvents(into: &effects) }
-  }
-
-  /// Replies to the waiters of an applied entry, or fails them if their proposal was overwritten.
-  private mutating func routeReplies(to entry: LogEntry, into effects: inout ReplicaEffects) {
-    guard let proposal = proposals.takeProposal(through: entry.index) else { return }
-    guard proposal.position == entry.position else {
-      for waiter in proposal.waiters { respond(waiter, Failure(.leadershipLost), into: &effects) }
-      return
-    }
-    precondition(proposal.waiters.count <= applier.output.replyCount, "fewer replies than waiters")
-    for (index, waiter) in proposal.waiters.enumerated() {
+  /// Sends the last step's replies to their waiters, or fails a proposal that was overwritten.
+  private mutating func routeReplies(
+    to entry: LogEntry,
+    isFinished: Bool,
+    into effects: inout ReplicaEffects
+  ) {
+    let waiters = proposals.takeWaiters(applier.output.replyCount, at: entry.position)
+    for (index, waiter) in waiters.enumerated() {
       let bytes = applier.output.replyBytes.span.extracting(applier.output.replyRange(index))
       respond(waiter, bytes, into: &effects)
     }
+    guard isFinished, let proposal = proposals.takeProposal(through: entry.index) else { return }
+    precondition(
+      proposal.position != entry.position || proposal.waiters.isEmpty,
+      "fewer replies than waiters"
+    )
+    for waiter in proposal.waiters { respond(waiter, Failure(.leadershipLost), into: &effects) }
   }
 
   // MARK: Leadership
@@ -557,7 +562,7 @@ package struct Replica: Sendable {
 
   private func describeState(in status: inout NodeStatus) {
     let sizes = state.status
-    status[.stateHash] = sizes.stateHash
+    status[.stateHash] = appliedStateHash
     status[.keys] = sizes.keys
     status[.stateBytes] = sizes.keyBytes
     status[.stateMemoryBytes] = UInt64(state.memoryByteCount)

@@ -11,6 +11,12 @@ package struct ClientTicket: Hashable, Sendable {
   package let operationKind: OperationKind
   /// The credential that the request was sent with.
   package var credential: Credential
+  /// The bytes that the request counts against its connection's window until it gets a reply.
+  package var reservedByteCount = 0
+  /// Whether the request's reply or cost may be much larger than the request.
+  package var isExpensive = false
+  /// The request's ID in one of the node's sessions, or `nil` if the client chose the ID.
+  package var nodeSequence: NodeSequence?
 
   package init(
     connection: UInt64,
@@ -24,6 +30,17 @@ package struct ClientTicket: Hashable, Sendable {
     self.arrivedAt = arrivedAt
     self.operationKind = operationKind
     self.credential = credential
+  }
+}
+
+/// A sequence number in a session that this node owns.
+package struct NodeSequence: Hashable, Sendable {
+  package let session: SessionID
+  package let number: SequenceNumber
+
+  package init(session: SessionID, number: SequenceNumber) {
+    self.session = session
+    self.number = number
   }
 }
 
@@ -94,6 +111,13 @@ package struct ReplicaEffects: Sendable {
   /// The concatenated reply bodies, indexed by ``replies``.
   package var replyBytes: [UInt8] = []
   package var replies: [ReplyLocation] = []
+  /// The linearizable queries whose read index has been applied.
+  ///
+  /// The caller serves each one when its client has room for the reply. Any later state is also
+  /// linearizable.
+  package var readyQueries: [ReadyQueries] = []
+  /// The queries whose evicted values have been read from disk.
+  package var resumedQueries: [DeferredQuery] = []
   package var leaderChanges: [LeaderReport] = []
   /// Warnings for the server log.
   package var warnings: [String] = []
@@ -123,6 +147,7 @@ package struct ReplicaEffects: Sendable {
   package var isEmpty: Bool {
     messages.isEmpty && storageRequests.isEmpty && forwards.isEmpty && replies.isEmpty
       && leaderChanges.isEmpty && warnings.isEmpty && events.isEmpty && copies.isEmpty
+      && readyQueries.isEmpty && resumedQueries.isEmpty
   }
 
   /// Adds a storage request after all those of the same or a lower rank.

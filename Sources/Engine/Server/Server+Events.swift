@@ -37,7 +37,7 @@ extension Server {
       else { continue }
       if connections[id].codec.isTranslated {
         let bytes = events.lockBytes.span.extracting(event.range)
-        deliverEvent(bytes, forSession: event.session.rawValue, on: id)
+        deliver(.event(session: event.session.rawValue), bytes, on: id)
         continue
       }
       connections[id].outbox.appendFrame(
@@ -61,12 +61,14 @@ extension Server {
       guard hasConnection(id) else { continue }
       let event = events.watches.bytes.span.extracting(range)
       if connections[id].codec.isTranslated {
-        deliverEvent(event, forSession: 0, on: id)
+        deliver(.event(session: 0), event, on: id)
         continue
       }
       connections[id].outbox.appendFrame(.event, correlationID: 0, event)
       connections[id].outbox.markEvent(range.count)
       connections.markEventsPending(id)
+      scheduler.charge(WorkBudget.keyCost + range.count)
+      updateMemoryUsage(of: id)
     }
     events.watches.removeAll()
     swap(&events, &effects.events)

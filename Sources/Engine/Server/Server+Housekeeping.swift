@@ -23,22 +23,30 @@ extension Server {
     backups.expireIdle(now: now)
     steps.logSuppressedCounts(now: now)
     if !rateLimiters.isEmpty { rateLimiters = rateLimiters.filter { !$0.value.isIdle(now: now) } }
-    for id in connections.ids {
-      switch connections[id].phase {
-      case .connecting(let deadline):
-        if now >= deadline { close(id, because: "connection timed out") }
-      case .handshaking(let deadline):
-        guard now >= deadline else { continue }
-        metrics.increment(\.timedOutConnections)
-        close(id, because: "handshake timed out")
-      case .open:
-        // Frontend codecs enforce their own timeouts.
-        guard !connections[id].inputBuffer.isEmpty, !connections[id].isReadPaused,
-          connections[id].codec.isNative,
-          now >= connections[id].inputBufferedAt.advanced(by: settings.frameTimeout)
-        else { continue }
+    nodeSessions.discardIdle(now: now)
+    let ids = connections.ids
+    for id in ids where hasConnection(id) { checkDeadlines(of: id) }
+    closeStalledClients(among: ids)
+  }
+
+  private mutating func checkDeadlines(of id: ConnectionID) {
+    switch connections[id].phase {
+    case .connecting(let deadline):
+      if now >= deadline { close(id, because: "connection timed out") }
+    case .handshaking(let deadline):
+      guard now >= deadline else { return }
+      metrics.increment(\.timedOutConnections)
+      close(id, because: "handshake timed out")
+    case .open:
+      // Don't count the time during which the server isn't reading.
+      if connections[id].flow.isWaitingForMemory { connections[id].inputBufferedAt = now }
+      if connections[id].hasBufferedInput, connections[id].flow.needsInput,
+        now >= connections[id].inputBufferedAt.advanced(by: settings.frameTimeout)
+      {
         metrics.increment(\.timedOutConnections)
         close(id, because: "timed out waiting for the rest of a frame")
+      } else if connections[id].peer == .client {
+        checkAuthentication(of: id)
       }
     }
   }

@@ -14,19 +14,29 @@ extension Server {
     _ request: CodecRequest,
     _ body: borrowing Span<UInt8>,
     from id: ConnectionID,
-    arrivedAt: Instant? = nil
+    retrying retry: RetryableRequest? = nil
   ) throws(WireError) {
     switch connections[id].peer {
     case .member(let member): try handle(request, body, from: member, on: id)
     case .client:
-      let ticket = ClientTicket(
+      var ticket = ClientTicket(
         connection: id.token,
         correlationID: request.correlationID,
-        arrivedAt: arrivedAt ?? now,
+        arrivedAt: retry?.arrivedAt ?? now,
         operationKind: OperationKind(of: request.kind, body),
         credential: credential(of: request, on: id)
       )
-      try handle(request, body, fromClient: id, ticket)
+      ticket.nodeSequence = retry?.nodeSequence
+      ticket.reservedByteCount = body.count + ClientFlow.requestOverhead
+      ticket.isExpensive =
+        request.kind == .request ? Request.mayBeExpensive(body) : request.kind == .clusterStatus
+      connections[id].flow.begin(ticket)
+      do throws(WireError) {
+        try handle(request, body, fromClient: id, ticket)
+      } catch {
+        guard request.isTranslated else { throw error }
+        effects.reply(Failure(.malformed), to: ticket)
+      }
     case .unknown: throw .invalid("frame before the handshake")
     }
   }
@@ -43,18 +53,20 @@ extension Server {
     switch request.kind {
     case .request:
       audits.audit(body, of: ticket)
-      trackSession(of: body, by: ticket.credential, on: id)
       var ticket = ticket
       if request.runsAsOwner { ticket.credential = .owner }
-      replica.handleRequest(body, from: ticket, now: now, into: &effects)
-    case .query: replica.handleQuery(body, from: ticket, now: now, into: &effects)
+      handleWrite(body, isTranslated: request.isTranslated, from: ticket)
+    case .query: handleQuery(body, from: ticket)
     case .watch:
       connections[id].hasWatches = true
+      charge(4 * WorkBudget.requestCost, to: id)
       replica.handleWatchRequest(body, from: ticket, into: &effects)
     case .progress:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
       replica.sendWatchProgress(to: ticket, into: &effects)
-    case .cancelWatch: replica.cancelWatch(body, from: ticket, into: &effects)
+    case .cancelWatch:
+      charge(replica.pendingReadCount * WorkBudget.stepCost, to: id)
+      replica.cancelWatch(body, from: ticket, into: &effects)
     case .admin:
       if let failure = validationError(forAdminRequest: body) {
         return effects.reply(failure, to: ticket)
@@ -69,9 +81,29 @@ extension Server {
       if !rejectIfDenied(.monitor, to: ticket) { collectClusterStatus(for: ticket) }
     case .backup:
       if !rejectIfDenied(.administer, to: ticket) { try handleBackup(body, from: ticket) }
-    case .authenticate: try authenticate(body, on: id, ticket)
+    case .authenticate: sendReply(Reply.done.encoded().span, to: ticket)
     default: throw .invalid("frame kind on this connection")
     }
+  }
+
+  private mutating func handleWrite(
+    _ body: borrowing Span<UInt8>,
+    isTranslated: Bool,
+    from ticket: ClientTicket
+  ) {
+    let id = ConnectionID(token: ticket.connection)
+    if Request.isRenewal(body) { connections[id].flow.sendsRenewals = true }
+    var input = body.extracting(...)
+    guard case .session(let session, let sequence, _)? = try? RequestIdentity(decoding: &input),
+      session.isNodeOwned
+    else {
+      trackSession(of: body, by: ticket.credential, on: id)
+      return replica.handleRequest(body, from: ticket, now: now, into: &effects)
+    }
+    guard isTranslated, session.rawValue == 1, sequence == .zero, !input.isEmpty else {
+      return effects.reply(Failure(.sessionExpired), to: ticket)
+    }
+    submitInNodeSession(body, ticket)
   }
 
   private mutating func handle(
@@ -141,14 +173,12 @@ extension Server {
         continue
       }
       let pendingBytes = connections[id].outbox.pendingByteCount
+      var bytes = forward.bytes
+      let isBacklogged = pendingBytes > (bytes.count > 1024 ? 4 : 8) * settings.outboxByteLimit
       if forward.isReply {
-        // The member isn't keeping up with its replies. Close the connection, which leaves its
-        // clients with an unknown outcome.
-        if pendingBytes > 4 * settings.outboxByteLimit {
-          close(id, because: "send buffer limit exceeded; the peer isn't reading replies")
-          continue
-        }
-      } else if pendingBytes > (forward.bytes.count > 1024 ? 4 : 8) * settings.outboxByteLimit {
+        // The cluster caches the reply, so the client gets it when it retries.
+        if isBacklogged, bytes.count > 1024 { bytes = Failure(.leadershipLost).encoded() }
+      } else if isBacklogged {
         replica.didFailToForward(forward.ticket, .busy, into: &effects)
         continue
       }
@@ -156,7 +186,7 @@ extension Server {
       connections[id].outbox.appendFrame(
         kind,
         correlationID: forward.ticket.correlationID,
-        forward.bytes.span
+        bytes.span
       )
       connections.scheduleFlush(id)
     }
@@ -170,20 +200,15 @@ extension Server {
     swap(&replies, &effects.replies)
     swap(&bytes, &effects.replyBytes)
     for reply in replies {
-      let id = ConnectionID(token: reply.ticket.connection)
       let content = bytes.span.extracting(reply.range)
-      recordReply(content, to: reply.ticket)
-      guard hasConnection(id) else { continue }
-      if connections[id].codec.isTranslated {
-        handleReply(content, to: reply.ticket.correlationID, on: id)
-        continue
+      switch ConnectionID(token: reply.ticket.connection) {
+      case .nodeSessions: handleOpenReply(content, to: reply.ticket)
+      case .authenticationCheck: handleAuthenticationCheck(content, to: reply.ticket)
+      case let id:
+        recordReply(content, to: reply.ticket)
+        if hasConnection(id) { connections[id].flow.unroutedByteCount = 0 }
+        complete(reply.ticket, with: content, canRunCodec: true)
       }
-      connections[id].outbox.appendFrame(
-        .reply,
-        correlationID: reply.ticket.correlationID,
-        content
-      )
-      connections.scheduleFlush(id)
     }
     replies.removeAll(keepingCapacity: true)
     bytes.removeAll(keepingCapacity: bytes.capacity <= 8 << 20)
@@ -191,6 +216,39 @@ extension Server {
       swap(&replies, &effects.replies)
       swap(&bytes, &effects.replyBytes)
     }
+  }
+
+  /// Sends a reply that the server produced itself.
+  mutating func sendReply(_ reply: borrowing Span<UInt8>, to client: ClientTicket) {
+    let id = ConnectionID(token: client.connection)
+    if hasConnection(id) { charge(WorkBudget.requestCost + 4 * reply.count, to: id) }
+    // Running the codec now could recurse, because it may have submitted the request.
+    complete(client, with: reply, canRunCodec: false)
+  }
+
+  /// Releases a request's resources and passes its reply to the client or its codec.
+  private mutating func complete(
+    _ ticket: ClientTicket,
+    with reply: borrowing Span<UInt8>,
+    canRunCodec: Bool
+  ) {
+    let id = ConnectionID(token: ticket.connection)
+    guard hasConnection(id) else {
+      if let sequence = ticket.nodeSequence { nodeSessions.release(sequence) }
+      return
+    }
+    if ticket.operationKind != .read, mustDropReply(byteCount: reply.count, on: id) {
+      let failure = Failure(.leadershipLost).encoded()
+      return complete(ticket, with: failure.span, canRunCodec: canRunCodec)
+    }
+    connections[id].flow.finish(ticket, replyByteCount: reply.count)
+    if connections[id].codec.isTranslated {
+      handleReply(reply, to: ticket, canRunCodec: canRunCodec)
+    } else {
+      connections[id].outbox.appendFrame(.reply, correlationID: ticket.correlationID, reply)
+      if ticket.isExpensive { updateMemoryUsage(of: id) }
+    }
+    if hasConnection(id) { connections.scheduleFlush(id) }
   }
 
   /// Returns an error if an admin request contains an invalid address.

@@ -20,7 +20,7 @@ extension Server {
     replica.admission.beginShutdown()
     shutdownPhase = .draining(until: now.advanced(by: settings.shutdownGracePeriod))
     timers.scheduleHousekeeping(at: now)
-    for id in connections.frontendClients() {
+    for id in connections.ids where connections[id].codec.isTranslated {
       connections[id].beginGracefulShutdown()
       connections.scheduleFlush(id)
     }

@@ -19,16 +19,16 @@ import RoostWire
 /// connections, and performs each ``Step`` from ``next()`` until it returns `nil`. The server
 /// controls the order of the steps, so all drivers behave the same way:
 ///
-/// 1. Read from all members, then from clients up to the turn's budget.
+/// 1. Read from all members, then serve clients up to the turn's budget.
 /// 2. Send Raft messages, start log writes, apply entries, and reply, until no effects remain.
 /// 3. Run periodic tasks and flush the remaining output.
 /// 4. Send watch events on a limited number of connections.
 package struct Server: Sendable {
   private enum Stage: Sendable {
     case reading
-    case settling(applyByteLimit: Int)
-    case applying(byteLimit: Int, isSettled: Bool)
-    case finishing, notifying, idle
+    case settling
+    case applying(isSettled: Bool)
+    case finishing, notifying, rebalancing, idle
   }
 
   package internal(set) var settings: ServerSettings
@@ -37,7 +37,8 @@ package struct Server: Sendable {
 
   // Connections.
   var connections = ConnectionTable()
-  var reads: ReadScheduler
+  var scheduler: ConnectionScheduler
+  var memory: ClientMemoryPool
   var peers: PeerTransport
 
   // The current turn.
@@ -45,9 +46,13 @@ package struct Server: Sendable {
   var scratchOutput = CodecOutput()
   private var stage = Stage.idle
   var steps = StepQueue()
+  private var applyBudget = WorkBudget(limit: 0)
 
   // Client requests.
   var retries = RetryQueue()
+  var nodeSessions = NodeSessions()
+  /// The last user change that the gate has seen, and the time of the next token expiration.
+  var gateVersion = (index: LogIndex.zero, until: ClusterTime.zero)
   var statusCollector = ClusterStatusCollector()
   /// The rate limiters of recently active users, keyed by user ID.
   var rateLimiters: [UInt64: RateLimiter] = [:]
@@ -76,12 +81,14 @@ package struct Server: Sendable {
     context.node.node = settings.id
     context.node.cluster = settings.cluster
     context.node.isEncrypted = settings.encryption == .required
-    reads = ReadScheduler(maxBytesPerTurn: settings.maxClientBytesPerTurn)
+    scheduler = ConnectionScheduler(inputLimit: settings.turnBudget)
+    memory = ClientMemoryPool(byteLimit: settings.maxClientBufferBytes)
     peers = PeerTransport(probeTimeout: settings.probeTimeout)
     audits = AuditTracker(auditsWrites: settings.auditsWrites)
     timers = ServerTimers(settings, now: now)
     metrics = ServerMetrics(node: settings.id, startedAt: now)
     recordEvent(.started, number: replica.consensus.lastIndex.rawValue)
+    refreshGate()
     beginBootstrap()
     reconcileLinks()
   }
@@ -103,19 +110,31 @@ package struct Server: Sendable {
   /// requests were queued. A follower reads first, because queued heartbeats may prevent an
   /// unnecessary election.
   package mutating func beginTurn(now: Instant) {
-    reads.beginTurn(now: now, previousTurn: context.now)
+    scheduler.beginTurn()
+    applyBudget = WorkBudget(limit: settings.turnBudget / 2)
     context.now = max(context.now, now)
     if replica.consensus.isLeader { replica.tick(now: self.now) }
     context.clusterTime = replica.clusterTime(now: self.now)
     context.node.term = replica.consensus.term
     context.node.revision = replica.state.revision
     context.node.hasLeader = replica.consensus.leader != .zero
+    refreshGate()
+    rebalanceMemory()
     stage = .reading
   }
 
+  /// The work done for clients and for applying the log in the current turn.
+  package var turnWork: Int { scheduler.spent + applyBudget.spent }
+
+  /// The upper bound on ``turnWork``.
+  ///
+  /// Client work and applying may each overrun their budget by one step that can't yield. Watches
+  /// have their own budget, which is smaller than such a step.
+  package var maxTurnWork: Int { 4 * settings.turnBudget + 3 * WorkBudget.maxAtomicCost }
+
   /// The latest time at which the driver must begin the next turn.
   package var nextDeadline: Instant {
-    guard !connections.hasPendingEvents, !reads.hasPendingClients else {
+    guard !connections.hasPendingSends, !scheduler.hasPendingWork else {
       return Instant(nanoseconds: 0)
     }
     return min(
@@ -136,16 +155,15 @@ package struct Server: Sendable {
         replica.tick(now: now)
         if now >= nextFrontendDeadline { runFrontendTimers() }
         expireStatusCollection()
-        stage = .settling(applyByteLimit: Replica.applyByteLimit)
+        stage = .settling
         return .pollStorage
-      case .settling(let applyByteLimit):
-        stage = .applying(byteLimit: applyByteLimit, isSettled: settle())
-      case .applying(let applyByteLimit, let isSettled):
+      case .settling: stage = .applying(isSettled: settle())
+      case .applying(let isSettled):
         // Messages and writes have already been issued, so replication and disk I/O overlap with
         // applying.
-        replica.applyCommitted(now: now, byteLimit: applyByteLimit, into: &effects)
+        replica.applyCommitted(now: now, budget: &applyBudget, into: &effects)
         guard isSettled, effects.isEmpty else {
-          stage = .settling(applyByteLimit: 0)
+          stage = .settling
           return .pollStorage
         }
         stage = .finishing
@@ -157,6 +175,10 @@ package struct Server: Sendable {
       case .notifying:
         connections.sendEvents(into: &steps)
         if shutdownPhase != nil { advanceShutdown() }
+        stage = .rebalancing
+      case .rebalancing:
+        // The sends may have freed memory that other clients are waiting for.
+        rebalanceMemory()
         stage = .idle
       case .idle:
         return nil
@@ -168,6 +190,8 @@ package struct Server: Sendable {
   ///
   /// - Returns: Whether the replica had no effects left to route.
   private mutating func settle() -> Bool {
+    refreshGate()
+    submitWaitingWrites()
     replica.finishTurn(now: now, into: &effects)
     let isSettled = effects.isEmpty
     routeMessages()
@@ -175,6 +199,7 @@ package struct Server: Sendable {
     // A watch's events must precede the reply that cancels it.
     routeWatchEvents()
     beginBackups()
+    routeQueries()
     routeReplies()
     routeLockEvents()
     for change in effects.leaderChanges {

@@ -33,19 +33,16 @@ package struct ServerSettings: Sendable {
   package var shutdownGracePeriod = Duration.milliseconds(600)
 
   package var connectionLimit = 20_000
-  /// The send buffer size above which reads from a connection are paused.
+  /// The limit on a connection's unsent output and, separately, on its requests in flight.
   ///
-  /// The connection is closed at four times this size.
+  /// Above either limit, the server stops reading the connection's requests.
   package var outboxByteLimit = 4 << 20
-  /// The maximum number of bytes buffered for all clients combined.
+  /// The memory for all clients' buffers, beyond which large requests and replies must wait.
+  package var maxClientBufferBytes = 112 << 20
+  /// The work in one turn for each of handling requests and producing replies.
   ///
-  /// Above this limit, the server disconnects the client that uses the most memory.
-  package var maxClientBufferBytes = 64 << 20
-  /// The maximum number of bytes read from all clients in one turn.
-  package var maxClientBytesPerTurn = 1 << 20
-  /// The number of buffered reply bytes at which a turn stops reading requests.
-  package var maxReplyBytesPerTurn = 4 << 20
-
+  /// Applying the log gets half as much. See `WorkBudget` for the unit.
+  package var turnBudget = 2 << 20
   /// The protocols served in addition to the native one.
   package var frontends: [Frontend] = []
 

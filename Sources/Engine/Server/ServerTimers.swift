@@ -4,14 +4,23 @@ import RoostBase
 ///
 /// Each `fire` method returns whether its task is due and, if so, rearms or clears the timer.
 struct ServerTimers: Sendable {
+  struct CodecTimer: Comparable, Sendable {
+    let deadline: Instant
+    let connection: ConnectionID
+
+    static func < (left: Self, right: Self) -> Bool {
+      (left.deadline, left.connection.token) < (right.deadline, right.connection.token)
+    }
+  }
+
   /// The interval between periodic tasks, such as redialing links and checking timeouts.
   static let housekeepingInterval = Duration.milliseconds(50)
 
   private let timeoutCheckInterval: Duration
   private let progressInterval: Duration
   private(set) var nextHousekeeping: Instant
-  /// A lower bound on the deadlines of all frontend codecs.
-  private(set) var nextCodecDeadline = Instant.distantFuture
+  /// The deadlines of frontend codecs, some of which may have moved or be gone.
+  private var codecTimers = Heap<[CodecTimer]>()
   private var nextTimeoutCheck: Instant
   private var nextProgressNotification: Instant
   private var nextAcceptRetry = Instant.distantFuture
@@ -31,8 +40,10 @@ struct ServerTimers: Sendable {
     nextHousekeeping = min(nextHousekeeping, deadline)
   }
 
-  mutating func scheduleCodecTimer(noLaterThan deadline: Instant) {
-    nextCodecDeadline = min(nextCodecDeadline, deadline)
+  var nextCodecDeadline: Instant { codecTimers.first?.deadline ?? .distantFuture }
+
+  mutating func scheduleCodecTimer(for id: ConnectionID, at deadline: Instant) {
+    codecTimers.insert(CodecTimer(deadline: deadline, connection: id))
   }
 
   mutating func scheduleAcceptRetry(at deadline: Instant) { nextAcceptRetry = deadline }
@@ -49,7 +60,9 @@ struct ServerTimers: Sendable {
     Self.fire(&nextProgressNotification, now: now, every: progressInterval)
   }
 
-  mutating func fireCodecTimer(now: Instant) -> Bool { Self.fire(&nextCodecDeadline, now: now) }
+  mutating func popDueCodecTimer(now: Instant) -> CodecTimer? {
+    now >= nextCodecDeadline ? codecTimers.popFirst() : nil
+  }
 
   mutating func fireAcceptRetry(now: Instant) -> Bool { Self.fire(&nextAcceptRetry, now: now) }
 

@@ -154,14 +154,12 @@ package struct SurvivingMember: Sendable {
     var state = try Self.state(in: recovered, of: inspection, machine ?? OpaqueMachine())
     var membership = recovered.snapshot?.header.metadata.membership ?? .none
     var last = recovered.snapshot?.header.metadata.position ?? .start
-    var output = AppliedOutput()
     var reachedEndTime = false
     for entry in recovered.entries where entry.index > last.index {
       if let end, entry.time > end {
         reachedEndTime = true
         break
       }
-      output.removeAll()
       switch entry.kind {
       case .membership:
         if let next = try? Membership(decodingAll: entry.payload) { membership = next }
@@ -175,7 +173,7 @@ package struct SurvivingMember: Sendable {
       if let reason = state.incompatibility(with: payload, at: entry.index) {
         throw .unusableState(reason)
       }
-      state.apply(payload, at: entry.index, time: entry.time, into: &output)
+      state.replay(payload, at: entry.index, time: entry.time)
       last = entry.position
     }
     identity = inspection.identity

@@ -177,7 +177,6 @@ package struct StateLoader: Sendable {
     wasMoved: Bool
   ) throws(JournalError) -> (Journal, RecoveryResult, ReplicatedState?) {
     var state: ReplicatedState?
-    var output = AppliedOutput()
     let (journal, recovered) = try Journal.open(
       on: disk,
       as: identity,
@@ -193,9 +192,7 @@ package struct StateLoader: Sendable {
         else {
           return false
         }
-        output.removeAll()
-        let payload = entry.requests
-        state?.apply(payload, at: entry.index, time: entry.time, into: &output)
+        state?.replay(entry.requests, at: entry.index, time: entry.time)
         return true
       }
     )

@@ -37,6 +37,11 @@ package struct AppliedOutput: Sendable {
     events.removeAll(keepingCapacity: true)
   }
 
+  /// A position in the reply and event buffers.
+  typealias Mark = (replyByteCount: Int, eventByteCount: Int)
+
+  var mark: Mark { (replyBytes.count, eventBytes.count) }
+
   /// The start offset of the reply currently being written.
   var replyStart: Int { replyEnds.last ?? 0 }
 

@@ -6,12 +6,36 @@ package struct EntryInProgress: Sendable {
   let payload: [UInt8]
   var offset = 0
   var nextPrefetchOffset = 0
-  let replyStart: Int
-  let eventStart: Int
+  /// Running checksums of the entry's output, which don't depend on where the entry paused.
+  var replyChecksum = CRC32C()
+  var eventChecksum = CRC32C()
+  var hasOutput = false
   let firstChange: UInt64
   let initialWrittenBytes: UInt64
   /// The number of keys removed by incremental range deletions.
   var deletedCount = 0
+
+  /// Adds the output that was appended after `start` to the checksums.
+  fileprivate mutating func addToChecksums(_ output: AppliedOutput, from start: AppliedOutput.Mark)
+  {
+    let replies = output.replyBytes.span.extracting(droppingFirst: start.replyByteCount)
+    let events = output.eventBytes.span.extracting(droppingFirst: start.eventByteCount)
+    guard replies.count + events.count > 0 else { return }
+    replyChecksum.update(with: replies)
+    eventChecksum.update(with: events)
+    hasOutput = true
+  }
+}
+
+/// The state of an entry after one step of applying it.
+package enum ApplyProgress: Sendable {
+  case finished
+  /// The entry paused between two requests, so reads may use the state.
+  case paused
+  /// The entry paused before or during a large range deletion.
+  ///
+  /// Until the next step, which starts to remove keys, reads may use a copy of the state.
+  case deleting
 }
 
 /// An incremental deletion of every key in a range, which costs one step per key.
@@ -26,41 +50,24 @@ struct RangeDeletion: Sendable {
   /// The key at which the deletion resumes.
   var nextKey: [UInt8]
   var count = 0
+  /// Whether the entry must pause before the first key is removed.
+  var needsPause: Bool
   var replyDestination: ReplyDestination?
 }
 
 /// Incremental application of log entries.
 ///
-/// The caller must not expose the state to readers while an entry is partially applied.
+/// The results don't depend on where an entry pauses. The caller must not save a snapshot or compare
+/// hashes while an entry is partially applied.
 extension ReplicatedState {
   /// The maximum number of keys to delete per batch.
   private static let deletionBatchSize = 256
 
-  /// Returns whether the entry deletes so many keys that applying it in one call would stall the
-  /// event loop.
-  package func isLongRunning(_ payload: [UInt8]) -> Bool {
-    var offset = 0
-    while let request = Self.nextRequest(in: payload, at: &offset) {
-      guard let commandStart = Self.deleteRangeOffset(in: payload, request) else { continue }
-      var input = payload.span.extracting((commandStart + 1)..<request.upperBound)
-      guard let delete = try? DeleteRange(decoding: &input), input.isEmpty, isUnbounded(delete)
-      else {
-        continue
-      }
-      let count = keyspace.tree.liveCount(from: delete.range.start.span, to: delete.range.end)
-      if count > limits.operations { return true }
-    }
-    return false
-  }
-
-  /// Returns the command's offset in `payload` if the request is a range deletion, or `nil`
-  /// otherwise.
-  private static func deleteRangeOffset(in payload: [UInt8], _ request: Range<Int>) -> Int? {
-    guard let relativeOffset = Request.commandOffset(in: payload.span.extracting(request)) else {
-      return nil
-    }
-    let commandStart = request.lowerBound + relativeOffset
-    return payload[commandStart] == 3 ? commandStart : nil
+  /// Starts an incremental deletion, which pauses the entry if it takes more than one batch.
+  mutating func beginDeletion(of range: KeyRange) {
+    let count = keyspace.tree.liveCount(from: range.start.span, to: range.end)
+    let needsPause = count >= Self.deletionBatchSize
+    deletion = RangeDeletion(range: range, nextKey: range.start, needsPause: needsPause)
   }
 
   /// Returns whether a range deletion is exempt from the per-command key limit.
@@ -74,7 +81,7 @@ extension ReplicatedState {
 
   /// Starts applying an entry.
   ///
-  /// The caller must then call ``resume(with:steps:into:)`` until it returns `true`.
+  /// The caller must then call ``resume(with:budget:into:)`` until the entry is finished.
   package mutating func begin(
     _ payload: [UInt8],
     at index: LogIndex,
@@ -84,29 +91,41 @@ extension ReplicatedState {
     precondition(index > appliedIndex, "entry index must be greater than the applied index")
     appliedIndex = index
     time = max(time, applyInjectedBugBeforeEntry(at: timestamp))
-    let entry = EntryInProgress(
+    var entry = EntryInProgress(
       payload: payload,
-      replyStart: output.replyBytes.count,
-      eventStart: output.eventBytes.count,
       firstChange: keyspace.changes.nextPosition,
       initialWrittenBytes: keyspace.totalWrittenBytes
     )
+    let start = output.mark
     processTimers(into: &output)
+    entry.addToChecksums(output, from: start)
     return entry
   }
 
-  /// Continues applying an entry and returns whether it is fully applied.
+  /// Continues applying an entry until it finishes or the budget is exhausted.
   ///
-  /// Only a large range deletion can pause the entry, after removing roughly `steps` keys.
+  /// The caller may clear `output` between calls.
   package mutating func resume(
     with entry: inout EntryInProgress,
-    steps: Int,
+    budget: inout WorkBudget,
     into output: inout AppliedOutput
-  ) -> Bool {
-    var stepsLeft = steps
+  ) -> ApplyProgress {
+    let start = output.mark
+    let progress = applyRequests(of: &entry, budget: &budget, into: &output)
+    entry.addToChecksums(output, from: start)
+    if progress == .finished { finish(entry, budget: &budget) }
+    return progress
+  }
+
+  private mutating func applyRequests(
+    of entry: inout EntryInProgress,
+    budget: inout WorkBudget,
+    into output: inout AppliedOutput
+  ) -> ApplyProgress {
     while true {
-      guard resumeDeletion(&entry, &stepsLeft, into: &output) else { return false }
+      guard resumeDeletion(&entry, &budget, into: &output) else { return .deleting }
       guard entry.offset < entry.payload.count else { break }
+      guard !budget.isExhausted else { return .paused }
       if entry.offset >= entry.nextPrefetchOffset {
         entry.nextPrefetchOffset = prefetch(in: entry.payload, from: entry.offset)
       }
@@ -115,14 +134,18 @@ extension ReplicatedState {
         output.endReply()
         break
       }
+      let replyStart = output.replyBytes.count
+      commandWork = .unlimited
       apply(entry.payload, request, into: &output)
+      budget.charge(requests: 1)
+      budget.charge(bytes: request.count + output.replyBytes.count - replyStart + commandWork.spent)
     }
     applyInjectedBugAfterEntry(into: &output)
-    finish(entry, into: output)
-    return true
+    return .finished
   }
 
-  private mutating func finish(_ entry: EntryInProgress, into output: AppliedOutput) {
+  private mutating func finish(_ entry: EntryInProgress, budget: inout WorkBudget) {
+    let oldestChange = keyspace.changes.firstPosition
     // Compact more changes than the entry added, so that history can shrink regardless of entry
     // size. Changes from large range deletions are left for later entries to compact.
     let changeCount = Int(keyspace.changes.nextPosition - entry.firstChange)
@@ -135,17 +158,21 @@ extension ReplicatedState {
     )
     if writtenBytes == 0 { keyspace.tree.trimMemory() }
     pruneStaleTimers()
-    updateOutputHash(output, repliesFrom: entry.replyStart, eventsFrom: entry.eventStart)
+    budget.charge(steps: Int(keyspace.changes.firstPosition - oldestChange))
+    guard entry.hasOutput else { return }
+    let checksums = UInt64(entry.replyChecksum.value) | UInt64(entry.eventChecksum.value) << 32
+    outputHash = StateHash.mix(outputHash ^ checksums)
   }
 
   /// Continues the pending range deletion, if any, and returns whether it is complete.
   private mutating func resumeDeletion(
     _ entry: inout EntryInProgress,
-    _ stepsLeft: inout Int,
+    _ budget: inout WorkBudget,
     into output: inout AppliedOutput
   ) -> Bool {
     while var current = deletion.take() {
-      guard stepsLeft > 0 else {
+      guard !current.needsPause, current.count == 0 || !budget.isExhausted else {
+        current.needsPause = false
         deletion = current
         return false
       }
@@ -161,7 +188,8 @@ extension ReplicatedState {
         if record.lease != 0 { removeLeaseIfImplicit(record.lease) }
       }
       current.count += records.count
-      stepsLeft -= max(records.count, 1)
+      // Deleting a key takes a lookup, a tombstone, and a change log entry.
+      budget.charge(keys: 4 * records.count + 1)
       guard records.count < Self.deletionBatchSize, let destination = current.replyDestination
       else {
         current.nextKey = (records.last?.key ?? current.nextKey) + [0]

@@ -31,14 +31,17 @@ extension ReplicatedState {
   ///
   /// This periodically prefetches the records for upcoming queries, so it is fastest when called in
   /// index order.
+  ///
+  /// - Returns: The approximate number of keys or other items visited.
+  @discardableResult
   package func read(
     _ batch: QueryBatch,
     at index: Int,
     by credential: Credential = .none,
     into output: inout [UInt8]
-  ) {
+  ) -> Int {
     if index % RecordTree.prefetchWidth == 0 { prefetch(in: batch, from: index) }
-    read(batch.bytes.span.extracting(batch.range(at: index)), by: credential, into: &output)
+    return read(batch.bytes.span.extracting(batch.range(at: index)), by: credential, into: &output)
   }
 
   private func prefetch(in batch: QueryBatch, from index: Int) {

@@ -13,6 +13,9 @@ extension ReplicatedState {
     do throws(WireError) {
       var input = bytes.extracting(...)
       if try putFastPath(&input, by: caller.principal, into: &output.replyBytes) { return }
+      // Decoding and authorizing take an allocation or a lookup for every few bytes, except in
+      // large values.
+      commandWork.charge(steps: min(input.count, 1 << 16) / 4)
       let command = try Command(decoding: &input)
       try input.expectEnd()
       // Older binaries can't decode a command above the cluster's feature level, so reject such a
@@ -90,6 +93,7 @@ extension ReplicatedState {
     into output: inout AppliedOutput
   ) throws(Failure) {
     stepsLeft = limits.cleanupSteps
+    defer { commandWork.charge(keys: 4 * max(limits.cleanupSteps - stepsLeft, 0)) }
     switch command {
     case .operation(let operation):
       try execute(operation, by: caller, into: &output.replyBytes)

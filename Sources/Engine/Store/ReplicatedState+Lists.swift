@@ -22,7 +22,7 @@ extension ReplicatedState {
     var next = Self.slot(after: id)
     while list.count < limit, let slot = sessions.firstUsed(from: next) {
       next = slot + 1
-      guard let session = sessions[UInt32(slot)] else { continue }
+      guard let session = sessions[UInt32(slot)], !session.isNodeOwned else { continue }
       list.append(
         SessionInfo(
           id: SessionID(session.id),

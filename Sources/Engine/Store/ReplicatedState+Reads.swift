@@ -9,21 +9,25 @@ extension ReplicatedState {
   ///   - query: An encoded `Query`.
   ///   - credential: The credential of the client's connection.
   ///   - output: The buffer to append the reply to.
+  /// - Returns: The approximate number of keys or other items visited.
+  @discardableResult
   package func read(
     _ query: borrowing Span<UInt8>,
     by credential: Credential = .none,
     into output: inout [UInt8]
-  ) {
+  ) -> Int {
     let start = output.count
     let principal = users.principal(with: credential, at: time.rawValue)
     if let key = Self.fastPathKeyRange(query), canGet(query.extracting(key), principal) {
-      return appendValue(keyspace.find(query.extracting(key)), at: visibleRevision, to: &output)
+      appendValue(keyspace.find(query.extracting(key)), at: visibleRevision, to: &output)
+      return 1
     }
+    var budget = ScanBudget(limits)
     do throws(WireError) {
       let query = try Query(decodingAll: query)
       do throws(Failure) {
         try authorize(query, for: principal)
-        try executeQuery(query, credential: credential, into: &output)
+        try executeQuery(query, credential: credential, &budget, into: &output)
       } catch {
         output.removeSubrange(start...)
         error.encode(into: &output)
@@ -31,6 +35,9 @@ extension ReplicatedState {
     } catch {
       Failure(.malformed).encode(into: &output)
     }
+    // Listings don't use the scan budget, so estimate their item count from the reply.
+    let listedCount = min((output.count - start) / 16, 4 * limits.maxListItems)
+    return 4 + max(ScanBudget(limits).remainingKeys - budget.remainingKeys, listedCount)
   }
 
   /// Returns the byte range of the key, or `nil` unless the query is a `get` at the latest
@@ -64,13 +71,12 @@ extension ReplicatedState {
   private func executeQuery(
     _ query: Query,
     credential: Credential,
+    _ budget: inout ScanBudget,
     into output: inout [UInt8]
   ) throws(Failure) {
     switch query {
     case .get(let get): try read(get, into: &output)
-    case .range(let range):
-      var budget = ScanBudget(limits)
-      try read(range, &budget, into: &output)
+    case .range(let range): try read(range, &budget, into: &output)
     case .status: Reply.inspection(.status(status)).encode(into: &output)
     case .sessions(let id, let limit): listSessions(after: id, limit, into: &output)
     case .leases(let id, let limit): listLeases(after: id, limit, into: &output)
@@ -168,7 +174,7 @@ extension ReplicatedState {
     status.keyBytes = keyspace.liveBytes
     status.changes = UInt64(keyspace.changes.count)
     status.historyBytes = keyspace.historyBytes
-    status.sessions = UInt64(sessions.count)
+    status.sessions = UInt64(sessions.count - nodeSessionCount)
     status.storedReplyBytes = UInt64(storedReplyBytes)
     status.leases = UInt64(leases.count)
     status.locks = UInt64(locks.locks.count)
@@ -197,6 +203,7 @@ struct ScanBudget {
   init(_ limits: StateLimits) { remaining = Self.liveKeyCost * limits.operations }
 
   var isExhausted: Bool { remaining <= 0 }
+  var remainingKeys: Int { remaining / Self.liveKeyCost }
 
   /// Charges for one key and for the versions skipped to reach the requested revision.
   mutating func charge(isLive: Bool, skippedVersions: Int = 0) {

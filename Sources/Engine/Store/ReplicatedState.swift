@@ -51,6 +51,12 @@ package struct ReplicatedState: Sendable {
   ///
   /// The budget is reset for each command and before timers are processed.
   var stepsLeft = 0
+  /// The work done by the current command, other than reading its request and writing its reply.
+  ///
+  /// This only determines where an entry pauses, so it isn't replicated.
+  var commandWork = WorkBudget.unlimited
+  /// The number of sessions that nodes own, which clients don't see.
+  var nodeSessionCount = 0
   private let addressOnlyMarker = AddressOnlyMarker()
   /// The range deletion in progress, which must complete before any other request runs.
   var deletion: RangeDeletion?
@@ -116,8 +122,20 @@ package struct ReplicatedState: Sendable {
     into output: inout AppliedOutput
   ) {
     var entry = begin(payload, at: index, time: timestamp, into: &output)
-    let isDone = resume(with: &entry, steps: .max, into: &output)
-    precondition(isDone, "entry did not finish applying despite an unlimited step budget")
+    var budget = WorkBudget.unlimited
+    while resume(with: &entry, budget: &budget, into: &output) != .finished {}
+  }
+
+  /// Applies a committed entry in bounded memory, discarding its replies and events.
+  package mutating func replay(_ payload: [UInt8], at index: LogIndex, time timestamp: ClusterTime)
+  {
+    var output = AppliedOutput()
+    var entry = begin(payload, at: index, time: timestamp, into: &output)
+    while true {
+      var budget = WorkBudget(limit: 1 << 20)
+      if resume(with: &entry, budget: &budget, into: &output) == .finished { return }
+      output.removeAll()
+    }
   }
 
   static func nextRequest(in payload: [UInt8], at offset: inout Int) -> Range<Int>? {
@@ -127,20 +145,6 @@ package struct ReplicatedState: Sendable {
     guard byteCount <= payload.count - start else { return nil }
     offset = start + byteCount
     return start..<offset
-  }
-
-  mutating func updateOutputHash(
-    _ output: AppliedOutput,
-    repliesFrom replyStart: Int,
-    eventsFrom eventStart: Int
-  ) {
-    guard output.replyBytes.count > replyStart || output.eventBytes.count > eventStart else {
-      return
-    }
-    let replies = output.replyBytes.span.extracting(droppingFirst: replyStart)
-    let events = output.eventBytes.span.extracting(droppingFirst: eventStart)
-    let checksums = UInt64(CRC32C(of: replies).value) | UInt64(CRC32C(of: events).value) << 32
-    outputHash = StateHash.mix(outputHash ^ checksums)
   }
 
   /// The lower bound of the byte budget that each log entry gets for compacting history.

@@ -32,6 +32,8 @@ package struct SimulationPlan: Sendable {
   package var diskLatency = SimulatedDisk.Latency()
   /// The delay before a node wakes up to handle an event, in nanoseconds.
   package var turnDelay: ClosedRange<UInt64> = 1_000...50_000
+  /// A small work budget per turn, which makes entries and clients yield, or `nil` for the default.
+  package var turnBudget: Int?
   package var conditions = NetworkConditions()
   /// Whether Raft messages are sent as datagrams instead of over TCP.
   ///
@@ -133,6 +135,8 @@ package struct SimulationPlan: Sendable {
     }
     var fileRandom = random.split()
     if fileRandom.chance(1, in: 3) { replaceBitRotWithMissingFiles() }
+    var budgetRandom = random.split()
+    if budgetRandom.chance(1, in: 3) { turnBudget = Int(budgetRandom.draw(from: 2000...100_000)) }
     // Lease reads assume bounded clock drift.
     if self.faults.contains(where: { $0.action.kind == "clock jump" }) {
       settings.leaseReads = false

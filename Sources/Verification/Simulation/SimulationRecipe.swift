@@ -108,7 +108,7 @@ extension SimulationPlan {
       settings = defaults.settings
       stateLimits = defaults.stateLimits
     case .disks: diskLatency = defaults.diskLatency
-    case .turns: turnDelay = defaults.turnDelay
+    case .turns: (turnDelay, turnBudget) = (defaults.turnDelay, nil)
     }
   }
 }

@@ -65,7 +65,7 @@ import Testing
       #expect(!replica.isIdle)
       read.values.fetch()
       replica.handle(.readValues(read), now: now)
-      replica.applyCommitted(now: now, into: &effects)
+      replica.applyAndServe(now: now, into: &effects)
       readCount += 1
     }
     #expect(readCount == 3, "expected a blocking read after three background attempts")

@@ -1,6 +1,7 @@
 import RoostBase
 import RoostRaft
 import RoostStore
+import RoostWire
 import Testing
 
 @testable import RoostReplica
@@ -8,37 +9,78 @@ import Testing
 @Suite struct EntryApplierTests {
   private var applier = EntryApplier(applied: .zero)
   private var state = ReplicatedState()
-  private let entry = LogEntry(
-    term: Term(1),
-    index: LogIndex(1),
-    time: ClusterTime(1),
-    kind: .requests,
-    payload: []
-  )
 
-  @Test mutating func appliesThroughHighestCommitIndex() {
-    applier.commit(through: entry.index)
-    applier.commit(through: .zero)
-    #expect(applier.canApply)
-    applier.apply(entry, to: &state)
-    #expect(!applier.canApply && state.appliedIndex == entry.index)
+  private static func entry(_ index: UInt64, _ operations: [Operation]) -> LogEntry {
+    var payload: [UInt8] = []
+    for (offset, operation) in operations.enumerated() {
+      let id = OneShotID(high: index, low: UInt64(offset))
+      let request = Request(.oneShot(id, expiry: ClusterTime(100)), .operation(operation))
+      RequestBatch.append(request, to: &payload)
+    }
+    let (term, time) = (Term(1), ClusterTime(index))
+    return LogEntry(
+      term: term,
+      index: LogIndex(index),
+      time: time,
+      kind: .requests,
+      payload: payload
+    )
   }
 
-  @Test mutating func advancesAppliedIndexOnlyAfterLongEntryCompletes() {
-    applier.beginLongEntry(entry, on: state)
-    #expect(applier.applied == .zero)
-    #expect(applier.resumeLongEntry(on: &state)?.index == entry.index)
-    #expect(applier.applied == entry.index && state.appliedIndex == entry.index)
+  private static func puts(_ count: Int) -> [Operation] {
+    (0..<count).map { .put(Put(key: Array("k\($0)".utf8), value: [1])) }
+  }
+
+  private mutating func step(_ entry: LogEntry, work: Int = .max) -> Bool {
+    var budget = WorkBudget(limit: work)
+    return applier.step(entry, on: &state, budget: &budget)
+  }
+
+  @Test mutating func appliesThroughHighestCommitIndex() {
+    applier.commit(through: LogIndex(1))
+    applier.commit(through: .zero)
+    #expect(applier.canApply)
+    let isFinished = step(Self.entry(1, []))
+    #expect(isFinished && !applier.canApply && state.appliedIndex == LogIndex(1))
+  }
+
+  @Test(arguments: [1, 5000, 400_000])
+  mutating func resultsDoNotDependOnWhereEntriesPause(work: Int) {
+    let deleteAll = Operation.deleteRange(DeleteRange(.all))
+    let entry = Self.entry(
+      1,
+      Self.puts(600) + [deleteAll] + Self.puts(300) + [deleteAll, deleteAll]
+    )
+    var (reference, expected) = (state, AppliedOutput())
+    reference.apply(entry.requests, at: entry.index, time: entry.time, into: &expected)
+    let initialHash = state.stateHash
+    var replies: [UInt8] = []
+    while !step(entry, work: work) {
+      replies += applier.output.replyBytes
+      #expect(applier.applied == .zero && applier.hashBeforeCurrentEntry == initialHash)
+    }
+    #expect(replies + applier.output.replyBytes == expected.replyBytes)
+    #expect(applier.applied == entry.index && state.stateHash == reference.stateHash)
+  }
+
+  @Test mutating func readsNeverSeePartialRangeDeletion() {
+    _ = step(Self.entry(1, Self.puts(1000)))
+    let entry = Self.entry(2, [.deleteRange(DeleteRange(.all))] + Self.puts(1))
+    var keyCounts: [UInt64] = []
+    while !step(entry, work: 1) { keyCounts.append(state.status.keys) }
+    #expect(keyCounts == [1000, 1000, 1000, 1000, 0])
+    #expect(state.status.keys == 1)
   }
 
   @Test mutating func latestSnapshotSupersedesPendingSnapshotAndEntry() {
     applier.commit(through: LogIndex(9))
-    applier.beginLongEntry(entry, on: state)
+    _ = step(Self.entry(1, Self.puts(2)), work: 1)
+    #expect(applier.currentEntry != nil)
     applier.awaitSnapshot(.fixture(at: 3))
     applier.awaitSnapshot(.fixture(at: 5))
     #expect(!applier.canApply)
     let accepted = [3, 5].map { applier.advance(to: .fixture(at: $0)) }
     #expect(accepted == [false, true])
-    #expect(applier.canApply && !applier.hasLongEntry)
+    #expect(applier.canApply && applier.currentEntry == nil)
   }
 }

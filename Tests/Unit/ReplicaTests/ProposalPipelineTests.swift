@@ -28,6 +28,20 @@ import Testing
     #expect(pipeline.isEmpty)
   }
 
+  @Test mutating func proposesRenewalAheadOfFullBacklog() {
+    let large = [UInt8](repeating: 0, count: 1 << 20)
+    while pipeline.hasCapacity(for: large.span) {
+      pipeline.add(large.span, of: .none, from: waiter)
+    }
+    let renewal = Request(.node, .renewLeases([1])).encoded()
+    pipeline.add(renewal.span, of: .none, from: waiter)
+    var sizes: [[Int]] = []
+    while pipeline.hasBatch {
+      sizes.append(pipeline.takeBatch().chunks.map { $0.bytes.count >> 20 })
+    }
+    #expect(sizes == [[0, 1, 1, 1]] + Array(repeating: [1, 1, 1], count: 4))
+  }
+
   @Test mutating func limitsUnsyncedWrites() {
     propose(at: 1)
     propose(at: 2)

@@ -83,7 +83,7 @@ struct ReplicaCluster {
       isIdle = true
       for index in replicas.indices {
         replicas[index].finishTurn(now: now, into: &effects[index])
-        replicas[index].applyCommitted(now: now, into: &effects[index])
+        replicas[index].applyAndServe(now: now, into: &effects[index])
         if !effects[index].isEmpty { isIdle = false }
         performEffects(index)
       }

@@ -40,14 +40,14 @@ private struct SingleReplica {
   mutating func turn(after delay: Duration = .microseconds(50)) throws {
     now = now.advanced(by: delay)
     replica.tick(now: now)
-    var byteLimit = Replica.applyByteLimit
+    var work = 1 << 20
     var isDone = false
     while !isDone {
       replica.finishTurn(now: now, into: &effects)
       isDone = effects.isEmpty
       try performEffects()
-      replica.applyCommitted(now: now, byteLimit: byteLimit, into: &effects)
-      byteLimit = 0
+      replica.applyAndServe(now: now, work: work, into: &effects)
+      work = 0
       isDone = isDone && effects.isEmpty
     }
   }

@@ -28,13 +28,11 @@ import Testing
 
   @Test mutating func reusedSlotInvalidatesOldID() {
     let old = add()
-    table.openFrontendClient(old)
     table.remove(old)
     let new = add()
     #expect(new.slot == old.slot)
     #expect(!table.contains(old))
     #expect(table.ids == [new])
-    #expect(table.frontendClients() == [])
   }
 
   @Test mutating func handshakeQueueSkipsEstablishedAndClosedConnections() {
@@ -47,15 +45,10 @@ import Testing
 
   @Test mutating func queuesStayBoundedUnderConnectionChurn() {
     let longLived = add()
-    table.openFrontendClient(longLived)
-    for _ in 0..<100 {
-      let id = add()
-      table.openFrontendClient(id)
-      table.remove(id)
-    }
-    #expect(table.pendingHandshakes.count <= 1)
-    #expect(table.frontendConnections.count <= 4)
-    #expect(table.frontendClients() == [longLived])
+    for _ in 0..<100 { table.remove(add()) }
+    #expect(table.pendingHandshakes.count <= 5)
+    #expect(table.popOldestHandshake(before: longLived) == nil)
+    #expect(table.popOldestHandshake() == longLived)
   }
 
   @Test mutating func flushesEachConnectionOnceWithMembersFirst() {
@@ -76,17 +69,14 @@ import Testing
     #expect(sends() == ids.dropLast())
     table.sendEvents(into: &steps)
     #expect(sends() == ids.suffix(1))
-    #expect(!table.hasPendingEvents)
+    #expect(!table.hasPendingSends)
   }
 
-  @Test mutating func selectsLargestMemoryConsumerOnlyWhenBudgetIsExceeded() {
-    let (small, large) = (add(unsentBytes: 40), add(unsentBytes: 10))
-    for _ in 0..<2 { table.updateMemoryUsage(of: small, retryByteCount: 0) }
-    table.updateMemoryUsage(of: large, retryByteCount: 50)
-    #expect(table.largestConsumer(ifTotalExceeds: 100) == nil)
-    #expect(table.largestConsumer(ifTotalExceeds: 99) == large)
-    table.remove(large)
-    #expect(table.largestConsumer(ifTotalExceeds: 40) == nil)
+  @Test mutating func connectionQuotaLeavesSlotsForOtherUsers() {
+    let counts = [1, 2].map { (user: UInt64) in
+      (0..<100).count { _ in table.assign(add(), to: user, limit: 100) }
+    }
+    #expect(counts == [75, 18])
   }
 
   @Test mutating func sessionRouteFollowsLatestConnection() {

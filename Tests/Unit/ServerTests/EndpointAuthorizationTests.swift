@@ -128,8 +128,8 @@ import Testing
     .status: (.rule("look"), []),
     .watch: (.rule("read a"), WatchRequest(watch: 1, range: KeyRange(prefix: [97])).encoded()),
     // These frames affect only the connection's own state.
-    .cancelWatch: (.anonymous, [1, 0, 0, 0, 0, 0, 0, 0]),
-    .progress: (.anonymous, []),
+    .cancelWatch: (.authenticated, [1, 0, 0, 0, 0, 0, 0, 0]),
+    .progress: (.authenticated, []),
     .authenticate: (.anonymous, bytes("token")),
     .admin: (.rule("admin"), AdminRequest.transferLeadership(NodeID(1)).encoded()),
     .backup: (.rule("admin"), BackupRequest.begin.encoded()),
@@ -312,7 +312,8 @@ import Testing
   // Invariants: U8.
   @Test func rejectsRequestWithForgedCredential() throws {
     var fixture = try Fixture()
-    let id = try fixture.connect(token: nil)
+    try fixture.setRules([])
+    let id = try fixture.connect(token: "token")
     let request = Request(
       .oneShot(OneShotID(high: 6, low: 1), expiry: ClusterTime(20_000_000_000)),
       .operation(.put(Put(key: [97], value: [])))

@@ -82,6 +82,7 @@ import Testing
         for _ in 0..<2 { node.turn(after: .milliseconds(25)) }
         #expect(output(of: &node, on: redis) == "+OK\r\n")
       }
+      node.turn(after: .zero)
       let event = output(of: &node, on: live)
       let field = try #require(event.firstRange(of: #""pace":{"writes":"#))
       let rate = try #require(Int(event[field.upperBound...].prefix { $0.isNumber }))

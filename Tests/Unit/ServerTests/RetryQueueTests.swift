@@ -1,11 +1,13 @@
 import RoostBase
 import RoostCodec
+import RoostReplica
 import RoostWire
 @testable import RoostServer
 import Testing
 
 @Suite struct RetryQueueTests {
   private var retries = RetryQueue()
+  private var sequence: NodeSequence?
   private let id = ConnectionID(slot: 3, generation: 0)
 
   private mutating func track(_ body: [UInt8], on id: ConnectionID, timeout: Duration = .seconds(1))
@@ -20,7 +22,7 @@ import Testing
   }
 
   private mutating func reply(_ error: ErrorCode?, at time: UInt64) -> RetryQueue.Disposition {
-    retries.handleReply(error, to: 7, on: id, now: .ms(time))
+    retries.handleReply(error, to: 7, on: id, sequence: &sequence, now: .ms(time))
   }
 
   @Test mutating func retriesTransientFailureAfterDelay() {
@@ -41,6 +43,18 @@ import Testing
     #expect(reply(.notLeader, at: 1000) == .outcomeUnknown)
   }
 
+  @Test mutating func writeMovesToNewSessionOnlyIfItCannotHaveCommitted() {
+    let original = NodeSequence(session: SessionID(3), number: SequenceNumber(1))
+    track([1], on: id)
+    sequence = original
+    #expect(reply(.sessionExpired, at: 0) == .retryScheduled)
+    #expect(retries.popDue(now: .ms(50))?.request.nodeSequence == nil)
+    #expect(reply(.leadershipLost, at: 50) == .retryScheduled)
+    sequence = retries.popDue(now: .ms(100))?.request.nodeSequence
+    #expect(sequence == original)
+    #expect(reply(.sessionExpired, at: 100) == .outcomeUnknown)
+  }
+
   @Test mutating func byteCountIncludesOnlyRequestsRetainedForRetry() {
     track([1], on: id, timeout: .zero)
     #expect(retries.byteCount(on: id) == 0)
@@ -52,7 +66,7 @@ import Testing
   @Test mutating func reusedSlotDoesNotInheritRetries() {
     track([1], on: id)
     #expect(reply(.busy, at: 0) == .retryScheduled)
-    retries.removeAll(on: id)
+    _ = retries.removeAll(on: id)
     #expect(retries.byteCount(on: id) == 0)
     track([2], on: ConnectionID(slot: id.slot, generation: 1))
     #expect(retries.popDue(now: .ms(50))?.id == nil)

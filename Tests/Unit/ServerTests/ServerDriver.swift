@@ -98,7 +98,7 @@ struct ServerDriver {
   mutating func takeSent(on id: ConnectionID) -> [UInt8] { sent.removeValue(forKey: id) ?? [] }
 
   mutating func receive(_ bytes: [UInt8], on id: ConnectionID) {
-    incoming[id, default: []] += bytes
+    if !bytes.isEmpty { incoming[id, default: []] += bytes }
   }
 
   /// Opens a client connection and performs the handshake.

@@ -87,42 +87,6 @@ import Testing
 
   // MARK: Limits
 
-  /// Each client stays within its own buffer limit, but together they exceed the global limit.
-  // Invariants: I5.
-  @Test func enforcesGlobalClientBufferLimit() {
-    var node = ServerDriver { $0.maxClientBufferBytes = 1 << 20 }
-    let clients = (0..<20).compactMap { _ in node.connectClient() }
-    #expect(clients.count == 20)
-    node.blockedConnections = Set(clients)
-    var requests: [UInt8] = []
-    for requestIndex in 0..<100 { requests += .frame(.status, UInt64(requestIndex + 1)) }
-    for round in 0..<20 {
-      for (index, id) in clients.enumerated() where index <= round {
-        node.receive(requests, on: id)
-      }
-      node.turn()
-    }
-    let bufferedBytes = clients.reduce(0) { $0 + node.server.pendingByteCount(on: $1) }
-    #expect(bufferedBytes <= 1 << 20 && bufferedBytes > 1 << 18, "\(bufferedBytes) bytes buffered")
-    #expect(node.closed.first == clients.first, "the largest consumer should be closed first")
-    #expect(node.server.hasConnection(clients[19]), "the smallest consumer should stay connected")
-  }
-
-  // Invariants: I4.
-  @Test func limitsClientBytesReadPerTurn() {
-    var node = ServerDriver { $0.maxClientBytesPerTurn = 1000 }
-    let clients = (0..<10).compactMap { _ in node.connectClient() }
-    for id in clients {
-      for requestIndex in 0..<20 { node.receive(.frame(.status, UInt64(requestIndex + 1)), on: id) }
-    }
-    let initialReadCount = node.reads.count
-    node.turn()
-    #expect(node.reads.count - initialReadCount == 3, "expected three reads of 400 bytes")
-    #expect(node.server.nextDeadline == Instant(nanoseconds: 0), "expected an immediate wakeup")
-    for _ in 0..<10 { node.turn() }
-    #expect(Set(node.reads[initialReadCount...]) == Set(clients))
-  }
-
   /// If the cluster grows and this node then loses its disk, restarting it with `--bootstrap` would
   /// create a second cluster.
   // Invariants: B2.

@@ -13,9 +13,11 @@ import Testing
     #expect(fired == [0, 70, 120])
   }
 
-  @Test mutating func codecTimerFiresOnceAtEarliestDeadline() {
-    for time: UInt64 in [30, 10, 20] { timers.scheduleCodecTimer(noLaterThan: .ms(time)) }
-    let fired = [9, 10, 30].filter { timers.fireCodecTimer(now: .ms($0)) }
-    #expect(fired == [10])
+  @Test mutating func codecTimersFireInDeadlineOrder() {
+    for time: UInt64 in [30, 10, 20] {
+      timers.scheduleCodecTimer(for: ConnectionID(token: time), at: .ms(time))
+    }
+    let fired = [9, 10, 10, 30, 30].map { timers.popDueCodecTimer(now: .ms($0))?.connection.token }
+    #expect(fired == [nil, 10, nil, 20, 30])
   }
 }

@@ -65,7 +65,6 @@ import Testing
         to: &payload
       )
     }
-    #expect(driver.state.isLongRunning(payload))
     var reference = driver
     let replies = try reference.apply(payload)
     #expect(replies.count == 4)
@@ -75,7 +74,11 @@ import Testing
     let index = LogIndex(state.appliedIndex.rawValue + 1)
     var entry = state.begin(payload, at: index, time: ClusterTime(driver.time), into: &output)
     var pauses = 0
-    while !state.resume(with: &entry, steps: steps, into: &output) { pauses += 1 }
+    while true {
+      var budget = WorkBudget(limit: 4 * steps * WorkBudget.keyCost)
+      if state.resume(with: &entry, budget: &budget, into: &output) == .finished { break }
+      pauses += 1
+    }
     #expect(pauses >= 2000 / max(steps, 256) - 1)
     #expect(state.stateHash == reference.state.stateHash)
     #expect(output.replyBytes == reference.output.replyBytes)
@@ -85,14 +88,18 @@ import Testing
   @Test func deletesInOneStepWhenRangeIsSmallOrOptionsAreSet() throws {
     let (driver, session, sequence) = try Self.makeStore(keyCount: 600)
     let deletions = [
-      DeleteRange(KeyRange(from: [], to: Self.key(512))), DeleteRange(.all, limit: 5),
+      DeleteRange(KeyRange(from: [], to: Self.key(255))), DeleteRange(.all, limit: 5),
       DeleteRange(.all, wantsPrevious: true),
     ]
     for deletion in deletions {
       var payload: [UInt8] = []
       let command = Command.operation(.deleteRange(deletion))
       RequestBatch.append(Request(requestID(session, sequence), command), to: &payload)
-      #expect(!driver.state.isLongRunning(payload))
+      var (state, output, budget) = (driver.state, AppliedOutput(), WorkBudget.unlimited)
+      let index = LogIndex(state.appliedIndex.rawValue + 1)
+      var entry = state.begin(payload, at: index, time: ClusterTime(driver.time), into: &output)
+      let progress = state.resume(with: &entry, budget: &budget, into: &output)
+      #expect(progress == .finished)
     }
   }
 

@@ -165,6 +165,26 @@ extension Request {
     return try? Credential(decoding: &input)
   }
 
+  /// Returns whether an encoded request renews a session or a few leases.
+  package static func isRenewal(_ request: borrowing Span<UInt8>) -> Bool {
+    guard request.count <= 16 << 10, let offset = commandOffset(in: request) else { return false }
+    return request[offset] == CommandKind.keepAlive.rawValue
+      || request[offset] == CommandKind.renewLeases.rawValue
+  }
+
+  /// Returns whether an encoded request's reply or cost may be much larger than the request.
+  package static func mayBeExpensive(_ request: borrowing Span<UInt8>) -> Bool {
+    guard let offset = commandOffset(in: request), request.count > offset + 1 else { return false }
+    switch CommandKind(rawValue: request[offset]) {
+    // The lowest flag asks for the previous value.
+    case .put, .delete, .update: return request[offset + 1] & 1 != 0
+    case .openSession, .keepAlive, .grantLease, .grantNamedLease, .renewLeases, .acquire, .release,
+      .cancelAcquire:
+      return false
+    default: return true
+    }
+  }
+
   /// Returns the offset of the command in an encoded request, or `nil` if the request is truncated.
   ///
   /// The command follows the request ID and the optional credential.

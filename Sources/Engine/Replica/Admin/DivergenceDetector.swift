@@ -93,7 +93,7 @@ extension Replica {
   mutating func recordPendingStateHash() {
     guard divergenceDetector.pendingHashIndex == applied else { return }
     divergenceDetector.pendingHashIndex = nil
-    divergenceDetector.recordedCheck = StateCheck(.response, at: applied, hash: state.stateHash)
+    divergenceDetector.recordedCheck = StateCheck(.response, at: applied, hash: appliedStateHash)
     divergenceDetector.wasReported = false
   }
 

@@ -54,13 +54,8 @@ extension Replica {
       for groupIndex in reads.groups.indices {
         reads.groups[groupIndex].pending.queries = reads.groups[groupIndex].pending.queries.map {
           query in
-          let client = ClientTicket(
-            connection: query.client.connection,
-            correlationID: query.client.correlationID,
-            arrivedAt: query.client.arrivedAt,
-            operationKind: query.client.operationKind,
-            credential: .owner
-          )
+          var client = query.client
+          client.credential = .owner
           return PendingQuery(client: client, content: query.content)
         }
       }
@@ -101,7 +96,7 @@ extension Replica {
       let waiters = Array(first.waiters.dropFirst() + first.waiters.prefix(1))
       proposals.proposedForBugInjection[0] = ProposedBatch(
         position: first.position,
-        waiters: waiters
+        waiters: waiters[...]
       )
     default: break
     }

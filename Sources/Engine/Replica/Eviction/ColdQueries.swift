@@ -33,35 +33,18 @@ package struct ValueRead: Sendable {
 ///
 /// Each query is retried independently when its read completes.
 struct ColdQueries: Sendable {
-  enum Content: Sendable {
-    /// A query whose consistency requirement is already met and needn't be rechecked.
-    case confirmed([UInt8])
-    /// A query with a staleness bound that must be rechecked on each attempt.
-    case bounded([UInt8])
-  }
-
-  struct ColdQuery: Sendable {
-    let client: ClientTicket
-    let content: Content
-    /// The number of disk reads so far.
-    ///
-    /// A query may need several reads, because the kernel can drop the values from the page cache
-    /// before the query is retried.
-    var attempts = 0
-  }
-
   /// The index of the last entry that had to wait for evicted values.
   private(set) var lastBlockedIndex = LogIndex.zero
   /// Whether the entry at `lastBlockedIndex` is still waiting, in which case no entries can be
   /// applied.
   private(set) var isEntryBlocked = false
-  private var pendingQueries: [UInt64: ColdQuery] = [:]
+  private var pendingQueries: [UInt64: DeferredQuery] = [:]
   private var lastID: UInt64 = 0
   private var readyIDs: [UInt64] = []
 
   var isEmpty: Bool { pendingQueries.isEmpty }
 
-  mutating func add(_ query: ColdQuery) -> UInt64 {
+  mutating func add(_ query: DeferredQuery) -> UInt64 {
     lastID += 1
     pendingQueries[lastID] = query
     return lastID
@@ -81,12 +64,12 @@ struct ColdQueries: Sendable {
   }
 
   /// Removes and returns all pending queries in arrival order.
-  mutating func takeAll() -> [ColdQuery] {
+  mutating func takeAll() -> [DeferredQuery] {
     defer { pendingQueries = [:] }
     return pendingQueries.keys.sorted().compactMap { pendingQueries[$0] }
   }
 
-  mutating func takeReady() -> [ColdQuery] {
+  mutating func takeReady() -> [DeferredQuery] {
     guard !readyIDs.isEmpty else { return [] }
     defer { readyIDs = [] }
     return readyIDs.compactMap { pendingQueries.removeValue(forKey: $0) }

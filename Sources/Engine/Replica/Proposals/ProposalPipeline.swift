@@ -36,7 +36,7 @@ struct ProposalPipeline: Sendable {
 
   // MARK: Batching
 
-  func hasCapacity(for requestByteCount: Int) -> Bool { batch.hasCapacity(for: requestByteCount) }
+  func hasCapacity(for request: borrowing Span<UInt8>) -> Bool { batch.hasCapacity(for: request) }
 
   mutating func add(
     _ request: borrowing Span<UInt8>,
@@ -61,7 +61,7 @@ struct ProposalPipeline: Sendable {
       && proposedByteCount - oldest.startOffset < Self.unsyncedByteLimit
   }
 
-  /// Removes and returns the batch, with one chunk per log entry.
+  /// Removes and returns the requests for one log write, with one chunk per log entry.
   mutating func takeBatch() -> (chunks: [OpenBatch.Chunk], hasAuthChange: Bool) {
     let hasAuthChange = batch.hasAuthChange
     return (batch.take(), hasAuthChange)
@@ -70,7 +70,7 @@ struct ProposalPipeline: Sendable {
   // MARK: Proposals in flight
 
   mutating func didPropose(_ chunk: OpenBatch.Chunk, at position: LogPosition) {
-    proposedBatches.append(ProposedBatch(position: position, waiters: chunk.waiters))
+    proposedBatches.append(ProposedBatch(position: position, waiters: chunk.waiters[...]))
     proposedByteCount += chunk.bytes.count
   }
 
@@ -95,6 +95,13 @@ struct ProposalPipeline: Sendable {
   mutating func takeProposal(through index: LogIndex) -> ProposedBatch? {
     guard let first = proposedBatches.first?.position.index, first <= index else { return nil }
     return proposedBatches.removeFirst()
+  }
+
+  /// Removes and returns the next `count` waiters of the oldest proposal, if it is at `position`.
+  mutating func takeWaiters(_ count: Int, at position: LogPosition) -> ArraySlice<Waiter> {
+    guard let first = proposedBatches.first, first.position == position else { return [] }
+    proposedBatches[0] = ProposedBatch(position: position, waiters: first.waiters.dropFirst(count))
+    return first.waiters.prefix(count)
   }
 
   /// Removes and returns the waiters of all proposals.
@@ -157,18 +164,29 @@ struct OpenBatch: Sendable {
   /// millisecond to apply.
   static let maxChunkByteCount = 64 << 10
 
+  /// The maximum total size of the waiting requests, which is enough for four log writes.
+  private static let maxByteCount = 4 * LogEntry.payloadLimit
+
   private var chunks: [Chunk] = []
+  /// The renewals that arrived during a backlog, which are proposed ahead of it.
+  private var renewals = Chunk()
   private var byteCount = 0
   /// Whether a request changes users or permissions.
   ///
   /// This flag is set only if the node runs an application-defined state machine.
   var hasAuthChange = false
 
-  var isEmpty: Bool { chunks.isEmpty }
+  var isEmpty: Bool { byteCount == 0 }
 
-  /// Returns whether a request of the given size fits in the batch.
-  func hasCapacity(for requestByteCount: Int) -> Bool {
-    byteCount + 4 + Request.credentialByteCount + requestByteCount <= LogEntry.payloadLimit
+  /// Returns whether a request fits in the batch, which has extra space for renewals.
+  func hasCapacity(for request: borrowing Span<UInt8>) -> Bool {
+    byteCount + 4 + Request.credentialByteCount + request.count <= Self.maxByteCount
+      || isUrgent(request)
+  }
+
+  private func isUrgent(_ request: borrowing Span<UInt8>) -> Bool {
+    byteCount > LogEntry.payloadLimit && renewals.bytes.count < LogEntry.payloadLimit / 4
+      && Request.isRenewal(request)
   }
 
   /// Appends a request to the batch.
@@ -180,8 +198,10 @@ struct OpenBatch: Sendable {
     from waiter: Waiter
   ) {
     let encodedSize = 4 + request.count + (credential == .none ? 0 : Request.credentialByteCount)
-    byteCount += encodedSize
-    if let last = chunks.indices.last,
+    defer { byteCount += encodedSize }
+    if isUrgent(request) {
+      renewals.add(request, of: credential, from: waiter)
+    } else if let last = chunks.indices.last,
       chunks[last].bytes.count + encodedSize <= Self.maxChunkByteCount
     {
       chunks[last].add(request, of: credential, from: waiter)
@@ -194,13 +214,22 @@ struct OpenBatch: Sendable {
     }
   }
 
+  /// Removes and returns the chunks for one log write.
   mutating func take() -> [Chunk] {
-    defer {
-      chunks = []
-      byteCount = 0
-      hasAuthChange = false
+    var taken = renewals.waiters.isEmpty ? [] : [renewals]
+    var takenByteCount = renewals.bytes.count
+    renewals = Chunk()
+    var chunkCount = 0
+    for chunk in chunks {
+      guard takenByteCount + chunk.bytes.count <= LogEntry.payloadLimit else { break }
+      takenByteCount += chunk.bytes.count
+      chunkCount += 1
     }
-    return chunks
+    taken += chunks.prefix(chunkCount)
+    chunks.removeFirst(chunkCount)
+    byteCount = chunks.isEmpty ? 0 : byteCount - takenByteCount
+    if chunks.isEmpty { hasAuthChange = false }
+    return taken
   }
 }
 
@@ -215,10 +244,10 @@ extension OpenBatch.Chunk {
   }
 }
 
-/// A batch that has been appended to the log, with one waiter per request.
+/// A batch that has been appended to the log, with one waiter per unapplied request.
 struct ProposedBatch: Sendable {
   let position: LogPosition
-  let waiters: [Waiter]
+  let waiters: ArraySlice<Waiter>
 }
 
 /// A log write of this node's proposals that isn't durable yet.

@@ -13,15 +13,13 @@ enum Waiter: Hashable, Sendable {
 /// The requests forwarded to the leader, indexed by correlation ID.
 struct ForwardTable: Sendable {
   private struct Item: Sendable {
-    let correlationID: UInt64
     let leader: NodeID
     let client: ClientTicket
     /// The deadline after which the reply is considered lost.
     let expiry: Instant
   }
 
-  /// The pending requests, sorted by correlation ID.
-  private var items: [Item] = []
+  private var items: [UInt64: Item] = [:]
   private var lastCorrelationID: UInt64
   /// A lower bound on the deadlines of all pending requests.
   private(set) var nextExpiry = Instant.distantFuture
@@ -39,19 +37,14 @@ struct ForwardTable: Sendable {
     until expiry: Instant
   ) -> ForwardTicket {
     lastCorrelationID += 1
-    items.append(
-      Item(correlationID: lastCorrelationID, leader: leader, client: client, expiry: expiry)
-    )
+    items[lastCorrelationID] = Item(leader: leader, client: client, expiry: expiry)
     nextExpiry = min(nextExpiry, expiry)
     return ForwardTicket(member: leader, correlationID: lastCorrelationID)
   }
 
   mutating func take(_ ticket: ForwardTicket) -> ClientTicket? {
-    let index = items.firstIndex { $0.correlationID >= ticket.correlationID }
-    guard let index, items[index].correlationID == ticket.correlationID,
-      items[index].leader == ticket.member
-    else { return nil }
-    return items.remove(at: index).client
+    guard items[ticket.correlationID]?.leader == ticket.member else { return nil }
+    return items.removeValue(forKey: ticket.correlationID)?.client
   }
 
   mutating func takeAll(to leader: NodeID) -> [ClientTicket] {
@@ -65,14 +58,14 @@ struct ForwardTable: Sendable {
   mutating func takeExpired(_ now: Instant) -> [ClientTicket] {
     guard now >= nextExpiry else { return [] }
     let clients = take { $0.expiry <= now }
-    nextExpiry = items.map(\.expiry).min() ?? .distantFuture
+    nextExpiry = items.values.lazy.map(\.expiry).min() ?? .distantFuture
     return clients
   }
 
+  /// Removes and returns the matching requests in the order in which they were forwarded.
   private mutating func take(where predicate: (Item) -> Bool) -> [ClientTicket] {
-    let clients = items.filter(predicate).map(\.client)
-    items.removeAll(where: predicate)
-    return clients
+    let ids = items.compactMap { predicate($0.value) ? $0.key : nil }
+    return ids.sorted().compactMap { items.removeValue(forKey: $0)?.client }
   }
 }
 
@@ -190,7 +183,7 @@ extension Replica {
     if let failure = featureLevelError(for: bytes) {
       return respond(waiter, failure, into: &effects)
     }
-    guard proposals.hasCapacity(for: bytes.count) else {
+    guard proposals.hasCapacity(for: bytes) else {
       // The batch is full and waiting for the disk, so apply backpressure.
       return respond(waiter, Failure(.busy), into: &effects)
     }

@@ -6,8 +6,8 @@ import RoostWire
 /// A query that is waiting for its read index to be confirmed and applied.
 struct PendingQuery: Sendable {
   enum Content: Sendable {
-    /// A query, identified by its position in the group's batch.
-    case query(Int)
+    /// The next query in the group's batch.
+    case query
     /// A watch that starts from the current revision.
     case watch(WatchRequest)
     /// A request for a copy of the entire state.
@@ -29,7 +29,37 @@ struct PendingQueries: Sendable {
   var queries: [PendingQuery] = []
 
   mutating func add(_ query: borrowing Span<UInt8>, from client: ClientTicket) {
-    queries.append(PendingQuery(client: client, content: .query(batch.add(query))))
+    _ = batch.add(query)
+    queries.append(PendingQuery(client: client, content: .query))
+  }
+}
+
+/// Linearizable queries that can be served from the local state.
+package struct ReadyQueries: Sendable {
+  fileprivate let batch: QueryBatch
+  /// The client of each query in the batch.
+  package let clients: [ClientTicket]
+
+  /// Returns a copy of a query that can be served later.
+  package func deferred(at index: Int) -> DeferredQuery {
+    DeferredQuery([ReadLevel.serializable.rawValue] + batch.query(at: index), from: clients[index])
+  }
+}
+
+/// A query that needs no read index and is waiting for the disk or for its client to read.
+package struct DeferredQuery: Sendable {
+  /// The consistency level, followed by the query.
+  package let bytes: [UInt8]
+  package let client: ClientTicket
+  /// The number of disk reads so far.
+  ///
+  /// A query may need several reads, because the kernel can drop the values from the page cache
+  /// before the query is retried.
+  var attempts = 0
+
+  package init(_ bytes: [UInt8], from client: ClientTicket) {
+    self.bytes = bytes
+    self.client = client
   }
 }
 
@@ -47,9 +77,14 @@ struct ReadTable: Sendable {
   /// The closed groups, sorted by ID.
   var groups: [Group] = []
   private var lastID: UInt64 = 0
+  /// The confirmed requests for a copy of the state, which wait for the current entry to finish.
+  var pendingCopies: [ClientTicket] = []
+
+  var count: Int { groups.reduce(openGroup.queries.count) { $0 + $1.pending.queries.count } }
 
   var isEmpty: Bool {
-    openGroup.queries.isEmpty && groups.allSatisfy { $0.pending.queries.isEmpty }
+    pendingCopies.isEmpty && openGroup.queries.isEmpty
+      && groups.allSatisfy { $0.pending.queries.isEmpty }
   }
 
   mutating func add(_ query: borrowing Span<UInt8>, from client: ClientTicket) {
@@ -102,8 +137,10 @@ struct ReadTable: Sendable {
     defer {
       openGroup = PendingQueries()
       groups = []
+      pendingCopies = []
     }
-    return groups.flatMap(\.pending.queries) + openGroup.queries
+    let copies = pendingCopies.map { PendingQuery(client: $0, content: .copy) }
+    return copies + groups.flatMap(\.pending.queries) + openGroup.queries
   }
 
   /// Removes and returns the groups whose read index is at most `applied`.
@@ -121,25 +158,70 @@ struct ReadTable: Sendable {
 
 /// Reads, which are served from the local state once it meets their consistency level.
 extension Replica {
+  /// Returns whether a query is served immediately instead of waiting for a read index.
+  package static func isLocal(query: borrowing Span<UInt8>) -> Bool {
+    query.count > 0
+      && (query[0] == ReadLevel.serializable.rawValue || query[0] == ReadLevel.bounded.rawValue)
+  }
+
   /// Handles a query, whose first byte is its consistency level.
+  ///
+  /// - Returns: The number of keys visited.
+  @discardableResult
   package mutating func handleQuery(
     _ bytes: borrowing Span<UInt8>,
     from client: ClientTicket,
     now: Instant,
     into effects: inout ReplicaEffects
-  ) {
-    guard bytes.count > 0, let level = ReadLevel(rawValue: bytes[0]) else {
-      return respond(.client(client), Failure(.malformed), into: &effects)
+  ) -> Int {
+    if bytes.count == 0 || ReadLevel(rawValue: bytes[0]) == nil {
+      effects.reply(Failure(.malformed), to: client)
+    } else if let rejection {
+      effects.reply(Failure(rejection), to: client)
+    } else if Self.isLocal(query: bytes) {
+      return serveLocal(bytes, for: client, attempts: 0, now: now, into: &effects)
+    } else {
+      reads.add(bytes.extracting(droppingFirst: 1), from: client)
     }
-    if let rejection { return respond(.client(client), Failure(rejection), into: &effects) }
-    if level == .bounded { return serveBoundedRead(bytes, for: client, now: now, into: &effects) }
-    let query = bytes.extracting(droppingFirst: 1)
-    switch level {
-    case .bounded: break
-    case .serializable: serveQuery(client, query, into: &effects)
-    case .linearizable, .lease: reads.add(query, from: client)
+    return 0
+  }
+
+  /// Serves a query that was deferred, and returns the number of keys visited.
+  @discardableResult
+  package mutating func serve(
+    _ query: DeferredQuery,
+    now: Instant,
+    into effects: inout ReplicaEffects
+  ) -> Int {
+    guard !isDiverged, !isNonMember else {
+      effects.reply(Failure(isDiverged ? .diverged : .notMember), to: query.client)
+      return 0
+    }
+    let attempts = query.attempts
+    return serveLocal(
+      query.bytes.span,
+      for: query.client,
+      attempts: attempts,
+      now: now,
+      into: &effects
+    )
+  }
+
+  /// Serves one of the ready queries, and returns the number of keys visited.
+  @discardableResult
+  package mutating func serve(
+    _ ready: ReadyQueries,
+    at index: Int,
+    into effects: inout ReplicaEffects
+  ) -> Int {
+    let client = ready.clients[index]
+    return serveQuery(client, attempts: 0, { ready.deferred(at: index).bytes }, into: &effects) {
+      $0.read(ready.batch, at: index, by: client.credential, into: &$1)
     }
   }
+
+  /// The number of queries and watches that are waiting for a read index.
+  package var pendingReadCount: Int { reads.count }
 
   /// Requests a linearizable copy of the state, which is delivered in ``ReplicaEffects/copies``.
   package mutating func requestCopy(
@@ -161,30 +243,37 @@ extension Replica {
   }
 
   /// Serves a query from the local state, or fails it if the state exceeds its staleness bound.
-  private mutating func serveBoundedRead(
+  private mutating func serveLocal(
     _ bytes: borrowing Span<UInt8>,
     for client: ClientTicket,
-    attempts: Int = 0,
+    attempts: Int,
     now: Instant,
     into effects: inout ReplicaEffects
-  ) {
+  ) -> Int {
     var input = bytes.extracting(droppingFirst: 1)
+    guard bytes[0] == ReadLevel.bounded.rawValue else {
+      return serveQuery(client, attempts: attempts, { bytes.copied() }, into: &effects) {
+        $0.read(input, by: client.credential, into: &$1)
+      }
+    }
     guard let requestedBound = try? ReadBound(decoding: &input) else {
-      return respond(.client(client), Failure(.malformed), into: &effects)
+      effects.reply(Failure(.malformed), to: client)
+      return 0
     }
     let bound = applyInjectedBug(to: requestedBound)
     let age = age(now: now)
     guard state.revision >= bound.revision, bound.age == 0 || age <= bound.age else {
-      let failure = Failure(.replicaTooStale, detail: state.revision.rawValue)
-      return respond(.client(client), failure, into: &effects)
+      effects.reply(Failure(.replicaTooStale, detail: state.revision.rawValue), to: client)
+      return 0
     }
-    serveQuery(client, attempts: attempts, { .bounded(bytes.copied()) }, into: &effects) {
+    return serveQuery(client, attempts: attempts, { bytes.copied() }, into: &effects) {
       state,
       output in
       let start = output.count
       Reply.beginBoundedRead(age: age, in: &output)
-      state.read(input, by: client.credential, into: &output)
+      let keyCount = state.read(input, by: client.credential, into: &output)
       Reply.endBoundedRead(at: start, in: &output)
+      return keyCount
     }
   }
 
@@ -205,43 +294,28 @@ extension Replica {
     consensus.read(id, now: now, into: &raftEffects)
   }
 
-  mutating func serveReads(now: Instant, into effects: inout ReplicaEffects) {
+  /// Starts the watches and copies whose read index is applied, and emits the queries.
+  mutating func releaseReads(into effects: inout ReplicaEffects) {
     guard !isDiverged else {
-      for query in coldQueries.takeAll() {
-        respond(.client(query.client), Failure(.diverged), into: &effects)
-      }
+      for query in coldQueries.takeAll() { effects.reply(Failure(.diverged), to: query.client) }
       return fail(reads.takeAll(), .diverged, into: &effects)
     }
-    for query in coldQueries.takeReady() {
-      switch query.content {
-      case .confirmed(let bytes):
-        serveQuery(query.client, attempts: query.attempts, bytes.span, into: &effects)
-      case .bounded(let bytes):
-        serveBoundedRead(
-          bytes.span,
-          for: query.client,
-          attempts: query.attempts,
-          now: now,
-          into: &effects
-        )
-      }
-    }
+    effects.resumedQueries += coldQueries.takeReady()
     for pending in reads.takeReady(at: applied) {
+      var clients: [ClientTicket] = []
+      clients.reserveCapacity(pending.batch.count)
       for query in pending.queries {
         switch query.content {
         case .watch(let request): startWatch(request, of: query.client, into: &effects)
-        case .copy: copyState(for: query.client, into: &effects)
-        case .query(let position):
-          serveQuery(
-            query.client,
-            { .confirmed(pending.batch.query(at: position)) },
-            into: &effects
-          ) {
-            $0.read(pending.batch, at: position, by: query.client.credential, into: &$1)
-          }
+        case .copy: reads.pendingCopies.append(query.client)
+        case .query: clients.append(query.client)
         }
       }
+      effects.readyQueries.append(ReadyQueries(batch: pending.batch, clients: clients))
     }
+    guard !reads.pendingCopies.isEmpty, applier.currentEntry == nil else { return }
+    for client in reads.pendingCopies { copyState(for: client, into: &effects) }
+    reads.pendingCopies = []
   }
 
   mutating func fail(
@@ -252,39 +326,28 @@ extension Replica {
     for query in queries { respond(.client(query.client), Failure(code), into: &effects) }
   }
 
-  private mutating func serveQuery(
-    _ client: ClientTicket,
-    attempts: Int = 0,
-    _ query: borrowing Span<UInt8>,
-    into effects: inout ReplicaEffects
-  ) {
-    serveQuery(client, attempts: attempts, { .confirmed(query.copied()) }, into: &effects) {
-      $0.read(query, by: client.credential, into: &$1)
-    }
-  }
-
   /// Serves a query, or defers it if it needs evicted values from disk.
   ///
   /// A deferred query doesn't block other queries.
   private mutating func serveQuery(
     _ client: ClientTicket,
-    attempts: Int = 0,
-    _ makeRetryContent: () -> ColdQueries.Content,
+    attempts: Int,
+    _ copyQuery: () -> [UInt8],
     into effects: inout ReplicaEffects,
-    _ read: (borrowing ReplicatedState, inout [UInt8]) -> Void
-  ) {
+    _ read: (borrowing ReplicatedState, inout [UInt8]) -> Int
+  ) -> Int {
     let start = effects.replyBytes.count
     if attempts < Self.maxColdReadAttempts { state.beginNonblockingReads() }
-    read(state, &effects.replyBytes)
+    let keyCount = read(state, &effects.replyBytes)
     if let missing = state.endNonblockingReads() {
       effects.replyBytes.removeSubrange(start...)
-      let query = coldQueries.add(
-        ColdQueries.ColdQuery(client: client, content: makeRetryContent(), attempts: attempts + 1)
-      )
-      return effects.enqueue(.readValues(ValueRead(query: query, values: missing)))
+      var query = DeferredQuery(copyQuery(), from: client)
+      query.attempts = attempts + 1
+      effects.enqueue(.readValues(ValueRead(query: coldQueries.add(query), values: missing)))
+    } else {
+      effects.replies.append(ReplyLocation(ticket: client, range: start..<effects.replyBytes.count))
     }
-    let range = start..<effects.replyBytes.count
-    effects.replies.append(ReplyLocation(ticket: client, range: range))
+    return keyCount
   }
 
   /// The maximum number of background reads per query before falling back to a blocking read.

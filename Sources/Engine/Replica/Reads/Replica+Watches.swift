@@ -18,9 +18,6 @@ extension Replica {
       return respond(.client(client), Failure(.malformed), into: &effects)
     }
     if let rejection { return respond(.client(client), Failure(rejection), into: &effects) }
-    let connectionWatchCount = watches.count(of: client.connection)
-    guard admission.canAddWatch(total: watches.count, onConnection: connectionWatchCount)
-    else { return respond(.client(client), Failure(.limitReached), into: &effects) }
     if request.start == .zero {
       reads.add(request, from: client)
     } else {
@@ -33,6 +30,9 @@ extension Replica {
     of client: ClientTicket,
     into effects: inout ReplicaEffects
   ) {
+    let connectionWatchCount = watches.count(of: client.connection)
+    guard admission.canAddWatch(total: watches.count, onConnection: connectionWatchCount)
+    else { return respond(.client(client), Failure(.limitReached), into: &effects) }
     if watches.count == 0 {
       // The table isn't advanced while it is empty, so bring it up to date first.
       watches.skip(to: state)
@@ -97,6 +97,9 @@ extension Replica {
     let next = Reply.watching(from: Revision(revision.rawValue + 1))
     respond(.client(client), next.encoded().span, into: &effects)
   }
+
+  /// Limits watches to small events while the node is short of memory for clients.
+  package mutating func setClientMemoryLow(_ isLow: Bool) { watches.isMemoryLow = isLow }
 
   /// The number of active watches on this node.
   package var watchCount: Int { watches.count }

@@ -11,10 +11,11 @@ import RoostWire
 extension Server {
   /// Returns the request's own credential, falling back to the connection's.
   func credential(of request: CodecRequest, on id: ConnectionID) -> Credential {
-    request.credential ?? connections[id].credential
+    request.credential ?? connections[id].gate.credential
   }
 
-  /// Returns an error if the client exposed a token or exceeded its rate limit, or `nil` otherwise.
+  /// Returns an error if the client exposed a token, isn't authenticated, or exceeded its rate
+  /// limit, or `nil` otherwise.
   mutating func admissionError(
     of request: CodecRequest,
     _ body: borrowing Span<UInt8>,
@@ -22,26 +23,37 @@ extension Server {
     on id: ConnectionID
   ) -> Failure? {
     // An eavesdropper could use a plaintext token to impersonate the user.
-    let hasToken = request.credential.map { $0 != .owner } ?? false || request.kind == .authenticate
-    if hasToken || connections[id].sentTokenInPlaintext, !connections[id].isPrivate {
-      connections[id].sentTokenInPlaintext = true
-      let message =
-        "tokens require TLS, a Unix socket, or loopback; revoke this token because it was exposed"
-      return Failure(.notAuthenticated, bytes: Array(message.utf8))
+    let hasToken = request.credential.map { $0 != .owner } ?? false
+    if hasToken, !connections[id].isPrivate { connections[id].gate.sentTokenInPlaintext = true }
+    guard !connections[id].gate.sentTokenInPlaintext else { return .tokenExposed }
+    // A codec should have used the gate already. This keeps one that didn't away from the replica.
+    if request.isTranslated, context.gate.isValid?(client.credential) == false,
+      !Self.isPublic(request, body)
+    {
+      recordRejection(
+        action: "request",
+        code: .notAuthenticated,
+        credential: client.credential,
+        on: id
+      )
+      return Failure(.notAuthenticated)
     }
     return exceedsRateLimit(body, request.kind, client) ? Failure(.rateLimited) : nil
   }
 
   /// Sets the token used for subsequent requests on the connection.
-  mutating func authenticate(
-    _ token: borrowing Span<UInt8>,
-    on id: ConnectionID,
-    _ client: ClientTicket
-  ) throws(WireError) {
+  mutating func setToken(_ token: borrowing Span<UInt8>, on id: ConnectionID) throws(WireError) {
     guard (1...CommandLimits.labelByteCount).contains(token.count) else { throw .invalid("token") }
-    connections[id].credential = Credential(token: token)
-    sendReply(Reply.done.encoded().span, to: client)
+    connections[id].gate.credential = Credential(token: token)
+    if !connections[id].isPrivate { connections[id].gate.sentTokenInPlaintext = true }
   }
+
+  mutating func recordRejection(
+    action: String,
+    code: ErrorCode,
+    credential: Credential,
+    on id: ConnectionID
+  ) {}
 
   /// Replies with an error and returns `true` if the client lacks the given permission.
   ///

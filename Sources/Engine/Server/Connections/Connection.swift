@@ -1,6 +1,6 @@
 package import RoostBase
 package import RoostCodec
-package import RoostWire
+import RoostWire
 
 /// A connection identifier, made up of a table slot and a generation.
 ///
@@ -11,6 +11,11 @@ package struct ConnectionID: Hashable, Sendable {
 
   package init(token: UInt64) { self.token = token }
   init(slot: Int, generation: UInt32) { token = UInt64(generation) << 32 | UInt64(slot) }
+
+  /// The owner of the server's own requests to open node sessions.
+  static let nodeSessions = ConnectionID(token: .max)
+  /// The owner of the reads that bring the user table up to date before a credential is rejected.
+  static let authenticationCheck = ConnectionID(token: .max - 1)
 
   package var slot: Int { Int(token & 0xFFFF_FFFF) }
   var generation: UInt32 { UInt32(token >> 32) }
@@ -40,6 +45,8 @@ package struct Connection: Sendable {
   package var outbox = Outbox()
   /// Unprocessed input, which is either a partial request or requests delayed by backpressure.
   var inputBuffer: [UInt8] = []
+  /// The number of bytes at the start of ``inputBuffer`` that have been processed.
+  var inputOffset = 0
   /// The time at which the partial request in ``inputBuffer`` started to arrive.
   var inputBufferedAt = Instant(nanoseconds: 0)
   var phase: Phase
@@ -49,11 +56,14 @@ package struct Connection: Sendable {
   package var isEncrypted = false
   /// The peer's certificate, or `nil` if it didn't present one.
   package var certificate: PeerCertificate?
-  /// The credential that the client authenticated with.
-  package internal(set) var credential = Credential.none
-  /// Whether the client has sent a token over an unencrypted network connection.
-  var sentTokenInPlaintext = false
-
+  var gate = AuthenticationGate.ConnectionState()
+  /// The time by which the client must authenticate, or `nil` if it needn't.
+  var authenticationDeadline: Instant?
+  /// The user whose connection quota this connection counts against, if any.
+  var user: UInt64?
+  var flow = ClientFlow()
+  /// The earliest pending entry for this connection in the codec timer queue.
+  var timerDeadline = Instant.distantFuture
   /// The session that most recently sent a request on this connection.
   var lastSession = SessionID.zero
   /// The sessions whose lock events are routed to this connection.
@@ -63,21 +73,37 @@ package struct Connection: Sendable {
   /// Whether the client has ever requested a watch on this connection.
   var hasWatches = false
 
-  /// Whether the connection is queued for reading.
+  /// Whether the socket may have unread data.
   var isReadable = false
-  /// Whether reads are paused because of backpressure.
-  var isReadPaused = false
   /// Whether the connection is queued for flushing.
   var isDirty = false
   /// Whether the connection is queued to send watch events.
   var hasEvents = false
-  /// Whether to close the connection after one more nonblocking flush.
+  /// Whether to close the connection once its output has been sent.
   var isClosing = false
-  /// The number of bytes charged against the server's client memory limit.
-  var chargedByteCount = 0
 
   /// Whether the connection is safe from eavesdropping because it is encrypted or local.
   package var isPrivate: Bool { isEncrypted || source != .network }
 
   var isMember: Bool { if case .member = peer { true } else { false } }
+
+  var hasBufferedInput: Bool { !inputBuffer.isEmpty }
+  var bufferedByteCount: Int { inputBuffer.count - inputOffset }
+
+  /// The memory that the connection holds in buffers and pending requests.
+  var heldByteCount: Int {
+    outbox.heldByteCount + inputBuffer.count + codec.heldByteCount + flow.reservedByteCount
+      + flow.inboxByteCount + flow.unroutedByteCount
+  }
+
+  mutating func appendInput(_ bytes: borrowing Span<UInt8>) {
+    inputBuffer.append(contentsOf: bytes)
+  }
+
+  mutating func consumeInput(_ byteCount: Int) {
+    inputOffset += byteCount
+    guard inputOffset >= bufferedByteCount else { return }
+    inputBuffer = Array(inputBuffer[inputOffset...])
+    inputOffset = 0
+  }
 }

@@ -67,7 +67,9 @@ enum ConnectionProtocol: Sendable {
   }
 
   var isPaused: Bool { codec?.isPaused ?? false }
+  var hasPendingWork: Bool { codec?.hasPendingWork ?? false }
   var heldByteCount: Int { codec?.heldByteCount ?? 0 }
+  var unsentByteCount: Int { codec?.unsentByteCount ?? 0 }
   var nextDeadline: Instant { codec?.nextDeadline ?? .distantFuture }
 
   /// Returns the error response to send before closing a rejected connection.
@@ -130,11 +132,8 @@ extension Connection {
     }
   }
 
-  /// Lets the codec write more output after the outbox drains.
   mutating func resume(_ context: inout CodecContext, _ output: inout CodecOutput) {
-    withCodec { codec, outbox in
-      if codec.hasPendingWork { codec.resume(context: &context, outbox: &outbox, into: &output) }
-    }
+    withCodec { codec, outbox in codec.resume(context: &context, outbox: &outbox, into: &output) }
   }
 
   mutating func beginGracefulShutdown() {

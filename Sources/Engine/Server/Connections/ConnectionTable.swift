@@ -2,7 +2,7 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// The server's connections, with their send queues, session routes, and memory accounting.
+/// The server's connections, with their send queues and session routes.
 struct ConnectionTable: Sendable {
   /// The destination of a session's lock events.
   typealias SessionRoute = (connection: ConnectionID, credential: Credential)
@@ -13,18 +13,21 @@ struct ConnectionTable: Sendable {
   static let maxSessionsPerConnection = 4096
   /// The maximum number of connections that send watch events in one turn.
   static let eventSendLimit = 3
+  /// The work after which a turn leaves the remaining clients to be flushed in the next one.
+  static let sendWorkLimit = 4 << 20
 
   private let addressOnlyMarker = AddressOnlyMarker()
   private var slots: [Connection] = []
   private var freeSlots: [Int] = []
   private var sessionRoutes: [SessionID: SessionRoute] = [:]
-  /// The bytes buffered for all clients: unsent replies and unfinished requests.
-  private var heldByteCount = 0
+  /// The number of connections of each user that has a quota.
+  private var countsByUser: [UInt64: Int] = [:]
+  private var assignedCount = 0
 
   // These lists are in insertion order. Closed connections are skipped when a list is read.
+  /// The connections that may not have completed their handshake or authenticated yet.
   private(set) var pendingHandshakes = FIFOQueue<ConnectionID>()
-  private(set) var frontendConnections: [ConnectionID] = []
-  private var dirtyClients: [ConnectionID] = []
+  private var dirtyClients = FIFOQueue<ConnectionID>()
   private var dirtyMembers: [ConnectionID] = []
   private var eventQueue = FIFOQueue<ConnectionID>()
 
@@ -69,17 +72,50 @@ struct ConnectionTable: Sendable {
       slots.append(connection)
     }
     self[id].generation = id.generation
-    // Drop finished handshakes from the front of the queue. Those behind a pending handshake stay
-    // queued, but for no longer than the handshake timeout.
-    while let oldest = pendingHandshakes.first, !isHandshaking(oldest) {
-      _ = pendingHandshakes.popFirst()
-    }
-    if isHandshaking(id) { pendingHandshakes.append(id) }
+    if isHandshaking(id) { addPendingHandshake(id) }
     return id
   }
 
   private func isHandshaking(_ id: ConnectionID) -> Bool {
-    if contains(id), case .handshaking = self[id].phase { true } else { false }
+    guard contains(id), !self[id].isMember else { return false }
+    if case .handshaking = self[id].phase { return true }
+    return self[id].authenticationDeadline != nil
+  }
+
+  private mutating func addPendingHandshake(_ id: ConnectionID) {
+    // Prune only when most entries are stale, which takes amortized constant time.
+    if pendingHandshakes.count > 2 * count {
+      var seen: Set<ConnectionID> = []
+      for _ in 0..<pendingHandshakes.count {
+        guard let old = pendingHandshakes.popFirst(), isHandshaking(old) else { continue }
+        if seen.insert(old).inserted { pendingHandshakes.append(old) }
+      }
+    }
+    pendingHandshakes.append(id)
+  }
+
+  /// Requires an established connection to authenticate by `deadline`.
+  mutating func markUnauthenticated(_ id: ConnectionID, until deadline: Instant) {
+    self[id].authenticationDeadline = deadline
+    addPendingHandshake(id)
+  }
+
+  /// Counts a connection against a user's quota, or returns `false` if the quota is used up.
+  ///
+  /// A user may take three quarters of the slots that other users have left free.
+  mutating func assign(_ id: ConnectionID, to user: UInt64, limit: Int) -> Bool {
+    unassign(id)
+    guard countsByUser[user, default: 0] < 3 * (limit - assignedCount - 1) else { return false }
+    self[id].user = user
+    countsByUser[user, default: 0] += 1
+    assignedCount += 1
+    return true
+  }
+
+  private mutating func unassign(_ id: ConnectionID) {
+    guard let user = self[id].user.take(), let count = countsByUser[user] else { return }
+    countsByUser[user] = count > 1 ? count - 1 : nil
+    assignedCount -= 1
   }
 
   /// Removes an existing connection and releases its buffers and session routes.
@@ -87,7 +123,7 @@ struct ConnectionTable: Sendable {
     for session in self[id].sessions where sessionRoutes[session]?.connection == id {
       sessionRoutes[session] = nil
     }
-    heldByteCount -= self[id].chargedByteCount
+    unassign(id)
     self[id] = Connection(
       generation: id.generation,
       exists: false,
@@ -98,39 +134,28 @@ struct ConnectionTable: Sendable {
     freeSlots.append(id.slot)
   }
 
-  /// Dequeues the oldest accepted connection that hasn't completed its handshake.
-  mutating func popOldestHandshake() -> ConnectionID? {
-    while let id = pendingHandshakes.popFirst() {
+  /// Dequeues the oldest accepted connection that hasn't completed its handshake or authenticated.
+  ///
+  /// Returns `nil` instead of `newcomer`, the connection that needs the slot.
+  mutating func popOldestHandshake(before newcomer: ConnectionID? = nil) -> ConnectionID? {
+    while pendingHandshakes.first != newcomer, let id = pendingHandshakes.popFirst() {
       if isHandshaking(id) { return id }
     }
     return nil
   }
 
-  /// Marks a connection as open and registers it as a frontend client.
-  mutating func openFrontendClient(_ id: ConnectionID) {
-    self[id].phase = .open
-    self[id].peer = .client
-    frontendConnections.append(id)
-    // Prune only when most entries are stale, which takes amortized constant time.
-    if frontendConnections.count > 2 * count {
-      frontendConnections = frontendConnections.filter { contains($0) }
-    }
-  }
-
-  /// Returns the frontend clients that are still connected, oldest first.
-  mutating func frontendClients() -> [ConnectionID] {
-    frontendConnections = frontendConnections.filter { contains($0) }
-    return frontendConnections
-  }
-
   // MARK: Sending
 
-  /// Whether any connection is queued to send watch events.
-  var hasPendingEvents: Bool { !eventQueue.isEmpty }
+  /// Whether any client is queued to send replies or watch events.
+  var hasPendingSends: Bool { !eventQueue.isEmpty || !dirtyClients.isEmpty }
 
   /// Whether any client has unsent output.
   var hasPendingClientOutput: Bool {
-    slots.contains { $0.peer == .client && $0.outbox.pendingByteCount > 0 }
+    slots.contains {
+      $0.peer == .client
+        && ($0.outbox.pendingByteCount > 0 || !$0.flow.inbox.isEmpty
+          || !$0.flow.deferredQueries.isEmpty)
+    }
   }
 
   mutating func scheduleFlush(_ id: ConnectionID) {
@@ -148,14 +173,17 @@ struct ConnectionTable: Sendable {
     dirtyMembers.removeAll(keepingCapacity: true)
   }
 
-  /// Flushes all pending connections, except those with only watch events to send.
+  /// Flushes the pending connections, except those with only watch events to send.
   mutating func sendDirty(into steps: inout StepQueue) {
     sendToMembers(into: &steps)
-    for id in dirtyClients where contains(id) {
+    var work = 0
+    while work < Self.sendWorkLimit, let id = dirtyClients.popFirst() {
+      guard contains(id) else { continue }
       self[id].isDirty = false
+      let byteCount = self[id].outbox.pendingByteCount
+      work += byteCount == 0 ? WorkBudget.stepCost : Server.systemCallCost + byteCount
       steps.append(.send(id))
     }
-    dirtyClients.removeAll(keepingCapacity: true)
   }
 
   /// Queues a connection for ``sendEvents(into:)``.
@@ -207,24 +235,6 @@ struct ConnectionTable: Sendable {
   }
 
   // MARK: Accounting
-
-  /// Recomputes the bytes held for a client, including its requests in the ``RetryQueue``.
-  mutating func updateMemoryUsage(of id: ConnectionID, retryByteCount: Int) {
-    let count =
-      self[id].outbox.pendingByteCount + self[id].inputBuffer.count + self[id].codec.heldByteCount
-      + retryByteCount
-    heldByteCount += count - self[id].chargedByteCount
-    self[id].chargedByteCount = count
-  }
-
-  /// Returns the client that holds the most memory, or `nil` if the total is within `byteLimit`.
-  func largestConsumer(ifTotalExceeds byteLimit: Int) -> ConnectionID? {
-    guard heldByteCount > byteLimit,
-      let slot = slots.indices.max(by: { slots[$0].chargedByteCount < slots[$1].chargedByteCount }),
-      slots[slot].chargedByteCount > 0
-    else { return nil }
-    return ConnectionID(slot: slot, generation: slots[slot].generation)
-  }
 
   func report(into status: inout NodeStatus) {
     var (clientCount, pendingBytes) = (UInt64(0), UInt64(0))

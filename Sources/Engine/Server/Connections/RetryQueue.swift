@@ -1,5 +1,6 @@
 import RoostBase
 import RoostCodec
+import RoostReplica
 import RoostWire
 
 /// Retries frontend requests after transient failures, such as a leader election.
@@ -63,19 +64,26 @@ struct RetryQueue: Sendable {
 
   /// Completes a request or schedules its next attempt.
   ///
-  /// `error` is `nil` for a successful reply.
+  /// `error` is `nil` for a successful reply. If the next attempt must reuse `sequence`, the queue
+  /// takes it and sets it to `nil`.
   mutating func handleReply(
     _ error: ErrorCode?,
     to correlationID: UInt64,
     on id: ConnectionID,
+    sequence: inout NodeSequence?,
     now: Instant
   ) -> Disposition {
     guard contains(id), var request = slots[id.slot].requests.removeValue(forKey: correlationID)
     else {
       return .deliver
     }
-    if let error, error.isRetryable, now < request.retryDeadline {
+    // A write that certainly hasn't executed can move from an expired or full session to another.
+    let needsNewSequence =
+      sequence != nil && !request.mayHaveCommitted
+      && (error == .sessionExpired || error == .storedReplyLimit)
+    if let error, error.isRetryable || needsNewSequence, now < request.retryDeadline {
       if error.execution == .unknown { request.mayHaveCommitted = true }
+      if !needsNewSequence { request.nodeSequence = sequence.take() }
       slots[id.slot].requests[correlationID] = request
       let deadline = now.advanced(by: Self.retryDelay)
       scheduledRetries.append(
@@ -92,14 +100,18 @@ struct RetryQueue: Sendable {
   mutating func popDue(now: Instant) -> (id: ConnectionID, request: RetryableRequest)? {
     while nextDeadline <= now, let retry = scheduledRetries.popFirst() {
       if contains(retry.id), let request = slots[retry.id.slot].requests[retry.correlationID] {
+        slots[retry.id.slot].requests[retry.correlationID]?.nodeSequence = nil
         return (retry.id, request)
       }
     }
     return nil
   }
 
-  mutating func removeAll(on id: ConnectionID) {
-    if contains(id) { slots[id.slot] = Slot() }
+  /// Discards a connection's requests, and returns the sequence numbers that they held.
+  mutating func removeAll(on id: ConnectionID) -> [NodeSequence] {
+    guard contains(id) else { return [] }
+    defer { slots[id.slot] = Slot() }
+    return slots[id.slot].requests.values.compactMap(\.nodeSequence)
   }
 }
 
@@ -111,6 +123,8 @@ struct RetryableRequest: Sendable {
   let retryDeadline: Instant
   /// Whether an earlier attempt failed with an unknown outcome and may have committed.
   var mayHaveCommitted = false
+  /// The request ID of a write in a node session. It is set only between attempts.
+  var nodeSequence: NodeSequence?
 }
 
 private struct ScheduledRetry: Sendable {
@@ -141,7 +155,8 @@ extension ErrorCode {
   fileprivate var appliesToSingleAttempt: Bool {
     switch self {
     case .notLeader, .noQuorum, .busy, .overloaded, .diskFull, .shuttingDown, .notMember, .diverged,
-      .replicaTooStale, .oneShotExpired, .oneShotTooFarAhead:
+      .replicaTooStale, .oneShotExpired, .oneShotTooFarAhead, .sessionExpired, .notAuthenticated,
+      .rateLimited, .windowExceeded, .storedReplyLimit:
       true
     default: false
     }

@@ -1,5 +1,6 @@
 import RoostBase
 import RoostCodec
+import RoostReplica
 import RoostWire
 
 /// Request handling for HTTP, etcd, and Redis connections.
@@ -15,115 +16,158 @@ extension Server {
 
   /// Admits a frontend client, or rejects it if it lacks required TLS or the server is full.
   mutating func admitFrontendClient(_ id: ConnectionID) {
-    connections.openFrontendClient(id)
+    connections[id].phase = .open
+    connections[id].peer = .client
     if isMissingRequiredTLS(id) {
       metrics.increment(\.rejectedHandshakes)
       reject(id, .tlsRequired)
-    } else if !reserveClientCapacity() {
+    } else if !reserveClientCapacity(for: id) {
       metrics.increment(\.rejectedAtConnectionLimit)
       reject(id, .tooManyConnections)
     }
   }
 
-  private mutating func reject(_ id: ConnectionID, _ reason: RejectionReason) {
+  mutating func reject(_ id: ConnectionID, _ reason: RejectionReason) {
     connections[id].isClosing = true
     let response = connections[id].codec.rejectionResponse(reason)
     append(to: id) { $0 += response }
   }
 
-  /// Submits the requests that a codec produced, records its next deadline, and schedules a flush.
-  mutating func processCodecOutput(_ output: CodecOutput, from id: ConnectionID) {
+  // MARK: Calling a codec
+
+  /// Prepares the context for a call to a connection's codec, and returns an empty output.
+  ///
+  /// Every such call must be followed by ``endCodecCall(_:on:)``, which meters it.
+  mutating func beginCodecCall(on id: ConnectionID) -> CodecOutput {
+    context.gate.connection = connections[id].gate
+    context.budget = WorkBudget(limit: remainingWork(of: id))
+    connections[id].flow.outputBeforeCall = connections[id].outbox.pendingByteCount
+    connections[id].flow.needsInput = false
+    var output = CodecOutput()
+    swap(&output, &scratchOutput)
+    output.removeAll()
+    return output
+  }
+
+  /// Charges for a codec call, submits its requests, records its deadline, and schedules a flush.
+  mutating func endCodecCall(_ output: inout CodecOutput, on id: ConnectionID) {
+    defer { if output.requestBodies.capacity <= 1 << 16 { swap(&output, &scratchOutput) } }
+    context.budget.charge(requests: 1 + output.requests.count)
+    context.budget.charge(
+      bytes: connections[id].outbox.pendingByteCount - connections[id].flow.outputBeforeCall
+        + output.requestBodies.count
+    )
+    charge(context.budget.spent, to: id)
+    let wasClosing = connections[id].isClosing
+    didUseGate(on: id)
+    guard wasClosing || !connections[id].isClosing else { return }
     for request in output.requests {
-      guard hasConnection(id) else { return }
-      submit(request, output.requestBodies.span.extracting(request.body), from: id)
+      let body = output.requestBodies.span.extracting(request.body)
+      retries.track(request, body, on: id, now: now)
+      dispatch(request, body, from: id)
     }
-    guard hasConnection(id) else { return }
     if output.shouldClose { connections[id].isClosing = true }
-    timers.scheduleCodecTimer(noLaterThan: connections[id].codec.nextDeadline)
+    scheduleTimer(of: id)
+    updateMemoryUsage(of: id)
     connections.scheduleFlush(id)
-    // Resume reading any input that arrived while the codec was paused or under backpressure.
-    let hasPendingInput = !connections[id].inputBuffer.isEmpty || connections[id].isReadPaused
-    if hasPendingInput, !connections[id].codec.isPaused { reads.resume(id) }
+  }
+
+  mutating func resumeCodec(of id: ConnectionID) {
+    connections[id].flow.needsResume = false
+    var output = beginCodecCall(on: id)
+    connections[id].resume(&context, &output)
+    endCodecCall(&output, on: id)
   }
 
   /// Submits the codec's cleanup requests for a closing connection, such as leaving a lock queue.
   mutating func submitCleanupRequests(_ id: ConnectionID) {
-    var output = CodecOutput()
+    var output = beginCodecCall(on: id)
     connections[id].handleDisconnect(&context, &output)
-    for request in output.requests {
-      dispatch(
-        request,
-        output.requestBodies.span.extracting(request.body),
-        from: id,
-        arrivedAt: now
-      )
-    }
-  }
-
-  private mutating func submit(
-    _ request: CodecRequest,
-    _ body: borrowing Span<UInt8>,
-    from id: ConnectionID
-  ) {
-    var bytes = body.copied()
-    let placeholder = RequestIdentity.node.encoded()
-    if request.kind == .request, bytes.starts(with: placeholder) {
-      let expiry = ClusterTime(context.clusterTime.rawValue &+ 45_000_000_000)
-      let identity = RequestIdentity.oneShot(OneShotID(random: &context.random), expiry: expiry)
-      bytes = identity.encoded() + bytes.dropFirst(placeholder.count)
-    }
-    retries.track(request, bytes.span, on: id, now: now)
-    dispatch(request, bytes.span, from: id, arrivedAt: now)
+    endCodecCall(&output, on: id)
   }
 
   private mutating func dispatch(
     _ request: CodecRequest,
     _ body: borrowing Span<UInt8>,
     from id: ConnectionID,
-    arrivedAt: Instant
+    retrying retry: RetryableRequest? = nil
   ) {
     do throws(WireError) {
-      try handle(request, body, from: id, arrivedAt: arrivedAt)
+      try handle(request, body, from: id, retrying: retry)
     } catch {
-      preconditionFailure("codec produced a malformed request: \(error)")
+      preconditionFailure("a frontend connection isn't a client: \(error)")
     }
   }
+
+  // MARK: Replies and events
 
   /// Delivers a reply to the connection's codec, unless the request will be retried.
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
-    to correlationID: UInt64,
-    on id: ConnectionID
+    to ticket: ClientTicket,
+    canRunCodec: Bool
   ) {
-    switch retries.handleReply(ErrorCode(in: reply), to: correlationID, on: id, now: now) {
-    case .deliver: deliverReply(reply, to: correlationID, on: id)
+    let (id, error) = (ConnectionID(token: ticket.connection), ErrorCode(in: reply))
+    var sequence = ticket.nodeSequence
+    if error == .sessionExpired, let sequence { nodeSessions.discard(sequence.session) }
+    let disposition = retries.handleReply(
+      error,
+      to: ticket.correlationID,
+      on: id,
+      sequence: &sequence,
+      now: now
+    )
+    if let sequence { nodeSessions.release(sequence) }
+    let delivery = ClientFlow.Delivery.reply(correlationID: ticket.correlationID)
+    switch disposition {
+    case .deliver: deliver(delivery, reply, on: id, canRunCodec: canRunCodec)
     case .outcomeUnknown:
-      deliverReply(Failure(.leadershipLost).encoded().span, to: correlationID, on: id)
+      deliver(delivery, Failure(.leadershipLost).encoded().span, on: id, canRunCodec: canRunCodec)
     case .retryScheduled: break
     }
   }
 
-  private mutating func deliverReply(
-    _ reply: borrowing Span<UInt8>,
-    to correlationID: UInt64,
-    on id: ConnectionID
+  /// Passes a reply or event to the connection's codec, or queues it for a later turn.
+  mutating func deliver(
+    _ delivery: ClientFlow.Delivery,
+    _ bytes: borrowing Span<UInt8>,
+    on id: ConnectionID,
+    canRunCodec: Bool = true
   ) {
-    var output = CodecOutput()
-    connections[id].handleReply(reply, to: correlationID, &context, &output)
-    processCodecOutput(output, from: id)
+    if canRunCodec, connections[id].flow.inbox.isEmpty, remainingWork(of: id) > 0 {
+      return callCodec(with: delivery, bytes, on: id)
+    }
+    scheduler.charge(WorkBudget.stepCost)
+    connections[id].flow.inbox.append((delivery, bytes.copied()))
+    connections[id].flow.inboxByteCount += bytes.count
+    reschedule(id)
   }
 
-  /// Delivers a lock or watch event to the connection's codec.
-  ///
-  /// For watch events, `session` is 0.
-  mutating func deliverEvent(
-    _ event: borrowing Span<UInt8>,
-    forSession session: UInt64,
+  mutating func drainInbox(of id: ConnectionID) {
+    var count = 0
+    while count < connections[id].flow.inbox.count, remainingWork(of: id) > 0 {
+      let (delivery, bytes) = connections[id].flow.inbox[count]
+      count += 1
+      connections[id].flow.inboxByteCount -= bytes.count
+      callCodec(with: delivery, bytes.span, on: id)
+    }
+    connections[id].flow.inbox.removeFirst(count)
+  }
+
+  private mutating func callCodec(
+    with delivery: ClientFlow.Delivery,
+    _ bytes: borrowing Span<UInt8>,
     on id: ConnectionID
   ) {
-    var output = CodecOutput()
-    connections[id].handleEvent(event, forSession: session, &context, &output)
-    processCodecOutput(output, from: id)
+    var output = beginCodecCall(on: id)
+    switch delivery {
+    case .reply(let correlationID):
+      connections[id].handleReply(bytes, to: correlationID, &context, &output)
+    case .event(let session):
+      connections[id].handleEvent(bytes, forSession: session, &context, &output)
+    }
+    context.budget.charge(bytes: bytes.count)
+    endCodecCall(&output, on: id)
   }
 
   // MARK: Timers
@@ -133,21 +177,38 @@ extension Server {
     min(timers.nextCodecDeadline, retries.nextDeadline)
   }
 
+  /// Queues the codec's deadline, unless an earlier timer will look at it again.
+  private mutating func scheduleTimer(of id: ConnectionID) {
+    let deadline = connections[id].codec.nextDeadline
+    guard deadline < connections[id].timerDeadline else { return }
+    connections[id].timerDeadline = deadline
+    timers.scheduleCodecTimer(for: id, at: deadline)
+  }
+
   /// Resubmits the requests that are due for a retry and fires expired codec timers.
+  ///
+  /// Each kind gets one slice of work, and the rest waits for the next turn.
   mutating func runFrontendTimers() {
-    while let (id, retry) = retries.popDue(now: now) {
-      dispatch(retry.request, retry.body.span, from: id, arrivedAt: retry.arrivedAt)
+    var limit = scheduler.spent + scheduler.slice
+    while scheduler.spent < limit, let (id, retry) = retries.popDue(now: now) {
+      charge(WorkBudget.requestCost + retry.body.count, to: id)
+      dispatch(retry.request, retry.body.span, from: id, retrying: retry)
     }
-    guard timers.fireCodecTimer(now: now) else { return }
-    for id in connections.frontendClients() {
-      guard hasConnection(id), !connections[id].isClosing else { continue }
-      if connections[id].codec.nextDeadline <= now {
-        var output = CodecOutput()
-        connections[id].tick(&context, &output)
-        processCodecOutput(output, from: id)
-      } else {
-        timers.scheduleCodecTimer(noLaterThan: connections[id].codec.nextDeadline)
+    limit = scheduler.spent + scheduler.slice
+    while scheduler.spent < limit, let timer = timers.popDueCodecTimer(now: now) {
+      let id = timer.connection
+      scheduler.charge(WorkBudget.keyCost)
+      guard hasConnection(id), connections[id].timerDeadline == timer.deadline,
+        !connections[id].isClosing
+      else { continue }
+      connections[id].timerDeadline = .distantFuture
+      guard connections[id].codec.nextDeadline <= now else {
+        scheduleTimer(of: id)
+        continue
       }
+      var output = beginCodecCall(on: id)
+      connections[id].tick(&context, &output)
+      endCodecCall(&output, on: id)
     }
   }
 }

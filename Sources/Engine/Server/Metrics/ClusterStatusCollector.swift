@@ -114,16 +114,4 @@ extension Server {
     let (result, clients) = statusCollector.finish(localStatus: status(), now: now)
     for client in clients { sendReply(result.span, to: client) }
   }
-
-  /// Sends a reply directly to a client, bypassing the replica.
-  mutating func sendReply(_ reply: borrowing Span<UInt8>, to client: ClientTicket) {
-    let id = ConnectionID(token: client.connection)
-    guard hasConnection(id) else { return }
-    if connections[id].codec.isTranslated {
-      handleReply(reply, to: client.correlationID, on: id)
-    } else {
-      connections[id].outbox.appendFrame(.reply, correlationID: client.correlationID, reply)
-      connections.scheduleFlush(id)
-    }
-  }
 }

@@ -53,7 +53,7 @@ extension Server {
     let isAnyCluster = hello.role == .client && hello.cluster == .zero
     guard isAnyCluster || hello.cluster == settings.cluster else { return .otherCluster }
     guard hello.receiver == .zero || hello.receiver == settings.id else { return .otherMember }
-    guard hello.role == .member else { return reserveClientCapacity() ? .accepted : .busy }
+    guard hello.role == .member else { return reserveClientCapacity(for: id) ? .accepted : .busy }
     guard certificateError(on: id, for: hello.sender) == nil else { return .wrongCertificate }
     return isAcceptedPeer(hello) ? .accepted : .unknownMember
   }
@@ -100,9 +100,9 @@ extension Server {
   /// Evicts pending handshakes if needed and returns whether a new client fits within the limit.
   ///
   /// Some capacity is reserved for members so that clients can't lock them out.
-  mutating func reserveClientCapacity() -> Bool {
+  mutating func reserveClientCapacity(for id: ConnectionID) -> Bool {
     let limit = settings.connectionLimit - reservedPeerConnections
-    evictPendingHandshakes(below: limit + 1)
+    evictPendingHandshakes(below: limit + 1, for: id)
     return connections.count <= limit
   }
 

@@ -34,7 +34,7 @@ extension ReplicatedState {
   ///
   /// This also works while auth is disabled, so users keep their sessions and leases once it is
   /// enabled.
-  func userID(of credential: Credential) -> UInt64 {
+  package func userID(of credential: Credential) -> UInt64 {
     users.userIndex(of: credential, at: time.rawValue).map { users.users[$0].id } ?? 0
   }
 

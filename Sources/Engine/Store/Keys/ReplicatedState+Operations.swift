@@ -35,7 +35,13 @@ extension ReplicatedState {
     )
     keyspace.begin(at: time.rawValue)
     if case .deleteRange(let delete) = operation, isUnbounded(delete) {
-      return deletion = RangeDeletion(range: delete.range, nextKey: delete.range.start)
+      return beginDeletion(of: delete.range)
+    }
+    let (writtenBytes, scanBudget) = (keyspace.totalWrittenBytes, context.scanBudget)
+    defer {
+      commandWork.charge(keys: 4 * (limits.operations - context.remainingSteps))
+      commandWork.charge(keys: scanBudget.remainingKeys - context.scanBudget.remainingKeys)
+      commandWork.charge(bytes: Int(keyspace.totalWrittenBytes &- writtenBytes))
     }
     let start = output.count
     do throws(Failure) {
@@ -46,6 +52,8 @@ extension ReplicatedState {
       commit()
       removeUnusedLeases(context.createdLeases)
     } catch {
+      // The caller discards the partial reply.
+      commandWork.charge(bytes: output.count - start)
       keyspace.rollBack()
       removeUnusedLeases(context.createdLeases)
       throw error

@@ -10,6 +10,8 @@ struct Caller {
   /// The credential of the connection that the request arrived on.
   var credential = Credential.none
   var principal = Principal(userIndex: nil, isUnrestricted: true)
+
+  var withoutSession: Caller { Caller(credential: credential, principal: principal) }
 }
 
 /// Request deduplication, which ensures that each request executes at most once.
@@ -39,6 +41,10 @@ extension ReplicatedState {
     }
     switch identity {
     case .session(let session, let sequence, let firstIncomplete):
+      if session.isNodeOwned {
+        let caller = Caller(session: session, sequence: sequence, credential: credential)
+        return applyNodeRequest(input, by: caller, firstIncomplete, into: &output)
+      }
       guard let slot = liveSession(session) else { return output.fail(.sessionExpired) }
       var caller = Caller(slot: slot, session: session, sequence: sequence, credential: credential)
       caller.principal = users.principal(with: credential, at: time.rawValue)
@@ -51,7 +57,7 @@ extension ReplicatedState {
     }
   }
 
-  private mutating func apply(
+  mutating func apply(
     _ command: Span<UInt8>,
     by caller: Caller,
     in slot: UInt32,
@@ -83,7 +89,7 @@ extension ReplicatedState {
     case nil: return output.fail(.sessionExpired)
     }
     let start = output.replyBytes.count
-    execute(command, by: caller, into: &output)
+    execute(command, by: caller.session.isNodeOwned ? caller.withoutSession : caller, into: &output)
     let destination = RangeDeletion.ReplyDestination.session(
       slot: slot,
       sequence: sequence.rawValue

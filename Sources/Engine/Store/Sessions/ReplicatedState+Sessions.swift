@@ -18,19 +18,21 @@ extension ReplicatedState {
   mutating func openSession(
     _ request: OpenSession,
     by caller: Caller,
+    isNodeOwned: Bool = false,
     into output: inout AppliedOutput
   ) throws(Failure) {
     guard let deadline = deadline(ttl: request.ttl) else {
       throw Failure(.invalidTTL, detail: request.ttl)
     }
-    guard sessions.count < limits.sessions, sessions.hasCapacity else {
+    guard isNodeOwned || sessions.count - nodeSessionCount < limits.sessions, sessions.hasCapacity
+    else {
       throw Failure(.tooManySessions, detail: UInt64(limits.sessions))
     }
-    if let userIndex = caller.principal.userIndex, !users.canOpenSession(userIndex) {
+    if !isNodeOwned, let userIndex = caller.principal.userIndex, !users.canOpenSession(userIndex) {
       throw Failure(.quotaExceeded, detail: users.limit(.sessions, of: userIndex) ?? 0)
     }
     let user = userID(of: caller.credential)
-    users.adjustSessionCount(of: user, 1)
+    if isNodeOwned { nodeSessionCount += 1 } else { users.adjustSessionCount(of: user, 1) }
     let ttl = request.ttl * 1_000_000
     var slot: UInt32
     repeat {
@@ -41,9 +43,9 @@ extension ReplicatedState {
     } while leases.isCustomID(sessions.id(ofSlot: slot)) && sessions.remove(slot) != nil
     let id = sessions.id(ofSlot: slot)
     timers.insert(Timer(time: deadline, kind: .sessionExpiry, id: id))
-    output.reply(
-      .sessionOpened(OpenSessionReply(session: SessionID(id), ttl: request.ttl, time: time))
-    )
+    _ = sessions.update(slot) { $0.isNodeOwned = isNodeOwned }
+    let session = SessionID(isNodeOwned ? id + 1 : id)
+    output.reply(.sessionOpened(OpenSessionReply(session: session, ttl: request.ttl, time: time)))
   }
 
   mutating func keepAlive(_ caller: Caller, into output: inout AppliedOutput) throws(Failure) {
@@ -202,7 +204,11 @@ extension ReplicatedState {
       removeLockRequest(requestSlot, appliesDelay: appliesDelay, into: &output)
     }
     if stepsLeft > 0, removeKeys(of: id) {
-      users.adjustSessionCount(of: sessions.withElement(slot) { $0.user }, -1)
+      if sessions.withElement(slot, { $0.isNodeOwned }) {
+        nodeSessionCount -= 1
+      } else {
+        users.adjustSessionCount(of: sessions.withElement(slot) { $0.user }, -1)
+      }
       sessions.remove(slot)
     } else {
       timers.insert(Timer(time: time.rawValue, kind: .sessionReap, id: id))

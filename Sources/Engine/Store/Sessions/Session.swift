@@ -9,6 +9,8 @@ struct Session: SlotElement {
   /// The ID of the user that opened and owns the session, or 0 if there is none.
   let user: UInt64
   var deadline: UInt64
+  /// Whether a node owns the session, in which case it can't hold locks or keys.
+  var isNodeOwned = false
   /// The lowest sequence number whose reply the client hasn't acknowledged.
   var firstIncomplete: UInt64 = 1
   /// The highest sequence number that has received a reply.
@@ -53,7 +55,9 @@ struct Session: SlotElement {
     guard sequence - firstIncomplete < limits.requestWindow else {
       return .rejected(.windowExceeded)
     }
-    guard replies.byteCount < limits.storedReplyBytes else { return .rejected(.storedReplyLimit) }
+    // A node's session is shared by many connections.
+    let byteLimit = limits.storedReplyBytes * (isNodeOwned ? 8 : 1)
+    guard replies.byteCount < byteLimit else { return .rejected(.storedReplyLimit) }
     return isReplyCacheFull ? .rejected(.overloaded) : .execute
   }
 
@@ -74,9 +78,12 @@ struct Session: SlotElement {
 
 extension SlotTable<Session> {
   /// Returns the session's slot, or `nil` if it is unknown, closed, or expired as of `time`.
-  func liveSlot(of id: UInt64, at time: UInt64) -> UInt32? {
+  func liveSlot(of id: UInt64, at time: UInt64, isNodeOwned: Bool = false) -> UInt32? {
     guard let slot = slot(of: id) else { return nil }
-    return withElement(slot) { $0.isTerminating || $0.deadline <= time } ? nil : slot
+    let isLive = withElement(slot) {
+      !$0.isTerminating && $0.deadline > time && $0.isNodeOwned == isNodeOwned
+    }
+    return isLive ? slot : nil
   }
 }
 

@@ -155,6 +155,7 @@ extension Session: SnapshotElement {
     firstLockRequest = try input.read()
     replies = try StoredReplies(decoding: &input, limit: 16 << 20)
     user = input.isEmpty ? 0 : try input.read()
+    isNodeOwned = input.isEmpty ? false : try input.readFlag("node-owned flag")
   }
 
   func encode(into output: inout [UInt8]) {
@@ -168,7 +169,8 @@ extension Session: SnapshotElement {
     output.append(didExpire ? 1 : 0)
     output.append(littleEndian: firstLockRequest)
     replies.encode(into: &output)
-    if user != 0 { output.append(littleEndian: user) }
+    if user != 0 || isNodeOwned { output.append(littleEndian: user) }
+    if isNodeOwned { output.append(1) }
   }
 }
 

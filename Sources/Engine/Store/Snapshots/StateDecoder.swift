@@ -273,7 +273,11 @@ extension ReplicatedState {
         throw .invalid("session")
       }
       storedReplyBytes += session.replies.byteCount
-      users.adjustSessionCount(of: session.user, 1)
+      if session.isNodeOwned {
+        nodeSessionCount += 1
+      } else {
+        users.adjustSessionCount(of: session.user, 1)
+      }
     }
   }
 

@@ -75,6 +75,11 @@ package struct WatchTable: Sendable {
 
   /// The number of unsent bytes at which a connection's watchers become unsynced.
   let byteBudget: Int
+  /// Whether the node is short of memory for clients.
+  ///
+  /// If so, only small events are sent, and replay is suspended. The other events stay in the
+  /// history, where all watchers share one copy.
+  package var isMemoryLow = false
   /// The size in bytes at which an event is split into fragments.
   let fragmentByteCount: Int
   /// The maximum number of (group, change) matches collected at the start of a round.
@@ -118,7 +123,7 @@ package struct WatchTable: Sendable {
   /// Creates an empty table at the current revision of `state`.
   package init(
     state: ReplicatedState,
-    byteBudget: Int = 4 << 20,
+    byteBudget: Int = 1 << 20,
     fragmentByteCount: Int = 1 << 18,
     matchLimit: Int = 512
   ) {
@@ -145,7 +150,7 @@ package struct WatchTable: Sendable {
   /// Whether ``advance(on:steps:syncedSteps:into:)`` has work to do even without new changes.
   package var hasWork: Bool {
     count > 0
-      && (hasPendingChanges || !replayQueue.isEmpty || !closingConnections.isEmpty
+      && (hasPendingChanges || !replayQueue.isEmpty && !isMemoryLow || !closingConnections.isEmpty
         || progressCursor != nil
         || permissionCheckCursor != nil)
   }
@@ -299,7 +304,7 @@ package struct WatchTable: Sendable {
     // Reduce the replay budget after heavy work to bound the total time, but keep a minimum so that
     // unsynced watchers aren't starved.
     var replaySteps = max(steps - (syncedSteps - remainingSteps) / 2, steps / 4)
-    catchUp(state, &replaySteps, into: &output)
+    if !isMemoryLow { catchUp(state, &replaySteps, into: &output) }
     hasPendingChanges = nextPosition < changes.nextPosition
   }
 
@@ -398,7 +403,7 @@ package struct WatchTable: Sendable {
   /// Returns whether the connection is open and can queue `byteCount` more bytes within its budget.
   func hasCapacity(_ connection: UInt64, for byteCount: Int = 0) -> Bool {
     guard let connectionState = connections[connection] else { return false }
-    return connectionState.unsentBytes + byteCount < byteBudget
+    return connectionState.unsentBytes + byteCount < (isMemoryLow ? byteBudget / 32 : byteBudget)
   }
 }
 

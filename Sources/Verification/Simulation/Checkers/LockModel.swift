@@ -95,6 +95,8 @@ struct LockModel {
     observeLease(request.command, reply, at: now)
     observeLifetimes(request.command, reply)
     switch (request.command, reply) {
+    // A node's session holds no locks or keys, so the model doesn't track it.
+    case (.openSession, _) where request.identity == .node: break
     case (.openSession, .sessionOpened(let opened)):
       let ttl = opened.ttl * 1_000_000
       sessions[opened.session.rawValue] = Expiry(ttl: ttl, deadline: now + ttl)

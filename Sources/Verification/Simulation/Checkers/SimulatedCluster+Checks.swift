@@ -31,7 +31,7 @@ extension SimulatedCluster {
       }
     }
     report.committedCount = checker.entries.count
-    let hash = process.withReplica { $0.state.stateHash }
+    let hash = process.withReplica { $0.appliedStateHash }
     if process.storage.corruption == nil,
       let problem = checker.checkStateHash(hash, at: process.checkedIndex)
     {

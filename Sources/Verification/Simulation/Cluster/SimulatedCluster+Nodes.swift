@@ -175,6 +175,7 @@ extension SimulatedCluster {
     settings.dialTimeout = max(settings.dialTimeout, maxElectionTimeout)
     settings.shutdownGracePeriod = maxElectionTimeout
     settings.frameTimeout = .seconds(10)
+    if let budget = plan.turnBudget { settings.turnBudget = budget }
     return settings
   }
 

@@ -63,6 +63,13 @@ extension SimulatedCluster {
     }
     checkTurn(node, process)
     checkMemory(node, process)
+    let (work, limit) = process.withServer { ($0.turnWork, $0.maxTurnWork) }
+    if work > limit {
+      reportViolation(
+        "turn over budget",
+        "node \(node.id) did \(work) units of work; limit \(limit)"
+      )
+    }
     return true
   }
 

@@ -1,0 +1,146 @@
+import RoostBase
+import RoostCodec
+import RoostReplica
+import RoostStore
+import RoostWire
+
+/// The server's side of the ``AuthenticationGate``.
+///
+/// A credential that this node doesn't know may have been added a moment ago. The server therefore
+/// pauses the connection and makes a linearizable read before it rejects a credential.
+extension Server {
+  /// The most that an unauthenticated connection may buffer, which is enough for an HTTP request
+  /// head or an HTTP/2 frame.
+  static let maxUnauthenticatedBufferBytes = 20 << 10
+
+  /// Gives the gate the current user table if it has changed or a token has expired.
+  mutating func refreshGate() {
+    guard
+      replica.state.lastUserChangeIndex != gateVersion.index
+        || replica.state.time >= gateVersion.until
+    else { return }
+    gateVersion = (replica.state.lastUserChangeIndex, replica.state.nextTokenExpiry)
+    context.gate.isValid = replica.state.credentialValidator
+  }
+
+  /// Checks the credential of a native connection.
+  mutating func passGate(on id: ConnectionID) -> AuthenticationGate.Decision {
+    if context.gate.isValid == nil, !connections[id].gate.sentTokenInPlaintext { return .accepted }
+    context.gate.connection = connections[id].gate
+    let decision = context.gate.authenticate(nil)
+    didUseGate(on: id)
+    return decision
+  }
+
+  /// Saves the gate's state for a connection and acts on its decisions.
+  mutating func didUseGate(on id: ConnectionID) {
+    let wasPending = connections[id].gate.isPending
+    let previousCredential = connections[id].gate.acceptedCredential
+    connections[id].gate = context.gate.connection
+    if context.gate.didServePublicRequest {
+      context.gate.didServePublicRequest = false
+      didServePublicRequest(on: id)
+    }
+    while let credential = context.gate.rejectedCredentials.popLast() {
+      let action = credential == .none ? "request" : "login"
+      recordRejection(action: action, code: .notAuthenticated, credential: credential, on: id)
+    }
+    if let credential = connections[id].gate.acceptedCredential, previousCredential == nil {
+      didAuthenticate(id, as: credential)
+    }
+    guard connections[id].gate.isPending, !wasPending else { return }
+    let query = [ReadLevel.linearizable.rawValue] + Query.currentUser.encoded()
+    let ticket = ClientTicket(
+      connection: ConnectionID.authenticationCheck.token,
+      correlationID: id.token
+    )
+    replica.handleQuery(query.span, from: ticket, now: now, into: &effects)
+  }
+
+  /// Lets a paused connection repeat its check, now that the user table is as current as possible.
+  mutating func handleAuthenticationCheck(_ reply: borrowing Span<UInt8>, to ticket: ClientTicket) {
+    let id = ConnectionID(token: ticket.correlationID)
+    guard hasConnection(id) else { return }
+    refreshGate()
+    let failure = ErrorCode(in: reply) == nil ? nil : try? Failure(decodingAll: reply)
+    connections[id].gate.rejection = failure ?? Failure(.notAuthenticated)
+    connections[id].gate.isPending = false
+    connections[id].flow.needsInput = false
+    connections[id].flow.needsResume = connections[id].codec.isTranslated
+    reschedule(id)
+  }
+
+  /// Lifts the limits on a connection, unless its user already has too many.
+  private mutating func didAuthenticate(_ id: ConnectionID, as credential: Credential) {
+    connections[id].authenticationDeadline = nil
+    guard replica.state.authorizationError(of: .administer, by: credential) != nil,
+      !connections.assign(
+        id,
+        to: replica.state.userID(of: credential),
+        limit: settings.connectionLimit
+      )
+    else { return }
+    metrics.increment(\.rejectedAtConnectionLimit)
+    logThrottled(.info, "closing connection: its user has reached the connection quota")
+    reject(id, .tooManyConnections)
+  }
+
+  mutating func didServePublicRequest(on id: ConnectionID) {
+    guard connections[id].authenticationDeadline != nil else { return }
+    connections[id].authenticationDeadline = now.advanced(by: settings.frameTimeout)
+  }
+
+  /// Returns how many more bytes the connection may buffer before it authenticates.
+  func unauthenticatedReadLimit(of id: ConnectionID) -> Int {
+    guard context.gate.isValid != nil, connections[id].gate.acceptedCredential == nil else {
+      return .max
+    }
+    return Self.maxUnauthenticatedBufferBytes - connections[id].bufferedByteCount
+  }
+
+  /// Closes an unauthenticated connection whose incomplete request has outgrown the limit.
+  mutating func enforceUnauthenticatedLimit(on id: ConnectionID) {
+    let limit = unauthenticatedReadLimit(of: id)
+    guard limit != .max, !connections[id].gate.isPending, !connections[id].isMember,
+      connections[id].flow.needsInput && limit <= 0
+        || connections[id].codec.heldByteCount > 2 * Self.maxUnauthenticatedBufferBytes
+    else { return }
+    metrics.increment(\.oversizedFrames)
+    recordRejection(action: "request", code: .notAuthenticated, credential: .none, on: id)
+    close(id, because: "request is too large for an unauthenticated client")
+  }
+
+  /// Closes a client that didn't authenticate in time, and restricts one whose credential is gone.
+  mutating func checkAuthentication(of id: ConnectionID) {
+    guard let isValid = context.gate.isValid else {
+      return connections[id].authenticationDeadline = nil
+    }
+    let credential = connections[id].gate.acceptedCredential ?? connections[id].gate.credential
+    if isValid(credential) {
+      guard connections[id].gate.acceptedCredential == nil else {
+        return connections[id].authenticationDeadline = nil
+      }
+      connections[id].gate.acceptedCredential = credential
+      return didAuthenticate(id, as: credential)
+    }
+    connections[id].gate.acceptedCredential = nil
+    guard let deadline = connections[id].authenticationDeadline else {
+      return connections.markUnauthenticated(id, until: now.advanced(by: settings.frameTimeout))
+    }
+    guard now >= deadline else { return }
+    metrics.increment(\.timedOutConnections)
+    close(id, because: "timed out waiting for the client to authenticate")
+  }
+
+  /// Returns whether a request is served without authentication.
+  ///
+  /// Only logins and liveness checks are. Every other kind of request needs a user.
+  static func isPublic(_ request: CodecRequest, _ body: borrowing Span<UInt8>) -> Bool {
+    switch request.kind {
+    case .authenticate: true
+    case .status: request.correlationID == 0
+    case .query: body.count == 2 && (try? Query(decodingAll: body.extracting(1...))) == .currentUser
+    default: false
+    }
+  }
+}

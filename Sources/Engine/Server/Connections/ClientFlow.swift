@@ -1,0 +1,93 @@
+import RoostBase
+import RoostReplica
+
+/// A client connection's pending work and flow control state.
+struct ClientFlow: Sendable {
+  /// A reply or event that a frontend codec hasn't handled yet.
+  enum Delivery: Sendable {
+    case reply(correlationID: UInt64)
+    case event(session: UInt64)
+  }
+
+  /// Permission to keep allocating while the memory pool is full.
+  struct Overdraft: Sendable {
+    /// The connection's memory usage at the time of the grant. Returning to it ends the overdraft.
+    let baseByteCount: Int
+    var isUsed = false
+  }
+
+  static let maxRequestsInFlight = 4096
+  /// The memory that the server needs to track a request, in addition to its body.
+  static let requestOverhead = 256
+  private static let minExpectedReplyBytes = 8 << 10
+
+  // Scheduling.
+  var isScheduled = false
+  /// Whether the client has renewed a session or lease on this connection.
+  var sendsRenewals = false
+  /// The work done for the connection in `workTurn`, the last turn that served it.
+  private(set) var work = 0
+  private(set) var workTurn: UInt64 = 0
+
+  /// The size of the outbox before the current codec call.
+  var outputBeforeCall = 0
+
+  // Pending work.
+  /// Whether the buffered input can't be parsed until more of it arrives.
+  var needsInput = false
+  /// Whether the codec must be resumed to repeat an authentication check.
+  var needsResume = false
+  /// The remaining size of a rejected frame, which is discarded as it arrives.
+  var discardByteCount = 0
+  var inbox: [(delivery: Delivery, bytes: [UInt8])] = []
+  var inboxByteCount = 0
+  /// The queries that are waiting for room for their replies.
+  var deferredQueries = FIFOQueue<DeferredQuery>()
+
+  // Requests in flight.
+  private(set) var requestCount = 0
+  private(set) var reservedByteCount = 0
+  private var expensiveCount = 0
+  /// A decaying maximum of the recent replies to expensive writes.
+  private var expectedReplyBytes = 256 << 10
+  /// The size of the query replies that were produced but haven't reached the outbox.
+  var unroutedByteCount = 0
+
+  // Memory.
+  var chargedByteCount = 0
+  var overdraft: Overdraft?
+  var isWaitingForMemory = false
+  /// Whether the next deferred query's reply is larger than the connection's allowance.
+  var hasLargeQuery = false
+  /// Whether the server is leaving input unread because the client has too much outstanding.
+  var isReadPaused = false
+  /// The last time the client read a reply, sent part of a request, or had nothing to do.
+  var progressAt = Instant(nanoseconds: 0)
+
+  mutating func charge(_ amount: Int, in turn: UInt64) {
+    work = workTurn == turn ? work + amount : amount
+    workTurn = turn
+  }
+
+  /// Counts a request against the connection's window until ``finish(_:replyByteCount:)``.
+  mutating func begin(_ ticket: ClientTicket) {
+    requestCount += 1
+    reservedByteCount += ticket.reservedByteCount
+    if ticket.isExpensive { expensiveCount += 1 }
+  }
+
+  mutating func finish(_ ticket: ClientTicket, replyByteCount: Int) {
+    requestCount -= 1
+    reservedByteCount -= ticket.reservedByteCount
+    guard ticket.isExpensive else { return }
+    expensiveCount -= 1
+    expectedReplyBytes = max(replyByteCount, expectedReplyBytes / 2, Self.minExpectedReplyBytes)
+  }
+
+  /// Returns whether the requests in flight and their expected replies fit in `byteLimit`.
+  func isWindowOpen(byteLimit: Int) -> Bool {
+    requestCount == 0
+      || requestCount < Self.maxRequestsInFlight
+        && reservedByteCount + expensiveCount * expectedReplyBytes <= byteLimit
+  }
+}

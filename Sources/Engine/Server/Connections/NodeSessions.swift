@@ -1,0 +1,198 @@
+import RoostBase
+import RoostCodec
+import RoostReplica
+import RoostStore
+import RoostWire
+
+/// The sessions in which this node deduplicates its frontend clients' writes.
+///
+/// The node retries these writes, so it knows when a reply is no longer needed. All connections of
+/// a user share a few sessions, which keeps the replicated state independent of the number of
+/// connections. Each write renews its session. An idle session is forgotten and later expires.
+struct NodeSessions: Sendable {
+  struct Write: Sendable {
+    let request: [UInt8]
+    var ticket: ClientTicket
+  }
+
+  private struct Session: Sendable {
+    let user: UInt64
+    var window = SequenceWindow(from: 1)
+    var lastUsedAt: Instant
+  }
+
+  private struct Pool: Sendable {
+    var sessions: [SessionID] = []
+    /// The writes that are waiting for a sequence number, oldest first.
+    var waiting: [Write] = []
+    var isOpening = false
+  }
+
+  static let ttlMilliseconds: UInt64 = 60_000
+  static let maxSessionsPerUser = 8
+  /// The idle time after which a session is forgotten, which exceeds any retry timeout.
+  private static let idleTimeout = Duration.seconds(45)
+
+  private var sessions: [SessionID: Session] = [:]
+  private var pools: [UInt64: Pool] = [:]
+  /// The users that have waiting writes, in a deterministic order.
+  private(set) var waitingUsers: [UInt64] = []
+
+  /// Returns a sequence number, or `nil` if the user's windows are full or others are waiting.
+  mutating func allocate(for user: UInt64, now: Instant) -> NodeSequence? {
+    waitingUsers.contains(user) ? nil : nextSequence(for: user, now: now)
+  }
+
+  private mutating func nextSequence(for user: UInt64, now: Instant) -> NodeSequence? {
+    for id in pools[user]?.sessions ?? [] where sessions[id]?.window.hasCapacity == true {
+      guard let number = sessions[id]?.window.allocate() else { continue }
+      sessions[id]?.lastUsedAt = now
+      return NodeSequence(session: id, number: number)
+    }
+    return nil
+  }
+
+  /// Returns the request ID for an attempt, which acknowledges the session's completed writes.
+  func identity(of sequence: NodeSequence) -> RequestIdentity {
+    let firstIncomplete = min(
+      sessions[sequence.session]?.window.firstIncomplete ?? 1,
+      sequence.number.rawValue
+    )
+    return .session(
+      sequence.session,
+      sequence.number,
+      firstIncomplete: SequenceNumber(firstIncomplete)
+    )
+  }
+
+  /// Records that a write won't be retried, so the cluster may discard its reply.
+  mutating func release(_ sequence: NodeSequence) {
+    sessions[sequence.session]?.window.acknowledge(sequence.number)
+  }
+
+  mutating func enqueue(_ write: Write, for user: UInt64) {
+    if pools[user]?.waiting.isEmpty != false { waitingUsers.append(user) }
+    pools[user, default: Pool()].waiting.append(write)
+  }
+
+  /// Assigns sequence numbers to as many waiting writes as possible, and returns those writes.
+  mutating func takeReady(for user: UInt64, now: Instant) -> [Write] {
+    var ready: [Write] = []
+    while ready.count < pools[user]?.waiting.count ?? 0,
+      var write = pools[user]?.waiting[ready.count],
+      let sequence = nextSequence(for: user, now: now)
+    {
+      write.ticket.nodeSequence = sequence
+      ready.append(write)
+    }
+    removeWaiting(ready.count, of: user)
+    return ready
+  }
+
+  private mutating func removeWaiting(_ count: Int, of user: UInt64) {
+    pools[user]?.waiting.removeFirst(count)
+    if pools[user]?.waiting.isEmpty != false { waitingUsers.removeAll { $0 == user } }
+  }
+
+  /// Returns the credential with which to open another session, or `nil` if none should be opened.
+  mutating func beginOpening(for user: UInt64) -> Credential? {
+    guard pools[user]?.isOpening == false,
+      pools[user]?.sessions.count ?? 0 < Self.maxSessionsPerUser,
+      let credential = pools[user]?.waiting.first?.ticket.credential
+    else { return nil }
+    pools[user]?.isOpening = true
+    return credential
+  }
+
+  mutating func didOpen(_ id: SessionID, for user: UInt64, now: Instant) {
+    sessions[id] = Session(user: user, lastUsedAt: now)
+    pools[user, default: Pool()].sessions.append(id)
+    pools[user]?.isOpening = false
+  }
+
+  /// Returns the waiting writes, which the caller must fail.
+  mutating func didFailToOpen(for user: UInt64) -> [Write] {
+    pools[user]?.isOpening = false
+    let writes = pools[user]?.waiting ?? []
+    removeWaiting(writes.count, of: user)
+    return writes
+  }
+
+  mutating func discard(_ id: SessionID) {
+    guard let user = sessions.removeValue(forKey: id)?.user else { return }
+    pools[user]?.sessions.removeAll { $0 == id }
+  }
+
+  mutating func discardIdle(now: Instant) {
+    for (id, session) in sessions where now >= session.lastUsedAt.advanced(by: Self.idleTimeout) {
+      discard(id)
+    }
+    pools = pools.filter { !$1.sessions.isEmpty || !$1.waiting.isEmpty || $1.isOpening }
+  }
+}
+
+extension Server {
+  /// The size of ``RequestIdentity/node`` and of the ID that replaces it.
+  private static let identityByteCount = 24
+
+  /// Submits a frontend's write under a request ID from one of the node's sessions.
+  mutating func submitInNodeSession(_ request: borrowing Span<UInt8>, _ client: ClientTicket) {
+    // Repeating a renewal is harmless, so it never waits for a session.
+    if request[Self.identityByteCount] == CommandKind.renewLeases.rawValue {
+      return replica.handleRequest(request, from: client, now: now, into: &effects)
+    }
+    var ticket = client
+    let user = replica.state.userID(of: client.credential)
+    if ticket.nodeSequence == nil {
+      ticket.nodeSequence = nodeSessions.allocate(for: user, now: now)
+    }
+    guard ticket.nodeSequence != nil else {
+      return nodeSessions.enqueue(.init(request: request.copied(), ticket: ticket), for: user)
+    }
+    submitWithSequence(request, ticket)
+  }
+
+  private mutating func submitWithSequence(_ request: borrowing Span<UInt8>, _ ticket: ClientTicket)
+  {
+    guard let sequence = ticket.nodeSequence else { preconditionFailure("write has no sequence") }
+    var bytes: [UInt8] = []
+    bytes.reserveCapacity(request.count)
+    nodeSessions.identity(of: sequence).encode(into: &bytes)
+    bytes.append(contentsOf: request.extracting(droppingFirst: Self.identityByteCount))
+    replica.handleRequest(bytes.span, from: ticket, now: now, into: &effects)
+  }
+
+  /// Submits the waiting writes that now fit in a session, and opens sessions for the rest.
+  mutating func submitWaitingWrites() {
+    for user in nodeSessions.waitingUsers {
+      for write in nodeSessions.takeReady(for: user, now: now) {
+        submitWithSequence(write.request.span, write.ticket)
+      }
+      guard let credential = nodeSessions.beginOpening(for: user) else { continue }
+      let open = OpenSession(ttl: NodeSessions.ttlMilliseconds, label: [])
+      let ticket = ClientTicket(
+        connection: ConnectionID.nodeSessions.token,
+        correlationID: user,
+        credential: credential
+      )
+      let request = Request(.node, .openSession(open)).encoded()
+      replica.handleRequest(request.span, from: ticket, now: now, into: &effects)
+    }
+  }
+
+  /// Adds a newly opened session, or fails the writes that were waiting for it.
+  mutating func handleOpenReply(_ reply: borrowing Span<UInt8>, to ticket: ClientTicket) {
+    let user = ticket.correlationID
+    if case .sessionOpened(let opened)? = try? Reply(decodingAll: reply) {
+      return nodeSessions.didOpen(opened.session, for: user, now: now)
+    }
+    // The writes were never sent, so their outcome is known even if that of this request isn't.
+    var failure = (try? Failure(decodingAll: reply)) ?? Failure(.busy)
+    if failure.code.execution == .unknown { failure = Failure(.noQuorum) }
+    for write in nodeSessions.didFailToOpen(for: user) {
+      let isOtherToken =
+        failure.code == .notAuthenticated && write.ticket.credential != ticket.credential
+      effects.reply(isOtherToken ? Failure(.busy) : failure, to: write.ticket)
+    }
+  }
+}

@@ -1,0 +1,258 @@
+import RoostBase
+import RoostCodec
+import RoostReplica
+import RoostWire
+
+/// Fair scheduling and backpressure for clients.
+///
+/// A client's work waits on its connection until there is budget in the turn, room for the output,
+/// and memory. Anything that may unblock a connection must call ``reschedule(_:)`` or flush it.
+extension Server {
+  /// The maximum number of bytes to read ahead for a codec that isn't consuming input.
+  private static let readAheadLimit = 1 << 18
+  /// The number of deferred queries at which a client that isn't reading can't add more.
+  private static let maxDeferredQueries = 256
+  /// The cost of one system call to read or write a socket.
+  static let systemCallCost = 4096
+  /// The time without progress after which a connection may be closed to free memory.
+  static let stallTimeout = Duration.seconds(5)
+
+  // MARK: Work budget
+
+  /// Charges work to the turn and to the client that caused it.
+  mutating func charge(_ work: Int, to id: ConnectionID) {
+    scheduler.charge(work)
+    connections[id].flow.charge(work, in: scheduler.turn)
+  }
+
+  /// Returns the work that may still be done for a client in this turn.
+  func remainingWork(of id: ConnectionID) -> Int {
+    let spent = connections[id].flow.workTurn == scheduler.turn ? connections[id].flow.work : 0
+    return min(scheduler.remaining, max(scheduler.slice - spent, 0))
+  }
+
+  // MARK: Serving
+
+  /// Serves queued connections, and returns the next one to read or `nil` if the stage is finished.
+  mutating func nextToRead() -> ConnectionID? {
+    while let id = scheduler.nextMember() {
+      guard hasConnection(id) else { continue }
+      connections[id].isReadable = false
+      return id
+    }
+    while let id = scheduler.nextClient() {
+      guard hasConnection(id) else { continue }
+      connections[id].flow.isScheduled = false
+      // The connection became a member's while it was queued.
+      let shouldRead = connections[id].isMember ? connections[id].isReadable : serve(id)
+      guard hasConnection(id) else { continue }
+      if shouldRead { connections[id].isReadable = false }
+      reschedule(id)
+      if shouldRead { return id }
+    }
+    return nil
+  }
+
+  /// Runs a client's pending work, and returns whether to read from its socket.
+  ///
+  /// Input goes before output, so that a large response doesn't delay the client's other requests.
+  private mutating func serve(_ id: ConnectionID) -> Bool {
+    charge(WorkBudget.stepCost, to: id)
+    connections[id].flow.overdraft?.isUsed = true
+    if !connections[id].flow.inbox.isEmpty { drainInbox(of: id) }
+    guard hasConnection(id), mayAllocate(id) else { return false }
+    if connections[id].flow.needsResume { resumeCodec(of: id) }
+    if hasConnection(id), canParse(id) { processBufferedInput(of: id) }
+    if hasConnection(id), canResume(id), remainingWork(of: id) > 0 { resumeCodec(of: id) }
+    if hasConnection(id), !connections[id].flow.deferredQueries.isEmpty { serveQueries(of: id) }
+    return hasConnection(id) && canRead(id)
+  }
+
+  /// Updates a client's memory usage, and queues the client if it has work that can proceed.
+  mutating func reschedule(_ id: ConnectionID) {
+    guard !connections[id].isMember else { return }
+    updateMemoryUsage(of: id)
+    guard !connections[id].flow.isScheduled, !connections[id].isClosing else { return }
+    let hasOtherWork = canRead(id) || canParse(id) || canResume(id)
+    let hasQuery = !connections[id].flow.deferredQueries.isEmpty && hasRoomForReply(id)
+    let isPaused = connections[id].hasBufferedInput && !acceptsRequests(id)
+    if isPaused, !connections[id].flow.isReadPaused { metrics.increment(\.readPauses) }
+    connections[id].flow.isReadPaused = isPaused
+    guard hasOtherWork || hasQuery || !connections[id].flow.inbox.isEmpty else { return }
+
+    let canProceed = mayAllocate(id) && (hasOtherWork || mayServeNextQuery(id))
+    if canProceed || !connections[id].flow.inbox.isEmpty {
+      connections[id].flow.isScheduled = true
+      scheduler.enqueue(client: id, priority(of: id))
+    } else if !connections[id].flow.isWaitingForMemory {
+      connections[id].flow.isWaitingForMemory = true
+      memory.addWaiter(id)
+    }
+  }
+
+  private func priority(of id: ConnectionID) -> ConnectionScheduler.Priority {
+    guard connections[id].flow.work < scheduler.heavyThreshold else { return .heavy }
+    return connections[id].flow.sendsRenewals ? .renewing : .light
+  }
+
+  // MARK: Backpressure
+
+  /// Returns whether the client may start another request.
+  func acceptsRequests(_ id: ConnectionID) -> Bool {
+    guard !connections[id].isClosing, !connections[id].gate.isPending else { return false }
+    if connections[id].outbox.isFull {
+      guard !connections[id].codec.isTranslated,
+        connections[id].flow.deferredQueries.count < Self.maxDeferredQueries
+      else { return false }
+    }
+    let limit = settings.outboxByteLimit
+    return connections[id].outbox.pendingByteCount + connections[id].flow.inboxByteCount <= limit
+      && connections[id].flow.isWindowOpen(byteLimit: limit)
+  }
+
+  private func canParse(_ id: ConnectionID) -> Bool {
+    connections[id].hasBufferedInput && !connections[id].flow.needsInput && acceptsRequests(id)
+      && !connections[id].codec.isPaused
+  }
+
+  private func canResume(_ id: ConnectionID) -> Bool {
+    guard connections[id].codec.isTranslated, !connections[id].isClosing else { return false }
+    return connections[id].flow.needsResume
+      || !connections[id].outbox.isFull && !connections[id].gate.isPending
+        && connections[id].codec.hasPendingWork
+  }
+
+  private func canRead(_ id: ConnectionID) -> Bool {
+    guard connections[id].isReadable, !connections[id].isClosing, !connections[id].gate.isPending,
+      !connections[id].flow.needsResume, unauthenticatedReadLimit(of: id) > 0
+    else { return false }
+    guard connections[id].hasBufferedInput, !connections[id].flow.needsInput else { return true }
+    // Reading ahead reveals a disconnect while a frontend waits, for example for a lock.
+    return connections[id].codec.isPaused && connections[id].bufferedByteCount < Self.readAheadLimit
+  }
+
+  /// Returns the maximum size of the next read.
+  func readByteLimit(of id: ConnectionID) -> Int {
+    guard !connections[id].isMember else { return Self.maxReadSize }
+    // Read little more than one slice can parse, except in the middle of a large request.
+    let limit =
+      !hasUnrestrictedMemory(id)
+      ? ClientMemoryPool.allowance
+      : connections[id].flow.needsInput || connections[id].codec.isTranslated
+        ? Self.maxReadSize : Self.maxReadSize / 4
+    return max(min(limit, unauthenticatedReadLimit(of: id)), 1)
+  }
+
+  func hasRoomForReply(_ id: ConnectionID) -> Bool {
+    let byteCount =
+      connections[id].outbox.pendingByteCount + connections[id].flow.unroutedByteCount
+      + connections[id].flow.inboxByteCount
+    // One stalled HTTP/2 stream must not block the connection's other streams.
+    return byteCount < min(Outbox.highWaterMark, settings.outboxByteLimit)
+      && connections[id].codec.unsentByteCount < 4 * settings.outboxByteLimit
+  }
+
+  /// Returns whether a write's reply must be dropped because its client is too far behind.
+  ///
+  /// The cluster caches the reply, so a retry gets it. The request window prevents this unless
+  /// replies suddenly grow.
+  func mustDropReply(byteCount: Int, on id: ConnectionID) -> Bool {
+    guard byteCount > ClientMemoryPool.allowance else { return false }
+    let backlog = connections[id].outbox.pendingByteCount + connections[id].flow.inboxByteCount
+    return backlog > 8 * settings.outboxByteLimit || memory.byteCount > 2 * memory.byteLimit
+  }
+
+  // MARK: Memory
+
+  /// The bytes that clients hold in buffers and queues, beyond each connection's small allowance.
+  package var clientMemoryByteCount: Int { memory.byteCount }
+
+  mutating func updateMemoryUsage(of id: ConnectionID) {
+    let byteCount = connections[id].heldByteCount + retries.byteCount(on: id)
+    memory.update(from: connections[id].flow.chargedByteCount, to: byteCount)
+    connections[id].flow.chargedByteCount = byteCount
+  }
+
+  func hasUnrestrictedMemory(_ id: ConnectionID) -> Bool {
+    !memory.isFull || connections[id].flow.overdraft != nil
+  }
+
+  func mayAllocate(_ id: ConnectionID) -> Bool {
+    hasUnrestrictedMemory(id) || connections[id].flow.chargedByteCount < ClientMemoryPool.allowance
+  }
+
+  func mayServeNextQuery(_ id: ConnectionID) -> Bool {
+    hasUnrestrictedMemory(id)
+      || !connections[id].flow.hasLargeQuery
+        && connections[id].flow.chargedByteCount + connections[id].flow.unroutedByteCount
+          < ClientMemoryPool.allowance
+  }
+
+  /// Ends the overdrafts that were repaid, and wakes the clients that may allocate again.
+  mutating func rebalanceMemory() {
+    for id in memory.overdrafts {
+      guard let overdraft = connections[id].flow.overdraft, overdraft.isUsed,
+        connections[id].flow.chargedByteCount <= overdraft.baseByteCount
+      else { continue }
+      connections[id].flow.overdraft = nil
+      memory.endOverdraft(of: id)
+    }
+    while let id = memory.nextWaiter() {
+      guard hasConnection(id) else { continue }
+      connections[id].flow.isWaitingForMemory = false
+      if !hasUnrestrictedMemory(id) {
+        let byteCount = connections[id].flow.chargedByteCount
+        connections[id].flow.overdraft = ClientFlow.Overdraft(baseByteCount: byteCount)
+        memory.grantOverdraft(to: id)
+      }
+      reschedule(id)
+      if !connections[id].flow.isScheduled { connections[id].flow.overdraft?.isUsed = true }
+    }
+    // Watches get some memory beyond the limit, so that a busy node still replays their history.
+    replica.setClientMemoryLow(memory.byteCount > memory.byteLimit + memory.byteLimit / 8)
+  }
+
+  // MARK: Stalled connections
+
+  /// Returns how long the server has waited for a client to read or to finish a large request.
+  private mutating func stallDuration(of id: ConnectionID) -> Duration {
+    let hasOutput =
+      connections[id].outbox.pendingByteCount + connections[id].codec.unsentByteCount > 0
+    let isIdle =
+      connections[id].flow.requestCount == 0 && !connections[id].flow.isScheduled
+      && !connections[id].flow.isWaitingForMemory
+    let holdsMemory =
+      connections[id].flow.chargedByteCount >= Outbox.highWaterMark
+      || connections[id].flow.overdraft != nil
+    if !hasOutput, !(isIdle && holdsMemory) { connections[id].flow.progressAt = now }
+    // The kernel reports a socket as writable only after much of its buffer has drained, so try a
+    // send to detect a slow reader's progress.
+    if hasOutput { connections.scheduleFlush(id) }
+    return .nanoseconds(now.nanoseconds(since: connections[id].flow.progressAt))
+  }
+
+  /// Closes the clients that have stopped reading, sooner if others need their memory.
+  mutating func closeStalledClients(among ids: [ConnectionID]) {
+    var candidates: [(id: ConnectionID, weight: Double)] = []
+    for id in ids where hasConnection(id) && !connections[id].isMember {
+      let duration = stallDuration(of: id)
+      let isBlocked = connections[id].isClosing || !hasRoomForReply(id)
+      if isBlocked, duration >= settings.frameTimeout {
+        closeStalled(id)
+      } else if duration >= min(Self.stallTimeout, settings.frameTimeout),
+        connections[id].flow.chargedByteCount > ClientMemoryPool.allowance
+      {
+        let weight = duration / .seconds(1) * Double(connections[id].flow.chargedByteCount)
+        candidates.append((id, weight))
+      }
+    }
+    guard memory.isFull else { return }
+    candidates.sort { ($1.weight, $0.id.token) < ($0.weight, $1.id.token) }
+    for (id, _) in candidates where memory.byteCount > memory.byteLimit / 4 * 3 { closeStalled(id) }
+  }
+
+  private mutating func closeStalled(_ id: ConnectionID) {
+    metrics.increment(\.slowConsumers)
+    close(id, because: "the client stopped reading replies or sending its request")
+  }
+}

@@ -1,0 +1,86 @@
+import RoostBase
+import RoostCodec
+import RoostReplica
+import RoostWire
+
+/// Serves queries as their clients make room for the replies.
+///
+/// A reply can be far larger than its query, so a query waits instead of its reply.
+extension Server {
+  mutating func handleQuery(_ body: borrowing Span<UInt8>, from client: ClientTicket) {
+    let id = ConnectionID(token: client.connection)
+    guard Replica.isLocal(query: body) else {
+      replica.handleQuery(body, from: client, now: now, into: &effects)
+      return
+    }
+    if canServeImmediately(id) {
+      let start = effects.replyBytes.count
+      let keyCount = replica.handleQuery(body, from: client, now: now, into: &effects)
+      if keepReply(from: start, keyCount: keyCount, on: id) { return }
+    }
+    postpone(DeferredQuery(body.copied(), from: client))
+  }
+
+  /// Serves or defers the queries that the replica released.
+  mutating func routeQueries() {
+    guard !effects.readyQueries.isEmpty || !effects.resumedQueries.isEmpty else { return }
+    let (groups, resumedQueries) = (effects.readyQueries, effects.resumedQueries)
+    (effects.readyQueries, effects.resumedQueries) = ([], [])
+    for query in resumedQueries where hasConnection(ConnectionID(token: query.client.connection)) {
+      postpone(query)
+    }
+    for group in groups {
+      for (index, client) in group.clients.enumerated() {
+        let id = ConnectionID(token: client.connection)
+        if id == .authenticationCheck { replica.serve(group, at: index, into: &effects) }
+        guard hasConnection(id) else { continue }
+        if canServeImmediately(id) {
+          let start = effects.replyBytes.count
+          let keyCount = replica.serve(group, at: index, into: &effects)
+          if keepReply(from: start, keyCount: keyCount, on: id) { continue }
+        }
+        postpone(group.deferred(at: index))
+      }
+    }
+  }
+
+  /// Serves a client's deferred queries while it has room and budget.
+  mutating func serveQueries(of id: ConnectionID) {
+    while canServe(id), let query = connections[id].flow.deferredQueries.first {
+      let start = effects.replyBytes.count
+      let keyCount = replica.serve(query, now: now, into: &effects)
+      guard keepReply(from: start, keyCount: keyCount, on: id) else { return }
+      _ = connections[id].flow.deferredQueries.popFirst()
+    }
+  }
+
+  private func canServeImmediately(_ id: ConnectionID) -> Bool {
+    connections[id].flow.deferredQueries.isEmpty && canServe(id)
+  }
+
+  private func canServe(_ id: ConnectionID) -> Bool {
+    remainingWork(of: id) > 0 && hasRoomForReply(id) && mayServeNextQuery(id)
+  }
+
+  /// Charges for the reply at `start`, or discards it and returns `false` if memory is too low.
+  private mutating func keepReply(from start: Int, keyCount: Int, on id: ConnectionID) -> Bool {
+    let byteCount = effects.replyBytes.count - start
+    charge(keyCount * WorkBudget.keyCost + byteCount, to: id)
+    let isTooLarge = byteCount > ClientMemoryPool.allowance && !hasUnrestrictedMemory(id)
+    connections[id].flow.hasLargeQuery = isTooLarge
+    if isTooLarge {
+      effects.replyBytes.removeSubrange(start...)
+      effects.replies.removeLast()
+    } else {
+      connections[id].flow.unroutedByteCount += byteCount
+    }
+    return !isTooLarge
+  }
+
+  private mutating func postpone(_ query: DeferredQuery) {
+    let id = ConnectionID(token: query.client.connection)
+    scheduler.charge(WorkBudget.stepCost)
+    connections[id].flow.deferredQueries.append(query)
+    reschedule(id)
+  }
+}

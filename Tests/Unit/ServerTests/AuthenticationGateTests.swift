@@ -1,0 +1,72 @@
+import RoostBase
+import RoostRaft
+import RoostReplica
+import RoostServer
+import RoostWire
+import Testing
+
+@Suite struct AuthenticationGateTests {
+  private var node: SingleNode
+
+  init() throws {
+    node = try SingleNode(users: ["app": ["write a"]]) { $0.connectionLimit = 20 }
+  }
+
+  @Test(arguments: [1, 8000, 9000, 1_000_000], [nil, "wrong"])
+  mutating func unauthenticatedWriteNeverReachesLog(byteCount: Int, token: String?) throws {
+    let id = try node.connect(as: token)
+    let lastIndex = node.driver.server.replica.consensus.lastIndex
+    let write = node.frame(.put("a", byteCount: byteCount))
+    #expect(try node.exchange(Array(write.dropLast()), on: id).count == (byteCount > 8192 ? 1 : 0))
+    #expect(node.driver.server.clientMemoryByteCount == 0)
+    let replies = try node.exchange(write.suffix(1) + .gets("a"), on: id)
+    #expect(!replies.isEmpty && replies.allSatisfy { $0.errorCode == .notAuthenticated })
+    #expect(node.driver.server.replica.consensus.lastIndex == lastIndex)
+  }
+
+  @Test mutating func acceptsLargeWritePipelinedWithLogin() throws {
+    let id = try node.connect()
+    let write = node.frame(.put("a", byteCount: 1_000_000))
+    let replies = try node.exchange(.frame(.authenticate, 1, Array("app".utf8)) + write, on: id)
+    #expect(replies.map(\.errorCode) == [nil, nil])
+  }
+
+  @Test(arguments: ["*1", "GET /livez HTTP/1.1\r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"])
+  mutating func closesUnauthenticatedClientAfterHandshakeTimeout(text: String) throws {
+    let id = try node.open(sending: text)
+    node.wait(seconds: 4)
+    #expect(node.driver.closed.isEmpty)
+    node.wait(seconds: 2)
+    #expect(node.driver.closed == [id])
+  }
+
+  @Test mutating func healthChecksKeepUnauthenticatedConnectionsOpen() throws {
+    let (native, http) = (try node.connect(), try node.open(sending: ""))
+    for _ in 0..<4 {
+      node.driver.receive(.frame(.status, 0), on: native)
+      node.driver.receive(Array("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n".utf8), on: http)
+      node.wait(seconds: 10)
+    }
+    #expect(node.driver.closed.isEmpty)
+    node.wait(seconds: 21)
+    #expect(node.driver.closed == [native, http])
+  }
+
+  @Test mutating func closesConnectionsOfRemovedUserAfterTimeout() throws {
+    let id = try node.connect(as: "app")
+    node.wait(seconds: 35)
+    #expect(node.driver.closed.isEmpty)
+    try node.run(.user(.remove(Array("app".utf8))))
+    #expect(try node.exchange(.gets("a"), on: id).map(\.errorCode) == [.notAuthenticated])
+    node.wait(seconds: 31)
+    #expect(node.driver.closed == [id])
+  }
+
+  @Test mutating func neitherStrangersNorOneUserCanTakeEveryConnection() throws {
+    for _ in 0..<30 { _ = try node.connect() }
+    let ids = try (0..<30).map { _ in try node.connect(as: "app") }
+    #expect(ids.count { node.driver.server.hasConnection($0) } == 15)
+    let admin = try node.connect(as: "root")
+    #expect(try node.exchange(.gets("a"), on: admin).map(\.errorCode) == [nil])
+  }
+}

@@ -1,0 +1,138 @@
+import RoostBase
+import RoostCodec
+@testable import RoostServer
+import RoostStore
+import RoostWire
+import Testing
+
+@Suite struct BackpressureTests {
+  private static let valueSize = 300_000
+
+  private static func node(poolSize: Int = 112 << 20) throws -> SingleNode {
+    var node = try SingleNode(users: ["app": ["write a"]]) { $0.maxClientBufferBytes = poolSize }
+    try node.run(.put("a", byteCount: valueSize))
+    try node.run(.put("a-small"))
+    return node
+  }
+
+  @Test(arguments: [ReadLevel.linearizable, .serializable])
+  func producesRepliesOnlyAsClientReads(level: ReadLevel) throws {
+    var node = try Self.node()
+    let id = try node.connect(as: "app")
+    node.driver.blockedConnections = [id]
+    #expect(try node.exchange(.gets("a", count: 80, level: level), on: id).isEmpty)
+    node.wait(seconds: 10)
+    #expect(node.driver.server.clientMemoryByteCount < 2 * Self.valueSize)
+    node.unblock(id)
+    let replies = try node.exchange(on: id)
+    #expect(replies.count == 80 && replies.allSatisfy { $0.errorCode == nil })
+    #expect(node.driver.closed.isEmpty && node.driver.server.clientMemoryByteCount == 0)
+  }
+
+  @Test func closesClientThatMakesNoProgress() throws {
+    var node = try Self.node()
+    let id = try node.connect(as: "app")
+    node.driver.blockedConnections = [id]
+    _ = try node.exchange(.gets("a", count: 5), on: id)
+    node.wait(seconds: 29)
+    #expect(node.driver.closed.isEmpty)
+    node.wait(seconds: 2)
+    #expect(node.driver.closed == [id] && node.driver.server.clientMemoryByteCount == 0)
+  }
+
+  // Invariants: I5.
+  @Test func enforcesGlobalClientBufferLimit() throws {
+    let poolSize = 1 << 20
+    var node = try Self.node(poolSize: poolSize)
+    let reader = try node.connect(as: "app")
+    let stalled = try (0..<12).map { _ in try node.connect(as: "app") }
+    node.driver.blockedConnections = Set(stalled)
+    for id in stalled { _ = try node.exchange(.gets("a", count: 10), on: id) }
+    let bound = poolSize + (1 + ClientMemoryPool.maxOverdrafts) * Self.valueSize
+    #expect((poolSize...bound).contains(node.driver.server.clientMemoryByteCount))
+
+    // Small requests are unaffected, and a large one waits until stalled clients are closed.
+    let write = node.frame(.put("a2"))
+    #expect(try node.exchange(.gets("a-small") + write, on: reader).map(\.errorCode) == [nil, nil])
+    #expect(try node.exchange(.gets("a"), on: reader).isEmpty)
+    node.wait(seconds: 12)
+    #expect(try node.exchange(on: reader).map(\.errorCode) == [nil])
+    #expect(Set(node.driver.closed).isSubset(of: stalled))
+  }
+
+  @Test func largeRequestsAllCompleteWhenPoolIsTooSmallForThem() throws {
+    var node = try Self.node(poolSize: 100_000)
+    let ids = try (0..<12).map { _ in try node.connect(as: "app") }
+    for id in ids { node.driver.receive(node.frame(.put("a", byteCount: 400_000)), on: id) }
+    for id in ids { #expect(try node.exchange(on: id).map(\.errorCode) == [nil]) }
+    #expect(node.driver.closed.isEmpty)
+  }
+
+  @Test func repeatedWriteWithLargeReplyUsesBoundedMemory() throws {
+    var node = try Self.node()
+    let id = try node.connect(as: "app")
+    let read = TransactionOperation(compares: [], then: [.get(Get(key: [97]))], otherwise: [])
+    let frame = node.frame(.operation(.transaction(read)))
+    node.driver.blockedConnections = [id]
+    _ = try node.exchange(Array(repeatElement(frame, count: 100).joined()), on: id)
+    #expect(node.driver.server.clientMemoryByteCount < 10 << 20)
+    node.unblock(id)
+    #expect(try node.exchange(on: id).map(\.errorCode) == Array(repeating: nil, count: 100))
+  }
+
+  @Test func sendsWholeResponseBeforeClosing() throws {
+    var node = try Self.node()
+    let id = try node.open(
+      sending: "GET /v1/keys/a HTTP/1.1\r\nHost: localhost\r\nAuthorization: app\r\n"
+        + "Connection: close\r\n\r\n"
+    )
+    node.driver.blockedConnections = [id]
+    node.wait(seconds: 2)
+    #expect(node.driver.closed.isEmpty)
+    node.unblock(id)
+    node.settle()
+    #expect(node.driver.takeSent(on: id).count > Self.valueSize && node.driver.closed == [id])
+  }
+
+  @Test func slowWatchersReceiveEveryLargeEventInBoundedMemory() throws {
+    var node = try Self.node(poolSize: 1 << 20)
+    let ids = try (0..<20).map { _ in try node.connect(as: "app") }
+    let watch = WatchRequest(watch: 1, range: KeyRange(prefix: [97]), start: .zero).encoded()
+    for id in ids { _ = try node.exchange(.frame(.watch, 1, watch), on: id) }
+    node.driver.blockedConnections = Set(ids)
+    for _ in 0..<3 { try node.run(.put("a", byteCount: Self.valueSize)) }
+    #expect(node.driver.server.clientMemoryByteCount < 3 << 20)
+    for id in ids { node.unblock(id) }
+    node.settle()
+    for id in ids { #expect(try node.takeFrames(.event, on: id).count == 3) }
+    #expect(node.driver.closed.isEmpty)
+  }
+
+  // Invariants: I4.
+  @Test func servesLightClientWhileHeavyClientHasBacklog() throws {
+    var node = try Self.node()
+    let (heavy, light) = (try node.connect(as: "app"), try node.connect(as: "app"))
+    node.driver.receive(.gets("a", count: 100), on: heavy)
+    node.driver.turn()
+    node.driver.receive(.gets("a-small"), on: light)
+    node.driver.turn()
+    #expect(try node.takeFrames(.reply, on: light).count == 1)
+    #expect(try node.takeFrames(.reply, on: heavy).count < 10)
+    #expect(node.driver.server.nextDeadline == Instant(nanoseconds: 0))
+  }
+
+  @Test func servesRenewalsBeforeOtherClients() throws {
+    var node = try SingleNode { $0.turnBudget = 200_000 }
+    guard case .leaseGranted(let lease, _) = try node.run(.grantLease(ttl: 60_000)) else {
+      throw Failure(.malformed)
+    }
+    let others = try (0..<200).map { _ in try node.connect() }
+    let renewer = try node.connect()
+    _ = try node.exchange(node.frame(.renewLeases([lease])), on: renewer)
+    for id in others { node.driver.receive(.gets("a"), on: id) }
+    node.driver.receive(node.frame(.renewLeases([lease])), on: renewer)
+    for _ in 0..<3 { node.driver.turn() }
+    #expect(try node.takeFrames(.reply, on: renewer).count == 1)
+    #expect(node.driver.sent[others[199]] == nil)
+  }
+}

@@ -1,0 +1,62 @@
+import RoostBase
+import RoostReplica
+@testable import RoostServer
+import RoostStore
+import RoostWire
+import Testing
+
+@Suite struct NodeSessionTests {
+  private static func put(_ key: String, as user: String) -> String {
+    "PUT /v1/keys/\(key) HTTP/1.1\r\nHost: localhost\r\nAuthorization: \(user)\r\n"
+      + "Content-Length: 1\r\n\r\nv"
+  }
+
+  @Test func frontendWritesNeedNoOneShotRepliesOrSessionQuota() throws {
+    var node = try SingleNode(users: ["app": ["write a", "limit sessions 0"]])
+    let oneShots = node.driver.server.replica.state.status.oneShots
+    // More writes than fit in one session's window arrive before any session is open.
+    let ids = try (0..<600).map { try node.open(sending: Self.put("a\($0)", as: "app")) }
+    node.settle()
+    for id in ids { #expect(node.takeText(on: id).hasPrefix("HTTP/1.1 200")) }
+    let status = node.driver.server.replica.state.status
+    #expect(status.keys == 600 && status.oneShots == oneShots && status.sessions == 0)
+  }
+
+  @Test func leaseOutlivesNodeSessionThatGrantedIt() throws {
+    var node = try SingleNode()
+    let id = try node.open(sending: "POST /v1/leases?ttl=1h HTTP/1.1\r\nHost: localhost\r\n\r\n")
+    node.wait(seconds: 62)
+    let status = node.driver.server.replica.state.status
+    #expect(status.leases == 1 && status.storedReplyBytes == 0)
+    _ = node.takeText(on: id)
+    node.driver.receive(Array(Self.put("a", as: "x").utf8), on: id)
+    node.settle()
+    #expect(node.takeText(on: id).hasPrefix("HTTP/1.1 200"))
+  }
+
+  @Test func clientsCannotUseOrOpenNodeSessions() throws {
+    var node = try SingleNode(users: ["app": ["write a"]])
+    _ = try node.open(sending: Self.put("a", as: "app"))
+    let id = try node.connect(as: "app")
+    let firstSlot: UInt64 = 1 << 25
+    let open = Command.openSession(OpenSession(ttl: 1000, label: []))
+    for (session, sequence, command) in [
+      (firstSlot, 1, Command.put("a")), (firstSlot + 1, 1, .put("a")), (1, 0, open),
+    ] as [(UInt64, UInt64, Command)] {
+      let number = SequenceNumber(sequence)
+      let request = Request(.session(SessionID(session), number, firstIncomplete: number), command)
+      let replies = try node.exchange(.frame(.request, 1, request.encoded()), on: id)
+      #expect(replies.map(\.errorCode) == [.sessionExpired])
+    }
+  }
+
+  @Test func writeExecutesEvenIfClientDisconnectsWhileSessionOpens() throws {
+    var node = try SingleNode()
+    let accepted = node.driver.server.didAccept(from: .loopback)
+    let id = try #require(accepted)
+    node.driver.server.didReceive(Array(Self.put("a", as: "x").utf8).span, on: id)
+    node.driver.server.didDisconnect(id, because: nil)
+    node.settle()
+    #expect(node.driver.server.replica.state.status.keys == 1)
+  }
+}
