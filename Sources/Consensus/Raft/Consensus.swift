@@ -249,7 +249,7 @@ extension Consensus {
   /// Applies the term rules of Raft §5.1 and returns whether the message should be handled.
   ///
   /// A higher term makes this node a follower. A request with a stale term gets a reply that makes
-  /// its sender step down.
+  /// its sender step down. See ``MessageBounds`` for implausibly high terms.
   private mutating func checkTerm(
     _ message: Message,
     from sender: NodeID,
@@ -264,7 +264,12 @@ extension Consensus {
       return false
     default: break
     }
-    if message.term > term { becomeFollower(in: message.term, now: now, into: &effects) }
+    if message.term > term {
+      guard message.term.rawValue < MessageBounds.unreachable else { return false }
+      let newTerm = min(message.term, MessageBounds.maxTerm(after: term))
+      becomeFollower(in: newTerm, now: now, into: &effects)
+      guard newTerm == message.term else { return false }
+    }
     if case .preVoteReply = message.body { return true }
     if message.term < term { replyToStaleTerm(message, to: sender, into: &effects) }
     return message.term == term

@@ -151,6 +151,7 @@ package struct Replica: Sendable {
   package mutating func receive(_ message: Message, from member: NodeID, now: Instant) {
     // Dropping the chunk during backoff is safe because the leader will resend the snapshot.
     if case .snapshotChunk = message.body, now < snapshotBackoff.retryAt { return }
+    if case .append(let request) = message.body, proposesUnsupportedLevel(request) { return }
     consensus.step(message, from: member, now: now, into: &raftEffects)
     if case .stateCheck(let check) = message.body,
       consensus.isFromCurrentPeer(message, from: member)

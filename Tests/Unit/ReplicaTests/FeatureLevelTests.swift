@@ -75,6 +75,25 @@ import Testing
     #expect(hashes.count == 1)
   }
 
+  @Test func ignoresForgedUncommittedLevelChange() throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
+    let follower = (leader + 1) % 3
+    let consensus = cluster.replicas[follower].consensus
+    let entry = LogEntry(
+      term: consensus.term,
+      index: LogIndex(consensus.lastIndex.rawValue + 1),
+      time: ClusterTime(1 << 40),
+      kind: .level,
+      payload: [255]
+    )
+    let request = AppendRequest(previous: consensus.lastPosition, commit: .zero, entries: [entry])
+    let message = Message(term: consensus.term, incarnation: .zero, body: .append(request))
+    let (sender, now) = (cluster.replicas[leader].id, cluster.now)
+    cluster.replicas[follower].receive(message, from: sender, now: now)
+    #expect(cluster.replicas[follower].consensus.lastIndex == consensus.lastIndex)
+  }
+
   // Invariants: H10.
   @Test func oldReleaseStopsApplyingAtUnsupportedFeatureLevel() throws {
     var cluster = Self.makeCluster([Self.newRelease, Self.newRelease, Self.newRelease])

@@ -140,7 +140,7 @@ extension Consensus {
     }
     guard newMembers != membership.members else { throw .nothingToChange }
     let next = Membership(
-      version: membership.version + 1,
+      version: membership.version &+ 1,
       phase: Membership.initialPhase(for: newMembers),
       members: newMembers
     )
@@ -345,7 +345,7 @@ extension Membership {
   }
 
   func advanced(to phase: MembershipPhase) -> Membership {
-    Membership(version: version + 1, phase: phase, members: members)
+    Membership(version: version &+ 1, phase: phase, members: members)
   }
 
   /// Returns the final membership that follows this joint membership.

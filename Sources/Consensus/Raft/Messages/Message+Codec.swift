@@ -172,7 +172,7 @@ extension AppendRequest: WireCodable {
       guard entry.index == lastPosition.index.next else { throw .invalid("entry index") }
       guard entry.term >= lastPosition.term else { throw .invalid("entry term") }
       guard entry.time >= time else { throw .invalid("entry time") }
-      guard entry.kind != .membership || entry.membership != nil else {
+      guard entry.kind != .membership || entry.membership?.members.isEmpty == false else {
         throw .invalid("membership entry")
       }
       lastPosition = entry.position

@@ -56,16 +56,18 @@ extension Consensus {
   /// later entries (Raft §5.3).
   private mutating func merge(_ entries: [LogEntry], into effects: inout Effects) -> MergeResult {
     var outcome = MergeResult.unchanged
+    let maxTime = MessageBounds.maxTime(after: log.lastTime)
     for entry in entries where entry.index > (followerState?.verifiedIndex ?? .zero) {
+      guard entry.time <= maxTime else { return .invalid }
       if let term = log.term(at: entry.index) {
         if term == entry.term { continue }
         // A valid leader never conflicts with a committed entry, so ignore the message.
         guard entry.index > commitIndex else { return .invalid }
         stageTruncation(from: entry.index, into: &effects)
       }
-      guard entry.index == log.lastIndex.next, entry.term >= log.lastTerm else {
-        return .invalid
-      }
+      guard entry.index == log.lastIndex.next, entry.term >= log.lastTerm,
+        entry.time >= log.lastTime
+      else { return .invalid }
       stage(entry, into: &effects)
       outcome = .appended
     }
@@ -89,8 +91,9 @@ extension Consensus {
     guard follow(sender, now: now, into: &effects), let followerState else { return }
     self.followerState?.round = max(followerState.round, heartbeat.round)
     self.followerState?.snapshotWriter = heartbeat.snapshotWriter
-    lastLeaderTime =
-      lastLeaderTimeTerm == term ? max(lastLeaderTime, heartbeat.time) : heartbeat.time
+    // Falling back to the log's time is safe, because it can only delay expirations.
+    let time = heartbeat.time.rawValue <= MessageBounds.threshold ? heartbeat.time : log.lastTime
+    lastLeaderTime = lastLeaderTimeTerm == term ? max(lastLeaderTime, time) : time
     lastLeaderTimeTerm = term
     commit(through: heartbeat.commit, verified: followerState.verifiedIndex, into: &effects)
     sendAck(into: &effects)

@@ -272,7 +272,9 @@ extension Consensus {
     now: Instant,
     into effects: inout Effects
   ) {
-    guard follow(sender, now: now, into: &effects) else { return }
+    guard MessageBounds.isPlausible(chunk.snapshot, in: term),
+      follow(sender, now: now, into: &effects)
+    else { return }
     let metadata = chunk.snapshot.metadata
     if logCovers(metadata), !repairsState(metadata) {
       // The log already covers this snapshot, and installing it could roll back the state.

@@ -52,9 +52,28 @@ extension Replica {
     var index = applied
     while let entry = consensus.entry(at: LogIndex(index.rawValue + 1)) {
       if let reason = incompatibility(with: entry) { return reason }
+      // As leader, this node would commit the entry and stop the other members too.
+      if consensus.membership.members.count > 1, let level = unsupportedLevel(of: entry) {
+        return upgradeMessage(for: level)
+      }
       index = entry.index
     }
     return nil
+  }
+
+  /// Returns the level to report if `entry` is a level change that this binary can't apply.
+  private func unsupportedLevel(of entry: LogEntry) -> FeatureLevel? {
+    guard entry.kind == .level else { return nil }
+    guard let change = try? LevelChange(decodingAll: entry.payload) else { return state.level }
+    return features.level.covers(change.level) ? nil : change.level
+  }
+
+  /// Returns whether `request` has an uncommitted level change that this binary can't apply.
+  ///
+  /// Leaders propose only levels that all members support. If this node stored a forged entry and
+  /// then won an election, it would commit the entry, and every member would exit on every start.
+  func proposesUnsupportedLevel(_ request: AppendRequest) -> Bool {
+    request.entries.contains { $0.index > request.commit && unsupportedLevel(of: $0) != nil }
   }
 
   /// Applies a feature level change, or returns `false` if this binary doesn't support it.
