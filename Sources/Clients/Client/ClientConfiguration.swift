@@ -29,6 +29,9 @@ public struct ClientConfiguration: Sendable {
   ///
   /// The file is reloaded every few seconds. To rotate a token without a restart, write the new
   /// token to the file, wait ten seconds, and then remove the old token from the cluster.
+  ///
+  /// A client with a token connects only to loopback addresses and Unix sockets, unless ``tls`` is
+  /// set.
   public var tokenFile: String?
   /// The maximum time to retry a call while nodes report that there is no leader.
   package var quorumTimeout = ClientSettings().quorumTimeout

@@ -371,6 +371,11 @@ actor ClientEngine: LoopDriver {
   }
 
   private func open(_ id: LinkID, _ endpoint: Int, _ address: SocketAddress) {
+    // Check the resolved address, because a host name can resolve to anything.
+    guard tokenFile == nil || certificates != nil || address.isLoopback else {
+      fail(id, endpoint, because: TokenFile.plaintextRefusal)
+      return addressBook.didFail(address, of: endpoint)
+    }
     do throws(SystemError) {
       // Pick up rotated certificates. If the new files are invalid, keep using the old ones.
       _ = try? certificates?.refresh()

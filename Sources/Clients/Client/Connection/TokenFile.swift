@@ -3,7 +3,11 @@ import RoostPlatform
 import RoostWire
 
 /// An auth token file that is reloaded periodically to support token rotation.
-struct TokenFile {
+package struct TokenFile {
+  /// The reason for not connecting to a remote host when there is a token but no TLS.
+  package static let plaintextRefusal =
+    "refusing to send a token to a remote host without TLS; specify the CA certificate (--tls-ca)"
+
   /// The interval between reloads, in nanoseconds.
   private static let refreshInterval: UInt64 = 5_000_000_000
 
@@ -20,7 +24,7 @@ struct TokenFile {
   }
 
   /// Reads a file that contains a single token, ignoring surrounding whitespace.
-  static func read(_ path: String) throws -> [UInt8] {
+  package static func read(_ path: String) throws -> [UInt8] {
     let limit = CommandLimits.labelByteCount
     let bytes: [UInt8]
     do throws(SystemError) {

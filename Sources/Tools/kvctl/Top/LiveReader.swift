@@ -1,4 +1,5 @@
 import RoostBase
+import RoostClient
 import RoostPlatform
 
 /// Streams cluster status from a node's `/v1/live`, failing over on a disconnect or timeout.
@@ -23,6 +24,7 @@ final class LiveReader {
   private let certificates: TLSCertificates?
   /// The original host name of each resolved address, for certificate verification.
   private let hosts: [String: String]
+  private let tokenFile: String?
   private var addressIndex = 0
   private var channel: SocketChannel?
   private var outputBuffer: [UInt8] = []
@@ -37,6 +39,7 @@ final class LiveReader {
   init(
     _ endpoints: [(address: String, host: String?)],
     _ certificates: TLSCertificates?,
+    tokenFile: String?,
     _ poller: Poller
   ) {
     addresses = endpoints.map(\.address)
@@ -45,6 +48,7 @@ final class LiveReader {
       uniquingKeysWith: { first, _ in first }
     )
     self.certificates = certificates
+    self.tokenFile = tokenFile
     self.poller = poller
   }
 
@@ -82,7 +86,16 @@ final class LiveReader {
     guard let address = SocketAddress(addresses[addressIndex]) else {
       return failOver("invalid address", now: now)
     }
-    do throws(SystemError) {
+    guard tokenFile == nil || certificates != nil || address.isLoopback else {
+      return failOver(TokenFile.plaintextRefusal, now: now)
+    }
+    outputBuffer = Array("GET /v1/live HTTP/1.1\r\nHost: localhost\r\nUser-Agent: kvctl\r\n".utf8)
+    do {
+      if let tokenFile {
+        let token = try TokenFile.read(tokenFile)
+        outputBuffer += Array("Authorization: Bearer ".utf8) + token + Array("\r\n".utf8)
+      }
+      outputBuffer += "\r\n".utf8
       let channel = try SocketChannel.connecting(
         to: address,
         serverName: hosts[addresses[addressIndex]],
@@ -91,11 +104,8 @@ final class LiveReader {
       try poller.register(channel.descriptor, token: 1, forWriting: true)
       self.channel = channel
     } catch {
-      return failOver("\(error)", now: now)
+      failOver("\(error)", now: now)
     }
-    outputBuffer = Array(
-      "GET /v1/live HTTP/1.1\r\nHost: localhost\r\nUser-Agent: kvctl\r\n\r\n".utf8
-    )
   }
 
   /// Switches to the next address, backing off once all of them have failed.

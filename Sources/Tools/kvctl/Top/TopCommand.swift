@@ -42,6 +42,7 @@ struct TopCommand {
     reader = LiveReader(
       configuration.endpoints.flatMap(Self.resolve),
       try configuration.tls?.certificates(),
+      tokenFile: configuration.tokenFile,
       poller
     )
   }
