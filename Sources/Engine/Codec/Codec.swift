@@ -66,6 +66,10 @@ package struct CodecRequest: Equatable, Sendable {
   ///
   /// Rate limits and auditing still apply.
   package var runsAsOwner = false
+  /// Whether the server records a snapshot export in the audit log for this request.
+  ///
+  /// A codec sets this on one request per export, once the client has passed the permission check.
+  package var exportsSnapshot = false
 
   package init(
     _ kind: FrameKind,

@@ -24,6 +24,11 @@ struct EntryApplier: Sendable {
   /// The state hash at ``applied``, or `nil` unless an entry is partially applied.
   var hashBeforeCurrentEntry: UInt64? { partialEntry?.previousHash }
 
+  var auditLevel: AuditLevel {
+    get { output.auditLevel }
+    set { output.auditLevel = newValue }
+  }
+
   mutating func commit(through index: LogIndex) { committed = max(committed, index) }
 
   /// Starts or continues applying the entry after ``applied``, and returns whether it finished.

@@ -356,6 +356,7 @@ package struct Replica: Sendable {
       budget.spent += stepBudget.spent
       routeReplies(to: entry, isFinished: isFinished, into: &effects)
       if !applier.output.events.isEmpty { emitLockEvents(into: &effects) }
+      emitAuditRecords(of: entry, isFinished: isFinished, into: &effects)
       guard isFinished else { return }
       snapshotScheduler.didApply(byteCount: entry.byteCount)
       // Snapshots and backups need a turn that ends between two entries.

@@ -1,5 +1,6 @@
 package import RoostBase
 package import RoostRaft
+package import RoostStore
 package import RoostWire
 
 /// Identifies a local client's request so that its reply can be routed back.
@@ -9,6 +10,10 @@ package struct ClientTicket: Hashable, Sendable {
   /// The request's arrival time, which the replica passes through for latency metrics.
   package let arrivedAt: Instant
   package let operationKind: OperationKind
+  /// The kind of the request's frame, which names the request if it is rejected.
+  package var frameKind = FrameKind.request
+  /// The first byte of the request's command, or 0 if it has none.
+  package var commandKind: UInt8 = 0
   /// The credential that the request was sent with.
   package var credential: Credential
   /// The bytes that the request counts against its connection's window until it gets a reply.
@@ -121,6 +126,8 @@ package struct ReplicaEffects: Sendable {
   package var leaderChanges: [LeaderReport] = []
   /// Warnings for the server log.
   package var warnings: [String] = []
+  /// Records for the audit log, with the changes in log order.
+  package var auditRecords: [AuditRecord] = []
   /// State copies for backups, as requested through ``Replica/requestCopy(for:into:)``.
   package var copies: [(ticket: ClientTicket, copy: SnapshotToSave)] = []
   /// Whether eviction freed memory that should be returned to the operating system.
@@ -147,7 +154,7 @@ package struct ReplicaEffects: Sendable {
   package var isEmpty: Bool {
     messages.isEmpty && storageRequests.isEmpty && forwards.isEmpty && replies.isEmpty
       && leaderChanges.isEmpty && warnings.isEmpty && events.isEmpty && copies.isEmpty
-      && readyQueries.isEmpty && resumedQueries.isEmpty
+      && readyQueries.isEmpty && resumedQueries.isEmpty && auditRecords.isEmpty
   }
 
   /// Adds a storage request after all those of the same or a lower rank.

@@ -103,8 +103,7 @@ extension Server {
         revision: copy.state.revision,
         contentByteCount: copy.state.status.keyBytes
       )
-      let auditedRequest = AuditedRequest(action: "backup", subjects: [])
-      finishAudit(auditedRequest, reply: Reply.done.encoded().span, to: client)
+      recordExport("backup", to: client)
       log(.info, "starting backup at index \(copy.mark.index)")
       sendReply(BackupReply.started(start).encoded().span, to: client)
     }

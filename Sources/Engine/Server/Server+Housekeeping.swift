@@ -6,6 +6,8 @@ import RoostStorage
 extension Server {
   mutating func runPeriodicTasks() {
     advanceBootstrap()
+    updatePeerPolicy()
+    recordSuppressedRejections()
     maintainLinks()
     closeExpiredLinks()
     updateLogRetention()

@@ -26,6 +26,11 @@ extension Server {
         operationKind: OperationKind(of: request.kind, body),
         credential: credential(of: request, on: id)
       )
+      ticket.frameKind = request.kind
+      if request.kind == .request, let offset = Request.commandOffset(in: body) {
+        ticket.commandKind = body[offset]
+      }
+      if request.exportsSnapshot { recordExport("snapshot", to: ticket) }
       ticket.nodeSequence = retry?.nodeSequence
       ticket.reservedByteCount = body.count + ClientFlow.requestOverhead
       ticket.isExpensive =
@@ -52,7 +57,7 @@ extension Server {
     }
     switch request.kind {
     case .request:
-      audits.audit(body, of: ticket)
+      if let failure = peerTLSError(forRequest: body) { return effects.reply(failure, to: ticket) }
       var ticket = ticket
       if request.runsAsOwner { ticket.credential = .owner }
       handleWrite(body, isTranslated: request.isTranslated, from: ticket)
@@ -71,7 +76,6 @@ extension Server {
       if let failure = validationError(forAdminRequest: body) {
         return effects.reply(failure, to: ticket)
       }
-      audits.audit(admin: body, of: ticket)
       replica.handleAdminRequest(body, from: ticket, now: now, into: &effects)
     case .status:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
@@ -112,6 +116,7 @@ extension Server {
     from member: NodeID,
     on id: ConnectionID
   ) throws(WireError) {
+    guard admitPeerFrame(request, body, from: member, on: id) else { return }
     metrics.recordContact(member, now: now)
     peers.recordContact(member, on: id)
     let ticket = ForwardTicket(member: member, correlationID: request.correlationID)
@@ -222,6 +227,7 @@ extension Server {
   mutating func sendReply(_ reply: borrowing Span<UInt8>, to client: ClientTicket) {
     let id = ConnectionID(token: client.connection)
     if hasConnection(id) { charge(WorkBudget.requestCost + 4 * reply.count, to: id) }
+    recordIfDenied(reply, to: client)
     // Running the codec now could recurse, because it may have submitted the request.
     complete(client, with: reply, canRunCodec: false)
   }
@@ -251,16 +257,18 @@ extension Server {
     if hasConnection(id) { connections.scheduleFlush(id) }
   }
 
-  /// Returns an error if an admin request contains an invalid address.
+  /// Returns an error if an admin request contains an invalid or insecure address.
   ///
   /// The server checks this because the replica can't parse addresses.
-  private func validationError(forAdminRequest body: borrowing Span<UInt8>) -> Failure? {
+  func validationError(forAdminRequest body: borrowing Span<UInt8>) -> Failure? {
     var input = body.extracting(...)
     guard case .change(let change)? = try? AdminRequest(decoding: &input) else { return nil }
     for update in change.updates where !update.address.isEmpty {
       let address = String(decoding: update.address, as: UTF8.self)
-      guard settings.host(address) == nil else { continue }
-      return Failure(.invalidMembership, bytes: Array("invalid address '\(address)'".utf8))
+      guard settings.host(address) != nil else {
+        return Failure(.invalidMembership, bytes: Array("invalid address '\(address)'".utf8))
+      }
+      if let failure = peerTLSError(forNewAddress: address) { return failure }
     }
     return nil
   }

@@ -38,7 +38,9 @@ extension Server {
   package mutating func handleStorageCompletions(_ results: [StorageCompletion]) {
     for result in results {
       observe(result)
+      let applied = replica.applied
       if let request = replica.handle(result, now: now) { steps.append(.store(request)) }
+      if replica.applied > applied { recordSkippedEntries(after: applied) }
     }
   }
 

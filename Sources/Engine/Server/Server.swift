@@ -40,6 +40,7 @@ package struct Server: Sendable {
   var scheduler: ConnectionScheduler
   var memory: ClientMemoryPool
   var peers: PeerTransport
+  var peerPolicy: PeerPolicy
 
   // The current turn.
   var context: CodecContext
@@ -56,7 +57,7 @@ package struct Server: Sendable {
   var statusCollector = ClusterStatusCollector()
   /// The rate limiters of recently active users, keyed by user ID.
   var rateLimiters: [UInt64: RateLimiter] = [:]
-  var audits: AuditTracker
+  var rejections = RejectionThrottle()
   var backups = Backups()
 
   // Lifecycle and monitoring.
@@ -84,9 +85,10 @@ package struct Server: Sendable {
     scheduler = ConnectionScheduler(inputLimit: settings.turnBudget)
     memory = ClientMemoryPool(byteLimit: settings.maxClientBufferBytes)
     peers = PeerTransport(probeTimeout: settings.probeTimeout)
-    audits = AuditTracker(auditsWrites: settings.auditsWrites)
+    peerPolicy = PeerPolicy(lastIndexAtStartup: replica.consensus.lastIndex)
     timers = ServerTimers(settings, now: now)
     metrics = ServerMetrics(node: settings.id, startedAt: now)
+    self.replica.auditLevel = settings.auditsWrites ? .writes : .admin
     recordEvent(.started, number: replica.consensus.lastIndex.rawValue)
     refreshGate()
     beginBootstrap()
@@ -202,6 +204,7 @@ package struct Server: Sendable {
     routeQueries()
     routeReplies()
     routeLockEvents()
+    routeAuditRecords()
     for change in effects.leaderChanges {
       log(.info, "\(change)")
       steps.append(.notify(.leadership(change)))

@@ -57,6 +57,14 @@ package struct ServerSettings: Sendable {
   ///
   /// This must be a pure function.
   package var host: @Sendable (_ address: String) -> String?
+  /// Returns whether an address is reachable only from this machine.
+  ///
+  /// This must be a pure function. The default suits drivers that don't use a real network.
+  package var isLoopback: @Sendable (_ address: String) -> Bool = { _ in true }
+  /// The address that this node listens on, if the driver has one.
+  package var listenAddress: String?
+  /// Whether auth is enabled at the end of the recovered log, or `nil` if the driver didn't check.
+  package var isAuthEnabledInLog: Bool?
 
   package init(
     id: NodeID,

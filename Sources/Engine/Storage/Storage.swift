@@ -1,4 +1,4 @@
-import RoostBase
+package import RoostBase
 package import RoostJournal
 package import RoostRaft
 package import RoostReplica
@@ -153,6 +153,9 @@ package struct StateLoader: Sendable {
   /// The shared record of errors from reading evicted values.
   fileprivate let fault = ValueFault()
 
+  /// The changes to report while replaying the log at startup, and the first entry to report.
+  package var audit = (level: AuditLevel.off, firstIndex: LogIndex.zero)
+
   package init(machine: (any ReplicatedMachine)? = nil, memoryLimits: MemoryLimits = MemoryLimits())
   {
     self.machine = machine ?? OpaqueMachine()
@@ -168,13 +171,15 @@ package struct StateLoader: Sendable {
 
   /// Opens a journal and rebuilds the state from its newest snapshot and committed entries.
   ///
-  /// The returned state is `nil` if the journal has no snapshot.
+  /// The returned state is `nil` if the journal has no snapshot. The audit records of the replayed
+  /// entries are passed to `record`.
   package func openJournal(
     on disk: any Disk,
     as identity: JournalIdentity,
     incarnation: Incarnation,
     settings: JournalSettings,
-    wasMoved: Bool
+    wasMoved: Bool,
+    record: @escaping (AuditRecord) -> Void = { _ in }
   ) throws(JournalError) -> (Journal, RecoveryResult, ReplicatedState?) {
     var state: ReplicatedState?
     let (journal, recovered) = try Journal.open(
@@ -192,7 +197,9 @@ package struct StateLoader: Sendable {
         else {
           return false
         }
-        state?.replay(entry.requests, at: entry.index, time: entry.time)
+        let level = entry.index >= audit.firstIndex ? audit.level : .off
+        state?.replay(entry.requests, at: entry.index, time: entry.time, auditing: level, record)
+        if level != .off, let change = entry.auditRecord { record(change) }
         return true
       }
     )

@@ -19,6 +19,9 @@ package struct AppliedOutput: Sendable {
   package internal(set) var replyEnds: [Int] = []
   package internal(set) var eventBytes: [UInt8] = []
   package internal(set) var events: [PushedEvent] = []
+  /// The changes to describe in ``auditRecords``, which doesn't affect the state or the replies.
+  package var auditLevel = AuditLevel.off
+  package var auditRecords: [AuditRecord] = []
 
   package init() {}
 
@@ -35,6 +38,7 @@ package struct AppliedOutput: Sendable {
     replyEnds.removeAll(keepingCapacity: true)
     eventBytes.removeAll(keepingCapacity: true)
     events.removeAll(keepingCapacity: true)
+    if !auditRecords.isEmpty { auditRecords = [] }
   }
 
   /// A position in the reply and event buffers.

@@ -10,6 +10,8 @@ extension ReplicatedState {
     into output: inout AppliedOutput
   ) {
     let start = output.replyBytes.count
+    let audit = beginAudit(of: bytes, by: caller.credential, level: output.auditLevel)
+    defer { if let audit { finishAudit(audit, of: bytes, replyStart: start, into: &output) } }
     do throws(WireError) {
       var input = bytes.extracting(...)
       if try putFastPath(&input, by: caller.principal, into: &output.replyBytes) { return }

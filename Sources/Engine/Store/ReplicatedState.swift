@@ -127,13 +127,21 @@ package struct ReplicatedState: Sendable {
   }
 
   /// Applies a committed entry in bounded memory, discarding its replies and events.
-  package mutating func replay(_ payload: [UInt8], at index: LogIndex, time timestamp: ClusterTime)
-  {
+  package mutating func replay(
+    _ payload: [UInt8],
+    at index: LogIndex,
+    time timestamp: ClusterTime,
+    auditing auditLevel: AuditLevel = .off,
+    _ record: (AuditRecord) -> Void = { _ in }
+  ) {
     var output = AppliedOutput()
+    output.auditLevel = auditLevel
     var entry = begin(payload, at: index, time: timestamp, into: &output)
     while true {
       var budget = WorkBudget(limit: 1 << 20)
-      if resume(with: &entry, budget: &budget, into: &output) == .finished { return }
+      let progress = resume(with: &entry, budget: &budget, into: &output)
+      for change in output.auditRecords { record(change) }
+      if progress == .finished { return }
       output.removeAll()
     }
   }

@@ -1,117 +1,133 @@
+import RoostBase
 import RoostPlatform
+import RoostStore
 import Synchronization
 
 /// The audit log, stored in the data directory as one JSON object per line.
 ///
-/// A dedicated thread writes the file so that a slow disk doesn't delay requests. Pending lines are
-/// flushed when the node shuts down.
-struct AuditLog {
-  /// The maximum number of bytes queued for writing.
+/// Changes, access by clients, and rejections go to separate files, so that a client that can't
+/// make changes can't rotate them out. A dedicated thread writes the files so that a slow disk
+/// doesn't delay requests. Pending lines are flushed when the node shuts down.
+///
+/// A restarted node applies the entries after its snapshot again. Each change is identified by its
+/// log index and its position among that entry's changes, so the log skips the ones that it already
+/// has and adds the ones that a crash lost.
+final class AuditLog {
+  /// The position of a change in the log.
+  struct Position: Comparable {
+    var index: UInt64
+    var sequence: UInt64
+
+    static func < (left: Self, right: Self) -> Bool {
+      (left.index, left.sequence) < (right.index, right.sequence)
+    }
+  }
+
+  /// A file and the lines buffered for it during the current event loop turn.
+  private struct Stream {
+    let file: AuditFile
+    var lines: [UInt8] = []
+  }
+
+  /// The maximum number of bytes queued for each file.
   ///
   /// New lines are dropped while the queue exceeds this limit.
   private static let maxPendingBytes = 16 << 20
 
-  private let file: AuditFile
+  private var changes: Stream
+  private var access: Stream
+  private var rejections: Stream
   private let worker: Worker
-  /// The lines buffered during the current event loop turn.
-  private var lines: [UInt8] = []
+  /// The last change that the file contained at startup.
+  private(set) var recoveredPosition: Position
+  /// The last change passed to ``add(_:isRejection:from:)``.
+  private var position = Position(index: 0, sequence: 0)
 
   init(
     in dataDirectory: String,
     log: (@Sendable (LogLevel, String) -> Void)?
   ) throws(SystemError) {
-    file = AuditFile(in: try Directory(at: dataDirectory), log: log)
+    func stream(_ name: String, byteLimit: Int) throws(SystemError) -> Stream {
+      Stream(file: AuditFile(name, byteLimit, in: try Directory(at: dataDirectory), log: log))
+    }
+    changes = try stream("audit", byteLimit: 64 << 20)
+    access = try stream("audit-access", byteLimit: 16 << 20)
+    rejections = try stream("audit-rejected", byteLimit: 4 << 20)
     worker = try Worker(named: "audit", drainsOnShutdown: true)
+    let last = try changes.file.lastLine().flatMap { try? JSON(decoding: $0) }
+    recoveredPosition = Position(
+      index: last?["index"]?.unsigned ?? 0,
+      sequence: last?["seq"]?.unsigned ?? 0
+    )
   }
 
-  /// Buffers an audit record with the current timestamp.
+  deinit { flush() }
+
+  /// Buffers a record with the current timestamp, unless the file already has it.
   ///
-  /// - Parameters:
-  ///   - fields: The encoded fields of a JSON object, without the enclosing braces.
-  ///   - address: The client's address, if known.
-  mutating func add(_ fields: [UInt8], from address: String?) {
-    let (seconds, milliseconds) = SystemClock.wallClock()
-    let time = CalendarTime(second: UInt64(seconds)).description.dropLast()
-    lines += "{\"time\":\"\(time).\(String(1000 + milliseconds).dropFirst())Z\",".utf8
-    if let address { lines += "\"from\":\"\(address)\",".utf8 }
-    lines += fields
-    lines += "}\n".utf8
+  /// Records that have a log index must be added in log order, starting at an entry boundary.
+  func add(_ record: AuditRecord, isRejection: Bool = false, from address: String? = nil) {
+    guard let index = record.index?.rawValue else {
+      let line = Self.line(record, address.map { [JSON.Member("from", .string($0))] } ?? [])
+      if isRejection { rejections.lines += line } else { access.lines += line }
+      return
+    }
+    position = Position(index: index, sequence: index == position.index ? position.sequence + 1 : 1)
+    guard position > recoveredPosition else { return }
+    changes.lines += Self.line(record, Self.members(of: position))
+  }
+
+  /// Records that the Raft log was replaced, so that its indexes start over.
+  func restart(because action: String) {
+    recoveredPosition = Position(index: 0, sequence: 0)
+    changes.lines += Self.line(AuditRecord(action), Self.members(of: recoveredPosition))
   }
 
   /// Submits the buffered lines to the writer thread.
-  mutating func flush() {
-    guard !lines.isEmpty else { return }
-    let (file, batch) = (file, lines)
-    lines = []
+  func flush() {
+    submit(&changes)
+    submit(&access)
+    submit(&rejections)
+  }
+
+  /// Writes the buffered changes on the calling thread once there are enough of them.
+  ///
+  /// Log replay at startup uses this method, because it could outrun the writer thread.
+  func writeIfFull() {
+    guard changes.lines.count > 1 << 20 else { return }
+    changes.file.append(changes.lines)
+    changes.lines = []
+  }
+
+  /// Makes the changes durable, which is needed once a snapshot keeps them from being replayed.
+  func sync() {
+    flush()
+    worker.queue.perform { [file = changes.file] in file.sync() }
+  }
+
+  private func submit(_ stream: inout Stream) {
+    guard !stream.lines.isEmpty else { return }
+    let (file, batch) = (stream.file, stream.lines)
+    stream.lines = []
     guard file.pendingByteCount.load(ordering: .relaxed) <= Self.maxPendingBytes else {
       return worker.queue.perform { file.recordDrop() }
     }
     file.pendingByteCount.add(batch.count, ordering: .relaxed)
-    worker.queue.perform { file.append(batch) }
-  }
-}
-
-/// The audit log file, which is rotated when it exceeds its size limit.
-///
-/// Only the most recently rotated file is kept.
-final class AuditFile: Sendable {
-  private struct State: ~Copyable {
-    var file: File?
-    var byteCount = 0
-    /// Whether a failure has been logged since the last successful write.
-    var hasFailed = false
-  }
-
-  static let byteLimit = 64 << 20
-  private static let name = "audit.jsonl"
-  private static let rotatedName = "audit.1.jsonl"
-
-  let pendingByteCount = Atomic(0)
-  private let directory: Directory
-  private let log: (@Sendable (LogLevel, String) -> Void)?
-  private let state = Mutex(State())
-
-  init(in directory: consuming Directory, log: (@Sendable (LogLevel, String) -> Void)?) {
-    self.directory = directory
-    self.log = log
-  }
-
-  func append(_ lines: [UInt8]) {
-    state.withLock { state in
-      do throws(SystemError) {
-        // Reopen first, because `byteCount` may describe a file that has already been rotated.
-        if state.file == nil { try open(&state) }
-        if state.byteCount > Self.byteLimit {
-          state.file = nil
-          try directory.rename(Self.name, to: Self.rotatedName)
-          try open(&state)
-        }
-        try state.file?.write(lines, at: state.byteCount)
-        state.byteCount += lines.count
-        state.hasFailed = false
-      } catch {
-        reportFailure(&state, reason: "\(error)")
-        state.file = nil
-      }
-    }
-    pendingByteCount.subtract(lines.count, ordering: .relaxed)
-  }
-
-  /// Reports that lines were dropped because the disk couldn't keep up.
-  func recordDrop() {
-    state.withLock {
-      reportFailure(&$0, reason: "records were dropped because the disk is too slow")
+    worker.queue.perform {
+      file.append(batch)
+      file.pendingByteCount.subtract(batch.count, ordering: .relaxed)
     }
   }
 
-  private func open(_ state: inout State) throws(SystemError) {
-    let opened = try directory.open(Self.name, for: .creating)
-    state.byteCount = try opened.byteCount()
-    state.file = consume opened
+  private static func members(of position: Position) -> [JSON.Member] {
+    [JSON.Member("index", .number(position.index)), JSON.Member("seq", .number(position.sequence))]
   }
 
-  private func reportFailure(_ state: inout State, reason: String) {
-    if !state.hasFailed { log?(.error, "cannot write the audit log: \(reason)") }
-    state.hasFailed = true
+  /// Encodes a line with the current time, followed by `prefix` and the record.
+  static func line(_ record: AuditRecord, _ prefix: [JSON.Member] = []) -> [UInt8] {
+    let (seconds, milliseconds) = SystemClock.wallClock()
+    let second = CalendarTime(second: UInt64(seconds)).description.dropLast()
+    let time = JSON.Member("time", .string("\(second).\(String(1000 + milliseconds).dropFirst())Z"))
+    return JSON.object([time] + prefix + record.jsonMembers).encoded() + [AuditFile.newline]
   }
 }

@@ -63,8 +63,8 @@ public struct NodeConfiguration: Sendable {
   /// The default is none. Add `.http()` from `RoostHTTP` to serve metrics and health checks. If a
   /// protocol appears more than once, the last entry is used.
   public var frontends: [Frontend] = []
-  /// Whether the audit log, `audit.jsonl` in the data directory, records writes in addition to
-  /// admin operations.
+  /// Whether the audit log, `audit.jsonl` in the data directory, records key changes and lock
+  /// requests in addition to admin operations.
   public var auditsWrites = false
   /// The name of the admin socket, a Unix socket in the data directory.
   ///

@@ -82,7 +82,7 @@ final class NodeDriver {
   /// The Unix socket that gives the data directory's owner full access, or `nil` if its path is too
   /// long.
   private let adminSocket: Socket?
-  private var audit: AuditLog
+  private let audit: AuditLog
   /// The in-process client connections, keyed by connection token.
   private var pipes: [UInt64: MemoryPipe] = [:]
   private let inProcessClients: InProcessClients
@@ -109,7 +109,7 @@ final class NodeDriver {
     self.inProcessClients = inProcessClients
     self.events = events
     faults = configuration.faultFile.map { NodeFaultInjector(in: $0) }
-    (server, storage, disk) = try NodeStartup.recover(configuration, validated)
+    (server, storage, disk, audit) = try NodeStartup.recover(configuration, validated)
     do throws(SystemError) {
       archive = try configuration.logRetention.map { (duration) throws(SystemError) in
         try ArchiveManager(
@@ -122,7 +122,6 @@ final class NodeDriver {
       throw .system("\(error)")
     }
     do throws(SystemError) {
-      audit = try AuditLog(in: configuration.dataDirectory, log: configuration.log)
       adminSocket = try Self.openAdminSocket(configuration, loop)
     } catch {
       throw .system("\(error)")
@@ -300,12 +299,14 @@ final class NodeDriver {
       server.didInspect(id, unacknowledgedByteCount: count)
     case .listen(let isListening): setListening(isListening)
     case .store(let work):
+      if case .save = work { audit.sync() }
       let isDelayed = faults?.delayIfNeeded(work, now: SystemClock.monotonicNanoseconds()) ?? false
       if !isDelayed { storage.perform(work) }
     case .pollStorage: pollStorage()
     case .log(let message): configuration.log?(LogLevel(message.severity), message.text)
-    case .audit(let entry):
-      audit.add(entry.members, from: socketState(entry.connection)?.channel.peerHost)
+    case .audit(let line):
+      let address = line.connection.flatMap { socketState($0)?.channel.peerHost }
+      audit.add(line.record, isRejection: line.isRejection, from: address)
     case .notify(let notice): events.send(NodeEvent(notice))
     case .exitOutdated(let reason): failure = .outdated(reason)
     case .returnMemory: Memory.releaseFreeMemory()

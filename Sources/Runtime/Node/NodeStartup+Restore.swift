@@ -13,7 +13,8 @@ extension NodeStartup {
   static func restore(
     _ path: String,
     on disk: FileDisk,
-    _ configuration: NodeConfiguration
+    _ configuration: NodeConfiguration,
+    _ audit: AuditLog
   ) throws(NodeError) {
     let identity = JournalIdentity(
       cluster: ClusterID(configuration.cluster),
@@ -21,7 +22,9 @@ extension NodeStartup {
     )
     let directory = configuration.dataDirectory
     do throws(JournalError) {
-      if try Journal.finishReplacement(on: disk, as: identity) { return }
+      if try Journal.finishReplacement(on: disk, as: identity) {
+        return audit.restart(because: "restore")
+      }
       guard try !Journal.exists(on: disk) else {
         configuration.log?(
           .warning,
@@ -47,13 +50,7 @@ extension NodeStartup {
     } catch {
       throw .storage("failed to restore \(path) into \(directory): \(error)")
     }
-    do throws(SystemError) {
-      var audit = try AuditLog(in: directory, log: configuration.log)
-      audit.add(Array(#""user":null,"action":"restore","outcome":"done""#.utf8), from: nil)
-      audit.flush()
-    } catch {
-      throw .system("\(error)")
-    }
+    audit.restart(because: "restore")
   }
 
   private static func seed(

@@ -14,26 +14,14 @@ enum NodeStartup {
   static func recover(
     _ configuration: NodeConfiguration,
     _ validated: ValidatedConfiguration
-  ) throws(NodeError) -> (Server, Storage, FileDisk) {
+  ) throws(NodeError) -> (Server, Storage, FileDisk, AuditLog) {
     let raftConfiguration = try consensusSettings(for: configuration.timing)
-    let log = configuration.log
-    let lockPolicy = DirectoryLockPolicy(limit: configuration.directoryLockTimeout) {
-      log?(.warning, $0)
-    }
-    let disk: FileDisk
-    do throws(DiskError) {
-      disk = try FileDisk(
-        at: configuration.dataDirectory,
-        ring: configuration.usesIOUring,
-        lockPolicy: lockPolicy
-      )
-    } catch {
-      throw .storage("\(error)")
-    }
+    let disk = try openDisk(configuration)
+    let audit = try openAuditLog(in: configuration.dataDirectory, log: configuration.log)
     var memory = MemoryLimits()
     memory.byteCount = configuration.limits.maxMemoryBytes ?? Self.defaultMemoryBudget
     let loader = StateLoader(machine: configuration.machine, memoryLimits: memory)
-    let (journal, recovered, snapshotState) = try open(disk, configuration, loader)
+    let (journal, recovered, snapshotState) = try open(disk, configuration, loader, audit)
     // Return the large buffers used during log replay to the OS.
     Memory.releaseFreeMemory()
     for finding in recovered.findings { configuration.log?(.warning, "\(finding)") }
@@ -59,9 +47,45 @@ enum NodeStartup {
     replica.memory = memory
     replica.admission.limits.maxWatches = configuration.limits.maxWatches
     replica.admission.limits.maxWatchesPerConnection = configuration.limits.maxWatchesPerConnection
+    let addresses = replica.consensus.membership.members.map {
+      String(decoding: $0.contact, as: UTF8.self)
+    }
+    let isLocal = validated.listen.isLoopback && addresses.allSatisfy(settings.isLoopback)
+    if settings.encryption != .required, !isLocal {
+      settings.isAuthEnabledInLog = replica.isAuthEnabledAtEndOfLog()
+    }
     let random = SplitMix64(seed: SystemRandom.next())
     let server = Server(settings, replica: replica, random: random, now: now)
-    return (server, Storage(journal, loader), disk)
+    if let reason = server.peerConfigurationError { throw .configuration(reason) }
+    return (server, Storage(journal, loader), disk, audit)
+  }
+
+  private static func openDisk(_ configuration: NodeConfiguration) throws(NodeError) -> FileDisk {
+    let log = configuration.log
+    let lockPolicy = DirectoryLockPolicy(limit: configuration.directoryLockTimeout) {
+      log?(.warning, $0)
+    }
+    do throws(DiskError) {
+      return try FileDisk(
+        at: configuration.dataDirectory,
+        ring: configuration.usesIOUring,
+        lockPolicy: lockPolicy
+      )
+    } catch {
+      throw .storage("\(error)")
+    }
+  }
+
+  /// Opens the audit log of a data directory that the caller has locked.
+  static func openAuditLog(
+    in directory: String,
+    log: (@Sendable (LogLevel, String) -> Void)?
+  ) throws(NodeError) -> AuditLog {
+    do throws(SystemError) {
+      return try AuditLog(in: directory, log: log)
+    } catch {
+      throw .system("\(error)")
+    }
   }
 
   /// The default memory budget in bytes.
@@ -79,14 +103,19 @@ enum NodeStartup {
   private static func open(
     _ disk: FileDisk,
     _ configuration: NodeConfiguration,
-    _ loader: StateLoader
+    _ loader: StateLoader,
+    _ audit: AuditLog
   ) throws(NodeError) -> (Journal, RecoveryResult, ReplicatedState?) {
     let path = configuration.dataDirectory
     let canCreateJournal = configuration.allowsBootstrap || configuration.allowsJoin
-    if let backup = configuration.backup { try restore(backup, on: disk, configuration) }
+    if let backup = configuration.backup { try restore(backup, on: disk, configuration, audit) }
     do throws(JournalError) {
       let exists = try Journal.exists(on: disk)
       guard exists || canCreateJournal else { throw JournalError.identityMissing }
+      if !exists, audit.recoveredPosition.index > 0 { audit.restart(because: "create log") }
+      var loader = loader
+      loader.audit.level = configuration.auditsWrites ? .writes : .admin
+      loader.audit.firstIndex = LogIndex(audit.recoveredPosition.index)
       let (journal, recovered, state) = try loader.openJournal(
         on: disk,
         as: JournalIdentity(
@@ -98,7 +127,10 @@ enum NodeStartup {
         incarnation: Incarnation(SystemRandom.next() | 1),
         settings: journalSettings(configuration),
         wasMoved: configuration.allowsMovedData
-      )
+      ) { record in
+        audit.add(record)
+        audit.writeIfFull()
+      }
       if configuration.allowsMovedData, !recovered.wasCopied {
         configuration.log?(
           .warning,
@@ -193,6 +225,8 @@ enum NodeStartup {
     settings.peers = validated.members.map {
       ServerSettings.Peer(id: NodeID($0.id), address: $0.address)
     }
+    settings.isLoopback = { SocketAddress($0)?.isLoopback ?? false }
+    settings.listenAddress = "\(validated.listen)"
     settings.allowsBootstrap = configuration.allowsBootstrap
     settings.frontends = configuration.frontends
     settings.encryption =

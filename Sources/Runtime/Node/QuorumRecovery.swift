@@ -109,6 +109,7 @@ public struct QuorumRecovery {
     } catch {
       throw .storage("\(path): \(error)")
     }
+    try NodeStartup.openAuditLog(in: path, log: nil).restart(because: "force new cluster")
     return "\(path)/\(Journal.backupDirectory(for: newClusterID))"
   }
 

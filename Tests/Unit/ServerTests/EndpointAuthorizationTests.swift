@@ -350,10 +350,10 @@ import Testing
     let (access, body) = try #require(Self.frames[.admin])
     #expect(access == .rule("admin"))
     _ = try fixture.send(.admin, body, on: id)
-    let lines = fixture.node.auditLines
+    let lines = fixture.node.auditLines.map(\.text)
     #expect(lines.count == 4, "\(lines)")
     #expect(lines.contains { $0.contains(#""action":"set user","what":["anna","write a"]"#) })
-    #expect(lines.last?.contains(#""user":"anna","action":"transfer leadership""#) == true)
+    #expect(lines.last?.contains(#""user":"anna","action":"admin""#) == true)
     #expect(lines.last?.contains(#""outcome":"permissionDenied""#) == true)
     #expect(!lines.contains { $0.contains("token\"]") })
   }

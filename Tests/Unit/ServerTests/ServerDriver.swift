@@ -25,29 +25,37 @@ struct ServerDriver {
   private(set) var dialed: [(id: ConnectionID, address: String)] = []
   private(set) var closed: [ConnectionID] = []
   private(set) var logLines: [String] = []
-  private(set) var auditLines: [String] = []
+  private(set) var auditLines: [AuditLine] = []
   /// The number of sent bytes to report as unacknowledged by the peer's TCP stack.
   var unacknowledgedByteCount = 0
 
   init(
     voters: [UInt64] = [1],
     incarnation: UInt64 = 0,
+    state: ReplicatedState = ReplicatedState(),
     configure: (inout ServerSettings) -> Void = { _ in }
   ) {
     var settings = ServerSettings(id: NodeID(1), cluster: ClusterID(7)) { $0.isEmpty ? nil : $0 }
     settings.frontends = [.http(routes: [.etcdGateway]), .etcd, .redis]
     configure(&settings)
-    let members = voters.map { Member(NodeID($0), contact: Array("m\($0)".utf8)) }
+    let members = voters.map {
+      Member(NodeID($0), incarnation: Incarnation(incarnation), contact: Array("m\($0)".utf8))
+    }
+    let term = Term(state.appliedIndex == .zero ? 0 : 1)
     let replica = Replica(
       id: NodeID(1),
       settings: RaftConfiguration(),
       initialState: InitialState(
         incarnation: Incarnation(incarnation),
+        hardState: HardState(term: term),
         metadata: SnapshotMetadata(
-          bootstrap: members.isEmpty ? .none : Membership(bootstrap: members)
+          index: state.appliedIndex,
+          term: term,
+          time: state.time,
+          membership: members.isEmpty ? .none : Membership(bootstrap: members)
         )
       ),
-      state: ReplicatedState(),
+      state: state,
       random: SplitMix64(seed: 1),
       now: now
     )
@@ -89,7 +97,7 @@ struct ServerDriver {
       pendingCompletions = []
     case .inspect(let id): server.didInspect(id, unacknowledgedByteCount: unacknowledgedByteCount)
     case .log(let line): logLines.append(line.text)
-    case .audit(let line): auditLines.append(String(decoding: line.members, as: UTF8.self))
+    case .audit(let line): auditLines.append(line)
     case .exitOutdated(let reason): logLines.append(reason)
     }
   }

@@ -19,6 +19,8 @@ package enum ConnectionRole: UInt8, Sendable {
 ///     32      8     receiver      expected member ID, or 0 to accept any
 ///     40      4     checksum      CRC-32C of bytes 0..<40
 ///
+/// Over TLS, a member sends the receiver's incarnation in place of its ID, as proof of membership.
+///
 /// The first byte of the magic number distinguishes this protocol from text protocols. The CRLF at
 /// the end of the magic number detects transports that convert line endings.
 package struct Hello: Equatable, Sendable {

@@ -106,6 +106,8 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case certificateExpiry = 85
   /// 1 if reloading the certificates failed and the previous ones are still in use.
   case certificateFault = 86
+  /// 1 if auth is enabled, but the node accepts members that don't use TLS.
+  case acceptsPlaintextPeers = 87
 
   /// The CPU time consumed by the process.
   case cpuNanoseconds = 96

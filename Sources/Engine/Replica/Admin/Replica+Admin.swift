@@ -93,6 +93,7 @@ extension Replica {
     guard pendingAdminRequests.count < Self.maxPendingAdminRequests else {
       return respond(waiter, Failure(.busy), into: &effects)
     }
+    audit(request, by: credential, into: &effects)
     do throws(Failure) {
       switch request {
       case .change(let change):

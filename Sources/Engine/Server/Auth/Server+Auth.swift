@@ -48,13 +48,6 @@ extension Server {
     if !connections[id].isPrivate { connections[id].gate.sentTokenInPlaintext = true }
   }
 
-  mutating func recordRejection(
-    action: String,
-    code: ErrorCode,
-    credential: Credential,
-    on id: ConnectionID
-  ) {}
-
   /// Replies with an error and returns `true` if the client lacks the given permission.
   ///
   /// Use this for operations that bypass the log.
@@ -71,7 +64,7 @@ extension Server {
   /// A client without monitoring permission receives only handshake and liveness information.
   mutating func sendStatus(to client: ClientTicket) {
     guard let failure = replica.state.authorizationError(of: .monitor, by: client.credential) else {
-      return sendReply(status().encoded().span, to: client)
+      return sendReply(status(for: client.credential).encoded().span, to: client)
     }
     // Native clients use correlation ID 0 for liveness checks, which must always succeed.
     guard client.correlationID == 0 else { return sendReply(failure.encoded().span, to: client) }

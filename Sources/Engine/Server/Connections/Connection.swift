@@ -56,6 +56,8 @@ package struct Connection: Sendable {
   package var isEncrypted = false
   /// The peer's certificate, or `nil` if it didn't present one.
   package var certificate: PeerCertificate?
+  /// The evidence that a member's connection was accepted on.
+  var peerEvidence = PeerEvidence()
   var gate = AuthenticationGate.ConnectionState()
   /// The time by which the client must authenticate, or `nil` if it needn't.
   var authenticationDeadline: Instant?

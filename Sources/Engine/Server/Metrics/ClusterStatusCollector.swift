@@ -72,7 +72,7 @@ extension Server {
   /// Replies with the cluster status, querying the members first if no result is cached.
   mutating func collectClusterStatus(for client: ClientTicket) {
     if let cached = statusCollector.cachedResult(now: now) {
-      return sendReply(cached.span, to: client)
+      return sendClusterStatus(cached, to: client)
     }
     guard statusCollector.enqueue(client) else { return }
     var queriedMembers: [NodeID] = []
@@ -112,6 +112,6 @@ extension Server {
   private mutating func finishStatusCollectionIfComplete() {
     guard statusCollector.isComplete else { return }
     let (result, clients) = statusCollector.finish(localStatus: status(), now: now)
-    for client in clients { sendReply(result.span, to: client) }
+    for client in clients { sendClusterStatus(result, to: client) }
   }
 }

@@ -42,6 +42,7 @@ extension Server {
     status.cluster = settings.cluster
     status.journal = settings.journalBackend
     if bootstrap?.hasLostDisk == true { status[.fault] = UInt64(MemberFault.lostData.rawValue) }
+    if acceptsPlaintextPeersDespiteAuth { status[.acceptsPlaintextPeers] = 1 }
     status[.watches] = UInt64(replica.watchCount)
     connections.report(into: &status)
     metrics.report(into: &status, now: now)
@@ -67,9 +68,7 @@ extension Server {
   /// Updates the metrics and the audit log for an outgoing reply.
   mutating func recordReply(_ reply: borrowing Span<UInt8>, to ticket: ClientTicket) {
     metrics.recordReply(to: ticket, error: ErrorCode(in: reply), now: now)
-    if let request = audits.takeRequest(for: ticket) {
-      finishAudit(request, reply: reply, to: ticket)
-    }
+    recordIfDenied(reply, to: ticket)
   }
 
   mutating func recordTurn() {

@@ -1,5 +1,6 @@
 import RoostBase
 import RoostCodec
+import RoostRaft
 import RoostReplica
 import RoostWire
 
@@ -55,6 +56,8 @@ struct Link: Sendable {
   var bulk = LaneState()
   /// The last logged failure reason, used to avoid repeating the warning on every attempt.
   var lastFailureReason: String?
+  /// Whether the peer runs a version that doesn't accept an incarnation in the handshake.
+  var rejectsIncarnation = false
 
   subscript(lane: Lane) -> LaneState {
     get { lane == .consensus ? consensus : bulk }
@@ -112,11 +115,19 @@ extension Server {
   /// Starts the handshake on a newly established outbound connection.
   package mutating func didConnect(_ id: ConnectionID) {
     guard hasConnection(id), let member = peers.member(dialedOn: id) else { return }
+    // The incarnation proves membership to a peer that doesn't know this node yet. It is a secret,
+    // so it is sent only after the peer's certificate has been verified.
+    var receiver = member
+    if connections[id].isEncrypted, !peers.rejectsIncarnation(member),
+      let incarnation = replica.consensus.membership[member]?.incarnation, incarnation != .zero
+    {
+      receiver = NodeID(incarnation.rawValue)
+    }
     let hello = Hello(
       role: .member,
       cluster: settings.cluster,
       sender: settings.id,
-      receiver: member
+      receiver: receiver
     )
     append(to: id) { hello.encode(into: &$0) }
   }
@@ -124,12 +135,20 @@ extension Server {
   /// Completes the handshake on an outbound connection.
   mutating func handleHelloReply(_ reply: HelloReply, on id: ConnectionID) {
     guard let member = peers.member(dialedOn: id) else { return }
-    guard reply.result == .accepted else { return close(id, because: reason(for: reply.result)) }
+    guard reply.result == .accepted else {
+      peers.didReceiveRejection(reply.result, from: member)
+      return close(id, because: reason(for: reply.result))
+    }
     guard reply.cluster == settings.cluster, reply.node == member else {
       return close(
         id,
         because: "the address belongs to node \(reply.node) of cluster \(reply.cluster)"
       )
+    }
+    // The driver has verified the certificate against the address that it dialed.
+    connections[id].peerEvidence.matchesAddress = connections[id].isEncrypted
+    if let rejection = authenticationError(on: id, as: member) {
+      return close(id, because: rejection.reason)
     }
     connections[id].phase = .open
     connections[id].peer = .member(member)

@@ -1,4 +1,5 @@
 import RoostBase
+import RoostWire
 
 /// Tracks the connections to other members and decides when to dial, probe, and drop them.
 ///
@@ -125,6 +126,16 @@ struct PeerTransport: Sendable {
     }
     links[index][lane].connection = id
     return links[index].address(for: lane)
+  }
+
+  func rejectsIncarnation(_ member: NodeID) -> Bool {
+    linkIndex(to: member).map { links[$0].rejectsIncarnation } ?? false
+  }
+
+  /// Records a failed handshake, which determines the form of the next one.
+  mutating func didReceiveRejection(_ result: HandshakeResult, from member: NodeID) {
+    guard let index = linkIndex(to: member) else { return }
+    links[index].rejectsIncarnation = result == .otherMember
   }
 
   /// Records a completed handshake and returns its lane, or `nil` if `id` isn't part of a link.

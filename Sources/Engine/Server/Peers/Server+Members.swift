@@ -35,11 +35,7 @@ extension Server {
       } else {
         metrics.increment(\.rejectedHandshakes)
       }
-      if hello.role == .member {
-        let isTLSError = [.notEncrypted, .wrongCertificate].contains(result)
-        let reason = isTLSError ? certificateError(on: id, for: hello.sender) : nil
-        logThrottled(.warning, "rejected member \(hello.sender): \(reason ?? "\(result)")")
-      }
+      if hello.role == .member { recordRejectedMember(hello.sender, result, on: id) }
     }
     append(to: id) { reply.encode(into: &$0) }
     if hello.role == .member, result == .accepted { peers.didAccept(id, from: hello.sender) }
@@ -52,49 +48,32 @@ extension Server {
     guard !isMissingRequiredTLS(id) else { return .notEncrypted }
     let isAnyCluster = hello.role == .client && hello.cluster == .zero
     guard isAnyCluster || hello.cluster == settings.cluster else { return .otherCluster }
-    guard hello.receiver == .zero || hello.receiver == settings.id else { return .otherMember }
+    // Over TLS, a member sends the incarnation that it expects in place of the ID. The two differ
+    // if this node lost its disk. The sender checks the ID in the reply.
+    let mayHaveIncarnation = hello.role == .member && connections[id].isEncrypted
+    guard mayHaveIncarnation || hello.receiver == .zero || hello.receiver == settings.id else {
+      return .otherMember
+    }
     guard hello.role == .member else { return reserveClientCapacity(for: id) ? .accepted : .busy }
-    guard certificateError(on: id, for: hello.sender) == nil else { return .wrongCertificate }
+    connections[id].peerEvidence.knowsIncarnation =
+      hello.receiver != .zero && hello.receiver.rawValue == replica.consensus.incarnation.rawValue
+    updateEvidence(on: id, for: hello.sender)
+    if let rejection = authenticationError(on: id, as: hello.sender) { return rejection.result }
     return isAcceptedPeer(hello) ? .accepted : .unknownMember
   }
 
-  /// Returns the reason an inbound connection fails to authenticate as `member`, or `nil` if it
-  /// passes.
-  ///
-  /// The certificate must cover the member's address, which prevents impersonation by clients and
-  /// other members. Plaintext connections are still trusted during a migration to TLS.
-  private func certificateError(on id: ConnectionID, for member: NodeID) -> String? {
-    guard settings.encryption != .off else { return nil }
-    guard connections[id].isEncrypted else {
-      return settings.encryption == .required ? "TLS is required" : nil
-    }
-    guard let certificate = connections[id].certificate else {
-      return "no certificate was presented"
-    }
-    guard certificate.canBeMember else {
-      return """
-        '\(certificate.commonName)' has a client certificate; member certificates must be issued \
-        by the peer CA and allow server authentication
-        """
-    }
-    // A joining node doesn't know its peers' addresses yet. It rechecks certificates once it does.
-    guard let addresses = peers.addresses(of: member) else { return nil }
-    let isValid = addresses.contains { settings.host($0).map(certificate.isValid(for:)) ?? false }
-    guard !isValid else { return nil }
-    return """
-      certificate is valid for \(certificate.hosts.joined(separator: ", ")), not for the member's \
-      address \(addresses[0])
-      """
-  }
-
-  /// Closes inbound member connections whose certificates don't match the current membership.
-  private mutating func checkCertificates() {
-    guard settings.encryption != .off else { return }
-    for id in connections.ids {
-      guard case .member(let member) = connections[id].peer else { continue }
-      guard !peers.isLink(id), let reason = certificateError(on: id, for: member) else { continue }
-      close(id, because: "failed to authenticate member \(member): \(reason)")
-    }
+  private mutating func recordRejectedMember(
+    _ member: NodeID,
+    _ result: HandshakeResult,
+    on id: ConnectionID
+  ) {
+    let isTLSError = [.notEncrypted, .wrongCertificate].contains(result)
+    let code: ErrorCode = isTLSError ? .notAuthenticated : .notMember
+    // The peer chooses the ID, so the log's own throttling can't recognize repeats.
+    guard recordRejection(action: "connect as \(member)", code: code, credential: .none, on: id)
+    else { return }
+    let reason = isTLSError ? authenticationError(on: id, as: member)?.reason : nil
+    logThrottled(.warning, "rejected member \(member): \(reason ?? "\(result)")")
   }
 
   /// Evicts pending handshakes if needed and returns whether a new client fits within the limit.
@@ -114,13 +93,13 @@ extension Server {
 
   /// Returns whether to accept a handshake from a node that claims to be a member.
   ///
-  /// Without an active leader, the local membership may be stale, so this node accepts any peer
-  /// whose handshake has this node's ID and cluster ID. Raft still validates the peer's messages.
+  /// Without an active leader, the local membership may be stale, so this node accepts any
+  /// authenticated peer that addresses it specifically. Raft still validates the peer's messages.
   /// With an active leader, an unknown peer is rejected, because it must have been removed. A peer
   /// that is already connected may always open its second lane.
   private func isAcceptedPeer(_ hello: Hello) -> Bool {
     if peers.isKnown(hello.sender) { return true }
-    guard hello.receiver == settings.id, hello.sender != hello.receiver else { return false }
+    guard hello.receiver != .zero, hello.sender != settings.id else { return false }
     return !replica.hasActiveLeader(now: now)
       && connections.count + reservedPeerConnections < settings.connectionLimit
   }
@@ -155,11 +134,11 @@ extension Server {
       log(.error, "member \(member) has no valid address to dial")
     }
     peers.setMembers(desiredLinks, now: now)
-    checkCertificates()
+    recheckPeers()
     timers.scheduleHousekeeping(at: now)
   }
 
-  private func addresses(of member: Member) -> [String] {
+  func addresses(of member: Member) -> [String] {
     let advertisedAddress = String(decoding: member.contact, as: UTF8.self)
     let configuredAddress = settings.peers.first { $0.id == member.id }?.address
     return [advertisedAddress, configuredAddress == advertisedAddress ? nil : configuredAddress]

@@ -109,6 +109,12 @@ struct ChangeLog: Sendable {
     unsafe withPointer(at: position) { unsafe ($0.pointee.revision, $0.pointee.time) }
   }
 
+  /// Returns the key that a change affects.
+  func key(at position: UInt64) -> [UInt8] {
+    // SAFETY: The pointer is valid for the duration of the closure.
+    unsafe withPointer(at: position) { unsafe $0.pointee.record.key }
+  }
+
   /// Returns the key's lease IDs before and after a change, using 0 for no lease.
   func leases(around position: UInt64) -> (before: UInt64, after: UInt64) {
     // SAFETY: The pointer is valid for the duration of the closure.

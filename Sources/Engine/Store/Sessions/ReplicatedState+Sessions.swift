@@ -115,6 +115,8 @@ extension ReplicatedState {
 extension ReplicatedState {
   /// Fires due timers until the step budget runs out, leaving the rest for the next entry.
   mutating func processTimers(into output: inout AppliedOutput) {
+    let firstChange = keyspace.changes.nextPosition
+    defer { if output.auditLevel == .writes { auditExpirations(from: firstChange, into: &output) } }
     replyCache.removeExpired(at: time, limit: limits.cleanupSteps)
     stepsLeft = limits.cleanupSteps
     while stepsLeft > 0, let timer = timers.first, timer.time <= time.rawValue {

@@ -1,4 +1,5 @@
 import RoostBase
+import RoostCodec
 import RoostWire
 
 /// Implements the `Snapshot` RPC, which exports the store for `etcdctl snapshot restore`.
@@ -46,6 +47,7 @@ struct SnapshotCall: EtcdCall {
         .serializable,
         step: Step.leases.rawValue
       )
+      turn.output.requests[turn.output.requests.count - 1].exportsSnapshot = true
     case .leases:
       guard case .inspection(.leases(let page)) = reply else { throw .unexpectedReply }
       leases += page.filter { !AlarmCall.isAlarm($0.id) }

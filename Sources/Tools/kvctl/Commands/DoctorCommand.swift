@@ -115,6 +115,7 @@ private struct HealthChecks {
     record(frequentElections)
     record(evenVoterCount)
     record(missingEndpoint)
+    record(plaintextPeers)
     for node in status.nodes {
       record(slowDisk(of: node))
       record(lowDiskSpace(of: node))
@@ -196,6 +197,17 @@ private struct HealthChecks {
     return Finding(
       title: "Even number of voters: \(voters) tolerate no more failures than \(voters - 1).",
       hint: target.hint("member add ADDRESS")
+    )
+  }
+
+  private var plaintextPeers: Finding? {
+    guard status.nodes.contains(where: { $0[.acceptsPlaintextPeers] == 1 }) else { return nil }
+    return Finding(
+      title: "Authentication is enabled, but members can connect without TLS.",
+      detail: """
+        Any process on this machine can pose as a member and bypass authentication. Require TLS \
+        on every node; see Docs/operations/TLS.md.
+        """
     )
   }
 

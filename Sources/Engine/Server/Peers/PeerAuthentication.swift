@@ -1,0 +1,300 @@
+import RoostBase
+import RoostCodec
+import RoostRaft
+import RoostReplica
+import RoostStore
+import RoostWire
+
+/// The reasons to believe that a connection comes from a member.
+struct PeerEvidence: Sendable {
+  /// Whether the certificate covers the address of the member that the peer claims to be.
+  var matchesAddress = false
+  /// Whether the certificate covers the address of any known member, including this node.
+  var matchesAnyAddress = false
+  /// Whether the handshake contained this node's incarnation.
+  var knowsIncarnation = false
+}
+
+/// The cached facts that peer authentication depends on.
+struct PeerPolicy: Sendable {
+  let lastIndexAtStartup: LogIndex
+  /// The address of a member that isn't on loopback, or `nil` if all of them are.
+  var remoteAddress: String?
+  /// Whether auth was enabled when the open connections were last checked.
+  var wasAuthEnabled = false
+  /// Whether the state has been up to date at some point since startup.
+  var hasCaughtUp = false
+}
+
+/// Peer authentication.
+///
+/// Members are fully trusted, so auth is only as strong as these checks:
+///
+/// - With auth enabled, peers must use TLS, unless all members are on loopback.
+/// - A peer's certificate must cover the address of the member that the peer claims to be. A
+///   certificate from the right CA isn't enough, because the CA may also serve other services.
+/// - A joining or lagging node may not know its leader's ID or address. It accepts Raft messages
+///   from such a peer if the certificate covers another member's address, or if the peer knows the
+///   node's incarnation. The incarnation is a random number that is recorded in the membership and
+///   shown only to admins, so every current member knows it and other services don't.
+/// - Only current members may forward requests or read this node's status.
+extension Server {
+  /// The reason for rejecting a peer.
+  struct PeerRejection {
+    let result: HandshakeResult
+    let reason: String
+  }
+
+  /// Whether auth is enabled, taking into account recovered entries that aren't applied yet.
+  private var isAuthEnabledForPeers: Bool {
+    if replica.applied < peerPolicy.lastIndexAtStartup, let isEnabled = settings.isAuthEnabledInLog
+    {
+      return isEnabled
+    }
+    return replica.state.isAuthEnabled
+  }
+
+  /// Whether any local process could bypass auth by posing as a member.
+  var acceptsPlaintextPeersDespiteAuth: Bool {
+    isAuthEnabledForPeers && settings.encryption != .required && peerPolicy.remoteAddress == nil
+  }
+
+  /// The reason why this node must not start, or `nil` if it can authenticate its peers.
+  package var peerConfigurationError: String? {
+    guard isAuthEnabledForPeers, settings.encryption == .off,
+      let address = peerPolicy.remoteAddress
+    else { return nil }
+    return """
+      auth is enabled and member address \(address) isn't on loopback, so members must use TLS; \
+      pass --tls-certificate, --tls-key, and --tls-ca
+      """
+  }
+
+  // MARK: Connections
+
+  /// Returns the reason why a connection doesn't authenticate as `member`, or `nil` if it does.
+  func authenticationError(on id: ConnectionID, as member: NodeID) -> PeerRejection? {
+    guard connections[id].isEncrypted else { return plaintextError(on: id) }
+    let evidence = connections[id].peerEvidence
+    if evidence.matchesAddress { return nil }
+    guard let certificate = connections[id].certificate else {
+      return PeerRejection(result: .wrongCertificate, reason: "no certificate was presented")
+    }
+    guard certificate.canBeMember else {
+      let reason = """
+        '\(certificate.commonName)' has a client certificate; member certificates must be issued \
+        by the peer CA and allow server authentication
+        """
+      return PeerRejection(result: .wrongCertificate, reason: reason)
+    }
+    // With another leader active, the local membership is current or about to be.
+    let couldBeLeader = replica.leader == member || !replica.hasActiveLeader(now: now)
+    let address = knownAddresses(of: member).first
+    if address == nil, !couldBeLeader {
+      return PeerRejection(result: .unknownMember, reason: "not a cluster member")
+    }
+    if couldBeLeader, evidence.knowsIncarnation || address == nil && evidence.matchesAnyAddress {
+      return nil
+    }
+    let expected = address.map { "the member's address \($0)" } ?? "any known member's address"
+    return PeerRejection(
+      result: .wrongCertificate,
+      reason: "certificate is valid for \(certificate.hosts.joined(separator: ", ")), not for "
+        + expected
+    )
+  }
+
+  private func plaintextError(on id: ConnectionID) -> PeerRejection? {
+    guard settings.encryption != .required else {
+      return PeerRejection(result: .wrongCertificate, reason: "TLS is required")
+    }
+    guard isAuthEnabledForPeers else { return nil }
+    // A joining node replays the cluster's history, in which auth may be enabled only temporarily.
+    if connections[id].isMember, !replica.consensus.isMember, settings.isAuthEnabledInLog != true {
+      return nil
+    }
+    let isLocal = connections[id].source != .network || peers.isLink(id)
+    guard !isLocal || peerPolicy.remoteAddress != nil else { return nil }
+    return PeerRejection(result: .notEncrypted, reason: "TLS is required because auth is enabled")
+  }
+
+  /// Compares an inbound connection's certificate with the current membership.
+  mutating func updateEvidence(on id: ConnectionID, for member: NodeID) {
+    guard let certificate = connections[id].certificate, certificate.canBeMember else { return }
+    let host = settings.host
+    let isCovered = { (address: String) in host(address).map(certificate.isValid(for:)) ?? false }
+    let ownAddresses = settings.listenAddress.map { [$0] } ?? []
+    let matchesAddress = knownAddresses(of: member).contains(where: isCovered)
+    let matchesAnyAddress = (memberAddresses + ownAddresses).contains(where: isCovered)
+    connections[id].peerEvidence.matchesAddress = matchesAddress
+    connections[id].peerEvidence.matchesAnyAddress = matchesAnyAddress
+  }
+
+  /// Returns a member's addresses, or an empty array if this node doesn't know the member.
+  private func knownAddresses(of member: NodeID) -> [String] {
+    if let known = replica.consensus.membership[member] { return addresses(of: known) }
+    if let addresses = peers.addresses(of: member) { return addresses }
+    // Once this node is a member, other configured peers have been removed.
+    guard !replica.consensus.isMember else { return [] }
+    return settings.peers.filter { $0.id == member }.map(\.address)
+  }
+
+  private var memberAddresses: [String] {
+    let members = replica.consensus.membership.members
+    return members.isEmpty ? settings.peers.map(\.address) : members.flatMap { addresses(of: $0) }
+  }
+
+  /// Closes the member connections that no longer authenticate, after a change to the membership or
+  /// the auth setting.
+  mutating func recheckPeers() {
+    let isLoopback = settings.isLoopback
+    peerPolicy.remoteAddress = memberAddresses.first { !isLoopback($0) }
+    peerPolicy.wasAuthEnabled = isAuthEnabledForPeers
+    if let reason = peerConfigurationError { logThrottled(.error, reason) }
+    for id in connections.ids {
+      guard case .member(let member) = connections[id].peer else { continue }
+      if !peers.isLink(id) { updateEvidence(on: id, for: member) }
+      closeIfUnauthenticated(id, member)
+    }
+  }
+
+  mutating func updatePeerPolicy() {
+    if isAuthEnabledForPeers != peerPolicy.wasAuthEnabled { recheckPeers() }
+    guard !peerPolicy.hasCaughtUp, replica.consensus.isMember, replica.leader != .zero else {
+      return
+    }
+    peerPolicy.hasCaughtUp =
+      replica.applied >= max(peerPolicy.lastIndexAtStartup, replica.consensus.commitIndex)
+  }
+
+  private mutating func closeIfUnauthenticated(_ id: ConnectionID, _ member: NodeID) {
+    guard let rejection = authenticationError(on: id, as: member) else { return }
+    close(id, because: "failed to authenticate member \(member): \(rejection.reason)")
+  }
+
+  // MARK: Frames
+
+  /// Returns whether to handle a peer's frame, and replies with an error to a refused forward.
+  mutating func admitPeerFrame(
+    _ request: CodecRequest,
+    _ body: borrowing Span<UInt8>,
+    from member: NodeID,
+    on id: ConnectionID
+  ) -> Bool {
+    closeIfUnauthenticated(id, member)
+    guard hasConnection(id) else { return false }
+    guard request.kind == .forward || request.kind == .forwardAdmin || request.kind == .memberStatus
+    else { return true }
+    let isCurrentMember =
+      replica.consensus.membership[member] != nil
+      && (connections[id].peerEvidence.matchesAddress || !connections[id].isEncrypted)
+    // A node without a membership has no data, and its status tells the leader why.
+    if request.kind == .memberStatus {
+      return isCurrentMember || replica.consensus.membership.members.isEmpty
+    }
+    let failure: Failure?
+    if !isCurrentMember {
+      recordRejection(action: "forward as \(member)", code: .notMember, credential: .none, on: id)
+      failure = Failure(.notMember)
+    } else if request.kind == .forward {
+      failure = peerTLSError(forRequest: body)
+    } else {
+      let offset = min(Credential.byteCount, body.count)
+      failure = validationError(forAdminRequest: body.extracting(droppingFirst: offset))
+    }
+    guard let failure else { return true }
+    append(to: id) { output in
+      output.appendFrame(.forwardReply, correlationID: request.correlationID) {
+        failure.encode(into: &$0)
+      }
+    }
+    return false
+  }
+
+  // MARK: Configuration changes
+
+  /// Returns an error if a request would enable auth without peer TLS on a remote cluster.
+  ///
+  /// Call this method just before submitting any request to the replica.
+  mutating func peerTLSError(forRequest body: borrowing Span<UInt8>) -> Failure? {
+    guard settings.encryption != .required, let offset = Request.commandOffset(in: body),
+      body[offset] == CommandKind.setAuthEnabled.rawValue, !replica.state.isAuthEnabled
+    else { return nil }
+    var input = body.extracting(droppingFirst: offset)
+    guard case .user(.setAuthEnabled(true, _))? = try? Command(decoding: &input) else { return nil }
+    // The cached address doesn't include a member that was added earlier in this turn.
+    let isLoopback = settings.isLoopback
+    guard let address = memberAddresses.first(where: { !isLoopback($0) }) else {
+      replica.willProposeAuthChange()
+      return nil
+    }
+    return Failure(.invalidAuthConfiguration, bytes: Self.peerTLSMessage(address))
+  }
+
+  /// Returns an error if a member at `address` would need peer TLS that this node doesn't require.
+  func peerTLSError(forNewAddress address: String) -> Failure? {
+    guard settings.encryption != .required, !settings.isLoopback(address) else { return nil }
+    guard isAuthEnabledForPeers else { return replica.hasPendingAuthChange ? Failure(.busy) : nil }
+    return Failure(.invalidMembership, bytes: Self.peerTLSMessage(address))
+  }
+
+  private static func peerTLSMessage(_ address: String) -> [UInt8] {
+    let message = """
+      auth requires TLS between members, because \(address) isn't on loopback; first configure \
+      TLS on every node, without --tls accept
+      """
+    return Array(message.utf8)
+  }
+
+  // MARK: Hiding incarnations
+
+  /// Returns whether a client may see the incarnations that authenticate peers.
+  ///
+  /// Until a node has caught up, it may not have applied the entry that enables auth.
+  private func canSeeIncarnations(_ credential: Credential) -> Bool {
+    guard settings.encryption != .off, credential != .owner else { return true }
+    return (replica.state.isAuthEnabled || peerPolicy.hasCaughtUp)
+      && replica.state.authorizationError(of: .administer, by: credential) == nil
+  }
+
+  /// Returns this node's status as it is shown to a client that may monitor the cluster.
+  func status(for credential: Credential) -> NodeStatus {
+    let status = self.status()
+    guard !canSeeIncarnations(credential) else { return status }
+    var masked = status.maskingIncarnations
+    // An operator needs a joining node's incarnation to add it.
+    if !replica.consensus.isMember,
+      replica.state.authorizationError(of: .administer, by: credential) == nil
+    {
+      masked[.incarnation] = status[.incarnation]
+    }
+    return masked
+  }
+
+  /// Sends an encoded cluster status to a client that may monitor the cluster.
+  mutating func sendClusterStatus(_ encoded: [UInt8], to client: ClientTicket) {
+    guard !canSeeIncarnations(client.credential) else { return sendReply(encoded.span, to: client) }
+    guard let status = try? ClusterStatus(decodingAll: encoded) else {
+      return sendReply(Failure(.malformed).encoded().span, to: client)
+    }
+    let nodes = status.nodes.map(\.maskingIncarnations)
+    sendReply(ClusterStatus(responder: status.responder, nodes: nodes).encoded().span, to: client)
+  }
+}
+
+extension NodeStatus {
+  /// A copy with each incarnation replaced by its hash, which still reveals a lost data directory.
+  fileprivate var maskingIncarnations: NodeStatus {
+    func mask(_ incarnation: UInt64) -> UInt64 {
+      SHA256.hash(Incarnation(incarnation).encoded()[...]).prefix(8).reduce(0) {
+        $0 << 8 | UInt64($1)
+      }
+    }
+    var masked = self
+    masked[.incarnation] = mask(self[.incarnation])
+    for index in members.indices {
+      masked.members[index].incarnation = mask(members[index].incarnation)
+    }
+    return masked
+  }
+}

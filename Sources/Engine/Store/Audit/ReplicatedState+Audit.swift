@@ -1,0 +1,143 @@
+import RoostBase
+package import RoostWire
+
+/// The facts about a command that must be captured before it executes.
+struct PendingAudit {
+  /// The caller, which the command itself may remove.
+  let actor: AuditRecord.Actor
+  let kind: CommandKind
+  let firstChange: UInt64
+}
+
+/// Audit records for the commands that take effect.
+///
+/// Failed commands and retries that return a cached reply change nothing, so they have no record.
+extension ReplicatedState {
+  /// The length at which key and lock names are truncated.
+  private static let maxAuditedNameLength = 256
+
+  /// Returns the user that a credential's actions are attributed to.
+  package func auditActor(for credential: Credential) -> AuditRecord.Actor {
+    credential == .owner ? .owner : userName(of: credential).map { .user($0) } ?? .nobody
+  }
+
+  /// Prepares to audit an encoded command, or returns `nil` if `level` doesn't cover it.
+  @inline(__always)
+  func beginAudit(
+    of command: borrowing Span<UInt8>,
+    by credential: Credential,
+    level: AuditLevel
+  ) -> PendingAudit? {
+    guard level != .off, !command.isEmpty, let kind = CommandKind(rawValue: command[0]),
+      level == .writes || kind.isAdministrative
+    else { return nil }
+    return PendingAudit(
+      actor: auditActor(for: credential),
+      kind: kind,
+      firstChange: keyspace.changes.nextPosition
+    )
+  }
+
+  /// Appends a record for a command that has just executed, unless it failed or had no effect.
+  func finishAudit(
+    _ audit: PendingAudit,
+    of command: borrowing Span<UInt8>,
+    replyStart: Int,
+    into output: inout AppliedOutput
+  ) {
+    var record = AuditRecord(at: appliedIndex, by: audit.actor, audit.kind.auditAction)
+    if let range = deletion?.range {
+      // The deletion runs later and can't fail. Its keys are too many to list.
+      let count = keyspace.tree.liveCount(from: range.start.span, to: range.end)
+      guard count > 0 else { return }
+      record.subjects = [range.start] + (range.end.map { [$0] } ?? [])
+      (record.revision, record.count) = (keyspace.pendingRevision, count)
+    } else if keyspace.changes.nextPosition > audit.firstChange {
+      record.subjects = (audit.firstChange..<keyspace.changes.nextPosition).map(auditedKey)
+      record.revision = keyspace.revision
+    } else {
+      guard output.replyBytes[replyStart...].starts(with: [0, 0]),
+        describe(command, of: audit.kind, in: &record)
+      else { return }
+    }
+    output.auditRecords.append(record)
+  }
+
+  /// Appends one record for each lease or session whose keys were deleted by a timer.
+  func auditExpirations(from firstChange: UInt64, into output: inout AppliedOutput) {
+    var lastRevision: UInt64?
+    for position in firstChange..<keyspace.changes.nextPosition {
+      let revision = keyspace.changes.revisionAndTime(of: position).revision
+      if revision != lastRevision {
+        var record = AuditRecord(at: appliedIndex, "expire")
+        record.revision = revision
+        output.auditRecords.append(record)
+        lastRevision = revision
+      }
+      output.auditRecords[output.auditRecords.count - 1].subjects.append(auditedKey(position))
+    }
+  }
+
+  private func auditedKey(_ position: UInt64) -> [UInt8] {
+    Array(keyspace.changes.key(at: position).prefix(Self.maxAuditedNameLength))
+  }
+
+  /// Fills in the record of a command that changed no keys, or returns `false` if it needs none.
+  private func describe(
+    _ bytes: borrowing Span<UInt8>,
+    of kind: CommandKind,
+    in record: inout AuditRecord
+  ) -> Bool {
+    switch kind {
+    case .machine, .compact, .compactOnce: return true
+    case .acquire: break
+    default: guard kind.isAdministrative else { return false }
+    }
+    var input = bytes.extracting(...)
+    switch try? Command(decoding: &input) {
+    case .acquire(let acquire):
+      record.subjects = acquire.targets.map { Array($0.name.prefix(Self.maxAuditedNameLength)) }
+    case .forceRelease(let name), .unbindPrefix(let name): record.subjects = [name]
+    case .bindPrefix(let bind): record.subjects = [bind.prefix, bind.lock]
+    case .user(.set(let name, let rules)):
+      record.subjects = [name] + rules.map { Array("\($0)".utf8) }
+    case .user(.remove(let name)): record.subjects = [name]
+    case .user(.addToken(let name, let label, _, _)), .user(.removeToken(let name, let label)):
+      record.subjects = [name, label]
+    case .user(.setAuthEnabled(let isEnabled, _)):
+      record.action = isEnabled ? "enable auth" : "disable auth"
+    default: break
+    }
+    return true
+  }
+}
+
+extension CommandKind {
+  /// Whether the command is audited even when writes aren't.
+  var isAdministrative: Bool {
+    self == .forceRelease || self == .bindPrefix || self == .unbindPrefix
+      || UserChange.kinds.contains(rawValue)
+  }
+
+  /// The command's name in the audit log.
+  package var auditAction: String {
+    switch self {
+    case .deleteRange: "delete range"
+    case .closeSession: "close session"
+    case .revokeLease: "revoke lease"
+    case .acquire: "lock"
+    case .forceRelease: "force release"
+    case .bindPrefix: "bind prefix"
+    case .unbindPrefix: "unbind prefix"
+    case .compactOnce: "compact"
+    case .machine: "apply to the application's state machine"
+    case .setUser: "set user"
+    case .removeUser: "remove user"
+    case .addToken: "add token"
+    case .removeToken: "revoke token"
+    case .setAuthEnabled: "enable or disable auth"
+    case .put: "put"
+    default: "\(self)"
+    }
+  }
+}
