@@ -80,11 +80,16 @@ extension ClientMachine {
       calls[id]?.identity = identity
     }
     guard let call = calls[id] else { return }
+    var isTooLarge = false
     effects.send(on: link) { bytes in
-      bytes.appendFrame(call.frameKind, correlationID: id.rawValue) {
-        call.encode(call.identity, newest: newestRevision, into: &$0)
-      }
+      let start = bytes.beginFrame(call.frameKind, correlationID: id.rawValue)
+      call.encode(call.identity, newest: newestRevision, into: &bytes)
+      isTooLarge = bytes.count - start - FrameHeader.byteCount > Request.byteLimit
+      if isTooLarge { bytes.removeSubrange(start...) } else { bytes.endFrame(startedAt: start) }
     }
+    guard isTooLarge else { return }
+    let failure = Failure(.tooLarge, detail: UInt64(Request.byteLimit))
+    finish(id, with: .replied(failure.encoded()), now: now, into: &effects)
   }
 
   private mutating func unsequencedIdentity(

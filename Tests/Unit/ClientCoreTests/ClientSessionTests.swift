@@ -157,6 +157,15 @@ import Testing
     #expect(harness.result(of: id) == .replied(Self.writeReply.encoded()))
   }
 
+  @Test func rejectsOversizedRequestWithoutSendingIt() throws {
+    var (harness, _, _) = try Self.makeSession()
+    _ = try harness.takeFrames()
+    let id = harness.put(String(repeating: "k", count: FrameHeader.bodyLimit + 1))
+    #expect(try harness.takeFrames().isEmpty)
+    let failure = Failure(.tooLarge, detail: UInt64(Request.byteLimit))
+    #expect(harness.result(of: id) == .replied(failure.encoded()))
+  }
+
   @Test func propagatesSessionOpenFailureToCaller() throws {
     var harness = ClientMachineHarness(endpoints: 1) { $0.identity = .session(ttl: Self.ttl) }
     let id = harness.put()

@@ -56,8 +56,6 @@ package struct MemberUpdate: Hashable, Sendable {
     incarnation: UInt64 = 0,
     address: [UInt8] = []
   ) {
-    precondition(id > .zero, "member ID must not be 0")
-    precondition(address.count <= Self.maxAddressLength, "member address is too long")
     self.id = id
     self.targetRole = targetRole
     self.priority = priority
@@ -87,16 +85,7 @@ package struct MembershipChange: Hashable, Sendable {
   package var repliesImmediately = false
 
   package init(_ updates: [MemberUpdate]) {
-    let sortedUpdates = updates.sorted { $0.id < $1.id }
-    precondition(
-      !sortedUpdates.isEmpty && sortedUpdates.count <= Self.maxUpdates,
-      "update count out of range"
-    )
-    precondition(
-      zip(sortedUpdates, sortedUpdates.dropFirst()).allSatisfy { $0.id < $1.id },
-      "duplicate member ID in membership change"
-    )
-    self.updates = sortedUpdates
+    self.updates = updates.sorted { $0.id < $1.id }
   }
 }
 
@@ -167,7 +156,7 @@ extension MembershipChange: WireCodable {
   package func encode(into output: inout [UInt8]) {
     output.append(repliesImmediately ? 1 : 0)
     output.append(littleEndian: version)
-    output.append(littleEndian: UInt16(updates.count))
+    output.append(shortCount: updates.count)
     for update in updates { update.encode(into: &output) }
   }
 }

@@ -67,8 +67,8 @@ extension Credential: WireCodable {
 ///     size  field
 ///     1     kind     1 read, 2 write, 3 lock, 4 monitor, 5 admin, 6 inherit, 7 limit
 ///     2+n   text     key prefix (1, 2), lock prefix (3), or user name (6); otherwise empty
-///     9     limit    kind 7 only: resource (1 byte: 0 sessions, 1 watches, 2 requests, 3 bytes)
-///                    and maximum (8 bytes)
+///     9     limit    kind 7 only: resource (1 byte: 0 sessions, 1 watches, 2 requests, 3 bytes,
+///                    4 leases, 5 locks, 6 replies) and maximum (8 bytes)
 package enum UserRule: Hashable, Sendable {
   /// A resource that can have a per-user quota.
   package enum Limit: UInt8, Hashable, Sendable, CaseIterable {
@@ -80,6 +80,12 @@ package enum UserRule: Hashable, Sendable {
     case requests = 2
     /// Request bytes per second, per node.
     case bytes = 3
+    /// Leases and keys with their own TTL, across the cluster.
+    case leases = 4
+    /// Locks that are held or waited for, across the cluster.
+    case locks = 5
+    /// Cached replies to one-shot requests, across the cluster.
+    case replies = 6
   }
 
   /// Allows reading and watching keys with the given prefix. An empty prefix matches all keys.
@@ -254,7 +260,7 @@ extension UserChange {
     switch self {
     case .set(let name, let rules):
       output.append(short: name)
-      output.append(littleEndian: UInt16(rules.count))
+      output.append(shortCount: rules.count)
       for rule in rules { rule.encode(into: &output) }
     case .remove(let name): output.append(short: name)
     case .addToken(let name, let label, let ttl, let credential):

@@ -138,7 +138,7 @@ extension Acquire: WireCodable {
     output.append(littleEndian: owner)
     output.append(littleEndian: wait)
     output.append(littleEndian: delay)
-    output.append(littleEndian: UInt16(targets.count))
+    output.append(shortCount: targets.count)
     for target in targets { target.encode(into: &output) }
   }
 }

@@ -1,6 +1,10 @@
 import RoostBase
 
 /// Size limits for keys, values, and requests.
+///
+/// Decoding is the single point at which requests are validated. Constructing and encoding one
+/// never traps, whatever its fields contain: an invalid request encodes to bytes that its decoder
+/// rejects, so the sender gets a `tooLarge` or `malformed` reply.
 package enum CommandLimits {
   package static let keyByteCount = 8192
   package static let valueByteCount = 3 << 19
@@ -13,6 +17,12 @@ package enum CommandLimits {
   package static let maxLocksPerAcquire = 64
   package static let maxRulesPerUser = 64
   package static let ruleByteCount = 1024
+  package static let maxTokensPerUser = 1024
+  /// The maximum total size of the stored values that one transaction's comparisons may read.
+  package static let maxComparedBytes = 8 << 20
+  /// The lease IDs that only an admin may assign, because they represent etcd alarms.
+  package static let reservedLeaseIDs: ClosedRange<UInt64> =
+    0x616C_6172_6D00_0000...0x616C_6172_6DFF_FFFF
 }
 
 /// A key-value read or write, executed on its own or as part of a transaction.
@@ -173,7 +183,6 @@ package struct Delete: Hashable, Sendable {
   package let options: WriteOptions
 
   package init(key: [UInt8], options: WriteOptions = WriteOptions()) {
-    precondition(options.lifetime == .unbounded, "delete must not specify a lifetime")
     self.key = key
     self.options = options
   }
@@ -307,10 +316,6 @@ package struct TransactionOperation: Hashable, Sendable {
   package let otherwise: [Operation]
 
   package init(compares: [Compare] = [], then: [Operation], otherwise: [Operation] = []) {
-    precondition(
-      compares.count < 1 << 16 && then.count < 1 << 16 && otherwise.count < 1 << 16,
-      "transaction has too many comparisons or operations for a 16-bit count"
-    )
     self.compares = compares
     self.then = then
     self.otherwise = otherwise

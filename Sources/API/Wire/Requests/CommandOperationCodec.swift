@@ -268,11 +268,11 @@ extension TransactionOperation: WireCodable {
   }
 
   package func encode(into output: inout [UInt8]) {
-    output.append(littleEndian: UInt16(compares.count))
+    output.append(shortCount: compares.count)
     for compare in compares { compare.encode(into: &output) }
-    output.append(littleEndian: UInt16(then.count))
+    output.append(shortCount: then.count)
     for operation in then { operation.encode(into: &output) }
-    output.append(littleEndian: UInt16(otherwise.count))
+    output.append(shortCount: otherwise.count)
     for operation in otherwise { operation.encode(into: &output) }
   }
 }

@@ -32,10 +32,17 @@ extension Span<UInt8> {
 }
 
 extension [UInt8] {
-  /// Appends bytes with a 16-bit length prefix.
+  /// Appends bytes with a 16-bit length prefix, which saturates like ``append(shortCount:)``.
   package mutating func append(short bytes: [UInt8]) {
-    append(littleEndian: UInt16(bytes.count))
+    append(shortCount: bytes.count)
     append(contentsOf: bytes)
+  }
+
+  /// Appends a 16-bit length or element count, saturating at 65,535.
+  ///
+  /// Every request field has a lower limit, so its decoder rejects a saturated count.
+  package mutating func append(shortCount count: Int) {
+    append(littleEndian: UInt16(clamping: count))
   }
 }
 

@@ -20,7 +20,6 @@ package struct MachineCommand: Hashable, Sendable {
   package var isRejected = false
 
   package init(version: UInt8 = 1, fence: Fence? = nil, _ bytes: [UInt8]) {
-    precondition(version > 0, "state machine version must be at least 1")
     self.version = version
     self.fence = fence
     self.bytes = bytes

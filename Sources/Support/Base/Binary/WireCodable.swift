@@ -1,7 +1,8 @@
 /// A type with a canonical binary encoding that is little-endian and unpadded.
 ///
 /// Conforming types validate their invariants twice: with preconditions when a value is
-/// constructed, and by throwing an error when one is decoded.
+/// constructed, and by throwing an error when one is decoded. Requests are built from unchecked
+/// input, so they are validated only when decoded.
 @usableFromInline
 package protocol WireCodable {
   /// Decodes a value from the start of `input` and advances past it.
