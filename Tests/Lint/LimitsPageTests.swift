@@ -57,9 +57,11 @@ import Testing
         "Comparisons and operations in all branches of a transaction",
         formatCount(CommandLimits.maxStepsPerTransaction)
       ),
+      ("Stored values compared per transaction", formatBytes(CommandLimits.maxComparedBytes)),
       ("Transaction nesting depth", formatCount(CommandLimits.nestingDepth)),
       ("Locks per acquire request", formatCount(CommandLimits.maxLocksPerAcquire)),
       ("Rules per user", formatCount(CommandLimits.maxRulesPerUser)),
+      ("Tokens per user", formatCount(CommandLimits.maxTokensPerUser)),
       ("Rule prefix size", formatBytes(CommandLimits.ruleByteCount)),
       ("Write reply size", formatBytes(limits.replyBytes)),
       ("Range page size", "\(formatCount(limits.pageKeys)) keys, \(formatBytes(limits.pageBytes))"),

@@ -227,7 +227,8 @@ extension ClientError {
     switch failure.code {
     case .fenced, .fencingTokenRequired, .lockBusy, .lockNotHeld, .lockAlreadyHeld,
       .lockModeMismatch,
-      .invalidMembership, .invalidAuthConfiguration, .notAuthenticated:
+      .invalidMembership, .invalidAuthConfiguration, .notAuthenticated, .quotaExceeded,
+      .tooManySessions, .limitReached, .overloaded:
       if !serverMessage.isEmpty { description += " (\(serverMessage))" }
     case .compacted: description += "; the oldest available revision is \(failure.detail)"
     default: break

@@ -51,10 +51,8 @@ extension ReplicatedState {
     by caller: Caller,
     into output: inout AppliedOutput
   ) {
-    switch bytes.isEmpty ? 0 : bytes[0] {
-    case 17, 33: execute(bytes, by: caller, into: &output)
-    default: output.fail(.malformed)
-    }
+    guard CommandKind(of: bytes)?.isRenewal == true else { return output.fail(.malformed) }
+    execute(bytes, by: caller, into: &output)
   }
 
   /// Executes a put without options directly from its encoded bytes.
@@ -104,7 +102,7 @@ extension ReplicatedState {
     case .closeSession: try closeSession(caller, into: &output)
     case .outcome(let outcome): try reportOutcome(outcome, into: &output)
     case .grantLease(let ttl): try grantLease(ttl: ttl, by: caller, into: &output)
-    case .renewLeases(let ids): renewLeases(ids, into: &output)
+    case .renewLeases(let ids): try renewLeases(ids, by: caller, into: &output)
     case .grantNamedLease(let id, let ttl):
       try grantLease(ttl: ttl, customID: id, by: caller, into: &output)
     case .revokeLease(let id): try revokeLease(id, into: &output)

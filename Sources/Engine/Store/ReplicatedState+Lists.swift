@@ -84,6 +84,7 @@ extension ReplicatedState {
     lease id: UInt64,
     from firstKey: [UInt8],
     _ limit: UInt32,
+    for principal: Principal,
     into output: inout [UInt8]
   ) throws(Failure) {
     let lease = liveLease(id).flatMap { leases[$0] }.map { describe($0) }
@@ -95,6 +96,17 @@ extension ReplicatedState {
         })
     else {
       throw Failure(.leaseNotFound, detail: id)
+    }
+    guard canInspect(id, principal) else {
+      // The caller can read one of the keys, which entitles it to only the TTL.
+      let ttl = LeaseInfo(
+        id: id,
+        ttl: info.ttl,
+        remaining: info.remaining,
+        owner: .zero,
+        keyCount: 1
+      )
+      return Reply.inspection(.lease(ttl, keys: [])).encode(into: &output)
     }
     var keys: [[UInt8]] = []
     var byteCount = 0
@@ -128,20 +140,29 @@ extension ReplicatedState {
     Reply.inspection(.locks(list)).encode(into: &output)
   }
 
-  func describe(lock name: [UInt8], _ limit: UInt32, into output: inout [UInt8]) {
+  func describe(
+    lock name: [UInt8],
+    _ limit: UInt32,
+    for principal: Principal,
+    into output: inout [UInt8]
+  ) {
     let slot = locks.lock(named: name)
     let lock = slot.flatMap { locks.locks[$0] } ?? LockRecord(name: name, totalPermits: 0)
     let limit = min(Int(limit), limits.maxListItems)
     let info = LockInfo(
       counts: (UInt64(lock.holders.count), UInt64(lock.waiters.count)),
       remainingLockDelay: remainingMilliseconds(lock.lockDelayDeadline),
-      holders: describe(lock.holders, limit),
-      waiters: describe(lock.waiters, limit)
+      holders: describe(lock.holders, limit, principal),
+      waiters: describe(lock.waiters, limit, principal)
     )
     Reply.inspection(.lock(info)).encode(into: &output)
   }
 
-  private func describe(_ list: LockEntryList, _ limit: Int) -> [LockRequestInfo] {
+  private func describe(
+    _ list: LockEntryList,
+    _ limit: Int,
+    _ principal: Principal
+  ) -> [LockRequestInfo] {
     var infos: [LockRequestInfo] = []
     var entrySlot = list.first
     while infos.count < limit, let current = locks.entries[entrySlot, orNone: LockTable.none] {
@@ -149,14 +170,16 @@ extension ReplicatedState {
       guard let request = locks.lockRequests[current.requestSlot] else { continue }
       let (mode, permits, _) = current.mode.fields
       var info = LockRequestInfo()
-      info.session = SessionID(request.session)
-      info.sequence = SequenceNumber(request.sequence)
-      info.owner = request.owner
+      if canInspect(request.session, principal) {
+        info.session = SessionID(request.session)
+        info.sequence = SequenceNumber(request.sequence)
+        info.owner = request.owner
+        info.label = sessions[request.sessionSlot]?.label ?? []
+      }
       info.token = request.token
       info.age = age(request.startTime)
       info.depth = mode == 2 ? permits : current.depth
       info.mode = mode
-      info.label = sessions[request.sessionSlot]?.label ?? []
       infos.append(info)
     }
     return infos

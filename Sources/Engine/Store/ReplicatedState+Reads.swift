@@ -27,7 +27,7 @@ extension ReplicatedState {
       let query = try Query(decodingAll: query)
       do throws(Failure) {
         try authorize(query, for: principal)
-        try executeQuery(query, credential: credential, &budget, into: &output)
+        try executeQuery(query, credential: credential, principal, &budget, into: &output)
       } catch {
         output.removeSubrange(start...)
         error.encode(into: &output)
@@ -71,20 +71,22 @@ extension ReplicatedState {
   private func executeQuery(
     _ query: Query,
     credential: Credential,
+    _ principal: Principal,
     _ budget: inout ScanBudget,
     into output: inout [UInt8]
   ) throws(Failure) {
     switch query {
     case .get(let get): try read(get, into: &output)
     case .range(let range): try read(range, &budget, into: &output)
-    case .status: Reply.inspection(.status(status)).encode(into: &output)
+    case .status: Reply.inspection(.status(status(for: principal))).encode(into: &output)
     case .sessions(let id, let limit): listSessions(after: id, limit, into: &output)
     case .leases(let id, let limit): listLeases(after: id, limit, into: &output)
-    case .lease(let id, let limit): try describe(lease: id, from: [], limit, into: &output)
+    case .lease(let id, let limit):
+      try describe(lease: id, from: [], limit, for: principal, into: &output)
     case .leaseKeys(let id, let key, let limit):
-      try describe(lease: id, from: key, limit, into: &output)
+      try describe(lease: id, from: key, limit, for: principal, into: &output)
     case .locks(let name, let limit): listLocks(from: name, limit, into: &output)
-    case .lock(let name, let limit): describe(lock: name, limit, into: &output)
+    case .lock(let name, let limit): describe(lock: name, limit, for: principal, into: &output)
     case .machine(let machineQuery): try queryMachine(machineQuery, into: &output)
     case .currentUser: reportUser(of: credential, into: &output)
     case .users(let name, let limit): listUsers(after: name, limit, into: &output)
@@ -174,7 +176,7 @@ extension ReplicatedState {
     status.keyBytes = keyspace.liveBytes
     status.changes = UInt64(keyspace.changes.count)
     status.historyBytes = keyspace.historyBytes
-    status.sessions = UInt64(sessions.count - nodeSessionCount)
+    status.sessions = UInt64(sessions.count - quotas.nodeSessionCount)
     status.storedReplyBytes = UInt64(storedReplyBytes)
     status.leases = UInt64(leases.count)
     status.locks = UInt64(locks.locks.count)
@@ -182,6 +184,18 @@ extension ReplicatedState {
     status.oneShots = UInt64(replyCache.count)
     status.stateHash = stateHash
     return status
+  }
+
+  /// Returns the part of ``status`` that the principal may see.
+  ///
+  /// The sizes and the hash reveal what other users store, so they require `monitor`.
+  private func status(for principal: Principal) -> StateStatus {
+    guard !permits(.monitor, principal) else { return status }
+    var visible = StateStatus()
+    visible.revision = keyspace.revision
+    visible.oldestRevision = keyspace.oldestRevision
+    visible.time = time.rawValue
+    return visible
   }
 
   /// The number of granted and waiting lock requests.

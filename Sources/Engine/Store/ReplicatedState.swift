@@ -42,6 +42,7 @@ package struct ReplicatedState: Sendable {
   package var features = Features.current
   /// The users and their permissions.
   var users = UserTable()
+  var quotas = QuotaLedger()
   /// The application's state machine, if this binary has one.
   package var machine: (any ReplicatedMachine)?
   /// A running hash of all replies, events, and user changes.
@@ -55,8 +56,6 @@ package struct ReplicatedState: Sendable {
   ///
   /// This only determines where an entry pauses, so it isn't replicated.
   var commandWork = WorkBudget.unlimited
-  /// The number of sessions that nodes own, which clients don't see.
-  var nodeSessionCount = 0
   private let addressOnlyMarker = AddressOnlyMarker()
   /// The range deletion in progress, which must complete before any other request runs.
   var deletion: RangeDeletion?

@@ -75,6 +75,16 @@ struct SlotTable<Element: SlotElement>: Sendable {
   /// Whether another element can be inserted.
   var hasCapacity: Bool { firstFree != Self.none || slots.count < Self.slotLimit }
 
+  /// Whether a batch of up to 64 elements can be inserted, with a margin for retired slots.
+  var hasCapacityForBatch: Bool { count < Self.slotLimit - 65_536 }
+
+  /// Returns whether `id` is, was, or is about to be the ID of an element in this epoch.
+  func hasGenerated(_ id: UInt64) -> Bool {
+    let slot = id >> 1 & 0xFF_FFFF
+    guard slot < slots.count, id & 1 == kind, id >= epoch << 56 | 1 << 25 else { return false }
+    return id <= self.id(ofSlot: UInt32(slot))
+  }
+
   /// Returns the slot for `id`, or `nil` if the element doesn't exist.
   func slot(of id: UInt64) -> UInt32? {
     let slot = id >> 1 & 0xFF_FFFF
@@ -121,14 +131,34 @@ struct SlotTable<Element: SlotElement>: Sendable {
     return slot
   }
 
-  /// Removes and returns the element in `slot`, invalidating its ID.
+  /// Inserts an element under an ID for which `isTaken` returns `false`, and returns its slot.
+  ///
+  /// A client can take a long run of consecutive IDs, so repeated collisions skip ahead by a
+  /// pseudorandom number of generations.
+  mutating func insert(
+    avoiding isTaken: (UInt64) -> Bool,
+    seed: UInt64,
+    _ makeElement: (UInt64) -> Element
+  ) -> UInt32 {
+    var random = SplitMix64(seed: seed)
+    var skippedCount: UInt32 = 0
+    while true {
+      let slot = insert(makeElement)
+      guard isTaken(id(ofSlot: slot)) else { return slot }
+      remove(slot, skipping: skippedCount)
+      skippedCount = UInt32(random.below(1 << 16))
+    }
+  }
+
+  /// Removes and returns the element in `slot`, invalidating its ID and the slot's next
+  /// `skippedCount` IDs.
   @discardableResult
-  mutating func remove(_ slot: UInt32) -> Element? {
+  mutating func remove(_ slot: UInt32, skipping skippedCount: UInt32 = 0) -> Element? {
     let freeListHead = firstFree
     let (element, isRetired) = slots.update(Int(slot)) { slot in
       let element = slot.element.take()
       guard element != nil else { return (element, true) }
-      slot.generation += 1
+      slot.generation = min(slot.generation + 1 + skippedCount, Self.generationLimit)
       slot.nextFree = freeListHead
       return (element, slot.generation == Self.generationLimit)
     }

@@ -17,6 +17,7 @@ struct Timer: Comparable, Sendable {
 
   let time: UInt64
   let kind: Kind
+  /// The ID that the object's slot table generated, even if a client assigned it another ID.
   let id: UInt64
 
   static func < (lhs: Timer, rhs: Timer) -> Bool {

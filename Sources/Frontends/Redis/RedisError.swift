@@ -68,6 +68,8 @@ struct RedisError: Error, Hashable, Sendable {
         )
       case .permissionDenied, .fenced, .fencingTokenRequired:
         RedisError("NOPERM \(failure.code.message)")
+      case .quotaExceeded where !failure.bytes.isEmpty:
+        RedisError("ERR \(failure.code.message): \(String(decoding: failure.bytes, as: UTF8.self))")
       default: RedisError("ERR \(failure.code.message)")
       }
     code = failure.code

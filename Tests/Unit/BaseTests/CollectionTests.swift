@@ -19,6 +19,11 @@ import Testing
       case 3:
         heap.removeAll { $0 == value }
         model.removeAll { $0 == value }
+      case 4 where !model.isEmpty:
+        let index = Int(value) % heap.count
+        let removed = heap.element(at: index)
+        heap.remove(at: index)
+        model.remove(at: model.count { $0 < removed })
       default:
         heap.insert(value)
         model.append(value)

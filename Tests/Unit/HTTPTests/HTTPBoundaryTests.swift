@@ -124,7 +124,6 @@ extension CodecTestServer {
   @Test func rejectsCachedReplyOfDifferentType() {
     let requests = [
       "PUT /v1/keys/a", "DELETE /v1/keys/a", "POST /v1/txn", "POST /v1/leases?ttl=1s",
-      "PUT /v1/leases/\(UInt64.max)",
     ]
     for first in requests {
       var server = CodecTestServer.withExtremeValues(isRestored: false)
@@ -133,6 +132,8 @@ extension CodecTestServer {
         let status = server.sendRequest(second, Self.key, body: "{}").status
         #expect(status.hasPrefix(first == second ? "200" : "500"), "\(first), \(second)")
       }
+      // Renewals are safe to repeat, so they bypass the reply cache.
+      #expect(server.sendRequest("PUT /v1/leases/\(UInt64.max)", Self.key).status == "200 OK")
       // Lock requests are deduplicated separately, so they run despite the reused idempotency key.
       #expect(server.sendRequest("DELETE /v1/locks/held?force", Self.key).status == "200 OK")
       #expect(server.sendRequest("POST /v1/locks/a", Self.key).status == "200 OK")

@@ -116,6 +116,7 @@ import Testing
       let (actual, expected) = (state.nextDeadline?.rawValue ?? 0, model.nextDeadline ?? 0)
       return "deadline \(actual) (\(String(describing: state.timers.first))), expected \(expected)"
     }
+    if !state.hasAccurateQuotas { return "the quota ledger differs from the tables" }
     return state.stateHash == model.stateHash ? nil : "state hashes differ"
   }
 

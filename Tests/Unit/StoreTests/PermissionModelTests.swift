@@ -9,7 +9,31 @@ private struct PermissionModel {
   var users: [[UInt8]: [UserRule]] = [:]
   /// The user that owns each lease or session, keyed by ID.
   var owners: [UInt64: [UInt8]] = [:]
+  /// The user that created each implicit lease.
+  var implicitOwners: [UInt64: [UInt8]] = [:]
   var liveIDs: Set<UInt64> = []
+  /// The keys attached to each lease or session.
+  var attachedKeys: [UInt64: [[UInt8]]] = [:]
+  /// The session that holds each valid fence.
+  var holders: [Fence: UInt64] = [:]
+
+  /// Copies the leases, sessions, and grants from the reference model after a request by `name`.
+  mutating func update(from model: Model, after name: [UInt8]) {
+    for lease in model.leases where lease.isImplicit && implicitOwners[lease.id] == nil {
+      implicitOwners[lease.id] = name
+    }
+    liveIDs = Set(model.leases.map(\.id) + model.sessions.map(\.id))
+    attachedKeys = Dictionary(grouping: model.keys(in: .all), by: \.lease).mapValues {
+      $0.map(\.key)
+    }
+    attachedKeys[0] = nil
+    holders = [:]
+    for request in model.lockRequests where request.token != 0 {
+      for target in request.targets {
+        holders[Fence(lock: target.name, token: request.token)] = request.session
+      }
+    }
+  }
 
   /// Returns the user's own and inherited rules.
   private func rules(_ name: [UInt8]) -> [UserRule] {
@@ -55,17 +79,55 @@ private struct PermissionModel {
     isAdmin(name) || !liveIDs.contains(id) || owners[id] == name
   }
 
-  func allows(_ name: [UInt8], _ command: Command) -> Bool {
+  private func keyRanges(of id: UInt64) -> [KeyRange] {
+    attachedKeys[id, default: []].map { KeyRange(from: $0, to: $0 + [0]) }
+  }
+
+  /// Returns the request that has the same effect in `Model`, which has no users.
+  func effectiveRequest(_ request: Request, by name: [UInt8]) -> Request {
+    guard case .renewLeases(let ids) = request.command else { return request }
+    return Request(request.identity, .renewLeases(ids.map { owns(name, $0) ? $0 : 0 }))
+  }
+
+  /// Removes the details of other users' lock requests from a reply.
+  func redacted(_ reply: Reply, for name: [UInt8]) -> Reply {
+    guard case .inspection(.lock(let lock)) = reply, !hasRule(name, { $0 == .monitor }) else {
+      return reply
+    }
+    func redact(_ request: LockRequestInfo) -> LockRequestInfo {
+      guard !owns(name, request.session.rawValue) else { return request }
+      var request = request
+      (request.session, request.sequence, request.owner, request.label) = (.zero, .zero, 0, [])
+      return request
+    }
+    let info = LockInfo(
+      counts: (lock.holderCount, lock.waiterCount),
+      remainingLockDelay: lock.remainingLockDelay,
+      holders: lock.holders.map(redact),
+      waiters: lock.waiters.map(redact)
+    )
+    return .inspection(.lock(info))
+  }
+
+  func allows(_ name: [UInt8], _ request: Request) -> Bool {
+    guard case .session(let session, _, _) = request.identity else {
+      return allows(name, request.command, in: 0)
+    }
+    return owners[session.rawValue] == name && allows(name, request.command, in: session.rawValue)
+  }
+
+  private func allows(_ name: [UInt8], _ command: Command, in session: UInt64) -> Bool {
     switch command {
     case .operation(let operation): return allows(name, operation)
     case .outcome(let outcome): return owns(name, outcome.session.rawValue)
-    case .renewLeases(let ids): return ids.allSatisfy { owns(name, $0) }
-    case .revokeLease(let id): return owns(name, id)
+    case .renewLeases(let ids): return ids.contains { owns(name, $0) || implicitOwners[$0] == name }
+    case .revokeLease(let id):
+      return owns(name, id) && keyRanges(of: id).allSatisfy { canWrite(name, $0) }
+    case .closeSession: return keyRanges(of: session).allSatisfy { canWrite(name, $0) }
     case .acquire(let acquire): return acquire.targets.allSatisfy { canLock(name, $0.name) }
     case .compact, .compactOnce: return canWrite(name, .all)
     case .forceRelease, .bindPrefix, .unbindPrefix, .user: return isAdmin(name)
-    case .openSession, .keepAlive, .closeSession, .grantLease, .grantNamedLease, .release,
-      .cancelAcquire:
+    case .openSession, .keepAlive, .grantLease, .grantNamedLease, .release, .cancelAcquire:
       return true
     case .machine: return canWrite(name, .all)
     }
@@ -74,7 +136,8 @@ private struct PermissionModel {
   private func allows(_ name: [UInt8], _ operation: Operation) -> Bool {
     func singleKeyRange(_ key: [UInt8]) -> KeyRange { KeyRange(from: key, to: key + [0]) }
     func allows(_ fence: Fence?) -> Bool {
-      fence.map { canLock(name, $0.lock) } ?? true
+      guard let fence else { return true }
+      return canLock(name, fence.lock) && holders[fence].map { owns(name, $0) } ?? true
     }
     func allows(_ key: [UInt8], _ options: WriteOptions) -> Bool {
       guard canWrite(name, singleKeyRange(key)), allows(options.fence) else { return false }
@@ -95,7 +158,7 @@ private struct PermissionModel {
           .lease(let key, _), .value(let key, _), .exists(let key, _):
           canRead(name, singleKeyRange(key))
         case .count(let range, _), .allKeys(let range, _): canRead(name, range)
-        case .lockHeld(let fence): allows(fence)
+        case .lockHeld(let fence): canLock(name, fence.lock)
         }
       } && (transaction.then + transaction.otherwise).allSatisfy { self.allows(name, $0) }
     }
@@ -106,7 +169,8 @@ private struct PermissionModel {
     case .get(let get): allows(name, Operation.get(get))
     case .range(let range): canRead(name, range.range)
     case .sessions, .leases, .locks: hasRule(name) { $0 == .monitor }
-    case .lease(let id, _), .leaseKeys(let id, _, _): owns(name, id)
+    case .lease(let id, _), .leaseKeys(let id, _, _):
+      owns(name, id) && keyRanges(of: id).allSatisfy { canRead(name, $0) }
     case .lock(let lock, _): canLock(name, lock) || hasRule(name) { $0 == .monitor }
     case .status, .currentUser: true
     case .machine: canWrite(name, .all)
@@ -190,31 +254,34 @@ private struct PermissionModel {
       // `Model` doesn't know the outcome of denied requests.
       if case .outcome = request.command { continue }
       _ = model.apply([], time: driver.time)
-      permissions.liveIDs = Set(model.leases.map(\.id) + model.sessions.map(\.id))
-      var isOwner = true
-      if case .session(let session, _, _) = request.identity {
-        isOwner = permissions.owners[session.rawValue] == name
-      }
+      permissions.update(from: model, after: name)
       let reply = try driver.apply(request.identity, request.command, as: credential)
       // Session expiry takes precedence over permission errors.
-      guard isOwner && permissions.allows(name, request.command) || reply.code == .sessionExpired
+      guard permissions.allows(name, request) || reply.code == .sessionExpired
       else {
         #expect(reply.code == .permissionDenied, "seed \(seed), step \(step): \(request)")
         denialCount += 1
         continue
       }
-      let expected = model.apply([request], time: driver.time, hints: [reply])
-      try #require([reply] == expected, "seed \(seed), step \(step): \(request) by \(name)")
+      let effective = permissions.effectiveRequest(request, by: name)
+      let expected = model.apply([effective], time: driver.time, hints: [reply])
+      // `OwnershipTests` covers which parts of a deadlock cycle a user sees.
+      let isDeadlock = reply.code == .deadlock && expected.first?.code == .deadlock
+      try #require(
+        [reply] == expected || isDeadlock,
+        "seed \(seed), step \(step): \(request) by \(name)"
+      )
       workload.observe(reply)
       if case .sessionOpened(let new) = reply { permissions.owners[new.session.rawValue] = name }
       if case .leaseGranted(let id, _) = reply { permissions.owners[id] = name }
-      permissions.liveIDs = Set(model.leases.map(\.id) + model.sessions.map(\.id))
+      permissions.update(from: model, after: name)
       let query = workload.query()
       let response = try driver.read(query, as: credential)
       if permissions.allows(name, query) {
         // Session sizes include cached permission errors, which `Model` never sees.
         if case .sessions = query { continue }
-        #expect(response == model.read(query), "seed \(seed), step \(step): \(query)")
+        let visible = permissions.redacted(model.read(query), for: name)
+        #expect(response == visible, "seed \(seed), step \(step): \(query)")
       } else {
         #expect(response.code == .permissionDenied, "seed \(seed), step \(step): \(query)")
       }

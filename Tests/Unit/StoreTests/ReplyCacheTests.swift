@@ -19,7 +19,8 @@ import Testing
     let found = cache.reply(for: key(expiry: 20, isStandalone: isStandalone), at: .zero)
     #expect(found?.valueByteCount == (isStandalone ? reply.count : nil))
     #expect(cache.nextDeadline == (isStandalone ? 21 : 11))
-    cache.removeExpired(at: ClusterTime(21), limit: 1)
+    var quotas = QuotaLedger()
+    cache.removeExpired(at: ClusterTime(21), limit: 1, quotas: &quotas)
     #expect(cache.isEmpty)
   }
 
@@ -34,13 +35,15 @@ import Testing
 
   @Test func expiryFreesCapacityInBoundedSteps() {
     var cache = ReplyCache()
-    var limits = StateLimits()
-    limits.oneShotBytes = 2 * (OneShotKey.baseByteCount + reply.count)
-    for expiry: UInt64 in 1...3 { cache.insert(reply.span, for: key(expiry: expiry)) }
-    cache.removeExpired(at: ClusterTime(3), limit: 1)
-    #expect(!cache.hasCapacity(within: limits))
-    cache.removeExpired(at: ClusterTime(3), limit: 10)
-    #expect(cache.hasCapacity(within: limits))
+    var quotas = QuotaLedger()
+    for expiry: UInt64 in 1...3 {
+      cache.insert(reply.span, for: key(expiry: expiry))
+      quotas.chargeOneShot(1, byteCount: reply.count, to: 0)
+    }
+    cache.removeExpired(at: ClusterTime(3), limit: 1, quotas: &quotas)
+    #expect(quotas.total[.oneShots] == 2)
+    cache.removeExpired(at: ClusterTime(3), limit: 10, quotas: &quotas)
+    #expect(quotas.total[.oneShots] == 1)
     #expect(cache.count == 1)
   }
 }

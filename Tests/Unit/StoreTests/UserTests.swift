@@ -170,7 +170,12 @@ import Testing
       }
       sessions.append(opened.session)
     }
-    #expect(try driver.applyOneShot(open, as: anna) == .failure(Failure(.quotaExceeded, detail: 2)))
+    let failure = Failure(
+      .quotaExceeded,
+      detail: 2,
+      bytes: bytes("at most 2 sessions for this user")
+    )
+    #expect(try driver.applyOneShot(open, as: anna) == .failure(failure))
     driver.state = try ReplicatedState(chunks: driver.state.snapshotChunks())
     #expect(try driver.applyOneShot(open, as: anna).code == .quotaExceeded)
     #expect(try driver.apply(requestID(sessions[0], 1), .closeSession, as: anna) == .done)
@@ -210,6 +215,51 @@ import Testing
     }
   }
 
+  /// Changes update the table in place, so it must stay equal to one rebuilt from a snapshot.
+  @Test func userTableMatchesSnapshotAfterRandomChanges() throws {
+    var driver = try Driver.withAuthEnabled()
+    var random = SplitMix64(seed: 1)
+    let names = (0..<6).map { bytes("user \($0)") }
+    let tokens = (0..<6).map { Credential(token: "token \($0)") }
+    for _ in 0..<150 {
+      let (name, other) = (names[Int(random.below(6))], Int(random.below(6)))
+      let rules: [UserRule] = [.admin, .inherit(names[other]), .limit(.bytes, 9), .read(name)]
+      let change: UserChange =
+        switch random.below(6) {
+        case 0: .remove(name)
+        case 1: .addToken(user: name, label: [UInt8(other)], ttl: 0, tokens[other])
+        case 2: .removeToken(user: name, label: [UInt8(other)])
+        default: .set(name, rules.filter { _ in random.chance(1, in: 3) })
+        }
+      var restored = driver
+      restored.state = try ReplicatedState(chunks: driver.state.snapshotChunks())
+      let expected = try restored.applyOneShot(.user(change), as: .admin)
+      #expect(try driver.applyOneShot(.user(change), as: .admin) == expected)
+      restored.state = try ReplicatedState(chunks: restored.state.snapshotChunks())
+      for credential in [tokens[other], Credential(commonName: name.span)] {
+        for query in [Query.currentUser, .users(after: name, limit: 9), .get(Get(key: name))] {
+          #expect(try driver.read(query, as: credential) == restored.read(query, as: credential))
+        }
+      }
+      #expect(driver.state.users.hasRateLimits == restored.state.users.hasRateLimits)
+    }
+  }
+
+  @Test func checksLargeTransactionAgainstAllRoles() throws {
+    var driver = try Driver.withAuthEnabled()
+    _ = try driver.setUser("first", ["write a/b", "write c/"])
+    _ = try driver.setUser("second", ["write a/", "read d/"])
+    let anna = try driver.setUser("anna", ["like first", "like second", "write e"])
+    let keys = (0..<100).map { ["a/z", "a/b", "c/", "e"][$0 % 4] }
+    for (lastKey, code) in [
+      ("c/1", nil), ("d/1", ErrorCode.permissionDenied), ("a", .permissionDenied),
+    ] {
+      let puts = (keys + [lastKey]).map { Operation.put(Put(key: bytes($0), value: [])) }
+      let command = Command.operation(.transaction(TransactionOperation(then: puts)))
+      #expect(try driver.applyOneShot(command, as: anna).code == code)
+    }
+  }
+
   @Test func stateHashIncludesUsers() throws {
     var (first, second) = (try Driver.withAuthEnabled(), try Driver.withAuthEnabled())
     #expect(first.state.stateHash == second.state.stateHash)
@@ -246,6 +296,7 @@ import Testing
     let rules = [
       "read", "read a b", "write orders/", "lock", "lock deploy", "look", "admin", "like reader",
       "limit sessions 5", "limit watches 5", "limit requests 5", "limit bytes 5",
+      "limit leases 5", "limit locks 5", "limit replies 5",
     ]
     for text in rules { #expect(UserRule(text)?.description == text) }
     for text in [

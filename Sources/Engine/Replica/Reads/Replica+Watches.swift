@@ -39,7 +39,13 @@ extension Replica {
     }
     let id = WatcherID(connection: client.connection, watch: request.watch)
     do throws(Failure) {
-      let start = try watches.start(request, as: id, by: client.credential, on: state)
+      let start = try watches.start(
+        request,
+        as: id,
+        by: client.credential,
+        on: state,
+        capacity: admission.limits.maxWatches
+      )
       respond(.client(client), Reply.watching(from: start).encoded().span, into: &effects)
     } catch {
       respond(.client(client), error, into: &effects)

@@ -3,12 +3,25 @@ package import RoostWire
 
 /// An action that a command or query needs permission to perform.
 package enum Access: Hashable, Sendable {
+  /// Needs no credential.
+  case anyone
+  /// Needs a user, but no rules. Such an action affects only the user's own resources.
+  case authenticated
   case read(KeyRange)
   case write(KeyRange)
   /// Attaches keys to a lease or session.
   case attach(UInt64)
+  /// Acts as the owner of a lease or session.
   case lease(UInt64)
+  /// Reads the remaining TTL of a lease or session.
+  case inspectLease(UInt64)
+  /// Lists the keys attached to a lease or session.
+  case listAttachedKeys(UInt64)
+  /// Deletes the keys attached to a lease or session.
+  case deleteAttachedKeys(UInt64)
   case lock([UInt8])
+  /// Writes as the holder of a lock.
+  case fence(Fence)
   /// Reads a lock's holders and waiters.
   case inspectLock([UInt8])
   /// Reads a user's permissions.
@@ -26,14 +39,45 @@ extension Access {
 
   /// Calls `body` for every access that a command makes, including those for nested transactions,
   /// previous values, and leases.
+  ///
+  /// A command that declares no access requires an admin.
   package static func forEach(in command: Command, _ body: (Access) -> Void) {
+    var isDeclared = false
+    declare(command) { access in
+      isDeclared = true
+      body(access)
+    }
+    if !isDeclared { body(.administer) }
+  }
+
+  /// Calls `body` for every access that a query makes.
+  ///
+  /// A query that declares no access requires an admin.
+  package static func forEach(in query: Query, _ body: (Access) -> Void) {
+    var isDeclared = false
+    declare(query) { access in
+      isDeclared = true
+      body(access)
+    }
+    if !isDeclared { body(.administer) }
+  }
+
+  private static func declare(_ command: Command, _ body: (Access) -> Void) {
     switch command {
     case .operation(let operation): forEach(in: operation, body)
-    case .openSession, .keepAlive, .closeSession, .cancelAcquire, .release: break
+    // Quotas limit what a user can create.
+    case .openSession, .grantLease: body(.authenticated)
+    case .grantNamedLease(let id, _):
+      body(CommandLimits.reservedLeaseIDs.contains(id) ? .administer : .authenticated)
+    // These act on the request's session, whose owner has already been checked. Closing it also
+    // needs `deleteAttachedKeys`, which is checked on execution because the ID isn't known here.
+    case .keepAlive, .closeSession, .cancelAcquire, .release: body(.authenticated)
+    // Ownership is checked per lease on execution, so that one ID can't fail a whole batch.
+    case .renewLeases: body(.authenticated)
     case .outcome(let outcome): body(.lease(outcome.session.rawValue))
-    case .grantLease, .grantNamedLease: break
-    case .renewLeases(let ids): for id in ids { body(.lease(id)) }
-    case .revokeLease(let id): body(.lease(id))
+    case .revokeLease(let id):
+      body(.lease(id))
+      body(.deleteAttachedKeys(id))
     case .acquire(let acquire): for target in acquire.targets { body(.lock(target.name)) }
     case .forceRelease(let name):
       body(.lock(name))
@@ -48,7 +92,7 @@ extension Access {
     case .compact, .compactOnce: body(.write(.all))
     case .machine(let command):
       body(.machine)
-      if let lock = command.fence?.lock { body(.lock(lock)) }
+      forEach(in: command.fence, body)
     case .user: body(.administer)
     }
   }
@@ -65,10 +109,12 @@ extension Access {
     case .deleteRange(let delete):
       body(.write(delete.range))
       if delete.wantsPrevious { body(.read(delete.range)) }
-      if let lock = delete.fence?.lock { body(.lock(lock)) }
+      forEach(in: delete.fence, body)
     case .get(let get): body(.read(key(get.key)))
     case .range(let range): body(.read(range.range))
     case .transaction(let transaction):
+      // Clients use an empty transaction to check that the cluster can commit.
+      body(.authenticated)
       for compare in transaction.compares { forEach(in: compare, body) }
       for operation in transaction.then { forEach(in: operation, body) }
       for operation in transaction.otherwise { forEach(in: operation, body) }
@@ -83,7 +129,13 @@ extension Access {
     body(.write(Self.key(key)))
     if options.wantsPrevious || options.condition != nil { body(.read(Self.key(key))) }
     if case .lease(let id) = options.lifetime { body(.attach(id)) }
-    if let lock = options.fence?.lock { body(.lock(lock)) }
+    forEach(in: options.fence, body)
+  }
+
+  private static func forEach(in fence: Fence?, _ body: (Access) -> Void) {
+    guard let fence else { return }
+    body(.lock(fence.lock))
+    body(.fence(fence))
   }
 
   private static func forEach(in compare: Compare, _ body: (Access) -> Void) {
@@ -96,17 +148,20 @@ extension Access {
     }
   }
 
-  /// Calls `body` for every access that a query makes.
-  package static func forEach(in query: Query, _ body: (Access) -> Void) {
+  private static func declare(_ query: Query, _ body: (Access) -> Void) {
     switch query {
     case .get(let get): forEach(in: Operation.get(get), body)
     case .range(let range): body(.read(range.range))
-    case .status: break
+    // Without `monitor`, the reply contains only the revisions and the time.
+    case .status: body(.authenticated)
     case .sessions, .leases, .locks: body(.monitor)
-    case .lease(let id, _), .leaseKeys(let id, _, _): body(.lease(id))
+    case .lease(let id, limit: 0): body(.inspectLease(id))
+    case .lease(let id, _), .leaseKeys(let id, _, _):
+      body(.lease(id))
+      body(.listAttachedKeys(id))
     case .lock(let name, _): body(.inspectLock(name))
     case .machine: body(.machine)
-    case .currentUser: break
+    case .currentUser: body(.anyone)
     case .users: body(.administer)
     case .permission(let name, _): body(.user(name))
     }

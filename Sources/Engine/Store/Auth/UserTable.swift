@@ -4,8 +4,7 @@ import RoostWire
 /// The users, their permissions, and their credentials.
 ///
 /// A user is a name with a list of rules. A user with no token or certificate acts as a role, which
-/// other users inherit from with a `like` rule. There are no deny rules. Rule lists are short, so
-/// they are searched linearly.
+/// other users inherit from with a `like` rule. There are no deny rules.
 struct UserTable: Sendable {
   /// A bearer token that authenticates a user until it expires.
   struct Token: Sendable {
@@ -33,46 +32,64 @@ struct UserTable: Sendable {
       self.name = name
       certificate = Credential(commonName: name.span)
     }
+
+    /// The size that counts toward ``UserTable/byteLimit``.
+    fileprivate var byteCount: Int {
+      guard id != 0 else { return 0 }
+      var count = tokens.reduce(64 + name.count) { $0 + 64 + $1.label.count }
+      for rule in rules {
+        count += 16
+        switch rule {
+        case .read(let argument), .write(let argument), .lock(let argument), .inherit(let argument):
+          count += argument.count
+        case .monitor, .admin, .limit: break
+        }
+      }
+      return count
+    }
+
+    fileprivate func credentialEntries(at index: Int) -> [CredentialIndex.Entry] {
+      guard id != 0 else { return [] }
+      return [CredentialIndex.Entry(credential: certificate, user: index, expiry: .max)]
+        + tokens.map { .init(credential: $0.credential, user: index, expiry: $0.expiry) }
+    }
   }
 
-  /// A user's rules, grouped by kind for permission checks.
-  struct Permissions: Sendable {
-    var isAdmin = false
-    var canMonitor = false
-    var readPrefixes: [[UInt8]] = []
-    var writePrefixes: [[UInt8]] = []
-    var lockPrefixes: [[UInt8]] = []
-  }
-
-  /// An index entry that maps a credential to its user.
-  private struct CredentialEntry: Sendable {
-    let credential: Credential
-    let user: Int
-    let expiry: UInt64
-    let isToken: Bool
+  /// A validated replacement for the user at an index, which hasn't been stored yet.
+  private struct Edit {
+    let index: Int
+    var user: User
   }
 
   /// The maximum total size of all names, rules, and tokens.
   static let byteLimit = 4 << 20
+  /// The element of ``users`` at an index that isn't in use.
+  private static let vacancy = User(id: 0, name: [])
 
   /// Whether permissions are enforced.
   private(set) var isAuthEnabled = false
-  /// The users, sorted by name.
+  /// The users, each of which keeps its index until it is removed.
+  ///
+  /// Stable indexes let a change update the table without rebuilding it. They differ between
+  /// replicas, so they must not affect any result.
   private(set) var users: [User] = []
+  private var vacantIndexes: [Int] = []
+  /// The indexes of the users, sorted by name.
+  private var indexesByName: [Int] = []
   private var lastUserID: UInt64 = 0
   /// The index of the last log entry that changed the table.
   private(set) var lastChangeIndex: UInt64 = 0
-  /// All tokens and certificate credentials, sorted for binary search.
-  private var credentials: [CredentialEntry] = []
-  /// Whether any user has a request or byte rate limit.
-  private(set) var hasRateLimits = false
-  /// The number of open sessions, keyed by user ID.
-  private var sessionCounts: [UInt64: Int] = [:]
+  private(set) var credentials = CredentialIndex()
+  private var rateLimitedUserCount = 0
+  private var byteCount = 0
 
   init() {}
 
   /// Whether the table has never been modified.
   var isUnused: Bool { lastChangeIndex == 0 }
+
+  /// Whether any user has a request or byte rate limit.
+  var hasRateLimits: Bool { rateLimitedUserCount > 0 }
 
   // MARK: Authentication
 
@@ -86,119 +103,65 @@ struct UserTable: Sendable {
 
   /// Returns the index of the credential's user, or `nil` if the credential is unknown or expired.
   func userIndex(of credential: Credential, at time: UInt64) -> Int? {
-    var (low, high) = (0, credentials.count)
-    while low < high {
-      let middle = (low + high) / 2
-      if credentials[middle].credential < credential { low = middle + 1 } else { high = middle }
-    }
-    guard low < credentials.count, credentials[low].credential == credential,
-      credentials[low].expiry > time
-    else {
-      return nil
-    }
-    return credentials[low].user
-  }
-
-  /// Returns the earliest token expiration after `time`, or `UInt64.max` if there is none.
-  func nextExpiry(after time: UInt64) -> UInt64 {
-    credentials.reduce(.max) { $1.expiry > time ? min($0, $1.expiry) : $0 }
+    credentials.userIndex(of: credential, at: time)
   }
 
   private func userIndex(named name: [UInt8]) -> Int? {
-    let index = insertionIndex(of: name)
-    return index < users.count && users[index].name == name ? index : nil
+    let position = position(of: name)
+    guard position < indexesByName.count else { return nil }
+    return users[indexesByName[position]].name == name ? indexesByName[position] : nil
   }
 
-  /// Returns the index of the first user whose name is greater than or equal to `name`.
-  private func insertionIndex(of name: [UInt8]) -> Int {
-    var (low, high) = (0, users.count)
-    while low < high {
-      let middle = (low + high) / 2
-      let middleName = users[middle].name
-      if KeyRecord.compare(middleName.span, name.span) < 0 {
-        low = middle + 1
-      } else {
-        high = middle
-      }
+  /// Returns the number of users whose names sort before `name`.
+  private func position(of name: [UInt8]) -> Int {
+    indexesByName.partitionPoint { index in
+      let other = users[index].name
+      return KeyRecord.compare(other.span, name.span) < 0
     }
-    return low
+  }
+
+  /// Returns the indexes of the users whose names sort after `name`, in name order.
+  func indexes(after name: [UInt8]) -> ArraySlice<Int> {
+    indexesByName[position(of: name + [0])...]
   }
 
   // MARK: Authorization
 
   /// Returns whether the permissions of the user or any of its roles satisfy the predicate.
-  private func hasPermission(_ index: Int, _ predicate: (borrowing Permissions) -> Bool) -> Bool {
+  func hasPermission(_ index: Int, _ predicate: (borrowing Permissions) -> Bool) -> Bool {
     if predicate(users[index].permissions) { return true }
     for role in users[index].inheritedRoles where predicate(users[role].permissions) { return true }
     return false
   }
 
-  func isAdmin(_ index: Int) -> Bool { hasPermission(index) { $0.isAdmin } }
-  func canMonitor(_ index: Int) -> Bool { hasPermission(index) { $0.canMonitor || $0.isAdmin } }
+  /// Returns the union of the user's and its roles' permissions.
+  ///
+  /// Merging takes time, so it pays off only if many checks follow.
+  func mergedPermissions(of index: Int) -> Permissions {
+    let roles = users[index].inheritedRoles
+    guard !roles.isEmpty else { return users[index].permissions }
+    return Permissions(merging: ([index] + roles).map { users[$0].permissions })
+  }
+
+  func isAdmin(_ index: Int) -> Bool {
+    if users[index].permissions.isAdmin { return true }
+    return users[index].inheritedRoles.contains { users[$0].permissions.isAdmin }
+  }
 
   func canRead(_ index: Int, _ key: borrowing Span<UInt8>) -> Bool {
-    if Self.matchesAnyPrefix(users[index].permissions.readPrefixes, key)
-      || users[index].permissions.isAdmin
-    {
-      return true
-    }
+    if isAdmin(index) || users[index].permissions.readable.matches(key) { return true }
     for role in users[index].inheritedRoles {
-      if Self.matchesAnyPrefix(users[role].permissions.readPrefixes, key)
-        || users[role].permissions.isAdmin
-      {
-        return true
-      }
+      if users[role].permissions.readable.matches(key) { return true }
     }
     return false
   }
 
   func canWrite(_ index: Int, _ key: borrowing Span<UInt8>) -> Bool {
-    if Self.matchesAnyPrefix(users[index].permissions.writePrefixes, key)
-      || users[index].permissions.isAdmin
-    {
-      return true
-    }
+    if isAdmin(index) || users[index].permissions.writable.matches(key) { return true }
     for role in users[index].inheritedRoles {
-      if Self.matchesAnyPrefix(users[role].permissions.writePrefixes, key)
-        || users[role].permissions.isAdmin
-      {
-        return true
-      }
+      if users[role].permissions.writable.matches(key) { return true }
     }
     return false
-  }
-
-  func canLock(_ index: Int, _ name: [UInt8]) -> Bool {
-    hasPermission(index) { $0.isAdmin || Self.matchesAnyPrefix($0.lockPrefixes, name.span) }
-  }
-
-  func canRead(_ index: Int, _ range: KeyRange) -> Bool {
-    hasPermission(index) { $0.isAdmin || Self.covers($0.readPrefixes, range) }
-  }
-
-  func canWrite(_ index: Int, _ range: KeyRange) -> Bool {
-    hasPermission(index) { $0.isAdmin || Self.covers($0.writePrefixes, range) }
-  }
-
-  private static func matchesAnyPrefix(_ prefixes: [[UInt8]], _ name: borrowing Span<UInt8>) -> Bool
-  {
-    for index in prefixes.indices where starts(name, with: prefixes[index]) { return true }
-    return false
-  }
-
-  private static func starts(_ name: borrowing Span<UInt8>, with prefix: [UInt8]) -> Bool {
-    guard name.count >= prefix.count else { return false }
-    for index in prefix.indices where name[index] != prefix[index] { return false }
-    return true
-  }
-
-  /// Returns whether a single prefix matches every key in the range.
-  private static func covers(_ prefixes: [[UInt8]], _ range: KeyRange) -> Bool {
-    prefixes.contains { prefix in
-      guard starts(range.start.span, with: prefix) else { return false }
-      guard let prefixEnd = KeyRange(prefix: prefix).end else { return true }
-      return range.end.map { KeyRecord.compare($0.span, prefixEnd.span) <= 0 } ?? false
-    }
   }
 
   /// Returns the rule that grants the requested permission and the user that defines it, or `nil`
@@ -218,11 +181,9 @@ struct UserTable: Sendable {
 
   /// Returns the lowest limit of this kind among the user and its roles, or `nil` if there is none.
   func limit(_ limit: UserRule.Limit, of index: Int) -> UInt64? {
-    var lowest: UInt64?
-    for role in [index] + users[index].inheritedRoles {
-      for case .limit(limit, let value) in users[role].rules {
-        lowest = min(lowest ?? value, value)
-      }
+    var lowest = users[index].permissions.limits[limit]
+    for role in users[index].inheritedRoles {
+      if let value = users[role].permissions.limits[limit] { lowest = min(lowest ?? value, value) }
     }
     return lowest
   }
@@ -233,20 +194,6 @@ struct UserTable: Sendable {
     let (requests, bytes) = (limit(.requests, of: index), limit(.bytes, of: index))
     guard requests != nil || bytes != nil else { return nil }
     return RateLimits(user: users[index].id, requests: requests, bytes: bytes)
-  }
-
-  // MARK: Sessions
-
-  /// Returns whether the user is below its session quota.
-  func canOpenSession(_ index: Int) -> Bool {
-    guard let limit = limit(.sessions, of: index) else { return true }
-    return UInt64(sessionCounts[users[index].id] ?? 0) < limit
-  }
-
-  mutating func adjustSessionCount(of userID: UInt64, _ delta: Int) {
-    guard userID != 0 else { return }
-    let count = (sessionCounts[userID] ?? 0) + delta
-    sessionCounts[userID] = count == 0 ? nil : count
   }
 
   // MARK: Changes
@@ -274,44 +221,70 @@ struct UserTable: Sendable {
     at index: UInt64,
     _ time: UInt64
   ) throws(Failure) -> User? {
-    var updated = self
-    var initialAdmin: User?
+    var edit: Edit?
+    var enablesAuth = isAuthEnabled
     switch change {
-    case .set(let name, let rules): try updated.set(name, rules)
-    case .remove(let name): try updated.remove(name)
+    case .set(let name, let rules): edit = try setting(rules, of: name)
+    case .remove(let name): edit = try removing(name)
     case .addToken(let name, let label, let ttl, let credential):
-      let (ttlNanoseconds, overflow) = ttl.multipliedReportingOverflow(by: 1_000_000)
-      let expiry = ttl == 0 || overflow ? UInt64.max : time.addingSaturating(ttlNanoseconds)
-      try updated.add(Token(label: label, credential: credential, expiry: expiry), to: name)
-    case .removeToken(let name, let label): try updated.removeToken(label, of: name)
+      let expiry = ttl == 0 ? UInt64.max : time.addingSaturating(ttl.millisecondsAsNanoseconds)
+      edit = try adding(Token(label: label, credential: credential, expiry: expiry), to: find(name))
+    case .removeToken(let name, let label): edit = try removingToken(label, of: name)
     case .setAuthEnabled(let isEnabled, let credential):
-      updated.isAuthEnabled = isEnabled
+      enablesAuth = isEnabled
       let isAdmin = userIndex(of: caller, at: time).map { self.isAdmin($0) } ?? false
-      if isEnabled, !isAdmin { initialAdmin = try updated.makeAdmin(credential) }
+      if isEnabled, !isAdmin { edit = try makingAdmin(credential) }
     }
-    updated.lastChangeIndex = index
-    updated.rebuildIndexes()
-    guard updated.byteCount <= Self.byteLimit else {
+    if let edit, byteCount + growth(from: edit) > Self.byteLimit {
       throw Failure(.limitReached, detail: UInt64(Self.byteLimit))
     }
-    guard !updated.isAuthEnabled || updated.hasUsableAdmin(caller: caller, at: time) else {
+    guard !enablesAuth || hasUsableAdmin(after: edit, caller: caller, at: time) else {
       throw Self.invalidConfiguration(
         "this change would leave no admin; give another user a token and the 'admin' rule first"
       )
     }
-    self = updated
-    return initialAdmin
+    if let edit { commit(edit) }
+    isAuthEnabled = enablesAuth
+    lastChangeIndex = index
+    guard case .setAuthEnabled = change else { return nil }
+    return edit?.user
   }
 
-  /// Returns whether an admin can still authenticate, with an unexpired token or with the caller's
-  /// certificate.
-  private func hasUsableAdmin(caller: Credential, at time: UInt64) -> Bool {
-    credentials.contains { entry in
-      (entry.isToken || entry.credential == caller) && entry.expiry > time && isAdmin(entry.user)
+  /// Returns whether an admin can still authenticate after an edit, with an unexpired token or with
+  /// the caller's certificate.
+  private func hasUsableAdmin(after edit: Edit?, caller: Credential, at time: UInt64) -> Bool {
+    let editedIndex = edit?.index
+    let isEditedAdmin = edit?.user.permissions.isAdmin ?? false
+    func isUsableAdmin(_ user: borrowing User) -> Bool {
+      let inheritsAdmin = user.inheritedRoles.contains { role in
+        role == editedIndex ? isEditedAdmin : users[role].permissions.isAdmin
+      }
+      guard inheritsAdmin || user.permissions.isAdmin else { return false }
+      return user.certificate == caller || user.tokens.contains { $0.expiry > time }
     }
+    if let edit, isUsableAdmin(edit.user) { return true }
+    return indexesByName.contains { $0 != editedIndex && isUsableAdmin(users[$0]) }
   }
 
-  private mutating func set(_ name: [UInt8], _ rules: [UserRule]) throws(Failure) {
+  private func find(_ name: [UInt8]) throws(Failure) -> Edit {
+    guard let index = userIndex(named: name) else { throw Self.userNotFound(name) }
+    return Edit(index: index, user: users[index])
+  }
+
+  private func findOrCreate(_ name: [UInt8]) throws(Failure) -> Edit {
+    if let index = userIndex(named: name) { return Edit(index: index, user: users[index]) }
+    let user = User(id: lastUserID + 1, name: name)
+    guard !credentials.contains(user.certificate) else {
+      throw Self.invalidConfiguration("this user's certificate credential is in use as a token")
+    }
+    return Edit(index: vacantIndexes.last ?? users.count, user: user)
+  }
+
+  private func setting(_ rules: [UserRule], of name: [UInt8]) throws(Failure) -> Edit {
+    var edit = try findOrCreate(name)
+    edit.user.rules = rules
+    edit.user.permissions = Permissions(rules)
+    edit.user.inheritedRoles = []
     for case .inherit(let roleName) in rules {
       guard let index = userIndex(named: roleName), roleName != name else {
         throw Self.userNotFound(roleName)
@@ -320,70 +293,100 @@ struct UserTable: Sendable {
         let text = String(decoding: roleName, as: UTF8.self)
         throw Self.invalidConfiguration("'\(text)' inherits from other users; list them directly")
       }
+      edit.user.inheritedRoles.append(index)
     }
-    let hasRoles = rules.contains { if case .inherit = $0 { true } else { false } }
-    if hasRoles, let inheritor = firstInheritor(name) {
-      let text = String(decoding: inheritor, as: UTF8.self)
-      throw Self.invalidConfiguration("cannot nest 'like' rules: '\(text)' inherits from this user")
+    if !edit.user.inheritedRoles.isEmpty, let inheritor = firstInheritor(of: edit.index) {
+      throw Self.invalidConfiguration(
+        "cannot nest 'like' rules: '\(inheritor)' inherits from this user"
+      )
     }
-    let index = insertionIndex(of: name)
-    if index == users.count || users[index].name != name { insertUser(name, at: index) }
-    users[index].rules = rules
+    return edit
   }
 
-  private mutating func insertUser(_ name: [UInt8], at index: Int) {
-    lastUserID += 1
-    users.insert(User(id: lastUserID, name: name), at: index)
+  /// Returns the name of the first user that inherits from the user at `index`, if any.
+  private func firstInheritor(of index: Int) -> String? {
+    let inheritor = indexesByName.first { users[$0].inheritedRoles.contains(index) }
+    return inheritor.map { String(decoding: users[$0].name, as: UTF8.self) }
   }
 
-  /// Returns the name of the first user that inherits from `name`, if any.
-  private func firstInheritor(_ name: [UInt8]) -> [UInt8]? {
-    users.first { $0.rules.contains(.inherit(name)) }?.name
-  }
-
-  private mutating func remove(_ name: [UInt8]) throws(Failure) {
-    guard let index = userIndex(named: name) else { throw Self.userNotFound(name) }
-    if let inheritor = firstInheritor(name) {
-      let text = String(decoding: inheritor, as: UTF8.self)
-      throw Self.invalidConfiguration("'\(text)' inherits from this user; remove that rule first")
+  private func removing(_ name: [UInt8]) throws(Failure) -> Edit {
+    let index = try find(name).index
+    if let inheritor = firstInheritor(of: index) {
+      throw Self.invalidConfiguration(
+        "'\(inheritor)' inherits from this user; remove that rule first"
+      )
     }
-    users.remove(at: index)
+    return Edit(index: index, user: Self.vacancy)
   }
 
-  private mutating func add(_ token: Token, to name: [UInt8]) throws(Failure) {
-    guard let index = userIndex(named: name) else { throw Self.userNotFound(name) }
-    guard !users[index].tokens.contains(where: { $0.label == token.label }) else {
+  private func adding(_ token: Token, to original: Edit) throws(Failure) -> Edit {
+    var edit = original
+    guard !edit.user.tokens.contains(where: { $0.label == token.label }) else {
       let text = String(decoding: token.label, as: UTF8.self)
       throw Self.invalidConfiguration("token '\(text)' already exists for this user")
     }
-    guard !credentials.contains(where: { $0.credential == token.credential }) else {
+    guard !credentials.contains(token.credential), token.credential != edit.user.certificate else {
       throw Self.invalidConfiguration("token is already in use")
     }
-    users[index].tokens.append(token)
+    guard edit.user.tokens.count < CommandLimits.maxTokensPerUser else {
+      throw Self.invalidConfiguration(
+        "user already has \(CommandLimits.maxTokensPerUser) tokens; revoke one first"
+      )
+    }
+    edit.user.tokens.append(token)
+    return edit
   }
 
-  private mutating func removeToken(_ label: [UInt8], of name: [UInt8]) throws(Failure) {
-    guard let index = userIndex(named: name) else { throw Self.userNotFound(name) }
-    guard let tokenIndex = users[index].tokens.firstIndex(where: { $0.label == label }) else {
+  private func removingToken(_ label: [UInt8], of name: [UInt8]) throws(Failure) -> Edit {
+    var edit = try find(name)
+    guard let tokenIndex = edit.user.tokens.firstIndex(where: { $0.label == label }) else {
       throw Self.invalidConfiguration(
         "token '\(String(decoding: label, as: UTF8.self))' not found for this user"
       )
     }
-    users[index].tokens.remove(at: tokenIndex)
+    edit.user.tokens.remove(at: tokenIndex)
+    return edit
   }
 
-  /// Adds a token to the `admin` user, creating the user if necessary.
-  private mutating func makeAdmin(_ credential: Credential) throws(Failure) -> User {
-    let name = Array("admin".utf8)
-    let index = insertionIndex(of: name)
-    if index == users.count || users[index].name != name { insertUser(name, at: index) }
-    if !users[index].rules.contains(.admin) { users[index].rules.append(.admin) }
+  /// Returns the edit that adds a token to the `admin` user, creating the user if necessary.
+  private func makingAdmin(_ credential: Credential) throws(Failure) -> Edit {
+    var edit = try findOrCreate(Array("admin".utf8))
+    if !edit.user.rules.contains(.admin) { edit.user.rules.append(.admin) }
+    edit.user.permissions = Permissions(edit.user.rules)
+    // This is how the owner recovers access, so it must succeed even at the token limit.
+    if edit.user.tokens.count >= CommandLimits.maxTokensPerUser { edit.user.tokens.removeFirst() }
     // Find an unused label, because enabling auth earlier may already have added a token.
-    let suffixes = 1...(users[index].tokens.count + 1)
-    let labels = suffixes.map { Array("first \($0)".utf8) }
-    let label = labels.first { label in !users[index].tokens.contains { $0.label == label } }
-    try add(Token(label: label ?? name, credential: credential, expiry: .max), to: name)
-    return users[index]
+    let usedLabels = Set(edit.user.tokens.map(\.label))
+    var suffix = 1
+    while usedLabels.contains(Array("first \(suffix)".utf8)) { suffix += 1 }
+    let token = Token(label: Array("first \(suffix)".utf8), credential: credential, expiry: .max)
+    return try adding(token, to: edit)
+  }
+
+  private func growth(from edit: Edit) -> Int {
+    edit.user.byteCount - (edit.index < users.count ? users[edit.index].byteCount : 0)
+  }
+
+  /// Stores an edited user and updates the indexes.
+  private mutating func commit(_ edit: Edit) {
+    let (index, user) = (edit.index, edit.user)
+    byteCount += growth(from: edit)
+    if index == users.count {
+      users.append(Self.vacancy)
+      vacantIndexes.append(index)
+    }
+    if users[index].id == 0 {
+      vacantIndexes.removeLast()
+      indexesByName.insert(index, at: position(of: user.name))
+      lastUserID = user.id
+    } else if user.id == 0 {
+      indexesByName.remove(at: position(of: users[index].name))
+      vacantIndexes.append(index)
+    }
+    if users[index].permissions.hasRateLimits { rateLimitedUserCount -= 1 }
+    if user.permissions.hasRateLimits { rateLimitedUserCount += 1 }
+    users[index] = user
+    credentials.setEntries(user.credentialEntries(at: index), of: index)
   }
 
   /// Shifts token expirations to preserve their remaining TTLs when cluster time jumps forward.
@@ -394,58 +397,25 @@ struct UserTable: Sendable {
         users[user].tokens[token].expiry = expiry.addingSaturating(nanoseconds)
       }
     }
-    sessionCounts = [:]
-    rebuildIndexes()
+    rebuildCredentials()
   }
 
-  private var byteCount: Int {
-    var count = 0
-    for user in users {
-      count += 64 + user.name.count
-      for token in user.tokens { count += 64 + token.label.count }
-      for rule in user.rules {
-        count += 16
-        switch rule {
-        case .read(let argument), .write(let argument), .lock(let argument), .inherit(let argument):
-          count += argument.count
-        case .monitor, .admin, .limit: break
-        }
-      }
-    }
-    return count
+  private mutating func rebuildCredentials() {
+    credentials = CredentialIndex(indexesByName.flatMap { users[$0].credentialEntries(at: $0) })
   }
 
-  /// Rebuilds the state that is derived from names, rules, and tokens.
-  private mutating func rebuildIndexes() {
-    credentials = []
-    hasRateLimits = users.contains { user in
-      user.rules.contains { rule in
-        guard case .limit(let limit, _) = rule else { return false }
-        return limit == .requests || limit == .bytes
-      }
-    }
+  /// Builds the derived state after the users have been decoded in name order.
+  private mutating func buildIndexes() {
+    indexesByName = Array(users.indices)
     for index in users.indices {
       users[index].permissions = Permissions(users[index].rules)
-      users[index].inheritedRoles = []
       for case .inherit(let name) in users[index].rules {
-        if let role = self.userIndex(named: name) { users[index].inheritedRoles.append(role) }
+        if let role = userIndex(named: name) { users[index].inheritedRoles.append(role) }
       }
-      let certificate = users[index].certificate
-      credentials.append(
-        CredentialEntry(credential: certificate, user: index, expiry: .max, isToken: false)
-      )
-      for token in users[index].tokens {
-        credentials.append(
-          CredentialEntry(
-            credential: token.credential,
-            user: index,
-            expiry: token.expiry,
-            isToken: true
-          )
-        )
-      }
+      if users[index].permissions.hasRateLimits { rateLimitedUserCount += 1 }
+      byteCount += users[index].byteCount
     }
-    credentials.sort { $0.credential < $1.credential }
+    rebuildCredentials()
   }
 }
 
@@ -455,36 +425,6 @@ package struct RateLimits: Sendable {
   package let user: UInt64
   package let requests: UInt64?
   package let bytes: UInt64?
-}
-
-extension UserTable.Permissions {
-  init(_ rules: [UserRule]) {
-    for rule in rules {
-      switch rule {
-      case .read(let prefix): readPrefixes.append(prefix)
-      case .write(let prefix):
-        readPrefixes.append(prefix)
-        writePrefixes.append(prefix)
-      case .lock(let prefix): lockPrefixes.append(prefix)
-      case .monitor: canMonitor = true
-      case .admin: isAdmin = true
-      case .inherit, .limit: break
-      }
-    }
-  }
-}
-
-extension UserRule {
-  /// Returns whether this rule grants everything that `other` grants.
-  fileprivate func allows(_ other: UserRule) -> Bool {
-    switch (self, other) {
-    case (.admin, _), (.monitor, .monitor): true
-    case (.read(let prefix), .read(let requested)), (.write(let prefix), .read(let requested)),
-      (.write(let prefix), .write(let requested)), (.lock(let prefix), .lock(let requested)):
-      requested.starts(with: prefix)
-    default: false
-    }
-  }
 }
 
 /// The snapshot encoding of the user table.
@@ -526,15 +466,16 @@ extension UserTable: WireCodable {
       }
       users.append(user)
     }
-    rebuildIndexes()
+    buildIndexes()
   }
 
   func encode(into output: inout [UInt8]) {
     output.append(isAuthEnabled ? 1 : 0)
     output.append(littleEndian: lastUserID)
     output.append(littleEndian: lastChangeIndex)
-    output.append(littleEndian: UInt32(users.count))
-    for user in users {
+    output.append(littleEndian: UInt32(indexesByName.count))
+    for index in indexesByName {
+      let user = users[index]
       output.append(littleEndian: user.id)
       output.append(short: user.name)
       output.append(littleEndian: UInt16(user.rules.count))

@@ -63,7 +63,9 @@ extension ReplicatedState {
     switch injectedBug {
     case .clusterClockFast: return ClusterTime(timestamp.rawValue &* 2)
     case .retryExecutedTwice: forEachSession { $0.replies = StoredReplies() }
-    case .oneShotExecutedTwice: replyCache = ReplyCache()
+    case .oneShotExecutedTwice:
+      replyCache = ReplyCache()
+      rebuildQuotas()
     default: break
     }
     return timestamp
@@ -212,7 +214,7 @@ extension ReplicatedState {
   private mutating func redo(_ command: Command, by caller: Caller) {
     guard case .operation(.transaction(let transaction)) = command else { return }
     var execution = ExecutionContext(
-      session: caller.session,
+      caller: caller,
       remainingSteps: limits.operations,
       scanBudget: ScanBudget(limits)
     )

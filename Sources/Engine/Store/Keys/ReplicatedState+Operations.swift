@@ -3,13 +3,15 @@ import RoostWire
 
 /// The state shared by all operations in one command.
 struct ExecutionContext {
-  let session: SessionID
+  let caller: Caller
   /// The remaining budget for operations, comparisons, and key changes.
   var remainingSteps: Int
   /// The remaining budget for keys scanned by range reads and deletions.
   var scanBudget: ScanBudget
   /// The implicit leases created for keys with a TTL.
   var createdLeases: [UInt64] = []
+  /// The remaining budget for stored values that comparisons read, in bytes.
+  var comparableBytes = CommandLimits.maxComparedBytes
 
   /// Deducts `steps` from the command's budget, throwing if the budget is exceeded.
   mutating func charge(_ steps: Int = 1) throws(Failure) {
@@ -29,7 +31,7 @@ extension ReplicatedState {
     into output: inout [UInt8]
   ) throws(Failure) {
     var context = ExecutionContext(
-      session: caller.session,
+      caller: caller,
       remainingSteps: limits.operations,
       scanBudget: ScanBudget(limits)
     )
@@ -48,6 +50,9 @@ extension ReplicatedState {
       try run(operation, &context, into: &output)
       guard output.count - start <= limits.replyBytes else {
         throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
+      }
+      if caller.needsSmallReply, output.count - start > StateLimits.smallReplyBytes {
+        throw Failure(.overloaded)
       }
       commit()
       removeUnusedLeases(context.createdLeases)
@@ -116,7 +121,8 @@ extension ReplicatedState {
       guard isLive else { throw Failure(.leaseNotFound, detail: id) }
       return id
     case .milliseconds(let ttl):
-      let id = try makeLease(ttl: ttl, owner: context.session, isImplicit: true)
+      let lifetime = try TimeToLive(milliseconds: ttl)
+      let id = try makeImplicitLease(ttl: lifetime, for: key, by: context.caller)
       context.createdLeases.append(id)
       return id
     }
@@ -347,9 +353,10 @@ extension ReplicatedState {
     case .lease(let key, let operand):
       return relation.evaluate(keyspace.find(key.span)?.lease ?? 0, operand)
     case .value(let key, let value):
-      let order = keyspace.find(key.span).map {
-        $0.compareValue(to: value, from: keyspace.evictedValues)
-      }
+      let record = keyspace.find(key.span)
+      context.comparableBytes -= record?.valueByteCount ?? 0
+      guard context.comparableBytes >= 0 else { throw Failure(.tooManyOperations) }
+      let order = record?.compareValue(to: value, from: keyspace.evictedValues)
       return relation.evaluate(order ?? (value.isEmpty ? 0 : -1), 0)
     case .exists(let key, let exists):
       return relation.evaluate(keyspace.find(key.span) == nil ? 0 : 1, exists ? 1 : 0)
@@ -359,7 +366,7 @@ extension ReplicatedState {
     case .lockHeld(let fence):
       return relation.evaluate(isFenceValid(fence) ? 1 : 0, 1)
     case .allKeys(let range, let target):
-      return try evaluate(relation, target, forAllOf: range, &context.scanBudget)
+      return try evaluate(relation, target, forAllOf: range, &context)
     }
   }
 
@@ -370,15 +377,16 @@ extension ReplicatedState {
     _ relation: Compare.Relation,
     _ target: Compare.Attribute,
     forAllOf range: KeyRange,
-    _ budget: inout ScanBudget
+    _ context: inout ExecutionContext
   ) throws(Failure) -> Bool {
     var (isEmpty, allMatch, isComplete) = (true, true, true)
     keyspace.tree.visit(from: range.start.span, to: range.end, liveOnly: true) { record in
-      guard !budget.isExhausted else {
+      if case .value = target { context.comparableBytes -= record.valueByteCount }
+      guard !context.scanBudget.isExhausted, context.comparableBytes >= 0 else {
         isComplete = false
         return false
       }
-      budget.charge(isLive: !record.isTombstone)
+      context.scanBudget.charge(isLive: !record.isTombstone)
       guard !record.isTombstone else { return true }
       isEmpty = false
       allMatch = relation.evaluate(target, of: record, from: keyspace.evictedValues)

@@ -11,7 +11,7 @@ struct LeaseRecord: SlotElement {
   ///
   /// An implicit lease belongs to a single key, can't be renewed, and is removed with that key.
   let isImplicit: Bool
-  /// The ID of the user that requested the lease, or 0 if there was none.
+  /// The ID of the user that is charged for the lease, or 0 if there is none.
   let user: UInt64
   var deadline: UInt64
   /// Whether the lease has expired or been revoked and its keys are being deleted incrementally.

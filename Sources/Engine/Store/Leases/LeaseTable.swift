@@ -13,14 +13,21 @@ struct LeaseTable: Sendable {
 
   /// Returns whether `id` is the client-assigned ID of an existing lease.
   func isCustomID(_ id: UInt64) -> Bool {
-    customIDs.count > 0 && customIDs.slot(forKey: id.bigEndianBytes) != nil
+    slot(ofCustomID: id) != nil
+  }
+
+  private func slot(ofCustomID id: UInt64) -> UInt32? {
+    guard customIDs.count > 0 else { return nil }
+    // A renewal looks up thousands of IDs, so avoid allocating the key.
+    let key = InlineArray<8, UInt8> { UInt8(truncatingIfNeeded: id >> (56 - 8 * $0)) }
+    return customIDs.find(key.span).map { UInt32($0.created) }
   }
 
   /// Returns the slot for `id`, or `nil` if the lease doesn't exist.
   func slot(of id: UInt64) -> UInt32? {
     // A lease with a client-assigned ID must not be reachable through its slot's generated ID.
     if let slot = slots.slot(of: id), slots.withElement(slot, { $0.id == id }) { return slot }
-    return customIDs.count > 0 ? customIDs.slot(forKey: id.bigEndianBytes) : nil
+    return slot(ofCustomID: id)
   }
 
   /// Returns the first occupied slot after the lease `id`, starting from the beginning if `id`
@@ -40,25 +47,31 @@ struct LeaseTable: Sendable {
     slots.update(slot, body)
   }
 
-  /// Inserts a lease and returns its ID, generating one unless the client supplied it.
-  mutating func insert(customID: UInt64? = nil, _ makeLease: (UInt64) -> LeaseRecord) -> UInt64 {
+  /// Inserts a lease and returns its slot, generating an ID unless the client supplied one.
+  ///
+  /// `seed` determines which IDs are skipped if generated IDs collide with client-assigned ones.
+  mutating func insert(
+    customID: UInt64?,
+    seed: UInt64,
+    _ makeLease: (UInt64) -> LeaseRecord
+  ) -> UInt32 {
     if let customID {
       let slot = slots.insert { _ in makeLease(customID) }
       customIDs.setSlot(slot, forKey: customID.bigEndianBytes)
-      return customID
+      return slot
     }
-    while true {
-      let slot = slots.insert(makeLease)
-      let id = slots.id(ofSlot: slot)
-      guard isCustomID(id) else { return id }
-      // The generated ID collides with a client-assigned ID. Free the slot to get a new generation.
-      slots.remove(slot)
-    }
+    guard customIDs.count > 0 else { return slots.insert(makeLease) }
+    return slots.insert(
+      avoiding: { [customIDs] in customIDs.slot(forKey: $0.bigEndianBytes) != nil },
+      seed: seed,
+      makeLease
+    )
   }
 
-  mutating func remove(_ slot: UInt32) {
-    guard let lease = slots.remove(slot), isCustomID(lease.id) else { return }
-    customIDs.remove(lease.id.bigEndianBytes.span)
+  mutating func remove(_ slot: UInt32) -> LeaseRecord? {
+    guard let lease = slots.remove(slot) else { return nil }
+    if isCustomID(lease.id) { customIDs.remove(lease.id.bigEndianBytes.span) }
+    return lease
   }
 
   // MARK: Snapshots

@@ -10,30 +10,49 @@ extension ReplicatedState {
       ? nil : slot
   }
 
-  /// Creates a lease that lasts for `ttl` milliseconds and returns its ID.
-  mutating func makeLease(
-    ttl: UInt64,
+  /// Creates a lease that is charged to `user` and returns its ID.
+  private mutating func makeLease(
+    ttl: TimeToLive,
     customID: UInt64? = nil,
     owner: SessionID,
-    user: UInt64 = 0,
+    user: UInt64,
     isImplicit: Bool
   ) throws(Failure) -> UInt64 {
-    guard let deadline = deadline(ttl: ttl) else { throw Failure(.invalidTTL, detail: ttl) }
-    guard leases.count < limits.leases, leases.hasCapacity else {
-      throw Failure(.limitReached, detail: UInt64(limits.leases))
-    }
-    let id = leases.insert(customID: customID) { id in
+    guard leases.hasCapacity else { throw Resource.leases.failure(.table, limit: leases.count) }
+    let deadline = try ttl.deadline(after: time.rawValue)
+    let slot = leases.insert(customID: customID, seed: outputHash ^ deadline) { id in
       LeaseRecord(
         id: id,
-        ttl: ttl * 1_000_000,
+        ttl: ttl.nanoseconds,
         owner: owner.rawValue,
         isImplicit: isImplicit,
         user: user,
         deadline: deadline
       )
     }
-    timers.insert(Timer(time: deadline, kind: .leaseExpiry, id: id))
-    return id
+    quotas.charge(1, of: .leases, to: user)
+    let generatedID = leases.slots.id(ofSlot: slot)
+    schedule(Timer(time: deadline, kind: .leaseExpiry, id: generatedID))
+    return customID ?? generatedID
+  }
+
+  private mutating func removeLease(_ slot: UInt32) {
+    if let lease = leases.remove(slot) { quotas.charge(-1, of: .leases, to: lease.user) }
+  }
+
+  /// Creates the lease for a key that is written with a TTL, and returns its ID.
+  mutating func makeImplicitLease(
+    ttl: TimeToLive,
+    for key: [UInt8],
+    by caller: Caller
+  ) throws(Failure) -> UInt64 {
+    let user = userID(of: caller.credential)
+    if let failure = shortage(of: .leases, for: caller.principal, user: user) {
+      // Replacing a key's TTL frees the old lease, so this kind of renewal needs no capacity.
+      let old = keyspace.find(key.span).flatMap { leases.slot(of: $0.lease) }.flatMap { leases[$0] }
+      guard let old, old.isImplicit, old.user == user else { throw failure }
+    }
+    return try makeLease(ttl: ttl, owner: caller.session, user: user, isImplicit: true)
   }
 
   mutating func grantLease(
@@ -42,35 +61,57 @@ extension ReplicatedState {
     by caller: Caller,
     into output: inout AppliedOutput
   ) throws(Failure) {
-    if let customID, leases.slot(of: customID) != nil || sessions.slot(of: customID) != nil {
+    if let customID, !canAssign(customID, by: caller.principal) {
       throw Failure(.leaseExists, detail: customID)
     }
+    let lifetime = try TimeToLive(milliseconds: ttl)
+    let user = try requireCapacity(of: .leases, for: caller)
     let id = try makeLease(
-      ttl: ttl,
+      ttl: lifetime,
       customID: customID,
       owner: caller.session,
-      user: userID(of: caller.credential),
+      user: user,
       isImplicit: false
     )
     output.reply(.leaseGranted(id: id, ttl: ttl))
   }
 
-  mutating func renewLeases(_ ids: [UInt64], into output: inout AppliedOutput) {
+  /// Returns whether a client may choose `id` for a new lease.
+  ///
+  /// The former owner of a generated ID may not know that it has expired. If another user could
+  /// take the ID, that user would receive the former owner's renewals and keys.
+  private func canAssign(_ id: UInt64, by principal: Principal) -> Bool {
+    guard leases.slot(of: id) == nil, sessions.slot(of: id) == nil else { return false }
+    return isAdmin(principal) || !(leases.slots.hasGenerated(id) || sessions.hasGenerated(id))
+  }
+
+  /// Renews the leases that the caller owns, and throws if all of them belong to other users.
+  mutating func renewLeases(
+    _ ids: [UInt64],
+    by caller: Caller,
+    into output: inout AppliedOutput
+  ) throws(Failure) {
     var results: [Bool] = []
     results.reserveCapacity(ids.count)
     let now = time.rawValue
+    let requiredUser = isAdmin(caller.principal) ? nil : userID(of: caller.credential)
+    var foreignCount = 0
     for id in ids {
       guard let slot = liveLease(id) else {
         results.append(false)
         continue
       }
-      let isRenewed = leases.update(slot) { lease in
-        guard !lease.isImplicit else { return false }
-        lease.deadline = max(lease.deadline, now.addingSaturating(lease.ttl))
-        return true
+      let (user, isImplicit) = leases.withElement(slot) { ($0.user, $0.isImplicit) }
+      let isForeign = user != requiredUser ?? user
+      if isForeign { foreignCount += 1 }
+      // Nobody inherits a removed user's leases, not even an admin.
+      let isRenewed = !isForeign && !isImplicit && !quotas.isRemoved(user)
+      if isRenewed {
+        leases.update(slot) { $0.deadline = max($0.deadline, now.addingSaturating($0.ttl)) }
       }
-      results.append(isRenewed == true)
+      results.append(isRenewed)
     }
+    guard foreignCount < max(ids.count, 1) else { throw Failure(.permissionDenied) }
     output.reply(.renewed(results))
   }
 
@@ -79,11 +120,7 @@ extension ReplicatedState {
       throw Failure(.leaseNotFound, detail: id)
     }
     leases.update(slot) { $0.isTerminating = true }
-    if !removeKeys(of: id) {
-      timers.insert(Timer(time: time.rawValue, kind: .leaseReap, id: id))
-    } else {
-      leases.remove(slot)
-    }
+    removeKeysAndLease(slot)
     output.reply(.done)
   }
 
@@ -126,7 +163,7 @@ extension ReplicatedState {
   /// Removes an implicit lease after its only key has been deleted or detached.
   mutating func removeLeaseIfImplicit(_ id: UInt64) {
     guard isImplicitLease(id), let slot = leases.slot(of: id) else { return }
-    leases.remove(slot)
+    removeLease(slot)
   }
 
   /// Removes any of the given newly created leases that have no attached keys.
@@ -136,13 +173,13 @@ extension ReplicatedState {
       guard keyspace.attachments.liveCount(from: start.span, to: KeyRange(prefix: start).end) == 0,
         let slot = leases.slot(of: id)
       else { continue }
-      leases.remove(slot)
+      removeLease(slot)
     }
   }
 
   /// Expires a lease, or reschedules its timer if it has been renewed.
   mutating func handleLeaseTimer(_ timer: Timer) {
-    guard let slot = leases.slot(of: timer.id), let lease = leases[slot], !lease.isTerminating
+    guard let slot = leases.slots.slot(of: timer.id), let lease = leases[slot], !lease.isTerminating
     else {
       _ = timers.popFirst()
       return
@@ -153,17 +190,17 @@ extension ReplicatedState {
       )
     }
     leases.update(slot) { $0.isTerminating = true }
-    reapLease(timer, slot)
+    _ = timers.popFirst()
+    removeKeysAndLease(slot)
   }
 
-  /// Deletes the keys of an expired or revoked lease, scheduling a timer to continue if the step
-  /// budget runs out.
-  mutating func reapLease(_ timer: Timer, _ slot: UInt32) {
-    _ = timers.popFirst()
-    if removeKeys(of: timer.id) {
-      leases.remove(slot)
-    } else {
-      timers.insert(Timer(time: time.rawValue, kind: .leaseReap, id: timer.id))
+  /// Deletes the keys of an expired or revoked lease and then the lease, scheduling a timer to
+  /// continue if the step budget runs out.
+  mutating func removeKeysAndLease(_ slot: UInt32) {
+    let generatedID = leases.slots.id(ofSlot: slot)
+    guard removeKeys(of: leases.withElement(slot) { $0.id }) else {
+      return timers.insert(Timer(time: time.rawValue, kind: .leaseReap, id: generatedID))
     }
+    removeLease(slot)
   }
 }

@@ -79,7 +79,10 @@ extension LockTable {
     parent: Int,
     to search: inout Search
   ) {
-    for entrySlot in entrySlots(requestSlot) {
+    let slots = entrySlots(requestSlot)
+    // A lock costs time even if it has no blockers to visit.
+    search.remainingVisits -= slots.count / 2
+    for entrySlot in slots {
       guard let entry = entries[entrySlot] else { continue }
       addBlockers(of: entry.lock, endingWith: entry.previous, parent: parent, to: &search)
     }

@@ -11,10 +11,11 @@ extension ReplicatedState {
     guard let slot = caller.slot else { throw Failure(.sessionRequired) }
     if try reenter(acquire, by: caller, into: &output) { return }
     try validateTargets(acquire.targets)
-    guard locks.lockRequests.count < limits.lockRequests, locks.lockRequests.hasCapacity,
-      locks.locks.hasCapacity,
-      locks.entries.count < limits.lockRequests * 2
-    else { throw Failure(.limitReached, detail: UInt64(limits.lockRequests)) }
+    let user = sessions.withElement(slot) { $0.user }
+    if let failure = shortage(of: .locks, for: caller.principal, user: user) { throw failure }
+    guard locks.locks.hasCapacityForBatch, locks.entries.hasCapacityForBatch else {
+      throw Resource.locks.failure(.table, limit: locks.entries.count)
+    }
     let now = time.rawValue
     let isFree = locks.isFree(acquire.targets, at: now)
     if !isFree { try checkCanWait(acquire, by: caller) }
@@ -30,18 +31,14 @@ extension ReplicatedState {
     )
     let requestSlot = locks.add(request, acquire.targets, isGranted: isFree)
     link(requestSlot, to: slot)
+    quotas.charge(acquire.targets.count, of: .locks, to: user)
     guard !isFree else {
       let token = locks.grant(requestSlot, wasWaiting: false, at: now)
       return output.reply(.lock(.granted(token: token)))
     }
     if deadline != .max {
-      timers.insert(
-        Timer(
-          time: deadline,
-          kind: .lockWaitTimeout,
-          id: locks.lockRequests.id(ofSlot: requestSlot)
-        )
-      )
+      let id = locks.lockRequests.id(ofSlot: requestSlot)
+      schedule(Timer(time: deadline, kind: .lockWaitTimeout, id: id))
     }
     output.reply(.lock(.waiting(ahead: queuePosition(of: requestSlot))))
   }
@@ -68,18 +65,22 @@ extension ReplicatedState {
       if cycle.count == 1 {
         throw Failure(.lockAlreadyHeld, bytes: cycle[0].lock)
       }
-      if acquire.wait > 0 { throw Failure(.deadlock, bytes: Self.encoded(cycle)) }
+      if acquire.wait > 0 { throw Failure(.deadlock, bytes: encoded(cycle, for: caller.principal)) }
     }
     guard acquire.wait > 0 else { throw Failure(.lockBusy, bytes: acquire.targets[0].name) }
   }
 
   /// Encodes a deadlock cycle for an error reply, as pairs of lock name and holding session.
-  private static func encoded(_ cycle: [LockTable.WaitEdge]) -> [UInt8] {
+  ///
+  /// The cycle may pass through other users' locks, so names and sessions that the principal
+  /// couldn't inspect are replaced with `?` and 0.
+  private func encoded(_ cycle: [LockTable.WaitEdge], for principal: Principal) -> [UInt8] {
     var bytes: [UInt8] = []
     for edge in cycle {
-      guard bytes.count + edge.lock.count + 10 <= Failure.byteLimit else { break }
-      bytes.append(short: edge.lock)
-      bytes.append(littleEndian: edge.holder)
+      let name = permits(.inspectLock(edge.lock), principal) ? edge.lock : [UInt8(ascii: "?")]
+      guard bytes.count + name.count + 10 <= Failure.byteLimit else { break }
+      bytes.append(short: name)
+      bytes.append(littleEndian: canInspect(edge.holder, principal) ? edge.holder : 0)
     }
     return bytes
   }
@@ -316,6 +317,7 @@ extension ReplicatedState {
 
   /// Removes one of a request's entries, and removes the request if that was its last entry.
   private mutating func removeLockEntry(_ entrySlot: UInt32, of requestSlot: UInt32) {
+    releaseQuota(1, of: requestSlot)
     guard locks.remove(entrySlot) else { return }
     unlink(requestSlot)
     locks.removeEmptyRequest(requestSlot)
@@ -338,9 +340,15 @@ extension ReplicatedState {
       if delayDeadline > time.rawValue, !isRevoked { applyLockDelay(lock, until: delayDeadline) }
       _ = locks.remove(entrySlot)
     }
+    releaseQuota(releasedLocks.count, of: requestSlot)
     unlink(requestSlot)
     locks.removeEmptyRequest(requestSlot)
     advanceQueues(releasedLocks, into: &output)
+  }
+
+  private mutating func releaseQuota(_ entryCount: Int, of requestSlot: UInt32) {
+    let slot = locks.lockRequests.withElement(requestSlot) { $0.sessionSlot }
+    quotas.charge(-entryCount, of: .locks, to: sessions.withElement(slot) { $0.user })
   }
 
   private mutating func applyLockDelay(_ lock: UInt32, until: UInt64) {
@@ -382,6 +390,9 @@ extension ReplicatedState {
     guard let requestSlot = locks.lockRequests.slot(of: timer.id),
       locks.lockRequests[requestSlot]?.isWaiting == true
     else { return }
+    // The timer has paid for only one lock.
+    let entryCount = locks.lockRequests.withElement(requestSlot) { $0.entryCount }
+    stepsLeft -= LockTable.stepsPerLock * (entryCount - 1)
     resolve(requestSlot, .failure(Failure(.lockTimedOut)), into: &output)
     removeLockRequest(requestSlot, appliesDelay: false, into: &output)
   }

@@ -9,10 +9,6 @@ import RoostWire
 ///     0, 8  user     omitted if 0
 struct OneShotKey: Sendable {
   /// The size of a key without a user.
-  ///
-  /// Every key counts as this many bytes toward `StateLimits.oneShotBytes`, even if it has a user.
-  /// Keys didn't always include the user, and replaying a log from that time must reach the limit
-  /// at the same entry as it originally did.
   static let baseByteCount = 24
 
   let id: OneShotID

@@ -42,7 +42,10 @@ extension ReplicatedState {
     into output: inout AppliedOutput
   ) {
     do throws(Failure) {
-      try openSession(request, by: caller, isNodeOwned: true, into: &output)
+      let ttl = try TimeToLive(milliseconds: request.ttl)
+      let slot = try insertNodeSession(ttl: ttl, user: userID(of: caller.credential))
+      let session = SessionID(sessions.id(ofSlot: slot) + 1)
+      output.reply(.sessionOpened(OpenSessionReply(session: session, ttl: request.ttl, time: time)))
     } catch {
       error.encode(into: &output.replyBytes)
     }

@@ -10,6 +10,9 @@ struct Caller {
   /// The credential of the connection that the request arrived on.
   var credential = Credential.none
   var principal = Principal(userIndex: nil, isUnrestricted: true)
+  /// Whether the reply cache has room for only a small reply, so that an operation with a larger
+  /// one must be rolled back.
+  var needsSmallReply = false
 
   var withoutSession: Caller { Caller(credential: credential, principal: principal) }
 }
@@ -68,17 +71,16 @@ extension ReplicatedState {
     guard sequence > .zero else {
       return executeIdempotent(command, by: caller, into: &output)
     }
-    let isReplyCacheFull = storedReplyBytes >= limits.totalStoredReplyBytes
     let admission = updateReplies(of: slot) { [limits] session in
-      session.admit(
-        sequence.rawValue,
-        firstIncomplete: firstIncomplete.rawValue,
-        limits: limits,
-        isReplyCacheFull: isReplyCacheFull
-      )
+      session.admit(sequence.rawValue, firstIncomplete: firstIncomplete.rawValue, limits: limits)
     }
+    var shortage: ReplyShortage?
     switch admission {
-    case .execute: break
+    case .execute:
+      // No quota can be exhausted while all users together are below the default quota.
+      let quota = StateLimits.defaultQuota(of: limits.totalStoredReplyBytes)
+      if storedReplyBytes >= quota { shortage = replyShortage(for: caller, in: slot) }
+    case .rejected(.storedReplyLimit): shortage = ReplyShortage(Failure(.storedReplyLimit))
     case .duplicate: return replayReply(to: caller, into: &output)
     case .rejected(.alreadyAcknowledged):
       guard let state = lockRequestState(of: caller) else {
@@ -89,7 +91,12 @@ extension ReplicatedState {
     case nil: return output.fail(.sessionExpired)
     }
     let start = output.replyBytes.count
-    execute(command, by: caller.session.isNodeOwned ? caller.withoutSession : caller, into: &output)
+    let sender = caller.session.isNodeOwned ? caller.withoutSession : caller
+    if let shortage {
+      guard execute(command, by: sender, despite: shortage, into: &output) else { return }
+    } else {
+      execute(command, by: sender, into: &output)
+    }
     let destination = RangeDeletion.ReplyDestination.session(
       slot: slot,
       sequence: sequence.rawValue
@@ -112,18 +119,20 @@ extension ReplicatedState {
     }
   }
 
-  /// Caches the reply to a completed incremental range deletion.
+  /// Caches the reply to a one-shot request or to a completed incremental range deletion.
   mutating func cacheReply(
     _ reply: borrowing Span<UInt8>,
     in destination: RangeDeletion.ReplyDestination
   ) {
     switch destination {
     case .session(let slot, let sequence): store(reply, for: sequence, of: slot)
-    case .oneShot(let key): replyCache.insert(reply, for: key)
+    case .oneShot(let key):
+      replyCache.insert(reply, for: key)
+      quotas.chargeOneShot(1, byteCount: reply.count, to: key.user)
     }
   }
 
-  /// Mutates a session and updates `storedReplyBytes` to match.
+  /// Mutates a session and updates `storedReplyBytes` and the user's usage to match.
   mutating func updateReplies<Result>(
     of slot: UInt32,
     _ body: (inout Session) -> Result
@@ -131,7 +140,9 @@ extension ReplicatedState {
     sessions.update(slot) { session in
       let oldByteCount = session.replies.byteCount
       let result = body(&session)
-      storedReplyBytes += session.replies.byteCount - oldByteCount
+      let growth = session.replies.byteCount - oldByteCount
+      storedReplyBytes += growth
+      quotas.charge(growth, of: .storedReplyBytes, to: session.user)
       return result
     }
   }
@@ -150,7 +161,8 @@ extension ReplicatedState {
   /// Executes a one-shot request unless it is a duplicate or has expired.
   ///
   /// The reply is cached until cluster time passes the request's expiry, after which the request is
-  /// rejected. There is no window in which a duplicate could execute.
+  /// rejected. There is no window in which a duplicate could execute. Renewals are safe to repeat,
+  /// so they bypass the cache.
   private mutating func applyOneShot(
     _ command: Span<UInt8>,
     credential: Credential,
@@ -168,6 +180,8 @@ extension ReplicatedState {
     guard caller.principal.isUnrestricted || caller.principal.userIndex != nil else {
       return output.fail(.notAuthenticated)
     }
+    let kind = CommandKind(of: command)
+    guard kind?.isRenewal != true else { return execute(command, by: caller, into: &output) }
     let key = OneShotKey(id: id, expiry: expiry, user: userID(of: credential))
     if let cachedReply = replyCache.reply(for: key, at: time) {
       return cachedReply.withValue { reply in output.replyBytes.append(contentsOf: reply) }
@@ -181,13 +195,16 @@ extension ReplicatedState {
       }
       return cachedReply.withValue { reply in output.replyBytes.append(contentsOf: reply) }
     }
-    guard replyCache.hasCapacity(within: limits) else { return output.fail(.overloaded) }
     let start = output.replyBytes.count
-    execute(command, by: caller, into: &output)
+    if let shortage = oneShotShortage(for: caller, user: key.user, kind: kind) {
+      guard execute(command, by: caller, despite: shortage, into: &output) else { return }
+    } else {
+      execute(command, by: caller, into: &output)
+    }
     if deletion != nil {
       deletion?.replyDestination = .oneShot(key)
       return
     }
-    replyCache.insert(output.replyBytes.span.extracting(droppingFirst: start), for: key)
+    cacheReply(output.replyBytes.span.extracting(droppingFirst: start), in: .oneShot(key))
   }
 }

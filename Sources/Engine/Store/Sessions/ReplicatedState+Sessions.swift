@@ -8,48 +8,54 @@ extension ReplicatedState {
     sessions.liveSlot(of: id.rawValue, at: time.rawValue)
   }
 
-  /// Returns the time `ttl` milliseconds from now, or `nil` if the TTL is out of range.
-  func deadline(ttl: UInt64) -> UInt64? {
-    guard (StateLimits.minTTL...StateLimits.maxTTL).contains(ttl) else { return nil }
-    let (sum, overflow) = time.rawValue.addingReportingOverflow(ttl * 1_000_000)
-    return overflow ? nil : sum
-  }
-
   mutating func openSession(
     _ request: OpenSession,
     by caller: Caller,
-    isNodeOwned: Bool = false,
     into output: inout AppliedOutput
   ) throws(Failure) {
-    guard let deadline = deadline(ttl: request.ttl) else {
-      throw Failure(.invalidTTL, detail: request.ttl)
-    }
-    guard isNodeOwned || sessions.count - nodeSessionCount < limits.sessions, sessions.hasCapacity
-    else {
-      throw Failure(.tooManySessions, detail: UInt64(limits.sessions))
-    }
-    if !isNodeOwned, let userIndex = caller.principal.userIndex, !users.canOpenSession(userIndex) {
-      throw Failure(.quotaExceeded, detail: users.limit(.sessions, of: userIndex) ?? 0)
-    }
-    let user = userID(of: caller.credential)
-    if isNodeOwned { nodeSessionCount += 1 } else { users.adjustSessionCount(of: user, 1) }
-    let ttl = request.ttl * 1_000_000
-    var slot: UInt32
-    repeat {
-      slot = sessions.insert { id in
-        Session(id: id, ttl: ttl, label: request.label, deadline: deadline, user: user)
-      }
-      // Keys attach to leases and sessions by ID, so skip IDs that a client assigned to a lease.
-    } while leases.isCustomID(sessions.id(ofSlot: slot)) && sessions.remove(slot) != nil
-    let id = sessions.id(ofSlot: slot)
-    timers.insert(Timer(time: deadline, kind: .sessionExpiry, id: id))
-    _ = sessions.update(slot) { $0.isNodeOwned = isNodeOwned }
-    let session = SessionID(isNodeOwned ? id + 1 : id)
+    let ttl = try TimeToLive(milliseconds: request.ttl)
+    let user = try requireCapacity(of: .sessions, for: caller)
+    let slot = try insertSession(ttl: ttl, label: request.label, user: user, isNodeOwned: false)
+    let session = SessionID(sessions.id(ofSlot: slot))
     output.reply(.sessionOpened(OpenSessionReply(session: session, ttl: request.ttl, time: time)))
+  }
+
+  /// Adds a node's session, which doesn't count toward any session quota, and returns its slot.
+  ///
+  /// These sessions have a limit of their own. Their replies still count as the user's.
+  mutating func insertNodeSession(ttl: TimeToLive, user: UInt64) throws(Failure) -> UInt32 {
+    guard quotas.nodeSessionCount < limits.sessions else {
+      throw Resource.sessions.failure(.table, limit: limits.sessions)
+    }
+    return try insertSession(ttl: ttl, label: [], user: user, isNodeOwned: true)
+  }
+
+  private mutating func insertSession(
+    ttl: TimeToLive,
+    label: [UInt8],
+    user: UInt64,
+    isNodeOwned: Bool
+  ) throws(Failure) -> UInt32 {
+    guard sessions.hasCapacity else {
+      throw Resource.sessions.failure(.table, limit: sessions.count)
+    }
+    let deadline = try ttl.deadline(after: time.rawValue)
+    // Keys attach to leases and sessions by ID, so skip IDs that a client assigned to a lease.
+    let slot = sessions.insert(avoiding: leases.isCustomID, seed: outputHash ^ deadline) { id in
+      Session(id: id, ttl: ttl.nanoseconds, label: label, deadline: deadline, user: user)
+    }
+    if isNodeOwned { sessions.update(slot) { $0.isNodeOwned = true } }
+    quotas.chargeSession(1, to: user, isNodeOwned: isNodeOwned)
+    schedule(Timer(time: deadline, kind: .sessionExpiry, id: sessions.id(ofSlot: slot)))
+    return slot
   }
 
   mutating func keepAlive(_ caller: Caller, into output: inout AppliedOutput) throws(Failure) {
     guard let slot = caller.slot else { throw Failure(.sessionRequired) }
+    // Nobody inherits a removed user's session, even if auth has been turned off since.
+    guard !quotas.isRemoved(sessions.withElement(slot) { $0.user }) else {
+      throw Failure(.permissionDenied)
+    }
     let now = time.rawValue
     _ = sessions.update(slot) { session in
       session.deadline = max(session.deadline, now.addingSaturating(session.ttl))
@@ -59,6 +65,9 @@ extension ReplicatedState {
 
   mutating func closeSession(_ caller: Caller, into output: inout AppliedOutput) throws(Failure) {
     guard let slot = caller.slot else { throw Failure(.sessionRequired) }
+    guard permits(.deleteAttachedKeys(caller.session.rawValue), caller.principal) else {
+      throw Failure(.permissionDenied)
+    }
     endSession(slot, isClean: true)
     reapSession(slot, into: &output)
     output.reply(.done)
@@ -90,6 +99,8 @@ extension ReplicatedState {
     let isStored = sessions.withElement(slot) { session in
       session.replies.append(replyTo: sequence, to: &cachedReply)
     }
+    // Asking for the outcome of an outcome wraps the reply again, which could repeat without end.
+    guard cachedReply.count <= Request.byteLimit + 4096 else { throw Failure(.replyTooLarge) }
     if isStored { return reportOutcome(cachedReply, into: &output) }
     let abortedReply = Reply.failure(Failure(.requestAborted)).encoded()
     _ = updateReplies(of: slot) { $0.store(abortedReply.span, for: sequence) }
@@ -117,7 +128,7 @@ extension ReplicatedState {
   mutating func processTimers(into output: inout AppliedOutput) {
     let firstChange = keyspace.changes.nextPosition
     defer { if output.auditLevel == .writes { auditExpirations(from: firstChange, into: &output) } }
-    replyCache.removeExpired(at: time, limit: limits.cleanupSteps)
+    replyCache.removeExpired(at: time, limit: limits.cleanupSteps, quotas: &quotas)
     stepsLeft = limits.cleanupSteps
     while stepsLeft > 0, let timer = timers.first, timer.time <= time.rawValue {
       stepsLeft -= 1
@@ -129,11 +140,8 @@ extension ReplicatedState {
         guard let slot = sessions.slot(of: timer.id) else { continue }
         reapSession(slot, into: &output)
       case .leaseReap:
-        if let slot = leases.slot(of: timer.id) {
-          reapLease(timer, slot)
-        } else {
-          _ = timers.popFirst()
-        }
+        _ = timers.popFirst()
+        if let slot = leases.slots.slot(of: timer.id) { removeKeysAndLease(slot) }
       case .lockWaitTimeout:
         _ = timers.popFirst()
         expireWait(timer, into: &output)
@@ -142,6 +150,22 @@ extension ReplicatedState {
         handleLockTimer(timer, into: &output)
       }
     }
+  }
+
+  /// Adds a timer for a command's new session, lease, or waiting lock request.
+  ///
+  /// Removing such an object leaves its timer in the heap, possibly for a year. To keep the heap
+  /// proportional to the tables, this samples it for stale timers once they are the majority.
+  mutating func schedule(_ timer: Timer) {
+    let liveCount = sessions.count + leases.count + locks.lockRequests.count + locks.locks.count
+    if timers.count > 2 * liveCount + 256 {
+      var random = SplitMix64(seed: outputHash ^ timer.id ^ timer.time)
+      for _ in 0..<8 {
+        let index = Int(random.below(UInt64(timers.count)))
+        if currentDeadline(of: timers.element(at: index)) == nil { timers.remove(at: index) }
+      }
+    }
+    timers.insert(timer)
   }
 
   /// Removes or reschedules stale timers at the top of the heap so that ``nextDeadline`` is
@@ -165,7 +189,7 @@ extension ReplicatedState {
       guard let slot = sessions.slot(of: timer.id) else { return nil }
       return sessions.withElement(slot) { $0.isTerminating ? nil : $0.deadline }
     case .leaseExpiry:
-      guard let slot = leases.slot(of: timer.id) else { return nil }
+      guard let slot = leases.slots.slot(of: timer.id) else { return nil }
       return leases.withElement(slot) { $0.isTerminating ? nil : $0.deadline }
     case .lockWaitTimeout:
       guard let slot = locks.lockRequests.slot(of: timer.id) else { return nil }
@@ -206,12 +230,8 @@ extension ReplicatedState {
       removeLockRequest(requestSlot, appliesDelay: appliesDelay, into: &output)
     }
     if stepsLeft > 0, removeKeys(of: id) {
-      if sessions.withElement(slot, { $0.isNodeOwned }) {
-        nodeSessionCount -= 1
-      } else {
-        users.adjustSessionCount(of: sessions.withElement(slot) { $0.user }, -1)
-      }
-      sessions.remove(slot)
+      guard let session = sessions.remove(slot) else { return }
+      quotas.chargeSession(-1, to: session.user, isNodeOwned: session.isNodeOwned)
     } else {
       timers.insert(Timer(time: time.rawValue, kind: .sessionReap, id: id))
     }

@@ -12,29 +12,35 @@ struct ReplyCache: Sendable {
   /// Only standalone IDs are indexed. A standalone ID identifies a request by itself, even if a
   /// retry has a different expiry.
   private var expiries = RecordTree()
-  private var byteCount = 0
 
   var count: Int { replies.count }
 
-  /// Whether the cache has no replies, index entries, or bytes counted toward its limit.
-  var isEmpty: Bool { replies.count == 0 && expiries.count == 0 && byteCount == 0 }
+  /// Whether the cache has no replies or index entries.
+  var isEmpty: Bool { replies.count == 0 && expiries.count == 0 }
 
-  func hasCapacity(within limits: StateLimits) -> Bool {
-    replies.count < limits.oneShots && byteCount < limits.oneShotBytes
+  /// Calls `body` with the user ID and the size of each reply.
+  func forEachReply(_ body: (UInt64, Int) -> Void) {
+    let start: [UInt8] = []
+    replies.visit(from: start.span, to: nil) { record in
+      body(record.withKey { Self.user(inKey: $0) }, record.valueByteCount)
+      return true
+    }
+  }
+
+  private static func user(inKey key: borrowing Span<UInt8>) -> UInt64 {
+    key.count == OneShotKey.baseByteCount + 8 ? key.load(at: OneShotKey.baseByteCount) : 0
   }
 
   /// Adds the next reply from a snapshot.
   mutating func restore(decoding item: inout Span<UInt8>) throws(WireError) {
     let record = try replies.restore(decoding: &item)
     record.withKey { key in indexExpiry(ofKey: key) }
-    byteCount += OneShotKey.baseByteCount + record.valueByteCount
   }
 
   mutating func insert(_ reply: borrowing Span<UInt8>, for key: OneShotKey) {
     let bytes = key.bytes
     let metadata = KeyRecord.Metadata(modified: 0, created: 0, version: 1, lease: 0, position: 0)
     replies.set(bytes.span, reply, metadata)
-    byteCount += OneShotKey.baseByteCount + reply.count
     indexExpiry(ofKey: bytes.span)
   }
 
@@ -96,13 +102,15 @@ struct ReplyCache: Sendable {
     expiries.set(indexKey, emptyValue.span, metadata)
   }
 
-  private mutating func remove(_ key: [UInt8]) {
-    guard let size = replies.remove(key.span) else { return }
-    byteCount -= OneShotKey.baseByteCount + size - key.count
-    guard key[15] >> 7 == 1 else { return }
+  /// Removes a reply and returns its size.
+  @discardableResult
+  private mutating func remove(_ key: [UInt8]) -> Int {
+    let byteCount = (replies.remove(key.span) ?? key.count) - key.count
+    guard key[15] >> 7 == 1 else { return byteCount }
     let indexKey = Array(key[8...])
     let expiry = UInt64(bigEndian: key.load(at: 0, as: UInt64.self).littleEndian)
     if expiries.find(indexKey.span)?.modified == expiry { expiries.remove(indexKey.span) }
+    return byteCount
   }
 
   /// The earliest time at which a reply can be removed, or `nil` if the cache is empty.
@@ -123,10 +131,10 @@ struct ReplyCache: Sendable {
   }
 
   /// Removes up to `limit` replies that expired before `time`, oldest first.
-  mutating func removeExpired(at time: ClusterTime, limit: Int) {
+  mutating func removeExpired(at time: ClusterTime, limit: Int, quotas: inout QuotaLedger) {
     for _ in 0..<limit {
       guard let (key, expiry) = oldest, expiry < time.rawValue else { return }
-      remove(key)
+      quotas.chargeOneShot(-1, byteCount: remove(key), to: Self.user(inKey: key.span))
     }
   }
 }

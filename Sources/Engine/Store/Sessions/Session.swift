@@ -44,8 +44,7 @@ struct Session: SlotElement {
   mutating func admit(
     _ sequence: UInt64,
     firstIncomplete clientFirstIncomplete: UInt64,
-    limits: StateLimits,
-    isReplyCacheFull: Bool
+    limits: StateLimits
   ) -> Admission {
     guard sequence >= firstIncomplete else { return .rejected(.alreadyAcknowledged) }
     if sequence <= highestSequence, replies.contains(sequence) {
@@ -57,8 +56,7 @@ struct Session: SlotElement {
     }
     // A node's session is shared by many connections.
     let byteLimit = limits.storedReplyBytes * (isNodeOwned ? 8 : 1)
-    guard replies.byteCount < byteLimit else { return .rejected(.storedReplyLimit) }
-    return isReplyCacheFull ? .rejected(.overloaded) : .execute
+    return replies.byteCount < byteLimit ? .execute : .rejected(.storedReplyLimit)
   }
 
   /// Records that the client has received every reply below `sequence`, and discards those replies.
@@ -98,10 +96,11 @@ package struct StateLimits: Hashable, Sendable {
   package var storedReplyBytes = 1 << 20
   package var sessions = 100_000
   package var leases = 4_000_000
+  /// The maximum number of lock holders and waiters, counting a request once per lock.
   package var lockRequests = 1_000_000
   package var bindings = 10_000
-  package var oneShots = 100_000
-  /// The maximum total size of cached one-shot replies, in bytes.
+  package var oneShots = 2_000_000
+  /// The maximum total size of the cached one-shot replies that exceed ``smallReplyBytes``.
   package var oneShotBytes = 64 << 20
   /// The maximum total size of cached replies across all sessions, in bytes.
   package var totalStoredReplyBytes = 1 << 30

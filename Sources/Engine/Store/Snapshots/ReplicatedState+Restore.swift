@@ -53,6 +53,7 @@ extension ReplicatedState {
     }
     restored.users = users
     restored.users.shiftExpirations(by: Self.timeJump)
+    restored.rebuildQuotas()
     restored.applyLevelChange(LevelChange(level, isHeld: isLevelHeld))
     restored.features = features
     restored.machine = machine

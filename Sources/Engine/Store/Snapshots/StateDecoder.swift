@@ -273,12 +273,8 @@ extension ReplicatedState {
         throw .invalid("session")
       }
       storedReplyBytes += session.replies.byteCount
-      if session.isNodeOwned {
-        nodeSessionCount += 1
-      } else {
-        users.adjustSessionCount(of: session.user, 1)
-      }
     }
+    rebuildQuotas()
   }
 
   private func isValidLink<Element>(_ slot: UInt32, in table: SlotTable<Element>) -> Bool {

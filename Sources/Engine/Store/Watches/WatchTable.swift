@@ -158,13 +158,14 @@ package struct WatchTable: Sendable {
   /// Starts a watch and returns the first revision that it covers.
   ///
   /// This replaces any existing watch with the same ID. Past changes are delivered by later calls
-  /// to ``advance(on:steps:syncedSteps:into:)``.
+  /// to ``advance(on:steps:syncedSteps:into:)``. Quotas are shares of `capacity`, the node's limit.
   @discardableResult
   package mutating func start(
     _ request: WatchRequest,
     as id: WatcherID,
     by credential: Credential,
-    on state: ReplicatedState
+    on state: ReplicatedState,
+    capacity: Int = .max
   ) throws(Failure) -> Revision {
     if let failure = state.authorizationError(of: .read(request.range), by: credential) {
       throw failure
@@ -177,9 +178,12 @@ package struct WatchTable: Sendable {
     }
     cancel(id)
     let user = state.userID(of: credential)
-    if let limit = state.watchLimit(of: credential), UInt64(watchCountsByUser[user] ?? 0) >= limit {
-      throw Failure(.quotaExceeded, detail: limit)
-    }
+    try state.requireWatchCapacity(
+      for: credential,
+      userCount: watchCountsByUser[user] ?? 0,
+      totalCount: count,
+      capacity: capacity
+    )
     if user != 0 { watchCountsByUser[user, default: 0] += 1 }
     // A watcher that joined in the middle of a round could miss some of that round's changes.
     let isSynced = start > max(revision, round?.revision ?? 0)

@@ -12,7 +12,7 @@ struct AlarmCall: EtcdCall {
   ///
   /// An ID consists of ASCII `alarm` (5 bytes), the alarm type (1 byte), and the member ID (2
   /// bytes).
-  private static let leaseIDPrefix: UInt64 = 0x616C_6172_6D << 24
+  private static let leaseIDPrefix = CommandLimits.reservedLeaseIDs.lowerBound
   private static let leaseTTL: UInt64 = 366 * 86_400_000
   private static let listMembersStep = 1
 

@@ -260,6 +260,8 @@ struct HeldLockExchange: HTTPExchange {
     guard let holder = lock.holders.first(where: { $0.token == token }) else {
       throw HTTPError(Failure(.lockNotHeld, bytes: name))
     }
+    // The store hides the session of another user's grant.
+    guard holder.session != .zero else { throw HTTPError(Failure(.permissionDenied)) }
     // Check that the lock was acquired over HTTP. The owner ID alone isn't enough, because a native
     // client can choose any owner ID and any sequence number.
     guard holder.owner == LockEndpoint.owner, holder.sequence == LockAcquireExchange.sequence else {

@@ -92,7 +92,8 @@ package struct HTTPError: Error, Equatable, Sendable {
     case .fenced, .fencingTokenRequired, .lockBusy, .lockNotHeld, .lockAlreadyHeld,
       .lockModeMismatch:
       [.init("lock", JSON(bytes: failure.bytes))]
-    case .invalidAuthConfiguration, .notAuthenticated:
+    case .invalidAuthConfiguration, .notAuthenticated, .quotaExceeded, .tooManySessions,
+      .limitReached, .overloaded:
       failure.bytes.isEmpty ? [] : [.init("reason", JSON(bytes: failure.bytes))]
     default: []
     }

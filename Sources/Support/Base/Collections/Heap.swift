@@ -70,6 +70,19 @@ package struct Heap<Storage: HeapStorage> where Storage.Element: Comparable {
     storage[index] = element
   }
 
+  /// Removes the element at `index` in storage order.
+  @inlinable
+  package mutating func remove(at index: Int) {
+    // Shift the ancestors down over the element, which leaves a duplicate at the root.
+    var index = index
+    while index > 0 {
+      let parent = (index - 1) / 2
+      storage[index] = storage[parent]
+      index = parent
+    }
+    _ = popFirst()
+  }
+
   /// Removes every element that satisfies the predicate.
   @inlinable
   package mutating func removeAll(where shouldRemove: (Storage.Element) -> Bool) {

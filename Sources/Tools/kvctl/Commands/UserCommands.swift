@@ -92,8 +92,9 @@ enum UserCommand {
         look             view status, sessions, leases, and locks
         admin            full access
         like USER        inherit another user's permissions
-        limit KIND N     limit sessions (per cluster), watches (per node), or
-                         requests or bytes (per node per second)
+        limit KIND N     limit sessions, leases, locks, or replies (per cluster),
+                         watches (per node), or requests or bytes (per node per
+                         second)
       """,
     options: [
       Option("label", .text("LABEL"), help: "Name of the new token"),

@@ -7,7 +7,9 @@ import RoostWire
 extension ClusterChecker {
   /// Returns a violation if the command's result contradicts the log.
   func check(_ call: RecordedCall) -> Finding? {
-    if case .session(let session, .zero, _)? = call.identity {
+    if case .command(let command) = call.kind, let identity = call.identity,
+      let session = Self.idempotentSender(identity, of: command)
+    {
       return checkIdempotentCall(call, of: session)
     }
     let execution = call.identity.flatMap { self.execution(of: $0) }

@@ -258,7 +258,7 @@ struct ClusterChecker {
       isFirst: executions[requestKey] == nil
     )
     if let problem { return problem }
-    if case .session(let session, .zero, _) = request.identity {
+    if let session = Self.idempotentSender(request.identity, of: request.command) {
       if case .renewLeases(let leases) = request.command {
         let renewal = Renewal(session: session, leases: leases)
         renewals[renewal, default: []].append(Execution(appliedAt: time, reply: reply))
@@ -297,6 +297,17 @@ struct ClusterChecker {
     }
     guard case .outcome(let outcome) = request.command else { return nil }
     return check(outcome, decoded)
+  }
+
+  /// Returns the session of a request that isn't deduplicated, or `nil` for any other request.
+  ///
+  /// The session is 0 for a one-shot renewal.
+  static func idempotentSender(_ identity: RequestIdentity, of command: Command) -> SessionID? {
+    switch (identity, command) {
+    case (.session(let session, .zero, _), _): session
+    case (.oneShot, .renewLeases): SessionID.zero
+    default: nil
+    }
   }
 
   private mutating func checkPermissions(

@@ -82,6 +82,7 @@ extension Model {
       guard reply.encoded().count <= limits.replyBytes else {
         throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
       }
+      if needsSmallReply, reply.encoded().count > 256 { throw Failure(.overloaded) }
       commit()
       for id in context.createdLeases
       where !log.contains(where: { isCurrent($0) && $0.new?.lease == id }) {
@@ -224,7 +225,7 @@ extension Model {
       guard isLease || session(id) != nil else { throw Failure(.leaseNotFound, detail: id) }
       return id
     case .milliseconds(let ttl):
-      let id = try makeLease(ttl, owner: context.session, isImplicit: true)
+      let id = try makeLease(ttl, owner: context.session, isImplicit: true, replacing: old?.lease)
       context.createdLeases.append(id)
       return id
     }

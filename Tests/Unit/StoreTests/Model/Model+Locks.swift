@@ -97,8 +97,8 @@ extension Model {
       }
     }
     let entryCount = lockRequests.reduce(0) { $0 + $1.targets.count }
-    guard lockRequests.count < limits.lockRequests, entryCount < limits.lockRequests * 2 else {
-      throw Failure(.limitReached, detail: UInt64(limits.lockRequests))
+    guard entryCount < limits.lockRequests else {
+      throw Resource.locks.failure(.table, limit: limits.lockRequests)
     }
     let isFree = acquire.targets.allSatisfy { waiters(of: $0.name).isEmpty && isAvailable($0) }
     if !isFree { try validateWait(acquire, session) }

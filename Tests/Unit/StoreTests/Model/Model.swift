@@ -128,6 +128,8 @@ struct Model {
 
   /// The real store's reply to the current request, used to choose a deadlock cycle.
   var hint: Reply?
+  /// Whether the current operation must be rolled back if its reply is large.
+  var needsSmallReply = false
 
   /// Creates a model that matches `state`, which must have no keys, sessions, leases, or locks.
   init(matching state: ReplicatedState) {
@@ -189,6 +191,7 @@ struct Model {
     guard expiry - time <= limits.maxOneShotTTL else {
       return .failure(Failure(.oneShotTooFarAhead, detail: time))
     }
+    if command.isRenewal { return run(command, nil, 0) }
     if let cached = oneShots.first(where: { $0.id == id && $0.expiry == expiry }) {
       return Self.decoded(cached.reply)
     }
@@ -198,12 +201,16 @@ struct Model {
       oneShots[cacheIndex].expiry = max(oneShots[cacheIndex].expiry, expiry)
       return Self.decoded(oneShots[cacheIndex].reply)
     }
-    let cachedBytes = oneShots.reduce(0) { $0 + 24 + $1.reply.count }
-    guard oneShots.count < limits.oneShots, cachedBytes < limits.oneShotBytes else {
-      return .failure(Failure(.overloaded))
+    let largeBytes = oneShots.map(\.reply.count).filter { $0 > 256 }.reduce(0, +)
+    var shortage: Shortage?
+    if oneShots.count >= limits.oneShots {
+      let hasOverdraft = oneShots.count < limits.oneShots + (limits.oneShots + 7) / 8
+      shortage = (Resource.oneShots.failure(.table, limit: limits.oneShots), false, hasOverdraft)
+    } else if largeBytes >= limits.oneShotBytes {
+      shortage = (Resource.oneShotBytes.failure(.table, limit: limits.oneShotBytes), true, true)
     }
-    let reply = run(command, nil, 0)
-    oneShots.append((id, expiry, reply.encoded()))
+    let (reply, isCached) = run(command, nil, 0, despite: shortage)
+    if isCached { oneShots.append((id, expiry, reply.encoded())) }
     return reply
   }
 
@@ -215,10 +222,7 @@ struct Model {
   ) -> Reply {
     guard let sessionIndex = session(id) else { return .failure(Failure(.sessionExpired)) }
     guard sequence > 0 else {
-      switch command {
-      case .keepAlive, .renewLeases: return run(command, id, 0)
-      default: return .failure(Failure(.malformed))
-      }
+      return command.isRenewal ? run(command, id, 0) : .failure(Failure(.malformed))
     }
     guard sequence >= sessions[sessionIndex].firstIncomplete else {
       // The reply was acknowledged, but a retry still returns the state of a live lock request.
@@ -230,7 +234,6 @@ struct Model {
     if let stored = sessions[sessionIndex].storedReplies.first(where: { $0.sequence == sequence }) {
       return Self.decoded(stored.reply)
     }
-    let totalStoredBytes = sessions.reduce(0) { $0 + $1.storedBytes }
     if acked > sessions[sessionIndex].firstIncomplete {
       sessions[sessionIndex].firstIncomplete = acked
       discardAcknowledgedReplies(sessionIndex)
@@ -238,14 +241,16 @@ struct Model {
     guard sequence < sessions[sessionIndex].firstIncomplete + limits.requestWindow else {
       return .failure(Failure(.windowExceeded))
     }
-    guard sessions[sessionIndex].storedBytes < limits.storedReplyBytes else {
-      return .failure(Failure(.storedReplyLimit))
+    let storedBytes = sessions[sessionIndex].storedBytes
+    var shortage: Shortage?
+    if storedBytes >= limits.storedReplyBytes {
+      shortage = (Failure(.storedReplyLimit), false, true)
+    } else if sessions.reduce(0, { $0 + $1.storedBytes }) >= limits.totalStoredReplyBytes {
+      let failure = Resource.storedReplyBytes.failure(.table, limit: limits.totalStoredReplyBytes)
+      shortage = (failure, storedBytes < 4096, true)
     }
-    guard totalStoredBytes < limits.totalStoredReplyBytes else {
-      return .failure(Failure(.overloaded))
-    }
-    let reply = run(command, id, sequence)
-    if let sessionIndex = session(id) {
+    let (reply, isCached) = run(command, id, sequence, despite: shortage)
+    if isCached, let sessionIndex = session(id) {
       sessions[sessionIndex].storedReplies.append((sequence, reply.encoded()))
     }
     return reply
@@ -270,6 +275,29 @@ struct Model {
   func lease(_ id: UInt64) -> Int? { leases.firstIndex { $0.id == id && $0.deadline > time } }
 
   // MARK: Commands
+
+  private typealias Shortage = (failure: Failure, allowsSmallReply: Bool, allowsEssential: Bool)
+
+  /// Runs a command unless its reply doesn't fit in the cache.
+  private mutating func run(
+    _ command: Command,
+    _ session: UInt64?,
+    _ sequence: UInt64,
+    despite shortage: Shortage?
+  ) -> (reply: Reply, isCached: Bool) {
+    guard let shortage else { return (run(command, session, sequence), true) }
+    if command.isRenewal { return (run(command, session, sequence), false) }
+    let rejection = (Reply.failure(shortage.failure), false)
+    guard shortage.allowsSmallReply || shortage.allowsEssential && command.isEssential else {
+      return rejection
+    }
+    needsSmallReply = true
+    let reply = run(command, session, sequence)
+    needsSmallReply = false
+    guard reply.code != .overloaded else { return rejection }
+    let fits = shortage.allowsSmallReply && reply.encoded().count <= 256
+    return fits || command.isEssential && reply.code == nil ? (reply, true) : rejection
+  }
 
   private mutating func run(_ command: Command, _ session: UInt64?, _ sequence: UInt64) -> Reply {
     do throws(Failure) {
@@ -341,7 +369,7 @@ struct Model {
       throw Failure(.invalidTTL, detail: open.ttl)
     }
     guard sessions.count < limits.sessions else {
-      throw Failure(.tooManySessions, detail: UInt64(limits.sessions))
+      throw Resource.sessions.failure(.table, limit: limits.sessions)
     }
     let ttl = open.ttl * 1_000_000
     let id = sessionIDs.next()
@@ -378,13 +406,15 @@ struct Model {
     _ ttl: UInt64,
     customID: UInt64? = nil,
     owner: UInt64,
-    isImplicit: Bool
+    isImplicit: Bool,
+    replacing oldLease: UInt64? = nil
   ) throws(Failure) -> UInt64 {
     guard (100...366 * 86_400_000).contains(ttl) else {
       throw Failure(.invalidTTL, detail: ttl)
     }
-    guard leases.count < limits.leases else {
-      throw Failure(.limitReached, detail: UInt64(limits.leases))
+    let replacesTTL = leases.contains { $0.id == oldLease && $0.isImplicit }
+    guard leases.count < limits.leases || replacesTTL else {
+      throw Resource.leases.failure(.table, limit: limits.leases)
     }
     // A lease with a client-chosen ID still occupies a slot.
     let assignedID = leaseIDs.next()
@@ -439,7 +469,7 @@ struct Model {
     while true {
       var due: [(time: UInt64, kind: Int, id: UInt64)] = []
       due += sessions.filter { !expiredSessions.contains($0.id) }.map { ($0.deadline, 0, $0.id) }
-      due += leases.map { ($0.deadline, 1, $0.id) }
+      due += leases.map { ($0.deadline, 1, assignedLeaseIDs[$0.id] ?? $0.id) }
       due += lockRequests.filter { $0.token == 0 }.map {
         ($0.deadline, 2, slotIDByRequest[$0.id] ?? 0)
       }
@@ -448,7 +478,7 @@ struct Model {
       guard let next = due.filter({ $0.time <= time }).min(by: <) else { return }
       switch next.kind {
       case 0: expiredSessions.append(next.id)
-      case 1: endLease(next.id)
+      case 1: endLease(assignedLeaseIDs.first { $0.value == next.id }?.key ?? next.id)
       case 2:
         guard let request = lockRequests.first(where: { slotIDByRequest[$0.id] == next.id }) else {
           return
@@ -472,5 +502,22 @@ struct Model {
       + lockRequests.filter { $0.token == 0 && $0.deadline < .max }.map { $0.deadline }
       + locks.map { $0.delayDeadline }.filter { $0 > time } + oneShots.map { $0.expiry + 1 }
     return (isHistoryOverLimit ? deadlines + [time] : deadlines).min()
+  }
+}
+
+extension Command {
+  fileprivate var isRenewal: Bool {
+    switch self {
+    case .keepAlive, .renewLeases: true
+    default: false
+    }
+  }
+
+  fileprivate var isEssential: Bool {
+    switch self {
+    case .openSession, .closeSession, .revokeLease, .release, .cancelAcquire, .forceRelease, .user:
+      true
+    default: false
+    }
   }
 }

@@ -1,0 +1,43 @@
+import RoostWire
+
+/// An index from tokens and certificate credentials to their users.
+struct CredentialIndex: Sendable {
+  struct Entry: Sendable {
+    let credential: Credential
+    /// The user's index in the user table.
+    let user: Int
+    let expiry: UInt64
+  }
+
+  /// The entries, sorted by credential.
+  private var entries: [Entry]
+
+  init(_ entries: [Entry] = []) { self.entries = entries.sorted { $0.credential < $1.credential } }
+
+  func contains(_ credential: Credential) -> Bool { entry(for: credential) != nil }
+
+  /// Returns the index of the credential's user, or `nil` if the credential is unknown or expired.
+  func userIndex(of credential: Credential, at time: UInt64) -> Int? {
+    guard let entry = entry(for: credential), entry.expiry > time else { return nil }
+    return entry.user
+  }
+
+  /// Returns the earliest token expiration after `time`, or `UInt64.max` if there is none.
+  func nextExpiry(after time: UInt64) -> UInt64 {
+    entries.reduce(.max) { $1.expiry > time ? min($0, $1.expiry) : $0 }
+  }
+
+  /// Makes `updated` the entries of one user, leaving those that it already has in place.
+  mutating func setEntries(_ updated: [Entry], of user: Int) {
+    let kept = Set(updated.map(\.credential))
+    entries.removeAll { $0.user == user && !kept.contains($0.credential) }
+    for entry in updated where !contains(entry.credential) {
+      entries.insert(entry, at: entries.partitionPoint { $0.credential < entry.credential })
+    }
+  }
+
+  private func entry(for credential: Credential) -> Entry? {
+    let index = entries.partitionPoint { $0.credential < credential }
+    return index < entries.count && entries[index].credential == credential ? entries[index] : nil
+  }
+}

@@ -1,0 +1,97 @@
+import RoostWire
+
+/// A lack of space for a request's reply, and the requests that may execute anyway.
+struct ReplyShortage {
+  let failure: Failure
+  /// Whether there is still room for a reply of up to ``StateLimits/smallReplyBytes``.
+  var allowsSmallReply = false
+  /// Whether there is still room for the reply to a successful essential command.
+  var allowsEssentialCommand = true
+
+  init(_ failure: Failure) { self.failure = failure }
+}
+
+/// Request execution while a reply cache is full.
+///
+/// Replies are never evicted, because a retry would execute again. Instead, a request whose reply
+/// doesn't fit is rejected without having any effect.
+extension ReplicatedState {
+  /// Returns the restrictions on a session's next reply, or `nil` if there are none.
+  func replyShortage(for caller: Caller, in slot: UInt32) -> ReplyShortage? {
+    let (user, byteCount) = sessions.withElement(slot) { ($0.user, $0.replies.byteCount) }
+    guard let failure = shortage(of: .storedReplyBytes, for: caller.principal, user: user) else {
+      return nil
+    }
+    var result = ReplyShortage(failure)
+    result.allowsSmallReply = byteCount < StateLimits.guaranteedSessionBytes
+    return result
+  }
+
+  /// Returns the restrictions on the reply to a one-shot request, or `nil` if there are none.
+  func oneShotShortage(for caller: Caller, user: UInt64, kind: CommandKind?) -> ReplyShortage? {
+    let principal = caller.principal
+    if let failure = shortage(of: .oneShots, for: principal, user: user) {
+      // A session's window bounds its essential replies, but one-shots need a limit of their own.
+      let overdraft = StateLimits.adminReserve(of: limits.oneShots)
+      var result = ReplyShortage(failure)
+      result.allowsEssentialCommand =
+        kind?.isEssential == true
+        && shortage(of: .oneShots, for: principal, user: user, overdraft: overdraft) == nil
+      return result
+    }
+    guard let failure = shortage(of: .oneShotBytes, for: principal, user: user) else { return nil }
+    var result = ReplyShortage(failure)
+    result.allowsSmallReply = true
+    return result
+  }
+
+  /// Executes a command if the shortage allows it, and returns whether to cache the reply.
+  mutating func execute(
+    _ command: Span<UInt8>,
+    by caller: Caller,
+    despite shortage: ReplyShortage,
+    into output: inout AppliedOutput
+  ) -> Bool {
+    let kind = CommandKind(of: command)
+    if kind?.isRenewal == true {
+      execute(command, by: caller, into: &output)
+      return false
+    }
+    let isEssential = shortage.allowsEssentialCommand && kind?.isEssential == true
+    // The application's state machine can't be rolled back if its reply turns out to be large.
+    if isEssential || shortage.allowsSmallReply && kind != .machine {
+      var caller = caller
+      caller.needsSmallReply = true
+      let start = output.replyBytes.count
+      execute(command, by: caller, into: &output)
+      guard deletion == nil else { return true }
+      let code = output.replyBytes.load(at: start, as: UInt16.self)
+      let isSmall = output.replyBytes.count - start <= StateLimits.smallReplyBytes
+      if shortage.allowsSmallReply, isSmall, code != ErrorCode.overloaded.rawValue { return true }
+      // A failure has no effect, and neither does an `outcome` that returns a stored reply.
+      if code == 0, kind != .outcome { return true }
+      output.replyBytes.removeSubrange(start...)
+    }
+    output.reply(.failure(shortage.failure))
+    return false
+  }
+}
+
+extension CommandKind {
+  /// Reads the kind of an encoded command, or returns `nil` if it is empty or unknown.
+  init?(of command: borrowing Span<UInt8>) {
+    guard !command.isEmpty else { return nil }
+    self.init(rawValue: command[0])
+  }
+
+  /// Whether the command extends a TTL, which is safe to repeat and so needs no cached reply.
+  var isRenewal: Bool { self == .keepAlive || self == .renewLeases }
+
+  /// Whether clients need the command to free resources or to recover from a full reply cache.
+  var isEssential: Bool {
+    switch self {
+    case .openSession, .closeSession, .revokeLease, .release, .cancelAcquire, .forceRelease: true
+    default: UserChange.kinds.contains(rawValue)
+    }
+  }
+}

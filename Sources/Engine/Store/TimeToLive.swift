@@ -1,0 +1,20 @@
+import RoostWire
+
+/// The lifetime of a session or lease, validated so that arithmetic on it can't overflow.
+struct TimeToLive: Sendable {
+  let nanoseconds: UInt64
+
+  init(milliseconds: UInt64) throws(Failure) {
+    guard (StateLimits.minTTL...StateLimits.maxTTL).contains(milliseconds) else {
+      throw Failure(.invalidTTL, detail: milliseconds)
+    }
+    nanoseconds = milliseconds * 1_000_000
+  }
+
+  /// Returns the cluster time at which a lifetime that starts at `time` ends, in nanoseconds.
+  func deadline(after time: UInt64) throws(Failure) -> UInt64 {
+    let (deadline, overflow) = time.addingReportingOverflow(nanoseconds)
+    guard !overflow else { throw Failure(.invalidTTL, detail: nanoseconds / 1_000_000) }
+    return deadline
+  }
+}
