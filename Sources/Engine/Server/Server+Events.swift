@@ -23,7 +23,8 @@ extension Server {
     guard !isUnchanged, session != .zero else { return }
     // A lagging replica may not know the session yet, so delivery checks the credential again.
     guard replica.state.canReceiveEvents(of: session, with: credential) != false else { return }
-    connections.route(session, to: id, credential: credential)
+    let user = replica.state.owner(of: session) ?? replica.state.userID(of: credential)
+    connections.route(session, of: user, to: id, credential: credential)
   }
 
   /// Delivers lock events to the sessions connected to this node.
@@ -32,7 +33,8 @@ extension Server {
     var events = ClientEvents()
     swap(&events, &effects.events)
     for event in events.locks {
-      guard let (id, credential) = connections.route(for: event.session),
+      let user = replica.state.owner(of: event.session) ?? 0
+      guard let (id, credential) = connections.route(for: event.session, of: user),
         replica.state.canReceiveEvents(of: event.session, with: credential) == true
       else { continue }
       if connections[id].codec.isTranslated {

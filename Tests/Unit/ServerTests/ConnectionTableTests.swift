@@ -79,6 +79,13 @@ import Testing
     #expect(counts == [75, 18])
   }
 
+  @Test mutating func anotherUserCannotReplaceSessionRoute() {
+    let (owner, other, session) = (add(), add(), SessionID(2))
+    table.route(session, of: 1, to: owner, credential: .none)
+    table.route(session, of: 2, to: other, credential: .none)
+    #expect(table.route(for: session, of: 1)?.connection == owner)
+  }
+
   @Test mutating func sessionRouteFollowsLatestConnection() {
     let (old, new, session) = (add(), add(), SessionID(1))
     for id in [old, new] { table.route(session, to: id, credential: .none) }

@@ -69,7 +69,7 @@ package struct Connection: Sendable {
   /// The session that most recently sent a request on this connection.
   var lastSession = SessionID.zero
   /// The sessions whose lock events are routed to this connection.
-  var sessions: [SessionID] = []
+  var sessions: [ConnectionTable.RouteKey] = []
   /// The credential sent with the most recent request in `lastSession`.
   var lastSessionCredential = Credential.none
   /// Whether the client has ever requested a watch on this connection.

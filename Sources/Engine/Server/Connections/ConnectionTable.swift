@@ -7,6 +7,14 @@ struct ConnectionTable: Sendable {
   /// The destination of a session's lock events.
   typealias SessionRoute = (connection: ConnectionID, credential: Credential)
 
+  /// A session and its presumed owner.
+  ///
+  /// A lagging node can't tell who owns a session, so each user's claim gets a separate route.
+  struct RouteKey: Hashable, Sendable {
+    let session: SessionID
+    let user: UInt64
+  }
+
   /// The maximum number of session routes per connection.
   ///
   /// Adding a route beyond this limit evicts the oldest one.
@@ -19,7 +27,7 @@ struct ConnectionTable: Sendable {
   private let addressOnlyMarker = AddressOnlyMarker()
   private var slots: [Connection] = []
   private var freeSlots: [Int] = []
-  private var sessionRoutes: [SessionID: SessionRoute] = [:]
+  private var sessionRoutes: [RouteKey: SessionRoute] = [:]
   /// The number of connections of each user that has a quota.
   private var countsByUser: [UInt64: Int] = [:]
   private var assignedCount = 0
@@ -212,23 +220,31 @@ struct ConnectionTable: Sendable {
 
   // MARK: Session routes
 
-  func route(for session: SessionID) -> SessionRoute? {
-    guard let route = sessionRoutes[session], contains(route.connection) else { return nil }
+  func route(for session: SessionID, of user: UInt64 = 0) -> SessionRoute? {
+    guard let route = sessionRoutes[RouteKey(session: session, user: user)],
+      contains(route.connection)
+    else { return nil }
     return route
   }
 
   /// Directs a session's lock events to `id`, replacing any previous route.
-  mutating func route(_ session: SessionID, to id: ConnectionID, credential: Credential) {
+  mutating func route(
+    _ session: SessionID,
+    of user: UInt64 = 0,
+    to id: ConnectionID,
+    credential: Credential
+  ) {
+    let key = RouteKey(session: session, user: user)
     self[id].lastSession = session
     self[id].lastSessionCredential = credential
-    let previous = sessionRoutes.updateValue((id, credential), forKey: session)?.connection
+    let previous = sessionRoutes.updateValue((id, credential), forKey: key)?.connection
     guard previous != id else { return }
     if let previous, contains(previous) {
-      self[previous].sessions.removeAll { $0 == session }
+      self[previous].sessions.removeAll { $0 == key }
       // Invalidate the cache so that the route is updated if the session moves back.
       self[previous].lastSession = .zero
     }
-    self[id].sessions.append(session)
+    self[id].sessions.append(key)
     if self[id].sessions.count > Self.maxSessionsPerConnection {
       sessionRoutes[self[id].sessions.removeFirst()] = nil
     }

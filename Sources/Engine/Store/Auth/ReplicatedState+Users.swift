@@ -49,6 +49,11 @@ extension ReplicatedState {
     return isOwner ? nil : .permissionDenied
   }
 
+  /// Returns the ID of the user that opened a session, or `nil` if the session is unknown.
+  package func owner(of session: SessionID) -> UInt64? {
+    sessions.slot(of: session.rawValue).map { sessions.withElement($0) { $0.user } }
+  }
+
   /// Returns whether the client with `credential` may receive a session's events.
   ///
   /// The result is `nil` if the client is subject to permission checks and this replica doesn't
