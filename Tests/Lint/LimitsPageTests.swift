@@ -1,5 +1,7 @@
+import RoostBase
 import RoostNode
 import RoostRedis
+import RoostServer
 import RoostStore
 import RoostWire
 import Testing
@@ -96,6 +98,7 @@ import Testing
 
   private static var nodeRows: [(String, String)] {
     let limits = NodeLimits()
+    let server = ServerSettings(id: .zero, cluster: .zero) { $0 }
     return [
       ("Connections", formatCount(limits.maxConnections)),
       (
@@ -105,6 +108,7 @@ import Testing
       ("Handshake timeout", formatDuration(limits.handshakeTimeout)),
       ("Frame timeout", formatDuration(limits.frameTimeout)),
       ("Send buffer per connection", formatBytes(limits.maxSendBufferBytes)),
+      ("Buffers for all clients", "\(formatBytes(server.maxClientBufferBytes)), plus 16 KiB each"),
     ]
   }
 

@@ -166,8 +166,8 @@ public struct NodeLimits: Sendable, Equatable {
   public var frameTimeout: Duration = .seconds(30)
   /// The send buffer limit for each connection, in bytes.
   ///
-  /// The node stops reading from a connection that exceeds this limit, and closes it at four times
-  /// the limit.
+  /// The node stops reading from a connection that exceeds this limit, or that has this many bytes
+  /// of requests in flight. It closes the connection only if the client makes no progress.
   public var maxSendBufferBytes = 4 << 20
 
   /// The interval between progress notifications for idle watches that request them.
