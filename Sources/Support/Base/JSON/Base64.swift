@@ -4,50 +4,54 @@ package enum Base64 {
     "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/".utf8
   )
 
+  /// The value of each digit, or 255 for other bytes.
+  private static let values: [UInt8] = (0...255).map { digit in
+    alphabet.firstIndex(of: UInt8(digit)).map { UInt8($0) } ?? 255
+  }
+
   package static func encode(_ bytes: [UInt8]) -> String {
     var text: [UInt8] = []
-    text.reserveCapacity((bytes.count + 2) / 3 * 4)
+    encode(bytes.span, into: &text)
+    return String(decoding: text, as: UTF8.self)
+  }
+
+  /// Appends the encoding of `bytes`, which is padded unless their count is a multiple of 3.
+  package static func encode(_ bytes: borrowing Span<UInt8>, into output: inout [UInt8]) {
+    let alphabet = alphabet
+    var offset = output.count
+    output += repeatElement(UInt8(ascii: "="), count: (bytes.count + 2) / 3 * 4)
+    var text = output.mutableSpan
     for start in stride(from: 0, to: bytes.count, by: 3) {
       let count = min(3, bytes.count - start)
-      var group: UInt32 = 0
-      for offset in 0..<3 {
-        group = group << 8 | (offset < count ? UInt32(bytes[start + offset]) : 0)
-      }
-      for index in 0..<4 {
-        let digit = alphabet[Int(group >> (18 - 6 * UInt32(index)) & 63)]
-        text.append(index <= count ? digit : UInt8(ascii: "="))
-      }
+      var group = Int(bytes[start]) << 16
+      if count > 1 { group |= Int(bytes[start + 1]) << 8 }
+      if count > 2 { group |= Int(bytes[start + 2]) }
+      text[offset] = alphabet[group >> 18]
+      text[offset + 1] = alphabet[group >> 12 & 63]
+      if count > 1 { text[offset + 2] = alphabet[group >> 6 & 63] }
+      if count > 2 { text[offset + 3] = alphabet[group & 63] }
+      offset += 4
     }
-    return String(decoding: text, as: UTF8.self)
   }
 
   /// Decodes `text`, or returns `nil` if it isn't canonical Base64.
   package static func decode(_ text: String) -> [UInt8]? {
-    let digits = Array(text.utf8)
+    let (digits, values) = (Array(text.utf8), values)
     guard digits.count % 4 == 0 else { return nil }
     let padding = digits.suffix(2).count { $0 == UInt8(ascii: "=") }
     var bytes: [UInt8] = []
     bytes.reserveCapacity(digits.count / 4 * 3)
     var group: UInt32 = 0
-    for (index, digit) in digits.dropLast(padding).enumerated() {
-      guard let value = value(of: digit) else { return nil }
-      group = group << 6 | UInt32(value)
-      let indexInGroup = UInt32(index % 4)
+    for index in 0..<(digits.count - padding) {
+      let value = values[Int(digits[index])]
+      guard value < 64 else { return nil }
+      group = group &<< 6 | UInt32(value)
+      let indexInGroup = UInt32(index & 3)
       if indexInGroup > 0 {
-        bytes.append(UInt8(truncatingIfNeeded: group >> (6 - 2 * indexInGroup)))
+        bytes.append(UInt8(truncatingIfNeeded: group &>> (6 - 2 * indexInGroup)))
       }
     }
-    return encode(bytes) == text ? bytes : nil
-  }
-
-  private static func value(of digit: UInt8) -> UInt8? {
-    switch digit {
-    case 65...90: digit - 65
-    case 97...122: digit - 71
-    case 48...57: digit + 4
-    case UInt8(ascii: "+"): 62
-    case UInt8(ascii: "/"): 63
-    default: nil
-    }
+    // Each padding character leaves two unused bits, which must be zero.
+    return group & (1 << UInt32(2 * padding) - 1) == 0 ? bytes : nil
   }
 }

@@ -64,7 +64,8 @@ package enum JSON: Equatable, Sendable {
   /// The value as a signed integer, parsed from a number or a numeric string.
   package var signed: Int64? {
     switch self {
-    case .number(let text), .string(let text): text.first == "+" ? nil : Int64(text)
+    case .number(let text), .string(let text):
+      text.utf8.first == UInt8(ascii: "+") ? nil : Int64(text)
     default: nil
     }
   }
@@ -114,33 +115,57 @@ extension JSON {
   }
 
   package func encode(into output: inout [UInt8]) {
+    encode(into: &output) { Self.escape($0.utf8, into: &$1) }
+  }
+
+  /// Appends the value, calling `appendContents` to write what is between each pair of quotes.
+  package func encode(
+    into output: inout [UInt8],
+    appendContents: (String, inout [UInt8]) -> Void
+  ) {
     switch self {
     case .null: output += "null".utf8
     case .bool(let isTrue): output += (isTrue ? "true" : "false").utf8
     case .number(let text): output += text.utf8
-    case .string(let text): Self.encode(text, into: &output)
+    case .string(let text):
+      output.append(UInt8(ascii: "\""))
+      appendContents(text, &output)
+      output.append(UInt8(ascii: "\""))
     case .array(let elements):
       output.append(UInt8(ascii: "["))
       for (index, element) in elements.enumerated() {
         if index > 0 { output.append(UInt8(ascii: ",")) }
-        element.encode(into: &output)
+        element.encode(into: &output, appendContents: appendContents)
       }
       output.append(UInt8(ascii: "]"))
     case .object(let members):
       output.append(UInt8(ascii: "{"))
       for (index, member) in members.enumerated() {
         if index > 0 { output.append(UInt8(ascii: ",")) }
-        Self.encode(member.name, into: &output)
+        JSON.string(member.name).encode(into: &output, appendContents: appendContents)
         output.append(UInt8(ascii: ":"))
-        member.value.encode(into: &output)
+        member.value.encode(into: &output, appendContents: appendContents)
       }
       output.append(UInt8(ascii: "}"))
     }
   }
 
-  private static func encode(_ text: String, into output: inout [UInt8]) {
-    output.append(UInt8(ascii: "\""))
-    for byte in text.utf8 {
+  /// Returns the number of bytes that ``escape(_:into:)`` appends for `text`.
+  package static func escapedByteCount(of text: [UInt8]) -> Int {
+    var count = text.count
+    for byte in text {
+      if byte == 34 || byte == 92 || byte == 9 || byte == 10 || byte == 13 {
+        count &+= 1
+      } else if byte < 32 {
+        count &+= 5
+      }
+    }
+    return count
+  }
+
+  /// Appends UTF-8 text with the escapes that a JSON string requires.
+  package static func escape(_ text: some Sequence<UInt8>, into output: inout [UInt8]) {
+    for byte in text {
       switch byte {
       case UInt8(ascii: "\""): output += #"\""#.utf8
       case UInt8(ascii: "\\"): output += #"\\"#.utf8
@@ -153,6 +178,5 @@ extension JSON {
       default: output.append(byte)
       }
     }
-    output.append(UInt8(ascii: "\""))
   }
 }

@@ -9,12 +9,25 @@ extension JSON {
   /// The maximum nesting depth of arrays and objects, which prevents stack overflow.
   package static let depthLimit = 128
 
+  /// Limits on the parts of a document that cost much more to parse than their size suggests.
+  package struct Limits: Sendable {
+    /// The maximum number of values, including arrays and objects.
+    package var valueCount: Int
+    /// The maximum size of an object key, which is normalized to detect duplicates.
+    package var nameByteCount: Int
+
+    package init(valueCount: Int = .max, nameByteCount: Int = .max) {
+      self.valueCount = valueCount
+      self.nameByteCount = nameByteCount
+    }
+  }
+
   /// Parses `bytes` as a single JSON value.
   ///
   /// The parser is strict and rejects comments and duplicate keys. It also rejects invalid UTF-8
   /// and unpaired surrogates, so every parsed value can be re-encoded.
-  package init(decoding bytes: [UInt8]) throws(JSONError) {
-    var reader = JSONReader(bytes)
+  package init(decoding bytes: [UInt8], limits: Limits = Limits()) throws(JSONError) {
+    var reader = JSONReader(bytes, limits)
     self = try reader.parseValue(depth: 0)
     reader.skipWhitespace()
     guard reader.isAtEnd else { throw reader.failure("unexpected data after JSON value") }
@@ -24,8 +37,13 @@ extension JSON {
 private struct JSONReader {
   private let bytes: [UInt8]
   private var position = 0
+  private let limits: JSON.Limits
+  private var valueCount = 0
 
-  init(_ bytes: [UInt8]) { self.bytes = bytes }
+  init(_ bytes: [UInt8], _ limits: JSON.Limits) {
+    self.bytes = bytes
+    self.limits = limits
+  }
 
   var isAtEnd: Bool { position == bytes.count }
 
@@ -46,6 +64,10 @@ private struct JSONReader {
   mutating func parseValue(depth: Int) throws(JSONError) -> JSON {
     guard depth <= JSON.depthLimit else {
       throw failure("nesting exceeds the maximum depth of \(JSON.depthLimit)")
+    }
+    valueCount += 1
+    guard valueCount <= limits.valueCount else {
+      throw failure("document exceeds the limit of \(limits.valueCount) values")
     }
     skipWhitespace()
     switch next {
@@ -89,6 +111,9 @@ private struct JSONReader {
       skipWhitespace()
       guard next == UInt8(ascii: "\"") else { throw failure("expected a quoted object key") }
       let name = try parseString()
+      guard name.utf8.count <= limits.nameByteCount else {
+        throw failure("object key exceeds the limit of \(limits.nameByteCount) bytes")
+      }
       guard names.insert(name).inserted else { throw failure("duplicate object key") }
       skipWhitespace()
       guard consumeIfPresent(":") else { throw failure("expected ':' after object key") }
@@ -154,7 +179,7 @@ private struct JSONReader {
     case UInt8(ascii: "n"): result.append(10)
     case UInt8(ascii: "r"): result.append(13)
     case UInt8(ascii: "t"): result.append(9)
-    case UInt8(ascii: "u"): result += String(Character(try parseUnicodeEscape())).utf8
+    case UInt8(ascii: "u"): UTF8.encode(try parseUnicodeEscape()) { result.append($0) }
     default: throw failure("invalid escape sequence")
     }
   }
