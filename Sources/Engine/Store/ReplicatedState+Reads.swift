@@ -77,7 +77,9 @@ extension ReplicatedState {
   ) throws(Failure) {
     switch query {
     case .get(let get): try read(get, into: &output)
-    case .range(let range): try read(range, &budget, into: &output)
+    case .range(let range):
+      if let page = try countPinned(range) { return Reply.page(page).encode(into: &output) }
+      try read(range, &budget, into: &output)
     case .status: Reply.inspection(.status(status(for: principal))).encode(into: &output)
     case .sessions(let id, let limit): listSessions(after: id, limit, into: &output)
     case .leases(let id, let limit): listLeases(after: id, limit, into: &output)
@@ -104,6 +106,24 @@ extension ReplicatedState {
       throw Failure(.futureRevision, detail: keyspace.revision)
     }
     return requested.rawValue
+  }
+
+  /// Counts the keys at a past revision without scanning the range.
+  ///
+  /// Returns `nil` for other queries, and if too much has changed since that revision. The caller
+  /// then scans the range one page at a time.
+  private func countPinned(_ requested: RangeQuery) throws(Failure) -> Page? {
+    guard requested.countOnly, requested.revision > .zero, requested.filter == nil else {
+      return nil
+    }
+    let query = applyInjectedBug(to: requested)
+    let (start, end) = (query.range.start, query.range.end)
+    let revision = try resolveRevision(query.revision)
+    guard let growth = keyspace.changes.keyCountChange(from: start, to: end, after: revision) else {
+      return nil
+    }
+    let count = keyspace.tree.liveCount(from: start.span, to: end) - growth
+    return Page(revision: Revision(revision), count: UInt64(count), next: nil, entries: [])
   }
 
   func read(_ get: Get, into output: inout [UInt8]) throws(Failure) {

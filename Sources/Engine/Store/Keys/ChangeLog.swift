@@ -123,6 +123,32 @@ struct ChangeLog: Sendable {
     }
   }
 
+  /// Returns the number of keys created minus the number deleted in a range after `revision`.
+  ///
+  /// Returns `nil` if that would take more than about half a millisecond. Overwrites are cheap to
+  /// skip, because their records aren't loaded.
+  func keyCountChange(from start: [UInt8], to end: [UInt8]?, after revision: UInt64) -> Int? {
+    let positions = position(ofRevision: revision + 1)..<nextPosition
+    var budget = WorkBudget(limit: 1 << 19)
+    budget.charge(bytes: 8 * positions.count)
+    var growth = 0
+    for position in positions {
+      guard !budget.isExhausted else { return nil }
+      // SAFETY: The pointer is valid for the duration of the closure.
+      let delta = unsafe withPointer(at: position) {
+        unsafe ($0.pointee.isRemoval ? 0 : 1) - ($0.pointee.replacesLiveRecord ? 1 : 0)
+      }
+      guard delta != 0 else { continue }
+      let record = self[position].record
+      budget.charge(steps: 1)
+      budget.charge(bytes: record.keyByteCount / 2)
+      guard record.compare(to: start.span) >= 0 else { continue }
+      if let end, record.compare(to: end.span) >= 0 { continue }
+      growth += delta
+    }
+    return growth
+  }
+
   /// One flag per retained change, set if the log contains a later change to the same key.
   var supersededFlags: [Bool] {
     var flags = [Bool](repeating: false, count: count)

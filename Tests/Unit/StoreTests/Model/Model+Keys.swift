@@ -382,7 +382,9 @@ extension Model {
   }
 
   func read(_ query: RangeQuery) throws(Failure) -> Reply {
-    var scanBudget = 8 * limits.operations
+    // Outside a command, counting at a recent revision doesn't scan, so it has no scan budget.
+    let isPinnedCount = query.countOnly && query.filter == nil && query.revision > .zero
+    var scanBudget = isPinnedCount ? .max : 8 * limits.operations
     return try read(query, &scanBudget)
   }
 
