@@ -40,6 +40,14 @@ extension CodecTestServer {
     return server
   }
 
+  /// Enables auth with the admin token `root`, and adds a user whose name and token are `app`.
+  package mutating func enableAuth(rules: [String]) {
+    let name = Array("app".utf8)
+    run(.user(.setAuthEnabled(true, initialAdmin: Credential(token: "root"))))
+    run(.user(.set(name, rules.compactMap { UserRule($0) })))
+    run(.user(.addToken(user: name, label: [1], ttl: 0, Credential(token: "app"))))
+  }
+
   /// Sends an HTTP request and returns the response's status and body.
   package mutating func sendRequest(
     _ requestLine: String,

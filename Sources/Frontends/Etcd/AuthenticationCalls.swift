@@ -25,8 +25,15 @@ struct AuthenticateCall: EtcdCall {
       }
       return fields
     }
-    turn.output.credential = Credential(token: token.span)
-    turn.submit(.currentUser)
+    let credential = Credential(token: token.span)
+    switch turn.authenticate(credential) {
+    case .pending: break
+    case .rejected(let failure):
+      throw failure.code == .notAuthenticated ? .authenticationFailed : EtcdError(failure)
+    case .accepted:
+      turn.output.credential = credential
+      turn.submit(.currentUser)
+    }
   }
 
   func handleReply(
@@ -40,7 +47,10 @@ struct AuthenticateCall: EtcdCall {
     guard let user = users.first else {
       throw isAuthEnabled ? .authenticationFailed : .authenticationNotEnabled
     }
-    guard name.isEmpty || name == user.name else { throw .authenticationFailed }
+    guard name.isEmpty || name == user.name else {
+      turn.context.gate.rejectedCredentials.append(Credential(token: token.span))
+      throw .authenticationFailed
+    }
     let header = turn.header()
     turn.respond { output in
       header.encode(into: &output)

@@ -21,7 +21,15 @@ protocol EtcdCall: Sendable {
   /// The number of bytes that the call is buffering.
   var heldByteCount: Int { get }
 
+  /// Continues after ``EtcdTurn/yield()``, or after a slot that the call waited for is granted.
+  ///
+  /// The transport calls this only when the client has read the call's earlier output.
+  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError)
+
   /// Handles a request message from the client.
+  ///
+  /// If the call has to wait for a slot or an authentication decision, it must return without any
+  /// effect. It receives the same message again after the wait.
   mutating func handle(
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
@@ -55,6 +63,7 @@ extension EtcdCall {
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {}
 
+  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) {}
   mutating func handleEndOfStream(_ turn: inout EtcdTurn) {}
   var timerDeadline: Instant { .distantFuture }
   mutating func handleTimer(_ turn: inout EtcdTurn) {}

@@ -4,8 +4,8 @@ package import RoostWire
 
 /// Output from a call for the transport to send to the client.
 package enum EtcdResponse: Equatable, Sendable {
-  /// One message of a streaming response, including the gRPC length prefix.
-  case message(call: UInt64, [UInt8])
+  /// Part of the response body, which is a series of length-prefixed messages.
+  case data(call: UInt64, [UInt8])
   /// A unary response message, which also completes the call successfully.
   case response(call: UInt64, [UInt8])
   /// The end of the call, with a `nil` error on success.
@@ -17,6 +17,10 @@ package enum EtcdResponse: Equatable, Sendable {
 }
 
 /// The in-flight etcd calls of a gRPC connection or JSON gateway request.
+///
+/// Calls produce large responses and watch events in steps. The transport takes the next call with
+/// ``popRunnableCall()``. If the call's earlier output has been sent, the transport passes the call
+/// to ``resume(_:_:_:)``. Otherwise, it calls ``wake(_:)`` after sending that output.
 package struct EtcdCalls: Sendable {
   /// The retry timeout for calls that don't specify their own timeout.
   private static let retryTimeout = Duration.seconds(10)
@@ -28,31 +32,130 @@ package struct EtcdCalls: Sendable {
   /// The interval between leader checks while any call requires a leader.
   private static let leaderCheckInterval = Duration.milliseconds(500)
 
+  /// The number and total size of unanswered requests at which new messages wait.
+  private static let maxLoad = RequestLoad(count: 4096, byteCount: 4 << 20)
+  /// The number of unanswered requests at which one call's messages wait.
+  private static let maxRequestsPerCall = 256
+  /// The approximate size of a call's state.
+  private static let callByteCount = 256
+  /// The number of bytes of watch responses that a call produces in one step.
+  private static let eventBatchByteCount = 32 << 10
+
+  /// Whether a call can take its next request message.
+  enum Admission {
+    case ready
+    /// The call must first receive a reply or make progress.
+    case callIsBusy
+    /// The message must wait until ``EtcdCalls/canStartRequest`` is `true`.
+    case connectionIsBusy
+  }
+
+  /// Native requests that haven't been answered, and the size of the messages that caused them.
+  private struct RequestLoad: Sendable {
+    var count = 0
+    var byteCount = 0
+  }
+
+  /// An input that is waiting until its call can produce output.
+  private enum Delivery: Sendable {
+    case event(EncodedWatchEvent, id: UInt64, watches: [UInt32])
+    /// A reply that must not overtake earlier events.
+    case reply([UInt8], step: Int)
+  }
+
   private struct ActiveCall: Sendable {
     var call: any EtcdCall
+    let method: EtcdMethod
     let retryTimeout: Duration
-    let needsLeader: Bool
     /// The per-call credential, or `nil` to use the connection's credential.
     let credential: Credential?
-    /// Whether the client may send more than one message.
-    let isClientStreaming: Bool
     var hasMessage = false
+    /// A message to deliver again when the call has stopped waiting.
+    var deferredMessage: [UInt8]?
+    var needsResume = false
+    var slots: CallSlots = []
+    var inbox = ReleasingQueue<Delivery>()
+    /// The number of watches that have received the first event in ``inbox``.
+    var deliveredCount = 0
+    var load = RequestLoad()
+    /// The values that are included in the connection's totals and timers.
+    var recordedLoad = RequestLoad()
     var heldByteCount = 0
+    var timerDeadline = Instant.distantFuture
 
-    var isRequestComplete: Bool { hasMessage && !isClientStreaming }
+    var isRequestComplete: Bool { hasMessage && !method.isClientStreaming }
+    var hasWork: Bool { needsResume || !inbox.isEmpty }
+  }
+
+  private struct Timer: Comparable, Sendable {
+    let deadline: Instant
+    let callID: UInt64
+
+    static func < (left: Timer, right: Timer) -> Bool {
+      (left.deadline, left.callID) < (right.deadline, right.callID)
+    }
   }
 
   private var activeCalls: [UInt64: ActiveCall] = [:]
   private var responses: [EtcdResponse] = []
+  private var runnableCalls = WaitQueue()
+  private var callsAwaitingGate = WaitQueue()
+  private var slotPool = CallSlotPool()
+  private var load = RequestLoad()
+  /// The unanswered requests of calls that have ended, which still count toward ``load``.
+  private var orphanedLoads: [UInt64: RequestLoad] = [:]
+  /// The native watches of ended calls that haven't been canceled yet.
+  private var abandonedWatches = FIFOQueue<UInt64>()
+  /// The native size of each queued event, and the number of calls that have yet to send it.
+  private var queuedEvents: [UInt64: (byteCount: Int, callCount: Int)] = [:]
+  private var lastEventID: UInt64 = 0
+
+  /// The calls' timers, including those that have since been changed.
+  private var timers = Heap<[Timer]>()
+  private var callsNeedingLeader: Set<UInt64> = []
+  /// The calls to fail because there is no leader, in reverse order.
+  private var leaderlessCalls: [UInt64] = []
   private var leaderlessSince: Instant?
-  package private(set) var nextDeadline = Instant.distantFuture
+  private var nextLeaderCheck = Instant.distantFuture
+
   package private(set) var heldByteCount = 0
+  /// Whether the transport's unsent responses are below their limit.
+  var hasRoom = true
 
   package init() {}
 
   package var count: Int { activeCalls.count }
+  package var nextDeadline: Instant {
+    min(nextLeaderCheck, timers.first?.deadline ?? .distantFuture)
+  }
 
-  package func contains(_ callID: UInt64) -> Bool { activeCalls[callID] != nil }
+  var hasRunnableCall: Bool { hasRoom && !runnableCalls.isEmpty }
+  var hasAbandonedWatches: Bool { !abandonedWatches.isEmpty }
+  /// Whether a call is waiting for an authentication decision.
+  var isAwaitingGate: Bool { !callsAwaitingGate.isEmpty }
+
+  var canStartRequest: Bool {
+    hasRoom && load.count < Self.maxLoad.count && load.byteCount < Self.maxLoad.byteCount
+  }
+
+  /// Returns the method of a call that can still receive messages, or `nil` for any other call.
+  func methodExpectingMessage(_ callID: UInt64) -> EtcdMethod? {
+    guard let index = activeCalls.index(forKey: callID),
+      !activeCalls.values[index].isRequestComplete
+    else { return nil }
+    return activeCalls.values[index].method
+  }
+
+  /// Returns whether a call can take a message, given whether other calls are ahead of it.
+  func admission(of callID: UInt64, _ method: EtcdMethod, isBehindOthers: Bool) -> Admission {
+    if method.isClientStreaming, let activeCall = activeCalls[callID],
+      activeCall.load.count >= Self.maxRequestsPerCall
+    {
+      return .callIsBusy
+    }
+    if method.isUrgent, load.count < 2 * Self.maxLoad.count { return .ready }
+    return canStartRequest && !isBehindOthers ? .ready : .connectionIsBusy
+  }
 
   /// Removes and returns the queued responses in the order they must be sent.
   package mutating func takeResponses() -> [EtcdResponse] {
@@ -83,12 +186,14 @@ package struct EtcdCalls: Sendable {
     let retryTimeout = min(timeout ?? Self.retryTimeout, Self.maxRetryTimeout)
     activeCalls[callID] = ActiveCall(
       call: method.call,
+      method: method,
       retryTimeout: retryTimeout,
-      needsLeader: needsLeader,
-      credential: credential,
-      isClientStreaming: method == .watch || method == .keepLeaseAlive
+      credential: credential
     )
-    if needsLeader { nextDeadline = min(nextDeadline, now.advanced(by: Self.leaderCheckInterval)) }
+    heldByteCount += Self.callByteCount
+    guard needsLeader else { return }
+    callsNeedingLeader.insert(callID)
+    nextLeaderCheck = min(nextLeaderCheck, now.advanced(by: Self.leaderCheckInterval))
   }
 
   /// Delivers a request message to a call.
@@ -101,10 +206,23 @@ package struct EtcdCalls: Sendable {
     _ output: inout CodecOutput
   ) {
     withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
-      guard activeCall.isClientStreaming || !activeCall.hasMessage else { return }
+      guard !activeCall.isRequestComplete else { return }
       activeCall.hasMessage = true
-      try activeCall.call.handle(message: message, &turn)
+      if !activeCall.method.isClientStreaming { activeCall.load.byteCount += message.count }
+      try Self.deliver(message, to: &activeCall, &turn)
     }
+  }
+
+  private static func deliver(
+    _ message: borrowing Span<UInt8>,
+    to activeCall: inout ActiveCall,
+    _ turn: inout EtcdTurn
+  ) throws(EtcdError) {
+    turn.context.budget.charge(requests: 1)
+    turn.context.budget.charge(bytes: 2 * message.count)
+    try activeCall.call.handle(message: message, &turn)
+    guard turn.awaitedSlot != nil || turn.isAwaitingGate else { return }
+    activeCall.deferredMessage = message.copied()
   }
 
   /// Handles the end of a call's request stream.
@@ -135,12 +253,15 @@ package struct EtcdCalls: Sendable {
     activeCall.call.cancel(&turn)
     endTurn(callID, &activeCall, &turn, &context, &output)
     // Drop the final status, because the client is no longer reading this call's response.
-    responses.removeAll { if case .end(callID, _) = $0 { true } else { false } }
+    if case .end(callID, _)? = responses.last { responses.removeLast() }
   }
 
   /// Cancels all calls after the client disconnects.
   package mutating func cancelAll(_ context: inout CodecContext, _ output: inout CodecOutput) {
-    for callID in activeCalls.keys.sorted() { cancel(callID, &context, &output) }
+    // The server removes a closed connection's watches, so only lock calls have to clean up.
+    let lockCalls = activeCalls.filter { $0.value.method == .lock || $0.value.method == .campaign }
+    for callID in lockCalls.keys.sorted() { cancel(callID, &context, &output) }
+    self = EtcdCalls()
   }
 
   // MARK: Replies, events, and timers
@@ -152,54 +273,166 @@ package struct EtcdCalls: Sendable {
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    let callID = correlationID >> 16
+    let (callID, step) = (correlationID >> 16, Int(correlationID & 0xFFFF))
+    context.budget.charge(bytes: 2 * reply.count)
+    if !orphanedLoads.isEmpty, let orphan = orphanedLoads.removeValue(forKey: callID) {
+      load.count -= 1
+      guard orphan.count > 1 else { return load.byteCount -= orphan.byteCount }
+      orphanedLoads[callID] = RequestLoad(count: orphan.count - 1, byteCount: orphan.byteCount)
+      return
+    }
     withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
-      try activeCall.call.handleReply(reply, to: Int(correlationID & 0xFFFF), &turn)
+      if activeCall.method == .watch, !activeCall.inbox.isEmpty {
+        return activeCall.inbox.append(.reply(reply.copied(), step: step))
+      }
+      activeCall.load.count = max(activeCall.load.count - 1, 0)
+      try activeCall.call.handleReply(reply, to: step, &turn)
     }
   }
 
-  /// Delivers a watch event to each call that owns one of the event's watches.
+  /// Queues a watch event for each call that owns one of the event's watches.
   package mutating func handleEvent(
     _ event: borrowing Span<UInt8>,
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
+    lastEventID += 1
+    var callCount = 0
     if case .watch(let watchEvent)? = try? Event(decodingAll: event) {
-      let encodedEvent = EncodedWatchEvent(watchEvent)
-      for watch in encodedEvent.event.watches {
-        withCall(watch >> 32, &context, &output) { (activeCall, turn) throws(EtcdError) in
-          try activeCall.call.handleEvent(
-            encodedEvent,
-            for: UInt32(truncatingIfNeeded: watch),
-            &turn
-          )
-        }
+      let encodedEvent = EncodedWatchEvent(watchEvent, &context)
+      let watchesByCall = Dictionary(grouping: watchEvent.watches) { $0 >> 32 }
+      context.budget.charge(keys: watchesByCall.count)
+      context.budget.charge(steps: watchEvent.watches.count)
+      for callID in watchesByCall.keys.sorted() where activeCalls[callID] != nil {
+        let watches = watchesByCall[callID, default: []].map { UInt32(truncatingIfNeeded: $0) }
+        activeCalls[callID]?.inbox.append(.event(encodedEvent, id: lastEventID, watches: watches))
+        runnableCalls.insert(callID)
+        callCount += 1
       }
     }
-    responses.append(.eventsSent(byteCount: event.count))
+    guard callCount > 0 else { return responses.append(.eventsSent(byteCount: event.count)) }
+    queuedEvents[lastEventID] = (event.count, callCount)
+    heldByteCount += event.count
   }
 
-  /// Fires expired timers and checks for leader loss.
+  /// Releases an event's flow control credit once its last call is done with it.
+  private mutating func didDeliverEvent(_ id: UInt64) {
+    guard let (byteCount, callCount) = queuedEvents.removeValue(forKey: id) else { return }
+    guard callCount == 1 else { return queuedEvents[id] = (byteCount, callCount - 1) }
+    heldByteCount -= byteCount
+    responses.append(.eventsSent(byteCount: byteCount))
+  }
+
+  /// Fires expired timers and checks for leader loss, as far as the budget allows.
   package mutating func tick(_ context: inout CodecContext, _ output: inout CodecOutput) {
     let now = context.now
-    leaderlessSince = context.node.hasLeader ? nil : leaderlessSince ?? now
-    let isLeaderless =
-      leaderlessSince.map { now >= $0.advanced(by: Self.leaderlessTimeout) } ?? false
-    nextDeadline = .distantFuture
-    for callID in activeCalls.keys.sorted() {
-      guard let activeCall = activeCalls[callID] else { continue }
-      if activeCall.needsLeader, isLeaderless {
-        guard var (activeCall, turn) = beginTurn(callID, context, &output) else { continue }
-        endTurn(callID, &activeCall, &turn, &context, &output, .noLeader)
-      } else if activeCall.call.timerDeadline <= now {
-        withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
-          activeCall.call.handleTimer(&turn)
-        }
-      } else {
-        nextDeadline = min(nextDeadline, activeCall.call.timerDeadline)
+    while let timer = timers.first, timer.deadline <= now {
+      _ = timers.popFirst()
+      context.budget.charge(requests: 1)
+      withCall(timer.callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
+        if activeCall.call.timerDeadline <= now { activeCall.call.handleTimer(&turn) }
       }
-      if activeCall.needsLeader {
-        nextDeadline = min(nextDeadline, now.advanced(by: Self.leaderCheckInterval))
+      if context.budget.isExhausted { break }
+    }
+    if nextLeaderCheck <= now { checkLeader(&context, &output) }
+  }
+
+  private mutating func checkLeader(_ context: inout CodecContext, _ output: inout CodecOutput) {
+    let now = context.now
+    let isFine = context.node.hasLeader || callsNeedingLeader.isEmpty
+    leaderlessSince = isFine ? nil : leaderlessSince ?? now
+    if leaderlessCalls.isEmpty, let leaderlessSince,
+      now >= leaderlessSince.advanced(by: Self.leaderlessTimeout)
+    {
+      leaderlessCalls = callsNeedingLeader.sorted(by: >)
+    }
+    while let callID = leaderlessCalls.popLast() {
+      context.budget.charge(requests: 2)
+      withCall(callID, &context, &output) { (_, _) throws(EtcdError) in throw .noLeader }
+      if context.budget.isExhausted { return }
+    }
+    nextLeaderCheck =
+      leaderlessSince == nil && callsNeedingLeader.isEmpty
+      ? .distantFuture : now.advanced(by: Self.leaderCheckInterval)
+  }
+
+  // MARK: Deferred work
+
+  /// Removes and returns the next call that has deferred work.
+  mutating func popRunnableCall() -> UInt64? { hasRoom ? runnableCalls.popFirst() : nil }
+
+  /// Makes a call runnable if it has deferred work.
+  mutating func wake(_ callID: UInt64) {
+    if activeCalls[callID]?.hasWork == true { runnableCalls.insert(callID) }
+  }
+
+  /// Performs one step of a call's deferred work.
+  mutating func resume(
+    _ callID: UInt64,
+    _ context: inout CodecContext,
+    _ output: inout CodecOutput
+  ) {
+    var deliveredEvent: UInt64?
+    context.budget.charge(requests: 1)
+    withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
+      guard activeCall.needsResume else {
+        deliveredEvent = try Self.deliverFromInbox(&activeCall, &turn)
+        return
+      }
+      activeCall.needsResume = false
+      guard let message = activeCall.deferredMessage.take() else {
+        return try activeCall.call.resume(&turn)
+      }
+      try Self.deliver(message.span, to: &activeCall, &turn)
+    }
+    if let deliveredEvent { didDeliverEvent(deliveredEvent) }
+  }
+
+  /// Continues the first delivery in a call's inbox, and returns an event's ID if it is complete.
+  private static func deliverFromInbox(
+    _ activeCall: inout ActiveCall,
+    _ turn: inout EtcdTurn
+  ) throws(EtcdError) -> UInt64? {
+    switch activeCall.inbox.first {
+    case nil: return nil
+    case .reply(let reply, let step)?:
+      activeCall.inbox.popFirst()
+      activeCall.load.count = max(activeCall.load.count - 1, 0)
+      try activeCall.call.handleReply(reply.span, to: step, &turn)
+      return nil
+    case .event(let event, let id, let watches)?:
+      for watch in watches[activeCall.deliveredCount...] {
+        guard turn.producedByteCount < eventBatchByteCount, !turn.context.budget.isExhausted else {
+          return nil
+        }
+        turn.context.budget.charge(requests: 1)
+        activeCall.deliveredCount += 1
+        try activeCall.call.handleEvent(event, for: watch, &turn)
+      }
+      activeCall.inbox.popFirst()
+      activeCall.deliveredCount = 0
+      return id
+    }
+  }
+
+  /// Repeats the logins that were waiting for an authentication decision.
+  mutating func retryAuthentication(_ context: inout CodecContext, _ output: inout CodecOutput) {
+    var waiting = WaitQueue()
+    swap(&waiting, &callsAwaitingGate)
+    while let callID = waiting.popFirst() {
+      activeCalls[callID]?.needsResume = true
+      resume(callID, &context, &output)
+    }
+  }
+
+  /// Cancels some of the watches that ended calls left behind.
+  mutating func cancelAbandonedWatches(_ budget: inout WorkBudget, _ output: inout CodecOutput) {
+    for _ in 0..<64 {
+      guard let watch = abandonedWatches.popFirst() else { return }
+      budget.charge(requests: 2)
+      // No call has ID 0, so the reply is ignored.
+      output.appendRequest(.cancelWatch, correlationID: 0) {
+        $0.append(littleEndian: watch)
       }
     }
   }
@@ -236,6 +469,11 @@ package struct EtcdCalls: Sendable {
     swap(&turn.output, &output)
     swap(&turn.responses, &responses)
     turn.output.credential = activeCall.credential
+    turn.firstRequestIndex = turn.output.requests.count
+    turn.hasRoom = hasRoom
+    turn.connectionByteCount = heldByteCount
+    turn.heldSlots = activeCall.slots
+    turn.availableSlots = slotPool.available
     return (activeCall, turn)
   }
 
@@ -252,14 +490,77 @@ package struct EtcdCalls: Sendable {
     swap(&turn.responses, &responses)
     context = turn.context
     let isFinished = turn.isFinished || failure != nil
-    let newByteCount = isFinished ? 0 : activeCall.call.heldByteCount
-    heldByteCount += newByteCount - activeCall.heldByteCount
-    activeCall.heldByteCount = newByteCount
+    activeCall.load.count += output.requests.count - turn.firstRequestIndex
+    recordUsage(of: &activeCall, isFinished: isFinished, isWaiting: turn.awaitedSlot != nil)
+    let slots = isFinished ? [] : turn.heldSlots
+    let didChangeSlots = slots != activeCall.slots
+    if didChangeSlots { slotPool.update(from: activeCall.slots, to: slots) }
+    activeCall.slots = slots
     if isFinished {
+      remove(callID, &activeCall)
+      for watch in turn.abandonedWatches { abandonedWatches.append(callID << 32 | UInt64(watch)) }
+      cancelAbandonedWatches(&context.budget, &output)
       if !turn.hasResponded { responses.append(.end(call: callID, failure)) }
     } else {
-      nextDeadline = min(nextDeadline, activeCall.call.timerDeadline)
+      schedule(callID, &activeCall, turn)
       activeCalls[callID] = activeCall
     }
+    guard didChangeSlots || turn.awaitedSlot != nil else { return }
+    while let (waiter, slot) = slotPool.grantNext() {
+      activeCalls[waiter]?.slots.formUnion(slot)
+      activeCalls[waiter]?.needsResume = true
+      runnableCalls.insert(waiter)
+    }
+  }
+
+  /// Updates the connection's totals with a call's unanswered requests and buffered bytes.
+  private mutating func recordUsage(
+    of activeCall: inout ActiveCall,
+    isFinished: Bool,
+    isWaiting: Bool
+  ) {
+    // A call that is waiting for a slot still holds its request.
+    if activeCall.load.count == 0, isFinished || !isWaiting { activeCall.load.byteCount = 0 }
+    load.count += activeCall.load.count - activeCall.recordedLoad.count
+    load.byteCount += activeCall.load.byteCount - activeCall.recordedLoad.byteCount
+    activeCall.recordedLoad = activeCall.load
+    let deferredCount = activeCall.deferredMessage?.count ?? 0
+    let byteCount = isFinished ? 0 : activeCall.call.heldByteCount + deferredCount
+    heldByteCount += byteCount - activeCall.heldByteCount
+    activeCall.heldByteCount = byteCount
+  }
+
+  /// Queues a call for whatever it needs to continue.
+  private mutating func schedule(
+    _ callID: UInt64,
+    _ activeCall: inout ActiveCall,
+    _ turn: EtcdTurn
+  ) {
+    if let slot = turn.awaitedSlot { slotPool.wait(callID, for: slot) }
+    if turn.isAwaitingGate { callsAwaitingGate.insert(callID) }
+    if turn.didYield { activeCall.needsResume = true }
+    if activeCall.hasWork { runnableCalls.insert(callID) }
+    let deadline = activeCall.call.timerDeadline
+    guard deadline != activeCall.timerDeadline else { return }
+    activeCall.timerDeadline = deadline
+    if deadline < .distantFuture { timers.insert(Timer(deadline: deadline, callID: callID)) }
+  }
+
+  /// Removes all references to a call that has ended.
+  private mutating func remove(_ callID: UInt64, _ activeCall: inout ActiveCall) {
+    heldByteCount -= Self.callByteCount
+    runnableCalls.remove(callID)
+    callsAwaitingGate.remove(callID)
+    slotPool.stopWaiting(callID)
+    if !callsNeedingLeader.isEmpty { callsNeedingLeader.remove(callID) }
+    while let delivery = activeCall.inbox.popFirst() {
+      switch delivery {
+      case .event(_, let id, _): didDeliverEvent(id)
+      case .reply:
+        activeCall.load.count -= 1
+        load.count -= 1
+      }
+    }
+    if activeCall.load.count > 0 { orphanedLoads[callID] = activeCall.load }
   }
 }

@@ -4,30 +4,48 @@ import RoostWire
 
 /// A codec that serves the etcd v3 gRPC API on a single connection.
 package struct EtcdCodec: ConnectionCodec {
-  /// The maximum request message size in bytes, which matches etcd's limit.
-  private static let maxMessageSize = 2 << 20
-  /// The number of unsent response bytes at which the codec starts rejecting new calls.
-  private static let maxPendingBytes = 48 << 20
+  /// The number of unsent response bytes at which all calls wait for the client to read.
+  private static let maxPendingBytes = 8 << 20
+
+  /// A request's headers with the values derived from them.
+  private struct ParsedHeaders: Sendable {
+    let fields: [HeaderField]
+    let head: GRPCHead
+    let method: EtcdMethod?
+    let credential: Credential?
+
+    init(_ fields: [HeaderField]) {
+      self.fields = fields
+      head = GRPCHead(fields)
+      method = head.path.utf8.count < 64 ? EtcdMethod(rawValue: head.path) : nil
+      credential = head.token.map { Credential(token: $0.span) }
+    }
+  }
 
   private var connection: HTTP2Connection
   private var calls = EtcdCalls()
-  /// The most recently parsed request headers, cached because clients usually repeat them.
-  private var cachedHeaders: (fields: [HeaderField], head: GRPCHead, method: EtcdMethod?) = (
-    [], GRPCHead([]), nil
-  )
-  /// Partially received messages, keyed by stream ID.
-  private var buffers: [UInt32: MessageBuffer] = [:]
-  private var bufferedByteCount = 0
+  /// The most recent request's headers, cached because clients usually repeat them.
+  private var headers = ParsedHeaders([])
+  /// The request that ``headers`` belongs to, if it is waiting for an authentication decision.
+  private var requestAwaitingGate: (stream: UInt32, endStream: Bool)?
+  private var buffers: RequestBuffers
+  /// The streams whose buffered message may be deliverable now.
+  private var readyStreams = WaitQueue()
+  /// The streams whose buffered message is waiting for the connection to have room.
+  private var waitingStreams = WaitQueue()
   /// The streams whose response headers have been sent.
   private var startedStreams: Set<UInt32> = []
 
-  package init(_ limits: HTTP2Limits = HTTP2Limits()) { connection = HTTP2Connection(limits) }
+  package init(_ limits: HTTP2Limits = HTTP2Limits()) {
+    connection = HTTP2Connection(limits)
+    buffers = RequestBuffers(initialWindow: limits.streamWindow)
+  }
 
   package var nextDeadline: Instant { calls.nextDeadline }
-  package var isPaused: Bool { false }
+  package var isPaused: Bool { requestAwaitingGate != nil || calls.isAwaitingGate }
 
   package var heldByteCount: Int {
-    connection.pendingByteCount + bufferedByteCount + calls.heldByteCount
+    connection.heldByteCount + buffers.byteCount + calls.heldByteCount
   }
 
   /// Returns the frames to send before closing a rejected connection.
@@ -38,7 +56,12 @@ package struct EtcdCodec: ConnectionCodec {
     HTTP2Connection.goAway(reason == .tooManyConnections ? .none : .inadequateSecurity)
   }
 
-  package var hasPendingWork: Bool { connection.hasSendableData }
+  package var hasPendingWork: Bool {
+    connection.hasSendableData || !connection.drainedStreams.isEmpty || calls.hasRunnableCall
+      || calls.hasAbandonedWatches || !readyStreams.isEmpty
+      || !waitingStreams.isEmpty && calls.canStartRequest
+  }
+
   package var unsentByteCount: Int { connection.pendingByteCount }
 
   package mutating func resume(
@@ -46,7 +69,55 @@ package struct EtcdCodec: ConnectionCodec {
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) {
+    if let (stream, endStream) = requestAwaitingGate.take() {
+      beginCall(stream, endStream: endStream, &context, &outbox, &output)
+    }
+    if calls.isAwaitingGate { calls.retryAuthentication(&context, &output) }
+    // Run the calls first, so that a large response can't keep the others from being produced.
+    runDeferredWork(&context, &outbox, &output)
     connection.flush(into: &outbox)
+    flushResponses(&outbox)
+  }
+
+  /// Delivers waiting messages and resumes calls until the budget or the outbox runs out.
+  private mutating func runDeferredWork(
+    _ context: inout CodecContext,
+    _ outbox: inout Outbox,
+    _ output: inout CodecOutput
+  ) {
+    flushResponses(&outbox)
+    var didWork = true
+    while didWork, !context.budget.isExhausted, !outbox.isFull {
+      while let id = connection.drainedStreams.popFirst() {
+        calls.wake(id)
+        retryMessage(of: id)
+      }
+      didWork = calls.hasAbandonedWatches
+      calls.cancelAbandonedWatches(&context.budget, &output)
+      if let id = readyStreams.popFirst() {
+        deliverBuffered(UInt32(id), isFirstInLine: false, &context, &outbox, &output)
+        didWork = true
+      }
+      if calls.canStartRequest, let id = waitingStreams.popFirst() {
+        deliverBuffered(UInt32(id), isFirstInLine: true, &context, &outbox, &output)
+        didWork = true
+      }
+      if let id = calls.popRunnableCall() {
+        // A call whose output is still buffered is woken when its stream drains.
+        if connection.pendingByteCount(on: UInt32(id)) == 0 {
+          calls.resume(id, &context, &output)
+          retryMessage(of: id)
+        }
+        context.budget.charge(steps: 1)
+        didWork = true
+      }
+      flushResponses(&outbox)
+    }
+  }
+
+  /// Schedules the delivery of a call's buffered message, if it has one.
+  private mutating func retryMessage(of callID: UInt64) {
+    if buffers.hasMessage(on: UInt32(truncatingIfNeeded: callID)) { readyStreams.insert(callID) }
   }
 
   package mutating func beginGracefulShutdown(_ outbox: inout Outbox) {
@@ -69,19 +140,23 @@ package struct EtcdCodec: ConnectionCodec {
     into output: inout CodecOutput
   ) -> Int {
     var offset = 0
-    while let event = connection.nextEvent(
-      in: input,
-      from: &offset,
-      now: context.now,
-      outbox: &outbox
-    ) {
+    while !isPaused,
+      let event = connection.nextEvent(in: input, from: &offset, context: &context, outbox: &outbox)
+    {
       switch event {
       case .request(let stream, let fields, let endStream):
-        beginCall(stream, fields, now: context.now, &outbox)
-        if endStream { finish(stream, &context, &output) }
+        // HPACK can expand a few bytes to many kilobytes, all of which are compared or parsed.
+        let byteCount = fields.reduce(0) { $0 + $1.byteCount }
+        context.budget.charge(requests: 1)
+        context.budget.charge(bytes: byteCount)
+        if fields != headers.fields {
+          headers = ParsedHeaders(fields)
+          context.budget.charge(bytes: 8 * byteCount)
+        }
+        beginCall(stream, endStream: endStream, &context, &outbox, &output)
       case .data(let stream, let range, let endStream):
-        handleData(input.extracting(range), of: stream, &context, &outbox, &output)
-        if endStream { finish(stream, &context, &output) }
+        let arrival = Arrival(stream: stream, endStream: endStream)
+        receive(input.extracting(range), arrival, &context, &outbox, &output)
       case .cancelled(let stream):
         discardBuffer(stream)
         startedStreams.remove(stream)
@@ -89,80 +164,136 @@ package struct EtcdCodec: ConnectionCodec {
       }
       flushResponses(&outbox)
     }
+    calls.hasRoom = connection.pendingByteCount < Self.maxPendingBytes
     guard connection.failure != nil else { return offset }
     output.shouldClose = true
     return input.count
   }
 
+  /// Passes the request with the current ``headers`` through the gate and starts its call.
   private mutating func beginCall(
     _ stream: UInt32,
-    _ fields: [HeaderField],
-    now: Instant,
-    _ outbox: inout Outbox
-  ) {
-    if fields != cachedHeaders.fields {
-      let head = GRPCHead(fields)
-      cachedHeaders = (fields, head, EtcdMethod(rawValue: head.path))
-    }
-    let head = cachedHeaders.head
-    guard head.isGRPC else {
-      return connection.end(stream, with: GRPCHead.unsupportedMediaType, into: &outbox)
-    }
-    guard let method = cachedHeaders.method else {
-      return fail(stream, .unknownMethod(head.path), &outbox)
-    }
-    guard connection.pendingByteCount < Self.maxPendingBytes else {
-      return fail(stream, .tooManyRequests, &outbox)
-    }
-    calls.begin(
-      UInt64(stream),
-      method,
-      for: head.token.map { Credential(token: $0.span) },
-      timeout: head.timeout,
-      needsLeader: head.needsLeader,
-      now: now
-    )
-    // Send the headers now so that the client sees the stream open before the first message.
-    if method.isServerStreaming { sendResponseHeaders(stream, &outbox) }
-  }
-
-  private mutating func handleData(
-    _ data: borrowing Span<UInt8>,
-    of stream: UInt32,
+    endStream: Bool,
     _ context: inout CodecContext,
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
   ) {
-    guard calls.contains(UInt64(stream)) else { return }
-    var buffer = takeBuffer(of: stream) ?? MessageBuffer(maxMessageSize: Self.maxMessageSize)
-    do throws(MessageBuffer.FramingError) {
-      try buffer.receive(data) { message in
-        calls.handle(message: message, for: UInt64(stream), &context, &output)
+    let head = headers.head
+    guard head.isGRPC else {
+      return connection.end(stream, with: GRPCHead.unsupportedMediaType, into: &outbox)
+    }
+    if headers.method?.isPublic != true {
+      switch context.gate.authenticate(headers.credential) {
+      case .accepted: break
+      case .pending: return requestAwaitingGate = (stream, endStream)
+      case .rejected(let failure):
+        context.budget.charge(requests: 2)
+        return fail(stream, EtcdError(failure), &outbox)
       }
-      guard buffer.byteCount > 0, calls.contains(UInt64(stream)) else { return }
-      buffers[stream] = buffer
-      bufferedByteCount += buffer.byteCount
+    }
+    guard let method = headers.method else {
+      context.budget.charge(requests: 4)
+      return fail(stream, .unknownMethod(head.path), &outbox)
+    }
+    calls.begin(
+      UInt64(stream),
+      method,
+      for: headers.credential,
+      timeout: head.timeout,
+      needsLeader: head.needsLeader,
+      now: context.now
+    )
+    // Send the headers now so that the client sees the stream open before the first message.
+    if method.isServerStreaming { sendResponseHeaders(stream, &outbox) }
+    if endStream { calls.finish(UInt64(stream), &context, &output) }
+  }
+
+  /// The circumstances in which a stream's messages are offered to its call.
+  private struct Arrival {
+    let stream: UInt32
+    var endStream = false
+    /// Whether the stream has reached the front of ``EtcdCodec/waitingStreams``.
+    var isFirstInLine = false
+  }
+
+  private mutating func deliverBuffered(
+    _ stream: UInt32,
+    isFirstInLine: Bool,
+    _ context: inout CodecContext,
+    _ outbox: inout Outbox,
+    _ output: inout CodecOutput
+  ) {
+    let noData: [UInt8] = []
+    let arrival = Arrival(stream: stream, isFirstInLine: isFirstInLine)
+    context.budget.charge(keys: 1)
+    receive(noData.span, arrival, &context, &outbox, &output)
+  }
+
+  /// Adds data to a stream's buffer and delivers as many messages as the call can take.
+  private mutating func receive(
+    _ data: borrowing Span<UInt8>,
+    _ arrival: Arrival,
+    _ context: inout CodecContext,
+    _ outbox: inout Outbox,
+    _ output: inout CodecOutput
+  ) {
+    let (id, callID) = (arrival.stream, UInt64(arrival.stream))
+    guard let method = calls.methodExpectingMessage(callID) else { return }
+    var stream =
+      buffers.take(id)
+      ?? RequestBuffers.Stream(buffer: MessageBuffer(maxMessageSize: method.maxMessageSize))
+    var deliveredCount = 0
+    var failure: EtcdError?
+    do throws(MessageBuffer.FramingError) {
+      try stream.buffer.receive(data) { message in
+        guard deliveredCount == 0 || method.isClientStreaming else { return false }
+        guard deliveredCount == 0 || !context.budget.isExhausted else {
+          readyStreams.insert(callID)
+          return false
+        }
+        guard admitMessage(arrival, method) else { return false }
+        deliveredCount += 1
+        calls.handle(message: message, for: callID, &context, &output)
+        return true
+      }
     } catch {
-      calls.cancel(UInt64(stream), &context, &output)
-      fail(stream, EtcdError(error, limit: Self.maxMessageSize), &outbox)
+      failure = EtcdError(error, limit: method.maxMessageSize)
+    }
+    if deliveredCount > 0 {
+      guard method.isClientStreaming, calls.methodExpectingMessage(callID) != nil else { return }
+      stream.reservedByteCount = 0
+    }
+    stream.isEnded = stream.isEnded || arrival.endStream
+    if buffers.isOverLimit, stream.buffer.byteCount > 0, stream.reservedByteCount == 0 {
+      failure = failure ?? .tooManyRequests
+    }
+    if let failure {
+      flushResponses(&outbox)
+      calls.cancel(callID, &context, &output)
+      discardBuffer(id)
+      fail(id, failure, &outbox)
+    } else if stream.isEnded, !stream.buffer.hasMessage {
+      calls.finish(callID, &context, &output)
+    } else {
+      buffers.store(stream, for: id, &connection, &outbox)
     }
   }
 
-  private mutating func finish(
-    _ stream: UInt32,
-    _ context: inout CodecContext,
-    _ output: inout CodecOutput
-  ) {
-    discardBuffer(stream)
-    calls.finish(UInt64(stream), &context, &output)
+  /// Returns whether a call can take a message now, and otherwise arranges for another attempt.
+  private mutating func admitMessage(_ arrival: Arrival, _ method: EtcdMethod) -> Bool {
+    // A client that doesn't read a stream's responses can't add to them.
+    guard connection.pendingByteCount(on: arrival.stream) == 0 else { return false }
+    let callID = UInt64(arrival.stream)
+    let isBehindOthers = !arrival.isFirstInLine && !waitingStreams.isEmpty
+    let admission = calls.admission(of: callID, method, isBehindOthers: isBehindOthers)
+    if admission == .connectionIsBusy { waitingStreams.insert(callID) }
+    return admission == .ready
   }
 
-  private mutating func discardBuffer(_ stream: UInt32) { _ = takeBuffer(of: stream) }
-
-  private mutating func takeBuffer(of stream: UInt32) -> MessageBuffer? {
-    guard !buffers.isEmpty, let buffer = buffers.removeValue(forKey: stream) else { return nil }
-    bufferedByteCount -= buffer.byteCount
-    return buffer
+  private mutating func discardBuffer(_ stream: UInt32) {
+    buffers.discard(stream)
+    readyStreams.remove(UInt64(stream))
+    waitingStreams.remove(UInt64(stream))
   }
 
   // MARK: Replies, events, and timers
@@ -175,6 +306,7 @@ package struct EtcdCodec: ConnectionCodec {
     into output: inout CodecOutput
   ) {
     calls.handleReply(reply, to: correlationID, &context, &output)
+    retryMessage(of: correlationID >> 16)
     flushResponses(&outbox)
   }
 
@@ -186,7 +318,7 @@ package struct EtcdCodec: ConnectionCodec {
     into output: inout CodecOutput
   ) {
     calls.handleEvent(event, &context, &output)
-    flushResponses(&outbox)
+    runDeferredWork(&context, &outbox, &output)
   }
 
   package mutating func tick(
@@ -198,14 +330,12 @@ package struct EtcdCodec: ConnectionCodec {
     flushResponses(&outbox)
   }
 
-  /// Writes the calls' queued responses to their HTTP/2 streams.
+  /// Writes the calls' queued responses to their HTTP/2 streams and updates flow control.
   private mutating func flushResponses(_ outbox: inout Outbox) {
-    var lastStream: UInt32 = 0
     for response in calls.takeResponses() {
       switch response {
-      case .message(let call, let message):
+      case .data(let call, let message):
         let stream = UInt32(truncatingIfNeeded: call)
-        lastStream = stream
         if !startedStreams.contains(stream) { sendResponseHeaders(stream, &outbox) }
         connection.send(message, on: stream, into: &outbox)
       case .response(let call, let message):
@@ -222,10 +352,12 @@ package struct EtcdCodec: ConnectionCodec {
         let stream = UInt32(truncatingIfNeeded: call)
         discardBuffer(stream)
         if let failure { fail(stream, failure, &outbox) } else { succeed(stream, &outbox) }
-      case .eventsSent(let byteCount):
-        connection.markEvent(byteCount, on: lastStream, into: &outbox)
+      case .eventsSent(let byteCount): outbox.markEvent(byteCount)
       }
     }
+    calls.hasRoom = connection.pendingByteCount < Self.maxPendingBytes
+    buffers.grantReservations(&connection, &outbox)
+    connection.withholdReceiveWindow(buffers.shouldWithholdWindow, into: &outbox)
   }
 
   private mutating func sendResponseHeaders(_ stream: UInt32, _ outbox: inout Outbox) {

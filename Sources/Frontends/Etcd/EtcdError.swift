@@ -42,7 +42,15 @@ package struct EtcdError: Error, Hashable, Sendable {
   static let invalidSortOption = etcd(.invalidArgument, "invalid sort option")
   static let responseTooLarge = EtcdError(
     .resourceExhausted,
-    "roost: response exceeds the 32 MiB limit; set a limit on the range request"
+    "roost: response exceeds the 2 GiB gRPC message limit; set a limit on the range request"
+  )
+  static let sortTooLarge = EtcdError(
+    .resourceExhausted,
+    "roost: sorting needs more than \(RangeSorter.byteLimit >> 20) MiB; set a limit or sort by key"
+  )
+  static let listTooLarge = EtcdError(
+    .resourceExhausted,
+    "roost: list of leases or lease keys exceeds \(CollectedList.byteLimit >> 20) MiB"
   )
   static let leaseNotFound = etcd(.notFound, "requested lease not found")
   static let leaseExists = etcd(.failedPrecondition, "lease already exists")

@@ -42,6 +42,23 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
     }
   }
 
+  /// Whether the client may send more than one message.
+  var isClientStreaming: Bool { self == .watch || self == .keepLeaseAlive }
+
+  /// Whether a client may call the method without a credential.
+  var isPublic: Bool {
+    switch self {
+    case .authenticate, .health, .watchHealth: true
+    default: false
+    }
+  }
+
+  /// The maximum request message size in bytes, which matches etcd's unless the method is public.
+  var maxMessageSize: Int { isPublic ? 2 << 10 : 2 << 20 }
+
+  /// Whether the method's messages go ahead of those that are waiting for room.
+  var isUrgent: Bool { self == .keepLeaseAlive || self == .health }
+
   /// Looks up a method by its JSON gateway path.
   package init?(jsonPath path: String) {
     guard let method = Self.methodsByJSONPath[path] else { return nil }
@@ -137,10 +154,10 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
 extension EtcdError {
   /// Returns the `UNIMPLEMENTED` error, which clients treat as a sign of an older server version.
   static func unknownMethod(_ path: String) -> EtcdError {
-    // The message must fit in one HTTP/2 frame after percent-encoding.
-    let parts = String(decoding: path.utf8.prefix(1024), as: UTF8.self).split(separator: "/")
-    let service = parts.first.map(String.init) ?? ""
-    let method = parts.count > 1 ? String(parts[1]) : ""
+    // Truncate the path, because a one-byte HPACK index can repeat it in every request.
+    let parts = Array(path.utf8.prefix(96)).split(separator: UInt8(ascii: "/"), maxSplits: 1)
+    let service = String(decoding: parts.first ?? [], as: UTF8.self)
+    let method = String(decoding: parts.dropFirst().first ?? [], as: UTF8.self)
     return EtcdError(.unimplemented, "unknown method \(method) for service \(service)")
   }
 }

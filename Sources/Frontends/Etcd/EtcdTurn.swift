@@ -16,12 +16,55 @@ struct EtcdTurn: Sendable {
   private(set) var isFinished = false
   /// Whether the call has sent a unary response.
   private(set) var hasResponded = false
+  /// The number of response bytes produced in this turn.
+  private(set) var producedByteCount = 0
+
+  /// The index in ``output`` of the first request that this turn submitted.
+  var firstRequestIndex = 0
+  /// Whether the connection's unsent responses are below their limit.
+  var hasRoom = true
+  /// The number of bytes that all calls on the connection are buffering.
+  var connectionByteCount = 0
+  var heldSlots: CallSlots = []
+  var availableSlots: CallSlots = []
+  private(set) var awaitedSlot: CallSlot?
+  private(set) var isAwaitingGate = false
+  private(set) var didYield = false
+  /// The watches to cancel over the following turns, because there are too many for this one.
+  var abandonedWatches: [UInt32] = []
 
   init(_ context: CodecContext, callID: UInt64, retryTimeout: Duration) {
     self.context = context
     self.callID = callID
     self.retryTimeout = retryTimeout
     output = CodecOutput()
+  }
+
+  // MARK: Scheduling
+
+  /// Requests a call to ``EtcdCall/resume(_:)`` once the client has read the call's output.
+  mutating func yield() { didYield = true }
+
+  /// Returns whether the call holds `slot`, and otherwise queues the call for it.
+  mutating func acquire(_ slot: CallSlot) -> Bool {
+    if heldSlots.contains(CallSlots(slot)) { return true }
+    if slot == .scan, heldSlots.contains(CallSlots(.collect)) { return true }
+    guard hasRoom, availableSlots.contains(CallSlots(slot)) else {
+      awaitedSlot = slot
+      return false
+    }
+    heldSlots.formUnion(CallSlots(slot))
+    return true
+  }
+
+  /// Releases a slot before the call ends.
+  mutating func release(_ slot: CallSlot) { heldSlots.subtract(CallSlots(slot)) }
+
+  /// Passes a credential from a request message through the authentication gate.
+  mutating func authenticate(_ credential: Credential) -> AuthenticationGate.Decision {
+    let decision = context.gate.authenticate(credential)
+    isAwaitingGate = decision == .pending
+    return decision
   }
 
   // MARK: Native requests
@@ -92,7 +135,23 @@ struct EtcdTurn: Sendable {
 
   /// Sends one message of a streaming response.
   mutating func send(_ body: (inout [UInt8]) -> Void) {
-    responses.append(.message(call: callID, Self.makeMessage(sizeHint: 64, body)))
+    send(chunk: Self.makeMessage(sizeHint: 64, body))
+  }
+
+  /// Sends part of the response body, in which each message has a length prefix.
+  mutating func send(chunk: [UInt8]) {
+    responses.append(.data(call: callID, chunk))
+    producedByteCount += chunk.count
+  }
+
+  /// Sends one message that consists of `chunks`, without copying them.
+  mutating func send(chunks: [[UInt8]]) {
+    let byteCount = chunks.reduce(0) { $0 + $1.count }
+    var prefix: [UInt8] = []
+    prefix.appendMessagePrefix(byteCount: byteCount)
+    guard byteCount > 4 << 10 else { return send(chunk: chunks.reduce(into: prefix, +=)) }
+    send(chunk: prefix)
+    for chunk in chunks where !chunk.isEmpty { send(chunk: chunk) }
   }
 
   private static func makeMessage(
@@ -108,7 +167,12 @@ struct EtcdTurn: Sendable {
   /// Sends a unary response and completes the call, preallocating `byteCount` bytes for the
   /// message.
   mutating func respond(sizeHint byteCount: Int = 64, _ body: (inout [UInt8]) -> Void) {
-    responses.append(.response(call: callID, Self.makeMessage(sizeHint: byteCount, body)))
+    respond(message: Self.makeMessage(sizeHint: byteCount, body))
+  }
+
+  /// Sends a unary response that already has its length prefix, and completes the call.
+  mutating func respond(message: [UInt8]) {
+    responses.append(.response(call: callID, message))
     isFinished = true
     hasResponded = true
   }
@@ -143,6 +207,12 @@ struct EtcdHeader: Sendable {
     self.revision = revision.etcdRevision
   }
 
+  var encoded: [UInt8] {
+    var bytes: [UInt8] = []
+    encode(into: &bytes)
+    return bytes
+  }
+
   /// Appends the header as field 1.
   func encode(into output: inout [UInt8]) {
     output.append(message: 1) { header in
@@ -166,6 +236,13 @@ extension Revision {
 }
 
 extension KeyValue {
+  /// Returns the number of bytes that ``encodeForEtcd(withValue:into:)`` appends.
+  func etcdByteCount(withValue: Bool) -> Int {
+    ProtobufSize.ofBytes(key.count) + ProtobufSize.ofBytes(withValue ? value.count : 0)
+      + ProtobufSize.ofVarint(created.etcdRevision) + ProtobufSize.ofVarint(modified.etcdRevision)
+      + ProtobufSize.ofVarint(version) + ProtobufSize.ofVarint(lease)
+  }
+
   /// Appends the entry as an etcd `KeyValue` message.
   func encodeForEtcd(withValue: Bool = true, into output: inout [UInt8]) {
     output.append(field: 1, key)

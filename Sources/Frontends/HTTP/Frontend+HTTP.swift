@@ -1,4 +1,5 @@
 public import RoostCodec
+package import RoostWire
 
 extension Frontend {
   /// Returns a frontend that serves the HTTP API, the dashboard, metrics, and health checks.
@@ -17,7 +18,24 @@ public struct HTTPRoute: Sendable {
   /// Returns the handler for a request, or `nil` if its path doesn't belong to the route.
   package typealias Matcher = @Sendable (HTTPCall) throws(HTTPError) -> (any HTTPExchange)?
 
+  /// Returns the access policy of a path, or `nil` if the path doesn't belong to the route.
+  package typealias Policy = @Sendable (_ path: [UInt8]) -> HTTPAccess?
+
+  let access: Policy
   let match: Matcher
 
-  package init(match: @escaping Matcher) { self.match = match }
+  package init(access: @escaping Policy, match: @escaping Matcher) {
+    self.access = access
+    self.match = match
+  }
+}
+
+/// The authentication that a request needs before the server reads its body.
+package enum HTTPAccess: Sendable {
+  /// The request needs a valid credential. The closure creates the response if it has none.
+  case authenticated(rejection: @Sendable (Failure) -> HTTPResponse)
+  /// The body contains a credential, which the handler must pass to the authentication gate.
+  case login
+  /// The request is a health check, a version check, or a static file.
+  case anonymous
 }

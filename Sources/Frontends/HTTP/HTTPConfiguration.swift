@@ -13,6 +13,8 @@ package struct HTTPConfiguration: Sendable {
   package var headByteLimit = 16 << 10
   /// The maximum body size in bytes, which matches the request size limit of the native protocol.
   package var bodyByteLimit = Request.byteLimit
+  /// The maximum body size in bytes for a request that doesn't need authentication.
+  package var publicBodyByteLimit = 2 << 10
   /// The time allowed to receive a complete request, measured from its first byte.
   package var requestReadTimeout = Duration.seconds(30)
   /// The time after which an idle connection is closed.

@@ -1,9 +1,20 @@
-import RoostBase
+package import RoostBase
 import RoostReports
 import RoostWire
 
 /// The router that maps request paths to handlers.
 enum HTTPRouter {
+  private static let anonymousPaths = ["/", "/livez", "/readyz", "/health"].map { Array($0.utf8) }
+
+  /// Returns the authentication that a request needs, which is a valid credential by default.
+  static func access(for head: HTTPHead, routes: [HTTPRoute]) -> HTTPAccess {
+    if anonymousPaths.contains(head.target.path) { return .anonymous }
+    for route in routes {
+      if let access = route.access(head.target.path) { return access }
+    }
+    return .authenticated { HTTPResponse(HTTPError($0)) }
+  }
+
   /// Returns the exchange that handles `request`.
   static func exchange(
     for request: HTTPRequest,
@@ -94,6 +105,18 @@ package struct HTTPCall: Sendable {
 
   /// The method used for routing, which treats HEAD as GET.
   var method: HTTPMethod { head.method == .head ? .get : head.method }
+
+  /// Parses the body as JSON, within limits that keep parsing to a few milliseconds.
+  package func decodeBody() throws(HTTPError) -> JSON {
+    do throws(JSONError) {
+      return try JSON(decoding: body, limits: JSON.Limits(valueCount: 16_384, nameByteCount: 32))
+    } catch {
+      throw HTTPError(
+        .badRequest,
+        "invalid JSON in request body: \(error.reason) at byte \(error.offset)"
+      )
+    }
+  }
 
   var optionsResponse: HTTPResponse {
     var response = HTTPResponse(.noContent)

@@ -172,15 +172,12 @@ import Testing
   }
 
   @Test func rejectsOversizedTransactions() {
-    var server = CodecTestServer(routes: [.etcdGateway])
+    let server = CodecTestServer(routes: [.etcdGateway])
     let path = EtcdMethod.transaction.rawValue
     let range = Self.field(2, Self.field(1, Self.key + Self.field(2, [0])))
     let nested = Message(method: .transaction, path: (0..<1000).flatMap { _ in [2, 4] })
     #expect(call(path, nested.request(), server).contains("too many operations"))
     #expect(call(path, (0..<129).flatMap { _ in range }, server).contains("too many operations"))
-    server.put("a", "1")
-    server.put("b", String(repeating: "v", count: CommandLimits.valueByteCount))
-    #expect(call(path, (0..<22).flatMap { _ in range }, server).contains("32 MiB limit"))
   }
 
   @Test func unknownMethodErrorFitsInOneFrame() {

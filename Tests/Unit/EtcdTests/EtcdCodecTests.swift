@@ -130,18 +130,6 @@ import Testing
     #expect(rangeResponse?.messages.first?.suffix(2) == [0x20, 0x01])
   }
 
-  @Test mutating func opensSessionAfterManyWrites() {
-    for index in 0..<200 {
-      let response = call("/etcdserverpb.KV/Put", on: UInt32(2 * index + 1)) { output in
-        output.append(field: 1, "k\(index)")
-      }
-      #expect(response?.fields.contains("grpc-status:0") == true)
-    }
-    #expect(server.state.status.sessions == 1)
-    #expect(server.state.status.oneShots < 70)
-    #expect(server.state.status.keys == 200)
-  }
-
   /// Regression test for an overflow when the reader requested `limit + 1` keys.
   @Test mutating func maxRangeLimitDoesNotOverflow() {
     server.put("a", "1")

@@ -1,6 +1,7 @@
 import RoostBase
 import RoostCodec
 import RoostEtcd
+import RoostWire
 
 /// An in-memory HTTP/2 test client that describes the server's frames and events as strings.
 struct HTTP2Client {
@@ -46,10 +47,11 @@ struct HTTP2Client {
     input += bytes
     let buffer = input
     var offset = 0
+    var context = CodecContext(now: now, clusterTime: .zero, random: SplitMix64(seed: 1))
     while let event = connection.nextEvent(
       in: buffer.span,
       from: &offset,
-      now: now,
+      context: &context,
       outbox: &outbox
     ) {
       switch event {

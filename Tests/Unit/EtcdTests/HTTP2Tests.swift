@@ -82,18 +82,23 @@ import Testing
     client.send(Client.request(1, hasBody: true))
     let frame = Client.frame(0, stream: 1, [UInt8](repeating: 1, count: 16_384))
     for _ in 0..<1024 { client.send(frame) }
+    client.connection.openReceiveWindow(of: 1, to: 1 << 16, into: &client.outbox)
     #expect(client.connection.failure == nil)
     #expect(client.takeEvents().count == 1025)
-    #expect(client.takeFrames().count { $0.hasPrefix("1 window_update") } == 32)
+    let frames = client.takeFrames()
+    #expect(frames.count { $0.hasPrefix("0 window_update") } == 8)
+    #expect(frames.filter { $0.hasPrefix("1 ") } == ["1 window_update 1.0.192.0"])
   }
 
   // Invariants: I9.
   @Test func rejectsDataExceedingReceiveWindow() {
-    var limits = HTTP2Limits()
-    limits.streamWindow = 10
-    var client = Client(limits)
+    var client = Client()
+    client.connection.withholdReceiveWindow(true, into: &client.outbox)
     client.send(Client.request(1, hasBody: true))
-    client.send(Client.frame(0, stream: 1, [UInt8](repeating: 1, count: 11)))
+    let frame = Client.frame(0, stream: 1, [UInt8](repeating: 1, count: 16_384))
+    for _ in 0..<256 { client.send(frame) }
+    #expect(client.connection.failure == nil)
+    client.send(Client.frame(0, stream: 1, [1]))
     #expect(client.connection.failure == .flowControl)
     #expect(client.takeFrames() == ["0 goaway 0.0.0.1.0.0.0.3"])
   }

@@ -16,7 +16,10 @@ import Testing
       var counts: [Int] = []
       for start in stride(from: 0, to: bytes.count, by: size) {
         let chunk = Array(bytes[start..<min(start + size, bytes.count)])
-        try buffer.receive(chunk.span) { counts.append($0.count) }
+        try buffer.receive(chunk.span) { message in
+          counts.append(message.count)
+          return true
+        }
       }
       #expect(counts == [3, 0, 700], "chunk size \(size)")
       #expect(buffer.byteCount == 0)
@@ -26,10 +29,10 @@ import Testing
   @Test func rejectsOversizedAndCompressedMessages() {
     var buffer = MessageBuffer(maxMessageSize: 10)
     #expect(throws: MessageBuffer.FramingError.tooLong(byteCount: 11)) {
-      try buffer.receive([0, 0, 0, 0, 11].span) { _ in }
+      try buffer.receive([0, 0, 0, 0, 11].span) { _ in true }
     }
     #expect(throws: MessageBuffer.FramingError.compressed) {
-      try buffer.receive([1, 0, 0, 0, 1, 0].span) { _ in }
+      try buffer.receive([1, 0, 0, 0, 1, 0].span) { _ in true }
     }
   }
 

@@ -2,12 +2,6 @@ package import RoostCodec
 
 /// Response framing and outbound flow control.
 extension HTTP2Connection {
-  /// The outbox's high-water mark in bytes.
-  ///
-  /// When the outbox reaches this size, further response data is buffered per stream so that PING
-  /// acks don't have to wait behind it.
-  private static let outboxByteLimit = 256 << 10
-
   /// Sends the header block that begins a response.
   package mutating func begin(
     _ stream: UInt32,
@@ -24,14 +18,9 @@ extension HTTP2Connection {
 
   /// Sends body data, buffering whatever doesn't fit in the flow-control windows or the outbox.
   package mutating func send(_ data: [UInt8], on id: UInt32, into outbox: inout Outbox) {
-    guard
-      let (streamWindow, hasPendingOutput) = streams[id].map({
-        ($0.sendWindow, $0.hasPendingOutput)
-      })
-    else { return }
-    if !hasPendingOutput, data.count <= min(sendWindow, streamWindow, maxOutboundFrameSize),
-      outbox.pendingByteCount < Self.outboxByteLimit
-    {
+    guard let index = streams.index(forKey: id) else { return }
+    let capacity = min(sendWindow, streams.values[index].sendWindow, maxOutboundFrameSize)
+    if streams.values[index].pendingByteCount == 0, data.count <= capacity, !outbox.isFull {
       sendWindow -= data.count
       streams[id]?.sendWindow -= data.count
       return outbox.append { bytes in
@@ -40,7 +29,7 @@ extension HTTP2Connection {
       }
     }
     pendingByteCount += data.count
-    streams[id]?.pending += data
+    streams[id]?.buffer(data)
     enqueueIfReady(id)
     flush(into: &outbox)
   }
@@ -57,7 +46,7 @@ extension HTTP2Connection {
   ) {
     guard let index = streams.index(forKey: id) else { return }
     let capacity = min(sendWindow, streams.values[index].sendWindow, maxOutboundFrameSize)
-    guard data.count <= capacity, outbox.pendingByteCount < Self.outboxByteLimit else {
+    guard data.count <= capacity, !outbox.isFull else {
       begin(id, with: block, into: &outbox)
       send(data, on: id, into: &outbox)
       return end(id, with: trailers, into: &outbox)
@@ -75,18 +64,9 @@ extension HTTP2Connection {
     }
   }
 
-  /// Records that the stream's most recent data accounts for `byteCount` bytes of watch events.
-  package mutating func markEvent(
-    _ byteCount: Int,
-    on id: UInt32,
-    into outbox: inout Outbox
-  ) {
-    if let stream = streams[id], stream.pendingByteCount > 0 {
-      streams[id]?.events.append((stream.pending.count, byteCount))
-    } else {
-      // The data is already in the outbox, or the stream is closed.
-      outbox.markEvent(byteCount)
-    }
+  /// Returns the number of bytes buffered for a stream.
+  func pendingByteCount(on id: UInt32) -> Int {
+    pendingByteCount == 0 ? 0 : streams[id]?.pendingByteCount ?? 0
   }
 
   /// Sends the trailers and closes the stream once any buffered body data has been sent.
@@ -97,9 +77,7 @@ extension HTTP2Connection {
   ) {
     guard streams[stream] != nil else { return }
     streams[stream]?.trailers = block
-    if streams[stream]?.pendingByteCount == 0 { return close(stream, into: &outbox) }
-    enqueueIfReady(stream)
-    flush(into: &outbox)
+    if streams[stream]?.pendingByteCount == 0 { close(stream, into: &outbox) }
   }
 
   private mutating func close(_ id: UInt32, into outbox: inout Outbox) {
@@ -113,16 +91,15 @@ extension HTTP2Connection {
   mutating func removeStream(_ id: UInt32) -> Bool {
     guard let stream = streams.removeValue(forKey: id) else { return false }
     pendingByteCount -= stream.pendingByteCount
-    discardedEventByteCount += stream.events.reduce(0) { $0 + $1.byteCount }
+    readyStreams.remove(UInt64(id))
     return true
   }
 
   private mutating func enqueueIfReady(_ id: UInt32) {
-    guard let stream = streams[id], stream.hasPendingOutput, !stream.isQueued,
-      stream.sendWindow > 0 || stream.pendingByteCount == 0
-    else { return }
-    streams[id]?.isQueued = true
-    readyStreams.append(id)
+    guard let stream = streams[id], stream.pendingByteCount > 0, stream.sendWindow > 0 else {
+      return
+    }
+    readyStreams.insert(UInt64(id))
   }
 
   // MARK: Flow control
@@ -157,45 +134,30 @@ extension HTTP2Connection {
 
   /// Sends buffered frames round-robin until the send windows are exhausted or the outbox is full.
   package mutating func flush(into outbox: inout Outbox) {
-    if discardedEventByteCount > 0 {
-      outbox.markEvent(discardedEventByteCount)
-      discardedEventByteCount = 0
+    while sendWindow > 0, !outbox.isFull, let id = readyStreams.popFirst() {
+      sendFrame(on: UInt32(id), into: &outbox)
     }
-    var index = 0
-    while index < readyStreams.count, sendWindow > 0, outbox.pendingByteCount < Self.outboxByteLimit
-    {
-      let id = readyStreams[index]
-      index += 1
-      guard streams[id] != nil else { continue }
-      streams[id]?.isQueued = false
-      sendFrame(on: id, into: &outbox)
-      enqueueIfReady(id)
-    }
-    readyStreams.removeFirst(index)
   }
 
   private mutating func sendFrame(on id: UInt32, into outbox: inout Outbox) {
     guard var stream = streams.removeValue(forKey: id) else { return }
     let count = min(stream.pendingByteCount, sendWindow, stream.sendWindow, maxOutboundFrameSize)
     if count > 0 {
-      let range = stream.sentByteCount..<(stream.sentByteCount + count)
       outbox.append { bytes in
         bytes.appendFrameHeader(.data, stream: id, length: count)
-        bytes += stream.pending[range]
+        stream.drain(count, into: &bytes)
       }
       sendWindow -= count
-      stream.sendWindow -= count
-      stream.sentByteCount += count
       pendingByteCount -= count
-      while let event = stream.events.first, event.end <= stream.sentByteCount {
-        outbox.markEvent(event.byteCount)
-        stream.events.removeFirst()
-      }
-      stream.dropSentBytes()
     }
-    let isComplete = stream.pendingByteCount == 0 && stream.trailers != nil
     streams[id] = stream
-    if isComplete { close(id, into: &outbox) }
+    if stream.pendingByteCount > 0 {
+      enqueueIfReady(id)
+    } else if stream.trailers != nil {
+      close(id, into: &outbox)
+    } else {
+      drainedStreams.insert(UInt64(id))
+    }
   }
 }
 
@@ -208,15 +170,5 @@ extension [UInt8] {
     self += block
     // Reset the stream so that the client stops sending a request body that won't be read.
     if !isHalfClosed { appendFrame(.reset, stream: stream, payload: HTTP2Error.none.rawValue) }
-  }
-}
-
-extension HTTP2Stream {
-  /// Discards sent bytes once the buffer is drained or more than 1 MiB of it has been sent.
-  fileprivate mutating func dropSentBytes() {
-    guard pendingByteCount == 0 || sentByteCount > 1 << 20 else { return }
-    pending.removeFirst(sentByteCount)
-    events = events.map { ($0.end - sentByteCount, $0.byteCount) }
-    sentByteCount = 0
   }
 }

@@ -1,4 +1,4 @@
-package import RoostBase
+import RoostBase
 package import RoostCodec
 
 /// An inbound event on an HTTP/2 connection.
@@ -16,7 +16,8 @@ package enum HTTP2Event: Equatable, Sendable {
 /// The connection handles SETTINGS, PING, and WINDOW_UPDATE frames internally and returns requests
 /// as events. To respond, call ``begin(_:with:into:)``, ``send(_:on:into:)``, and
 /// ``end(_:with:into:)``. Data blocked by flow control is buffered per stream, so a stalled stream
-/// doesn't block the others.
+/// doesn't block the others. To receive a body that is larger than the initial window, call
+/// ``openReceiveWindow(of:to:into:)``.
 package struct HTTP2Connection: Sendable {
   /// The connection preface that a client sends before its first frame.
   package static let preface = Array("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".utf8)
@@ -32,6 +33,11 @@ package struct HTTP2Connection: Sendable {
     bytes.append(bigEndian: reason.rawValue)
     return bytes
   }
+
+  /// The outbox size at which parsing stops.
+  ///
+  /// A large response keeps the outbox full. The margin lets the client's other frames through.
+  private static let outboxByteLimit = Outbox.highWaterMark + (128 << 10)
 
   private enum State: Equatable, Sendable {
     case preface
@@ -56,19 +62,20 @@ package struct HTTP2Connection: Sendable {
 
   private var receiveWindow = 65_535
   private var consumedByteCount = 0
+  private var isReceiveWindowWithheld = false
+  /// The number of bytes left in a DATA frame for a closed stream.
+  private var discardedByteCount = 0
 
   /// The connection-level send window in bytes.
   var sendWindow = 65_535
   private var initialSendWindow = 65_535
   var maxOutboundFrameSize = 16_384
   /// The round-robin queue of streams that have buffered data and an open send window.
-  var readyStreams: [UInt32] = []
+  var readyStreams = WaitQueue()
+  /// The open streams whose buffered data has been sent, which the caller removes.
+  var drainedStreams = WaitQueue()
   /// The total number of unsent bytes buffered in all streams.
   package internal(set) var pendingByteCount = 0
-  /// The total size of the watch events that were still buffered when their streams closed.
-  ///
-  /// The next flush reports these bytes as sent, so that they don't hold up other watches.
-  var discardedEventByteCount = 0
 
   private var overheadFrameBudget: Int
   private var lastBudgetRefill = Instant(nanoseconds: 0)
@@ -82,33 +89,46 @@ package struct HTTP2Connection: Sendable {
   /// The number of open streams.
   package var streamCount: Int { streams.count }
 
+  /// The size of the buffered response data and partial headers.
+  var heldByteCount: Int { pendingByteCount + partialHeaderBlock.count }
+
   package func hasStream(_ stream: UInt32) -> Bool { streams[stream] != nil }
 
   // MARK: Inbound frames
 
   /// Processes frames in `input`, advancing `offset`, until one produces an event.
   ///
-  /// Returns `nil` if no complete frame remains or a connection error has set ``failure``.
+  /// Returns `nil` if no complete frame remains, the budget is exhausted, the outbox is full, or a
+  /// connection error has set ``failure``.
   package mutating func nextEvent(
     in input: borrowing Span<UInt8>,
     from offset: inout Int,
-    now: Instant,
+    context: inout CodecContext,
     outbox: inout Outbox
   ) -> HTTP2Event? {
     do throws(HTTP2Error) {
-      while failure == nil {
+      while failure == nil, !context.budget.isExhausted,
+        outbox.pendingByteCount < Self.outboxByteLimit
+      {
         guard state != .preface else {
           guard try parsePreface(input, &offset, &outbox) else { return nil }
           continue
         }
+        let count = min(discardedByteCount, input.count - offset)
+        offset += count
+        discardedByteCount -= count
         guard input.count - offset >= HTTP2FrameHeader.byteCount else { return nil }
         let start = offset + HTTP2FrameHeader.byteCount
         let header = HTTP2FrameHeader(input.extracting(offset..<start))
         guard header.length <= limits.maxFrameSize else { throw .frameSize }
-        guard input.count - start >= header.length else { return nil }
+        guard input.count - start >= header.length else {
+          guard try discardIfUnwanted(header, &outbox) else { return nil }
+          offset = start
+          continue
+        }
         offset = start + header.length
-        let payload = start..<offset
-        if let event = try handleFrame(header, payload, in: input, now: now, &outbox) {
+        context.budget.charge(steps: 2)
+        if let event = try handleFrame(header, start..<offset, in: input, &context, &outbox) {
           return event
         }
       }
@@ -116,6 +136,19 @@ package struct HTTP2Connection: Sendable {
       fail(error, into: &outbox)
     }
     return nil
+  }
+
+  /// Starts skipping an incomplete DATA frame for a closed stream, so that it is never buffered.
+  private mutating func discardIfUnwanted(
+    _ header: HTTP2FrameHeader,
+    _ outbox: inout Outbox
+  ) throws(HTTP2Error) -> Bool {
+    guard state == .frames, header.kind == HTTP2FrameKind.data.rawValue, header.stream != 0,
+      header.stream <= lastStreamID, streams[header.stream] == nil
+    else { return false }
+    try consumeReceiveWindow(header.length, &outbox)
+    discardedByteCount = header.length
+    return true
   }
 
   private mutating func parsePreface(
@@ -154,10 +187,10 @@ package struct HTTP2Connection: Sendable {
     _ header: HTTP2FrameHeader,
     _ payload: Range<Int>,
     in input: borrowing Span<UInt8>,
-    now: Instant,
+    _ context: inout CodecContext,
     _ outbox: inout Outbox
   ) throws(HTTP2Error) -> HTTP2Event? {
-    let kind = HTTP2FrameKind(rawValue: header.kind)
+    let (kind, now) = (HTTP2FrameKind(rawValue: header.kind), context.now)
     switch state {
     case .settings:
       guard kind == .settings, !header.has(HTTP2FrameHeader.Flag.ack) else { throw .protocol }
@@ -170,23 +203,20 @@ package struct HTTP2Connection: Sendable {
     case .data: return try handleData(header, payload, in: input, now: now, &outbox)
     case .headers:
       let fragment = try contentRange(of: header, payload, in: input)
-      partialHeaderBlock.removeAll(keepingCapacity: true)
       state = .headers(
         stream: header.stream,
         endStream: header.has(HTTP2FrameHeader.Flag.endStream)
       )
-      return try handleHeaders(header, fragment, in: input, &outbox)
+      return try handleHeaders(header, fragment, in: input, &context.budget, &outbox)
     case .continuation:
       if payload.isEmpty { try chargeOverheadFrame(now) }
-      return try handleHeaders(header, payload, in: input, &outbox)
+      return try handleHeaders(header, payload, in: input, &context.budget, &outbox)
     case .reset:
       guard header.stream != 0, payload.count == 4 else { throw .protocol }
       guard header.stream <= lastStreamID || isShuttingDown else { throw .protocol }
       try chargeOverheadFrame(now)
-      guard removeStream(header.stream) else { return nil }
-      // Release the stream's undelivered event bytes so that other watches can make progress.
-      flush(into: &outbox)
-      return .cancelled(stream: header.stream)
+      context.budget.charge(requests: 1)
+      return removeStream(header.stream) ? .cancelled(stream: header.stream) : nil
     case .windowUpdate:
       guard payload.count == 4 else { throw .frameSize }
       try increaseSendWindow(
@@ -197,6 +227,8 @@ package struct HTTP2Connection: Sendable {
     case .pushPromise: throw .protocol
     case .settings, .ping, .priority, .goAway, nil:
       try chargeOverheadFrame(now)
+      // A change to the initial window visits every stream.
+      context.budget.charge(keys: kind == .settings ? 1 + streams.count : 1)
       try handleControlFrame(kind, header, payload, in: input, &outbox)
     }
     return nil
@@ -243,6 +275,7 @@ package struct HTTP2Connection: Sendable {
     _ header: HTTP2FrameHeader,
     _ fragment: Range<Int>,
     in input: borrowing Span<UInt8>,
+    _ budget: inout WorkBudget,
     _ outbox: inout Outbox
   ) throws(HTTP2Error) -> HTTP2Event? {
     guard case .headers(let stream, let endStream) = state else { throw .protocol }
@@ -250,7 +283,7 @@ package struct HTTP2Connection: Sendable {
     guard !isLastFragment || !partialHeaderBlock.isEmpty else {
       return try openStream(
         stream,
-        decode(input.extracting(fragment)),
+        decode(input.extracting(fragment), &budget),
         endStream: endStream,
         &outbox
       )
@@ -261,13 +294,17 @@ package struct HTTP2Connection: Sendable {
     partialHeaderBlock.append(contentsOf: input.extracting(fragment))
     guard isLastFragment else { return nil }
     let headerBlock = partialHeaderBlock
-    return try openStream(stream, decode(headerBlock.span), endStream: endStream, &outbox)
+    partialHeaderBlock = []
+    return try openStream(stream, decode(headerBlock.span, &budget), endStream: endStream, &outbox)
   }
 
   private mutating func decode(
-    _ block: borrowing Span<UInt8>
+    _ block: borrowing Span<UInt8>,
+    _ budget: inout WorkBudget
   ) throws(HTTP2Error) -> [HeaderField]? {
     state = .frames
+    // Each byte can be a field, and Huffman decoding is slow.
+    budget.charge(steps: block.count)
     do throws(HeaderDecoder.CompressionError) {
       return try decoder.decode(block)
     } catch {
@@ -311,32 +348,52 @@ package struct HTTP2Connection: Sendable {
     let data = try contentRange(of: header, payload, in: input)
     let id = header.stream
     guard id <= lastStreamID || isShuttingDown else { throw .protocol }
-    guard payload.count <= receiveWindow else { throw .flowControl }
-    receiveWindow -= payload.count
-    consumedByteCount += payload.count
-    if consumedByteCount >= limits.connectionWindow / 2 {
-      let count = consumedByteCount
-      receiveWindow += count
-      consumedByteCount = 0
-      outbox.append { $0.appendFrame(.windowUpdate, stream: 0, payload: UInt32(count)) }
-    }
+    try consumeReceiveWindow(payload.count, &outbox)
     let endStream = header.has(HTTP2FrameHeader.Flag.endStream)
     if data.isEmpty, !endStream { try chargeOverheadFrame(now) }
     // Ignore data for a closed stream, since the client may not have seen it close yet.
-    guard var stream = streams[id] else { return nil }
-    guard !stream.isHalfClosed else { throw .streamClosed }
-    guard payload.count <= stream.receiveWindow else { throw .flowControl }
-    stream.receiveWindow -= payload.count
-    stream.consumedByteCount += payload.count
-    stream.isHalfClosed = endStream
-    if !endStream, stream.consumedByteCount >= limits.streamWindow / 2 {
-      let count = stream.consumedByteCount
-      stream.receiveWindow += count
-      stream.consumedByteCount = 0
-      outbox.append { $0.appendFrame(.windowUpdate, stream: id, payload: UInt32(count)) }
-    }
-    streams[id] = stream
+    guard let index = streams.index(forKey: id) else { return nil }
+    guard !streams.values[index].isHalfClosed else { throw .streamClosed }
+    // Only the connection window is enforced. It bounds what a client can send to all its streams.
+    streams.values[index].receiveWindow -= payload.count
+    streams.values[index].isHalfClosed = endStream
     return .data(stream: id, data, endStream: endStream)
+  }
+
+  private mutating func consumeReceiveWindow(
+    _ count: Int,
+    _ outbox: inout Outbox
+  ) throws(HTTP2Error) {
+    guard count <= receiveWindow else { throw .flowControl }
+    receiveWindow -= count
+    consumedByteCount += count
+    withholdReceiveWindow(isReceiveWindowWithheld, into: &outbox)
+  }
+
+  /// Sets whether to stop replenishing the connection's receive window.
+  package mutating func withholdReceiveWindow(_ isWithheld: Bool, into outbox: inout Outbox) {
+    isReceiveWindowWithheld = isWithheld
+    guard !isWithheld, consumedByteCount >= limits.connectionWindow / 2 else { return }
+    let count = consumedByteCount
+    receiveWindow += count
+    consumedByteCount = 0
+    outbox.append { $0.appendFrame(.windowUpdate, stream: 0, payload: UInt32(count)) }
+  }
+
+  /// Lets the client send at least `byteCount` more bytes on a stream.
+  ///
+  /// This also restores the initial window once half of it has been used.
+  package mutating func openReceiveWindow(
+    of id: UInt32,
+    to byteCount: Int,
+    into outbox: inout Outbox
+  ) {
+    guard let stream = streams[id], !stream.isHalfClosed,
+      stream.receiveWindow < max(byteCount, limits.streamWindow / 2)
+    else { return }
+    let increment = min(max(byteCount, limits.streamWindow) - stream.receiveWindow, 1 << 30)
+    streams[id]?.receiveWindow += increment
+    outbox.append { $0.appendFrame(.windowUpdate, stream: id, payload: UInt32(increment)) }
   }
 
   private mutating func handleControlFrame(

@@ -7,8 +7,11 @@ package struct HTTP2Limits: Sendable {
   /// The maximum size of a header block in bytes, both before and after decompression.
   package var maxHeaderListSize = 64 << 10
   package var maxConcurrentStreams = 10_000
-  /// The per-stream receive window in bytes.
-  package var streamWindow = 1 << 20
+  /// The initial receive window of a stream in bytes.
+  ///
+  /// It is small because every stream can use it without asking. Larger messages get their window
+  /// when the connection has room for them.
+  package var streamWindow = 16 << 10
   package var connectionWindow = 4 << 20
   /// The number of frames without request data that a client may send per second.
   ///

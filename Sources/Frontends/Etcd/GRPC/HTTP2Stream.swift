@@ -1,28 +1,48 @@
+import RoostBase
+
 /// The flow-control state and send buffer of an HTTP/2 stream.
 struct HTTP2Stream: Sendable {
   /// The number of bytes that the client may send before it needs a WINDOW_UPDATE.
+  ///
+  /// This can go negative, because clients assume a larger window until they receive SETTINGS.
   var receiveWindow: Int
-  /// The number of bytes received since the last WINDOW_UPDATE.
-  var consumedByteCount = 0
   /// The send window in bytes, which can go negative if the client shrinks its initial window.
   var sendWindow: Int
-
-  /// Buffered body data, of which the first ``sentByteCount`` bytes have already been sent.
-  var pending: [UInt8] = []
-  var sentByteCount = 0
-  /// The buffered watch events, each with its end offset in ``pending`` and the number of bytes
-  /// that it counts for in watch flow control.
-  var events: [(end: Int, byteCount: Int)] = []
   /// The trailers to send after the buffered data.
   var trailers: [UInt8]?
-  /// Whether the stream is in the connection's send queue.
-  var isQueued = false
-
   /// Whether the client has sent END_STREAM.
   var isHalfClosed = false
 
-  var pendingByteCount: Int { pending.count - sentByteCount }
+  /// Buffered body data, which is stored as it was received so that streams can share it.
+  private var chunks = ReleasingQueue<[UInt8]>()
+  /// The number of bytes already sent from the first chunk.
+  private var offset = 0
+  private(set) var pendingByteCount = 0
 
-  /// Whether data or trailers are waiting to be sent.
-  var hasPendingOutput: Bool { pendingByteCount > 0 || trailers != nil }
+  init(receiveWindow: Int, sendWindow: Int) {
+    self.receiveWindow = receiveWindow
+    self.sendWindow = sendWindow
+  }
+
+  mutating func buffer(_ data: [UInt8]) {
+    guard !data.isEmpty else { return }
+    chunks.append(data)
+    pendingByteCount += data.count
+  }
+
+  /// Moves the first `count` buffered bytes to `output` and charges them to the send window.
+  mutating func drain(_ count: Int, into output: inout [UInt8]) {
+    var remaining = count
+    while remaining > 0, let chunk = chunks.first {
+      let slice = chunk[offset...].prefix(remaining)
+      output += slice
+      remaining -= slice.count
+      offset = slice.endIndex
+      guard offset == chunk.count else { continue }
+      chunks.popFirst()
+      offset = 0
+    }
+    pendingByteCount -= count
+    sendWindow -= count
+  }
 }

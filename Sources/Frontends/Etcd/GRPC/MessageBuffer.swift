@@ -16,46 +16,54 @@ package struct MessageBuffer: Sendable {
   package static let prefixByteCount = 5
 
   private let maxMessageSize: Int
-  /// The bytes of a partially received message.
-  private var partial: [UInt8] = []
+  /// The received bytes, of which those before ``start`` have been consumed.
+  private var bytes: [UInt8] = []
+  private var start = 0
+  /// The length of the first buffered message with its prefix, or `nil` if that isn't known yet.
+  package private(set) var nextLength: Int?
 
   package init(maxMessageSize: Int) { self.maxMessageSize = maxMessageSize }
 
-  package var byteCount: Int { partial.count }
+  package var byteCount: Int { bytes.count - start }
+
+  /// Whether a complete message is buffered.
+  package var hasMessage: Bool { nextLength.map { $0 <= byteCount } ?? false }
 
   /// Consumes a chunk of request data and calls `body` with each complete message.
+  ///
+  /// If `body` returns `false`, that message and the later ones stay buffered until the next call.
   package mutating func receive(
     _ data: borrowing Span<UInt8>,
-    _ body: (borrowing Span<UInt8>) -> Void
+    _ body: (borrowing Span<UInt8>) -> Bool
   ) throws(FramingError) {
-    guard !partial.isEmpty else {
+    guard byteCount > 0 else {
       // Fast path: nothing is buffered, so parse complete messages in place.
       let consumed = try splitMessages(data, body)
-      if consumed < data.count { partial = data.extracting(droppingFirst: consumed).copied() }
+      if consumed < data.count { bytes = data.extracting(droppingFirst: consumed).copied() }
       return
     }
-    partial.append(contentsOf: data)
-    guard partial.count >= Self.prefixByteCount, try partial.count >= framedLength(partial.span)
-    else {
-      return
-    }
-    let buffered = partial
-    partial = []
-    let consumed = try splitMessages(buffered.span, body)
-    if consumed < buffered.count { partial = Array(buffered[consumed...]) }
+    bytes.append(contentsOf: data)
+    let (buffered, offset) = (bytes, start)
+    start += try splitMessages(buffered.span.extracting(droppingFirst: offset), body)
+    guard 2 * start >= bytes.count else { return }
+    bytes = Array(bytes[start...])
+    start = 0
   }
 
-  private func splitMessages(
+  private mutating func splitMessages(
     _ data: borrowing Span<UInt8>,
-    _ body: (borrowing Span<UInt8>) -> Void
+    _ body: (borrowing Span<UInt8>) -> Bool
   ) throws(FramingError) -> Int {
     var offset = 0
     while data.count - offset >= Self.prefixByteCount {
       let length = try framedLength(data.extracting(droppingFirst: offset))
-      guard data.count - offset >= length else { break }
-      body(data.extracting((offset + Self.prefixByteCount)..<(offset + length)))
+      nextLength = length
+      guard data.count - offset >= length,
+        body(data.extracting((offset + Self.prefixByteCount)..<(offset + length)))
+      else { return offset }
       offset += length
     }
+    nextLength = nil
     return offset
   }
 
@@ -69,6 +77,12 @@ package struct MessageBuffer: Sendable {
 }
 
 extension [UInt8] {
+  /// Appends the prefix of an uncompressed gRPC message.
+  mutating func appendMessagePrefix(byteCount: Int) {
+    append(0)
+    append(bigEndian: UInt32(byteCount))
+  }
+
   /// Appends a length-prefixed gRPC message whose contents are written by `body`.
   package mutating func appendMessage(_ body: (inout [UInt8]) -> Void) {
     let start = count

@@ -8,6 +8,20 @@ package enum ProtobufWireType: UInt64, Sendable {
   case fixed32 = 5
 }
 
+/// The encoded sizes of protobuf fields whose number is below 16.
+enum ProtobufSize {
+  /// The maximum number of fields in a request message other than a transaction.
+  static let maxFieldCount = 20
+
+  /// Returns the size of a varint field, which is omitted if it is zero.
+  static func ofVarint(_ value: UInt64) -> Int {
+    value == 0 ? 0 : 1 + (70 - value.leadingZeroBitCount) / 7
+  }
+
+  /// Returns the size of a bytes field or nested message, which is omitted if it is empty.
+  static func ofBytes(_ count: Int) -> Int { ofVarint(UInt64(count)) + count }
+}
+
 /// Protobuf decoding primitives, which consume bytes from the front of the span.
 extension Span<UInt8> {
   /// Reads a base-128 varint of up to 64 bits.
@@ -57,6 +71,22 @@ extension Span<UInt8> {
     return try readVarint()
   }
 
+  /// Throws an error if a message has more than `limit` fields, including repetitions.
+  ///
+  /// Decoding a field can allocate, so a message of two-byte fields would be slow for its size.
+  func checkFieldCount(limit: Int) throws(WireError) {
+    guard count > 2 * limit else { return }
+    var input = extracting(...)
+    var fieldCount = 0
+    while let (_, wireType) = try input.readTag() {
+      fieldCount += 1
+      guard fieldCount <= limit else {
+        throw .tooLarge(field: "field count", byteCount: UInt64(fieldCount), limit: limit)
+      }
+      try input.skip(wireType)
+    }
+  }
+
   /// Skips the value of an unknown field.
   package mutating func skip(_ wireType: ProtobufWireType) throws(WireError) {
     switch wireType {
@@ -103,6 +133,12 @@ extension [UInt8] {
     append(varint: UInt64(field) << 3 | ProtobufWireType.bytes.rawValue)
     append(varint: UInt64(bytes.count))
     append(contentsOf: bytes)
+  }
+
+  /// Appends the tag and length of a nested message, which the caller must follow with its fields.
+  mutating func append(message field: Int, byteCount: Int) {
+    append(varint: UInt64(field) << 3 | ProtobufWireType.bytes.rawValue)
+    append(varint: UInt64(byteCount))
   }
 
   /// Appends a nested message whose fields are written by `body`.

@@ -1,13 +1,18 @@
 import RoostBase
 import RoostCodec
 import RoostHTTP
+import RoostWire
 
 /// The handler for `/v3/` requests, which exposes the etcd API as JSON over HTTP.
 struct EtcdGateway: HTTPExchange {
-  /// The response timeout for all calls except streaming, lock, and campaign calls.
+  /// The time that a call may go without progress, unless it is a stream, lock, or campaign.
   ///
   /// It leaves time for up to 10 seconds of server-side retries.
   private static let responseTimeout = Duration.seconds(20)
+  /// The number of protobuf bytes to convert in one step.
+  ///
+  /// A unary response up to this size has a `Content-Length`, and a larger one is chunked.
+  private static let sliceByteCount = 64 << 10
 
   /// The `/version` response, which etcd clients use for feature detection.
   static let version = HTTPResponse(
@@ -18,12 +23,25 @@ struct EtcdGateway: HTTPExchange {
   )
 
   private let method: EtcdMethod
-  private let request: JSON
+  /// The request, until it has been converted and passed to the call.
+  private var request: JSON?
   private var calls = EtcdCalls()
+  private var transcoder: ResponseTranscoder
+  /// The call's output that hasn't been converted, of which the first ``offset`` bytes have been.
+  private var responses = ReleasingQueue<EtcdResponse>()
+  private var offset = 0
+  private var bufferedByteCount: Int
   /// The response deadline, or `distantFuture` for streaming, lock, and campaign calls.
   private var deadline = Instant.distantFuture
 
-  var heldByteCount: Int { calls.heldByteCount }
+  var heldByteCount: Int { calls.heldByteCount + bufferedByteCount }
+  var hasPendingWork: Bool { request != nil || !responses.isEmpty || calls.hasRunnableCall }
+
+  /// Returns the authentication that a path under `/v3/` needs.
+  static func access(for path: [UInt8]) -> HTTPAccess {
+    let method = EtcdMethod(jsonPath: String(decoding: path.prefix(64), as: UTF8.self))
+    return method?.isPublic == true ? .login : .authenticated { response(for: EtcdError($0)) }
+  }
 
   init(_ call: HTTPCall) throws(HTTPError) {
     let path = String(decoding: call.target.path, as: UTF8.self)
@@ -36,19 +54,21 @@ struct EtcdGateway: HTTPExchange {
     }
     try call.requireMethod(.post)
     self.method = method
-    do throws(JSONError) {
-      request = call.body.isEmpty ? .object([]) : try JSON(decoding: call.body)
-    } catch {
-      throw HTTPError(
-        .badRequest,
-        "invalid JSON in request body: \(error.reason) at byte \(error.offset)"
-      )
-    }
+    transcoder = ResponseTranscoder(method)
+    request = call.body.isEmpty ? .object([]) : try call.decodeBody()
+    bufferedByteCount = call.body.count
   }
 
-  mutating func begin(_ turn: inout HTTPTurn) throws(HTTPError) {
-    let isLongRunning = method.isServerStreaming || method == .lock || method == .campaign
-    if !isLongRunning { deadline = turn.context.now.advanced(by: Self.responseTimeout) }
+  mutating func begin(_ turn: inout HTTPTurn) throws(HTTPError) { advance(&turn) }
+
+  mutating func resume(_ turn: inout HTTPTurn) throws(HTTPError) {
+    if calls.isAwaitingGate { calls.retryAuthentication(&turn.context, &turn.output) }
+    advance(&turn)
+  }
+
+  private mutating func beginCall(_ request: JSON, _ turn: inout HTTPTurn) {
+    turn.context.budget.charge(jsonBytes: bufferedByteCount)
+    bufferedByteCount = 0
     let message: [UInt8]
     do throws(EtcdError) {
       message = try EtcdSchema.encodeRequest(request, for: method)
@@ -58,7 +78,6 @@ struct EtcdGateway: HTTPExchange {
     calls.begin(turn.exchangeID, method, for: turn.output.credential, now: turn.context.now)
     calls.handle(message: message.span, for: turn.exchangeID, &turn.context, &turn.output)
     calls.finish(turn.exchangeID, &turn.context, &turn.output)
-    flushResponses(&turn)
   }
 
   mutating func handleReply(
@@ -68,7 +87,7 @@ struct EtcdGateway: HTTPExchange {
   ) throws(HTTPError) {
     let correlationID = turn.exchangeID << 16 | UInt64(step)
     calls.handleReply(reply, to: correlationID, &turn.context, &turn.output)
-    flushResponses(&turn)
+    advance(&turn)
   }
 
   mutating func handle(
@@ -78,66 +97,107 @@ struct EtcdGateway: HTTPExchange {
   ) throws(HTTPError) {
     guard session == 0 else { return }
     calls.handleEvent(event, &turn.context, &turn.output)
-    flushResponses(&turn)
+    advance(&turn)
   }
 
   mutating func handleTimer(_ turn: inout HTTPTurn) throws(HTTPError) {
-    guard turn.context.now < deadline else { throw .responseTimedOut }
+    if turn.context.now >= deadline, !hasPendingWork {
+      guard turn.responseState != .waiting else { throw .responseTimedOut }
+      return turn.abort()
+    }
     calls.tick(&turn.context, &turn.output)
-    flushResponses(&turn)
+    advance(&turn)
   }
 
   mutating func cancel(_ turn: inout HTTPTurn) {
     calls.cancel(turn.exchangeID, &turn.context, &turn.output)
   }
 
-  /// Sends the queued output as a single JSON response, or as one line per message for a stream.
-  private mutating func flushResponses(_ turn: inout HTTPTurn) {
-    for response in calls.takeResponses() {
-      switch response {
-      case .message(_, let message): sendMessage(message, &turn)
-      case .response(_, let message):
-        sendMessage(message, &turn)
-        end(nil, &turn)
-      case .end(_, let failure): end(failure, &turn)
-      case .eventsSent(let byteCount): turn.outbox.markEvent(byteCount)
+  /// Converts the call's output and resumes the call, as far as the budget and the outbox allow.
+  private mutating func advance(_ turn: inout HTTPTurn) {
+    while turn.responseState != .complete {
+      for response in calls.takeResponses() {
+        responses.append(response)
+        bufferedByteCount += response.bytes.count
+      }
+      guard turn.canProduce else { break }
+      if let request = request.take() {
+        beginCall(request, &turn)
+      } else if let response = responses.first {
+        send(response, &turn)
+      } else if let callID = calls.popRunnableCall() {
+        calls.resume(callID, &turn.context, &turn.output)
+      } else {
+        break
       }
     }
+    let isLongRunning = method.isServerStreaming || method == .lock || method == .campaign
+    if !isLongRunning { deadline = turn.context.now.advanced(by: Self.responseTimeout) }
     turn.timerDeadline = min(deadline, calls.nextDeadline)
   }
 
-  private func sendMessage(_ message: [UInt8], _ turn: inout HTTPTurn) {
-    let json = EtcdSchema.decodeResponse(message, for: method)
-    guard method.isServerStreaming else { return turn.respond(HTTPResponse(json: json)) }
-    if turn.responseState == .waiting { turn.beginJSONStream() }
-    turn.send(.members(("result", json)))
+  /// Sends the next slice of the first queued response.
+  private mutating func send(_ response: EtcdResponse, _ turn: inout HTTPTurn) {
+    let slice = response.bytes[offset...].prefix(Self.sliceByteCount)
+    var json: [UInt8] = []
+    transcoder.transcode(slice, into: &json)
+    turn.context.budget.charge(jsonBytes: slice.count)
+    if case .response = response, slice.count == response.bytes.count {
+      return turn.respond(HTTPResponse(encodedJSON: json))
+    }
+    if !json.isEmpty {
+      if turn.responseState == .waiting { turn.beginJSONStream() }
+      turn.send(encodedJSON: json)
+    }
+    offset = slice.endIndex
+    guard offset == response.bytes.count else { return }
+    responses.popFirst()
+    bufferedByteCount -= offset
+    offset = 0
+    switch response {
+    case .data: break
+    case .response: end(nil, &turn)
+    case .end(_, let failure): end(failure, &turn)
+    case .eventsSent(let byteCount): turn.outbox.markEvent(byteCount)
+    }
   }
 
   private func end(_ failure: EtcdError?, _ turn: inout HTTPTurn) {
     switch turn.responseState {
     case .complete: break
-    case .waiting:
-      guard let failure else { return turn.respond(HTTPResponse(json: .object([]))) }
-      turn.respond(HTTPResponse(failure.status, json: Self.json(failure)))
+    case .waiting: turn.respond(failure.map(Self.response) ?? HTTPResponse(json: .object([])))
     case .streaming, .chunking:
+      // There is no way to report an error in the middle of a JSON value.
+      guard transcoder.isBetweenMessages else { return turn.abort() }
       if let failure {
         let error = JSON.members(
           ("grpc_code", .number(failure.code.rawValue)),
           ("http_code", .number(failure.status.rawValue)),
           ("message", .string(failure.message))
         )
-        turn.send(.members(("error", error)))
+        turn.send(encodedJSON: JSON.members(("error", error)).encoded() + [10])
       }
       turn.endJSONStream()
     }
   }
 
-  private static func json(_ failure: EtcdError) -> JSON {
-    .members(
+  private static func response(for failure: EtcdError) -> HTTPResponse {
+    let json = JSON.members(
       ("error", .string(failure.message)),
       ("message", .string(failure.message)),
       ("code", .number(failure.code.rawValue))
     )
+    return HTTPResponse(failure.status, json: json)
+  }
+}
+
+extension EtcdResponse {
+  /// The part of the response body that this output contains.
+  fileprivate var bytes: [UInt8] {
+    switch self {
+    case .data(_, let bytes), .response(_, let bytes): bytes
+    case .end, .eventsSent: []
+    }
   }
 }
 

@@ -1,22 +1,42 @@
 package import RoostBase
+import RoostWire
 
-/// Converts etcd messages between JSON and protobuf for the gateway.
+/// The JSON names and types of etcd's protobuf fields, and the conversion of JSON requests.
 ///
 /// In JSON, bytes are Base64-encoded, 64-bit integers are strings, and zero or empty fields are
 /// omitted. Requests may also use JSON numbers, and field names may be in snake case or camel case.
 package enum EtcdSchema {
-  private struct Field: Sendable {
+  struct Field: Sendable {
+    enum Kind: Sendable {
+      case bytes, string, bool, int64, uint64, uint32
+      case enumeration([String])
+      case message
+    }
+
     let number: Int
     let name: String
+    /// The camel-case name that requests may also use, such as `rangeEnd` for `range_end`.
+    let camelCaseName: String
     let type: String
+    let kind: Kind
     let isRepeated: Bool
 
-    /// The camel-case name that requests may also use, such as `rangeEnd` for `range_end`.
-    var camelCaseName: String {
-      let words = name.split(separator: "_")
-      return words.dropFirst().reduce(String(words.first ?? "")) { name, word in
+    /// Parses `number:name:type`, where `*` marks a repeated type.
+    fileprivate init(_ definition: String) {
+      let parts = definition.split(separator: ":").map(String.init)
+      let words = parts[1].split(separator: "_")
+      number = Int(parts[0]) ?? 0
+      name = parts[1]
+      camelCaseName = words.dropFirst().reduce(String(words.first ?? "")) { name, word in
         name + word.prefix(1).uppercased() + word.dropFirst()
       }
+      type = String(parts[2].drop { $0 == "*" })
+      isRepeated = parts[2].hasPrefix("*")
+      let scalars: [String: Kind] = [
+        "bytes": .bytes, "string": .string, "bool": .bool, "int64": .int64, "uint64": .uint64,
+        "uint32": .uint32,
+      ]
+      kind = scalars[type] ?? EtcdSchema.enums[type].map { .enumeration($0) } ?? .message
     }
   }
 
@@ -26,16 +46,8 @@ package enum EtcdSchema {
     for method: EtcdMethod
   ) throws(EtcdError) -> [UInt8] {
     var output: [UInt8] = []
-    try encode(json, method.messageTypes.request, into: &output)
+    try encode(json, method.messageTypes.request, depth: 1, into: &output)
     return output
-  }
-
-  /// Converts a length-prefixed gRPC response message to JSON.
-  package static func decodeResponse(_ message: [UInt8], for method: EtcdMethod) -> JSON {
-    var input = message.span.extracting(
-      droppingFirst: min(message.count, MessageBuffer.prefixByteCount)
-    )
-    return (try? decode(&input, method.messageTypes.response)) ?? .null
   }
 
   // MARK: Requests
@@ -43,6 +55,7 @@ package enum EtcdSchema {
   private static func encode(
     _ json: JSON,
     _ typeName: String,
+    depth: Int,
     into output: inout [UInt8]
   ) throws(EtcdError) {
     guard case .object(let members) = json, let fields = messages[typeName] else {
@@ -58,9 +71,9 @@ package enum EtcdSchema {
         guard case .array(let elements) = member.value else {
           throw malformed("invalid \(field.name): expected a JSON array")
         }
-        for element in elements { try encode(element, field, into: &output) }
+        for element in elements { try encode(element, field, depth: depth, into: &output) }
       } else {
-        try encode(member.value, field, into: &output)
+        try encode(member.value, field, depth: depth, into: &output)
       }
     }
   }
@@ -72,107 +85,48 @@ package enum EtcdSchema {
   private static func encode(
     _ json: JSON,
     _ field: Field,
+    depth: Int,
     into output: inout [UInt8]
   ) throws(EtcdError) {
-    switch (field.type, json) {
-    case ("bytes", .string(let text)):
+    switch (field.kind, json) {
+    case (.bytes, .string(let text)):
       guard let bytes = Base64.decode(text) else {
         throw malformed("invalid \(field.name): expected Base64")
       }
       output.append(element: field.number, bytes)
-    case ("string", .string(let text)): output.append(element: field.number, Array(text.utf8))
-    case ("bool", .bool(let flag)): output.append(field: field.number, flag)
-    case ("int64", _), ("uint64", _), ("uint32", _):
+    case (.string, .string(let text)): output.append(element: field.number, Array(text.utf8))
+    case (.bool, .bool(let flag)): output.append(field: field.number, flag)
+    case (.int64, _), (.uint64, _), (.uint32, _):
       let number =
         field.type == "int64" ? json.signed.map { UInt64(bitPattern: $0) } : json.unsigned
       guard let number else { throw malformed("\(field.name) is not a valid \(field.type)") }
       output.append(field: field.number, number)
-    case (let type, _):
-      if let names = enums[type] {
-        guard
-          let number = json.unsigned
-            ?? names.firstIndex(where: { json == .string($0) }).map(UInt64.init)
-        else { throw malformed("\(field.name) must be one of: \(names.joined(separator: ", "))") }
-        return output.append(field: field.number, number)
-      }
-      guard messages[type] != nil else {
-        throw malformed("invalid \(field.name): expected \(type)")
-      }
+    case (.enumeration(let names), _):
+      let name = json.bytes ?? []
+      guard
+        let number = json.unsigned
+          ?? names.firstIndex(where: { $0.utf8.elementsEqual(name) }).map(UInt64.init)
+      else { throw malformed("\(field.name) must be one of: \(names.joined(separator: ", "))") }
+      // Keep a zero in a repeated field, where it is an element rather than the default.
+      output.append(varint: UInt64(field.number) << 3)
+      output.append(varint: number)
+    case (.message, _):
+      // Each level copies the levels below it, so limit the depth to what a transaction can use.
+      guard depth <= 2 * CommandLimits.nestingDepth else { throw .tooManyOperations }
       var nested: [UInt8] = []
-      try encode(json, type, into: &nested)
+      try encode(json, field.type, depth: depth + 1, into: &nested)
       output.append(element: field.number, nested)
-    }
-  }
-
-  // MARK: Responses
-
-  private static func decode(
-    _ input: inout Span<UInt8>,
-    _ typeName: String
-  ) throws(WireError) -> JSON {
-    var values: [Int: [JSON]] = [:]
-    let fields = messages[typeName] ?? []
-    while let (number, wireType) = try input.readTag() {
-      guard let field = fields.first(where: { $0.number == number }) else {
-        try input.skip(wireType)
-        continue
-      }
-      values[number, default: []].append(try decode(&input, field, wireType))
-    }
-    return .object(
-      fields.compactMap { field in
-        guard let fieldValues = values[field.number], let last = fieldValues.last else {
-          return nil
-        }
-        return JSON.Member(field.name, field.isRepeated ? .array(fieldValues) : last)
-      }
-    )
-  }
-
-  private static func decode(
-    _ input: inout Span<UInt8>,
-    _ field: Field,
-    _ wireType: ProtobufWireType
-  ) throws(WireError) -> JSON {
-    switch field.type {
-    case "bytes": return .string(Base64.encode(try input.readFieldBytes(wireType)))
-    case "string":
-      return .string(String(decoding: try input.readFieldBytes(wireType), as: UTF8.self))
-    case "bool": return .bool(try input.readUnsigned(wireType) != 0)
-    case "int64": return .string("\(try input.readSigned(wireType))")
-    case "uint64": return .string("\(try input.readUnsigned(wireType))")
-    case "uint32": return .number(try input.readUnsigned(wireType))
-    case let type:
-      if let names = enums[type] {
-        let number = Int(clamping: try input.readUnsigned(wireType))
-        return number < names.count ? .string(names[number]) : .number(number)
-      }
-      return try input.readMessage(wireType) { (nested) throws(WireError) in
-        try decode(&nested, type)
-      }
+    case (.bytes, _), (.string, _), (.bool, _):
+      throw malformed("invalid \(field.name): expected \(field.type)")
     }
   }
 
   // MARK: Schema
 
   /// The fields of each message type, keyed by type name.
-  ///
-  /// In `definitions`, a field is written as `number:name:type`, and `*` marks a repeated type.
-  private static let messages: [String: [Field]] = {
-    var messages: [String: [Field]] = [:]
-    for tokens in tokenize(definitions) {
-      messages[tokens[0]] = tokens.dropFirst().map { token in
-        let parts = token.split(separator: ":").map(String.init)
-        return Field(
-          number: Int(parts[0]) ?? 0,
-          name: parts[1],
-          type: String(parts[2].drop { $0 == "*" }),
-          isRepeated: parts[2].hasPrefix("*")
-        )
-      }
-    }
-    return messages
-  }()
+  static let messages: [String: [Field]] = Dictionary(
+    uniqueKeysWithValues: tokenize(definitions).map { ($0[0], $0.dropFirst().map { Field($0) }) }
+  )
 
   private static let enums: [String: [String]] = Dictionary(
     uniqueKeysWithValues: tokenize(enumerations).map { ($0[0], Array($0.dropFirst())) }

@@ -2,221 +2,195 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// Assembles the response to a `RangeRequest` from paginated native reads.
+/// Produces the fields of a `RangeResponse` of any size in bounded memory.
 ///
-/// Native reads return pages in key order. The first page pins the revision for the remaining
-/// pages. The reader then applies etcd's sort order and limit.
+/// A protobuf message starts with its length, so the reader makes two passes at one revision. The
+/// first measures the result and keeps only its beginning. The second reads the rest again as the
+/// client consumes it. A result that fits in the buffer needs only the first pass.
 struct RangeReader: Sendable {
-  /// The maximum response size in bytes.
-  static let byteLimit = 32 << 20
+  private(set) var scan: RangeScan
+  /// The field number of the entries.
+  private let field: Int
+  /// Whether the response ends with the `more` and `count` fields.
+  private let includesSummary: Bool
+  private var sorter: RangeSorter?
+  /// The encoded entries that are ready to be sent.
+  private var buffer: [UInt8] = []
+  /// The scan for the second pass, which starts after the buffered entries.
+  private var remainder: RangeScan?
+  /// The size of all encoded entries, which is final once ``isMeasured`` is `true`.
+  private(set) var entryByteCount = 0
 
-  let request: RangeRequest
-  private let keys: EtcdKeys
-  private(set) var revision: Revision
-  private(set) var entries: [KeyValue] = []
-  private(set) var byteCount = 0
-  /// The key range that remains to be read.
-  private var unreadRange: KeyRange?
-  /// The number of keys in the entire range, or `nil` if it isn't known yet.
-  private var totalCount: UInt64?
   /// The key range that remains to be counted.
   private var uncountedRange: KeyRange?
-  private var partialCount: UInt64 = 0
-  private var isRevisionPinned = false
+  private var countedKeys: UInt64 = 0
+  /// The known size of a larger range, if the reader is counting the keys to subtract from it.
+  private var enclosingCount: UInt64?
 
-  init(_ request: RangeRequest) throws(EtcdError) {
-    guard !request.hasInvalidSortOption else { throw .invalidSortOption }
-    self.request = request
-    keys = try request.keys
-    revision = Revision(etcdRevision: request.revision)
-    unreadRange = request.countOnly ? nil : keys.range
-    if unreadRange == nil { uncountedRange = keys.range }
-    if keys == .none || isAtEmptyRevision || request.hasEmptyFilter { unreadRange = nil }
-    if keys == .none { totalCount = 0 }
+  init(_ request: RangeRequest, field: Int = 2, includesSummary: Bool = true) throws(EtcdError) {
+    scan = try RangeScan(request)
+    self.field = field
+    self.includesSummary = includesSummary
+    if case .range = scan.keys, request.sortTarget != .key { sorter = RangeSorter(request) }
+    // A get reveals the count, so don't build a range for it.
+    if case .single = scan.keys, !scan.isFinished { return }
+    if includesSummary { uncountedRange = scan.keys.range }
   }
 
-  /// Whether the request reads etcd revision 1, at which the store was empty.
-  ///
-  /// A query is still needed to find out whether that revision has been compacted.
-  private var isAtEmptyRevision: Bool { request.revision == 1 }
+  var heldByteCount: Int { buffer.count + (sorter?.heldByteCount ?? 0) }
 
-  /// Whether the store can apply the request's limit, which is possible only when sorting by key.
-  private var canPushDownLimit: Bool { request.limit > 0 && request.sortTarget == .key }
+  /// The slot that the reader needs for work beyond its first page.
+  var slot: CallSlot { sorter == nil || scan.isFinished && hasAllEntries ? .scan : .collect }
 
-  /// The next read to perform, or `nil` if the result is complete.
+  // MARK: Measuring
+
+  var isMeasured: Bool { scan.isFinished && uncountedRange == nil && sorter?.isSorted != false }
+
+  /// The number of keys in the range, which is final once ``isMeasured`` is `true`.
+  var totalCount: UInt64 {
+    scan.totalCount ?? enclosingCount.map { $0 - min($0, countedKeys) } ?? countedKeys
+  }
+
+  /// The next read of the first pass, or `nil` if it needs no more reads.
   var nextOperation: Operation? {
-    if let unreadRange {
-      if !isRevisionPinned, case .single(let key) = keys {
-        return .get(Get(key: key, revision: revision))
-      }
-      var query = RangeQuery(unreadRange)
-      query.revision = revision
-      query.isReverse = canPushDownLimit && request.isDescending
-      query.keysOnly = request.keysOnly && request.sortTarget != .value
-      query.filter = request.filter
-      if canPushDownLimit { query.limit = UInt32(clamping: request.limit + 1 - entries.count) }
-      return .range(query)
-    }
-    guard totalCount == nil else { return nil }
-    guard let range = uncountedRange ?? keys.range else { return nil }
-    var query = RangeQuery(range)
-    query.revision = revision
+    guard scan.isFinished else { return scan.nextOperation }
+    guard let uncountedRange else { return nil }
+    var query = RangeQuery(uncountedRange)
+    query.revision = scan.revision
     query.countOnly = true
     return .range(query)
   }
 
-  /// Submits the next read, or returns `false` if the result is complete.
-  func requestNextPage(_ turn: inout EtcdTurn, step: Int = 0) -> Bool {
-    guard let nextOperation else { return false }
-    // Later pages can be read locally, because this node has already served the pinned revision.
-    let level: ReadLevel =
-      isRevisionPinned
-      ? .serializable : request.isSerializable ? turn.localReadLevel : .linearizable
-    switch nextOperation {
-    case .get(let get): turn.submit(.get(get), level, step: step)
-    case .range(let range): turn.submit(.range(range), level, step: step)
-    default: preconditionFailure("expected a get or range operation")
-    }
-    return true
+  /// Derives the count from that of a range with the same end and a start that is no later.
+  mutating func useCount(_ count: UInt64, ofRangeFrom start: [UInt8]) {
+    guard let range = uncountedRange else { return }
+    enclosingCount = count
+    uncountedRange = start == range.start ? nil : KeyRange(from: start, to: range.start)
   }
 
-  mutating func handle(_ reply: borrowing Span<UInt8>) throws(EtcdError) {
+  /// Submits the next read of the first pass, or sorts some entries and yields.
+  mutating func continueMeasuring(_ turn: inout EtcdTurn) {
+    if let nextOperation { return scan.submit(nextOperation, &turn) }
+    sorter?.sortSome(&turn.context.budget)
+    turn.yield()
+  }
+
+  /// Handles the encoded reply to ``nextOperation``.
+  mutating func measure(
+    _ reply: borrowing Span<UInt8>,
+    bufferLimit: Int,
+    _ turn: inout EtcdTurn
+  ) throws(EtcdError) {
     do throws(EtcdError) {
-      try handle(try Reply(reply))
+      try measure(try Reply(reply), bufferLimit: bufferLimit, &turn)
     } catch {
       // An empty store is at etcd revision 1, so that isn't a future revision.
-      guard isAtEmptyRevision, error == .futureRevision else { throw error }
+      guard scan.request.isAtEmptyRevision, error == .futureRevision else { throw error }
       setEmptyResult()
     }
   }
 
-  private mutating func setEmptyResult() {
-    totalCount = 0
-    revision = .zero
-  }
-
-  mutating func handle(_ reply: Reply) throws(EtcdError) {
-    switch reply {
-    case .value(let revision, let entry):
-      pinRevision(revision)
-      unreadRange = nil
-      totalCount = entry == nil ? 0 : 1
-      if let entry, matchesFilter(entry) {
-        entries = [entry]
-        byteCount = entry.encodedByteCount
-      }
-    case .page(let page) where unreadRange != nil: try handle(page)
-    case .page where isAtEmptyRevision: setEmptyResult()
-    case .page(let page):
-      pinRevision(page.revision)
-      partialCount += page.count
-      uncountedRange = page.next.map { KeyRange(from: $0, to: keys.range?.end) }
-      if uncountedRange == nil { totalCount = partialCount }
-    default: throw .unexpectedReply
+  /// Handles the reply to ``nextOperation``.
+  ///
+  /// The first page is always buffered, because a transaction's page can't be read again.
+  mutating func measure(
+    _ reply: Reply,
+    bufferLimit: Int,
+    _ turn: inout EtcdTurn
+  ) throws(EtcdError) {
+    guard !scan.isFinished else { return try addCount(reply) }
+    let isFirstPage = !scan.isRevisionPinned
+    if sorter == nil, remainder == nil, !isFirstPage, buffer.count >= bufferLimit {
+      remainder = scan
     }
-  }
-
-  private mutating func pinRevision(_ revision: Revision) {
-    isRevisionPinned = true
-    self.revision = revision
-  }
-
-  private func matchesFilter(_ entry: KeyValue) -> Bool {
-    guard let filter = request.filter else { return true }
-    return !request.hasEmptyFilter && filter.modified.contains(entry.modified)
-      && filter.created.contains(entry.created)
-  }
-
-  private mutating func handle(_ page: Page) throws(EtcdError) {
-    pinRevision(page.revision)
-    entries += page.entries
-    byteCount += page.entries.reduce(0) { $0 + $1.encodedByteCount }
-    guard byteCount <= Self.byteLimit else { throw .responseTooLarge }
-    guard let next = page.next, let previousRange = unreadRange,
-      !canPushDownLimit || entries.count <= request.limit
-    else {
-      // An unfiltered scan that reached the end saw every key, so no count query is needed.
-      if page.next == nil, request.filter == nil { totalCount = UInt64(entries.count) }
-      return unreadRange = nil
-    }
-    unreadRange =
-      canPushDownLimit && request.isDescending
-      ? KeyRange(from: previousRange.start, to: next) : KeyRange(from: next, to: previousRange.end)
-  }
-
-  /// Appends the `RangeResponse` fields that follow the header.
-  func encode(into output: inout [UInt8]) {
-    var entries = entries
-    if request.sortTarget != .key || request.isDescending, !canPushDownLimit {
-      entries = sorted(entries)
-    }
-    let hasMore = request.limit > 0 && entries.count > request.limit
-    if hasMore { entries.removeLast(entries.count - request.limit) }
+    let entries = try scan.handle(reply, &turn.context.budget)
+    if scan.totalCount != nil { uncountedRange = nil }
+    guard sorter == nil else { return try sort(entries, isFirstPage: isFirstPage, &turn) }
+    let withValue = !scan.request.keysOnly
     for entry in entries {
-      output.append(message: 2) {
-        entry.encodeForEtcd(withValue: !request.keysOnly, into: &$0)
-      }
+      entryByteCount += ProtobufSize.ofBytes(entry.etcdByteCount(withValue: withValue))
     }
-    output.append(field: 3, hasMore)
-    output.append(field: 4, totalCount ?? 0)
+    if remainder == nil { encode(entries) }
   }
 
-  /// Returns the entries in the requested sort order, breaking ties by key.
-  private func sorted(_ entries: [KeyValue]) -> [KeyValue] {
-    let sortedIndices = entries.indices.sorted { left, right in
-      let (first, second) = request.isDescending ? (right, left) : (left, right)
-      if request.areInIncreasingOrder(entries[first], entries[second]) { return true }
-      if request.areInIncreasingOrder(entries[second], entries[first]) { return false }
-      return left < right
-    }
-    return sortedIndices.map { entries[$0] }
-  }
-}
-
-extension KeyValue {
-  /// The approximate size of this entry in a response.
-  fileprivate var encodedByteCount: Int { key.count + value.count + 64 }
-}
-
-/// Implements the `Range` RPC.
-struct RangeCall: EtcdCall {
-  private var reader: RangeReader?
-
-  var heldByteCount: Int { reader?.byteCount ?? 0 }
-
-  mutating func handle(
-    message: borrowing Span<UInt8>,
+  private mutating func sort(
+    _ entries: [KeyValue],
+    isFirstPage: Bool,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let request = try EtcdError.decoding(message) { (input) throws(WireError) in
-      try RangeRequest(decoding: &input)
+    try sorter?.add(entries, &turn.context.budget)
+    entryByteCount = sorter?.encodedByteCount ?? 0
+    guard isFirstPage, scan.isFinished else { return }
+    // A single page is small enough to finish now, and the sorter has kept its values.
+    while sorter?.isSorted == false { sorter?.sortSome(&turn.context.budget) }
+    while sorter?.isEmpty == false, let batch = sorter?.nextBatch(at: scan.revision, &turn) {
+      encode(batch)
     }
-    let reader = try RangeReader(request)
-    self.reader = reader
-    if !reader.requestNextPage(&turn) { respond(reader, &turn) }
   }
 
-  mutating func handleReply(
-    _ reply: borrowing Span<UInt8>,
-    to step: Int,
+  private mutating func addCount(_ reply: Reply) throws(EtcdError) {
+    guard case .page(let page) = reply, let range = uncountedRange else { throw .unexpectedReply }
+    guard !scan.request.isAtEmptyRevision else { return setEmptyResult() }
+    scan.pin(page.revision)
+    countedKeys += page.count
+    uncountedRange = page.next.map { KeyRange(from: $0, to: range.end) }
+  }
+
+  private mutating func setEmptyResult() {
+    uncountedRange = nil
+    scan.pin(.zero)
+  }
+
+  // MARK: Writing
+
+  /// Whether the buffer holds all entries that haven't been taken.
+  var hasAllEntries: Bool { remainder?.isFinished != false && sorter?.isEmpty != false }
+
+  /// Appends the fields that follow the entries.
+  func encodeSummary(into output: inout [UInt8]) {
+    guard includesSummary else { return }
+    output.append(field: 3, scan.hasMore || sorter?.hasMore == true)
+    output.append(field: 4, totalCount)
+  }
+
+  /// Moves the buffered entries to `output`.
+  mutating func drainBuffer(into output: inout [UInt8]) {
+    if output.isEmpty { output = buffer } else { output += buffer }
+    buffer = []
+  }
+
+  /// Refills the buffer and returns `true`, or submits the reads for that and returns `false`.
+  mutating func readMore(_ turn: inout EtcdTurn) -> Bool {
+    remainder?.requestNextPage(&turn)
+    guard let batch = sorter?.nextBatch(at: scan.revision, &turn) else { return false }
+    encode(batch)
+    return true
+  }
+
+  /// Handles the reply to a read from ``readMore(_:)``, and returns whether it was the last.
+  mutating func handleMore(
+    _ reply: Reply,
+    step: Int,
     _ turn: inout EtcdTurn
-  ) throws(EtcdError) {
-    guard var reader = reader.take() else { throw .unexpectedReply }
-    try reader.handle(reply)
-    if !reader.requestNextPage(&turn) { respond(reader, &turn) }
-    self.reader = reader
+  ) throws(EtcdError) -> Bool {
+    let entries: [KeyValue]?
+    if sorter == nil {
+      entries = try remainder?.handle(reply, &turn.context.budget)
+    } else {
+      entries = try sorter?.handleFetch(reply, step: step)
+    }
+    if let entries { encode(entries) }
+    return entries != nil
   }
 
-  private func respond(_ reader: RangeReader, _ turn: inout EtcdTurn) {
-    // A historical read reports the store's current revision. A read of the latest state reports
-    // the revision it observed, so that the client can start a watch from there.
-    let isLatestRead = reader.request.revision == 0 && reader.revision > .zero
-    let header = turn.header(
-      isLatestRead ? reader.revision : max(reader.revision, turn.context.node.revision)
-    )
-    turn.respond(sizeHint: 64 + reader.byteCount) { output in
-      header.encode(into: &output)
-      reader.encode(into: &output)
+  private mutating func encode(_ entries: [KeyValue]) {
+    let withValue = !scan.request.keysOnly
+    if buffer.isEmpty {
+      buffer.reserveCapacity(entries.reduce(0) { $0 + $1.key.count + $1.value.count + 32 })
+    }
+    for entry in entries {
+      buffer.append(message: field, byteCount: entry.etcdByteCount(withValue: withValue))
+      entry.encodeForEtcd(withValue: withValue, into: &buffer)
     }
   }
 }

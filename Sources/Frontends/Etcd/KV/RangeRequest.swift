@@ -19,7 +19,7 @@ enum EtcdKeys: Hashable, Sendable {
     } else if end == [0] {
       self = .range(KeyRange(from: key, to: nil))
     } else {
-      self = key.lexicographicallyPrecedes(end) ? .range(KeyRange(from: key, to: end)) : .none
+      self = key.compare(to: end) < 0 ? .range(KeyRange(from: key, to: end)) : .none
     }
   }
 
@@ -31,11 +31,22 @@ enum EtcdKeys: Hashable, Sendable {
     case .none: nil
     }
   }
+}
 
-  func contains(_ key: [UInt8]) -> Bool {
-    guard let range else { return false }
-    let isAtOrAfterStart = !key.lexicographicallyPrecedes(range.start)
-    return isAtOrAfterStart && range.end.map { key.lexicographicallyPrecedes($0) } ?? true
+extension [UInt8] {
+  /// Compares bytes eight at a time, returning a negative, zero, or positive result like `memcmp`.
+  func compare(to other: [UInt8]) -> Int {
+    var left = span
+    var right = other.span
+    while left.count >= 8, right.count >= 8, let first = try? left.read(UInt64.self),
+      let second = try? right.read(UInt64.self)
+    {
+      guard first == second else { return first.byteSwapped < second.byteSwapped ? -1 : 1 }
+    }
+    for index in 0..<Swift.min(left.count, right.count) where left[index] != right[index] {
+      return left[index] < right[index] ? -1 : 1
+    }
+    return left.count - right.count
   }
 }
 
@@ -87,6 +98,11 @@ struct RangeRequest: Sendable {
 
   var keys: EtcdKeys { get throws(EtcdError) { try EtcdKeys(key, end: end) } }
 
+  /// Whether the request reads etcd revision 1, at which the store was empty.
+  ///
+  /// A query is still needed to find out whether that revision has been compacted.
+  var isAtEmptyRevision: Bool { revision == 1 }
+
   /// The native revision filter, or `nil` if the request sets no revision bounds.
   var filter: RangeQuery.Filter? {
     guard any(revisionBounds .> 0) else { return nil }
@@ -106,17 +122,6 @@ struct RangeRequest: Sendable {
     revisionBounds[1] > 0 && revisionBounds[1] < revisionBounds[0]
       || revisionBounds[3] > 0 && revisionBounds[3] < revisionBounds[2]
   }
-
-  /// Returns whether `left` precedes `right` in ascending order of the sort target.
-  func areInIncreasingOrder(_ left: KeyValue, _ right: KeyValue) -> Bool {
-    switch sortTarget {
-    case .key: left.key.lexicographicallyPrecedes(right.key)
-    case .version: left.version < right.version
-    case .created: left.created < right.created
-    case .modified: left.modified < right.modified
-    case .value: left.value.lexicographicallyPrecedes(right.value)
-    }
-  }
 }
 
 extension Span<UInt8> {
@@ -124,14 +129,16 @@ extension Span<UInt8> {
     Int64(bitPattern: try readUnsigned(wireType))
   }
 
-  /// Reads a nested message using `decode`.
+  /// Reads a nested message using `decode`, which must bound its work if `maxFieldCount` is `nil`.
   mutating func readMessage<Message>(
     _ wireType: ProtobufWireType,
+    maxFieldCount: Int? = ProtobufSize.maxFieldCount,
     _ decode: (inout Span<UInt8>) throws(WireError) -> Message
   ) throws(WireError) -> Message {
     guard wireType == .bytes else { throw .invalid("protobuf wire type") }
     let length = try readLength()
     var nested = extracting(first: length)
+    if let maxFieldCount { try nested.checkFieldCount(limit: maxFieldCount) }
     let message = try decode(&nested)
     self = extracting(droppingFirst: length)
     return message
@@ -146,6 +153,7 @@ extension EtcdError {
   ) throws(EtcdError) -> Message {
     var input = message.extracting(...)
     do throws(WireError) {
+      try input.checkFieldCount(limit: ProtobufSize.maxFieldCount)
       return try decode(&input)
     } catch {
       throw EtcdError(error)

@@ -1,5 +1,19 @@
 import RoostBase
+import RoostCodec
 import RoostWire
+
+/// The number of comparisons and operations decoded in all branches of a transaction.
+struct TransactionStepCounter {
+  private(set) var count = 0
+
+  mutating func increment() throws(WireError) {
+    count += 1
+    let limit = CommandLimits.maxStepsPerTransaction
+    guard count <= limit else {
+      throw .tooLarge(field: "transaction", byteCount: UInt64(count), limit: limit)
+    }
+  }
+}
 
 /// An operation in a transaction, corresponding to etcd's `RequestOp` message.
 indirect enum EtcdOperation: Sendable {
@@ -8,10 +22,25 @@ indirect enum EtcdOperation: Sendable {
   case delete(DeleteRangeRequest)
   case transaction(TxnRequest)
 
+  /// The field of `ResponseOp` that holds the operation's response.
+  var responseField: Int {
+    switch self {
+    case .range: 1
+    case .put: 2
+    case .delete: 3
+    case .transaction: 4
+    }
+  }
+
   /// Decodes a `RequestOp`, or returns `nil` if it contains no operation.
-  static func decode(_ input: inout Span<UInt8>, depth: Int) throws(WireError) -> EtcdOperation? {
+  static func decode(
+    _ input: inout Span<UInt8>,
+    depth: Int,
+    _ steps: inout TransactionStepCounter
+  ) throws(WireError) -> EtcdOperation? {
     var operation: EtcdOperation?
     while let (fieldNumber, wireType) = try input.readTag() {
+      try steps.increment()
       switch fieldNumber {
       case 1:
         operation = .range(
@@ -36,8 +65,8 @@ indirect enum EtcdOperation: Sendable {
           throw .tooLarge(field: "nesting", byteCount: UInt64(depth), limit: depth)
         }
         operation = .transaction(
-          try input.readMessage(wireType) { (nested) throws(WireError) in
-            try TxnRequest(decoding: &nested, depth: depth + 1)
+          try input.readMessage(wireType, maxFieldCount: nil) { (nested) throws(WireError) in
+            try TxnRequest(decoding: &nested, depth: depth + 1, &steps)
           }
         )
       default: try input.skip(wireType)
@@ -56,10 +85,15 @@ struct TxnRequest: Sendable {
   var success: [EtcdOperation] = []
   var failure: [EtcdOperation] = []
 
-  init(decoding input: inout Span<UInt8>, depth: Int = 1) throws(WireError) {
+  init(
+    decoding input: inout Span<UInt8>,
+    depth: Int,
+    _ steps: inout TransactionStepCounter
+  ) throws(WireError) {
     while let (fieldNumber, wireType) = try input.readTag() {
       switch fieldNumber {
       case 1:
+        try steps.increment()
         compares.append(
           try input.readMessage(wireType) { (nested) throws(WireError) in
             try EtcdCompare(decoding: &nested)
@@ -67,11 +101,13 @@ struct TxnRequest: Sendable {
         )
       case 2, 3:
         let operation = try input.readMessage(wireType) { (nested) throws(WireError) in
-          try EtcdOperation.decode(&nested, depth: depth)
+          try EtcdOperation.decode(&nested, depth: depth, &steps)
         }
         guard let operation else { throw .invalid("transaction operation") }
         if fieldNumber == 2 { success.append(operation) } else { failure.append(operation) }
-      default: try input.skip(wireType)
+      default:
+        try steps.increment()
+        try input.skip(wireType)
       }
     }
   }
@@ -107,37 +143,16 @@ struct TxnRequest: Sendable {
     return operations
   }
 
-  /// Returns the keys that the operations put and delete, or throws if a put overlaps another
-  /// write.
-  @discardableResult
-  static func checkForDuplicateKeys(
-    _ requests: [EtcdOperation]
-  ) throws(EtcdError) -> (puts: Set<[UInt8]>, deletions: [EtcdKeys]) {
-    var puts: Set<[UInt8]> = []
-    var deletions: [EtcdKeys] = []
-    for operation in requests {
-      var (newPuts, newDeletions): (Set<[UInt8]>, [EtcdKeys]) = ([], [])
+  /// Whether the reply can contain stored keys or values.
+  var returnsEntries: Bool {
+    (success + failure).contains { operation in
       switch operation {
-      case .range: continue
-      case .put(let request): newPuts = [request.key]
-      case .delete(let request): newDeletions = [try request.keys]
-      case .transaction(let request):
-        // Only one branch runs, so both may write the same key.
-        let (success, failure) = (
-          try checkForDuplicateKeys(request.success), try checkForDuplicateKeys(request.failure)
-        )
-        newPuts = success.puts.union(failure.puts)
-        newDeletions = success.deletions + failure.deletions
+      case .range(let request): !request.countOnly
+      case .put(let request): request.wantsPrevious
+      case .delete(let request): request.wantsPrevious
+      case .transaction(let request): request.returnsEntries
       }
-      let hasOverlap =
-        !puts.isDisjoint(with: newPuts)
-        || deletions.contains { range in newPuts.contains { range.contains($0) } }
-        || newDeletions.contains { range in puts.contains { range.contains($0) } }
-      guard !hasOverlap else { throw .duplicateKey }
-      puts.formUnion(newPuts)
-      deletions += newDeletions
     }
-    return (puts, deletions)
   }
 }
 
@@ -249,14 +264,11 @@ struct EtcdCompare: Sendable {
 /// Implements the `Txn` RPC.
 struct TransactionCall: EtcdCall {
   private var request: TxnRequest?
-  private var result: TransactionReply?
-  /// One reader for each range operation that the transaction executed, in response order.
-  ///
-  /// The readers fetch any pages that didn't fit in the transaction's reply.
-  private var readers: [RangeReader] = []
-  private var readerIndex = 0
+  /// The writer of the response, which reads any pages that didn't fit in the native reply.
+  private var writer: ResponseWriter?
+  private var requestByteCount = 0
 
-  var heldByteCount: Int { readers.reduce(0) { $0 + $1.byteCount } }
+  var heldByteCount: Int { writer?.heldByteCount ?? requestByteCount }
 
   mutating func handle(
     message: borrowing Span<UInt8>,
@@ -264,15 +276,18 @@ struct TransactionCall: EtcdCall {
   ) throws(EtcdError) {
     let request: TxnRequest
     var input = message.extracting(...)
+    var steps = TransactionStepCounter()
+    defer { turn.context.budget.charge(requests: steps.count) }
     do throws(WireError) {
-      request = try TxnRequest(decoding: &input)
+      request = try TxnRequest(decoding: &input, depth: 1, &steps)
     } catch {
       throw error.isTooLarge ? .tooManyOperations : EtcdError(error)
     }
+    guard !request.returnsEntries || turn.acquire(.write) else { return }
     let transaction = try request.transaction
-    try TxnRequest.checkForDuplicateKeys(request.success)
-    try TxnRequest.checkForDuplicateKeys(request.failure)
+    try DuplicateKeyCheck.run(on: request)
     self.request = request
+    requestByteCount = message.count
     turn.submit(.operation(.transaction(transaction)))
   }
 
@@ -281,111 +296,66 @@ struct TransactionCall: EtcdCall {
     to step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let reply = try Reply(reply)
-    if case .transaction(let result) = reply, self.result == nil, let request {
-      self.result = result
-      try createReaders(request, result)
-    } else {
-      // If a different command already used this request ID, the store returns that command's
-      // cached reply. No readers exist in that case.
-      guard readerIndex < readers.count else { throw .unexpectedReply }
-      try readers[readerIndex].handle(reply)
-      guard heldByteCount <= RangeReader.byteLimit else { throw .responseTooLarge }
+    guard let request = request.take() else {
+      try writer?.handleReply(reply, to: step, &turn)
+      return
     }
-    while readerIndex < readers.count {
-      if readers[readerIndex].requestNextPage(&turn) { return }
-      readerIndex += 1
-    }
-    respond(&turn)
+    guard case .transaction(let result) = try Reply(reply) else { throw .unexpectedReply }
+    var writer = ResponseWriter()
+    writer.append(turn.header(result.revision).encode)
+    try Self.append(request, result, to: &writer, &turn)
+    try writer.resume(&turn)
+    self.writer = writer
   }
 
-  /// Creates a reader for each executed range operation.
-  ///
-  /// The operation's result becomes the reader's first page.
-  private mutating func createReaders(
-    _ request: TxnRequest,
-    _ result: TransactionReply
-  ) throws(EtcdError) {
-    var results = result.results[...]
-    for operation in result.succeeded ? request.success : request.failure {
-      switch operation {
-      case .range(let request):
-        var reader = try RangeReader(request)
-        if reader.nextOperation != nil, let page = results.popFirst() { try reader.handle(page) }
-        readers.append(reader)
-      case .transaction(let request):
-        guard case .transaction(let result)? = results.popFirst() else { throw .unexpectedReply }
-        try createReaders(request, result)
-      case .put: _ = results.popFirst()
-      case .delete(let request): if try request.operation != nil { _ = results.popFirst() }
-      }
-    }
-  }
-
-  private func respond(_ turn: inout EtcdTurn) {
-    guard let request, let result else { return }
-    let header = turn.header(result.revision)
-    turn.respond { output in
-      header.encode(into: &output)
-      var readers = readers[...]
-      Self.encode(request, result, &readers, into: &output)
-    }
-  }
+  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) { try writer?.resume(&turn) }
 
   /// Appends the `TxnResponse` fields that follow the header.
-  private static func encode(
+  private static func append(
     _ request: TxnRequest,
     _ result: TransactionReply,
-    _ readers: inout ArraySlice<RangeReader>,
-    into output: inout [UInt8]
-  ) {
-    output.append(field: 2, result.succeeded)
+    to writer: inout ResponseWriter,
+    _ turn: inout EtcdTurn
+  ) throws(EtcdError) {
+    writer.append { $0.append(field: 2, result.succeeded) }
     var results = result.results[...]
     for operation in result.succeeded ? request.success : request.failure {
-      output.append(message: 3) { output in
-        encode(operation, at: result.revision, &results, &readers, into: &output)
+      turn.context.budget.charge(requests: 1)
+      writer.beginMessage(field: 3)
+      writer.beginMessage(field: operation.responseField)
+      // The header of a `ResponseOp` contains only the revision.
+      writer.append { output in
+        output.append(message: 1) { $0.append(field: 3, result.revision.etcdRevision) }
       }
+      try append(operation, &results, to: &writer, &turn)
+      writer.endMessage()
+      writer.endMessage()
     }
   }
 
-  /// Appends a `ResponseOp`, whose header contains only the revision.
-  private static func encode(
+  /// Appends an operation's response, consuming its result if it had a native operation.
+  private static func append(
     _ operation: EtcdOperation,
-    at revision: Revision,
     _ results: inout ArraySlice<Reply>,
-    _ readers: inout ArraySlice<RangeReader>,
-    into output: inout [UInt8]
-  ) {
-    let header: (inout [UInt8]) -> Void = { nested in
-      nested.append(message: 1) { $0.append(field: 3, revision.etcdRevision) }
-    }
+    to writer: inout ResponseWriter,
+    _ turn: inout EtcdTurn
+  ) throws(EtcdError) {
     switch operation {
-    case .range:
-      let reader = readers.popFirst()
-      let initialReader = reader.flatMap { try? RangeReader($0.request) }
-      if initialReader?.nextOperation != nil { _ = results.popFirst() }
-      output.append(message: 1) { nested in
-        header(&nested)
-        reader?.encode(into: &nested)
+    case .range(let request):
+      var reader = try RangeReader(request)
+      if reader.nextOperation != nil {
+        try reader.measure(results.popFirst() ?? .done, bufferLimit: 0, &turn)
       }
+      writer.append(reader)
     case .put:
       let reply = results.popFirst() ?? .done
-      output.append(message: 2) { nested in
-        header(&nested)
-        PutRequest.encode(reply, into: &nested)
-      }
+      writer.append { PutRequest.encode(reply, into: &$0) }
     case .delete(let request):
-      let reply = (try? request.keys) == EtcdKeys.none ? .done : results.popFirst() ?? .done
-      output.append(message: 3) { nested in
-        header(&nested)
-        DeleteRangeRequest.encode(reply, into: &nested)
-      }
+      let reply = try request.keys == .none ? .done : results.popFirst() ?? .done
+      writer.append { DeleteRangeRequest.encode(reply, into: &$0) }
     case .transaction(let request):
-      guard case .transaction(let result)? = results.popFirst() else { return }
-      output.append(message: 4) { nested in
-        header(&nested)
-        encode(request, result, &readers, into: &nested)
-      }
+      guard case .transaction(let result)? = results.popFirst() else { throw .unexpectedReply }
+      try append(request, result, to: &writer, &turn)
     }
   }
 }

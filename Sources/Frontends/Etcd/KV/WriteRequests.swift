@@ -101,7 +101,9 @@ enum WriteCalls {
     let request = try EtcdError.decoding(message) { (input) throws(WireError) in
       try PutRequest(decoding: &input)
     }
-    turn.submit(.operation(try request.operation))
+    let operation = try request.operation
+    guard !request.wantsPrevious || turn.acquire(.write) else { return }
+    turn.submit(.operation(operation))
   } onReply: { (reply, turn) throws(EtcdError) in
     let reply = try Reply(reply)
     guard case .written(let result) = reply else { throw .unexpectedReply }
@@ -134,12 +136,11 @@ enum WriteCalls {
 
 /// Implements the `DeleteRange` RPC.
 struct DeleteRangeCall: EtcdCall {
-  private var request: DeleteRangeRequest?
-  private var deleted: DeleteReply?
-  /// The reader for `prev_kvs`, which may be too large to fit in the native delete reply.
-  private var reader: RangeReader?
+  /// The range to read for `prev_kvs`, which may be too large to fit in the native delete reply.
+  private var previousRange: RangeRequest?
+  private var writer: ResponseWriter?
 
-  var heldByteCount: Int { reader?.byteCount ?? 0 }
+  var heldByteCount: Int { writer?.heldByteCount ?? 0 }
 
   mutating func handle(
     message: borrowing Span<UInt8>,
@@ -148,9 +149,12 @@ struct DeleteRangeCall: EtcdCall {
     var request = try EtcdError.decoding(message) { (input) throws(WireError) in
       try DeleteRangeRequest(decoding: &input)
     }
+    guard !request.wantsPrevious || turn.acquire(.write) else { return }
     if case .range = try request.keys, request.wantsPrevious {
       // Read the previous values afterward, page by page, at the revision before the deletion.
-      self.request = request
+      var range = RangeRequest()
+      (range.key, range.end) = (request.key, request.end)
+      previousRange = range
       request.wantsPrevious = false
     }
     guard let operation = try request.operation else { return turn.respondWithHeader() }
@@ -162,29 +166,25 @@ struct DeleteRangeCall: EtcdCall {
     to step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
+    guard writer == nil else {
+      try writer?.handleReply(reply, to: step, &turn)
+      return
+    }
     let reply = try Reply(reply)
-    if case .deleted(let deleted) = reply {
-      self.deleted = deleted
-      if let request, deleted.count > 0 {
-        var range = RangeRequest()
-        (range.key, range.end) = (request.key, request.end)
-        range.revision = Int64(clamping: deleted.revision.etcdRevision - 1)
-        reader = try RangeReader(range)
-      }
-    } else {
-      guard reader != nil else { throw .unexpectedReply }
-      try reader?.handle(reply)
-    }
-    guard let deleted, reader?.requestNextPage(&turn) != true else { return }
+    guard case .deleted(let deleted) = reply else { throw .unexpectedReply }
     let header = turn.header(deleted.revision)
-    let result = DeleteReply(
-      revision: deleted.revision,
-      count: deleted.count,
-      previous: reader?.entries ?? deleted.previous
-    )
-    turn.respond { output in
+    let encode: (inout [UInt8]) -> Void = { output in
       header.encode(into: &output)
-      DeleteRangeRequest.encode(.deleted(result), into: &output)
+      DeleteRangeRequest.encode(reply, into: &output)
     }
+    guard var range = previousRange, deleted.count > 0 else { return turn.respond(encode) }
+    range.revision = Int64(clamping: deleted.revision.etcdRevision - 1)
+    var writer = ResponseWriter()
+    writer.append(encode)
+    writer.append(try RangeReader(range, field: 3, includesSummary: false))
+    self.writer = writer
+    try resume(&turn)
   }
+
+  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) { try writer?.resume(&turn) }
 }

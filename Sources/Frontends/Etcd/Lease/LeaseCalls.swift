@@ -1,4 +1,5 @@
 import RoostBase
+import RoostCodec
 import RoostWire
 
 /// The `LeaseGrant` and `LeaseRevoke` RPCs, along with helpers for the other lease calls.
@@ -67,9 +68,10 @@ enum LeaseCalls {
 struct TimeToLiveCall: EtcdCall {
   private var id: UInt64 = 0
   private var includesKeys = false
-  private var keys: [[UInt8]] = []
+  private var keys = CollectedList()
+  private var keyCount = 0
 
-  var heldByteCount: Int { keys.reduce(0) { $0 + $1.count } }
+  var heldByteCount: Int { keys.byteCount }
 
   mutating func handle(
     message: borrowing Span<UInt8>,
@@ -78,6 +80,7 @@ struct TimeToLiveCall: EtcdCall {
     let (id, includesKeys) = try LeaseCalls.decodeIntegerFields(message)
     self.id = UInt64(bitPattern: id)
     self.includesKeys = includesKeys != 0
+    guard !self.includesKeys || turn.acquire(.collect) else { return }
     turn.submit(.lease(self.id, limit: self.includesKeys ? .max : 0))
   }
 
@@ -91,16 +94,17 @@ struct TimeToLiveCall: EtcdCall {
       guard case .inspection(.lease(let lease, let page)) = try Reply(reply) else {
         throw .unexpectedReply
       }
-      keys += page
-      if includesKeys, let last = page.last, keys.count < lease.keyCount,
+      try keys.append { output in for key in page { output.append(element: 5, key) } }
+      keyCount += page.count
+      turn.context.budget.charge(keys: page.count)
+      if includesKeys, let last = page.last, keyCount < lease.keyCount,
         last.count < Self.maxKeyLength
       {
         return turn.submit(.leaseKeys(id, from: last + [0], limit: .max), .serializable)
       }
-      turn.respond { output in
+      keys.respond(&turn) { output in
         LeaseCalls.encode(id, ttl: Int64(lease.remaining / 1000), header, into: &output)
         output.append(field: 4, lease.ttl / 1000)
-        for key in keys { output.append(element: 5, key) }
       }
     } catch {
       guard error == .leaseNotFound else { throw error }
@@ -114,13 +118,14 @@ struct TimeToLiveCall: EtcdCall {
 
 /// Implements the `LeaseLeases` RPC, which lists all leases.
 struct LeaseListCall: EtcdCall {
-  private var leases: [UInt64] = []
+  private var leases = CollectedList()
 
-  var heldByteCount: Int { 8 * leases.count }
+  var heldByteCount: Int { leases.byteCount }
 
   private static let pageLimit: UInt32 = 250
 
   func handle(message: borrowing Span<UInt8>, _ turn: inout EtcdTurn) throws(EtcdError) {
+    guard turn.acquire(.collect) else { return }
     turn.submit(.leases(after: 0, limit: Self.pageLimit))
   }
 
@@ -130,26 +135,33 @@ struct LeaseListCall: EtcdCall {
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
     guard case .inspection(.leases(let page)) = try Reply(reply) else { throw .unexpectedReply }
-    leases += page.map(\.id).filter { !AlarmCall.isAlarm($0) }
+    try leases.append { output in
+      for lease in page where !AlarmCall.isAlarm(lease.id) {
+        output.append(message: 2) { $0.append(field: 1, lease.id) }
+      }
+    }
+    turn.context.budget.charge(keys: page.count)
     if let last = page.last, page.count == Self.pageLimit {
       return turn.submit(.leases(after: last.id, limit: Self.pageLimit), .serializable)
     }
     let header = turn.header()
-    turn.respond { output in
-      header.encode(into: &output)
-      for lease in leases { output.append(message: 2) { $0.append(field: 1, lease) } }
-    }
+    leases.respond(&turn, header.encode)
   }
 }
 
 /// Implements the `LeaseKeepAlive` stream, on which each message renews one lease.
 struct KeepAliveCall: EtcdCall {
-  /// The lease ID for each in-flight TTL lookup or renewal, keyed by step.
-  private var pendingLeaseIDs: [Int: UInt64] = [:]
+  /// The number of cached TTLs at which the cache starts over.
+  private static let cacheCapacity = 1 << 16
+
+  /// The lease of each in-flight TTL lookup or renewal, keyed by step.
+  private var pendingLeases: [Int: (id: UInt64, ttl: UInt64)] = [:]
   private var lastStep = 0
   /// The TTL of each lease in milliseconds, which is looked up before its first renewal.
   private var cachedTTLs: [UInt64: UInt64] = [:]
   private var isHalfClosed = false
+
+  var heldByteCount: Int { 32 * cachedTTLs.count }
 
   mutating func handle(
     message: borrowing Span<UInt8>,
@@ -166,7 +178,7 @@ struct KeepAliveCall: EtcdCall {
 
   private mutating func nextStep(for id: UInt64) -> Int {
     lastStep = lastStep % 0xFFFF + 1
-    pendingLeaseIDs[lastStep] = id
+    pendingLeases[lastStep] = (id, cachedTTLs[id] ?? 0)
     return lastStep
   }
 
@@ -175,31 +187,32 @@ struct KeepAliveCall: EtcdCall {
     to step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    guard let id = pendingLeaseIDs.removeValue(forKey: step) else { return }
+    guard let (id, ttl) = pendingLeases.removeValue(forKey: step) else { return }
     do throws(EtcdError) {
       switch try Reply(reply) {
       case .inspection(.lease(let lease, _)):
+        if cachedTTLs.count == Self.cacheCapacity { cachedTTLs = [:] }
         cachedTTLs[id] = lease.ttl
         return turn.submit(.renewLeases([id]), step: nextStep(for: id))
-      case .renewed(let results): respond(id, isAlive: results.first ?? false, &turn)
+      case .renewed(let results): respond(id, ttl: results.first == true ? ttl : nil, &turn)
       default: throw .unexpectedReply
       }
     } catch {
       guard error == .leaseNotFound else { throw error }
-      respond(id, isAlive: false, &turn)
+      respond(id, ttl: nil, &turn)
     }
   }
 
-  private mutating func respond(_ id: UInt64, isAlive: Bool, _ turn: inout EtcdTurn) {
-    if !isAlive { cachedTTLs[id] = nil }
-    let ttl = cachedTTLs[id].map { Int64($0 / 1000) } ?? 0
+  /// Reports a renewal with the lease's TTL in milliseconds, or `nil` if the lease doesn't exist.
+  private mutating func respond(_ id: UInt64, ttl: UInt64?, _ turn: inout EtcdTurn) {
+    if ttl == nil { cachedTTLs[id] = nil }
     let header = turn.header()
-    turn.send { LeaseCalls.encode(id, ttl: ttl, header, into: &$0) }
-    if isHalfClosed, pendingLeaseIDs.isEmpty { turn.end() }
+    turn.send { LeaseCalls.encode(id, ttl: Int64((ttl ?? 0) / 1000), header, into: &$0) }
+    if isHalfClosed, pendingLeases.isEmpty { turn.end() }
   }
 
   mutating func handleEndOfStream(_ turn: inout EtcdTurn) {
     isHalfClosed = true
-    if pendingLeaseIDs.isEmpty { turn.end() }
+    if pendingLeases.isEmpty { turn.end() }
   }
 }

@@ -50,13 +50,15 @@ struct AcquireCall: EtcdCall {
 
   init(isElection: Bool) { self.isElection = isElection }
 
+  var heldByteCount: Int { (request?.value.count ?? 0) + (contender?.name.count ?? 0) }
+
   mutating func handle(
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
     let request = try ServiceRequest(message)
-    self.request = request
     guard request.lease != 0 else {
+      self.request = request
       return turn.submit(.grantLease(ttl: Self.implicitLeaseTTL), step: Self.grantStep)
     }
     try begin(request, &turn)
@@ -66,13 +68,9 @@ struct AcquireCall: EtcdCall {
     _ request: ServiceRequest,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let contender = try LockContender(
-      name: request.name,
-      lease: request.lease,
-      value: request.value
-    )
+    let contender = try LockContender(name: request.name, lease: request.lease)
+    try contender.begin(value: request.value, &turn)
     self.contender = contender
-    try contender.begin(&turn)
   }
 
   mutating func handleReply(
@@ -88,7 +86,9 @@ struct AcquireCall: EtcdCall {
     }
     let reply = try Reply(reply)
     if step == Self.grantStep {
-      guard case .leaseGranted(let id, _) = reply, var request else { throw .unexpectedReply }
+      guard case .leaseGranted(let id, _) = reply, var request = request.take() else {
+        throw .unexpectedReply
+      }
       request.lease = id
       implicitLease = id
       timerDeadline = turn.context.now.advanced(by: Self.renewalInterval)
@@ -139,7 +139,9 @@ struct LeaderCall: EtcdCall {
 
   let isStreaming: Bool
   private var name: [UInt8] = []
-  private var reader: RangeReader?
+  private var scan: RangeScan?
+  /// The oldest candidate that the scan has found so far.
+  private var oldest: KeyValue?
   private var isWatching = false
   /// Whether a watch event arrived during the current leader lookup.
   private var needsRefresh = false
@@ -151,18 +153,20 @@ struct LeaderCall: EtcdCall {
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    name = try ServiceRequest(message).name
-    try findLeader(&turn)
+    let name = try ServiceRequest(message).name
+    guard name.count < CommandLimits.keyByteCount else { throw .tooLarge }
+    self.name = name
+    try resume(&turn)
   }
 
-  private mutating func findLeader(_ turn: inout EtcdTurn) throws(EtcdError) {
+  /// Starts looking for the leader.
+  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) {
+    guard scan == nil, turn.acquire(.scan) else { return }
     var request = RangeRequest()
     request.key = LockContender.prefix(of: name)
     request.end = KeyRange(prefix: request.key).end ?? [0]
-    request.sortTarget = .created
-    let reader = try RangeReader(request)
-    self.reader = reader
-    _ = reader.requestNextPage(&turn, step: Self.lookupStep)
+    scan = try RangeScan(request)
+    scan?.requestNextPage(&turn, step: Self.lookupStep)
   }
 
   mutating func handleReply(
@@ -171,24 +175,24 @@ struct LeaderCall: EtcdCall {
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
     let reply = try Reply(reply)
-    guard step == Self.lookupStep, var reader = reader.take() else { return }
-    try reader.handle(reply)
-    self.reader = reader
-    guard !reader.requestNextPage(&turn, step: Self.lookupStep) else { return }
-    self.reader = nil
-    let leader = reader.entries.min { $0.created < $1.created }
+    guard step == Self.lookupStep, var scan = scan.take() else { return }
+    let entries = try scan.handle(reply, &turn.context.budget)
+    oldest = ([oldest].compactMap(\.self) + entries).min { $0.created < $1.created }
+    guard !scan.requestNextPage(&turn, step: Self.lookupStep) else { return self.scan = scan }
+    turn.release(.scan)
+    let leader = oldest.take()
     guard leader != nil || isStreaming else { throw EtcdError(.unknown, "election: no leader") }
-    if let leader { sendLeader(leader, at: reader.revision, &turn) }
+    if let leader { sendLeader(leader, at: scan.revision, &turn) }
     guard isStreaming else { return }
     if !isWatching {
       isWatching = true
-      let start = Revision(reader.revision.rawValue + 1)
+      let start = Revision(scan.revision.rawValue + 1)
       let range = KeyRange(prefix: LockContender.prefix(of: name))
       turn.watch(1, range, from: start, step: Self.watchStep)
     }
     if needsRefresh {
       needsRefresh = false
-      try findLeader(&turn)
+      turn.yield()
     }
   }
 
@@ -212,8 +216,8 @@ struct LeaderCall: EtcdCall {
     for watch: UInt32,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    if encodedEvent.event.compactedBelow != nil { isWatching = false }
-    if reader == nil { try findLeader(&turn) } else { needsRefresh = true }
+    if encodedEvent.compactedBelow != nil { isWatching = false }
+    if scan == nil { turn.yield() } else { needsRefresh = true }
   }
 
   func cancel(_ turn: inout EtcdTurn) { if isWatching { turn.cancelWatch(1) } }

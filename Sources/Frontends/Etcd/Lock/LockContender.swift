@@ -1,4 +1,5 @@
 import RoostBase
+import RoostCodec
 import RoostWire
 
 /// A server-side implementation of the lock and election recipe in etcd's client library.
@@ -25,18 +26,16 @@ struct LockContender: Sendable {
 
   let name: [UInt8]
   let lease: UInt64
-  let value: [UInt8]
   private(set) var createRevision = Revision.zero
-  private var reader: RangeReader?
+  private var scan: RangeScan?
+  /// The newest key that the scan has found so far.
+  private var predecessor: KeyValue?
   private var currentWatchID: UInt32 = 0
 
-  init(name: [UInt8], lease: UInt64, value: [UInt8] = []) throws(EtcdError) {
-    guard name.count + 17 <= CommandLimits.keyByteCount,
-      value.count <= CommandLimits.valueByteCount
-    else { throw .tooLarge }
+  init(name: [UInt8], lease: UInt64) throws(EtcdError) {
+    guard name.count + 17 <= CommandLimits.keyByteCount else { throw .tooLarge }
     self.name = name
     self.lease = lease
-    self.value = value
   }
 
   static func prefix(of name: [UInt8]) -> [UInt8] { name + [UInt8(ascii: "/")] }
@@ -44,7 +43,7 @@ struct LockContender: Sendable {
   var key: [UInt8] { Self.prefix(of: name) + Array(String(lease, radix: 16).utf8) }
 
   /// Creates the contender's key, or reads it if one already exists for this lease.
-  func begin(_ turn: inout EtcdTurn) throws(EtcdError) {
+  func begin(value: [UInt8], _ turn: inout EtcdTurn) throws(EtcdError) {
     let put = try PutRequest(key: key, value: value, lease: lease).operation
     let transaction = TransactionOperation(
       compares: [Compare(.exists(key: key, false))],
@@ -66,12 +65,13 @@ struct LockContender: Sendable {
       if case .value(_, let entry?)? = result.results.first { createRevision = entry.created }
       try findPredecessors(&turn)
     case (.listPredecessors, _):
-      guard var reader = reader.take() else { throw .unexpectedReply }
-      try reader.handle(reply)
-      self.reader = reader
-      if reader.requestNextPage(&turn, step: Step.listPredecessors.rawValue) { return .waiting }
-      if let predecessor = reader.entries.max(by: { $0.created < $1.created }) {
-        watchForDeletion(of: predecessor.key, after: reader.revision, &turn)
+      guard var scan = scan.take() else { throw .unexpectedReply }
+      let entries = try scan.handle(reply, &turn.context.budget)
+      predecessor = (entries + [predecessor].compactMap(\.self)).max { $0.created < $1.created }
+      if scan.requestNextPage(&turn, step: Step.listPredecessors.rawValue) {
+        self.scan = scan
+      } else if let predecessor = predecessor.take() {
+        watchForDeletion(of: predecessor.key, after: scan.revision, &turn)
       } else {
         turn.submit(.get(Get(key: key)), step: Step.confirm.rawValue)
       }
@@ -93,11 +93,9 @@ struct LockContender: Sendable {
     request.key = Self.prefix(of: name)
     request.end = KeyRange(prefix: request.key).end ?? [0]
     request.keysOnly = true
-    request.sortTarget = .created
     request.revisionBounds[3] = Int64(clamping: createRevision.etcdRevision - 1)
-    let reader = try RangeReader(request)
-    self.reader = reader
-    _ = reader.requestNextPage(&turn, step: Step.listPredecessors.rawValue)
+    scan = try RangeScan(request)
+    scan?.requestNextPage(&turn, step: Step.listPredecessors.rawValue)
   }
 
   /// Starts a watch for the deletion of the predecessor's key.
@@ -122,7 +120,7 @@ struct LockContender: Sendable {
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
     guard watch == currentWatchID,
-      !encodedEvent.event.changes.isEmpty || encodedEvent.event.compactedBelow != nil
+      !encodedEvent.changes.isEmpty || encodedEvent.compactedBelow != nil
     else { return }
     currentWatchID += 1
     turn.cancelWatch(watch, step: Step.cancelWatch.rawValue)

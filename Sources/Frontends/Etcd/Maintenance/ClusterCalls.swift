@@ -71,12 +71,14 @@ struct HashCall: EtcdCall {
     revision = Revision(
       etcdRevision: isHashKV ? try LeaseCalls.decodeIntegerFields(message).first : 0
     )
+    guard turn.acquire(.scan) else { return }
     requestPage(.all, &turn)
   }
 
   private func requestPage(_ range: KeyRange, _ turn: inout EtcdTurn) {
     var query = RangeQuery(range)
     query.revision = revision
+    query.byteLimit = UInt32(RangeScan.pageByteLimit)
     // Read locally so that the hash reflects this member's state.
     turn.submit(.range(query), turn.localReadLevel)
   }
@@ -88,6 +90,7 @@ struct HashCall: EtcdCall {
   ) throws(EtcdError) {
     guard case .page(let page) = try Reply(reply) else { throw .unexpectedReply }
     revision = page.revision
+    turn.context.budget.charge(keys: 2 * page.entries.count)
     for entry in page.entries { checksum.update(with: entry.encoded().span) }
     if let next = page.next { return requestPage(KeyRange(from: next, to: nil), &turn) }
     let header = turn.header()
@@ -105,6 +108,7 @@ struct HealthCall: EtcdCall {
   let isStreaming: Bool
 
   func handle(message: borrowing Span<UInt8>, _ turn: inout EtcdTurn) throws(EtcdError) {
+    turn.context.gate.didServePublicRequest = true
     let body: (inout [UInt8]) -> Void = { $0.append(field: 1, 1 as UInt64) }
     if isStreaming { turn.send(body) } else { turn.respond(body) }
   }

@@ -1,15 +1,29 @@
+import RoostBase
+import RoostCodec
 import RoostWire
 
 /// A watch event together with the etcd encoding of its changes.
 ///
 /// The changes are encoded once and shared by all watches that receive the event.
 struct EncodedWatchEvent: Sendable {
-  let event: WatchEvent
+  /// The most recent large encoding, which other connections' copies of the event reuse.
+  private struct SharedChanges: Sendable {
+    let bytes: [UInt8]
+  }
+
+  let revision: Revision
+  let hasMore: Bool
+  let compactedBelow: Revision?
+  /// The number of watches that share this event.
+  let watchCount: Int
   /// The changes, encoded as the repeated `events` field (11) of a `WatchResponse`.
   let changes: [UInt8]
 
-  init(_ event: WatchEvent) {
-    self.event = event
+  init(_ event: WatchEvent, _ context: inout CodecContext) {
+    revision = event.revision
+    hasMore = event.hasMore
+    compactedBelow = event.compactedBelow
+    watchCount = max(event.watches.count, 1)
     var bytes: [UInt8] = []
     for change in event.changes {
       bytes.append(message: 11) { output in
@@ -25,6 +39,15 @@ struct EncodedWatchEvent: Sendable {
         if let previous = change.previous {
           output.append(message: 3) { previous.encodeForEtcd(into: &$0) }
         }
+      }
+    }
+    context.budget.charge(keys: 2 * event.changes.count)
+    context.budget.charge(bytes: 2 * bytes.count)
+    if bytes.count >= 16 << 10 {
+      if let shared = context.shared[SharedChanges.self], shared.bytes.compare(to: bytes) == 0 {
+        bytes = shared.bytes
+      } else {
+        context.shared[SharedChanges.self] = SharedChanges(bytes: bytes)
       }
     }
     changes = bytes

@@ -5,6 +5,10 @@ import RoostWire
 struct WatchCall: EtcdCall {
   /// The maximum number of bytes to buffer for one revision before splitting it across messages.
   private static let messageByteLimit = 8 << 20
+  /// The number of bytes buffered by a connection's calls at which smaller revisions are split too.
+  ///
+  /// This is more than the calls can hold for any other purpose.
+  private static let connectionByteLimit = 192 << 20
 
   private struct Watch: Sendable {
     let id: Int64
@@ -20,7 +24,10 @@ struct WatchCall: EtcdCall {
     /// Events that arrived before the server confirmed the watch.
     var pendingEvents: [EncodedWatchEvent] = []
     /// The encoded changes of a partially received revision.
-    var bufferedChanges: [UInt8] = []
+    var bufferedChanges: [[UInt8]] = []
+    var bufferedByteCount = 0
+    /// This watch's part of the buffered bytes, which it shares with other watches.
+    var heldByteCount = 0
   }
 
   private enum Step: Sendable {
@@ -34,7 +41,8 @@ struct WatchCall: EtcdCall {
     var request = RangeRequest()
     var startRevision: Int64 = 0
     var notifiesProgress = false
-    var filters: Set<UInt64> = []
+    /// The filter types as a bit set.
+    var filters: UInt64 = 0
     var wantsPrevious = false
     var id: Int64 = 0
     var allowsFragments = false
@@ -121,14 +129,14 @@ struct WatchCall: EtcdCall {
       case 3: createRequest.startRevision = try input.readSigned(wireType)
       case 4: createRequest.notifiesProgress = try input.readUnsigned(wireType) != 0
       case 5 where wireType == .bytes:
-        createRequest.filters.formUnion(
-          try input.readMessage(wireType) { (nested) throws(WireError) in
-            var filters: Set<UInt64> = []
-            while !nested.isEmpty { filters.insert(try nested.readVarint()) }
-            return filters
-          }
-        )
-      case 5: createRequest.filters.insert(try input.readUnsigned(wireType))
+        createRequest.filters |= try input.readMessage(wireType, maxFieldCount: nil) {
+          (nested) throws(WireError) in
+          guard nested.count <= ProtobufSize.maxFieldCount else { throw .invalid("watch filters") }
+          var filters: UInt64 = 0
+          while !nested.isEmpty { filters |= 1 << (try nested.readVarint()) }
+          return filters
+        }
+      case 5: createRequest.filters |= 1 << (try input.readUnsigned(wireType))
       case 6: createRequest.wantsPrevious = try input.readUnsigned(wireType) != 0
       case 7: createRequest.id = try input.readSigned(wireType)
       case 8: createRequest.allowsFragments = try input.readUnsigned(wireType) != 0
@@ -191,8 +199,8 @@ struct WatchCall: EtcdCall {
       from: Revision(etcdRevision: createRequest.startRevision),
       step: registerStep(.creation(internalID))
     ) { request in
-      request.excludesPuts = createRequest.filters.contains(0)
-      request.excludesDeletes = createRequest.filters.contains(1)
+      request.excludesPuts = createRequest.filters & 1 != 0
+      request.excludesDeletes = createRequest.filters & 2 != 0
       request.wantsPrevious = createRequest.wantsPrevious
       request.wantsProgress = createRequest.notifiesProgress
     }
@@ -265,7 +273,7 @@ struct WatchCall: EtcdCall {
   private mutating func removeWatch(_ internalID: UInt32) {
     guard let watch = watches.removeValue(forKey: internalID) else { return }
     internalIDs[watch.id] = nil
-    heldByteCount -= watch.bufferedChanges.count
+    heldByteCount -= watch.heldByteCount
   }
 
   /// Cancels a watch after compaction and reports the oldest revision that is still available.
@@ -324,32 +332,36 @@ struct WatchCall: EtcdCall {
     _ internalID: UInt32,
     _ turn: inout EtcdTurn
   ) {
-    guard let watch = watches[internalID] else { return }
-    if let compactRevision = encodedEvent.event.compactedBelow {
+    if let compactRevision = encodedEvent.compactedBelow {
       return terminateWatch(internalID, compactRevision: compactRevision, &turn)
     }
-    if encodedEvent.event.hasMore, !watch.allowsFragments,
-      watch.bufferedChanges.count + encodedEvent.changes.count <= Self.messageByteLimit
+    guard var watch = watches.removeValue(forKey: internalID) else { return }
+    defer { watches[internalID] = watch }
+    let changes = encodedEvent.changes
+    if encodedEvent.hasMore, !watch.allowsFragments,
+      watch.bufferedByteCount + changes.count <= Self.messageByteLimit,
+      turn.connectionByteCount < Self.connectionByteLimit
     {
-      watches[internalID]?.bufferedChanges += encodedEvent.changes
-      heldByteCount += encodedEvent.changes.count
+      let share = changes.count / encodedEvent.watchCount + 8
+      watch.bufferedChanges.append(changes)
+      watch.bufferedByteCount += changes.count
+      watch.heldByteCount += share
+      heldByteCount += share
       return
     }
-    guard watch.notifiesProgress || !watch.bufferedChanges.isEmpty || !encodedEvent.changes.isEmpty
-    else { return }
-    watches[internalID]?.bufferedChanges = []
-    heldByteCount -= watch.bufferedChanges.count
-    send(watch.id, at: encodedEvent.event.revision, &turn) { output in
-      output.append(field: 7, encodedEvent.event.hasMore && watch.allowsFragments)
-      output += watch.bufferedChanges
-      output += encodedEvent.changes
-    }
+    guard watch.notifiesProgress || watch.bufferedByteCount > 0 || !changes.isEmpty else { return }
+    var start = turn.header(encodedEvent.revision).encoded
+    start.append(field: 2, UInt64(bitPattern: watch.id))
+    start.append(field: 7, encodedEvent.hasMore && watch.allowsFragments)
+    turn.send(chunks: [start] + watch.bufferedChanges + [changes])
+    heldByteCount -= watch.heldByteCount
+    (watch.bufferedChanges, watch.bufferedByteCount, watch.heldByteCount) = ([], 0, 0)
   }
 
   // MARK: Cancellation
 
   mutating func cancel(_ turn: inout EtcdTurn) {
-    for internalID in watches.keys.sorted() { turn.cancelWatch(internalID) }
+    turn.abandonedWatches = watches.keys.sorted()
     watches = [:]
     internalIDs = [:]
   }

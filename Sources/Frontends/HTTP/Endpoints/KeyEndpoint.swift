@@ -9,6 +9,7 @@ enum KeyEndpoint {
     key: [UInt8]
   ) throws(HTTPError) -> any HTTPExchange {
     if call.method == .get, try call.target.takeFlag("list") {
+      try HTTPError.checkLength(ofPrefix: key)
       guard let delimiter = try call.target.take("delimiter") else {
         return try KeyList(&call, prefix: key)
       }
@@ -158,6 +159,15 @@ enum KeyEndpoint {
     case (let lease?, nil): return .lease(lease)
     case (nil, let ttl?): return .milliseconds(ttl)
     case (_?, _?): throw HTTPError(.badRequest, "'ttl' and 'lease' are mutually exclusive")
+    }
+  }
+}
+
+extension HTTPError {
+  /// Throws an error if a key prefix or list cursor is longer than any key.
+  static func checkLength(ofPrefix prefix: [UInt8]) throws(HTTPError) {
+    guard prefix.count <= CommandLimits.keyByteCount else {
+      throw HTTPError(.badRequest, "key prefix exceeds \(CommandLimits.keyByteCount) bytes")
     }
   }
 }

@@ -15,6 +15,7 @@ struct KeyList: HTTPExchange {
     var range = KeyRange(prefix: prefix)
     // Appending a zero byte gives the smallest key greater than `after`.
     if let after = try call.target.take("after"), !after.lexicographicallyPrecedes(range.start) {
+      try HTTPError.checkLength(ofPrefix: after)
       range = KeyRange(from: after + [0], to: range.end)
     }
     query = RangeQuery(range)
@@ -78,6 +79,8 @@ extension RangeQuery {
 /// revisions.
 struct KeyGroups: HTTPExchange {
   private static let pageByteLimit: UInt32 = 64 << 10
+  /// The total size of the keys and prefixes at which a response ends before its `limit`.
+  private static let responseByteLimit = 512 << 10
   private static let countStep = 1
   private static let rangeStep = 0
 
@@ -93,6 +96,7 @@ struct KeyGroups: HTTPExchange {
   private var groups: [(prefix: [UInt8], count: UInt64)] = []
   /// The pagination cursor: the last key or prefix listed, or `nil` if there are no more.
   private var cursor: [UInt8]?
+  private(set) var heldByteCount = 0
 
   init(_ call: inout HTTPCall, prefix: [UInt8], delimiter: [UInt8]) throws(HTTPError) {
     guard (1...16).contains(delimiter.count) else {
@@ -106,6 +110,7 @@ struct KeyGroups: HTTPExchange {
     start = range.start
     end = range.end
     if let after = try call.target.take("after") {
+      try HTTPError.checkLength(ofPrefix: after)
       // If the cursor is a group, skip every key in that group.
       let isGroup = after.count > prefix.count && after.suffix(delimiter.count) == delimiter[...]
       guard let nextStart = isGroup ? KeyRange(prefix: after).end : after + [0] else {
@@ -115,7 +120,9 @@ struct KeyGroups: HTTPExchange {
     }
   }
 
-  var heldByteCount: Int { (keys.count + groups.count) * 128 }
+  private var hasRoom: Bool {
+    keys.count + groups.count < limit && heldByteCount < Self.responseByteLimit
+  }
 
   func begin(_ turn: inout HTTPTurn) { requestPage(&turn, level) }
 
@@ -141,15 +148,14 @@ struct KeyGroups: HTTPExchange {
         return respond(&turn)
       }
       start = nextStart
-      guard keys.count + groups.count < limit else {
-        cursor = groups.last?.prefix
-        return respond(&turn)
-      }
+      cursor = groups.last?.prefix
+      guard hasRoom else { return respond(&turn) }
       return requestPage(&turn)
     }
     revision = max(revision, page.revision)
     for entry in page.entries {
-      guard keys.count + groups.count < limit else { return respond(&turn) }
+      guard hasRoom else { return respond(&turn) }
+      heldByteCount += entry.key.count + 128
       if let group = group(of: entry.key) {
         groups.append((group, 0))
         var query = RangeQuery(KeyRange(prefix: group))

@@ -258,7 +258,11 @@ struct HeldLockExchange: HTTPExchange {
     }
     guard case .inspection(.lock(let lock)) = reply else { throw .unexpectedReply }
     guard let holder = lock.holders.first(where: { $0.token == token }) else {
-      throw HTTPError(Failure(.lockNotHeld, bytes: name))
+      var error = HTTPError(Failure(.lockNotHeld, bytes: name))
+      if lock.holderCount > lock.holders.count {
+        error.hint = "only the first \(lock.holders.count) holders can renew or release over HTTP"
+      }
+      throw error
     }
     // The store hides the session of another user's grant.
     guard holder.session != .zero else { throw HTTPError(Failure(.permissionDenied)) }

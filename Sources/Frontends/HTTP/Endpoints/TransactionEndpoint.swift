@@ -10,7 +10,7 @@ import RoostWire
 /// space-separated string.
 enum TransactionEndpoint {
   static func exchange(for call: HTTPCall) throws(HTTPError) -> any HTTPExchange {
-    let transaction = try parse(call.body)
+    let transaction = try parse(try call.decodeBody())
     // The wire encoding can be larger than the JSON body, so check the size again.
     guard Operation.transaction(transaction).encoded().count < Request.byteLimit - 64 else {
       throw HTTPError(.contentTooLarge, "transaction exceeds the 1.5 MiB size limit")
@@ -25,16 +25,7 @@ enum TransactionEndpoint {
 
   // MARK: Request parsing
 
-  static func parse(_ body: [UInt8]) throws(HTTPError) -> TransactionOperation {
-    let value: JSON
-    do throws(JSONError) {
-      value = try JSON(decoding: body)
-    } catch {
-      throw HTTPError(
-        .badRequest,
-        "invalid JSON in request body: \(error.reason) at byte \(error.offset)"
-      )
-    }
+  private static func parse(_ value: JSON) throws(HTTPError) -> TransactionOperation {
     let allowedKeys = ["if", "then", "else"]
     guard case .object(let members) = value, members.allSatisfy({ allowedKeys.contains($0.name) })
     else {
@@ -153,8 +144,12 @@ private struct TransactionStepParser {
   /// A step argument, which may contain text or binary data.
   struct Argument {
     let bytes: [UInt8]
-    var text: String { String(decoding: bytes, as: UTF8.self) }
+    /// The argument as a keyword or number, truncated because neither can be long.
+    var text: String { String(decoding: bytes.prefix(64), as: UTF8.self) }
   }
+
+  /// The number of arguments that is too many for any step.
+  private static let excessArgumentCount = 5
 
   private let step: JSON
   private var arguments: ArraySlice<Argument>
@@ -163,10 +158,12 @@ private struct TransactionStepParser {
     self.step = step
     switch step {
     case .string(let text):
-      arguments = text.split(separator: " ").map { Argument(bytes: Array($0.utf8)) }[...]
+      arguments =
+        Array(text.utf8).split(separator: 32, maxSplits: Self.excessArgumentCount)
+        .map { Argument(bytes: Array($0)) }[...]
     case .array(let list):
       arguments = []
-      for element in list {
+      for element in list.prefix(Self.excessArgumentCount) {
         switch element {
         case .number(let text): arguments.append(Argument(bytes: Array(text.utf8)))
         default:
@@ -184,7 +181,9 @@ private struct TransactionStepParser {
   }
 
   func syntaxError(_ message: String) -> HTTPError {
-    let text = String(decoding: step.encoded().prefix(200), as: UTF8.self)
+    var excerpt: [UInt8] = []
+    step.encode(into: &excerpt) { JSON.escape($0.utf8.prefix(200), into: &$1) }
+    let text = String(decoding: excerpt.prefix(200), as: UTF8.self)
     return HTTPError(
       .badRequest,
       "\(message) in \(text)",
@@ -221,7 +220,8 @@ private struct TransactionStepParser {
   }
 
   mutating func signedNumber() throws(HTTPError) -> Int64 {
-    guard let number = JSON.string(try next("number").text).signed else {
+    let argument = try next("number")
+    guard argument.bytes.count <= 64, let number = JSON.string(argument.text).signed else {
       throw syntaxError("invalid number")
     }
     return number

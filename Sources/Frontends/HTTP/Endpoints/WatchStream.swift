@@ -10,15 +10,20 @@ import RoostWire
 /// `Last-Event-ID`, as browsers do automatically. A partially delivered revision is resent in full.
 struct WatchStream: HTTPExchange {
   private let request: WatchRequest
+  /// The native events that haven't been decoded yet, which watch flow control limits.
+  private var queuedEvents = ReleasingQueue<[UInt8]>()
+  /// The event that is being sent, with its native size and the index of its next change.
+  private var current: (event: WatchEvent, byteCount: Int, index: Int)?
+  private(set) var heldByteCount = 0
+
+  var hasPendingWork: Bool { current != nil || !queuedEvents.isEmpty }
 
   init(_ call: inout HTTPCall, prefix: [UInt8]) throws(HTTPError) {
     try call.requireMethod(.get)
     guard call.head.method == .get else {
       throw HTTPError(.methodNotAllowed, "method not allowed: watches require GET")
     }
-    guard prefix.count <= CommandLimits.keyByteCount else {
-      throw HTTPError(.badRequest, "key prefix exceeds \(CommandLimits.keyByteCount) bytes")
-    }
+    try HTTPError.checkLength(ofPrefix: prefix)
     let isExact = try call.target.takeFlag("exact")
     let from = try call.target.takeNumber("from")
     let range = isExact ? KeyRange(from: prefix, to: prefix + [0]) : KeyRange(prefix: prefix)
@@ -47,22 +52,43 @@ struct WatchStream: HTTPExchange {
     beginStreamIfNeeded(&turn)
     // Send an initial ID so that a client can resume even if it disconnects before the first
     // change.
-    turn.send { $0 += "id: \(startRevision.rawValue - min(startRevision.rawValue, 1))\n\n".utf8 }
+    let lastRevision = startRevision.rawValue - min(startRevision.rawValue, 1)
+    turn.send(HTTPBody(Array("id: \(lastRevision)\n\n".utf8)))
   }
 
-  func handle(
+  mutating func handle(
     event: borrowing Span<UInt8>,
     forSession session: UInt64,
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {
     guard session == 0 else { return }
     beginStreamIfNeeded(&turn)
-    guard case .watch(let watchEvent)? = try? Event(decodingAll: event) else {
-      throw .unexpectedReply
+    queuedEvents.append(event.copied())
+    heldByteCount += event.count
+    try resume(&turn)
+  }
+
+  mutating func resume(_ turn: inout HTTPTurn) throws(HTTPError) {
+    while turn.canProduce, turn.responseState == .streaming {
+      guard let (event, byteCount, index) = current else {
+        guard let bytes = queuedEvents.popFirst() else { return }
+        guard case .watch(let event)? = try? Event(decodingAll: bytes) else {
+          throw .unexpectedReply
+        }
+        turn.context.budget.charge(keys: event.changes.count)
+        current = (event, bytes.count, 0)
+        continue
+      }
+      if index < event.changes.count {
+        Self.send(changeAt: index, of: event, &turn)
+        current?.index += 1
+      } else {
+        Self.finish(event, &turn)
+        turn.outbox.markEvent(byteCount)
+        heldByteCount -= byteCount
+        current = nil
+      }
     }
-    turn.send { Self.encode(watchEvent, into: &$0) }
-    turn.outbox.markEvent(event.count)
-    if watchEvent.compactedBelow != nil { turn.endEventStream() }
   }
 
   /// Starts the event stream on the watch's reply or first event, whichever arrives first.
@@ -72,31 +98,38 @@ struct WatchStream: HTTPExchange {
     turn.timerDeadline = .distantFuture
   }
 
-  private static func encode(_ watchEvent: WatchEvent, into output: inout [UInt8]) {
-    for (index, change) in watchEvent.changes.enumerated() {
-      let revision = change.entry.modified
-      let isLastOfRevision =
-        index + 1 < watchEvent.changes.count
-        ? watchEvent.changes[index + 1].entry.modified != revision
-        : !watchEvent.hasMore || revision < watchEvent.revision
-      output += "data: ".utf8
-      json(change).encode(into: &output)
-      output += isLastOfRevision ? "\nid: \(revision)\n\n".utf8 : "\n\n".utf8
-    }
-    if let oldest = watchEvent.compactedBelow {
-      output += "event: end\ndata: ".utf8
+  private static func send(changeAt index: Int, of event: WatchEvent, _ turn: inout HTTPTurn) {
+    let change = event.changes[index]
+    let revision = change.entry.modified
+    let isLastOfRevision =
+      index + 1 < event.changes.count
+      ? event.changes[index + 1].entry.modified != revision
+      : !event.hasMore || revision < event.revision
+    let suffix = isLastOfRevision ? "\nid: \(revision)\n\n" : "\n\n"
+    turn.send(HTTPBody(prefix: "data: ", json(change), suffix: suffix))
+    turn.context.budget.charge(requests: 2)
+    turn.context.budget.charge(
+      jsonBytes: change.entry.key.count + change.entry.value.count
+        + (change.previous?.value.count ?? 0)
+    )
+  }
+
+  /// Sends the message that follows an event's changes.
+  private static func finish(_ event: WatchEvent, _ turn: inout HTTPTurn) {
+    if let oldest = event.compactedBelow {
       let isPermissionDenied = oldest == .zero
       let reason =
         isPermissionDenied
         ? ErrorCode.permissionDenied.message : "required revision has been compacted"
-      JSON.members(
+      let error = JSON.members(
         ("error", .string(reason)),
         ("oldestRevision", isPermissionDenied ? nil : .number(oldest.rawValue))
-      ).encode(into: &output)
-      output += "\n\n".utf8
-    } else if !watchEvent.hasMore {
+      )
+      turn.send(HTTPBody(prefix: "event: end\ndata: ", error, suffix: "\n\n"))
+      turn.endEventStream()
+    } else if !event.hasMore {
       // A message without data updates the browser's last event ID but doesn't dispatch an event.
-      output += "id: \(watchEvent.revision)\n\n".utf8
+      turn.send(HTTPBody(Array("id: \(event.revision)\n\n".utf8)))
     }
   }
 

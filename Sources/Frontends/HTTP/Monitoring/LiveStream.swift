@@ -27,7 +27,7 @@ struct LiveStream: HTTPExchange {
     let period = turn.configuration.liveUpdateInterval.wholeNanoseconds
     turn.timerDeadline = Instant(nanoseconds: (now.nanoseconds / period + 1) * period)
     if let requestedAt, now < requestedAt.advanced(by: Self.replyTimeout) { return }
-    guard turn.outbox.pendingByteCount < Self.backlogLimit else { return }
+    guard turn.outbox.pendingByteCount < Self.backlogLimit, turn.unsentBody.isEmpty else { return }
     requestedAt = now
     turn.submit(.clusterStatus)
   }
@@ -47,13 +47,10 @@ struct LiveStream: HTTPExchange {
     let update = try LiveUpdate(of: reply, in: &turn.context)
     if !hasSentHistory {
       hasSentHistory = true
-      turn.send { output in
-        output += "event: past\ndata: ".utf8
-        Self.history(of: update.cluster).encode(into: &output)
-        output += "\n\n".utf8
-      }
+      let history = Self.history(of: update.cluster)
+      turn.send(HTTPBody(prefix: "event: past\ndata: ", history, suffix: "\n\n"))
     }
-    turn.send { $0 += update.encodedEvent }
+    turn.send(HTTPBody(update.encodedEvent))
   }
 
   /// Returns each node's recent samples.

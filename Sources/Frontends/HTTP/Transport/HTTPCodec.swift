@@ -16,13 +16,16 @@ package struct HTTPCodec: ConnectionCodec {
   private var responseState = HTTPTurn.ResponseState.complete
   /// The number of requests received, which is also the ID of the current exchange.
   private var requestCount: UInt64 = 0
+  private var unsentBody = HTTPBodyQueue()
+  /// Whether the current request's head is waiting for an authentication decision.
+  private var isAwaitingGate = false
   /// Whether the codec has stopped reading requests.
   private var isClosed = false
-  /// Whether input is being discarded because a partially read request was rejected.
+  /// The latest time until which input is discarded after a partially read request was rejected.
   ///
   /// Closing immediately would reset the connection, and the client could lose the error response
   /// before reading it.
-  private var isDraining = false
+  private var drainDeadline: Instant?
   package private(set) var nextDeadline = Instant.distantFuture
 
   package init(_ configuration: HTTPConfiguration) {
@@ -30,7 +33,11 @@ package struct HTTPCodec: ConnectionCodec {
     parser = HTTPParser(configuration)
   }
 
-  package var heldByteCount: Int { parser.heldByteCount + (exchange?.heldByteCount ?? 0) }
+  package var heldByteCount: Int {
+    parser.heldByteCount + unsentBody.byteCount + (exchange?.heldByteCount ?? 0)
+  }
+
+  package var hasPendingWork: Bool { !unsentBody.isEmpty || exchange?.hasPendingWork == true }
 
   package static func rejectionResponse(_ reason: RejectionReason) -> [UInt8] {
     let (head, text) =
@@ -44,7 +51,9 @@ package struct HTTPCodec: ConnectionCodec {
     )
   }
 
-  package var isPaused: Bool { exchange != nil || isClosed }
+  package var isPaused: Bool {
+    exchange != nil || isClosed || isAwaitingGate || !unsentBody.isEmpty
+  }
 
   // MARK: Requests
 
@@ -54,18 +63,32 @@ package struct HTTPCodec: ConnectionCodec {
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) -> Int {
-    if isDraining { return input.count }
     var offset = 0
-    while exchange == nil, !isClosed, !isDraining {
+    while !isPaused, drainDeadline == nil {
+      // A request that has passed the gate may complete, because its input is already consumed.
+      guard parser.hasPartialRequest || !context.budget.isExhausted && !outbox.isFull else {
+        return offset
+      }
       do throws(HTTPError) {
-        guard let request = try parser.next(in: input, from: &offset) else { break }
-        begin(request, &context, &outbox, &output)
+        guard let event = try parser.next(in: input, from: &offset, budget: &context.budget) else {
+          break
+        }
+        switch event {
+        case .head(let parsedHead):
+          head = parsedHead
+          credential = head.token.map { Credential(token: $0) }
+          admit(&context, &outbox, &output)
+        case .request(let request): begin(request, &context, &outbox, &output)
+        }
       } catch {
-        reject(error, &outbox, now: context.now)
-        return input.count
+        reject(HTTPResponse(error), &context, &outbox)
       }
     }
-    guard exchange == nil, !isClosed else { return offset }
+    if let drainDeadline {
+      nextDeadline = min(drainDeadline, context.now.advanced(by: .seconds(1)))
+      return input.count
+    }
+    guard !isPaused else { return offset }
     if parser.needsContinue {
       parser.markContinueSent()
       outbox.append { $0 += "HTTP/1.1 100 Continue\r\n\r\n".utf8 }
@@ -73,6 +96,62 @@ package struct HTTPCodec: ConnectionCodec {
     let hasPartialRequest = parser.hasPartialRequest || offset < input.count
     updateReadDeadline(hasPartialRequest: hasPartialRequest, now: context.now)
     return offset
+  }
+
+  /// Passes the current request's head through the authentication gate.
+  private mutating func admit(
+    _ context: inout CodecContext,
+    _ outbox: inout Outbox,
+    _ output: inout CodecOutput
+  ) {
+    isAwaitingGate = false
+    var bodyByteLimit = configuration.publicBodyByteLimit
+    switch HTTPRouter.access(for: head, routes: configuration.routes) {
+    case .anonymous: context.gate.didServePublicRequest = true
+    case .login: break
+    case .authenticated(let makeRejection):
+      switch context.gate.authenticate(credential) {
+      case .accepted: bodyByteLimit = configuration.bodyByteLimit
+      case .pending:
+        isAwaitingGate = true
+        return updateReadDeadline(hasPartialRequest: true, now: context.now)
+      case .rejected(let failure):
+        guard !head.hasBody else { return reject(makeRejection(failure), &context, &outbox) }
+        parser.discardRequest()
+        return begin(StaticResponse(response: makeRejection(failure)), &context, &outbox, &output)
+      }
+    }
+    do throws(HTTPError) {
+      try parser.acceptBody(limit: bodyByteLimit)
+    } catch {
+      reject(HTTPResponse(error), &context, &outbox)
+    }
+  }
+
+  package mutating func resume(
+    context: inout CodecContext,
+    outbox: inout Outbox,
+    into output: inout CodecOutput
+  ) {
+    if isAwaitingGate {
+      admit(&context, &outbox, &output)
+      // A request without a body is complete, so no more input will arrive to start it.
+      let noInput: [UInt8] = []
+      _ = parse(noInput.span, context: &context, outbox: &outbox, into: &output)
+      return
+    }
+    unsentBody.flush(into: &outbox, &context.budget)
+    guard exchange != nil else {
+      if isClosed { return closeConnection(&output) }
+      // A client that is still reading its response isn't idle.
+      if drainDeadline == nil, !isReceivingRequest {
+        nextDeadline = context.now.advanced(by: configuration.idleTimeout)
+      }
+      return
+    }
+    withExchange(&context, &outbox, &output) { (exchange, turn) throws(HTTPError) in
+      try exchange.resume(&turn)
+    }
   }
 
   /// Starts the read timeout if a request is partially received, or the idle timeout otherwise.
@@ -89,20 +168,24 @@ package struct HTTPCodec: ConnectionCodec {
 
   /// Rejects a partially read request and discards further input, which can't be framed reliably.
   private mutating func reject(
-    _ error: HTTPError,
-    _ outbox: inout Outbox,
-    now: Instant
+    _ response: HTTPResponse,
+    _ context: inout CodecContext,
+    _ outbox: inout Outbox
   ) {
-    outbox.append { HTTPResponse(error).encode(into: &$0, isPersistent: false) }
-    isDraining = true
-    nextDeadline = now.advanced(by: .seconds(1))
+    outbox.append { response.encodeFixedLength(into: &$0, isPersistent: false) }
+    unsentBody.append(response.body, &outbox, &context.budget)
+    parser.discardRequest()
+    isAwaitingGate = false
+    drainDeadline = context.now.advanced(by: configuration.requestReadTimeout)
+    nextDeadline = context.now.advanced(by: .seconds(1))
   }
 
+  /// Stops reading requests, and closes the connection once the last body has been written.
   private mutating func closeConnection(_ output: inout CodecOutput) {
     isClosed = true
     exchange = nil
     nextDeadline = .distantFuture
-    output.shouldClose = true
+    if unsentBody.isEmpty { output.shouldClose = true }
   }
 
   // MARK: Exchanges
@@ -113,15 +196,26 @@ package struct HTTPCodec: ConnectionCodec {
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
   ) {
-    head = request.head
-    credential = head.token.map { Credential(token: $0) }
+    let handler: any HTTPExchange
+    do throws(HTTPError) {
+      handler = try HTTPRouter.exchange(for: request, routes: configuration.routes)
+    } catch {
+      handler = StaticResponse(response: HTTPResponse(error))
+    }
+    // Only POST bodies are parsed.
+    if head.method == .post { context.budget.charge(jsonBytes: request.body.count) }
+    begin(handler, &context, &outbox, &output)
+  }
+
+  private mutating func begin(
+    _ handler: any HTTPExchange,
+    _ context: inout CodecContext,
+    _ outbox: inout Outbox,
+    _ output: inout CodecOutput
+  ) {
+    exchange = handler
     responseState = .waiting
     requestCount += 1
-    do throws(HTTPError) {
-      exchange = try HTTPRouter.exchange(for: request, routes: configuration.routes)
-    } catch {
-      exchange = StaticResponse(response: HTTPResponse(error))
-    }
     nextDeadline = context.now.advanced(by: configuration.retryTimeout).advanced(by: .seconds(5))
     withExchange(&context, &outbox, &output) { (exchange, turn) throws(HTTPError) in
       try exchange.begin(&turn)
@@ -137,6 +231,7 @@ package struct HTTPCodec: ConnectionCodec {
   ) {
     // Ignore late replies to earlier exchanges.
     guard correlationID >> 16 == requestCount else { return }
+    context.budget.charge(jsonBytes: reply.count)
     withExchange(&context, &outbox, &output) { (exchange, turn) throws(HTTPError) in
       try exchange.handleReply(reply, to: Int(correlationID & 0xFFFF), &turn)
     }
@@ -174,9 +269,9 @@ package struct HTTPCodec: ConnectionCodec {
   ) {
     guard context.now >= nextDeadline, !isClosed else { return }
     guard exchange != nil else {
-      if isReceivingRequest, !isDraining {
+      if isReceivingRequest, drainDeadline == nil {
         let error = HTTPError(.requestTimeout, "timed out reading the request")
-        reject(error, &outbox, now: context.now)
+        reject(HTTPResponse(error), &context, &outbox)
       } else {
         closeConnection(&output)
       }
@@ -206,7 +301,7 @@ package struct HTTPCodec: ConnectionCodec {
   }
 
   /// Creates a turn, moving the output buffers into it to avoid copying them.
-  private func beginTurn(
+  private mutating func beginTurn(
     _ context: CodecContext,
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
@@ -221,6 +316,7 @@ package struct HTTPCodec: ConnectionCodec {
     turn.timerDeadline = nextDeadline
     swap(&turn.outbox, &outbox)
     swap(&turn.output, &output)
+    swap(&turn.unsentBody, &unsentBody)
     turn.output.credential = credential
     return turn
   }
@@ -233,6 +329,7 @@ package struct HTTPCodec: ConnectionCodec {
   ) {
     swap(&turn.outbox, &outbox)
     swap(&turn.output, &output)
+    swap(&turn.unsentBody, &unsentBody)
     context = turn.context
     let wasStreaming = responseState == .streaming
     responseState = turn.responseState
@@ -241,7 +338,7 @@ package struct HTTPCodec: ConnectionCodec {
     exchange = nil
     isReceivingRequest = false
     nextDeadline = context.now.advanced(by: configuration.idleTimeout)
-    if wasStreaming || !head.isPersistent { closeConnection(&output) }
+    if wasStreaming || turn.isAborted || !head.isPersistent { closeConnection(&output) }
   }
 
   private func fail(_ error: HTTPError, _ turn: inout HTTPTurn) {
@@ -253,5 +350,14 @@ package struct HTTPCodec: ConnectionCodec {
     case .chunking: turn.endJSONStream()
     case .complete: break
     }
+  }
+}
+
+extension WorkBudget {
+  /// Charges for converting bytes to or from JSON.
+  ///
+  /// Short tokens cost far more per byte than long strings, but their number is limited.
+  package mutating func charge(jsonBytes count: Int) {
+    charge(bytes: 2 * count + 24 * min(count, 64 << 10))
   }
 }

@@ -27,6 +27,13 @@ package protocol HTTPExchange: Sendable {
   /// Handles the expiration of ``HTTPTurn/timerDeadline``.
   mutating func handleTimer(_ turn: inout HTTPTurn) throws(HTTPError)
 
+  /// Whether ``resume(_:)`` would make progress, given budget and outbox space.
+  var hasPendingWork: Bool { get }
+
+  /// Continues the work that was deferred because of the budget, a full outbox, or a pending
+  /// authentication decision.
+  mutating func resume(_ turn: inout HTTPTurn) throws(HTTPError)
+
   /// Cancels outstanding work after the client disconnects.
   mutating func cancel(_ turn: inout HTTPTurn)
 
@@ -43,6 +50,10 @@ extension HTTPExchange {
   package mutating func handleTimer(_ turn: inout HTTPTurn) throws(HTTPError) {
     throw .responseTimedOut
   }
+
+  package var hasPendingWork: Bool { false }
+
+  package mutating func resume(_ turn: inout HTTPTurn) throws(HTTPError) {}
 
   package mutating func cancel(_ turn: inout HTTPTurn) {}
 
@@ -63,12 +74,15 @@ package struct HTTPTurn: Sendable {
   package var context: CodecContext
   package var output: CodecOutput
   package var outbox: Outbox
+  var unsentBody = HTTPBodyQueue()
   let configuration: HTTPConfiguration
   let head: HTTPHead
   /// The exchange's ID within the connection, used to detect late replies to earlier exchanges.
   package let exchangeID: UInt64
 
   package private(set) var responseState: ResponseState
+  /// Whether the response ended without its final chunk, so that the connection must close.
+  private(set) var isAborted = false
   /// The time at which the codec calls the exchange's `handleTimer(_:)` method.
   package var timerDeadline = Instant.distantFuture
 
@@ -138,16 +152,18 @@ package struct HTTPTurn: Sendable {
 
   // MARK: Writing responses
 
+  /// Whether an exchange may produce more of a large response in this call.
+  package var canProduce: Bool {
+    unsentBody.isEmpty && !outbox.isFull && !context.budget.isExhausted
+  }
+
   package mutating func respond(_ response: HTTPResponse) {
     precondition(responseState == .waiting, "response has already started")
     responseState = .complete
     outbox.append { [head] bytes in
-      response.encode(
-        into: &bytes,
-        isPersistent: head.isPersistent,
-        omitsBody: head.method == .head
-      )
+      response.encodeFixedLength(into: &bytes, isPersistent: head.isPersistent)
     }
+    if head.method != .head { unsentBody.append(response.body, &outbox, &context.budget) }
   }
 
   /// Starts a stream of server-sent events.
@@ -158,9 +174,9 @@ package struct HTTPTurn: Sendable {
   }
 
   /// Appends bytes to the body of a streaming response.
-  mutating func send(_ body: (inout [UInt8]) -> Void) {
+  mutating func send(_ body: HTTPBody) {
     precondition(responseState == .streaming, "no streaming response is in progress")
-    outbox.append(body)
+    unsentBody.append(body, &outbox, &context.budget)
   }
 
   /// Starts a stream of newline-delimited JSON values.
@@ -177,11 +193,21 @@ package struct HTTPTurn: Sendable {
     }
   }
 
-  /// Appends a value to a stream started by `beginJSONStream()`.
-  package mutating func send(_ json: JSON) {
-    let line = json.encoded() + [10]
-    guard responseState == .chunking else { return send { $0 += line } }
-    outbox.append { $0 += "\(String(line.count, radix: 16))\r\n".utf8 + line + "\r\n".utf8 }
+  /// Appends encoded JSON to a stream started by `beginJSONStream()`.
+  package mutating func send(encodedJSON bytes: [UInt8]) {
+    guard responseState == .chunking else { return send(HTTPBody(bytes)) }
+    guard !bytes.isEmpty else { return }
+    outbox.append { output in
+      output += "\(String(bytes.count, radix: 16))\r\n".utf8
+      output += bytes
+      output += "\r\n".utf8
+    }
+  }
+
+  /// Closes the connection in the middle of a response, so that the client sees it as truncated.
+  package mutating func abort() {
+    responseState = .complete
+    isAborted = true
   }
 
   /// Ends a stream started by `beginJSONStream()`.

@@ -11,8 +11,16 @@ struct HTTPRequest: Equatable, Sendable {
 /// The head stays in the caller's buffer until it is complete. Body bytes are consumed and buffered
 /// as they arrive, so parsing takes linear time however the input is fragmented.
 struct HTTPParser: Sendable {
+  enum Event {
+    /// A request head, after which parsing stops until ``HTTPParser/acceptBody(limit:)`` or
+    /// ``HTTPParser/discardRequest()`` is called.
+    case head(HTTPHead)
+    case request(HTTPRequest)
+  }
+
   private enum State: Sendable {
     case head
+    case admission
     case body(remaining: Int)
     case chunkSize
     case chunk(remaining: Int)
@@ -25,7 +33,7 @@ struct HTTPParser: Sendable {
   private var searchedByteCount = 0
   private var request = HTTPRequest(head: HTTPHead())
   private let headByteLimit: Int
-  private let bodyByteLimit: Int
+  private var bodyByteLimit = 0
   private let hostValidator: HostValidator
 
   /// Whether the client is waiting for a `100 Continue` response.
@@ -33,7 +41,6 @@ struct HTTPParser: Sendable {
 
   init(_ configuration: HTTPConfiguration) {
     headByteLimit = configuration.headByteLimit
-    bodyByteLimit = configuration.bodyByteLimit
     hostValidator = HostValidator(allowedHosts: configuration.hosts)
   }
 
@@ -42,23 +49,30 @@ struct HTTPParser: Sendable {
   /// Whether the parser has consumed part of a request.
   var hasPartialRequest: Bool { if case .head = state { false } else { true } }
 
-  /// Parses the next request, or returns `nil` if more input is needed.
+  /// Parses the next head or body, or returns `nil` if more input or budget is needed.
   ///
   /// Advances `offset` past the consumed bytes in either case.
   mutating func next(
     in input: borrowing Span<UInt8>,
-    from offset: inout Int
-  ) throws(HTTPError) -> HTTPRequest? {
+    from offset: inout Int,
+    budget: inout WorkBudget
+  ) throws(HTTPError) -> Event? {
     while true {
       switch state {
       case .head:
+        let start = offset
         guard try parseHead(from: input, &offset) else { return nil }
+        budget.charge(requests: 1)
+        budget.charge(steps: offset - start)
+        return .head(request.head)
+      case .admission: return nil
       case .body(let remaining):
         let count = readBodyBytes(remaining, from: input, &offset)
         state = count == remaining ? .end : .body(remaining: remaining - count)
         guard count == remaining else { return nil }
       case .chunkSize:
-        guard try parseChunkSize(from: input, &offset) else { return nil }
+        guard !budget.isExhausted, try parseChunkSize(from: input, &offset) else { return nil }
+        budget.charge(steps: 2)
       case .chunk(let remaining):
         let count = readBodyBytes(remaining, from: input, &offset)
         state = count == remaining ? .chunkEnd : .chunk(remaining: remaining - count)
@@ -67,13 +81,28 @@ struct HTTPParser: Sendable {
         guard try parseLineEnd(from: input, &offset) else { return nil }
         state = .chunkSize
       case .end:
-        let parsedRequest = request
-        request = HTTPRequest(head: HTTPHead())
-        state = .head
-        needsContinue = false
-        return parsedRequest
+        defer { discardRequest() }
+        return .request(request)
       }
     }
+  }
+
+  /// Continues with the body of the request whose head was just returned.
+  mutating func acceptBody(limit: Int) throws(HTTPError) {
+    let head = request.head
+    bodyByteLimit = limit
+    guard head.contentLength <= bodyByteLimit else { throw bodyTooLarge }
+    needsContinue = head.expectsContinue && head.hasBody
+    state =
+      head.isChunked
+      ? .chunkSize : head.contentLength > 0 ? .body(remaining: head.contentLength) : .end
+  }
+
+  /// Discards the current request and expects a head next.
+  mutating func discardRequest() {
+    request = HTTPRequest(head: HTTPHead())
+    state = .head
+    needsContinue = false
   }
 
   /// Records that `100 Continue` was sent.
@@ -98,12 +127,8 @@ struct HTTPParser: Sendable {
     let head = try HTTPHead(input.extracting(offset..<end).copied())
     offset = end + 4
     try hostValidator.validate(head)
-    guard head.contentLength <= bodyByteLimit else { throw bodyTooLarge }
     request.head = head
-    needsContinue = head.expectsContinue && head.hasBody
-    state =
-      head.isChunked
-      ? .chunkSize : head.contentLength > 0 ? .body(remaining: head.contentLength) : .end
+    state = .admission
     return true
   }
 

@@ -14,18 +14,22 @@ package struct HTTPResponse: Equatable, Sendable {
 
   var status = HTTPStatus.ok
   var headers: [Header] = []
-  var body: [UInt8] = []
+  var body: HTTPBody
 
   init(_ status: HTTPStatus = .ok, type: String? = nil, body: [UInt8] = []) {
     self.status = status
-    self.body = body
+    self.body = HTTPBody(body)
     if let type { headers.append(Header("Content-Type", type)) }
   }
 
   /// Creates a response whose body is one line of JSON.
   package init(_ status: HTTPStatus = .ok, json: JSON) {
-    self.init(status, type: "application/json", body: json.encoded() + [10])
+    self.init(status, type: "application/json")
+    body = HTTPBody(json, suffix: "\n")
   }
+
+  /// Creates a response whose body is JSON that has already been encoded.
+  package init(encodedJSON: [UInt8]) { self.init(type: "application/json", body: encodedJSON) }
 
   /// Creates a plain text response.
   init(_ status: HTTPStatus = .ok, text: String) {
@@ -38,14 +42,13 @@ package struct HTTPResponse: Equatable, Sendable {
     if error.status == .unavailable { headers.append(Header("Retry-After", "1")) }
   }
 
-  /// Appends the encoded response to `output`, optionally omitting the body for a HEAD request.
-  func encode(into output: inout [UInt8], isPersistent: Bool, omitsBody: Bool = false) {
+  /// Appends the head of a response whose body has a known length.
+  func encodeFixedLength(into output: inout [UInt8], isPersistent: Bool) {
     encodeHead(into: &output, isPersistent: isPersistent)
     if status != .noContent, status != .notModified {
-      output += "Content-Length: \(body.count)\r\n".utf8
+      output += "Content-Length: \(body.byteCount)\r\n".utf8
     }
     output += "\r\n".utf8
-    if !omitsBody { output += body }
   }
 
   /// Appends the head of a response whose body ends when the connection closes.

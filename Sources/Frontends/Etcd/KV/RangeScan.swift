@@ -1,0 +1,120 @@
+import RoostBase
+import RoostCodec
+import RoostWire
+
+/// A cursor that reads the entries of a `RangeRequest` one page at a time.
+///
+/// The first page pins the revision, so a copy of the scan reads the same entries again. Entries
+/// come in key order. If the request sorts by key, the scan also applies its order and limit.
+struct RangeScan: Sendable {
+  /// The size of a page in bytes, unless it consists of a single larger entry.
+  static let pageByteLimit = 256 << 10
+
+  let request: RangeRequest
+  let keys: EtcdKeys
+  private(set) var revision: Revision
+  private(set) var isRevisionPinned = false
+  /// The number of entries returned so far.
+  private(set) var entryCount = 0
+  /// The key of the last entry returned.
+  private(set) var lastKey: [UInt8]?
+  /// Whether the request's limit cut the result short.
+  private(set) var hasMore = false
+  /// The number of keys in the entire range, or `nil` if the scan didn't see all of them.
+  private(set) var totalCount: UInt64?
+  private var unreadRange: KeyRange?
+
+  init(_ request: RangeRequest) throws(EtcdError) {
+    guard !request.hasInvalidSortOption else { throw .invalidSortOption }
+    self.request = request
+    keys = try request.keys
+    revision = Revision(etcdRevision: request.revision)
+    let hasEntries = !request.countOnly && !request.hasEmptyFilter && !request.isAtEmptyRevision
+    unreadRange = hasEntries ? keys.range : nil
+    if keys == .none { totalCount = 0 }
+  }
+
+  var isFinished: Bool { unreadRange == nil }
+
+  private var isReverse: Bool { request.sortTarget == .key && request.isDescending }
+
+  /// The number of entries left to return, or `nil` if the scan doesn't apply a limit.
+  private var remainingLimit: Int? {
+    request.limit > 0 && request.sortTarget == .key ? request.limit - entryCount : nil
+  }
+
+  /// The next read to perform, or `nil` if the scan is finished.
+  var nextOperation: Operation? {
+    guard let unreadRange else { return nil }
+    if case .single(let key) = keys { return .get(Get(key: key, revision: revision)) }
+    var query = RangeQuery(unreadRange)
+    query.revision = revision
+    query.isReverse = isReverse
+    query.keysOnly = request.keysOnly && request.sortTarget != .value
+    query.filter = request.filter
+    query.limit = remainingLimit.map { UInt32(clamping: $0 + 1) } ?? 0
+    return .range(query)
+  }
+
+  /// Submits the next read, or returns `false` if the scan is finished.
+  @discardableResult
+  func requestNextPage(_ turn: inout EtcdTurn, step: Int = 0) -> Bool {
+    guard let nextOperation else { return false }
+    submit(nextOperation, &turn, step: step)
+    return true
+  }
+
+  /// Submits a get or range operation with the request's consistency level.
+  func submit(_ operation: Operation, _ turn: inout EtcdTurn, step: Int = 0) {
+    // Later pages can be read locally, because this node has already served the pinned revision.
+    let level: ReadLevel =
+      isRevisionPinned
+      ? .serializable : request.isSerializable ? turn.localReadLevel : .linearizable
+    switch operation {
+    case .get(let get): turn.submit(.get(get), level, step: step)
+    case .range(var query):
+      query.byteLimit = UInt32(Self.pageByteLimit)
+      turn.submit(.range(query), level, step: step)
+    default: preconditionFailure("expected a get or range operation")
+    }
+  }
+
+  mutating func pin(_ revision: Revision) {
+    isRevisionPinned = true
+    self.revision = revision
+  }
+
+  /// Advances past the reply to ``nextOperation`` and returns its entries.
+  mutating func handle(_ reply: Reply, _ budget: inout WorkBudget) throws(EtcdError) -> [KeyValue] {
+    guard let range = unreadRange.take() else { throw .unexpectedReply }
+    var entries: [KeyValue]
+    switch reply {
+    case .value(let revision, let entry):
+      pin(revision)
+      totalCount = entry == nil ? 0 : 1
+      entries = entry.map { matchesFilter($0) ? [$0] : [] } ?? []
+    case .page(let page):
+      pin(page.revision)
+      entries = page.entries
+      // An unfiltered scan that reached the end saw every key, so no count query is needed.
+      if page.next == nil, request.filter == nil { totalCount = UInt64(entryCount + entries.count) }
+      if let remainingLimit, entries.count > remainingLimit {
+        entries.removeLast(entries.count - remainingLimit)
+        hasMore = true
+      } else if let next = page.next {
+        unreadRange =
+          isReverse ? KeyRange(from: range.start, to: next) : KeyRange(from: next, to: range.end)
+      }
+    default: throw .unexpectedReply
+    }
+    budget.charge(keys: 2 * entries.count)
+    entryCount += entries.count
+    lastKey = entries.last?.key ?? lastKey
+    return entries
+  }
+
+  private func matchesFilter(_ entry: KeyValue) -> Bool {
+    guard let filter = request.filter else { return true }
+    return filter.modified.contains(entry.modified) && filter.created.contains(entry.created)
+  }
+}

@@ -1,0 +1,88 @@
+import RoostBase
+import RoostCodec
+import RoostEtcd
+import RoostWire
+import TestSupport
+import Testing
+
+/// Tests that gRPC and gateway requests are authenticated before their bodies are read.
+@Suite struct EtcdGateTests {
+  private var client = GRPCClient()
+
+  init() { client.server.enableAuth(rules: ["write k"]) }
+
+  @Test mutating func rejectsEveryNonPublicMethodWithoutToken() {
+    for method in EtcdMethod.allCases
+    where ![.authenticate, .health, .watchHealth].contains(method) {
+      let trailers = client.call(method, field(1, text: "k")).trailers
+      #expect(trailers == ["16", "etcdserver: invalid auth token"], "\(method)")
+    }
+    #expect(client.server.requestCount == 0 && client.server.readLevels.isEmpty)
+    #expect(client.call(.health).status == "0")
+    client.token = "app"
+    #expect(client.call(.put, field(1, text: "k")).status == "0")
+  }
+
+  @Test mutating func discardsRejectedBodyWithoutBuffering() {
+    let id = client.start(.put, [])
+    let frame = HTTP2Client.frame(0, stream: id, [UInt8](repeating: 0, count: 16_384))
+    client.run()
+    #expect(client[id].status == "16")
+    // The codec consumes a partial frame instead of leaving it in the server's input buffer.
+    var codec = client.server.codec
+    var context = CodecContext(now: client.server.now, clusterTime: .zero, random: .init(seed: 1))
+    var (outbox, output) = (Outbox(), CodecOutput())
+    let start = Array(frame.prefix(9000))
+    #expect(codec.parse(start.span, context: &context, outbox: &outbox, into: &output) == 9000)
+    client.send(start)
+    client.send(Array(frame.dropFirst(9000)))
+    #expect(client.maxHeldByteCount == 0)
+    #expect(client.call(.health).status == "0")
+  }
+
+  @Test mutating func loginChecksPasswordAndName() {
+    func login(_ name: String, _ password: String) -> [UInt8] {
+      field(1, text: name) + field(2, text: password)
+    }
+    let failure = ["3", "etcdserver: authentication failed, invalid user ID or password"]
+    #expect(client.call(.authenticate, login("app", "wrong")).trailers == failure)
+    #expect(client.server.readLevels.isEmpty)
+    #expect(client.call(.authenticate, login("other", "app")).trailers == failure)
+    let response = client.call(.authenticate, login("app", "app"))
+    #expect(response.messages.first?.bytes[2] == [Array("app".utf8)])
+    let longName = String(repeating: "a", count: 2 << 10)
+    #expect(client.call(.authenticate, login(longName, "app")).status == "8")
+  }
+
+  @Test mutating func gatewayRejectsInEtcdFormatAndServesLogin() {
+    var server = client.server
+    server.reconnect(routes: [.etcdGateway])
+    #expect(server.sendRequest("GET /version").status == "200 OK")
+    let path = "POST /v3/auth/authenticate"
+    #expect(server.sendRequest(path, body: #"{"password":"x"}"#).body.contains("authentication f"))
+    #expect(server.sendRequest(path, body: #"{"password":"app"}"#).status == "200 OK")
+    let rejection = server.sendRequest("POST /v3/kv/put", body: "not JSON")
+    #expect(rejection.status == "401 Unauthorized")
+    #expect(rejection.body.hasSuffix(#""etcdserver: invalid auth token","code":16}"# + "\n"))
+  }
+
+  @Test mutating func chargesForIndexedHeaders() {
+    let path = [0x44, 0x7F, 0xBE, 0x1D] + [UInt8](repeating: 0xFF, count: 3901)
+    let type = [0x5F, 16] + Array("application/grpc".utf8)
+    var frames = HTTP2Client.frame(1, flags: 5, stream: 1, [0x83] + path + type)
+    for index in UInt32(1)...500 {
+      frames += HTTP2Client.frame(1, flags: 5, stream: 2 * index + 1, [0x83, 0xBE, 0xBF])
+    }
+    var context = CodecContext(now: client.server.now, clusterTime: .zero, random: .init(seed: 1))
+    var (codec, outbox, output) = (client.server.codec, Outbox(), CodecOutput())
+    var callCount = 0
+    while !frames.isEmpty, callCount < 100 {
+      context.budget = WorkBudget(limit: 1 << 18)
+      let input = frames
+      frames.removeFirst(codec.parse(input.span, context: &context, outbox: &outbox, into: &output))
+      callCount += 1
+    }
+    // The requests take 12 bytes each on the wire, but 4 KB after decoding.
+    #expect((10..<100).contains(callCount) && outbox.pendingByteCount < 200_000)
+  }
+}

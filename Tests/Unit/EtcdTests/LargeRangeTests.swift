@@ -1,0 +1,153 @@
+import RoostBase
+import RoostCodec
+import RoostEtcd
+import RoostStore
+import RoostWire
+import TestSupport
+import Testing
+
+/// Tests responses that span many pages, as an ordinary user.
+@Suite struct LargeRangeTests {
+  private static let range = field(1, text: "k") + field(2, text: "l")
+  private var client = GRPCClient()
+
+  init() { client.logInAsUser() }
+
+  /// Writes keys in descending order and returns them in ascending order.
+  private mutating func fill(_ count: Int, valueByteCount: Int) -> [String] {
+    let keys = (0..<count).map { "k\(1000 + $0)" }
+    for key in keys.reversed() {
+      client.server.put(key, key + String(repeating: "v", count: valueByteCount - 5))
+    }
+    return keys
+  }
+
+  @Test mutating func streamsRangeAtPinnedRevisionInBoundedMemory() throws {
+    let keys = fill(40, valueByteCount: 100_000)
+    let id = client.start(.range, [Self.range], isReading: false)
+    client.run()
+    #expect(client[id].data.count == 65_535)
+    client.server.put("k1039", "changed")
+    client.server.put("k2000", "new")
+    client.resumeReading(id)
+    let response = try #require(client[id].messages.first)
+    #expect(client[id].status == "0" && response.keys() == keys && response.integers[4] == 40)
+    #expect(response[2].allSatisfy { $0.bytes[5]?.first?.count == 100_000 })
+    #expect(client.maxHeldByteCount < 600_000 && client.server.maxWorkPerCall < 2 << 20)
+  }
+
+  @Test mutating func concurrentListsSucceedWhileOneIsBlocked() {
+    let keys = fill(8, valueByteCount: 100_000)
+    let blocked = client.start(.range, [Self.range], isReading: false)
+    let lists = (0..<16).map { _ in client.start(.range, [Self.range]) }
+    client.run()
+    #expect(lists.allSatisfy { client[$0].messages.first?.keys() == keys })
+    #expect(client[blocked].status == nil)
+  }
+
+  @Test mutating func unreadValuesWaitInsteadOfAccumulating() {
+    client.server.put("k", String(repeating: "v", count: 1 << 20))
+    let gets = (0..<24).map { _ in client.start(.range, [field(1, text: "k")], isReading: false) }
+    client.run()
+    #expect(client.maxHeldByteCount < 10 << 20)
+    for id in gets { client.resumeReading(id) }
+    #expect(gets.allSatisfy { client[$0].status == "0" })
+    #expect(client.server.codec.heldByteCount == 0)
+  }
+
+  @Test(arguments: [0, 3]) mutating func sortsRangeWithLargeValues(limit: Int) throws {
+    let keys = fill(60, valueByteCount: 100_000)
+    let request = Self.range + field(3, integer: limit) + field(6, integer: 3)
+    let response = try #require(client.call(.range, request).messages.first)
+    #expect(response.keys() == Array(keys.reversed().prefix(limit == 0 ? 60 : limit)))
+    #expect(response[2].allSatisfy { $0.bytes[5]?.first?.prefix(5) == $0.bytes[1]?.first?[...] })
+    #expect(response.integers[4] == 60 && response.integers[3] == (limit == 0 ? nil : 1))
+    #expect(client.maxHeldByteCount < (limit == 0 ? 3 << 20 : 400_000))
+  }
+
+  @Test mutating func sortByValueIsBoundedUnlessLimited() {
+    _ = fill(33, valueByteCount: CommandLimits.valueByteCount)
+    let request = Self.range + field(5, integer: 2) + field(6, integer: 4) + field(8, integer: 1)
+    #expect(client.call(.range, request).trailers.last?.contains("48 MiB") == true)
+    let limited = client.call(.range, request + field(3, integer: 2))
+    #expect(limited.messages.first?.keys() == ["k1032", "k1031"])
+  }
+
+  @Test mutating func streamsRangesInNestedTransaction() throws {
+    let keys = fill(4, valueByteCount: 600_000)
+    let range = field(2, field(1, Self.range))
+    let put = field(2, field(2, field(1, text: "k")))
+    let request = field(2, field(4, range)) + range + put
+    let results = try #require(client.call(.transaction, request).messages.first)[3]
+    #expect(results.count == 3 && results[2][2].count == 1)
+    #expect(results[0][4].first?[3].first?[1].first?.keys() == keys)
+    #expect(results[1][1].first?.keys() == keys)
+    #expect(client.maxHeldByteCount < 2 << 20)
+  }
+
+  @Test mutating func streamsPreviousValuesOfRangeDeletion() throws {
+    let keys = fill(10, valueByteCount: 100_000)
+    let stream = client.call(.deleteRange, Self.range + field(3, integer: 1))
+    let response = try #require(stream.messages.first)
+    #expect(response.integers == [2: 10] && response.keys(in: 3) == keys)
+  }
+
+  @Test mutating func compactionFailsUnreadResponse() {
+    _ = fill(10, valueByteCount: 100_000)
+    let id = client.start(.range, [Self.range], isReading: false)
+    client.run()
+    client.server.put("k", "v")
+    client.server.run(.compactOnce(client.server.state.revision))
+    client.resumeReading(id)
+    #expect(client[id].status == "11" && client[id].messages.isEmpty)
+  }
+
+  @Test mutating func laterPagesReuseCountOfEarlierPage() throws {
+    _ = fill(10, valueByteCount: 5)
+    func page(from start: String, at revision: Int) -> [UInt8] {
+      field(1, text: start) + field(2, text: "l") + field(3, integer: 2)
+        + field(4, integer: revision)
+    }
+    #expect(client.call(.range, page(from: "k", at: 0)).messages.first?.integers[4] == 10)
+    client.server.put("k2000", "new")
+    let readCount = client.server.readLevels.count
+    #expect(client.call(.range, page(from: "k1001\0", at: 11)).messages.first?.integers[4] == 8)
+    #expect(client.server.readLevels.count == readCount + 1)
+    // Another node may have served the page in between, and a client may repeat a page.
+    #expect(client.call(.range, page(from: "k1005\0", at: 11)).messages.first?.integers[4] == 4)
+    #expect(client.call(.range, page(from: "k1001\0", at: 11)).messages.first?.integers[4] == 8)
+    #expect(client.call(.range, page(from: "k1005\0", at: 0)).messages.first?.integers[4] == 5)
+  }
+
+  @Test mutating func gatewayStreamsLargeRangeAsChunkedJSON() throws {
+    let keys = fill(5, valueByteCount: 70_001)
+    var server = client.server
+    server.reconnect(routes: [.etcdGateway])
+    let request = #"{"key":"aw==","range_end":"bA=="}"#
+    let body = server.sendRequest("POST /v3/kv/range", "Authorization: app", body: request).body
+    let lines = Array(body.utf8).split(separator: 13).map { $0.drop { $0 == 10 } }
+    let chunks = lines.indices.filter { $0 % 2 == 1 }.flatMap { lines[$0] }
+    guard case .array(let entries)? = try JSON(decoding: chunks)["kvs"] else {
+      return #expect(Bool(false), "expected an array of entries")
+    }
+    let value = keys[4] + String(repeating: "v", count: 69_996)
+    #expect(entries.count == 5 && entries[4]["value"] == .string(Base64.encode(Array(value.utf8))))
+  }
+
+  @Test mutating func snapshotStreamsCompleteFile() throws {
+    _ = fill(300, valueByteCount: 1500)
+    client.server.run(.grantLease(ttl: 60_000))
+    client.token = "root"
+    let id = client.start(.snapshot, [[]], isReading: false)
+    client.run()
+    #expect(client[id].data.count == 65_535 && client.maxHeldByteCount < 1 << 20)
+    client.resumeReading(id)
+    let messages = client[id].messages
+    let blobs = messages.compactMap { $0.bytes[3]?.first }
+    let file = blobs.dropLast().flatMap(\.self)
+    #expect(client[id].status == "0" && blobs.last == SHA256.hash(file[...]))
+    #expect(messages[0].integers[2] == UInt64(file.count - blobs[0].count))
+    // The meta page holds the file's page count at offset 56.
+    #expect(Int(file[56]) | Int(file[57]) << 8 == file.count / 4096)
+  }
+}
