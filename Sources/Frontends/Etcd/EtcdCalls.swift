@@ -401,14 +401,13 @@ package struct EtcdCalls: Sendable {
       try activeCall.call.handleReply(reply.span, to: step, &turn)
       return nil
     case .event(let event, let id, let watches)?:
-      for watch in watches[activeCall.deliveredCount...] {
-        guard turn.producedByteCount < eventBatchByteCount, !turn.context.budget.isExhausted else {
-          return nil
-        }
+      repeat {
         turn.context.budget.charge(requests: 1)
+        try activeCall.call.handleEvent(event, for: watches[activeCall.deliveredCount], &turn)
         activeCall.deliveredCount += 1
-        try activeCall.call.handleEvent(event, for: watch, &turn)
-      }
+      } while activeCall.deliveredCount < watches.count && !turn.context.budget.isExhausted
+        && turn.producedByteCount < eventBatchByteCount
+      guard activeCall.deliveredCount == watches.count else { return nil }
       activeCall.inbox.popFirst()
       activeCall.deliveredCount = 0
       return id

@@ -49,6 +49,8 @@ struct RangeCall: EtcdCall {
       return Self.respond(&reader, &turn)
     }
     guard turn.acquire(reader.slot) else { return }
+    // The connection may have filled up since the slot was granted.
+    guard turn.hasRoom else { return turn.yield() }
     var writer = ResponseWriter()
     writer.append(Self.header(for: reader, &turn).encode)
     writer.append(reader)
