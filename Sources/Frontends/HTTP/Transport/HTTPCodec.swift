@@ -116,7 +116,11 @@ package struct HTTPCodec: ConnectionCodec {
         isAwaitingGate = true
         return updateReadDeadline(hasPartialRequest: true, now: context.now)
       case .rejected(let failure):
-        guard !head.hasBody else { return reject(makeRejection(failure), &context, &outbox) }
+        guard !head.hasBody else {
+          reject(makeRejection(failure), &context, &outbox)
+          // Many clients send the entire body before they read the response.
+          return drainDeadline = context.now.advanced(by: configuration.requestReadTimeout)
+        }
         parser.discardRequest()
         return begin(StaticResponse(response: makeRejection(failure)), &context, &outbox, &output)
       }
@@ -176,8 +180,8 @@ package struct HTTPCodec: ConnectionCodec {
     unsentBody.append(response.body, &outbox, &context.budget)
     parser.discardRequest()
     isAwaitingGate = false
-    drainDeadline = context.now.advanced(by: configuration.requestReadTimeout)
     nextDeadline = context.now.advanced(by: .seconds(1))
+    drainDeadline = nextDeadline
   }
 
   /// Stops reading requests, and closes the connection once the last body has been written.
