@@ -9,6 +9,8 @@ import RoostWire
 struct ResponseWriter: Sendable {
   /// The largest message that gRPC clients accept.
   private static let maxMessageSize = Int(Int32.max)
+  /// The size at which a chunk is sent without reading more, so that small responses aren't split.
+  private static let minChunkByteCount = 16 << 10
 
   private enum Part: Sendable {
     case bytes([UInt8])
@@ -29,6 +31,8 @@ struct ResponseWriter: Sendable {
   private var measuredByteCount = 0
   private var isWriting = false
   private var hasSentData = false
+  /// The start of the next chunk, while more of it is being read.
+  private var partialChunk: [UInt8] = []
   private(set) var heldByteCount = 0
 
   var isMeasured: Bool { measuredCount == readers.count }
@@ -118,14 +122,17 @@ struct ResponseWriter: Sendable {
 
   /// Sends the next chunk of the response, or starts reading it.
   private mutating func write(_ turn: inout EtcdTurn) throws(EtcdError) {
-    var chunk: [UInt8] = []
+    var chunk = partialChunk
+    partialChunk = []
     while let part = parts.last {
       if case .bytes(let bytes) = part { chunk += bytes }
       if case .entries(let index) = part {
         try update(index) { $0.drainBuffer(into: &chunk) }
         if !readers[index].hasAllEntries {
-          guard chunk.isEmpty else { break }
-          guard turn.acquire(.scan), try update(index, { $0.readMore(&turn) }) else { return }
+          guard chunk.count < Self.minChunkByteCount else { break }
+          guard turn.acquire(.scan), try update(index, { $0.readMore(&turn) }) else {
+            return partialChunk = chunk
+          }
           continue
         }
       }
