@@ -78,7 +78,9 @@ extension ReplicatedState {
     switch query {
     case .get(let get): try read(get, into: &output)
     case .range(let range):
-      if let page = try countPinned(range) { return Reply.page(page).encode(into: &output) }
+      var work = WorkBudget(limit: 1 << 19)
+      defer { budget.charge(keys: work.spent / WorkBudget.keyCost) }
+      if let page = try countPinned(range, &work) { return Reply.page(page).encode(into: &output) }
       try read(range, &budget, into: &output)
     case .status: Reply.inspection(.status(status(for: principal))).encode(into: &output)
     case .sessions(let id, let limit): listSessions(after: id, limit, into: &output)
@@ -112,14 +114,18 @@ extension ReplicatedState {
   ///
   /// Returns `nil` for other queries, and if too much has changed since that revision. The caller
   /// then scans the range one page at a time.
-  private func countPinned(_ requested: RangeQuery) throws(Failure) -> Page? {
+  private func countPinned(
+    _ requested: RangeQuery,
+    _ work: inout WorkBudget
+  ) throws(Failure) -> Page? {
     guard requested.countOnly, requested.revision > .zero, requested.filter == nil else {
       return nil
     }
     let query = applyInjectedBug(to: requested)
     let (start, end) = (query.range.start, query.range.end)
     let revision = try resolveRevision(query.revision)
-    guard let growth = keyspace.changes.keyCountChange(from: start, to: end, after: revision) else {
+    guard let growth = keyspace.changes.keyCountChange(from: start, to: end, after: revision, &work)
+    else {
       return nil
     }
     let count = keyspace.tree.liveCount(from: start.span, to: end) - growth
@@ -238,6 +244,8 @@ struct ScanBudget {
 
   var isExhausted: Bool { remaining <= 0 }
   var remainingKeys: Int { remaining / Self.liveKeyCost }
+
+  mutating func charge(keys count: Int) { remaining -= count * Self.liveKeyCost }
 
   /// Charges for one key and for the versions skipped to reach the requested revision.
   mutating func charge(isLive: Bool, skippedVersions: Int = 0) {

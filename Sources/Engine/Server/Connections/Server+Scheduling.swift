@@ -106,8 +106,12 @@ extension Server {
       else { return false }
     }
     let limit = settings.outboxByteLimit
+    // Deferred queries can wait for unsent HTTP/2 data, which waits for a WINDOW_UPDATE in the
+    // input. The codec limits its own requests, so keep parsing.
     return connections[id].outbox.pendingByteCount + connections[id].flow.inboxByteCount <= limit
-      && connections[id].flow.isWindowOpen(byteLimit: limit)
+      && (connections[id].flow.isWindowOpen(byteLimit: limit)
+        || connections[id].codec.unsentByteCount > 0
+          && !connections[id].flow.deferredQueries.isEmpty)
   }
 
   private func canParse(_ id: ConnectionID) -> Bool {
