@@ -119,12 +119,13 @@ let package = Package(
 
     library("Verification/Simulation", "Server", "ClientCore"),
     library("Verification/ModelChecker", "Raft"),
+    library("Verification/Fuzzer", "Server"),
     library("Verification/Testing", "Simulation", "Client"),
 
     library("Tools/CLI", "Base", "Platform"),
     program("Tools/kvd", "Node", "HTTP", "Etcd", "Redis", "CLI"),
     program("Tools/kvctl", "Client", "Disk", "Reports", "CLI"),
-    program("Tools/kvsim", "Simulation", "ModelChecker", "HTTP", "Etcd", "Redis", "CLI"),
+    program("Tools/kvsim", "Simulation", "ModelChecker", "Fuzzer", "HTTP", "Etcd", "Redis", "CLI"),
     program("Tools/kvbench", "Node", "CLI"),
 
     .testTarget(
@@ -153,6 +154,7 @@ let package = Package(
     unitTests("Recipes", "Node"),
     unitTests("Simulation", "Etcd", "Redis"),
     unitTests("ModelChecker"),
+    unitTests("Fuzzer", "Etcd", "Redis"),
     unitTests("Testing", "Recipes"),
     unitTests("CLI"),
     unitTests("kvd"),

@@ -49,7 +49,7 @@ jobs:
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest
-    timeout-minutes: 240
+    timeout-minutes: 300
     container:
       image: swift:6.3-bookworm
       options: --init --security-opt seccomp=unconfined

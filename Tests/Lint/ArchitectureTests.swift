@@ -63,6 +63,7 @@ private struct Module {
     ("Journal", ["Wire"]), ("Recipes", ["Store", "Raft"]),
     ("Node", ["HTTP", "Etcd", "Redis"]), ("kvctl", ["HTTP", "Etcd", "Redis", "Server"]),
     ("Simulation", ["Libc"]), ("ModelChecker", ["Libc"]), ("Etcd", ["Libc"]), ("Redis", ["Libc"]),
+    ("Fuzzer", ["Libc", "HTTP", "Etcd", "Redis"]),
   ])
   func moduleAvoidsForbiddenDependencies(module: String, forbidden: [String]) throws {
     #expect(try Module.transitiveDependencies(of: module).intersection(forbidden) == [])

@@ -5,7 +5,7 @@ enum Subcommands {
   static var all: [any Subcommand.Type] {
     [
       RunCommand.self, SwarmCommand.self, ReplayCommand.self, ShrinkCommand.self,
-      PlantCommand.self, ExploreCommand.self,
+      PlantCommand.self, ExploreCommand.self, FuzzCommand.self,
     ]
   }
 

@@ -1,0 +1,97 @@
+import RoostCLI
+import RoostFuzzer
+import RoostLibc
+import RoostPlatform
+
+/// Runs the whole-node fuzzer on consecutive seeds.
+enum FuzzCommand: Subcommand {
+  static let name = "fuzz"
+  static let summary = "Send generated requests from hostile clients to one node"
+  static let optionTable: [Option] = [
+    Option(
+      "protocol",
+      .choice(FuzzProtocol.allCases.map(\.rawValue)),
+      help: "Protocol of most connections (default: an even mix)"
+    ),
+    Option("seed", .integer(0...UInt64(Int.max)), help: "Run only this seed"),
+    Option(
+      "from",
+      .integer(0...UInt64(Int.max)),
+      help: "First seed (default: derived from the clock)"
+    ),
+    Option("seeds", .integer(1...UInt64(Int.max)), help: "Maximum number of seeds"),
+    Option("minutes", .integer(1...100_000), default: "1", help: "Time limit"),
+    Option("turn-ms", .integer(1...1_000_000), default: "100", help: "CPU time limit for a turn"),
+    Option("keep-going", help: "Continue after a seed fails"),
+  ]
+
+  static let usage = """
+    usage: kvsim fuzz [OPTIONS]
+
+    Prints each seed before running it, so the last line identifies a crash.
+    Exits with 1 if any seed fails. In a debug build, raise --turn-ms.
+    """
+
+  static func run(_ options: inout Arguments) throws(UsageError) -> Int32 {
+    let focus = try options.value(of: "protocol").flatMap { FuzzProtocol(rawValue: $0) }
+    let onlySeed = try options.number(of: "seed")
+    if onlySeed != nil, options.has("from") || options.has("seeds") {
+      throw UsageError("--seed can't be combined with --from or --seeds")
+    }
+    let firstSeed = try options.number(of: "from") ?? UInt64(time(nil) % 1_000_000) * 100_000
+    let seedCount = try options.number(of: "seeds") ?? UInt64(Int.max)
+    let seeds = onlySeed.map { $0..<$0 + 1 } ?? firstSeed..<firstSeed + seedCount
+    let deadline = HostEnvironment.elapsedSeconds + Double(try options.integer("minutes")) * 60
+    var meters = FuzzMeters()
+    // The process has only one thread.
+    meters.cpuNanoseconds = { ResourceUsage.cpuNanoseconds }
+    meters.residentByteCount = { ResourceUsage.residentByteCount ?? 0 }
+    meters.maxTurnNanoseconds = try options.unsigned("turn-ms") * 1_000_000
+
+    var totals = Totals()
+    for seed in seeds {
+      let plan = FuzzPlan(seed: seed, focus: focus)
+      print("seed \(seed): \(plan.scenario), values up to \(plan.scale >> 10) KiB")
+      HostEnvironment.flush()
+      totals.add(Fuzzer.run(plan, frontends: allFrontends, meters: meters), of: plan)
+      guard totals.failureCount == 0 || options.has("keep-going"),
+        HostEnvironment.elapsedSeconds < deadline
+      else { break }
+    }
+    totals.printSummary()
+    return totals.failureCount == 0 ? 0 : 1
+  }
+
+  private struct Totals {
+    private(set) var failureCount = 0
+    private var seedCount = 0
+    private var requests: [FuzzProtocol: Int] = [:]
+    private var successes: [FuzzProtocol: Int] = [:]
+    private var slowest: (nanoseconds: UInt64, seed: UInt64) = (0, 0)
+
+    /// Adds a run to the totals and prints its violations.
+    mutating func add(_ report: FuzzReport, of plan: FuzzPlan) {
+      seedCount += 1
+      requests.merge(report.requestCounts, uniquingKeysWith: +)
+      successes.merge(report.successCounts, uniquingKeysWith: +)
+      if let time = report.turnTimes.max(), time > slowest.nanoseconds {
+        slowest = (time, plan.seed)
+      }
+      guard !report.violations.isEmpty else { return }
+      failureCount += 1
+      for kind in FuzzReport.Violation.allCases {
+        if let message = report.violations[kind] { print("  violation: \(kind): \(message)") }
+      }
+      let focus = plan.focus.map { " --protocol \($0)" } ?? ""
+      print("  reproduce with: kvsim fuzz\(focus) --seed \(plan.seed)")
+    }
+
+    func printSummary() {
+      for kind in FuzzProtocol.allCases {
+        print("\(kind): \(requests[kind] ?? 0) requests, \(successes[kind] ?? 0) succeeded")
+      }
+      print("slowest turn: \(slowest.nanoseconds / 1000) µs of CPU, in seed \(slowest.seed)")
+      print("\(seedCount) seeds, \(failureCount) failed")
+    }
+  }
+}
