@@ -115,16 +115,25 @@ import Testing
   private static var redisRows: [(String, String)] {
     [
       ("Key, channel name, or channel pattern size", formatBytes(RedisLimits.maxNameBytes)),
+      ("Pattern text after each `*`", formatBytes(RedisLimits.maxGlobSegmentBytes)),
       ("Arguments per command", formatCount(RedisLimits.maxArgumentsPerCommand)),
       ("Command size", formatBytes(RedisLimits.maxCommandBytes)),
+      ("Arguments before authentication", formatCount(RedisLimits.maxUnauthenticatedArguments)),
+      (
+        "Command size before authentication",
+        formatBytes(RedisLimits.maxUnauthenticatedCommandBytes)
+      ),
       ("Data read per reply", formatBytes(RedisLimits.maxReadBytes)),
       ("Commands queued between `MULTI` and `EXEC`", formatBytes(RedisLimits.maxQueuedBytes)),
       ("Watched keys per connection", formatCount(RedisLimits.maxWatchedKeys)),
       ("Channels per connection", formatCount(RedisLimits.maxSubscriptions)),
+      (
+        "Total size of watched keys, and of channels", formatBytes(RedisLimits.maxRetainedNameBytes)
+      ),
+      ("Stored scripts per user", formatCount(RedisLimits.maxStoredScriptsPerUser)),
       ("Script size", formatBytes(RedisLimits.maxScriptBytes)),
       ("Steps per script", formatCount(RedisLimits.maxScriptSteps)),
-      ("Script steps per `MULTI` block", formatCount(RedisLimits.maxScriptStepsPerTransaction)),
-      ("Total allocations per script", formatBytes(RedisLimits.maxScriptMemory)),
+      ("Status or error message from a script", formatBytes(RedisLimits.maxScriptMessageBytes)),
     ]
   }
 

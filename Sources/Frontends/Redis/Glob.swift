@@ -1,51 +1,92 @@
+import RoostBase
+
 /// A Redis glob pattern, supporting `*`, `?`, `[a-z]`, `[^a]`, and backslash escapes.
+///
+/// A mismatch backtracks only to the most recent `*`. Limiting the text after each `*` therefore
+/// makes matching linear in the length of the name.
 struct Glob: Hashable, Sendable {
-  let pattern: [UInt8]
+  private static let star = UInt8(ascii: "*")
+  /// The cost of comparing one byte of the pattern with one byte of the name.
+  private static let comparisonCost = 3
 
-  init(_ pattern: [UInt8]) { self.pattern = pattern }
+  private let text: HashedBytes
 
-  static let matchAll = Glob([UInt8(ascii: "*")])
-
-  /// The literal prefix shared by all matching names.
-  var prefix: [UInt8] { Array(pattern.prefix { !"*?[\\".utf8.contains($0) }) }
-
-  /// Returns whether `name` matches the pattern.
-  ///
-  /// A mismatch backtracks only to the most recent `*`, so matching takes O(*m* × *n*) time for a
-  /// pattern of length *m* and a name of length *n*.
-  func matches(_ name: ArraySlice<UInt8>) -> Bool {
-    var (nameIndex, patternIndex) = (name.startIndex, 0)
-    var backtrackPoint: (nameIndex: Int, patternIndex: Int)?
-    while nameIndex < name.endIndex {
-      if patternIndex < pattern.count, pattern[patternIndex] == UInt8(ascii: "*") {
-        backtrackPoint = (nameIndex, patternIndex)
-        patternIndex += 1
-      } else if let next = match(name[nameIndex], index: patternIndex) {
-        nameIndex += 1
-        patternIndex = next
-      } else if let last = backtrackPoint {
-        backtrackPoint = (last.nameIndex + 1, last.patternIndex)
-        (nameIndex, patternIndex) = (last.nameIndex + 1, last.patternIndex + 1)
-      } else {
-        return false
+  init(_ pattern: [UInt8], _ meter: inout WorkMeter) throws(CommandInterruption) {
+    guard pattern.count <= RedisLimits.maxNameBytes else {
+      throw .failure("ERR pattern exceeds \(RedisLimits.maxNameBytes) bytes")
+    }
+    try meter.charge(bytes: 2 * Self.comparisonCost * pattern.count)
+    text = try HashedBytes(pattern, &meter)
+    var (index, segmentStart): (Int, Int?) = (0, nil)
+    while index < pattern.count {
+      if pattern[index] == Self.star { segmentStart = index + 1 }
+      index = Self.match(0, in: pattern, at: index).next
+      guard index - (segmentStart ?? index) <= RedisLimits.maxGlobSegmentBytes else {
+        throw .failure(
+          "ERR pattern has more than \(RedisLimits.maxGlobSegmentBytes) bytes after a '*'"
+        )
       }
     }
-    return pattern[patternIndex...].allSatisfy { $0 == UInt8(ascii: "*") }
   }
 
-  /// Matches one byte and returns the next pattern index, or `nil` on a mismatch.
-  private func match(_ byte: UInt8, index: Int) -> Int? {
-    guard index < pattern.count else { return nil }
-    switch pattern[index] {
-    case UInt8(ascii: "?"): return index + 1
-    case UInt8(ascii: "["): return matchCharacterClass(byte, at: index + 1)
-    case UInt8(ascii: "\\") where index + 1 < pattern.count:
-      return pattern[index + 1] == byte ? index + 2 : nil
-    default: return pattern[index] == byte ? index + 1 : nil
+  /// The literal prefix shared by all matching names.
+  var prefix: [UInt8] {
+    let literal = text.bytes.prefix { byte in
+      byte != Self.star && byte != UInt8(ascii: "?") && byte != UInt8(ascii: "[")
+        && byte != UInt8(ascii: "\\")
+    }
+    return Array(literal)
+  }
+
+  /// Returns whether `name` matches the pattern.
+  func matches(_ name: ArraySlice<UInt8>, _ budget: inout WorkBudget) -> Bool {
+    let pattern = text.bytes
+    var (nameIndex, patternIndex, comparisonCount) = (name.startIndex, 0, 0)
+    var backtrackPoint: (nameIndex: Int, patternIndex: Int)?
+    defer { budget.charge(bytes: Self.comparisonCost * comparisonCount) }
+    while true {
+      comparisonCount += 1
+      if patternIndex < pattern.count, pattern[patternIndex] == Self.star {
+        patternIndex += 1
+        if patternIndex == pattern.count { return true }
+        backtrackPoint = (nameIndex, patternIndex)
+        continue
+      }
+      guard nameIndex < name.endIndex else { return patternIndex == pattern.count }
+      if patternIndex < pattern.count {
+        let (isMatch, next) = Self.match(name[nameIndex], in: pattern, at: patternIndex)
+        comparisonCount += next - patternIndex - 1
+        if isMatch {
+          (nameIndex, patternIndex) = (nameIndex + 1, next)
+          continue
+        }
+      }
+      guard let last = backtrackPoint else { return false }
+      (nameIndex, patternIndex) = (last.nameIndex + 1, last.patternIndex)
+      backtrackPoint = (nameIndex, patternIndex)
     }
   }
 
-  private func matchCharacterClass(_ byte: UInt8, at start: Int) -> Int? {
+  /// Matches one byte against the pattern element at `index` and returns the next element's index.
+  @inline(__always)
+  private static func match(
+    _ byte: UInt8,
+    in pattern: [UInt8],
+    at index: Int
+  ) -> (isMatch: Bool, next: Int) {
+    switch pattern[index] {
+    case UInt8(ascii: "?"): (true, index + 1)
+    case UInt8(ascii: "["): matchCharacterClass(byte, in: pattern, at: index + 1)
+    case UInt8(ascii: "\\") where index + 1 < pattern.count: (pattern[index + 1] == byte, index + 2)
+    default: (pattern[index] == byte, index + 1)
+    }
+  }
+
+  private static func matchCharacterClass(
+    _ byte: UInt8,
+    in pattern: [UInt8],
+    at start: Int
+  ) -> (isMatch: Bool, next: Int) {
     var index = start
     let isNegated = index < pattern.count && pattern[index] == UInt8(ascii: "^")
     if isNegated { index += 1 }
@@ -57,6 +98,6 @@ struct Glob: Hashable, Sendable {
       if min(first, last) <= byte, byte <= max(first, last) { isMatch = true }
       index += isRange ? 3 : 1
     }
-    return isMatch != isNegated ? min(index + 1, pattern.count) : nil
+    return (isMatch != isNegated, min(index + 1, pattern.count))
   }
 }

@@ -4,49 +4,61 @@ import RoostWire
 
 /// The Redis protocol codec for one connection.
 ///
-/// Pipelined commands run as a batch and commit as one transaction. The next batch starts only
-/// after the previous one completes, so a connection's commands take effect in order.
+/// Each command is parsed, admitted by the authentication gate, run, and answered. Pipelined
+/// commands run as a batch and commit as one transaction. The next batch starts only after the
+/// previous one's replies are written, so a connection's commands take effect in order. The codec
+/// can yield between any two of these steps.
 package struct RedisCodec: ConnectionCodec {
+  /// An action that the codec can take without waiting for the client or the node.
+  private enum Step {
+    case admit, startBatch, continueBatch, reportProtocolError, write
+  }
+
   /// The time limit for retrying a batch during a leader election or under write contention.
   private static let retryTimeout = Duration.seconds(10)
-  /// The delay before retrying a batch that can't make progress.
-  private static let retryDelay = Duration.milliseconds(10)
-  /// The maximum number of commands per batch.
   private static let maxBatchCommands = 128
   private static let maxBatchBytes = 1 << 20
-  /// The number of unsent output bytes above which no new batch starts.
-  private static let maxUnreadBytes = 4 << 20
-  /// The bit position of `round` in a correlation ID.
-  ///
-  /// The lower bits distinguish the requests that one attempt submits.
-  private static let roundShift: UInt64 = 24
 
   private var parser = RedisParser()
   private var session = RedisSession(id: 0)
-  /// The parsed commands that are awaiting a reply.
+  /// The input that follows `pendingCommands` and hasn't passed the gate yet.
+  private var unadmittedInput: RedisParser.Output?
+  private var isAwaitingGate = false
+  /// The admitted commands that are awaiting a reply.
   private var pendingCommands: [RedisCommand] = []
   private var pendingByteCount = 0
-  /// A parse error to report after the pending commands complete.
+  /// A fatal error to report after the pending commands complete.
   private var protocolError: RedisError?
   private var batch: RedisBatch?
-  /// A counter that identifies the current attempt in correlation IDs.
-  private var round: UInt64 = 0
-  /// The number of pending commands to run individually because their batch failed.
-  private var unbatchedCount = 0
-  /// The time to resume processing after backpressure or a stale read.
-  private var resumeDeadline = Instant.distantFuture
+  /// The number of commands for the next batch.
+  ///
+  /// This shrinks when a batch is cut short, so that the commands that didn't fit don't repeat
+  /// their reads in every later batch.
+  private var batchSize = maxBatchCommands
+  /// The first correlation ID that no earlier batch has used.
+  private var nextCorrelationID: UInt64 = 1
+  private var stream = ReplyStream()
+  /// Whether the connection closes once the queued replies are written.
+  private var isClosing = false
 
   package init() {}
 
-  package var nextDeadline: Instant { resumeDeadline }
+  package var nextDeadline: Instant {
+    isClosing ? .distantFuture : batch?.nextDeadline ?? .distantFuture
+  }
+  package var hasPendingWork: Bool { nextStep != nil }
 
   package var isPaused: Bool {
-    batch != nil || !pendingCommands.isEmpty || session.hasQuit || protocolError != nil
+    !pendingCommands.isEmpty || unadmittedInput != nil || protocolError != nil
+      || stream.hasReplies || isClosing
   }
 
   package var heldByteCount: Int {
-    pendingByteCount + session.queuedByteCount + (batch?.heldByteCount ?? 0)
+    parser.heldByteCount + (unadmittedInput?.byteCount ?? 0) + pendingByteCount
+      + session.queuedByteCount + (batch?.heldByteCount ?? 0) + stream.heldByteCount
   }
+
+  package var unsentByteCount: Int { stream.heldByteCount }
 
   package static func rejectionResponse(_ reason: RejectionReason) -> [UInt8] {
     switch reason {
@@ -64,133 +76,198 @@ package struct RedisCodec: ConnectionCodec {
     into output: inout CodecOutput
   ) -> Int {
     guard !isPaused else { return 0 }
-    output.credential = session.credential
-    if session.id == 0 { session.id = Int64(context.random.next() >> 16) + 1 }
+    if session.id == 0 {
+      var random = OpaqueRandom(&context.random)
+      session.id = Int64(random.next() >> 16) + 1
+    }
     var offset = 0
     do throws(RedisError) {
-      while pendingCommands.count < Self.maxBatchCommands, pendingByteCount < Self.maxBatchBytes,
-        let command = try parser.next(in: input, from: &offset)
-      {
-        guard !command.arguments.isEmpty else { continue }
-        pendingCommands.append(command)
-        pendingByteCount += command.byteCount
-      }
+      try parseCommands(in: input, from: &offset, &context)
     } catch {
       protocolError = error
-      offset = input.count
     }
-    processCommands(&context, &outbox, &output)
-    return offset
+    advance(&context, &outbox, &output)
+    return protocolError == nil ? offset : input.count
+  }
+
+  /// Parses and admits the commands for the next batch.
+  ///
+  /// The gate's decision on the first command also covers the ones after it, up to a command that
+  /// can change the credential. Parsing stops there until that command has run.
+  private mutating func parseCommands(
+    in input: borrowing Span<UInt8>,
+    from offset: inout Int,
+    _ context: inout CodecContext
+  ) throws(RedisError) {
+    var isAuthenticated = false
+    while pendingCommands.count < Self.maxBatchCommands, pendingByteCount < Self.maxBatchBytes,
+      let parsed = try parser.next(
+        in: input,
+        from: &offset,
+        isAuthenticated: isAuthenticated,
+        &context.budget
+      )
+    {
+      if isAuthenticated, case .command(let command) = parsed, !command.isPublic {
+        enqueue(command)
+        continue
+      }
+      unadmittedInput = parsed
+      guard pendingCommands.isEmpty, admit(&context) else { return }
+      isAuthenticated = true
+    }
+  }
+
+  private mutating func enqueue(_ command: RedisCommand) {
+    pendingCommands.append(command)
+    pendingByteCount += command.byteCount
+  }
+
+  // MARK: Authentication
+
+  /// Passes the unadmitted input through the gate.
+  ///
+  /// - Returns: Whether the commands that follow are known to be authenticated.
+  @discardableResult
+  private mutating func admit(_ context: inout CodecContext) -> Bool {
+    guard let parsed = unadmittedInput.take() else { return false }
+    context.budget.charge(keys: 1)
+    if case .command(let command) = parsed, command.isPublic {
+      admit(publicCommand: command, &context)
+      return false
+    }
+    switch (context.gate.authenticate(session.credential), parsed) {
+    case (.accepted, .command(let command)):
+      enqueue(command)
+      return true
+    case (.accepted, .largeCommand): return true
+    case (.pending, _): awaitGate(parsed)
+    case (.rejected(let failure), .command(let command)):
+      if command.name == "PING" { context.gate.didServePublicRequest = true }
+      session.didReject(command)
+      reply(RedisError(failure))
+    case (.rejected(let failure), .largeCommand(let error)):
+      protocolError = failure.isUnknownCredential ? error : RedisError(failure)
+    }
+    return false
+  }
+
+  /// Admits AUTH, HELLO, QUIT, or RESET, presenting the credential to the gate if it logs in.
+  private mutating func admit(publicCommand command: RedisCommand, _ context: inout CodecContext) {
+    let login = Login(in: command)
+    guard login != nil || command.name == "HELLO" else { return enqueue(command) }
+    context.budget.charge(bytes: login?.cost ?? 0)
+    switch context.gate.authenticate(login?.credential ?? session.credential) {
+    case .accepted: enqueue(command)
+    case .pending: awaitGate(.command(command))
+    case .rejected(let failure) where failure.isUnknownCredential:
+      reply(login == nil ? .helloRequiresAuthentication : .wrongPassword)
+    case .rejected(let failure): reply(RedisError(failure))
+    }
+  }
+
+  private mutating func awaitGate(_ parsed: RedisParser.Output) {
+    unadmittedInput = parsed
+    isAwaitingGate = true
+  }
+
+  private mutating func reply(_ error: RedisError) {
+    stream.append([(.failure(error), session.version)])
   }
 
   // MARK: Running commands
 
-  /// Runs pending commands until a batch has to wait for the node.
-  private mutating func processCommands(
+  /// The next action, or `nil` if the codec is waiting.
+  ///
+  /// Commands come before output, so that a steady flow of messages can't starve UNSUBSCRIBE.
+  private var nextStep: Step? {
+    if !isClosing, !stream.hasReplies {
+      if let isRunnable = batch?.isRunnable {
+        if isRunnable { return .continueBatch }
+      } else if !pendingCommands.isEmpty {
+        return .startBatch
+      } else if protocolError != nil {
+        return .reportProtocolError
+      } else if unadmittedInput != nil, !isAwaitingGate {
+        return .admit
+      }
+    }
+    return stream.isEmpty ? nil : .write
+  }
+
+  /// Takes steps until the codec has to wait or yield.
+  private mutating func advance(
     _ context: inout CodecContext,
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
   ) {
-    while !session.hasQuit {
-      if batch == nil {
-        guard !pendingCommands.isEmpty else { break }
-        guard outbox.pendingByteCount <= Self.maxUnreadBytes else {
-          return resumeDeadline = context.now.advanced(by: Self.retryDelay)
-        }
-        let count = unbatchedCount > 0 ? 1 : pendingCommands.count
-        batch = RedisBatch(
-          commands: Array(pendingCommands.prefix(count)),
-          deadline: context.now.advanced(by: Self.retryTimeout)
-        )
-      }
-      guard attemptBatch(&context, &outbox, &output) else { return }
-    }
-    if let protocolError, !session.hasQuit {
-      outbox.append { RedisReply.failure(protocolError).encode(into: &$0, version: 2) }
-      session.hasQuit = true
-    }
-    if session.hasQuit { output.shouldClose = true }
-  }
-
-  /// Runs the batch once; returns `false` if it is waiting for the node.
-  private mutating func attemptBatch(
-    _ context: inout CodecContext,
-    _ outbox: inout Outbox,
-    _ output: inout CodecOutput
-  ) -> Bool {
-    guard var current = batch.take() else { return true }
-    var turn = RedisTurn(session, current, &context)
-    current.run(on: &turn)
-    // Save the script cache only if no queries are pending. Otherwise, the batch will run again,
-    // and its earlier commands would see scripts that its later commands loaded.
-    if turn.transaction.pendingQueries.isEmpty { context.shared[ScriptCache.self] = turn.scripts }
-    current.flushesScripts = turn.flushesScripts
-    round += 1
-    switch current.nextStep(turn) {
-    case .reply: sendReplies(current, [], &outbox, &output)
-    case .submit(let queries):
-      let retryTimeout = current.retryTimeout(at: context.now)
-      current.submit(queries, as: round << Self.roundShift, retryTimeout: retryTimeout, &output)
-      batch = current
-    case .commit(let command):
-      current.pendingOperations = turn.transaction.operations
-      let retryTimeout = current.retryTimeout(at: context.now)
-      let correlationID = round << Self.roundShift
-      output.appendWrite(command, correlationID: correlationID, retryTimeout: retryTimeout)
-      batch = current
-    case .reject(let failure):
-      if current.commands.count > 1 {
-        split(current, &output)
-      } else {
-        current.restart(failure)
-        batch = current
-      }
-      return true
-    }
-    return batch == nil
-  }
-
-  /// Discards an uncommitted batch and schedules its commands to run one at a time.
-  private mutating func split(_ batch: RedisBatch, _ output: inout CodecOutput) {
-    unbatchedCount = batch.commands.count
-    cancelWatches(of: batch, keeping: session, &output)
-  }
-
-  /// Sends a batch's replies and removes the completed commands from the queue.
-  private mutating func sendReplies(
-    _ batch: RedisBatch,
-    _ results: [Reply],
-    _ outbox: inout Outbox,
-    _ output: inout CodecOutput
-  ) {
-    let newSession = batch.session ?? session
-    outbox.append { bytes in
-      for (reply, version) in batch.replies {
-        reply.resolved(by: results).encode(into: &bytes, version: version)
-      }
-    }
-    let count = batch.replies.count
-    pendingByteCount -= pendingCommands.prefix(count).reduce(0) { $0 + $1.byteCount }
-    pendingCommands.removeFirst(count)
-    unbatchedCount = max(unbatchedCount - count, 0)
-    cancelWatches(of: batch, keeping: newSession, &output)
-    session = newSession
     output.credential = session.credential
+    while !context.budget.isExhausted, !outbox.isFull, let step = nextStep {
+      switch step {
+      case .admit: admit(&context)
+      case .startBatch:
+        batch = RedisBatch(
+          commands: Array(pendingCommands.prefix(batchSize)),
+          deadline: context.now.advanced(by: Self.retryTimeout),
+          firstCorrelationID: nextCorrelationID
+        )
+      case .continueBatch:
+        if let outcome = batch?.advance(from: session, &context, &output) {
+          finishBatch(outcome, &context, &output)
+        }
+      case .reportProtocolError:
+        if let protocolError { reply(protocolError) }
+        isClosing = true
+      case .write: stream.write(to: &outbox, &context.budget)
+      }
+    }
+    if isClosing, stream.isEmpty { output.shouldClose = true }
   }
 
-  /// Cancels the watches for channels that the client is no longer subscribed to.
-  private func cancelWatches(
-    of batch: RedisBatch,
-    keeping newSession: RedisSession,
+  /// Queues a batch's replies and removes the completed commands.
+  private mutating func finishBatch(
+    _ outcome: RedisBatch.Outcome,
+    _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    let activeWatches = batch.startedWatches + session.subscriptions.values
-    guard !activeWatches.isEmpty else { return }
-    for watchID in Set(activeWatches).subtracting(newSession.subscriptions.values).sorted() {
-      output.appendRequest(.cancelWatch, correlationID: ((round + 1) << Self.roundShift) - 1) {
+    guard let finished = batch.take() else { return }
+    nextCorrelationID = finished.nextCorrelationID
+    for watchID in outcome.unusedWatches {
+      context.budget.charge(requests: 1)
+      output.appendRequest(.cancelWatch, correlationID: nextCorrelationID) {
         $0.append(littleEndian: watchID)
       }
+      nextCorrelationID += 1
     }
+    let count = outcome.replies.count
+    let commandByteCount = pendingCommands.prefix(count).reduce(0) { $0 + $1.byteCount }
+    pendingByteCount -= commandByteCount
+    pendingCommands.removeFirst(count)
+    // Charge for deallocating the commands, the query results, and a finished MULTI queue.
+    let queueByteCount = max(session.queuedByteCount - outcome.session.queuedByteCount, 0)
+    context.budget.charge(bytes: (commandByteCount + finished.heldByteCount + queueByteCount) / 2)
+    stream.append(outcome.replies, results: outcome.results, byteCount: finished.heldByteCount)
+    batchSize =
+      if pendingCommands.isEmpty {
+        Self.maxBatchCommands
+      } else {
+        finished.wasCutShort ? count : min(2 * batchSize, Self.maxBatchCommands)
+      }
+    session = outcome.session
+    output.credential = session.credential
+    if session.hasQuit { isClosing = true }
+  }
+
+  package mutating func resume(
+    context: inout CodecContext,
+    outbox: inout Outbox,
+    into output: inout CodecOutput
+  ) {
+    if isAwaitingGate {
+      isAwaitingGate = false
+      admit(&context)
+    }
+    advance(&context, &outbox, &output)
   }
 
   // MARK: Node replies and events
@@ -202,89 +279,32 @@ package struct RedisCodec: ConnectionCodec {
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) {
-    guard correlationID >> Self.roundShift == round, var current = batch.take() else { return }
     output.credential = session.credential
-    if current.isReading {
-      current.handleReply(reply, to: correlationID, &output)
-      if current.isReading { return batch = current }
-      if current.failure?.isCommandSpecific == true, current.commands.count > 1 {
-        split(current, &output)
-      } else {
-        let isStale = current.isStale && current.failure == nil
-        if isStale { current.restart(context.now < current.deadline ? nil : .contentionTimeout) }
-        batch = current
-        // An expired key hasn't been deleted through the log yet. Back off, because retrying
-        // immediately would starve the event loop.
-        if isStale, current.failure == nil {
-          return resumeDeadline = context.now.advanced(by: Self.retryDelay)
-        }
-      }
-    } else {
-      handleCommitReply(reply, for: current, &context, &outbox, &output)
-    }
-    processCommands(&context, &outbox, &output)
-  }
-
-  private mutating func handleCommitReply(
-    _ reply: borrowing Span<UInt8>,
-    for submittedBatch: RedisBatch,
-    _ context: inout CodecContext,
-    _ outbox: inout Outbox,
-    _ output: inout CodecOutput
-  ) {
-    var current = submittedBatch
-    switch try? Reply(decodingAll: reply) {
-    case .transaction(let result)? where result.succeeded && current.matches(result.results):
-      return sendReplies(current, result.results, &outbox, &output)
-    case .transaction(let result)? where !result.succeeded:
-      // Another client modified a key in the read set. Rerun the commands on the current values.
-      current.restart(context.now < current.deadline ? nil : .contentionTimeout)
-    case .failure(let failure)?:
-      if current.canDefer, [.notANumber, .numberOverflow].contains(failure.code) {
-        // Retry, reading each counter before incrementing it, to find out which command failed.
-        current.canDefer = false
-        current.restart()
-      } else if current.commands.count > 1, failure.code.execution == .notExecuted,
-        !failure.code.isClusterError
-      {
-        return split(current, &output)
-      } else {
-        current.restart(RedisError(failure))
-      }
-    case let result? where current.matches([result]):
-      if current.flushesScripts { context.shared[ScriptCache.self] = ScriptCache() }
-      return sendReplies(current, [result], &outbox, &output)
-    default: current.restart(.unexpectedReply)
-    }
-    batch = current
+    batch?.handleReply(reply, to: correlationID, &context, &output)
+    advance(&context, &outbox, &output)
   }
 
   package mutating func handleEvent(
     _ event: borrowing Span<UInt8>,
-    forSession session: UInt64,
+    forSession _: UInt64,
     context: inout CodecContext,
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) {
-    defer { outbox.markEvent(event.count) }
-    guard case .watch(let watchEvent)? = try? Event(decodingAll: event) else { return }
-    let channels = self.session.subscriptions.filter { watchEvent.watches.contains($0.value) }
-      .sorted { $0.value < $1.value }.map(\.key)
-    guard watchEvent.compactedBelow == nil || channels.isEmpty else {
-      // The subscriber missed messages because of compaction. Close the connection to signal the
-      // gap.
-      self.session.hasQuit = true
-      output.shouldClose = true
-      return
+    guard !isClosing, case .watch(let watchEvent)? = try? Event(decodingAll: event) else {
+      return outbox.markEvent(event.count)
     }
-    for change in watchEvent.changes where !change.isRemoval {
-      for channel in channels {
-        guard let message = channel.message(at: change.entry.key, change.entry.value) else {
-          continue
-        }
-        outbox.append { message.encode(into: &$0, version: self.session.version) }
-      }
-    }
+    context.budget.charge(keys: watchEvent.watches.count + watchEvent.changes.count)
+    context.budget.charge(bytes: event.count)
+    let channels = watchEvent.watches.sorted().compactMap { session.subscriptions.channels[$0] }
+    stream.append(
+      ChannelEvent(watchEvent.changes, for: channels, byteCount: event.count),
+      version: session.version
+    )
+    // If the subscriber missed messages because of compaction, close the connection to signal the
+    // gap.
+    if watchEvent.compactedBelow != nil, !channels.isEmpty { isClosing = true }
+    advance(&context, &outbox, &output)
   }
 
   package mutating func tick(
@@ -292,21 +312,12 @@ package struct RedisCodec: ConnectionCodec {
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) {
-    guard context.now >= resumeDeadline else { return }
-    resumeDeadline = .distantFuture
-    output.credential = session.credential
-    processCommands(&context, &outbox, &output)
+    batch?.tick(now: context.now)
+    advance(&context, &outbox, &output)
   }
 }
 
-extension ErrorCode {
-  /// Whether the error is caused by the cluster's state rather than by a particular command.
-  fileprivate var isClusterError: Bool {
-    switch self {
-    case .notLeader, .noQuorum, .shuttingDown, .diskFull, .busy, .overloaded, .notMember,
-      .diverged, .windowExceeded:
-      true
-    default: false
-    }
-  }
+extension Failure {
+  /// Whether the gate rejected a credential only because it doesn't belong to a user.
+  fileprivate var isUnknownCredential: Bool { code == .notAuthenticated && bytes.isEmpty }
 }

@@ -7,8 +7,15 @@ struct RedisError: Error, Hashable, Sendable {
   let message: String
   /// The store error that caused this failure, if any.
   private var code: ErrorCode?
+  /// Whether this error fails the enclosing script and `EXEC`, even inside `pcall`.
+  ///
+  /// The store rejects an oversized transaction as a whole, so the frontend's checks do the same.
+  let abortsTransaction: Bool
 
-  init(_ message: String) { self.message = message }
+  init(_ message: String, abortsTransaction: Bool = false) {
+    self.message = message
+    self.abortsTransaction = abortsTransaction
+  }
 
   static let syntax = RedisError("ERR syntax error")
   static let notAnInteger = RedisError("ERR value is not an integer or out of range")
@@ -24,11 +31,32 @@ struct RedisError: Error, Hashable, Sendable {
   static let readLimitExceeded = RedisError(
     "ERR reply exceeds 8 MiB: request fewer keys"
   )
-  static let tooManyKeys = RedisError("ERR transaction exceeds 512 reads and writes: split it")
+  static let tooManyKeys = RedisError(
+    "ERR transaction exceeds 512 reads and writes: split it",
+    abortsTransaction: true
+  )
+  static let workLimitExceeded = RedisError(
+    "ERR work limit exceeded: no changes were made, split the command, script, or transaction",
+    abortsTransaction: true
+  )
+  static let tooManyRoundTrips = RedisError(
+    "ERR too many dependent reads: no changes were made, pass the script's keys in KEYS"
+  )
+  static let wrongPassword = RedisError(
+    "WRONGPASS invalid username-password pair or user is disabled."
+  )
+  static let helloRequiresAuthentication = RedisError(
+    """
+    NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> \
+    AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol \
+    version at the same time
+    """
+  )
   static let unexpectedReply = RedisError("ERR unexpected reply from the node")
   static let tooLarge = RedisError(
     "ERR request too large: limits are \(RedisLimits.maxNameBytes) bytes per key, "
-      + "1.5 MiB per value, and slightly more per transaction"
+      + "1.5 MiB per value, and slightly more per transaction",
+    abortsTransaction: true
   )
 
   static func wrongNumberOfArguments(_ name: String) -> RedisError {
@@ -74,11 +102,6 @@ struct RedisError: Error, Hashable, Sendable {
       }
     code = failure.code
   }
-
-  /// Whether this error fails the enclosing script and `EXEC`, even inside `pcall`.
-  ///
-  /// The store rejects an oversized transaction as a whole, so the frontend's checks do the same.
-  var abortsTransaction: Bool { self == .tooManyKeys || self == .tooLarge }
 
   /// Whether other commands in a batch may still succeed after a read fails with this error.
   var isCommandSpecific: Bool {

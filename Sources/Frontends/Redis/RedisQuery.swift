@@ -4,39 +4,65 @@ import RoostWire
 
 /// A request that the node must answer before a command can produce its reply.
 enum RedisQuery: Hashable, Sendable {
-  case key([UInt8])
+  case key(RedisKey)
   /// The remaining TTL of a key's lease.
   case remainingTTL(lease: UInt64)
   case count(KeyRange)
-  case names(KeyListing)
+  indirect case names(KeyListing)
   /// A request to start watching a channel for messages.
-  case subscribe(RedisChannel)
+  indirect case subscribe(RedisChannel)
   /// The number of voting members.
   case voterCount
   /// The user that a credential belongs to; `nil` stands for the connection's own credential.
   case user(Credential?)
-  /// The stored script with this SHA-1 digest.
-  case script(digest: [UInt8])
+  /// The stored script whose key is a user's script prefix and a SHA-1 digest.
+  case script(RedisKey)
   /// An idempotent write that stores a script outside the client's transaction.
-  case storeScript(digest: [UInt8], source: [UInt8])
+  indirect case storeScript(RedisKey, source: HashedBytes)
+
+  /// The maximum total weight of a batch's concurrent queries.
+  ///
+  /// This is low because replies can be large.
+  static let maxWeight = 32
+
+  /// The share of ``maxWeight`` that the query uses, which is higher if its reply takes more work.
+  var weight: Int {
+    switch self {
+    case .names: Self.maxWeight
+    case .script: Self.maxWeight / 4
+    default: 1
+    }
+  }
+
+  /// The size of the query's key, name, or source.
+  var byteCount: Int {
+    switch self {
+    case .key(let key), .script(let key): key.byteCount
+    case .names(let listing): 2 * listing.range.start.count
+    case .subscribe(let channel): channel.name.bytes.count
+    case .storeScript(let key, let source): key.byteCount + source.bytes.count
+    case .remainingTTL, .count, .voterCount, .user: 0
+    }
+  }
 }
 
 /// The node's response to a `RedisQuery`.
 enum RedisQueryResult: Sendable {
   case key(Revision, KeyValue?)
+  /// A lease's remaining TTL, which is at most `TimeToLive.maxMilliseconds`.
   case milliseconds(UInt64)
   case count(UInt64)
-  /// The matching names without the database prefix, and the key at which to resume, if any.
-  case names([[UInt8]], next: [UInt8]?)
+  /// An array of the matching names, and the key at which to resume, if any.
+  indirect case names(RedisReply, next: [UInt8]?)
   /// Whether auth is enabled, and the credential's user, if any.
   case user(isAuthEnabled: Bool, UserInfo?)
-  /// The script's text, or `nil` if it is missing or doesn't match its digest.
+  /// The script's text, or `nil` if it is missing, doesn't match its digest, or couldn't be stored.
   case script([UInt8]?)
 
   var byteCount: Int {
     switch self {
-    case .key(_, let entry): 64 + (entry.map { $0.key.count + $0.value.count } ?? 0)
-    case .names(let names, _): names.reduce(64) { $0 + $1.count + 32 }
+    case .key(_, let entry): 64 + (entry?.value.count ?? 0)
+    case .names(let names, _): 64 + names.byteCount
     case .script(let text): 64 + (text?.count ?? 0)
     default: 64
     }
@@ -45,6 +71,8 @@ enum RedisQueryResult: Sendable {
 
 /// The parameters of a KEYS or SCAN listing, which may span several pages.
 struct KeyListing: Hashable, Sendable {
+  private static let maxPageBytes: UInt32 = 256 << 10
+
   var range: KeyRange
   /// The length of the database prefix to strip from each key.
   let prefixByteCount: Int
@@ -58,34 +86,51 @@ struct KeyListing: Hashable, Sendable {
   func query(from start: [UInt8], after count: Int) -> RangeQuery {
     var query = RangeQuery(KeyRange(from: start, to: range.end))
     query.keysOnly = type == nil
+    query.byteLimit = Self.maxPageBytes
     if let limit { query.limit = UInt32(clamping: limit - count) }
     return query
   }
+
+  /// Returns the entry's name without the database prefix, or `nil` if it doesn't match.
+  func name(of entry: KeyValue, _ budget: inout WorkBudget) -> ArraySlice<UInt8>? {
+    budget.charge(keys: 1)
+    let name = entry.key.dropFirst(prefixByteCount)
+    guard pattern.matches(name, &budget) else { return nil }
+    guard let type else { return name }
+    let (value, cost) = StoredValue.decode(entry.value)
+    budget.charge(bytes: cost)
+    return value.typeName == type ? name : nil
+  }
 }
 
-/// The state of a queued or in-flight query.
+/// The state of an in-flight query.
 struct PendingRedisQuery: Sendable {
   enum Progress: Sendable {
     case completed(RedisQueryResult)
+    /// A page has arrived, and ``filterPage(_:)`` must be called.
+    case needsFiltering
     /// The query must be resubmitted to fetch the next page.
     case needsNextPage
     /// An earlier read is stale, so the batch must restart.
     case stale
+    case failed(RedisError)
   }
 
   let query: RedisQuery
   /// The revision at which to read the key, or 0 for the latest.
-  var revision = Revision.zero
+  private let revision: Revision
   // Pagination state for key listings.
-  private var names: [[UInt8]] = []
-  private var byteCount = 0
+  private var names: [RedisReply] = []
+  private var unfilteredEntries: ArraySlice<KeyValue> = []
   private var scannedCount = 0
-  private var start: [UInt8] = []
+  /// The first key of the next page, or `nil` if there are no more pages.
+  private var nextKey: [UInt8]?
+  /// The memory used by `names`.
+  private(set) var heldByteCount = 0
 
-  init(_ query: RedisQuery, at revision: Revision = .zero) {
+  init(_ query: RedisQuery, at revision: Revision) {
     self.query = query
     self.revision = revision
-    if case .names(let listing) = query { start = listing.range.start }
   }
 
   func submit(as correlationID: UInt64, retryTimeout: Duration, _ output: inout CodecOutput) {
@@ -93,22 +138,23 @@ struct PendingRedisQuery: Sendable {
     defer { output.credential = clientCredential }
     let storeQuery: Query
     switch query {
-    case .key(let key): storeQuery = .get(Get(key: key, revision: revision))
+    case .key(let key): storeQuery = .get(Get(key: key.bytes, revision: revision))
     case .remainingTTL(let lease): storeQuery = .lease(lease, limit: 0)
     case .count(let range):
       var countQuery = RangeQuery(range)
       countQuery.countOnly = true
       storeQuery = .range(countQuery)
-    case .names(let listing): storeQuery = .range(listing.query(from: start, after: scannedCount))
+    case .names(let listing):
+      storeQuery = .range(listing.query(from: nextKey ?? listing.range.start, after: scannedCount))
     case .user(let credential):
       output.credential = credential
       storeQuery = .currentUser
-    case .script(let digest):
+    case .script(let key):
       output.credential = .owner
-      storeQuery = .get(Get(key: RedisKeys.scriptPrefix + digest))
-    case .storeScript(let digest, let text):
+      storeQuery = .get(Get(key: key.bytes))
+    case .storeScript(let key, let source):
       return output.appendWrite(
-        .operation(.put(Put(key: RedisKeys.scriptPrefix + digest, value: text))),
+        Self.storeCommand(key, source.bytes),
         correlationID: correlationID,
         retryTimeout: retryTimeout,
         runsAsOwner: true
@@ -134,11 +180,20 @@ struct PendingRedisQuery: Sendable {
     }
   }
 
+  /// Returns the command that stores a script unless its user has reached the limit.
+  private static func storeCommand(_ key: RedisKey, _ source: [UInt8]) -> Command {
+    let limit = UInt64(RedisLimits.maxStoredScriptsPerUser)
+    let hasCapacity = Compare(.count(KeyRange(prefix: key.prefix), limit), .less)
+    let put = Operation.put(Put(key: key.bytes, value: source))
+    return .operation(.transaction(TransactionOperation(compares: [hasCapacity], then: [put])))
+  }
+
   /// Decodes the node's reply and returns the query's progress.
   mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
-    to correlationID: UInt64
-  ) throws(RedisError) -> Progress {
+    to correlationID: UInt64,
+    _ budget: inout WorkBudget
+  ) -> Progress {
     if case .voterCount = query {
       let members = (try? ClusterStatus(decodingAll: reply))?.members ?? []
       return .completed(.count(UInt64(members.count { $0.isVoter })))
@@ -151,45 +206,50 @@ struct PendingRedisQuery: Sendable {
     case (_, .failure(let failure)?):
       // A missing lease means that the key was deleted or attached to another lease after the read.
       let isStale = [.leaseNotFound, .compacted, .futureRevision].contains(failure.code)
-      guard isStale else { throw RedisError(failure) }
-      return .stale
+      return isStale ? .stale : .failed(RedisError(failure))
     case (.key, .value(let revision, let entry)?): return .completed(.key(revision, entry))
     case (.remainingTTL, .inspection(.lease(let lease, _))?):
-      return .completed(.milliseconds(lease.remaining))
-    case (.script(let digest), .value(_, let entry)?):
+      return .completed(.milliseconds(min(lease.remaining, TimeToLive.maxMilliseconds)))
+    case (.script(let key), .value(_, let entry)?):
       // Verify the script's digest, because clients of other protocols can overwrite this key.
-      guard let text = entry?.value, text.count <= RedisLimits.maxScriptBytes,
-        SHA1.hexDigest(of: text) == digest
-      else { return .completed(.script(nil)) }
-      return .completed(.script(text))
-    case (.storeScript(_, let text), .written?): return .completed(.script(text))
+      guard let text = entry?.value, text.count <= RedisLimits.maxScriptBytes else {
+        return .completed(.script(nil))
+      }
+      budget.charge(bytes: Script.digestCost(of: text))
+      return .completed(.script(SHA1.hexDigest(of: text) == key.name.bytes ? text : nil))
+    case (.storeScript(_, let source), .transaction(let result)?):
+      return .completed(.script(result.succeeded ? source.bytes : nil))
     case (.subscribe, .watching?): return .completed(.count(correlationID))
     case (.user, .inspection(.users(let isAuthEnabled, let users))?):
       return .completed(.user(isAuthEnabled: isAuthEnabled, users.first))
     case (.count, .page(let page)?): return .completed(.count(page.count))
-    case (.names(let listing), .page(let page)?): return try handlePage(page, listing)
-    default: throw .unexpectedReply
+    case (.names, .page(let page)?):
+      budget.charge(steps: 2 * page.entries.count)
+      unfilteredEntries = page.entries[...]
+      scannedCount += page.entries.count
+      nextKey = page.next
+      return .needsFiltering
+    default: return .failed(.unexpectedReply)
     }
   }
 
-  private mutating func handlePage(
-    _ page: Page,
-    _ listing: KeyListing
-  ) throws(RedisError) -> Progress {
-    for entry in page.entries {
-      let name = entry.key[listing.prefixByteCount...]
-      guard listing.pattern.matches(name),
-        listing.type == nil || listing.type == StoredValue(entry.value).typeName
-      else { continue }
-      names.append(Array(name))
-      byteCount += name.count + 32
+  /// Collects the matching names from the latest page until the budget is exhausted.
+  mutating func filterPage(_ budget: inout WorkBudget) -> Progress {
+    guard case .names(let listing) = query else { preconditionFailure("expected a listing") }
+    // The names share one buffer, so that releasing a long listing doesn't free each of them.
+    var (buffer, ranges) = ([UInt8](), [Range<Int>]())
+    while !budget.isExhausted, let entry = unfilteredEntries.popFirst() {
+      guard let name = listing.name(of: entry, &budget) else { continue }
+      ranges.append(buffer.count..<(buffer.count + name.count))
+      buffer += name
     }
-    guard byteCount <= RedisLimits.maxReadBytes else { throw .readLimitExceeded }
-    scannedCount += Int(page.count)
-    guard let next = page.next, scannedCount < listing.limit ?? .max else {
-      return .completed(.names(names, next: page.next))
-    }
-    start = next
-    return .needsNextPage
+    for range in ranges { names.append(.bytes(buffer[range])) }
+    heldByteCount += buffer.count + 32 * ranges.count
+    guard heldByteCount <= RedisLimits.maxReadBytes else { return .failed(.readLimitExceeded) }
+    guard unfilteredEntries.isEmpty else { return .needsFiltering }
+    unfilteredEntries = []
+    if nextKey != nil, scannedCount < listing.limit ?? .max { return .needsNextPage }
+    budget.charge(bytes: 16 * names.count)
+    return .completed(.names(.array(names), next: nextKey))
   }
 }

@@ -1,9 +1,15 @@
 import RoostBase
-import RoostCodec
 import RoostWire
 
 /// The per-connection state that persists between commands.
+///
+/// Each attempt at running a batch modifies a copy of the session.
 struct RedisSession: Sendable {
+  /// The number of commands per chunk of the MULTI queue.
+  ///
+  /// Appending to a copy of the session then copies one chunk instead of the whole queue.
+  private static let queueChunkSize = 256
+
   /// The connection ID reported by CLIENT ID.
   var id: Int64 = 0
   /// The RESP version, either 2 or 3.
@@ -12,16 +18,14 @@ struct RedisSession: Sendable {
   var name: [UInt8] = []
   /// The credential set by AUTH, or `nil` to use the connection's own credential.
   var credential: Credential?
-  /// The commands queued since MULTI, or `nil` outside a transaction.
-  private(set) var queue: [RedisCommand]?
+  private(set) var isInTransaction = false
+  private var queueChunks: [[RedisCommand]] = []
   private(set) var queuedByteCount = 0
   /// Whether a command was rejected while being queued, which makes EXEC fail.
-  var hasQueueError = false
-  /// The watched keys and their modification revisions at the time of WATCH.
-  var watches: [(key: [UInt8], modified: Revision)] = []
-  /// The watch ID for each subscribed channel or pattern.
-  var subscriptions: [RedisChannel: UInt64] = [:]
-  /// Whether the connection is closing because of QUIT or a fatal error.
+  private(set) var hasQueueError = false
+  var watches = WatchedKeys()
+  var subscriptions = Subscriptions()
+  /// Whether the client has sent QUIT.
   var hasQuit = false
 
   init(id: Int64) { self.id = id }
@@ -31,121 +35,55 @@ struct RedisSession: Sendable {
   /// This applies only to RESP2, which can't distinguish published messages from replies.
   var isInSubscriberMode: Bool { version == 2 && !subscriptions.isEmpty }
 
-  mutating func beginTransaction() { queue = [] }
+  /// The commands queued since MULTI.
+  var queue: some Sequence<RedisCommand> { queueChunks.joined() }
+
+  mutating func beginTransaction() { isInTransaction = true }
 
   mutating func enqueue(_ command: RedisCommand) throws(CommandInterruption) {
     guard queuedByteCount + command.byteCount <= RedisLimits.maxQueuedBytes else {
       hasQueueError = true
       throw .failure("ERR queued commands exceed \(RedisLimits.maxQueuedBytes >> 20) MiB")
     }
-    queue?.append(command)
+    if queueChunks.last?.count ?? .max >= Self.queueChunkSize { queueChunks.append([]) }
+    queueChunks[queueChunks.count - 1].append(command)
     queuedByteCount += command.byteCount
+  }
+
+  /// Dooms the open transaction, if any, because a command was rejected before it could be queued.
+  mutating func didReject(_ command: RedisCommand) {
+    guard isInTransaction else { return }
+    if command.name == "EXEC" { endTransaction() } else { hasQueueError = true }
   }
 
   /// Discards the MULTI queue and unwatches all keys.
   mutating func endTransaction() {
-    queue = nil
+    isInTransaction = false
+    queueChunks = []
     queuedByteCount = 0
     hasQueueError = false
-    watches = []
+    watches = WatchedKeys()
   }
 }
 
-/// The execution context for one attempt at running a batch of commands.
-struct RedisTurn: Sendable {
-  var session: RedisSession
-  var transaction: TransactionBuffer
-  var scripts: ScriptCache
-  var random: SplitMix64
-  let node: NodeInfo
-  /// The node's Unix time in milliseconds, used only for TIME and absolute expiration times.
-  let wallTime: Int64
-  /// The total steps executed by all scripts in this turn.
-  var scriptStepCount = 0
-  /// The number of commands that ran before the current one.
-  var commandCount = 0
-  /// Whether the batch must end after the current command.
-  var isComplete = false
-  /// Whether a script is running, which disallows deferred replies and control commands.
-  var isInScript = false
-  var isInReadOnlyScript = false
-  /// Whether to clear the script cache if the commit succeeds.
-  var flushesScripts = false
+/// The keys named by WATCH and their modification revisions at that time.
+struct WatchedKeys: Sendable {
+  private(set) var entries: [(key: RedisKey, modified: Revision)] = []
+  private var keys: Set<RedisKey> = []
+  private var nameByteCount = 0
 
-  /// Validates a command and runs it, or queues it if a transaction is open.
-  mutating func run(_ command: RedisCommand) throws(CommandInterruption) -> RedisReply {
-    let name = command.name
-    guard let spec = CommandSpec.all[name] else {
-      if session.queue != nil { session.hasQueueError = true }
-      throw .failure(CommandSpec.unknownCommandError(command))
-    }
-    let hasValidArity = spec.arity < 0 ? command.count >= -spec.arity : command.count == spec.arity
-    guard hasValidArity else {
-      if session.queue != nil { session.hasQueueError = true }
-      throw .failure(.wrongNumberOfArguments(name))
-    }
-    guard !session.isInSubscriberMode || spec.isAllowedWhileSubscribed else {
-      throw .failure(
-        """
-        ERR Can't execute '\(name.lowercased())': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT \
-        / RESET are allowed in this context
-        """
-      )
-    }
-    if session.queue != nil, !spec.runsImmediately {
-      try session.enqueue(command)
-      return .status("QUEUED")
-    }
-    guard !isInScript || spec.isAllowedInScripts else {
-      throw .failure("ERR This Redis command is not allowed from script")
-    }
-    guard !isInReadOnlyScript || spec.isReadOnly else {
-      throw .failure("ERR Write commands are not allowed from read-only scripts.")
-    }
-    if spec.requiresOwnBatch {
-      guard commandCount == 0 else { throw .needsOwnBatch }
-      isComplete = true
-    }
-    let savepoint = transaction.savepoint
-    do throws(CommandInterruption) {
-      return try spec.body(command, &self)
-    } catch {
-      // Roll back commands that failed or will run again in the next batch.
-      if error != .needsQuery { transaction.rollBack(to: savepoint) }
-      throw error
-    }
-  }
+  func contains(_ key: RedisKey) -> Bool { keys.contains(key) }
 
-  // MARK: Keys
-
-  /// Returns the store key for `name` in the selected database.
-  func key(_ name: [UInt8]) throws(CommandInterruption) -> [UInt8] {
-    guard name.count <= RedisLimits.maxNameBytes else { throw .failure(.tooLarge) }
-    return RedisKeys.prefix(forDatabase: session.database) + name
-  }
-
-  func keys(_ names: some Sequence<[UInt8]>) throws(CommandInterruption) -> [[UInt8]] {
-    var keys: [[UInt8]] = []
-    for name in names { keys.append(try key(name)) }
-    return keys
-  }
-
-  /// The key range of the selected database.
-  var databaseRange: KeyRange { KeyRange(prefix: RedisKeys.prefix(forDatabase: session.database)) }
-
-  /// Returns the string stored at `key`, or `nil` if the key doesn't exist.
-  mutating func string(at key: [UInt8]) throws(CommandInterruption) -> [UInt8]? {
-    guard let entry = try transaction.entry(at: key) else { return nil }
-    guard case .string(let text) = StoredValue(entry.value) else { throw .failure(.wrongType) }
-    return text
-  }
-
-  /// Stores a string at `key`, keeping the current TTL if `lifetime` is `nil`.
-  mutating func put(
-    _ text: [UInt8],
-    at key: [UInt8],
-    _ lifetime: RedisEntry.Lifetime? = .unbounded
-  ) throws(CommandInterruption) {
-    try transaction.put(StoredValue.string(text).encoded, at: key, lifetime)
+  /// Adds a key that isn't watched yet.
+  mutating func insert(_ key: RedisKey, modified: Revision) throws(CommandInterruption) {
+    guard entries.count < RedisLimits.maxWatchedKeys else {
+      throw .failure("ERR too many watched keys (limit is \(RedisLimits.maxWatchedKeys))")
+    }
+    guard nameByteCount + key.name.bytes.count <= RedisLimits.maxRetainedNameBytes else {
+      throw .failure("ERR watched keys exceed \(RedisLimits.maxRetainedNameBytes >> 10) KiB")
+    }
+    entries.append((key, modified))
+    keys.insert(key)
+    nameByteCount += key.name.bytes.count
   }
 }

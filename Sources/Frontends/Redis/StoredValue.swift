@@ -1,6 +1,3 @@
-import RoostBase
-import RoostWire
-
 /// A Redis string or hash and its encoding in the store.
 ///
 /// Strings are normally stored verbatim so that clients of other protocols can read them. Hashes,
@@ -10,53 +7,29 @@ import RoostWire
 ///     2     magic    0x00 0x52
 ///     1     type     0x53 for a string, 0x48 for a hash
 ///     ...   payload  the string, or each field's name and value with 4-byte length prefixes
-enum StoredValue: Hashable, Sendable {
+enum StoredValue: Sendable {
   case string([UInt8])
-  case hash([HashField])
-
-  struct HashField: Hashable, Sendable {
-    let name: [UInt8]
-    var value: [UInt8]
-  }
+  case hash(RedisHash)
 
   private static let magic: [UInt8] = [0, UInt8(ascii: "R")]
+  private static let stringHeader = magic + [UInt8(ascii: "S")]
+  static let hashHeader = magic + [UInt8(ascii: "H")]
 
-  init(_ bytes: [UInt8]) {
-    guard bytes.starts(with: Self.magic), bytes.count > 2 else {
-      self = .string(bytes)
-      return
+  /// Decodes a value and returns it with the cost of doing so.
+  static func decode(_ bytes: [UInt8]) -> (value: StoredValue, cost: Int) {
+    if bytes.starts(with: stringHeader) {
+      return (.string(Array(bytes.dropFirst(stringHeader.count))), bytes.count)
     }
-    switch bytes[2] {
-    case UInt8(ascii: "S"): self = .string(Array(bytes.dropFirst(3)))
-    case UInt8(ascii: "H"):
-      var input = bytes.span.extracting(droppingFirst: 3)
-      // Another protocol may have written a value that has the hash header but doesn't decode.
-      self = (try? Self.decodeFields(&input)).map { .hash($0) } ?? .string(bytes)
-    default: self = .string(bytes)
-    }
-  }
-
-  private static func decodeFields(_ input: inout Span<UInt8>) throws(WireError) -> [HashField] {
-    var fields: [HashField] = []
-    while !input.isEmpty {
-      let name = try input.readPrefixedBytes("field", limit: CommandLimits.valueByteCount)
-      let value = try input.readPrefixedBytes("field", limit: CommandLimits.valueByteCount)
-      fields.append(HashField(name: name, value: value))
-    }
-    return fields
+    guard bytes.starts(with: hashHeader) else { return (.string(bytes), 0) }
+    // Another protocol may have written a value that has the hash header but doesn't decode.
+    guard let hash = RedisHash(encoded: bytes) else { return (.string(bytes), bytes.count) }
+    return (.hash(hash), hash.count * RedisHash.fieldCost)
   }
 
   var encoded: [UInt8] {
     switch self {
-    case .string(let text):
-      return text.starts(with: Self.magic) ? Self.magic + [UInt8(ascii: "S")] + text : text
-    case .hash(let fields):
-      var bytes = Self.magic + [UInt8(ascii: "H")]
-      for field in fields {
-        bytes.append(prefixed: field.name)
-        bytes.append(prefixed: field.value)
-      }
-      return bytes
+    case .string(let text): text.starts(with: Self.magic) ? Self.stringHeader + text : text
+    case .hash(let hash): hash.encoded
     }
   }
 

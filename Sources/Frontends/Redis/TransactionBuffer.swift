@@ -8,8 +8,8 @@ struct RedisEntry: Sendable {
     case unbounded
     /// The key expires with an existing lease.
     case lease(UInt64)
-    /// The key expires this many milliseconds after the commit.
-    case milliseconds(UInt64)
+    /// The key expires this long after the commit.
+    case expiring(TimeToLive)
   }
 
   /// The value in its ``StoredValue`` encoding.
@@ -20,7 +20,8 @@ struct RedisEntry: Sendable {
 /// The read set and buffered writes of an optimistic transaction.
 ///
 /// Commands run against the buffer in isolation. The commit includes the read set, so the cluster
-/// rejects it if another client has modified any of those keys.
+/// rejects it if another client has modified any of those keys. Every access is charged to the
+/// buffer's meter.
 struct TransactionBuffer: Sendable {
   private enum BufferedWrite: Sendable {
     case absent
@@ -29,6 +30,10 @@ struct TransactionBuffer: Sendable {
     case incremented
   }
 
+  /// The maximum size of the keys and values to write, which exceeds the store's own limit.
+  private static let maxWrittenBytes = 4 << 20
+
+  var meter = WorkMeter()
   private let queryResults: [RedisQuery: RedisQueryResult]
   /// The error that every store access throws, if an earlier attempt failed.
   private let failure: RedisError?
@@ -39,16 +44,23 @@ struct TransactionBuffer: Sendable {
   var canDefer: Bool
   private(set) var pendingQueries: [RedisQuery] = []
   private var pendingQuerySet: Set<RedisQuery> = []
-  /// The committed state of each key that was read, in order of first access.
-  private(set) var readSet: [(key: [UInt8], revision: Revision, entry: KeyValue?)] = []
+  /// Each key that was read, in order of first access, with the revision of the read and the key's
+  /// modification revision.
+  private var readSet: [(key: RedisKey, revision: Revision, modified: Revision)] = []
+  /// The total size of the keys in `readSet`.
+  private var readByteCount = 0
+  /// The total size of `pendingQueries`.
+  private var queryByteCount = 0
   private(set) var operations: [Operation] = []
-  private var readKeys: Set<[UInt8]> = []
-  private var bufferedWrites: [[UInt8]: BufferedWrite] = [:]
+  private var readKeys: Set<RedisKey> = []
+  private var bufferedWrites: [RedisKey: BufferedWrite] = [:]
   /// The previous `bufferedWrites` entry for each write, used to roll back to a savepoint.
-  private var undoLog: [(key: [UInt8], previous: BufferedWrite?)] = []
+  private var undoLog: [(key: RedisKey, previous: BufferedWrite?)] = []
   /// Whether the buffer holds a range deletion, which can't be combined with other operations.
   private var isSealed = false
-  /// The total size of the values in `operations`.
+  /// The user whose scripts the range deletion removes, in which case it needs no permission.
+  private(set) var flushedUser: RedisUser?
+  /// The total size of the keys and values in `operations`.
   private var writtenByteCount = 0
 
   init(queryResults: [RedisQuery: RedisQueryResult], failure: RedisError?, canDefer: Bool) {
@@ -56,6 +68,8 @@ struct TransactionBuffer: Sendable {
     self.failure = failure
     self.canDefer = canDefer
   }
+
+  var heldByteCount: Int { queryByteCount + writtenByteCount }
 
   // MARK: Savepoints
 
@@ -81,12 +95,13 @@ struct TransactionBuffer: Sendable {
     operations.removeLast(operations.count - savepoint.operationCount)
     writtenByteCount = savepoint.writtenByteCount
     isSealed = savepoint.isSealed
+    if !isSealed { flushedUser = nil }
     while undoLog.count > savepoint.undoLogCount, let (key, previous) = undoLog.popLast() {
       bufferedWrites[key] = previous
     }
   }
 
-  private mutating func bufferWrite(_ key: [UInt8], as write: BufferedWrite) {
+  private mutating func bufferWrite(_ key: RedisKey, as write: BufferedWrite) {
     undoLog.append((key, bufferedWrites.updateValue(write, forKey: key)))
   }
 
@@ -97,29 +112,32 @@ struct TransactionBuffer: Sendable {
   mutating func result(of query: RedisQuery) throws(CommandInterruption) -> RedisQueryResult {
     try throwIfFailed()
     guard !isSealed else { throw .needsOwnBatch }
+    try meter.charge(steps: 1)
     if let cachedResult = queryResults[query] { return cachedResult }
-    enqueue(query)
+    try enqueue(query)
     throw .needsQuery
   }
 
-  private mutating func enqueue(_ query: RedisQuery) {
-    if pendingQuerySet.insert(query).inserted { pendingQueries.append(query) }
+  private mutating func enqueue(_ query: RedisQuery) throws(CommandInterruption) {
+    try meter.charge(steps: 2)
+    guard pendingQuerySet.insert(query).inserted else { return }
+    pendingQueries.append(query)
+    queryByteCount += 64 + query.byteCount
   }
 
-  /// Adds a query to the next round trip without interrupting the command.
-  mutating func prefetch(_ query: RedisQuery) {
-    if failure == nil, queryResults[query] == nil { enqueue(query) }
+  /// Adds a query to the next round trip without waiting for its result.
+  mutating func prefetch(_ query: RedisQuery) throws(CommandInterruption) {
+    try meter.charge(steps: 1)
+    if failure == nil, queryResults[query] == nil { try enqueue(query) }
   }
 
   /// Adds the keys that haven't been fetched to the next round trip.
   ///
   /// If this adds any query, the command is interrupted with `needsQuery`.
-  mutating func fetch(_ keys: some Sequence<[UInt8]>) throws(CommandInterruption) {
+  mutating func fetch(_ keys: some Sequence<RedisKey>) throws(CommandInterruption) {
     try throwIfFailed()
     let count = pendingQueries.count
-    for key in keys where bufferedWrites[key] == nil && queryResults[.key(key)] == nil {
-      enqueue(.key(key))
-    }
+    for key in keys where bufferedWrites[key] == nil { try prefetch(.key(key)) }
     if pendingQueries.count > count { throw .needsQuery }
   }
 
@@ -130,12 +148,13 @@ struct TransactionBuffer: Sendable {
 
   // MARK: Reads
 
-  mutating func entry(at key: [UInt8]) throws(CommandInterruption) -> RedisEntry? {
+  mutating func entry(at key: RedisKey) throws(CommandInterruption) -> RedisEntry? {
+    if !bufferedWrites.isEmpty { try meter.charge(steps: 1) }
     switch bufferedWrites[key] {
     case .absent?: return nil
     case .present(let entry)?: return entry
     case .incremented?:
-      enqueue(.key(key))
+      try enqueue(.key(key))
       throw .needsQuery
     case nil:
       return try committedValue(of: key).map { entry in
@@ -148,13 +167,17 @@ struct TransactionBuffer: Sendable {
   }
 
   /// Returns the committed entry for `key`, ignoring buffered writes, and adds it to the read set.
-  mutating func committedValue(of key: [UInt8]) throws(CommandInterruption) -> KeyValue? {
+  mutating func committedValue(of key: RedisKey) throws(CommandInterruption) -> KeyValue? {
     guard case .key(let revision, let entry) = try result(of: .key(key)) else { return nil }
-    if readKeys.insert(key).inserted { readSet.append((key, revision, entry)) }
+    try meter.charge(steps: 1)
+    if readKeys.insert(key).inserted {
+      readSet.append((key, revision, entry?.modified ?? .zero))
+      readByteCount += key.byteCount
+    }
     return entry
   }
 
-  mutating func exists(_ key: [UInt8]) throws(CommandInterruption) -> Bool {
+  mutating func exists(_ key: RedisKey) throws(CommandInterruption) -> Bool {
     if case .incremented? = bufferedWrites[key] { return true }
     return try entry(at: key) != nil
   }
@@ -163,7 +186,7 @@ struct TransactionBuffer: Sendable {
   mutating func remainingTTL(of entry: RedisEntry) throws(CommandInterruption) -> UInt64? {
     switch entry.lifetime {
     case .unbounded: return nil
-    case .milliseconds(let ttl): return ttl
+    case .expiring(let ttl): return ttl.milliseconds
     case .lease(let id):
       guard case .milliseconds(let ttl) = try result(of: .remainingTTL(lease: id)) else {
         return nil
@@ -174,38 +197,43 @@ struct TransactionBuffer: Sendable {
 
   // MARK: Writes
 
-  private mutating func add(_ operation: Operation) throws(CommandInterruption) {
+  /// Buffers an operation whose key and value have `byteCount` bytes.
+  private mutating func add(_ operation: Operation, byteCount: Int) throws(CommandInterruption) {
     try throwIfFailed()
     guard !isSealed else { throw .needsOwnBatch }
     guard stepCount < CommandLimits.maxStepsPerTransaction / 2 else { throw .failure(.tooManyKeys) }
+    guard writtenByteCount + byteCount <= Self.maxWrittenBytes else { throw .failure(.tooLarge) }
+    try meter.charge(keys: 3, bytes: byteCount)
     operations.append(operation)
+    writtenByteCount += byteCount
   }
 
   /// Stores a value at `key`, keeping the current TTL if `lifetime` is `nil`.
   mutating func put(
     _ value: [UInt8],
-    at key: [UInt8],
+    at key: RedisKey,
     _ lifetime: RedisEntry.Lifetime?
   ) throws(CommandInterruption) {
-    guard value.count <= CommandLimits.valueByteCount,
-      writtenByteCount + value.count <= RedisLimits.maxCommandBytes
-    else { throw .failure(.tooLarge) }
+    guard value.count <= CommandLimits.valueByteCount else { throw .failure(.tooLarge) }
     let currentLifetime = lifetime == nil ? try entry(at: key)?.lifetime : nil
     let options = WriteOptions(lifetime: KeyLifetime(lifetime))
-    try add(.put(Put(key: key, value: value, options: options)))
-    writtenByteCount += value.count
+    let put = Put(key: key.bytes, value: value, options: options)
+    try add(.put(put), byteCount: key.byteCount + value.count)
     let entry = RedisEntry(value: value, lifetime: lifetime ?? currentLifetime ?? .unbounded)
     bufferWrite(key, as: .present(entry))
   }
 
   /// Changes the lifetime of an existing key.
   mutating func setLifetime(
-    of key: [UInt8],
+    of key: RedisKey,
     _ lifetime: RedisEntry.Lifetime
   ) throws(CommandInterruption) {
     let options = WriteOptions(lifetime: KeyLifetime(lifetime))
     // An empty append changes the lifetime without resending the value.
-    try add(.update(Update(key: key, .append([]), options: options)))
+    try add(
+      .update(Update(key: key.bytes, .append([]), options: options)),
+      byteCount: key.byteCount
+    )
     guard case .incremented? = bufferedWrites[key] else {
       guard var entry = try entry(at: key) else { return }
       entry.lifetime = lifetime
@@ -214,7 +242,7 @@ struct TransactionBuffer: Sendable {
   }
 
   /// Deletes the keys and returns a reply with the number that existed.
-  mutating func remove(_ keys: some Sequence<[UInt8]>) throws(CommandInterruption) -> RedisReply {
+  mutating func remove(_ keys: some Sequence<RedisKey>) throws(CommandInterruption) -> RedisReply {
     var count: Int64 = 0
     var deferredIndices: [Int] = []
     for key in keys {
@@ -225,7 +253,7 @@ struct TransactionBuffer: Sendable {
         guard try exists(key) else { continue }
         count += 1
       }
-      try add(.delete(Delete(key: key)))
+      try add(.delete(Delete(key: key.bytes)), byteCount: key.byteCount)
       bufferWrite(key, as: .absent)
     }
     return deferredIndices.isEmpty
@@ -238,13 +266,14 @@ struct TransactionBuffer: Sendable {
   /// the new value itself.
   mutating func addWithoutReading(
     _ delta: Int64,
-    to key: [UInt8]
+    to key: RedisKey
   ) throws(CommandInterruption) -> Int? {
     switch bufferedWrites[key] {
     case .absent?, .present?: return nil
     case .incremented?, nil: guard canDefer, queryResults[.key(key)] == nil else { return nil }
     }
-    try add(.update(Update(key: key, .add(delta), options: WriteOptions(lifetime: .keepExisting))))
+    let update = Update(key: key.bytes, .add(delta), options: WriteOptions(lifetime: .keepExisting))
+    try add(.update(update), byteCount: key.byteCount)
     bufferWrite(key, as: .incremented)
     return operations.count - 1
   }
@@ -254,19 +283,26 @@ struct TransactionBuffer: Sendable {
   /// A range deletion must be the only operation in its commit.
   mutating func removeAll(in range: KeyRange) throws(CommandInterruption) {
     guard operations.isEmpty, readSet.isEmpty, pendingQueries.isEmpty else { throw .needsOwnBatch }
-    try add(.deleteRange(DeleteRange(range)))
+    try add(.deleteRange(DeleteRange(range)), byteCount: 2 * range.start.count)
     isSealed = true
+  }
+
+  /// Deletes the user's stored scripts.
+  mutating func removeScripts(of user: RedisUser) throws(CommandInterruption) {
+    try removeAll(in: KeyRange(prefix: user.scriptPrefix))
+    flushedUser = user
   }
 
   // MARK: Commit
 
-  /// The highest revision in the read set, or `nil` if all keys were read at the same revision.
+  /// The highest revision in the read set and the reads that precede it, or `nil` if all keys were
+  /// read at the same revision.
   ///
-  /// To get a consistent snapshot, a read-only batch takes the keys that it read at earlier
-  /// revisions and reads them again at this one.
-  var rereadRevision: Revision? {
-    guard let newest = readSet.map(\.revision).max() else { return nil }
-    return readSet.contains { $0.revision < newest } ? newest : nil
+  /// To get a consistent snapshot, a read-only batch repeats those reads at that revision.
+  var rereads: (revision: Revision, queries: [RedisQuery])? {
+    guard let newest = readSet.lazy.map(\.revision).max() else { return nil }
+    let queries = readSet.compactMap { $0.revision < newest ? RedisQuery.key($0.key) : nil }
+    return queries.isEmpty ? nil : (newest, queries)
   }
 
   /// The command that applies the writes if the read set is unchanged, or `nil` if there are no
@@ -274,9 +310,7 @@ struct TransactionBuffer: Sendable {
   var commitCommand: Command? {
     guard let first = operations.first else { return nil }
     if operations.count == 1, readSet.isEmpty { return .operation(first) }
-    let compares = readSet.map { read in
-      Compare(.modified(key: read.key, read.entry?.modified.rawValue ?? 0))
-    }
+    let compares = readSet.map { Compare(.modified(key: $0.key.bytes, $0.modified.rawValue)) }
     return .operation(.transaction(TransactionOperation(compares: compares, then: operations)))
   }
 
@@ -285,9 +319,11 @@ struct TransactionBuffer: Sendable {
   /// Whether the next command should start a new transaction to stay within the size limits.
   var isFull: Bool { stepCount >= 256 || writtenByteCount > CommandLimits.valueByteCount }
 
-  /// Whether the commit would have more compares and operations than the wire format allows.
-  var exceedsTransactionLimit: Bool {
-    !operations.isEmpty && stepCount > CommandLimits.maxStepsPerTransaction
+  /// The error for a commit whose compares and operations don't fit in a request, if any.
+  var commitError: RedisError? {
+    guard !operations.isEmpty else { return nil }
+    guard stepCount <= CommandLimits.maxStepsPerTransaction else { return .tooManyKeys }
+    return readByteCount + writtenByteCount > Self.maxWrittenBytes ? .tooLarge : nil
   }
 }
 
@@ -297,7 +333,7 @@ extension KeyLifetime {
       switch lifetime {
       case nil, .lease?: .keepExisting
       case .unbounded?: .unbounded
-      case .milliseconds(let ttl)?: .milliseconds(ttl)
+      case .expiring(let ttl)?: .milliseconds(ttl.milliseconds)
       }
   }
 }

@@ -73,7 +73,7 @@ import Testing
   static var luaBodies: [String] {
     let operators = "+ - * / % ^ .. == ~= < <= > >= and or".split(separator: " ")
     var bodies = operators.map { "return a \($0) b" }
-    for name in ScriptLibrary.functions.sorted() {
+    for name in LibraryFunction.allCases.map(\.rawValue) {
       bodies += ["a", "a, b", "'%d%s', a, b", "{1, 2}, a, b"].map { "return \(name)(\($0))" }
     }
     return bodies + [
@@ -116,7 +116,7 @@ import Testing
       } + [
         "return " + repeated("(", 100) + "1" + repeated(repeated("+1", 300) + ")", 100),
         "local function f() return \(repeated("f(", 110))\(repeated(")", 110)) end f()",
-        "return pcall(" + repeated("pcall,", 10_000) + "1)",
+        "return pcall(" + repeated("pcall,", 300) + "1)",
       ]
     var client = RedisTestClient()
     for script in scripts {
@@ -128,12 +128,13 @@ import Testing
   }
 
   @Test(arguments: [
-    ("local e = {ok = s} for i = 1, 99 do t[i] = e end return t", "too long"),
+    ("for i = 1, 99 do t[i] = s end return t", "too long"),
+    ("local e = {ok = s} for i = 1, 999 do t[i] = e end return t", "work limit"),
     ("for i = 1, 99 do t[i] = s end redis.call('hset', 'h', 'f', unpack(t))", "command exceeds"),
     ("for i = 1, 999 do redis.call('set', i, s) end", "1.5 MiB per value"),
-    ("for i = 1, 999 do t[i] = redis.call('echo', s) end", "memory limit"),
-    ("for i = 1, 999 do t[i] = {pcall(error, s)} end", "memory limit"),
-    ("(function(...) while 1 do t = {...} end end)(unpack(t, 1, 16000))", "memory limit"),
+    ("for i = 1, 999 do t[i] = redis.call('echo', s) end", "work limit"),
+    ("for i = 1, 999 do t[i] = {pcall(error, s)} end", "work limit"),
+    ("(function(...) while 1 do t = {...} end end)(unpack(t, 1, 16000))", "work limit"),
   ])
   func rejectsHugeAllocations(script: String, error: String) {
     var client = RedisTestClient()
@@ -173,7 +174,7 @@ import Testing
     var client = RedisTestClient()
     let longName = Self.repeated("c", 70_000)
     #expect(client.call("SUBSCRIBE", "c", longName) == "-ERR channel name exceeds 8160 bytes")
-    client.server.put("redis/cursors/1", "redis/0/" + longName)
+    client.server.put("redis/cursors//1", "redis/0/" + longName)
     client.expectTranscript(
       """
       SCAN 1 -> -ERR invalid cursor

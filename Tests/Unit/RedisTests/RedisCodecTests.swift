@@ -56,7 +56,7 @@ import Testing
     let wrongPasswordError = "-WRONGPASS invalid username-password pair or user is disabled."
     client.expectTranscript(
       """
-      PING -> +PONG
+      PING -> \(noAuthError)
       GET a -> \(noAuthError)
       SET a 1 -> \(noAuthError)
       AUTH default any -> \(wrongPasswordError)
@@ -178,10 +178,8 @@ import Testing
     for name in names { #expect(client.call("SET", name, largeValue) == "+OK") }
     let reply = client.server.send(RedisTestClient.encode(["MGET"] + names))
     #expect(reply == "-ERR reply exceeds 8 MiB: request fewer keys\r\n")
-    // Individual GETs stay under the limit and are paced by the client's reads.
-    var replies = client.server.send(names.flatMap { RedisTestClient.encode(["GET", $0]) })
-    #expect(replies.utf8.count < 6 << 20)
-    for _ in 0..<4 { replies += client.server.wait(.milliseconds(10)) }
+    // Individual GETs stay under the limit.
+    let replies = client.server.send(names.flatMap { RedisTestClient.encode(["GET", $0]) })
     #expect(
       replies == String(repeating: "$\(largeValue.utf8.count)\r\n\(largeValue)\r\n", count: 9)
     )

@@ -44,10 +44,10 @@ import Testing
     #expect(client.send("WATCH a\nSET a 1\nMULTI\nSET a 2\nEXEC\nGET a").hasSuffix("*-1 $1 1"))
   }
 
-  @Test mutating func transactionOverStepLimitIsDiscarded() {
+  @Test mutating func transactionOverWorkLimitIsDiscarded() {
     let scripts = String(repeating: "EVAL 'while true do end' 0\n", count: 5)
     let reply = client.send("SET a 1\nMULTI\nSET a 2\nSELECT 1\n\(scripts)EXEC\nGET a")
-    #expect(reply.hasSuffix("exceeded 200000 steps $1 1"))
+    #expect(reply.contains("+QUEUED -ERR work limit exceeded") && reply.hasSuffix(" $1 1"))
   }
 
   @Test(arguments: RedisBoundaryTests.calls)

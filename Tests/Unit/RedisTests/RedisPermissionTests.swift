@@ -1,4 +1,5 @@
 import RoostBase
+@testable import RoostRedis
 import RoostStore
 import RoostWire
 import TestSupport
@@ -14,7 +15,7 @@ import Testing
   init() {
     let users = [
       ("app", ["write redis/0/app:", "read redis/channels/app:"]), ("peer", ["like app"]),
-      ("other", ["write redis/1/"]), ("reader", ["read redis/"]),
+      ("other", ["write redis/1/"]), ("reader", ["read redis/"]), ("app/x", ["write redis/2/"]),
     ]
     for (name, rules) in users {
       let user = Array(name.utf8)
@@ -125,7 +126,7 @@ import Testing
   }
 
   @Test mutating func treatsForgedScriptAsMissingUntilOriginalIsLoaded() {
-    client.server.put("redis/scripts/" + digest, "return 2")
+    client.server.put("redis-scripts/app/" + digest, "return 2")
     #expect(client.send("EVALSHA \(digest) 0").hasPrefix("-NOSCRIPT"))
     let exists = "SCRIPT EXISTS \(digest)"
     #expect(
@@ -135,11 +136,64 @@ import Testing
     client.expectTranscript("EVALSHA \(digest) 0 -> :1")
   }
 
-  @Test mutating func deniedFlushKeepsCachedScripts() {
-    #expect(
-      client.send("EVAL 'return 1' 0\nSCRIPT FLUSH\nEVALSHA \(digest) 0")
-        == ":1 \(permissionError) :1"
+  @Test(arguments: ["peer", "other", "reader", "admin", "app/x"])
+  mutating func scriptsAreInvisibleToOtherUsers(token: String) {
+    client.expectTranscript("SCRIPT LOAD 'return 1' -> $40 \(digest)")
+    client.expectTranscript(
+      """
+      AUTH \(token) -> +OK
+      SCRIPT EXISTS \(digest) -> *1 :0
+      EVALSHA \(digest) 0 -> -NOSCRIPT No matching script. Please use EVAL.
+      SCRIPT FLUSH -> +OK
+      AUTH app -> +OK
+      EVALSHA \(digest) 0 -> :1
+      """
     )
+    switchNode()
+    client.expectTranscript("EVALSHA \(digest) 0 -> :1")
+  }
+
+  @Test mutating func scriptFlushRemovesOnlyOwnScripts() {
+    _ = client.send("SCRIPT LOAD 'return 1'\nAUTH app/x\nSCRIPT LOAD 'return 1'\nAUTH app")
+    #expect(client.send("SCRIPT FLUSH\nSCRIPT EXISTS \(digest)") == "+OK *1 :0")
+    switchNode()
+    #expect(client.send("AUTH app/x\nEVALSHA \(digest) 0") == "+OK :1")
+  }
+
+  /// SCRIPT FLUSH commits with the node's credential, which no other write may inherit.
+  @Test mutating func rolledBackScriptFlushGrantsNoPermissions() {
+    let key = String(repeating: "k", count: RedisLimits.maxNameBytes + 1)
+    let reply = client.send("MULTI\nSCRIPT FLUSH\nGET \(key)\nEXEC\nSET secret 1")
+    #expect(reply.contains("-ERR request too large") && reply.hasSuffix(permissionError))
+    #expect(client.server.state.status.keys == 0)
+  }
+
+  @Test mutating func scriptCacheEvictsOnlyOwnScripts() {
+    client.expectTranscript("EVAL 'return 1' 0 -> :1")
+    let others = (0..<ScriptCache.maxScriptsPerUser).map { "EVAL 'return -\($0)' 0\n" }.joined()
+    let reply = client.send("AUTH reader\nEVAL 'return 1' 0\n\(others)SCRIPT EXISTS \(digest)")
+    #expect(reply.hasSuffix("*1 :0"))
+    #expect(client.send("AUTH app\nEVALSHA \(digest) 0") == "+OK :1")
+  }
+
+  @Test mutating func storedScriptsAreLimitedPerUser() {
+    for index in 1..<RedisLimits.maxStoredScriptsPerUser {
+      client.server.put("redis-scripts/app/\(index)", "return")
+    }
+    for _ in 0..<2 { client.expectTranscript("SCRIPT LOAD 'return 1' -> $40 \(digest)") }
+    switchNode()
+    #expect(client.send("SCRIPT LOAD 'return 2'").hasPrefix("-ERR too many stored scripts"))
+    #expect(client.server.state.status.keys == RedisLimits.maxStoredScriptsPerUser)
+    #expect(client.send("AUTH other\nSCRIPT LOAD 'return 2'").hasPrefix("+OK $40"))
+  }
+
+  @Test mutating func scanCursorBelongsToItsUser() {
+    let rules = ["read redis/0/", "write redis/cursors/app/"].compactMap { UserRule($0) }
+    client.server.run(.user(.set(Array("app".utf8), rules)))
+    for index in 0..<513 { client.server.put("redis/0/\(index)", "value") }
+    let cursor = client.send("SCAN 0").split(separator: " ")[2]
+    #expect(client.send("AUTH admin\nSCAN \(cursor)").hasPrefix("+OK -ERR cursor not found"))
+    #expect(client.send("AUTH app\nSCAN \(cursor)") == "+OK *2 $1 0 *1 $2 99")
   }
 
   private static let forbiddenCommands = [

@@ -232,6 +232,23 @@ import Testing
     ("return redis.pcall('incr')['err']", "$48 ERR wrong number of arguments for 'incr' command"),
     ("return ('abc'):upper():sub(-2)", "$2 BC"),
     ("return string.format('%s=%d', 'a', 7)", "$3 a=7"),
+    ("local a = 1; do local a = a + 1; a = a + 1 end; local b = a; return b", ":1"),
+    ("local a, a = 1, 2; local function f(a) return a end; return {a, f(3), a}", "*3 :2 :3 :2"),
+    ("local function f(n) return n < 2 and 1 or n * f(n - 1) end; return f(5)", ":120"),
+    ("local n = 0; local function f() n = n + 1 end; f(); local m = 5; f(); return n + m", ":7"),
+    ("local t = {}; for i = 1, 2 do t[i] = function() return i end end; return t[1]()", ":1"),
+    ("local a = 1; pcall(function(b) local c; error() end); local d = 2; return a + d", ":3"),
+    ("local f = function(...) pcall(function() end); return ... end; return f(4)", ":4"),
+    ("local t = {}; t[3] = 3; t[2] = 2; t[1] = 1; return t", "*3 :1 :2 :3"),
+    (
+      "local t, s = {7, a = 1, b = 2}, ''; t.a = nil; for k, v in pairs(t) do s = s .. k .. v end"
+        + "; return s", "$4 17b2"
+    ),
+    ("return ('ab'):rep(3) .. ('x'):rep(0) .. table.concat({1, 'c'}, '-')", "$9 ababab1-c"),
+    (
+      "return {tonumber(' 0x1F '), tonumber('1e2'), tonumber('z', 36), '\\65\\t' < 'B'}",
+      "*4 :31 :100 :35 :1"
+    ),
     // These chains would overflow the stack if they were deallocated recursively.
     ("local t = {}; for i = 1, 9000 do t = {t} end; return 1", ":1"),
     ("local t = {}; local e = t; for i = 1, 5000 do e.n = {}; e = e.n end; return 1", ":1"),
@@ -245,10 +262,10 @@ import Testing
     ("return 1 +", "user_script:1: "), ("if x then", "user_script:1: "),
     ("x = 1", "global variable 'x'"), ("return x", "nonexistent global variable 'x'"),
     ("return nil + 1", "arithmetic on a nil value"), ("return ({})()", "call a table value"),
-    ("while true do end", "steps"), ("local s = 'x'; while true do s = s .. s end", "16 MiB"),
+    ("while true do end", "steps"), ("local s = 'x'; while true do s = s .. s end", "work limit"),
     ("local function f() return f() end; return f()", "nested too deeply"),
     (String(repeating: "(", count: 5000), "nested too deeply"),
-    ("local t = {}; for i = 1, 20 do t = {t, t} end; return t", "too long"),
+    ("local t = {}; for i = 1, 20 do t = {t, t} end; return t", "work limit"),
     ("local t = {}; t[1] = t; return t", "nested too deeply"),
     ("return string.rep('x', 9e18)", "too large"),
     ("return os.time()", "nonexistent global variable 'os'"),

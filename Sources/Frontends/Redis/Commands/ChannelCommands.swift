@@ -1,6 +1,3 @@
-import RoostBase
-import RoostWire
-
 /// Pub/sub commands.
 ///
 /// Each message is stored as a key with a short TTL, and subscribers watch those keys. A message
@@ -13,8 +10,8 @@ enum ChannelCommands {
     "PUNSUBSCRIBE": allowedWhileSubscribed(-1, unsubscribe),
   ]
 
-  /// The time, in milliseconds, that a message remains available to lagging nodes.
-  private static let messageTTL: UInt64 = 10_000
+  /// The time that a message remains available to lagging nodes.
+  private static let messageTTL = TimeToLive(clamping: 10_000)
 
   private static func allowedWhileSubscribed(
     _ arity: Int,
@@ -25,29 +22,30 @@ enum ChannelCommands {
     return spec
   }
 
-  private static func validate(name: [UInt8]) throws(CommandInterruption) {
-    guard name.count <= RedisLimits.maxNameBytes else {
-      throw .failure("ERR channel name exceeds \(RedisLimits.maxNameBytes) bytes")
-    }
-  }
-
   @Sendable private static func publish(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    try validate(name: command[1])
-    var key = RedisKeys.channelPrefix + command[1] + [0]
-    // A random suffix keeps messages on the same channel from overwriting each other.
-    key.append(littleEndian: turn.random.next())
-    try turn.transaction.put(command[2], at: key, .milliseconds(messageTTL))
+    let channel = try RedisChannel(command[1], isPattern: false, &turn.meter)
+    let suffix = try turn.nextRandomNumber()
+    let key = try channel.messageKey(suffix: suffix, &turn.meter)
+    try turn.transaction.put(command[2], at: key, .expiring(messageTTL))
     // Redis returns the number of receivers, but subscribers aren't counted across the cluster.
     return .integer(1)
   }
 
-  /// Extracts the channel name from a message key, or returns `nil` if the key is too short.
-  static func channel(of key: [UInt8]) -> [UInt8]? {
-    let name = key.dropFirst(RedisKeys.channelPrefix.count).dropLast(9)
-    return key.count >= RedisKeys.channelPrefix.count + 9 ? Array(name) : nil
+  /// Returns the channels that a command names, and charges for updating the subscriptions.
+  private static func channels(
+    of command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> [RedisChannel] {
+    try turn.meter.charge(keys: 2 * command.count, steps: turn.session.subscriptions.count)
+    let isPattern = command.name.hasPrefix("P")
+    var channels: [RedisChannel] = []
+    for name in command.arguments.dropFirst() {
+      channels.append(try RedisChannel(name, isPattern: isPattern, &turn.meter))
+    }
+    return channels
   }
 
   @Sendable private static func subscribe(
@@ -55,86 +53,63 @@ enum ChannelCommands {
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     try turn.transaction.requireNoWrites()
-    let isPattern = command.name == "PSUBSCRIBE"
-    let channels = command.arguments.dropFirst().map {
-      RedisChannel(name: $0, isPattern: isPattern)
-    }
-    for channel in channels { try validate(name: channel.name) }
-    let newChannelCount = Set(channels).count { turn.session.subscriptions[$0] == nil }
-    guard turn.session.subscriptions.count + newChannelCount <= RedisLimits.maxSubscriptions else {
-      throw .failure("ERR too many subscriptions (limit is \(RedisLimits.maxSubscriptions))")
-    }
+    let channels = try channels(of: command, &turn)
+    var subscriptions = turn.session.subscriptions
+    let newChannels = channels.filter { !subscriptions.contains($0) }
+    try checkLimits(adding: Set(newChannels), to: subscriptions)
+    for channel in newChannels { try turn.transaction.prefetch(.subscribe(channel)) }
+    let kind = RedisReply.text(command.name.lowercased())
     var replies: [RedisReply] = []
-    var hasPendingQuery = false
     for channel in channels {
-      if turn.session.subscriptions[channel] == nil {
-        do throws(CommandInterruption) {
-          guard case .count(let watchID) = try turn.transaction.result(of: .subscribe(channel))
-          else {
-            continue
-          }
-          turn.session.subscriptions[channel] = watchID
-        } catch {
-          guard error == .needsQuery else { throw error }
-          hasPendingQuery = true
-        }
+      if !subscriptions.contains(channel),
+        case .count(let watchID) = try turn.transaction.result(of: .subscribe(channel))
+      {
+        subscriptions.insert(channel, watchID: watchID)
       }
-      replies.append(subscriptionReply(command, channel.name, turn.session))
+      replies.append(
+        .push([kind, .bulk(channel.name.bytes), .integer(Int64(subscriptions.count))])
+      )
     }
-    if hasPendingQuery { throw .needsQuery }
+    turn.session.subscriptions = subscriptions
     return .multiple(replies)
   }
 
-  private static func subscriptionReply(
-    _ command: RedisCommand,
-    _ channel: [UInt8]?,
-    _ session: RedisSession
-  ) -> RedisReply {
-    .push([
-      .text(command.name.lowercased()), channel.map { .bulk($0) } ?? .null,
-      .integer(Int64(session.subscriptions.count)),
-    ])
+  private static func checkLimits(
+    adding channels: Set<RedisChannel>,
+    to subscriptions: Subscriptions
+  ) throws(CommandInterruption) {
+    guard subscriptions.count + channels.count <= RedisLimits.maxSubscriptions else {
+      throw .failure("ERR too many subscriptions (limit is \(RedisLimits.maxSubscriptions))")
+    }
+    let byteCount = channels.reduce(subscriptions.nameByteCount) { $0 + $1.name.bytes.count }
+    guard byteCount <= RedisLimits.maxRetainedNameBytes else {
+      throw .failure("ERR subscribed names exceed \(RedisLimits.maxRetainedNameBytes >> 10) KiB")
+    }
   }
 
   @Sendable private static func unsubscribe(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let isPattern = command.name == "PUNSUBSCRIBE"
-    var names = Array(command.arguments.dropFirst())
-    if names.isEmpty {
-      names = turn.session.subscriptions.keys.filter { $0.isPattern == isPattern }.map(\.name)
-        .sorted { $0.lexicographicallyPrecedes($1) }
+    var channels = try channels(of: command, &turn)
+    if channels.isEmpty {
+      try turn.meter.charge(keys: 3 * turn.session.subscriptions.count)
+      let isPattern = command.name == "PUNSUBSCRIBE"
+      channels = turn.session.subscriptions.channels.sorted { $0.key < $1.key }.map(\.value)
+        .filter { ($0.pattern != nil) == isPattern }
     }
-    guard !names.isEmpty else { return subscriptionReply(command, nil, turn.session) }
+    let kind = RedisReply.text(command.name.lowercased())
+    guard !channels.isEmpty else {
+      return .push([kind, .null, .integer(Int64(turn.session.subscriptions.count))])
+    }
     var replies: [RedisReply] = []
-    for name in names {
-      turn.session.subscriptions[RedisChannel(name: name, isPattern: isPattern)] = nil
-      replies.append(subscriptionReply(command, name, turn.session))
+    for channel in channels {
+      if let watchID = turn.session.subscriptions.remove(channel) {
+        turn.endedWatches.append(watchID)
+      }
+      let count = Int64(turn.session.subscriptions.count)
+      replies.append(.push([kind, .bulk(channel.name.bytes), .integer(count)]))
     }
     return .multiple(replies)
-  }
-}
-
-/// A channel name or pattern that a client subscribes to.
-struct RedisChannel: Hashable, Sendable {
-  let name: [UInt8]
-  let isPattern: Bool
-
-  /// The key range to watch for messages.
-  ///
-  /// For a pattern, the range may also cover channels that don't match.
-  var range: KeyRange {
-    KeyRange(prefix: RedisKeys.channelPrefix + (isPattern ? Glob(name).prefix : name + [0]))
-  }
-
-  /// Returns the push message for a published key, or `nil` if its channel doesn't match.
-  func message(at key: [UInt8], _ payload: [UInt8]) -> RedisReply? {
-    guard let channel = ChannelCommands.channel(of: key) else { return nil }
-    guard isPattern else {
-      return channel == name ? .push([.text("message"), .bulk(channel), .bulk(payload)]) : nil
-    }
-    guard Glob(name).matches(channel[...]) else { return nil }
-    return .push([.text("pmessage"), .bulk(name), .bulk(channel), .bulk(payload)])
   }
 }

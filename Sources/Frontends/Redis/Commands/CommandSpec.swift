@@ -1,3 +1,5 @@
+import RoostBase
+
 /// A command's arity, flags, and implementation.
 struct CommandSpec: Sendable {
   typealias Body =
@@ -14,6 +16,10 @@ struct CommandSpec: Sendable {
   var isAllowedWhileSubscribed = false
   /// Whether the command must run in its own batch because it can change the client's credential.
   var requiresOwnBatch = false
+  /// Whether a client may send the command before it has authenticated.
+  var isPublic = false
+  /// The cost of the command's own work, if it is constant but unusually high.
+  var extraCost = 0
   let body: Body
 
   init(_ arity: Int, _ body: @escaping Body) {
@@ -37,6 +43,13 @@ struct CommandSpec: Sendable {
     var spec = CommandSpec(arity, body)
     spec.runsImmediately = runsImmediately
     spec.isAllowedInScripts = false
+    return spec
+  }
+
+  /// Returns a copy of the spec with an ``extraCost`` of `count` requests.
+  func costing(requests count: Int) -> CommandSpec {
+    var spec = self
+    spec.extraCost = count * WorkBudget.requestCost
     return spec
   }
 

@@ -4,11 +4,11 @@ import RoostWire
 enum ConnectionCommands {
   static let specs: [String: CommandSpec] = [
     "PING": allowedWhileSubscribed(.readOnly(-1, ping)), "ECHO": .readOnly(2, echo),
-    "HELLO": unbatched(-1, hello), "AUTH": unbatched(-2, authenticate),
+    "HELLO": login(-1, hello), "AUTH": login(-2, authenticate),
     "SELECT": .control(2, runsImmediately: false, select),
-    "QUIT": allowedWhileSubscribed(.control(-1, quit)),
-    "RESET": allowedWhileSubscribed(unbatched(1, reset)),
-    "CLIENT": .control(-2, runsImmediately: false, client),
+    "QUIT": allowedWhileSubscribed(login(-1, quit)),
+    "RESET": allowedWhileSubscribed(login(1, reset)),
+    "CLIENT": .control(-2, runsImmediately: false, client).costing(requests: 2),
   ]
 
   private static func allowedWhileSubscribed(_ spec: CommandSpec) -> CommandSpec {
@@ -17,9 +17,11 @@ enum ConnectionCommands {
     return spec
   }
 
-  private static func unbatched(_ arity: Int, _ body: @escaping CommandSpec.Body) -> CommandSpec {
+  /// Returns the spec for a command that starts or ends a login, which needs no authentication.
+  private static func login(_ arity: Int, _ body: @escaping CommandSpec.Body) -> CommandSpec {
     var spec = CommandSpec.control(arity, body)
     spec.requiresOwnBatch = true
+    spec.isPublic = true
     return spec
   }
 
@@ -45,31 +47,11 @@ enum ConnectionCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    var (version, name) = (turn.session.version, turn.session.name)
-    if command.count > 1 {
-      guard let requestedVersion = Int64(redis: command[1]) else {
-        throw .failure("ERR Protocol version is not an integer or out of range")
-      }
-      guard requestedVersion == 2 || requestedVersion == 3 else {
-        throw .failure("NOPROTO unsupported protocol version")
-      }
-      version = Int(requestedVersion)
-    }
+    let options = try HelloOptions(command)
+    let version = options.version ?? turn.session.version
     var newCredential = turn.session.credential
-    var index = 2
-    while index < command.count {
-      switch command.keyword(index) {
-      case "AUTH" where index + 2 < command.count:
-        newCredential = try credential(of: command[index + 1], command[index + 2], &turn)
-        index += 3
-      case "SETNAME" where index + 1 < command.count:
-        name = command[index + 1]
-        index += 2
-      default:
-        throw .failure("ERR Syntax error in HELLO option '\(command.keyword(index).lowercased())'")
-      }
-    }
-    try setName(name, &turn)
+    if let login = options.login { newCredential = try credential(of: login, &turn) }
+    try setName(options.name ?? turn.session.name, &turn)
     turn.session.version = version
     turn.session.credential = newCredential
     return .map([
@@ -79,24 +61,22 @@ enum ConnectionCommands {
     ])
   }
 
-  /// Validates a password, which is a Roost user's token, and returns its credential.
+  /// Checks the user name of a login whose token the gate has accepted, and returns its credential.
   ///
   /// While auth is disabled, the user `default` can log in with any password, as on a Redis server
   /// without a password. Such a login returns `nil` unless the password is a valid token.
   private static func credential(
-    of name: [UInt8]?,
-    _ password: [UInt8],
+    of login: Login,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> Credential? {
+    try turn.meter.charge(bytes: login.cost)
+    let (name, credential) = (login.name, login.credential)
     let isDefaultUser = name == nil || name == Array("default".utf8)
-    let credential = Credential(token: password.span)
     guard
       case .user(let isAuthEnabled, let user) = try turn.transaction.result(of: .user(credential))
     else { return nil }
     if let user, isDefaultUser || name == user.name { return credential }
-    guard isDefaultUser, user == nil, !isAuthEnabled else {
-      throw .failure("WRONGPASS invalid username-password pair or user is disabled.")
-    }
+    guard isDefaultUser, user == nil, !isAuthEnabled else { throw .failure(.wrongPassword) }
     guard name == nil else { return nil }
     throw .failure(
       """
@@ -110,9 +90,7 @@ enum ConnectionCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    guard command.count <= 3 else { throw .failure(.syntax) }
-    let name = command.count == 3 ? command[1] : nil
-    turn.session.credential = try credential(of: name, command[command.count - 1], &turn)
+    turn.session.credential = try credential(of: try Login(authCommand: command), &turn)
     return .ok
   }
 
@@ -140,6 +118,7 @@ enum ConnectionCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
+    turn.endedWatches += turn.session.subscriptions.channels.keys
     turn.session = RedisSession(id: turn.session.id)
     return .status("RESET")
   }

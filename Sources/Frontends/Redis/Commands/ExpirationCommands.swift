@@ -8,9 +8,9 @@ enum ExpirationCommands {
     "PERSIST": CommandSpec(2, persist),
   ]
 
-  /// The minimum TTL that the cluster grants, in milliseconds.
-  private static let minTTL: Int64 = 100
-  private static let maxTTL: Int64 = 366 * 86_400_000
+  private static let units = [
+    "EXPIRE": "EX", "PEXPIRE": "PX", "EXPIREAT": "EXAT", "PEXPIREAT": "PXAT",
+  ]
 
   /// Parses an EX, PX, EXAT, or PXAT argument, returning `nil` if the time is in the past.
   static func parseExpiration(
@@ -40,17 +40,20 @@ enum ExpirationCommands {
     let isAbsolute = unit.hasSuffix("AT")
     let (ttl, underflow) = time.subtractingReportingOverflow(isAbsolute ? turn.wallTime : 0)
     guard !underflow, ttl > 0 else { return nil }
-    guard ttl <= maxTTL else { throw .failure(.expireTimeTooLarge(command.name)) }
-    return .milliseconds(UInt64(max(ttl, minTTL)))
+    guard ttl <= TimeToLive.maxMilliseconds else {
+      throw .failure(.expireTimeTooLarge(command.name))
+    }
+    return .expiring(TimeToLive(clamping: UInt64(ttl)))
   }
 
   @Sendable private static func expire(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let units = ["EXPIRE": "EX", "PEXPIRE": "PX", "EXPIREAT": "EXAT", "PEXPIREAT": "PXAT"]
     let lifetime = try lifetime(units[command.name] ?? "EX", command, 2, turn)
-    let conditions = Set((3..<command.count).map { command.keyword($0) })
+    let indices = try command.optionIndices(from: 3)
+    try turn.meter.charge(keys: 1 + indices.count)
+    let conditions = Set(indices.map { command.keyword($0) })
     guard conditions.isSubset(of: ["NX", "XX", "GT", "LT"]) else {
       throw .failure("ERR Unsupported option \(conditions.sorted().joined(separator: " "))")
     }
@@ -82,7 +85,7 @@ enum ExpirationCommands {
     _ lifetime: RedisEntry.Lifetime?
   ) -> Bool {
     var newTTL: UInt64 = 0
-    if case .milliseconds(let time)? = lifetime { newTTL = time }
+    if case .expiring(let ttl)? = lifetime { newTTL = ttl.milliseconds }
     return conditions.allSatisfy { condition in
       switch condition {
       case "NX": currentTTL == nil

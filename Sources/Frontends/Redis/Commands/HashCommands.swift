@@ -11,38 +11,22 @@ enum HashCommands {
     "HDEL": CommandSpec(-3, delete), "HINCRBY": CommandSpec(4, increment),
   ]
 
-  private typealias Field = StoredValue.HashField
-
-  private static func fields(
-    at key: [UInt8],
+  private static func hash(
+    at key: RedisKey,
     _ turn: inout RedisTurn
-  ) throws(CommandInterruption) -> [Field] {
-    guard let entry = try turn.transaction.entry(at: key) else { return [] }
-    guard case .hash(let fields) = StoredValue(entry.value) else { throw .failure(.wrongType) }
-    return fields
+  ) throws(CommandInterruption) -> RedisHash {
+    guard let value = try turn.value(at: key) else { return RedisHash() }
+    guard case .hash(let hash) = value else { throw .failure(.wrongType) }
+    return hash
   }
 
-  /// Stores a hash and preserves its TTL, or deletes the key if there are no fields.
-  private static func store(
-    _ fields: [Field],
-    at key: [UInt8],
+  /// Returns the value of the field that a command names in its second argument.
+  private static func value(
+    for command: RedisCommand,
+    in hash: RedisHash,
     _ turn: inout RedisTurn
-  ) throws(CommandInterruption) {
-    if fields.isEmpty {
-      _ = try turn.transaction.remove([key])
-    } else {
-      try turn.transaction.put(StoredValue.hash(fields).encoded, at: key, nil)
-    }
-  }
-
-  /// Sets a field and returns whether it was newly added.
-  private static func set(_ name: [UInt8], to value: [UInt8], in fields: inout [Field]) -> Bool {
-    guard let index = fields.firstIndex(where: { $0.name == name }) else {
-      fields.append(Field(name: name, value: value))
-      return true
-    }
-    fields[index].value = value
-    return false
+  ) throws(CommandInterruption) -> ArraySlice<UInt8>? {
+    try hash.values(of: command.arguments[2...2], &turn.meter)[0]
   }
 
   @Sendable private static func set(
@@ -53,38 +37,33 @@ enum HashCommands {
       throw .failure(.wrongNumberOfArguments(command.name))
     }
     let key = try turn.key(command[1])
-    var fields = try fields(at: key, &turn)
-    var count: Int64 = 0
-    for index in stride(from: 2, to: command.count, by: 2)
-    where set(command[index], to: command[index + 1], in: &fields) {
-      count += 1
-    }
-    try store(fields, at: key, &turn)
-    return command.name == "HMSET" ? .ok : .integer(count)
+    var hash = try hash(at: key, &turn)
+    let oldCount = hash.count
+    let indices = stride(from: 2, to: command.count, by: 2)
+    try hash.update(indices.map { (command[$0], command[$0 + 1]) }, &turn.meter)
+    try turn.transaction.put(hash.encoded, at: key, nil)
+    return command.name == "HMSET" ? .ok : .integer(Int64(hash.count - oldCount))
   }
 
   @Sendable private static func setIfAbsent(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let key = try turn.key(command[1])
-    var fields = try fields(at: key, &turn)
-    guard !fields.contains(where: { $0.name == command[2] }) else { return .integer(0) }
-    fields.append(Field(name: command[2], value: command[3]))
-    try store(fields, at: key, &turn)
-    return .integer(1)
+    let hash = try hash(at: try turn.key(command[1]), &turn)
+    guard try value(for: command, in: hash, &turn) == nil else { return .integer(0) }
+    return try set(command, &turn)
   }
 
   @Sendable private static func get(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let fields = try fields(at: try turn.key(command[1]), &turn)
-    let value = fields.first { $0.name == command[2] }?.value
+    let hash = try hash(at: try turn.key(command[1]), &turn)
+    let value = try value(for: command, in: hash, &turn)
     return switch command.name {
     case "HEXISTS": .integer(value == nil ? 0 : 1)
     case "HSTRLEN": .integer(Int64(value?.count ?? 0))
-    default: value.map { .bulk($0) } ?? .null
+    default: value.map { .bytes($0) } ?? .null
     }
   }
 
@@ -92,25 +71,29 @@ enum HashCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let fields = try fields(at: try turn.key(command[1]), &turn)
-    var replies = ArrayReplyBuilder()
-    for name in command.arguments.dropFirst(2) {
-      try replies.append(fields.first { $0.name == name }.map { .bulk($0.value) } ?? .null)
+    let hash = try hash(at: try turn.key(command[1]), &turn)
+    var replies = AggregateReplyBuilder()
+    for value in try hash.values(of: command.arguments.dropFirst(2), &turn.meter) {
+      try replies.append(value.map { .bytes($0) } ?? .null, &turn.meter)
     }
-    return replies.reply
+    return replies.reply()
   }
 
   @Sendable private static func list(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let fields = try fields(at: try turn.key(command[1]), &turn)
-    return switch command.name {
-    case "HLEN": .integer(Int64(fields.count))
-    case "HKEYS": .array(fields.map { .bulk($0.name) })
-    case "HVALS": .array(fields.map { .bulk($0.value) })
-    default: .map(fields.flatMap { [.bulk($0.name), .bulk($0.value)] })
+    let hash = try hash(at: try turn.key(command[1]), &turn)
+    if command.name == "HLEN" { return .integer(Int64(hash.count)) }
+    let (includesNames, includesValues) = (command.name != "HVALS", command.name != "HKEYS")
+    var replies = AggregateReplyBuilder()
+    var previous: RedisHash.Field?
+    while let field = hash.field(after: previous) {
+      if includesNames { try replies.append(.bytes(hash.encoded[field.name]), &turn.meter) }
+      if includesValues { try replies.append(.bytes(hash.encoded[field.value]), &turn.meter) }
+      previous = field
     }
+    return replies.reply(includesNames && includesValues ? .map : .array)
   }
 
   @Sendable private static func delete(
@@ -118,10 +101,16 @@ enum HashCommands {
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     let key = try turn.key(command[1])
-    let fields = try fields(at: key, &turn)
-    let remainingFields = fields.filter { !command.arguments.dropFirst(2).contains($0.name) }
-    if remainingFields.count < fields.count { try store(remainingFields, at: key, &turn) }
-    return .integer(Int64(fields.count - remainingFields.count))
+    var hash = try hash(at: key, &turn)
+    let oldCount = hash.count
+    try hash.update(command.arguments.dropFirst(2).map { ($0, nil) }, &turn.meter)
+    guard hash.count < oldCount else { return .integer(0) }
+    if hash.count == 0 {
+      _ = try turn.transaction.remove([key])
+    } else {
+      try turn.transaction.put(hash.encoded, at: key, nil)
+    }
+    return .integer(Int64(oldCount - hash.count))
   }
 
   @Sendable private static func increment(
@@ -130,11 +119,10 @@ enum HashCommands {
   ) throws(CommandInterruption) -> RedisReply {
     let delta = try command.integer(3)
     let key = try turn.key(command[1])
-    var fields = try fields(at: key, &turn)
-    let currentValue = fields.first { $0.name == command[2] }?.value
-    let sum = try NumberCommands.sum(of: currentValue, delta)
-    _ = set(command[2], to: Array(String(sum).utf8), in: &fields)
-    try store(fields, at: key, &turn)
+    var hash = try hash(at: key, &turn)
+    let sum = try NumberCommands.sum(of: try value(for: command, in: hash, &turn), delta)
+    try hash.update([(command[2], Array(String(sum).utf8))], &turn.meter)
+    try turn.transaction.put(hash.encoded, at: key, nil)
     return .integer(sum)
   }
 }

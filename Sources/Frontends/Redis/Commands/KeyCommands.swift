@@ -36,8 +36,7 @@ enum KeyCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let entry = try turn.transaction.entry(at: try turn.key(command[1]))
-    return .status(entry.map { StoredValue($0.value).typeName } ?? "none")
+    .status(try turn.value(at: try turn.key(command[1]))?.typeName ?? "none")
   }
 
   @Sendable private static func rename(
@@ -53,7 +52,7 @@ enum KeyCommands {
     if requiresAbsent, try turn.transaction.exists(destination) { return .integer(0) }
     if source != destination {
       let ttl = try turn.transaction.remainingTTL(of: entry)
-      let lifetime = ttl.map { RedisEntry.Lifetime.milliseconds(max($0, 100)) }
+      let lifetime = ttl.map { RedisEntry.Lifetime.expiring(TimeToLive(clamping: $0)) }
       try turn.transaction.put(entry.value, at: destination, lifetime ?? .unbounded)
       _ = try turn.transaction.remove([source])
     }
@@ -63,13 +62,15 @@ enum KeyCommands {
   // MARK: Keyspace commands
 
   private static func listing(
-    _ turn: RedisTurn,
-    _ pattern: Glob,
-    limit: Int? = nil
+    matching text: [UInt8],
+    limit: Int? = nil,
+    _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> KeyListing {
+    let pattern = try Glob(text, &turn.meter)
     let prefix = RedisKeys.prefix(forDatabase: turn.session.database)
     let start = prefix + pattern.prefix
-    guard start.count <= CommandLimits.keyByteCount else { throw .failure(.tooLarge) }
+    // Each lookup of the listing's result hashes its range.
+    try turn.meter.charge(keys: 4, bytes: 32 * start.count)
     return KeyListing(
       range: KeyRange(prefix: start),
       prefixByteCount: prefix.count,
@@ -83,11 +84,11 @@ enum KeyCommands {
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     try turn.transaction.requireNoWrites()
-    let listing = try listing(turn, Glob(command[1]))
+    let listing = try listing(matching: command[1], &turn)
     guard case .names(let names, _) = try turn.transaction.result(of: .names(listing)) else {
       return .array([])
     }
-    return .array(names.map { .bulk($0) })
+    return names
   }
 
   @Sendable private static func databaseSize(
@@ -110,8 +111,7 @@ enum KeyCommands {
     guard command.count <= 2, ["SYNC", "ASYNC"].contains(option) else { throw .failure(.syntax) }
     let digits = UInt8(ascii: "0")...UInt8(ascii: "9")
     let rootPrefix = Array("redis/".utf8)
-    // Only database prefixes have a digit after "redis/", so this excludes scripts, cursors, and
-    // channels.
+    // Only database prefixes have a digit after "redis/", so this excludes cursors and channels.
     let range =
       command.name == "FLUSHDB"
       ? turn.databaseRange
@@ -126,19 +126,18 @@ enum KeyCommands {
   ///
   /// The count is high because each call costs a write to store its cursor.
   private static let defaultScanCount = 512
-  /// The TTL of a SCAN cursor, in milliseconds.
-  private static let scanCursorTTL: UInt64 = 600_000
+  private static let scanCursorTTL = TimeToLive(clamping: 600_000)
 
   private struct ScanOptions {
-    var pattern = Glob.matchAll
+    var pattern = [UInt8(ascii: "*")]
     var pageSize = defaultScanCount
     var type: String?
 
     init(_ command: RedisCommand) throws(CommandInterruption) {
       guard command.count % 2 == 0 else { throw .failure(.syntax) }
-      for index in stride(from: 2, to: command.count, by: 2) {
+      for index in try command.optionIndices(from: 2) where index % 2 == 0 {
         switch command.keyword(index) {
-        case "MATCH": pattern = Glob(command[index + 1])
+        case "MATCH": pattern = command[index + 1]
         case "COUNT":
           let count = try command.integer(index + 1)
           guard count > 0 else { throw .failure(.syntax) }
@@ -155,12 +154,14 @@ enum KeyCommands {
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     let options = try ScanOptions(command)
-    guard let cursor = UInt64(String(decoding: command[1], as: UTF8.self)) else {
+    guard command[1].count <= 20, let cursor = UInt64(String(decoding: command[1], as: UTF8.self))
+    else {
       throw .failure("ERR invalid cursor")
     }
     try turn.transaction.requireNoWrites()
-    var listing = try listing(turn, options.pattern, limit: options.pageSize)
+    var listing = try listing(matching: options.pattern, limit: options.pageSize, &turn)
     listing.type = options.type
+    try turn.transaction.prefetch(.user(turn.session.credential))
     if cursor != 0 { listing.range = try remainingRange(of: listing.range, after: cursor, &turn) }
     guard case .names(let names, let next) = try turn.transaction.result(of: .names(listing)) else {
       return .array([])
@@ -171,14 +172,19 @@ enum KeyCommands {
         throw .failure("ERR a multi-page SCAN stores a cursor, which read-only scripts cannot do")
       }
       // Limit cursors to 52 bits, because clients may parse them as signed integers or doubles.
-      newCursor = max(turn.random.next() >> 12, 1)
-      try turn.transaction.put(
-        next,
-        at: RedisKeys.cursorPrefix + Array(String(newCursor).utf8),
-        .milliseconds(scanCursorTTL)
-      )
+      newCursor = max(try turn.nextRandomNumber() >> 12, 1)
+      let key = try key(ofCursor: newCursor, &turn)
+      try turn.transaction.put(next, at: key, .expiring(scanCursorTTL))
     }
-    return .array([.text(String(newCursor)), .array(names.map { .bulk($0) })])
+    return .array([.text(String(newCursor)), names])
+  }
+
+  private static func key(
+    ofCursor cursor: UInt64,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisKey {
+    let prefix = try turn.user().cursorPrefix
+    return try RedisKey(prefix: prefix, name: Array(String(cursor).utf8), &turn.meter)
   }
 
   /// Returns the part of `range` that remains to be scanned.
@@ -189,7 +195,7 @@ enum KeyCommands {
     after cursor: UInt64,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> KeyRange {
-    let key = RedisKeys.cursorPrefix + Array(String(cursor).utf8)
+    let key = try key(ofCursor: cursor, &turn)
     guard case .key(_, let entry?) = try turn.transaction.result(of: .key(key)) else {
       throw .failure("ERR cursor not found or expired after 10 minutes: restart at cursor 0")
     }
@@ -197,6 +203,7 @@ enum KeyCommands {
     guard entry.value.count <= CommandLimits.keyByteCount else {
       throw .failure("ERR invalid cursor")
     }
+    try turn.meter.charge(bytes: 16 * entry.value.count)
     let isInRange = entry.value >= range.start && range.end.map { entry.value < $0 } ?? true
     return isInRange ? KeyRange(from: entry.value, to: range.end) : range
   }

@@ -3,7 +3,8 @@ enum NumberCommands {
   static let specs: [String: CommandSpec] = [
     "INCR": CommandSpec(2, increment), "DECR": CommandSpec(2, increment),
     "INCRBY": CommandSpec(3, increment),
-    "DECRBY": CommandSpec(3, increment), "INCRBYFLOAT": CommandSpec(3, incrementByFloat),
+    "DECRBY": CommandSpec(3, increment),
+    "INCRBYFLOAT": CommandSpec(3, incrementByFloat).costing(requests: 12),
   ]
 
   @Sendable private static func increment(
@@ -25,7 +26,10 @@ enum NumberCommands {
   }
 
   /// Parses `text` as an integer and adds `delta`, treating a missing value as 0.
-  static func sum(of text: [UInt8]?, _ delta: Int64) throws(CommandInterruption) -> Int64 {
+  static func sum(
+    of text: (some RandomAccessCollection<UInt8>)?,
+    _ delta: Int64
+  ) throws(CommandInterruption) -> Int64 {
     var number: Int64 = 0
     if let text {
       guard let parsedValue = Int64(redis: text) else { throw .failure(.notAnInteger) }
@@ -54,6 +58,7 @@ enum NumberCommands {
 /// An exact decimal number, used by INCRBYFLOAT.
 struct DecimalNumber: Equatable, Sendable, CustomStringConvertible {
   private static let maxDecimalPlaces = 17
+  private static let maxTextBytes = 64
 
   /// The value multiplied by 10 to the power of `scale`.
   private var significand: Int128
@@ -64,6 +69,7 @@ struct DecimalNumber: Equatable, Sendable, CustomStringConvertible {
   ///
   /// Returns `nil` if the text is malformed or can't be represented exactly.
   init?(_ text: [UInt8]) {
+    guard text.count <= Self.maxTextBytes else { return nil }
     let parts = text.split(omittingEmptySubsequences: false) { $0 == 101 || $0 == 69 }
     guard (1...2).contains(parts.count) else { return nil }
     var mantissa = parts[0]

@@ -1,33 +1,10 @@
 import RoostBase
-import RoostWire
-
-/// A cache of parsed scripts, keyed by hexadecimal SHA-1 digest.
-///
-/// All connections on a node share the cache. An evicted script is parsed again from the command or
-/// from the copy stored in the cluster.
-struct ScriptCache: Sendable {
-  private static let capacity = 256
-
-  private var scripts: [[UInt8]: Script] = [:]
-  private var insertionOrder: [[UInt8]] = []
-
-  subscript(digest: [UInt8]) -> Script? { scripts[digest] }
-
-  mutating func insert(_ script: Script, as digest: [UInt8]) {
-    guard scripts[digest] == nil else { return }
-    scripts[digest] = script
-    insertionOrder.append(digest)
-    if insertionOrder.count > Self.capacity { scripts[insertionOrder.removeFirst()] = nil }
-  }
-}
 
 /// Scripting commands: EVAL, its variants, and SCRIPT.
 ///
-/// Scripts are shared by all users and need no key permissions. The node reads and stores them with
-/// its own credential, so every command here must call `requireAuthentication` first.
-///
-/// A script is stored under a key derived from its text. The commands that a script calls run with
-/// the client's permissions.
+/// A script belongs to the user who loaded it, and other users can't run, detect, or remove it. It
+/// needs no key permissions, because the node reads and stores it with its own credential. The
+/// commands that a script calls run with the client's permissions.
 enum ScriptCommands {
   static let specs: [String: CommandSpec] = [
     "EVAL": .control(-3, runsImmediately: false, evaluate),
@@ -37,67 +14,81 @@ enum ScriptCommands {
     "SCRIPT": .control(-2, runsImmediately: false, runSubcommand),
   ]
 
-  /// Returns the client's user, or `nil` if auth is disabled.
-  @discardableResult
-  private static func requireAuthentication(
+  private static let digestByteCount = 40
+
+  /// Parses a digest argument, or returns `nil` if no script can have that digest.
+  private static func parseDigest(
+    _ argument: [UInt8],
     _ turn: inout RedisTurn
-  ) throws(CommandInterruption) -> UserInfo? {
-    let result = try turn.transaction.result(of: .user(turn.session.credential))
-    guard case .user(let isAuthEnabled, let user) = result, !isAuthEnabled || user != nil else {
-      throw .failure(RedisError(Failure(.notAuthenticated)))
-    }
-    return isAuthEnabled ? user : nil
+  ) throws(CommandInterruption) -> HashedBytes? {
+    guard argument.count == digestByteCount else { return nil }
+    try turn.meter.charge(steps: 2)
+    return try HashedBytes(argument.map(\.lowercased), &turn.meter)
   }
 
-  /// Returns whether a user's scripts are stored durably.
-  ///
-  /// A read-only user must not grow the store.
-  private static func canStoreScripts(_ user: UserInfo) -> Bool {
-    user.rules.contains { rule in
-      if case .write = rule { true } else { rule == .admin }
+  private static func digest(
+    of source: [UInt8],
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> HashedBytes {
+    guard source.count <= RedisLimits.maxScriptBytes else {
+      let message = "script exceeds \(RedisLimits.maxScriptBytes >> 10) KiB"
+      throw ScriptError(message, line: 1).interruption
     }
+    try turn.meter.charge(bytes: Script.digestCost(of: source))
+    return HashedBytes(SHA1.hexDigest(of: source))
   }
 
-  private static func compile(_ text: [UInt8]) throws(CommandInterruption) -> Script {
-    do throws(ScriptError) {
-      return try Script(text)
-    } catch {
-      throw .failure(
-        "ERR Error compiling script (new function): user_script:\(error.line): \(error.message)"
-      )
-    }
+  /// Returns the parsed script, compiling and caching it if necessary.
+  private static func compile(
+    _ source: [UInt8],
+    as digest: HashedBytes,
+    of user: RedisUser,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> Script {
+    if let script = turn.scripts[digest, of: user] { return script }
+    let script = try Script(source, &turn.meter)
+    let copyCount = turn.scripts.copyCount(for: user)
+    try turn.meter.charge(steps: copyCount)
+    turn.scripts.insert(script, as: digest, of: user)
+    turn.didCacheScript = true
+    return script
   }
+
+  private static func key(
+    of digest: HashedBytes,
+    _ user: RedisUser,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisKey {
+    try turn.meter.charge(steps: 2, bytes: user.directory.bytes.count)
+    return try RedisKey(prefix: user.scriptPrefix, name: digest.bytes, &turn.meter)
+  }
+
+  /// Returns the source that SCRIPT LOAD stored in the cluster, or `nil` if there is none.
+  private static func storedSource(
+    at key: RedisKey,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> [UInt8]? {
+    guard case .script(let text) = try turn.transaction.result(of: .script(key)) else { return nil }
+    return text
+  }
+
+  // MARK: EVAL
 
   /// Returns the parsed script and its digest for an EVAL or EVALSHA command.
   private static func script(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
-  ) throws(CommandInterruption) -> (Script, digest: [UInt8]) {
-    let isEvalSHA = command.name.hasPrefix("EVALSHA")
-    let digest =
-      isEvalSHA
-      ? Array(String(decoding: command[1], as: UTF8.self).lowercased().utf8)
-      : SHA1.hexDigest(of: command[1])
-    if let script = turn.scripts[digest] { return (script, digest) }
-    var text = command[1]
-    if isEvalSHA {
-      guard let source = try storedSource(digest, &turn) else { throw .failure(.noScript) }
-      text = source
+  ) throws(CommandInterruption) -> (Script, digest: HashedBytes) {
+    let user = try turn.user()
+    guard command.name.hasPrefix("EVALSHA") else {
+      let digest = try digest(of: command[1], &turn)
+      return (try compile(command[1], as: digest, of: user, &turn), digest)
     }
-    let script = try compile(text)
-    turn.scripts.insert(script, as: digest)
-    return (script, digest)
-  }
-
-  /// Returns the source that SCRIPT LOAD stored in the cluster, or `nil` if there is none.
-  private static func storedSource(
-    _ digest: [UInt8],
-    _ turn: inout RedisTurn
-  ) throws(CommandInterruption) -> [UInt8]? {
-    guard digest.count == 40,
-      case .script(let text) = try turn.transaction.result(of: .script(digest: digest))
-    else { return nil }
-    return text
+    guard let digest = try parseDigest(command[1], &turn) else { throw .failure(.noScript) }
+    if let script = turn.scripts[digest, of: user] { return (script, digest) }
+    let key = try key(of: digest, user, &turn)
+    guard let source = try storedSource(at: key, &turn) else { throw .failure(.noScript) }
+    return (try compile(source, as: digest, of: user, &turn), digest)
   }
 
   @Sendable private static func evaluate(
@@ -109,77 +100,49 @@ enum ScriptCommands {
     guard keyCount <= command.count - 3 else {
       throw .failure("ERR Number of keys can't be greater than number of args")
     }
-    let keys = Array(command.arguments.dropFirst(3).prefix(Int(keyCount)))
-    // Check the credential in the same round trip as the keys.
-    turn.transaction.prefetch(.user(turn.session.credential))
+    let keys = command.arguments.dropFirst(3).prefix(Int(keyCount))
+    // Look up the user in the same round trip as the keys.
+    try turn.transaction.prefetch(.user(turn.session.credential))
     try turn.transaction.fetch(try turn.keys(keys))
-    try requireAuthentication(&turn)
     let (script, digest) = try script(command, &turn)
     let previousCanDefer = turn.transaction.canDefer
     turn.transaction.canDefer = false
     turn.isInScript = true
     turn.isInReadOnlyScript = command.name.hasSuffix("_RO")
-    var interpreter = LuaInterpreter(turn)
-    defer {
-      turn.transaction.canDefer = previousCanDefer
-      turn.isInScript = false
-      turn.isInReadOnlyScript = false
-    }
-    do throws(LuaInterpreter.ExecutionError) {
-      let arguments = Array(command.arguments.dropFirst(3 + Int(keyCount)))
-      let reply = try interpreter.run(script, keys: keys, arguments: arguments)
-      turn = interpreter.turn
-      return reply
-    } catch {
-      turn = interpreter.turn
-      switch error {
-      case .interrupted(let interruption): throw interruption
-      case .raised(let text, let line):
-        let message = String(decoding: text, as: UTF8.self)
-        let code = message.split(separator: " ").first ?? ""
-        let hasCode = code.allSatisfy { $0.isUppercase } && !code.isEmpty
-        throw .failure(
-          """
-          \(hasCode ? "" : "ERR ")\(message) script: \(String(decoding: digest, as: UTF8.self)), \
-          on @user_script:\(line).
-          """
-        )
-      }
+    // Move the turn, because the script's first write to a copy would copy the whole buffer.
+    var interpreter = LuaInterpreter(consume turn)
+    let result = interpreter.run(script, keys: keys, arguments: command.arguments[keys.endIndex...])
+    turn = interpreter.turn
+    turn.transaction.canDefer = previousCanDefer
+    turn.isInScript = false
+    turn.isInReadOnlyScript = false
+    switch result {
+    case .success(let reply): return reply
+    case .failure(.interrupted(let interruption)): throw interruption
+    case .failure(.raised(let text, let line)):
+      let code = text.prefix(RedisLimits.maxScriptMessageBytes).prefix { $0 != UInt8(ascii: " ") }
+      let hasCode = !code.isEmpty && code.allSatisfy { (65...90).contains($0) }
+      throw .failure(
+        """
+        \(hasCode ? "" : "ERR ")\(String(scriptMessage: text)) script: \
+        \(String(decoding: digest.bytes, as: UTF8.self)), on @user_script:\(line).
+        """
+      )
     }
   }
+
+  // MARK: SCRIPT
 
   @Sendable private static func runSubcommand(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let user = try requireAuthentication(&turn)
+    let user = try turn.user()
     switch (command.keyword(1), command.count) {
-    case ("LOAD", 3):
-      let script = try compile(command[2])
-      let digest = SHA1.hexDigest(of: command[2])
-      // Store the script in the cluster so that it's available on every node and survives restarts.
-      if user.map(canStoreScripts) ?? true, try storedSource(digest, &turn) == nil {
-        _ = try turn.transaction.result(of: .storeScript(digest: digest, source: command[2]))
-      }
-      turn.scripts.insert(script, as: digest)
-      return .bulk(digest)
-    case ("EXISTS", 3...):
-      let digests = command.arguments.dropFirst(2).map {
-        Array(String(decoding: $0, as: UTF8.self).lowercased().utf8)
-      }
-      for digest in digests where digest.count == 40 && turn.scripts[digest] == nil {
-        turn.transaction.prefetch(.script(digest: digest))
-      }
-      var replies: [RedisReply] = []
-      for digest in digests {
-        var exists = turn.scripts[digest] != nil
-        if !exists { exists = try storedSource(digest, &turn) != nil }
-        replies.append(.integer(exists ? 1 : 0))
-      }
-      return .array(replies)
+    case ("LOAD", 3): return try load(command[2], for: user, &turn)
+    case ("EXISTS", 3...): return try exists(command.arguments.dropFirst(2), for: user, &turn)
     case ("FLUSH", 2...3):
-      try turn.transaction.removeAll(in: KeyRange(prefix: RedisKeys.scriptPrefix))
-      turn.flushesScripts = true
+      try turn.transaction.removeScripts(of: user)
       return .ok
     default:
       throw .failure(
@@ -189,5 +152,56 @@ enum ScriptCommands {
         """
       )
     }
+  }
+
+  private static func load(
+    _ source: [UInt8],
+    for user: RedisUser,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    let digest = try digest(of: source, &turn)
+    _ = try compile(source, as: digest, of: user, &turn)
+    // Store the script in the cluster so that it's available on every node and survives restarts.
+    let key = try key(of: digest, user, &turn)
+    guard user.canStoreScripts, try storedSource(at: key, &turn) == nil else {
+      return .bulk(digest.bytes)
+    }
+    let write = RedisQuery.storeScript(key, source: try HashedBytes(source, &turn.meter))
+    guard case .script(.some) = try turn.transaction.result(of: write) else {
+      throw .failure(
+        """
+        ERR too many stored scripts (limit is \(RedisLimits.maxStoredScriptsPerUser) per user): \
+        remove them with SCRIPT FLUSH
+        """
+      )
+    }
+    return .bulk(digest.bytes)
+  }
+
+  private static func exists(
+    _ arguments: ArraySlice<[UInt8]>,
+    for user: RedisUser,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    var replies = AggregateReplyBuilder()
+    var hasPendingQuery = false
+    for argument in arguments {
+      var exists = false
+      if let digest = try parseDigest(argument, &turn) {
+        do throws(CommandInterruption) {
+          exists = turn.scripts[digest, of: user] != nil
+          if !exists {
+            exists = try storedSource(at: try key(of: digest, user, &turn), &turn) != nil
+          }
+        } catch {
+          // Collect the remaining digests' queries into the same round trip.
+          guard error == .needsQuery else { throw error }
+          hasPendingQuery = true
+        }
+      }
+      try replies.append(.integer(exists ? 1 : 0), &turn.meter)
+    }
+    if hasPendingQuery { throw .needsQuery }
+    return replies.reply()
   }
 }

@@ -1,15 +1,20 @@
-import RoostWire
 import RoostBase
 import RoostCodec
+import RoostWire
 
 /// Server introspection and administration commands.
 enum ServerCommands {
   static let specs: [String: CommandSpec] = [
     "COMMAND": .readOnly(-1, command), "CONFIG": .readOnly(-2, configure),
-    "INFO": .readOnly(-1, info), "ROLE": .readOnly(1, role), "TIME": .readOnly(1, time),
+    "INFO": .readOnly(-1, info).costing(requests: 2), "ROLE": .readOnly(1, role),
+    "TIME": .readOnly(1, time),
     "WAIT": .control(3, runsImmediately: false, wait), "CLUSTER": .readOnly(-2, cluster),
     "MODULE": .readOnly(-2, modules),
   ]
+
+  private static let commandList = RedisReply.array(
+    CommandSpec.all.keys.sorted().map { .text($0.lowercased()) }
+  )
 
   /// Handles COMMAND without returning metadata, because clients fall back to built-in tables.
   @Sendable private static func command(
@@ -19,7 +24,7 @@ enum ServerCommands {
     switch command.count > 1 ? command.keyword(1) : "" {
     case "COUNT": .integer(Int64(CommandSpec.all.count))
     case "DOCS": .map([])
-    case "LIST": .array(CommandSpec.all.keys.sorted().map { .text($0.lowercased()) })
+    case "LIST": commandList
     default: .array([])
     }
   }

@@ -34,10 +34,9 @@ enum StringCommands {
 
     init(_ command: RedisCommand, _ turn: RedisTurn) throws(CommandInterruption) {
       var hasLifetime = false
-      var index = 3
-      while index < command.count {
+      var indices = try command.optionIndices(from: 3)
+      while let index = indices.popFirst() {
         let option = command.keyword(index)
-        index += 1
         switch option {
         case "NX" where mustExist == nil: mustExist = false
         case "XX" where mustExist == nil: mustExist = true
@@ -46,12 +45,11 @@ enum StringCommands {
           hasLifetime = true
           lifetime = nil
         case "EX", "PX", "EXAT", "PXAT":
-          guard index < command.count, !hasLifetime else { throw .failure(.syntax) }
+          guard let argument = indices.popFirst(), !hasLifetime else { throw .failure(.syntax) }
           hasLifetime = true
-          let expiration = try ExpirationCommands.parseExpiration(option, command, index, turn)
+          let expiration = try ExpirationCommands.parseExpiration(option, command, argument, turn)
           lifetime = expiration
           isExpired = expiration == nil
-          index += 1
         default: throw .failure(.syntax)
         }
       }
@@ -63,6 +61,7 @@ enum StringCommands {
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     let options = try SetOptions(command, turn)
+    try turn.meter.charge(keys: command.count - 3)
     let key = try turn.key(command[1])
     let previous = options.returnsPreviousValue ? try turn.string(at: key) : nil
     if let mustExist = options.mustExist, try turn.transaction.exists(key) != mustExist {
@@ -145,17 +144,14 @@ enum StringCommands {
   ) throws(CommandInterruption) -> RedisReply {
     let keys = try turn.keys(command.arguments.dropFirst())
     try turn.transaction.fetch(keys)
-    var replies = ArrayReplyBuilder()
+    var replies = AggregateReplyBuilder()
     for key in keys {
-      let value = try turn.transaction.entry(at: key).map { StoredValue($0.value) }
       // MGET returns null for keys that don't hold a string.
-      if case .string(let text)? = value {
-        try replies.append(.bulk(text))
-      } else {
-        try replies.append(.null)
-      }
+      var element = RedisReply.null
+      if case .string(let text)? = try turn.value(at: key) { element = .bulk(text) }
+      try replies.append(element, &turn.meter)
     }
-    return replies.reply
+    return replies.reply()
   }
 
   @Sendable private static func setMany(
@@ -191,7 +187,12 @@ enum StringCommands {
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     let key = try turn.key(command[1])
-    let text = (try turn.string(at: key) ?? []) + command[2]
+    var text = try turn.string(at: key) ?? []
+    guard text.count + command[2].count <= CommandLimits.valueByteCount else {
+      throw .failure(.tooLarge)
+    }
+    try turn.meter.charge(bytes: text.count)
+    text += command[2]
     try turn.put(text, at: key, nil)
     return .integer(Int64(text.count))
   }
@@ -214,7 +215,7 @@ enum StringCommands {
     let start = max(first < 0 ? first + count : first, 0)
     let end = min(last < 0 ? last + count : last, count - 1)
     guard start <= end else { return .bulk([]) }
-    return .bulk(Array(text[Int(start)...Int(end)]))
+    return .bytes(text[Int(start)...Int(end)])
   }
 
   @Sendable private static func setRange(
@@ -227,7 +228,10 @@ enum StringCommands {
     var text = try turn.string(at: key) ?? []
     let replacement = command[3]
     guard !replacement.isEmpty else { return .integer(Int64(text.count)) }
-    guard start <= CommandLimits.valueByteCount else { throw .failure(.tooLarge) }
+    guard start <= CommandLimits.valueByteCount - replacement.count else {
+      throw .failure(.tooLarge)
+    }
+    try turn.meter.charge(bytes: max(text.count, Int(start)))
     let paddingCount = Int(start) + replacement.count - text.count
     if paddingCount > 0 { text += [UInt8](repeating: 0, count: paddingCount) }
     text.replaceSubrange(Int(start)..<(Int(start) + replacement.count), with: replacement)

@@ -12,7 +12,7 @@ enum TransactionCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    guard turn.session.queue == nil else { throw .failure("ERR MULTI calls can not be nested") }
+    guard !turn.session.isInTransaction else { throw .failure("ERR MULTI calls can not be nested") }
     turn.session.beginTransaction()
     return .ok
   }
@@ -21,7 +21,7 @@ enum TransactionCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    guard turn.session.queue != nil else { throw .failure("ERR DISCARD without MULTI") }
+    guard turn.session.isInTransaction else { throw .failure("ERR DISCARD without MULTI") }
     turn.session.endTransaction()
     return .ok
   }
@@ -30,19 +30,19 @@ enum TransactionCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    guard turn.session.queue == nil else {
+    guard !turn.session.isInTransaction else {
       throw .failure("ERR WATCH inside MULTI is not allowed")
     }
     try turn.transaction.requireNoWrites()
     let keys = try turn.keys(command.arguments.dropFirst())
     try turn.transaction.fetch(keys)
-    for key in keys where !turn.session.watches.contains(where: { $0.key == key }) {
-      guard turn.session.watches.count < RedisLimits.maxWatchedKeys else {
-        throw .failure("ERR too many watched keys (limit is \(RedisLimits.maxWatchedKeys))")
-      }
+    var watches = turn.session.watches
+    try turn.meter.charge(steps: keys.count + watches.entries.count)
+    for key in keys where !watches.contains(key) {
       let entry = try turn.transaction.committedValue(of: key)
-      turn.session.watches.append((key, entry?.modified ?? .zero))
+      try watches.insert(key, modified: entry?.modified ?? .zero)
     }
+    turn.session.watches = watches
     return .ok
   }
 
@@ -50,7 +50,7 @@ enum TransactionCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    turn.session.watches = []
+    turn.session.watches = WatchedKeys()
     return .ok
   }
 
@@ -58,14 +58,14 @@ enum TransactionCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    guard let queue = turn.session.queue else { throw .failure("ERR EXEC without MULTI") }
+    guard turn.session.isInTransaction else { throw .failure("ERR EXEC without MULTI") }
     let session = turn.session
     turn.session.endTransaction()
     guard !session.hasQueueError else {
       throw .failure("EXECABORT Transaction discarded because of previous errors.")
     }
     do throws(CommandInterruption) {
-      return try run(queue, watching: session.watches, &turn)
+      return try run(session.queue, watching: session.watches.entries, &turn)
     } catch {
       // Restore the session. If EXEC was postponed to the next batch, it needs its queue again. If
       // it failed, session changes made by commands such as SELECT must be undone.
@@ -76,8 +76,8 @@ enum TransactionCommands {
   }
 
   private static func run(
-    _ queue: [RedisCommand],
-    watching watches: [(key: [UInt8], modified: Revision)],
+    _ queue: some Sequence<RedisCommand>,
+    watching watches: [(key: RedisKey, modified: Revision)],
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     // Earlier commands in the pipeline may have modified a watched key.
@@ -87,9 +87,7 @@ enum TransactionCommands {
       let modRevision = try turn.transaction.committedValue(of: watch.key)?.modified ?? .zero
       guard modRevision == watch.modified else { return .nullArray }
     }
-    let initialStepCount = turn.scriptStepCount
-    let stepLimit = RedisLimits.maxScriptStepsPerTransaction
-    var replies = ArrayReplyBuilder()
+    var replies = AggregateReplyBuilder()
     var hasPendingQuery = false
     for queuedCommand in queue {
       var reply = RedisReply.null
@@ -106,13 +104,10 @@ enum TransactionCommands {
           reply = .failure(notAllowedInTransaction(queuedCommand))
         }
       }
-      try replies.append(reply)
-      guard turn.scriptStepCount - initialStepCount <= stepLimit else {
-        throw .failure("ERR transaction discarded: its scripts exceeded \(stepLimit) steps")
-      }
+      try replies.append(reply, &turn.meter)
     }
     if hasPendingQuery { throw .needsQuery }
-    return replies.reply
+    return replies.reply()
   }
 
   static func notAllowedInTransaction(_ command: RedisCommand) -> RedisError {

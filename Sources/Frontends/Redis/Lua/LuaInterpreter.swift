@@ -2,6 +2,9 @@
 ///
 /// Like any other command, a script operates on its turn's transaction buffer, which makes it
 /// atomic. If it needs a key that hasn't been fetched, it aborts and later reruns from the start.
+///
+/// Each step takes constant time. Everything else, including every allocation, is charged to the
+/// turn's meter, which therefore limits both the script's time and its memory.
 struct LuaInterpreter {
   /// An error that ends a script early.
   enum ExecutionError: Error {
@@ -14,31 +17,86 @@ struct LuaInterpreter {
     case next
     case breakLoop
     case returnValues([LuaValue])
+
+    /// The loop's result if this flow exits a loop, or `nil` to keep iterating.
+    var loopExit: ControlFlow? {
+      switch self {
+      case .next: nil
+      case .breakLoop: .next
+      case .returnValues: self
+      }
+    }
   }
 
   typealias Expression = Script.Expression
   typealias Statement = Script.Statement
 
+  /// The cost of copying, storing, and eventually releasing one value.
+  private static let valueCost = 24
+
   var turn: RedisTurn
-  let memory = LuaMemory()
+  /// Every variable that the script has declared.
+  private var variables: [LuaValue] = []
+  /// The index in `variables` of each variable in scope.
+  private var slots: [Int] = []
+  /// The variadic arguments (`...`) of the running function.
+  private var varargs: [LuaValue] = []
+  /// Every table that the script has created.
+  ///
+  /// Tables can form reference cycles and long chains. Clearing each one when the script ends
+  /// breaks the cycles and avoids recursive deallocation, which could overflow the stack.
+  private var tables: [LuaTable] = []
   private var depth = 0
   private var stepCount = 0
-  private var allocatedByteCount = 0
 
-  init(_ turn: RedisTurn) { self.turn = turn }
+  init(_ turn: consuming RedisTurn) { self.turn = turn }
 
   mutating func run(
     _ script: Script,
-    keys: [[UInt8]],
-    arguments: [[UInt8]]
-  ) throws(ExecutionError) -> RedisReply {
-    defer { memory.clear() }
-    let scope = LuaScope(in: memory)
-    scope.declare("KEYS", .table(LuaTable(keys.map { .text($0) }, in: memory)))
-    scope.declare("ARGV", .table(LuaTable(arguments.map { .text($0) }, in: memory)))
-    guard case .returnValues(let values) = try run(script.body, in: scope) else { return .null }
-    var remainingBytes = RedisLimits.maxReadBytes
-    return try (values.first ?? .nilValue).reply(&remainingBytes)
+    keys: ArraySlice<[UInt8]>,
+    arguments: ArraySlice<[UInt8]>
+  ) -> Result<RedisReply, ExecutionError> {
+    defer { for table in tables { table.clear() } }
+    do throws(ExecutionError) {
+      try charge(keys: 4)
+      for list in [keys, arguments] { declare(.table(try makeTable(list.map { .text($0) }))) }
+      guard case .returnValues(let values) = try run(script.body) else { return .success(.null) }
+      return .success(try reply(for: values.first ?? .nilValue))
+    } catch {
+      return .failure(error)
+    }
+  }
+
+  static func runtimeError(_ message: String, _ line: Int) -> ExecutionError {
+    .raised(text: Array("user_script:\(line): \(message)".utf8), line: line)
+  }
+
+  // MARK: Limits
+
+  mutating func charge(
+    keys: Int = 0,
+    steps: Int = 0,
+    values: Int = 0,
+    bytes: Int = 0
+  ) throws(ExecutionError) {
+    do throws(CommandInterruption) {
+      let byteCount = bytes + values * Self.valueCost
+      try turn.transaction.meter.charge(keys: keys, steps: steps, bytes: byteCount)
+    } catch {
+      throw .interrupted(error)
+    }
+  }
+
+  private mutating func countStep() throws(ExecutionError) {
+    stepCount += 1
+    guard stepCount < RedisLimits.maxScriptSteps else {
+      throw .interrupted(
+        .failure(
+          "ERR script exceeded the limit of \(RedisLimits.maxScriptSteps) steps and was rolled back"
+        )
+      )
+    }
+    try charge(steps: 1)
   }
 
   /// Increments the nesting depth, throwing at the limit to prevent a stack overflow.
@@ -49,97 +107,85 @@ struct LuaInterpreter {
     }
   }
 
-  static func runtimeError(_ message: String, _ line: Int) -> ExecutionError {
-    .raised(text: Array("user_script:\(line): \(message)".utf8), line: line)
-  }
-
-  private mutating func countStep() throws(ExecutionError) {
-    stepCount += 1
-    turn.scriptStepCount += 1
-    guard stepCount < RedisLimits.maxScriptSteps else {
-      throw .interrupted(
-        .failure(
-          "ERR script exceeded the limit of \(RedisLimits.maxScriptSteps) steps and was rolled back"
-        )
-      )
-    }
-  }
-
-  /// Creates a string value and counts it toward the script's memory limit.
-  mutating func makeString(_ text: [UInt8]) throws(ExecutionError) -> LuaValue {
-    try charge(bytes: text.count)
-    return .text(text)
-  }
-
-  /// Counts an allocation toward the script's memory limit.
-  mutating func charge(bytes: Int) throws(ExecutionError) {
-    allocatedByteCount += bytes
-    guard allocatedByteCount <= RedisLimits.maxScriptMemory else {
-      throw .interrupted(
-        .failure("ERR script exceeded the memory limit of \(RedisLimits.maxScriptMemory >> 20) MiB")
-      )
-    }
-  }
-
-  private mutating func charge(values count: Int) throws(ExecutionError) {
-    try charge(bytes: count * MemoryLayout<LuaValue>.stride)
+  mutating func makeTable(_ list: [LuaValue] = []) throws(ExecutionError) -> LuaTable {
+    try charge(keys: 1, values: list.count)
+    let table = LuaTable(list)
+    tables.append(table)
+    return table
   }
 
   // MARK: Statements
 
-  private mutating func run(
-    _ body: [Statement],
-    in outer: LuaScope
-  ) throws(ExecutionError) -> ControlFlow {
-    let scope = LuaScope(within: outer)
-    return try runStatements(body, in: scope)
+  private mutating func declare(_ value: LuaValue) {
+    slots.append(variables.count)
+    variables.append(value)
   }
 
-  private mutating func runStatements(
+  /// Declares `count` variables, padding or truncating `values` to match.
+  private mutating func declare(_ values: [LuaValue], count: Int) throws(ExecutionError) {
+    try charge(values: count)
+    for index in 0..<count { declare(index < values.count ? values[index] : .nilValue) }
+  }
+
+  private mutating func endScope(keeping count: Int) {
+    if slots.count > count { slots.removeLast(slots.count - count) }
+  }
+
+  /// Runs a block whose first `count` variables are initialized from `values`.
+  private mutating func run(
     _ body: [Statement],
-    in scope: LuaScope
+    declaring values: [LuaValue] = [],
+    count: Int = 0
   ) throws(ExecutionError) -> ControlFlow {
+    let outerCount = slots.count
+    defer { endScope(keeping: outerCount) }
+    try declare(values, count: count)
+    return try runStatements(body)
+  }
+
+  private mutating func runStatements(_ body: [Statement]) throws(ExecutionError) -> ControlFlow {
     defer { depth -= 1 }
     try incrementDepth()
     for statement in body {
       try countStep()
-      let flow = try run(statement, in: scope)
+      let flow = try run(statement)
       guard case .next = flow else { return flow }
     }
     return .next
   }
 
-  private mutating func run(
-    _ statement: Statement,
-    in scope: LuaScope
-  ) throws(ExecutionError) -> ControlFlow {
+  private mutating func run(_ statement: Statement) throws(ExecutionError) -> ControlFlow {
     switch statement {
-    case .local(let names, let expressions):
-      try charge(values: names.count)
-      let values = try evaluate(expressions, in: scope)
-      for (index, name) in names.enumerated() {
-        scope.declare(name, index < values.count ? values[index] : .nilValue)
-      }
-    case .localFunction(let name, let body):
-      scope.declare(name, .nilValue)
-      _ = scope.assign(.function(LuaFunction(body, in: scope)), to: name)
+    case .local(let count, let expressions): try declare(try evaluate(expressions), count: count)
+    case .localFunction(let body):
+      declare(.nilValue)
+      let function = try makeFunction(body)
+      variables[variables.count - 1] = function
     case .assign(let targets, let expressions, let line):
-      let values = try evaluate(expressions, in: scope)
+      let values = try evaluate(expressions)
+      try charge(values: targets.count)
       for (index, target) in targets.enumerated() {
-        try assign(index < values.count ? values[index] : .nilValue, to: target, in: scope, line)
+        try assign(index < values.count ? values[index] : .nilValue, to: target, line)
       }
-    case .call(let call): _ = try evaluateAll(call, in: scope)
+    case .call(let call): _ = try evaluateAll(call)
     case .ifElse(let branches, let elseBody):
-      for branch in branches where try evaluate(branch.condition, in: scope).isTruthy {
-        return try run(branch.body, in: scope)
+      for branch in branches where try evaluate(branch.condition).isTruthy {
+        return try run(branch.body)
       }
-      return try run(elseBody, in: scope)
-    case .block(let body): return try run(body, in: scope)
-    case .returnStatement(let expressions):
-      return .returnValues(try evaluate(expressions, in: scope))
+      return try run(elseBody)
+    case .block(let body): return try run(body)
+    case .returnStatement(let expressions): return .returnValues(try evaluate(expressions))
     case .breakStatement: return .breakLoop
-    case .whileLoop, .repeatUntil, .numericFor, .genericFor:
-      return try runLoop(statement, in: scope)
+    case .whileLoop(let condition, let body):
+      while try evaluate(condition).isTruthy {
+        try countStep()
+        if let result = try run(body).loopExit { return result }
+      }
+    case .repeatUntil(let body, let condition): return try runRepeat(body, until: condition)
+    case .numericFor(let first, let last, let increment, let body, let line):
+      return try runNumericFor([first, last, increment ?? .number(1)], body, line)
+    case .genericFor(let variableCount, let expressions, let body, let line):
+      return try runGenericFor(variableCount, expressions, body, line)
     }
     return .next
   }
@@ -147,158 +193,135 @@ struct LuaInterpreter {
   private mutating func assign(
     _ value: LuaValue,
     to target: Expression,
-    in scope: LuaScope,
     _ line: Int
   ) throws(ExecutionError) {
     switch target {
-    case .name(let name):
-      guard scope.assign(value, to: name) else {
-        throw Self.runtimeError(
-          "Attempt to create global variable '\(name)': declare it 'local'",
-          line
-        )
-      }
+    case .variable(let slot): variables[slots[slot]] = value
+    case .global(let name, _):
+      throw Self.runtimeError(
+        "Attempt to create global variable '\(name)': declare it 'local'",
+        line
+      )
     case .index(let receiver, let field, let line):
-      guard case .table(let table) = try evaluate(receiver, in: scope) else {
+      guard case .table(let table) = try evaluate(receiver) else {
         throw Self.runtimeError("attempt to index a non-table value", line)
       }
-      guard let key = LuaTable.Key(try evaluate(field, in: scope)) else {
-        throw Self.runtimeError("invalid table key: expected a string, number, or boolean", line)
-      }
-      table[key] = value
+      try set(try evaluate(field), to: value, in: table, line)
     default: throw Self.runtimeError("invalid assignment target", line)
     }
   }
 
-  private mutating func runLoop(
-    _ statement: Statement,
-    in scope: LuaScope
+  // MARK: Loops
+
+  private mutating func runRepeat(
+    _ body: [Statement],
+    until condition: Expression
   ) throws(ExecutionError) -> ControlFlow {
-    switch statement {
-    case .whileLoop(let condition, let body):
-      while try evaluate(condition, in: scope).isTruthy {
-        try countStep()
-        if let result = try Self.loopExit(of: try run(body, in: scope)) { return result }
-      }
-    case .repeatUntil(let body, let condition):
-      while true {
-        try countStep()
-        // Locals declared in the body are in scope in the `until` condition.
-        let inner = LuaScope(within: scope)
-        if let result = try Self.loopExit(of: try runStatements(body, in: inner)) { return result }
-        if try evaluate(condition, in: inner).isTruthy { return .next }
-      }
-    case .numericFor(let name, let first, let last, let increment, let body, let line):
-      let controlExpressions = [first, last, increment ?? .number(1)]
-      var values: [Double] = []
-      for expression in controlExpressions {
-        guard let value = try evaluate(expression, in: scope).number else {
-          throw Self.runtimeError("'for' initial value, limit, and step must be numbers", line)
-        }
-        values.append(value)
-      }
-      guard values[2] != 0 else { throw Self.runtimeError("'for' step is zero", line) }
-      var counter = values[0]
-      while values[2] > 0 ? counter <= values[1] : counter >= values[1] {
-        try countStep()
-        let inner = LuaScope(within: scope)
-        inner.declare(name, .number(counter))
-        if let result = try Self.loopExit(of: try runStatements(body, in: inner)) { return result }
-        counter += values[2]
-      }
-    case .genericFor(let names, let expressions, let body, let line):
-      return try runGenericFor(names, expressions, body, in: scope, line)
-    default: preconditionFailure("expected a loop statement")
+    let outerCount = slots.count
+    while true {
+      defer { endScope(keeping: outerCount) }
+      try countStep()
+      if let result = try runStatements(body).loopExit { return result }
+      if try evaluate(condition).isTruthy { return .next }
     }
-    return .next
   }
 
-  /// Returns the loop's result if `flow` exits the loop, or `nil` to keep iterating.
-  private static func loopExit(of flow: ControlFlow) throws(ExecutionError) -> ControlFlow? {
-    switch flow {
-    case .next: nil
-    case .breakLoop: .next
-    case .returnValues: flow
+  private mutating func runNumericFor(
+    _ controlExpressions: [Expression],
+    _ body: [Statement],
+    _ line: Int
+  ) throws(ExecutionError) -> ControlFlow {
+    try charge(keys: 1)
+    var values: [Double] = []
+    for expression in controlExpressions {
+      guard let value = try number(try evaluate(expression)) else {
+        throw Self.runtimeError("'for' initial value, limit, and step must be numbers", line)
+      }
+      values.append(value)
     }
+    guard values[2] != 0 else { throw Self.runtimeError("'for' step is zero", line) }
+    var counter = values[0]
+    while values[2] > 0 ? counter <= values[1] : counter >= values[1] {
+      try countStep()
+      let flow = try run(body, declaring: [.number(counter)], count: 1)
+      if let result = flow.loopExit { return result }
+      counter += values[2]
+    }
+    return .next
   }
 
   /// Runs a generic `for` loop, which supports only `ipairs` and `pairs`.
   private mutating func runGenericFor(
-    _ names: [String],
+    _ variableCount: Int,
     _ expressions: [Expression],
     _ body: [Statement],
-    in scope: LuaScope,
     _ line: Int
   ) throws(ExecutionError) -> ControlFlow {
-    let values = try evaluate(expressions, in: scope)
+    let values = try evaluate(expressions)
     guard values.count >= 2, case .builtIn(let kind) = values[0],
-      case .table(let table) = values[1],
-      kind == "ipairs" || kind == "pairs"
+      case .table(let table) = values[1], kind == .ipairs || kind == .pairs
     else { throw Self.runtimeError("unsupported 'for' iterator: use ipairs or pairs", line) }
-    var pairs = table.pairs
-    if kind == "ipairs" {
-      let list = table.list.prefix { if case .nilValue = $0 { false } else { true } }
-      pairs = list.enumerated().map { (.number(Double($0.offset + 1)), $0.element) }
-    }
-    for pair in pairs {
+    var (listIndex, fieldIndex) = (0, 0)
+    while true {
+      let pair: [LuaValue]
+      if listIndex < table.list.count {
+        pair = [.number(Double(listIndex + 1)), table.list[listIndex]]
+        listIndex += 1
+      } else if kind == .pairs, fieldIndex < table.fields.count {
+        pair = [table.fields[fieldIndex].key.value, table.fields[fieldIndex].value]
+        fieldIndex += 1
+      } else {
+        return .next
+      }
       try countStep()
-      let inner = LuaScope(within: scope)
-      inner.declare(names[0], pair.key)
-      if names.count > 1 { inner.declare(names[1], pair.value) }
-      if let result = try Self.loopExit(of: try runStatements(body, in: inner)) { return result }
+      guard !pair[1].isNil else {
+        if kind == .ipairs { return .next }
+        continue
+      }
+      if let result = try run(body, declaring: pair, count: variableCount).loopExit {
+        return result
+      }
     }
-    return .next
   }
 
   // MARK: Expressions
 
   /// Evaluates an expression list, in which only the last expression can yield multiple values.
-  private mutating func evaluate(
-    _ expressions: [Expression],
-    in scope: LuaScope
-  ) throws(ExecutionError) -> [LuaValue] {
+  private mutating func evaluate(_ expressions: [Expression]) throws(ExecutionError) -> [LuaValue] {
+    guard let last = expressions.last else { return [] }
+    try charge(steps: 1)
+    guard expressions.count > 1 else { return try evaluateAll(last) }
     var values: [LuaValue] = []
-    for (index, expression) in expressions.enumerated() {
-      if index == expressions.count - 1 {
-        values += try evaluateAll(expression, in: scope)
-      } else {
-        values.append(try evaluate(expression, in: scope))
-      }
-    }
+    values.reserveCapacity(expressions.count)
+    for expression in expressions.dropLast() { values.append(try evaluate(expression)) }
+    let lastValues = try evaluateAll(last)
+    try charge(values: lastValues.count)
+    values += lastValues
     return values
   }
 
   /// Evaluates a call's arguments, counting `f(g(h()))` toward the depth limit.
-  private mutating func evaluate(
-    arguments: [Expression],
-    in scope: LuaScope
-  ) throws(ExecutionError) -> [LuaValue] {
+  private mutating func evaluate(arguments: [Expression]) throws(ExecutionError) -> [LuaValue] {
     defer { depth -= 1 }
     try incrementDepth()
-    return try evaluate(arguments, in: scope)
+    return try evaluate(arguments)
   }
 
-  private mutating func evaluateAll(
-    _ expression: Expression,
-    in scope: LuaScope
-  ) throws(ExecutionError) -> [LuaValue] {
+  private mutating func evaluateAll(_ expression: Expression) throws(ExecutionError) -> [LuaValue] {
     switch expression {
     case .call(let function, let arguments, let line):
-      let function = try evaluate(function, in: scope)
-      return try call(function, try evaluate(arguments: arguments, in: scope), line)
+      let function = try evaluate(function)
+      return try call(function, try evaluate(arguments: arguments), line)
     case .methodCall(let receiver, let name, let arguments, let line):
-      let receiver = try evaluate(receiver, in: scope)
+      let receiver = try evaluate(receiver)
       let function = try element(.text(name), of: receiver, line)
-      return try call(function, [receiver] + (try evaluate(arguments: arguments, in: scope)), line)
-    case .varargs: return scope.varargs
-    default: return [try evaluate(expression, in: scope)]
+      return try call(function, [receiver] + (try evaluate(arguments: arguments)), line)
+    case .varargs: return varargs
+    default: return [try evaluate(expression)]
     }
   }
 
-  private mutating func evaluate(
-    _ expression: Expression,
-    in scope: LuaScope
-  ) throws(ExecutionError) -> LuaValue {
+  private mutating func evaluate(_ expression: Expression) throws(ExecutionError) -> LuaValue {
     try countStep()
     defer { depth -= 1 }
     try incrementDepth()
@@ -307,185 +330,80 @@ struct LuaInterpreter {
     case .boolean(let flag): return .boolean(flag)
     case .number(let number): return .number(number)
     case .string(let text): return .text(text)
-    case .name(let name): return try value(of: name, in: scope)
+    case .variable(let slot): return variables[slots[slot]]
+    case .global(let name, let member):
+      if let member { return member.value }
+      throw Self.runtimeError("Script attempted to access nonexistent global variable '\(name)'", 1)
     case .index(let receiver, let field, let line):
-      return try element(
-        try evaluate(field, in: scope),
-        of: try evaluate(receiver, in: scope),
-        line
-      )
+      let receiver = try evaluate(receiver)
+      return try element(try evaluate(field), of: receiver, line)
     case .and(let left, let right):
-      let value = try evaluate(left, in: scope)
-      return value.isTruthy ? try evaluate(right, in: scope) : value
+      let value = try evaluate(left)
+      return value.isTruthy ? try evaluate(right) : value
     case .or(let left, let right):
-      let value = try evaluate(left, in: scope)
-      return value.isTruthy ? value : try evaluate(right, in: scope)
-    case .parenthesized(let inner): return try evaluate(inner, in: scope)
+      let value = try evaluate(left)
+      return value.isTruthy ? value : try evaluate(right)
+    case .parenthesized(let inner): return try evaluate(inner)
     case .unary(let symbol, let operand, let line):
-      return try evaluateUnary(symbol, try evaluate(operand, in: scope), line)
+      return try evaluateUnary(symbol, try evaluate(operand), line)
     case .binary(let symbol, let left, let right, let line):
-      let left = try evaluate(left, in: scope)
-      return try evaluateBinary(symbol, left, try evaluate(right, in: scope), line)
-    case .table(let fields): return try makeTable(fields, in: scope)
-    case .function(let body): return .function(LuaFunction(body, in: scope))
-    case .call, .methodCall, .varargs:
-      return try evaluateAll(expression, in: scope).first ?? .nilValue
+      let left = try evaluate(left)
+      return try evaluateBinary(symbol, left, try evaluate(right), line)
+    case .table(let fields): return try evaluateTable(fields)
+    case .function(let body): return try makeFunction(body)
+    case .call, .methodCall, .varargs: return try evaluateAll(expression).first ?? .nilValue
     }
   }
 
-  private func value(of name: String, in scope: LuaScope) throws(ExecutionError) -> LuaValue {
-    if let value = scope.value(of: name) { return value }
-    if let value = ScriptLibrary.global(name) { return value }
-    throw Self.runtimeError("Script attempted to access nonexistent global variable '\(name)'", 1)
-  }
-
-  private func element(
-    _ field: LuaValue,
-    of receiver: LuaValue,
-    _ line: Int
+  private mutating func evaluateTable(
+    _ fields: [(key: Expression?, value: Expression)]
   ) throws(ExecutionError) -> LuaValue {
-    switch receiver {
-    case .table(let table): return LuaTable.Key(field).map { table[$0] } ?? .nilValue
-    case .library(let library):
-      let name = field.string.map { String(decoding: $0, as: UTF8.self) } ?? ""
-      if let value = ScriptLibrary.member(name, of: library) { return value }
-      throw Self.runtimeError("\(library).\(name) is not supported by Roost", line)
-    case .text: return try element(field, of: .library("string"), line)
-    default: throw Self.runtimeError("attempt to index a \(receiver.typeName) value", line)
-    }
-  }
-
-  private mutating func makeTable(
-    _ fields: [(key: Expression?, value: Expression)],
-    in scope: LuaScope
-  ) throws(ExecutionError) -> LuaValue {
-    let table = LuaTable(in: memory)
+    let table = try makeTable()
     for (index, field) in fields.enumerated() {
-      guard let expression = field.key else {
-        let isLast = index == fields.count - 1
-        table.list +=
-          isLast
-          ? try evaluateAll(field.value, in: scope) : [try evaluate(field.value, in: scope)]
+      if let expression = field.key {
+        let key = try evaluate(expression)
+        try set(key, to: try evaluate(field.value), in: table, 1)
         continue
       }
-      guard let key = LuaTable.Key(try evaluate(expression, in: scope)) else {
-        throw Self.runtimeError("invalid table key: expected a string, number, or boolean", 1)
-      }
-      table[key] = try evaluate(field.value, in: scope)
+      let isLast = index == fields.count - 1
+      let values = isLast ? try evaluateAll(field.value) : [try evaluate(field.value)]
+      try charge(values: values.count)
+      table.list += values
     }
-    try charge(values: table.list.count)
     return .table(table)
   }
 
-  private func evaluateUnary(
-    _ symbol: String,
-    _ value: LuaValue,
-    _ line: Int
-  ) throws(ExecutionError) -> LuaValue {
-    switch (symbol, value) {
-    case ("not", _): return .boolean(!value.isTruthy)
-    case ("#", .text(let text)): return .number(Double(text.count))
-    case ("#", .table(let table)): return .number(Double(table.list.count))
-    case ("-", _):
-      if let number = value.number { return .number(-number) }
-      throw Self.runtimeError("attempt to perform arithmetic on a \(value.typeName) value", line)
-    default: throw Self.runtimeError("attempt to get length of a \(value.typeName) value", line)
-    }
-  }
-
-  private mutating func evaluateBinary(
-    _ symbol: String,
-    _ left: LuaValue,
-    _ right: LuaValue,
-    _ line: Int
-  ) throws(ExecutionError) -> LuaValue {
-    switch symbol {
-    case "==": return .boolean(left.equals(right))
-    case "~=": return .boolean(!left.equals(right))
-    case "<": return .boolean(try Self.precedes(left, right, line))
-    case ">": return .boolean(try Self.precedes(right, left, line))
-    case "<=": return .boolean(try Self.precedes(left, right, line) || left.equals(right))
-    case ">=": return .boolean(try Self.precedes(right, left, line) || left.equals(right))
-    case "..":
-      guard let first = left.string, let second = right.string else {
-        let invalidOperand = left.string == nil ? left : right
-        throw Self.runtimeError("attempt to concatenate a \(invalidOperand.typeName) value", line)
-      }
-      return try makeString(first + second)
-    default:
-      guard let first = left.number, let second = right.number else {
-        let invalidOperand = left.number == nil ? left : right
-        throw Self.runtimeError(
-          "attempt to perform arithmetic on a \(invalidOperand.typeName) value",
-          line
-        )
-      }
-      return .number(try Self.evaluateArithmetic(symbol, first, second, line))
-    }
-  }
-
-  private static func precedes(
-    _ left: LuaValue,
-    _ right: LuaValue,
-    _ line: Int
-  ) throws(ExecutionError) -> Bool {
-    switch (left, right) {
-    case (.number(let left), .number(let right)): return left < right
-    case (.text(let left), .text(let right)): return left.lexicographicallyPrecedes(right)
-    default:
-      throw runtimeError("attempt to compare \(left.typeName) with \(right.typeName)", line)
-    }
-  }
-
-  private static func evaluateArithmetic(
-    _ symbol: String,
-    _ left: Double,
-    _ right: Double,
-    _ line: Int
-  ) throws(ExecutionError) -> Double {
-    switch symbol {
-    case "+": return left + right
-    case "-": return left - right
-    case "*": return left * right
-    case "/": return left / right
-    case "%": return left - (left / right).rounded(.down) * right
-    default:
-      // This module doesn't depend on a math library, so only integer exponents are supported.
-      guard let exponent = Int(exactly: right), (0...1024).contains(exponent) else {
-        throw runtimeError(
-          "unsupported exponent \(right): expected an integer from 0 to 1024",
-          line
-        )
-      }
-      return (0..<exponent).reduce(1) { power, _ in power * left }
-    }
-  }
-
   // MARK: Calls
+
+  private mutating func makeFunction(
+    _ body: Script.FunctionBody
+  ) throws(ExecutionError) -> LuaValue {
+    // The next change to the slots copies them.
+    try charge(steps: 2, bytes: MemoryLayout<Int>.stride * slots.count)
+    return .function(LuaFunction(body, slots: slots))
+  }
 
   mutating func call(
     _ function: LuaValue,
     _ arguments: [LuaValue],
     _ line: Int
   ) throws(ExecutionError) -> [LuaValue] {
+    try charge(steps: 1, values: arguments.count)
     switch function {
-    case .builtIn(let name):
+    case .builtIn(let function):
       // Count the call toward the depth limit here, because `pcall(pcall, pcall, ...)` recurses
       // without evaluating an expression.
       defer { depth -= 1 }
       try incrementDepth()
-      return try callLibrary(name, arguments, line)
+      return try callLibrary(function, arguments, line)
     case .function(let function):
-      let body = function.body
-      let varargs = body.isVariadic ? Array(arguments.dropFirst(body.parameters.count)) : []
-      try charge(values: body.parameters.count + varargs.count)
-      let scope = LuaScope(within: function.scope, varargs: varargs)
-      for (index, name) in body.parameters.enumerated() {
-        scope.declare(name, index < arguments.count ? arguments[index] : .nilValue)
-      }
-      guard case .returnValues(let values) = try runStatements(body.body, in: scope) else {
-        return []
-      }
+      try charge(steps: 2, bytes: function.slots.count)
+      let (body, callerSlots, callerVarargs) = (function.body, slots, varargs)
+      defer { (slots, varargs) = (callerSlots, callerVarargs) }
+      slots = function.slots
+      varargs = body.isVariadic ? Array(arguments.dropFirst(body.parameterCount)) : []
+      try declare(arguments, count: body.parameterCount)
+      guard case .returnValues(let values) = try runStatements(body.body) else { return [] }
       return values
     default: throw Self.runtimeError("attempt to call a \(function.typeName) value", line)
     }

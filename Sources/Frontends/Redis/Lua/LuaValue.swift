@@ -6,10 +6,8 @@ enum LuaValue {
   case text([UInt8])
   case table(LuaTable)
   case function(LuaFunction)
-  /// A library function, identified by its qualified name.
-  case builtIn(String)
-  /// A library table, such as `redis`.
-  case library(String)
+  case builtIn(LibraryFunction)
+  case library(LibraryTable)
 
   static func text(_ text: String) -> LuaValue { .text(Array(text.utf8)) }
 
@@ -31,23 +29,7 @@ enum LuaValue {
     }
   }
 
-  /// The value coerced to a number, or `nil` if it is neither a number nor a numeric string.
-  var number: Double? {
-    switch self {
-    case .number(let number): number
-    case .text(let text): Self.number(parsing: text)
-    default: nil
-    }
-  }
-
-  /// The value coerced to a string, or `nil` if it is neither a string nor a number.
-  var string: [UInt8]? {
-    switch self {
-    case .text(let text): text
-    case .number(let number): Array(Self.format(number).utf8)
-    default: nil
-    }
-  }
+  var isNil: Bool { if case .nilValue = self { true } else { false } }
 
   func equals(_ other: LuaValue) -> Bool {
     switch (self, other) {
@@ -57,26 +39,37 @@ enum LuaValue {
     case (.text(let left), .text(let right)): left == right
     case (.table(let left), .table(let right)): left === right
     case (.function(let left), .function(let right)): left === right
-    case (.builtIn(let left), .builtIn(let right)), (.library(let left), .library(let right)):
-      left == right
+    case (.builtIn(let left), .builtIn(let right)): left == right
+    case (.library(let left), .library(let right)): left == right
     default: false
     }
   }
 
   // MARK: Number parsing and formatting
 
+  /// The maximum length of a numeric string, including whitespace.
+  static let maxNumberBytes = 128
+
   static func number(parsing text: [UInt8]) -> Double? {
-    let isSpace: (UInt8) -> Bool = { $0 == 32 || (9...13).contains($0) }
-    var digits = Array(text.drop(while: isSpace))
-    while let last = digits.last, isSpace(last) { digits.removeLast() }
-    guard digits.count <= 64 else { return nil }
-    let literal = String(decoding: digits, as: UTF8.self).lowercased()
-    if literal.hasPrefix("0x") { return UInt64(literal.dropFirst(2), radix: 16).map { Double($0) } }
-    // Reject spellings such as "infinity" that `Double.init` would accept.
-    guard literal.utf8.allSatisfy({ (48...57).contains($0) || "+-.e".utf8.contains($0) }) else {
-      return nil
+    guard (1...maxNumberBytes).contains(text.count) else { return nil }
+    let isDigit: (UInt8) -> Bool = { (48...57).contains($0) }
+    if text.count <= 15, text.allSatisfy(isDigit) {
+      return Double(text.reduce(0) { 10 * $0 + Int($1) - 48 })
     }
-    return Double(literal)
+    let isSpace: (UInt8) -> Bool = { $0 == 32 || (9...13).contains($0) }
+    var digits = text.drop(while: isSpace).map(\.lowercased)
+    while let last = digits.last, isSpace(last) { digits.removeLast() }
+    if digits.starts(with: "0x".utf8) {
+      return UInt64(String(decoding: digits[2...], as: UTF8.self), radix: 16).map { Double($0) }
+    }
+    // Reject spellings such as "infinity" that `Double.init` would accept.
+    guard digits.allSatisfy({ isDigit($0) || "+-.e".utf8.contains($0) }) else { return nil }
+    return Double(String(decoding: digits, as: UTF8.self))
+  }
+
+  /// Returns the cost of formatting a number.
+  static func formattingCost(of number: Double) -> Int {
+    abs(number) < 1e14 && number == number.rounded() ? 128 : 4096
   }
 
   /// Formats a number with 14 significant digits, like Lua's `%.14g`.
@@ -116,72 +109,12 @@ enum LuaValue {
 /// A closure defined by a script.
 final class LuaFunction {
   let body: Script.FunctionBody
-  let scope: LuaScope
+  /// The interpreter's slots at the function's definition.
+  let slots: [Int]
 
-  init(_ body: Script.FunctionBody, in scope: LuaScope) {
+  init(_ body: Script.FunctionBody, slots: [Int]) {
     self.body = body
-    self.scope = scope
-  }
-}
-
-/// An arena that owns every table and scope of a running script.
-///
-/// These objects can form reference cycles and long chains. Clearing each one when the script ends
-/// breaks the cycles and avoids recursive deallocation, which could overflow the stack.
-final class LuaMemory {
-  fileprivate var tables: [LuaTable] = []
-  fileprivate var scopes: [LuaScope] = []
-
-  func clear() {
-    for table in tables { table.clear() }
-    for scope in scopes { scope.clear() }
-    tables = []
-    scopes = []
-  }
-}
-
-/// A lexical scope, holding a block's local variables and a link to the enclosing scope.
-final class LuaScope {
-  private var values: [String: LuaValue] = [:]
-  private var parent: LuaScope?
-  /// The variadic arguments (`...`) of the enclosing function.
-  private(set) var varargs: [LuaValue]
-  let memory: LuaMemory
-
-  init(in memory: LuaMemory) {
-    self.memory = memory
-    varargs = []
-    memory.scopes.append(self)
-  }
-
-  init(within parent: LuaScope, varargs: [LuaValue]? = nil) {
-    self.parent = parent
-    self.varargs = varargs ?? parent.varargs
-    memory = parent.memory
-    memory.scopes.append(self)
-  }
-
-  fileprivate func clear() {
-    values = [:]
-    varargs = []
-    parent = nil
-  }
-
-  func declare(_ name: String, _ value: LuaValue) { values[name] = value }
-
-  private func declaringScope(of name: String) -> LuaScope? {
-    var scope: LuaScope? = self
-    while let current = scope, current.values[name] == nil { scope = current.parent }
-    return scope
-  }
-
-  func value(of name: String) -> LuaValue? { declaringScope(of: name)?.values[name] }
-
-  /// Assigns to an existing variable, or returns `false` if it isn't declared.
-  func assign(_ value: LuaValue, to name: String) -> Bool {
-    guard let scope = declaringScope(of: name) else { return false }
-    scope.values[name] = value
-    return true
+    self.slots = slots
   }
 }
 
@@ -189,91 +122,70 @@ final class LuaScope {
 final class LuaTable {
   enum Key: Hashable {
     case number(Double)
-    case text([UInt8])
+    case text(HashedBytes)
     case boolean(Bool)
 
-    /// Creates a key, or returns `nil` if the value isn't supported as a table key.
-    init?(_ value: LuaValue) {
-      switch value {
-      case .number(let number) where !number.isNaN: self = .number(number)
-      case .text(let text): self = .text(text)
-      case .boolean(let flag): self = .boolean(flag)
-      default: return nil
-      }
-    }
+    static let ok = Key.text(HashedBytes(Array("ok".utf8)))
+    static let error = Key.text(HashedBytes(Array("err".utf8)))
 
     var value: LuaValue {
       switch self {
       case .number(let number): .number(number)
-      case .text(let text): .text(text)
+      case .text(let text): .text(text.bytes)
       case .boolean(let flag): .boolean(flag)
       }
     }
   }
 
   var list: [LuaValue]
-  private var fields: [Key: LuaValue] = [:]
-  private var insertionOrder: [Key] = []
+  /// The hash part, in which a removed field keeps its position and has a nil value.
+  private(set) var fields: [(key: Key, value: LuaValue)] = []
+  private var fieldIndices: [Key: Int] = [:]
 
-  init(_ list: [LuaValue] = [], in memory: LuaMemory) {
-    self.list = list
-    memory.tables.append(self)
-  }
+  init(_ list: [LuaValue]) { self.list = list }
 
-  fileprivate func clear() {
+  func clear() {
     list = []
-    fields = [:]
-    insertionOrder = []
+    fields = []
   }
 
-  private func listIndex(_ key: Key) -> Int? {
-    guard case .number(let number) = key, let index = Int(exactly: number), index >= 1 else {
-      return nil
-    }
+  /// Returns the key's index if it is in the array part or would extend it.
+  func listIndex(of key: Key) -> Int? {
+    guard case .number(let number) = key, let index = Int(exactly: number), index >= 1,
+      index <= list.count + 1
+    else { return nil }
     return index - 1
   }
 
   subscript(key: Key) -> LuaValue {
     get {
-      if let index = listIndex(key), index < list.count { return list[index] }
-      return fields[key] ?? .nilValue
+      if let index = listIndex(of: key), index < list.count { return list[index] }
+      return fieldIndices[key].map { fields[$0].value } ?? .nilValue
     }
     set {
-      if let index = listIndex(key), index <= list.count {
-        if index < list.count {
-          list[index] = newValue
-          while case .nilValue? = list.last { list.removeLast() }
-        } else if case .nilValue = newValue {
-          fields[key] = nil
-        } else {
-          list.append(newValue)
-          while let next = fields.removeValue(forKey: .number(Double(list.count + 1))) {
-            list.append(next)
-          }
-        }
+      guard let index = listIndex(of: key) else { return setField(key, to: newValue) }
+      guard index == list.count else {
+        list[index] = newValue
+        while case .nilValue? = list.last { list.removeLast() }
         return
       }
-      if fields[key] == nil { insertionOrder.append(key) }
-      if case .nilValue = newValue { fields[key] = nil } else { fields[key] = newValue }
+      setField(key, to: .nilValue)
+      var next = newValue
+      while !next.isNil {
+        list.append(next)
+        guard let index = fieldIndices[.number(Double(list.count + 1))] else { break }
+        next = fields[index].value
+        fields[index].value = .nilValue
+      }
     }
   }
 
-  subscript(name: String) -> LuaValue {
-    get { self[.text(Array(name.utf8))] }
-    set { self[.text(Array(name.utf8))] = newValue }
-  }
-
-  /// All key-value pairs: the array part, then the other fields in insertion order.
-  var pairs: [(key: LuaValue, value: LuaValue)] {
-    var pairs: [(key: LuaValue, value: LuaValue)] = []
-    for (index, value) in list.enumerated() {
-      if case .nilValue = value { continue }
-      pairs.append((.number(Double(index + 1)), value))
+  private func setField(_ key: Key, to value: LuaValue) {
+    if let index = fieldIndices[key] {
+      fields[index].value = value
+    } else if !value.isNil {
+      fieldIndices[key] = fields.count
+      fields.append((key, value))
     }
-    var seen: Set<Key> = []
-    for key in insertionOrder where seen.insert(key).inserted {
-      if let value = fields[key] { pairs.append((key.value, value)) }
-    }
-    return pairs
   }
 }

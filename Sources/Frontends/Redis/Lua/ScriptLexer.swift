@@ -2,22 +2,11 @@
 struct ScriptLexer {
   enum Token: Hashable, Sendable {
     case name(String)
-    /// A keyword, operator, or punctuation mark.
-    case symbol(String)
+    case symbol(LuaSymbol)
     case number(Double)
     case string([UInt8])
     case end
   }
-
-  private static let keywords: Set<String> = [
-    "and", "break", "do", "else", "elseif", "end", "false", "for", "function", "if", "in",
-    "local", "nil", "not", "or", "repeat", "return", "then", "true", "until", "while",
-  ]
-  /// Operators and punctuation, sorted so that the longest match wins.
-  private static let symbols = [
-    "...", "..", "==", "~=", "<=", ">=", "+", "-", "*", "/", "%", "^", "#", "<", ">", "=", "(",
-    ")", "{", "}", "[", "]", ";", ":", ",", ".",
-  ].map { Array($0.utf8) }
 
   private let source: [UInt8]
   private var position = 0
@@ -39,20 +28,20 @@ struct ScriptLexer {
     case UInt8(ascii: ".") where peek(1).map { (48...57).contains($0) } ?? false:
       return try scanNumber()
     case 65...90, 97...122, 95:
-      let word = String(
-        decoding: source[position...].prefix { Self.isIdentifierByte($0) },
-        as: UTF8.self
-      )
-      position += word.utf8.count
-      return Self.keywords.contains(word) ? .symbol(word) : .name(word)
+      let word = source[position...].prefix { Self.isIdentifierByte($0) }
+      position += word.count
+      let keyword = LuaSymbol.byFirstByte[Int(first)].first { $0.spelling.elementsEqual(word) }
+      return keyword.map { .symbol($0.symbol) } ?? .name(String(decoding: word, as: UTF8.self))
     case UInt8(ascii: "\""), UInt8(ascii: "'"): return .string(try scanString(delimiter: first))
     default:
       if let string = try scanLongString() { return .string(string) }
-      guard let symbol = Self.symbols.first(where: { source[position...].starts(with: $0) }) else {
+      let candidates = LuaSymbol.byFirstByte[Int(first)]
+      guard let match = candidates.first(where: { source[position...].starts(with: $0.spelling) })
+      else {
         throw syntaxError("unexpected symbol near '\(Character(UnicodeScalar(first)))'")
       }
-      position += symbol.count
-      return .symbol(String(decoding: symbol, as: UTF8.self))
+      position += match.spelling.count
+      return .symbol(match.symbol)
     }
   }
 
@@ -112,15 +101,23 @@ struct ScriptLexer {
     if (48...57).contains(next) {
       let digits = source[position...].prefix(3).prefix { (48...57).contains($0) }
       position += digits.count
-      guard let value = UInt8(String(decoding: digits, as: UTF8.self)) else {
+      guard let value = UInt8(exactly: digits.reduce(0) { 10 * $0 + Int($1) - 48 }) else {
         throw syntaxError("escape sequence too large")
       }
       return value
     }
     position += 1
-    let escapes: [UInt8: UInt8] = [97: 7, 98: 8, 102: 12, 110: 10, 114: 13, 116: 9, 118: 11]
     if next == 10 { line += 1 }
-    return escapes[next] ?? next
+    return switch Unicode.Scalar(next) {
+    case "a": 7
+    case "b": 8
+    case "t": 9
+    case "n": 10
+    case "v": 11
+    case "f": 12
+    case "r": 13
+    default: next
+    }
   }
 
   /// Scans a long string such as `[[...]]` or `[==[...]==]`, or returns `nil` if none starts here.

@@ -11,15 +11,40 @@ struct ScriptParser {
   private var depth = 0
   /// An upper bound on the depth of the deepest node in the subtree being parsed.
   private var treeDepth = 0
+  /// The variables in scope, indexed by slot, each with the slot of the variable that it shadows.
+  private var variables: [(name: String, shadowedSlot: Int?)] = []
+  private var slots: [String: Int] = [:]
+  private let maxTokenCount: Int
+  private(set) var tokenCount = 0
 
-  init(_ source: [UInt8]) throws(ScriptError) {
+  init(_ source: [UInt8], maxTokenCount: Int) {
     lexer = ScriptLexer(source)
-    try advance()
+    self.maxTokenCount = maxTokenCount
+  }
+
+  // MARK: Variables
+
+  private mutating func declare(_ names: [String]) {
+    for name in names { variables.append((name, slots.updateValue(variables.count, forKey: name))) }
+  }
+
+  /// Ends the scope of all but the first `count` variables.
+  private mutating func endScope(keeping count: Int) {
+    while variables.count > count, let (name, shadowedSlot) = variables.popLast() {
+      slots[name] = shadowedSlot
+    }
+  }
+
+  private mutating func parseVariable() throws(ScriptError) -> Expression {
+    let name = try parseName()
+    return slots[name].map { .variable(slot: $0) } ?? .global(name, LibraryMember.all[name])
   }
 
   // MARK: Tokens
 
   private mutating func advance() throws(ScriptError) {
+    tokenCount += 1
+    guard tokenCount <= maxTokenCount else { throw syntaxError("script has too many tokens") }
     if let next = lookahead.take() {
       token = next
     } else {
@@ -28,17 +53,19 @@ struct ScriptParser {
     line = lexer.line
   }
 
-  private func isAt(_ symbol: String) -> Bool { token == .symbol(symbol) }
+  private func isAt(_ symbol: LuaSymbol) -> Bool {
+    if case .symbol(let current) = token { current == symbol } else { false }
+  }
 
-  private mutating func consumeIfPresent(_ symbol: String) throws(ScriptError) -> Bool {
+  private mutating func consumeIfPresent(_ symbol: LuaSymbol) throws(ScriptError) -> Bool {
     guard isAt(symbol) else { return false }
     try advance()
     return true
   }
 
-  private mutating func expect(_ symbol: String) throws(ScriptError) {
+  private mutating func expect(_ symbol: LuaSymbol) throws(ScriptError) {
     guard try consumeIfPresent(symbol) else {
-      throw syntaxError("'\(symbol)' expected near \(tokenDescription)")
+      throw syntaxError("'\(symbol.rawValue)' expected near \(tokenDescription)")
     }
   }
 
@@ -54,9 +81,10 @@ struct ScriptParser {
 
   private var tokenDescription: String {
     switch token {
-    case .name(let lexeme), .symbol(let lexeme): "'\(lexeme)'"
+    case .name(let name): "'\(name)'"
+    case .symbol(let symbol): "'\(symbol.rawValue)'"
     case .number(let number): "'\(number)'"
-    case .string(let text): "'\(String(decoding: text, as: UTF8.self))'"
+    case .string(let text): "'\(String(scriptMessage: text))'"
     case .end: "'<eof>'"
     }
   }
@@ -92,115 +120,138 @@ struct ScriptParser {
   // MARK: Statements
 
   mutating func parseScript() throws(ScriptError) -> [Statement] {
+    declare(["KEYS", "ARGV"])
+    try advance()
     let body = try parseBlock()
     guard token == .end else { throw syntaxError("'<eof>' expected near \(tokenDescription)") }
     return body
   }
 
   private var isAtEndOfBlock: Bool {
-    token == .end || isAt("end") || isAt("else") || isAt("elseif") || isAt("until")
+    switch token {
+    case .end, .symbol(.end), .symbol(.else), .symbol(.elseif), .symbol(.until): true
+    default: false
+    }
   }
 
-  private mutating func parseBlock() throws(ScriptError) -> [Statement] {
+  /// Parses a block in which `names` are declared as its first variables.
+  private mutating func parseBlock(
+    declaring names: [String] = []
+  ) throws(ScriptError) -> [Statement] {
+    let outerCount = variables.count
+    defer { endScope(keeping: outerCount) }
+    declare(names)
+    return try parseStatements()
+  }
+
+  private mutating func parseStatements() throws(ScriptError) -> [Statement] {
     var statements: [Statement] = []
     while !isAtEndOfBlock {
-      if try consumeIfPresent(";") { continue }
-      let isLast = isAt("return") || isAt("break")
+      if try consumeIfPresent(.semicolon) { continue }
+      let isLast = isAt(.return) || isAt(.break)
       statements.append(
         try withNesting { (parser) throws(ScriptError) in try parser.parseStatement() }
       )
       guard isLast else { continue }
-      _ = try consumeIfPresent(";")
+      _ = try consumeIfPresent(.semicolon)
       guard isAtEndOfBlock else { throw syntaxError("'end' expected near \(tokenDescription)") }
     }
     return statements
   }
 
-  private mutating func parseBlockAndEnd() throws(ScriptError) -> [Statement] {
-    let body = try parseBlock()
-    try expect("end")
+  private mutating func parseBlockAndEnd(
+    declaring names: [String] = []
+  ) throws(ScriptError) -> [Statement] {
+    let body = try parseBlock(declaring: names)
+    try expect(.end)
     return body
   }
 
   private mutating func parseStatement() throws(ScriptError) -> Statement {
-    guard case .symbol(let symbol) = token, symbol != "(" else {
+    guard case .symbol(let symbol) = token, symbol != .openParen else {
       return try parseExpressionStatement()
     }
     try advance()
     switch symbol {
-    case "local": return try parseLocal()
-    case "function":
-      let name = try parseName()
-      return .assign([.name(name)], [.function(try parseFunctionBody())], line: line)
-    case "if": return try parseIfStatement()
-    case "while":
+    case .local: return try parseLocal()
+    case .function:
+      let target = try parseVariable()
+      return .assign([target], [.function(try parseFunctionBody())], line: line)
+    case .if: return try parseIfStatement()
+    case .while:
       let condition = try parseExpression()
-      try expect("do")
+      try expect(.do)
       return .whileLoop(condition, try parseBlockAndEnd())
-    case "repeat":
-      let body = try parseBlock()
-      try expect("until")
+    case .repeat:
+      // Locals declared in the body are in scope in the `until` condition.
+      let outerCount = variables.count
+      defer { endScope(keeping: outerCount) }
+      let body = try parseStatements()
+      try expect(.until)
       return .repeatUntil(body, try parseExpression())
-    case "for": return try parseForLoop()
-    case "do": return .block(try parseBlockAndEnd())
-    case "return":
-      return .returnStatement(isAtEndOfBlock || isAt(";") ? [] : try parseExpressionList())
-    case "break": return .breakStatement
-    default: throw syntaxError("unexpected symbol near '\(symbol)'")
+    case .for: return try parseForLoop()
+    case .do: return .block(try parseBlockAndEnd())
+    case .return:
+      return .returnStatement(isAtEndOfBlock || isAt(.semicolon) ? [] : try parseExpressionList())
+    case .break: return .breakStatement
+    default: throw syntaxError("unexpected symbol near '\(symbol.rawValue)'")
     }
   }
 
   private mutating func parseLocal() throws(ScriptError) -> Statement {
-    if try consumeIfPresent("function") {
-      let name = try parseName()
-      return .localFunction(name, try parseFunctionBody())
+    if try consumeIfPresent(.function) {
+      declare([try parseName()])
+      return .localFunction(try parseFunctionBody())
     }
     var names = [try parseName()]
-    while try consumeIfPresent(",") { names.append(try parseName()) }
-    return .local(names, try consumeIfPresent("=") ? try parseExpressionList() : [])
+    while try consumeIfPresent(.comma) { names.append(try parseName()) }
+    let values = try consumeIfPresent(.assign) ? try parseExpressionList() : []
+    declare(names)
+    return .local(count: names.count, values)
   }
 
   private mutating func parseIfStatement() throws(ScriptError) -> Statement {
     var branches: [(condition: Expression, body: [Statement])] = []
     repeat {
       let condition = try parseExpression()
-      try expect("then")
+      try expect(.then)
       branches.append((condition, try parseBlock()))
-    } while try consumeIfPresent("elseif")
-    let elseBody = try consumeIfPresent("else") ? try parseBlock() : []
-    try expect("end")
+    } while try consumeIfPresent(.elseif)
+    let elseBody = try consumeIfPresent(.else) ? try parseBlock() : []
+    try expect(.end)
     return .ifElse(branches, otherwise: elseBody)
   }
 
   private mutating func parseForLoop() throws(ScriptError) -> Statement {
     let startLine = line
     var names = [try parseName()]
-    if try consumeIfPresent("=") {
+    if try consumeIfPresent(.assign) {
       let first = try parseExpression()
-      try expect(",")
+      try expect(.comma)
       let last = try parseExpression()
-      let step = try consumeIfPresent(",") ? try parseExpression() : nil
-      try expect("do")
-      let body = try parseBlockAndEnd()
-      return .numericFor(names[0], from: first, to: last, by: step, body, line: startLine)
+      let step = try consumeIfPresent(.comma) ? try parseExpression() : nil
+      try expect(.do)
+      let body = try parseBlockAndEnd(declaring: names)
+      return .numericFor(from: first, to: last, by: step, body, line: startLine)
     }
-    while try consumeIfPresent(",") { names.append(try parseName()) }
-    try expect("in")
+    while try consumeIfPresent(.comma) { names.append(try parseName()) }
+    try expect(.in)
     let values = try parseExpressionList()
-    try expect("do")
-    return .genericFor(names, values, try parseBlockAndEnd(), line: startLine)
+    try expect(.do)
+    let body = try parseBlockAndEnd(declaring: names)
+    return .genericFor(variableCount: names.count, values, body, line: startLine)
   }
 
   private mutating func parseExpressionStatement() throws(ScriptError) -> Statement {
     let startLine = line
     let first = try parseSuffixedExpression()
-    if isAt("=") || isAt(",") {
+    if isAt(.assign) || isAt(.comma) {
       var targets = [first]
-      while try consumeIfPresent(",") { targets.append(try parseSuffixedExpression()) }
-      try expect("=")
+      while try consumeIfPresent(.comma) { targets.append(try parseSuffixedExpression()) }
+      try expect(.assign)
       for target in targets {
         switch target {
-        case .name, .index: break
+        case .variable, .global, .index: break
         default: throw syntaxError("invalid assignment target")
         }
       }
@@ -216,16 +267,10 @@ struct ScriptParser {
 
   private mutating func parseExpressionList() throws(ScriptError) -> [Expression] {
     var expressions = [try parseExpression()]
-    while try consumeIfPresent(",") { expressions.append(try parseExpression()) }
+    while try consumeIfPresent(.comma) { expressions.append(try parseExpression()) }
     return expressions
   }
 
-  /// The left and right binding power of each binary operator.
-  private static let precedences: [String: (left: Int, right: Int)] = [
-    "or": (1, 1), "and": (2, 2), "<": (3, 3), ">": (3, 3), "<=": (3, 3), ">=": (3, 3),
-    "~=": (3, 3), "==": (3, 3), "..": (5, 4), "+": (6, 6), "-": (6, 6), "*": (7, 7), "/": (7, 7),
-    "%": (7, 7), "^": (10, 9),
-  ]
   private static let unaryPrecedence = 8
 
   private mutating func parseExpression(above precedence: Int = 0) throws(ScriptError) -> Expression
@@ -239,14 +284,14 @@ struct ScriptParser {
     above precedence: Int
   ) throws(ScriptError) -> Expression {
     var left: Expression
-    if case .symbol(let symbol) = token, ["not", "-", "#"].contains(symbol) {
+    if case .symbol(let symbol) = token, symbol == .not || symbol == .minus || symbol == .length {
       let startLine = line
       try advance()
       left = .unary(symbol, try parseExpression(above: Self.unaryPrecedence), line: startLine)
     } else {
       left = try parseSimpleExpression()
     }
-    while case .symbol(let symbol) = token, let binding = Self.precedences[symbol],
+    while case .symbol(let symbol) = token, let binding = symbol.precedence,
       binding.left > precedence
     {
       let startLine = line
@@ -255,8 +300,8 @@ struct ScriptParser {
       try extendChain()
       left =
         switch symbol {
-        case "and": .and(left, right)
-        case "or": .or(left, right)
+        case .and: .and(left, right)
+        case .or: .or(left, right)
         default: .binary(symbol, left, right, line: startLine)
         }
     }
@@ -271,15 +316,15 @@ struct ScriptParser {
     case .string(let text):
       try advance()
       return .string(text)
-    case .symbol("nil"), .symbol("true"), .symbol("false"), .symbol("..."):
+    case .symbol(.nil), .symbol(.true), .symbol(.false), .symbol(.ellipsis):
       let literal = token
       try advance()
-      if literal == .symbol("...") { return .varargs }
-      return literal == .symbol("nil") ? .nilLiteral : .boolean(literal == .symbol("true"))
-    case .symbol("function"):
+      if literal == .symbol(.ellipsis) { return .varargs }
+      return literal == .symbol(.nil) ? .nilLiteral : .boolean(literal == .symbol(.true))
+    case .symbol(.function):
       try advance()
       return .function(try parseFunctionBody())
-    case .symbol("{"): return try parseTable()
+    case .symbol(.openBrace): return try parseTable()
     default: return try parseSuffixedExpression()
     }
   }
@@ -287,26 +332,26 @@ struct ScriptParser {
   /// Parses a name or parenthesized expression, followed by any index and call suffixes.
   private mutating func parseSuffixedExpression() throws(ScriptError) -> Expression {
     var value: Expression
-    if try consumeIfPresent("(") {
+    if try consumeIfPresent(.openParen) {
       value = try parseExpression()
-      try expect(")")
+      try expect(.closeParen)
       value = .parenthesized(value)
     } else {
-      value = .name(try parseName())
+      value = try parseVariable()
     }
     while true {
       let startLine = line
-      if try consumeIfPresent(".") {
+      if try consumeIfPresent(.dot) {
         value = .index(value, .string(Array(try parseName().utf8)), line: startLine)
-      } else if try consumeIfPresent("[") {
+      } else if try consumeIfPresent(.openBracket) {
         value = .index(value, try parseExpression(), line: startLine)
-        try expect("]")
-      } else if try consumeIfPresent(":") {
+        try expect(.closeBracket)
+      } else if try consumeIfPresent(.colon) {
         let name = try parseName()
         guard let arguments = try parseArguments() else {
           throw syntaxError("function arguments expected near \(tokenDescription)")
         }
-        value = .methodCall(value, name, arguments, line: startLine)
+        value = .methodCall(value, Array(name.utf8), arguments, line: startLine)
       } else if let arguments = try parseArguments() {
         value = .call(value, arguments, line: startLine)
       } else {
@@ -321,62 +366,62 @@ struct ScriptParser {
     case .string(let text):
       try advance()
       return [.string(text)]
-    case .symbol("{"): return [try parseTable()]
-    case .symbol("("):
+    case .symbol(.openBrace): return [try parseTable()]
+    case .symbol(.openParen):
       try advance()
-      if try consumeIfPresent(")") { return [] }
+      if try consumeIfPresent(.closeParen) { return [] }
       let arguments = try parseExpressionList()
-      try expect(")")
+      try expect(.closeParen)
       return arguments
     default: return nil
     }
   }
 
   private mutating func parseTable() throws(ScriptError) -> Expression {
-    try expect("{")
+    try expect(.openBrace)
     var fields: [(key: Expression?, value: Expression)] = []
-    while !isAt("}") {
-      if try consumeIfPresent("[") {
+    while !isAt(.closeBrace) {
+      if try consumeIfPresent(.openBracket) {
         let key = try parseExpression()
-        try expect("]")
-        try expect("=")
+        try expect(.closeBracket)
+        try expect(.assign)
         fields.append((key, try parseExpression()))
       } else if case .name(let name) = token, try isFollowedByEqualSign() {
         try advance()
-        try expect("=")
+        try expect(.assign)
         fields.append((.string(Array(name.utf8)), try parseExpression()))
       } else {
         fields.append((nil, try parseExpression()))
       }
-      guard isAt(",") || isAt(";") else { break }
+      guard isAt(.comma) || isAt(.semicolon) else { break }
       try advance()
     }
-    try expect("}")
+    try expect(.closeBrace)
     return .table(fields)
   }
 
   private mutating func isFollowedByEqualSign() throws(ScriptError) -> Bool {
     if lookahead == nil { lookahead = try lexer.next() }
-    return lookahead == .symbol("=")
+    return lookahead == .symbol(.assign)
   }
 
   private mutating func parseFunctionBody() throws(ScriptError) -> Script.FunctionBody {
-    try expect("(")
+    try expect(.openParen)
     var parameters: [String] = []
     var isVariadic = false
-    while !isAt(")") {
-      if try consumeIfPresent("...") {
+    while !isAt(.closeParen) {
+      if try consumeIfPresent(.ellipsis) {
         isVariadic = true
         break
       }
       parameters.append(try parseName())
-      guard try consumeIfPresent(",") else { break }
+      guard try consumeIfPresent(.comma) else { break }
     }
-    try expect(")")
+    try expect(.closeParen)
     return Script.FunctionBody(
-      parameters: parameters,
+      parameterCount: parameters.count,
       isVariadic: isVariadic,
-      body: try parseBlockAndEnd()
+      body: try parseBlockAndEnd(declaring: parameters)
     )
   }
 }

@@ -1,49 +1,18 @@
 import RoostBase
 
-/// A command received from a client, whose first argument is the command name.
-struct RedisCommand: Hashable, Sendable {
-  let arguments: [[UInt8]]
-  /// The command name, in uppercase.
-  let name: String
-  /// The approximate memory footprint.
-  let byteCount: Int
-
-  init(_ arguments: [[UInt8]]) {
-    self.arguments = arguments
-    name = String(decoding: (arguments.first ?? []).uppercased, as: UTF8.self)
-    byteCount = arguments.reduce(0) { $0 + $1.count + 32 }
-  }
-
-  subscript(index: Int) -> [UInt8] { arguments[index] }
-  var count: Int { arguments.count }
-
-  /// Returns the argument at `index` in uppercase, for case-insensitive comparison.
-  func keyword(_ index: Int) -> String {
-    String(decoding: arguments[index].uppercased, as: UTF8.self)
-  }
-
-  func integer(_ index: Int) throws(CommandInterruption) -> Int64 {
-    guard let number = Int64(redis: arguments[index]) else { throw .failure(.notAnInteger) }
-    return number
-  }
-}
-
-extension [UInt8] {
-  var uppercased: [UInt8] { map { (97...122).contains($0) ? $0 - 32 : $0 } }
-}
-
-extension Int64 {
-  /// Parses an integer in the strict Redis format: an optional minus sign and no leading zeros.
-  init?(redis text: [UInt8]) {
-    guard (1...20).contains(text.count), let number = Int64(String(decoding: text, as: UTF8.self)),
-      String(number).utf8.elementsEqual(text)
-    else { return nil }
-    self = number
-  }
-}
-
 /// An incremental parser for RESP arrays and inline commands.
+///
+/// The parser consumes each argument as soon as it is complete, so it never parses one twice.
 struct RedisParser: Sendable {
+  enum Output: Sendable {
+    case command(RedisCommand)
+    /// The start of a command that only an authenticated client may send, and the error for any
+    /// other client.
+    case largeCommand(RedisError)
+
+    var byteCount: Int { if case .command(let command) = self { command.byteCount } else { 0 } }
+  }
+
   /// The maximum size of a bulk string.
   ///
   /// This exceeds the value size limit so that a slightly oversized value fails only its command
@@ -51,76 +20,97 @@ struct RedisParser: Sendable {
   static let maxBulkStringBytes = 4 << 20
   static let maxInlineCommandBytes = 64 << 10
 
-  /// The minimum number of buffered bytes needed before parsing can make progress.
-  private var neededByteCount = 0
+  /// The completed arguments of the current array.
+  private var arguments: [[UInt8]] = []
+  private var argumentByteCount = 0
+  /// The number of arguments that the current array still needs, or 0 between commands.
+  private var missingArgumentCount = 0
+  /// The length of the prefix of an inline command that is known to contain no line feed.
+  private var scannedByteCount = 0
 
-  /// Parses the command at `offset` and advances past it, or returns `nil` if it is incomplete.
+  /// The memory used by a partial command, which is nonzero once its header has been consumed.
+  var heldByteCount: Int {
+    guard missingArgumentCount > 0 else { return 0 }
+    return argumentByteCount + (arguments.count + 1) * RedisCommand.argumentOverhead
+  }
+
+  /// Parses from `offset` to the end of the next command, skipping empty lines and arrays.
   ///
-  /// An empty line or array yields a command with no arguments, which the caller must skip.
+  /// Returns `nil` if the input ends or the budget is exhausted first.
   mutating func next(
     in input: borrowing Span<UInt8>,
-    from offset: inout Int
-  ) throws(RedisError) -> RedisCommand? {
-    guard input.count - offset >= max(neededByteCount, 1) else { return nil }
-    neededByteCount = 0
-    var end = offset
-    let arguments =
-      input[offset] == UInt8(ascii: "*")
-      ? try parseArray(in: input, from: &end) : try parseInlineCommand(in: input, from: &end)
-    guard let arguments else {
-      guard input.count - offset <= RedisLimits.maxCommandBytes else {
-        throw Self.protocolError("command exceeds \(RedisLimits.maxCommandBytes >> 20) MiB")
-      }
-      neededByteCount = max(end - offset, 0)
-      return nil
+    from offset: inout Int,
+    isAuthenticated: Bool,
+    _ budget: inout WorkBudget
+  ) throws(RedisError) -> Output? {
+    while offset < input.count, !budget.isExhausted {
+      let start = offset
+      let output =
+        if missingArgumentCount > 0 {
+          try parseArgument(in: input, from: &offset, isAuthenticated)
+        } else if input[offset] == UInt8(ascii: "*") {
+          try parseArrayHeader(in: input, from: &offset, isAuthenticated)
+        } else {
+          try parseInlineCommand(in: input, from: &offset, isAuthenticated, &budget)
+        }
+      budget.charge(keys: 1)
+      budget.charge(bytes: offset - start)
+      if output != nil || offset == start { return output }
     }
-    offset = end
-    return RedisCommand(arguments)
+    return nil
   }
 
   private static func protocolError(_ message: String) -> RedisError {
     RedisError("ERR Protocol error: \(message)")
   }
 
-  /// Parses an array of bulk strings.
-  ///
-  /// If the array is incomplete, returns `nil` and sets `offset` to a position that the input must
-  /// reach before the array can be complete.
-  private func parseArray(
+  private mutating func parseArrayHeader(
     in input: borrowing Span<UInt8>,
-    from offset: inout Int
-  ) throws(RedisError) -> [[UInt8]]? {
-    let start = offset
-    guard let count = try parseLength(in: input, from: &offset, "invalid multibulk length") else {
+    from offset: inout Int,
+    _ isAuthenticated: Bool
+  ) throws(RedisError) -> Output? {
+    var end = offset
+    guard let count = try parseLength(in: input, from: &end, "invalid multibulk length") else {
       return nil
     }
     guard count <= RedisLimits.maxArgumentsPerCommand else {
       throw Self.protocolError("invalid multibulk length")
     }
-    var arguments: [[UInt8]] = []
-    for _ in 0..<max(count, 0) {
-      guard offset < input.count else { return nil }
-      guard input[offset] == UInt8(ascii: "$") else {
-        let typeByte = Character(UnicodeScalar(input[offset]))
-        throw Self.protocolError("expected '$', got '\(typeByte)'")
-      }
-      guard let length = try parseLength(in: input, from: &offset, "invalid bulk length") else {
-        return nil
-      }
-      guard (0...Self.maxBulkStringBytes).contains(length),
-        offset + length - start <= RedisLimits.maxCommandBytes
-      else {
-        throw Self.protocolError("invalid bulk length")
-      }
-      let end = offset + length
-      guard input.count >= end + 2 else {
-        offset = end + 2
-        return nil
-      }
-      arguments.append(input.extracting(offset..<end).copied())
-      offset = end + 2
+    guard isAuthenticated || count <= RedisLimits.maxUnauthenticatedArguments else {
+      return .largeCommand(Self.protocolError("unauthenticated multibulk length"))
     }
-    return arguments
+    missingArgumentCount = max(count, 0)
+    offset = end
+    return nil
+  }
+
+  /// Parses one bulk string, and returns the command if that was its last argument.
+  private mutating func parseArgument(
+    in input: borrowing Span<UInt8>,
+    from offset: inout Int,
+    _ isAuthenticated: Bool
+  ) throws(RedisError) -> Output? {
+    guard input[offset] == UInt8(ascii: "$") else {
+      throw Self.protocolError("expected '$', got '\(Character(UnicodeScalar(input[offset])))'")
+    }
+    var start = offset
+    guard let length = try parseLength(in: input, from: &start, "invalid bulk length") else {
+      return nil
+    }
+    guard (0...Self.maxBulkStringBytes).contains(length),
+      argumentByteCount + length <= RedisLimits.maxCommandBytes
+    else { throw Self.protocolError("invalid bulk length") }
+    guard
+      isAuthenticated || argumentByteCount + length <= RedisLimits.maxUnauthenticatedCommandBytes
+    else { return .largeCommand(Self.protocolError("unauthenticated bulk length")) }
+    guard input.count >= start + length + 2 else { return nil }
+    arguments.append(input.extracting(start..<(start + length)).copied())
+    argumentByteCount += length
+    missingArgumentCount -= 1
+    offset = start + length + 2
+    guard missingArgumentCount == 0 else { return nil }
+    defer { self = RedisParser() }
+    return .command(RedisCommand(arguments))
   }
 
   /// Parses a length header, which consists of a type byte, an integer, and CRLF.
@@ -145,21 +135,33 @@ struct RedisParser: Sendable {
   }
 
   /// Parses an inline command, whose arguments may be quoted.
-  private func parseInlineCommand(
+  private mutating func parseInlineCommand(
     in input: borrowing Span<UInt8>,
-    from offset: inout Int
-  ) throws(RedisError) -> [[UInt8]]? {
-    var end = offset
-    while end < input.count, input[end] != 10 { end += 1 }
-    guard end - offset <= Self.maxInlineCommandBytes else {
-      throw Self.protocolError("too big inline request")
+    from offset: inout Int,
+    _ isAuthenticated: Bool,
+    _ budget: inout WorkBudget
+  ) throws(RedisError) -> Output? {
+    let limit =
+      isAuthenticated ? Self.maxInlineCommandBytes : RedisLimits.maxUnauthenticatedCommandBytes
+    var end = offset + scannedByteCount
+    while end < input.count, end - offset <= limit, input[end] != 10 { end += 1 }
+    scannedByteCount = end - offset
+    guard scannedByteCount <= limit else {
+      if isAuthenticated { throw Self.protocolError("too big inline request") }
+      return .largeCommand(Self.protocolError("unauthenticated inline request length"))
     }
     guard end < input.count else { return nil }
     var text = input.extracting(offset..<end).copied()
     if text.last == 13 { text.removeLast() }
     offset = end + 1
+    scannedByteCount = 0
     guard let arguments = InlineCommandTokenizer.split(text) else {
       throw Self.protocolError("unbalanced quotes in request")
+    }
+    budget.charge(steps: 2 * arguments.count)
+    budget.charge(bytes: 16 * text.count)
+    guard arguments.count <= RedisLimits.maxArgumentsPerCommand else {
+      throw Self.protocolError("too big inline request")
     }
     // Prevent cross-protocol attacks: a web page can make a browser send an HTTP request to any
     // port, with Redis commands in the body.
@@ -168,7 +170,7 @@ struct RedisParser: Sendable {
     {
       throw RedisError("ERR unsupported HTTP request")
     }
-    return arguments
+    return arguments.isEmpty ? nil : .command(RedisCommand(arguments))
   }
 }
 

@@ -1,0 +1,63 @@
+/// A command received from a client, whose first argument is the command name.
+struct RedisCommand: Sendable {
+  /// The approximate memory used by an argument in addition to its bytes.
+  static let argumentOverhead = 32
+  /// The length at which keywords are truncated, which exceeds that of any supported keyword.
+  private static let maxKeywordBytes = 32
+  private static let maxOptionCommandArguments = 16
+
+  let arguments: [[UInt8]]
+  /// The command name, in uppercase.
+  let name: String
+  /// The approximate memory footprint.
+  let byteCount: Int
+
+  init(_ arguments: [[UInt8]]) {
+    self.arguments = arguments
+    name = Self.keyword(arguments.first ?? [])
+    byteCount = arguments.reduce(0) { $0 + $1.count + Self.argumentOverhead }
+  }
+
+  subscript(index: Int) -> [UInt8] { arguments[index] }
+  var count: Int { arguments.count }
+
+  /// Whether a client may send the command before it has authenticated.
+  var isPublic: Bool { CommandSpec.all[name]?.isPublic ?? false }
+
+  /// Returns the argument at `index` in uppercase, for case-insensitive comparison.
+  func keyword(_ index: Int) -> String { Self.keyword(arguments[index]) }
+
+  /// Converts an argument to a short ASCII string, which is cheap to hash, compare, and quote.
+  private static func keyword(_ argument: [UInt8]) -> String {
+    let bytes = argument.prefix(maxKeywordBytes).map { byte in
+      byte > 127 ? UInt8(ascii: "?") : byte.uppercased
+    }
+    return String(decoding: bytes, as: UTF8.self)
+  }
+
+  func integer(_ index: Int) throws(CommandInterruption) -> Int64 {
+    guard let number = Int64(redis: arguments[index]) else { throw .failure(.notAnInteger) }
+    return number
+  }
+
+  /// Returns the indices of the options that start at `start`, rejecting an implausibly long list.
+  func optionIndices(from start: Int) throws(CommandInterruption) -> Range<Int> {
+    guard count <= Self.maxOptionCommandArguments else { throw .failure(.syntax) }
+    return min(start, count)..<count
+  }
+}
+
+extension UInt8 {
+  var uppercased: UInt8 { (97...122).contains(self) ? self - 32 : self }
+  var lowercased: UInt8 { (65...90).contains(self) ? self + 32 : self }
+}
+
+extension Int64 {
+  /// Parses an integer in the strict Redis format: an optional minus sign and no leading zeros.
+  init?(redis text: some RandomAccessCollection<UInt8>) {
+    guard (1...20).contains(text.count), let number = Int64(String(decoding: text, as: UTF8.self)),
+      String(number).utf8.elementsEqual(text)
+    else { return nil }
+    self = number
+  }
+}

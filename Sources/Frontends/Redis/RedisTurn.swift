@@ -1,0 +1,148 @@
+import RoostBase
+import RoostCodec
+import RoostWire
+
+/// The execution context for one attempt at running a batch of commands.
+///
+/// The dispatcher charges for every command and its arguments, and the transaction buffer charges
+/// for every store access. A command charges only for work that isn't proportional to those.
+struct RedisTurn: Sendable {
+  /// The cost per byte of building an error or status message.
+  static let messageByteCost = 16
+
+  var session: RedisSession
+  var transaction: TransactionBuffer
+  var scripts: ScriptCache
+  var random: OpaqueRandom
+  let node: NodeInfo
+  /// The node's Unix time in milliseconds, used only for TIME and absolute expiration times.
+  let wallTime: Int64
+  /// The number of commands that ran before the current one.
+  var commandCount = 0
+  /// Whether the batch must end after the current command.
+  var isComplete = false
+  /// Whether a script is running, which disallows deferred replies and control commands.
+  var isInScript = false
+  var isInReadOnlyScript = false
+  var didCacheScript = false
+  /// The watch IDs of the subscriptions that commands have removed.
+  var endedWatches: [UInt64] = []
+
+  var meter: WorkMeter {
+    get { transaction.meter }
+    set { transaction.meter = newValue }
+  }
+
+  /// Validates a command and runs it, or queues it if a transaction is open.
+  mutating func run(_ command: RedisCommand) throws(CommandInterruption) -> RedisReply {
+    let savepoint = transaction.savepoint
+    do throws(CommandInterruption) {
+      try meter.charge(steps: 6, bytes: command.byteCount / 4)
+      let spec = try validate(command)
+      if session.isInTransaction, !spec.runsImmediately {
+        try session.enqueue(command)
+        return .status("QUEUED")
+      }
+      if spec.requiresOwnBatch {
+        guard commandCount == 0 else { throw .needsOwnBatch }
+        isComplete = true
+      }
+      try meter.charge(bytes: spec.extraCost)
+      return try spec.body(command, &self)
+    } catch {
+      // Roll back commands that failed or will run again in the next batch.
+      if error != .needsQuery { transaction.rollBack(to: savepoint) }
+      if case .failure(let failure) = error {
+        try meter.charge(bytes: Self.messageByteCost * failure.message.utf8.count)
+      }
+      throw error
+    }
+  }
+
+  private mutating func validate(
+    _ command: RedisCommand
+  ) throws(CommandInterruption) -> CommandSpec {
+    guard let spec = CommandSpec.all[command.name] else {
+      session.didReject(command)
+      throw .failure(CommandSpec.unknownCommandError(command))
+    }
+    let hasValidArity = spec.arity < 0 ? command.count >= -spec.arity : command.count == spec.arity
+    guard hasValidArity else {
+      session.didReject(command)
+      throw .failure(.wrongNumberOfArguments(command.name))
+    }
+    guard !session.isInSubscriberMode || spec.isAllowedWhileSubscribed else {
+      throw .failure(
+        """
+        ERR Can't execute '\(command.name.lowercased())': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / \
+        PING / QUIT / RESET are allowed in this context
+        """
+      )
+    }
+    guard !isInScript || spec.isAllowedInScripts else {
+      throw .failure("ERR This Redis command is not allowed from script")
+    }
+    guard !isInReadOnlyScript || spec.isReadOnly else {
+      throw .failure("ERR Write commands are not allowed from read-only scripts.")
+    }
+    return spec
+  }
+
+  /// Returns the owner of the client's scripts and cursors.
+  mutating func user() throws(CommandInterruption) -> RedisUser {
+    let result = try transaction.result(of: .user(session.credential))
+    // The token may have been revoked since the command passed the gate.
+    guard case .user(let isAuthEnabled, let user) = result, !isAuthEnabled || user != nil else {
+      throw .failure(RedisError(Failure(.notAuthenticated)))
+    }
+    try meter.charge(keys: 2, bytes: 8 * (user?.name.count ?? 0))
+    return RedisUser(isAuthEnabled ? user : nil)
+  }
+
+  mutating func nextRandomNumber() throws(CommandInterruption) -> UInt64 {
+    try meter.charge(keys: 4)
+    return random.next()
+  }
+
+  // MARK: Keys
+
+  /// Returns the store key for `name` in the selected database.
+  mutating func key(_ name: [UInt8]) throws(CommandInterruption) -> RedisKey {
+    guard name.count <= RedisLimits.maxNameBytes else { throw .failure(.tooLarge) }
+    return try RedisKey(prefix: RedisKeys.prefix(forDatabase: session.database), name: name, &meter)
+  }
+
+  mutating func keys(_ names: some Sequence<[UInt8]>) throws(CommandInterruption) -> [RedisKey] {
+    var keys: [RedisKey] = []
+    keys.reserveCapacity(names.underestimatedCount)
+    for name in names { keys.append(try key(name)) }
+    return keys
+  }
+
+  /// The key range of the selected database.
+  var databaseRange: KeyRange { KeyRange(prefix: RedisKeys.prefix(forDatabase: session.database)) }
+
+  /// Returns the value stored at `key`, or `nil` if the key doesn't exist.
+  mutating func value(at key: RedisKey) throws(CommandInterruption) -> StoredValue? {
+    guard let entry = try transaction.entry(at: key) else { return nil }
+    let (value, cost) = StoredValue.decode(entry.value)
+    try meter.charge(bytes: cost)
+    return value
+  }
+
+  /// Returns the string stored at `key`, or `nil` if the key doesn't exist.
+  mutating func string(at key: RedisKey) throws(CommandInterruption) -> [UInt8]? {
+    guard let value = try value(at: key) else { return nil }
+    guard case .string(let text) = value else { throw .failure(.wrongType) }
+    return text
+  }
+
+  /// Stores a string at `key`, keeping the current TTL if `lifetime` is `nil`.
+  mutating func put(
+    _ text: [UInt8],
+    at key: RedisKey,
+    _ lifetime: RedisEntry.Lifetime? = .unbounded
+  ) throws(CommandInterruption) {
+    try transaction.put(StoredValue.string(text).encoded, at: key, lifetime)
+  }
+}

@@ -1,0 +1,43 @@
+/// A node's parsed scripts, keyed by user and hexadecimal SHA-1 digest.
+///
+/// Each user has a separate capacity, so one user can't evict another's scripts. An evicted script
+/// is parsed again from the command or from the copy stored in the cluster.
+struct ScriptCache: Sendable {
+  private struct UserScripts: Sendable {
+    var scripts: [HashedBytes: Script] = [:]
+    var insertionOrder: [HashedBytes] = []
+    var byteCount = 0
+  }
+
+  static let maxScriptsPerUser = 256
+  private static let maxBytesPerUser = 4 << 20
+
+  private var users: [HashedBytes: UserScripts] = [:]
+
+  subscript(digest: HashedBytes, of user: RedisUser) -> Script? {
+    users[user.directory]?.scripts[digest]
+  }
+
+  /// The number of entries that inserting into a copy of the cache has to copy.
+  func copyCount(for user: RedisUser) -> Int {
+    users.count + (users[user.directory]?.scripts.count ?? 0)
+  }
+
+  /// Adds a script that isn't cached yet, evicting the user's oldest scripts to make room.
+  mutating func insert(_ script: Script, as digest: HashedBytes, of user: RedisUser) {
+    var cache = users.removeValue(forKey: user.directory) ?? UserScripts()
+    while let oldest = cache.insertionOrder.first,
+      cache.scripts.count >= Self.maxScriptsPerUser
+        || cache.byteCount + script.byteCount > Self.maxBytesPerUser
+    {
+      cache.insertionOrder.removeFirst()
+      cache.byteCount -= cache.scripts.removeValue(forKey: oldest)?.byteCount ?? 0
+    }
+    cache.scripts[digest] = script
+    cache.insertionOrder.append(digest)
+    cache.byteCount += script.byteCount
+    users[user.directory] = cache
+  }
+
+  mutating func removeAll(of user: RedisUser) { users[user.directory] = nil }
+}

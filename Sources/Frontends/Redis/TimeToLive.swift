@@ -1,0 +1,11 @@
+/// A key's TTL, within the range that the cluster grants.
+struct TimeToLive: Hashable, Sendable {
+  static let minMilliseconds: UInt64 = 100
+  static let maxMilliseconds: UInt64 = 366 * 86_400_000
+
+  let milliseconds: UInt64
+
+  init(clamping milliseconds: UInt64) {
+    self.milliseconds = min(max(milliseconds, Self.minMilliseconds), Self.maxMilliseconds)
+  }
+}

@@ -1,0 +1,209 @@
+import RoostBase
+import RoostCodec
+@testable import RoostRedis
+import RoostStore
+import RoostWire
+import TestSupport
+import Testing
+
+/// Expensive commands must yield or fail, and large replies must wait for the client.
+@Suite struct RedisWorkLimitTests {
+  private var client = RedisTestClient()
+  private let workLimitError = "-" + RedisError.workLimitExceeded.message
+
+  private func repeated(_ text: String, _ count: Int) -> String {
+    String(repeating: text, count: count)
+  }
+
+  /// Sends a command and checks that no call to the codec took more than one atomic step.
+  private mutating func call(
+    _ arguments: [String],
+    sourceLocation: SourceLocation = #_sourceLocation
+  ) -> String {
+    let reply = client.server.exchange(RedisTestClient.encode(arguments))
+    let limit = WorkBudget.maxAtomicCost + RedisCodecDriver.sliceCost
+    #expect(client.server.maxWorkPerCall <= limit, sourceLocation: sourceLocation)
+    return RedisTestClient.flatten(String(decoding: reply.prefix(200) + [13, 10], as: UTF8.self))
+  }
+
+  // MARK: Commands
+
+  @Test mutating func mgetAcceptsMaximumArgumentCount() {
+    let keys = (1..<RedisLimits.maxArgumentsPerCommand).map { repeated("k", 75) + "\($0)" }
+    #expect(call(["MGET"] + keys).hasPrefix("*\(keys.count) $-1"))
+  }
+
+  @Test mutating func transactionAcceptsThousandsOfReads() {
+    let reads = (0..<8000).map { "GET key:\($0)\n" }.joined()
+    #expect(client.send("MULTI\n" + reads).hasSuffix("+QUEUED"))
+    #expect(call(["EXEC"]).hasPrefix("*8000 $-1"))
+  }
+
+  @Test mutating func hgetallAcceptsLargeHash() {
+    client.server.put("redis/0/h", "\0RH" + repeated("\u{1}\0\0\0f\u{1}\0\0\0v", 75_000))
+    #expect(call(["HGETALL", "h"]).hasPrefix("*150000 $1 f $1 v"))
+  }
+
+  @Test mutating func hashCommandsAcceptManyFields() {
+    let names = (0..<4000).map { "field:\($0)" }
+    #expect(call(["HSET", "h"] + names.flatMap { [$0, "1"] }).hasPrefix(":4000 "))
+    #expect(call(["HMGET", "h", "none"] + names).hasPrefix("*4001 $-1 $1 1"))
+    #expect(call(["HGETALL", "h"]).hasPrefix("*8000 $7 field:0 $1 1"))
+    #expect(call(["HDEL", "h"] + names.dropLast() + ["field:0"]).hasPrefix(":3999 "))
+    #expect(client.send("HSET h a 1 a 2 field:3999 3\nHVALS h") == ":1 *2 $1 3 $1 2")
+  }
+
+  @Test mutating func expensiveTransactionFailsWithoutAffectingPipeline() {
+    client.server.put("redis/0/k", "\0RS" + repeated("x", 1 << 20))
+    let transaction = "MULTI\nSET a 2\n\(repeated("STRLEN k\n", 9))EXEC"
+    let reply = client.send("SET a 1\n\(transaction)\nGET a")
+    #expect(reply.hasSuffix("+QUEUED \(workLimitError) $1 1"))
+  }
+
+  @Test mutating func pipelineOfExpensiveCommandsYieldsBetweenThem() {
+    client.server.put("redis/0/k", "\0RS" + repeated("x", 1 << 20))
+    let reply = client.send(repeated("STRLEN k\n", 20) + "PING")
+    #expect(reply == repeated(":\(1 << 20) ", 20) + "+PONG")
+    #expect(client.server.maxWorkPerCall < WorkBudget.maxAtomicCost / 2)
+    #expect(client.server.readLevels.count <= 20)
+  }
+
+  @Test mutating func transactionRunsCommandsFromManyBatchesInOrder() {
+    let echoes = (0..<600).map { "ECHO \($0 % 10)\n" }.joined()
+    let replies = (0..<600).map { " $1 \($0 % 10)" }.joined()
+    #expect(client.send("MULTI\n\(echoes)EXEC").hasSuffix("*600" + replies))
+  }
+
+  @Test mutating func limitsPatternLengthAndBacktracking() {
+    let limit = RedisLimits.maxGlobSegmentBytes
+    client.server.put("redis/0/" + repeated("a", 1000), "1")
+    #expect(call(["KEYS", "*" + repeated("a", limit)]).hasPrefix("*1 $1000"))
+    #expect(call(["KEYS", repeated("*a", 1001)]).hasPrefix("*0"))
+    for command in ["KEYS", "PSUBSCRIBE"] {
+      #expect(call([command, "*" + repeated("a", limit + 1)]).hasPrefix("-ERR pattern has more"))
+      #expect(
+        call([command, "*[" + repeated("*", limit) + "]"]).hasPrefix("-ERR pattern has more")
+      )
+    }
+    #expect(call(["KEYS", repeated("?", 1 << 16)]).hasPrefix("-ERR pattern exceeds"))
+  }
+
+  @Test mutating func keysYieldsWhileMatchingPage() {
+    for index in 0..<8 { client.server.put("redis/0/\(index)" + repeated("a", 600), "1") }
+    #expect(call(["KEYS", "*" + repeated("a", 200)]).hasPrefix("*8 $601 0aaa"))
+    let cost = client.server.maxWorkPerCall
+    #expect(cost > RedisCodecDriver.sliceCost && cost < 3 * RedisCodecDriver.sliceCost)
+  }
+
+  @Test(arguments: ["WATCH", "SUBSCRIBE"]) mutating func limitsRetainedNames(command: String) {
+    let names = (10..<74).map { "\($0)" + repeated("k", RedisLimits.maxRetainedNameBytes / 64 - 2) }
+    #expect(!call([command] + names).hasPrefix("-"))
+    #expect(call([command, "k"]).contains("exceed 256 KiB"))
+  }
+
+  // MARK: Scripts
+
+  @Test(arguments: [
+    "local _ = s <= s", "local _ = s == s", "local _ = s .. 'x'", "t[s] = 1", "local _ = t[s]",
+    "local _ = {unpack(t, 1, 16000)}", "s:rep(2)", "s:sub(2)", "redis.sha1hex(s)", "s:upper()",
+    "('%s'):format(s)", "table.concat({s, s})", "pcall(error, s)", "tostring(1e-300)",
+    "redis.call('echo', s)", "redis.pcall(s)", "select('#', unpack(t, 1, 16000))",
+  ])
+  mutating func scriptIsChargedForBytes(statement: String) {
+    // Use up most of the limit cheaply, because a debug build is slow at the operation itself. The
+    // rest is enough for the loop's steps.
+    let script = """
+      redis.call('incr', 'n') local s, t, _ = ARGV[1], {}, ('x'):rep(7e6)
+      for i = 1, 400 do if ARGV[2] then \(statement) end end return 1
+      """
+    let text = repeated("x", 1 << 16)
+    #expect(call(["EVAL", script, "0", text]).hasPrefix(":1 "))
+    #expect(call(["EVAL", script, "0", text, "run"]).hasPrefix(workLimitError))
+    #expect(client.send("GET n") == "$1 1")
+  }
+
+  @Test(arguments: [
+    ("local n = 0 for i = 1, 9900 do n = n + i end return n", ":49009950"),
+    ("local t = {} for i = 1, 7000 do table.insert(t, i) end return #t", ":7000"),
+    ("for i = 1, 500 do redis.call('set', 'k' .. i, i) end return 1", ":1"),
+    ("local n = 0 " + String(repeating: "n = n + 1 -- one\n", count: 3800) + "return n", ":3800"),
+  ])
+  mutating func scriptNearStepOrSizeLimitSucceeds(script: String, reply: String) {
+    #expect(call(["EVAL", script, "0"]).hasPrefix(reply + " "))
+  }
+
+  @Test mutating func scriptIsChargedForParsing() {
+    #expect(call(["SCRIPT", "LOAD", repeated(";", 1 << 16)]).hasPrefix(workLimitError))
+    #expect(call(["EVAL", repeated(" ", 1 << 20), "0"]).contains("script exceeds 64 KiB"))
+  }
+
+  @Test mutating func limitsRerunsOfScriptWithDependentReads() {
+    let script = "local _ = ('x'):rep(7e6) for i = 1, ARGV[1] do redis.call('get', i) end return 1"
+    #expect(call(["EVAL", script, "0", "3"]).hasPrefix(":1 "))
+    #expect(call(["EVAL", script, "0", "100"]).hasPrefix("-ERR too many dependent reads"))
+  }
+
+  // MARK: Backpressure
+
+  @Test func parserConsumesArgumentsOfPartialCommand() {
+    var driver = RedisCodecDriver()
+    driver.parse(Array("*3\r\n".utf8))
+    #expect(driver.input.isEmpty && driver.codec.heldByteCount > 0)
+    driver.parse(Array("$6\r\nCLIENT\r\n$7\r\nSETNAME\r\n$2\r\na".utf8))
+    #expect(driver.input == Array("$2\r\na".utf8) && !driver.codec.isPaused)
+    driver.parse(Array("b\r\n".utf8))
+    #expect(driver.readText() == "+OK" && driver.codec.heldByteCount == 0)
+  }
+
+  @Test func replyThatRepeatsLargeValueIsWrittenAsClientReads() throws {
+    var driver = RedisCodecDriver()
+    driver.parse(RedisTestClient.encode(["MGET"] + Array(repeating: "k", count: 7)))
+    let request = try #require(driver.output.requests.first)
+    #expect(driver.output.requests.count == 1)
+    let value = entry("redis/0/k", byteCount: 1 << 20)
+    driver.reply(.value(revision: Revision(1), value), to: request)
+    let (byteCount, _) = readAll(&driver)
+    #expect(byteCount == "*7\r\n".utf8.count + 7 * ("$1048576\r\n\r\n".utf8.count + 1 << 20))
+  }
+
+  @Test func messageForManyPatternsIsWrittenAsClientReads() {
+    var driver = RedisCodecDriver()
+    driver.parse(RedisTestClient.encode(["PSUBSCRIBE"] + (1...20).map { repeated("*", $0) }))
+    let requests = driver.output.requests
+    for request in requests { driver.reply(.watching(from: Revision(1)), to: request) }
+    #expect(driver.readText().hasSuffix(":20"))
+    let message = entry("redis/channels/c\012345678", byteCount: 1 << 19)
+    let change = WatchEvent.Change(isRemoval: false, entry: message)
+    let event = Event.watch(
+      WatchEvent(watches: requests.map(\.correlationID), revision: Revision(1), changes: [change])
+    ).encoded()
+    driver.deliver(event)
+    #expect(driver.codec.unsentByteCount == event.count && driver.drain().eventByteCount == 0)
+    let (byteCount, eventByteCount) = readAll(&driver)
+    #expect(byteCount > 19 << 19 && eventByteCount == event.count)
+  }
+
+  private func entry(_ key: String, byteCount: Int) -> KeyValue {
+    KeyValue(
+      key: Array(key.utf8),
+      value: [UInt8](repeating: 120, count: byteCount),
+      revisions: (Revision(1), Revision(1)),
+      version: 1
+    )
+  }
+
+  /// Reads until the codec is idle, checking that the outbox stays small and that no timer is set.
+  private func readAll(_ driver: inout RedisCodecDriver) -> (byteCount: Int, eventByteCount: Int) {
+    var (byteCount, eventByteCount) = (0, 0)
+    repeat {
+      driver.resume()
+      #expect(driver.outbox.pendingByteCount < 2 * Outbox.highWaterMark)
+      #expect(driver.codec.nextDeadline == .distantFuture)
+      let sent = driver.drain()
+      byteCount += sent.bytes.count
+      eventByteCount += sent.eventByteCount
+    } while driver.codec.hasPendingWork
+    #expect(driver.codec.heldByteCount == 0)
+    return (byteCount, eventByteCount)
+  }
+}
