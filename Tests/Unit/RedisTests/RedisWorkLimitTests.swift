@@ -148,7 +148,8 @@ import Testing
   @Test func parserConsumesArgumentsOfPartialCommand() {
     var driver = RedisCodecDriver()
     driver.parse(Array("*3\r\n".utf8))
-    #expect(driver.input.isEmpty && driver.codec.heldByteCount > 0)
+    driver.parse()
+    #expect(driver.input.count == 1 && driver.codec.heldByteCount > 0)
     driver.parse(Array("$6\r\nCLIENT\r\n$7\r\nSETNAME\r\n$2\r\na".utf8))
     #expect(driver.input == Array("$2\r\na".utf8) && !driver.codec.isPaused)
     driver.parse(Array("b\r\n".utf8))

@@ -2,7 +2,9 @@ import RoostBase
 
 /// An incremental parser for RESP arrays and inline commands.
 ///
-/// The parser consumes each argument as soon as it is complete, so it never parses one twice.
+/// The parser consumes each argument as soon as it is complete, so it never parses one twice. It
+/// always leaves at least one byte of a partial command unconsumed, so that the server applies its
+/// frame timeout.
 struct RedisParser: Sendable {
   enum Output: Sendable {
     case command(RedisCommand)
@@ -27,6 +29,8 @@ struct RedisParser: Sendable {
   private var missingArgumentCount = 0
   /// The length of the prefix of an inline command that is known to contain no line feed.
   private var scannedByteCount = 0
+  /// Whether the first byte of the next input has already been parsed.
+  private var didHoldBackByte = false
 
   /// The memory used by a partial command, which is nonzero once its header has been consumed.
   var heldByteCount: Int {
@@ -43,6 +47,12 @@ struct RedisParser: Sendable {
     isAuthenticated: Bool,
     _ budget: inout WorkBudget
   ) throws(RedisError) -> Output? {
+    guard offset < input.count else { return nil }
+    if didHoldBackByte { offset += 1 }
+    defer {
+      didHoldBackByte = missingArgumentCount > 0 && offset == input.count
+      if didHoldBackByte { offset -= 1 }
+    }
     while offset < input.count, !budget.isExhausted {
       let start = offset
       let output =
