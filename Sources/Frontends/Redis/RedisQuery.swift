@@ -49,7 +49,7 @@ enum RedisQuery: Hashable, Sendable {
 /// The node's response to a `RedisQuery`.
 enum RedisQueryResult: Sendable {
   case key(Revision, KeyValue?)
-  /// A lease's remaining TTL, which is at most `TimeToLive.maxMilliseconds`.
+  /// A lease's remaining TTL, which is at most `RedisTTL.maxMilliseconds`.
   case milliseconds(UInt64)
   case count(UInt64)
   /// An array of the matching names, and the key at which to resume, if any.
@@ -209,7 +209,7 @@ struct PendingRedisQuery: Sendable {
       return isStale ? .stale : .failed(RedisError(failure))
     case (.key, .value(let revision, let entry)?): return .completed(.key(revision, entry))
     case (.remainingTTL, .inspection(.lease(let lease, _))?):
-      return .completed(.milliseconds(min(lease.remaining, TimeToLive.maxMilliseconds)))
+      return .completed(.milliseconds(min(lease.remaining, RedisTTL.maxMilliseconds)))
     case (.script(let key), .value(_, let entry)?):
       // Verify the script's digest, because clients of other protocols can overwrite this key.
       guard let text = entry?.value, text.count <= RedisLimits.maxScriptBytes else {

@@ -9,7 +9,7 @@ struct RedisEntry: Sendable {
     /// The key expires with an existing lease.
     case lease(UInt64)
     /// The key expires this long after the commit.
-    case expiring(TimeToLive)
+    case expiring(RedisTTL)
   }
 
   /// The value in its ``StoredValue`` encoding.

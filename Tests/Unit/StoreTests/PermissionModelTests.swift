@@ -257,8 +257,7 @@ private struct PermissionModel {
       permissions.update(from: model, after: name)
       let reply = try driver.apply(request.identity, request.command, as: credential)
       // Session expiry takes precedence over permission errors.
-      guard permissions.allows(name, request) || reply.code == .sessionExpired
-      else {
+      guard permissions.allows(name, request) || reply.code == .sessionExpired else {
         #expect(reply.code == .permissionDenied, "seed \(seed), step \(step): \(request)")
         denialCount += 1
         continue
@@ -267,10 +266,7 @@ private struct PermissionModel {
       let expected = model.apply([effective], time: driver.time, hints: [reply])
       // `OwnershipTests` covers which parts of a deadlock cycle a user sees.
       let isDeadlock = reply.code == .deadlock && expected.first?.code == .deadlock
-      try #require(
-        [reply] == expected || isDeadlock,
-        "seed \(seed), step \(step): \(request) by \(name)"
-      )
+      try #require([reply] == expected || isDeadlock, "seed \(seed), step \(step): \(request)")
       workload.observe(reply)
       if case .sessionOpened(let new) = reply { permissions.owners[new.session.rawValue] = name }
       if case .leaseGranted(let id, _) = reply { permissions.owners[id] = name }

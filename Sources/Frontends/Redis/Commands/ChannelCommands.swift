@@ -11,7 +11,7 @@ enum ChannelCommands {
   ]
 
   /// The time that a message remains available to lagging nodes.
-  private static let messageTTL = TimeToLive(clamping: 10_000)
+  private static let messageTTL = RedisTTL(clamping: 10_000)
 
   private static func allowedWhileSubscribed(
     _ arity: Int,

@@ -40,10 +40,10 @@ enum ExpirationCommands {
     let isAbsolute = unit.hasSuffix("AT")
     let (ttl, underflow) = time.subtractingReportingOverflow(isAbsolute ? turn.wallTime : 0)
     guard !underflow, ttl > 0 else { return nil }
-    guard ttl <= TimeToLive.maxMilliseconds else {
+    guard ttl <= RedisTTL.maxMilliseconds else {
       throw .failure(.expireTimeTooLarge(command.name))
     }
-    return .expiring(TimeToLive(clamping: UInt64(ttl)))
+    return .expiring(RedisTTL(clamping: UInt64(ttl)))
   }
 
   @Sendable private static func expire(

@@ -52,7 +52,7 @@ enum KeyCommands {
     if requiresAbsent, try turn.transaction.exists(destination) { return .integer(0) }
     if source != destination {
       let ttl = try turn.transaction.remainingTTL(of: entry)
-      let lifetime = ttl.map { RedisEntry.Lifetime.expiring(TimeToLive(clamping: $0)) }
+      let lifetime = ttl.map { RedisEntry.Lifetime.expiring(RedisTTL(clamping: $0)) }
       try turn.transaction.put(entry.value, at: destination, lifetime ?? .unbounded)
       _ = try turn.transaction.remove([source])
     }
@@ -126,7 +126,7 @@ enum KeyCommands {
   ///
   /// The count is high because each call costs a write to store its cursor.
   private static let defaultScanCount = 512
-  private static let scanCursorTTL = TimeToLive(clamping: 600_000)
+  private static let scanCursorTTL = RedisTTL(clamping: 600_000)
 
   private struct ScanOptions {
     var pattern = [UInt8(ascii: "*")]

@@ -1,5 +1,5 @@
 /// A key's TTL, within the range that the cluster grants.
-struct TimeToLive: Hashable, Sendable {
+struct RedisTTL: Hashable, Sendable {
   static let minMilliseconds: UInt64 = 100
   static let maxMilliseconds: UInt64 = 366 * 86_400_000
 
