@@ -29,6 +29,9 @@ package struct AuthenticationGate: Sendable {
     package var sentTokenInPlaintext = false
     /// The last credential that was accepted while auth was enabled.
     package var acceptedCredential: Credential?
+    /// The last token presented while auth was disabled, which keeps the client's streams open if
+    /// auth is enabled later.
+    package var uncheckedToken: Credential?
     /// The error for unknown credentials, or `nil` if input has arrived since the server last
     /// confirmed that its user table is current.
     package var rejection: Failure?
@@ -57,7 +60,10 @@ package struct AuthenticationGate: Sendable {
     if token != nil, !connection.isPrivate { connection.sentTokenInPlaintext = true }
     let credential = token ?? connection.credential
     guard !connection.sentTokenInPlaintext else { return reject(credential, .tokenExposed) }
-    guard let isValid else { return .accepted }
+    guard let isValid else {
+      if token != nil { connection.uncheckedToken = token }
+      return .accepted
+    }
     if isValid(credential) {
       connection.acceptedCredential = credential
       return .accepted

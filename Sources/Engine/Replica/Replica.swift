@@ -139,7 +139,8 @@ package struct Replica: Sendable {
     guard proposals.hasBatch, consensus.isLeader else { return next }
     if let resumeTime = throttle.pausedUntil { return min(next, resumeTime) }
     // If Raft rejected the previous batch, no write completion will start the next turn.
-    return proposals.oldestUnsyncedWriteTime == nil ? Instant(nanoseconds: 0) : next
+    let isReady = proposals.oldestUnsyncedWriteTime == nil && proposals.hasProposableRequests
+    return isReady ? Instant(nanoseconds: 0) : next
   }
 
   /// Fires any Raft timers that are due.
@@ -267,7 +268,7 @@ package struct Replica: Sendable {
     }
     guard hasSpaceToCommit else { return failBatch(Failure(.diskFull), into: &effects) }
     guard !divergenceDetector.isSplit else { return failBatch(Failure(.diverged), into: &effects) }
-    guard throttle.admit(now: now),
+    guard throttle.admit(now: now), proposals.hasProposableRequests,
       proposals.canPropose(commitIndex: consensus.commitIndex, now: now)
     else { return }
     let (chunks, hasAuthChange) = proposals.takeBatch()
@@ -299,11 +300,7 @@ package struct Replica: Sendable {
   }
 
   private mutating func failBatch(_ failure: Failure, into effects: inout ReplicaEffects) {
-    while proposals.hasBatch {
-      for waiter in proposals.takeBatch().chunks.flatMap(\.waiters) {
-        respond(waiter, failure, into: &effects)
-      }
-    }
+    for waiter in proposals.abandonBatch() { respond(waiter, failure, into: &effects) }
   }
 
   private static func failure(for error: ProposalError) -> Failure {
@@ -354,6 +351,7 @@ package struct Replica: Sendable {
       let isFinished = applier.step(entry, on: &state, budget: &stepBudget)
       budget.charge(requests: 1)
       budget.spent += stepBudget.spent
+      proposals.didApply(work: stepBudget.spent, at: entry.position, isFinished: isFinished)
       routeReplies(to: entry, isFinished: isFinished, into: &effects)
       if !applier.output.events.isEmpty { emitLockEvents(into: &effects) }
       emitAuditRecords(of: entry, isFinished: isFinished, into: &effects)

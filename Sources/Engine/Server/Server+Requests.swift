@@ -36,6 +36,7 @@ extension Server {
       ticket.isExpensive =
         request.kind == .request ? Request.mayBeExpensive(body) : request.kind == .clusterStatus
       connections[id].flow.begin(ticket)
+      memory.requestByteCount += ticket.reservedByteCount
       do throws(WireError) {
         try handle(request, body, fromClient: id, ticket)
       } catch {
@@ -69,9 +70,7 @@ extension Server {
     case .progress:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
       replica.sendWatchProgress(to: ticket, into: &effects)
-    case .cancelWatch:
-      charge(replica.pendingReadCount * WorkBudget.stepCost, to: id)
-      replica.cancelWatch(body, from: ticket, into: &effects)
+    case .cancelWatch: replica.cancelWatch(body, from: ticket, into: &effects)
     case .admin:
       if let failure = validationError(forAdminRequest: body) {
         return effects.reply(failure, to: ticket)
@@ -247,7 +246,8 @@ extension Server {
       let failure = Failure(.leadershipLost).encoded()
       return complete(ticket, with: failure.span, canRunCodec: canRunCodec)
     }
-    connections[id].flow.finish(ticket, replyByteCount: reply.count)
+    connections[id].flow.finish(ticket, replyByteCount: reply.count, now: now)
+    memory.requestByteCount -= ticket.reservedByteCount
     if connections[id].codec.isTranslated {
       handleReply(reply, to: ticket, canRunCodec: canRunCodec)
     } else {

@@ -52,8 +52,8 @@ package struct Server: Sendable {
   // Client requests.
   var retries = RetryQueue()
   var nodeSessions = NodeSessions()
-  /// The last user change that the gate has seen, and the time of the next token expiration.
-  var gateVersion = (index: LogIndex.zero, until: ClusterTime.zero)
+  /// The user table that the gate has seen, and the time of the next token expiration.
+  var gateVersion = (users: UserVersion.initial, until: ClusterTime.zero)
   var statusCollector = ClusterStatusCollector()
   /// The rate limiters of recently active users, keyed by user ID.
   var rateLimiters: [UInt64: RateLimiter] = [:]

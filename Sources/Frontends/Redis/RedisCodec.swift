@@ -239,6 +239,10 @@ package struct RedisCodec: ConnectionCodec {
       }
       nextCorrelationID += 1
     }
+    // The gate accepted these logins' tokens, but their user names didn't match.
+    for case (.failure(.wrongPassword), _) in outcome.replies {
+      context.gate.rejectedCredentials.append(Credential(token: ""))
+    }
     let count = outcome.replies.count
     let commandByteCount = pendingCommands.prefix(count).reduce(0) { $0 + $1.byteCount }
     pendingByteCount -= commandByteCount

@@ -489,7 +489,7 @@ final class NodeDriver {
         server.didReceive(buffer.span.extracting(first: count), on: id)
         if connection.channel.shouldReadAgain || connection.sawHangup { server.markReadable(id) }
       case .wouldBlock: if connection.channel.shouldReadAgain { server.markReadable(id) }
-      case .endOfStream: server.didDisconnect(id, because: nil)
+      case .endOfStream: server.didReachEndOfInput(on: id)
       }
     } catch {
       guard error.isPlaintextPeer, certificates?.acceptsPlaintext == true,

@@ -39,7 +39,37 @@ import Testing
     while pipeline.hasBatch {
       sizes.append(pipeline.takeBatch().chunks.map { $0.bytes.count >> 20 })
     }
-    #expect(sizes == [[0, 1, 1, 1]] + Array(repeating: [1, 1, 1], count: 4))
+    #expect(sizes == [[0, 1, 1, 1]] + Array(repeating: [1, 1, 1], count: 20))
+  }
+
+  @Test mutating func limitsUnappliedWorkSoThatRenewalsAreNotDelayed() throws {
+    let expensive = Request(.node, .operation(.deleteRange(DeleteRange(.all)))).encoded()
+    var index: UInt64 = 0
+    // Adds 1,000 requests, and returns the number that can be proposed before any is applied.
+    func proposeAndApply(workPerRequest: Int) -> Int {
+      for _ in 0..<1000 { pipeline.add(expensive.span, of: .none, from: waiter) }
+      let chunks = pipeline.takeBatch().chunks
+      let positions = chunks.indices.map {
+        LogPosition(term: Term(1), index: LogIndex(index + UInt64($0)))
+      }
+      index += UInt64(chunks.count)
+      for (chunk, position) in zip(chunks, positions) { pipeline.didPropose(chunk, at: position) }
+      #expect(!pipeline.hasProposableRequests)
+      pipeline.add(Request(.node, .keepAlive).encoded().span, of: .none, from: waiter)
+      #expect(pipeline.takeBatch().chunks.map(\.waiters.count) == [1])
+      for (chunk, position) in zip(chunks, positions) {
+        pipeline.didApply(
+          work: workPerRequest * chunk.waiters.count,
+          at: position,
+          isFinished: true
+        )
+        _ = pipeline.takeProposal(through: position.index)
+      }
+      _ = pipeline.abandonBatch()
+      return chunks.reduce(0) { $0 + $1.waiters.count }
+    }
+    let counts = [5000, 2 << 20, 2 << 20].map { proposeAndApply(workPerRequest: $0) }
+    #expect(counts == [256, 256, 8])
   }
 
   @Test mutating func limitsUnsyncedWrites() {

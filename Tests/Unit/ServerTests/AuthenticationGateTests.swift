@@ -2,6 +2,7 @@ import RoostBase
 import RoostRaft
 import RoostReplica
 import RoostServer
+import RoostStore
 import RoostWire
 import Testing
 
@@ -60,6 +61,57 @@ import Testing
     #expect(try node.exchange(.gets("a"), on: id).map(\.errorCode) == [.notAuthenticated])
     node.wait(seconds: 31)
     #expect(node.driver.closed == [id])
+  }
+
+  @Test mutating func buffersLittleOutputForUnauthenticatedClient() throws {
+    let id = try node.connect()
+    node.driver.blockedConnections = [id]
+    _ = try node.exchange(
+      Array(repeatElement([UInt8].frame(.status, 0), count: 2000).joined()),
+      on: id
+    )
+    #expect(node.driver.server.pendingByteCount(on: id) < 10_000)
+    node.unblock(id)
+    node.settle()
+    #expect(try node.takeFrames(.reply, on: id).count == 2000)
+  }
+
+  @Test mutating func seesUserChangeAfterPauseInSameEntry() throws {
+    for index in 0..<3 {
+      let puts = (0..<100).map {
+        Operation.put(Put(key: [107, UInt8(index), UInt8($0)], value: []))
+      }
+      try node.run(
+        .operation(.transaction(TransactionOperation(compares: [], then: puts, otherwise: [])))
+      )
+    }
+    let admin = try node.connect(as: "root")
+    let addToken = UserChange.addToken(user: [98], label: [1], ttl: 0, Credential(token: "new"))
+    let commands: [Command] = [
+      .user(.set([98], [.read([])])), .operation(.deleteRange(DeleteRange(.all))), .user(addToken),
+    ]
+    let frames = commands.flatMap { node.frame($0) }
+    #expect(try node.exchange(frames, on: admin).map(\.errorCode) == [nil, nil, nil])
+    let id = try node.connect(as: "new")
+    #expect(try node.exchange(.gets("a"), on: id).map(\.errorCode) == [nil])
+  }
+
+  @Test mutating func streamWithValidTokenSurvivesEnablingAuth() throws {
+    try node.run(.user(.setAuthEnabled(false, initialAdmin: .none)))
+    let request = "GET /v1/watch/a HTTP/1.1\r\nHost: localhost\r\nAuthorization: app\r\n\r\n"
+    let id = try node.open(sending: request)
+    node.wait(seconds: 1)
+    try node.run(.user(.setAuthEnabled(true, initialAdmin: Credential(token: "second"))))
+    node.wait(seconds: 32)
+    #expect(node.driver.server.hasConnection(id))
+  }
+
+  @Test(arguments: ["AUTH wrong", "AUTH admin app"])
+  mutating func auditsFailedRedisLogin(command: String) throws {
+    let id = try node.open(sending: command + "\r\n")
+    node.settle()
+    #expect(node.takeText(on: id).hasPrefix("-WRONGPASS"))
+    #expect(node.driver.auditLines.filter(\.isRejection).map(\.record.action) == ["login"])
   }
 
   @Test mutating func neitherStrangersNorOneUserCanTakeEveryConnection() throws {

@@ -68,6 +68,48 @@ import Testing
     #expect(node.driver.closed.isEmpty)
   }
 
+  @Test func tricklingUploadsDoNotKeepOverdraftsForever() throws {
+    var node = try Self.node(poolSize: 1 << 20)
+    let ids = try (0..<8).map { _ in try node.connect(as: "app") }
+    let upload = node.frame(.put("a", byteCount: 1_000_000))
+    // The first four fill the pool, and the others take the overdrafts.
+    for (index, id) in ids.enumerated() {
+      _ = try node.exchange(Array(upload.prefix(index < 4 ? 290_000 : 50_000)), on: id)
+    }
+    let reader = try node.connect(as: "app")
+    #expect(try node.exchange(.gets("a"), on: reader).isEmpty)
+    for _ in 0..<12 {
+      for id in ids { node.driver.receive([7], on: id) }
+      node.wait(seconds: 1)
+    }
+    #expect(try node.exchange(on: reader).map(\.errorCode) == [nil])
+  }
+
+  @Test func answersCompleteRequestsAfterHalfClose() throws {
+    var node = try SingleNode()
+    let id = try node.open(sending: String(repeating: "INCR n\r\n", count: 300) + "INCR")
+    node.driver.isDiskStalled = true
+    node.settle()
+    node.driver.server.didReachEndOfInput(on: id)
+    node.driver.isDiskStalled = false
+    node.settle()
+    #expect(node.takeText(on: id).hasSuffix(":299\r\n:300\r\n") && node.driver.closed == [id])
+  }
+
+  @Test func slowsClientsDownWhileDiskIsStalled() throws {
+    var node = try Self.node()
+    let ids = try (0..<24).map { _ in try node.connect(as: "app") }
+    node.driver.isDiskStalled = true
+    for id in ids {
+      for _ in 0..<4 { node.driver.receive(node.frame(.put("a", byteCount: 800_000)), on: id) }
+    }
+    node.settle()
+    #expect(node.driver.server.memory.requestByteCount < 20 << 20)
+    #expect(ids.allSatisfy { node.driver.sent[$0]?.isEmpty != false }, "expected no errors")
+    for id in ids { node.driver.server.didDisconnect(id, because: nil) }
+    #expect(node.driver.server.memory.requestByteCount == 0)
+  }
+
   @Test func repeatedWriteWithLargeReplyUsesBoundedMemory() throws {
     var node = try Self.node()
     let id = try node.connect(as: "app")
@@ -119,6 +161,32 @@ import Testing
     #expect(try node.takeFrames(.reply, on: light).count == 1)
     #expect(try node.takeFrames(.reply, on: heavy).count < 10)
     #expect(node.driver.server.nextDeadline == Instant(nanoseconds: 0))
+  }
+
+  @Test func chargesForDeadlockSearchOfRejectedAcquire() throws {
+    var node = try SingleNode()
+    guard case .sessionOpened(let opened) = try node.run(.openSession(OpenSession(ttl: 60_000)))
+    else {
+      throw Failure(.malformed)
+    }
+    func acquires(_ sequences: ClosedRange<UInt64>, _ mode: Acquire.Mode) -> [UInt8] {
+      sequences.flatMap { number -> [UInt8] in
+        let sequence = SequenceNumber(number)
+        let command = Command.acquire(Acquire([Acquire.Target([97], mode)], owner: number, wait: 0))
+        let request = Request(
+          .session(opened.session, sequence, firstIncomplete: sequence),
+          command
+        )
+        return .frame(.request, number, request.encoded())
+      }
+    }
+    let id = try node.connect()
+    #expect(
+      try node.exchange(acquires(1...400, .shared), on: id).allSatisfy { $0.errorCode == nil }
+    )
+    node.driver.receive(acquires(401...600, .exclusive), on: id)
+    node.driver.turn()
+    #expect(try (1..<100).contains(node.takeFrames(.reply, on: id).count))
   }
 
   @Test func servesRenewalsBeforeOtherClients() throws {

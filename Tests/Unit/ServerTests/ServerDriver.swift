@@ -18,6 +18,8 @@ struct ServerDriver {
   private(set) var sent: [ConnectionID: [UInt8]] = [:]
   /// Connections whose peer has stopped reading, so sends make no progress.
   var blockedConnections: Set<ConnectionID> = []
+  /// Whether log writes stay pending.
+  var isDiskStalled = false
   /// The unread input of each connection.
   private var incoming: [ConnectionID: [UInt8]] = [:]
   /// The connections that the server read from, in order.
@@ -93,6 +95,7 @@ struct ServerDriver {
     case .store(.write(let write)): pendingCompletions.append(.persisted(write.ticket))
     case .store, .listen, .notify, .yield, .returnMemory: break
     case .pollStorage:
+      guard !isDiskStalled else { return }
       server.handleStorageCompletions(pendingCompletions)
       pendingCompletions = []
     case .inspect(let id): server.didInspect(id, unacknowledgedByteCount: unacknowledgedByteCount)

@@ -172,6 +172,15 @@ extension Request {
       || request[offset] == CommandKind.renewLeases.rawValue
   }
 
+  /// Returns an upper bound on the work to apply an encoded request, beyond copying its bytes.
+  package static func worstCaseWork(_ request: borrowing Span<UInt8>) -> Int {
+    guard let offset = commandOffset(in: request) else { return 0 }
+    switch CommandKind(rawValue: request[offset]) {
+    case .acquire, .release, .cancelAcquire, .machine: return 1 << 17
+    default: return mayBeExpensive(request) ? 1 << 21 : 0
+    }
+  }
+
   /// Returns whether an encoded request's reply or cost may be much larger than the request.
   package static func mayBeExpensive(_ request: borrowing Span<UInt8>) -> Bool {
     guard let offset = commandOffset(in: request), request.count > offset + 1 else { return false }

@@ -17,7 +17,14 @@ struct ProposalPipeline: Sendable {
   /// The maximum backlog of unsynced proposal bytes while the local disk is slow.
   private static let unsyncedByteLimit = 16 << 20
 
+  /// The work that proposed entries may need in total, which bounds how long a renewal waits.
+  private static let unappliedWorkTarget = 16 << 20
+  /// The most by which worst-case estimates are discounted while requests turn out to be cheap.
+  private static let maxDiscount = 32
+
   private var batch = OpenBatch()
+  /// The ratio of worst-case to actual work in recently applied entries.
+  private var discount = Self.maxDiscount
   /// The proposed entries that haven't been applied, in log order.
   private var proposedBatches: [ProposedBatch] = []
   /// The log writes that aren't durable on this node yet, oldest first.
@@ -32,6 +39,13 @@ struct ProposalPipeline: Sendable {
   /// Whether no request is batched and no proposal is waiting to be applied.
   var isEmpty: Bool { batch.isEmpty && proposedBatches.isEmpty }
   var hasBatch: Bool { !batch.isEmpty }
+  /// Whether the batch has requests that don't have to wait for earlier entries to be applied.
+  var hasProposableRequests: Bool {
+    batch.hasRenewals || hasBatch && (batch.nextChunkWork == 0 || availableWork > 0)
+  }
+  private var availableWork: Int {
+    proposedBatches.reduce(Self.unappliedWorkTarget * discount) { $0 - $1.worstCaseWork }
+  }
   var oldestUnsyncedWriteTime: Instant? { unsyncedWrites.first?.startedAt }
 
   // MARK: Batching
@@ -43,7 +57,12 @@ struct ProposalPipeline: Sendable {
     of credential: Credential,
     from waiter: Waiter
   ) {
-    batch.add(request, of: credential, from: waiter)
+    batch.add(
+      request,
+      of: credential,
+      from: waiter,
+      maxWork: Self.unappliedWorkTarget * discount / 4
+    )
   }
 
   /// Returns whether this node's disk is keeping up well enough to propose another batch.
@@ -64,13 +83,35 @@ struct ProposalPipeline: Sendable {
   /// Removes and returns the requests for one log write, with one chunk per log entry.
   mutating func takeBatch() -> (chunks: [OpenBatch.Chunk], hasAuthChange: Bool) {
     let hasAuthChange = batch.hasAuthChange
-    return (batch.take(), hasAuthChange)
+    return (batch.take(maxWork: batch.worstCaseWork > 0 ? availableWork : 0), hasAuthChange)
+  }
+
+  /// Removes all batched requests and returns their waiters.
+  mutating func abandonBatch() -> [Waiter] {
+    var waiters: [Waiter] = []
+    while hasBatch { waiters += batch.take(maxWork: .max).flatMap(\.waiters) }
+    return waiters
+  }
+
+  /// Adds to the work spent on the oldest proposal, and adjusts the discount once it is applied.
+  mutating func didApply(work: Int, at position: LogPosition, isFinished: Bool) {
+    guard let first = proposedBatches.first, first.position == position, first.worstCaseWork > 0
+    else { return }
+    proposedBatches[0].appliedWork += work
+    let ratio = first.worstCaseWork / max(proposedBatches[0].appliedWork, 1)
+    discount = max(min(ratio, discount + (isFinished ? 1 : 0), Self.maxDiscount), 1)
   }
 
   // MARK: Proposals in flight
 
   mutating func didPropose(_ chunk: OpenBatch.Chunk, at position: LogPosition) {
-    proposedBatches.append(ProposedBatch(position: position, waiters: chunk.waiters[...]))
+    proposedBatches.append(
+      ProposedBatch(
+        position: position,
+        waiters: chunk.waiters[...],
+        worstCaseWork: chunk.worstCaseWork
+      )
+    )
     proposedByteCount += chunk.bytes.count
   }
 
@@ -100,7 +141,7 @@ struct ProposalPipeline: Sendable {
   /// Removes and returns the next `count` waiters of the oldest proposal, if it is at `position`.
   mutating func takeWaiters(_ count: Int, at position: LogPosition) -> ArraySlice<Waiter> {
     guard let first = proposedBatches.first, first.position == position else { return [] }
-    proposedBatches[0] = ProposedBatch(position: position, waiters: first.waiters.dropFirst(count))
+    proposedBatches[0].waiters = first.waiters.dropFirst(count)
     return first.waiters.prefix(count)
   }
 
@@ -111,7 +152,7 @@ struct ProposalPipeline: Sendable {
     var waiters: [Waiter] = []
     for index in proposedBatches.indices where !proposedBatches[index].waiters.isEmpty {
       waiters += proposedBatches[index].waiters
-      proposedBatches[index] = ProposedBatch(position: proposedBatches[index].position, waiters: [])
+      proposedBatches[index].waiters = []
     }
     return waiters
   }
@@ -156,6 +197,7 @@ struct OpenBatch: Sendable {
   struct Chunk: Sendable {
     var bytes: [UInt8] = []
     var waiters: [Waiter] = []
+    var worstCaseWork = 0
   }
 
   /// The maximum size of a chunk that contains more than one request.
@@ -164,19 +206,25 @@ struct OpenBatch: Sendable {
   /// millisecond to apply.
   static let maxChunkByteCount = 64 << 10
 
-  /// The maximum total size of the waiting requests, which is enough for four log writes.
-  private static let maxByteCount = 4 * LogEntry.payloadLimit
+  /// The maximum total size of the waiting requests.
+  ///
+  /// Servers slow their clients down long before this, unless they have thousands of them.
+  private static let maxByteCount = 16 * LogEntry.payloadLimit
 
   private var chunks: [Chunk] = []
   /// The renewals that arrived during a backlog, which are proposed ahead of it.
   private var renewals = Chunk()
   private var byteCount = 0
+  /// The upper bound on the work to apply ``chunks``.
+  private(set) var worstCaseWork = 0
   /// Whether a request changes users or permissions.
   ///
   /// This flag is set only if the node runs an application-defined state machine.
   var hasAuthChange = false
 
   var isEmpty: Bool { byteCount == 0 }
+  var hasRenewals: Bool { !renewals.waiters.isEmpty }
+  var nextChunkWork: Int { chunks.first?.worstCaseWork ?? 0 }
 
   /// Returns whether a request fits in the batch, which has extra space for renewals.
   func hasCapacity(for request: borrowing Span<UInt8>) -> Bool {
@@ -185,48 +233,56 @@ struct OpenBatch: Sendable {
   }
 
   private func isUrgent(_ request: borrowing Span<UInt8>) -> Bool {
-    byteCount > LogEntry.payloadLimit && renewals.bytes.count < LogEntry.payloadLimit / 4
+    (byteCount > LogEntry.payloadLimit || worstCaseWork > 2 * WorkBudget.maxAtomicCost)
+      && renewals.bytes.count < LogEntry.payloadLimit / 4
       && Request.isRenewal(request)
   }
 
   /// Appends a request to the batch.
   ///
-  /// Pass `.none` for `credential` if the request already embeds one.
+  /// Pass `.none` for `credential` if the request already embeds one. `maxWork` limits the
+  /// worst-case work of a chunk.
   mutating func add(
     _ request: borrowing Span<UInt8>,
     of credential: Credential,
-    from waiter: Waiter
+    from waiter: Waiter,
+    maxWork: Int
   ) {
     let encodedSize = 4 + request.count + (credential == .none ? 0 : Request.credentialByteCount)
     defer { byteCount += encodedSize }
-    if isUrgent(request) {
-      renewals.add(request, of: credential, from: waiter)
-    } else if let last = chunks.indices.last,
-      chunks[last].bytes.count + encodedSize <= Self.maxChunkByteCount
-    {
-      chunks[last].add(request, of: credential, from: waiter)
-    } else {
-      var chunk = Chunk()
+    guard !isUrgent(request) else { return renewals.add(request, of: credential, from: waiter) }
+    let work = Request.worstCaseWork(request)
+    if chunks.isEmpty {
+      chunks.append(Chunk())
+    } else if chunks[chunks.count - 1].bytes.count + encodedSize > Self.maxChunkByteCount {
+      chunks.append(Chunk())
       // If the previous chunk filled up, this one probably will too.
-      if !chunks.isEmpty { chunk.bytes.reserveCapacity(Self.maxChunkByteCount) }
-      chunk.add(request, of: credential, from: waiter)
-      chunks.append(chunk)
+      chunks[chunks.count - 1].bytes.reserveCapacity(Self.maxChunkByteCount)
+    } else if work > 0, chunks[chunks.count - 1].worstCaseWork + work > maxWork {
+      chunks.append(Chunk())
     }
+    chunks[chunks.count - 1].add(request, of: credential, from: waiter)
+    chunks[chunks.count - 1].worstCaseWork += work
+    worstCaseWork += work
   }
 
-  /// Removes and returns the chunks for one log write.
-  mutating func take() -> [Chunk] {
+  /// Removes and returns the chunks for one log write, stopping once they may need `maxWork`.
+  mutating func take(maxWork: Int) -> [Chunk] {
     var taken = renewals.waiters.isEmpty ? [] : [renewals]
     var takenByteCount = renewals.bytes.count
     renewals = Chunk()
-    var chunkCount = 0
+    var (chunkCount, work) = (0, 0)
     for chunk in chunks {
-      guard takenByteCount + chunk.bytes.count <= LogEntry.payloadLimit else { break }
+      guard takenByteCount + chunk.bytes.count <= LogEntry.payloadLimit,
+        chunk.worstCaseWork == 0 || work < maxWork
+      else { break }
       takenByteCount += chunk.bytes.count
+      work += chunk.worstCaseWork
       chunkCount += 1
     }
     taken += chunks.prefix(chunkCount)
     chunks.removeFirst(chunkCount)
+    worstCaseWork -= work
     byteCount = chunks.isEmpty ? 0 : byteCount - takenByteCount
     if chunks.isEmpty { hasAuthChange = false }
     return taken
@@ -247,7 +303,9 @@ extension OpenBatch.Chunk {
 /// A batch that has been appended to the log, with one waiter per unapplied request.
 struct ProposedBatch: Sendable {
   let position: LogPosition
-  let waiters: ArraySlice<Waiter>
+  var waiters: ArraySlice<Waiter>
+  var worstCaseWork = 0
+  var appliedWork = 0
 }
 
 /// A log write of this node's proposals that isn't durable yet.

@@ -9,18 +9,13 @@ struct PendingQuery: Sendable {
     /// The next query in the group's batch.
     case query
     /// A watch that starts from the current revision.
-    case watch(WatchRequest)
+    case watch(WatchRequest, serial: UInt64)
     /// A request for a copy of the entire state.
     case copy
   }
 
   let client: ClientTicket
   let content: Content
-
-  var watch: WatchRequest? {
-    guard case .watch(let request) = content else { return nil }
-    return request
-  }
 }
 
 /// Queries that share one ReadIndex request.
@@ -80,7 +75,9 @@ struct ReadTable: Sendable {
   /// The confirmed requests for a copy of the state, which wait for the current entry to finish.
   var pendingCopies: [ClientTicket] = []
 
-  var count: Int { groups.reduce(openGroup.queries.count) { $0 + $1.pending.queries.count } }
+  /// The pending watches that haven't been canceled, by connection and watch ID.
+  private var watches: [UInt64: [UInt64: [(serial: UInt64, client: ClientTicket)]]] = [:]
+  private var lastWatchSerial: UInt64 = 0
 
   var isEmpty: Bool {
     pendingCopies.isEmpty && openGroup.queries.isEmpty
@@ -92,7 +89,13 @@ struct ReadTable: Sendable {
   }
 
   mutating func add(_ watch: WatchRequest, from client: ClientTicket) {
-    openGroup.queries.append(PendingQuery(client: client, content: .watch(watch)))
+    lastWatchSerial += 1
+    watches[client.connection, default: [:]][watch.watch, default: []].append(
+      (lastWatchSerial, client)
+    )
+    openGroup.queries.append(
+      PendingQuery(client: client, content: .watch(watch, serial: lastWatchSerial))
+    )
   }
 
   mutating func addCopy(for client: ClientTicket) {
@@ -117,19 +120,27 @@ struct ReadTable: Sendable {
 
   mutating func take(_ id: ReadID) -> [PendingQuery] {
     guard let groupIndex = groups.firstIndex(where: { $0.id == id }) else { return [] }
-    return groups.remove(at: groupIndex).pending.queries
+    return groups.remove(at: groupIndex).pending.queries.filter { claim($0) }
   }
 
-  /// Removes and returns the pending watches that satisfy the predicate.
-  mutating func takeWatches(where predicate: (PendingQuery) -> Bool) -> [PendingQuery] {
-    let shouldRemove: (PendingQuery) -> Bool = { $0.watch != nil && predicate($0) }
-    var removed = openGroup.queries.filter(shouldRemove)
-    openGroup.queries.removeAll(where: shouldRemove)
-    for groupIndex in groups.indices {
-      removed += groups[groupIndex].pending.queries.filter(shouldRemove)
-      groups[groupIndex].pending.queries.removeAll(where: shouldRemove)
+  /// Cancels the pending watches with an ID, and returns their clients.
+  mutating func cancelWatch(_ watch: UInt64, on connection: UInt64) -> [ClientTicket] {
+    defer { if watches[connection]?.isEmpty == true { watches[connection] = nil } }
+    return watches[connection]?.removeValue(forKey: watch)?.map(\.client) ?? []
+  }
+
+  mutating func cancelWatches(on connection: UInt64) { watches[connection] = nil }
+
+  /// Stops tracking a query that has left its group, and returns `false` if it was canceled.
+  mutating func claim(_ query: PendingQuery) -> Bool {
+    guard case .watch(let request, let serial) = query.content else { return true }
+    let (connection, watch) = (query.client.connection, request.watch)
+    guard let index = watches[connection]?[watch]?.firstIndex(where: { $0.serial == serial }) else {
+      return false
     }
-    return removed
+    watches[connection]?[watch]?.remove(at: index)
+    if watches[connection]?[watch]?.isEmpty == true { _ = cancelWatch(watch, on: connection) }
+    return true
   }
 
   /// Removes and returns all pending queries.
@@ -140,7 +151,7 @@ struct ReadTable: Sendable {
       pendingCopies = []
     }
     let copies = pendingCopies.map { PendingQuery(client: $0, content: .copy) }
-    return copies + groups.flatMap(\.pending.queries) + openGroup.queries
+    return (copies + groups.flatMap(\.pending.queries) + openGroup.queries).filter { claim($0) }
   }
 
   /// Removes and returns the groups whose read index is at most `applied`.
@@ -219,9 +230,6 @@ extension Replica {
       $0.read(ready.batch, at: index, by: client.credential, into: &$1)
     }
   }
-
-  /// The number of queries and watches that are waiting for a read index.
-  package var pendingReadCount: Int { reads.count }
 
   /// Requests a linearizable copy of the state, which is delivered in ``ReplicaEffects/copies``.
   package mutating func requestCopy(
@@ -306,7 +314,8 @@ extension Replica {
       clients.reserveCapacity(pending.batch.count)
       for query in pending.queries {
         switch query.content {
-        case .watch(let request): startWatch(request, of: query.client, into: &effects)
+        case .watch(let request, _):
+          if reads.claim(query) { startWatch(request, of: query.client, into: &effects) }
         case .copy: reads.pendingCopies.append(query.client)
         case .query: clients.append(query.client)
         }

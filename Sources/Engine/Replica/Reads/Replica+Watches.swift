@@ -62,11 +62,8 @@ extension Replica {
     guard let watchID = try? input.read(UInt64.self), input.isEmpty else {
       return respond(.client(client), Failure(.malformed), into: &effects)
     }
-    let pendingWatches = reads.takeWatches {
-      $0.client.connection == client.connection && $0.watch?.watch == watchID
-    }
-    for query in pendingWatches {
-      respond(.client(query.client), Reply.done.encoded().span, into: &effects)
+    for pending in reads.cancelWatch(watchID, on: client.connection) {
+      respond(.client(pending), Reply.done.encoded().span, into: &effects)
     }
     watches.cancel(WatcherID(connection: client.connection, watch: watchID))
     respond(.client(client), Reply.done.encoded().span, into: &effects)
@@ -74,7 +71,7 @@ extension Replica {
 
   /// Removes all watches on a closed connection.
   package mutating func removeWatches(_ connection: UInt64) {
-    _ = reads.takeWatches { $0.client.connection == connection }
+    reads.cancelWatches(on: connection)
     watches.cancelAll(of: connection)
   }
 

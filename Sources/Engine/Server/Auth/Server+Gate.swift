@@ -16,10 +16,10 @@ extension Server {
   /// Gives the gate the current user table if it has changed or a token has expired.
   mutating func refreshGate() {
     guard
-      replica.state.lastUserChangeIndex != gateVersion.index
+      replica.state.userVersion != gateVersion.users
         || replica.state.time >= gateVersion.until
     else { return }
-    gateVersion = (replica.state.lastUserChangeIndex, replica.state.nextTokenExpiry)
+    gateVersion = (replica.state.userVersion, replica.state.nextTokenExpiry)
     context.gate.isValid = replica.state.credentialValidator
   }
 
@@ -101,7 +101,8 @@ extension Server {
   /// Closes an unauthenticated connection whose incomplete request has outgrown the limit.
   mutating func enforceUnauthenticatedLimit(on id: ConnectionID) {
     let limit = unauthenticatedReadLimit(of: id)
-    guard limit != .max, !connections[id].gate.isPending, !connections[id].isMember,
+    guard limit != .max, connections[id].authenticationDeadline != nil,
+      !connections[id].gate.isPending, !connections[id].isMember,
       connections[id].flow.needsInput && limit <= 0
         || connections[id].codec.heldByteCount > 2 * Self.maxUnauthenticatedBufferBytes
     else { return }
@@ -115,7 +116,9 @@ extension Server {
     guard let isValid = context.gate.isValid else {
       return connections[id].authenticationDeadline = nil
     }
-    let credential = connections[id].gate.acceptedCredential ?? connections[id].gate.credential
+    let credential =
+      connections[id].gate.acceptedCredential ?? connections[id].gate.uncheckedToken.take()
+      ?? connections[id].gate.credential
     if isValid(credential) {
       guard connections[id].gate.acceptedCredential == nil else {
         return connections[id].authenticationDeadline = nil

@@ -13,6 +13,7 @@ struct ClientFlow: Sendable {
   struct Overdraft: Sendable {
     /// The connection's memory usage at the time of the grant. Returning to it ends the overdraft.
     let baseByteCount: Int
+    let deadline: Instant
     var isUsed = false
   }
 
@@ -20,6 +21,7 @@ struct ClientFlow: Sendable {
   /// The memory that the server needs to track a request, in addition to its body.
   static let requestOverhead = 256
   private static let minExpectedReplyBytes = 8 << 10
+  private static let slowReplyThreshold = Duration.milliseconds(250)
 
   // Scheduling.
   var isScheduled = false
@@ -37,6 +39,8 @@ struct ClientFlow: Sendable {
   var needsInput = false
   /// Whether the codec must be resumed to repeat an authentication check.
   var needsResume = false
+  /// Whether the client has closed its side of the connection.
+  var hasReachedEnd = false
   /// The remaining size of a rejected frame, which is discarded as it arrives.
   var discardByteCount = 0
   var inbox: [(delivery: Delivery, bytes: [UInt8])] = []
@@ -69,19 +73,22 @@ struct ClientFlow: Sendable {
     workTurn = turn
   }
 
-  /// Counts a request against the connection's window until ``finish(_:replyByteCount:)``.
+  /// Counts a request against the connection's window until it gets a reply.
   mutating func begin(_ ticket: ClientTicket) {
     requestCount += 1
     reservedByteCount += ticket.reservedByteCount
     if ticket.isExpensive { expensiveCount += 1 }
   }
 
-  mutating func finish(_ ticket: ClientTicket, replyByteCount: Int) {
+  mutating func finish(_ ticket: ClientTicket, replyByteCount: Int, now: Instant) {
     requestCount -= 1
     reservedByteCount -= ticket.reservedByteCount
     guard ticket.isExpensive else { return }
     expensiveCount -= 1
-    expectedReplyBytes = max(replyByteCount, expectedReplyBytes / 2, Self.minExpectedReplyBytes)
+    // A slow reply means that the log is backed up, so it shrinks the window like a large one.
+    let isSlow = now > ticket.arrivedAt.advanced(by: Self.slowReplyThreshold)
+    let estimate = isSlow ? min(2 * expectedReplyBytes, 1 << 20) : expectedReplyBytes / 2
+    expectedReplyBytes = max(replyByteCount, estimate, Self.minExpectedReplyBytes)
   }
 
   /// Returns whether the requests in flight and their expected replies fit in `byteLimit`.

@@ -8,15 +8,22 @@ import RoostBase
 struct ClientMemoryPool: Sendable {
   static let allowance = 16 << 10
   static let maxOverdrafts = 4
+  /// The size of the requests in flight above which clients are slowed down.
+  ///
+  /// This is enough to keep the leader's log writes busy.
+  private static let backlogByteCount = 12 << 20
 
   let byteLimit: Int
   private(set) var byteCount = 0
+  /// The total size of all clients' requests in flight.
+  var requestByteCount = 0
   private(set) var overdrafts: [ConnectionID] = []
   private var waiters = FIFOQueue<ConnectionID>()
 
   init(byteLimit: Int) { self.byteLimit = byteLimit }
 
   var isFull: Bool { byteCount >= byteLimit }
+  var hasRequestBacklog: Bool { requestByteCount > Self.backlogByteCount }
   /// Whether ``nextWaiter()`` would return a connection.
   var canWakeWaiter: Bool { !waiters.isEmpty && (!isFull || overdrafts.count < Self.maxOverdrafts) }
 

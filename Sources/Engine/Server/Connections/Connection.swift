@@ -87,16 +87,10 @@ package struct Connection: Sendable {
   /// Whether the connection is safe from eavesdropping because it is encrypted or local.
   package var isPrivate: Bool { isEncrypted || source != .network }
 
-  var isMember: Bool { if case .member = peer { true } else { false } }
+  @inline(__always) var isMember: Bool { if case .member = peer { true } else { false } }
 
-  var hasBufferedInput: Bool { !inputBuffer.isEmpty }
-  var bufferedByteCount: Int { inputBuffer.count - inputOffset }
-
-  /// The memory that the connection holds in buffers and pending requests.
-  var heldByteCount: Int {
-    outbox.heldByteCount + inputBuffer.count + codec.heldByteCount + flow.reservedByteCount
-      + flow.inboxByteCount + flow.unroutedByteCount
-  }
+  @inline(__always) var hasBufferedInput: Bool { !inputBuffer.isEmpty }
+  @inline(__always) var bufferedByteCount: Int { inputBuffer.count - inputOffset }
 
   mutating func appendInput(_ bytes: borrowing Span<UInt8>) {
     inputBuffer.append(contentsOf: bytes)

@@ -87,6 +87,15 @@ extension Server {
     close(id, because: reason)
   }
 
+  /// Handles the end of a connection's input.
+  ///
+  /// A client may have closed only its side, so it still gets the replies to complete requests.
+  package mutating func didReachEndOfInput(on id: ConnectionID) {
+    guard hasConnection(id) else { return }
+    connections[id].flow.hasReachedEnd = true
+    if connections[id].peer != .client || isDrained(id) { close(id) }
+  }
+
   // MARK: Sending
 
   /// Schedules a flush for a connection that has become writable.
@@ -151,6 +160,7 @@ extension Server {
     if case .member(let member) = connections[id].peer { peers.removeInbound(id, from: member) }
     for sequence in retries.removeAll(on: id) { nodeSessions.release(sequence) }
     memory.update(from: connections[id].flow.chargedByteCount, to: 0)
+    memory.requestByteCount -= connections[id].flow.reservedByteCount
     if connections[id].flow.overdraft != nil { memory.endOverdraft(of: id) }
     connections.remove(id)
     steps.append(.close(id))

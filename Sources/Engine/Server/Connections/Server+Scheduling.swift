@@ -73,6 +73,15 @@ extension Server {
     guard !connections[id].isMember else { return }
     updateMemoryUsage(of: id)
     guard !connections[id].flow.isScheduled, !connections[id].isClosing else { return }
+    if connections[id].flow.hasReachedEnd, isDrained(id) {
+      connections[id].isClosing = true
+      return connections.scheduleFlush(id)
+    }
+    // Fast path: a native client usually has nothing pending.
+    guard
+      connections[id].isReadable || connections[id].hasBufferedInput
+        || connections[id].codec.isTranslated || !connections[id].flow.deferredQueries.isEmpty
+    else { return connections[id].flow.isReadPaused = false }
     let hasOtherWork = canRead(id) || canParse(id) || canResume(id)
     let hasQuery = !connections[id].flow.deferredQueries.isEmpty && hasRoomForReply(id)
     let isPaused = connections[id].hasBufferedInput && !acceptsRequests(id)
@@ -90,6 +99,13 @@ extension Server {
     }
   }
 
+  /// Returns whether a client has no requests in progress and no unsent output.
+  func isDrained(_ id: ConnectionID) -> Bool {
+    connections[id].flow.requestCount == 0 && connections[id].outbox.pendingByteCount == 0
+      && connections[id].flow.inbox.isEmpty && retries.byteCount(on: id) == 0
+      && !connections[id].gate.isPending && !canParse(id) && !canResume(id)
+  }
+
   private func priority(of id: ConnectionID) -> ConnectionScheduler.Priority {
     guard connections[id].flow.work < scheduler.heavyThreshold else { return .heavy }
     return connections[id].flow.sendsRenewals ? .renewing : .light
@@ -105,11 +121,18 @@ extension Server {
         connections[id].flow.deferredQueries.count < Self.maxDeferredQueries
       else { return false }
     }
+    if connections[id].authenticationDeadline != nil,
+      connections[id].outbox.pendingByteCount > AuthenticationGate.maxUnauthenticatedBytes
+    {
+      return false
+    }
     let limit = settings.outboxByteLimit
+    // While the node has a backlog, each connection gets one large request or a few small ones.
+    let window = memory.hasRequestBacklog ? min(limit, ClientMemoryPool.allowance) : limit
     // Deferred queries can wait for unsent HTTP/2 data, which waits for a WINDOW_UPDATE in the
     // input. The codec limits its own requests, so keep parsing.
     return connections[id].outbox.pendingByteCount + connections[id].flow.inboxByteCount <= limit
-      && (connections[id].flow.isWindowOpen(byteLimit: limit)
+      && (connections[id].flow.isWindowOpen(byteLimit: window)
         || connections[id].codec.unsentByteCount > 0
           && !connections[id].flow.deferredQueries.isEmpty)
   }
@@ -128,7 +151,8 @@ extension Server {
 
   private func canRead(_ id: ConnectionID) -> Bool {
     guard connections[id].isReadable, !connections[id].isClosing, !connections[id].gate.isPending,
-      !connections[id].flow.needsResume, unauthenticatedReadLimit(of: id) > 0
+      !connections[id].flow.needsResume, !connections[id].flow.hasReachedEnd,
+      unauthenticatedReadLimit(of: id) > 0
     else { return false }
     guard connections[id].hasBufferedInput, !connections[id].flow.needsInput else { return true }
     // Reading ahead reveals a disconnect while a frontend waits, for example for a lock.
@@ -172,7 +196,13 @@ extension Server {
   package var clientMemoryByteCount: Int { memory.byteCount }
 
   mutating func updateMemoryUsage(of id: ConnectionID) {
-    let byteCount = connections[id].heldByteCount + retries.byteCount(on: id)
+    // Read one field at a time, because a method of `Connection` would copy the whole value.
+    var byteCount = connections[id].outbox.heldByteCount + connections[id].inputBuffer.count
+    byteCount += connections[id].flow.reservedByteCount + connections[id].flow.unroutedByteCount
+    if connections[id].codec.isTranslated {
+      byteCount += connections[id].codec.heldByteCount + connections[id].flow.inboxByteCount
+      byteCount += retries.byteCount(on: id)
+    }
     memory.update(from: connections[id].flow.chargedByteCount, to: byteCount)
     connections[id].flow.chargedByteCount = byteCount
   }
@@ -195,9 +225,12 @@ extension Server {
   /// Ends the overdrafts that were repaid, and wakes the clients that may allocate again.
   mutating func rebalanceMemory() {
     for id in memory.overdrafts {
-      guard let overdraft = connections[id].flow.overdraft, overdraft.isUsed,
-        connections[id].flow.chargedByteCount <= overdraft.baseByteCount
-      else { continue }
+      guard let overdraft = connections[id].flow.overdraft, overdraft.isUsed else { continue }
+      let byteCount = connections[id].flow.chargedByteCount
+      let isRepaid = byteCount <= max(overdraft.baseByteCount, ClientMemoryPool.allowance)
+      // A slow client loses its overdraft, unless earlier ones have left too much outstanding.
+      let hasExpired = now >= overdraft.deadline && memory.byteCount < memory.byteLimit / 2 * 3
+      guard isRepaid || hasExpired || !memory.isFull else { continue }
       connections[id].flow.overdraft = nil
       memory.endOverdraft(of: id)
     }
@@ -206,7 +239,10 @@ extension Server {
       connections[id].flow.isWaitingForMemory = false
       if !hasUnrestrictedMemory(id) {
         let byteCount = connections[id].flow.chargedByteCount
-        connections[id].flow.overdraft = ClientFlow.Overdraft(baseByteCount: byteCount)
+        connections[id].flow.overdraft = ClientFlow.Overdraft(
+          baseByteCount: byteCount,
+          deadline: now.advanced(by: Self.stallTimeout)
+        )
         memory.grantOverdraft(to: id)
       }
       reschedule(id)
@@ -220,8 +256,10 @@ extension Server {
 
   /// Returns how long the server has waited for a client to read or to finish a large request.
   private mutating func stallDuration(of id: ConnectionID) -> Duration {
+    // While a connection waits for memory, the server doesn't read its window updates.
     let hasOutput =
-      connections[id].outbox.pendingByteCount + connections[id].codec.unsentByteCount > 0
+      connections[id].outbox.pendingByteCount > 0
+      || connections[id].codec.unsentByteCount > 0 && !connections[id].flow.isWaitingForMemory
     let isIdle =
       connections[id].flow.requestCount == 0 && !connections[id].flow.isScheduled
       && !connections[id].flow.isWaitingForMemory

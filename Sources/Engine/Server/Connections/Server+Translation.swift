@@ -40,7 +40,11 @@ extension Server {
   /// Every such call must be followed by ``endCodecCall(_:on:)``, which meters it.
   mutating func beginCodecCall(on id: ConnectionID) -> CodecOutput {
     context.gate.connection = connections[id].gate
-    context.budget = WorkBudget(limit: remainingWork(of: id))
+    // A small budget keeps an unauthenticated client from filling its outbox in one call.
+    let limit =
+      connections[id].authenticationDeadline == nil
+      ? .max : AuthenticationGate.maxUnauthenticatedBytes
+    context.budget = WorkBudget(limit: min(remainingWork(of: id), limit))
     connections[id].flow.outputBeforeCall = connections[id].outbox.pendingByteCount
     connections[id].flow.needsInput = false
     var output = CodecOutput()

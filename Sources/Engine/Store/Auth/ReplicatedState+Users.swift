@@ -10,6 +10,15 @@ struct Principal {
   var isUnrestricted: Bool
 }
 
+/// A value that differs after any change to the user table, even within one log entry.
+package struct UserVersion: Equatable, Sendable {
+  /// The version of a table that has never been modified.
+  package static let initial = UserVersion()
+
+  var index: UInt64 = 0
+  var changeCount = 0
+}
+
 /// Authentication and user management.
 extension ReplicatedState {
   /// Whether permissions are enforced.
@@ -25,9 +34,9 @@ extension ReplicatedState {
     }
   }
 
-  /// The index of the last entry that changed the user table.
-  package var lastUserChangeIndex: LogIndex { LogIndex(users.lastChangeIndex) }
-
+  package var userVersion: UserVersion {
+    UserVersion(index: users.lastChangeIndex, changeCount: users.changeCount)
+  }
   /// The time at which the next token expires.
   package var nextTokenExpiry: ClusterTime {
     ClusterTime(users.credentials.nextExpiry(after: time.rawValue))

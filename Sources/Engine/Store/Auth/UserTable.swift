@@ -78,7 +78,9 @@ struct UserTable: Sendable {
   private var indexesByName: [Int] = []
   private var lastUserID: UInt64 = 0
   /// The index of the last log entry that changed the table.
-  private(set) var lastChangeIndex: UInt64 = 0
+  private(set) var lastChangeIndex: UInt64 = 0 { didSet { changeCount += 1 } }
+  /// The number of changes since the table was loaded, which isn't replicated.
+  private(set) var changeCount = 0
   private(set) var credentials = CredentialIndex()
   private var rateLimitedUserCount = 0
   private var byteCount = 0

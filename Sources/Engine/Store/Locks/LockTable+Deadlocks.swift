@@ -7,6 +7,8 @@ import RoostWire
 /// new request back to a lock that the requester holds, no request in the cycle can ever be
 /// granted. A request also depends on the multi-lock requests ahead of it in each queue.
 extension LockTable {
+  static let maxDeadlockVisits = 1500
+
   /// An edge in a wait-for cycle, consisting of a lock and the session that holds it.
   struct WaitEdge: Equatable {
     let lock: [UInt8]
@@ -24,7 +26,7 @@ extension LockTable {
     /// The number of requests that the search may still visit before it gives up.
     ///
     /// If the search misses a deadlock, the requests involved wait until they time out.
-    var remainingVisits = 1500
+    var remainingVisits = LockTable.maxDeadlockVisits
     var steps: [Step] = []
     var visited: Set<UInt32> = []
 

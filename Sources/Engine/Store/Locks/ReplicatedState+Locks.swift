@@ -58,8 +58,9 @@ extension ReplicatedState {
   }
 
   /// Throws if the request doesn't allow waiting or if waiting would deadlock.
-  private func checkCanWait(_ acquire: Acquire, by caller: Caller) throws(Failure) {
+  private mutating func checkCanWait(_ acquire: Acquire, by caller: Caller) throws(Failure) {
     let requester = (session: caller.session.rawValue, owner: acquire.owner)
+    commandWork.charge(steps: 2 * min(locks.lockRequests.count, LockTable.maxDeadlockVisits))
     let cycle = locks.findDeadlock(targets: acquire.targets, requester: requester)
     if let cycle {
       if cycle.count == 1 {

@@ -108,9 +108,9 @@ package struct WatchTable: Sendable {
   private var progressCursor: Int?
   /// The next group to reauthorize after a user change or token expiration.
   private var permissionCheckCursor: Int?
-  /// The log index of the latest user change and the time of the next token expiration, both as of
+  /// The version of the user table and the time of the next token expiration, both as of
   /// the last permission check.
-  private var lastPermissionCheck = (entry: LogIndex.zero, until: ClusterTime(.max))
+  private var lastPermissionCheck = (users: UserVersion(), until: ClusterTime(.max))
   /// The position of the first change that hasn't been delivered to synced watchers.
   var nextPosition: UInt64
   /// The latest revision that has been delivered to all synced watchers.
@@ -320,10 +320,10 @@ package struct WatchTable: Sendable {
     _ steps: inout Int,
     into output: inout WatchOutput
   ) {
-    if state.lastUserChangeIndex != lastPermissionCheck.entry
+    if state.userVersion != lastPermissionCheck.users
       || state.time >= lastPermissionCheck.until
     {
-      lastPermissionCheck = (state.lastUserChangeIndex, state.nextTokenExpiry)
+      lastPermissionCheck = (state.userVersion, state.nextTokenExpiry)
       permissionCheckCursor = 0
     }
     while let groupID = permissionCheckCursor, steps > 0 {

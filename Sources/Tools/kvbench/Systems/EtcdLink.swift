@@ -20,6 +20,18 @@ final class EtcdLink: BenchLink {
     var hasMessage = false
   }
 
+  /// A large request that is sent in pieces as the server opens its flow control windows.
+  private struct Upload {
+    let stream: UInt32
+    var remaining: ArraySlice<UInt8>
+    /// The bytes sent minus the window updates received, for this stream.
+    var usedWindow = 0
+  }
+
+  private static let maxFrameSize = 16_384
+
+  private var uploads: [Upload] = []
+  private var initialStreamWindow = 16_384
   private(set) var headers = HeaderBlocks()
   private var calls: [UInt32: Call] = [:]
   private var nextStream: UInt32 = 1
@@ -41,6 +53,7 @@ final class EtcdLink: BenchLink {
     watchStream = nil
     sendWindow = 65_535
     blockedSlots.removeAll()
+    uploads = []
     unacknowledgedBytes = 0
   }
 
@@ -68,7 +81,7 @@ final class EtcdLink: BenchLink {
   }
 
   private var hasCapacity: Bool {
-    sendWindow >= load.options.keyBytes + load.options.valueBytes + 512
+    sendWindow >= min(load.options.keyBytes + load.options.valueBytes + 512, Self.maxFrameSize)
   }
 
   private func sendNow(_ slot: Int) {
@@ -99,6 +112,7 @@ final class EtcdLink: BenchLink {
     let (keyBytes, valueBytes) = (load.options.keyBytes, load.options.valueBytes)
     let keyFieldSize = 1 + Cursor.varintByteCount(keyBytes) + keyBytes
     let messageSize = keyFieldSize + 1 + Cursor.varintByteCount(valueBytes) + valueBytes
+    guard 5 + messageSize <= Self.maxFrameSize else { return sendLargePut(slot, key) }
     let block = headers.block(path: Self.putPath)
     let stream = openStream(Call(slot: slot))
     var cursor = output.grow(by: 9 + block.count + 9 + 5 + messageSize)
@@ -143,6 +157,12 @@ final class EtcdLink: BenchLink {
   }
 
   private func sendMessage(_ message: [UInt8], on stream: UInt32, endsStream: Bool) {
+    guard 5 + message.count <= Self.maxFrameSize else {
+      var prefix: [UInt8] = [0]
+      prefix.append(littleEndian: UInt32(message.count).byteSwapped)
+      uploads.append(Upload(stream: stream, remaining: (prefix + message)[...]))
+      return continueUploads()
+    }
     var cursor = output.grow(by: 14 + message.count)
     cursor.writeFrame(.data, endsStream ? 1 : 0, stream: stream, byteCount: 5 + message.count)
     cursor.write(UInt8(0))
@@ -151,6 +171,44 @@ final class EtcdLink: BenchLink {
     output.commit(cursor)
     sendWindow -= 5 + message.count
     load.scheduleFlush(self)
+  }
+
+  private func sendLargePut(_ slot: Int, _ key: UInt64) {
+    var message: [UInt8] = []
+    message.append(field: 1, keyBytes(key))
+    // SAFETY: The value is copied before the closure returns.
+    unsafe load.values.withNext { message.append(field: 2, unsafe [UInt8]($0)) }
+    call(Self.putPath, message, slot: slot)
+  }
+
+  /// Sends as much of each large request as the connection's and the stream's windows allow.
+  private func continueUploads() {
+    for index in uploads.indices {
+      while case let upload = uploads[index],
+        case let window = min(sendWindow, initialStreamWindow - upload.usedWindow),
+        case let count = min(window, Self.maxFrameSize, upload.remaining.count), count > 0
+      {
+        var cursor = output.grow(by: 9 + count)
+        let isLast = count == upload.remaining.count
+        cursor.writeFrame(.data, isLast ? 1 : 0, stream: upload.stream, byteCount: count)
+        cursor.write(Array(upload.remaining.prefix(count)))
+        output.commit(cursor)
+        uploads[index].remaining = upload.remaining.dropFirst(count)
+        uploads[index].usedWindow += count
+        sendWindow -= count
+      }
+    }
+    uploads.removeAll { $0.remaining.isEmpty }
+    load.scheduleFlush(self)
+  }
+
+  private func handleSettings(_ payload: Span<UInt8>) {
+    for offset in stride(from: 0, through: payload.count - 6, by: 6) where payload[offset + 1] == 4
+    {
+      initialStreamWindow = Int(payload.bigEndian32(at: offset + 2))
+    }
+    reply(.settings, flags: 1, [])
+    continueUploads()
   }
 
   private func sendGrant(_ slot: Int, seconds: UInt64) {
@@ -220,13 +278,18 @@ final class EtcdLink: BenchLink {
     case .headers:
       if flags & 1 != 0 { try endStream(stream, error: nil) }
     case .reset: try endStream(stream, error: "the server reset the stream")
-    case .settings where flags & 1 == 0: reply(.settings, flags: 1, [])
+    case .settings where flags & 1 == 0: handleSettings(payload)
     case .ping where flags & 1 == 0: reply(.ping, flags: 1, payload.copiedBytes())
     case .goAway:
       throw LoadError("\(address) sent GOAWAY: \(payload.text())")
     case .windowUpdate where stream == 0 && payload.count == 4:
       sendWindow += Int(payload.bigEndian32(at: 0) & 0x7FFF_FFFF)
+      if !uploads.isEmpty { continueUploads() }
       while hasCapacity, let slot = blockedSlots.popFirst() { sendNow(slot) }
+    case .windowUpdate where payload.count == 4:
+      guard let index = uploads.firstIndex(where: { $0.stream == stream }) else { break }
+      uploads[index].usedWindow -= Int(payload.bigEndian32(at: 0) & 0x7FFF_FFFF)
+      continueUploads()
     default: break
     }
   }
@@ -309,6 +372,7 @@ final class EtcdLink: BenchLink {
 
   private func endStream(_ stream: UInt32, error reason: String?) throws(LoadError) {
     guard let call = calls.removeValue(forKey: stream) else { return }
+    uploads.removeAll { $0.stream == stream }
     guard let slot = call.slot else {
       throw LoadError("\(address) unexpectedly closed a long-lived stream")
     }

@@ -172,7 +172,7 @@ extension SimulatedCluster {
     if flow.readableByteCount > 0 {
       process.server.markReadable(id)
     } else if flow.hasReceivedEOF {
-      process.server.didDisconnect(id, because: nil)
+      process.server.didReachEndOfInput(on: id)
     }
   }
 
