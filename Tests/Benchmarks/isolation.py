@@ -169,7 +169,7 @@ class GRPC:
         self.send(0, int(is_last), self.stream, struct.pack(">BI", 0, len(message)) + message)
 
     def read(self, calls=1, byte_count=None):
-        """Reads until `calls` calls end or `byte_count` bytes arrive, and returns the byte count."""
+        """Reads until `calls` calls end or `byte_count` bytes arrive, and returns their count."""
         total = 0
         while calls and (byte_count is None or total < byte_count):
             header = self.input.read(9)
@@ -331,7 +331,7 @@ def stalled():
 
 
 if __name__ == "__main__":
-    scenarios = {scenario.__name__: scenario for scenario in [connections, ranges, responses, stalled]}
+    scenarios = {run.__name__: run for run in [connections, ranges, responses, stalled]}
     if not set(sys.argv[1:]) <= set(scenarios):
         sys.exit(__doc__)
     hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]

@@ -44,7 +44,9 @@ package struct AuthenticationGate: Sendable {
   /// The size above which a request must pass the gate before the rest of it is buffered.
   package static let maxUnauthenticatedBytes = 8 << 10
 
-  /// Returns whether a credential belongs to a user. This is `nil` if auth is disabled.
+  /// Returns whether a credential belongs to a user.
+  ///
+  /// This is `nil` if auth is disabled.
   package var isValid: (@Sendable (Credential) -> Bool)?
   package var connection = ConnectionState()
   /// The credentials rejected during the current call, which the server records.

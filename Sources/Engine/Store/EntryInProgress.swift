@@ -57,8 +57,8 @@ struct RangeDeletion: Sendable {
 
 /// Incremental application of log entries.
 ///
-/// The results don't depend on where an entry pauses. The caller must not save a snapshot or compare
-/// hashes while an entry is partially applied.
+/// The results don't depend on where an entry pauses. The caller must not save a snapshot or
+/// compare hashes while an entry is partially applied.
 extension ReplicatedState {
   /// The maximum number of keys to delete per batch.
   private static let deletionBatchSize = 256

@@ -9,7 +9,9 @@ struct SingleNode {
   private var owner = ConnectionID(token: 0)
   private var lastRequestID: UInt64 = 0
 
-  /// Starts a node. If `users` isn't empty, enables auth and gives each user its name as a token.
+  /// Starts a node.
+  ///
+  /// If `users` isn't empty, enables auth and gives each user its name as a token.
   init(
     users: KeyValuePairs<String, [String]> = [:],
     configure: (inout ServerSettings) -> Void = { _ in }

@@ -11,7 +11,9 @@ struct ClientFlow: Sendable {
 
   /// Permission to keep allocating while the memory pool is full.
   struct Overdraft: Sendable {
-    /// The connection's memory usage at the time of the grant. Returning to it ends the overdraft.
+    /// The connection's memory usage at the time of the grant.
+    ///
+    /// Returning to it ends the overdraft.
     let baseByteCount: Int
     let deadline: Instant
     var isUsed = false

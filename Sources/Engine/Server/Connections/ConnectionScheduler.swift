@@ -86,7 +86,9 @@ struct ConnectionScheduler: Sendable {
     return renewing.popFirst() ?? light.popFirst() ?? nextHeavyClient()
   }
 
-  /// Dequeues a heavy client. They share one slice per turn, which keeps turns short for others.
+  /// Dequeues a heavy client.
+  ///
+  /// They share one slice per turn, which keeps turns short for others.
   private mutating func nextHeavyClient() -> ConnectionID? {
     guard !heavy.isEmpty else { return nil }
     let limit = heavyLimit ?? spent + slice

@@ -123,7 +123,9 @@ struct RetryableRequest: Sendable {
   let retryDeadline: Instant
   /// Whether an earlier attempt failed with an unknown outcome and may have committed.
   var mayHaveCommitted = false
-  /// The request ID of a write in a node session. It is set only between attempts.
+  /// The request ID of a write in a node session.
+  ///
+  /// It is set only between attempts.
   var nodeSequence: NodeSequence?
 }
 

@@ -226,7 +226,9 @@ extension Server {
 }
 
 extension FrameKind {
-  /// Whether a client may send this kind of frame. Any other kind is a protocol error.
+  /// Whether a client may send this kind of frame.
+  ///
+  /// Any other kind is a protocol error.
   fileprivate var isClientRequest: Bool {
     rawValue < Self.consensus.rawValue && self != .reply && self != .event
   }

@@ -35,7 +35,9 @@ extension ReplicatedState {
     apply(command, by: caller, in: slot, firstIncomplete, into: &output)
   }
 
-  /// Opens a session without deduplication. A duplicate opens a second one, which expires unused.
+  /// Opens a session without deduplication.
+  ///
+  /// A duplicate opens a second one, which expires unused.
   private mutating func openNodeSession(
     _ request: OpenSession,
     by caller: Caller,
