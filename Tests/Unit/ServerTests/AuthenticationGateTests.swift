@@ -114,6 +114,12 @@ import Testing
     #expect(node.driver.auditLines.filter(\.isRejection).map(\.record.action) == ["login"])
   }
 
+  @Test mutating func servesDashboardWithoutAuthentication() throws {
+    let id = try node.open(sending: "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
+    node.settle()
+    #expect(node.takeText(on: id).contains("</script>") && node.driver.closed.isEmpty)
+  }
+
   @Test mutating func neitherStrangersNorOneUserCanTakeEveryConnection() throws {
     for _ in 0..<30 { _ = try node.connect() }
     let ids = try (0..<30).map { _ in try node.connect(as: "app") }

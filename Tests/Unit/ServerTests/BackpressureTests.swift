@@ -185,7 +185,8 @@ import Testing
       try node.exchange(acquires(1...400, .shared), on: id).allSatisfy { $0.errorCode == nil }
     )
     node.driver.receive(acquires(401...600, .exclusive), on: id)
-    node.driver.turn()
+    // A heavy client waits for the turn after its input arrives.
+    for _ in 0..<2 { node.driver.turn() }
     #expect(try (1..<100).contains(node.takeFrames(.reply, on: id).count))
   }
 

@@ -103,6 +103,8 @@ extension Server {
     let limit = unauthenticatedReadLimit(of: id)
     guard limit != .max, connections[id].authenticationDeadline != nil,
       !connections[id].gate.isPending, !connections[id].isMember,
+      // A paused codec holds a response, such as the dashboard, instead of a request.
+      !connections[id].codec.isPaused,
       connections[id].flow.needsInput && limit <= 0
         || connections[id].codec.heldByteCount > 2 * Self.maxUnauthenticatedBufferBytes
     else { return }
