@@ -269,7 +269,17 @@ package final class Fuzzer {
 
   /// Runs turns until the server is idle and has stopped reading.
   private func settle() {
-    for _ in 0..<maxBusyTurns {
+    var receivedBefore: [ConnectionID: Int] = [:]
+    for count in 1...maxBusyTurns {
+      // A pipeline of full scans can keep the server busy for minutes. Disconnect the clients that
+      // are still getting responses, so that only work without progress counts as a livelock.
+      for client in clients where count % 2500 == 0 && client.socket.isOpen {
+        let previous = receivedBefore.updateValue(
+          client.receivedByteCount,
+          forKey: client.socket.id
+        )
+        if let previous, previous < client.receivedByteCount { node.disconnect(client.socket) }
+      }
       let unsentByteCount = clients.reduce(0) { $0 + $1.socket.unsent.count }
       turn()
       if node.isIdle, clients.reduce(0, { $0 + $1.socket.unsent.count }) == unsentByteCount {
