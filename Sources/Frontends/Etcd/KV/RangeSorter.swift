@@ -13,7 +13,7 @@ struct RangeSorter: Sendable {
   private static let entryOverhead = 96
   /// The size up to which entries keep their values, which covers any single page.
   private static let valueRetentionLimit = 2 << 20
-  /// The number of entries that one step sorts or returns, which is a full page.
+  /// The number of entries that one step returns, which is a full page.
   private static let stepEntryCount = 512
   private static let maxFetchesPerBatch = 64
 
@@ -92,6 +92,7 @@ struct RangeSorter: Sendable {
     for entry in entries {
       let candidate = makeCandidate(entry)
       addedCount += 1
+      if candidate.valueOrder != 0 { chargeForHeapUpdate(candidate, &budget) }
       if request.limit > 0, unsorted.count == request.limit, let last = unsorted.first {
         guard last < candidate else { continue }
         unsorted.replaceFirst(with: candidate)
@@ -131,17 +132,22 @@ struct RangeSorter: Sendable {
     )
   }
 
-  /// Sorts about a page of entries.
+  /// Sorts at least one entry, and more while the budget lasts.
   mutating func sortSome(_ budget: inout WorkBudget) {
-    var byteCount = 0
-    for _ in 0..<Self.stepEntryCount {
-      guard byteCount < Self.valueRetentionLimit, let candidate = unsorted.popFirst() else { break }
+    while let candidate = unsorted.popFirst() {
       sorted.append(candidate)
-      budget.charge(requests: 1)
-      // Large values can make each comparison slow.
-      if candidate.valueOrder != 0 { byteCount += candidate.byteCount }
+      chargeForHeapUpdate(candidate, &budget)
+      if budget.isExhausted { return }
     }
-    budget.charge(bytes: byteCount)
+  }
+
+  /// Charges for up to two comparisons per level of the heap, each of which may read a whole value.
+  private func chargeForHeapUpdate(_ candidate: Candidate, _ budget: inout WorkBudget) {
+    let comparisonCount = 2 * (Int.bitWidth - unsorted.count.leadingZeroBitCount)
+    budget.charge(keys: comparisonCount)
+    if candidate.valueOrder != 0 {
+      budget.charge(bytes: comparisonCount * candidate.entry.value.count / 4)
+    }
   }
 
   /// Returns the next entries in order, or `nil` after submitting queries for their values.
