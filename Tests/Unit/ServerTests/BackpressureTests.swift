@@ -40,6 +40,18 @@ import Testing
     #expect(node.driver.closed == [id] && node.driver.server.clientMemoryByteCount == 0)
   }
 
+  @Test func spreadsClosingOfStalledClientsOverSeveralTurns() throws {
+    var node = try Self.node()
+    try node.run(.put("a", byteCount: 1_500_000))
+    let ids = try (0..<16).map { _ in try node.connect(as: "app") }
+    node.driver.blockedConnections = Set(ids)
+    for id in ids { _ = try node.exchange(.gets("a"), on: id) }
+    node.driver.turn(after: .seconds(31))
+    #expect(node.driver.closed.count == 12)
+    node.wait(seconds: 1)
+    #expect(node.driver.closed == ids)
+  }
+
   // Invariants: I5.
   @Test func enforcesGlobalClientBufferLimit() throws {
     let poolSize = 1 << 20

@@ -16,6 +16,7 @@ extension Server {
   static let systemCallCost = 4096
   /// The time without progress after which a connection may be closed to free memory.
   static let stallTimeout = Duration.seconds(5)
+  private static let maxBytesFreedPerCheck = 16 << 20
 
   // MARK: Work budget
 
@@ -275,12 +276,14 @@ extension Server {
 
   /// Closes the clients that have stopped reading, sooner if others need their memory.
   mutating func closeStalledClients(among ids: [ConnectionID]) {
+    // Freeing memory takes time, so leave the remaining clients for the next check.
+    let target = memory.byteCount - Self.maxBytesFreedPerCheck
     var candidates: [(id: ConnectionID, weight: Double)] = []
     for id in ids where hasConnection(id) && !connections[id].isMember {
       let duration = stallDuration(of: id)
       let isBlocked = connections[id].isClosing || !hasRoomForReply(id)
       if isBlocked, duration >= settings.frameTimeout {
-        closeStalled(id)
+        if memory.byteCount > target { closeStalled(id) }
       } else if duration >= min(Self.stallTimeout, settings.frameTimeout),
         connections[id].flow.chargedByteCount > ClientMemoryPool.allowance
       {
@@ -290,7 +293,9 @@ extension Server {
     }
     guard memory.isFull else { return }
     candidates.sort { ($1.weight, $0.id.token) < ($0.weight, $1.id.token) }
-    for (id, _) in candidates where memory.byteCount > memory.byteLimit / 4 * 3 { closeStalled(id) }
+    for (id, _) in candidates where memory.byteCount > max(memory.byteLimit / 4 * 3, target) {
+      closeStalled(id)
+    }
   }
 
   private mutating func closeStalled(_ id: ConnectionID) {
